@@ -11,7 +11,7 @@ use conclave_proto::log::{Precondition, Txn, Write};
 use conclave_proto::txn::Outcome;
 
 use crate::change_feed::Position;
-use crate::count;
+use crate::count::Counts;
 use crate::faulty;
 use crate::keyspace::Keyspace;
 use crate::record::EncodedRecord;
@@ -36,20 +36,22 @@ pub fn apply<K: Keyspace>(keyspace: &mut K, index: u64, batch: &Batch) -> Result
         summary.time_ms = batch.time_ms();
     }
     let time_ms = summary.time_ms;
-    drop_expired(keyspace, index, time_ms)?;
+    let counts = &mut Counts::default();
+    drop_expired(keyspace, counts, time_ms)?;
     let mut outcomes = Vec::with_capacity(batch.txns().len());
     let mut next = Position { index, write: 0 };
     for txn in batch.txns() {
-        outcomes.push(apply_txn(keyspace, next, time_ms, txn)?);
+        outcomes.push(apply_txn(keyspace, counts, next, time_ms, txn)?);
         next.write = next.write.saturating_add(u32::try_from(txn.writes.len()).unwrap_or(u32::MAX));
     }
+    counts.write(keyspace, index)?;
     Ok(Response { outcomes, revision: index })
 }
 
-fn drop_expired<K: Keyspace>(keyspace: &mut K, index: u64, time_ms: u64) -> Result<(), K::Error> {
+fn drop_expired<K: Keyspace>(keyspace: &mut K, counts: &mut Counts, time_ms: u64) -> Result<(), K::Error> {
     for (_, key) in keyspace.due(time_ms, EXPIRED_RECORDS_PER_BATCH_MAX)? {
         if remove(keyspace, key.clone())?.is_some() {
-            count::note(keyspace, index, &key, false)?;
+            counts.note(keyspace, &key, false)?;
         }
     }
     Ok(())
@@ -58,22 +60,26 @@ fn drop_expired<K: Keyspace>(keyspace: &mut K, index: u64, time_ms: u64) -> Resu
 /// `first`: the position of its first write.
 fn apply_txn<K: Keyspace>(
     keyspace: &mut K,
+    counts: &mut Counts,
     first: Position,
     time_ms: u64,
     txn: &Txn,
 ) -> Result<Outcome, K::Error> {
     for (position, precondition) in txn.preconditions.iter().enumerate() {
+        if counted::is_count(&precondition.key) {
+            counts.write(keyspace, first.index)?;
+        }
         if !planted::is(Bug::PreconditionsIgnored) && !holds(keyspace, time_ms, precondition)? {
             return Ok(Outcome::Conflict { precondition: position });
         }
     }
     for (position, limit) in txn.limits.iter().enumerate() {
-        if !count::holds(keyspace, limit)? {
+        if !counts.holds(keyspace, limit)? {
             return Ok(Outcome::Conflict { precondition: txn.preconditions.len() + position });
         }
     }
     for (write, number) in txn.writes.iter().zip(first.write..) {
-        apply_write(keyspace, Position { write: number, ..first }, write)?;
+        apply_write(keyspace, counts, Position { write: number, ..first }, write)?;
     }
     Ok(Outcome::Applied { revision: first.index })
 }
@@ -83,16 +89,21 @@ fn holds<K: Keyspace>(keyspace: &mut K, time_ms: u64, precondition: &Preconditio
     Ok(record.map_or(0, |record| record.revision()) == precondition.revision)
 }
 
-fn apply_write<K: Keyspace>(keyspace: &mut K, at: Position, write: &Write) -> Result<(), K::Error> {
+fn apply_write<K: Keyspace>(
+    keyspace: &mut K,
+    counts: &mut Counts,
+    at: Position,
+    write: &Write,
+) -> Result<(), K::Error> {
     let index = at.index;
     let Write { key, value, expires_at_ms } = write;
     if counted::is_count(key) {
-        // Counts are maintained by `count::note` and cannot be written.
+        // Counts are maintained by `Counts` and cannot be written.
         return Ok(());
     }
     let before = remove(keyspace, key.clone())?;
     if before.is_some() != value.is_some() {
-        count::note(keyspace, index, key, value.is_some())?;
+        counts.note(keyspace, key, value.is_some())?;
     }
     keyspace.changed(at, key, before, value.as_deref());
     let Some(sealed) = value else { return Ok(()) };
@@ -266,6 +277,12 @@ mod tests {
             [Outcome::Applied { revision: 2 }],
             "the first has expired"
         );
+    }
+
+    #[test]
+    fn a_precondition_sees_a_count_that_its_own_entry_has_changed() {
+        let txns = vec![put(COUNTED, 0), requiring(COUNT, 0, put("a", 0))];
+        assert_eq!(run(&mut MapKeyspace::default(), 1, 0, txns)[1], Outcome::Conflict { precondition: 0 });
     }
 
     #[test]

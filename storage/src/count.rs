@@ -1,41 +1,67 @@
 //! Updates the counts of records while entries are applied ([`counted`]). A count is a record like
 //! any other: it is part of the state hash and of snapshots, and the same on every node.
 
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+
 use conclave_proto::counted;
 use conclave_proto::log::Limit;
 
 use crate::keyspace::Keyspace;
 use crate::record::EncodedRecord;
 
-/// Updates the counts after the record at `key` was created (`is_there`) or deleted.
-pub fn note<K: Keyspace>(keyspace: &mut K, index: u64, key: &[u8], is_there: bool) -> Result<(), K::Error> {
-    if !counted::is_counted(key) {
-        return Ok(());
-    }
-    for count_key in counted::counts_of(key) {
-        let before = keyspace.record(&count_key)?;
-        let number = before.as_ref().map_or(0, number_of);
-        let number = if is_there { number.saturating_add(1) } else { number.saturating_sub(1) };
-        if let Some(before) = before {
-            keyspace.summary().hash.remove(&count_key, before.as_stored());
+/// The counts that one entry has changed so far. Its transactions mostly change the same few, which are written once.
+#[derive(Default)]
+pub struct Counts(BTreeMap<Vec<u8>, u64>);
+
+impl Counts {
+    /// Counts that the record at `key` was created (`is_there`) or deleted.
+    pub fn note<K: Keyspace>(
+        &mut self,
+        keyspace: &mut K,
+        key: &[u8],
+        is_there: bool,
+    ) -> Result<(), K::Error> {
+        if !counted::is_counted(key) {
+            return Ok(());
         }
-        if number == 0 {
-            keyspace.delete(count_key.into());
-            continue;
+        for count_key in counted::counts_of(key) {
+            let number = match self.0.entry(count_key) {
+                Entry::Occupied(changed) => changed.into_mut(),
+                Entry::Vacant(unchanged) => {
+                    let number = stored(keyspace, unchanged.key())?;
+                    unchanged.insert(number)
+                }
+            };
+            *number = if is_there { number.saturating_add(1) } else { number.saturating_sub(1) };
         }
-        let record = EncodedRecord::new(index, 0, &number.to_be_bytes());
-        keyspace.summary().hash.add(&count_key, record.as_stored());
-        keyspace.put(count_key.into(), record);
+        Ok(())
     }
-    Ok(())
+
+    /// Whether the count is below the limit. An expired record counts until it is deleted.
+    pub fn holds<K: Keyspace>(&self, keyspace: &mut K, limit: &Limit) -> Result<bool, K::Error> {
+        let changed = self.0.get(&limit.count_key[..]).copied();
+        Ok(changed.map_or_else(|| stored(keyspace, &limit.count_key), Ok)? < limit.fewer_than)
+    }
+
+    /// Writes the counts that the entry at `index` has changed.
+    pub fn write<K: Keyspace>(&mut self, keyspace: &mut K, index: u64) -> Result<(), K::Error> {
+        for (key, number) in std::mem::take(&mut self.0) {
+            if let Some(before) = keyspace.record(&key)? {
+                keyspace.summary().hash.remove(&key, before.as_stored());
+            }
+            if number == 0 {
+                keyspace.delete(key.into());
+                continue;
+            }
+            let record = EncodedRecord::new(index, 0, &number.to_be_bytes());
+            keyspace.summary().hash.add(&key, record.as_stored());
+            keyspace.put(key.into(), record);
+        }
+        Ok(())
+    }
 }
 
-/// Whether the count is below the limit. An expired record counts until it is deleted.
-pub fn holds<K: Keyspace>(keyspace: &mut K, limit: &Limit) -> Result<bool, K::Error> {
-    let number = keyspace.record(&limit.count_key)?.as_ref().map_or(0, number_of);
-    Ok(number < limit.fewer_than)
-}
-
-fn number_of(record: &EncodedRecord) -> u64 {
-    counted::number(Some(record.sealed()))
+fn stored<K: Keyspace>(keyspace: &mut K, key: &[u8]) -> Result<u64, K::Error> {
+    Ok(counted::number(keyspace.record(key)?.as_ref().map(EncodedRecord::sealed)))
 }
