@@ -142,22 +142,26 @@ impl<'a> Chunk<'a> {
     pub fn commit(self) -> Result<Applied, StorageError> {
         let state = self.state;
         let mut batch = state.db().changes();
+        for (key, slot) in self.records.iter().filter(|(_, slot)| !slot.changed) {
+            state.record_cache().keep(key, &slot.record);
+        }
         let changed = self.records.into_iter().filter(|(_, slot)| slot.changed);
         let change =
             |(key, slot): (Bytes, Slot)| Changed { key, found: slot.record, was_there: slot.was_there };
         let changed: Vec<Changed> = changed.map(change).collect();
+        let (records, expiry) = (state.records(), state.expiry());
         for Changed { key, found, .. } in &changed {
             match found {
-                Some(record) => batch.put(state.records(), key, record.as_stored()),
-                None => batch.delete(state.records(), key),
+                Some(record) => batch.put(records, key, record.as_stored()),
+                None => batch.delete(records, key),
             }
         }
         for ((time_ms, key), present) in self.expiries {
             let index_key = index_key(time_ms, &key);
             if present {
-                batch.put(state.expiry(), index_key, [0; 0]);
+                batch.put(expiry, index_key, [0; 0]);
             } else {
-                batch.delete(state.expiry(), index_key);
+                batch.delete(expiry, index_key);
             }
         }
         for (index, hash) in self.hashes {

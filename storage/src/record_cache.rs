@@ -30,8 +30,8 @@ const CACHE_BYTES: u64 = 64 * 1024 * 1024;
 const OVERHEAD_BYTES: usize = 128;
 /// Typical size of a record: key, path and a few short values.
 const RECORD_BYTES_EXPECTED: usize = 512;
-/// Number of keys that are remembered for having been changed.
-const CHANGED_KEYS: usize = 1 << 16;
+/// Number of keys that are remembered because the writer has used them.
+const USED_KEYS: usize = 1 << 16;
 /// Number of shards, each with its own lock. It does not depend on the machine, because the shards
 /// share the memory.
 const SHARDS: usize = 8;
@@ -59,8 +59,8 @@ pub struct RecordCache {
     records: Cache<Vec<u8>, Found, Bytewise>,
     /// Odd while a chunk is being written.
     changes: AtomicU64,
-    /// Halves of the hashes of changed keys, at the places that the other halves say. A newer key takes the place of an older.
-    changed_keys: Box<[AtomicU32]>,
+    /// Halves of the hashes of used keys, at the places that the other halves say. A newer key takes the place of an older.
+    used_keys: Box<[AtomicU32]>,
     hasher: DefaultHashBuilder,
 }
 
@@ -94,7 +94,7 @@ impl Default for RecordCache {
         Self {
             records,
             changes: AtomicU64::new(0),
-            changed_keys: (0..CHANGED_KEYS).map(|_| AtomicU32::new(0)).collect(),
+            used_keys: (0..USED_KEYS).map(|_| AtomicU32::new(0)).collect(),
             hasher: DefaultHashBuilder::default(),
         }
     }
@@ -139,6 +139,14 @@ impl RecordCache {
         self.records.get(key)
     }
 
+    /// Caches a record that the writer has read and not changed, if it did so lately too: most transactions require the same
+    /// few records, which no reader may ask for at this node.
+    pub fn keep(&self, key: &[u8], found: &Found) {
+        if fits(key, found) && !self.records.contains_key(key) && self.was_used_lately(key) {
+            self.records.insert(key.to_vec(), found.clone());
+        }
+    }
+
     /// Changes the state by `write`, and updates the `changed` records. After an error only
     /// snapshots may be read, so no new version begins. There must be only one writer.
     pub fn change(
@@ -153,7 +161,7 @@ impl RecordCache {
                 continue;
             }
             let key = Vec::from(key);
-            if was_there && found.is_some() && fits(&key, &found) && self.has_changed_lately(&key) {
+            if was_there && found.is_some() && fits(&key, &found) && self.was_used_lately(&key) {
                 self.records.insert(key, found);
             } else {
                 // A reader may have reserved the place, and must not fill it with the old record.
@@ -164,11 +172,11 @@ impl RecordCache {
         Ok(())
     }
 
-    /// Whether the record was changed before, and remembers that it is now.
-    fn has_changed_lately(&self, key: &[u8]) -> bool {
+    /// Whether the writer has used the record before, and remembers that it does now.
+    fn was_used_lately(&self, key: &[u8]) -> bool {
         let hash = self.hasher.hash_one(key);
-        let (place, rest) = (hash as usize % CHANGED_KEYS, (hash >> 32) as u32);
-        self.changed_keys[place].swap(rest, Ordering::Relaxed) == rest
+        let (place, rest) = (hash as usize % USED_KEYS, (hash >> 32) as u32);
+        self.used_keys[place].swap(rest, Ordering::Relaxed) == rest
     }
 }
 
@@ -240,6 +248,17 @@ mod tests {
         assert_eq!(revision(&cache.get(b"a", never).unwrap()), 3);
         put(&cache, "a", None);
         assert!(!is_kept(), "one that was deleted");
+    }
+
+    #[test]
+    fn a_record_that_transactions_require_again_is_kept_and_follows_changes() {
+        let cache = RecordCache::default();
+        cache.keep(b"a", &record(1));
+        assert!(cache.peek(b"a").is_none());
+        cache.keep(b"a", &record(1));
+        assert_eq!(revision(&cache.get(b"a", never).unwrap()), 1);
+        change(&cache, "a", None, true);
+        assert!(cache.peek(b"a").is_none());
     }
 
     #[test]
