@@ -142,6 +142,11 @@ impl PendingProposals {
         }
     }
 
+    /// Whether a caller at this node still waits for the outcome of a transaction.
+    pub fn is_awaited(&self, txn: &TxnName) -> bool {
+        txn.proposer == self.proposer && self.waiting.lock().handles.contains_key(&txn.number)
+    }
+
     /// The transactions of an entry that this node waits for.
     pub(crate) fn own(&self, entry: &Entry) -> Own {
         let EntryPayload::Normal(batch) = &entry.payload else { return Own::new() };

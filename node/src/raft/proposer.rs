@@ -48,6 +48,8 @@ const GATHERING_YIELDS: usize = 4;
 const EARLY_ACK: Duration = Duration::from_millis(5);
 /// How long the leader may take to take in another node's proposals.
 const CARRY_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a batch that the leader has taken in holds up the next at most, if the leader is far away or this node lags.
+const UNDER_WAY_MAX: Duration = Duration::from_millis(10);
 
 /// A transaction was not applied, or it is not known whether it was.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -322,11 +324,24 @@ async fn carry_all(carrier: Carrier, mut batches: mpsc::Receiver<Gathered>) {
                     refuse_all(reader.pending_proposals(), &names)
                 }
                 // If it was taken, or may have been, the applied entries will tell.
-                Ok(_) | Err(PeerError::Unknown(_)) => {}
+                Ok(_) => applied_soon(&reader, &names).await,
+                Err(PeerError::Unknown(_)) => {}
             }
             drop(place);
         });
     }
+}
+
+/// Returns when this node has applied these transactions, or after [`UNDER_WAY_MAX`]. The leader answers before it commits: if
+/// the next batch left at once, entries would have only a few transactions each.
+async fn applied_soon(reader: &StateReader, names: &[TxnName]) {
+    let mut applied = reader.applied();
+    let all = async {
+        while names.iter().any(|name| reader.pending_proposals().is_awaited(name))
+            && applied.changed().await.is_ok()
+        {}
+    };
+    let _late = tokio::time::timeout(UNDER_WAY_MAX, all).await;
 }
 
 /// Returns when this node believes in another leader.
