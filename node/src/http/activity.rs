@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use http_body_util::{BodyExt as _, Either};
 use hyper::Response;
-use tokio::sync::Notify;
 
 use super::response::Payload;
 
@@ -19,7 +18,6 @@ pub struct Activity {
     steps: AtomicU64,
     /// Bytes have arrived since the last request that are not a complete request yet.
     is_begun: AtomicBool,
-    begun: Notify,
 }
 
 impl Activity {
@@ -39,23 +37,21 @@ impl Activity {
     /// Resolves when the head of a request has begun to arrive and is still incomplete after `limit`, or up
     /// to twice as long. Only for HTTP/1.1, where a client sends nothing else between requests.
     pub async fn stalled(&self, limit: Duration) {
+        let mut seen = None;
         loop {
-            self.begun.notified().await;
-            if !self.is_begun.load(Ordering::Relaxed) {
-                continue;
-            }
-            let seen = self.steps.load(Ordering::Relaxed);
             tokio::time::sleep(limit).await;
-            if self.is_begun.load(Ordering::Relaxed) && self.steps.load(Ordering::Relaxed) == seen {
+            let begun = self.is_begun.load(Ordering::Relaxed).then(|| self.steps.load(Ordering::Relaxed));
+            if begun.is_some() && begun == seen {
                 return;
             }
+            seen = begun;
         }
     }
 
     /// Bytes came from the client.
     pub fn receive(&self) {
-        if self.running.load(Ordering::Relaxed) == 0 && !self.is_begun.swap(true, Ordering::Relaxed) {
-            self.begun.notify_one();
+        if self.running.load(Ordering::Relaxed) == 0 {
+            self.is_begun.store(true, Ordering::Relaxed);
         }
     }
 

@@ -7,7 +7,8 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::FutureExt as _;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt as _, StreamExt as _};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper::{Request, Response};
@@ -113,19 +114,26 @@ impl Server {
             }
         });
         let mut connection = pin!(self.http.serve_connection_with_upgrades(stream, service));
-        tokio::select! {
+        // In a set, it is polled only when it is woken itself, and not at each step of each request.
+        let mut watchdog = FuturesUnordered::from_iter([async {
+            tokio::select! {
+                () = stopped(&mut stop) => Ok(None),
+                () = activity.stalled(self.bounds.head), if is_http1 => Err(Ended::Stalled),
+                () = activity.ceased(self.bounds.idle) => Ok(Some(self.bounds.close)),
+            }
+        }]);
+        let close_within = tokio::select! {
             // The connection first: its progress may end the wait for the others.
             biased;
             ended = connection.as_mut() => return ended.map_err(Ended::Broken),
-            () = stopped(&mut stop) => {
-                connection.as_mut().graceful_shutdown();
-                return connection.await.map_err(Ended::Broken);
-            }
-            () = activity.stalled(self.bounds.head), if is_http1 => return Err(Ended::Stalled),
-            () = activity.ceased(self.bounds.idle) => {}
-        }
+            Some(limit) = watchdog.next() => limit?,
+        };
         connection.as_mut().graceful_shutdown();
-        timeout(self.bounds.close, connection).await.map_err(|_| Ended::Idle)?.map_err(Ended::Broken)
+        let closed = match close_within {
+            Some(limit) => timeout(limit, connection).await.map_err(|_| Ended::Idle)?,
+            None => connection.await,
+        };
+        closed.map_err(Ended::Broken)
     }
 }
 
