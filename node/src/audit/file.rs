@@ -3,13 +3,14 @@
 
 use std::fs::{self, DirBuilder, File, Permissions};
 use std::io::{self, Write as _};
+use std::num::NonZeroU64;
 use std::os::unix::fs::{
     DirBuilderExt as _, FileExt as _, MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _,
 };
 use std::path::{Path, PathBuf};
 
 use conclave_core::audit::{Head, newest};
-use rustix::fs::OFlags;
+use rustix::fs::{Advice, OFlags, fadvise};
 
 use super::sink::Sink;
 
@@ -20,6 +21,10 @@ const FOLDER_MODE: u32 = 0o700;
 pub const NO_LINKS: i32 = OFlags::NOFOLLOW.bits() as i32;
 /// Where the newest lines are looked for at the end of a file, in bytes: twice what the records of one request may take.
 const END_BYTES: u64 = 16 * 1024 * 1024;
+/// The page cache of a file is released in parts of this size.
+const RELEASED_BYTES: u64 = 1024 * 1024;
+/// How often each part is released: until it is on disk, that only has it written.
+const RELEASES: u64 = 16;
 
 pub struct FileSink {
     path: PathBuf,
@@ -93,7 +98,18 @@ impl FileSink {
             (self.lost, self.undone) = (true, false);
             return Err(error);
         }
+        self.release_cache(length, length + lines.len() as u64);
         Ok(())
+    }
+
+    /// Lets the system free the memory of older lines, now that the file has grown. Else a busy audit log displaces the
+    /// state's files from the page cache.
+    fn release_cache(&self, before: u64, after: u64) {
+        let end = after - after % RELEASED_BYTES;
+        if end > before {
+            let begin = end.saturating_sub(RELEASES * RELEASED_BYTES);
+            let _only_advice = fadvise(&self.file, begin, NonZeroU64::new(end - begin), Advice::DontNeed);
+        }
     }
 }
 
