@@ -173,30 +173,36 @@ struct Shape {
 
 fn shape_of(body: &[u8]) -> Shape {
     let mut shape = Shape { tokens: 0, has_reserved_name: false };
-    let mut in_string = false;
-    let mut escaped = false;
     let mut string = 0..0;
-    for (at, &byte) in body.iter().enumerate() {
+    let mut at = 0;
+    while let Some(byte) = body.get(at) {
+        at += 1;
         match byte {
-            _ if escaped => escaped = false,
-            b'\\' if in_string => escaped = true,
-            b'"' if in_string => {
-                in_string = false;
-                string.end = at + 1;
-            }
             b'"' => {
-                in_string = true;
-                string = at..at;
+                string = at - 1..string_end(body, at);
+                at = string.end;
             }
-            b',' | b'{' | b'[' if !in_string => shape.tokens += 1,
-            b':' if !in_string => {
+            b',' | b'{' | b'[' => shape.tokens += 1,
+            b':' => {
                 shape.tokens += 1;
-                shape.has_reserved_name |= is_reserved_name(&body[string.clone()]);
+                shape.has_reserved_name |= is_reserved_name(&body[std::mem::take(&mut string)]);
             }
             _ => {}
         }
     }
     shape
+}
+
+/// The place behind the quote that ends the string at `at`, or the end of the body.
+fn string_end(body: &[u8], mut at: usize) -> usize {
+    while let Some(found) = body.get(at..).and_then(|rest| memchr::memchr2(b'"', b'\\', rest)) {
+        at += found + 1;
+        if body[at - 1] == b'"' {
+            return at;
+        }
+        at += 1;
+    }
+    body.len()
 }
 
 /// `literal` stands in quotes, or is empty.
