@@ -125,7 +125,7 @@ impl Chain {
             {
                 out.extend_from_slice(text.as_bytes());
             }
-            out.extend_from_slice(self.number.to_string().as_bytes());
+            out.extend_from_slice(itoa::Buffer::new().format(self.number).as_bytes());
         }
         let end = out.len();
         debug_assert!(end > begin, "there is a record");
@@ -149,7 +149,7 @@ fn ending(previous: &[u8; HASH_BYTES], own: &[u8; HASH_BYTES]) -> [u8; ENDING_BY
         let (text, behind) = rest.split_at_mut(before.len());
         text.copy_from_slice(before);
         let (digits, behind) = behind.split_at_mut(2 * HASH_BYTES);
-        hex::encode_to_slice(hash, digits).expect("two digits for each byte");
+        const_hex::encode_to_slice(hash, digits).expect("two digits for each byte");
         rest = behind;
     }
     rest.copy_from_slice(BEHIND);

@@ -173,7 +173,7 @@ fn stated(key: &hmac::Key, text: &str) -> Stated {
     let (prefix, digits) = stated.split_at_mut(PREFIX.len());
     prefix.copy_from_slice(PREFIX);
     let end = digits.len() - 1;
-    hex::encode_to_slice(hmac::sign(key, text.as_bytes()), &mut digits[..end])
+    const_hex::encode_to_slice(hmac::sign(key, text.as_bytes()), &mut digits[..end])
         .expect("two digits for each of 32 bytes");
     stated
 }

@@ -225,7 +225,7 @@ impl Barrier {
     /// The keyed hash that stands for a token, so that the token itself is never stored;
     /// hexadecimal, to be a segment of a key.
     pub fn token_hash(&self, token: &[u8]) -> String {
-        hex::encode(self.token_mac(token))
+        const_hex::encode(self.token_mac(token))
     }
 
     /// The same as bytes.

@@ -76,7 +76,7 @@ impl std::fmt::Debug for Identified {
 impl Identified {
     /// The token's keyed hash in hex, as records have it.
     pub fn hash(&self) -> String {
-        hex::encode(self.mac)
+        const_hex::encode(self.mac)
     }
 
     pub fn is_orphan(&self) -> bool {

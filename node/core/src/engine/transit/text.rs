@@ -17,15 +17,16 @@ const PREFIX: &str = "vault:v";
 /// # Errors
 /// [`Error::Invalid`]: `text` is not base64. The message calls it `what`.
 pub fn decode(text: &str, what: &str) -> Result<Zeroizing<Vec<u8>>, Error> {
-    let is_break = |byte: u8| matches!(byte, b'\r' | b'\n');
-    let decoded = if text.bytes().any(is_break) {
-        let joined: Zeroizing<Vec<u8>> =
-            Zeroizing::new(text.bytes().filter(|byte| !is_break(*byte)).collect());
-        STANDARD.decode(&*joined)
-    } else {
-        STANDARD.decode(text)
-    };
-    decoded.map(Zeroizing::new).map_err(|_| Error::invalid(format!("{what} must be base64-encoded")))
+    let joined;
+    let mut encoded = text.as_bytes();
+    if encoded.contains(&b'\n') || encoded.contains(&b'\r') {
+        joined = Zeroizing::new(text.replace(['\r', '\n'], ""));
+        encoded = joined.as_bytes();
+    }
+    STANDARD
+        .decode(encoded)
+        .map(Zeroizing::new)
+        .map_err(|_| Error::invalid(format!("{what} must be base64-encoded")))
 }
 
 /// As [`decode`], of a field; empty if it is not given.
@@ -57,10 +58,7 @@ pub fn encode(bytes: &[u8]) -> Zeroizing<String> {
 
 /// The same, with the prefix and the version of the key.
 pub fn marked(version: u32, bytes: &[u8]) -> String {
-    let mut text = format!("{PREFIX}{version}:");
-    text.reserve(bytes.len().div_ceil(3) * 4);
-    STANDARD.encode_string(bytes, &mut text);
-    text
+    [PREFIX, itoa::Buffer::new().format(version), ":", &STANDARD.encode(bytes)].concat()
 }
 
 /// The same in the base64 of URLs, as JWS has it.
