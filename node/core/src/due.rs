@@ -2,6 +2,9 @@
 //!
 //! Each entry names an [`Item`]. The writer of one also says, in the item's own record, when it is due: so it can be moved.
 
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
+
 use conclave_proto::log::Txn;
 
 use crate::crypto::{Barrier, Kind, plain_key};
@@ -9,7 +12,7 @@ use crate::error::Error;
 use crate::external_call::{ExternalRequest, Outcome};
 use crate::external_change::{Changed, ExternalChange};
 use crate::plan::Context;
-use crate::scan::right_after;
+use crate::scan::{right_after, scan};
 use crate::stored;
 use crate::view::{Record, View};
 use crate::{engine, lease};
@@ -105,19 +108,29 @@ pub fn put(ctx: &mut Context<'_>, txn: &mut Txn, due_ms: u64, item: &Item) -> Re
     stored::put(ctx, txn, &key, &item.name(), &(), 0)
 }
 
-/// The first entry behind `after`, or the first of all, if it is due by now.
+/// The first entries behind `after`, or the first of all, that are due by now: `count` at most.
 ///
 /// # Errors
 /// [`Error::Corrupt`], [`Error::View`].
+pub fn entries(ctx: &Context<'_>, after: Option<&[u8]>, count: usize) -> Result<Vec<Entry>, Error> {
+    let mut entries = Vec::new();
+    scan(ctx.view, &plain_key(Kind::Due), after.map(right_after).as_deref(), |key, record| {
+        let Some(due_ms) = time_in(key).filter(|due_ms| *due_ms <= ctx.now_ms && entries.len() < count)
+        else {
+            return Ok(ControlFlow::Break(()));
+        };
+        entries.push(Entry { key: key.to_vec(), due_ms, item: item(ctx.barrier, key, record)? });
+        Ok(ControlFlow::Continue(()))
+    })?;
+    Ok(entries)
+}
+
+/// The first of these.
+///
+/// # Errors
+/// As [`entries`].
 pub fn next(ctx: &Context<'_>, after: Option<&[u8]>) -> Result<Option<Entry>, Error> {
-    let from = after.map_or_else(|| plain_key(Kind::Due), right_after);
-    let found = ctx.view.cursor().seek(&from)?;
-    let due = found.and_then(|(key, record)| Some((time_in(&key)?, key, record)));
-    let Some((due_ms, key, record)) = due.filter(|(due_ms, ..)| *due_ms <= ctx.now_ms) else {
-        return Ok(None);
-    };
-    let item = item(ctx.barrier, &key, &record)?;
-    Ok(Some(Entry { key, due_ms, item }))
+    Ok(entries(ctx, after, 1)?.pop())
 }
 
 fn time_in(key: &[u8]) -> Option<u64> {
@@ -158,12 +171,32 @@ pub fn answered(ctx: &mut Context<'_>, ask: &Ask, outcome: &Outcome) -> Result<S
 /// # Errors
 /// [`Error::Corrupt`], [`Error::View`].
 pub fn decide(ctx: &mut Context<'_>, entry: &Entry, changed: Option<&Changed>) -> Result<Step, Error> {
+    decide_knowing(ctx, entry, changed, &BTreeSet::new())
+}
+
+/// As [`decide`], when the secrets of the leases in `revoked` are known to be gone ([`lease::bulk`]).
+///
+/// # Errors
+/// As [`decide`].
+pub fn decide_knowing(
+    ctx: &mut Context<'_>,
+    entry: &Entry,
+    changed: Option<&Changed>,
+    revoked: &BTreeSet<String>,
+) -> Result<Step, Error> {
     if ctx.view.stamp(&entry.key)?.is_none() {
         return Ok(Step::Settled);
     }
     match &entry.item {
-        Item::Lease(id) => lease::secret::fall_due(ctx, entry, id, changed),
-        Item::Owner(owner) => lease::secret::end_some_of(ctx, entry, owner).map(Step::Commit),
+        Item::Lease(id) => {
+            let result = if revoked.contains(id) {
+                Some(Ok(()))
+            } else {
+                changed.map(|changed| changed.result.clone())
+            };
+            lease::secret::fall_due(ctx, entry, id, result)
+        }
+        Item::Owner(owner) => lease::secret::end_some_of(ctx, entry, owner, revoked).map(Step::Commit),
         Item::Record { engine, mount_uuid, name } => {
             let engine = engine::named(engine).ok_or_else(stored::unknown)?;
             engine.fall_due(ctx, entry, mount_uuid, name, changed)

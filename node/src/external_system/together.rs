@@ -51,6 +51,8 @@ impl Pool {
             made = &mut made => return made.unwrap_or(false),
             turn = self.together.turn.lock() => turn,
         };
+        // Those that come together go together, also if nothing is under way.
+        tokio::task::yield_now().await;
         loop {
             match made.try_recv() {
                 Ok(made) => return made,

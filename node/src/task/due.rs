@@ -13,6 +13,7 @@ use conclave_proto::txn::Outcome;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
+use super::bulk_revocation::{BulkRevocation, Revoked};
 use crate::cluster::Cluster;
 use crate::cluster::slot::Mark;
 use crate::external_system::Changer;
@@ -34,6 +35,7 @@ pub async fn run(cluster: Arc<Cluster>, changer: Arc<dyn Changer>) {
     // Answers are waited for apart from that, and by a client of its own: a server that hangs holds up no lease and no login.
     let (mut asking, client) = (JoinSet::new(), Arc::new(ExternalClient::default()));
     let mut items = BTreeSet::new();
+    let mut bulk = BulkRevocation::default();
     let mut has_led = false;
     loop {
         tokio::select! {
@@ -56,6 +58,7 @@ pub async fn run(cluster: Arc<Cluster>, changer: Arc<dyn Changer>) {
             if has_led {
                 // The next leader needs the connections, of which a server has only so many.
                 changer.release(true);
+                bulk.forget();
             }
             has_led = false;
             continue;
@@ -63,10 +66,17 @@ pub async fn run(cluster: Arc<Cluster>, changer: Arc<dyn Changer>) {
         has_led = true;
         changer.release(false);
         match next(&cluster, &items, AT_ONCE_MAX - working.len()) {
+            Ok(entries) if entries.is_empty() && working.is_empty() => bulk.forget(),
             Ok(entries) => {
+                bulk.run_before(&entries, &cluster, &changer).await;
                 for entry in entries {
                     items.insert(entry.item.clone());
-                    working.spawn(work_off(Arc::clone(&cluster), Arc::clone(&changer), entry));
+                    working.spawn(work_off(
+                        Arc::clone(&cluster),
+                        Arc::clone(&changer),
+                        entry,
+                        bulk.revoked(),
+                    ));
                 }
             }
             Err(error) => {
@@ -81,19 +91,11 @@ pub async fn run(cluster: Arc<Cluster>, changer: Arc<dyn Changer>) {
 fn next(cluster: &Cluster, items: &BTreeSet<Item>, count: usize) -> Result<Vec<Entry>, Error> {
     let Some(unsealed) = cluster.seal.unsealed() else { return Ok(Vec::new()) };
     cluster.plan(&unsealed, |ctx| {
-        let mut entries = Vec::new();
         if !Mark::load(ctx.view)?.is_whole() {
-            return Ok(entries);
+            return Ok(Vec::new());
         }
-        let mut after = None;
-        while entries.len() < count {
-            let Some(entry) = due::next(ctx, after.as_deref())? else { break };
-            after = Some(entry.key.clone());
-            if !items.contains(&entry.item) {
-                entries.push(entry);
-            }
-        }
-        Ok(entries)
+        let entries = due::entries(ctx, None, count + items.len())?;
+        Ok(entries.into_iter().filter(|entry| !items.contains(&entry.item)).take(count).collect())
     })
 }
 
@@ -103,12 +105,15 @@ async fn work_off(
     cluster: Arc<Cluster>,
     changer: Arc<dyn Changer>,
     entry: Entry,
+    revoked: Revoked,
 ) -> (Item, Option<Box<Ask>>) {
     let mut changed = None;
     loop {
-        // A rotation may need a new RSA key, which takes a while.
-        let is_long = matches!(entry.item, Item::Record { .. });
-        match settle(&cluster, is_long, |ctx| due::decide(ctx, &entry, changed.as_ref())).await {
+        // A rotation may need a new RSA key, and an owner has many leases: that takes a while.
+        let is_long = !matches!(entry.item, Item::Lease(_));
+        match settle(&cluster, is_long, |ctx| due::decide_knowing(ctx, &entry, changed.as_ref(), &revoked))
+            .await
+        {
             Next::Nothing => return (entry.item, None),
             Next::Ask(ask) => return (entry.item, Some(ask)),
             Next::Change(change) => {

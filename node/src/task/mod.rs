@@ -8,6 +8,7 @@ mod alerts;
 mod audit;
 mod background_job;
 mod backup;
+mod bulk_revocation;
 mod certificates;
 mod contact;
 mod disk;

@@ -4,12 +4,13 @@ import json
 import os
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 import hvac
 
 from database_kinds import answers_too_late, takes_bad_input
 from databases import ROOT, PostgreSql
-from wire import CA_CERT, NODES, TOKEN, bao, bao_json, check, conclave, equal, eventually, request
+from wire import CA_CERT, NODES, TOKEN, bao, bao_json, bao_write, check, conclave, equal, eventually, request
 
 CREATE = """CREATE ROLE "{{name}}" LOGIN PASSWORD '{{password}}' VALID UNTIL '{{expiration}}'; GRANT SELECT ON ALL TABLES IN SCHEMA public TO "{{name}}";"""
 
@@ -37,6 +38,7 @@ def main():
     audited()
     tokens(database)
     held_up(database)
+    many_at_once(database)
     # From here on, the cluster itself hashes the passwords that it sets.
     bao(NODES[0], "write", "database/config/main", "password_authentication=scram-sha-256")
     takes_bad_input(database, "database", "main")
@@ -130,6 +132,34 @@ def held_up(database):
     holder.join()
     eventually(lambda: not database.users(), "a user who waited is there")
     database.ask("DROP TABLE busy; DROP ROLE reader_of_busy")
+
+
+def many_at_once(database):
+    """Hundreds of users end with their token, or by their prefix. Those of others stay, and so does the lease of one who cannot be dropped."""
+    address = NODES[0]["api_addr"]
+    bao_write(NODES[0], "database/roles/many", {"db_name": "main", "creation_statements": 'CREATE ROLE "{{name}}" LOGIN', "revocation_statements": 'DROP ROLE IF EXISTS "{{name}}"'})
+    other = creds(NODES[1])
+
+    def make(token):
+        with ThreadPoolExecutor(8) as pool:
+            return list(pool.map(lambda _: request(address, "GET", "/v1/database/creds/many", token=token).json, range(300)))
+
+    def leases():
+        return request(address, "GET", "/v1/sys/leases/lookup/database/creds/many?list=true").json.get("data", {}).get("keys", [])
+
+    make(TOKEN)
+    bao(NODES[1], "lease", "revoke", "-prefix", "database/creds/many")
+    eventually(lambda: not leases(), "leases outlast their prefix")
+    equal(database.users(), {other["data"]["username"]}, "users after a revocation by prefix")
+    token = bao_json(NODES[0], "token", "create")["auth"]["client_token"]
+    owner = make(token)[0]
+    database.ask(f'CREATE SCHEMA owned AUTHORIZATION "{owner["data"]["username"]}"')
+    bao(NODES[2], "token", "revoke", token)
+    eventually(lambda: leases() == [owner["lease_id"].rsplit("/")[-1]], "the lease of a user who is still there is not the only one left")
+    equal(database.users(), {one["data"]["username"] for one in (other, owner)}, "users after their token's end")
+    database.ask("DROP SCHEMA owned")
+    bao(NODES[0], "lease", "revoke", "-sync", other["lease_id"])
+    eventually(lambda: not database.users(), "a user is there who can be dropped now")
 
 
 def outages(database):

@@ -8,6 +8,7 @@
 //! changes.
 
 mod api;
+pub mod bulk;
 pub mod record;
 pub mod revoke;
 pub mod secret;

@@ -10,6 +10,7 @@
 //! Such a lease never expires in storage: the leader first revokes what was made, and then deletes the lease. While the other
 //! system cannot be reached, it tries again, with ever longer pauses.
 
+use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use conclave_faults::{Bug, planted};
@@ -24,10 +25,10 @@ use crate::crypto::{Barrier, Kind};
 use crate::due::{self, Entry, Item, Step};
 use crate::engine::mount::Mount;
 use crate::error::Error;
-use crate::external_change::{Changed, ExternalChange, INTENT_MS};
+use crate::external_change::{ExternalChange, INTENT_MS};
 use crate::failing::{self, Failure, Work};
 use crate::plan::{Context, ReplyLease, Requester};
-use crate::scan::{right_after, scan};
+use crate::scan::scan;
 use crate::stored::{self, Stored};
 use crate::view::View;
 use crate::{base62, engine, quota};
@@ -35,7 +36,7 @@ use crate::{base62, engine, quota};
 /// Characters of the random part of an id.
 const ID_CHARACTERS: usize = 24;
 /// Leases of one owner that are ended at a time.
-const BATCH: usize = 128;
+pub(super) const BATCH: usize = 128;
 /// Longest pause before a revocation is tried again that has failed.
 const PAUSE_MS_MAX: u64 = 10 * 60 * 1_000;
 const MS_PER_S: u64 = 1_000;
@@ -259,7 +260,7 @@ fn delete(ctx: &Context<'_>, txn: &mut Txn, found: &Found) {
 }
 
 /// Until when a lease goes on that has fallen due: its token may have been renewed. `None`: it ends now.
-fn goes_on_until(ctx: &Context<'_>, lease: &SecretLease) -> Result<Option<u64>, Error> {
+pub(super) fn goes_on_until(ctx: &Context<'_>, lease: &SecretLease) -> Result<Option<u64>, Error> {
     if lease.state != State::Active || lease.expires_ms <= ctx.now_ms {
         return Ok(None);
     }
@@ -273,7 +274,7 @@ fn goes_on_until(ctx: &Context<'_>, lease: &SecretLease) -> Result<Option<u64>, 
     }))
 }
 
-/// Decides about a lease that has fallen due.
+/// Decides about a lease that has fallen due. `result`: that of its revocation, if it was tried.
 ///
 /// # Errors
 /// [`Error::Corrupt`], [`Error::View`].
@@ -281,7 +282,7 @@ pub fn fall_due(
     ctx: &mut Context<'_>,
     entry: &Entry,
     id: &str,
-    changed: Option<&Changed>,
+    result: Option<Result<(), String>>,
 ) -> Result<Step, Error> {
     let mut txn = Txn::default();
     let found = find(ctx.view, ctx.barrier, id)?;
@@ -289,8 +290,8 @@ pub fn fall_due(
         txn.delete(entry.key.clone());
         return Ok(Step::Commit(txn));
     };
-    let result = match changed {
-        Some(changed) => changed.result.clone(),
+    let result = match result {
+        Some(result) => result,
         None => {
             if let Some(until_ms) = goes_on_until(ctx, &found.lease)? {
                 change_due(ctx, &mut txn, &mut found, until_ms)?;
@@ -417,9 +418,12 @@ pub fn end_if_revoked(
     id: &str,
 ) -> Result<(), Error> {
     let is_meant = |found: &Found| found.revision < earlier.restored_at && found.lease.state == State::Active;
-    match find(ctx.view, ctx.barrier, id)?.filter(is_meant) {
-        Some(found) if find(earlier.view, ctx.barrier, id)?.is_none() => end(ctx, txn, found),
-        _ => Ok(()),
+    let Some(found) = find(ctx.view, ctx.barrier, id)?.filter(is_meant) else { return Ok(()) };
+    // The record of a lease that has ended outlasts its secret for a moment.
+    let before = Context { view: earlier.view, rng: &mut *ctx.rng, ..*ctx };
+    match find(earlier.view, before.barrier, id)? {
+        Some(known) if goes_on_until(&before, &known.lease)?.is_some() => Ok(()),
+        _ => end(ctx, txn, found),
     }
 }
 
@@ -491,44 +495,57 @@ pub fn end_all_of(ctx: &mut Context<'_>, txn: &mut Txn, owner: &str) -> Result<(
 }
 
 /// Ends the next leases of an owner. Those that are ending stay listed: so it goes on behind them, from a key that stands in
-/// the entry's next version.
+/// the entry's next version. Those in `revoked` have no secret any more, and are deleted.
 ///
 /// # Errors
 /// [`Error::Corrupt`], [`Error::View`].
-pub fn end_some_of(ctx: &mut Context<'_>, entry: &Entry, owner: &str) -> Result<Txn, Error> {
+pub fn end_some_of(
+    ctx: &mut Context<'_>,
+    entry: &Entry,
+    owner: &str,
+    revoked: &BTreeSet<String>,
+) -> Result<Txn, Error> {
     let mut txn = Txn::default();
-    let prefix = ctx.barrier.key(Kind::LeaseOwner, [owner]);
     let progress_key = ctx.barrier.key(Kind::LeaseOwner, [PROGRESS, owner]);
     let progress = stored::load::<String>(ctx.view, ctx.barrier, &progress_key, 0)?;
     let from = progress.as_ref().map(|progress| hex::decode(&progress.value)).transpose();
     let from = from.map_err(|_| stored::unknown())?;
     txn.require(progress_key.clone(), progress.map_or(0, |progress| progress.revision));
-    let mut ids = Vec::new();
-    let mut last = Vec::new();
-    let next = scan(ctx.view, &prefix, from.as_deref(), |key, record| {
-        if ids.len() == BATCH {
-            return Ok(ControlFlow::Break(()));
-        }
-        last = right_after(key);
-        ids.push(ctx.barrier.open(key, &record.sealed)?.path);
-        Ok(ControlFlow::Continue(()))
-    })?;
+    let (ids, next) = some_of(ctx, owner, from.as_deref())?;
     for id in ids {
-        let found = find(ctx.view, ctx.barrier, &id)?;
+        let Some(found) = find(ctx.view, ctx.barrier, &id)? else { continue };
         // A mount that has moved may have issued others since.
-        let is_meant =
-            |found: &Found| found.lease.state != State::Ending && found.lease.issued_ms <= entry.due_ms;
-        if let Some(found) = found.filter(is_meant) {
+        let is_meant = found.lease.state != State::Ending && found.lease.issued_ms <= entry.due_ms;
+        if revoked.contains(&id) {
+            delete(ctx, &mut txn, &found);
+        } else if is_meant {
             end(ctx, &mut txn, found)?;
         }
     }
-    if next.is_some() {
-        stored::put(ctx, &mut txn, &progress_key, owner, &hex::encode(last), 0)?;
+    if let Some(next) = next {
+        stored::put(ctx, &mut txn, &progress_key, owner, &hex::encode(next), 0)?;
     } else {
         txn.delete(progress_key);
         txn.delete(entry.key.clone());
     }
     Ok(txn)
+}
+
+/// The ids of an owner's next leases from the key `from` on, and the key to go on from if there are more.
+pub(super) fn some_of(
+    ctx: &Context<'_>,
+    owner: &str,
+    from: Option<&[u8]>,
+) -> Result<(Vec<String>, Option<Vec<u8>>), Error> {
+    let mut ids = Vec::new();
+    let next = scan(ctx.view, &ctx.barrier.key(Kind::LeaseOwner, [owner]), from, |key, record| {
+        if ids.len() == BATCH {
+            return Ok(ControlFlow::Break(()));
+        }
+        ids.push(ctx.barrier.open(key, &record.sealed)?.path);
+        Ok(ControlFlow::Continue(()))
+    })?;
+    Ok((ids, next))
 }
 
 /// In the place of an owner: how far its leases have been ended.

@@ -91,6 +91,27 @@ fn create(harness: &mut Harness, fake: &mut Fake) -> Answer {
 }
 
 #[test]
+fn only_leases_that_have_ended_are_revoked_in_bulk() {
+    let (mut harness, mut fake) = (harness(), Fake::default());
+    let ended: BTreeSet<_> = (0..200).map(|_| create(&mut harness, &mut fake).lease.id).collect();
+    harness.now_ms += 3_600_001;
+    create(&mut harness, &mut fake);
+    let first = due::next(&harness.context(), None).unwrap().unwrap();
+    let mount = harness.table().resolve("db/creds").unwrap().0.uuid().to_owned();
+    let of_mount = due::Entry { item: due::Item::Owner(mount), ..first.clone() };
+    // The first lease that is due has its own turn.
+    for (entry, count) in [(of_mount, 200), (first, 199)] {
+        let first = lease::bulk::page(&mut harness.context(), &entry, None).unwrap();
+        let last = lease::bulk::page(&mut harness.context(), &entry, first.next.as_deref()).unwrap();
+        assert!(last.next.is_none());
+        let ids: BTreeSet<_> =
+            first.revocations.into_iter().chain(last.revocations).map(|(id, _)| id).collect();
+        assert!(ids.is_subset(&ended));
+        assert_eq!(ids.len(), count);
+    }
+}
+
+#[test]
 fn a_user_is_made_with_a_lease_and_dropped_when_that_ends() {
     let (mut harness, mut fake) = (harness(), Fake::default());
     let answer = create(&mut harness, &mut fake);
@@ -487,6 +508,20 @@ fn a_restore_forgets_no_user_and_no_password() {
     assert_eq!(fake.users.len(), 1, "the one that the backup knows has a lease");
     assert!(!passwords.contains("p/w"), "the cluster logs in with its newest password");
     restored.now_ms += 3_600_001;
+    settle(&mut restored, &mut fake);
+    assert!(fake.users.is_empty());
+}
+
+#[test]
+fn a_restore_brings_back_no_lease_whose_user_is_being_dropped() {
+    let (mut before, mut fake) = (harness(), Fake::default());
+    let id = create(&mut before, &mut fake).lease.id;
+    let mut restored = before.fork();
+    let (mut ctx, mut txn) = (before.context(), Txn::default());
+    let found = lease::secret::find(ctx.view, ctx.barrier, &id).unwrap().unwrap();
+    lease::secret::end(&mut ctx, &mut txn, found).unwrap();
+    assert!(before.view.apply(&txn).is_ok());
+    restored.carry_over(&before);
     settle(&mut restored, &mut fake);
     assert!(fake.users.is_empty());
 }

@@ -1,0 +1,58 @@
+//! Finds the revocations of very many leases that have ended at once, so that their secrets go before their records do.
+//!
+//! A database drops users faster than the cluster deletes leases, and access should end first. Nothing is written here: each
+//! lease is still due, and a leader that does not know of its revocation repeats it.
+
+use super::secret::{self, BATCH, SecretLease, State};
+use crate::due::{self, Entry, Item};
+use crate::error::Error;
+use crate::external_change::ExternalChange;
+use crate::plan::Context;
+
+/// Revocations that can share transactions.
+pub struct Page {
+    /// Each with the id of its lease.
+    pub revocations: Vec<(String, ExternalChange)>,
+    /// Where the next page begins; `None`: this is the last.
+    pub next: Option<Vec<u8>>,
+}
+
+/// A page of the leases of the owner that `entry` names, or else of those that are due behind `entry`.
+///
+/// # Errors
+/// [`Error::Corrupt`], [`Error::View`].
+pub fn page(ctx: &mut Context<'_>, entry: &Entry, from: Option<&[u8]>) -> Result<Page, Error> {
+    let (ids, next) = match &entry.item {
+        Item::Owner(owner) => secret::some_of(ctx, owner, from)?,
+        _ => {
+            let entries = due::entries(ctx, from.or(Some(&entry.key)), BATCH)?;
+            let next = entries.get(BATCH - 1).map(|last| last.key.clone());
+            let id = |entry: Entry| if let Item::Lease(id) = entry.item { Some(id) } else { None };
+            (entries.into_iter().filter_map(id).collect(), next)
+        }
+    };
+    let mut revocations = Vec::new();
+    // So few are gone in a moment anyway.
+    if from.is_none() && next.is_none() {
+        return Ok(Page { revocations, next });
+    }
+    for id in ids {
+        if let Some(found) = secret::find(ctx.view, ctx.barrier, &id)?
+            && has_ended(ctx, &found.lease)?
+            // A failure is noted when the lease has its turn.
+            && let Ok(Some(change)) = secret::revocation(ctx, &found.lease)
+            && change.shares_transactions
+        {
+            revocations.push((id, change));
+        }
+    }
+    Ok(Page { revocations, next })
+}
+
+/// Until a lease is due that is not active, its secret may still be in the making.
+fn has_ended(ctx: &Context<'_>, lease: &SecretLease) -> Result<bool, Error> {
+    match lease.state {
+        State::Active => Ok(secret::goes_on_until(ctx, lease)?.is_none()),
+        State::Intended | State::Ending => Ok(lease.due_ms <= ctx.now_ms),
+    }
+}

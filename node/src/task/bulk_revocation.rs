@@ -1,0 +1,106 @@
+//! Revokes the secrets of very many leases ahead of the work on each ([`bulk`]), and remembers which are gone.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use conclave_core::due::{Entry, Item};
+use conclave_core::external_change::ExternalChange;
+use conclave_core::lease::bulk::{self, Page};
+use futures::future::join_all;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use crate::cluster::Cluster;
+use crate::external_system::Changer;
+use crate::service::apart;
+
+/// How long one pass begins new pages, and how long a page may take. All else that is due waits meanwhile.
+const PASS_MAX: Duration = Duration::from_secs(2);
+const PAGE_MAX: Duration = Duration::from_secs(1);
+/// Pause after a pass in which a revocation failed: a database that hangs must not hold up the others again and again.
+const FAILURE_PAUSE: Duration = Duration::from_secs(30);
+/// With more ids of leases in memory, a pass forgets them. Their revocations are repeated then.
+const REVOKED_MAX: usize = 100_000;
+
+/// The ids of leases whose secrets are gone.
+pub type Revoked = Arc<BTreeSet<String>>;
+
+#[derive(Default)]
+pub struct BulkRevocation {
+    revoked: Revoked,
+    /// The key in the index up to which passes were made.
+    covered: Vec<u8>,
+    paused_until: Option<Instant>,
+}
+
+impl BulkRevocation {
+    pub fn revoked(&self) -> Revoked {
+        Arc::clone(&self.revoked)
+    }
+
+    /// Frees the memory, once nothing is due any more.
+    pub fn forget(&mut self) {
+        *self = Self { paused_until: self.paused_until, ..Self::default() };
+    }
+
+    /// Makes a pass if these entries, which are next, are the beginning of very many leases.
+    pub async fn run_before(&mut self, entries: &[Entry], cluster: &Cluster, changer: &Arc<dyn Changer>) {
+        let is_owner = |entry: &Entry| matches!(entry.item, Item::Owner(_));
+        let is_new = |entry: &&Entry| match &entry.item {
+            Item::Lease(id) => entry.key > self.covered && !self.revoked.contains(id),
+            Item::Owner(_) => entry.key > self.covered,
+            Item::Record { .. } => false,
+        };
+        let began = Instant::now();
+        let first = entries.iter().filter(is_new).min_by_key(|entry| !is_owner(entry));
+        let Some(first) = first.filter(|_| self.paused_until <= Some(began)) else { return };
+        if self.revoked.len() > REVOKED_MAX {
+            self.forget();
+        }
+        self.covered.clone_from(&first.key);
+        let (mut from, mut under_way) = (None, JoinSet::new());
+        // A page is read while the one before it is revoked.
+        while let Some(Page { revocations, next }) = read(cluster, first, from.as_deref()) {
+            if let Some(last) = next.as_ref().filter(|_| !is_owner(first)) {
+                self.covered.clone_from(last);
+            }
+            if revocations.is_empty() || !self.finish(&mut under_way).await {
+                break;
+            }
+            under_way.spawn(revoke(Arc::clone(changer), revocations));
+            from = next;
+            if from.is_none() || began.elapsed() >= PASS_MAX {
+                break;
+            }
+        }
+        self.finish(&mut under_way).await;
+    }
+
+    /// Waits for the page that is under way, and returns whether all of it was revoked.
+    async fn finish(&mut self, under_way: &mut JoinSet<Vec<Option<String>>>) -> bool {
+        let Some(Ok(ids)) = under_way.join_next().await else { return true };
+        let is_whole = ids.iter().all(Option::is_some);
+        Arc::make_mut(&mut self.revoked).extend(ids.into_iter().flatten());
+        if !is_whole {
+            self.paused_until = Some(Instant::now() + FAILURE_PAUSE);
+        }
+        is_whole
+    }
+}
+
+/// `None`: it cannot be read, which the work on each lease reports.
+fn read(cluster: &Cluster, first: &Entry, from: Option<&[u8]>) -> Option<Page> {
+    let unsealed = cluster.seal.unsealed()?;
+    apart(|| cluster.plan(&unsealed, |ctx| bulk::page(ctx, first, from))).ok()
+}
+
+/// For each revocation the id of its lease, unless it has failed.
+async fn revoke(
+    changer: Arc<dyn Changer>,
+    revocations: Vec<(String, ExternalChange)>,
+) -> Vec<Option<String>> {
+    let deadline = Instant::now() + PAGE_MAX;
+    let results = join_all(revocations.iter().map(|(_, change)| changer.change(change, deadline))).await;
+    revocations.into_iter().zip(results).map(|((id, _), result)| result.ok().map(|()| id)).collect()
+}
