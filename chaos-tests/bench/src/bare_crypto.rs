@@ -18,9 +18,7 @@ use ring::rand::{SecureRandom as _, SystemRandom};
 use ring::signature::Ed25519KeyPair;
 use serde::Deserialize;
 use tokio::net::TcpListener;
-
-use crate::cores::Cores;
-use crate::load::{Load, Prepared, Rate, Work};
+use tokio::task::JoinSet;
 
 /// Keys that are ready for use.
 struct Keys {
@@ -38,17 +36,22 @@ struct Body<'b> {
     batch_input: Option<Vec<Body<'b>>>,
 }
 
-pub async fn measure(work: Work, connections: u32, seconds: u64, cores: Cores) -> anyhow::Result<Rate> {
-    let keys = Arc::new(Keys::new()?);
-    let ciphertext = keys.encrypt(&BASE64.encode([b'x'; 64])).context("a text can be encrypted")?;
-    let listener = TcpListener::bind("127.0.0.1:0").await?;
-    let address = format!("http://{}", listener.local_addr()?);
-    let server = tokio::spawn(serve(listener, keys));
-    let scripts = tempfile::tempdir()?;
-    let script = work.script(scripts.path(), &Prepared { ciphertext, ..Prepared::default() })?;
-    let rate = Load { address, token: "none".into(), script, connections, seconds, cores }.run().await;
-    server.abort();
-    rate
+/// Serves until it is dropped.
+pub struct BareCrypto {
+    pub address: String,
+    /// One that it can decrypt.
+    pub ciphertext: String,
+    _server: JoinSet<()>,
+}
+
+impl BareCrypto {
+    pub async fn start() -> anyhow::Result<Self> {
+        let keys = Arc::new(Keys::new()?);
+        let ciphertext = keys.encrypt(&BASE64.encode([b'x'; 64])).context("a text can be encrypted")?;
+        let listener = TcpListener::bind("127.0.0.1:0").await?;
+        let address = format!("http://{}", listener.local_addr()?);
+        Ok(Self { address, ciphertext, _server: JoinSet::from_iter([serve(listener, keys)]) })
+    }
 }
 
 async fn serve(listener: TcpListener, keys: Arc<Keys>) {
@@ -131,6 +134,7 @@ impl Keys {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::load::{Prepared, Work};
 
     #[test]
     fn it_does_what_transit_does() {

@@ -25,7 +25,7 @@ const CONNECTIONS: u64 = 4;
 /// How long all revocations may take.
 const REVOKED_MAX: Duration = Duration::from_secs(600);
 /// Pause between looks at the users that are left.
-const PAUSE: Duration = Duration::from_millis(200);
+const PAUSE: Duration = Duration::from_millis(100);
 /// With passwords that cost the database little, so that the figures are the systems' own.
 const CREATE: &str = r#"SET LOCAL password_encryption = 'md5'; CREATE ROLE "{{name}}" LOGIN PASSWORD '{{password}}' VALID UNTIL '{{expiration}}';"#;
 const REVOKE: &str = r#"DROP OWNED BY "{{name}}"; DROP ROLE "{{name}}";"#;

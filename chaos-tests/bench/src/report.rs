@@ -40,7 +40,7 @@ impl Report {
         let openbao = version(&arguments.bao(), "version")?;
         let preamble = format!(
             "{} · {conclave} · {openbao} · {} · three nodes each on loopback, no TLS · load: wrk, {} \
-             turns of a second a figure, {cores}",
+             turns a figure, {cores}",
             jiff::Timestamp::now().strftime("%F %H:%M UTC"),
             machine(),
             arguments.seconds
@@ -67,18 +67,17 @@ impl Report {
         for (Figure { work, at }, measured) in AUDITED.iter().zip(figures) {
             let without = thousands(measured.rate(2).per_second);
             let share = format!("{:.0} % of {without} without audit", 100.0 * measured.ratio(0, 2));
-            let told = consistency(*work, *at);
+            let told = against(*at);
             let figure = format!("{connections} connections, file audit: {work} {at}{told}, /s");
             self.rate(&figure, measured, &share);
         }
     }
 
     /// Each rate beside that of a server that does nothing else.
-    pub fn transit(&mut self, connections: u32, figures: &[Measured], ceilings: &[Rate]) {
-        for ((Figure { work, at }, measured), ceiling) in TRANSIT.iter().zip(figures).zip(ceilings) {
-            let most = ceiling.per_second;
-            let share = 100.0 * measured.rate(0).per_second / most;
-            let figure = format!("{connections} connections, file audit: {work} {at}, /s");
+    pub fn transit(&mut self, connections: u32, figures: &[Measured]) {
+        for (Figure { work, at }, measured) in TRANSIT.iter().zip(figures) {
+            let (most, share) = (measured.rate(2).per_second, 100.0 * measured.ratio(0, 2));
+            let figure = format!("{connections} connections, file audit: {work} {at}{}, /s", against(*at));
             self.rate(&figure, measured, &format!("{share:.0} % of {}", thousands(most)));
         }
     }
@@ -284,6 +283,11 @@ fn consistency(work: Work, at: At) -> &'static str {
         (Work::Read, At::Follower(_)) => " (Conclave linearizable, OpenBao stale)",
         _ => NONE,
     }
+}
+
+/// A note for figures of a follower that are compared with OpenBao's leader.
+fn against(at: At) -> &'static str {
+    if matches!(at, At::Leader) { NONE } else { " (OpenBao: its leader)" }
 }
 
 fn rate_cell(rate: &Rate) -> String {

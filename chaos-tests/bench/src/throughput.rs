@@ -5,12 +5,13 @@ use serde_json::json;
 use tempfile::TempDir;
 
 use crate::arguments::Arguments;
+use crate::bare_crypto::BareCrypto;
 use crate::cluster::{Audit, Cluster};
 use crate::cores::Cores;
 use crate::database::PostgreSql;
 use crate::load::{KEYS, Load, Prepared, Rate, VALUE_BYTES, Work};
 use crate::report::Report;
-use crate::{bare_crypto, ceiling, say};
+use crate::{ceiling, say};
 
 /// A kind of request, and the node that receives it.
 pub struct Figure {
@@ -73,6 +74,8 @@ pub const DATABASE: [Figure; 4] = [
 /// half as fast a moment later, so no system has all its time at once, and rates are compared turn
 /// by turn.
 const TURN_SECONDS: u64 = 1;
+/// The same for users of a database: the requests that are left at the end of a turn take a good part of a second.
+const DATABASE_TURN_SECONDS: u64 = 3;
 
 /// One figure: the rates of several systems, each measured in turns with the others.
 pub struct Measured {
@@ -101,7 +104,8 @@ impl Measured {
 pub async fn measure(arguments: &Arguments, cores: Cores, report: &mut Report) -> anyhow::Result<()> {
     let conclave = Cluster::conclave(&arguments.conclave, Audit::Off).await?;
     let openbao = Cluster::openbao(&arguments.bao(), Audit::Off).await?;
-    let measured = measure_all(&[&conclave, &openbao], &SECRETS, arguments, cores).await?;
+    let systems = [System::of(&conclave, &SECRETS).await?, System::of(&openbao, &SECRETS).await?];
+    let measured = measure_all(&systems, &SECRETS, arguments, cores).await?;
     // The ceiling answers with the very bytes of this cluster.
     let sample = conclave.api(0).get("secret/data/bench/0").await?;
     conclave.stop();
@@ -122,7 +126,12 @@ pub async fn measure_audited(arguments: &Arguments, cores: Cores, report: &mut R
     let conclave = Cluster::conclave(&arguments.conclave, Audit::File).await?;
     let openbao = Cluster::openbao(&arguments.bao(), Audit::File).await?;
     let without = Cluster::conclave(&arguments.conclave, Audit::Off).await?;
-    let measured = measure_all(&[&conclave, &openbao, &without], &AUDITED, arguments, cores).await?;
+    let systems = [
+        System::of(&conclave, &AUDITED).await?,
+        System::of(&openbao, &AUDITED).await?.always_at_leader(),
+        System::of(&without, &AUDITED).await?,
+    ];
+    let measured = measure_all(&systems, &AUDITED, arguments, cores).await?;
     [conclave, openbao, without].into_iter().for_each(Cluster::stop);
     for (&connections, figures) in arguments.connections.iter().zip(&measured) {
         report.audited(connections, figures);
@@ -134,15 +143,16 @@ pub async fn measure_audited(arguments: &Arguments, cores: Cores, report: &mut R
 pub async fn measure_transit(arguments: &Arguments, cores: Cores, report: &mut Report) -> anyhow::Result<()> {
     let conclave = Cluster::conclave(&arguments.conclave, Audit::File).await?;
     let openbao = Cluster::openbao(&arguments.bao(), Audit::File).await?;
-    let measured = measure_all(&[&conclave, &openbao], &TRANSIT, arguments, cores).await?;
+    let bare = BareCrypto::start().await?;
+    let systems = [
+        System::of(&conclave, &TRANSIT).await?,
+        System::of(&openbao, &TRANSIT).await?.always_at_leader(),
+        System::bare(&bare)?,
+    ];
+    let measured = measure_all(&systems, &TRANSIT, arguments, cores).await?;
     [conclave, openbao].into_iter().for_each(Cluster::stop);
     for (&connections, figures) in arguments.connections.iter().zip(&measured) {
-        let mut ceilings = Vec::new();
-        for Figure { work, .. } in TRANSIT {
-            say(format_args!("ceiling: a bare hyper server: {work}, {connections} connections"));
-            ceilings.push(bare_crypto::measure(work, connections, arguments.seconds, cores).await?);
-        }
-        report.transit(connections, figures, &ceilings);
+        report.transit(connections, figures);
     }
     Ok(())
 }
@@ -158,7 +168,8 @@ pub async fn measure_database(
     let openbao = Cluster::openbao(&arguments.bao(), Audit::File).await?;
     database.configure(&conclave).await?;
     database.configure(&openbao).await?;
-    let measured = measure_all(&[&conclave, &openbao], &DATABASE, arguments, cores).await?;
+    let systems = [System::of(&conclave, &DATABASE).await?, System::of(&openbao, &DATABASE).await?];
+    let measured = measure_all(&systems, &DATABASE, arguments, cores).await?;
     [conclave, openbao].into_iter().for_each(Cluster::stop);
     for (&connections, figures) in arguments.connections.iter().zip(&measured) {
         report.database(connections, figures);
@@ -168,20 +179,11 @@ pub async fn measure_database(
 
 /// The figures with each number of connections.
 async fn measure_all(
-    clusters: &[&Cluster],
+    systems: &[System<'_>],
     figures: &[Figure],
     arguments: &Arguments,
     cores: Cores,
 ) -> anyhow::Result<Vec<Vec<Measured>>> {
-    if figures.iter().any(|figure| figure.work == Work::Read) {
-        for cluster in clusters {
-            fill(cluster).await?;
-        }
-    }
-    let mut systems = Vec::new();
-    for cluster in clusters {
-        systems.push(System::of(cluster, figures).await?);
-    }
     let mut all = Vec::new();
     for &connections in &arguments.connections {
         let mut measured = Vec::new();
@@ -197,15 +199,15 @@ async fn measure_all(
             let measured_now = Measured { rates };
             for (number, system) in systems.iter().enumerate() {
                 let Rate { per_second, .. } = measured_now.rate(number);
-                say(format_args!("{}: {figure}: {per_second:.0} /s", system.cluster.name));
+                say(format_args!("{}: {figure}: {per_second:.0} /s", system.name));
             }
             measured.push(measured_now);
         }
         all.push(measured);
-        for System { cluster, leader, .. } in &systems {
+        for (cluster, leader) in systems.iter().filter_map(|system| system.cluster) {
             let name = cluster.name;
             anyhow::ensure!(
-                cluster.leader().await? == *leader,
+                cluster.leader().await? == leader,
                 "{name}: the leader changed while it was measured"
             );
         }
@@ -224,10 +226,13 @@ fn order(systems: usize, turn: u64) -> Vec<usize> {
     order
 }
 
-/// A cluster with the data that the load asks for.
+/// A cluster or a bare server, with the data that the load asks for.
 struct System<'c> {
-    cluster: &'c Cluster,
-    leader: usize,
+    name: &'static str,
+    /// With the node that leads it.
+    cluster: Option<(&'c Cluster, usize)>,
+    /// The leader's first. If it is the only one, it gets the load for followers too.
+    addresses: Vec<String>,
     /// An application's token, which allows the measured requests only.
     token: String,
     prepared: Prepared,
@@ -237,6 +242,9 @@ struct System<'c> {
 impl<'c> System<'c> {
     async fn of(cluster: &'c Cluster, figures: &[Figure]) -> anyhow::Result<Self> {
         let has = |work| figures.iter().any(|figure| figure.work == work);
+        if has(Work::Read) {
+            fill(cluster).await?;
+        }
         let mut prepared = Prepared::default();
         if has(Work::Login) {
             prepared.app = Some(cluster.app_role().await?);
@@ -245,22 +253,50 @@ impl<'c> System<'c> {
             prepared.ciphertext = cluster.transit().await?;
         }
         let (leader, token) = (cluster.leader().await?, cluster.application_token().await?);
-        Ok(Self { cluster, leader, token, prepared, scripts: tempfile::tempdir()? })
+        let mut addresses: Vec<_> = cluster.nodes.iter().map(|node| node.address.clone()).collect();
+        addresses.swap(0, leader);
+        Ok(Self {
+            name: cluster.name,
+            cluster: Some((cluster, leader)),
+            addresses,
+            token,
+            prepared,
+            scripts: tempfile::tempdir()?,
+        })
+    }
+
+    fn bare(server: &BareCrypto) -> anyhow::Result<Self> {
+        Ok(Self {
+            name: "a bare server",
+            cluster: None,
+            addresses: vec![server.address.clone()],
+            token: "none".to_owned(),
+            prepared: Prepared { ciphertext: server.ciphertext.clone(), ..Prepared::default() },
+            scripts: tempfile::tempdir()?,
+        })
+    }
+
+    /// Each of Conclave's nodes is compared with OpenBao's leader, which forwards nothing.
+    fn always_at_leader(mut self) -> Self {
+        self.addresses.truncate(1);
+        self
     }
 
     /// One turn.
     fn load(&self, figure: &Figure, connections: u32, cores: Cores) -> anyhow::Result<Load> {
-        let mut followers = (0..self.cluster.nodes.len()).filter(|node| *node != self.leader);
-        let node = match figure.at {
-            At::Leader => self.leader,
-            At::Follower(number) => followers.nth(number).context("there are two followers")?,
+        let follower = match figure.at {
+            At::Leader => None,
+            At::Follower(number) => self.addresses.get(1 + number),
         };
         Ok(Load {
-            address: self.cluster.nodes[node].address.clone(),
+            address: follower.unwrap_or(&self.addresses[0]).clone(),
             token: self.token.clone(),
             script: figure.work.script(self.scripts.path(), &self.prepared)?,
             connections,
-            seconds: TURN_SECONDS,
+            seconds: match figure.work {
+                Work::DatabaseUser | Work::HashedDatabaseUser => DATABASE_TURN_SECONDS,
+                _ => TURN_SECONDS,
+            },
             cores,
         })
     }
