@@ -22,11 +22,11 @@ def run(command, env=None):
 
 
 class Cluster:
-    def __init__(self, program, folder):
+    def __init__(self, program, folder, *flags):
         self.program = program
         self.folder = folder
         self.replaced = []
-        run([program, "dev", "--nodes", "3", "--dir", folder, "--base-port", "0", "--detach", "--json"])
+        run([program, "dev", "--nodes", "3", "--dir", folder, "--base-port", "0", "--detach", "--json", *flags])
         with open(os.path.join(folder, "cluster.json"), encoding="utf-8") as file:
             described = json.load(file)
         self.token = described["root_token"]
