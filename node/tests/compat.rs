@@ -203,6 +203,11 @@ fn templates_are_rendered_as_by_the_agent_of_openbao() {
     run_on(&DevCluster::start(), "same_agent.py");
 }
 
+#[test]
+fn the_agent_replaces_passwords_and_certificates_in_time() {
+    run_on(&DevCluster::start(), "expiring.py");
+}
+
 /// It kills all nodes.
 #[test]
 fn any_client_reads_through_the_agent_also_without_any_node() {

@@ -97,6 +97,11 @@ TEMPLATES = [
     '{{ $l := sprig_tuple "c" "b" "c" "" }}{{ sprig_reverse $l }}{{ sprig_uniq $l }}{{ sprig_compact $l }}{{ sprig_without $l "c" }}{{ sprig_has "b" $l }}{{ sprig_sortAlpha $l }}{{ $l | sprig_join "," }}{{ "a,b" | sprig_splitList "," }}',
     '{{ $d := sprig_dict "a" 1 "b" "x" }}{{ $d }}{{ sprig_get $d "a" }}{{ sprig_get $d "z" }}{{ sprig_hasKey $d "z" }}{{ sprig_keys $d | sprig_sortAlpha }}{{ sprig_pick $d "a" }}{{ sprig_omit $d "a" }}{{ sprig_values (sprig_dict "a" 1) }}',
     '{{ $d := sprig_dict "a" 1 "b" "<" }}{{ sprig_toJson $d }}{{ sprig_toRawJson $d }}{{ sprig_toPrettyJson $d }}{{ sprig_merge (sprig_dict "a" 2) $d | toJSON }}{{ (sprig_fromJson "{\\"k\\": [\\"v\\"]}").k }}',
+    '{{ with secret "secret/data/other?version=1" }}{{ .Data.data.a }}{{ end }}{{ with secret "secret/other?version=2" }}{{ .Data.data.a }}{{ end }}',
+    '{{ with secret "auth/token/create" "policies=agent" " ttl = 10m" }}{{ .Auth.Policies }}{{ .Auth.LeaseDuration }}{{ len .Auth.ClientToken }}{{ end }}',
+    '{{ with secret "sys/tools/random" "" }}{{ len .Data.random_bytes }}{{ end }}',
+    '{{ "abc" | md5sum }}{{ containsNotAll (parseJSON "[\\"a\\", \\"b\\"]") (parseJSON "[\\"a\\"]") }}{{ timestamp "2006 Jan MST Z07:00" }}',
+    '{{ sockaddr "GetInterfaceIPs" "\\"^lo$\\"" }}|{{ sockaddr "GetInterfaceIP \\"^lo$\\"" }}',
     '{{ slice "abcdef" 1 3 }}{{ index ("a,b" | split ",") 0 }}',
 ]
 
@@ -145,7 +150,9 @@ def read(name, number):
 def prepare():
     request(NODES[0]["api_addr"], "POST", "/v1/secret/data/shop", {"data": SHOP})
     request(NODES[0]["api_addr"], "POST", "/v1/secret/data/other", {"data": {"a": "b"}})
+    request(NODES[0]["api_addr"], "POST", "/v1/secret/data/other", {"data": {"a": "c"}})
     rules = 'path "secret/*" { capabilities = ["read", "list"] }\npath "sys/events/subscribe/*" { capabilities = ["read"] }'
+    rules += "".join(f'\npath "{path}" {{ capabilities = ["update"] }}' for path in ("auth/token/create", "sys/tools/random"))
     bao(NODES[0], "write", "sys/policies/acl/agent", f"policy={rules}")
     bao(NODES[0], "auth", "enable", "approle")
     bao(NODES[0], "write", "auth/approle/role/agent", "token_policies=agent", "token_ttl=1h")

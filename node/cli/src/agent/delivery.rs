@@ -42,7 +42,7 @@ pub async fn deliver(
         client,
         access,
         reports,
-        secrets: Secrets::new(allowed(client, &first)?, config.render_interval),
+        secrets: Secrets::new(allowed(client, &first)?, config.refresh),
         kubernetes: (!kubernetes.secrets.is_empty()).then(|| Cluster::new(kubernetes)).transpose()?,
     };
     match &config.process {

@@ -192,12 +192,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_command_that_fails_or_hangs_is_told() {
-        let content = Content {
-            name: String::new(),
-            text: String::new(),
-            delimiters: Default::default(),
-            needs_all_keys: true,
-        };
+        let content = Content::new(String::new(), String::new());
         let mut template = Template { content, destination: destination(PathBuf::from("/x")), command: None };
         for (command, expected) in
             [(vec!["true"], None), (vec!["exit 3"], Some("3")), (vec!["sleep", "9"], Some("was ended"))]

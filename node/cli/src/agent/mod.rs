@@ -9,10 +9,13 @@
 //! Its configuration is that of Vault Agent.
 
 mod access;
+mod certificate;
 mod config;
 mod delivery;
+mod fetch;
 mod file;
 mod kubernetes;
+mod lifetime;
 mod login;
 mod proxy;
 mod reports;
@@ -51,6 +54,9 @@ struct Delivery {
     /// End once everything was written
     #[arg(long)]
     exit_after_auth: bool,
+    /// Accepted as by Vault Agent; the log is the same at every level
+    #[arg(long = "log-level", value_name = "LEVEL")]
+    _log_level: Option<String>,
 }
 
 #[derive(Subcommand)]

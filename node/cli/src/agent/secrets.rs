@@ -4,25 +4,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use conclave_client::{Client, Event, Request, Watch};
+use conclave_client::{Client, Event, Watch};
 use gotmpl::Value;
-use serde_json::{Map, Value as Json, json};
 use tokio::time::Instant;
 
+use super::fetch::{Answered, Place, ask};
+use super::lifetime::{Lease, RENEWAL_PART, Refresh};
 use super::reports::Reports;
-use super::template::{Found, Known, Question, of_json, secret};
-use crate::command::kv;
-use crate::command::mount::{Kind, Location, Version};
+use super::template::{Known, Question};
 use crate::failure::Failure;
 
-/// Of its lifetime, when a secret is renewed, or read again if it cannot be.
-const RENEWAL_PART: f64 = 0.66;
-const LEASE_PART: f64 = 0.9;
 /// The first pause after a failure; each further one is twice as long.
 const RETRY_MIN: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(60);
-/// Folders below a mount with versions.
-const FOLDERS: [&str; 6] = ["data/", "metadata/", "subkeys/", "delete/", "destroy/", "undelete/"];
 
 struct Entry {
     /// Looked up again after a failure: it may be elsewhere.
@@ -35,54 +29,20 @@ struct Entry {
     version: Option<(String, u64)>,
 }
 
-/// Where a secret is.
-#[derive(Clone)]
-struct Place {
-    /// The path of requests for it.
-    path: String,
-    /// Its name below the mount.
-    key: String,
-}
-
-/// How long a secret is valid.
-#[derive(Clone)]
-pub struct Lease {
-    id: String,
-    pub lasts: Duration,
-    pub is_renewable: bool,
-}
-
-impl Lease {
-    /// `None`: the answer has none.
-    pub fn of(answer: &Json) -> Option<Self> {
-        let id = answer["lease_id"].as_str().filter(|id| !id.is_empty())?.to_owned();
-        let lasts = Duration::from_secs(answer["lease_duration"].as_u64().filter(|seconds| *seconds > 0)?);
-        Some(Self { id, lasts, is_renewable: answer["renewable"] == true })
-    }
-
-    /// Has the secret last longer, and returns for how long. `None`: it ends soon, whatever is done, and a new one is needed.
-    pub async fn renew(&self, client: &Client) -> Option<Duration> {
-        let body = json!({ "lease_id": self.id, "increment": self.lasts.as_secs() });
-        let answer = client.send(Request::put("sys/leases/renew", body)).await.ok()?;
-        let renewed = Duration::from_secs(answer.body()["lease_duration"].as_u64()?);
-        (self.is_renewable && renewed >= self.lasts / 2).then_some(renewed)
-    }
-}
-
 pub struct Secrets {
     client: Client,
     known: Arc<Known>,
     entries: BTreeMap<Question, Entry>,
     watch: Option<Watch>,
-    interval: Duration,
+    refresh: Refresh,
     /// No node responds, and the answers are those of before.
     is_offline: bool,
 }
 
 impl Secrets {
-    pub fn new(client: Client, interval: Duration) -> Self {
+    pub fn new(client: Client, refresh: Refresh) -> Self {
         let watch = Some(client.watch(""));
-        Self { client, known: Arc::default(), entries: BTreeMap::new(), watch, interval, is_offline: false }
+        Self { client, known: Arc::default(), entries: BTreeMap::new(), watch, refresh, is_offline: false }
     }
 
     /// Goes on with another token. What has a lease ends with the old one.
@@ -90,7 +50,11 @@ impl Secrets {
         self.watch = Some(client.watch(""));
         self.client = client;
         let now = Instant::now();
-        self.entries.values_mut().for_each(|entry| (entry.due, entry.lease) = (now, None));
+        for (question, entry) in &mut self.entries {
+            if !matches!(question, Question::Certificate { .. }) || entry.failures > 0 {
+                (entry.due, entry.lease) = (now, None);
+            }
+        }
     }
 
     pub fn known(&self) -> &Arc<Known> {
@@ -119,7 +83,8 @@ impl Secrets {
                 .filter(|entry| entry.failures == 0)
                 .and_then(|entry| entry.place.clone())
         };
-        let asked = questions.iter().map(|question| ask(&self.client, question, place(question)));
+        let asked =
+            questions.iter().map(|question| ask(&self.client, question, place(question), self.refresh));
         let answers = futures::future::join_all(asked).await;
         self.tell(answers.iter().flatten().any(|answer| answer.is_old));
         let mut failure = None;
@@ -132,12 +97,8 @@ impl Secrets {
                 version: None,
             });
             match answer {
-                Ok(Answered { place, value, lease, version, .. }) => {
-                    let lasts = lease.as_ref().map_or(self.interval, |lease| {
-                        lease.lasts.mul_f64(if lease.is_renewable { RENEWAL_PART } else { LEASE_PART })
-                    });
-                    let (place, due) = (Some(place), Instant::now() + lasts);
-                    *entry = Entry { place, due, lease, failures: 0, version };
+                Ok(Answered { place, value, lasts, lease, version, .. }) => {
+                    *entry = Entry { place, due: Instant::now() + lasts, lease, failures: 0, version };
                     Arc::make_mut(&mut self.known).insert(question.clone(), Some(value));
                 }
                 Err(error) => {
@@ -177,7 +138,7 @@ impl Secrets {
 
     /// All fields of a secret, as texts. It is read if it is not known yet.
     pub async fn fields(&mut self, path: &str) -> Result<BTreeMap<String, String>, Failure> {
-        let question = Question::Read { path: path.to_owned(), fields: BTreeMap::new() };
+        let question = Question::Read { path: path.to_owned() };
         if !self.known.contains_key(&question) {
             self.read(&BTreeSet::from([question.clone()])).await?;
         }
@@ -229,12 +190,13 @@ impl Secrets {
                     let is_at = |place: &Place| is_about(&changed.path, &place.path);
                     self.those(|entry| entry.place.as_ref().is_some_and(is_at))
                 }
-                Ok(_) => self.those(|_| true),
+                // Changes may have been missed. What was made for this agent is still good.
+                Ok(_) => self.entries.keys().filter(|question| question.only_reads()).cloned().collect(),
                 // Its policies do not allow it: changes are noticed when secrets are read again.
                 Err(error) if error.status().is_some() => {
                     eprintln!(
                         "Changes are noticed every {} s only: policies do not allow \"read\" at sys/events/subscribe/*",
-                        self.interval.as_secs()
+                        self.refresh.interval.as_secs()
                     );
                     self.watch = None;
                     continue;
@@ -257,87 +219,6 @@ impl Secrets {
 pub fn is_about(changed: &str, asked: &str) -> bool {
     changed == asked
         || (asked.ends_with('/') && changed.replacen("/data/", "/metadata/", 1).starts_with(asked))
-}
-
-struct Answered {
-    place: Place,
-    value: Found,
-    /// It was kept from before.
-    is_old: bool,
-    version: Option<(String, u64)>,
-    lease: Option<Lease>,
-}
-
-async fn ask(client: &Client, question: &Question, place: Option<Place>) -> Result<Answered, Failure> {
-    let none = |path: &str| Failure::refused(format!("no secret exists at {path}"));
-    let (named, kind) = match question {
-        Question::List { path } => (path, Kind::Metadata),
-        Question::Read { path, .. } => (path, Kind::Data),
-    };
-    let place = match place {
-        Some(place) => place,
-        None => find(client, named, kind).await,
-    };
-    match question {
-        Question::List { .. } => {
-            let answer = client.send(Request::list(&place.path)).await;
-            let answer = answer.map_err(|error| Failure::at(&place.path, error))?;
-            let mut numbers = Vec::new();
-            let names = Found { value: of_json(&answer.data()["keys"], &mut numbers), numbers };
-            Ok(Answered {
-                place: Place { path: format!("{}/", place.path.trim_end_matches('/')), ..place },
-                value: names,
-                is_old: answer.offline_for().is_some(),
-                version: None,
-                lease: None,
-            })
-        }
-        Question::Read { fields, .. } => {
-            let Place { path, key } = &place;
-            let request = if fields.is_empty() {
-                Request::get(path)
-            } else {
-                let fields = fields.iter().map(|(name, value)| (name.clone(), value.as_str().into()));
-                Request::put(path, Json::Object(fields.collect::<Map<_, _>>()))
-            };
-            let mut answer = client.send(request).await.map_err(|error| Failure::at(path, error))?;
-            if answer.data().is_null() {
-                return Err(none(path));
-            }
-            let at = if answer.data()["metadata"].is_object() { "/data/data" } else { "/data" };
-            kv::decrypt(client, key, &mut answer, at).await?;
-            let body = answer.body();
-            let version = body["data"]["metadata"]["version"].as_u64();
-            // Next to `data`, a mount has the path that reports go to.
-            let reports =
-                path.strip_suffix(&format!("data/{key}")).map(|mount| format!("{mount}consumers/{key}"));
-            Ok(Answered {
-                value: secret(body),
-                lease: Lease::of(body),
-                is_old: answer.offline_for().is_some(),
-                version: reports.zip(version),
-                place,
-            })
-        }
-    }
-}
-
-/// Where a secret is that a template names. The folder that a mount with versions has before it may have been left out.
-async fn find(client: &Client, path: &str, kind: Kind) -> Place {
-    let path = path.trim_matches('/').to_owned();
-    let Ok(location) = Location::find(client, None, &path).await else {
-        return Place { path, key: String::new() };
-    };
-    let key = location.key();
-    let named =
-        FOLDERS.iter().find_map(|folder| format!("{key}/").starts_with(folder).then_some(folder.len()));
-    match named.filter(|_| location.version() == Version::Two) {
-        Some(folder) => Place { path, key: key.get(folder..).unwrap_or_default().to_owned() },
-        None if location.version() == Version::Two => {
-            Place { path: location.path(kind), key: key.to_owned() }
-        }
-        None => Place { path, key: key.to_owned() },
-    }
 }
 
 #[cfg(test)]

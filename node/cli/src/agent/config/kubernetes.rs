@@ -2,8 +2,8 @@
 
 use std::path::PathBuf;
 
+use super::Content;
 use super::section::Section;
-use super::{Content, usual};
 use crate::failure::Failure;
 
 const KIND: &str = "Opaque";
@@ -41,7 +41,7 @@ pub fn read(root: &mut Section) -> Result<Kubernetes, Failure> {
         let data = section.section("data")?.map(Section::rest).transpose()?.unwrap_or_default();
         let data = data.into_iter().filter_map(|(key, text)| {
             let text = text.as_str()?.to_owned();
-            Some((key.clone(), usual(format!("{name}, {key}"), text)))
+            Some((key.clone(), Content::new(format!("{name}, {key}"), text)))
         });
         let secret = KubernetesSecret {
             namespace: section.text("namespace")?,

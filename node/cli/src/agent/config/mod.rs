@@ -13,13 +13,12 @@ use serde_json::{Map, Value};
 pub use self::kubernetes::{Kubernetes, KubernetesSecret};
 pub use self::proxy::{Aws, Cache, Listener, OwnToken, Proxy, Socket};
 use self::section::Section;
+use super::lifetime::Refresh;
 use crate::failure::Failure;
 
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
 const BACKOFF_MIN: Duration = Duration::from_secs(1);
 const BACKOFF_MAX: Duration = Duration::from_secs(5 * 60);
-/// How often secrets without a lease are read again, if no event tells of a change.
-const RENDER_INTERVAL: Duration = Duration::from_secs(5 * 60);
 const TOKEN_MODE: u32 = 0o640;
 
 pub struct Config {
@@ -29,7 +28,7 @@ pub struct Config {
     pub method: Option<Method>,
     pub sinks: Vec<Sink>,
     pub templates: Vec<Template>,
-    pub render_interval: Duration,
+    pub refresh: Refresh,
     pub exit_on_failure: bool,
     pub process: Option<Process>,
     pub proxy: Proxy,
@@ -101,6 +100,20 @@ pub struct Content {
     pub text: String,
     pub delimiters: (String, String),
     pub needs_all_keys: bool,
+    /// The file that gets the output, if one does.
+    pub file: Option<PathBuf>,
+    /// The only folder whose files it may read.
+    pub sandbox: Option<PathBuf>,
+    /// Functions that it must not call. A name may end in `*`.
+    pub denied: Vec<String>,
+}
+
+impl Content {
+    /// A template with the usual settings.
+    pub fn new(name: String, text: String) -> Self {
+        let delimiters = ("{{".to_owned(), "}}".to_owned());
+        Self { name, text, delimiters, needs_all_keys: true, file: None, sandbox: None, denied: Vec::new() }
+    }
 }
 
 /// A process that gets secrets as environment variables.
@@ -134,12 +147,19 @@ impl Config {
         {
             root.texts(ignored)?;
         }
+        if let Some(mut telemetry) = root.section("telemetry")? {
+            // Metrics are always there for Prometheus. Keys that name another receiver are refused.
+            telemetry.duration("prometheus_retention_time")?;
+            telemetry.truth("disable_hostname")?;
+            telemetry.end()?;
+        }
         let connection = root.section("vault")?.map(connection).transpose()?.unwrap_or_default();
         let (method, sinks) = root.section("auto_auth")?.map(auto_auth).transpose()?.unwrap_or_default();
-        let (mut exit_on_failure, mut render_interval) = (false, RENDER_INTERVAL);
+        let (mut exit_on_failure, mut refresh) = (false, Refresh::default());
         if let Some(mut section) = root.section("template_config")? {
             exit_on_failure = section.truth("exit_on_retry_failure")?.unwrap_or(false);
-            render_interval = section.duration("static_secret_render_interval")?.unwrap_or(render_interval);
+            refresh.interval = section.duration("static_secret_render_interval")?.unwrap_or(refresh.interval);
+            refresh.threshold = section.fraction("lease_renewal_threshold")?.unwrap_or(refresh.threshold);
             section.number::<i64>("max_connections_per_host")?;
             section.end()?;
         }
@@ -177,7 +197,7 @@ impl Config {
             method,
             sinks,
             templates,
-            render_interval,
+            refresh,
             exit_on_failure,
             process,
             proxy,
@@ -325,17 +345,15 @@ fn content(section: &mut Section, name: &str) -> Result<Content, Failure> {
             delimiter(section.text("right_delimiter")?, "}}"),
         ),
         needs_all_keys: section.truth("error_on_missing_key")?.unwrap_or(true),
+        file: None,
+        sandbox: section.path("sandbox_path")?,
+        denied: section.texts("function_denylist")?.unwrap_or_default(),
     })
-}
-
-/// A template with the usual settings.
-fn usual(name: String, text: String) -> Content {
-    Content { name, text, delimiters: ("{{".to_owned(), "}}".to_owned()), needs_all_keys: true }
 }
 
 fn template(mut section: Section) -> Result<Template, Failure> {
     let path: PathBuf = section.needed("destination")?.into();
-    let content = content(&mut section, &path.display().to_string())?;
+    let content = Content { file: Some(path.clone()), ..content(&mut section, &path.display().to_string())? };
     let mut command = section.texts("command")?.map(|command| (command, COMMAND_TIMEOUT));
     let timeout = section.duration("command_timeout")?;
     if let Some(mut exec) = section.section("exec")? {
@@ -392,6 +410,8 @@ mod tests {
 
     const WHOLE: &str = r#"
         pid_file = "/run/agent.pid"
+        telemetry { disable_hostname = true }
+        template_config { lease_renewal_threshold = 0.5 }
         vault {
           address = "https://n1:8200"
           retry { num_retries = 5 }
@@ -453,6 +473,8 @@ EOT
             ("vault { adress = \"x\" }", "vault.adress"),
             ("auto_auth { method \"approle\" { conf = {} } }", "auto_auth.method.conf"),
             ("template { contents = \"a\" }", "template.destination"),
+            ("template_config { lease_renewal_threshold = 90 }", "lease_renewal_threshold"),
+            ("telemetry { statsd_address = \"x\" }", "telemetry.statsd_address"),
             ("exit_after_auth = \"maybe\"", "exit_after_auth"),
         ] {
             let said = read(text).err().unwrap();

@@ -83,6 +83,13 @@ impl Section {
         text.parse().map(Some).map_err(|_| self.refuse(field, "a whole number"))
     }
 
+    /// A number above 0 and below 1.
+    pub fn fraction(&mut self, field: &str) -> Result<Option<f64>, Failure> {
+        let Some(text) = self.text(field)? else { return Ok(None) };
+        let parsed = text.parse().ok().filter(|number| *number > 0.0 && *number < 1.0);
+        parsed.map(Some).ok_or_else(|| self.refuse(field, "between 0 and 1, such as 0.9"))
+    }
+
     /// A list of texts, or a single one.
     pub fn texts(&mut self, field: &str) -> Result<Option<Vec<String>>, Failure> {
         let Some(Value::Array(items)) = self.fields.get(field) else {

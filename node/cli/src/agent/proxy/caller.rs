@@ -18,7 +18,8 @@ use tokio::time::Instant;
 
 use super::question::Question;
 use crate::agent::config::Cache;
-use crate::agent::secrets::{Lease, is_about};
+use crate::agent::lifetime::Lease;
+use crate::agent::secrets::is_about;
 
 /// Larger answers are passed on and not kept.
 pub const ANSWER_BYTES_MAX: usize = 1024 * 1024;

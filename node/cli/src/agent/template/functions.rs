@@ -1,16 +1,17 @@
 //! The functions of Vault Agent's templates: here those that read secrets, or write them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 use std::sync::Arc;
 
 use gotmpl::{FuncMap, TemplateError, Value};
 use parking_lot::Mutex;
-use serde_json::Value as Json;
+use serde_json::{Value as Json, json};
 
-use super::super::config::Destination;
-use super::plain::{PLAIN, one, text, texts, wrong};
+use super::super::config::{Content, Destination};
+use super::plain::{Outcome, PLAIN, one, text, texts, wrong};
 use super::sprig::{SAME, SPRIG};
-use super::value::{Found, Numbers, Plain, of_json};
+use super::value::{Found, Numbers, Plain};
 use super::yaml;
 use super::{Known, Question, Written};
 
@@ -19,23 +20,38 @@ type Form = fn(&Json) -> Result<String, TemplateError>;
 
 /// A secret as templates see it.
 pub fn secret(body: &Json) -> Found {
-    let mut numbers = Vec::new();
-    let fields = [
-        ("RequestID", "request_id"),
-        ("LeaseID", "lease_id"),
-        ("LeaseDuration", "lease_duration"),
-        ("Renewable", "renewable"),
-        ("Data", "data"),
-        ("Warnings", "warnings"),
-        ("Auth", "auth"),
-        ("WrapInfo", "wrap_info"),
-    ];
-    let fields = fields.map(|(name, field)| (Arc::from(name), of_json(&body[field], &mut numbers)));
-    Found { value: Value::Map(Arc::new(fields.into_iter().collect())), numbers }
+    let auth = Some(&body["auth"]).filter(|auth| auth.is_object()).map(|auth| {
+        json!({
+            "ClientToken": auth["client_token"], "Accessor": auth["accessor"], "Policies": auth["policies"],
+            "Metadata": auth["metadata"], "LeaseDuration": auth["lease_duration"], "Renewable": auth["renewable"],
+        })
+    });
+    Found::of(&json!({
+        "RequestID": body["request_id"], "LeaseID": body["lease_id"], "LeaseDuration": body["lease_duration"],
+        "Renewable": body["renewable"], "Data": body["data"], "Warnings": body["warnings"], "Auth": auth,
+        "WrapInfo": body["wrap_info"],
+    }))
+}
+
+/// The error message for a function that is not there.
+pub fn why_missing(name: &str) -> String {
+    const OF_CONSUL: &str = "byKey byMeta byPort byTag caLeaf caRoots connect datacenters explode exportedServices \
+        importedServices key keyExists keyOrDefault ls node nodes partitions peerings safeLs safeTree service services tree";
+    let why = match name {
+        "plugin" => "templates run no programs: use the template's command",
+        "scratch" => "use variables, such as {{ $a = 1 }}",
+        "executeTemplate" => "use {{ template \"NAME\" . }}",
+        _ if name.starts_with("nomad") || OF_CONSUL.split(' ').any(|known| known == name) => {
+            "it is for data of Consul or Nomad, which this agent does not read"
+        }
+        _ => "check its spelling",
+    };
+    format!("there is no function {name}: {why}")
 }
 
 /// All functions. `missing` gets the questions whose answers are not known, and `written` what is to be written to further files.
 pub fn all(
+    content: &Content,
     known: &Arc<Known>,
     missing: &Arc<Mutex<BTreeSet<Question>>>,
     written: &Arc<Mutex<Vec<Written>>>,
@@ -81,27 +97,60 @@ pub fn all(
             Ok(list(Question::List { path }))
         }),
     );
+    let (issue, file) = (ask.clone(), content.file.clone());
+    functions.insert(
+        "pkiCert".into(),
+        Arc::new(move |given| {
+            let (path, fields) = path_and_fields(given)?;
+            Ok(issue(Question::Certificate { path, fields, file: file.clone() }))
+        }),
+    );
     functions.insert(
         "secret".into(),
         Arc::new(move |given| {
-            let (path, fields) = given.split_first().ok_or_else(|| wrong("secret needs a path"))?;
-            let pair = |field: &Value| {
-                let field = field.to_string();
-                let (name, value) =
-                    field.split_once('=').ok_or_else(|| wrong("a field must be name=value"))?;
-                Ok::<_, TemplateError>((name.to_owned(), value.to_owned()))
-            };
-            let fields = fields.iter().map(pair).collect::<Result<_, _>>()?;
-            Ok(ask(Question::Read { path: path.to_string(), fields }))
+            let (path, fields) = path_and_fields(given)?;
+            Ok(ask(if given.len() == 1 { Question::Read { path } } else { Question::Write { path, fields } }))
         }),
     );
+    let sandbox = content.sandbox.clone();
+    functions.insert("file".into(), Arc::new(move |given| read_file(given, sandbox.as_deref())));
     let others = PLAIN.into_iter().chain(SPRIG);
     functions.extend(others.map(|(name, function)| (name.into(), Arc::new(function) as gotmpl::ValueFunc)));
     for (name, own) in SAME {
         let function = Arc::clone(&functions[own]);
         functions.insert(name.into(), function);
     }
+    for (name, function) in &mut functions {
+        let denies = |denied: &String| {
+            denied.strip_suffix('*').map_or(denied == name, |begin| name.starts_with(begin))
+        };
+        if content.denied.iter().any(denies) {
+            *function = Arc::new(|_| Err(wrong("it calls a function of its function_denylist")));
+        }
+    }
     functions
+}
+
+/// `PATH NAME=VALUE...`. An empty field is skipped: `secret PATH ""` writes without fields.
+fn path_and_fields(given: &[Value]) -> Result<(String, BTreeMap<String, String>), TemplateError> {
+    let mut texts = given.iter().map(ToString::to_string);
+    let path = texts.next().ok_or_else(|| wrong("a path is needed"))?;
+    let pair = |field: String| {
+        let (name, value) = field.split_once('=').ok_or_else(|| wrong("a field must be name=value"))?;
+        Ok::<_, TemplateError>((name.trim().to_owned(), value.trim().to_owned()))
+    };
+    let fields = texts.filter(|field| !field.is_empty()).map(pair).collect::<Result<_, _>>()?;
+    Ok((path.trim().to_owned(), fields))
+}
+
+fn read_file(given: &[Value], sandbox: Option<&Path>) -> Outcome {
+    let unreadable = |_| wrong("a file cannot be read");
+    let [path] = texts(given)?;
+    let path = std::fs::canonicalize(path).map_err(unreadable)?;
+    if sandbox.is_some_and(|sandbox| !sandbox.canonicalize().is_ok_and(|sandbox| path.starts_with(sandbox))) {
+        return Err(wrong("a file is outside of sandbox_path"));
+    }
+    std::fs::read_to_string(path).map(text).map_err(unreadable)
 }
 
 /// JSON as Go writes it, which can stand in HTML.

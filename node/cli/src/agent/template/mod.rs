@@ -5,11 +5,14 @@
 
 mod functions;
 mod plain;
+mod sockaddr;
 mod sprig;
+mod timestamp;
 mod value;
 mod yaml;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use gotmpl::{MissingKey, TemplateError, Value};
@@ -18,7 +21,7 @@ use parking_lot::Mutex;
 use super::config::{Content, Destination};
 
 pub use self::functions::secret;
-pub use self::value::{Found, of_json};
+pub use self::value::Found;
 
 /// Largest output of a template, in bytes.
 const OUTPUT_BYTES_MAX: usize = 16 * 1024 * 1024;
@@ -28,14 +31,30 @@ const TURNS_MAX: u64 = 1_000_000;
 /// What a template asks the cluster for.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Question {
-    /// The fields are those of a request that makes something, such as a certificate.
+    /// The path may have a query, such as `?version=2`.
     Read {
         path: String,
-        fields: BTreeMap<String, String>,
     },
     List {
         path: String,
     },
+    /// A request that makes something, such as a token.
+    Write {
+        path: String,
+        fields: BTreeMap<String, String>,
+    },
+    /// `file` may have the certificate from before.
+    Certificate {
+        path: String,
+        fields: BTreeMap<String, String>,
+        file: Option<PathBuf>,
+    },
+}
+
+impl Question {
+    pub fn only_reads(&self) -> bool {
+        matches!(self, Self::Read { .. } | Self::List { .. })
+    }
 }
 
 /// The secrets that are known; `None`: there is no such secret.
@@ -91,7 +110,7 @@ pub fn render(content: &Content, known: &Arc<Known>) -> Rendered {
         .delims(left, right)
         .max_range_iters(TURNS_MAX)
         .missing_key(if content.needs_all_keys { MissingKey::Error } else { MissingKey::ZeroValue })
-        .funcs(functions::all(known, &missing, &written));
+        .funcs(functions::all(content, known, &missing, &written));
     let mut output = Output(Vec::new());
     let done = template.parse(&content.text).and_then(|template| template.execute(&mut output, &Value::Nil));
     let missing = std::mem::take(&mut *missing.lock());
@@ -116,6 +135,7 @@ fn told(error: &TemplateError) -> String {
             let own = text.split_once(OWN_MESSAGE).map(|(_, own)| own);
             own.unwrap_or("a function was given something that it cannot take").to_owned()
         }
+        TemplateError::UndefinedFunction(name) => functions::why_missing(name),
         other => other.to_string(),
     }
 }
@@ -127,16 +147,11 @@ mod tests {
     use super::*;
 
     fn content(text: &str) -> Content {
-        Content {
-            name: "t".to_owned(),
-            text: text.to_owned(),
-            delimiters: ("{{".to_owned(), "}}".to_owned()),
-            needs_all_keys: true,
-        }
+        Content::new("t".to_owned(), text.to_owned())
     }
 
     fn read(path: &str) -> Question {
-        Question::Read { path: path.to_owned(), fields: BTreeMap::new() }
+        Question::Read { path: path.to_owned() }
     }
 
     fn text_of(text: &str, known: &Arc<Known>) -> String {
@@ -218,6 +233,32 @@ mod tests {
     }
 
     #[test]
+    fn a_template_stays_in_its_sandbox_and_calls_nothing_that_is_denied() {
+        let folder = tempfile::tempdir().unwrap();
+        let sandbox = folder.path().join("in");
+        std::fs::create_dir(&sandbox).unwrap();
+        for name in ["in/a", "inner"] {
+            std::fs::write(folder.path().join(name), "a").unwrap();
+        }
+        std::os::unix::fs::symlink("../inner", sandbox.join("link")).unwrap();
+        for (name, is_read) in [("in/a", true), ("inner", false), ("in/../inner", false), ("in/link", false)]
+        {
+            let text = format!("{{{{ file \"{}\" }}}}", folder.path().join(name).display());
+            assert!(check(&content(&text)).is_ok());
+            assert_eq!(
+                check(&Content { sandbox: Some(sandbox.clone()), ..content(&text) }).is_ok(),
+                is_read,
+                "{name}"
+            );
+        }
+        for (function, is_called) in [("env", false), ("sprig_upper", false), ("toUpper", true)] {
+            let denied = vec!["env".to_owned(), "sprig_*".to_owned()];
+            let template = Content { denied, ..content(&format!("{{{{ {function} \"a\" }}}}")) };
+            assert_eq!(check(&template).is_ok(), is_called, "{function}");
+        }
+    }
+
+    #[test]
     fn what_is_missing_or_wrong_is_said_without_a_value() {
         let known = known();
         let said = text_of(r#"{{ with secret "secret/data/a" }}{{ .Data.data.pasword }}{{ end }}"#, &known);
@@ -227,7 +268,8 @@ mod tests {
             &known,
         );
         assert!(said.starts_with("failed:") && !said.contains("it's"), "{said}");
-        assert!(text_of("{{ service \"web\" }}", &known).contains("service"));
+        assert!(text_of("{{ service \"web\" }}", &known).contains("Consul"));
+        assert!(text_of("{{ plugin \"x\" }}", &known).contains("run no programs"));
         assert!(text_of("{{ range loop 100000000 }}x{{ end }}", &known).starts_with("failed:"));
     }
 }

@@ -5,12 +5,14 @@ use std::sync::Arc;
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE};
 use gotmpl::{TemplateError, Value};
-use jiff::Timestamp;
+use md5::{Digest as _, Md5};
 use regex::Regex;
 use ring::{digest, hmac};
 use serde_json::Value as Json;
 
 use super::OWN_MESSAGE;
+use super::sockaddr::sockaddr;
+use super::timestamp::timestamp;
 use super::value::{Numbers, of_parsed};
 
 pub type Outcome = Result<Value, TemplateError>;
@@ -19,7 +21,7 @@ pub type Function = fn(&[Value]) -> Outcome;
 /// Numbers that `loop` gives at most.
 const LOOP_MAX: i64 = 1_000_000;
 
-pub const PLAIN: [(&str, Function); 47] = [
+pub const PLAIN: [(&str, Function); 49] = [
     ("env", |given| {
         let [name] = texts(given)?;
         Ok(text(std::env::var(name).unwrap_or_default()))
@@ -32,10 +34,7 @@ pub const PLAIN: [(&str, Function); 47] = [
         let [name, default] = texts(given)?;
         Ok(text(std::env::var(name).unwrap_or(default)))
     }),
-    ("file", |given| {
-        let [path] = texts(given)?;
-        std::fs::read_to_string(path).map(text).map_err(|_| wrong("a file cannot be read"))
-    }),
+    ("sockaddr", sockaddr),
     ("base64Encode", |given| texts(given).map(|[value]| text(STANDARD.encode(value)))),
     ("base64URLEncode", |given| texts(given).map(|[value]| text(URL_SAFE.encode(value)))),
     ("base64Decode", |given| texts(given).and_then(|[value]| decoded(STANDARD.decode(value.trim())))),
@@ -85,11 +84,8 @@ pub const PLAIN: [(&str, Function); 47] = [
         let key = hmac::Key::new(hmac::HMAC_SHA256, key.as_bytes());
         Ok(text(hex::encode(hmac::sign(&key, value.as_bytes()))))
     }),
-    ("timestamp", |given| match given {
-        [] => Ok(text(Timestamp::now().strftime("%Y-%m-%dT%H:%M:%SZ").to_string())),
-        [Value::String(form)] if &**form == "unix" => Ok(text(Timestamp::now().as_second().to_string())),
-        _ => Err(wrong("timestamp takes nothing, or \"unix\"")),
-    }),
+    ("md5sum", |given| texts(given).map(|[value]| text(hex::encode(Md5::digest(value))))),
+    ("timestamp", timestamp),
     ("parseYAML", |given| {
         let [value] = texts(given)?;
         if value.is_empty() {
@@ -162,6 +158,7 @@ pub const PLAIN: [(&str, Function); 47] = [
     ("containsAll", |given| quantified(given, |found, all| found == all)),
     ("containsAny", |given| quantified(given, |found, _| found > 0)),
     ("containsNone", |given| quantified(given, |found, _| found == 0)),
+    ("containsNotAll", |given| quantified(given, |found, all| found < all)),
     ("loop", |given| {
         let numbers = given.iter().map(whole).collect::<Result<Vec<_>, _>>()?;
         let (from, to) = match numbers[..] {

@@ -1,6 +1,6 @@
 //! The functions of the Sprig library that Vault Agent's templates have as `sprig_NAME`. Arguments come in Sprig's order.
 //!
-//! Left out are those that change a map in place, whose results differ each time, and that read the environment.
+//! Vault Agent leaves out those whose results differ each time, and that read the environment. Maps cannot be changed in place here.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -22,6 +22,11 @@ impl Default for Found {
 }
 
 impl Found {
+    pub fn of(json: &Json) -> Self {
+        let mut numbers = Vec::new();
+        Self { value: of_json(json, &mut numbers), numbers }
+    }
+
     /// A value in it as a text: that itself, or JSON.
     pub fn text(&self, value: &Value) -> String {
         match value {
@@ -63,7 +68,7 @@ impl Numbers {
 }
 
 /// `numbers` gets the texts that are numbers.
-pub fn of_json(json: &Json, numbers: &mut Vec<Arc<str>>) -> Value {
+fn of_json(json: &Json, numbers: &mut Vec<Arc<str>>) -> Value {
     convert(json, &mut |number| {
         let text: Arc<str> = number.to_string().into();
         numbers.push(Arc::clone(&text));

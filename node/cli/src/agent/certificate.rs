@@ -1,0 +1,90 @@
+//! The certificates of `pkiCert`: issued by a server, or found in the file that the template wrote before the agent restarted.
+
+use std::path::Path;
+use std::time::Duration;
+
+use jiff::Timestamp;
+use serde_json::{Value as Json, json};
+use x509_parser::pem::parse_x509_pem;
+
+const BEGIN: &str = "-----BEGIN ";
+const END: &str = "-----END ";
+const DASHES: &str = "-----";
+
+/// A certificate with its key and its authorities, each in PEM.
+#[derive(Default)]
+pub struct Certificate {
+    leaf: String,
+    key: String,
+    authorities: Vec<String>,
+    common_name: String,
+    /// Unix seconds.
+    not_before: i64,
+    not_after: i64,
+}
+
+impl Certificate {
+    /// The certificate in the data of an answer, if it has one in PEM.
+    pub fn issued(data: &Json) -> Option<Self> {
+        let parts = ["certificate", "private_key", "issuing_ca"].map(|name| &data[name]);
+        let chain = data["ca_chain"].as_array().into_iter().flatten();
+        Self::parse(&parts.into_iter().chain(chain).filter_map(Json::as_str).collect::<String>())
+    }
+
+    /// The certificate in a file, if it is for this name and its key is there too: the template may need that.
+    pub fn kept(file: &Path, common_name: Option<&str>) -> Option<Self> {
+        let kept = Self::parse(&std::fs::read_to_string(file).ok()?)?;
+        (!kept.key.is_empty() && common_name.is_none_or(|name| name == kept.common_name)).then_some(kept)
+    }
+
+    /// `None`: the text has no certificate but those of authorities, or several.
+    fn parse(text: &str) -> Option<Self> {
+        let mut found = Self::default();
+        for rest in text.split(BEGIN).skip(1) {
+            let (content, rest) = rest.split_once(END)?;
+            let (label, _) = rest.split_once(DASHES)?;
+            let block = format!("{BEGIN}{content}{END}{label}{DASHES}\n");
+            let (_, pem) = parse_x509_pem(block.as_bytes()).ok()?;
+            if label.ends_with("PRIVATE KEY") {
+                found.key = block;
+                continue;
+            }
+            let certificate = pem.parse_x509().ok()?;
+            if certificate.is_ca() {
+                if !found.authorities.contains(&block) {
+                    found.authorities.push(block);
+                }
+                continue;
+            }
+            if !found.leaf.is_empty() && found.leaf != block {
+                return None;
+            }
+            let name = certificate.subject().iter_common_name().find_map(|name| name.as_str().ok());
+            found.common_name = name.unwrap_or_default().to_owned();
+            found.not_before = certificate.validity().not_before.timestamp();
+            found.not_after = certificate.validity().not_after.timestamp();
+            found.leaf = block;
+        }
+        (!found.leaf.is_empty()).then_some(found)
+    }
+
+    /// The time until the part `threshold` of its lifetime has passed; `None`: it has.
+    pub fn good_for(&self, threshold: f64, now: Timestamp) -> Option<Duration> {
+        let (lifetime_s, age_s) = (self.not_after - self.not_before, now.as_second() - self.not_before);
+        Duration::try_from_secs_f64(lifetime_s as f64 * threshold - age_s as f64).ok()
+    }
+
+    /// The time until it expires.
+    pub fn left(&self, now: Timestamp) -> Duration {
+        self.good_for(1.0, now).unwrap_or_default()
+    }
+
+    /// As templates see it: `.Cert` is also `.Data.Cert`.
+    pub fn fields(&self) -> Json {
+        let issuer = self.authorities.first().map_or("", String::as_str);
+        let mut fields =
+            json!({"Cert": self.leaf, "Key": self.key, "CA": issuer, "CAChain": self.authorities});
+        fields["Data"] = fields.clone();
+        fields
+    }
+}
