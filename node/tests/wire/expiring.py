@@ -7,20 +7,22 @@ import pathlib
 import ssl
 import subprocess
 import tempfile
+import time
 
 from databases import PostgreSql
 from same_rights import DevBao
-from wire import BAO, NODES, TIMEOUT_S, TOKEN, bao, bao_write, check, environment, equal, eventually
+from wire import BAO, NODES, TIMEOUT_S, TOKEN, bao, bao_json, bao_write, check, environment, equal, eventually
 
 CONCLAVE = os.environ["CONCLAVE"]
 
 
 @contextlib.contextmanager
-def agent(file, contents, *flags, program=CONCLAVE, node=NODES[1], token=TOKEN):
+def agent(file, contents, *flags, program=CONCLAVE, node=NODES[1], token=TOKEN, interval="5m"):
     token_file, config = file.with_name("token"), file.with_name("agent.json")
     token_file.write_text(token)
     config.write_text(json.dumps({
         "auto_auth": {"method": [{"type": "token_file", "config": {"token_file_path": str(token_file)}}]},
+        "template_config": {"static_secret_render_interval": interval},
         "template": [{"contents": contents, "destination": str(file)}],
     }))
     with subprocess.Popen([program, "agent", f"-config={config}", "-log-level=error", *flags], env=environment(node, token)) as process:
@@ -36,8 +38,7 @@ def changes(file, what):
     eventually(lambda: file.read_text() != first, f"{what} is not replaced")
 
 
-def passwords(file):
-    database = PostgreSql()
+def passwords(file, database):
     database.ask("CREATE ROLE shop LOGIN")
     bao(NODES[0], "secrets", "enable", "database")
     bao_write(NODES[0], "database/config/main", database.settings())
@@ -45,6 +46,33 @@ def passwords(file):
     with agent(file, '{{ with secret "database/static-creds/shop" }}{{ .Data.password }}{{ end }}'):
         changes(file, "the password of a static role")
         eventually(lambda: database.can_log_in("shop", file.read_text()), "the file has no password that works")
+
+
+def confirmations(file, database):
+    """The earlier of two users can log in until the agent and another consumer both have the later one."""
+    database.ask("CREATE ROLE blue LOGIN; CREATE ROLE green LOGIN")
+    path, fields = "database/static-roles/two", ("db_name=main", "username=blue", "rotation_period=1h", "confirmed_by_consumers=true")
+    check("alternate_username" in bao(NODES[0], "write", path, *fields, code=2), "a role with one user takes confirmations")
+    bao(NODES[0], "write", path, *fields, "alternate_username=green")
+
+    def read(path="database/static-creds/two"):
+        return bao_json(NODES[2], "read", path)["data"]
+
+    def report(credentials):
+        bao(NODES[2], "write", "database/consumers/two", "consumer=other", f"version={credentials['version']}")
+
+    blue = read()
+    report(blue)
+    with agent(file, '{{ with secret "database/static-creds/two" }}{{ .Data.username }}{{ end }}', interval="1s"):
+        bao(NODES[0], "write", "-f", "database/rotate-role/two")
+        green = read()
+        eventually(lambda: green["version"] in read(path)["consumers"].values(), "the agent does not report")
+        equal(file.read_text(), "green", "the user whom the agent has reported")
+        time.sleep(1)
+        check(database.can_log_in("blue", blue["password"]), "a password ends that a consumer has")
+        report(green)
+        eventually(lambda: not database.can_log_in("blue", blue["password"]), "a password lasts that nobody has")
+        check(database.can_log_in("green", green["password"]), "the new password does not work")
 
 
 def certificates(file, issuer):
@@ -78,5 +106,7 @@ def certificates(file, issuer):
 
 
 with tempfile.TemporaryDirectory(prefix="conclave-agent-") as folder, DevBao() as openbao:
-    passwords(pathlib.Path(folder, "password"))
+    postgresql = PostgreSql()
+    passwords(pathlib.Path(folder, "password"), postgresql)
+    confirmations(pathlib.Path(folder, "user"), postgresql)
     certificates(pathlib.Path(folder, "certificate"), openbao)

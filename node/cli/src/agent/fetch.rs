@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use conclave_client::{Client, Request};
 use jiff::Timestamp;
-use serde_json::json;
+use serde_json::{Value as Json, json};
 
 use super::certificate::Certificate;
 use super::lifetime::{Lease, REFRESH_MIN, Refresh};
@@ -101,17 +101,23 @@ async fn read(
         kv::decrypt(client, key, &mut answer, at).await?;
     }
     let body = answer.body();
-    let version = body["data"]["metadata"]["version"].as_u64();
-    // Next to `data`, a mount has the path that reports go to.
-    let reports = path.strip_suffix(&format!("data/{key}")).map(|mount| format!("{mount}consumers/{key}"));
     Ok(Answered {
         value: secret(body),
         lasts: refresh.after(body, Timestamp::now()),
         lease: Lease::of(body),
         is_old: answer.offline_for().is_some(),
-        version: reports.zip(version),
+        version: version(&place, &body["data"]),
         place: Some(place),
     })
+}
+
+/// The path that takes reports about a KV secret or a static role, and the version in this data.
+fn version(Place { path, key }: &Place, data: &Json) -> Option<(String, u64)> {
+    let (mount, name, version) = match path.rsplit_once("static-creds/") {
+        Some((mount, role)) if data["last_vault_rotation"].is_string() => (mount, role, &data["version"]),
+        _ => (path.strip_suffix(&format!("data/{key}"))?, key.as_str(), &data["metadata"]["version"]),
+    };
+    Some((format!("{mount}consumers/{name}"), version.as_u64()?))
 }
 
 /// The certificate in `file` while that is good, else a new one.

@@ -13,6 +13,7 @@
 //! the revisions of all records that it was decided from, the mount table's included, so that
 //! nothing lands in a mount that is gone (I7).
 
+mod consumers;
 pub mod cubbyhole;
 mod database;
 mod dynamic_user;

@@ -86,6 +86,11 @@ const ENDPOINTS: &[Endpoint] = &[
         "confirm-rotation/{name}",
         "End the earlier of two credentials: all consumers have the new ones.",
     ),
+    Endpoint::new(
+        &[Write],
+        "consumers/{name}",
+        "Tell which version of a static role's password a consumer has.",
+    ),
 ];
 
 impl Engine for Database {
@@ -147,6 +152,7 @@ impl Engine for Database {
             ("static-creds", _, Read) => static_role::read_credentials(ctx, mount, name).map(Into::into),
             ("rotate-role", _, Write) => rotation::rotate(ctx, mount, name, request.changed),
             ("confirm-rotation", _, Write) => rotation::confirm(ctx, mount, name).map(Into::into),
+            ("consumers", _, Write) => rotation::report(ctx, mount, name, request).map(Into::into),
             _ if ENDPOINTS.iter().any(|known| known.pattern.split('/').next() == Some(area)) => {
                 Err(Error::Unsupported)
             }

@@ -18,12 +18,13 @@ use super::static_role::{self, Account, StaticRole};
 use super::{NAME, dialect, followers};
 use crate::crypto::Barrier;
 use crate::due::{Entry, Item, Step};
+use crate::engine::consumers::{Consumers, Report};
 use crate::engine::mount::Mount;
 use crate::engine::password;
 use crate::error::Error;
 use crate::external_change::{CHANGE_MS_MAX, Changed, ExternalChange};
 use crate::failing::{self, Failure};
-use crate::plan::{Context, Plan, PlanOutcome, Reply};
+use crate::plan::{Context, Plan, PlanOutcome, Reply, Request};
 use crate::stored::{self, Stored};
 
 /// Longest pause before a rotation is tried again that has failed.
@@ -49,6 +50,8 @@ pub struct State {
     attempted_ms: u64,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failure: Option<Failure>,
+    #[serde(default, skip_serializing_if = "Consumers::is_empty")]
+    pub consumers: Consumers,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -381,6 +384,33 @@ fn retire(
     let nobodys = Account { username, password: password::generate(ctx, "")? };
     role.rotation.begin_attempt(ctx.now_ms);
     change(ctx, &found, role, Work::Retire, nobodys)
+}
+
+/// `consumers/NAME`: confirms the rotation once all consumers that report have the new password.
+pub fn report(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    name: &str,
+    request: &Request<'_>,
+) -> Result<Plan, Error> {
+    let report = Report::parse(request.body)?;
+    let found = static_role::load(ctx, mount.uuid(), name)?;
+    let mut found = found.filter(|found| found.value.confirmed_by_consumers).ok_or(Error::NotFound)?;
+    let role = &mut found.value;
+    if !role.rotation.consumers.note(report, ctx.now_ms)? {
+        return Ok(Reply::no_content().into());
+    }
+    let mut due_ms = role.due_ms;
+    if role.rotation.consumers.all_have(role.version())
+        && let Some(previous) =
+            role.rotation.previous.as_mut().filter(|previous| previous.ends_ms > ctx.now_ms)
+    {
+        previous.ends_ms = ctx.now_ms;
+        due_ms = next_due_ms(role);
+    }
+    let mut txn = mount.guarded_txn(ctx);
+    static_role::put(ctx, &mut txn, mount.uuid(), name, found, due_ms)?;
+    Ok(Plan { txn, reply: Reply::no_content() })
 }
 
 /// `confirm-rotation/NAME`: all consumers have the new password, so the earlier one ends now.

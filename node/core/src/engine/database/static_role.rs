@@ -46,6 +46,9 @@ pub struct StaticRole {
     /// How long the earlier of two users can still log in; 0: until the next rotation.
     #[serde(default)]
     pub grace_period_s: u64,
+    /// The earlier user's password ends as soon as all consumers that report have the new one.
+    #[serde(default)]
+    pub confirmed_by_consumers: bool,
     pub rotation_statements: Vec<String>,
     #[serde(default)]
     pub credential: Credential,
@@ -62,6 +65,11 @@ pub struct StaticRole {
 }
 
 impl StaticRole {
+    /// Names the present password for consumers: a number that grows with each.
+    pub fn version(&self) -> u64 {
+        self.rotated_ms.last().copied().unwrap_or_default()
+    }
+
     /// Notes a new password, and forgets how old the oldest is.
     pub fn note_rotation(&mut self, now_ms: u64) {
         self.rotated_ms.push(now_ms);
@@ -73,6 +81,9 @@ impl StaticRole {
         self.schedule.tell(told);
         if let Some(at_ms) = self.rotated_ms.last() {
             told.insert("last_vault_rotation".to_owned(), json!(agreed_time_text(ctx, *at_ms)));
+        }
+        if self.confirmed_by_consumers {
+            told.insert("version".to_owned(), json!(self.version()));
         }
     }
 }
@@ -108,6 +119,10 @@ pub fn read(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error>
     if !role.alternate_username.is_empty() {
         told.insert("alternate_username".to_owned(), json!(role.alternate_username));
         told.insert("grace_period".to_owned(), json!(role.grace_period_s));
+    }
+    if role.confirmed_by_consumers {
+        told.insert("confirmed_by_consumers".to_owned(), json!(true));
+        told.insert("consumers".to_owned(), role.rotation.consumers.tell());
     }
     if let Some(failure) = &role.rotation.failure {
         told.insert("failure".to_owned(), json!(failure.message));
@@ -211,6 +226,14 @@ fn configure(role: &mut StaticRole, body: &Map<String, Value>) -> Result<(), Err
     }
     if let Some(grace_s) = fields::seconds(body, "grace_period")? {
         role.grace_period_s = grace_s;
+    }
+    if let Some(confirmed) = fields::boolean(body, "confirmed_by_consumers")? {
+        role.confirmed_by_consumers = confirmed;
+    }
+    if role.confirmed_by_consumers && role.alternate_username.is_empty() {
+        return Err(Error::invalid(
+            "confirmed_by_consumers needs an alternate_username: one user has one password",
+        ));
     }
     let before = role.credential.name();
     role.credential.configure(body)?;

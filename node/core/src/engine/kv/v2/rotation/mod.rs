@@ -29,7 +29,6 @@ use serde_json::{Map, Value, json};
 use zeroize::Zeroizing;
 
 pub(in super::super) use self::carried::carry_over;
-use self::consumers::Consumers;
 pub(super) use self::consumers::report;
 use self::following::Source;
 pub(in super::super) use self::following::source_path;
@@ -40,6 +39,7 @@ use super::Slot;
 use crate::crypto::{Barrier, Kind};
 use crate::due::{self, Item};
 use crate::engine::Engine as _;
+use crate::engine::consumers::Consumers;
 use crate::engine::kv::{V2, nothing_listed, prefix_to_list};
 use crate::engine::listing::{Listing, keys_reply};
 use crate::engine::mount::{Mount, new_uuid};
