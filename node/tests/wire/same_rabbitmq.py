@@ -30,13 +30,15 @@ STEPS = [
     ("POST", f"{R}/bad", {"vhosts": {"/": ALL}}), ("POST", f"{R}/bad", {"vhosts": MISTYPED}), ("DELETE", f"{R}/bad"), ("GET", f"{R}/bad"),
     ("POST", f"{R}/a", {"tags": "management", "vhosts": VHOSTS, "vhost_topics": TOPICS}), ("GET", f"{R}/a"), ("LIST", R), ("LIST", f"{R}?limit=1"),
     ("POST", f"{R}/b", {"tags": "management,monitoring"}), ("GET", f"{R}/b"), ("POST", f"{R}/c", {"vhosts": "{}"}), ("GET", f"{R}/c"),
-    ("POST", f"{R}/nowhere", {"vhosts": json.dumps({"nowhere": ALL})}), ("GET", f"{Q}/creds/nowhere"),
+    ("POST", f"{R}/nowhere", {"vhosts": json.dumps({"nowhere": ALL})}),
     ("PUT", "/broker/vhosts/a%2Fb"),
     ("GET", f"{Q}/creds/a", None, USER), ("GET", "/broker/users/{user}"), ("GET", "/broker/users/{user}/permissions"), ("GET", "/broker/users/{user}/topic-permissions"),
     ("PUT", f"{L}/lookup", {"lease_id": "{lease}"}), ("PUT", f"{L}/revoke", {"lease_id": "{lease}", "sync": True}), ("GET", "/broker/users/{user}"),
     ("POST", T, {"ttl": "1h", "max_ttl": 7200}), ("GET", T), ("GET", f"{Q}/creds/b", None, USER), ("GET", "/broker/users/{user}"),
     ("PUT", f"{L}/renew", {"lease_id": "{lease}", "increment": 5400}), ("LIST", f"{L}/lookup/mqs/creds"), ("PUT", f"{L}/revoke", {"lease_id": "{lease}", "sync": True}),
     ("POST", T, {"ttl": "x"}), ("POST", T, {}), ("GET", T), ("GET", f"{Q}/creds/c", None, USER), ("GET", "/broker/users/{user}"), ("GET", "/broker/users/{user}/permissions"),
+    # After the list of leases: a user who may have been made has one until the leader has deleted the user.
+    ("GET", f"{Q}/creds/nowhere"),
     ("DELETE", f"{R}/a"), ("GET", f"{R}/a"), ("DELETE", "/v1/sys/mounts/mqs"),
 ]
 
