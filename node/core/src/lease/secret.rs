@@ -398,8 +398,11 @@ pub fn carry_over(ctx: &mut Context<'_>, txn: &mut Txn, earlier: Earlier<'_>, id
     if let Some(engine) = engine::named(&found.lease.engine) {
         engine.carry_over_for(ctx, txn, earlier, &found.lease)?;
     }
-    (found.revision, found.lease.failure) = (0, None);
-    (found.lease.state, found.lease.due_ms) = (State::Ending, ctx.now_ms);
+    // Otherwise the secret may still be in the making, and a revocation now could overtake that.
+    if found.lease.state == State::Active || found.lease.failure.is_some() {
+        found.lease.due_ms = ctx.now_ms;
+    }
+    (found.revision, found.lease.failure, found.lease.state) = (0, None, State::Ending);
     txn.require(record::key(ctx.barrier, id), 0);
     for key in owner_keys(ctx.barrier, &found) {
         stored::put(ctx, txn, &key, id, &(), 0)?;

@@ -513,6 +513,21 @@ fn a_restore_forgets_no_user_and_no_password() {
 }
 
 #[test]
+fn a_user_who_is_made_during_a_restore_is_dropped_afterwards() {
+    let (mut before, mut fake) = (harness(), Fake::default());
+    let mut restored = before.fork();
+    let (intent, creation) = before.intent("GET db/creds/app", Requester::default());
+    assert!(before.view.apply(&intent).is_ok());
+    restored.carry_over(&before);
+    settle(&mut restored, &mut fake);
+    fake.make(&creation);
+    assert_eq!(fake.users.len(), 1);
+    restored.now_ms += INTENT_MS + 1;
+    settle(&mut restored, &mut fake);
+    assert!(fake.users.is_empty());
+}
+
+#[test]
 fn a_restore_brings_back_no_lease_whose_user_is_being_dropped() {
     let (mut before, mut fake) = (harness(), Fake::default());
     let id = create(&mut before, &mut fake).lease.id;
