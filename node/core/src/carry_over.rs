@@ -27,24 +27,29 @@ const WRITES_MAX: usize = 256;
 #[derive(Clone, Copy)]
 pub struct Earlier<'a> {
     pub view: &'a dyn View,
-    /// Records of the present state with a lower revision are as the backup had them. Those of the earlier state with a higher one
-    /// are the remains of another backup, whose restore was given up.
+    /// Records of the present state with a lower revision are as the backup had them.
     pub restored_at: u64,
 }
 
 impl Earlier<'_> {
+    /// Whether a record of this view is from before the restore: the others are the remains of another backup, whose restore was
+    /// given up. Transactions in the restore's own log entry have its revision, and came before it.
+    fn has(&self, revision: u64) -> bool {
+        revision <= self.restored_at
+    }
+
     /// # Errors
     /// [`Error::Corrupt`], [`Error::View`].
     pub fn load<T: DeserializeOwned>(&self, barrier: &Barrier, key: &[u8]) -> Result<Option<T>, Error> {
         let found = stored::load::<T>(self.view, barrier, key, 0)?;
-        Ok(found.filter(|found| found.revision < self.restored_at).map(|found| found.value))
+        Ok(found.filter(|found| self.has(found.revision)).map(|found| found.value))
     }
 
     /// Whether nothing of it was deleted yet: what is not there was not there before the restore either. It is deleted in the order of
     /// its keys, of which the table of mounts has the first.
     fn is_whole(&self) -> Result<bool, Error> {
         let stamp = self.view.stamp(&plain_key(Kind::Mounts))?;
-        Ok(stamp.is_some_and(|stamp| stamp.revision < self.restored_at))
+        Ok(stamp.is_some_and(|stamp| self.has(stamp.revision)))
     }
 }
 
@@ -95,7 +100,9 @@ pub fn next_piece(
             return Ok((txn, next));
         };
         from = right_after(&key);
-        if record.revision >= earlier.restored_at {
+        let is_meant =
+            if is_earlier { earlier.has(record.revision) } else { record.revision < earlier.restored_at };
+        if !is_meant {
             continue;
         }
         match due::item(ctx.barrier, &key, &record)? {

@@ -169,9 +169,12 @@ impl Harness {
 
     /// Takes over what other systems have changed, as the leader does it after a restore.
     pub(crate) fn carry_over(&mut self, before: &Self) {
+        self.carry_over_from(Earlier { view: &before.view, restored_at: u64::MAX });
+    }
+
+    pub(crate) fn carry_over_from(&mut self, earlier: Earlier<'_>) {
         let mut progress = Progress::default();
         while progress != Progress::Done {
-            let earlier = Earlier { view: &before.view, restored_at: u64::MAX };
             let (txn, next) = carry_over::next_piece(&mut self.context(), earlier, &progress).unwrap();
             assert!(self.view.apply(&txn).is_ok());
             progress = next;

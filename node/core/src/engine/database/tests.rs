@@ -15,6 +15,7 @@ use crate::failing::{self, Overview, Work};
 use crate::lease;
 use crate::lease::revoke;
 use crate::plan::{Query, Requester};
+use crate::view::View as _;
 
 const CREATE: &str = r#"CREATE ROLE \"{{name}}\" LOGIN PASSWORD '{{password}}' VALID UNTIL '{{expiration}}'"#;
 
@@ -522,6 +523,20 @@ fn a_user_who_is_made_during_a_restore_is_dropped_afterwards() {
     settle(&mut restored, &mut fake);
     fake.make(&creation);
     assert_eq!(fake.users.len(), 1);
+    restored.now_ms += INTENT_MS + 1;
+    settle(&mut restored, &mut fake);
+    assert!(fake.users.is_empty());
+}
+
+#[test]
+fn a_user_who_is_recorded_in_the_log_entry_of_a_restore_is_dropped_afterwards() {
+    let (mut before, mut fake) = (harness(), Fake::default());
+    let mut restored = before.fork();
+    let (intent, creation) = before.intent("GET db/creds/app", Requester::default());
+    assert!(before.view.apply(&intent).is_ok());
+    let restored_at = before.view.stamp(&intent.writes[0].key).unwrap().unwrap().revision;
+    fake.make(&creation);
+    restored.carry_over_from(Earlier { view: &before.view, restored_at });
     restored.now_ms += INTENT_MS + 1;
     settle(&mut restored, &mut fake);
     assert!(fake.users.is_empty());
