@@ -41,6 +41,7 @@ pub async fn run(cluster: Arc<Cluster>) {
         if !leads {
             // Another leader may reserve meanwhile: the reservation that this one had counts as used.
             reserved = None;
+            sweep = Sweep::default();
             continue;
         }
         if let Err(error) = cluster.membership.promote_ready().await {

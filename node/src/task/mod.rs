@@ -19,7 +19,7 @@ mod leader;
 pub mod moved;
 mod replica;
 mod static_key;
-mod sweep;
+pub mod sweep;
 mod unseal;
 
 use std::sync::Arc;

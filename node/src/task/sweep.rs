@@ -10,24 +10,52 @@ use conclave_proto::txn::Outcome;
 use crate::cluster::Cluster;
 use crate::cluster::slot::{self, Mark};
 use crate::metrics;
+use crate::seal::Unsealed;
+use crate::service::{Failure, apart};
 
 /// Records that one transaction deletes.
 const PIECE_DELETES: usize = 1000;
 /// Pieces of one round: clients' requests go on beside it.
 const PIECES_PER_ROUND_MAX: usize = 4;
+/// How often a restore plans pieces anew, which the leader commits meanwhile too.
+const CONFLICTS_MAX: usize = 100;
 
 #[derive(Default)]
 pub struct Sweep {
-    /// The mark by which the slot was found empty.
-    done: Option<u64>,
-    /// How far the state has taken over what it needs from there.
+    /// The revision of the mark that the other fields are about.
+    mark: u64,
+    /// How far the state has taken over what it needs from the other slot.
     carried: Progress,
-    /// How far the records are deleted.
+    /// How far the records there are deleted.
     from: Vec<u8>,
+    is_empty: bool,
+}
+
+/// Has the state take over all that it needs from the slot that is not in use, now: another restore is about to clear that.
+///
+/// # Errors
+/// The cluster is sealed, has no leader, or kept changing.
+pub async fn finish_carry_over(cluster: &Cluster) -> Result<(), Failure> {
+    let (mut sweep, mut conflicts) = (Sweep::default(), 0);
+    while conflicts < CONFLICTS_MAX {
+        let mark = cluster.mark()?;
+        if !sweep.must_carry_over(&mark) {
+            return Ok(());
+        }
+        let unsealed = cluster.seal.unsealed().ok_or(Failure::Sealed)?;
+        let before = sweep.carried.clone();
+        let Some(piece) = apart(|| sweep.carry_over(cluster, &unsealed, &mark))? else { continue };
+        if let Outcome::Conflict { .. } = cluster.propose_places(piece).await? {
+            (sweep.carried, conflicts) = (before, conflicts + 1);
+        }
+    }
+    Err(Failure::Overloaded(
+        "the previous restore is still being completed: try again in a moment".to_owned(),
+    ))
 }
 
 impl Sweep {
-    /// Deletes some of the records that are left, if there are any. It needs no keys.
+    /// Deletes some of the records that are left, if there are any.
     pub async fn round(&mut self, cluster: &Cluster) {
         for _ in 0..PIECES_PER_ROUND_MAX {
             let done = match self.next(cluster) {
@@ -50,24 +78,24 @@ impl Sweep {
 
     fn next(&mut self, cluster: &Cluster) -> Result<Option<Txn>, Error> {
         let mark = cluster.mark()?;
+        if self.must_carry_over(&mark) {
+            let Some(unsealed) = cluster.seal.unsealed() else { return Ok(None) };
+            return self.carry_over(cluster, &unsealed, &mark);
+        }
         let is_noted = cluster.optimistic_now(|view, _| view.stamp(&slot::note_key()))?.is_some();
         if is_noted || !mark.is_whole() {
             // It is being filled, or may be needed once more.
-            *self = Self::default();
+            (self.from, self.is_empty) = (Vec::new(), false);
             return Ok(None);
         }
-        if self.done == Some(mark.revision) {
+        if self.is_empty {
             return Ok(None);
         }
         let spare = mark.slot.other();
-        if mark.revision != 0 && self.carried != Progress::Done {
-            let piece = self.carry_over(cluster, &mark)?;
-            return Ok((!piece.is_empty()).then(|| mark.place(piece)));
-        }
         let mut txn =
             cluster.view_of(spare, |view| slot::deletes(spare, view, &mut self.from, PIECE_DELETES))?;
         if txn.is_empty() {
-            *self = Self { done: Some(mark.revision), ..Self::default() };
+            self.is_empty = true;
             return Ok(None);
         }
         txn.require(plain_key(Kind::RestoreMarker), mark.revision);
@@ -75,12 +103,24 @@ impl Sweep {
         Ok(Some(txn))
     }
 
-    /// The next piece of what the state takes over. It is empty if nothing is there to take, or the cluster is sealed.
-    fn carry_over(&mut self, cluster: &Cluster, mark: &Mark) -> Result<Txn, Error> {
-        let Some(unsealed) = cluster.seal.unsealed() else { return Ok(Txn::default()) };
+    /// Whether something may be left to take over. It begins anew after each restore.
+    fn must_carry_over(&mut self, mark: &Mark) -> bool {
+        if self.mark != mark.revision {
+            *self = Self { mark: mark.revision, ..Self::default() };
+        }
+        mark.revision != 0 && mark.is_whole() && self.carried != Progress::Done
+    }
+
+    /// The next piece of what the state takes over; `None`: this one has nothing.
+    fn carry_over(
+        &mut self,
+        cluster: &Cluster,
+        unsealed: &Unsealed,
+        mark: &Mark,
+    ) -> Result<Option<Txn>, Error> {
         let planned = cluster.view_of(mark.slot.other(), |view| {
             let earlier = Earlier { view, restored_at: mark.revision };
-            cluster.plan(&unsealed, |ctx| carry_over::next_piece(ctx, earlier, &self.carried))
+            cluster.plan(unsealed, |ctx| carry_over::next_piece(ctx, earlier, &self.carried))
         });
         let (txn, progress) = match planned {
             // They have the keys of the cluster that this one was before.
@@ -94,6 +134,6 @@ impl Sweep {
             planned => planned?,
         };
         self.carried = progress;
-        Ok(txn)
+        Ok((!txn.is_empty()).then(|| mark.place(txn)))
     }
 }

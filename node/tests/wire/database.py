@@ -284,7 +284,11 @@ def restores(database):
     lost = creds(NODES[1])
     bao(NODES[2], "write", "-f", "database/rotate-role/kept")
     bao(NODES[2], "write", "-f", "database/rotate-root/main")
-    bao(NODES[0], "operator", "raft", "snapshot", "restore", backup)
+    with open(backup, "rb") as file:
+        content = file.read()
+    # The second one comes before the leader has looked at what the first one replaced.
+    for _ in range(2):
+        equal(request(NODES[0]["api_addr"], "POST", "/v1/sys/storage/raft/snapshot", content).status, 204, "a restore")
     eventually(lambda: not database_user_works(database, lost), "a user outlasts a restore")
     eventually(lambda: database_user_works(database, bao_json(NODES[1], "read", "database/static-creds/kept")), "a password is forgotten by a restore")
     look_in_again()

@@ -75,9 +75,9 @@ class Answer:
 
 
 def request(address, method, path, body=None, token=TOKEN, headers=None):
-    """Sends one plain request. A string `body` is sent as it is, any other as JSON."""
-    data = body if body is None or isinstance(body, str) else json.dumps(body)
-    call = urllib.request.Request(f"{address}{path}", None if data is None else data.encode(), method=method)
+    """Sends one plain request. A `body` of text or bytes is sent as it is, any other as JSON."""
+    data = body if body is None or isinstance(body, (str, bytes)) else json.dumps(body)
+    call = urllib.request.Request(f"{address}{path}", data.encode() if isinstance(data, str) else data, method=method)
     call.add_header("X-Vault-Request", "true")
     if token:
         call.add_header("X-Vault-Token", token)

@@ -38,6 +38,7 @@ use crate::service::call::Call;
 use crate::service::failure::Failure;
 use crate::service::plan;
 use crate::service::unread::Unread;
+use crate::task::sweep;
 
 /// Largest file that is taken.
 const FILE_BYTES_MAX: u64 = 64 * 1024 * 1024 * 1024;
@@ -110,6 +111,7 @@ pub async fn restore(service: &Service, cluster: &Arc<Cluster>, call: &Call) -> 
 }
 
 async fn bring_in(cluster: &Cluster, file: File, contents: &Contents, is_own: bool) -> Result<(), Failure> {
+    sweep::finish_carry_over(cluster).await.map_err(nothing_changed)?;
     let mut import = Import::begin(cluster).await.map_err(nothing_changed)?;
     hit(Point::RestoreMarked);
     import.clear().await.map_err(nothing_changed)?;
