@@ -19,7 +19,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use conclave_core::external_change::{CHANGE_MS_MAX, ExternalChange, ExternalSystem, ExternalUser, Protocol};
+use conclave_core::external_change::{
+    CHANGE_MS_MAX, Changed, ExternalChange, ExternalSystem, ExternalUser, Protocol,
+};
 use conclave_faults::failpoint::{Point, hit};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
@@ -40,6 +42,37 @@ const DOWN_PAUSE: Duration = Duration::from_secs(1);
 /// How long one change may take.
 const CHANGE_MAX: Duration = Duration::from_millis(CHANGE_MS_MAX);
 
+/// Why a change has failed.
+#[derive(Debug)]
+pub struct ChangeError {
+    pub message: String,
+    /// The change may have reached the system, which may still be making it.
+    pub is_unanswered: bool,
+}
+
+impl ChangeError {
+    pub fn new(message: impl ToString, is_unanswered: bool) -> Self {
+        Self { message: message.to_string(), is_unanswered }
+    }
+}
+
+/// The system has refused the change, or was not told of it.
+impl<T: Into<String>> From<T> for ChangeError {
+    fn from(message: T) -> Self {
+        Self { message: message.into(), is_unanswered: false }
+    }
+}
+
+/// Makes a change, and returns what the next decision has to know of it.
+pub async fn make(changer: &dyn Changer, change: &ExternalChange, deadline: Instant) -> Changed {
+    if change.lists_users {
+        return Changed::of_users(changer.users(change, deadline).await);
+    }
+    let result = changer.change(change, deadline).await;
+    let is_unanswered = result.as_ref().is_err_and(|error| error.is_unanswered);
+    Changed { is_unanswered, ..Changed::of(change, result.map_err(|error| error.message)) }
+}
+
 /// Whatever makes changes: the network, or a simulation.
 pub trait Changer: Send + Sync {
     /// Makes the change, or answers why that has failed. After `deadline` nothing of it takes effect.
@@ -47,7 +80,7 @@ pub trait Changer: Send + Sync {
         &'a self,
         change: &'a ExternalChange,
         deadline: Instant,
-    ) -> BoxFuture<'a, Result<(), String>>;
+    ) -> BoxFuture<'a, Result<(), ChangeError>>;
 
     /// The users that the system of a question has, one more than `USERS_MAX` at most.
     fn users<'a>(
@@ -70,7 +103,7 @@ trait Session: Send {
         &'a mut self,
         statements: &'a [Zeroizing<String>],
         deadline: Instant,
-    ) -> BoxFuture<'a, Result<(), String>>;
+    ) -> BoxFuture<'a, Result<(), ChangeError>>;
 
     /// All users that there are, one more than `USERS_MAX` at most.
     fn users(&mut self) -> BoxFuture<'_, Result<Vec<ExternalUser>, String>> {
@@ -128,7 +161,7 @@ impl Changer for Connections {
         &'a self,
         change: &'a ExternalChange,
         deadline: Instant,
-    ) -> BoxFuture<'a, Result<(), String>> {
+    ) -> BoxFuture<'a, Result<(), ChangeError>> {
         Box::pin(async move {
             let deadline = deadline.min(Instant::now() + CHANGE_MAX);
             let change = &*self.hashed(change).await;
@@ -136,8 +169,8 @@ impl Changer for Connections {
             hit(Point::ExternalChange);
             let made = tokio::time::timeout_at(deadline, pool.change(change, deadline)).await;
             hit(Point::ExternalChanged);
-            let made = made.unwrap_or_else(|_| Err("it did not answer in time".to_owned()));
-            made.map_err(|message| change.without_secrets(&message))
+            let made = made.unwrap_or_else(|_| Err(ChangeError::new("it did not answer in time", true)));
+            made.map_err(|error| ChangeError { message: change.without_secrets(&error.message), ..error })
         })
     }
 
@@ -196,7 +229,7 @@ impl Connections {
 }
 
 impl Pool {
-    async fn change(&self, change: &ExternalChange, deadline: Instant) -> Result<(), String> {
+    async fn change(&self, change: &ExternalChange, deadline: Instant) -> Result<(), ChangeError> {
         if change.shares_transactions {
             self.change_together(change, deadline).await
         } else {
@@ -204,7 +237,7 @@ impl Pool {
         }
     }
 
-    async fn run(&self, statements: &[Zeroizing<String>], deadline: Instant) -> Result<(), String> {
+    async fn run(&self, statements: &[Zeroizing<String>], deadline: Instant) -> Result<(), ChangeError> {
         let _place =
             self.places.acquire().await.map_err(|_| "its connections are being closed".to_owned())?;
         let idle = self.idle.lock().pop();
@@ -216,7 +249,7 @@ impl Pool {
         if !statements.is_empty() {
             if Instant::now() >= deadline {
                 // This machine has slept.
-                return Err("there was no time left for it".to_owned());
+                return Err("there was no time left for it".into());
             }
             idle.session.run(statements, deadline).await?;
         }

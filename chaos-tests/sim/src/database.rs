@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use conclave_core::external_change::{ExternalChange, ExternalUser};
-use conclave_node::external_system::Changer;
+use conclave_node::external_system::{ChangeError, Changer};
 use futures::future::BoxFuture;
 use http::Method;
 use parking_lot::Mutex;
@@ -27,6 +27,9 @@ const PAUSE_US: (u64, u64) = (50_000, 1_500_000);
 /// Of the database, in milliseconds: as a rule, and when it hangs.
 const DELAY_MS: (u64, u64) = (1, 30);
 const HANGS_MS: (u64, u64) = (1_000, 30_000);
+/// So much longer than others a creation takes whose connection is lost.
+const LATE_FACTOR: u32 = 100;
+const LOST: &str = "the connection was lost";
 /// The static role with one user, and the one with two that take turns: how long their passwords last, in seconds.
 const ONE_USER: (&str, u64) = ("one", 7);
 const TWO_USERS: (&str, u64) = ("two", 20);
@@ -41,6 +44,8 @@ struct State {
     created: u64,
     /// Of the users that are there from the beginning.
     passwords: BTreeMap<String, String>,
+    /// Statements that are carried out after their connection was lost, and when.
+    late: Vec<(Instant, String)>,
     dice: Dice,
     /// Nothing fails any more.
     is_calm: bool,
@@ -56,8 +61,14 @@ struct Fate {
 
 impl SimDatabase {
     pub fn new(dice: Dice) -> Arc<Self> {
-        let state =
-            State { users: BTreeSet::new(), created: 0, passwords: BTreeMap::new(), dice, is_calm: false };
+        let state = State {
+            users: BTreeSet::new(),
+            created: 0,
+            passwords: BTreeMap::new(),
+            late: Vec::new(),
+            dice,
+            is_calm: false,
+        };
         Arc::new(Self { state: Mutex::new(state) })
     }
 
@@ -65,10 +76,10 @@ impl SimDatabase {
         self.state.lock().is_calm = true;
     }
 
-    /// How many users there are, and how many were ever created.
+    /// How many users there are or will be, and how many were ever created.
     pub fn count(&self) -> (usize, u64) {
         let state = self.state.lock();
-        (state.users.len(), state.created)
+        (state.users.len() + state.late.len(), state.created)
     }
 
     fn has(&self, user: &str) -> bool {
@@ -97,6 +108,13 @@ impl SimDatabase {
         Fate { before, after, is_made: happens(50), is_answered: happens(50) }
     }
 
+    /// Makes those whose time has come.
+    fn make_late_changes(&self) {
+        let now = Instant::now();
+        let due: Vec<_> = self.state.lock().late.extract_if(.., |(at, _)| *at <= now).collect();
+        due.iter().for_each(|(_, statement)| self.run(statement));
+    }
+
     /// Knows the statements of [`setup`], and PostgreSQL's own for revocation.
     fn run(&self, statement: &str) {
         let state = &mut *self.state.lock();
@@ -118,22 +136,33 @@ impl Changer for SimDatabase {
         &'a self,
         change: &'a ExternalChange,
         deadline: Instant,
-    ) -> BoxFuture<'a, Result<(), String>> {
+    ) -> BoxFuture<'a, Result<(), ChangeError>> {
         Box::pin(async move {
             let fate = self.fate();
             tokio::time::sleep(fate.before).await;
             if Instant::now() >= deadline {
-                return Err("too late".to_owned());
+                return Err("too late".into());
             }
             let system = &change.system;
             if change.statements.is_empty() && !self.lets_in(&system.username, &system.password) {
-                return Err("a wrong password".to_owned());
+                return Err("a wrong password".into());
             }
+            let creates = change.statements.iter().all(|statement| statement.starts_with("CREATE "));
+            if fate.is_made && !fate.is_answered && creates {
+                // The connection is lost at once, and the database works on.
+                let at = deadline.min(Instant::now() + LATE_FACTOR * fate.after);
+                self.state
+                    .lock()
+                    .late
+                    .extend(change.statements.iter().map(|statement| (at, statement.to_string())));
+                return Err(ChangeError::new(LOST, true));
+            }
+            self.make_late_changes();
             if fate.is_made {
                 change.statements.iter().for_each(|statement| self.run(statement));
             }
             tokio::time::sleep(fate.after).await;
-            if fate.is_made && fate.is_answered { Ok(()) } else { Err("the connection was lost".to_owned()) }
+            if fate.is_made && fate.is_answered { Ok(()) } else { Err(ChangeError::new(LOST, true)) }
         })
     }
 

@@ -96,22 +96,24 @@ pub const USERS_MAX: usize = 50_000;
 pub struct Changed {
     pub memo: Zeroizing<Vec<u8>>,
     pub result: Result<(), String>,
+    /// The system has not answered: it may still be making the change.
+    pub is_unanswered: bool,
 }
 
 impl Changed {
+    /// The system's answer to a change.
+    pub fn of(change: &ExternalChange, result: Result<(), String>) -> Self {
+        Self { memo: change.memo.clone(), result, is_unanswered: false }
+    }
+
     /// The answer to a question for users: they are the memo, as a list in JSON.
     pub fn of_users(users: Result<Vec<ExternalUser>, String>) -> Self {
-        match users {
-            Ok(users) if users.len() > USERS_MAX => {
-                let message = format!("it has more than {USERS_MAX} users, too many to compare");
-                Self { memo: Zeroizing::default(), result: Err(message) }
-            }
-            Ok(users) => {
-                let memo = serde_json::to_vec(&users).expect("texts always become JSON");
-                Self { memo: Zeroizing::new(memo), result: Ok(()) }
-            }
-            Err(message) => Self { memo: Zeroizing::default(), result: Err(message) },
-        }
+        let listed = users.and_then(|users| match users.len() {
+            0..=USERS_MAX => Ok(serde_json::to_vec(&users).expect("texts always become JSON")),
+            _ => Err(format!("it has more than {USERS_MAX} users, too many to compare")),
+        });
+        let (memo, result) = listed.map_or_else(|message| (Vec::new(), Err(message)), |memo| (memo, Ok(())));
+        Self { memo: Zeroizing::new(memo), result, is_unanswered: false }
     }
 }
 

@@ -15,7 +15,7 @@ use serde_json::Value;
 use tokio::time::Instant;
 use zeroize::Zeroizing;
 
-use super::{LoginError, Session};
+use super::{ChangeError, LoginError, Session};
 
 /// How long a server is looked for.
 const SELECTION: Duration = Duration::from_secs(5);
@@ -97,11 +97,10 @@ fn to_bson(value: &Value) -> Bson {
     }
 }
 
-async fn run(database: &Database, command: Document) -> Result<(), String> {
+async fn run(database: &Database, command: Document) -> Result<(), Error> {
     match database.run_command(command).await {
-        Ok(_) => Ok(()),
-        Err(error) if is_code(&error, USER_NOT_FOUND) => Ok(()),
-        Err(error) => Err(error.to_string()),
+        Err(error) if !is_code(&error, USER_NOT_FOUND) => Err(error),
+        _ => Ok(()),
     }
 }
 
@@ -114,17 +113,17 @@ impl Session for MongoDb {
         &'a mut self,
         statements: &'a [Zeroizing<String>],
         _deadline: Instant,
-    ) -> BoxFuture<'a, Result<(), String>> {
+    ) -> BoxFuture<'a, Result<(), ChangeError>> {
         Box::pin(async move {
             // One that hangs would make the change later, when nobody waits for it.
-            run(&self.0.database("admin"), doc! { "ping": 1 }).await?;
+            run(&self.0.database("admin"), doc! { "ping": 1 }).await.map_err(|error| error.to_string())?;
             for statement in statements {
                 let wrong = || "a command is no object".to_owned();
                 let statement: Value = serde_json::from_str(statement).map_err(|_| wrong())?;
                 let (Some(database), Value::Object(command)) =
                     (statement["db"].as_str(), &statement["command"])
                 else {
-                    return Err(wrong());
+                    return Err(wrong().into());
                 };
                 // The name of a command is its first member.
                 let is_name = |name: &str| name.ends_with("User");
@@ -135,7 +134,10 @@ impl Session for MongoDb {
                     }
                 }
                 ordered.insert("writeConcern", doc! { "w": "majority" });
-                run(&self.0.database(database), ordered).await?;
+                let done = run(&self.0.database(database), ordered).await;
+                done.map_err(|error| {
+                    ChangeError::new(&error, !matches!(*error.kind, ErrorKind::Command(_)))
+                })?;
             }
             Ok(())
         })

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use zeroize::Zeroizing;
 
 use super::server_clock::ServerClock;
-use super::{LoginError, Session};
+use super::{ChangeError, LoginError, Session};
 
 const PORT: u16 = 3_306;
 /// The code of a login with a wrong password.
@@ -133,11 +133,11 @@ impl Session for MySql {
         &'a mut self,
         statements: &'a [Zeroizing<String>],
         deadline: Instant,
-    ) -> BoxFuture<'a, Result<(), String>> {
+    ) -> BoxFuture<'a, Result<(), ChangeError>> {
         Box::pin(async move {
             for statement in statements {
                 if deadline.saturating_duration_since(Instant::now()) < Duration::from_millis(1) {
-                    return Err("there was no time left for it".to_owned());
+                    return Err("there was no time left for it".into());
                 }
                 // A number that is too large is an error: then the statement behind it is not carried out.
                 let until_s = self.clock.at(deadline);
@@ -145,7 +145,8 @@ impl Session for MySql {
                     "SELECT EXP(IF(UNIX_TIMESTAMP() > {until_s:.0}, 10000, 0));\n{}",
                     statement.as_str()
                 ));
-                self.connection.query_drop(guarded.as_str()).await.map_err(|error| error.to_string())?;
+                let done = self.connection.query_drop(guarded.as_str()).await;
+                done.map_err(|error| ChangeError::new(&error, !matches!(error, Error::Server(_))))?;
             }
             Ok(())
         })

@@ -18,7 +18,7 @@ use super::bounded::{Allowance, Bounded};
 use super::channel::Channels;
 use super::server_clock::ServerClock;
 use super::trust::{Check, client_config};
-use super::{CONNECT_MAX, LoginError, Session};
+use super::{CONNECT_MAX, ChangeError, LoginError, Session};
 
 const PORT: u16 = 5_432;
 /// Tells the server's operators who it is.
@@ -130,7 +130,7 @@ impl Session for PostgreSql {
         &'a mut self,
         statements: &'a [Zeroizing<String>],
         deadline: Instant,
-    ) -> BoxFuture<'a, Result<(), String>> {
+    ) -> BoxFuture<'a, Result<(), ChangeError>> {
         Box::pin(async move {
             loop {
                 self.allowance.renew();
@@ -140,7 +140,7 @@ impl Session for PostgreSql {
                 };
                 let pause = Duration::from_millis(rand::random_range(CONFLICT_PAUSE_MS));
                 if !is_conflict(&error) || Instant::now() + pause >= deadline {
-                    return Err(told(&error));
+                    return Err(ChangeError::new(told(&error), error.as_db_error().is_none()));
                 }
                 self.client.batch_execute("ROLLBACK").await.map_err(|error| told(&error))?;
                 tokio::time::sleep(pause).await;

@@ -11,7 +11,7 @@ use serde_json::Value;
 use tokio::time::Instant;
 use zeroize::Zeroizing;
 
-use super::{CHANGE_MAX, LoginError, Session};
+use super::{CHANGE_MAX, ChangeError, LoginError, Session};
 use crate::outbound::{Answered, Outbound, Settings, Trust};
 
 /// Bytes of an answer at most. None that is asked for is long.
@@ -60,16 +60,19 @@ impl RabbitMq {
         asked.await.map_err(|error| error.to_string())
     }
 
-    async fn carry_out(&self, statement: &str) -> Result<(), String> {
+    async fn carry_out(&self, statement: &str) -> Result<(), ChangeError> {
         let (method, rest) = statement.split_once(' ').ok_or("a request has no path")?;
         let (path, body) = rest.split_once(' ').unwrap_or((rest, ""));
         let method = Method::from_bytes(method.as_bytes()).map_err(|error| error.to_string())?;
-        let answered = self.ask(method.clone(), path, body).await?;
+        let answered =
+            self.ask(method.clone(), path, body).await.map_err(|message| ChangeError::new(message, true))?;
         let was_gone = method == Method::DELETE && answered.status == StatusCode::NOT_FOUND;
         if answered.is_success() || was_gone {
             return Ok(());
         }
-        Err(format!("{method} {path}: {}", refusal(&answered)))
+        // A proxy before the broker may have given up.
+        let message = format!("{method} {path}: {}", refusal(&answered));
+        Err(ChangeError::new(message, answered.status >= 500))
     }
 }
 
@@ -113,15 +116,15 @@ impl Session for RabbitMq {
         &'a mut self,
         statements: &'a [Zeroizing<String>],
         deadline: Instant,
-    ) -> BoxFuture<'a, Result<(), String>> {
+    ) -> BoxFuture<'a, Result<(), ChangeError>> {
         Box::pin(async move {
             for statement in statements {
                 if Instant::now() >= deadline {
-                    return Err("there was no time left for it".to_owned());
+                    return Err("there was no time left for it".into());
                 }
-                if let Err(message) = self.carry_out(statement).await {
+                if let Err(error) = self.carry_out(statement).await {
                     self.is_open = false;
-                    return Err(message);
+                    return Err(error);
                 }
             }
             Ok(())

@@ -16,7 +16,7 @@ use zeroize::Zeroizing;
 
 use super::bounded::{Allowance, Bounded};
 use super::trust::{Check, client_config};
-use super::{LoginError, Session};
+use super::{ChangeError, LoginError, Session};
 
 pub struct Redis {
     connection: MultiplexedConnection,
@@ -84,14 +84,14 @@ impl Session for Redis {
         &'a mut self,
         statements: &'a [Zeroizing<String>],
         _deadline: Instant,
-    ) -> BoxFuture<'a, Result<(), String>> {
+    ) -> BoxFuture<'a, Result<(), ChangeError>> {
         self.allowance.renew();
         Box::pin(async move {
             // One that hangs would make the change later, when nobody waits for it. A refusal is an answer, too.
             if let Err(error) = redis::cmd("PING").exec_async(&mut self.connection).await
                 && error.code().is_none()
             {
-                return Err(error.to_string());
+                return Err(error.to_string().into());
             }
             for statement in statements {
                 let words: Vec<Zeroizing<String>> = serde_json::from_str(statement)
@@ -103,7 +103,7 @@ impl Session for Redis {
                 let done: Result<(), _> = command.exec_async(&mut self.connection).await;
                 if let Err(error) = done {
                     self.is_open = false;
-                    return Err(error.to_string());
+                    return Err(ChangeError::new(&error, error.code().is_none()));
                 }
             }
             // Without this, a restart forgets the users of a server that has a file for them. Others refuse it.

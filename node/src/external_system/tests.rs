@@ -118,7 +118,7 @@ async fn a_server_that_lies_costs_little_and_is_told() {
             asked.push(async move {
                 let began = Instant::now();
                 let result = Connections::default().change(&change, began + CHANGE_MAX).await;
-                let told = result.expect_err("there is no database");
+                let told = result.expect_err("there is no database").message;
                 let what = format!("{protocol:?} {fault:?}: {told}");
                 assert!(!told.is_empty() && told.len() < 1_000 && !told.contains("canary"), "{what}");
                 assert!(began.elapsed() < CONNECT_MAX + DOWN_PAUSE, "{what}");

@@ -11,7 +11,7 @@ use tokio::sync::oneshot::{self, error::TryRecvError};
 use tokio::time::Instant;
 use zeroize::Zeroizing;
 
-use super::Pool;
+use super::{ChangeError, Pool};
 
 /// Changes in one transaction: a server has a lock for each user and table that they are about.
 const TOGETHER_MAX: usize = 64;
@@ -36,7 +36,11 @@ struct Waiting {
 
 impl Pool {
     /// Makes a change together with others of its kind, or else alone.
-    pub async fn change_together(&self, change: &ExternalChange, deadline: Instant) -> Result<(), String> {
+    pub async fn change_together(
+        &self,
+        change: &ExternalChange,
+        deadline: Instant,
+    ) -> Result<(), ChangeError> {
         if self.is_made_with_others(change, deadline).await {
             return Ok(());
         }

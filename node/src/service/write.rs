@@ -16,7 +16,7 @@ use bytes::Bytes;
 use conclave_core::alert;
 use conclave_core::engine::{self, cubbyhole};
 use conclave_core::external_call::ExternalCall;
-use conclave_core::external_change::{CHANGE_MS_MAX, Changed, ExternalChange};
+use conclave_core::external_change::{CHANGE_MS_MAX, ExternalChange};
 use conclave_core::identity::oidc::{self, OidcRequest};
 use conclave_core::policy::{self, api::PolicyRequest};
 use conclave_proto::log::Txn;
@@ -31,6 +31,7 @@ use super::forward::{ATTEMPT_ID_BYTES, Forwarded};
 use super::route::{Action, Route, Scope};
 use super::{Service, hint, known_mounts, plan, sys};
 use crate::cluster::Cluster;
+use crate::external_system;
 use crate::raft::proposer::ProposeError;
 use crate::raft::read_index::ReadIndexError;
 use crate::task::format::all_know;
@@ -290,7 +291,7 @@ impl Service {
                     deadline = deadline.max(Instant::now() + TIME_LEFT);
                 }
                 Ok(Decided { intended: Some(change), plan, .. }) => {
-                    self.change_elsewhere(cluster, call, &change, plan.txn, deadline).await?;
+                    self.change_elsewhere(cluster, call, &change, plan.txn, began, deadline).await?;
                     // What comes of it is committed, if that is still possible.
                     deadline = deadline.max(Instant::now() + TIME_LEFT);
                     (plans, proven) = (plans + 1, false);
@@ -350,6 +351,7 @@ impl Service {
         call: &Call,
         change: &ExternalChange,
         intent: Txn,
+        decided_at: Instant,
         deadline: Instant,
     ) -> Result<(), Attempt> {
         if cluster.leader() != Some(cluster.node_id) {
@@ -365,14 +367,10 @@ impl Service {
                 Err(error) => return Err(error.into()),
             }
         }
-        // Other systems may be slower than this cluster.
-        let until = Instant::now() + Duration::from_millis(CHANGE_MS_MAX);
-        let changed = if change.lists_users {
-            Changed::of_users(self.changer.users(change, until).await)
-        } else {
-            let result = self.changer.change(change, until).await;
-            Changed { memo: change.memo.clone(), result }
-        };
+        // Other systems may be slower than this cluster. But if this node was held up, the intent may fall due soon.
+        let change_max = Duration::from_millis(CHANGE_MS_MAX);
+        let until = Instant::now().min(decided_at + change_max) + change_max;
+        let changed = external_system::make(&*self.changer, change, until).await;
         call.changed.lock().replace(Arc::new(changed));
         Ok(())
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use conclave_core::Error;
 use conclave_core::crypto::{Kind, plain_key};
 use conclave_core::due::{self, ANSWER_MS_MAX, Ask, Entry, Item, Step};
-use conclave_core::external_change::{CHANGE_MS_MAX, Changed, ExternalChange};
+use conclave_core::external_change::{CHANGE_MS_MAX, ExternalChange};
 use conclave_core::plan::Context;
 use conclave_proto::txn::Outcome;
 use tokio::task::JoinSet;
@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use super::bulk_revocation::{BulkRevocation, Revoked};
 use crate::cluster::Cluster;
 use crate::cluster::slot::Mark;
-use crate::external_system::Changer;
+use crate::external_system::{self, Changer};
 use crate::metrics;
 use crate::service::apart;
 use crate::service::external_client::ExternalClient;
@@ -118,8 +118,7 @@ async fn work_off(
             Next::Ask(ask) => return (entry.item, Some(ask)),
             Next::Change(change) => {
                 let deadline = Instant::now() + Duration::from_millis(CHANGE_MS_MAX);
-                let result = changer.change(&change, deadline).await;
-                changed = Some(Changed { memo: change.memo.clone(), result });
+                changed = Some(external_system::make(&*changer, &change, deadline).await);
             }
         }
     }

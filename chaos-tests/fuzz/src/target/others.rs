@@ -45,6 +45,6 @@ impl Others {
         if change.lists_users {
             return Changed::of_users(result.map(|()| self.users.clone()));
         }
-        Changed { memo: change.memo.clone(), result }
+        Changed::of(change, result)
     }
 }

@@ -56,7 +56,10 @@ pub fn hand_out(
     let new: NewUser = serde_json::from_slice(&changed.memo).map_err(|_| stored::unknown())?;
     let mut txn = Txn::default();
     if let Err(message) = &changed.result {
-        secret::abandon(ctx, &mut txn, &new.lease)?;
+        // A revocation now could overtake a creation that goes on: the intent falls due when that is over.
+        if !changed.is_unanswered {
+            secret::abandon(ctx, &mut txn, &new.lease)?;
+        }
         let told = format!("the {system} did not create the user: {message}");
         return Ok(PlanOutcome::Denied(txn, Error::Upstream(told)));
     }

@@ -157,7 +157,7 @@ fn revoke_secret(
     }
     let result = match changed {
         Some(changed) => changed.result.clone(),
-        None if found.lease.state == secret::State::Intended => {
+        None if found.lease.is_being_made() => {
             secret::end(ctx, &mut txn, found)?;
             return Ok(Plan { txn, reply: Reply::empty(202) }.into());
         }

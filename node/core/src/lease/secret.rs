@@ -81,6 +81,19 @@ pub enum State {
     Ending,
 }
 
+impl SecretLease {
+    /// Whether nobody has told yet that the secret was made, or was not: the lease is still due when its intent is. Until then, a
+    /// revocation could overtake the creation.
+    pub(super) fn is_being_made(&self) -> bool {
+        self.state != State::Active && self.failure.is_none() && self.due_ms == self.issued_ms + INTENT_MS
+    }
+
+    /// When the secret can be revoked at the earliest.
+    fn revocable_ms(&self, now_ms: u64) -> u64 {
+        if self.is_being_made() { self.due_ms } else { now_ms }
+    }
+}
+
 fn is_zero(number: &u64) -> bool {
     *number == 0
 }
@@ -338,7 +351,7 @@ fn note_failure(
 /// # Errors
 /// The active key has sealed too much.
 pub fn end(ctx: &mut Context<'_>, txn: &mut Txn, mut found: Found) -> Result<(), Error> {
-    let due_ms = if found.lease.state == State::Intended { found.lease.due_ms } else { ctx.now_ms };
+    let due_ms = found.lease.revocable_ms(ctx.now_ms);
     found.lease.state = State::Ending;
     change_due(ctx, txn, &mut found, due_ms)
 }
@@ -398,10 +411,7 @@ pub fn carry_over(ctx: &mut Context<'_>, txn: &mut Txn, earlier: Earlier<'_>, id
     if let Some(engine) = engine::named(&found.lease.engine) {
         engine.carry_over_for(ctx, txn, earlier, &found.lease)?;
     }
-    // Otherwise the secret may still be in the making, and a revocation now could overtake that.
-    if found.lease.state == State::Active || found.lease.failure.is_some() {
-        found.lease.due_ms = ctx.now_ms;
-    }
+    found.lease.due_ms = found.lease.revocable_ms(ctx.now_ms);
     (found.revision, found.lease.failure, found.lease.state) = (0, None, State::Ending);
     txn.require(record::key(ctx.barrier, id), 0);
     for key in owner_keys(ctx.barrier, &found) {

@@ -342,7 +342,7 @@ mod tests {
         let mut told = String::new();
         let answer = harness.send_with(line, Requester::default(), |change: &ExternalChange| {
             told = change.statements[0].to_string();
-            Changed { memo: change.memo.clone(), result: Ok(()) }
+            Changed::of(change, Ok(()))
         });
         (answer, told)
     }

@@ -1,7 +1,7 @@
 use std::collections::BTreeSet;
 
 use conclave_proto::log::Txn;
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
 use super::dialect::{self, User};
 use crate::carry_over::{Earlier, Progress, next_piece};
@@ -14,7 +14,7 @@ use crate::external_change::{CHANGE_MS_MAX, Changed, ExternalChange, ExternalUse
 use crate::failing::{self, Overview, Work};
 use crate::lease;
 use crate::lease::revoke;
-use crate::plan::{Query, Requester};
+use crate::plan::{PlanOutcome, Query, Requester};
 use crate::view::View as _;
 
 const CREATE: &str = r#"CREATE ROLE \"{{name}}\" LOGIN PASSWORD '{{password}}' VALID UNTIL '{{expiration}}'"#;
@@ -41,7 +41,7 @@ impl Fake {
                 self.users.remove(&name('\''));
             }
         }
-        Changed { memo: change.memo.clone(), result }
+        Changed::of(change, result)
     }
 }
 
@@ -240,6 +240,32 @@ fn a_user_who_was_not_made_is_answered_for_and_cleared_away() {
 }
 
 #[test]
+fn no_revocation_overtakes_a_creation_that_the_database_has_not_answered() {
+    let (mut harness, mut fake) = (harness(), Fake::default());
+    let mut creation = None;
+    let answer = harness.send_with("GET db/creds/app", Requester::default(), |change| {
+        creation = Some(change.clone());
+        Changed { is_unanswered: true, ..Changed::of(change, Err("the connection was lost".to_owned())) }
+    });
+    assert!(answer.error.contains("was lost"), "{}", answer.error);
+    let creation = creation.unwrap();
+    let id = serde_json::from_slice::<Value>(&creation.memo).unwrap()["lease"].as_str().unwrap().to_owned();
+    for waits in [false, false, true] {
+        settle(&mut harness, &mut fake);
+        let (table, body) = (harness.table(), Map::from_iter([("sync".to_owned(), json!(waits))]));
+        let (request, query) = (lease::LeaseRequest::Revoke, Query::default());
+        let outcome = lease::handle(&mut harness.context(), request, &id, &table, &query, &body, None);
+        let Ok(PlanOutcome::Ready(plan)) = outcome else { panic!("it is revoked at once") };
+        assert!(plan.reply.status == 202 && harness.view.apply(&plan.txn).is_ok());
+    }
+    settle(&mut harness, &mut fake);
+    fake.make(&creation);
+    harness.now_ms += INTENT_MS;
+    settle(&mut harness, &mut fake);
+    assert!(fake.users.is_empty());
+}
+
+#[test]
 fn a_mount_goes_after_its_users_and_a_database_is_kept_for_them() {
     let (mut harness, mut fake) = (harness(), Fake::default());
     for _ in 0..300 {
@@ -315,7 +341,7 @@ fn the_password_that_the_cluster_uses_is_replaced_and_never_lost() {
         harness.send_with("POST db/rotate-root/main {}", Requester::default(), |change| {
             passwords.push((change.system.password.to_string(), change.statements[0].to_string()));
             let result = if works { Ok(()) } else { Err("lost".to_owned()) };
-            Changed { memo: change.memo.clone(), result }
+            Changed::of(change, result)
         })
     };
     assert!(rotate(&mut harness, false).error.contains("lost"));
@@ -336,7 +362,7 @@ fn a_database_is_told_the_hash_of_a_password() {
     let mut change = None;
     let answer = harness.send_with("GET db/creds/app", Requester::default(), |asked| {
         change = Some(asked.clone().hashed());
-        Changed { memo: asked.memo.clone(), result: Ok(()) }
+        Changed::of(asked, Ok(()))
     });
     let (change, password) = (change.unwrap(), answer.data["password"].as_str().unwrap());
     let told = change.statements[0].split('\'').nth(1).unwrap();

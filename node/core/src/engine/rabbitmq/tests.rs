@@ -35,7 +35,7 @@ impl Fake {
             }
         }
         let result = if self.refuses { Err("it is down".to_owned()) } else { Ok(()) };
-        Changed { memo: change.memo.clone(), result }
+        Changed::of(change, result)
     }
 }
 

@@ -20,10 +20,7 @@ pub struct Fake {
 
 impl Fake {
     fn make(&mut self, change: &ExternalChange) -> Changed {
-        let told = |result: Result<(), &str>| Changed {
-            memo: change.memo.clone(),
-            result: result.map_err(str::to_owned),
-        };
+        let told = |result: Result<(), &str>| Changed::of(change, result.map_err(str::to_owned));
         if self.refuses {
             return told(Err("it is down"));
         }
