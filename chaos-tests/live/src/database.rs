@@ -27,6 +27,8 @@ const ROTATION_MAX: Duration = Duration::from_secs(60);
 const JUDGE: (&str, &str) = ("judge", "for-the-harness");
 /// The path of the engine, and its role that makes users.
 pub const CREDS: &str = "database/creds/app";
+/// The same for users without a password, which are made quickly.
+pub const CROWD_CREDS: &str = "database/creds/crowd";
 /// The role of two users who exist already, and take turns.
 pub const STATIC_ROLE: &str = "shop";
 const CREATE: &str = r#"CREATE ROLE "{{name}}" LOGIN PASSWORD '{{password}}' VALID UNTIL '{{expiration}}';"#;
@@ -119,6 +121,7 @@ impl Database {
     pub async fn configure(&self, api: &Api) -> anyhow::Result<()> {
         let role = json!({"db_name": "main", "creation_statements": CREATE, "default_ttl": "30d"});
         let brief = json!({"db_name": "main", "creation_statements": CREATE, "default_ttl": "4s"});
+        let crowd = json!({"db_name": "main", "creation_statements": r#"CREATE ROLE "{{name}}";"#});
         let shop = json!({
             "db_name": "main", "username": "shop_a", "alternate_username": "shop_b", "rotation_period": "20s",
         });
@@ -127,6 +130,7 @@ impl Database {
             ("database/config/main".to_owned(), &self.settings),
             ("database/roles/app".to_owned(), &role),
             ("database/roles/brief".to_owned(), &brief),
+            ("database/roles/crowd".to_owned(), &crowd),
             (format!("database/static-roles/{STATIC_ROLE}"), &shop),
         ] {
             api.call(Method::POST, &path, Some(body)).await?;

@@ -6,18 +6,23 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use conclave_faults::Checker;
+use futures::future::join_all;
 use reqwest::Method;
 use serde_json::{Value, json};
 
 use super::Shared;
 use super::witness::{Connection, Witness};
 use crate::cluster::name;
-use crate::database::{CREDS, Database, Login, STATIC_ROLE};
+use crate::database::{CREDS, CROWD_CREDS, Database, Login, STATIC_ROLE};
 
 /// Its random source: numbers that no other client has.
 const FIRST_CONSUMER: u64 = 4_000_000;
 /// Users that a client keeps.
 const KEPT_MAX: usize = 20;
+/// Users whose leases end at once: enough to be revoked in bulk. So many are asked for at a time, and one act in so many does that.
+const CROWD: usize = 200;
+const CROWD_AT_ONCE: usize = 20;
+const CROWD_ODDS: usize = 60;
 /// How often a password is read and tried that the database refuses, and the pause before the next time: it may be replaced
 /// between the reading and the login, and after a restore.
 const PASSWORD_TRIES: u32 = 5;
@@ -67,6 +72,9 @@ impl Witness for Consumer {
     }
 
     async fn act(&mut self) {
+        if self.connection.random.index(CROWD_ODDS) == 0 {
+            return self.crowd().await;
+        }
         match self.connection.random.index(20) {
             _ if self.users.len() >= KEPT_MAX => self.revoke().await,
             0..=6 => self.create().await,
@@ -89,6 +97,19 @@ impl Consumer {
             self.found(node, &format!("the new user {} cannot log in", user.name));
         }
         self.users.push_back(user);
+    }
+
+    /// Has many users made, and ends all their leases at once.
+    async fn crowd(&mut self) {
+        let node = self.connection.node();
+        for _ in 0..CROWD / CROWD_AT_ONCE {
+            let asked = (0..CROWD_AT_ONCE).map(|_| self.connection.ask(node, Method::GET, CROWD_CREDS, None));
+            if join_all(asked).await.iter().any(Option::is_none) {
+                break;
+            }
+        }
+        let path = format!("sys/leases/revoke-prefix/{CROWD_CREDS}");
+        self.ask(Method::PUT, &path, Some(json!({"sync": false}))).await;
     }
 
     async fn use_one(&mut self) {

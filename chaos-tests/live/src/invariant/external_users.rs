@@ -12,7 +12,7 @@ use crate::database::{Database, Login, STATIC_ROLE};
 /// An unfinished creation is undone after a minute, and a revocation that has failed comes again within ten.
 const SETTLED_MAX: Duration = Duration::from_secs(700);
 const POLL: Duration = Duration::from_secs(1);
-const ROLES: [&str; 2] = ["app", "brief"];
+const ROLES: [&str; 3] = ["app", "brief", "crowd"];
 
 /// To be called while all nodes and the database serve, and no client sends requests. Returns the number of users
 /// that were compared, and the violations.
