@@ -11,6 +11,7 @@ use tempfile::NamedTempFile;
 use tokio::net::UnixListener;
 
 use super::config::{Destination, Template};
+use crate::huge_pages;
 
 const MODE_BITS: u32 = 0o7777;
 /// Of a new file.
@@ -118,7 +119,7 @@ pub async fn run_command(template: &Template) -> Result<(), String> {
         }
         [] => return Ok(()),
     };
-    let running = process.stdin(Stdio::null()).kill_on_drop(true).status();
+    let running = async { huge_pages::spawn(process.stdin(Stdio::null()).kill_on_drop(true))?.wait().await };
     match tokio::time::timeout(*limit, running).await {
         Ok(Ok(status)) if status.success() => Ok(()),
         Ok(Ok(status)) => Err(format!("its command ended with {status}")),

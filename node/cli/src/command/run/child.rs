@@ -9,6 +9,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use tokio::signal::unix::{Signal as Received, SignalKind, signal};
 
 use crate::failure::Failure;
+use crate::huge_pages;
 
 /// How long it may take to end before it is killed.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -47,7 +48,7 @@ impl Child {
         ];
         let signals = pairs.into_iter().map(|(passed, kind)| Ok((passed, signal(kind)?)));
         let signals = signals.collect::<io::Result<_>>()?;
-        Ok(Self { process: fresh.spawn()?, signals })
+        Ok(Self { process: huge_pages::spawn(&mut fresh)?, signals })
     }
 
     /// The exit code, as a shell tells it.
