@@ -77,15 +77,15 @@ impl Process {
         Ok(kibibytes * 1024)
     }
 
-    /// Time that it has had of the processors, in steps of 10 ms.
+    /// Time that its present threads have had of the processors, as the scheduler has measured it.
     pub fn processor_time(&self) -> anyhow::Result<Duration> {
-        const TICK: Duration = Duration::from_millis(10);
         let running = self.running.as_ref().context("the process has ended")?;
-        let stat = std::fs::read_to_string(format!("/proc/{}/stat", running.pid))?;
-        let fields = stat.rsplit(')').next().unwrap_or_default().split_whitespace();
-        // Of the fields behind the name, the 12th and 13th are the times in the program and in the kernel.
-        let ticks = fields.skip(11).take(2).map(str::parse::<u32>).sum::<Result<u32, _>>()?;
-        Ok(TICK * ticks)
+        let mut time = Duration::ZERO;
+        for thread in std::fs::read_dir(format!("/proc/{}/task", running.pid))? {
+            let figures = std::fs::read_to_string(thread?.path().join("schedstat"))?;
+            time += Duration::from_nanos(figures.split(' ').next().unwrap_or_default().parse()?);
+        }
+        Ok(time)
     }
 
     /// The last lines of its log, to explain a failure.

@@ -252,7 +252,13 @@ impl Report {
         let resident = format!("{} MiB", idle.resident_bytes / (1024 * 1024));
         self.row([&format!("{of}: resident memory"), &resident, NONE, NONE, NONE]);
         let figure = format!("{of}: processor time in {} s without changes", idle.during.as_secs());
-        self.row([&figure, &format!("{} ms", idle.processor_time.as_millis()), NONE, NONE, NONE]);
+        self.row([
+            &figure,
+            &format!("{:.1} ms", idle.processor_time.as_secs_f64() * 1000.0),
+            NONE,
+            NONE,
+            NONE,
+        ]);
     }
 
     fn rate(&mut self, figure: &str, measured: &Measured, share: &str) {
