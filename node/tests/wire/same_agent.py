@@ -103,6 +103,10 @@ TEMPLATES = [
     '{{ "abc" | md5sum }}{{ containsNotAll (parseJSON "[\\"a\\", \\"b\\"]") (parseJSON "[\\"a\\"]") }}{{ timestamp "2006 Jan MST Z07:00" }}',
     '{{ sockaddr "GetInterfaceIPs" "\\"^lo$\\"" }}|{{ sockaddr "GetInterfaceIP \\"^lo$\\"" }}',
     '{{ slice "abcdef" 1 3 }}{{ index ("a,b" | split ",") 0 }}',
+    '{{ scratch.Set "a" 1 }}{{ scratch.SetX "a" 2 }}{{ scratch.SetX "b" 3 }}{{ scratch.Get "a" }}{{ scratch.Get "b" }}{{ scratch.Key "a" }}{{ scratch.Key "c" }}',
+    '{{ scratch.MapSet "m" "z" 1 }}{{ scratch.MapSet "m" "a" 2 }}{{ scratch.MapSetX "m" "a" 3 }}{{ scratch.MapValues "m" }}{{ scratch.MapValues "n" }}',
+    of_shop('{{ range $k, $v := .Data.data }}{{ $v | scratch.MapSet "m" $k }}{{ end }}') + '{{ if scratch.Key "m" }}{{ (scratch.Get "m") | toJSON }}{{ end }}',
+    '{{ define "t" }}<{{ . }}{{ scratch.Set "s" . }}>{{ end }}{{ executeTemplate "t" "x" | toUpper }}{{ scratch.Get "s" }}',
 ]
 
 

@@ -9,11 +9,11 @@ use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
 
 use super::super::config::{Content, Destination};
+use super::nested::Nested;
 use super::plain::{Outcome, PLAIN, one, text, texts, wrong};
 use super::sprig::{SAME, SPRIG};
 use super::value::{Found, Numbers, Plain};
-use super::yaml;
-use super::{Known, Question, Written};
+use super::{Known, Question, Written, scratch, yaml};
 
 /// Writes a value as text.
 type Form = fn(&Json) -> Result<String, TemplateError>;
@@ -39,8 +39,11 @@ pub fn why_missing(name: &str) -> String {
         importedServices key keyExists keyOrDefault ls node nodes partitions peerings safeLs safeTree service services tree";
     let why = match name {
         "plugin" => "templates run no programs: use the template's command",
-        "scratch" => "use variables, such as {{ $a = 1 }}",
-        "executeTemplate" => "use {{ template \"NAME\" . }}",
+        "scratch" => "call one of its methods, such as scratch.Get",
+        _ if name.starts_with("sprig_") => {
+            "not all of Sprig's are here: see the manual's page about the agent"
+        }
+        _ if name.starts_with("spew_") => "use toJSONPretty",
         _ if name.starts_with("nomad") || OF_CONSUL.split(' ').any(|known| known == name) => {
             "it is for data of Consul or Nomad, which this agent does not read"
         }
@@ -55,6 +58,7 @@ pub fn all(
     known: &Arc<Known>,
     missing: &Arc<Mutex<BTreeSet<Question>>>,
     written: &Arc<Mutex<Vec<Written>>>,
+    nested: &Arc<Nested>,
 ) -> FuncMap {
     let mut functions = FuncMap::new();
     let numbers = Arc::new(Numbers::of(known.values().flatten()));
@@ -114,6 +118,9 @@ pub fn all(
     );
     let sandbox = content.sandbox.clone();
     functions.insert("file".into(), Arc::new(move |given| read_file(given, sandbox.as_deref())));
+    let nested = Arc::clone(nested);
+    functions.insert("executeTemplate".into(), Arc::new(move |given| nested.execute(given)));
+    scratch::add_methods(&mut functions);
     let others = PLAIN.into_iter().chain(SPRIG);
     functions.extend(others.map(|(name, function)| (name.into(), Arc::new(function) as gotmpl::ValueFunc)));
     for (name, own) in SAME {
@@ -121,6 +128,8 @@ pub fn all(
         functions.insert(name.into(), function);
     }
     for (name, function) in &mut functions {
+        // A method is denied with its object.
+        let name = name.split('.').next().unwrap_or_default();
         let denies = |denied: &String| {
             denied.strip_suffix('*').map_or(denied == name, |begin| name.starts_with(begin))
         };

@@ -4,7 +4,9 @@
 //! missed before, until it misses none.
 
 mod functions;
+mod nested;
 mod plain;
+mod scratch;
 mod sockaddr;
 mod sprig;
 mod timestamp;
@@ -18,6 +20,7 @@ use std::sync::Arc;
 use gotmpl::{MissingKey, TemplateError, Value};
 use parking_lot::Mutex;
 
+use self::nested::Nested;
 use super::config::{Content, Destination};
 
 pub use self::functions::secret;
@@ -105,14 +108,23 @@ pub fn check(content: &Content) -> Result<(), String> {
 pub fn render(content: &Content, known: &Arc<Known>) -> Rendered {
     let missing = Arc::new(Mutex::new(BTreeSet::new()));
     let written = Arc::new(Mutex::new(Vec::new()));
+    let nested = Arc::new(Nested::default());
     let (left, right) = &content.delimiters;
     let template = gotmpl::Template::new(&content.name)
         .delims(left, right)
         .max_range_iters(TURNS_MAX)
         .missing_key(if content.needs_all_keys { MissingKey::Error } else { MissingKey::ZeroValue })
-        .funcs(functions::all(content, known, &missing, &written));
+        .funcs(functions::all(content, known, &missing, &written, &nested));
     let mut output = Output(Vec::new());
-    let done = template.parse(&content.text).and_then(|template| template.execute(&mut output, &Value::Nil));
+    let done = template.parse(&content.text).and_then(|template| {
+        let template = Arc::new(scratch::rename_calls(template));
+        nested.within(&template);
+        // One without actions is not kept under its name.
+        match template.lookup(&content.name) {
+            Some(_) => template.execute_template(&mut output, &content.name, &Value::Nil),
+            None => template.execute(&mut output, &Value::Nil),
+        }
+    });
     let missing = std::mem::take(&mut *missing.lock());
     match done {
         // What fails for want of a secret may not fail once it is there.
@@ -251,8 +263,10 @@ mod tests {
                 "{name}"
             );
         }
-        for (function, is_called) in [("env", false), ("sprig_upper", false), ("toUpper", true)] {
-            let denied = vec!["env".to_owned(), "sprig_*".to_owned()];
+        for (function, is_called) in
+            [("env", false), ("sprig_upper", false), ("scratch.Key", false), ("toUpper", true)]
+        {
+            let denied = ["env", "sprig_*", "scratch"].map(str::to_owned).into();
             let template = Content { denied, ..content(&format!("{{{{ {function} \"a\" }}}}")) };
             assert_eq!(check(&template).is_ok(), is_called, "{function}");
         }
@@ -270,6 +284,9 @@ mod tests {
         assert!(said.starts_with("failed:") && !said.contains("it's"), "{said}");
         assert!(text_of("{{ service \"web\" }}", &known).contains("Consul"));
         assert!(text_of("{{ plugin \"x\" }}", &known).contains("run no programs"));
+        assert!(text_of("{{ sprig_camelcase \"x\" }}", &known).contains("not all of Sprig's"));
+        let endless = r#"{{ define "a" }}{{ executeTemplate "a" }}{{ end }}{{ executeTemplate "a" }}"#;
+        assert!(text_of(endless, &known).contains("nested too deeply"));
         assert!(text_of("{{ range loop 100000000 }}x{{ end }}", &known).starts_with("failed:"));
     }
 }

@@ -1,0 +1,105 @@
+//! `scratch`: values that a template keeps while it is rendered, as in `{{ scratch.Set "a" 1 }}{{ scratch.Get "a" }}`.
+//!
+//! In Go these are methods, which the template library does not have. So each is a function with a dot in its name, and calls are
+//! renamed in the parsed template.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use gotmpl::parse::{Expr, ListNode, Node, PipeNode};
+use gotmpl::{FuncMap, Template, Value};
+use parking_lot::Mutex;
+
+use super::plain::{Outcome, one, text, wrong};
+
+const NAME: &str = "scratch";
+
+type Values = BTreeMap<Arc<str>, Value>;
+type Method = fn(&mut Values, &[Value]) -> Outcome;
+
+const METHODS: [(&str, Method); 7] = [
+    ("Key", |values, given| Ok(Value::Bool(values.contains_key(&key(one(given)?))))),
+    ("Get", |values, given| Ok(values.get(&key(one(given)?)).cloned().unwrap_or(Value::Nil))),
+    ("Set", |values, given| set(values, given, true)),
+    ("SetX", |values, given| set(values, given, false)),
+    ("MapSet", |values, given| set_in_map(values, given, true)),
+    ("MapSetX", |values, given| set_in_map(values, given, false)),
+    ("MapValues", |values, given| match values.get(&key(one(given)?)) {
+        Some(Value::Map(fields)) => Ok(Value::List(fields.values().cloned().collect())),
+        _ => Ok(Value::List(Arc::default())),
+    }),
+];
+
+/// Adds the methods, for one rendering.
+pub fn add_methods(functions: &mut FuncMap) {
+    let values = Arc::new(Mutex::new(Values::new()));
+    for (name, method) in METHODS {
+        let values = Arc::clone(&values);
+        functions.insert(format!("{NAME}.{name}"), Arc::new(move |given| method(&mut values.lock(), given)));
+    }
+}
+
+fn key(value: &Value) -> Arc<str> {
+    value.to_string().into()
+}
+
+fn set(values: &mut Values, given: &[Value], replaces: bool) -> Outcome {
+    let [name, value] = given else { return Err(wrong("a name and a value are needed")) };
+    let name = key(name);
+    if replaces || !values.contains_key(&name) {
+        values.insert(name, value.clone());
+    }
+    Ok(text(""))
+}
+
+fn set_in_map(values: &mut Values, given: &[Value], replaces: bool) -> Outcome {
+    let (name, rest) = given.split_first().ok_or_else(|| wrong("the name of a map is needed"))?;
+    let Value::Map(fields) = values.entry(key(name)).or_insert_with(|| Value::Map(Arc::default())) else {
+        return Err(wrong("scratch has something else than a map under that name"));
+    };
+    set(Arc::make_mut(fields), rest, replaces)
+}
+
+/// Has the template call the functions where it names the methods.
+pub fn rename_calls(mut template: Template) -> Template {
+    let names: Vec<String> = template.templates().into_iter().map(str::to_owned).collect();
+    for name in names {
+        let Some(mut tree) = template.lookup(&name).cloned() else { continue };
+        rename_in_list(&mut tree);
+        template = template.add_parse_tree(&name, tree);
+    }
+    template
+}
+
+fn rename_in_list(list: &mut ListNode) {
+    for node in &mut list.nodes {
+        match node {
+            Node::List(list) => rename_in_list(list),
+            Node::Action(action) => rename_in_pipe(&mut action.pipe),
+            Node::If(branch) | Node::Range(branch) | Node::With(branch) => {
+                rename_in_pipe(&mut branch.pipe);
+                rename_in_list(&mut branch.body);
+                branch.else_body.iter_mut().for_each(rename_in_list);
+            }
+            Node::Template(call) => call.pipe.iter_mut().for_each(rename_in_pipe),
+            Node::Define(_) | Node::Text(_) | Node::Break(_) | Node::Continue(_) => {}
+        }
+    }
+}
+
+fn rename_in_pipe(pipe: &mut PipeNode) {
+    pipe.commands.iter_mut().flat_map(|command| &mut command.args).for_each(rename);
+}
+
+fn rename(expression: &mut Expr) {
+    match expression {
+        Expr::Pipe(_, pipe) => rename_in_pipe(pipe),
+        Expr::Chain(at, inner, fields) => match (&**inner, &fields[..]) {
+            (Expr::Identifier(_, name), [method]) if name == NAME => {
+                *expression = Expr::Identifier(*at, format!("{NAME}.{method}").into());
+            }
+            _ => rename(inner),
+        },
+        _ => {}
+    }
+}
