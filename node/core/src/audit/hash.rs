@@ -8,7 +8,8 @@
 use std::fmt;
 use std::sync::Arc;
 
-use ring::hmac;
+use hmac::{Hmac, KeyInit as _, Mac as _};
+use sha2::Sha256;
 
 use super::caller::{Caller, Callers, Told};
 use super::json::{Scanner, Token};
@@ -21,7 +22,8 @@ pub(super) type Stated = [u8; PREFIX.len() + 2 * 32 + 1];
 
 /// The key of one device's hashes.
 pub struct Salt {
-    key: hmac::Key,
+    /// Not ring's, which takes longer for short texts.
+    key: Hmac<Sha256>,
     /// The hash of the empty text: each version of a secret has one, for a time that it does not
     /// have.
     of_nothing: Stated,
@@ -52,7 +54,7 @@ pub(super) struct NotRewritten;
 impl Salt {
     pub fn new(key: &[u8]) -> Self {
         let words = Words::new(key);
-        let key = hmac::Key::new(hmac::HMAC_SHA256, key);
+        let key = Hmac::new_from_slice(key).expect("HMAC takes keys of any length");
         Self { of_nothing: stated(&key, ""), key, words, callers: Callers::default() }
     }
 
@@ -168,13 +170,13 @@ fn copy(json: &[u8], limit: usize, out: &mut Vec<u8>) -> Result<(), NotRewritten
     Ok(())
 }
 
-fn stated(key: &hmac::Key, text: &str) -> Stated {
+fn stated(key: &Hmac<Sha256>, text: &str) -> Stated {
     let mut stated = [b'"'; size_of::<Stated>()];
     let (prefix, digits) = stated.split_at_mut(PREFIX.len());
     prefix.copy_from_slice(PREFIX);
     let end = digits.len() - 1;
-    const_hex::encode_to_slice(hmac::sign(key, text.as_bytes()), &mut digits[..end])
-        .expect("two digits for each of 32 bytes");
+    let hash = key.clone().chain_update(text).finalize().into_bytes();
+    const_hex::encode_to_slice(hash, &mut digits[..end]).expect("two digits for each of 32 bytes");
     stated
 }
 
