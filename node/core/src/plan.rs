@@ -215,6 +215,14 @@ impl Reply {
         let text = serde_json::to_vec(data).expect("replies are built from maps with string keys");
         Self { data: Some(Zeroizing::new(text)), ..Self::empty(200) }
     }
+
+    /// Drops it faster than `drop` does: `zeroize` wipes the content of a vector byte by byte, and its spare room all at once.
+    pub fn wipe(mut self) {
+        [&mut self.data, &mut self.auth, &mut self.granted]
+            .into_iter()
+            .flatten()
+            .for_each(|text| text.clear());
+    }
 }
 
 impl From<Reply> for Plan {

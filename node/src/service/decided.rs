@@ -92,13 +92,15 @@ impl Decided {
         self.plan.reply.has_more_steps
     }
 
-    pub fn into_answer(mut self, request_id: &str, stale_for: Option<Duration>) -> Answer {
-        let granted = self.plan.reply.granted.take().map(|text| Bytes::copy_from_slice(&text));
-        Answer { granted, ..self.told(request_id, stale_for) }
+    pub fn into_answer(self, request_id: &str, stale_for: Option<Duration>) -> Answer {
+        let granted = self.plan.reply.granted.as_ref().map(|text| Bytes::copy_from_slice(text));
+        let answer = Answer { granted, ..self.told(request_id, stale_for) };
+        self.plan.reply.wipe();
+        answer
     }
 
     /// The answer, as the client gets it.
-    fn told(self, request_id: &str, stale_for: Option<Duration>) -> Answer {
+    fn told(&self, request_id: &str, stale_for: Option<Duration>) -> Answer {
         if let Some(refusal) = &self.refusal {
             return Answer { stale_for, ..Answer::failure(refusal) };
         }
