@@ -23,6 +23,7 @@ use crate::plan::{Context, Plan, Reply};
 const BYTES_PER_STEP: usize = 4_096;
 /// Bytes of the key that nonces of convergent encryption are made with.
 const NONCE_KEY_BYTES: usize = 32;
+const ASSOCIATED_DATA: &str = "associated_data";
 
 #[derive(Serialize)]
 struct Encrypted {
@@ -278,8 +279,12 @@ fn open(
     }
 }
 
-fn associated_data(key: &Key, item: &Map<String, Value>) -> Result<Zeroizing<Vec<u8>>, Error> {
-    let associated = text::bytes(item, "associated_data")?;
+/// It is no secret.
+fn associated_data(key: &Key, item: &Map<String, Value>) -> Result<Vec<u8>, Error> {
+    if !item.contains_key(ASSOCIATED_DATA) {
+        return Ok(Vec::new());
+    }
+    let associated = text::bytes(item, ASSOCIATED_DATA)?.to_vec();
     if !associated.is_empty() && key.key_type.family() != Family::Aead {
         let name = key.key_type.name();
         return Err(Error::invalid(format!("'associated_data' provided for non-AEAD cipher suite {name}")));

@@ -11,6 +11,8 @@ use crate::fields;
 
 /// The prefix of the version, as in Vault and OpenBao.
 const PREFIX: &str = "vault:v";
+/// With the version and its colon.
+const MARK_BYTES_MAX: usize = "vault:v4294967295:".len();
 
 /// Decodes base64. Line breaks are ignored, since programs that encode files add them.
 ///
@@ -58,7 +60,10 @@ pub fn encode(bytes: &[u8]) -> Zeroizing<String> {
 
 /// The same, with the prefix and the version of the key.
 pub fn marked(version: u32, bytes: &[u8]) -> String {
-    [PREFIX, itoa::Buffer::new().format(version), ":", &STANDARD.encode(bytes)].concat()
+    let mut text = String::with_capacity(MARK_BYTES_MAX + bytes.len().div_ceil(3) * 4);
+    text.extend([PREFIX, itoa::Buffer::new().format(version), ":"]);
+    STANDARD.encode_string(bytes, &mut text);
+    text
 }
 
 /// The same in the base64 of URLs, as JWS has it.
