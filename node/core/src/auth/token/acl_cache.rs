@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use conclave_faults::{Bug, planted};
 use conclave_proto::log::Precondition;
+use quick_cache::Equivalent;
 use quick_cache::sync::Cache;
 
 use super::entry::TokenEntry;
@@ -28,9 +29,19 @@ const REFUSED_MS: u64 = 10_000;
 
 /// Recently used ACLs and policies.
 pub struct AclCache {
-    /// By the sorted names of the policies, and the entity.
+    /// By the names of the token's own policies, and the id of its entity.
     acls: Cache<(Vec<String>, String), Arc<Compiled>>,
     policies: Cache<String, Parsed>,
+}
+
+/// A key of the cached ACLs, borrowed.
+#[derive(Hash)]
+struct Holder<'a>(&'a [String], &'a str);
+
+impl Equivalent<(Vec<String>, String)> for Holder<'_> {
+    fn equivalent(&self, (own, entity): &(Vec<String>, String)) -> bool {
+        self.0 == own && self.1 == entity
+    }
 }
 
 struct Compiled {
@@ -87,21 +98,20 @@ impl AclCache {
         let epoch_key = policies::epoch_key();
         let epoch = view.stamp(&epoch_key)?.map_or(0, |stamp| stamp.revision);
         let precondition = Precondition { key: epoch_key.into(), revision: epoch };
-        let names = names(own, resolved.map(Arc::as_ref));
-        let key = (names, resolved.map(|resolved| resolved.entity.id.clone()).unwrap_or_default());
+        let key = Holder(own, resolved.map_or("", |resolved| &resolved.entity.id));
         if let Some(cached) = self.acls.get(&key).filter(|cached| cached.holds(epoch, resolved, now_ms)) {
             return Ok((cached.acl()?, precondition));
         }
-        let mut held = Vec::with_capacity(key.0.len());
-        for name in &key.0 {
-            held.extend(self.policy(view, barrier, epoch, name)?);
+        let mut held = Vec::new();
+        for name in names(own, resolved.map(Arc::as_ref)) {
+            held.extend(self.policy(view, barrier, epoch, &name)?);
         }
         let acl = match compile(&held, resolved.map(Arc::as_ref), now_ms) {
             Err(Error::Invalid(why)) => Err((why, now_ms.saturating_add(REFUSED_MS))),
             acl => Ok(Arc::new(acl?)),
         };
         let compiled = Arc::new(Compiled { epoch, resolved: resolved.cloned(), acl });
-        self.acls.insert(key, Arc::clone(&compiled));
+        self.acls.insert((own.to_vec(), key.1.to_owned()), Arc::clone(&compiled));
         Ok((compiled.acl()?, precondition))
     }
 
