@@ -97,7 +97,10 @@ def answers_too_late(broker):
     told = bao(NODES[1], "read", "rabbitmq/creds/app", code=2)
     broker.thaw()
     check("in time" in told or "too long" in told, f"a broker that hangs is told: {told}")
-    eventually(lambda: run_bao(NODES[0], "list", "sys/leases/lookup/rabbitmq/creds/app").returncode == 2, "a lease is left")
+    leases = ("list", "sys/leases/lookup/rabbitmq/creds/app")
+    equal(run_bao(NODES[0], *leases).returncode, 0, "the list of leases while the broker may still be making its user")
+    # Its intent falls due a minute after the request.
+    eventually(lambda: run_bao(NODES[0], *leases).returncode == 2, "a lease is left", 75)
     check(not broker.users(), "a user was made too late, and is left")
 
 
