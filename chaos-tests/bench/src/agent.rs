@@ -86,7 +86,7 @@ async fn proxy(cluster: &Cluster, program: &Path, cache: &str, folder: &Path) ->
     let config = format!(
         "listener \"tcp\" {{\n  address = \"127.0.0.1:{port}\"\n  tls_disable = true\n}}\ncache {{\n  {cache}\n}}\n"
     );
-    let process = start(cluster, program, folder, &config)?;
+    let process = start(cluster, program, &folder.join(format!("{}.hcl", cluster.name)), &config)?;
     let address = format!("http://127.0.0.1:{port}");
     let token = watching_token(cluster).await?;
     let api = Api::new(&address, &token);
@@ -108,30 +108,40 @@ async fn watching_token(cluster: &Cluster) -> anyhow::Result<String> {
     )
 }
 
-fn start(cluster: &Cluster, program: &Path, folder: &Path, config: &str) -> anyhow::Result<Process> {
-    let path = folder.join(format!("{}.hcl", cluster.name));
-    std::fs::write(&path, format!("vault {{ address = \"{}\" }}\n{config}", cluster.nodes[0].address))?;
+/// Starts an agent of the first node, with its configuration in the file at `path`.
+pub fn start(cluster: &Cluster, program: &Path, path: &Path, config: &str) -> anyhow::Result<Process> {
+    std::fs::write(path, format!("vault {{ address = \"{}\" }}\n{config}", cluster.nodes[0].address))?;
     let arguments: Vec<OsString> =
         vec![program.into(), "agent".into(), format!("-config={}", path.display()).into()];
     Process::start(arguments, &path.with_extension("log"))
 }
 
-async fn idle(cluster: &Cluster, program: &Path, folder: &Path) -> anyhow::Result<Idle> {
-    say(format_args!("{}: an agent with {TEMPLATES} templates", cluster.name));
+/// The part of a configuration by which an agent logs in.
+pub async fn login(cluster: &Cluster, folder: &Path) -> anyhow::Result<String> {
     let token_file = folder.join("token");
     std::fs::write(&token_file, watching_token(cluster).await?)?;
-    let mut config = format!(
+    Ok(format!(
         "auto_auth {{\n  method \"token_file\" {{ config = {{ token_file_path = \"{}\" }} }}\n}}\n",
         token_file.display()
-    );
+    ))
+}
+
+/// The part by which it keeps a secret's value in a file.
+pub fn template(secret: &str, file: &Path) -> String {
+    format!(
+        "template {{\n  contents = \"{{{{ with secret \\\"{secret}\\\" }}}}{{{{ .Data.data.value }}}}{{{{ end }}}}\"\n  \
+         destination = \"{}\"\n}}\n",
+        file.display()
+    )
+}
+
+async fn idle(cluster: &Cluster, program: &Path, folder: &Path) -> anyhow::Result<Idle> {
+    say(format_args!("{}: an agent with {TEMPLATES} templates", cluster.name));
+    let mut config = login(cluster, folder).await?;
     for number in 0..TEMPLATES.min(KEYS) {
-        config += &format!(
-            "template {{\n  contents = \"{{{{ with secret \\\"secret/data/bench/{number}\\\" }}}}{{{{ .Data.data.value }}}}{{{{ end }}}}\"\n  \
-             destination = \"{}/files/{number}\"\n}}\n",
-            folder.display()
-        );
+        config += &template(&format!("secret/data/bench/{number}"), &folder.join(format!("files/{number}")));
     }
-    let mut process = start(cluster, program, folder, &config)?;
+    let mut process = start(cluster, program, &folder.join("idle.hcl"), &config)?;
     let last = folder.join(format!("files/{}", TEMPLATES - 1));
     eventually("the agent writes its files", async || {
         Ok(last.metadata().is_ok_and(|file| file.len() >= VALUE_BYTES as u64))

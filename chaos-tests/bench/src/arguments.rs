@@ -76,6 +76,8 @@ pub enum Part {
     StaticRoles,
     /// How soon very many watchers know of a change.
     Watchers,
+    /// Very many agents that come back after an outage.
+    ReturningAgents,
 }
 
 impl Arguments {

@@ -26,6 +26,8 @@ pub struct Cluster {
     pub nodes: Vec<Node>,
     /// Shares to unseal a restarted node with; empty where its peers do that.
     unseal: Vec<String>,
+    /// Those for the first node after all have ended, where peers do it otherwise.
+    key_shares: Vec<String>,
     /// Removed, with the data, when the cluster is dropped: after the processes, which are fields above.
     folder: TempDir,
 }
@@ -48,6 +50,7 @@ pub struct Node {
 #[derive(Deserialize)]
 struct DevCluster {
     root_token: String,
+    unseal_keys: Vec<String>,
     nodes: Vec<DevNode>,
 }
 
@@ -76,8 +79,14 @@ impl Cluster {
             let name = node.id.as_str().map_or_else(|| node.id.to_string(), str::to_owned);
             nodes.push(Node { name, address: node.api_addr, process: Process::adopt(node.pid, &node.log)? });
         }
-        let cluster =
-            Self { name: "Conclave", token: described.root_token, nodes, unseal: Vec::new(), folder };
+        let cluster = Self {
+            name: "Conclave",
+            token: described.root_token,
+            nodes,
+            unseal: Vec::new(),
+            key_shares: described.unseal_keys,
+            folder,
+        };
         cluster.ready().await?;
         if audit == Audit::File {
             // OpenBao's default for its file: it hands each record to the system, which chooses
@@ -96,7 +105,14 @@ impl Cluster {
         for number in 1..=NODES {
             nodes.push(start_openbao(program, folder.path(), &format!("n{number}"), audit)?);
         }
-        let mut cluster = Self { name: "OpenBao", token: String::new(), nodes, unseal: Vec::new(), folder };
+        let mut cluster = Self {
+            name: "OpenBao",
+            token: String::new(),
+            nodes,
+            unseal: Vec::new(),
+            key_shares: Vec::new(),
+            folder,
+        };
         cluster.join_openbao().await?;
         cluster.ready().await?;
         // Autopilot makes the two others voters after ten quiet seconds; before that a killed
@@ -219,6 +235,19 @@ impl Cluster {
             self.unseal_node(node).await?;
         }
         self.serves(node).await
+    }
+
+    /// Kills all nodes of Conclave, starts them again after `outage`, and returns when all serve.
+    pub async fn interrupt(&mut self, outage: Duration) -> anyhow::Result<()> {
+        self.nodes.iter_mut().for_each(|node| node.process.kill());
+        tokio::time::sleep(outage).await;
+        self.nodes.iter_mut().try_for_each(|node| node.process.restart())?;
+        let (first, mut shares) = (self.api(0), self.key_shares.iter().cycle());
+        eventually("the first node is unsealed", async || {
+            Ok(first.put("sys/unseal", &json!({"key": shares.next()})).await?.json()?["sealed"] == false)
+        })
+        .await?;
+        self.ready().await
     }
 
     /// Returns when `node` is unsealed and part of the cluster.

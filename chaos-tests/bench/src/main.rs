@@ -23,6 +23,7 @@ mod logins;
 mod million;
 mod process;
 mod report;
+mod returning_agents;
 mod static_roles;
 mod throughput;
 mod watchers;
@@ -120,6 +121,9 @@ async fn run_on_all_cores(arguments: &Arguments, report: &mut Report) -> anyhow:
     }
     if arguments.measures(Part::Watchers) {
         watchers::measure(arguments, report).await?;
+    }
+    if arguments.measures(Part::ReturningAgents) {
+        returning_agents::measure(arguments, report).await?;
     }
     Ok(())
 }

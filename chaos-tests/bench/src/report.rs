@@ -16,6 +16,7 @@ use crate::leases::Leases;
 use crate::load::{Rate, Work};
 use crate::logins::Logins;
 use crate::million::Million;
+use crate::returning_agents::ReturningAgents;
 use crate::static_roles::StaticRoles;
 use crate::throughput::{AUDITED, At, DATABASE, Figure, Measured, SECRETS, TRANSIT};
 use crate::watchers::Watchers;
@@ -259,6 +260,20 @@ impl Report {
             NONE,
             NONE,
         ]);
+    }
+
+    pub fn returning_agents(&mut self, figures: &ReturningAgents) {
+        let of = format!(
+            "{} agents after {} s without any node",
+            thousands(figures.agents.into()),
+            figures.outage.as_secs()
+        );
+        for (what, time) in [
+            ("from the first write until all files have it", figures.delay),
+            ("longest KV read meanwhile", figures.longest_read),
+        ] {
+            self.row([&format!("{of}: {what}"), &format!("{} ms", time.as_millis()), NONE, NONE, NONE]);
+        }
     }
 
     fn rate(&mut self, figure: &str, measured: &Measured, share: &str) {
