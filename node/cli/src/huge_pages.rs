@@ -3,18 +3,19 @@
 //! The allocator asks for them, which is good for a server. For an agent they more than double the heap.
 
 use std::io;
-use std::sync::atomic::{AtomicBool, Ordering};
 
+use parking_lot::Mutex;
 use rustix::thread::{disable_transparent_huge_pages, transparent_huge_pages_are_disabled};
 use tokio::process::{Child, Command};
 
-/// This process has disabled them itself.
-static ARE_AVOIDED: AtomicBool = AtomicBool::new(false);
+/// This process has disabled them itself. Locked while the setting changes, which is that of all threads.
+static ARE_AVOIDED: Mutex<bool> = Mutex::new(false);
 
 /// From now on this process gets none. Where the system refuses that, it only takes more memory.
 pub fn avoid() {
+    let mut are_avoided = ARE_AVOIDED.lock();
     if transparent_huge_pages_are_disabled() == Ok(false) && disable_transparent_huge_pages(true).is_ok() {
-        ARE_AVOIDED.store(true, Ordering::Relaxed);
+        *are_avoided = true;
     }
 }
 
@@ -23,7 +24,8 @@ pub fn avoid() {
 /// # Errors
 /// It cannot be started.
 pub fn spawn(command: &mut Command) -> io::Result<Child> {
-    if !ARE_AVOIDED.load(Ordering::Relaxed) {
+    let are_avoided = ARE_AVOIDED.lock();
+    if !*are_avoided {
         return command.spawn();
     }
     disable_transparent_huge_pages(false)?;
@@ -48,6 +50,7 @@ mod tests {
         let child = spawn(Command::new("cat").arg("/proc/self/status").stdout(Stdio::piped())).unwrap();
         let told = child.wait_with_output().await.unwrap().stdout;
         assert_eq!(setting(&String::from_utf8(told).unwrap()), before);
+        let _unchanged = ARE_AVOIDED.lock();
         assert_eq!(transparent_huge_pages_are_disabled(), Ok(true));
     }
 }
