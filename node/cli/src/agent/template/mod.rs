@@ -119,7 +119,7 @@ pub fn render(content: &Content, known: &Arc<Known>) -> Rendered {
     let done = template.parse(&content.text).and_then(|template| {
         let template = Arc::new(scratch::rename_calls(template));
         nested.within(&template);
-        // One without actions is not kept under its name.
+        // One of only white space is not kept under its name.
         match template.lookup(&content.name) {
             Some(_) => template.execute_template(&mut output, &content.name, &Value::Nil),
             None => template.execute(&mut output, &Value::Nil),
