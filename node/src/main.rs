@@ -2,10 +2,13 @@
 
 use std::process::ExitCode;
 
-/// A request makes some fifty small allocations, many of them freed on another thread: the C library's allocator spends a
-/// tenth of a read on that. RocksDB's C++ keeps using it.
+/// A request makes some fifty small allocations. jemalloc hands out the memory that a thread has freed last, which the
+/// processor still has in its cache. Its settings are in `.cargo/config.toml`.
+///
+/// RocksDB keeps the C library's allocator: a preloaded library that allocates when it is asked for the time, as libfaketime
+/// does, would deadlock in a `malloc` that asks for the time.
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 fn main() -> ExitCode {
     let local = conclave_cli::Local {
