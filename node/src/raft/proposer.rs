@@ -31,7 +31,7 @@ use super::clock::ClusterClock;
 use super::leader_lease::{MetricsWatch, leader_of};
 use super::peers::{PeerError, Peers};
 
-/// Transactions that may wait at one node.
+/// Transactions that may wait in one queue.
 const QUEUE_MAX: usize = 16_384;
 /// Transactions in one log entry at most.
 const BATCH_TXNS_MAX: usize = 512;
@@ -42,7 +42,8 @@ pub const TXN_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// Entries under way at a time: one is being made durable, the next is on its way. More would only make entries smaller,
 /// and the cost of an entry is for the most part the same for one transaction and for a hundred.
 const ENTRIES_IN_FLIGHT_MAX: usize = 2;
-/// How often a batch lets other tasks run before it is made up.
+/// How often a batch of this node's clients lets other tasks run before it is made up: clients that were answered together
+/// are back together.
 const GATHERING_YIELDS: usize = 4;
 /// Of [`Bug::AckBeforeQuorum`]: after this a write counts as made.
 const EARLY_ACK: Duration = Duration::from_millis(5);
@@ -75,8 +76,10 @@ pub struct Proposer {
     node_id: u64,
     metrics: MetricsWatch,
     reader: StateReader,
-    /// To be appended by this node.
+    /// This node's own, to be appended by itself.
     append: mpsc::Sender<Pending>,
+    /// Those of other nodes, to be appended by this one.
+    accepted: mpsc::Sender<Pending>,
     /// To be taken to another.
     carry: mpsc::Sender<Pending>,
     clock: Arc<ClusterClock>,
@@ -103,14 +106,23 @@ impl Proposer {
         lease_promise: Duration,
     ) -> Self {
         let (append, to_append) = mpsc::channel(QUEUE_MAX);
+        let (accepted, to_accept) = mpsc::channel(QUEUE_MAX);
         let (carry, to_carry) = mpsc::channel(QUEUE_MAX);
         let (metrics, server_metrics) = (raft.metrics(), raft.server_metrics());
         let appender = Appender { node_id, raft, reader: reader.clone(), clock: clock.clone() };
         let carrier =
             Carrier { peers, metrics: server_metrics, reader: reader.clone(), clock: clock.clone() };
-        runtime.spawn(append_all(appender, batches(to_append)));
-        runtime.spawn(carry_all(carrier, batches(to_carry)));
-        Self { node_id, metrics, reader, append, carry, clock, lease_promise }
+        // Proposals are gathered on the threads where they arrive: to wake another thread for each would cost more than all
+        // else about it, and entries would be small.
+        let (appending, batches) = Batcher::new();
+        tokio::spawn(appending.clone().gather_all(to_append, GATHERING_YIELDS));
+        // These come in batches already.
+        runtime.spawn(appending.gather_all(to_accept, 0));
+        runtime.spawn(append_all(appender, batches));
+        let (carrying, batches) = Batcher::new();
+        tokio::spawn(carrying.gather_all(to_carry, GATHERING_YIELDS));
+        runtime.spawn(carry_all(carrier, batches));
+        Self { node_id, metrics, reader, append, accepted, carry, clock, lease_promise }
     }
 
     /// Has a transaction committed by the present leader, and waits until this node has applied it, or knows that it
@@ -163,7 +175,7 @@ impl Proposer {
         if request.txns.iter().any(|txn| txn.size_bytes() > TXN_BYTES_MAX) {
             return Err(ProposeError::TooLarge);
         }
-        let places = self.append.try_reserve_many(request.txns.len());
+        let places = self.accepted.try_reserve_many(request.txns.len());
         let places = places.map_err(|_| ProposeError::Overloaded)?;
         // A deletion that was planned at a time must not be committed before it: it would show itself late.
         if request.time_ms > 0 {
@@ -210,35 +222,40 @@ struct Gathered {
     place: OwnedSemaphorePermit,
 }
 
-/// Makes batches of the proposals that come. Not on Raft's threads but on those of the proposing requests: if each woke
-/// one of Raft's, that would cost more than all else about it, and entries would be small.
-fn batches(queue: mpsc::Receiver<Pending>) -> mpsc::Receiver<Gathered> {
-    let (sender, gathered) = mpsc::channel(ENTRIES_IN_FLIGHT_MAX);
-    tokio::spawn(gather_all(queue, sender));
-    gathered
+/// Makes batches of proposals. Its clones share the places for entries under way.
+#[derive(Clone)]
+struct Batcher {
+    in_flight: Arc<Semaphore>,
+    gathered: mpsc::Sender<Gathered>,
 }
 
-async fn gather_all(mut queue: mpsc::Receiver<Pending>, gathered: mpsc::Sender<Gathered>) {
-    let in_flight = Arc::new(Semaphore::new(ENTRIES_IN_FLIGHT_MAX));
-    let mut carried = None;
-    loop {
-        let first = match carried.take() {
-            Some(pending) => pending,
-            None => match queue.recv().await {
+impl Batcher {
+    fn new() -> (Self, mpsc::Receiver<Gathered>) {
+        let (gathered, batches) = mpsc::channel(ENTRIES_IN_FLIGHT_MAX);
+        (Self { in_flight: Arc::new(Semaphore::new(ENTRIES_IN_FLIGHT_MAX)), gathered }, batches)
+    }
+
+    /// `yields`: how often other tasks may run before a batch is made up.
+    async fn gather_all(self, mut queue: mpsc::Receiver<Pending>, yields: usize) {
+        let mut carried = None;
+        loop {
+            let first = match carried.take() {
                 Some(pending) => pending,
-                None => return,
-            },
-        };
-        // First the place, then the batch: proposals that arrive while all places are taken go along.
-        let place = in_flight.clone().acquire_owned().await.expect("the semaphore is never closed");
-        // Clients that were answered together are back together: their next proposals go along too.
-        for _ in 0..GATHERING_YIELDS {
-            tokio::task::yield_now().await;
-        }
-        let (batch, left_over) = gather(first, &mut queue);
-        carried = left_over;
-        if gathered.send(Gathered { batch, place }).await.is_err() {
-            return;
+                None => match queue.recv().await {
+                    Some(pending) => pending,
+                    None => return,
+                },
+            };
+            // First the place, then the batch: proposals that arrive while all places are taken go along.
+            let place = self.in_flight.clone().acquire_owned().await.expect("the semaphore is never closed");
+            for _ in 0..yields {
+                tokio::task::yield_now().await;
+            }
+            let (batch, left_over) = gather(first, &mut queue);
+            carried = left_over;
+            if self.gathered.send(Gathered { batch, place }).await.is_err() {
+                return;
+            }
         }
     }
 }
