@@ -2,11 +2,11 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use ed25519_dalek::SigningKey;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
 use super::aead::Cipher;
+use super::ed25519::KeyPair;
 use super::key_type::{Family, KeyType};
 use super::{ec, encoded, pem, rsa};
 use crate::error::Error;
@@ -34,21 +34,15 @@ pub enum Material {
 /// The form that operations use.
 pub enum Ready {
     Aead(Cipher),
-    Ed25519(Option<Box<SigningKey>>),
+    Ed25519(Option<Box<KeyPair>>),
     Ec,
     /// `None`: only the public key is known.
     Rsa(Option<Box<::rsa::PrivateKey>>, Box<::rsa::PublicKey>),
     Hmac,
 }
 
-fn malformed() -> Error {
+pub(super) fn malformed() -> Error {
     Error::Corrupt("a key is malformed".to_owned())
-}
-
-/// # Errors
-/// [`Error::Corrupt`].
-pub fn ed25519_pair(seed: &[u8]) -> Result<SigningKey, Error> {
-    SigningKey::try_from(seed).map_err(|_| malformed())
 }
 
 impl Material {
@@ -88,7 +82,7 @@ impl Material {
     pub fn of_secret(key_type: KeyType, secret: Zeroizing<Vec<u8>>) -> Result<Self, Error> {
         let public = match key_type.family() {
             Family::Aead | Family::Hmac => return Ok(Self::Shared { secret }),
-            Family::Ed25519 => ed25519_pair(&secret)?.verifying_key().as_bytes().to_vec(),
+            Family::Ed25519 => KeyPair::from_seed(&secret)?.public_key().to_vec(),
             Family::Ec => ec::public(key_type, &secret)?,
             Family::Rsa => rsa::public_der(rsa::private(&secret)?.as_public_key())?,
         };
@@ -187,7 +181,7 @@ impl Ready {
         Ok(match key_type.family() {
             Family::Aead => Self::Aead(Cipher::new(key_type, material.secret())?),
             Family::Ed25519 if material.has_secret() => {
-                Self::Ed25519(Some(Box::new(ed25519_pair(material.secret())?)))
+                Self::Ed25519(Some(Box::new(KeyPair::from_seed(material.secret())?)))
             }
             Family::Ed25519 => Self::Ed25519(None),
             Family::Ec => Self::Ec,

@@ -3,6 +3,7 @@
 
 pub mod aead;
 pub mod ec;
+pub mod ed25519;
 pub mod encoded;
 pub mod hash;
 pub mod key_type;

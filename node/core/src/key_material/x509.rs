@@ -1,6 +1,5 @@
 //! Certificates (RFC 5280): signatures as they have them, and an operator's authority that issues certificates for clients.
 
-use ed25519_dalek::Signer as _;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use rand::CryptoRng;
@@ -81,7 +80,7 @@ pub fn sign(
     }
     let hashed = hash.digest(input);
     match ready {
-        Ready::Ed25519(Some(pair)) => Ok(pair.sign(&hashed).to_bytes().to_vec()),
+        Ready::Ed25519(Some(pair)) => Ok(pair.sign(&hashed).to_vec()),
         Ready::Ec => ec::sign(key_type, material.secret(), &hashed, Marshaling::Asn1, rng),
         Ready::Rsa(Some(secret), _) => rsa::sign(secret, hash, Padding::Pkcs1v15, &hashed, rng),
         _ => Err(missing()),

@@ -89,7 +89,7 @@ fn versions(loaded: &Loaded, context: &[u8]) -> Result<Value, Error> {
             (true, []) => String::new(),
             (true, context) => {
                 let pair = signing::pair_of_context(loaded, *number, context)?;
-                text::encode(pair.verifying_key().as_bytes()).to_string()
+                text::encode(&pair.public_key()).to_string()
             }
         };
         let told = json!({

@@ -1,6 +1,5 @@
 //! `sign`, `verify` and `hmac`.
 
-use ed25519_dalek::{Signer as _, SigningKey};
 use ring::signature::{ED25519, UnparsedPublicKey};
 use serde::Serialize;
 use serde_json::{Map, Value};
@@ -13,9 +12,10 @@ use crate::engine::mount::Mount;
 use crate::error::Error;
 use crate::fields;
 use crate::key_material::ec::{self, Marshaling};
+use crate::key_material::ed25519::KeyPair;
 use crate::key_material::hash::HashAlgorithm;
 use crate::key_material::key_type::{Family, KeyType};
-use crate::key_material::material::{Ready, ed25519_pair};
+use crate::key_material::material::Ready;
 use crate::key_material::rsa::{self, Padding, Salt};
 use crate::plan::{Context, Plan};
 
@@ -131,10 +131,10 @@ fn sign_one(
     let signature = match loaded.ready(version)? {
         Ready::Ed25519(_) if loaded.key.derived => {
             let pair = derived_pair(loaded, version, item)?;
-            public_key = Some(text::encode(pair.verifying_key().as_bytes()).to_string());
-            pair.sign(&hashed).to_bytes().to_vec()
+            public_key = Some(text::encode(&pair.public_key()).to_string());
+            pair.sign(&hashed).to_vec()
         }
-        Ready::Ed25519(Some(pair)) => pair.sign(&hashed).to_bytes().to_vec(),
+        Ready::Ed25519(Some(pair)) => pair.sign(&hashed).to_vec(),
         Ready::Ec => ec::sign(key_type, material.secret(), &hashed, settings.marshaling, ctx.rng)?,
         Ready::Rsa(Some(secret), _) => rsa::sign(secret, settings.hash, settings.padding, &hashed, ctx.rng)?,
         _ => return Err(Error::invalid("requested version for signing does not contain a private part")),
@@ -147,7 +147,7 @@ fn sign_one(
 }
 
 /// The key pair of one context.
-fn derived_pair(loaded: &Loaded, version: u32, item: &Map<String, Value>) -> Result<SigningKey, Error> {
+fn derived_pair(loaded: &Loaded, version: u32, item: &Map<String, Value>) -> Result<KeyPair, Error> {
     pair_of_context(loaded, version, &text::bytes(item, "context")?)
 }
 
@@ -155,9 +155,9 @@ fn derived_pair(loaded: &Loaded, version: u32, item: &Map<String, Value>) -> Res
 ///
 /// # Errors
 /// [`Error::Invalid`]: there is no context.
-pub fn pair_of_context(loaded: &Loaded, version: u32, context: &[u8]) -> Result<SigningKey, Error> {
+pub fn pair_of_context(loaded: &Loaded, version: u32, context: &[u8]) -> Result<KeyPair, Error> {
     let seed = derive(&loaded.key, version, context, SEED_BYTES)?;
-    ed25519_pair(&seed)
+    KeyPair::from_seed(&seed)
 }
 
 /// `verify/NAME` and `verify/NAME/HASH`, of signatures or of HMACs.
@@ -224,9 +224,7 @@ fn verify_one(
     let valid = match loaded.ready(version)? {
         Ready::Ed25519(_) if loaded.key.derived => {
             let pair = derived_pair(loaded, version, item)?;
-            UnparsedPublicKey::new(&ED25519, pair.verifying_key().as_bytes())
-                .verify(&hashed, &signature)
-                .is_ok()
+            UnparsedPublicKey::new(&ED25519, pair.public_key()).verify(&hashed, &signature).is_ok()
         }
         Ready::Ed25519(_) => UnparsedPublicKey::new(&ED25519, public).verify(&hashed, &signature).is_ok(),
         Ready::Ec => ec::verify(key_type, public, &hashed, &signature, settings.marshaling)?

@@ -4,7 +4,6 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use conclave_proto::log::Txn;
-use ed25519_dalek::Signer as _;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -142,7 +141,7 @@ impl NamedKey {
         let signed = format!("{}.{}", BASE64.encode(header), BASE64.encode(claims.to_string()));
         let hashed = algorithm.hash().digest(signed.as_bytes());
         let signature = match loaded.ready(self, key)? {
-            Ready::Ed25519(Some(pair)) => pair.sign(signed.as_bytes()).to_bytes().to_vec(),
+            Ready::Ed25519(Some(pair)) => pair.sign(signed.as_bytes()).to_vec(),
             Ready::Ec => ec::sign(key_type, key.material.secret(), &hashed, Marshaling::Jws, ctx.rng)?,
             Ready::Rsa(Some(secret), _) => {
                 rsa_keys::sign(secret, algorithm.hash(), Padding::Pkcs1v15, &hashed, ctx.rng)?
