@@ -488,7 +488,7 @@ impl View for Replica<'_> {
     fn opened(&self, key: &[u8], open: &mut OpenValue<'_>) -> Result<Option<Value>, Error> {
         let Some(stamp) = self.stamp(key)? else { return Ok(None) };
         match self.seal.unsealed() {
-            Some(unsealed) => unsealed.caches.values.opened(self.place(key)?.into_owned(), stamp, open),
+            Some(unsealed) => unsealed.caches.values.opened(&self.place(key)?, stamp, open),
             None => open(),
         }
     }

@@ -1,6 +1,7 @@
 //! Reads and writes records that hold one value as JSON.
 
 use std::ops::ControlFlow;
+use std::sync::Arc;
 
 use conclave_proto::log::Txn;
 use serde::Serialize;
@@ -11,7 +12,10 @@ use crate::crypto::{Barrier, Kind, plain_key};
 use crate::error::Error;
 use crate::plan::Context;
 use crate::scan::scan;
-use crate::view::View;
+use crate::view::{Record, View};
+
+/// Largest record whose value [`load_cached`] keeps, in bytes: the cache counts values, not their memory.
+const CACHED_BYTES_MAX: usize = 2 * 1024;
 
 /// A record that was read.
 #[derive(Debug, Clone)]
@@ -46,14 +50,40 @@ pub fn load_named<T: DeserializeOwned>(
     key: &[u8],
     now_ms: u64,
 ) -> Result<Option<(String, Stored<T>)>, Error> {
-    let Some(record) = view.get(key)? else { return Ok(None) };
-    if has_expired(record.expires_at_ms, now_ms) {
-        return Ok(None);
+    live_record(view, key, now_ms)?.map(|record| decode(barrier, key, &record)).transpose()
+}
+
+/// As [`load`], for records that many requests read: a small one is decrypted and parsed once for each revision.
+///
+/// # Errors
+/// As [`load`].
+pub fn load_cached<T: DeserializeOwned + Clone + Send + Sync + 'static>(
+    view: &dyn View,
+    barrier: &Barrier,
+    key: &[u8],
+    now_ms: u64,
+) -> Result<Option<Stored<T>>, Error> {
+    let Some(record) = live_record(view, key, now_ms)? else { return Ok(None) };
+    let decoded = || decode::<T>(barrier, key, &record).map(|(_, found)| found);
+    if record.sealed.len() > CACHED_BYTES_MAX {
+        return decoded().map(Some);
     }
+    let cached = view.opened(key, &mut || Ok(Some((record.revision, Arc::new(decoded()?) as _))))?;
+    cached.map(|(_, found)| found.downcast_ref().cloned().ok_or_else(unknown)).transpose()
+}
+
+fn live_record(view: &dyn View, key: &[u8], now_ms: u64) -> Result<Option<Record>, Error> {
+    Ok(view.get(key)?.filter(|record| !has_expired(record.expires_at_ms, now_ms)))
+}
+
+fn decode<T: DeserializeOwned>(
+    barrier: &Barrier,
+    key: &[u8],
+    record: &Record,
+) -> Result<(String, Stored<T>), Error> {
     let opened = barrier.open(key, &record.sealed)?;
     let value = serde_json::from_slice(&opened.payload).map_err(|_| unknown())?;
-    let found = Stored { revision: record.revision, expires_at_ms: record.expires_at_ms, value };
-    Ok(Some((opened.path, found)))
+    Ok((opened.path, Stored { revision: record.revision, expires_at_ms: record.expires_at_ms, value }))
 }
 
 /// Writes the record at `key`, which expires at `expires_at_ms` (0: never). `path` is sealed with it.

@@ -14,7 +14,7 @@ use crate::plan::{Context, Plan, Query, Reply};
 use crate::stored::{self, Stored};
 
 /// A role or a user.
-pub(super) trait Named: Serialize + DeserializeOwned {
+pub(super) trait Named: Serialize + DeserializeOwned + Clone + Send + Sync + 'static {
     const KIND: Kind;
     /// Version of the record's form: every field that came later has a default.
     const VERSION: u32;
@@ -46,7 +46,7 @@ pub(super) fn load<T: Named>(
     name: &str,
 ) -> Result<Option<Stored<T>>, Error> {
     let key = key::<T>(ctx, mount_uuid, name);
-    match stored::load::<T>(ctx.view, ctx.barrier, &key, ctx.now_ms)? {
+    match stored::load_cached::<T>(ctx.view, ctx.barrier, &key, ctx.now_ms)? {
         Some(found) if found.value.version() != T::VERSION => Err(stored::unknown()),
         found => Ok(found),
     }

@@ -17,7 +17,7 @@ use crate::view::View;
 pub const LISTED_MAX: usize = 1_000_000;
 
 /// An index entry, from a name or an alias to the ID.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 struct IndexEntry {
     id: String,
     /// Of an alias whose metadata varies.
@@ -26,7 +26,7 @@ struct IndexEntry {
 }
 
 /// The metadata of the newest login by an alias.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 struct LoginMetadata {
     metadata: BTreeMap<String, String>,
     updated_ms: u64,
@@ -62,7 +62,9 @@ pub fn entity_record(
     id: &str,
 ) -> Result<Option<Keyed<EntityRecord>>, Error> {
     let key = entity_key(barrier, id);
-    let Some(mut found) = stored::load::<EntityRecord>(view, barrier, &key, 0)? else { return Ok(None) };
+    let Some(mut found) = stored::load_cached::<EntityRecord>(view, barrier, &key, 0)? else {
+        return Ok(None);
+    };
     if let EntityRecord::Known(entity) = &mut found.value {
         if !entity.is_known_version() {
             return Err(stored::unknown());
@@ -374,7 +376,7 @@ fn put_way(ctx: &mut Context<'_>, txn: &mut Txn, key: &[u8], id: &str) -> Result
 }
 
 fn by_way(ctx: &Context<'_>, key: &[u8]) -> Result<Option<String>, Error> {
-    Ok(stored::load::<IndexEntry>(ctx.view, ctx.barrier, key, 0)?.map(|entry| entry.value.id))
+    Ok(stored::load_cached::<IndexEntry>(ctx.view, ctx.barrier, key, 0)?.map(|entry| entry.value.id))
 }
 
 fn name_key(barrier: &Barrier, kind: Kind, name: &str) -> Vec<u8> {

@@ -1,4 +1,4 @@
-//! Caches decoded records that many requests use, such as transit keys: each is opened once per revision.
+//! Caches decoded records that many requests use, such as transit keys and roles: each is opened once per revision.
 
 use conclave_faults::{Bug, planted};
 use quick_cache::sync::Cache;
@@ -23,20 +23,15 @@ impl Values {
     ///
     /// # Errors
     /// As `open`.
-    pub fn opened(
-        &self,
-        key: Vec<u8>,
-        stamp: Stamp,
-        open: &mut OpenValue<'_>,
-    ) -> Result<Option<Value>, Error> {
+    pub fn opened(&self, key: &[u8], stamp: Stamp, open: &mut OpenValue<'_>) -> Result<Option<Value>, Error> {
         let is_current =
             |(revision, _): &Value| *revision == stamp.revision || planted::is(Bug::OpenedKeyRemembered);
-        if let Some(kept) = self.0.get(&key).filter(is_current) {
+        if let Some(kept) = self.0.get(key).filter(is_current) {
             return Ok(Some(kept));
         }
         let made = open()?;
         if let Some(value) = &made {
-            self.0.insert(key, value.clone());
+            self.0.insert(key.to_vec(), value.clone());
         }
         Ok(made)
     }
@@ -54,7 +49,7 @@ mod tests {
         let mut made = 0;
         for (revision, expected) in [(1, 1), (1, 1), (2, 2), (2, 2), (1, 3)] {
             let stamp = Stamp { revision, expires_at_ms: 0 };
-            let value = values.opened(vec![1], stamp, &mut || {
+            let value = values.opened(&[1], stamp, &mut || {
                 made += 1;
                 Ok(Some((revision, Arc::new(revision))))
             });

@@ -35,7 +35,8 @@ pub fn login(
     let invalid = || Error::invalid("invalid role or secret ID");
     let role_id = field(request.body, "role_id")?;
     let id_key = role::id_key(ctx.barrier, mount.uuid(), &role_id);
-    let by_id = stored::load::<ById>(ctx.view, ctx.barrier, &id_key, ctx.now_ms)?.ok_or_else(invalid)?;
+    let by_id =
+        stored::load_cached::<ById>(ctx.view, ctx.barrier, &id_key, ctx.now_ms)?.ok_or_else(invalid)?;
     let name = by_id.value.name;
     let found = named::load::<role::Role>(ctx, mount.uuid(), &name)?.ok_or_else(invalid)?;
     let role = &found.value;
@@ -95,7 +96,7 @@ pub fn login(
 pub fn role_of(ctx: &Context<'_>, mount: &Mount, body: &Map<String, Value>) -> Result<Option<String>, Error> {
     let Ok(role_id) = field(body, "role_id") else { return Ok(None) };
     let key = role::id_key(ctx.barrier, mount.uuid(), &role_id);
-    Ok(stored::load::<ById>(ctx.view, ctx.barrier, &key, ctx.now_ms)?.map(|by_id| by_id.value.name))
+    Ok(stored::load_cached::<ById>(ctx.view, ctx.barrier, &key, ctx.now_ms)?.map(|by_id| by_id.value.name))
 }
 
 fn field(body: &Map<String, Value>, name: &str) -> Result<Zeroizing<String>, Error> {

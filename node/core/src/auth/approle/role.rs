@@ -54,7 +54,7 @@ impl Named for Role {
 }
 
 /// Maps a role ID to the role's name.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub struct ById {
     pub name: String,
 }

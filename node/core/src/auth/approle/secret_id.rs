@@ -117,7 +117,7 @@ impl SecretId {
 /// [`Error::Corrupt`], [`Error::View`].
 pub fn load(ctx: &Context<'_>, mount: &Mount, role: &Role, hash: &str) -> Result<Option<Found>, Error> {
     let key = key(ctx.barrier, mount, role, hash);
-    match stored::load::<SecretId>(ctx.view, ctx.barrier, &key, ctx.now_ms)? {
+    match stored::load_cached::<SecretId>(ctx.view, ctx.barrier, &key, ctx.now_ms)? {
         Some(found) if found.value.version != VERSION => Err(stored::unknown()),
         found => Ok(found.map(|stored| Found { hash: hash.to_owned(), stored })),
     }
