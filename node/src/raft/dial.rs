@@ -93,7 +93,7 @@ enum Way {
 struct Tls {
     live: Arc<LiveTls>,
     names: Names,
-    /// Where the connections of each link are driven.
+    /// Where connections are driven.
     raft: Handle,
     calls: Handle,
 }
@@ -164,11 +164,11 @@ impl Dialer {
             .keep_alive_while_idle(true)
             .initial_stream_window_size(STREAM_WINDOW_BYTES)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES);
-        let runtime = match purpose.link() {
-            Link::Raft => &tls.raft,
-            Link::Calls => &tls.calls,
+        // The channel's tasks run where its callers do, whichever of them asks for it first.
+        let runtime = match purpose {
+            Purpose::Calls | Purpose::ReadIndex => &tls.calls,
+            Purpose::Replication | Purpose::Heartbeat | Purpose::Snapshot | Purpose::Proposals => &tls.raft,
         };
-        // The channel's tasks belong to the runtime of its link, whichever caller asks for it first.
         let _entered = runtime.enter();
         PeerChannel::Tls(endpoint.connect_with_connector_lazy(connector))
     }

@@ -169,18 +169,15 @@ impl RaftNode {
             is_real,
         ));
         let peers = Peers::new(dialer.clone(), fence.clone());
-        let read_index = ReadIndexService::start(
-            runtime.handle(),
-            Dependencies {
-                node_id,
-                raft: raft.clone(),
-                reader: reader.clone(),
-                peers: peers.clone(),
-                fence: fence.clone(),
-                clock: clock.clone(),
-                lease: lease.clone(),
-            },
-        );
+        let read_index = ReadIndexService::start(Dependencies {
+            node_id,
+            raft: raft.clone(),
+            reader: reader.clone(),
+            peers: peers.clone(),
+            fence: fence.clone(),
+            clock: clock.clone(),
+            lease: lease.clone(),
+        });
         let proposer = Proposer::start(
             runtime.handle(),
             node_id,

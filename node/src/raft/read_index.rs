@@ -15,7 +15,6 @@ use conclave_storage::types::{LinearizableReadError, Raft, RaftError};
 use openraft::ReadPolicy;
 use openraft::async_runtime::WatchReceiver as _;
 use parking_lot::Mutex;
-use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout_at};
 use tonic::Status;
@@ -87,14 +86,11 @@ pub struct Dependencies {
 }
 
 impl ReadIndexService {
-    /// Starts the service; its proofs run on `runtime`, which must be Raft's.
-    pub fn start(runtime: &Handle, dependencies: Dependencies) -> Self {
+    /// Starts the service on the current runtime, that of the readers: a proof then wakes no other thread of this node.
+    pub fn start(dependencies: Dependencies) -> Self {
         let (waiting, readers) = mpsc::channel(READERS_MAX);
-        let (questions, asked) = mpsc::channel(1);
         let inner = Arc::new(Inner { dependencies, confirmed: Mutex::new(None) });
-        runtime.spawn(prove(inner.clone(), asked));
-        // Here, where the readers are: each that Raft's threads woke would cost a thread's waking.
-        tokio::spawn(ask_for_all(readers, questions));
+        tokio::spawn(prove_for_all(inner.clone(), readers));
         Self { inner, waiting }
     }
 
@@ -177,10 +173,11 @@ impl ReadIndexService {
 }
 
 /// One proof after the other, each for all readers that asked before it began.
-async fn ask_for_all(
+async fn prove_for_all(
+    inner: Arc<Inner>,
     mut readers: mpsc::Receiver<oneshot::Sender<Result<Proof, ReadIndexError>>>,
-    questions: mpsc::Sender<oneshot::Sender<Result<Proof, ReadIndexError>>>,
 ) {
+    let mut line = ReadIndexLine::new(inner.dependencies.peers.clone());
     let mut asking = Vec::new();
     while readers.recv_many(&mut asking, READERS_MAX).await > 0 {
         // Readers come in bursts, woken by the proof before: those that are on their way share this one.
@@ -190,12 +187,8 @@ async fn ask_for_all(
         for _ in 0..readers.len() {
             asking.extend(readers.try_recv());
         }
-        let (question, answer) = oneshot::channel();
-        // Both fail only while the node stops.
-        let proof = match questions.send(question).await {
-            Ok(()) => answer.await.unwrap_or(Err(ReadIndexError::NoLeader)),
-            Err(_) => Err(ReadIndexError::NoLeader),
-        };
+        let begun = Instant::now();
+        let proof = inner.prove(&mut line, begun).await.map(|point| Proof { point, begun });
         while planted::is(Bug::ProofForLatecomers)
             && let Ok(late) = readers.try_recv()
         {
@@ -205,19 +198,6 @@ async fn ask_for_all(
             // A reader that ran out of time has gone.
             let _gone = reader.send(proof);
         }
-    }
-}
-
-/// Answers one question after the other, on Raft's threads.
-async fn prove(
-    inner: Arc<Inner>,
-    mut questions: mpsc::Receiver<oneshot::Sender<Result<Proof, ReadIndexError>>>,
-) {
-    let mut line = ReadIndexLine::new(inner.dependencies.peers.clone());
-    while let Some(question) = questions.recv().await {
-        let begun = Instant::now();
-        let proof = inner.prove(&mut line, begun).await.map(|point| Proof { point, begun });
-        let _gone = question.send(proof);
     }
 }
 

@@ -1,6 +1,6 @@
 //! Raft's own threads.
 //!
-//! A busy API must never delay a heartbeat, so Raft's core, its network and its read index run on a runtime of
+//! A busy API must never delay a heartbeat, so Raft's core and its network run on a runtime of
 //! their own. Nothing that serves clients is spawned here.
 
 use std::future::Future;
