@@ -9,13 +9,13 @@ use anyhow::Context as _;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
+use conclave_core::key_material::ed25519::KeyPair;
 use http::{Request, Response, header};
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::rand::{SecureRandom as _, SystemRandom};
-use ring::signature::Ed25519KeyPair;
 use serde::Deserialize;
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
@@ -23,7 +23,7 @@ use tokio::task::JoinSet;
 /// Keys that are ready for use.
 struct Keys {
     aes: LessSafeKey,
-    ed25519: Ed25519KeyPair,
+    ed25519: KeyPair,
     random: SystemRandom,
 }
 
@@ -88,8 +88,7 @@ async fn answer(request: Request<Incoming>, keys: Arc<Keys>) -> Result<Response<
 impl Keys {
     fn new() -> anyhow::Result<Self> {
         let aes = UnboundKey::new(&AES_256_GCM, &[7; 32]).map_err(|_| anyhow::anyhow!("no AES key"))?;
-        let ed25519 =
-            Ed25519KeyPair::from_seed_unchecked(&[7; 32]).map_err(|_| anyhow::anyhow!("no Ed25519 key"))?;
+        let ed25519 = KeyPair::from_seed(&[7; 32])?;
         Ok(Self { aes: LessSafeKey::new(aes), ed25519, random: SystemRandom::new() })
     }
 
