@@ -13,6 +13,7 @@ use futures::future::select_ok;
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use rustls_pki_types::ServerName;
+use tokio::io::BufReader;
 use tokio::net::TcpStream;
 use tokio::runtime::Handle;
 use tokio_rustls::TlsConnector;
@@ -37,6 +38,15 @@ pub(super) const STREAM_WINDOW_BYTES: u32 = 4 * 1024 * 1024;
 pub(super) const CONNECTION_WINDOW_BYTES: u32 = 16 * 1024 * 1024;
 /// The URI that HTTP/2 demands; the connector decides where to connect, and TLS which node answers.
 const ORIGIN: &str = "http://conclave.invalid";
+/// Bytes that are read from a connection at once. TLS alone asks for 4 KiB, and a log entry is larger.
+const READ_BYTES: usize = 32 * 1024;
+
+/// A connection between nodes, below TLS.
+pub type Socket = BufReader<TcpStream>;
+
+pub(super) fn buffered(stream: TcpStream) -> Socket {
+    BufReader::with_capacity(READ_BYTES, stream)
+}
 
 /// The purpose of a channel. Each has a connection of its own.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -174,7 +184,7 @@ impl Dialer {
     }
 }
 
-async fn connect(tls: &Tls, roster: &Roster, node_id: u64, link: Link) -> io::Result<TlsStream<TcpStream>> {
+async fn connect(tls: &Tls, roster: &Roster, node_id: u64, link: Link) -> io::Result<TlsStream<Socket>> {
     let addresses = roster.addresses(node_id);
     if addresses.is_empty() {
         return Err(io::Error::other("its address is not known"));
@@ -196,8 +206,10 @@ pub async fn handshake(
     node_id: u64,
     cluster_addr: &str,
     link: Link,
-) -> io::Result<TlsStream<TcpStream>> {
+) -> io::Result<TlsStream<Socket>> {
     let connector = TlsConnector::from(tls.cluster_client(node_id, link).map_err(io::Error::other)?);
     let name = ServerName::try_from("conclave.invalid").expect("a constant DNS name");
-    names.connect(cluster_addr, CONNECT_TIMEOUT, |stream| connector.connect(name.clone(), stream)).await
+    names
+        .connect(cluster_addr, CONNECT_TIMEOUT, |stream| connector.connect(name.clone(), buffered(stream)))
+        .await
 }

@@ -25,7 +25,7 @@ use tonic::Status;
 use tonic::body::Body;
 use tower::Service as _;
 
-use super::dial::{CONNECTION_WINDOW_BYTES, STREAM_WINDOW_BYTES};
+use super::dial::{CONNECTION_WINDOW_BYTES, STREAM_WINDOW_BYTES, Socket, buffered};
 use super::handshakes::{Handshake, Handshakes};
 use super::network::APPEND_MESSAGE_BYTES_MAX;
 use super::service::PeerService;
@@ -110,7 +110,7 @@ async fn admit(
     stream: TcpStream,
     address: SocketAddr,
     waiting: Handshake,
-) -> Option<(TlsStream<TcpStream>, Caller, Link)> {
+) -> Option<(TlsStream<Socket>, Caller, Link)> {
     let done = tokio::select! {
         done = tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake(tls, stream, address)) => done,
         () = waiting.pushed_out() => {
@@ -139,14 +139,15 @@ async fn handshake(
     tls: &LiveTls,
     stream: TcpStream,
     address: SocketAddr,
-) -> Result<Option<(TlsStream<TcpStream>, Caller, Link)>, String> {
+) -> Result<Option<(TlsStream<Socket>, Caller, Link)>, String> {
     if matches!(stream.peek(&mut [0]).await, Ok(0)) {
         return Ok(None);
     }
     let own = tls.peer().map_err(|error| error.to_string())?;
     let config = tls.cluster_server().map_err(|error| error.to_string())?;
     stream.set_nodelay(true).map_err(|error| error.to_string())?;
-    let stream = TlsAcceptor::from(config).accept(stream).await.map_err(|error| error.to_string())?;
+    let stream =
+        TlsAcceptor::from(config).accept(buffered(stream)).await.map_err(|error| error.to_string())?;
     let (_, session) = stream.get_ref();
     let link = Link::negotiated(session.alpn_protocol()).ok_or("it negotiated no known protocol")?;
     let certificate =
@@ -159,7 +160,7 @@ async fn handshake(
     Ok(Some((stream, Caller { node_id: peer.node_id, address }, link)))
 }
 
-async fn serve_connection(stream: TlsStream<TcpStream>, caller: Caller, services: Services) {
+async fn serve_connection(stream: TlsStream<Socket>, caller: Caller, services: Services) {
     let served = http2::Builder::new(TokioExecutor::new())
         .timer(TokioTimer::new())
         .keep_alive_interval(KEEPALIVE_INTERVAL)
