@@ -7,6 +7,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
+use http::Method;
 use serde::Deserialize;
 use serde_json::json;
 use tempfile::TempDir;
@@ -126,8 +127,9 @@ impl Cluster {
     async fn join_openbao(&mut self) -> anyhow::Result<()> {
         let first = self.api(0);
         eventually("OpenBao answers", async || Ok(first.get("sys/init").await?.status.is_success())).await?;
-        let made =
-            first.put("sys/init", &json!({"secret_shares": 1, "secret_threshold": 1})).await?.json()?;
+        let shares = json!({"secret_shares": 1, "secret_threshold": 1});
+        // It answers only after its first election, which alone takes up to ten seconds.
+        let made = first.call_within(READY, Method::PUT, "sys/init", Some(&shares)).await?.json()?;
         self.token = made["root_token"].as_str().context("init gives a root token")?.to_owned();
         self.unseal = vec![made["keys_base64"][0].as_str().context("init gives a share")?.to_owned()];
         self.unseal_node(0).await?;

@@ -41,3 +41,4 @@ mod webhook;
 
 pub use conclave_proto::{aws_signature, duration};
 pub use error::Error;
+pub use key_material::ed25519;
