@@ -49,7 +49,7 @@ impl State {
     }
 }
 
-/// Whoever writes takes the records from the queue while it holds this, so they stay in their order.
+/// A thread takes records from the queue only while it holds this, so they are written in their order.
 pub(super) struct Writer {
     pub(super) name: String,
     pub(super) sink: Box<dyn Sink>,
