@@ -40,8 +40,6 @@ pub struct SettingsError(String);
 #[derive(Debug, Clone, Default)]
 pub struct Settings {
     pub folder: PathBuf,
-    /// The node's, which may be on the same disk.
-    pub data_dir: PathBuf,
     pub devices: Vec<DeviceSettings>,
 }
 
@@ -212,11 +210,7 @@ impl Settings {
         for (index, device) in devices.iter().enumerate() {
             check(device, &devices[..index])?;
         }
-        Ok(Self {
-            folder: folder.unwrap_or_else(|| data_dir.join(FOLDER)),
-            data_dir: data_dir.to_owned(),
-            devices,
-        })
+        Ok(Self { folder: folder.unwrap_or_else(|| data_dir.join(FOLDER)), devices })
     }
 }
 
