@@ -126,7 +126,7 @@ pub(super) fn issue(ctx: &mut Context<'_>, mut plan: Plan, terms: TokenTerms) ->
     let auth = auth_block(&entry, token.expose(), true, entry.ttl_ms, &who.policies);
     let no_default = !entry.policies.iter().any(|policy| policy == name::DEFAULT);
     let further = [("entity_created", is_new.into()), ("no_default_policy", no_default.into())];
-    hand_over(&mut plan.reply, &entry, &auth, &further);
+    hand_over(&mut plan.reply, &entry, auth, &further);
     plan.reply.warnings.extend(warnings);
     Ok(plan)
 }

@@ -149,7 +149,7 @@ fn create(
     let (entry, token) = (&created.entry, created.token.expose());
     let auth = auth_block(entry, token, entry.parent.is_none(), created.lasts_ms, &created.identity_policies);
     let mut reply = Reply { warnings, ..Reply::empty(200) };
-    hand_over(&mut reply, entry, &auth, &[]);
+    hand_over(&mut reply, entry, auth, &[]);
     Ok(Plan { txn: created.txn, reply })
 }
 
@@ -231,7 +231,7 @@ fn renew_found(
     let auth = auth_block(&renewed.entry, token, found.is_orphan(), renewed.lasts_ms, &policies);
     let mut reply = Reply { warnings: renewed.warnings, ..Reply::empty(200) };
     let issued = time_text(renewed.entry.created_ms / MS_PER_S * MS_PER_S);
-    hand_over(&mut reply, &renewed.entry, &auth, &[("token_issue_time", issued.into())]);
+    hand_over(&mut reply, &renewed.entry, auth, &[("token_issue_time", issued.into())]);
     Ok(Plan { txn: renewed.txn, reply })
 }
 

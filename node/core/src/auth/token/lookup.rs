@@ -1,7 +1,6 @@
 //! Formats responses about tokens as Vault does.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::Write as _;
 
 use serde::Serialize;
 use serde_json::{Map, Value, json};
@@ -14,8 +13,6 @@ use crate::fields;
 use crate::plan::Reply;
 
 const MS_PER_S: u64 = 1_000;
-/// Memory that is taken at first for a token as audit records describe it, in bytes.
-const GRANTED_BYTES_EXPECTED: usize = 640;
 
 /// The data of `auth/token/lookup`; all times are in seconds. `id` may be the token itself: never
 /// log it.
@@ -146,18 +143,16 @@ pub fn auth_block(
 
 /// Puts a token into a response: `auth` for the client, and `granted` for audit records, which also
 /// has the display name and the `further` members.
-pub fn hand_over(reply: &mut Reply, entry: &TokenEntry, auth: &Value, further: &[(&str, Value)]) {
-    const ALWAYS: &str = "text and numbers always become JSON";
-    let mut text = Zeroizing::new(Vec::with_capacity(GRANTED_BYTES_EXPECTED));
-    serde_json::to_writer(&mut *text, auth).expect(ALWAYS);
-    reply.auth = Some(text.clone());
-    // The object goes on in place of its last brace.
-    text.pop();
-    for (name, value) in [("display_name", entry.display_name.as_str().into())].iter().chain(further) {
-        write!(text, ",\"{name}\":{value}").expect(ALWAYS);
+pub fn hand_over(reply: &mut Reply, entry: &TokenEntry, mut auth: Value, further: &[(&str, Value)]) {
+    let text = |auth: &Value| {
+        Some(Zeroizing::new(serde_json::to_vec(auth).expect("text and numbers always become JSON")))
+    };
+    reply.auth = text(&auth);
+    auth["display_name"] = entry.display_name.as_str().into();
+    for (name, value) in further {
+        auth[*name] = value.clone();
     }
-    text.push(b'}');
-    reply.granted = Some(text);
+    reply.granted = text(&auth);
 }
 
 fn meta(entry: &TokenEntry) -> Value {
