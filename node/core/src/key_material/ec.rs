@@ -9,6 +9,7 @@ use p256::pkcs8::{DecodePrivateKey as _, DecodePublicKey as _, EncodePrivateKey 
 use zeroize::Zeroizing;
 
 use super::key_type::KeyType;
+use super::malformed;
 use crate::error::Error;
 
 /// How the two numbers of a signature are written.
@@ -38,10 +39,6 @@ macro_rules! on_curve {
             }
         }
     };
-}
-
-fn malformed() -> Error {
-    Error::Corrupt("a key is malformed".to_owned())
 }
 
 /// A new private key, as its number.

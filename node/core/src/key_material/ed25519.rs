@@ -5,7 +5,7 @@
 
 use ed25519_dalek::Signer as _;
 
-use super::material::malformed;
+use super::malformed;
 use crate::error::Error;
 
 pub const PUBLIC_KEY_BYTES: usize = 32;

@@ -41,10 +41,6 @@ pub enum Ready {
     Hmac,
 }
 
-pub(super) fn malformed() -> Error {
-    Error::Corrupt("a key is malformed".to_owned())
-}
-
 impl Material {
     /// # Errors
     /// [`Error::View`]: this takes too long here, and is done again on a separate thread.

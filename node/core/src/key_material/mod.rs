@@ -11,3 +11,9 @@ pub mod material;
 pub mod pem;
 pub mod rsa;
 pub mod x509;
+
+use crate::error::Error;
+
+fn malformed() -> Error {
+    Error::Corrupt("a key is malformed".to_owned())
+}

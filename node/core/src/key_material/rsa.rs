@@ -12,6 +12,7 @@ use zeroize::Zeroizing;
 
 use super::hash::{HashAlgorithm, with_digest};
 use super::key_type::KeyType;
+use super::malformed;
 use crate::error::Error;
 
 /// How a hash is padded before it is signed.
@@ -28,10 +29,6 @@ pub enum Salt {
     Auto,
     AsHash,
     Bytes(usize),
-}
-
-fn malformed() -> Error {
-    Error::Corrupt("a key is malformed".to_owned())
 }
 
 /// A private key of this type, and its public half, in DER.
