@@ -32,3 +32,4 @@ pub mod server;
 pub mod service;
 mod service_manager;
 pub mod task;
+mod yielding;

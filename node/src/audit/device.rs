@@ -1,35 +1,29 @@
-//! One device: the thread that writes its queued records, many at once.
+//! One device, as requests see it: they offer it records, and wait until it has taken them.
 
 use std::io;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use conclave_core::audit::{Chain, Head, Standing};
 use conclave_faults::{Bug, planted};
-use metrics::{Counter, Histogram, counter, gauge, histogram};
-use parking_lot::Mutex;
-use tokio::sync::{mpsc, oneshot};
+use metrics::gauge;
+use tokio::runtime::Handle;
+use tokio::sync::oneshot;
 
 use super::OpenError;
 use super::file::{FileSink, make_folder};
 use super::heads::HeadFile;
 use super::http::HttpSink;
-use super::queue::{GROUP_BYTES, Group, Queue};
+use super::queue::Queue;
 use super::records::Records;
-use super::settings::{DeviceSettings, Target};
+use super::settings::{DeviceSettings, Settings, Target};
 use super::sink::Sink;
 use super::socket::SocketSink;
 use super::syslog::SyslogSink;
-
-/// Pauses before lines that a device did not accept are written again.
-const RETRY_PAUSE_MIN: Duration = Duration::from_millis(50);
-const RETRY_PAUSE_MAX: Duration = Duration::from_secs(1);
-/// When a device is asked whether its last lines arrived, if no others follow.
-const SETTLE_DELAY: Duration = Duration::from_secs(1);
-/// Maximum number of writes whose requests have not been notified yet: beyond it, the device's thread waits.
-const WRITTEN_MAX: usize = 64;
+use super::writer::{State, Writer};
 
 pub struct Device {
     name: Arc<str>,
@@ -37,31 +31,26 @@ pub struct Device {
     required: bool,
     limit: Duration,
     record_bytes_max: usize,
+    /// See [`Device::offer_as_only`].
+    may_write_in_place: bool,
     queue: Arc<Queue>,
     state: Arc<State>,
     /// Identifies this opening of the audit log.
     opening: u64,
 }
 
-/// The device's state, as its thread reports it.
-struct State {
-    head: Mutex<Head>,
-    records: Counter,
-    failures: Counter,
-    seconds: Histogram,
-    /// Why the last write failed, if it did.
-    fault: Mutex<Option<String>>,
-    /// A record had to be shortened for it.
-    has_shortened: AtomicBool,
-}
-
 impl Device {
-    pub fn open(settings: &DeviceSettings, folder: &Path, node: &str) -> Result<Self, OpenError> {
+    pub fn open(settings: &DeviceSettings, all: &Settings, node: &str) -> Result<Self, OpenError> {
+        let folder = &all.folder;
         let fault = |error: io::Error| OpenError { device: settings.name.clone(), reason: error.to_string() };
         make_folder(folder).map_err(fault)?;
         let heads = HeadFile::open(folder, &settings.name).map_err(fault)?;
         let opened = open_sink(settings, folder, node, &heads).map_err(fault)?;
-        Self::start(settings, node, heads, opened).map_err(fault)
+        let mut device = Self::start(settings, node, heads, opened).map_err(fault)?;
+        device.may_write_in_place = matches!(settings.target, Target::File { sync: false, .. })
+            && is_on_one_file_system(folder, &all.data_dir)
+            && Handle::current().metrics().num_workers() > 1;
+        Ok(device)
     }
 
     fn start(settings: &DeviceSettings, node: &str, heads: HeadFile, opened: Opened) -> io::Result<Self> {
@@ -69,20 +58,9 @@ impl Device {
         let head = head.filter(|_| !planted::is(Bug::TrailBegunAnew));
         let chain = Chain::resume(node, &settings.name, head.as_ref());
         let name = settings.name.clone();
-        let state = Arc::new(State {
-            head: Mutex::new(chain.head()),
-            records: counter!("conclave_audit_records_total", "device" => name.clone()),
-            failures: counter!("conclave_audit_failures_total", "device" => name.clone()),
-            seconds: histogram!("conclave_audit_seconds", "device" => name.clone()),
-            fault: Mutex::default(),
-            has_shortened: AtomicBool::new(false),
-        });
+        let state = Arc::new(State::new(&name, chain.head()));
         let queue = Queue::new();
-        let (written, outcomes) = mpsc::channel(WRITTEN_MAX);
-        // Runs on the runtime of the waiting requests: if the device's thread woke them itself, the first one
-        // would take its processor.
-        tokio::spawn(tell_all(outcomes));
-        let worker = Worker {
+        let writer = Writer {
             name,
             sink,
             chain,
@@ -91,15 +69,15 @@ impl Device {
             is_file,
             queue: Arc::clone(&queue),
             state: Arc::clone(&state),
-            written,
         };
-        std::thread::Builder::new().name("audit".to_owned()).spawn(move || worker.run())?;
+        writer.start()?;
         Ok(Self {
             name: settings.name.as_str().into(),
             type_name: settings.target.type_name(),
             required: settings.required,
             limit: settings.limit,
             record_bytes_max: settings.target.record_bytes_max(),
+            may_write_in_place: false,
             queue,
             state,
             opening: rand::random(),
@@ -136,6 +114,17 @@ impl Device {
     /// all that are written in the same batch. `None`: the device is not required, or its queue is full, or
     /// it hangs. Records offered to a device that hangs are written when it recovers.
     pub fn offer(&self, records: Records) -> Option<oneshot::Receiver<bool>> {
+        self.enqueue(records, false)
+    }
+
+    /// As [`Device::offer`], for the only required device: if it hangs, no request could be answered anyway. Then a thread that
+    /// answers requests may write in place, if the write only fills the page cache of the disk that the node cannot do without,
+    /// and another thread is left to tell clients of a hang.
+    pub fn offer_as_only(&self, records: Records) -> Option<oneshot::Receiver<bool>> {
+        self.enqueue(records, self.may_write_in_place)
+    }
+
+    fn enqueue(&self, records: Records, in_place: bool) -> Option<oneshot::Receiver<bool>> {
         let size = records.size();
         let records = records.shortened(self.record_bytes_max);
         if records.size() < size && !self.state.has_shortened.swap(true, Ordering::Relaxed) {
@@ -144,7 +133,8 @@ impl Device {
         let count = records.iter().count() as u64;
         let is_awaited = self.required && !self.queue.is_stuck_for(self.limit);
         let (taken, waits) = is_awaited.then(oneshot::channel).unzip();
-        let has_room = self.queue.put(&records, taken);
+        let has_room =
+            if in_place { self.queue.put_in_place(&records, taken) } else { self.queue.put(&records, taken) };
         if !has_room || self.required && !is_awaited {
             self.state.failures.increment(count);
         }
@@ -195,6 +185,10 @@ impl Drop for Device {
     }
 }
 
+fn is_on_one_file_system(one: &Path, other: &Path) -> bool {
+    matches!((one.metadata(), other.metadata()), (Ok(one), Ok(other)) if one.dev() == other.dev())
+}
+
 type Opened = (Box<dyn Sink>, Option<Head>, bool);
 
 /// The sink, the head of its audit log, and whether that can be read from the log itself.
@@ -230,146 +224,16 @@ fn open_sink(settings: &DeviceSettings, folder: &Path, node: &str, heads: &HeadF
     })
 }
 
-struct Worker {
-    name: String,
-    sink: Box<dyn Sink>,
-    chain: Chain,
-    /// Empty: its memory is used again.
-    lines: Vec<u8>,
-    heads: HeadFile,
-    /// The head of the log is read from its own lines.
-    is_file: bool,
-    queue: Arc<Queue>,
-    state: Arc<State>,
-    written: mpsc::Sender<Written>,
-}
-
-/// The requests that wait for records that were written together, and whether the device took them.
-struct Written {
-    waits: Vec<oneshot::Sender<bool>>,
-    taken: bool,
-}
-
-/// Notifies the requests that wait for a device, until the device is dropped.
-async fn tell_all(mut outcomes: mpsc::Receiver<Written>) {
-    while let Some(Written { waits, taken }) = outcomes.recv().await {
-        for wait in waits {
-            // A request that gave up waiting has been answered already.
-            let _gave_up = wait.send(taken);
-        }
-    }
-}
-
-impl Worker {
-    fn run(mut self) {
-        while let Some(found) = self.queue.next(self.sink.is_unsettled().then_some(SETTLE_DELAY)) {
-            if found.reopen {
-                self.reopen();
-            }
-            let mut group = found.group;
-            if group.is_empty() && self.sink.is_unsettled() {
-                // Tried again by itself, and by the next lines.
-                let _later = self.sink.settle();
-            }
-            self.write(&mut group);
-            self.queue.done(group);
-        }
-        if self.is_file {
-            // The file may be renamed before the next start.
-            self.note_head();
-        }
-    }
-
-    fn write(&mut self, group: &mut Group) {
-        if group.is_empty() {
-            return;
-        }
-        let before = self.chain.clone();
-        let mut lines = std::mem::take(&mut self.lines);
-        self.chain.link(group.requests(), &mut lines);
-        let waits = group.clear();
-        let count = self.chain.number() - before.number();
-        let began = Instant::now();
-        let written = self.write_patiently(&lines, count);
-        let state = &self.state;
-        state.seconds.record(began.elapsed().as_secs_f64());
-        match &written {
-            Ok(()) => {
-                state.records.increment(count);
-                *state.head.lock() = self.chain.head();
-                if !self.is_file {
-                    self.note_head();
-                }
-                if state.fault.lock().take().is_some() {
-                    tracing::warn!(device = self.name, "an audit device works again");
-                }
-            }
-            Err(_) if self.sink.undoes() => self.chain = before,
-            Err(_) => {}
-        }
-        if !waits.is_empty() {
-            // Fails only while the node stops.
-            let _nobody_waits = self.written.blocking_send(Written { waits, taken: written.is_ok() });
-        }
-        lines.clear();
-        lines.shrink_to(GROUP_BYTES);
-        self.lines = lines;
-    }
-
-    /// Writes the lines, and retries while the device may accept them later, so that a collector that
-    /// restarts misses none. Requests do not wait longer than the device's limit.
-    fn write_patiently(&mut self, lines: &[u8], count: u64) -> io::Result<()> {
-        // The first retry is immediate: the other side may have closed an idle connection.
-        let mut pause = Duration::ZERO;
-        loop {
-            let Err(error) = self.sink.write(lines) else { return Ok(()) };
-            let may_take_later = self.sink.may_take_later(&error);
-            if may_take_later && pause.is_zero() {
-                pause = RETRY_PAUSE_MIN;
-                continue;
-            }
-            if !may_take_later || pause == RETRY_PAUSE_MIN {
-                self.state.failures.increment(count);
-            }
-            self.note_fault(&error);
-            if !may_take_later || !self.queue.pause(pause) {
-                return Err(error);
-            }
-            pause = (2 * pause).min(RETRY_PAUSE_MAX);
-        }
-    }
-
-    fn note_fault(&self, error: &io::Error) {
-        if self.state.fault.lock().replace(error.to_string()).is_none() {
-            tracing::error!(device = self.name, %error, "an audit device fails");
-        }
-    }
-
-    fn note_head(&self) {
-        if let Err(error) = self.heads.write(&self.chain.head()) {
-            tracing::warn!(device = self.name, %error, "the head of an audit log could not be saved");
-        }
-    }
-
-    fn reopen(&mut self) {
-        // The new file may be empty when the node ends.
-        self.note_head();
-        match self.sink.reopen() {
-            Ok(()) => tracing::info!(device = self.name, "reopened an audit device"),
-            Err(error) => {
-                tracing::error!(device = self.name, %error, "an audit device cannot be reopened")
-            }
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
+    use tokio::runtime::{Builder, Runtime};
+
     use super::*;
     use crate::audit::queue::QUEUE_JOBS;
     use crate::audit::settings::Endpoint;
+    use crate::audit::tests::{PATIENCE, unsynced_file_device};
 
     /// Takes nothing until it is let go.
     struct Hanging(Receiver<()>);
@@ -380,7 +244,22 @@ mod tests {
         }
     }
 
+    /// The same, but only on the threads of a runtime.
+    struct HangingInPlace(Hanging);
+
+    impl Sink for HangingInPlace {
+        fn write(&mut self, lines: &[u8]) -> io::Result<()> {
+            if Handle::try_current().is_ok() { self.0.write(lines) } else { Ok(()) }
+        }
+    }
+
     fn hanging(limit: Duration) -> (tempfile::TempDir, SyncSender<()>, Device) {
+        let (release, released) = sync_channel(1);
+        let (folder, device) = device_of(Hanging(released), limit);
+        (folder, release, device)
+    }
+
+    fn device_of(sink: impl Sink + 'static, limit: Duration) -> (tempfile::TempDir, Device) {
         let folder = tempfile::tempdir().unwrap();
         let settings = DeviceSettings {
             name: "a".to_owned(),
@@ -388,11 +267,13 @@ mod tests {
             limit,
             target: Target::Socket { endpoint: Endpoint::Tcp("nowhere:1".to_owned()) },
         };
-        let (release, released) = sync_channel(1);
         let heads = HeadFile::open(folder.path(), "a").unwrap();
-        let device =
-            Device::start(&settings, "n1", heads, (Box::new(Hanging(released)), None, false)).unwrap();
-        (folder, release, device)
+        let device = Device::start(&settings, "n1", heads, (Box::new(sink), None, false)).unwrap();
+        (folder, device)
+    }
+
+    fn runtime(threads: usize) -> Runtime {
+        Builder::new_multi_thread().worker_threads(threads).enable_all().build().unwrap()
     }
 
     fn record() -> Records {
@@ -425,5 +306,51 @@ mod tests {
         let (_folder, _release, device) = hanging(Duration::from_secs(3600));
         let large = || [b"{\"a\":1", vec![b' '; 8 * 1024 * 1024].as_slice(), b"}"].concat().into();
         assert!((7..=16).contains(&(0..100).take_while(|_| device.offer(large()).is_some()).count()));
+    }
+
+    #[test]
+    fn only_an_unsynced_file_beside_the_data_is_written_in_place_and_not_by_the_only_thread() {
+        let folder = tempfile::tempdir().unwrap();
+        let here = folder.path();
+        for (number, (sync, data_dir, threads, expected)) in [
+            (false, here, 2, true),
+            (true, here, 2, false),
+            (false, Path::new("/proc"), 2, false),
+            (false, here, 1, false),
+        ]
+        .into_iter()
+        .enumerate()
+        {
+            let runtime = runtime(threads);
+            let _inside = runtime.enter();
+            let mut settings = unsynced_file_device(&format!("a{number}"));
+            let Target::File { sync: is_synced, .. } = &mut settings.target else { panic!("it is a file") };
+            *is_synced = sync;
+            let all =
+                Settings { folder: here.to_owned(), data_dir: data_dir.to_owned(), devices: Vec::new() };
+            assert_eq!(Device::open(&settings, &all, "n1").unwrap().may_write_in_place, expected, "{number}");
+        }
+    }
+
+    #[test]
+    fn a_write_in_place_that_hangs_does_not_stop_the_runtime() {
+        let runtime = runtime(2);
+        let _inside = runtime.enter();
+        let (release, released) = sync_channel(1);
+        let (_folder, mut device) = device_of(HangingInPlace(Hanging(released)), Duration::from_millis(200));
+        device.may_write_in_place = true;
+        let (tell, told) = sync_channel(1);
+        runtime.spawn(async move {
+            loop {
+                // Then the thread that has waited for the timer is the only one that is awake.
+                tokio::time::sleep(Duration::from_millis(3)).await;
+                if !device.await_taken(device.offer_as_only(record())).await {
+                    return tell.send(()).unwrap();
+                }
+            }
+        });
+        let refused = told.recv_timeout(PATIENCE);
+        drop(release);
+        assert!(refused.is_ok(), "the request was not told that its record was not taken");
     }
 }

@@ -12,7 +12,11 @@ const PATIENCE: std::time::Duration = std::time::Duration::from_secs(20);
 const PROBE: &[u8] = b"{\"probe\":1}";
 
 fn audit_log(folder: &Path) -> Arc<AuditLog> {
-    AuditLog::open(&Settings { folder: folder.to_owned(), devices: Vec::new() }, "n1").unwrap()
+    AuditLog::open(
+        &Settings { folder: folder.to_owned(), data_dir: folder.to_owned(), devices: Vec::new() },
+        "n1",
+    )
+    .unwrap()
 }
 
 fn enabled(name: &str, r#type: &str, option: (&str, &str)) -> Enabled {

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use tokio::runtime::{Builder, Runtime};
 
-use super::tests::{PATIENCE, file_device, open, record, record_one, whole};
+use super::tests::{PATIENCE, file_device, open, record, record_one, unsynced_file_device, whole};
 use super::*;
 
 const THREADS: usize = 4;
@@ -22,16 +22,25 @@ fn runtime(tells_when_idle: bool, threads: usize) -> Runtime {
 }
 
 /// An audit log whose device tells on this runtime which records it has taken.
-fn open_on(runtime: &Runtime, folder: &Path) -> Arc<AuditLog> {
+fn open_on(runtime: &Runtime, folder: &Path, device: DeviceSettings) -> Arc<AuditLog> {
     let _inside = runtime.enter();
-    open(folder, vec![file_device("a")])
+    open(folder, vec![device])
 }
 
 #[test]
 fn nothing_is_left_lying_by_threads_that_tell_when_they_sleep_and_by_others() {
+    all_records_are_written_in_one_chain(file_device("a"));
+}
+
+#[test]
+fn nothing_is_left_lying_while_requests_and_the_device_take_turns_in_writing() {
+    all_records_are_written_in_one_chain(unsynced_file_device("a"));
+}
+
+fn all_records_are_written_in_one_chain(device: DeviceSettings) {
     let folder = tempfile::tempdir().unwrap();
     let runtimes = [runtime(true, THREADS), runtime(false, THREADS)];
-    let audit_log = open_on(&runtimes[0], folder.path());
+    let audit_log = open_on(&runtimes[0], folder.path(), device);
     let began = Instant::now();
     let mut tasks = Vec::new();
     for (runtime, first) in runtimes.iter().zip([0, TASKS]) {
@@ -62,7 +71,7 @@ fn a_thread_that_promised_to_wake_the_device_and_never_sleeps_holds_nothing_up()
     let folder = tempfile::tempdir().unwrap();
     // The busy thread could not tell itself that its records are taken.
     let telling = runtime(true, 1);
-    let audit_log = open_on(&telling, folder.path());
+    let audit_log = open_on(&telling, folder.path(), file_device("a"));
     let busy = async move {
         // The first one wakes the device, the next ones come while it looks by itself.
         for number in 0..20 {

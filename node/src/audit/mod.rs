@@ -1,7 +1,7 @@
 //! The audit log: every request leaves a record before its effect and one before its answer (I9).
 //!
 //! ```text
-//! service/audited.rs -> Devices::offer -> each device's queue -> its thread: chain, write, sync once for many
+//! service/audited.rs -> Devices::offer -> each device's queue -> its writer: chain, write, sync once for many
 //! ```
 //!
 //! A device is a thread of its own with a bounded queue, so whatever it waits for, no request waits for it longer than
@@ -24,6 +24,7 @@ mod socket;
 mod syslog;
 pub mod verify;
 mod wire;
+mod writer;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -103,7 +104,7 @@ impl AuditLog {
     /// # Errors
     /// [`OpenError`]: a device of the settings cannot be opened.
     pub fn open(settings: &Settings, node: &str) -> Result<Arc<Self>, OpenError> {
-        let open = |device| Device::open(device, &settings.folder, node).map(Arc::new);
+        let open = |device| Device::open(device, settings, node).map(Arc::new);
         let configured = settings.devices.iter().map(open).collect::<Result<Vec<_>, _>>()?;
         let audit_log = Self {
             settings: settings.clone(),
@@ -224,7 +225,7 @@ impl AuditLog {
     }
 
     fn open_device(&self, settings: &DeviceSettings) -> Result<Arc<Device>, OpenError> {
-        Device::open(settings, &self.settings.folder, &self.node).map(Arc::new)
+        Device::open(settings, &self.settings, &self.node).map(Arc::new)
     }
 
     fn assemble(&self, enabled: &[(String, Arc<Device>)], lacking: bool, headers: ToldHeaders) {
@@ -315,8 +316,11 @@ impl Devices {
 
     /// Offers every device the records that `records` makes for it, given its position.
     pub fn offer(&self, mut records: impl FnMut(usize) -> Records) -> Offered<'_> {
+        let required = self.list.iter().filter(|device| device.is_required()).count();
         let offered = self.list.iter().enumerate().map(|(position, device)| {
-            let taken = device.offer(records(position));
+            let is_only = required == 1 && device.is_required();
+            let offer = if is_only { Device::offer_as_only } else { Device::offer };
+            let taken = offer(device, records(position));
             (&**device, taken)
         });
         let waits: Vec<_> = offered.filter(|(device, _)| device.is_required()).collect();

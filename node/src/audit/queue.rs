@@ -2,7 +2,7 @@
 //!
 //! The thread is woken at once only if it sleeps, if nobody else will wake it ([`idle`]), or if there is enough for one write.
 //! Else it dozes: it looks by itself after [`DOZE`], even if no thread woke it, so that a record waits no longer than that for
-//! being seen.
+//! being seen. Records that are written in place ([`super::writer`]) wake it only if it sleeps: it looks after [`WATCH`].
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
-use tokio::sync::oneshot;
+use tokio::sync::{Notify, oneshot};
 
 use super::idle;
 use super::records::{Records, each_record};
@@ -25,6 +25,8 @@ pub(super) const GROUP_BYTES: usize = 1024 * 1024;
 const SPARE_GROUPS: usize = 2;
 /// How long a device's thread that had something to do goes on looking by itself.
 const DOZE: Duration = Duration::from_millis(1);
+/// The same while records are written in place, and how long such a write may take before it counts as hanging.
+pub(super) const WATCH: Duration = Duration::from_millis(20);
 
 /// Records that are written at once: the records of some requests, one behind the other. They are copied here, so that a thread
 /// makes all its records in the same memory ([`Records`]); memory that another thread frees is no longer in the processor's
@@ -76,8 +78,10 @@ pub(super) struct Queue {
     waiting: Mutex<Waiting>,
     /// Its thread should look now.
     due: Condvar,
+    /// Records wait to be written in place.
+    in_place: Notify,
     began: Instant,
-    /// When the thread began its present work, in milliseconds since `began`, and one more; 0: it is idle.
+    /// When the writer began its present work, in milliseconds since `began`, and one more; 0: it is idle.
     busy_since: AtomicU64,
 }
 
@@ -95,6 +99,10 @@ struct Waiting {
     due: bool,
     /// The thread looks only if it is woken.
     asleep: bool,
+    /// Records were left to be written in place since the thread last looked.
+    left_in_place: bool,
+    /// That was so when it last looked.
+    is_watching: bool,
 }
 
 /// Work that the thread found to do.
@@ -109,6 +117,7 @@ impl Queue {
         Arc::new(Self {
             waiting: Mutex::default(),
             due: Condvar::new(),
+            in_place: Notify::new(),
             began: Instant::now(),
             busy_since: AtomicU64::new(0),
         })
@@ -118,16 +127,34 @@ impl Queue {
     pub(super) fn put(self: &Arc<Self>, records: &Records, taken: Option<oneshot::Sender<bool>>) -> bool {
         let is_cared_for = idle::promises_to_wake(self);
         let mut waiting = self.waiting.lock();
-        if waiting.jobs >= QUEUE_JOBS || waiting.bytes + records.size() > QUEUE_BYTES {
+        if !waiting.add(records, taken) {
             return false;
         }
-        waiting.bytes += records.size();
-        waiting.jobs += 1;
-        waiting.open_group().add(records, taken);
-        if waiting.asleep || !is_cared_for || waiting.bytes >= GROUP_BYTES {
+        if waiting.asleep || waiting.is_watching || !is_cared_for || waiting.bytes >= GROUP_BYTES {
             self.wake(waiting);
         }
         true
+    }
+
+    /// As [`Queue::put`], for records that are to be written in place.
+    pub(super) fn put_in_place(&self, records: &Records, taken: Option<oneshot::Sender<bool>>) -> bool {
+        let mut waiting = self.waiting.lock();
+        if !waiting.add(records, taken) {
+            return false;
+        }
+        waiting.left_in_place = true;
+        if waiting.asleep || waiting.bytes >= GROUP_BYTES {
+            self.wake(waiting);
+        } else if waiting.jobs == 1 {
+            drop(waiting);
+            self.in_place.notify_one();
+        }
+        true
+    }
+
+    /// Returns when there may be records for [`Queue::take_in_place`].
+    pub(super) async fn wanted_in_place(&self) {
+        self.in_place.notified().await;
     }
 
     /// Has the thread look, if there is anything for it.
@@ -160,12 +187,12 @@ impl Queue {
         }
     }
 
-    /// For the thread: waits for something to do, at most for `limit`, after which it may find nothing; `None`: there will be
-    /// nothing more.
-    pub(super) fn next(&self, limit: Option<Duration>) -> Option<Found> {
+    /// For the thread: waits for something to do, at most for `limit`.
+    pub(super) fn wait(&self, limit: Option<Duration>) {
         let mut waiting = self.waiting.lock();
-        self.due.wait_while_for(&mut waiting, |waiting| !waiting.due, DOZE);
-        if !waiting.due && waiting.jobs == 0 {
+        let doze = if waiting.is_watching { WATCH } else { DOZE };
+        self.due.wait_while_for(&mut waiting, |waiting| !waiting.due, doze);
+        if !waiting.due && waiting.jobs == 0 && !waiting.left_in_place {
             waiting.asleep = true;
             match limit {
                 Some(limit) => drop(self.due.wait_while_for(&mut waiting, |waiting| !waiting.due, limit)),
@@ -173,17 +200,33 @@ impl Queue {
             }
             waiting.asleep = false;
         }
+    }
+
+    /// For the thread: its next work, which may be nothing; `None`: there will be nothing more.
+    pub(super) fn take(&self) -> Option<Found> {
+        let mut waiting = self.waiting.lock();
         let reopen = std::mem::take(&mut waiting.reopen);
         if waiting.closed && waiting.jobs == 0 && !reopen {
             return None;
         }
-        // Under the lock: a caller that finds room in the queue also sees since when the thread is busy.
+        let group = self.begin_group(&mut waiting);
+        waiting.is_watching = std::mem::take(&mut waiting.left_in_place);
+        waiting.due = waiting.closed || waiting.jobs > 0;
+        Some(Found { group, reopen })
+    }
+
+    /// The next records to be written in place, if there are any.
+    pub(super) fn take_in_place(&self) -> Group {
+        self.begin_group(&mut self.waiting.lock())
+    }
+
+    fn begin_group(&self, waiting: &mut Waiting) -> Group {
+        // Under the lock: a caller that finds room in the queue also sees since when the writer is busy.
         self.busy_since.store(self.now_ms(), Ordering::Relaxed);
         let group = waiting.groups.pop_front().unwrap_or_default();
         waiting.bytes -= group.text.len();
         waiting.jobs -= group.jobs.len();
-        waiting.due = waiting.closed || waiting.jobs > 0;
-        Some(Found { group, reopen })
+        group
     }
 
     /// For the thread: waits before it tries a failed write again. Returns whether it is to go on trying: the device is not
@@ -196,7 +239,7 @@ impl Queue {
         !waiting.closed
     }
 
-    /// For the thread: it has done the work that it found. `spare`: the group, which is empty now.
+    /// The writer has done the work that it took. `spare`: the group, which is empty now.
     pub(super) fn done(&self, spare: Group) {
         self.busy_since.store(0, Ordering::Relaxed);
         let mut waiting = self.waiting.lock();
@@ -222,6 +265,17 @@ impl Queue {
 }
 
 impl Waiting {
+    /// Returns whether there was room.
+    fn add(&mut self, records: &Records, taken: Option<oneshot::Sender<bool>>) -> bool {
+        if self.jobs >= QUEUE_JOBS || self.bytes + records.size() > QUEUE_BYTES {
+            return false;
+        }
+        self.bytes += records.size();
+        self.jobs += 1;
+        self.open_group().add(records, taken);
+        true
+    }
+
     /// The group that the next records belong to.
     fn open_group(&mut self) -> &mut Group {
         if self.groups.back().is_none_or(|group| group.text.len() >= GROUP_BYTES) {
@@ -258,7 +312,7 @@ mod tests {
             assert!(!is_due(&queue));
             idle::before_sleep();
             assert!(is_due(&queue));
-            assert_eq!(queue.next(None).unwrap().group.jobs.len(), 2);
+            assert_eq!(queue.take().unwrap().group.jobs.len(), 2);
             idle::before_sleep();
             assert!(!is_due(&queue), "there is nothing left");
         });
@@ -270,7 +324,7 @@ mod tests {
             let queue = Queue::new();
             for _ in 0..2 {
                 assert!(put(&queue, 1) && is_due(&queue));
-                assert_eq!(queue.next(None).unwrap().group.jobs.len(), 1);
+                assert_eq!(queue.take().unwrap().group.jobs.len(), 1);
             }
         });
     }
@@ -296,10 +350,10 @@ mod tests {
             (0..3).for_each(|_| assert!(put(&queue, GROUP_BYTES)));
             queue.close();
             for _ in 0..3 {
-                assert_eq!(queue.next(None).unwrap().group.jobs.len(), 1);
+                assert_eq!(queue.take().unwrap().group.jobs.len(), 1);
                 assert!(is_due(&queue));
             }
-            assert!(queue.next(None).is_none());
+            assert!(queue.take().is_none());
         });
     }
 }

@@ -40,6 +40,8 @@ pub struct SettingsError(String);
 #[derive(Debug, Clone, Default)]
 pub struct Settings {
     pub folder: PathBuf,
+    /// The node's, which may be on the same disk.
+    pub data_dir: PathBuf,
     pub devices: Vec<DeviceSettings>,
 }
 
@@ -210,7 +212,11 @@ impl Settings {
         for (index, device) in devices.iter().enumerate() {
             check(device, &devices[..index])?;
         }
-        Ok(Self { folder: folder.unwrap_or_else(|| data_dir.join(FOLDER)), devices })
+        Ok(Self {
+            folder: folder.unwrap_or_else(|| data_dir.join(FOLDER)),
+            data_dir: data_dir.to_owned(),
+            devices,
+        })
     }
 }
 

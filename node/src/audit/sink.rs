@@ -1,4 +1,4 @@
-//! The destination of a device's lines. A sink may block: it runs on its device's own thread.
+//! The destination of a device's lines. A sink may block: see [`super::writer`].
 
 use std::io;
 

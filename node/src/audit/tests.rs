@@ -28,6 +28,10 @@ pub(super) fn file_device(name: &str) -> DeviceSettings {
     device(name, true, PATIENCE, Target::File { name: format!("{name}.log"), mode: FILE_MODE, sync: true })
 }
 
+pub(super) fn unsynced_file_device(name: &str) -> DeviceSettings {
+    device(name, true, PATIENCE, Target::File { name: format!("{name}.log"), mode: FILE_MODE, sync: false })
+}
+
 fn socket_device(name: &str, required: bool, limit: Duration, endpoint: Endpoint) -> DeviceSettings {
     device(name, required, limit, Target::Socket { endpoint })
 }
@@ -37,7 +41,8 @@ fn syslog(endpoint: Endpoint) -> Target {
 }
 
 pub(super) fn open(folder: &Path, devices: Vec<DeviceSettings>) -> Arc<AuditLog> {
-    AuditLog::open(&Settings { folder: folder.to_owned(), devices }, "n1").unwrap()
+    AuditLog::open(&Settings { folder: folder.to_owned(), data_dir: folder.to_owned(), devices }, "n1")
+        .unwrap()
 }
 
 pub(super) fn record(number: usize) -> Vec<u8> {
@@ -169,7 +174,11 @@ fn no_link_leads_out_of_the_audit_folder() {
     let target = elsewhere.path().join("target");
     fs::write(&target, "mine").unwrap();
     symlink(&target, folder.path().join("a.log")).unwrap();
-    let settings = Settings { folder: folder.path().to_owned(), devices: vec![file_device("a")] };
+    let settings = Settings {
+        folder: folder.path().to_owned(),
+        data_dir: folder.path().to_owned(),
+        devices: vec![file_device("a")],
+    };
     let error = AuditLog::open(&settings, "n1").err().expect("it is refused").to_string();
     assert!(error.contains("device \"a\" cannot be used"), "{error}");
     assert_eq!(fs::read_to_string(&target).unwrap(), "mine");

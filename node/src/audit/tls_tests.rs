@@ -60,7 +60,11 @@ fn open(folder: &Path, target: Target) -> Arc<AuditLog> {
 
 fn open_for(limit: Duration, folder: &Path, target: Target) -> Arc<AuditLog> {
     let device = DeviceSettings { name: "far".to_owned(), required: true, limit, target };
-    AuditLog::open(&Settings { folder: folder.to_owned(), devices: vec![device] }, "n1").unwrap()
+    AuditLog::open(
+        &Settings { folder: folder.to_owned(), data_dir: folder.to_owned(), devices: vec![device] },
+        "n1",
+    )
+    .unwrap()
 }
 
 fn endpoint(peer: &Peer, ca_file: &Path) -> Endpoint {

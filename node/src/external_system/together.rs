@@ -56,7 +56,7 @@ impl Pool {
             turn = self.together.turn.lock() => turn,
         };
         // Those that come together go together, also if nothing is under way.
-        tokio::task::yield_now().await;
+        crate::yielding::yield_now().await;
         loop {
             match made.try_recv() {
                 Ok(made) => return made,

@@ -249,7 +249,7 @@ impl Batcher {
             // First the place, then the batch: proposals that arrive while all places are taken go along.
             let place = self.in_flight.clone().acquire_owned().await.expect("the semaphore is never closed");
             for _ in 0..yields {
-                tokio::task::yield_now().await;
+                crate::yielding::yield_now().await;
             }
             let (batch, left_over) = gather(first, &mut queue);
             carried = left_over;

@@ -182,7 +182,7 @@ async fn prove_for_all(
     while readers.recv_many(&mut asking, READERS_MAX).await > 0 {
         // Readers come in bursts, woken by the proof before: those that are on their way share this one.
         for _ in 0..GATHERING_YIELDS {
-            tokio::task::yield_now().await;
+            crate::yielding::yield_now().await;
         }
         for _ in 0..readers.len() {
             asking.extend(readers.try_recv());

@@ -267,7 +267,7 @@ impl Service {
         }
         // Requests that have arrived together are all parsed first, and then all decided: the code of each step stays in the
         // processor's cache, which saves a tenth of their time.
-        tokio::task::yield_now().await;
+        crate::yielding::yield_now().await;
         let cluster = self.unsealed_cluster()?;
         if route.scope != Scope::Replicated && !route.open && call.headers.wrap_ttl_s.is_some() {
             // The response does not come from the replicated state, so it cannot be wrapped there.

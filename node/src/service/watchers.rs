@@ -144,7 +144,7 @@ async fn tell(cluster: Weak<Cluster>) {
     loop {
         let Some(has_more) = cluster.upgrade().and_then(|cluster| tell_some(&cluster)) else { return };
         if has_more {
-            tokio::task::yield_now().await;
+            crate::yielding::yield_now().await;
         } else if added.changed().await.is_err() {
             return;
         }

@@ -114,7 +114,7 @@ impl Subscription {
                         self.tell(event).await?;
                     }
                     self.position = end;
-                    tokio::task::yield_now().await;
+                    crate::yielding::yield_now().await;
                 }
             }
         };

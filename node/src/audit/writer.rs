@@ -1,0 +1,244 @@
+//! Writes the queued records of a device, many at once: on the device's own thread, or *in place*, on a thread that answers
+//! requests. That saves two changes of threads for each write; [`super::device::Device::offer_as_only`] says when it is safe.
+
+use std::io;
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
+
+use conclave_core::audit::{Chain, Head};
+use metrics::{Counter, Histogram, counter, histogram};
+use parking_lot::{Mutex, MutexGuard};
+use tokio::runtime::Handle;
+use tokio::sync::{mpsc, oneshot};
+
+use super::heads::HeadFile;
+use super::queue::{GROUP_BYTES, Group, Queue, WATCH};
+use super::sink::Sink;
+
+/// Pauses before lines that a device did not accept are written again.
+const RETRY_PAUSE_MIN: Duration = Duration::from_millis(50);
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(1);
+/// When a device is asked whether its last lines arrived, if no others follow.
+const SETTLE_DELAY: Duration = Duration::from_secs(1);
+/// Maximum number of writes whose requests have not been notified yet: beyond it, the device's thread waits.
+const WRITTEN_MAX: usize = 64;
+
+/// The device's state, as its writer reports it.
+pub(super) struct State {
+    pub(super) head: Mutex<Head>,
+    records: Counter,
+    pub(super) failures: Counter,
+    seconds: Histogram,
+    /// Why the last write failed, if it did.
+    pub(super) fault: Mutex<Option<String>>,
+    /// A record had to be shortened for it.
+    pub(super) has_shortened: AtomicBool,
+}
+
+impl State {
+    pub(super) fn new(name: &str, head: Head) -> Self {
+        Self {
+            head: Mutex::new(head),
+            records: counter!("conclave_audit_records_total", "device" => name.to_owned()),
+            failures: counter!("conclave_audit_failures_total", "device" => name.to_owned()),
+            seconds: histogram!("conclave_audit_seconds", "device" => name.to_owned()),
+            fault: Mutex::default(),
+            has_shortened: AtomicBool::new(false),
+        }
+    }
+}
+
+/// A thread takes records from the queue only while it holds this, so they are written in their order.
+pub(super) struct Writer {
+    pub(super) name: String,
+    pub(super) sink: Box<dyn Sink>,
+    pub(super) chain: Chain,
+    /// Empty: its memory is used again.
+    pub(super) lines: Vec<u8>,
+    pub(super) heads: HeadFile,
+    /// The head of the log is read from its own lines.
+    pub(super) is_file: bool,
+    pub(super) queue: Arc<Queue>,
+    pub(super) state: Arc<State>,
+}
+
+/// The requests that wait for records that were written together, and whether the device took them.
+#[derive(Default)]
+struct Written {
+    waits: Vec<oneshot::Sender<bool>>,
+    taken: bool,
+}
+
+impl Written {
+    fn tell(self) {
+        for wait in self.waits {
+            // A request that gave up waiting has been answered already.
+            let _gave_up = wait.send(self.taken);
+        }
+    }
+}
+
+/// The device's thread.
+fn run(writer: &Mutex<Writer>, queue: &Queue, runtime: &Handle, outcomes: &mpsc::Sender<Written>) {
+    let mut is_unsettled = false;
+    loop {
+        queue.wait(is_unsettled.then_some(SETTLE_DELAY));
+        let mut writer = lock_watching(writer, runtime);
+        let Some(found) = queue.take() else {
+            if writer.is_file {
+                // The file may be renamed before the next start.
+                writer.note_head();
+            }
+            return;
+        };
+        if found.reopen {
+            writer.reopen();
+        }
+        let mut group = found.group;
+        if group.is_empty() && writer.sink.is_unsettled() {
+            // Tried again by itself, and by the next lines.
+            let _later = writer.sink.settle();
+        }
+        let written = writer.write(&mut group);
+        queue.done(group);
+        is_unsettled = writer.sink.is_unsettled();
+        drop(writer);
+        if !written.waits.is_empty() {
+            // Fails only while the node stops.
+            let _nobody_waits = outcomes.blocking_send(written);
+        }
+    }
+}
+
+/// Waits for a write in place. If that hangs, its thread may be the only one of the runtime that is awake, and nobody would
+/// look at sockets and timers: a new task wakes another, which also takes over the tasks that have yielded.
+fn lock_watching<'w>(writer: &'w Mutex<Writer>, runtime: &Handle) -> MutexGuard<'w, Writer> {
+    loop {
+        if let Some(writer) = writer.try_lock_for(WATCH) {
+            return writer;
+        }
+        runtime.spawn(async { crate::yielding::wake_all() });
+    }
+}
+
+/// The device's task on the runtime of the requests; it ends with the thread. It notifies the requests whose records the thread
+/// has written: if that woke them itself, the first one would take its processor.
+async fn serve(writer: Weak<Mutex<Writer>>, queue: Arc<Queue>, mut outcomes: mpsc::Receiver<Written>) {
+    loop {
+        tokio::select! {
+            written = outcomes.recv() => match written {
+                Some(written) => written.tell(),
+                None => return,
+            },
+            () = queue.wanted_in_place() => {
+                // Requests that are ready to run leave their records first.
+                crate::yielding::yield_now().await;
+                let Some(writer) = writer.upgrade() else { continue };
+                let written = writer.try_lock().map(|mut writer| writer.write_in_place());
+                match written {
+                    Some(written) => written.tell(),
+                    None => queue.wake_for_jobs(),
+                }
+            }
+        }
+    }
+}
+
+impl Writer {
+    /// Starts the device's thread, and its task on the current runtime.
+    pub(super) fn start(self) -> io::Result<()> {
+        let (runtime, queue) = (Handle::current(), Arc::clone(&self.queue));
+        let writer = Arc::new(Mutex::new(self));
+        let (written, outcomes) = mpsc::channel(WRITTEN_MAX);
+        runtime.spawn(serve(Arc::downgrade(&writer), Arc::clone(&queue), outcomes));
+        let thread = std::thread::Builder::new().name("audit".to_owned());
+        thread.spawn(move || run(&writer, &queue, &runtime, &written)).map(drop)
+    }
+
+    fn write_in_place(&mut self) -> Written {
+        let mut group = self.queue.take_in_place();
+        let written = self.write(&mut group);
+        self.queue.done(group);
+        written
+    }
+
+    fn write(&mut self, group: &mut Group) -> Written {
+        if group.is_empty() {
+            return Written::default();
+        }
+        let before = self.chain.clone();
+        let mut lines = std::mem::take(&mut self.lines);
+        self.chain.link(group.requests(), &mut lines);
+        let waits = group.clear();
+        let count = self.chain.number() - before.number();
+        let began = Instant::now();
+        let written = self.write_patiently(&lines, count);
+        let state = &self.state;
+        state.seconds.record(began.elapsed().as_secs_f64());
+        match &written {
+            Ok(()) => {
+                state.records.increment(count);
+                *state.head.lock() = self.chain.head();
+                if !self.is_file {
+                    self.note_head();
+                }
+                if state.fault.lock().take().is_some() {
+                    tracing::warn!(device = self.name, "an audit device works again");
+                }
+            }
+            Err(_) if self.sink.undoes() => self.chain = before,
+            Err(_) => {}
+        }
+        lines.clear();
+        lines.shrink_to(GROUP_BYTES);
+        self.lines = lines;
+        Written { waits, taken: written.is_ok() }
+    }
+
+    /// Writes the lines, and retries while the device may accept them later, so that a collector that
+    /// restarts misses none. Requests do not wait longer than the device's limit.
+    fn write_patiently(&mut self, lines: &[u8], count: u64) -> io::Result<()> {
+        // The first retry is immediate: the other side may have closed an idle connection.
+        let mut pause = Duration::ZERO;
+        loop {
+            let Err(error) = self.sink.write(lines) else { return Ok(()) };
+            let may_take_later = self.sink.may_take_later(&error);
+            if may_take_later && pause.is_zero() {
+                pause = RETRY_PAUSE_MIN;
+                continue;
+            }
+            if !may_take_later || pause == RETRY_PAUSE_MIN {
+                self.state.failures.increment(count);
+            }
+            self.note_fault(&error);
+            if !may_take_later || !self.queue.pause(pause) {
+                return Err(error);
+            }
+            pause = (2 * pause).min(RETRY_PAUSE_MAX);
+        }
+    }
+
+    fn note_fault(&self, error: &io::Error) {
+        if self.state.fault.lock().replace(error.to_string()).is_none() {
+            tracing::error!(device = self.name, %error, "an audit device fails");
+        }
+    }
+
+    fn note_head(&self) {
+        if let Err(error) = self.heads.write(&self.chain.head()) {
+            tracing::warn!(device = self.name, %error, "the head of an audit log could not be saved");
+        }
+    }
+
+    fn reopen(&mut self) {
+        // The new file may be empty when the node ends.
+        self.note_head();
+        match self.sink.reopen() {
+            Ok(()) => tracing::info!(device = self.name, "reopened an audit device"),
+            Err(error) => {
+                tracing::error!(device = self.name, %error, "an audit device cannot be reopened")
+            }
+        }
+    }
+}

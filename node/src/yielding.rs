@@ -1,0 +1,51 @@
+//! Yielding to other tasks, on a runtime one of whose threads may hang.
+//!
+//! Tokio keeps a task that has yielded in a list of its thread, from which no other thread takes it. If that thread then hangs
+//! in a write to the audit log, the task would hang with it. So tasks that answer requests yield here, where they can be woken.
+
+use tokio::sync::Notify;
+
+static WOKEN: Notify = Notify::const_new();
+
+/// Lets the tasks run that are ready, and those whose sockets are.
+pub async fn yield_now() {
+    tokio::select! {
+        biased;
+        () = tokio::task::yield_now() => {}
+        () = WOKEN.notified() => {}
+    }
+}
+
+/// Lets all tasks that have yielded go on, on any thread.
+pub fn wake_all() {
+    WOKEN.notify_waiters();
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc::sync_channel;
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn a_task_that_has_yielded_on_a_thread_that_hangs_goes_on_when_it_is_woken() {
+        let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).build().unwrap();
+        let ((hangs, has_hung), (release, released)) = (sync_channel(1), sync_channel::<()>(1));
+        let (goes_on, has_gone_on) = sync_channel(1);
+        runtime.spawn(async move {
+            // A new task is the next to run on this thread.
+            tokio::spawn(async move {
+                hangs.send(()).unwrap();
+                released.recv().ok();
+            });
+            yield_now().await;
+            goes_on.send(()).unwrap();
+        });
+        has_hung.recv().unwrap();
+        wake_all();
+        let gone_on = has_gone_on.recv_timeout(Duration::from_secs(20));
+        drop(release);
+        assert!(gone_on.is_ok());
+    }
+}
