@@ -28,6 +28,7 @@ use crate::fault::Faults;
 use crate::health::{Asked, Contacts, SILENCE_MAX};
 use crate::identity::{ClusterId, IdentityError, LiveTls};
 use crate::node::VERSION;
+use crate::raft::follower_lease::decision_time_ms;
 use crate::raft::{
     Fence, Member, Membership, PeerBook, PeerError, Peers, ProposeError, Proposer, RaftNode, RaftNodeConfig,
     RaftOptions, ReadIndexError, ReadIndexService, Role, Surroundings, WallClock, system_clock,
@@ -246,7 +247,7 @@ impl Cluster {
     /// reports an earlier time than the state will have at that index, at which records that have been
     /// deleted as expired would still be valid.
     fn time_at(&self, at_ms: Option<u64>, state_ms: u64) -> u64 {
-        at_ms.map_or_else(|| self.raft.now_ms(state_ms), |at_ms| at_ms.max(state_ms))
+        decision_time_ms(at_ms.unwrap_or_else(|| self.raft.now_ms(state_ms))).max(state_ms)
     }
 
     fn replica<'a>(&'a self, view: &'a StateView<'a>) -> Replica<'a> {

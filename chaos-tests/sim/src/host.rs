@@ -13,6 +13,7 @@ use conclave_node::config::{ApiTls, Config, LogFormat, SealSetting};
 use conclave_node::external_system::Changer;
 use conclave_node::identity::{ClusterCa, Identity, NodeKey, PeerIdentity};
 use conclave_node::node::Node;
+use conclave_node::raft::follower_lease::Thresholds;
 use conclave_node::raft::{RaftError, ReadProof, Surroundings};
 use conclave_node::service::peer::PeerService;
 use conclave_node::service::{Answer, Call, Service};
@@ -42,6 +43,7 @@ const PAUSE_MIN: Duration = Duration::from_millis(5);
 pub struct Settings {
     pub snapshot_after_entries: u64,
     pub entries_kept: u64,
+    pub follower_leases: Thresholds,
 }
 
 pub struct Host {
@@ -266,6 +268,7 @@ impl Host {
             clock: Arc::new(clock),
             changer: Arc::clone(&self.database) as Arc<dyn Changer>,
             entries_kept: settings.entries_kept,
+            follower_leases: settings.follower_leases,
         }
     }
 

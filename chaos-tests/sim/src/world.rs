@@ -2,11 +2,12 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use conclave_node::identity::ClusterCa;
 use conclave_node::raft::MembershipError;
+use conclave_node::raft::follower_lease::Thresholds;
 use conclave_oracle::judge::{Judgement, judge};
 use conclave_storage::types::Node as Address;
 use http::Method;
@@ -126,8 +127,16 @@ impl World {
             let disk = SimDisk::new(dice.split(), plan.bug);
             hosts.push(Host::new(node_id, home, Arc::clone(&net), disk, Arc::clone(&database)));
         }
-        let settings =
-            Settings { snapshot_after_entries: dice.range(20, 200), entries_kept: dice.range(1, 60) };
+        // With the usual thresholds, these few clients would never get a lease.
+        let follower_leases = match plan.seed % 2 {
+            0 => Thresholds::default(),
+            _ => Thresholds { quiet: Duration::ZERO, questions: 0 },
+        };
+        let settings = Settings {
+            snapshot_after_entries: dice.range(20, 200),
+            entries_kept: dice.range(1, 60),
+            follower_leases,
+        };
         let borrowers = Borrowers::new(BORROWERS, &database, &mut dice);
         let invariants = Invariants::default();
         Ok(Self { now_us: 0, hosts, net, settings, dice, invariants, database, borrowers })

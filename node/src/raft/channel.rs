@@ -11,6 +11,7 @@ use tower_service::Service;
 
 use super::clock::WallClock;
 use super::dial::Purpose;
+use super::follower_lease::Thresholds;
 use super::server::Services;
 use crate::external_system::Changer;
 
@@ -41,6 +42,8 @@ pub struct Surroundings {
     pub changer: Arc<dyn Changer>,
     /// Entries kept behind a snapshot: few, where logs are short and a node that was away is to need one.
     pub entries_kept: u64,
+    /// Low, where clients are few and leases are to be granted all the same.
+    pub follower_leases: Thresholds,
 }
 
 /// Carries the calls for one purpose to one node. Cheap to clone.

@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use conclave_faults::{Bug, planted};
 use conclave_storage::StateReader;
-use conclave_storage::types::{LeaderId, RaftMetrics, TypeConfig};
+use conclave_storage::types::{LeaderId, LogId, RaftMetrics, TypeConfig};
 use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::async_runtime::instant::Instant as _;
@@ -105,6 +105,21 @@ impl LeaderLease {
         };
         let holds = age < length && age < awake;
         (holds || planted::is(Bug::LeaseNeverExpires)).then_some(age)
+    }
+
+    /// Whether this node reads by leases at all.
+    pub fn is_used(&self) -> bool {
+        self.length.is_some()
+    }
+
+    /// Whether a follower's lease may rest on this one, which has been proven for `age`, and last for `length`.
+    pub fn covers(&self, age: Duration, length: Duration) -> bool {
+        let raft = self.metrics.borrow_watched();
+        // An entry may outlast the caller that waited for it.
+        let is_all_applied = raft.last_log_index == raft.last_applied.as_ref().map(LogId::index);
+        // A sole voter leads again as soon as it has restarted, and has forgotten what it granted.
+        let others_vote = raft.membership_config.membership().voter_ids().any(|voter| voter != raft.id);
+        is_all_applied && others_vote && self.length.is_some_and(|own| age + length < own)
     }
 
     /// Whether a quorum has answered this node, as the leader, a message that it sent after `moment`.

@@ -14,6 +14,7 @@ use openraft::errors::ChangeMembershipError;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout_at};
 
+use super::follower_lease::Grants;
 use super::leader_lease::LeaderLease;
 
 /// A learner that is at most this many entries behind can become a voter.
@@ -82,11 +83,12 @@ pub struct Membership {
     /// Held during a change: the next one begins when it is committed.
     changing: Arc<Mutex<()>>,
     lease: Arc<LeaderLease>,
+    grants: Arc<Grants>,
 }
 
 impl Membership {
-    pub fn new(node_id: u64, raft: Raft, lease: Arc<LeaderLease>) -> Self {
-        Self { node_id, raft, lease, changing: Arc::new(Mutex::new(())) }
+    pub fn new(node_id: u64, raft: Raft, lease: Arc<LeaderLease>, grants: Arc<Grants>) -> Self {
+        Self { node_id, raft, lease, grants, changing: Arc::new(Mutex::new(())) }
     }
 
     /// All members, by node id.
@@ -318,9 +320,11 @@ impl Membership {
         }
     }
 
-    /// The successor is elected while the lease of this term runs: it must be given up before anybody hears of it.
+    /// The successor is elected while the lease of this term runs: it must be given up, and followers' leases
+    /// must have ended, before anybody hears of it.
     pub(super) async fn trigger_transfer(&self, node_id: u64) -> Result<(), MembershipError> {
         self.lease.give_up();
+        self.grants.over().await;
         self.raft.trigger().transfer_leader(node_id).await.map_err(|error| refused(&error))?;
         // Raft works through its queue in order: this answer comes after the transfer, from its term or a later one.
         let term = self.raft.with_raft_state(|state| state.vote_ref().leader_id.term).await;
@@ -362,6 +366,7 @@ impl Membership {
     }
 
     async fn change(&self, change: ChangeMembers) -> Result<(), MembershipError> {
+        let _under_way = self.grants.begin_change().await;
         let deadline = Instant::now() + CHANGE_TIMEOUT;
         // Removed voters do not stay as learners.
         match timeout_at(deadline, self.raft.change_membership(change, false)).await {

@@ -18,6 +18,7 @@ pub mod channel;
 pub mod clock;
 pub mod dial;
 pub mod fence;
+pub mod follower_lease;
 pub mod handler;
 mod handshakes;
 pub mod leader_lease;

@@ -20,6 +20,7 @@ use super::channel::Surroundings;
 use super::clock::{ClusterClock, WallClock, boot_clock, runtime_clock};
 use super::dial::Dialer;
 use super::fence::{Fence, FenceError};
+use super::follower_lease::Grants;
 use super::handler::ClusterHandler;
 use super::leader_lease::{LeaderLease, Promise};
 use super::log_bound;
@@ -95,6 +96,7 @@ pub struct RaftNode {
     clock: Arc<ClusterClock>,
     silence: Arc<Silence>,
     promise: Promise,
+    grants: Arc<Grants>,
     pub read_index: ReadIndexService,
     pub proposer: Proposer,
     pub peers: Peers,
@@ -127,6 +129,7 @@ impl RaftNode {
         let book = Arc::new(PeerBook::open(&data_dir, node_id)?);
         let roster = Roster::new();
         let is_real = surroundings.is_none();
+        let thresholds = surroundings.as_ref().map(|given| given.follower_leases).unwrap_or_default();
         let clock = surroundings.as_ref().map_or(clock, |given| given.clock.clone());
         let (runtime, dialer) = means(surroundings, options.threads, &tls, book.names(), &calls, &roster)?;
         let steady = if is_real { boot_clock() } else { runtime_clock() };
@@ -169,7 +172,8 @@ impl RaftNode {
             is_real,
         ));
         let peers = Peers::new(dialer.clone(), fence.clone());
-        let read_index = ReadIndexService::start(Dependencies {
+        let grants = Arc::new(Grants::new(thresholds.quiet));
+        let dependencies = Dependencies {
             node_id,
             raft: raft.clone(),
             reader: reader.clone(),
@@ -177,19 +181,13 @@ impl RaftNode {
             fence: fence.clone(),
             clock: clock.clone(),
             lease: lease.clone(),
-        });
-        let proposer = Proposer::start(
-            runtime.handle(),
-            node_id,
-            raft.clone(),
-            reader.clone(),
-            peers.clone(),
-            clock.clone(),
-            options.lease_promise(),
-        );
+            grants: grants.clone(),
+        };
+        let read_index = ReadIndexService::start(dependencies.clone(), thresholds);
+        let proposer = Proposer::start(runtime.handle(), dependencies, options.lease_promise());
         let node = Self {
             node_id,
-            membership: Membership::new(node_id, raft.clone(), lease.clone()),
+            membership: Membership::new(node_id, raft.clone(), lease.clone(), grants.clone()),
             lease,
             raft,
             reader,
@@ -199,6 +197,7 @@ impl RaftNode {
             clock,
             silence,
             promise,
+            grants,
             read_index,
             proposer,
             peers,
@@ -282,6 +281,7 @@ impl RaftNode {
             roster: self.roster.clone(),
             inbox: self.inbox.clone(),
             promise: self.promise,
+            grants: self.grants.clone(),
             book: self.book.clone(),
             admittance: self.admittance.clone(),
             clock: self.clock.clone(),

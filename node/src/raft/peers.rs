@@ -218,25 +218,35 @@ impl ReadIndexLine {
     ///
     /// # Errors
     /// [`PeerError`].
-    pub async fn ask(&mut self, node_id: u64, deadline: Instant) -> Result<ReadIndexResponse, PeerError> {
+    pub async fn ask(
+        &mut self,
+        node_id: u64,
+        question: ReadIndexRequest,
+        deadline: Instant,
+    ) -> Result<ReadIndexResponse, PeerError> {
         // Taken, and put back only with its answer: an answer that came late must never pass for that to a later question.
         if let Some(mut line) = self.open.take().filter(|line| line.node_id == node_id) {
-            line.questions.try_send(ReadIndexRequest {}).ok();
+            line.questions.try_send(question).ok();
             // A line that broke while no question was open is no answer; the question has no effect and can be put again.
             if let Ok(answer) = self.peers.answer(node_id, deadline, line.next()).await {
                 self.open = Some(line);
                 return Ok(answer);
             }
         }
-        let (answer, line) = self.peers.answer(node_id, deadline, self.open_with_question(node_id)).await?;
+        let (answer, line) =
+            self.peers.answer(node_id, deadline, self.open_with_question(node_id, question)).await?;
         self.open = Some(line);
         Ok(answer)
     }
 
-    async fn open_with_question(&self, node_id: u64) -> Result<(ReadIndexResponse, OpenLine), Status> {
+    async fn open_with_question(
+        &self,
+        node_id: u64,
+        question: ReadIndexRequest,
+    ) -> Result<(ReadIndexResponse, OpenLine), Status> {
         let (questions, outgoing) = mpsc::channel(1);
         // Waiting already, so that it travels with the call.
-        questions.try_send(ReadIndexRequest {}).ok();
+        questions.try_send(question).ok();
         let mut client = self.peers.client(node_id, Purpose::ReadIndex);
         let answers = client.read_index(ReceiverStream::new(outgoing)).await?.into_inner();
         let mut line = OpenLine { node_id, questions, answers };

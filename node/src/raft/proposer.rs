@@ -28,8 +28,10 @@ use tokio::time::Instant;
 
 use super::ServerMetricsWatch;
 use super::clock::ClusterClock;
+use super::follower_lease::Grants;
 use super::leader_lease::{MetricsWatch, leader_of};
 use super::peers::{PeerError, Peers};
+use super::read_index::Dependencies;
 
 /// Transactions that may wait in one queue.
 const QUEUE_MAX: usize = 16_384;
@@ -96,20 +98,13 @@ struct Pending {
 
 impl Proposer {
     /// Starts the proposer on `runtime`, which must be Raft's.
-    pub fn start(
-        runtime: &Handle,
-        node_id: u64,
-        raft: Raft,
-        reader: StateReader,
-        peers: Peers,
-        clock: Arc<ClusterClock>,
-        lease_promise: Duration,
-    ) -> Self {
+    pub fn start(runtime: &Handle, dependencies: Dependencies, lease_promise: Duration) -> Self {
+        let Dependencies { node_id, raft, reader, peers, clock, grants, .. } = dependencies;
         let (append, to_append) = mpsc::channel(QUEUE_MAX);
         let (accepted, to_accept) = mpsc::channel(QUEUE_MAX);
         let (carry, to_carry) = mpsc::channel(QUEUE_MAX);
         let (metrics, server_metrics) = (raft.metrics(), raft.server_metrics());
-        let appender = Appender { node_id, raft, reader: reader.clone(), clock: clock.clone() };
+        let appender = Appender { node_id, raft, reader: reader.clone(), clock: clock.clone(), grants };
         let carrier =
             Carrier { peers, metrics: server_metrics, reader: reader.clone(), clock: clock.clone() };
         // Proposals are gathered on the threads where they arrive: to wake another thread for each would cost more than all
@@ -277,6 +272,7 @@ struct Appender {
     raft: Raft,
     reader: StateReader,
     clock: Arc<ClusterClock>,
+    grants: Arc<Grants>,
 }
 
 async fn append_all(appender: Appender, mut batches: mpsc::Receiver<Gathered>) {
@@ -291,6 +287,7 @@ impl Appender {
     async fn append(&self, leader: LeaderId, txns: Vec<Txn>, place: OwnedSemaphorePermit) {
         let names: Vec<TxnName> = txns.iter().map(TxnName::from).collect();
         metrics::histogram!("conclave_proposed_txns_per_entry").record(names.len() as f64);
+        let change = self.grants.begin_change().await;
         let state_ms = self.reader.applied_time_ms();
         // Only a leader's entry is ever applied, so only then does its time count.
         let leads = leader.node_id == self.node_id && self.raft.is_leader();
@@ -307,7 +304,7 @@ impl Appender {
             if let Ok(Err(ClientWriteError::ForwardToLeader(_))) = applied.await {
                 refuse_all(reader.pending_proposals(), &names);
             }
-            drop(place);
+            drop((change, place));
         });
     }
 }

@@ -2,14 +2,15 @@
 //!
 //! Readers that arrive while a proof is under way wait for the next one and share it: an answer may only come from a
 //! proof that began after the question. So one proof at a time serves any number of readers. The leader proves
-//! itself by its lease, and without one by a round of heartbeats; a follower asks the leader. Then the reader waits
-//! until this node has applied that far. Nothing here trusts a belief about which node leads.
+//! itself by its lease, and without one by a round of heartbeats; a follower asks the leader, unless the last answer
+//! came with a lease that still holds ([`super::follower_lease`]). Then the reader waits until this node has applied that far.
+//! Nothing here trusts a belief about which node leads.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use conclave_faults::{Bug, planted};
-use conclave_proto::peer::ReadIndexResponse;
+use conclave_proto::peer::{ReadIndexRequest, ReadIndexResponse};
 use conclave_storage::StateReader;
 use conclave_storage::types::{LinearizableReadError, Raft, RaftError};
 use openraft::ReadPolicy;
@@ -21,6 +22,7 @@ use tonic::Status;
 
 use super::clock::ClusterClock;
 use super::fence::Fence;
+use super::follower_lease::{self, FollowerLease, Grants, Thresholds};
 use super::leader_lease::LeaderLease;
 use super::peers::{PeerError, Peers, ReadIndexLine};
 
@@ -65,6 +67,7 @@ struct Inner {
     dependencies: Dependencies,
     /// When the last proof began whose read index this node has applied.
     confirmed: Mutex<Option<Instant>>,
+    follower_lease: Mutex<FollowerLease<Proof>>,
 }
 
 /// A read point, and when the question was put to the quorum.
@@ -74,7 +77,8 @@ struct Proof {
     begun: Instant,
 }
 
-/// The parts that proofs are made with.
+/// The parts that proofs and proposals are made with.
+#[derive(Clone)]
 pub struct Dependencies {
     pub node_id: u64,
     pub raft: Raft,
@@ -83,13 +87,15 @@ pub struct Dependencies {
     pub fence: Arc<Fence>,
     pub clock: Arc<ClusterClock>,
     pub lease: Arc<LeaderLease>,
+    pub grants: Arc<Grants>,
 }
 
 impl ReadIndexService {
     /// Starts the service on the current runtime, that of the readers: a proof then wakes no other thread of this node.
-    pub fn start(dependencies: Dependencies) -> Self {
+    pub fn start(dependencies: Dependencies, thresholds: Thresholds) -> Self {
         let (waiting, readers) = mpsc::channel(READERS_MAX);
-        let inner = Arc::new(Inner { dependencies, confirmed: Mutex::new(None) });
+        let follower_lease = Mutex::new(FollowerLease::new(thresholds));
+        let inner = Arc::new(Inner { dependencies, confirmed: Mutex::new(None), follower_lease });
         tokio::spawn(prove_for_all(inner.clone(), readers));
         Self { inner, waiting }
     }
@@ -101,7 +107,7 @@ impl ReadIndexService {
     /// # Errors
     /// [`ReadIndexError`]: the obstacle at the deadline, or that this node must not answer at all.
     pub async fn catch_up(&self, deadline: Instant) -> Result<ReadIndex, ReadIndexError> {
-        if let Some(proof) = self.inner.leased() {
+        if let Some(proof) = self.inner.by_follower_lease().or_else(|| self.inner.by_leader_lease()) {
             if self.inner.has_applied(&proof) {
                 return Ok(proof.point);
             }
@@ -129,7 +135,7 @@ impl ReadIndexService {
     /// `None`: nothing has been proven since the node started.
     pub fn age(&self) -> Option<Duration> {
         // A committed entry may not be applied yet, at the leader as anywhere, and another node may have told of it.
-        let leased = self.inner.leased();
+        let leased = self.inner.by_leader_lease();
         if let Some(proof) = leased.filter(|proof| self.inner.has_applied(proof)) {
             self.inner.confirm(proof.begun);
         }
@@ -140,15 +146,27 @@ impl ReadIndexService {
     ///
     /// # Errors
     /// `Unavailable` if this node does not lead or has no quorum.
-    pub async fn answer_read_index(&self) -> Result<ReadIndexResponse, Status> {
-        let proven = match self.inner.leased() {
-            Some(proof) => Ok(proof.point),
-            None => self.inner.prove_leadership().await,
+    pub async fn answer_read_index(&self, request: ReadIndexRequest) -> Result<ReadIndexResponse, Status> {
+        let Dependencies { lease, grants, .. } = &self.inner.dependencies;
+        let length = request.wants_lease.then(|| self.inner.lease_length());
+        let reserved = length.filter(|length| lease.is_used() && grants.reserve(*length));
+        let (point, granted) = match self.inner.by_leader_lease() {
+            Some(proof) => {
+                (proof.point, reserved.filter(|length| lease.covers(proof.begun.elapsed(), *length)))
+            }
+            None => {
+                let proven = self.inner.prove_leadership().await;
+                (proven.map_err(|error| Status::unavailable(error.to_string()))?, None)
+            }
         };
-        match proven {
-            Ok(point) => Ok(ReadIndexResponse { index: point.index, time_ms: point.time_ms }),
-            Err(error) => Err(Status::unavailable(error.to_string())),
-        }
+        let lease_ms = granted.unwrap_or_default().as_millis() as u32;
+        Ok(ReadIndexResponse { index: point.index, time_ms: point.time_ms, lease_ms })
+    }
+
+    /// Whether this node reads by a follower's lease at this moment.
+    #[cfg(test)]
+    pub(super) fn has_follower_lease(&self) -> bool {
+        self.inner.by_follower_lease().is_some()
     }
 
     async fn share_proof(&self) -> Result<Proof, ReadIndexError> {
@@ -180,15 +198,21 @@ async fn prove_for_all(
     let mut line = ReadIndexLine::new(inner.dependencies.peers.clone());
     let mut asking = Vec::new();
     while readers.recv_many(&mut asking, READERS_MAX).await > 0 {
-        // Readers come in bursts, woken by the proof before: those that are on their way share this one.
-        for _ in 0..GATHERING_YIELDS {
-            crate::yielding::yield_now().await;
-        }
-        for _ in 0..readers.len() {
-            asking.extend(readers.try_recv());
-        }
-        let begun = Instant::now();
-        let proof = inner.prove(&mut line, begun).await.map(|point| Proof { point, begun });
+        // Those that came while the leader was asked need no answer of their own, if that one came with a lease.
+        let proof = match inner.by_follower_lease() {
+            Some(proof) => Ok(proof),
+            None => {
+                // Readers come in bursts, woken by the proof before: those that are on their way share this one.
+                for _ in 0..GATHERING_YIELDS {
+                    crate::yielding::yield_now().await;
+                }
+                for _ in 0..readers.len() {
+                    asking.extend(readers.try_recv());
+                }
+                let begun = Instant::now();
+                inner.prove(&mut line, begun).await.map(|point| Proof { point, begun })
+            }
+        };
         while planted::is(Bug::ProofForLatecomers)
             && let Ok(late) = readers.try_recv()
         {
@@ -202,8 +226,18 @@ async fn prove_for_all(
 }
 
 impl Inner {
-    /// The proof by the leader's lease.
-    fn leased(&self) -> Option<Proof> {
+    fn by_follower_lease(&self) -> Option<Proof> {
+        let Dependencies { fence, clock, .. } = &self.dependencies;
+        self.follower_lease.lock().proof(clock.moment()).filter(|_| !fence.is_fenced())
+    }
+
+    /// How long a lease may last that this node grants now.
+    fn lease_length(&self) -> Duration {
+        let Dependencies { clock, reader, .. } = &self.dependencies;
+        follower_lease::length_at(clock.now_ms(reader.applied_time_ms()))
+    }
+
+    fn by_leader_lease(&self) -> Option<Proof> {
         let Dependencies { lease, fence, reader, clock, .. } = &self.dependencies;
         let age = lease.proven_for().filter(|_| !fence.is_fenced())?;
         let index = lease.read_index();
@@ -228,7 +262,7 @@ impl Inner {
         let leader = self.dependencies.raft.server_metrics().borrow_watched().current_leader;
         match leader {
             Some(leader) if leader == self.dependencies.node_id => self.prove_leadership().await,
-            Some(leader) => self.ask(line, leader, begun + ROUND_TIMEOUT).await,
+            Some(leader) => self.ask(line, leader, begun).await,
             None => Err(ReadIndexError::NoLeader),
         }
     }
@@ -256,17 +290,24 @@ impl Inner {
         &self,
         line: &mut ReadIndexLine,
         leader: u64,
-        deadline: Instant,
+        begun: Instant,
     ) -> Result<ReadIndex, ReadIndexError> {
+        let Dependencies { clock, lease, .. } = &self.dependencies;
+        let asked = clock.moment();
+        let question =
+            ReadIndexRequest { wants_lease: lease.is_used() && self.follower_lease.lock().ask(asked) };
         let answer = tokio::select! {
-            answer = line.ask(leader, deadline) => answer,
+            answer = line.ask(leader, question, begun + ROUND_TIMEOUT) => answer,
             // A leader that hangs would cost the whole round, though its successor is known.
             () = self.leader_changed(leader) => return Err(ReadIndexError::NoLeader),
         };
         match answer {
             Ok(answer) => {
-                self.dependencies.clock.observe(answer.time_ms);
-                Ok(ReadIndex { index: answer.index, time_ms: answer.time_ms })
+                clock.observe(answer.time_ms);
+                let point = ReadIndex { index: answer.index, time_ms: answer.time_ms };
+                let length = Duration::from_millis(answer.lease_ms.into());
+                self.follower_lease.lock().answered(Proof { point, begun }, length, asked, clock.moment());
+                Ok(point)
             }
             Err(_) if self.dependencies.fence.is_fenced() => Err(ReadIndexError::Fenced),
             Err(PeerError::Unknown(_)) => Err(ReadIndexError::Timeout),

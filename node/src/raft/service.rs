@@ -28,6 +28,7 @@ use tonic::metadata::{BinaryMetadataValue, MetadataMap};
 use tonic::{Request, Response, Status, Streaming};
 
 use super::clock::ClusterClock;
+use super::follower_lease::Grants;
 use super::handler::ClusterHandler;
 use super::leader_lease::Promise;
 use super::peer_book::PeerBook;
@@ -50,6 +51,7 @@ pub struct PeerService {
     pub roster: Arc<Roster>,
     pub inbox: SnapshotInbox,
     pub promise: Promise,
+    pub grants: Arc<Grants>,
     pub book: Arc<PeerBook>,
     pub admittance: Admittance,
     pub clock: Arc<ClusterClock>,
@@ -193,6 +195,8 @@ impl RaftRpc for PeerService {
         let (term, handed_over) = (message.vote.leader_id.term, message.leadership_transfer);
         self.free_to_vote(handed_over)?;
         let mut answer = self.raft.vote(message).await.map_err(stopped)?;
+        // A leader is one of the quorum behind the leases that it has granted.
+        self.grants.over().await;
         // Asked last: Raft has answered all that was heard until then, and answers nothing more of earlier terms.
         answer.vote_granted &= handed_over || !self.silence.binds(term);
         Ok(Response::new(self.with_time(wire::vote_response_to_proto(&answer))))

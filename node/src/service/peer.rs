@@ -49,8 +49,8 @@ impl PeerService {
 
 #[tonic::async_trait]
 impl ClusterHandler for PeerService {
-    async fn read_index(&self, _peer: u64, _request: ReadIndexRequest) -> Result<ReadIndexResponse, Status> {
-        self.cluster()?.read_index.answer_read_index().await
+    async fn read_index(&self, _peer: u64, request: ReadIndexRequest) -> Result<ReadIndexResponse, Status> {
+        self.cluster()?.read_index.answer_read_index(request).await
     }
 
     async fn forward(&self, _peer: u64, request: ForwardRequest) -> Result<ForwardResponse, Status> {

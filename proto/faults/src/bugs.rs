@@ -280,6 +280,14 @@ bugs! {
         needs "leadership handed over under load"
         breaks "A leader that hands over keeps its lease, though its successor is elected within it (I4)."
         caught by Linearizability;
+    FollowerLeaseBroken "follower-lease-broken" on Cluster
+        needs "a write while a follower is busy with reads"
+        breaks "A leader commits a write while a follower still reads by its lease (I4)."
+        caught by Linearizability;
+    FollowerLeaseNeverExpires "follower-lease-never-expires" on Cluster
+        needs "a write after a follower was busy with reads"
+        breaks "A follower reads by its lease, however long ago that was granted (I4)."
+        caught by Linearizability;
     PromiseForgotten "promise-forgotten" on Cluster
         needs "restarts within an election timeout while a leader is paused"
         breaks "A restarted node votes at once, although it had promised a leader not to before the restart \

@@ -100,14 +100,14 @@ async fn a_stream_of_read_indexes_is_cut_off_when_its_node_is_removed() {
     let mut answers = ClusterClient::new(channel).read_index(questions).await.unwrap().into_inner();
     let mut index = 0;
     for _ in 0..2 {
-        sender.send(ReadIndexRequest {}).await.unwrap();
+        sender.send(ReadIndexRequest::default()).await.unwrap();
         let answer = answers.message().await.unwrap().expect("a member was not served");
         assert!(answer.index >= index);
         index = answer.index;
     }
     cluster.change(|membership| async move { membership.remove(removed).await }).await;
 
-    sender.send(ReadIndexRequest {}).await.unwrap();
+    sender.send(ReadIndexRequest::default()).await.unwrap();
     assert_eq!(answers.message().await.unwrap_err().code(), Code::PermissionDenied);
 }
 

@@ -2,6 +2,7 @@
 
 mod authorisation;
 mod consensus;
+mod follower_leases;
 mod members;
 mod older_copies;
 
@@ -227,7 +228,9 @@ impl Cluster {
         let deadline = Instant::now() + PATIENCE;
         loop {
             for node in self.running() {
-                if node.raft().is_leader() && node.read_index.answer_read_index().await.is_ok() {
+                if node.raft().is_leader()
+                    && node.read_index.answer_read_index(ReadIndexRequest::default()).await.is_ok()
+                {
                     return node;
                 }
             }
@@ -327,8 +330,8 @@ struct TestHandler {
 
 #[tonic::async_trait]
 impl ClusterHandler for TestHandler {
-    async fn read_index(&self, _peer: u64, _request: ReadIndexRequest) -> Result<ReadIndexResponse, Status> {
-        self.read_index.answer_read_index().await
+    async fn read_index(&self, _peer: u64, request: ReadIndexRequest) -> Result<ReadIndexResponse, Status> {
+        self.read_index.answer_read_index(request).await
     }
 
     async fn forward(&self, _peer: u64, request: ForwardRequest) -> Result<ForwardResponse, Status> {
