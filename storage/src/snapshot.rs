@@ -1,9 +1,10 @@
 //! Snapshots of the state, each in its own folder.
 //!
-//! To purge the log, Raft needs a snapshot. The flushed state on disk serves as one: it is flushed
-//! before a snapshot is reported, and so never needs older entries. A checkpoint of it links
-//! RocksDB's immutable files and copies almost nothing; it exists only while it is in use, and its
-//! checksums are computed when it is sent. A checkpoint for another member stays a while longer,
+//! To purge the log, Raft needs a snapshot, of which it only reads the metadata. The flushed state
+//! on disk serves as that one: it is flushed before a snapshot is reported, and so never needs older
+//! entries. Only a snapshot for another member has files of its own, a checkpoint. That links
+//! RocksDB's immutable files and copies its write-ahead log; it exists only while it is in use, and its
+//! checksums are computed when it is sent. It stays a while longer,
 //! because the leader requests it again for each attempt to reach the member. Only a snapshot that
 //! was received from another node is stored with a manifest, until the next one is made.
 
@@ -218,9 +219,28 @@ impl SnapshotStore {
         Ok(Directory::temporary(path))
     }
 
-    /// Creates a checkpoint of the current state. Quick, but blocks on the disk. No entry may be
-    /// applied meanwhile.
+    /// Begins a snapshot of the current state that only allows purging the log: it has no files, and cannot be
+    /// sent. No entry may be applied meanwhile.
+    pub fn without_files(&self, state: Arc<StateDb>) -> Result<Draft, StorageError> {
+        self.begin(state, |_, _| Ok(()))
+    }
+
+    /// Creates a checkpoint of the current state. Blocks on the disk. No entry may be applied meanwhile.
     pub fn checkpoint(&self, state: Arc<StateDb>) -> Result<Draft, StorageError> {
+        self.begin(state, |state, folder| {
+            hit(Point::Checkpoint);
+            state.db().checkpoint(folder)?;
+            hit(Point::Checkpointed);
+            Ok(())
+        })
+    }
+
+    /// `fill` makes the snapshot's folder.
+    fn begin(
+        &self,
+        state: Arc<StateDb>,
+        fill: impl FnOnce(&StateDb, &Path) -> Result<(), StorageError>,
+    ) -> Result<Draft, StorageError> {
         let progress = state.progress()?;
         let mut meta =
             SnapshotMeta { last_log_id: progress.last_applied, last_membership: state.membership()? };
@@ -231,17 +251,15 @@ impl SnapshotStore {
             return Ok(Draft::Done(current));
         }
         let directory = self.draft();
-        hit(Point::Checkpoint);
-        state.db().checkpoint(directory.path())?;
-        hit(Point::Checkpointed);
-        Ok(Draft::Checkpoint { state, meta, directory })
+        fill(&state, directory.path())?;
+        Ok(Draft::Unflushed { state, meta, directory })
     }
 
-    /// Completes a checkpoint to a snapshot that may be reported to Raft.
+    /// Completes a draft to a snapshot that may be reported to Raft.
     pub fn finish(&self, draft: Draft) -> Result<SnapshotData, StorageError> {
         let (state, meta, directory) = match draft {
             Draft::Done(snapshot) => return Ok(snapshot),
-            Draft::Checkpoint { state, meta, directory } => (state, meta, directory),
+            Draft::Unflushed { state, meta, directory } => (state, meta, directory),
         };
         // Raft may purge the log up to this snapshot, so the state must be on disk first.
         hit(Point::SnapshotFlush);
@@ -324,7 +342,7 @@ impl SnapshotStore {
 pub enum Draft {
     /// The current snapshot already holds this state.
     Done(SnapshotData),
-    Checkpoint {
+    Unflushed {
         state: Arc<StateDb>,
         meta: SnapshotMeta,
         directory: Directory,

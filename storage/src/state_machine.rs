@@ -162,8 +162,14 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         Ok(())
     }
 
-    async fn try_create_snapshot_builder(&mut self, _force: bool) -> Option<SnapshotBuilder> {
-        Some(self.get_snapshot_builder().await)
+    /// Without `force`, Raft only wants to purge its log. A checkpoint would be thrown away, and all writes would
+    /// wait while it is made.
+    async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<SnapshotBuilder> {
+        if force {
+            return Some(self.get_snapshot_builder().await);
+        }
+        let draft = self.snapshots.without_files(self.shared.state());
+        Some(SnapshotBuilder { snapshots: self.snapshots.clone(), draft: Some(draft) })
     }
 
     /// Creates the checkpoint in this call, while nothing is applied, so that it matches Raft's
@@ -234,7 +240,7 @@ async fn forget_unused(snapshots: Weak<SnapshotStore>) {
     }
 }
 
-/// Completes a checkpoint to a snapshot, concurrently with the state machine.
+/// Completes a draft to a snapshot, concurrently with the state machine.
 pub struct SnapshotBuilder {
     snapshots: Arc<SnapshotStore>,
     draft: Option<Result<Draft, StorageError>>,

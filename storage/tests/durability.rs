@@ -263,8 +263,11 @@ async fn what_a_snapshot_holds_is_on_disk_in_the_state_too() {
         (open(copy.path()).reader.applied_index(), copy).0
     };
     assert_eq!(without_unsynced(), 0);
-    let mut builder = opened.state_machine.try_create_snapshot_builder(true).await.unwrap();
-    builder.build_snapshot().await.unwrap();
+    // As Raft asks for it before it purges the log.
+    let mut builder = opened.state_machine.try_create_snapshot_builder(false).await.unwrap();
+    let snapshot = builder.build_snapshot().await.unwrap();
+    assert_eq!(snapshot.meta.last_log_id, Some(log_id(1, 1)));
+    assert_eq!(fs::read_dir(directory.path().join("snapshots")).unwrap().count(), 0, "it needs no files");
     assert_eq!(without_unsynced(), 1);
 }
 

@@ -31,6 +31,8 @@ enum Trigger {
     Load,
     /// Enough writes for a snapshot and a purge of the log.
     Snapshot,
+    /// The node starts again, which takes a checkpoint of its state.
+    Restart,
     /// Leadership moves.
     Election,
     /// An isolated leader comes back with entries that no other node has.
@@ -75,7 +77,8 @@ fn trigger(point: Point) -> Trigger {
         P::VoteSave | P::VoteWritten | P::VoteSynced => Trigger::Election,
         P::TruncateBegin | P::TruncateWritten | P::TruncateSynced => Trigger::Truncate,
         P::PurgeBegin | P::PurgeWritten | P::PurgeSynced => Trigger::Snapshot,
-        P::Checkpoint | P::Checkpointed | P::SnapshotFlush | P::SnapshotFlushed => Trigger::Snapshot,
+        P::Checkpoint | P::Checkpointed => Trigger::Restart,
+        P::SnapshotFlush | P::SnapshotFlushed => Trigger::Snapshot,
         P::ManifestWrite | P::ManifestWritten | P::SnapshotRename | P::SnapshotRenamed => Trigger::Install,
         P::FileWritten | P::FileRenamed | P::FileReplaced => Trigger::Install,
         P::IncomingBegin | P::IncomingChunk | P::IncomingChunkWritten => Trigger::Install,

@@ -44,6 +44,14 @@ impl Stage<'_> {
                 self.arm().await?;
                 self.ends_during(async || self.burst().await).await
             }
+            Trigger::Restart => {
+                // A snapshot that it has received would serve instead; the next one of its own ends that.
+                self.burst().await;
+                drop(self.cluster.kill(self.node).await);
+                self.arm().await?;
+                self.cluster.start(self.node, None)?;
+                self.ends().await
+            }
             Trigger::Election => {
                 self.arm().await?;
                 self.ends_during(async || self.move_leadership().await).await
