@@ -8,6 +8,7 @@ use std::os::unix::fs::{
     DirBuilderExt as _, FileExt as _, MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _,
 };
 use std::path::{Path, PathBuf};
+use std::thread::{self, JoinHandle};
 
 use conclave_core::audit::{Head, newest};
 use rustix::fs::{Advice, OFlags, fadvise};
@@ -21,10 +22,10 @@ const FOLDER_MODE: u32 = 0o700;
 pub const NO_LINKS: i32 = OFlags::NOFOLLOW.bits() as i32;
 /// Where the newest lines are looked for at the end of a file, in bytes: twice what the records of one request may take.
 const END_BYTES: u64 = 16 * 1024 * 1024;
-/// The page cache of a file is released in parts of this size.
-const RELEASED_BYTES: u64 = 1024 * 1024;
+/// The page cache of a file is released in parts of this size. Each release interrupts all processors.
+const RELEASED_BYTES: u64 = 8 * 1024 * 1024;
 /// How often each part is released: until it is on disk, that only has it written.
-const RELEASES: u64 = 16;
+const RELEASES: u64 = 3;
 
 pub struct FileSink {
     path: PathBuf,
@@ -37,13 +38,15 @@ pub struct FileSink {
     lost: bool,
     /// The last lines that could not be written left nothing behind.
     undone: bool,
+    /// The thread that released the page cache last.
+    releasing: Option<JoinHandle<()>>,
 }
 
 impl FileSink {
     /// Opens the file and removes a line that a crash left torn, which was never acknowledged.
     pub fn open(path: PathBuf, mode: u32, sync: bool) -> io::Result<Self> {
         let file = open_file(&path, mode)?;
-        Ok(Self { path, mode, sync, file, torn_at: None, lost: false, undone: true })
+        Ok(Self { path, mode, sync, file, torn_at: None, lost: false, undone: true, releasing: None })
     }
 
     /// The head of the audit log, as the newest line has it. `None`: the file is empty.
@@ -103,13 +106,18 @@ impl FileSink {
     }
 
     /// Lets the system free the memory of older lines, now that the file has grown. Else a busy audit log displaces the
-    /// state's files from the page cache.
-    fn release_cache(&self, before: u64, after: u64) {
+    /// state's files from the page cache. That may wait for the disk, so it has a thread of its own, one at a time.
+    fn release_cache(&mut self, before: u64, after: u64) {
         let end = after - after % RELEASED_BYTES;
-        if end > before {
-            let begin = end.saturating_sub(RELEASES * RELEASED_BYTES);
-            let _only_advice = fadvise(&self.file, begin, NonZeroU64::new(end - begin), Advice::DontNeed);
+        if end <= before || self.releasing.as_ref().is_some_and(|thread| !thread.is_finished()) {
+            return;
         }
+        let Ok(file) = self.file.try_clone() else { return };
+        let begin = end.saturating_sub(RELEASES * RELEASED_BYTES);
+        let release = move || {
+            let _only_advice = fadvise(&file, begin, NonZeroU64::new(end - begin), Advice::DontNeed);
+        };
+        self.releasing = thread::Builder::new().name("audit-cache".to_owned()).spawn(release).ok();
     }
 }
 
