@@ -94,6 +94,8 @@ struct Held {
     extent: Extent,
     /// The newest entries, which replication and apply usually need.
     tail: Tail,
+    /// The committed id, if it is newer than the one in the database. It is written with the next entries.
+    committed: Option<LogId>,
 }
 
 /// The range of entries that the log holds.
@@ -124,7 +126,7 @@ impl LogStore {
     /// [`StorageError::Damaged`]: the stored data is inconsistent.
     pub(crate) fn open(db: Arc<Db>, lock: Arc<DirectoryLock>) -> Result<Self, StorageError> {
         let size = Arc::new(LogSize::default());
-        let held = Held { extent: read_extent(&db, &size)?, tail: Tail::default() };
+        let held = Held { extent: read_extent(&db, &size)?, tail: Tail::default(), committed: None };
         let vote = read_meta::<log::Vote>(&db, VOTE_KEY)?.map(|vote| vote_from_proto(&vote));
         let latest_vote = Arc::new(LatestVote::default());
         vote.iter().for_each(|vote| latest_vote.set(vote));
@@ -204,9 +206,15 @@ impl LogStore {
             appended.push((entry, encoded.len()));
         }
         let count = appended.len();
+        if let Some(id) = &held.committed {
+            batch.put(self.log.meta(), COMMITTED_KEY, log_id_to_proto(id).encode_to_vec());
+        }
         hit(Point::LogAppend);
         self.write(batch)?;
         hit(Point::LogAppended);
+        if held.committed.take().is_some() {
+            hit(Point::CommittedWritten);
+        }
         held.extent = grown;
         for (entry, bytes) in &appended {
             self.log.size.append(entry.log_id.index(), *bytes as u64);
@@ -220,7 +228,7 @@ impl LogStore {
     fn truncate_unsynced(&self, keep: Option<LogId>) -> io::Result<()> {
         self.log.io.check()?;
         let mut held = self.log.held.lock();
-        let Held { extent, tail } = &mut *held;
+        let Held { extent, tail, .. } = &mut *held;
         let (Some(first), Some(last)) = (extent.first, extent.last) else { return Ok(()) };
         let from = keep.as_ref().map_or(0, |keep| keep.index() + 1).max(first);
         if from > last.index() {
@@ -244,7 +252,7 @@ impl LogStore {
     fn purge_unsynced(&self, upto: LogId) -> io::Result<()> {
         self.log.io.check()?;
         let mut held = self.log.held.lock();
-        let Held { extent, tail } = &mut *held;
+        let Held { extent, tail, .. } = &mut *held;
         if extent.purged.as_ref().is_some_and(|purged| purged.index() >= upto.index()) {
             return Ok(());
         }
@@ -511,22 +519,19 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         Ok(())
     }
 
-    /// Not synced: it only prevents a restarted node from serving an older state than before, and
-    /// the sync of the next append includes it.
+    /// Written with the next entries, whose sync would be the first to cover it anyway. It only lets a node
+    /// whose state is older after a power cut catch up at its start.
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
         self.log.io.check()?;
-        let mut batch = self.log.io.changes();
-        match &committed {
-            Some(id) => batch.put(self.log.meta(), COMMITTED_KEY, log_id_to_proto(id).encode_to_vec()),
-            None => batch.delete(self.log.meta(), COMMITTED_KEY),
-        }
         hit(Point::CommittedSave);
-        self.write(batch)?;
-        hit(Point::CommittedWritten);
+        self.log.held.lock().committed = committed;
         Ok(())
     }
 
     async fn read_committed(&mut self) -> Result<Option<LogId>, io::Error> {
+        if let Some(id) = self.log.held.lock().committed {
+            return Ok(Some(id));
+        }
         Ok(read_meta::<log::LogId>(&self.log.db, COMMITTED_KEY)?.map(|id| log_id_from_proto(&id)))
     }
 

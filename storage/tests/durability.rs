@@ -54,9 +54,10 @@ async fn a_killed_process_has_lost_nothing_that_it_acknowledged() {
     let directory = tempfile::tempdir().unwrap();
     let mut opened = open(directory.path());
     opened.log.save_vote(&vote(3)).await.unwrap();
-    append(&mut opened.log, (0..100).map(blank).collect()).await;
+    append(&mut opened.log, (0..99).map(blank).collect()).await;
     apply(&mut opened.state_machine, vec![blank(0), batch(1, 7, vec![put("a", "1")])]).await;
     opened.log.save_committed(Some(log_id(1, 1))).await.unwrap();
+    append(&mut opened.log, vec![blank(99)]).await;
 
     let (_copy, mut survivor) = after_kill(directory.path());
     assert_eq!(indexes(&mut survivor.log).await, (0..100).collect::<Vec<u64>>());
