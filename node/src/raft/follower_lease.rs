@@ -19,7 +19,7 @@ const STEP_MS: u64 = 10;
 /// A follower uses this many tenths of a lease, so that clocks that run at different speeds do no harm.
 const TENTHS_USED: u32 = 9;
 /// A question that comes this soon after the answer before, or after the end of its lease, is one without pause.
-const PAUSE_MAX: Duration = Duration::from_millis(2);
+const PAUSE_MAX: Duration = Duration::from_millis(5);
 
 /// The time that requests are decided at while the cluster's time is `time_ms`: the same at all nodes for as long as a lease
 /// lasts, so that nothing has expired at one node that is still valid at another.
@@ -200,7 +200,7 @@ mod tests {
             lease.answered((), length * MS, ms * MS, ms * MS);
             wants
         };
-        let wanted = [(100, 0), (101, 0), (103, 10), (113, 0), (116, 0), (117, 0)];
+        let wanted = [(100, 0), (101, 0), (103, 10), (117, 0), (123, 0), (124, 0)];
         assert_eq!(wanted.map(|(ms, length)| asks_at(ms, length)), [false, false, true, true, false, false]);
     }
 }

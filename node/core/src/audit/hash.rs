@@ -199,8 +199,15 @@ fn is_time(text: &str) -> bool {
             &fraction[digits..]
         }
     };
-    // No server's clock has a sixty-first second, though its form would pass.
-    (zone == b"Z" || has_form(zone, OFFSET)) && begin[17] < b'6' && text.parse::<jiff::Timestamp>().is_ok()
+    exists(begin) && (zone == b"Z" || has_form(zone, OFFSET) && text.parse::<jiff::Timestamp>().is_ok())
+}
+
+/// Whether there is such a date and time, whose digits are at their places. No server's clock has a
+/// sixty-first second.
+fn exists(text: &[u8]) -> bool {
+    let two = |at: usize| ((text[at] - b'0') * 10 + (text[at + 1] - b'0')).cast_signed();
+    let year = i16::from(two(0)) * 100 + i16::from(two(2));
+    jiff::civil::DateTime::new(year, two(5), two(8), two(11), two(14), two(17), 0).is_ok()
 }
 
 /// Whether `text` has a digit wherever `form` has one, a sign where that has `+`, and else the same.
