@@ -564,7 +564,6 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
 #[cfg(test)]
 mod tests {
-    use futures::FutureExt as _;
     use openraft::storage::RaftStateMachine as _;
     use openraft::type_config::TypeConfigExt as _;
     use openraft::vote::RaftLeaderId as _;
@@ -600,7 +599,8 @@ mod tests {
         let entry = || Entry { log_id: LogId::new(LeaderId::new(1, 1), 0), payload: EntryPayload::Blank };
         let committed = || stream::iter([Ok((entry(), None))]);
         let (count, end) = log.append_unsynced([entry()]).unwrap();
-        assert!(state_machine.apply(committed()).now_or_never().is_none());
+        let patience = std::time::Duration::from_millis(50);
+        assert!(tokio::time::timeout(patience, state_machine.apply(committed())).await.is_err());
         assert_eq!(state_machine.applied_state().await.unwrap().0, None);
         let (done, synced) = TypeConfig::oneshot();
         log.log.io.append(count, end, IOFlushed::signal(done));

@@ -152,6 +152,10 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let mut begins_stream = true;
         while let Some(first) = entries.next().await {
             let first = first.map_err(log_unreadable).map_err(|error| self.fail(error))?;
+            if begins_stream && self.shared.pending_proposals.own(&first.0).is_empty() {
+                // Its clients wait at another node, which must first hear from this one.
+                tokio::task::yield_now().await;
+            }
             let end = self.on_disk.wait_for(first.0.log_id.index()).await?;
             let done = self.apply_ready(first, &mut entries, end, begins_stream);
             done.map_err(|error| self.fail(error))?;

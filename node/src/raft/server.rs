@@ -40,6 +40,8 @@ const ACCEPT_PAUSE_MIN: Duration = Duration::from_millis(10);
 const ACCEPT_PAUSE_MAX: Duration = Duration::from_secs(1);
 /// Largest message of a call that is not Raft's, in bytes: a forwarded request with a full body and its headers.
 pub const CALL_MESSAGE_BYTES_MAX: usize = conclave_proto::wire::BODY_BYTES_MAX + 1024 * 1024;
+/// Each frame is a write of its own, and an entry is often longer than the default of 16 KiB.
+const FRAME_BYTES_MAX: u32 = 256 * 1024;
 /// Calls at a time on one connection.
 const STREAMS_PER_CONNECTION_MAX: u32 = 1024;
 /// Calls that a peer may start and give up before they are seen. Heartbeats that are late are given up in numbers;
@@ -167,6 +169,7 @@ async fn serve_connection(stream: TlsStream<Socket>, caller: Caller, services: S
         .keep_alive_timeout(KEEPALIVE_TIMEOUT)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+        .max_frame_size(FRAME_BYTES_MAX)
         .max_concurrent_streams(STREAMS_PER_CONNECTION_MAX)
         .max_pending_accept_reset_streams(RESET_STREAMS_MAX)
         .serve_connection(
