@@ -18,7 +18,7 @@ use crate::keyspace::{Keyspace, Summary};
 use crate::record::EncodedRecord;
 use crate::record_cache::Changed;
 use crate::state::{MEMBERSHIP_KEY, PROGRESS_KEY, Progress, StateDb, encode_membership, hash_key};
-use crate::types::{Entry, EntryPayload, LogId, Response, StoredMembership};
+use crate::types::{Batch, Entry, EntryPayload, LogId, Response, StoredMembership};
 
 /// State hashes are stored for indexes divisible by this, so that two nodes have a common one to compare.
 pub const STATE_HASH_INTERVAL_ENTRIES: u64 = 1024;
@@ -98,7 +98,10 @@ impl<'a> Chunk<'a> {
         self.check_order(index)?;
         let response = match entry.payload {
             EntryPayload::Blank => Response { outcomes: Vec::new(), revision: index },
-            EntryPayload::Normal(batch) => apply(self, index, &batch)?,
+            EntryPayload::Normal(batch) => {
+                self.load_replaced(&batch)?;
+                apply(self, index, &batch)?
+            }
             EntryPayload::Membership(membership) => {
                 self.membership = Some(StoredMembership::new(Some(entry.log_id), membership));
                 Response { outcomes: Vec::new(), revision: index }
@@ -111,6 +114,31 @@ impl<'a> Chunk<'a> {
         }
         self.entries += 1;
         Ok(response)
+    }
+
+    /// Loads the records that the batch may replace. Most do not exist, which RocksDB finds out faster for many at once.
+    fn load_replaced(&mut self, batch: &Batch) -> Result<(), StorageError> {
+        let state = self.state;
+        let mut uncached = Vec::new();
+        for write in batch.txns().iter().flat_map(|txn| &txn.writes) {
+            if self.records.contains_key(&write.key) {
+                continue;
+            }
+            match state.record_cache().peek(&write.key) {
+                Some(record) => self.loaded(write.key.clone(), record),
+                None => uncached.push(&write.key),
+            }
+        }
+        for (key, stored) in uncached.iter().zip(state.db().read_many(state.records(), &uncached)?) {
+            self.loaded((*key).clone(), stored.map(EncodedRecord::from_stored).transpose()?);
+        }
+        Ok(())
+    }
+
+    /// Remembers a record as it was before this chunk.
+    fn loaded(&mut self, key: Bytes, record: Option<EncodedRecord>) {
+        self.bytes += key.len() + record.as_ref().map_or(0, |record| record.as_stored().len());
+        self.records.insert(key, Slot { was_there: record.is_some(), record, changed: false });
     }
 
     /// A stream of entries from Raft has no gaps. Between two streams only a step back is an error, because
@@ -196,11 +224,8 @@ impl Keyspace for Chunk<'_> {
             return Ok(slot.record.clone());
         }
         let record = self.state.record(key)?;
-        // Cached, because a precondition is usually followed by a write of the same key, which
-        // needs the old record.
-        self.bytes += key.len() + record.as_ref().map_or(0, |record| record.as_stored().len());
-        let slot = Slot { record: record.clone(), changed: false, was_there: record.is_some() };
-        self.records.insert(Bytes::copy_from_slice(key), slot);
+        // Remembered, because the next transactions usually require the same records.
+        self.loaded(Bytes::copy_from_slice(key), record.clone());
         Ok(record)
     }
 

@@ -7,6 +7,7 @@ use std::ops::{Bound, Deref};
 use std::path::Path;
 use std::sync::{Arc, LazyLock};
 
+use bytes::Bytes;
 use rocksdb::checkpoint::Checkpoint;
 use rocksdb::{Cache, ColumnFamily, DB, DBPinnableSlice, DBRawIterator, ReadOptions, Snapshot, WriteBatch};
 
@@ -190,6 +191,22 @@ impl Db {
         match self {
             Self::Rocks(db) => Ok(db.get_cf_opt(family.rocks(), key, &POINT_READ)?),
             Self::Given(instance) => Ok(found(&instance.content(), family, key)),
+        }
+    }
+
+    /// As [`Db::read_owned`] for each key, in their order, but faster.
+    pub fn read_many(
+        &self,
+        family: Family<'_>,
+        keys: &[&Bytes],
+    ) -> Result<Vec<Option<Vec<u8>>>, StorageError> {
+        match self {
+            Self::Rocks(db) => {
+                let values =
+                    db.batched_multi_get_cf_opt(family.rocks(), keys.iter().copied(), false, &POINT_READ);
+                values.into_iter().map(|value| Ok(value?.map(|pinned| pinned.to_vec()))).collect()
+            }
+            Self::Given(_) => keys.iter().map(|key| self.read_owned(family, key)).collect(),
         }
     }
 

@@ -41,8 +41,8 @@ pub const WAL_BYTES_MAX: u64 = 96 * MIB as u64;
 /// number would cause more compactions.
 const LEVEL_0_FILES: i32 = 8;
 const BLOCK_BYTES: usize = 8 * 1024;
-/// About one false positive in a hundred lookups of an absent key.
-const BLOOM_BITS_PER_KEY: f64 = 10.0;
+/// About one false positive in a thousand lookups of an absent key. Each new record is looked for in a dozen files.
+const BLOOM_BITS_PER_KEY: f64 = 16.0;
 /// The same for memtables, as a share of their size: a new record is looked for before it is written.
 const MEMTABLE_BLOOM_RATIO: f64 = 0.02;
 /// RocksDB's own text log: enough to diagnose, not enough to fill a disk.
