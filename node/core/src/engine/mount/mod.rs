@@ -276,7 +276,7 @@ impl Mount {
 }
 
 fn with_slash(path: &str) -> String {
-    if path.ends_with('/') { path.to_owned() } else { format!("{path}/") }
+    if path.ends_with('/') { path.to_owned() } else { [path, "/"].concat() }
 }
 
 #[cfg(test)]
