@@ -10,7 +10,7 @@ use super::hash::Salt;
 use super::write::{member, member_if_any, object, raw, raw_hash};
 
 /// A token that was created or renewed: the members that its holder gets, and those that
-/// `auth::token::hand_over` adds for audit records.
+/// `AuthBlock::hand_over` adds for audit records.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub(super) struct Granted<'a> {

@@ -7,7 +7,7 @@ use conclave_proto::log::Txn;
 use ipnet::IpNet;
 
 use super::params::{TokenParams, common, is_within};
-use super::token::{LoginOrigin, TokenEntry, TokenKind, auth_block, check_rules, hand_over, mount_root};
+use super::token::{AuditDetails, AuthBlock, LoginOrigin, TokenEntry, TokenKind, check_rules, mount_root};
 use crate::duration;
 use crate::engine::mount::Mount;
 use crate::error::Error;
@@ -123,10 +123,10 @@ pub(super) fn issue(ctx: &mut Context<'_>, mut plan: Plan, terms: TokenTerms) ->
     check_rules(ctx, &entry.policies, &who.policies)?;
     let ends_ms = ctx.now_ms.saturating_add(entry.ttl_ms);
     let token = mount_root::issue(ctx, &mut plan.txn, &mut entry, ends_ms)?;
-    let auth = auth_block(&entry, token.expose(), true, entry.ttl_ms, &who.policies);
-    let no_default = !entry.policies.iter().any(|policy| policy == name::DEFAULT);
-    let further = [("entity_created", is_new.into()), ("no_default_policy", no_default.into())];
-    hand_over(&mut plan.reply, &entry, auth, &further);
+    let auth = AuthBlock::of(&entry, token.expose(), true, entry.ttl_ms, &who.policies);
+    let no_default_policy = !entry.policies.iter().any(|policy| policy == name::DEFAULT);
+    let details = AuditDetails { entity_created: is_new, no_default_policy, ..AuditDetails::default() };
+    auth.hand_over(&mut plan.reply, &details);
     plan.reply.warnings.extend(warnings);
     Ok(plan)
 }

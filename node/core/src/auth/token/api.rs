@@ -10,7 +10,7 @@ use zeroize::Zeroizing;
 use super::create::{self, Creation, Maker, plan_create};
 use super::entry::TokenEntry;
 use super::identify::Identified;
-use super::lookup::{LookupData, auth_block, hand_over};
+use super::lookup::{AuditDetails, AuthBlock, LookupData};
 use super::renew::{issuing_mount, plan_renew};
 use super::revoke::{plan_revoke, plan_revoke_orphan};
 use super::role::{self, Role};
@@ -147,9 +147,10 @@ fn create(
     }
     warnings.extend(fields::unknown_warning(body.keys().map(String::as_str), &create::FIELDS));
     let (entry, token) = (&created.entry, created.token.expose());
-    let auth = auth_block(entry, token, entry.parent.is_none(), created.lasts_ms, &created.identity_policies);
+    let auth =
+        AuthBlock::of(entry, token, entry.parent.is_none(), created.lasts_ms, &created.identity_policies);
     let mut reply = Reply { warnings, ..Reply::empty(200) };
-    hand_over(&mut reply, entry, auth, &[]);
+    auth.hand_over(&mut reply, &AuditDetails::default());
     Ok(Plan { txn: created.txn, reply })
 }
 
@@ -228,10 +229,10 @@ fn renew_found(
     }
     renewed.txn.preconditions.extend(held);
     let policies = identity_policies(ctx, &found)?;
-    let auth = auth_block(&renewed.entry, token, found.is_orphan(), renewed.lasts_ms, &policies);
+    let auth = AuthBlock::of(&renewed.entry, token, found.is_orphan(), renewed.lasts_ms, &policies);
     let mut reply = Reply { warnings: renewed.warnings, ..Reply::empty(200) };
-    let issued = time_text(renewed.entry.created_ms / MS_PER_S * MS_PER_S);
-    hand_over(&mut reply, &renewed.entry, auth, &[("token_issue_time", issued.into())]);
+    let token_issue_time = time_text(renewed.entry.created_ms / MS_PER_S * MS_PER_S);
+    auth.hand_over(&mut reply, &AuditDetails { token_issue_time, ..AuditDetails::default() });
     Ok(Plan { txn: renewed.txn, reply })
 }
 

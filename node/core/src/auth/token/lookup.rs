@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 
 use super::entry::{TokenEntry, TokenKind};
@@ -13,6 +13,8 @@ use crate::fields;
 use crate::plan::Reply;
 
 const MS_PER_S: u64 = 1_000;
+/// The usual size of an [`AuthBlock`] as JSON, at most.
+const AUTH_BYTES_EXPECTED: usize = 640;
 
 /// The data of `auth/token/lookup`; all times are in seconds. `id` may be the token itself: never
 /// log it.
@@ -110,57 +112,83 @@ impl<'a> LookupData<'a> {
 }
 
 /// The `auth` of a response that issues or renews a token. It contains the token: never log it.
-pub fn auth_block(
-    entry: &TokenEntry,
-    token: &str,
-    is_orphan: bool,
-    lasts_ms: u64,
-    identity_policies: &[String],
-) -> Value {
-    let all: BTreeSet<&String> = entry.policies.iter().chain(identity_policies).collect();
-    let mut auth = json!({
-        "client_token": token,
-        "accessor": entry.accessor,
-        "policies": all,
-        "metadata": meta(entry),
-        "lease_duration": lasts_ms / MS_PER_S,
-        "renewable": entry.renewable,
-        "entity_id": entry.entity_id,
-        "token_type": kind_name(entry.kind),
-        "orphan": is_orphan,
-        "mfa_requirement": null,
-        "num_uses": entry.uses_left,
-    });
-    let brought: BTreeSet<&String> = identity_policies.iter().collect();
-    if !entry.policies.is_empty() {
-        auth["token_policies"] = json!(entry.policies);
-    }
-    if !brought.is_empty() {
-        auth["identity_policies"] = json!(brought);
-    }
-    auth
+#[derive(Serialize)]
+pub struct AuthBlock<'a> {
+    client_token: &'a str,
+    accessor: &'a str,
+    policies: BTreeSet<&'a String>,
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    token_policies: &'a [String],
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    identity_policies: BTreeSet<&'a String>,
+    metadata: Option<&'a BTreeMap<String, String>>,
+    lease_duration: u64,
+    renewable: bool,
+    entity_id: &'a str,
+    token_type: &'static str,
+    orphan: bool,
+    /// Null: a token is issued only when no factor is missing.
+    mfa_requirement: (),
+    num_uses: u64,
+    #[serde(skip)]
+    display_name: &'a str,
 }
 
-/// Puts a token into a response: `auth` for the client, and `granted` for audit records, which also
-/// has the display name and the `further` members.
-pub fn hand_over(reply: &mut Reply, entry: &TokenEntry, mut auth: Value, further: &[(&str, Value)]) {
-    let text = |auth: &Value| {
-        Some(Zeroizing::new(serde_json::to_vec(auth).expect("text and numbers always become JSON")))
-    };
-    reply.auth = text(&auth);
-    auth["display_name"] = entry.display_name.as_str().into();
-    for (name, value) in further {
-        auth[*name] = value.clone();
-    }
-    reply.granted = text(&auth);
+/// What only audit records tell of a token that is issued or renewed.
+#[derive(Default, Serialize)]
+pub struct AuditDetails {
+    pub entity_created: bool,
+    pub no_default_policy: bool,
+    /// Of a token that is renewed.
+    pub token_issue_time: String,
 }
 
-fn meta(entry: &TokenEntry) -> Value {
-    if entry.meta.is_empty() {
-        return Value::Null;
+#[derive(Serialize)]
+struct Granted<'a> {
+    #[serde(flatten)]
+    auth: &'a AuthBlock<'a>,
+    display_name: &'a str,
+    #[serde(flatten)]
+    details: &'a AuditDetails,
+}
+
+impl<'a> AuthBlock<'a> {
+    pub fn of(
+        entry: &'a TokenEntry,
+        token: &'a str,
+        is_orphan: bool,
+        lasts_ms: u64,
+        identity_policies: &'a [String],
+    ) -> Self {
+        Self {
+            client_token: token,
+            accessor: &entry.accessor,
+            policies: entry.policies.iter().chain(identity_policies).collect(),
+            token_policies: &entry.policies,
+            identity_policies: identity_policies.iter().collect(),
+            metadata: (!entry.meta.is_empty()).then_some(&entry.meta),
+            lease_duration: lasts_ms / MS_PER_S,
+            renewable: entry.renewable,
+            entity_id: &entry.entity_id,
+            token_type: kind_name(entry.kind),
+            orphan: is_orphan,
+            mfa_requirement: (),
+            num_uses: entry.uses_left,
+            display_name: &entry.display_name,
+        }
     }
-    let pairs = entry.meta.iter().map(|(name, value)| (name.clone(), Value::from(value.as_str())));
-    Value::Object(pairs.collect::<Map<_, _>>())
+
+    /// Puts the token into a response: `auth` for the client, and `granted` for audit records.
+    pub fn hand_over(&self, reply: &mut Reply, details: &AuditDetails) {
+        reply.auth = Some(text(self));
+        reply.granted = Some(text(&Granted { auth: self, display_name: self.display_name, details }));
+    }
+}
+
+fn text(value: &impl Serialize) -> Zeroizing<Vec<u8>> {
+    let mut text = Zeroizing::new(Vec::with_capacity(AUTH_BYTES_EXPECTED));
+    serde_json::to_writer(&mut *text, value).expect("text and numbers always become JSON");
+    text
 }
 
 fn kind_name(kind: TokenKind) -> &'static str {

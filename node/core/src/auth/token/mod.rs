@@ -38,7 +38,7 @@ pub use batch::BATCH_TOKEN_BYTES_MAX;
 pub use create::{Created, Creation, Maker, plan_create};
 pub use entry::{LoginOrigin, TokenEntry, TokenKind};
 pub use identify::{Identified, TOKEN_BYTES_MAX, TokenCaches, identify};
-pub use lookup::{LookupData, auth_block, hand_over};
+pub use lookup::{AuditDetails, AuthBlock, LookupData};
 pub use renew::{Renewed, plan_renew};
 pub use revoke::{end_all, plan_revoke, plan_revoke_once, plan_revoke_orphan};
 pub(in crate::auth) use role::matches_glob;
