@@ -3,6 +3,7 @@
 In the end it kills all nodes, so it needs a cluster of its own.
 """
 
+import glob
 import os
 import signal
 import subprocess
@@ -143,6 +144,18 @@ def answers_that_end(narrow, revoked):
     time.sleep(1.5)
 
 
+def has_stopped(pid):
+    """A signal stops the threads one by one, and the last ones may still answer."""
+    def state(path):
+        try:
+            with open(path, encoding="utf-8") as file:
+                return file.read().rpartition(") ")[2][0]
+        except OSError:
+            return "T"
+
+    return all(state(path) == "T" for path in glob.glob(f"/proc/{pid}/task/*/stat"))
+
+
 def without_the_cluster(client, narrow, revoked):
     started = time.monotonic()
     answer = read("shop")
@@ -175,6 +188,7 @@ def main():
         check('{answer="stale"} 0\n' in request(PROXY, "GET", "/agent/v1/metrics", token=None).body.decode(), "nothing was stale yet")
         for node in NODES:
             os.kill(node["pid"], signal.SIGSTOP)
+        eventually(lambda: all(has_stopped(node["pid"]) for node in NODES), "all nodes stop")
         without_the_cluster(client, narrow, revoked)
         for node in NODES:
             os.kill(node["pid"], signal.SIGCONT)
