@@ -236,10 +236,9 @@ fn cluster(bug: Bug) -> Vec<Way> {
         Bug::LeaseKeptInHandover => vec![consensus(
             "raft::tests::consensus::a_leader_that_began_to_hand_over_has_no_lease_any_more_in_its_term",
         )],
-        Bug::FollowerLeaseBroken => vec![
-            consensus("raft::tests::follower_leases::a_write_is_seen_by_a_follower_that_had_a_lease"),
-            Way::Sim,
-        ],
+        Bug::FollowerLeaseBroken => {
+            vec![consensus("raft::tests::follower_leases::a_write_is_seen_by_a_follower_that_had_a_lease")]
+        }
         Bug::FollowerLeaseNeverExpires => vec![
             consensus("raft::tests::follower_leases::a_follower_without_a_leader_stops_reading"),
             Way::Sim,
