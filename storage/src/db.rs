@@ -86,6 +86,14 @@ pub enum Changes {
 }
 
 impl Changes {
+    /// Their size in RocksDB's write-ahead log, without the headers of its records; 0 for other instances.
+    pub fn wal_bytes(&self) -> usize {
+        match self {
+            Self::Rocks(batch) => batch.size_in_bytes(),
+            Self::Given(_) => 0,
+        }
+    }
+
     /// Adds data to the write-ahead log only. Other instances than RocksDB ignore it.
     pub fn note(&mut self, words: &[u8]) {
         if let Self::Rocks(batch) = self {

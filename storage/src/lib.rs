@@ -52,6 +52,7 @@ pub mod store;
 mod synced;
 mod torn;
 pub mod types;
+mod wal_padding;
 mod watched;
 
 pub use blocking::blocking;

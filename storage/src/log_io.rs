@@ -24,6 +24,7 @@ use crate::error::StorageError;
 use crate::synced::Synced;
 use crate::torn;
 use crate::types::TypeConfig;
+use crate::wal_padding::WalPadding;
 
 /// Maximum number of queued writes. Further writers wait for a place.
 const QUEUE_WRITES_MAX: usize = 8192;
@@ -85,13 +86,18 @@ impl LogIo {
         self.disk.changes()
     }
 
+    /// Writes a batch without a sync. An error stops the log.
+    pub fn write(&self, batch: Changes) -> io::Result<()> {
+        self.disk.write(batch).map_err(|error| self.fail(&error))
+    }
+
     /// Returns the error that stopped the log, if there was one.
     pub fn check(&self) -> io::Result<()> {
         self.failure.check()
     }
 
     /// Stops the log permanently after an error.
-    pub fn fail(&self, error: &dyn std::error::Error) -> io::Error {
+    fn fail(&self, error: &dyn std::error::Error) -> io::Error {
         self.failure.set(error)
     }
 
@@ -145,12 +151,18 @@ struct Marked {
     db: Arc<Db>,
     /// RocksDB's sequence number of the last durable write.
     reached: AtomicU64,
+    /// Only RocksDB has one.
+    padding: Option<WalPadding>,
 }
 
 impl Marked {
     fn new(db: Arc<Db>) -> Result<Self, StorageError> {
+        let padding = match &*db {
+            Db::Rocks(rocks) => Some(WalPadding::new(rocks.path().to_owned())),
+            Db::Given(_) => None,
+        };
         // Opening the database has flushed all its data to tables.
-        let marked = Self { reached: AtomicU64::new(db.last_sequence()), db };
+        let marked = Self { reached: AtomicU64::new(db.last_sequence()), db, padding };
         if matches!(*marked.db, Db::Rocks(_)) {
             // The file must begin with a mark, which identifies its first write.
             marked.mark()?;
@@ -167,7 +179,14 @@ impl Marked {
 
     /// Writes a mark with the last synced sequence number, without any other data.
     fn mark(&self) -> Result<(), StorageError> {
-        self.db.write(self.changes())
+        self.write(self.changes())
+    }
+
+    fn write(&self, batch: Changes) -> Result<(), StorageError> {
+        if let Some(padding) = &self.padding {
+            padding.count(batch.wal_bytes());
+        }
+        self.db.write(batch)
     }
 
     fn sync(&self) -> Result<(), StorageError> {
@@ -191,6 +210,9 @@ fn run(disk: &Marked, waiting: &Receiver<Waiting>, failure: &Failure, synced: &S
             && let Err(error) = disk.mark()
         {
             failure.set(&error);
+        }
+        if is_synced && let Some(padding) = &disk.padding {
+            padding.refill();
         }
     }
 }

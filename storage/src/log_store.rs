@@ -180,11 +180,6 @@ impl LogStore {
         *self.log.vote.lock()
     }
 
-    /// Writes a batch without a sync. An error stops the log.
-    fn write(&self, batch: Changes) -> io::Result<()> {
-        self.log.db.write(batch).map_err(|error| self.log.io.fail(&error))
-    }
-
     /// Returns the number of entries, and the new end of the log.
     fn append_unsynced(&self, entries: impl IntoIterator<Item = Entry>) -> io::Result<(usize, u64)> {
         self.log.io.check()?;
@@ -210,7 +205,7 @@ impl LogStore {
             batch.put(self.log.meta(), COMMITTED_KEY, log_id_to_proto(id).encode_to_vec());
         }
         hit(Point::LogAppend);
-        self.write(batch)?;
+        self.log.io.write(batch)?;
         hit(Point::LogAppended);
         if held.committed.take().is_some() {
             hit(Point::CommittedWritten);
@@ -237,7 +232,7 @@ impl LogStore {
         let mut batch = self.log.io.changes();
         delete_entries(&mut batch, self.log.entries(), from, last.index());
         hit(Point::TruncateBegin);
-        self.write(batch)?;
+        self.log.io.write(batch)?;
         hit(Point::TruncateWritten);
         tail.truncate(from);
         self.log.size.truncate(from);
@@ -262,7 +257,7 @@ impl LogStore {
         }
         batch.put(self.log.meta(), PURGED_KEY, log_id_to_proto(&upto).encode_to_vec());
         hit(Point::PurgeBegin);
-        self.write(batch)?;
+        self.log.io.write(batch)?;
         hit(Point::PurgeWritten);
         tail.purge(upto.index());
         self.log.size.purge(upto.index());
@@ -503,13 +498,13 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             let mut term = self.log.io.changes();
             let mixed = faulty::new_term_old_candidate(vote, self.log.vote.lock().as_ref());
             term.put(self.log.meta(), VOTE_KEY, vote_to_proto(&mixed).encode_to_vec());
-            self.write(term)?;
+            self.log.io.write(term)?;
             self.log.io.sync().await?;
         }
         let mut batch = self.log.io.changes();
         batch.put(self.log.meta(), VOTE_KEY, vote_to_proto(vote).encode_to_vec());
         hit(Point::VoteSave);
-        self.write(batch)?;
+        self.log.io.write(batch)?;
         hit(Point::VoteWritten);
         if !planted::is(Bug::VoteUnsynced) && !planted::is(Bug::VoteInTwoWrites) {
             self.log.io.sync().await?;
@@ -524,7 +519,9 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
         self.log.io.check()?;
         hit(Point::CommittedSave);
-        self.log.held.lock().committed = committed;
+        let mut held = self.log.held.lock();
+        // Raft never withdraws a commit, so `None` says nothing new.
+        held.committed = committed.or(held.committed);
         Ok(())
     }
 

@@ -6,6 +6,9 @@
 //! number that was synced when the batch was written ([`mark`]): all data up to there was durable.
 //! RocksDB itself silently skips zeros, or refuses the whole log because of them.
 //!
+//! Zeros from the end of a batch to the end of its file are padding ([`crate::wal_padding`]), and are
+//! cut off. If they stand in place of data, the file has then ended early, and is judged as such.
+//!
 //! The format is RocksDB's (`db/log_format.h`, `db/write_batch.cc`): blocks of 32 KiB with records,
 //! which have a checksum, a length and a type. One or several records contain a batch.
 
@@ -75,7 +78,8 @@ pub fn drop_torn_end(directory: &Path) -> Result<(), StorageError> {
                     hole = Some(Hole { file, at, missing: next, seen: true });
                 }
                 (Found::Unreadable { at, torn: false }, None) => return Err(damaged(path, at)),
-                (Found::Batch(_) | Found::Unreadable { .. }, Some(_)) => {}
+                (Found::Padding { at }, None) => cut(path, at)?,
+                (_, Some(_)) => {}
             }
         }
     }
@@ -101,7 +105,7 @@ fn damaged(path: &Path, at: usize) -> StorageError {
 }
 
 /// The write-ahead log files, oldest first.
-fn write_ahead_logs(directory: &Path) -> Result<Vec<PathBuf>, StorageError> {
+pub fn write_ahead_logs(directory: &Path) -> Result<Vec<PathBuf>, StorageError> {
     if !directory.exists() {
         return Ok(Vec::new());
     }
@@ -124,6 +128,10 @@ enum Found {
     Unreadable {
         at: usize,
         torn: bool,
+    },
+    /// Nothing but zeros follows.
+    Padding {
+        at: usize,
     },
 }
 
@@ -238,6 +246,9 @@ impl Iterator for Records<'_> {
             if self.at >= self.bytes.len() {
                 return batch.map(|_| Found::Unreadable { at: began, torn: true });
             }
+            if batch.is_none() && self.bytes[self.at..].iter().all(|byte| *byte == 0) {
+                return Some(Found::Padding { at: std::mem::replace(&mut self.at, self.bytes.len()) });
+            }
             let Some(record) = self.record(self.at) else { return Some(self.unreadable(began)) };
             if record.begins != batch.is_none() {
                 if !record.begins {
@@ -271,6 +282,7 @@ mod tests {
 
     const SYNCED: u64 = 5;
     const GROUP: u64 = 6;
+    const PADDINGS: [usize; 2] = [0, BLOCK_BYTES + 3];
 
     fn open(directory: &Path) -> Result<DB, StorageError> {
         rocks::open_log(directory, &Cache::new_lru_cache(1 << 20), true)
@@ -302,9 +314,10 @@ mod tests {
     }
 
     /// The entries that are found if the disk holds zeros in place of these sectors of the log,
-    /// from `from` on.
+    /// from `from` on, and `padding` zeros behind its end.
     fn entries_without(
         directory: &Path,
+        padding: usize,
         from: usize,
         is_lost: impl Fn(usize) -> bool,
     ) -> Result<Vec<u64>, StorageError> {
@@ -314,6 +327,7 @@ mod tests {
         }
         let log = &write_ahead_logs(copy.path()).unwrap()[0];
         let mut bytes = fs::read(log).unwrap();
+        bytes.extend(vec![0; padding]);
         for (at, byte) in bytes.iter_mut().enumerate().skip(from) {
             *byte = if is_lost(at / SECTOR_BYTES) { 0 } else { *byte };
         }
@@ -329,9 +343,11 @@ mod tests {
         let (_db, synced_bytes) = interrupted(directory.path());
         let first = synced_bytes / SECTOR_BYTES;
         let check = |is_lost: &dyn Fn(usize) -> bool| {
-            let found = entries_without(directory.path(), synced_bytes, is_lost).unwrap();
-            assert!((SYNCED..=SYNCED + GROUP).contains(&(found.len() as u64)), "{found:?}");
-            assert!(found.iter().copied().eq(1..=found.len() as u64), "{found:?}");
+            for padding in PADDINGS {
+                let found = entries_without(directory.path(), padding, synced_bytes, is_lost).unwrap();
+                assert!((SYNCED..=SYNCED + GROUP).contains(&(found.len() as u64)), "{found:?}");
+                assert!(found.iter().copied().eq(1..=found.len() as u64), "{found:?}");
+            }
         };
         for lost in first..first + 8 {
             check(&|sector| sector == lost);
@@ -346,8 +362,10 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let (db, synced_bytes) = interrupted(directory.path());
         let refuses = |lost: usize| {
-            let found = entries_without(directory.path(), 0, |sector| sector == lost);
-            assert!(found.is_err_and(|error| error.is_damage()), "sector {lost}");
+            for padding in PADDINGS {
+                let found = entries_without(directory.path(), padding, 0, |sector| sector == lost);
+                assert!(found.is_err_and(|error| error.is_damage()), "sector {lost}");
+            }
         };
         (0..synced_bytes / SECTOR_BYTES).for_each(refuses);
         // The group's own sync returned as well.
@@ -366,6 +384,40 @@ mod tests {
         record.extend((content.len() as u16).to_le_bytes());
         record.extend(checked);
         record
+    }
+
+    #[test]
+    fn padding_is_cut_off_in_each_file() {
+        let directory = tempfile::tempdir().unwrap();
+        let logs = [("000004.log", batch(1, 0)), ("000009.log", batch(2, 1)), ("000012.log", Vec::new())];
+        for (name, written) in &logs {
+            fs::write(directory.path().join(name), [written, &vec![0; 2 * BLOCK_BYTES][..]].concat())
+                .unwrap();
+        }
+        drop_torn_end(directory.path()).unwrap();
+        for (name, written) in &logs {
+            assert_eq!(fs::read(directory.path().join(name)).unwrap(), *written);
+        }
+    }
+
+    /// RocksDB's manifest has the synced length of a full file.
+    #[test]
+    fn zeros_in_place_of_the_synced_end_of_a_full_file_are_damage() {
+        let directory = tempfile::tempdir().unwrap();
+        let (db, synced_bytes) = interrupted(directory.path());
+        // A new file begins, and the full one stays for the sake of the entries.
+        let meta = db.cf_handle(rocks::META).unwrap();
+        let mut batch = WriteBatch::default();
+        batch.put_log_data(mark(SYNCED));
+        batch.put_cf(meta, "key", "value");
+        db.write(batch).unwrap();
+        db.flush_cf(meta).unwrap();
+        db.flush_wal(true).unwrap();
+        write(&db, db.latest_sequence_number(), 300);
+        assert_eq!(write_ahead_logs(directory.path()).unwrap().len(), 2);
+        assert!(entries_without(directory.path(), BLOCK_BYTES, 0, |_| false).is_ok());
+        let found = entries_without(directory.path(), BLOCK_BYTES, synced_bytes, |_| true);
+        assert!(found.is_err_and(|error| error.is_damage()));
     }
 
     /// The end of a full file is synced together with the beginning of the next one.

@@ -111,6 +111,23 @@ async fn truncation_purge_and_a_new_vote_are_on_disk_when_they_return() {
     assert_eq!(survivor.log.get_log_reader().await.read_vote().await.unwrap(), Some(vote(2)));
 }
 
+#[tokio::test]
+async fn entries_that_have_overwritten_padding_survive_a_kill() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut opened = open(directory.path());
+    opened.log.save_vote(&vote(1)).await.unwrap();
+    let entry = |index| batch(index, 1, vec![put("k", vec![7; 20_000])]);
+    for index in 0..60 {
+        append(&mut opened.log, vec![entry(index)]).await;
+    }
+    let wal = fs::read(write_ahead_log(&directory.path().join("log"))).unwrap();
+    assert!(wal.ends_with(&[0; 20_000]), "the file is not padded");
+    let (copy, mut survivor) = after_kill(directory.path());
+    append(&mut survivor.log, vec![entry(60)]).await;
+    let (_copy, mut survivor) = after_kill(copy.path());
+    assert_eq!(indexes(&mut survivor.log).await, (0..=60).collect::<Vec<u64>>());
+}
+
 /// Power fails while unacknowledged entries are on their way: any part of them may be missing, cut anywhere.
 #[tokio::test]
 async fn a_power_loss_takes_only_what_was_not_acknowledged() {

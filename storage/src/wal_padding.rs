@@ -1,0 +1,84 @@
+//! Keeps zeros ahead of the end of the log's write-ahead log, which RocksDB then overwrites.
+//!
+//! To sync a file that has grown, the file system must also record its size and its new blocks. To
+//! sync overwritten blocks it only writes these, in less than half the time.
+//!
+//! The zeros are *appended*, and RocksDB writes at its own offset, so they never replace data,
+//! whichever of the two comes first. The next start removes what is left of them ([`crate::torn`]).
+
+use std::fs::File;
+use std::io::Write as _;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use crate::error::StorageError;
+use crate::torn::write_ahead_logs;
+
+/// Zeros that are appended at once, each time the log has been given as many bytes.
+const PADDING_BYTES: usize = 512 * 1024;
+/// Larger writes get no padding: writing their bytes twice would cost more than it saves.
+const WRITE_BYTES_MAX: usize = PADDING_BYTES / 4;
+
+pub struct WalPadding {
+    directory: PathBuf,
+    /// Written since the last padding. Without the headers of the records, so zeros never pile up.
+    used_bytes: AtomicUsize,
+}
+
+impl WalPadding {
+    /// `directory`: that of the log's instance.
+    pub fn new(directory: PathBuf) -> Self {
+        Self { directory, used_bytes: AtomicUsize::new(0) }
+    }
+
+    /// Counts a write to the log.
+    pub fn count(&self, bytes: usize) {
+        if bytes <= WRITE_BYTES_MAX {
+            self.used_bytes.fetch_add(bytes, Ordering::Relaxed);
+        }
+    }
+
+    /// Pads the newest file if its zeros are used up. Without them the log is only slower, and a
+    /// disk that fails is reported by the log's own next write or sync.
+    pub fn refill(&self) {
+        if self.used_bytes.load(Ordering::Relaxed) < PADDING_BYTES {
+            return;
+        }
+        self.used_bytes.store(0, Ordering::Relaxed);
+        if let Err(error) = self.append_zeros() {
+            tracing::debug!(%error, "the write-ahead log was not padded");
+        }
+    }
+
+    fn append_zeros(&self) -> Result<(), StorageError> {
+        let Some(newest) = write_ahead_logs(&self.directory)?.pop() else { return Ok(()) };
+        let append = |mut file: File| file.write_all(&vec![0; PADDING_BYTES]);
+        File::options().append(true).open(&newest).and_then(append).map_err(StorageError::io("pad", &newest))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+
+    #[test]
+    fn the_newest_file_gets_as_many_zeros_as_small_writes_have_used() {
+        let directory = tempfile::tempdir().unwrap();
+        let [older, newest] = ["000009.log", "000010.log"].map(|name| directory.path().join(name));
+        fs::write(&older, "older").unwrap();
+        fs::write(&newest, "newest").unwrap();
+        let padding = WalPadding::new(directory.path().to_owned());
+        let after = |bytes: usize| {
+            padding.count(bytes);
+            padding.refill();
+            fs::read(&newest).unwrap()
+        };
+        assert_eq!(after(10 * PADDING_BYTES), b"newest");
+        (1..PADDING_BYTES / WRITE_BYTES_MAX).for_each(|_| assert_eq!(after(WRITE_BYTES_MAX), b"newest"));
+        let padded = [&b"newest"[..], &vec![0; PADDING_BYTES]].concat();
+        assert!(after(WRITE_BYTES_MAX) == padded && after(1) == padded);
+        assert_eq!(fs::read(&older).unwrap(), b"older");
+    }
+}
