@@ -1,11 +1,12 @@
 //! Applies entries to RocksDB in chunks: reads see the writes of earlier entries in the same chunk,
 //! and a chunk is written to the database in one atomic batch.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 use bytes::Bytes;
 use conclave_faults::failpoint::{Point, hit};
 use conclave_faults::{Bug, planted};
+use quick_cache::DefaultHashBuilder;
 use rocksdb::ReadOptions;
 
 use crate::apply::apply;
@@ -35,7 +36,7 @@ pub struct ExpiryFloor(u64);
 
 pub struct Chunk<'a> {
     state: &'a StateDb,
-    records: BTreeMap<Bytes, Slot>,
+    records: HashMap<Bytes, Slot, DefaultHashBuilder>,
     /// Entries that this chunk adds to the index (`true`) or removes from it.
     expiries: BTreeMap<(u64, Bytes), bool>,
     progress: Progress,
@@ -78,7 +79,7 @@ impl<'a> Chunk<'a> {
     pub fn new(state: &'a StateDb, progress: Progress, floor: ExpiryFloor, begins_stream: bool) -> Self {
         Self {
             state,
-            records: BTreeMap::new(),
+            records: HashMap::default(),
             expiries: BTreeMap::new(),
             progress,
             membership: None,
@@ -118,21 +119,11 @@ impl<'a> Chunk<'a> {
 
     /// Loads the records that the batch may replace. Most do not exist, which RocksDB finds out faster for many at once.
     fn load_replaced(&mut self, batch: &Batch) -> Result<(), StorageError> {
-        let state = self.state;
-        let mut uncached = Vec::new();
-        for write in batch.txns().iter().flat_map(|txn| &txn.writes) {
-            if self.records.contains_key(&write.key) {
-                continue;
-            }
-            match state.record_cache().peek(&write.key) {
-                Some(record) => self.loaded(write.key.clone(), record),
-                None => uncached.push(&write.key),
-            }
-        }
-        for (key, stored) in uncached.iter().zip(state.db().read_many(state.records(), &uncached)?) {
-            self.loaded((*key).clone(), stored.map(EncodedRecord::from_stored).transpose()?);
-        }
-        Ok(())
+        let written = batch.txns().iter().flat_map(|txn| &txn.writes).map(|write| &write.key);
+        let unknown: HashSet<&Bytes, DefaultHashBuilder> =
+            written.filter(|key| !self.records.contains_key(*key)).collect();
+        self.records.reserve(unknown.len());
+        self.state.each_record(unknown, |key, record| self.loaded(key.clone(), record))
     }
 
     /// Remembers a record as it was before this chunk.
@@ -176,7 +167,9 @@ impl<'a> Chunk<'a> {
         let changed = self.records.into_iter().filter(|(_, slot)| slot.changed);
         let change =
             |(key, slot): (Bytes, Slot)| Changed { key, found: slot.record, was_there: slot.was_there };
-        let changed: Vec<Changed> = changed.map(change).collect();
+        let mut changed: Vec<Changed> = changed.map(change).collect();
+        // Neighbours share their way through RocksDB's skip list.
+        changed.sort_unstable_by(|one, other| one.key.cmp(&other.key));
         let (records, expiry) = (state.records(), state.expiry());
         for Changed { key, found, .. } in &changed {
             match found {

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use arc_swap::ArcSwap;
+use bytes::Bytes;
 use conclave_proto::log;
 use prost::Message as _;
 use tokio::sync::watch;
@@ -142,6 +143,25 @@ impl StateDb {
     /// The newest record at `key`, from memory if it is there; for the writer.
     pub fn record(&self, key: &[u8]) -> Result<Option<EncodedRecord>, StorageError> {
         self.record_cache.peek(key).map_or_else(|| self.stored_record(key), Ok)
+    }
+
+    /// As [`StateDb::record`] for each key, in any order, but faster for records that do not exist.
+    pub fn each_record<'k>(
+        &self,
+        keys: impl IntoIterator<Item = &'k Bytes>,
+        mut found: impl FnMut(&'k Bytes, Option<EncodedRecord>),
+    ) -> Result<(), StorageError> {
+        let mut uncached = Vec::new();
+        for key in keys {
+            match self.record_cache.peek(key) {
+                Some(record) => found(key, record),
+                None => uncached.push(key),
+            }
+        }
+        for (key, stored) in uncached.iter().zip(self.db.read_many(self.records(), &uncached)?) {
+            found(key, stored.map(EncodedRecord::from_stored).transpose()?);
+        }
+        Ok(())
     }
 
     /// The newest record at `key` in the instance.
