@@ -16,6 +16,7 @@ pub mod agreement;
 mod answers;
 pub mod channel;
 pub mod clock;
+mod dependencies;
 pub mod dial;
 pub mod fence;
 pub mod follower_lease;

@@ -18,6 +18,7 @@ use tokio_util::sync::CancellationToken;
 use super::agreement;
 use super::channel::Surroundings;
 use super::clock::{ClusterClock, WallClock, boot_clock, runtime_clock};
+use super::dependencies::Dependencies;
 use super::dial::Dialer;
 use super::fence::{Fence, FenceError};
 use super::follower_lease::Grants;
@@ -30,7 +31,7 @@ use super::options::{RaftOptions, RaftOptionsError};
 use super::peer_book::PeerBook;
 use super::peers::Peers;
 use super::proposer::Proposer;
-use super::read_index::{Dependencies, ReadIndexService};
+use super::read_index::ReadIndexService;
 use super::rollback_check::{self, Admittance};
 use super::roster::{Memberships, Roster};
 use super::runtime::RaftRuntime;
@@ -96,7 +97,7 @@ pub struct RaftNode {
     clock: Arc<ClusterClock>,
     silence: Arc<Silence>,
     promise: Promise,
-    grants: Arc<Grants>,
+    pub(super) grants: Arc<Grants>,
     pub read_index: ReadIndexService,
     pub proposer: Proposer,
     pub peers: Peers,

@@ -28,10 +28,10 @@ use tokio::time::Instant;
 
 use super::ServerMetricsWatch;
 use super::clock::ClusterClock;
+use super::dependencies::Dependencies;
 use super::follower_lease::Grants;
 use super::leader_lease::{MetricsWatch, leader_of};
 use super::peers::{PeerError, Peers};
-use super::read_index::Dependencies;
 
 /// Transactions that may wait in one queue.
 const QUEUE_MAX: usize = 16_384;
@@ -41,9 +41,9 @@ const BATCH_TXNS_MAX: usize = 512;
 const BATCH_BYTES_MAX: usize = 1024 * 1024;
 /// Largest transaction, in bytes: its entry must fit into a replication message.
 pub const TXN_BYTES_MAX: usize = 32 * 1024 * 1024;
-/// Entries under way at a time: one is being made durable, the next is on its way. More would only make entries smaller,
-/// and the cost of an entry is for the most part the same for one transaction and for a hundred.
-const ENTRIES_IN_FLIGHT_MAX: usize = 2;
+/// Entries under way at a time: one is being applied, one made durable, and one is on its way. More would only make
+/// entries smaller, and the cost of an entry is for the most part the same for one transaction and for a hundred.
+const ENTRIES_IN_FLIGHT_MAX: usize = 3;
 /// How often a batch of this node's clients lets other tasks run before it is made up: clients that were answered together
 /// are back together.
 const GATHERING_YIELDS: usize = 4;

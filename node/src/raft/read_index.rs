@@ -11,8 +11,7 @@ use std::time::Duration;
 
 use conclave_faults::{Bug, planted};
 use conclave_proto::peer::{ReadIndexRequest, ReadIndexResponse};
-use conclave_storage::StateReader;
-use conclave_storage::types::{LinearizableReadError, Raft, RaftError};
+use conclave_storage::types::{LinearizableReadError, RaftError};
 use openraft::ReadPolicy;
 use openraft::async_runtime::WatchReceiver as _;
 use parking_lot::Mutex;
@@ -20,11 +19,9 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout_at};
 use tonic::Status;
 
-use super::clock::ClusterClock;
-use super::fence::Fence;
-use super::follower_lease::{self, FollowerLease, Grants, Thresholds};
-use super::leader_lease::LeaderLease;
-use super::peers::{PeerError, Peers, ReadIndexLine};
+use super::dependencies::Dependencies;
+use super::follower_lease::{self, FollowerLease, Thresholds};
+use super::peers::{PeerError, ReadIndexLine};
 
 /// Readers that may wait for a proof at one node.
 const READERS_MAX: usize = 65_536;
@@ -77,19 +74,6 @@ struct Proof {
     begun: Instant,
 }
 
-/// The parts that proofs and proposals are made with.
-#[derive(Clone)]
-pub struct Dependencies {
-    pub node_id: u64,
-    pub raft: Raft,
-    pub reader: StateReader,
-    pub peers: Peers,
-    pub fence: Arc<Fence>,
-    pub clock: Arc<ClusterClock>,
-    pub lease: Arc<LeaderLease>,
-    pub grants: Arc<Grants>,
-}
-
 impl ReadIndexService {
     /// Starts the service on the current runtime, that of the readers: a proof then wakes no other thread of this node.
     pub fn start(dependencies: Dependencies, thresholds: Thresholds) -> Self {
@@ -107,7 +91,7 @@ impl ReadIndexService {
     /// # Errors
     /// [`ReadIndexError`]: the obstacle at the deadline, or that this node must not answer at all.
     pub async fn catch_up(&self, deadline: Instant) -> Result<ReadIndex, ReadIndexError> {
-        if let Some(proof) = self.inner.by_follower_lease().or_else(|| self.inner.by_leader_lease()) {
+        if let Some(proof) = self.inner.by_leader_lease().or_else(|| self.inner.by_follower_lease()) {
             if self.inner.has_applied(&proof) {
                 return Ok(proof.point);
             }

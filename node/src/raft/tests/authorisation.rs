@@ -18,7 +18,12 @@ use crate::raft::peers::{PeerError, Peers};
 use crate::raft::roster::Roster;
 
 /// A channel to `to`, under `identity`, believing that it speaks to node `expected`.
-fn dial(identity: Identity, to: &TestMember, expected: u64, purpose: Purpose) -> (Dialer, PeerChannel) {
+pub(super) fn dial(
+    identity: Identity,
+    to: &TestMember,
+    expected: u64,
+    purpose: Purpose,
+) -> (Dialer, PeerChannel) {
     let roster = Roster::new();
     roster.hint(expected, &Node { cluster_addr: to.address.to_string(), ..Node::default() });
     let tls = LiveTls::new(identity).unwrap();
@@ -27,7 +32,7 @@ fn dial(identity: Identity, to: &TestMember, expected: u64, purpose: Purpose) ->
     (dialer, channel)
 }
 
-fn vote(node_id: u64) -> VoteRequest {
+pub(super) fn vote(node_id: u64) -> VoteRequest {
     let vote = log::Vote { term: 1_000, node_id, committed: false };
     VoteRequest { vote: Some(vote), last_log_id: None, leadership_transfer: false }
 }

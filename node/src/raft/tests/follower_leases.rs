@@ -1,7 +1,11 @@
 //! Followers that read by a lease.
 
+use conclave_proto::peer::raft_client::RaftClient;
+
+use super::authorisation::{dial, vote};
 use super::*;
 use crate::raft::ReadProof;
+use crate::raft::dial::Purpose;
 
 /// Reads without pause. Returns whether the node had a lease within `patience`.
 async fn read_until_leased(node: &RaftNode, patience: Duration) -> bool {
@@ -42,6 +46,22 @@ async fn no_follower_has_a_lease_when_the_leader_has_handed_over() {
         assert!(!follower.read_index.has_follower_lease());
         cluster.put("key", "v").await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_answers_a_candidate_only_when_its_leases_have_ended() {
+    const LEASE: Duration = Duration::from_secs(1);
+    let cluster = Cluster::start(3).await;
+    let (leader, candidate) = (cluster.leader().await, cluster.follower().await.node_id());
+    let leader_id = leader.node_id();
+    let (_dialer, channel) =
+        dial(cluster.identity(candidate), cluster.member(leader_id), leader_id, Purpose::Replication);
+    let request = conclave_proto::peer::VoteRequest { leadership_transfer: true, ..vote(candidate) };
+    let granted =
+        eventually("a lease is granted", || Some(Instant::now()).filter(|_| leader.grants.reserve(LEASE)))
+            .await;
+    RaftClient::new(channel).vote(request).await.unwrap();
+    assert!(granted.elapsed() >= LEASE);
 }
 
 #[tokio::test(flavor = "multi_thread")]
