@@ -14,8 +14,11 @@ use super::write::{member, member_if_any, object, raw, raw_hash};
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub(super) struct Granted<'a> {
+    #[serde(borrow)]
     client_token: Cow<'a, str>,
+    #[serde(borrow)]
     accessor: Cow<'a, str>,
+    #[serde(borrow)]
     display_name: Cow<'a, str>,
     policies: Option<Vec<String>>,
     token_policies: Option<Vec<String>>,
@@ -23,10 +26,13 @@ pub(super) struct Granted<'a> {
     no_default_policy: bool,
     metadata: Option<BTreeMap<String, String>>,
     num_uses: u64,
+    #[serde(borrow)]
     entity_id: Cow<'a, str>,
     entity_created: bool,
+    #[serde(borrow)]
     token_type: Cow<'a, str>,
     lease_duration: u64,
+    #[serde(borrow)]
     token_issue_time: Cow<'a, str>,
 }
 

@@ -142,7 +142,7 @@ impl Salt {
             }
             end = scanner.end();
             match token {
-                Token::Name if scanner.depth() == 1 => {
+                Token::Name if !plain.is_empty() && scanner.depth() == 1 => {
                     let name = scanner.decoded()?;
                     is_plain = plain.iter().any(|plain| *plain == name);
                 }
@@ -283,6 +283,7 @@ mod tests {
             "2026-12-18T16:39:31.5+01:00",
             "2026-12-18T16:39:31-23:59",
             "0001-01-01T00:00:00Z",
+            "9999-12-31T23:59:59Z",
         ];
         assert_eq!(all(&times), json!(times).to_string());
         for other in [

@@ -6,13 +6,14 @@
 //! hashes. The second record of a login has the holder of the new token in place of the caller.
 
 use std::net::SocketAddr;
+use std::ops::Range;
 
 use super::caller::{Caller, Told};
 use super::granted::{Granted, Place, Wrapped};
 use super::hash::{Salt, Texts};
 use super::headers::{ToldHeader, write_headers};
 use super::memory::Memory;
-use super::write::{OMITTED, member, member_if_any, object, raw, raw_hash, text, time};
+use super::write::{OMITTED, member, member_if_any, object, raw, raw_hash, text, time, word};
 use crate::engine::mount::RUNNING_VERSION;
 use crate::identity::TOKEN_MOUNT_PATH;
 use crate::plan::Operation;
@@ -38,14 +39,17 @@ pub struct MountPoint<'a> {
 }
 
 impl MountPoint<'_> {
-    /// `version`: the name of the member for the version of the engine or login method.
-    fn write(&self, version: &str, out: &mut Vec<u8>) {
+    /// Appends the members that name the mount.
+    fn write_names(&self, out: &mut Vec<u8>) {
         member("mount_point", self.path, out);
         member("mount_type", self.engine_type, out);
         member_if_any("mount_accessor", self.accessor, out);
-        member(version, RUNNING_VERSION, out);
-        let class = if self.path.starts_with("auth/") { "auth" } else { "secret" };
-        member("mount_class", class, out);
+    }
+
+    /// Appends the members that follow them. `version`: the name of that for the version of the engine or login method.
+    fn write_kind(&self, version: &str, out: &mut Vec<u8>) {
+        word(version, RUNNING_VERSION, out);
+        word("mount_class", if self.path.starts_with("auth/") { "auth" } else { "secret" }, out);
     }
 }
 
@@ -131,23 +135,29 @@ impl Asked<'_> {
         }
         let request_at = out.len();
         out.extend_from_slice(b",\"request\":");
-        object(&mut out, |out| self.write_request(salt, caller.as_ref().map(|(told, _)| &**told), out));
+        let told = caller.as_ref().map(|(told, _)| &**told);
+        let mount_names = object(&mut out, |out| self.write_request(salt, told, out));
         let mount_at = out.len();
         if let Some(at) = &self.mount {
-            at.write("mount_running_plugin_version", &mut out);
+            out.extend_from_within(mount_names);
+            at.write_kind("mount_running_plugin_version", &mut out);
         }
         let answers = if self.path.starts_with(TOKEN_MOUNT_PATH) { Texts::OfTokens } else { Texts::Secrets };
         Record { told: out, request_at, mount_at, answers }
     }
 
-    fn write_request(&self, salt: Option<&Salt>, caller: Option<&Told>, out: &mut Vec<u8>) {
+    /// Returns where the members are that name the mount.
+    fn write_request(&self, salt: Option<&Salt>, caller: Option<&Told>, out: &mut Vec<u8>) -> Range<usize> {
         member("id", self.id, out);
         if let Some(caller) = caller {
             out.extend_from_slice(&caller.client_id);
         }
-        member("operation", self.operation, out);
+        word("operation", self.operation, out);
+        let mut mount_names = out.len()..out.len();
         if let Some(mount) = &self.mount {
-            mount.write("mount_running_version", out);
+            mount.write_names(out);
+            mount_names.end = out.len();
+            mount.write_kind("mount_running_version", out);
         }
         match (caller, salt) {
             (Some(caller), _) => out.extend_from_slice(&caller.tokens),
@@ -168,6 +178,7 @@ impl Asked<'_> {
             member("wrap_ttl", &ttl_s, out);
         }
         write_headers(salt, self.headers, out);
+        mount_names
     }
 
     /// The body, or the query of a request that has none.
@@ -246,10 +257,10 @@ impl Record {
     }
 
     /// `holder`: the member that describes the caller, if the request does not.
-    fn begin(&self, time_ns: i128, kind: &str, holder: Option<&[u8]>, out: &mut Vec<u8>) {
+    fn begin(&self, time_ns: i128, kind: &'static str, holder: Option<&[u8]>, out: &mut Vec<u8>) {
         out.extend_from_slice(b"{\"time\":");
         time(time_ns, out);
-        member("type", kind, out);
+        word("type", kind, out);
         out.extend_from_slice(holder.unwrap_or_default());
         let from = holder.map_or(0, |_| self.request_at);
         out.extend_from_slice(&self.told[from..self.mount_at]);

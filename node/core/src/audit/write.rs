@@ -10,14 +10,24 @@ use super::hash::Salt;
 pub(super) const OMITTED: &[u8] = b"{\"omitted\":true}";
 
 /// Appends an object whose members `write` appends, each behind a comma.
-pub(super) fn object(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
+pub(super) fn object<T>(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>) -> T) -> T {
     let begin = out.len();
-    write(out);
+    let result = write(out);
     match out.get_mut(begin) {
         Some(comma) => *comma = b'{',
         None => out.push(b'{'),
     }
     out.push(b'}');
+    result
+}
+
+/// Appends a member whose text is one of this program's own, which need no escapes.
+pub(super) fn word(name: &str, value: &'static str, out: &mut Vec<u8>) {
+    debug_assert!(value.bytes().all(|byte| byte >= b' ' && !b"\"\\".contains(&byte)));
+    key(name, out);
+    out.push(b'"');
+    out.extend_from_slice(value.as_bytes());
+    out.push(b'"');
 }
 
 /// Appends a member whose value is JSON already.
