@@ -63,13 +63,19 @@ pub fn load_cached<T: DeserializeOwned + Clone + Send + Sync + 'static>(
     key: &[u8],
     now_ms: u64,
 ) -> Result<Option<Stored<T>>, Error> {
-    let Some(record) = live_record(view, key, now_ms)? else { return Ok(None) };
-    let decoded = || decode::<T>(barrier, key, &record).map(|(_, found)| found);
-    if record.sealed.len() > CACHED_BYTES_MAX {
-        return decoded().map(Some);
-    }
-    let cached = view.opened(key, &mut || Ok(Some((record.revision, Arc::new(decoded()?) as _))))?;
-    cached.map(|(_, found)| found.downcast_ref().cloned().ok_or_else(unknown)).transpose()
+    let mut too_large = None;
+    let cached = view.opened(key, &mut || {
+        let Some(record) = live_record(view, key, now_ms)? else { return Ok(None) };
+        let (_, found) = decode::<T>(barrier, key, &record)?;
+        if record.sealed.len() > CACHED_BYTES_MAX {
+            too_large = Some(found);
+            return Ok(None);
+        }
+        Ok(Some((record.revision, Arc::new(found) as _)))
+    })?;
+    let Some((_, cached)) = cached else { return Ok(too_large) };
+    let found: &Stored<T> = cached.downcast_ref().ok_or_else(unknown)?;
+    Ok((!has_expired(found.expires_at_ms, now_ms)).then(|| found.clone()))
 }
 
 fn live_record(view: &dyn View, key: &[u8], now_ms: u64) -> Result<Option<Record>, Error> {

@@ -13,7 +13,7 @@ use crate::fields;
 use crate::plan::Reply;
 
 const MS_PER_S: u64 = 1_000;
-/// The usual size of an [`AuthBlock`] as JSON, at most.
+/// Room for a typical [`AuthBlock`] as JSON, so that its buffer need not grow.
 const AUTH_BYTES_EXPECTED: usize = 640;
 
 /// The data of `auth/token/lookup`; all times are in seconds. `id` may be the token itself: never
