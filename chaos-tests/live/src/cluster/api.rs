@@ -72,7 +72,18 @@ impl Api {
 
     /// The body of a successful answer.
     pub async fn call(&self, method: Method, path: &str, body: Option<&Value>) -> anyhow::Result<Value> {
-        let (status, answer) = self.ask(method, path, body).await?;
+        self.call_within(TIMEOUT, method, path, body).await
+    }
+
+    /// As [`Api::call`], for a request that may take long.
+    pub async fn call_within(
+        &self,
+        timeout: Duration,
+        method: Method,
+        path: &str,
+        body: Option<&Value>,
+    ) -> anyhow::Result<Value> {
+        let (status, answer) = self.ask_within(timeout, method, path, body).await?;
         anyhow::ensure!(
             (200..300).contains(&status),
             "{path} at {}: {status}: {}",

@@ -41,7 +41,7 @@ pub async fn check(cluster: &Cluster, database: &Database) -> anyhow::Result<(u6
         }
     }
     // Each user must be known to its lease: with the leases, all go.
-    cluster.api(0).call(Method::PUT, "sys/leases/revoke-prefix/database", None).await?;
+    cluster.api(0).call_within(SETTLED_MAX, Method::PUT, "sys/leases/revoke-prefix/database", None).await?;
     let began = Instant::now();
     loop {
         let users = database.users().await?;
