@@ -104,7 +104,8 @@ fn line_collector(listener: TcpListener) -> (SyncSender<()>, Receiver<Vec<String
         stream.set_read_timeout(Some(Duration::from_millis(10))).unwrap();
         let (mut reader, mut text) = (BufReader::new(stream), Vec::new());
         let mut is_ended = false;
-        while !is_ended || !text.ends_with(b"\n") {
+        // Lines in the buffer have left the socket: the sender must take them for received.
+        while !is_ended || !text.ends_with(b"\n") || !reader.buffer().is_empty() {
             let _silent = reader.read_until(b'\n', &mut text);
             is_ended |= ended.try_recv().is_ok();
         }
