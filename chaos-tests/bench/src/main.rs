@@ -25,6 +25,7 @@ mod process;
 mod report;
 mod returning_agents;
 mod static_roles;
+mod steal;
 mod throughput;
 mod watchers;
 

@@ -18,11 +18,13 @@ use crate::logins::Logins;
 use crate::million::Million;
 use crate::returning_agents::ReturningAgents;
 use crate::static_roles::StaticRoles;
+use crate::steal::Ticks;
 use crate::throughput::{AUDITED, At, DATABASE, Figure, Measured, SECRETS, TRANSIT};
 use crate::watchers::Watchers;
 
 pub struct Report {
     preamble: String,
+    began: Option<Ticks>,
     rows: Vec<[String; 5]>,
 }
 
@@ -46,7 +48,7 @@ impl Report {
             machine(),
             arguments.seconds
         );
-        Ok(Self { preamble, rows: Vec::new() })
+        Ok(Self { preamble, began: Ticks::now(), rows: Vec::new() })
     }
 
     /// Without an audit log, beside the ceilings.
@@ -288,7 +290,11 @@ impl Report {
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "{}\n", self.preamble)?;
+        write!(f, "{}", self.preamble)?;
+        if let Some((now, began)) = Ticks::now().zip(self.began) {
+            write!(f, " · steal time: {:.0} %", now.stolen_percent(began))?;
+        }
+        writeln!(f, "\n")?;
         writeln!(f, "| figure | Conclave | OpenBao | ratio | share |")?;
         writeln!(f, "|---|---|---|---|---|")?;
         for row in &self.rows {
