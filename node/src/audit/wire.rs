@@ -6,7 +6,7 @@
 //! line twice, but misses none.
 
 use std::io::{self, Read, Write};
-use std::net::{TcpStream, UdpSocket};
+use std::net::{Shutdown, TcpStream, UdpSocket};
 use std::os::unix::net::{UnixDatagram, UnixStream};
 use std::path::Path;
 use std::sync::Arc;
@@ -22,6 +22,8 @@ use crate::outbound::{self, Trust};
 /// If the other side had closed the connection before the last write, its reset would have arrived within
 /// this time.
 const PROOF_DELAY: Duration = Duration::from_secs(1);
+/// How often a stream that both sides have closed is asked whether its end has arrived.
+const CLOSING_POLL: Duration = Duration::from_millis(1);
 /// Most bytes that are kept to be sent again, beside those that are not sent yet.
 const UNPROVEN_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// How often a stream is read to find its end. The data that the other side sends is discarded.
@@ -99,12 +101,12 @@ impl Connection {
     /// It could not be sent again.
     pub fn settle(&mut self) -> io::Result<()> {
         let standing = match &mut self.wire {
-            Some(Wire::Stream(stream)) => stream.standing(),
+            Some(Wire::Stream(stream)) => stream.standing(self.stream.proven_at()),
             Some(_) => return Ok(()),
             None => Standing::Broken,
         };
         match standing {
-            Standing::Open if self.stream.is_old() => self.stream.prove(),
+            Standing::Open if self.stream.proven_at() <= Instant::now() => self.stream.prove(),
             Standing::Open => {}
             Standing::Closed => {
                 self.stream.prove();
@@ -201,8 +203,9 @@ impl Outgoing {
         lines.iter().for_each(|line| self.bytes.extend_from_slice(line.in_stream));
     }
 
-    fn is_old(&self) -> bool {
-        self.written_at.is_none_or(|at| at.elapsed() >= PROOF_DELAY)
+    /// When the last write counts as received, unless a reset has come by then.
+    fn proven_at(&self) -> Instant {
+        self.written_at.map_or_else(Instant::now, |at| at + PROOF_DELAY)
     }
 
     /// All lines that were written whole have arrived.
@@ -226,7 +229,8 @@ impl Wire {
 }
 
 impl Stream {
-    fn standing(&mut self) -> Standing {
+    /// `proven_at`: [`Outgoing::proven_at`].
+    fn standing(&mut self, proven_at: Instant) -> Standing {
         // The system reports this error only once, and a read that finds the end of the stream would hide it.
         let fault = match self {
             Self::Unix(stream) => stream.take_error(),
@@ -251,7 +255,11 @@ impl Stream {
         if self.set_nonblocking(false).is_err() {
             return Standing::Broken;
         }
-        end.unwrap_or(Standing::Open)
+        match (end.unwrap_or(Standing::Open), self) {
+            (Standing::Closed, Self::Tcp(stream)) => finish_closing(stream, proven_at),
+            (Standing::Closed, Self::Tls(stream)) => finish_closing(&stream.sock, proven_at),
+            (standing, _) => standing,
+        }
     }
 
     fn set_nonblocking(&self, nonblocking: bool) -> io::Result<()> {
@@ -261,6 +269,17 @@ impl Stream {
             Self::Tls(stream) => stream.sock.set_nonblocking(nonblocking),
         }
     }
+}
+
+/// The other side's close may have crossed the last lines on the network. So this side closes too, and waits a round trip:
+/// the other side then acknowledges that and all before it, or resets the connection.
+fn finish_closing(stream: &TcpStream, proven_at: Instant) -> Standing {
+    // A connection that has ended has no peer any more, and cannot be shut down.
+    let _has_ended = stream.shutdown(Shutdown::Write);
+    while stream.peer_addr().is_ok() && Instant::now() < proven_at {
+        std::thread::sleep(CLOSING_POLL);
+    }
+    if matches!(stream.take_error(), Ok(None)) { Standing::Closed } else { Standing::Broken }
 }
 
 impl Read for Stream {
@@ -350,4 +369,42 @@ fn tcp(authority: &str, limit: Duration) -> io::Result<TcpStream> {
 /// Connections are rare, so the runtime that makes one lasts no longer than the attempt.
 fn waiting<T>(connected: impl Future<Output = io::Result<T>>) -> io::Result<T> {
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(connected)
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::net::TcpSocket;
+
+    use super::*;
+    use crate::audit::tests::PATIENCE;
+
+    #[test]
+    fn a_line_that_is_under_way_when_the_collector_closes_is_sent_again() {
+        let collector = waiting(async {
+            let socket = TcpSocket::new_v4()?;
+            // So most of the first line stays under way.
+            socket.set_recv_buffer_size(1)?;
+            socket.bind(([127, 0, 0, 1], 0).into())?;
+            socket.listen(2)?.into_std()
+        });
+        let collector = collector.unwrap();
+        collector.set_nonblocking(false).unwrap();
+        let mut connection =
+            Connection::new(Endpoint::Tcp(collector.local_addr().unwrap().to_string()), PATIENCE);
+        let mut send =
+            |line: &[u8]| connection.send(&[Framed { in_stream: line, as_message: line }]).unwrap();
+        let first = [b'1'; 8 * 1024];
+        send(&first);
+        let (closing, _) = collector.accept().unwrap();
+        closing.shutdown(Shutdown::Write).unwrap();
+        let resets = std::thread::spawn(move || {
+            std::thread::sleep(PROOF_DELAY / 20);
+            drop(closing);
+        });
+        send(b"2");
+        resets.join().unwrap();
+        let mut again = [0];
+        collector.accept().unwrap().0.read_exact(&mut again).unwrap();
+        assert_eq!(&again, b"1");
+    }
 }
