@@ -40,6 +40,7 @@ pub mod model;
 mod model_tests;
 mod pending_proposals;
 pub mod reader;
+mod recent_stamps;
 pub mod record;
 mod record_cache;
 pub mod recover;

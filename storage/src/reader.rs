@@ -20,7 +20,7 @@ use crate::hash::{HASH_BYTES, StateHash};
 use crate::log_size::LogSize;
 use crate::log_store::LatestVote;
 use crate::pending_proposals::PendingProposals;
-use crate::record::{EncodedRecord, Stamp, StoredRecord};
+use crate::record::{EncodedRecord, Stamp, StoredRecord, is_live};
 use crate::record_cache::CacheVersion;
 use crate::rocks;
 use crate::state::{HASH_KEY_PREFIX, Progress, SharedState, StateDb};
@@ -67,7 +67,7 @@ impl StateReader {
     /// side effects that depend on it.
     pub fn read_optimistic<T>(&self, read: impl Fn(&StateView<'_>) -> T) -> T {
         let time_ms = self.shared.applied_time_ms();
-        let state = self.shared.state();
+        let state = self.shared.borrow_state();
         if let Some(version) = state.record_cache().version() {
             let seen = read(&StateView { state: &state, snapshot: None, since: Some(version), time_ms });
             if state.record_cache().is_still(version) {
@@ -275,8 +275,13 @@ impl<'a> StateView<'a> {
     /// # Errors
     /// The disk fails, or a checksum does not match.
     pub fn stamp(&self, key: &[u8]) -> Result<Option<Stamp>, StorageError> {
-        let record = self.record(key)?.filter(|record| record.is_live_at(self.time_ms()));
-        Ok(record.map(|record| record.stamp()))
+        let stamp = match (&self.snapshot, self.since) {
+            (None, Some(version)) => {
+                self.state.record_cache().stamp(version, key, || self.state.stored_record(key))?
+            }
+            _ => self.record(key)?.map(|record| record.stamp()),
+        };
+        Ok(stamp.filter(|stamp| is_live(stamp.expires_at_ms, self.time_ms())))
     }
 
     /// Expired or not.

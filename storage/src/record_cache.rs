@@ -22,7 +22,8 @@ use quick_cache::sync::{Cache, DefaultLifecycle, GuardResult};
 use quick_cache::{DefaultHashBuilder, OptionsBuilder, Weighter};
 
 use crate::error::StorageError;
-use crate::record::EncodedRecord;
+use crate::recent_stamps;
+use crate::record::{EncodedRecord, Stamp};
 
 /// Memory for cached records, including their keys and the approximate overhead of the cache.
 const CACHE_BYTES: u64 = 64 * 1024 * 1024;
@@ -56,6 +57,8 @@ pub struct Changed {
 }
 
 pub struct RecordCache {
+    /// No other cache of this process has it.
+    id: u64,
     records: Cache<Vec<u8>, Found, Bytewise>,
     /// Odd while a chunk is being written.
     changes: AtomicU64,
@@ -65,8 +68,11 @@ pub struct RecordCache {
 }
 
 /// Identifies the state between two changes.
-#[derive(Clone, Copy)]
-pub struct CacheVersion(u64);
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub struct CacheVersion {
+    cache: u64,
+    changes: u64,
+}
 
 #[derive(Clone)]
 struct Bytewise;
@@ -79,6 +85,7 @@ impl Weighter<Vec<u8>, Found> for Bytewise {
 
 impl Default for RecordCache {
     fn default() -> Self {
+        static NEXT_ID: AtomicU64 = AtomicU64::new(0);
         let options = OptionsBuilder::new()
             .shards(SHARDS)
             .estimated_items_capacity(CACHE_BYTES as usize / (OVERHEAD_BYTES + RECORD_BYTES_EXPECTED))
@@ -92,6 +99,7 @@ impl Default for RecordCache {
             DefaultLifecycle::default(),
         );
         Self {
+            id: NEXT_ID.fetch_add(1, Ordering::Relaxed),
             records,
             changes: AtomicU64::new(0),
             used_keys: (0..USED_KEYS).map(|_| AtomicU32::new(0)).collect(),
@@ -103,12 +111,13 @@ impl Default for RecordCache {
 impl RecordCache {
     /// The current version; `None` while a chunk is being written.
     pub fn version(&self) -> Option<CacheVersion> {
-        Some(self.changes.load(Ordering::SeqCst)).filter(|changes| changes % 2 == 0).map(CacheVersion)
+        let changes = self.changes.load(Ordering::SeqCst);
+        changes.is_multiple_of(2).then_some(CacheVersion { cache: self.id, changes })
     }
 
     /// Whether the state has not changed since `version`, so that all reads since then are consistent.
     pub fn is_still(&self, version: CacheVersion) -> bool {
-        planted::is(Bug::GlanceNotRepeated) || self.changes.load(Ordering::SeqCst) == version.0
+        planted::is(Bug::GlanceNotRepeated) || self.changes.load(Ordering::SeqCst) == version.changes
     }
 
     /// The newest record at `key`, from memory or by `load`.
@@ -131,6 +140,22 @@ impl RecordCache {
             // Another reader is loading it.
             GuardResult::Timeout => load(),
         }
+    }
+
+    /// The stamp of the record at `key`, expired or not. It is that of `version` if the state [`RecordCache::is_still`] at it.
+    /// One that was read during a change is kept under a version that is over, so no reader relies on it.
+    pub fn stamp(
+        &self,
+        version: CacheVersion,
+        key: &[u8],
+        load: impl FnOnce() -> Result<Found, StorageError>,
+    ) -> Result<Option<Stamp>, StorageError> {
+        if let Some(stamp) = recent_stamps::get(version, key) {
+            return Ok(stamp);
+        }
+        let stamp = self.get(key, load)?.map(|record| record.stamp());
+        recent_stamps::keep(version, key, stamp);
+        Ok(stamp)
     }
 
     /// The newest record at `key` if it is cached. For the writer, which need not cache a record
@@ -216,6 +241,20 @@ mod tests {
         assert_eq!(revision(&cache.get(b"a", never).unwrap()), 1);
         assert_eq!(revision(&cache.get(b"b", || Ok(None)).unwrap()), 0);
         assert_eq!(revision(&cache.get(b"b", never).unwrap()), 0);
+    }
+
+    #[test]
+    fn a_stamp_is_that_of_its_own_key_in_its_own_cache_since_the_last_change() {
+        let (one, other) = (RecordCache::default(), RecordCache::default());
+        let stamp = |cache: &RecordCache, key: &str, stored| {
+            let stamp = cache.stamp(cache.version().unwrap(), key.as_bytes(), || Ok(record(stored)));
+            stamp.unwrap().unwrap().revision
+        };
+        assert_eq!([stamp(&one, "a", 1), stamp(&one, "a", 9)], [1, 1]);
+        assert_eq!(stamp(&other, "a", 2), 2);
+        assert_eq!([stamp(&one, "a", 9), stamp(&one, "ba", 3), stamp(&one, "a", 9)], [1, 3, 1]);
+        put(&one, "a", record(4));
+        assert_eq!(stamp(&one, "a", 4), 4);
     }
 
     #[test]

@@ -260,6 +260,11 @@ impl SharedState {
         self.state.load_full()
     }
 
+    /// As [`SharedState::state`], for a moment: this writes to no memory that other threads use.
+    pub fn borrow_state(&self) -> arc_swap::Guard<Arc<StateDb>> {
+        self.state.load()
+    }
+
     pub fn applied_index(&self) -> u64 {
         self.applied_index.load(Ordering::Acquire)
     }
