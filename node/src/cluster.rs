@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use conclave_core::Error;
 use conclave_core::backup_schedule::Schedule;
-use conclave_core::crypto::{Barrier, Kind, plain_key};
+use conclave_core::crypto::{Barrier, Kind};
 use conclave_core::plan::Context;
 use conclave_core::view::{Cursor, Folder, OpenValue, ReadFolder, Record, Stamp, Value, View, ViewError};
 use conclave_faults::failpoint::{Point, hit};
@@ -464,7 +464,9 @@ impl Replica<'_> {
         if let Some(slot) = self.slot.get() {
             return Ok(slot);
         }
-        let mark = self.get(&plain_key(Kind::RestoreMarker))?;
+        let key = [Kind::RestoreMarker.byte()];
+        // Most clusters have none, and a stamp is quicker to look up.
+        let mark = if self.stamp(&key)?.is_some() { self.get(&key)? } else { None };
         let slot = Slot::in_use(mark.as_ref().map(|mark| &mark.sealed[..]));
         self.slot.set(Some(slot));
         Ok(slot)
@@ -488,8 +490,8 @@ impl View for Replica<'_> {
 
     fn opened(&self, key: &[u8], open: &mut OpenValue<'_>) -> Result<Option<Value>, Error> {
         let Some(stamp) = self.stamp(key)? else { return Ok(None) };
-        match self.seal.unsealed() {
-            Some(unsealed) => unsealed.caches.values.opened(&self.place(key)?, stamp, open),
+        match &*self.seal.borrow_unsealed() {
+            Some(unsealed) => unsealed.caches.values.local().opened(&self.place(key)?, stamp, open),
             None => open(),
         }
     }

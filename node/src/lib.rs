@@ -24,6 +24,7 @@ pub mod metrics;
 pub mod names;
 pub mod node;
 pub mod outbound;
+mod per_cpu;
 pub mod raft;
 pub mod recover;
 pub mod rejoin;

@@ -158,6 +158,11 @@ impl Node {
         self.cluster.load_full()
     }
 
+    /// As [`Node::cluster`], for a moment: this writes to no memory that other threads use.
+    pub fn borrow_cluster(&self) -> arc_swap::Guard<Option<Arc<Cluster>>> {
+        self.cluster.load()
+    }
+
     /// When this node's certificates end, by their purpose. One that cannot be read is left out.
     pub fn certificate_ends(&self) -> Vec<(&'static str, SystemTime)> {
         let identity = self.tls.identity();

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use arc_swap::ArcSwapOption;
+use arc_swap::{ArcSwapOption, Guard};
 use conclave_core::Error;
 use conclave_core::auth::token::TokenCaches;
 use conclave_core::crypto::{Barrier, Kind, RootKey, plain_key};
@@ -23,6 +23,7 @@ use crate::audit::Salts;
 use crate::cluster::folders::Folders;
 use crate::cluster::slot::Mark;
 use crate::config::SealSetting;
+use crate::per_cpu::PerCpu;
 use conclave_storage::durable;
 
 /// Marks, in the data directory, that an operator sealed this node.
@@ -41,13 +42,25 @@ pub struct Unsealed {
 }
 
 /// Records that are opened and decoded once for each revision.
-#[derive(Default)]
 pub struct Caches {
-    pub tokens: TokenCaches,
+    pub tokens: PerCpu<TokenCaches>,
     pub mounts: ArcSwapOption<MountTable>,
-    pub audit_salts: ArcSwapOption<Salts>,
+    pub audit_salts: PerCpu<ArcSwapOption<Salts>>,
     pub folders: Folders,
-    pub values: Values,
+    pub values: PerCpu<Values>,
+}
+
+impl Default for Caches {
+    fn default() -> Self {
+        let tokens = TokenCaches::default();
+        Self {
+            tokens: PerCpu::new(|| tokens.sharing_rights()),
+            mounts: ArcSwapOption::default(),
+            audit_salts: PerCpu::default(),
+            folders: Folders::default(),
+            values: PerCpu::default(),
+        }
+    }
 }
 
 /// The seal of one node.
@@ -147,6 +160,11 @@ impl SealState {
 
     pub fn unsealed(&self) -> Option<Arc<Unsealed>> {
         self.unsealed.load_full()
+    }
+
+    /// As [`SealState::unsealed`], for a moment: this writes to no memory that other threads use.
+    pub fn borrow_unsealed(&self) -> Guard<Option<Arc<Unsealed>>> {
+        self.unsealed.load()
     }
 
     /// Tells when the node is sealed or unsealed.
@@ -279,8 +297,8 @@ impl SealState {
 
     /// The keys that this node uses, if `view` has newer ones.
     fn outdated(&self, view: &dyn View) -> Result<Option<Arc<Unsealed>>, Error> {
-        let Some(unsealed) = self.unsealed() else { return Ok(None) };
-        Ok((keyring_revision(view)? > unsealed.keyring_revision).then_some(unsealed))
+        let Some(unsealed) = &*self.borrow_unsealed() else { return Ok(None) };
+        Ok((keyring_revision(view)? > unsealed.keyring_revision).then(|| Arc::clone(unsealed)))
     }
 
     /// Takes over the keyring that `view` has, if it is a newer one. Returns whether it was. If it is another cluster's, which a

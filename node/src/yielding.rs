@@ -3,22 +3,26 @@
 //! Tokio keeps a task that has yielded in a list of its thread, from which no other thread takes it. If that thread then hangs
 //! in a write to the audit log, the task would hang with it. So tasks that answer requests yield here, where they can be woken.
 
+use std::sync::LazyLock;
+
 use tokio::sync::Notify;
 
-static WOKEN: Notify = Notify::const_new();
+use crate::per_cpu::PerCpu;
+
+static WOKEN: LazyLock<PerCpu<Notify>> = LazyLock::new(PerCpu::default);
 
 /// Lets the tasks run that are ready, and those whose sockets are.
 pub async fn yield_now() {
     tokio::select! {
         biased;
         () = tokio::task::yield_now() => {}
-        () = WOKEN.notified() => {}
+        () = WOKEN.local().notified() => {}
     }
 }
 
 /// Lets all tasks that have yielded go on, on any thread.
 pub fn wake_all() {
-    WOKEN.notify_waiters();
+    WOKEN.iter().for_each(Notify::notify_waiters);
 }
 
 #[cfg(test)]

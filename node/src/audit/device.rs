@@ -23,6 +23,7 @@ use super::settings::{DeviceSettings, Settings, Target};
 use super::sink::Sink;
 use super::socket::SocketSink;
 use super::syslog::SyslogSink;
+use super::timers::Timers;
 use super::writer::{State, Writer};
 
 pub struct Device {
@@ -30,6 +31,7 @@ pub struct Device {
     type_name: &'static str,
     required: bool,
     limit: Duration,
+    timers: Timers,
     record_bytes_max: usize,
     /// See [`Device::offer_as_only`].
     may_write_in_place: bool,
@@ -76,6 +78,7 @@ impl Device {
             type_name: settings.target.type_name(),
             required: settings.required,
             limit: settings.limit,
+            timers: Timers::default(),
             record_bytes_max: settings.target.record_bytes_max(),
             may_write_in_place: false,
             queue,
@@ -159,9 +162,9 @@ impl Device {
     /// Whether the device took the offered records, within its limit.
     pub async fn await_taken(&self, taken: Option<oneshot::Receiver<bool>>) -> bool {
         let Some(taken) = taken else { return false };
-        match tokio::time::timeout(self.limit, taken).await {
-            Ok(taken) => taken.unwrap_or(false),
-            Err(_) => {
+        match self.timers.timeout(self.limit, taken).await {
+            Some(taken) => taken.unwrap_or(false),
+            None => {
                 self.state.failures.increment(1);
                 false
             }

@@ -22,6 +22,7 @@ mod settings;
 mod sink;
 mod socket;
 mod syslog;
+mod timers;
 pub mod verify;
 mod wire;
 mod writer;

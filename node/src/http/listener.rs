@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -115,39 +116,46 @@ impl Connection {
         }
     }
 
-    /// `shown`: the client's certificates, if there was a handshake.
     async fn serve(
         self,
         stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
         shown: Option<Arc<[Bytes]>>,
     ) {
-        let service = self.service;
         let client = self.client;
-        let handler = move |request| handle(Arc::clone(&service), request, client, shown.clone());
+        let session = Arc::new(Session { service: self.service, peer: client, shown });
+        let handler = move |request| handle(Arc::clone(&session), request);
         if let Err(error) = self.server.serve(stream, self.stop, handler).await {
             tracing::debug!(%client, %error, "a connection ended early");
         }
     }
 }
 
-/// Answers a request. Its head is parsed before the future is created, to keep the future small: hyper moves
-/// it, and each connection has memory for it.
-fn handle(
+/// What the requests of one connection have in common.
+struct Session {
     service: Arc<Service>,
-    mut request: hyper::Request<Incoming>,
     peer: SocketAddr,
+    /// The client's certificates, if there was a handshake.
     shown: Option<Arc<[Bytes]>>,
-) -> impl Future<Output = hyper::Response<response::Payload>> {
+}
+
+/// Answers a request. Its head is parsed before the future is created, to keep the future small; and that is boxed, as hyper
+/// moves it several times.
+fn handle(
+    session: Arc<Session>,
+    mut request: hyper::Request<Incoming>,
+) -> Pin<Box<impl Future<Output = hyper::Response<response::Payload>>>> {
+    let peer = session.peer;
     let page = login_page::answer(request.method(), request.uri().path());
     let websocket = events::WebSocketRequest::of(&mut request);
-    let proxies = &service.node().config.trusted_proxies;
+    let proxies = &session.service.node().config.trusted_proxies;
     let mut parsed = request::parse(request, peer, proxies);
     if let Ok(call) = &mut parsed {
         // A trusted proxy speaks for others: its client certificate must not authenticate the clients behind it.
         let is_proxys = client::is_proxy(peer.ip(), proxies);
-        call.certificates = shown.map(|shown| if is_proxys { Arc::default() } else { shown });
+        call.certificates = session.shown.clone().map(|shown| if is_proxys { Arc::default() } else { shown });
     }
-    async move {
+    Box::pin(async move {
+        let service = &session.service;
         if let Some(page) = page {
             return page;
         }
@@ -174,5 +182,5 @@ fn handle(
             Some(events) => events::send(response, events, websocket),
             None => response,
         }
-    }
+    })
 }

@@ -7,18 +7,19 @@ mod backup;
 mod failing;
 mod families;
 mod gauges;
+mod samples;
 
-use std::sync::LazyLock;
 use std::time::Duration;
 
 use conclave_core::auth::token::TokenRequest;
 use conclave_core::plan::Operation;
-use metrics::{Counter, Histogram, counter, histogram};
+use metrics::counter;
 use metrics_exporter_prometheus::PrometheusHandle;
 
 pub use failing::observe as observe_failing;
 pub use families::{install, told_to_all};
 pub use gauges::observe;
+pub use samples::{barrier, request};
 
 use crate::service::Action;
 
@@ -49,31 +50,10 @@ pub async fn keep_up(handle: PrometheusHandle) {
     }
 }
 
-/// The metrics of one operation, kept at hand: finding them by their labels costs as much as a lookup in the state.
-struct Operations {
-    by_class: [Counter; STATUS_CLASSES.len()],
-    seconds: Histogram,
-}
-
-/// Counts one answered request.
-pub fn request(operation: &'static str, status: u16, elapsed: Duration) {
-    static OPERATIONS: LazyLock<[Operations; OPERATION_LABELS.len()]> = LazyLock::new(|| {
-        OPERATION_LABELS.map(|operation| Operations {
-            by_class: STATUS_CLASSES
-                .map(|class| counter!(REQUESTS, "operation" => operation, "status" => class)),
-            seconds: histogram!(REQUEST_SECONDS, "operation" => operation),
-        })
-    });
-    let Some(place) = OPERATION_LABELS.iter().position(|label| *label == operation) else { return };
-    let operations = &OPERATIONS[place];
-    operations.by_class[status_class(status)].increment(1);
-    operations.seconds.record(elapsed.as_secs_f64());
-}
-
-/// Counts one passage of the read barrier.
-pub fn barrier(elapsed: Duration) {
-    static SECONDS: LazyLock<Histogram> = LazyLock::new(|| histogram!(BARRIER_SECONDS));
-    SECONDS.record(elapsed.as_secs_f64());
+/// All metrics as Prometheus text.
+pub fn render(handle: &PrometheusHandle) -> String {
+    samples::flush();
+    handle.render()
 }
 
 /// Counts one request that a rate limit refused.
@@ -168,17 +148,6 @@ const OPERATION_LABELS: [&str; 19] = [
     "sys",
     UNKNOWN_OPERATION,
 ];
-
-const STATUS_CLASSES: [&str; 3] = ["2xx", "4xx", "5xx"];
-
-/// Which of [`STATUS_CLASSES`].
-fn status_class(status: u16) -> usize {
-    match status {
-        200..300 => 0,
-        400..500 => 1,
-        _ => 2,
-    }
-}
 
 #[cfg(test)]
 mod tests {

@@ -31,6 +31,7 @@ use super::plan;
 use super::route::{Action, Route, Scope};
 use crate::audit::{Devices, Records, Salts, wall_clock_ns};
 use crate::limit::TooSoon;
+use crate::seal::Unsealed;
 
 /// How long the record of an act may wait for this node to know whether a token that it does not know is valid.
 const LOOK_TIMEOUT: Duration = Duration::from_secs(1);
@@ -125,13 +126,13 @@ impl Service {
     /// Has this node use the devices that are enabled by now.
     pub async fn adopt_audit_devices(&self) {
         let audit_log = self.node.audit();
-        let Some(cluster) = self.node.cluster() else { return };
+        let Some(cluster) = &*self.node.borrow_cluster() else { return };
         // Read this index before the state, which may advance meanwhile.
         let applied = cluster.reader.applied_index();
         if audit_log.has_looked_at(cluster.reader.visible_index()) {
             return;
         }
-        match plan::audit_devices(&cluster, Some(audit_log.revision())) {
+        match plan::audit_devices(cluster, Some(audit_log.revision())) {
             Ok(None) => audit_log.look_at(applied),
             Err(Failure::Sealed) => {}
             Ok(Some(table)) => Box::pin(audit_log.adopt(table)).await,
@@ -170,10 +171,10 @@ impl Service {
         let error = trace.error(call);
         let made = earlier.map_or_else(|| trace.records_of(call), |_| Vec::new());
         let is_login = trace.is_login();
-        let mounts = trace.seen.lock().as_ref().and_then(|seen| seen.mounts.clone());
         move |device| {
             let record = &earlier.unwrap_or(&made)[device];
-            let mount = mounts.as_ref().and_then(|table| table.resolve_shown(&call.path));
+            let seen = trace.seen.lock();
+            let mount = seen.as_ref().and_then(|seen| seen.mounts.as_ref()?.resolve_shown(&call.path));
             let plain = mount.map_or(&[][..], |mount| mount.audit_plain_response_keys());
             let mut records = Records::default();
             if earlier.is_none() {
@@ -251,8 +252,9 @@ impl Service {
     }
 
     fn salts(&self, devices: &Arc<Devices>) -> Option<Arc<Salts>> {
-        let unsealed = self.node.cluster()?.seal.unsealed()?;
-        Some(devices.salts(&unsealed.barrier, &unsealed.caches.audit_salts))
+        let unsealed = self.node.borrow_cluster().as_ref()?.seal.borrow_unsealed();
+        let Unsealed { barrier, caches, .. } = &**unsealed.as_ref()?;
+        Some(devices.salts(barrier, caches.audit_salts.local()))
     }
 
     /// Looks up the caller in this node's own state, unless a decision has told it.

@@ -96,7 +96,8 @@ pub fn known_mounts(cluster: &Cluster) -> Option<Arc<MountTable>> {
 
 /// Asks this node's mount table: a decision that turns out to need another way takes it later.
 fn hint(cluster: &Cluster, call: &Call, ask: fn(&MountTable, Operation, &str) -> bool) -> bool {
-    known_mounts(cluster).is_some_and(|mounts| ask(&mounts, call.operation, &call.path))
+    let Some(unsealed) = &*cluster.seal.borrow_unsealed() else { return false };
+    unsealed.caches.mounts.load().as_ref().is_some_and(|mounts| ask(mounts, call.operation, &call.path))
 }
 
 impl Service {
@@ -206,9 +207,9 @@ impl Service {
         role_of: impl Fn(&Cluster) -> Option<String>,
     ) -> Result<Option<Allowance>, TooSoon> {
         // A request from nowhere was made by this node itself.
-        match (self.node.cluster(), client) {
+        match (&*self.node.borrow_cluster(), client) {
             (Some(cluster), Some(client)) => {
-                self.limits.admit(&cluster, path, || role_of(&cluster), client.ip(), Instant::now())
+                self.limits.admit(cluster, path, || role_of(cluster), client.ip(), Instant::now())
             }
             _ => Ok(None),
         }
@@ -276,8 +277,8 @@ impl Service {
         match route.scope {
             Scope::Node => Box::pin(self.local(route, call)).await,
             Scope::Replicated
-                if cluster.leader() != Some(cluster.node_id)
-                    && hint(&cluster, call, engine::is_at_leader) =>
+                if hint(&cluster, call, engine::is_at_leader)
+                    && cluster.leader() != Some(cluster.node_id) =>
             {
                 Box::pin(self.change_elsewhere_at_leader(&cluster, route, call)).await
             }

@@ -206,10 +206,10 @@ fn with_fresh_keys<T>(
     decide: impl Fn(&Unsealed) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
     loop {
-        let unsealed = cluster.seal.unsealed().ok_or(Failure::Sealed)?;
-        match decide(&unsealed) {
+        let Some(unsealed) = &*cluster.seal.borrow_unsealed() else { return Err(Failure::Sealed) };
+        match decide(unsealed) {
             Err(Failure::TokenNotValid | Failure::Rule(Error::Corrupt(_) | Error::Denied))
-                if has_newer_keys(cluster, &unsealed)? => {}
+                if has_newer_keys(cluster, unsealed)? => {}
             decided => return decided,
         }
     }
@@ -232,7 +232,7 @@ fn identify_token(
     token: &str,
     from: Option<IpAddr>,
 ) -> Result<Identified, Failure> {
-    let (barrier, caches) = (&unsealed.barrier, &unsealed.caches.tokens);
+    let (barrier, caches) = (&unsealed.barrier, unsealed.caches.tokens.local());
     match token::identify(view, barrier, caches, now_ms, token, from) {
         // A token that is not there may be one that comes back.
         Err(Error::Denied) if !Mark::load(view)?.is_whole() => Err(Failure::Restoring),

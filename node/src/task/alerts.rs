@@ -99,7 +99,7 @@ fn tell(node: &Node, unsealed: &Unsealed, alert: &Alert) {
     tracing::warn!(rule, id = alert.id, "an alert was raised about a client: see sys/alerts");
     metrics::alert(rule);
     let Some(devices) = node.audit().devices() else { return };
-    let salts = devices.salts(&unsealed.barrier, &unsealed.caches.audit_salts);
+    let salts = devices.salts(&unsealed.barrier, unsealed.caches.audit_salts.local());
     let record =
         |device: usize| Records::of(|out| write_alert(alert, wall_clock_ns(), &salts.list()[device], out));
     let _nobody_waits = devices.offer(record);

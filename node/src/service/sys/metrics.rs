@@ -45,7 +45,7 @@ pub fn all(service: &Service, call: &Call) -> Result<Answer, Failure> {
 fn written(service: &Service, call: &Call, told: impl Fn(&str) -> String) -> Result<Answer, Failure> {
     let node = service.node();
     metrics::observe(node);
-    let text = node.prometheus.as_ref().map(metrics_exporter_prometheus::PrometheusHandle::render);
+    let text = node.prometheus.as_ref().map(metrics::render);
     let text = told(&text.unwrap_or_default());
     match call.query.first("format") {
         Some("prometheus") => Ok(Answer { content_type: PROMETHEUS, ..Answer::new(200, text) }),

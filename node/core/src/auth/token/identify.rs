@@ -33,17 +33,22 @@ const CACHED_TOKENS_MAX: usize = 10_000;
 /// it with the keys.
 pub struct TokenCaches {
     tokens: Cache<Mac, Arc<Member>>,
-    entities: EntityCache,
-    acls: AclCache,
+    entities: Arc<EntityCache>,
+    acls: Arc<AclCache>,
 }
 
 impl Default for TokenCaches {
     fn default() -> Self {
-        Self {
-            tokens: Cache::new(CACHED_TOKENS_MAX),
-            entities: EntityCache::default(),
-            acls: AclCache::default(),
-        }
+        Self { tokens: Cache::new(CACHED_TOKENS_MAX), entities: Arc::default(), acls: Arc::default() }
+    }
+}
+
+impl TokenCaches {
+    /// Caches with tokens of their own, and the same entities and ACLs: those are large, and slow to make.
+    #[must_use]
+    pub fn sharing_rights(&self) -> Self {
+        let (entities, acls) = (Arc::clone(&self.entities), Arc::clone(&self.acls));
+        Self { tokens: Cache::new(CACHED_TOKENS_MAX), entities, acls }
     }
 }
 

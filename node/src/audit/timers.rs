@@ -1,0 +1,57 @@
+//! Timers that are used again. Starting and stopping one takes a lock of the whole runtime; moving one that runs to a later
+//! moment takes none.
+
+use std::pin::Pin;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::{Instant, Sleep, sleep_until};
+
+use crate::per_cpu::PerCpu;
+
+/// Timers that are kept for each processor at most.
+const SPARE_MAX: usize = 64;
+
+/// For the tasks of one runtime. A spare timer that runs out wakes the task that used it last, which does no harm.
+#[derive(Default)]
+pub(super) struct Timers(PerCpu<Mutex<Vec<Pin<Box<Sleep>>>>>);
+
+impl Timers {
+    /// The output of `future`; `None`: there was none within `limit`.
+    pub(super) async fn timeout<F: Future>(&self, limit: Duration, future: F) -> Option<F::Output> {
+        let (deadline, spare) = (Instant::now() + limit, self.0.local());
+        let mut timer = spare.lock().pop().unwrap_or_else(|| Box::pin(sleep_until(deadline)));
+        timer.as_mut().reset(deadline);
+        let output = tokio::select! {
+            biased;
+            output = future => Some(output),
+            () = &mut timer => None,
+        };
+        let mut spare = spare.lock();
+        if spare.len() < SPARE_MAX {
+            spare.push(timer);
+        }
+        output
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::pending;
+
+    use tokio::time::sleep;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn each_wait_has_its_whole_limit_and_no_more() {
+        let (timers, limit) = (Timers::default(), Duration::from_secs(2));
+        for pause in [Duration::ZERO, limit / 4, 2 * limit] {
+            assert!(timers.timeout(limit, sleep(limit / 2)).await.is_some());
+            sleep(pause).await;
+            let began = Instant::now();
+            assert!(timers.timeout(limit, pending::<()>()).await.is_none());
+            assert_eq!(began.elapsed(), limit);
+        }
+    }
+}

@@ -1,0 +1,81 @@
+//! The metrics that every request adds to. Each processor gathers its samples, and hands many of them to the recorder at once.
+
+use std::sync::LazyLock;
+use std::time::Duration;
+
+use metrics::{Counter, Histogram, counter, histogram};
+use parking_lot::Mutex;
+
+use super::{BARRIER_SECONDS, OPERATION_LABELS, REQUEST_SECONDS, REQUESTS};
+use crate::per_cpu::PerCpu;
+
+/// Samples that a processor gathers at most.
+const GATHERED_MAX: usize = 256;
+const STATUS_CLASSES: [&str; 3] = ["2xx", "4xx", "5xx"];
+
+static GATHERED: LazyLock<PerCpu<Mutex<Vec<Sample>>>> = LazyLock::new(PerCpu::default);
+
+enum Sample {
+    /// With its places in [`OPERATION_LABELS`] and [`STATUS_CLASSES`].
+    Request {
+        operation: usize,
+        class: usize,
+        elapsed: Duration,
+    },
+    Barrier(Duration),
+}
+
+/// The metrics of one operation, kept at hand: finding them by their labels costs as much as a lookup in the state.
+struct Operation {
+    by_class: [Counter; STATUS_CLASSES.len()],
+    seconds: Histogram,
+}
+
+/// Counts one answered request.
+pub fn request(operation: &'static str, status: u16, elapsed: Duration) {
+    let Some(operation) = OPERATION_LABELS.iter().position(|label| *label == operation) else { return };
+    let class = match status {
+        200..300 => 0,
+        400..500 => 1,
+        _ => 2,
+    };
+    gather(Sample::Request { operation, class, elapsed });
+}
+
+/// Counts one passage of the read barrier.
+pub fn barrier(elapsed: Duration) {
+    gather(Sample::Barrier(elapsed));
+}
+
+/// When this returns, the recorder has all samples that were taken before.
+pub fn flush() {
+    GATHERED.iter().for_each(|gathered| record(&mut gathered.lock()));
+}
+
+fn gather(sample: Sample) {
+    let mut gathered = GATHERED.local().lock();
+    gathered.push(sample);
+    if gathered.len() >= GATHERED_MAX {
+        record(&mut gathered);
+    }
+}
+
+fn record(samples: &mut Vec<Sample>) {
+    static OPERATIONS: LazyLock<[Operation; OPERATION_LABELS.len()]> = LazyLock::new(|| {
+        OPERATION_LABELS.map(|operation| Operation {
+            by_class: STATUS_CLASSES
+                .map(|class| counter!(REQUESTS, "operation" => operation, "status" => class)),
+            seconds: histogram!(REQUEST_SECONDS, "operation" => operation),
+        })
+    });
+    static BARRIER: LazyLock<Histogram> = LazyLock::new(|| histogram!(BARRIER_SECONDS));
+    for sample in samples.drain(..) {
+        match sample {
+            Sample::Request { operation, class, elapsed } => {
+                OPERATIONS[operation].by_class[class].increment(1);
+                OPERATIONS[operation].seconds.record(elapsed);
+            }
+            Sample::Barrier(elapsed) => BARRIER.record(elapsed),
+        }
+    }
+}

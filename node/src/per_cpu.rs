@@ -1,0 +1,47 @@
+//! One copy of a value for each processor.
+//!
+//! Taking a lock or counting a reference writes to memory. If another processor wrote there last, that takes 60 to 240 ns, and a
+//! request does it dozens of times. So what every request uses, such as the cache of tokens, is kept apart for each processor.
+
+use conclave_faults::planted;
+
+/// Caches take memory for each copy; more processors than this share them.
+const COPIES_MAX: usize = 4;
+
+/// Any copy must serve as well as any other: a thread may move to another processor at any moment.
+pub struct PerCpu<T>(Box<[OwnCacheLines<T>]>);
+
+#[repr(align(128))]
+struct OwnCacheLines<T>(T);
+
+impl<T> PerCpu<T> {
+    pub fn new(mut make: impl FnMut() -> T) -> Self {
+        Self((0..copies()).map(|_| OwnCacheLines(make())).collect())
+    }
+
+    /// The copy of the processor that runs this thread.
+    pub fn local(&self) -> &T {
+        match &*self.0 {
+            [only] => &only.0,
+            all => &all[rustix::thread::sched_getcpu() % all.len()].0,
+        }
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = &T> {
+        self.0.iter().map(|copy| &copy.0)
+    }
+}
+
+impl<T: Default> Default for PerCpu<T> {
+    fn default() -> Self {
+        Self::new(T::default)
+    }
+}
+
+fn copies() -> usize {
+    // Elsewhere, asking for the processor takes a system call. And a planted bug in a cache must show in every run.
+    if !cfg!(target_arch = "x86_64") || planted::active().is_ok_and(|bug| bug.is_some()) {
+        return 1;
+    }
+    std::thread::available_parallelism().map_or(1, |processors| processors.get().min(COPIES_MAX))
+}
