@@ -55,6 +55,10 @@ impl Endpoint {
     }
 
     fn matches(&self, path: &str) -> bool {
+        // A table is searched for many requests, and most rows differ at once.
+        if !self.pattern.starts_with('{') && self.pattern.bytes().next() != path.bytes().next() {
+            return false;
+        }
         let mut asked = path.trim_end_matches('/').split('/');
         for part in self.pattern.split('/') {
             if part == "{path}" {

@@ -16,6 +16,9 @@ use super::activity::Activity;
 /// The preface of every HTTP/2 connection, with which no HTTP/1.1 one begins.
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
+/// Parts that are this short together are written as one: copying them costs less than the system's call for several.
+const JOINED_BYTES_MAX: usize = 1536;
+
 /// A stream whose first bytes have been looked at.
 pub struct Opened<S> {
     first: Bytes,
@@ -94,7 +97,17 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Opened<S> {
         context: &mut Context<'_>,
         parts: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.rest).poll_write_vectored(context, parts)
+        let length = parts.iter().map(|part| part.len()).sum();
+        if length > JOINED_BYTES_MAX {
+            return Pin::new(&mut self.rest).poll_write_vectored(context, parts);
+        }
+        let mut joined = [0; JOINED_BYTES_MAX];
+        let mut at = 0;
+        for part in parts {
+            joined[at..][..part.len()].copy_from_slice(part);
+            at += part.len();
+        }
+        Pin::new(&mut self.rest).poll_write(context, &joined[..length])
     }
 }
 

@@ -15,6 +15,7 @@ use conclave_proto::secret::Secret;
 use conclave_proto::wire;
 use hyper::body::Incoming;
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderName};
+use hyper::http::uri::PathAndQuery;
 use hyper::{HeaderMap, Method, Request, Uri};
 use ipnet::IpNet;
 use parking_lot::Mutex;
@@ -104,7 +105,7 @@ pub fn parse_head(
         operation,
         head: method == Method::HEAD,
         path,
-        uri: uri.path_and_query().map_or_else(|| uri.path().to_owned(), ToString::to_string),
+        uri: uri.path_and_query().map_or_else(|| uri.path(), PathAndQuery::as_str).to_owned(),
         query,
         headers: parse_headers(headers)?,
         body: Body::default(),

@@ -200,8 +200,10 @@ pub fn find(operation: Operation, path: &str) -> Result<&'static Route, Failure>
 
 /// Whether a request may send more than fits in memory.
 pub fn takes_upload(operation: Operation, path: &str) -> bool {
-    let mut uploads = beside(path).filter(|route| route.sends == Sent::Upload);
-    uploads.any(|route| route.operations.contains(&operation) && route.matches(path))
+    let takes_it = |route: &Route| {
+        route.sends == Sent::Upload && route.operations.contains(&operation) && route.matches(path)
+    };
+    is_reserved(path) && beside(path).any(takes_it)
 }
 
 /// The routes that begin with the same two segments: no other can match, since no pattern has a wildcard there.
