@@ -6,6 +6,7 @@
 //! | 4 | the same; every member of the cluster reads 4 |
 //! | 5 | the same, with mounts of `transit` and `totp`, and identity tokens; every member reads 5 |
 //! | 6 | the same, with leases of secrets that are made on demand, and alerts; every member reads 6 |
+//! | 7 | the same, with holds, CORS settings and further settings of engines; every member reads 7 |
 //!
 //! A release reads every format since 3. As long as a member may run an earlier release, it writes
 //! no format that this release cannot read: so a node that was upgraded too early can be
@@ -21,7 +22,7 @@ use crate::error::StorageError;
 use crate::files;
 
 /// The formats that this release reads. A new format requires a migration.
-pub const READ: RangeInclusive<u32> = 3..=6;
+pub const READ: RangeInclusive<u32> = 3..=7;
 pub(crate) const FILE: &str = "FORMAT";
 const PREFIX: &str = "conclave storage ";
 
@@ -83,7 +84,7 @@ mod tests {
         begin(path).unwrap();
         assert_eq!(fs::read_to_string(path.join(FILE)).unwrap(), "conclave storage 3\n");
         assert!(adopt_newest(path).unwrap());
-        assert_eq!(of(path).unwrap(), Some(6));
+        assert_eq!(of(path).unwrap(), Some(7));
         assert!(!adopt_newest(path).unwrap());
     }
 
@@ -91,7 +92,7 @@ mod tests {
     fn what_is_not_read_is_refused_with_what_to_do_and_left_alone() {
         let directory = tempfile::tempdir().unwrap();
         for (content, words) in [
-            ("conclave storage 7\n", "later release"),
+            ("conclave storage 8\n", "later release"),
             ("conclave storage 2\n", "conclave storage 2"),
             ("conclave storage 4", "restore"),
             ("", "restore"),
