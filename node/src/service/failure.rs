@@ -267,7 +267,8 @@ impl Failure {
                               X-Vault-Token (VAULT_TOKEN)"
                 .to_owned(),
             Self::TokenNotValid => {
-                "the token has expired, was revoked, or is not valid here: log in again".to_owned()
+                // Vault Agent logs in again only when it finds the first two words.
+                "invalid token: it has expired, was revoked, or is not valid here: log in again".to_owned()
             }
             Self::NotAllowed { operation, path } => {
                 let flag = match operation {
@@ -355,6 +356,7 @@ mod tests {
         for (failure, help) in [
             (Failure::NoToken, "conclave login"),
             (Failure::TokenNotValid, "log in again"),
+            (Failure::TokenNotValid, "invalid token"),
             (not_allowed(Operation::Read, "a/b"), "'conclave policy explain a/b'"),
             (not_allowed(Operation::Write, "a/b"), "'conclave policy explain -operation=write a/b'"),
             (not_allowed(Operation::List, "a/b; c"), "'conclave policy explain -operation=list PATH'"),
