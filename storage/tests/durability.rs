@@ -350,7 +350,7 @@ async fn another_format_is_refused_with_its_name() {
     drop(open(directory.path()));
     fs::write(directory.path().join("FORMAT"), "conclave storage 8\n").unwrap();
     match try_open(directory.path()) {
-        Err(StorageError::LaterFormat { found, .. }) => assert_eq!(found, 7),
+        Err(StorageError::LaterFormat { found, .. }) => assert_eq!(found, 8),
         _ => panic!("not refused"),
     }
 }

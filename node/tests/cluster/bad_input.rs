@@ -97,8 +97,8 @@ async fn strangers_are_refused_before_they_learn_what_exists() {
     cluster.call(0, "POST", "secret/data/there", json!({ "data": { "a": 1 } })).await.expect(200);
     for (token, help) in [
         ("", "the request has no token"),
-        ("s.wrong", "the token has expired, was revoked"),
-        ("x", "the token has expired, was revoked"),
+        ("s.wrong", "invalid token: it has expired, was revoked"),
+        ("x", "invalid token: it has expired, was revoked"),
         (weak, "the token's policies do not allow this: 'conclave policy explain PATH' shows"),
     ] {
         for path in [
