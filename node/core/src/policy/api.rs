@@ -54,7 +54,7 @@ pub fn handle(
             Ok(Reply::json(&data).into())
         }
         PolicyRequest::Read => {
-            let named = name::normalised(named)?;
+            let named = name::normalised(named).map_err(|_| Error::NotFound)?;
             let told = store::told(ctx.view, ctx.barrier, ctx.now_ms, &named)?.ok_or(Error::NotFound)?;
             let mut data =
                 json!({ "name": named, "version": told.version, "cas_required": told.cas_required });
@@ -84,7 +84,9 @@ pub fn handle(
             Ok(Plan { txn, reply: Reply { warnings, ..Reply::empty(status) } })
         }
         PolicyRequest::Delete => {
-            let txn = store::plan_delete(ctx, &name::normalised(named)?)?;
+            // No policy has such a name, and clients that clean up expect that to be no error.
+            let Ok(named) = name::normalised(named) else { return Ok(Reply::no_content().into()) };
+            let txn = store::plan_delete(ctx, &named)?;
             Ok(Plan { txn, reply: Reply::no_content() })
         }
     }

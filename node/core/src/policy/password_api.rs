@@ -59,7 +59,7 @@ pub fn handle(
             Ok(Plan { txn: plan_write(ctx, usable(named)?, decoded(text))?, reply: Reply::no_content() })
         }
         PasswordRequest::Delete => {
-            let named = name::checked(named)?;
+            let Ok(named) = name::checked(named) else { return Ok(Reply::no_content().into()) };
             let mut txn = Txn::default();
             if let Some(stored) = load(ctx.view, ctx.barrier, named)? {
                 let key = key(ctx.barrier, named);
