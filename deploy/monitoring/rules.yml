@@ -11,7 +11,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.job }}: no node responds"
-          description: "Prometheus cannot reach any node: either all nodes or the network between them and Prometheus is down."
+          description: "No node gives Prometheus its metrics: all nodes are down, the network to them is, or Prometheus' token has expired."
 
       - alert: ConclaveNoMajority
         expr: max by (job) (conclave_majority) == 0
@@ -61,6 +61,22 @@ groups:
           summary: "{{ $labels.instance }}: {{ $value | humanizePercentage }} of the disk is free"
           description: "A node whose disk is full stops. It starts again once there is free space."
 
+      - alert: ConclaveAuditDiskNearlyFull
+        expr: conclave_audit_disk_free_bytes / conclave_audit_disk_size_bytes < 0.1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: {{ $value | humanizePercentage }} of the disk of audit device {{ $labels.device }} is free"
+          description: "A node that cannot write its audit log refuses all requests."
+
+      - alert: ConclaveNoAuditDevice
+        expr: min by (job) (conclave_audit_devices) == 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }}: requests are not audited"
+          description: "A node has no audit device. A restore into a new cluster does not bring them back."
+
       - alert: ConclaveCertificateExpires
         expr: |
           conclave_certificate_expiry_timestamp_seconds{certificate!="authority"} - time() < 7 * 86400
@@ -78,6 +94,22 @@ groups:
         annotations:
           summary: "{{ $labels.job }}: the last successful backup is {{ $value | humanizeDuration }} old"
           description: "No scheduled backup has succeeded since then."
+
+      - alert: ConclaveNoBackupSchedule
+        expr: max by (job) (conclave_backup_schedules) == 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }}: no backups are scheduled"
+          description: "The cluster has no backup schedule. A restore into a new cluster does not bring them back."
+
+      - alert: ConclaveHeld
+        expr: max by (job) (conclave_held) == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }}: the cluster is held"
+          description: "After a restore or an import, revocations, rotations and backups wait. `conclave operator activate -dry-run` shows which."
 
       - alert: ConclaveClocksApart
         expr: abs(conclave_clock_ahead_seconds) > 2

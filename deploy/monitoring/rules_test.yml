@@ -33,6 +33,13 @@ tests:
       - {series: 'conclave_leases_irrevocable{job="conclave", instance="n1"}', values: 0x100 2x10 0x90}
       - {series: 'conclave_rotations_failing{job="conclave", instance="n1"}', values: 0x200}
       - {series: 'conclave_due_late_seconds{job="conclave", instance="n1"}', values: 0.3x200}
+      - {series: 'conclave_held{job="conclave", instance="n1"}', values: 0x200}
+      - {series: 'conclave_audit_devices{job="conclave", instance="n1"}', values: 1x200}
+      - {series: 'conclave_audit_disk_free_bytes{job="conclave", instance="n1", device="file"}', values: 50x200}
+      - {series: 'conclave_audit_disk_size_bytes{job="conclave", instance="n1", device="file"}', values: 100x200}
+      # Only one node's configuration file has a schedule.
+      - {series: 'conclave_backup_schedules{job="conclave", instance="n1"}', values: 1x200}
+      - {series: 'conclave_backup_schedules{job="conclave", instance="n2"}', values: 0x200}
       # Load balancers that ask a sealed node are no failing requests.
       - {series: 'conclave_requests_total{job="conclave", instance="n1", operation="status", status="5xx"}', values: 0+900x200}
     alert_rule_test: &silence
@@ -52,6 +59,10 @@ tests:
       - {eval_time: 1h, alertname: ConclaveLeasesIrrevocable}
       - {eval_time: 1h, alertname: ConclaveRotationsFail}
       - {eval_time: 1h, alertname: ConclaveLate}
+      - {eval_time: 1h, alertname: ConclaveHeld}
+      - {eval_time: 90m, alertname: ConclaveNoAuditDevice}
+      - {eval_time: 90m, alertname: ConclaveNoBackupSchedule}
+      - {eval_time: 1h, alertname: ConclaveAuditDiskNearlyFull}
 
   - name: nothing fires for a cluster that is not made yet
     interval: 30s
@@ -114,7 +125,7 @@ tests:
           - exp_labels: {severity: critical, job: conclave}
             exp_annotations:
               summary: "conclave: no node responds"
-              description: "Prometheus cannot reach any node: either all nodes or the network between them and Prometheus is down."
+              description: "No node gives Prometheus its metrics: all nodes are down, the network to them is, or Prometheus' token has expired."
 
   - name: a node is sealed
     interval: 30s
@@ -268,3 +279,46 @@ tests:
             exp_annotations:
               summary: "conclave: the leader is 10m 0s late"
               description: "Leases that have ended are not revoked, and passwords are not replaced, when it is time."
+
+  - name: a restored cluster that nobody has set up or activated
+    interval: 30s
+    input_series:
+      - {series: 'conclave_held{job="conclave", instance="n1"}', values: 1x200}
+      - {series: 'conclave_audit_devices{job="conclave", instance="n1"}', values: 0x200}
+      - {series: 'conclave_backup_schedules{job="conclave", instance="n1"}', values: 0x200}
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: ConclaveHeld
+        exp_alerts:
+          - exp_labels: {severity: warning, job: conclave}
+            exp_annotations:
+              summary: "conclave: the cluster is held"
+              description: "After a restore or an import, revocations, rotations and backups wait. `conclave operator activate -dry-run` shows which."
+      - eval_time: 65m
+        alertname: ConclaveNoAuditDevice
+        exp_alerts:
+          - exp_labels: {severity: warning, job: conclave}
+            exp_annotations:
+              summary: "conclave: requests are not audited"
+              description: "A node has no audit device. A restore into a new cluster does not bring them back."
+      - eval_time: 65m
+        alertname: ConclaveNoBackupSchedule
+        exp_alerts:
+          - exp_labels: {severity: warning, job: conclave}
+            exp_annotations:
+              summary: "conclave: no backups are scheduled"
+              description: "The cluster has no backup schedule. A restore into a new cluster does not bring them back."
+
+  - name: the audit log fills a disk of its own
+    interval: 30s
+    input_series:
+      - {series: 'conclave_audit_disk_free_bytes{job="conclave", instance="n1", device="file"}', values: 5x20}
+      - {series: 'conclave_audit_disk_size_bytes{job="conclave", instance="n1", device="file"}', values: 100x20}
+    alert_rule_test:
+      - eval_time: 6m
+        alertname: ConclaveAuditDiskNearlyFull
+        exp_alerts:
+          - exp_labels: {severity: warning, job: conclave, instance: n1, device: file}
+            exp_annotations:
+              summary: "n1: 5% of the disk of audit device file is free"
+              description: "A node that cannot write its audit log refuses all requests."

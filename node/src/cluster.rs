@@ -12,6 +12,7 @@ use std::time::Duration;
 use conclave_core::Error;
 use conclave_core::backup_schedule::Schedule;
 use conclave_core::crypto::{Barrier, Kind};
+use conclave_core::hold::Hold;
 use conclave_core::plan::Context;
 use conclave_core::view::{Cursor, Folder, OpenValue, ReadFolder, Record, Stamp, Value, View, ViewError};
 use conclave_faults::failpoint::{Point, hit};
@@ -265,6 +266,13 @@ impl Cluster {
     /// The state cannot be read.
     pub fn mark(&self) -> Result<Mark, conclave_core::Error> {
         self.reader.read_optimistic(|view| Mark::load(&self.replica(view)))
+    }
+
+    /// The hold on due work, as this node's state has it, to be shown. `None` also while it is sealed.
+    pub fn hold(&self) -> Option<Hold> {
+        let unsealed = self.seal.unsealed()?;
+        let hold = self.optimistic_now(|view, _| Hold::load(view, &unsealed.barrier));
+        hold.inspect_err(|error| tracing::warn!(%error, "the hold cannot be read")).ok()?
     }
 
     /// Takes over the keyring of this node's state, if it is a newer one. Returns whether it was.

@@ -75,6 +75,8 @@ pub struct Node {
     pub faults: Faults,
     /// The disk that its data lies on.
     pub disk: Disk,
+    /// The disk of its audit files.
+    pub audit_disk: Disk,
 }
 
 /// The parts that a node keeps ready until it belongs to a cluster.
@@ -139,6 +141,7 @@ impl Node {
             faults: Faults::default(),
             has_moved: has_moved(&config, own_id)?,
             disk,
+            audit_disk: Disk::default(),
             api_certificate: OnceLock::new(),
             activities: Activities::default(),
             audit: AuditLog::open(&config.audit, &config.node_name)?,

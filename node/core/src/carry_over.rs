@@ -15,7 +15,7 @@ use crate::lease::secret;
 use crate::plan::Context;
 use crate::scan::right_after;
 use crate::view::View;
-use crate::{due, engine, stored};
+use crate::{due, engine, hold, stored};
 
 /// How long settings are kept at most for leases that a restore has brought to their end: their mount may be gone.
 pub const CARRIED_MS_MAX: u64 = 30 * 24 * 60 * 60 * 1_000;
@@ -76,7 +76,11 @@ pub fn next_piece(
 ) -> Result<(Txn, Progress), Error> {
     let mut txn = Txn::default();
     let (mut from, is_earlier) = match progress {
+        // It was taken over before its deletion began, or the restore has given it up.
+        Progress::Mounts if !earlier.is_whole()? => return Ok((txn, Progress::Done)),
         Progress::Mounts => {
+            // With other keys it would seem to have no leases, and all restored ones would count as revoked.
+            MountTable::load(earlier.view, ctx.barrier)?;
             for mount in MountTable::load(ctx.view, ctx.barrier)?.iter() {
                 if let Ok(engine) = engine::of(mount) {
                     engine.carry_over_mount(ctx, &mut txn, earlier, mount.uuid())?;
@@ -85,6 +89,10 @@ pub fn next_piece(
             return Ok((txn, Progress::Earlier(plain_key(Kind::Due))));
         }
         Progress::Earlier(from) => (from.clone(), true),
+        // A lease of another cluster's backup was not revoked just because this one did not know it.
+        Progress::Restored(_) if hold::is_cluster_held(ctx.view, ctx.barrier)? => {
+            return Ok((txn, Progress::Done));
+        }
         Progress::Restored(from) if earlier.is_whole()? => (from.clone(), false),
         Progress::Restored(_) | Progress::Done => return Ok((txn, Progress::Done)),
     };

@@ -11,6 +11,7 @@ use crate::crypto::{Barrier, Kind, plain_key};
 use crate::error::Error;
 use crate::external_call::{ExternalRequest, Outcome};
 use crate::external_change::{Changed, ExternalChange};
+use crate::hold::Hold;
 use crate::plan::Context;
 use crate::scan::{right_after, scan};
 use crate::stored;
@@ -64,11 +65,13 @@ pub struct Entry {
     /// Unix milliseconds of the cluster's time.
     pub due_ms: u64,
     pub item: Item,
+    /// Of the entry's record.
+    pub revision: u64,
 }
 
 /// The next thing to do about an item.
 pub enum Step {
-    /// Nothing: another change has settled it.
+    /// Nothing: another change has settled it, or it is held.
     Settled,
     Commit(Txn),
     /// Make this change, and decide again with its result.
@@ -119,7 +122,8 @@ pub fn entries(ctx: &Context<'_>, after: Option<&[u8]>, count: usize) -> Result<
         else {
             return Ok(ControlFlow::Break(()));
         };
-        entries.push(Entry { key: key.to_vec(), due_ms, item: item(ctx.barrier, key, record)? });
+        let item = item(ctx.barrier, key, record)?;
+        entries.push(Entry { key: key.to_vec(), due_ms, item, revision: record.revision });
         Ok(ControlFlow::Continue(()))
     })?;
     Ok(entries)
@@ -184,7 +188,12 @@ pub fn decide_knowing(
     changed: Option<&Changed>,
     revoked: &BTreeSet<String>,
 ) -> Result<Step, Error> {
-    if ctx.view.stamp(&entry.key)?.is_none() {
+    let Some(stamp) = ctx.view.stamp(&entry.key)? else { return Ok(Step::Settled) };
+    // A restore may have taken effect since the entry was picked. The result of a change is noted in any case.
+    if changed.is_none()
+        && let Some(hold) = Hold::load(ctx.view, ctx.barrier)?
+        && hold.applies_to(ctx, &Entry { revision: stamp.revision, ..entry.clone() })?
+    {
         return Ok(Step::Settled);
     }
     match &entry.item {

@@ -9,6 +9,7 @@
 
 use conclave_core::Error;
 use conclave_core::crypto::{Backup, Kind, Recipient, RootKey, plain_key};
+use conclave_core::hold::Hold;
 use conclave_core::plan::Context;
 use conclave_core::seal::{self, SealConfig};
 use conclave_proto::log::Txn;
@@ -33,6 +34,9 @@ pub struct Handover {
     records: Vec<u8>,
     /// That the backup is as its cluster made it, which only its keys can tell.
     signed: Signed,
+    /// This cluster has made the backup itself, when it had other keys. Else it is held afterwards.
+    #[serde(default)]
+    is_own_backup: bool,
 }
 
 fn kinds(part: Backup) -> impl Iterator<Item = Kind> {
@@ -50,6 +54,7 @@ impl Handover {
         seal: &SealConfig,
         recipient: &Recipient,
         signed: Signed,
+        is_own_backup: bool,
         txn: &mut Txn,
     ) -> Result<Self, Error> {
         let mut opened = Vec::new();
@@ -72,7 +77,8 @@ impl Handover {
             backup::write_record(&mut *text, &name, 0, &record.payload)
                 .map_err(|error| Error::Corrupt(error.to_string()))?;
         }
-        Ok(Self { from: seal.cluster_id, records: recipient.seal(&seal.cluster_id, &text, ctx.rng)?, signed })
+        let records = recipient.seal(&seal.cluster_id, &text, ctx.rng)?;
+        Ok(Self { from: seal.cluster_id, records, signed, is_own_backup })
     }
 
     /// Encrypts the records that were handed over with the new keys.
@@ -88,6 +94,9 @@ impl Handover {
             let path = str::from_utf8(path).map_err(|_| malformed())?;
             let key = vec![*kind];
             txn.put(key.clone(), ctx.barrier.seal(&key, path, &payload, ctx.rng)?);
+        }
+        if !self.is_own_backup {
+            Hold::plan_after_restore(ctx, txn)?;
         }
         Ok(())
     }

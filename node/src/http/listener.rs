@@ -14,9 +14,10 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use tokio_rustls::TlsAcceptor;
 
 use super::connection::{Bounds, Server, stopped};
+use super::cors::CrossOrigin;
 use super::request::Unclear;
 use super::{body, client, events, login_page, request, response};
-use crate::service::{AnswerBody, RejectedRequest, Service};
+use crate::service::{Answer, AnswerBody, RejectedRequest, Service};
 
 /// Most connections at once; more wait in the kernel's queue.
 const CONNECTIONS_MAX: u32 = 16_384;
@@ -146,6 +147,7 @@ fn handle(
 ) -> Pin<Box<impl Future<Output = hyper::Response<response::Payload>>>> {
     let peer = session.peer;
     let page = login_page::answer(request.method(), request.uri().path());
+    let cross_origin = CrossOrigin::of(&request, &session.service);
     let websocket = events::WebSocketRequest::of(&mut request);
     let proxies = &session.service.node().config.trusted_proxies;
     let mut parsed = request::parse(request, peer, proxies);
@@ -159,16 +161,24 @@ fn handle(
         if let Some(page) = page {
             return page;
         }
-        let (mut answer, head, id) = match &mut parsed {
-            Ok(call) => {
+        let (mut answer, head, id) = match (&mut parsed, cross_origin.as_deref()) {
+            (Ok(call), Some(CrossOrigin::Refused(failure))) => {
+                let answer = Box::pin(service.refuse(&RejectedRequest::from(&*call), failure)).await;
+                (answer, call.head, &call.request_id)
+            }
+            // No route takes its method.
+            (Err(unclear), Some(CrossOrigin::Preflight(_))) => (Answer::new(200, ""), true, &unclear.id),
+            (Ok(call), _) => {
                 let answer = match body::receive(call, service.body_budget()).await {
                     Ok(()) => service.answer(call).await,
                     Err(failure) => Box::pin(service.refuse(&RejectedRequest::from(&*call), &failure)).await,
                 };
                 (answer, call.head, &call.request_id)
             }
-            Err(unclear) => {
+            (Err(unclear), cross_origin) => {
                 let Unclear { id, client, head, operation, path, failure } = &**unclear;
+                let failure =
+                    if let Some(CrossOrigin::Refused(refusal)) = cross_origin { refusal } else { failure };
                 let rejected = RejectedRequest { id, client: Some(*client), operation, path };
                 (Box::pin(service.refuse(&rejected, failure)).await, *head, id)
             }
@@ -177,7 +187,12 @@ fn handle(
             AnswerBody::Events(events) if !head => Some(std::mem::replace(events, mpsc::channel(1).1)),
             _ => None,
         };
-        let response = response::write(answer, head, id, service.node_name());
+        let mut response = response::write(answer, head, id, service.node_name());
+        if let Some(CrossOrigin::Preflight(headers) | CrossOrigin::Allowed(headers)) =
+            cross_origin.map(|found| *found)
+        {
+            response.headers_mut().extend(headers);
+        }
         match events {
             Some(events) => events::send(response, events, websocket),
             None => response,

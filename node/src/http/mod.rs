@@ -8,6 +8,7 @@ mod activity;
 mod body;
 mod client;
 mod connection;
+mod cors;
 mod events;
 mod file_certificate;
 mod listener;

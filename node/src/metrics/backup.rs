@@ -2,16 +2,18 @@
 //! and after any restart, and the age goes on growing when there are no backups.
 
 use conclave_core::Error;
-use conclave_core::backup_schedule::status;
+use conclave_core::backup_schedule::{Schedules, status};
 use metrics::{counter, describe_counter, describe_gauge, gauge};
 
 use crate::cluster::Cluster;
 
+const SCHEDULES: &str = "conclave_backup_schedules";
 const AGE: &str = "conclave_backup_age_seconds";
 const BYTES: &str = "conclave_backup_bytes";
 const FAILURES: &str = "conclave_backup_failures_total";
 
 pub fn describe() {
+    describe_gauge!(SCHEDULES, "Backup schedules of the cluster, and that of this node's configuration.");
     describe_gauge!(
         AGE,
         "Age of the last successful backup, by schedule; before the first one, age of the schedule."
@@ -24,6 +26,8 @@ pub fn describe() {
 pub fn observe(cluster: &Cluster) -> Result<(), Error> {
     let Some(unsealed) = cluster.seal.unsealed() else { return Ok(()) };
     cluster.view_now(|view, now_ms| {
+        let written = Schedules::load(view, &unsealed.barrier)?.by_name.len();
+        gauge!(SCHEDULES).set((written + usize::from(cluster.backup.is_some())) as f64);
         status::each(view, &unsealed.barrier, |name, status| {
             let bytes = status.last.as_ref().map_or(0, |last| last.bytes);
             gauge!(AGE, "schedule" => name.to_owned()).set(status.age_ms(now_ms) as f64 / 1_000.0);

@@ -2,6 +2,7 @@
 //! that answers.
 
 use conclave_core::failing::{Work, overview};
+use conclave_core::hold::{Backlog, Hold};
 use conclave_core::{Error, due, lease};
 use metrics::gauge;
 
@@ -11,12 +12,14 @@ pub const LEASES_IRREVOCABLE: &str = "conclave_leases_irrevocable";
 pub const ROTATIONS_FAILING: &str = "conclave_rotations_failing";
 pub const FAILING_SECONDS: &str = "conclave_failing_seconds";
 pub const LATE_SECONDS: &str = "conclave_due_late_seconds";
+pub const HELD_WORK: &str = "conclave_held_work";
 
 /// Sets the gauges: at followers those only that every node has. It may read many records.
 pub fn observe(cluster: &Cluster, leads: bool) -> Result<(), Error> {
     let Some(unsealed) = cluster.seal.unsealed() else { return Ok(()) };
     let barrier = &unsealed.barrier;
-    cluster.view_now(|view, now_ms| {
+    cluster.plan(&unsealed, |ctx| {
+        let (view, now_ms) = (ctx.view, ctx.now_ms);
         let revocations = overview(view, barrier, Work::Revocation, now_ms)?;
         let irrevocable = revocations.count + lease::revoke::unreadable(view, barrier)?.len() as u64;
         gauge!(LEASES_IRREVOCABLE).set(irrevocable as f64);
@@ -30,7 +33,13 @@ pub fn observe(cluster: &Cluster, leads: bool) -> Result<(), Error> {
             let failing_ms = seen.oldest_ms.map_or(0, |since_ms| now_ms.saturating_sub(since_ms));
             gauge!(FAILING_SECONDS, "work" => work.name()).set(seconds(failing_ms));
         }
-        gauge!(LATE_SECONDS).set(seconds(due::late_ms(view, now_ms)?));
+        let backlog = match Hold::load(view, barrier)? {
+            Some(hold) => hold.backlog(ctx)?,
+            None => Backlog { late_ms: due::late_ms(view, now_ms)?, ..Backlog::default() },
+        };
+        gauge!(LATE_SECONDS).set(seconds(backlog.late_ms));
+        gauge!(HELD_WORK, "work" => Work::Revocation.name()).set(backlog.revocations as f64);
+        gauge!(HELD_WORK, "work" => Work::Rotation.name()).set(backlog.rotations as f64);
         Ok(())
     })
 }

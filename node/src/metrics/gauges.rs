@@ -37,8 +37,22 @@ pub fn observe(node: &Node) {
     }
     node.audit().observe();
     if let Some(cluster) = cluster {
+        observe_audit_devices(node, &cluster);
         observe_members(&cluster);
         observe_cluster(&cluster);
+    }
+}
+
+fn observe_audit_devices(node: &Node, cluster: &Cluster) {
+    let devices = node.audit().devices();
+    // A sealed node does not know the devices that were enabled by a command.
+    if !cluster.seal.is_sealed() {
+        gauge!("conclave_audit_devices").set(devices.as_ref().map_or(0, |devices| devices.count()) as f64);
+    }
+    let (Some(devices), Some((free, size))) = (devices, node.audit_disk.bytes()) else { return };
+    for (name, ..) in devices.iter().filter(|(_, type_name, _)| *type_name == "file") {
+        gauge!("conclave_audit_disk_free_bytes", "device" => name.to_owned()).set(free as f64);
+        gauge!("conclave_audit_disk_size_bytes", "device" => name.to_owned()).set(size as f64);
     }
 }
 
@@ -88,6 +102,7 @@ fn observe_cluster(cluster: &Cluster) {
     gauge!("conclave_raft_voters").set(raft.membership_config.membership().voter_ids().count() as f64);
     if let Some(unsealed) = cluster.seal.unsealed() {
         gauge!("conclave_key_term").set(f64::from(unsealed.barrier.keyring().active_term()));
+        gauge!("conclave_held").set(flag(cluster.hold().is_some()));
         gauge!("conclave_key_term_seals").set(unsealed.barrier.seals_done() as f64);
     }
     if let Err(error) = observe_leases(cluster) {

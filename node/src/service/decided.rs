@@ -130,6 +130,7 @@ impl Shape {
             )
             | Action::Remount
             | Action::AuditHeader(_)
+            | Action::Cors(_)
             | Action::KeyStatus
             | Action::HaStatus
             | Action::Policy(_, Form::Policy)

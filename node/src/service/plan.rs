@@ -26,7 +26,7 @@ use conclave_core::plan::{Context, Operation, Plan, PlanOutcome, Reply};
 use conclave_core::policy::{self, Permit};
 use conclave_core::seal::ceremony::{self, Ceremony, Step};
 use conclave_core::view::View;
-use conclave_core::{alert, backup_schedule, quota, tools};
+use conclave_core::{alert, backup_schedule, cors, hold, quota, tools};
 use conclave_faults::{Bug, planted};
 use conclave_proto::log::Txn;
 use serde_json::{Map, Value};
@@ -603,6 +603,8 @@ impl Decision<'_> {
                 };
                 alert::api::handle(ctx, request, captured, body, &api_path)?
             }
+            Action::Hold(request) => hold::api::handle(ctx, request, table, body)?,
+            Action::Cors(request) => cors::handle(ctx, request, body)?,
             Action::Tool(request) => tools::handle(ctx, request, captured, body)?,
             Action::Rights(request) => {
                 let acl = caller.identity.acl();

@@ -13,12 +13,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use conclave_core::alert;
 use conclave_core::engine::{self, cubbyhole};
 use conclave_core::external_call::ExternalCall;
 use conclave_core::external_change::{CHANGE_MS_MAX, ExternalChange};
 use conclave_core::identity::oidc::{self, OidcRequest};
 use conclave_core::policy::{self, api::PolicyRequest};
+use conclave_core::{alert, cors, hold};
 use conclave_proto::log::Txn;
 use conclave_proto::txn::Outcome;
 use tokio::time::Instant;
@@ -432,6 +432,8 @@ fn since_format(cluster: &Cluster, route: &Route, call: &Call) -> Result<Option<
             Ok(Some(oidc::SINCE_FORMAT))
         }
         Action::Alert(_) => Ok(Some(alert::SINCE_FORMAT)),
+        Action::Hold(_) => Ok(Some(hold::SINCE_FORMAT)),
+        Action::Cors(_) => Ok(Some(cors::SINCE_FORMAT)),
         Action::Policy(PolicyRequest::Write, form) => Ok(policy::api::since_format(form, call.json()?)),
         Action::Secret => {
             Ok(known_mounts(cluster).and_then(|mounts| engine::since_format_of(&mounts, &call.path)))

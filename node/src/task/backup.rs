@@ -7,6 +7,7 @@ use std::time::Duration;
 use conclave_core::Error;
 use conclave_core::backup_schedule::status::{self, CLAIM_MS, Candidate, Outcome, Run};
 use conclave_core::backup_schedule::{CONFIGURED, Schedule, Schedules};
+use conclave_core::hold;
 use conclave_core::plan::Context;
 use conclave_proto::log::Txn;
 use conclave_proto::txn;
@@ -101,7 +102,14 @@ async fn claim(
     let candidate = Candidate { node_id: cluster.node_id, name: &node.config.node_name, leads, starts };
     let series = Job::series(cluster, name, schedule);
     let url = |at_ms| Job::url(schedule, &series.name_at(at_ms));
-    let claimed = change(cluster, |ctx| status::plan_claim(ctx, name, schedule, candidate, url)).await?;
+    let claimed = change(cluster, |ctx| {
+        // A copy may have its original's configuration file, and with it the same bucket.
+        if hold::is_cluster_held(ctx.view, ctx.barrier)? {
+            return Ok(None);
+        }
+        status::plan_claim(ctx, name, schedule, candidate, url)
+    });
+    let claimed = claimed.await?;
     Ok(match claimed {
         Some((Ok(txn::Outcome::Applied { .. }), run)) => run,
         // It may have been committed: then the state says so, sooner or later.

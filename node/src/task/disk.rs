@@ -8,6 +8,16 @@ use crate::node::Node;
 /// Pause between looks.
 const PAUSE: Duration = Duration::from_secs(2);
 
+/// The same for the folder of the audit files, which may be on another disk.
+pub async fn run_for_audit_files(node: Arc<Node>) {
+    loop {
+        let looked = Arc::clone(&node);
+        // The folder is made with the first device, and a device that cannot use it says so itself.
+        drop(tokio::task::spawn_blocking(move || looked.audit_disk.look(&looked.config.audit.folder)).await);
+        tokio::time::sleep(PAUSE).await;
+    }
+}
+
 pub async fn run(node: Arc<Node>) {
     let mut failed = false;
     loop {

@@ -14,6 +14,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::bulk_revocation::{BulkRevocation, Revoked};
+use super::due_queue::DueQueue;
 use crate::cluster::Cluster;
 use crate::cluster::slot::Mark;
 use crate::external_system::{self, Changer};
@@ -36,6 +37,7 @@ pub async fn run(cluster: Arc<Cluster>, changer: Arc<dyn Changer>) {
     let (mut asking, client) = (JoinSet::new(), Arc::new(ExternalClient::default()));
     let mut items = BTreeSet::new();
     let mut bulk = BulkRevocation::default();
+    let mut queue = DueQueue::default();
     let mut has_led = false;
     loop {
         tokio::select! {
@@ -65,7 +67,7 @@ pub async fn run(cluster: Arc<Cluster>, changer: Arc<dyn Changer>) {
         }
         has_led = true;
         changer.release(false);
-        match next(&cluster, &items, AT_ONCE_MAX - working.len()) {
+        match next(&cluster, &mut queue, &items, AT_ONCE_MAX - working.len()) {
             Ok(entries) if entries.is_empty() && working.is_empty() => bulk.forget(),
             Ok(entries) => {
                 bulk.run_before(&entries, &cluster, &changer).await;
@@ -88,14 +90,18 @@ pub async fn run(cluster: Arc<Cluster>, changer: Arc<dyn Changer>) {
 }
 
 /// The next entries that are due, but for the items that are being worked off.
-fn next(cluster: &Cluster, items: &BTreeSet<Item>, count: usize) -> Result<Vec<Entry>, Error> {
+fn next(
+    cluster: &Cluster,
+    queue: &mut DueQueue,
+    items: &BTreeSet<Item>,
+    count: usize,
+) -> Result<Vec<Entry>, Error> {
     let Some(unsealed) = cluster.seal.unsealed() else { return Ok(Vec::new()) };
     cluster.plan(&unsealed, |ctx| {
         if !Mark::load(ctx.view)?.is_whole() {
             return Ok(Vec::new());
         }
-        let entries = due::entries(ctx, None, count + items.len())?;
-        Ok(entries.into_iter().filter(|entry| !items.contains(&entry.item)).take(count).collect())
+        queue.next(ctx, items, count)
     })
 }
 

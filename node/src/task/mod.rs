@@ -13,6 +13,7 @@ mod certificates;
 mod contact;
 mod disk;
 mod due;
+mod due_queue;
 mod failing;
 pub mod format;
 mod leader;
@@ -36,6 +37,7 @@ pub async fn run(service: Arc<Service>, mut stopping: watch::Receiver<bool>) {
     if service.node().prometheus.is_some() {
         // A simulated node has another disk.
         always.spawn(disk::run(Arc::clone(service.node())));
+        always.spawn(disk::run_for_audit_files(Arc::clone(service.node())));
     }
     let mut joined = service.node().joined();
     loop {

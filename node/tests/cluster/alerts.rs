@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::harness::{Cluster, eventually, free_port, plain_client};
 
@@ -162,6 +162,16 @@ async fn a_real_prometheus_alerts_of_a_dead_member_and_of_a_lost_majority() {
         let answer = prometheus.ask(&format!("query?query={}", percent(&query))).await;
         assert_eq!(answer["status"], "success", "{query}: {answer}");
     }
+    prometheus.expect(&["ConclaveNoAuditDevice".to_owned(), "ConclaveNoBackupSchedule".to_owned()]).await;
+    let device = json!({ "type": "file", "options": { "file_path": "audit.log" } });
+    cluster.call(0, "PUT", "sys/audit/file", device).await.expect(204);
+    let schedule = json!({ "interval": "1h", "storage_type": "local", "path_prefix": cluster.dir.path() });
+    cluster.call(0, "PUT", "sys/storage/raft/snapshot-auto/config/hourly", schedule).await.expect(204);
+    eventually("the disk of each audit file is measured", async || {
+        let answer = prometheus.ask("query?query=count(conclave_audit_disk_free_bytes)").await;
+        answer["data"]["result"][0]["value"][1] == "3"
+    })
+    .await;
     prometheus.expect(&[]).await;
 
     let leader = cluster.leader().await;

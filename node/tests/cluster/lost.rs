@@ -109,6 +109,9 @@ impl Reader {
         let text = String::from_utf8_lossy(&output.stdout).into_owned();
         let errors = String::from_utf8_lossy(&output.stderr);
         assert!(output.status.success(), "{}$ {}\n{text}{errors}", typed.machine, typed.line);
+        if typed.line.starts_with("conclave operator activate") {
+            assert!(text.starts_with("Success!") && errors.contains("no audit device"), "{text}{errors}");
+        }
         if typed.line.starts_with("export ") {
             let mut line = typed.line.replace("/var/lib/conclave", "data");
             for (word, meant) in &self.words {
@@ -142,6 +145,7 @@ async fn each_command_of_the_page_works_as_typed_and_the_cluster_serves_what_was
         run(&lost, 0, &["operator", "snapshot", "save", backup.to_str().unwrap()], 0);
         (lost.unseal_keys.clone(), lost.root_token.clone())
     };
+    reader.words.insert("OLD_ROOT_TOKEN".to_owned(), root_token.clone());
     let commands = commands();
     assert!(commands.len() > 8, "the page has commands");
     for typed in &commands {

@@ -13,6 +13,7 @@ mod balancers;
 mod cert_login;
 mod cert_ocsp;
 mod consistency;
+mod cors;
 mod damage;
 mod elsewhere;
 mod failover;

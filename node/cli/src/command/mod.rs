@@ -1,5 +1,6 @@
 //! The commands, one file for each subject: each turns arguments into requests and responses into a report.
 
+mod activate;
 mod alerts;
 pub mod audit;
 mod audit_query;

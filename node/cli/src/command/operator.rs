@@ -4,6 +4,7 @@ use clap::{Args, Subcommand};
 use conclave_client::{Client, Method, Request};
 use serde_json::{Value, json};
 
+use super::activate::{self, Activate};
 use super::generate_root::{self, GenerateRoot};
 use super::kv::object;
 use super::quorum;
@@ -47,6 +48,8 @@ pub enum Operator {
     /// Save, verify and restore backups
     #[command(subcommand)]
     Snapshot(Snapshot),
+    /// End the hold after a restore or an import: from now on this cluster revokes, rotates and backs up
+    Activate(Activate),
     /// List and remove nodes
     #[command(subcommand)]
     Raft(Raft),
@@ -103,6 +106,7 @@ pub async fn run(operator: Operator, session: &Session, local: &Local) -> Result
         Operator::GenerateRoot(args) => generate_root::run(args, &client()?).await,
         Operator::Rekey(args) => rekey::run(args, &client()?).await,
         Operator::StaticSeal(args) => static_seal::run(args, &client()?).await,
+        Operator::Activate(args) => activate::run(args, &client()?).await,
         Operator::Rotate => rotate(&client()?).await,
         Operator::KeyStatus => {
             let (table, status) = key_status(&client()?).await?;

@@ -16,6 +16,12 @@ use crate::session::Session;
 
 const PATH: &str = "sys/storage/raft/snapshot";
 const PATH_FORCE: &str = "sys/storage/raft/snapshot-force";
+const HELD: &str = "\n\n\
+    This cluster is held. It serves, but revocations of restored leases, scheduled rotations and scheduled\n\
+    backups wait, so that it does no harm to the cluster that made the backup. If that one is gone and this\n\
+    one takes its place, run 'conclave operator activate'.\n\n\
+    A backup has no audit devices, backup schedules or alert settings, so they did not come back. Set them\n\
+    up again, unless the nodes' configuration files have them.";
 
 #[derive(Subcommand)]
 pub enum Snapshot {
@@ -35,7 +41,8 @@ pub enum Snapshot {
 
 #[derive(Args)]
 pub struct Restore {
-    /// Also accept a backup of another cluster, whose keys then replace those of this one
+    /// Also accept a backup of another cluster, whose keys then replace those of this one; this one is then held
+    /// until "operator activate"
     #[arg(long)]
     force: bool,
     /// The backup
@@ -143,15 +150,17 @@ async fn restore(args: Restore, client: &Client) -> Result<Report, Failure> {
     client.upload(if args.force { PATH_FORCE } else { PATH }, file).await?;
     let mut done = format!("Success! Restored the snapshot {}", args.file.display());
     let status = client.first_node().send(Request::get("sys/seal-status")).await;
-    if let Ok(status) = status.map(conclave_client::Answer::into_body)
-        && status["sealed"] == true
-    {
+    let status = status.map(conclave_client::Answer::into_body).unwrap_or_default();
+    if status["sealed"] == true {
         done.push_str(&format!(
             "\n\nThe backup is from another cluster, whose keys unseal this one from now on. Nodes with a copy\n\
              of its key file unseal automatically. Otherwise unseal one node with {} of the {} key shares that\n\
              were valid when the backup was created, and the others follow.",
             status["t"], status["n"]
         ));
+    }
+    if status["sealed"] == true || status["hold"]["scope"] == "cluster" {
+        done.push_str(HELD);
     }
     Ok(Report::done(done))
 }

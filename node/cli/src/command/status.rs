@@ -3,6 +3,7 @@
 use conclave_client::{Client, Request};
 use serde_json::{Map, Value};
 
+use super::activate::waiting_work;
 use super::kv::object;
 use crate::failure::Failure;
 use crate::output::{Report, table, value};
@@ -59,6 +60,11 @@ pub fn shown(status: &Map<String, Value>) -> String {
     let reasons = status.get("reasons").and_then(Value::as_array).into_iter().flatten();
     let reasons = reasons.filter_map(|reason| reason["message"].as_str());
     rows.extend(reasons.map(|reason| ["Not Serving Because".to_owned(), reason.to_owned()]));
+    if let Some(hold) = status.get("hold") {
+        let since = hold["since"].as_str().unwrap_or_default();
+        rows.push(["Held".to_owned(), format!("since {since}, until 'conclave operator activate'")]);
+        rows.push(["Waiting".to_owned(), waiting_work(&hold["scope"]).to_owned()]);
+    }
     table::columns(["Key", "Value"], &rows)
 }
 

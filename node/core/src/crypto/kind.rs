@@ -34,6 +34,8 @@ kinds! {
     JoinToken = 0x07,
     /// When the keyring is rotated automatically.
     RotateConfig = 0x08,
+    /// The due work that waits until an operator activates the cluster.
+    Hold = 0x09,
     /// The table of mounts.
     Mounts = 0x10,
     /// A token, under its accessor, which follows from its keyed hash.
@@ -56,6 +58,8 @@ kinds! {
     /// The common properties of the tokens of a user's or role's logins, under a keyed hash of
     /// them.
     TokenShared = 0x1a,
+    /// The origins whose pages may call the API.
+    Cors = 0x1b,
     /// The noted heads of the nodes' audit logs.
     AuditAnchors = 0x30,
     /// The audit devices that were enabled through the API.
@@ -217,6 +221,7 @@ mod tests {
             (Kind::NodeRegistry, 0x06),
             (Kind::JoinToken, 0x07),
             (Kind::RotateConfig, 0x08),
+            (Kind::Hold, 0x09),
             (Kind::Mounts, 0x10),
             (Kind::Token, 0x11),
             (Kind::Dedup, 0x12),
@@ -227,6 +232,7 @@ mod tests {
             (Kind::PasswordPolicy, 0x18),
             (Kind::Quotas, 0x19),
             (Kind::TokenShared, 0x1a),
+            (Kind::Cors, 0x1b),
             (Kind::AuditAnchors, 0x30),
             (Kind::AuditDevices, 0x31),
             (Kind::AuditHeaders, 0x32),

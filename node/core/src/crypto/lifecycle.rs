@@ -34,8 +34,8 @@ pub enum Backup {
     /// its keys.
     Keys,
     /// The running cluster's own data, whatever is restored into it: its authority, its register of
-    /// nodes, its monitoring and its backup schedules. One record each, without a path. Not in a
-    /// backup.
+    /// nodes, its monitoring, its backup schedules and its hold. One record each, without a path. Not
+    /// in a backup.
     Own,
     /// Marks of what was valid for one use or a short time, and stays used. Not in a backup.
     Passing,
@@ -79,6 +79,8 @@ impl Kind {
             | Self::NodeRegistry
             | Self::JoinToken
             | Self::RotateConfig
+            | Self::Hold
+            | Self::Cors
             | Self::Mounts
             | Self::Token
             | Self::Dedup
@@ -150,6 +152,7 @@ impl Kind {
             Self::SecretId => Backup::Restored("secret IDs"),
             Self::Entity | Self::Group => Backup::Restored("entities and groups"),
             Self::PolicyEpoch
+            | Self::Cors
             | Self::Quotas
             | Self::LeaseQuotas
             | Self::AppRoleId
@@ -187,6 +190,7 @@ impl Kind {
             Self::ClusterCa
             | Self::NodeRegistry
             | Self::RestoreMarker
+            | Self::Hold
             | Self::AuditAnchors
             | Self::AuditDevices
             | Self::AuditHeaders

@@ -68,7 +68,7 @@ pub static ENGINES: &[&dyn Engine] = &[
     &toy::Toy,
 ];
 
-/// The storage format of releases that know all engines (`conclave_storage::format`).
+/// The first storage format whose releases know all engines (`conclave_storage::format`).
 const NEWEST_FORMAT: u32 = 6;
 
 /// A secrets engine.
@@ -205,6 +205,14 @@ pub trait Engine: Sync {
         _changed: Option<&Changed>,
     ) -> Result<Step, Error> {
         Err(stored::unknown())
+    }
+
+    /// Whether a record that has fallen due only completes what a request has asked for. A [`crate::hold`] lets that pass.
+    ///
+    /// # Errors
+    /// [`Error::Corrupt`], [`Error::View`].
+    fn is_requested(&self, _ctx: &Context<'_>, _mount_uuid: &str, _name: &str) -> Result<bool, Error> {
+        Ok(false)
     }
 
     /// What comes of the answer to a request that [`Engine::fall_due`] has asked for, by the id that it was given.

@@ -7,6 +7,7 @@ use super::secret::{self, BATCH, SecretLease, State};
 use crate::due::{self, Entry, Item};
 use crate::error::Error;
 use crate::external_change::ExternalChange;
+use crate::hold;
 use crate::plan::Context;
 
 /// Revocations that can share transactions.
@@ -22,6 +23,10 @@ pub struct Page {
 /// # Errors
 /// [`Error::Corrupt`], [`Error::View`].
 pub fn page(ctx: &mut Context<'_>, entry: &Entry, from: Option<&[u8]>) -> Result<Page, Error> {
+    if hold::is_cluster_held(ctx.view, ctx.barrier)? {
+        // Each lease is judged when it has its turn.
+        return Ok(Page { revocations: Vec::new(), next: None });
+    }
     let (ids, next) = match &entry.item {
         Item::Owner(owner) => secret::some_of(ctx, owner, from)?,
         _ => {

@@ -16,6 +16,8 @@ use conclave_core::auth::rights::RightsRequest;
 use conclave_core::auth::token::TokenRequest;
 use conclave_core::auth::wrapping::WrappingRequest;
 use conclave_core::backup_schedule::api::BackupRequest;
+use conclave_core::cors::CorsRequest;
+use conclave_core::hold::api::HoldRequest;
 use conclave_core::identity::IdentityRequest;
 use conclave_core::identity::oidc::OidcRequest;
 use conclave_core::lease::LeaseRequest;
@@ -70,6 +72,8 @@ pub enum Action {
     SaveSnapshot,
     RestoreSnapshot,
     Backup(BackupRequest),
+    Hold(HoldRequest),
+    Cors(CorsRequest),
     HostInfo,
     Subscribe,
     Metrics,
@@ -401,8 +405,13 @@ mod tests {
                 "Backup(List)",
                 "Backup(Read)",
                 "Backup(Write)",
+                "Cors(Delete)",
+                "Cors(Read)",
+                "Cors(Write)",
                 "DisableAudit",
                 "EnableAudit",
+                "Hold(Activate)",
+                "Hold(Write)",
                 "JoinToken",
                 "Lease(Failing)",
                 "Lease(Irrevocable)",

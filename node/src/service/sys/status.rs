@@ -111,6 +111,9 @@ pub fn seal_status(service: &Service) -> Answer {
     if let Some(standing) = cluster.as_ref().and_then(|cluster| cluster.seal.key_standing().as_str()) {
         fields.insert("static_key".to_owned(), standing.into());
     }
+    if let Some(hold) = cluster.as_ref().and_then(|cluster| cluster.hold()) {
+        fields.insert("hold".to_owned(), hold.status());
+    }
     tell_troubles(fields, &health::troubles(service.node()));
     if let Some(cluster) = cluster.filter(|_| !sealed) {
         name_cluster(fields, &cluster);

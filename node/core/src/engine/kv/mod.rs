@@ -200,6 +200,10 @@ impl Engine for V2 {
         v2::rotation::fall_due(ctx, entry, mount_uuid, name)
     }
 
+    fn is_requested(&self, ctx: &Context<'_>, mount_uuid: &str, name: &str) -> Result<bool, Error> {
+        v2::rotation::is_requested(ctx, mount_uuid, name)
+    }
+
     fn rotation_path(&self, ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<String, Error> {
         v2::rotation::path_of(ctx, mount, name)
     }

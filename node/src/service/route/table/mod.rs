@@ -3,6 +3,7 @@
 
 mod auth;
 mod backup;
+mod hold;
 mod identity;
 mod keys;
 mod lease;
@@ -19,9 +20,10 @@ use super::{Action, Route, Scope, Sent};
 
 /// All routes of `sys`, `auth` and `identity`.
 pub fn routes() -> impl Iterator<Item = &'static Route> {
-    const TABLES: [&[Route]; 11] = [
+    const TABLES: [&[Route]; 12] = [
         node::ROUTES,
         backup::ROUTES,
+        hold::ROUTES,
         mounts::ROUTES,
         keys::ROUTES,
         auth::ROUTES,

@@ -1,7 +1,8 @@
-//! Rate limits, the audit log, and alerts.
+//! Rate limits, CORS, the audit log, and alerts.
 
 use conclave_core::alert::api::AlertRequest as A;
 use conclave_core::audit::HeaderRequest as H;
+use conclave_core::cors::CorsRequest as C;
 use conclave_core::plan::Operation::{self, Delete, List, Read, Write};
 use conclave_core::quota::api::QuotaRequest as Q;
 use conclave_core::quota::lease_api::LeaseQuotaRequest as L;
@@ -27,6 +28,10 @@ const fn lease_count(
     token(Action::LeaseQuota(request), operations, pattern, Scope::Replicated, summary)
 }
 
+const fn cors(request: C, operations: &'static [Operation], summary: &'static str) -> Route {
+    token(Action::Cors(request), operations, "sys/config/cors", Scope::Replicated, summary).with_sudo()
+}
+
 const HEADER: &str = "sys/config/auditing/request-headers/:name";
 
 const fn header(
@@ -49,6 +54,9 @@ const fn alert(
 }
 
 pub(super) const ROUTES: &[Route] = &[
+    cors(C::Read, &[Read], "Read the origins whose pages may call the API."),
+    cors(C::Write, &[Write], "Allow pages of other origins to call the API."),
+    cors(C::Delete, &[Delete], "Disable CORS."),
     token(Action::ListAudit, &[Read], "sys/audit", Scope::Node, "List this node's audit devices.")
         .with_sudo(),
     token(

@@ -5,7 +5,8 @@
 //! has the whole backup. The old records are deleted in the background (`task/sweep.rs`).
 //!
 //! A backup of another cluster brings its keys along: from then on every node is sealed by them, and the cluster's own
-//! records wait until an operator gives them ([`crate::cluster::handover`]).
+//! records wait until an operator gives them ([`crate::cluster::handover`]). It also puts the cluster on hold
+//! ([`conclave_core::hold`]), even if an earlier restore has brought these keys already.
 
 use std::fs::File;
 use std::io::{BufReader, Seek as _};
@@ -15,6 +16,7 @@ use std::time::Duration;
 
 use conclave_core::Error;
 use conclave_core::crypto::{Backup, Keyring, Kind, plain_key};
+use conclave_core::hold::{self, Hold};
 use conclave_core::plan::Context;
 use conclave_core::seal::{self, SealConfig};
 use conclave_faults::failpoint::{Point, hit};
@@ -118,7 +120,7 @@ async fn bring_in(cluster: &Cluster, file: File, contents: &Contents, is_own: bo
     hit(Point::RestoreDeleted);
     import.fill(file, is_own).await.map_err(nothing_changed)?;
     hit(Point::RestoreFinish);
-    import.switch((!is_own).then_some(contents)).await?;
+    import.switch(contents, is_own).await?;
     import.end().await;
     hit(Point::RestoreFinished);
     // Before the answer: this node's opened keys are worth nothing any more if the restore has replaced them.
@@ -319,13 +321,13 @@ impl<'a> Import<'a> {
         self.commit(piece).await
     }
 
-    /// Puts the restored records into their place. `foreign`: the backup, if its keys come with it.
-    async fn switch(&mut self, foreign: Option<&Contents>) -> Result<(), Failure> {
+    /// Puts the restored records into their place. `has_own_keys`: else the backup's keys come with it.
+    async fn switch(&mut self, contents: &Contents, has_own_keys: bool) -> Result<(), Failure> {
         for _ in 0..SWITCHES_MAX {
             let unsealed = newest_keys(self.cluster)?;
-            let planned = self.cluster.plan(&unsealed, |ctx| match foreign {
-                Some(contents) => self.plan_handover(ctx, contents),
-                None => self.plan_keeping_keys(ctx),
+            let planned = self.cluster.plan(&unsealed, |ctx| match has_own_keys {
+                true => self.plan_keeping_keys(ctx, contents),
+                false => self.plan_handover(ctx, contents),
             })?;
             match self.commit(planned).await {
                 Err(Failure::Overloaded(_)) if self.own_note()?.is_some() => {}
@@ -361,9 +363,24 @@ impl<'a> Import<'a> {
         }
     }
 
+    /// Whether this cluster has made the backup. The keys do not tell: a copy has those of its original.
+    fn has_made(&self, contents: &Contents) -> bool {
+        contents.meta.cluster_id == self.cluster.cluster_id.to_string()
+    }
+
     /// The cluster's keys stay the same.
-    fn plan_keeping_keys(&self, ctx: &mut Context<'_>) -> Result<Txn, Error> {
+    fn plan_keeping_keys(&self, ctx: &mut Context<'_>, contents: &Contents) -> Result<Txn, Error> {
         let mut txn = self.plan_mark(None);
+        let is_held = hold::is_cluster_held(ctx.view, ctx.barrier)?;
+        if is_held || !self.has_made(contents) {
+            // Written anew even if it is there: all that is restored now must be older than the hold.
+            Hold::plan_after_restore(ctx, &mut txn)?;
+        }
+        if is_held {
+            // The databases went on without a held cluster, so its state says nothing about them. Without its table of
+            // mounts, nothing is carried over from it.
+            txn.delete(self.mark.slot.place(&plain_key(Kind::Mounts)).into_owned());
+        }
         for kind in Kind::ALL.iter().filter(|kind| part_of(&[kind.byte()]) == Some(Backup::Keys)) {
             let key = plain_key(*kind);
             let found = ctx.view.get(&key)?;
@@ -383,7 +400,8 @@ impl<'a> Import<'a> {
         let recipient =
             contents.recipient.as_ref().ok_or_else(|| Error::invalid("the backup names no key"))?;
         let mut left = Txn::default();
-        let handover = Handover::plan(ctx, &config, recipient, contents.signed.clone(), &mut left)?;
+        let (signed, is_own_backup) = (contents.signed.clone(), self.has_made(contents));
+        let handover = Handover::plan(ctx, &config, recipient, signed, is_own_backup, &mut left)?;
         let mut txn = self.plan_mark(Some(&handover));
         txn.append(left);
         Ok(txn)

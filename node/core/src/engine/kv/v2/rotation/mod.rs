@@ -88,6 +88,9 @@ pub struct Rotation {
     /// It was asked for, and the answer is not there yet.
     #[serde(default)]
     is_asked: bool,
+    /// A request has started the present work, and not the schedule.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_requested: bool,
     /// Since the last rotation that was completed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     failure: Option<Failure>,
@@ -242,6 +245,7 @@ fn put(
         txn.delete(due::key(ctx.barrier, rotation.due_ms, &item));
     }
     rotation.due_ms = due_ms;
+    rotation.is_requested &= rotation.step(ctx.now_ms).is_some();
     let full_name = format!("{mount_uuid}/{name}");
     if let Some(ended) = rotation.ended_failure.take() {
         failing::unlist(ctx.barrier, txn, Work::Rotation, &full_name, &ended);
@@ -261,6 +265,12 @@ fn delete_record(ctx: &Context<'_>, txn: &mut Txn, mount_uuid: &str, name: &str,
     if let Some(failure) = &found.value.failure {
         failing::unlist(ctx.barrier, txn, Work::Rotation, &format!("{mount_uuid}/{name}"), failure);
     }
+}
+
+/// Whether the due work of a rotation was asked for. A secret that follows a static role only copies what that has.
+pub(in super::super) fn is_requested(ctx: &Context<'_>, mount_uuid: &str, name: &str) -> Result<bool, Error> {
+    let found = load(ctx, mount_uuid, name)?;
+    Ok(found.is_some_and(|found| found.value.is_requested || found.value.follows.is_some()))
 }
 
 /// Whether a path below a mount is that of a secret's rotation.
@@ -440,6 +450,7 @@ fn change_now(
         return Err(Error::invalid(FOLLOWS));
     }
     change(ctx, &mut found.value)?;
+    found.value.is_requested = true;
     let mut txn = mount.guarded_txn(ctx);
     if !found.value.is_asked {
         found.value.retry_ms = 0;

@@ -1,0 +1,164 @@
+//! `sys/config/cors`: the origins whose pages may call the API from a browser.
+
+use conclave_proto::log::Txn;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+
+use crate::crypto::{Barrier, Kind, plain_key};
+use crate::error::Error;
+use crate::plan::{Context, Plan, Reply};
+use crate::view::View;
+use crate::{fields, stored};
+
+/// The first storage format whose releases know these settings.
+pub const SINCE_FORMAT: u32 = 7;
+const ANY_ORIGIN: &str = "*";
+/// The headers that Vault always allows.
+const STANDARD_HEADERS: [&str; 10] = [
+    "Content-Type",
+    "X-Requested-With",
+    "X-Vault-AWS-IAM-Server-ID",
+    "X-Vault-MFA",
+    "X-Vault-No-Request-Forwarding",
+    "X-Vault-Wrap-Format",
+    "X-Vault-Wrap-TTL",
+    "X-Vault-Policy-Override",
+    "Authorization",
+    "X-Vault-Token",
+];
+/// Origins, and further headers, at most; and the bytes of each.
+const ENTRIES_MAX: usize = 100;
+const ENTRY_BYTES_MAX: usize = 256;
+/// The path that the record is sealed with.
+const PATH: &str = "cors";
+
+/// The requests about the settings.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum CorsRequest {
+    Read,
+    Write,
+    Delete,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Cors {
+    allowed_origins: Vec<String>,
+    /// The standard ones first.
+    pub allowed_headers: Vec<String>,
+    /// Browsers may send their client certificates along.
+    pub allow_credentials: bool,
+}
+
+impl Cors {
+    /// `None`: CORS is not enabled.
+    ///
+    /// # Errors
+    /// [`Error::Corrupt`], [`Error::View`].
+    pub fn load(view: &dyn View, barrier: &Barrier) -> Result<Option<Self>, Error> {
+        Ok(stored::load_cached(view, barrier, &plain_key(Kind::Cors), 0)?.map(|found| found.value))
+    }
+
+    pub fn allows(&self, origin: &str) -> bool {
+        // People copy an origin from the address bar, with its slash.
+        let matches = |allowed: &String| allowed.trim_end_matches('/').eq_ignore_ascii_case(origin);
+        self.allowed_origins.iter().any(|allowed| allowed == ANY_ORIGIN || matches(allowed))
+    }
+
+    fn parse(body: &Map<String, Value>) -> Result<Self, Error> {
+        let allowed_origins = entries(body, "allowed_origins")?;
+        let allow_credentials = fields::boolean(body, "allow_credentials")?.unwrap_or(false);
+        if allowed_origins.is_empty() {
+            return Err(Error::invalid("allowed_origins must name at least one origin, or be \"*\""));
+        }
+        if allowed_origins.iter().any(|origin| origin == ANY_ORIGIN) {
+            if allowed_origins.len() > 1 {
+                return Err(Error::invalid("\"*\" allows all origins, and must be the only one"));
+            }
+            if allow_credentials {
+                return Err(Error::invalid(
+                    "with allow_credentials, any page could log in with its visitor's client certificate: \
+                     name the origins",
+                ));
+            }
+        }
+        let mut allowed_headers = STANDARD_HEADERS.map(str::to_owned).to_vec();
+        for header in entries(body, "allowed_headers")? {
+            // Terraform writes back what it has read.
+            if !allowed_headers.iter().any(|known| known.eq_ignore_ascii_case(&header)) {
+                allowed_headers.push(header);
+            }
+        }
+        Ok(Self { allowed_origins, allowed_headers, allow_credentials })
+    }
+}
+
+/// A list of texts that can stand in a header.
+fn entries(body: &Map<String, Value>, name: &str) -> Result<Vec<String>, Error> {
+    let entries = fields::texts(body, name)?.unwrap_or_default();
+    let fits = |entry: &String| {
+        (1..=ENTRY_BYTES_MAX).contains(&entry.len()) && entry.bytes().all(|byte| byte.is_ascii_graphic())
+    };
+    if entries.len() > ENTRIES_MAX || !entries.iter().all(fits) {
+        return Err(Error::invalid(format!(
+            "{name} takes up to {ENTRIES_MAX} entries of up to {ENTRY_BYTES_MAX} ASCII characters, without \
+             spaces"
+        )));
+    }
+    Ok(entries)
+}
+
+/// # Errors
+/// [`Error::Invalid`]: the settings are not usable. [`Error::Corrupt`], [`Error::View`].
+pub fn handle(ctx: &mut Context<'_>, request: CorsRequest, body: &Map<String, Value>) -> Result<Plan, Error> {
+    let (key, mut txn) = (plain_key(Kind::Cors), Txn::default());
+    match request {
+        CorsRequest::Read => {
+            let cors = Cors::load(ctx.view, ctx.barrier)?;
+            let mut data = cors.as_ref().map_or_else(|| json!({}), |cors| json!(cors));
+            data["enabled"] = cors.is_some().into();
+            return Ok(Reply::json(&data).into());
+        }
+        CorsRequest::Write => stored::put(ctx, &mut txn, &key, PATH, &Cors::parse(body)?, 0)?,
+        CorsRequest::Delete => txn.delete(key),
+    }
+    Ok(Plan { txn, reply: Reply::no_content() })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(body: &Value) -> Result<Cors, Error> {
+        Cors::parse(body.as_object().unwrap())
+    }
+
+    #[test]
+    fn only_the_origins_that_are_named_are_allowed() {
+        let cors = parse(&json!({ "allowed_origins": "https://A.example/, http://b.example:81" })).unwrap();
+        assert!(cors.allows("https://a.example") && cors.allows("http://b.example:81"));
+        for other in ["http://a.example", "https://a.example.org", "http://b.example", "null", ""] {
+            assert!(!cors.allows(other), "{other}");
+        }
+        assert!(parse(&json!({ "allowed_origins": ["*"] })).unwrap().allows("https://any.example"));
+    }
+
+    #[test]
+    fn settings_that_were_read_can_be_written_again() {
+        let first = parse(&json!({ "allowed_origins": "*", "allowed_headers": "X-Trace" })).unwrap();
+        assert_eq!(first.allowed_headers.len(), STANDARD_HEADERS.len() + 1);
+        assert_eq!(parse(&json!(first)).unwrap().allowed_headers, first.allowed_headers);
+    }
+
+    #[test]
+    fn unusable_and_dangerous_settings_are_refused() {
+        for body in [
+            json!({}),
+            json!({ "allowed_origins": "*,https://a.example" }),
+            json!({ "allowed_origins": "*", "allow_credentials": true }),
+            json!({ "allowed_origins": "*", "allowed_headers": ["a\r\nb"] }),
+            json!({ "allowed_origins": vec!["https://a.example"; ENTRIES_MAX + 1] }),
+        ] {
+            assert!(parse(&body).is_err(), "{body}");
+        }
+    }
+}

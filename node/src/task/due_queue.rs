@@ -1,0 +1,57 @@
+//! Picks the next entries of the index of due work, past those that a hold keeps waiting.
+
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
+
+use conclave_core::Error;
+use conclave_core::due::{self, Entry, Item};
+use conclave_core::hold::Hold;
+use conclave_core::plan::Context;
+
+use crate::service::apart;
+
+/// No new entry is due earlier than this long ago, as a rule. Milliseconds, as below.
+const SETTLED_MS: u64 = 10_000;
+/// How often a hold's entries are read from the beginning, for the exceptions.
+const RESCAN_MS: u64 = 5 * 60 * 1_000;
+
+#[derive(Default)]
+pub struct DueQueue {
+    /// The key up to which all entries wait. They stay at the head of the index, and would else be read five times a second.
+    held_until: Option<Vec<u8>>,
+    /// The revision of the hold that this is about, and when its first entry was read.
+    hold_revision: u64,
+    scanned_ms: u64,
+}
+
+impl DueQueue {
+    /// Up to `count` entries that are due, but for the items that are being worked off.
+    pub fn next(
+        &mut self,
+        ctx: &Context<'_>,
+        busy: &BTreeSet<Item>,
+        count: usize,
+    ) -> Result<Vec<Entry>, Error> {
+        let Some(hold) = Hold::load(ctx.view, ctx.barrier)? else {
+            let entries = due::entries(ctx, None, count + busy.len())?;
+            return Ok(entries.into_iter().filter(|entry| !busy.contains(&entry.item)).take(count).collect());
+        };
+        if hold.revision != self.hold_revision || ctx.now_ms >= self.scanned_ms + RESCAN_MS {
+            *self = Self { held_until: None, hold_revision: hold.revision, scanned_ms: ctx.now_ms };
+        }
+        let (after, mut entries, mut all_wait) = (self.held_until.clone(), Vec::new(), true);
+        let visit = |entry: Entry, waits: bool| {
+            all_wait &= waits;
+            if all_wait && entry.due_ms + SETTLED_MS < ctx.now_ms {
+                self.held_until = Some(entry.key);
+            } else if entries.len() == count {
+                return ControlFlow::Break(());
+            } else if !waits && !busy.contains(&entry.item) {
+                entries.push(entry);
+            }
+            ControlFlow::Continue(())
+        };
+        apart(|| hold.scan(ctx, after.as_deref(), visit))?;
+        Ok(entries)
+    }
+}
