@@ -4,6 +4,7 @@
 //! lists of its interfaces. `make record RELEASE=NAME` makes the folder of the release that is
 //! checked out; from then on nothing in it may be lost.
 
+mod engines;
 mod lists;
 mod record;
 mod requests;

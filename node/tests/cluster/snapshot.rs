@@ -107,7 +107,7 @@ async fn tokens_are_those_of_the_snapshot_after_a_restore_by_any_token() {
     }
 }
 
-pub fn run(cluster: &Cluster, node: usize, arguments: &[&str], code: i32) {
+pub fn run(cluster: &Cluster, node: usize, arguments: &[&str], code: i32) -> String {
     let output = Command::new(CONCLAVE)
         .args(arguments)
         .env("VAULT_ADDR", &cluster.nodes[node].api_addr)
@@ -116,4 +116,5 @@ pub fn run(cluster: &Cluster, node: usize, arguments: &[&str], code: i32) {
         .output()
         .unwrap();
     assert_eq!(output.status.code(), Some(code), "{}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8_lossy(&output.stdout).into_owned()
 }

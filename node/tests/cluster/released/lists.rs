@@ -12,6 +12,9 @@ use super::read;
 
 pub type List = BTreeSet<String>;
 
+/// A metric that a node shows only after background work has failed, which is a matter of timing. Its name is listed.
+const BY_CHANCE: &str = "conclave_background_failures_total";
+
 /// All lists, by the names of their files.
 pub async fn all(cluster: &Cluster) -> Vec<(&'static str, List)> {
     let commands = commands();
@@ -143,7 +146,7 @@ fn settings(folder: &Path) -> List {
 async fn metrics(cluster: &Cluster) -> List {
     let answer = cluster.call(0, "GET", "sys/metrics?format=prometheus", Value::Null).await.expect(200);
     let mut found = List::new();
-    for line in answer.text.lines() {
+    for line in answer.text.lines().filter(|line| !line.contains(BY_CHANCE)) {
         if let Some(family) = line.strip_prefix("# TYPE ") {
             found.insert(family.to_owned());
         } else if let Some((name, labels)) = line.split_once('{')

@@ -4,10 +4,11 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
+use conclave_storage::format;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 
-use super::super::harness::{CONCLAVE, Cluster};
+use super::super::harness::{CONCLAVE, Cluster, eventually};
 use super::{lists, read, releases, requests, stored};
 
 /// Names the release to record.
@@ -75,6 +76,7 @@ async fn data() -> Vec<u8> {
     let init: serde_json::Value = serde_json::from_slice(&init.stdout).expect("JSON");
     init["root_token"].as_str().expect("a token").clone_into(&mut cluster.root_token);
     cluster.wait_for_health(0, &[200]).await;
+    eventually("the newest format", async || stored::format_of(&folder) == *format::READ.end()).await;
     stored::fill(&cluster, &folder).await;
     cluster.stop(0).await;
     fs::remove_file(&cluster.nodes[0].log).expect("the node's log");

@@ -5,6 +5,8 @@
 //! METHOD PATH +HEADER:VALUE {"a":"$NAME"} TOKEN=auth.x     a request; what to keep of its answer
 //!   200 auth.x:text                                        its status and the fields of its answer, as recorded
 //! ```
+//!
+//! Besides, `$share1` and so on are the cluster's key shares, and `$folder` is a folder that goes with it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -34,7 +36,7 @@ struct Found {
 /// Sends all requests again, and returns the answers that differ from the recorded ones.
 pub async fn lost(cluster: &Cluster, text: &str) -> Vec<String> {
     let mut lost = Vec::new();
-    let mut kept = shares(cluster);
+    let mut kept = given(cluster);
     for line in parse(text) {
         match line {
             Line::Other(line) => define(line, &mut kept),
@@ -59,7 +61,7 @@ pub async fn lost(cluster: &Cluster, text: &str) -> Vec<String> {
 
 /// The same text with the answers of today.
 pub async fn recorded(cluster: &Cluster, text: &str) -> String {
-    let mut kept = shares(cluster);
+    let mut kept = given(cluster);
     let mut out = String::new();
     for line in parse(text) {
         match line {
@@ -147,9 +149,10 @@ fn parse(text: &str) -> Vec<Line<'_>> {
     lines
 }
 
-fn shares(cluster: &Cluster) -> BTreeMap<String, String> {
+fn given(cluster: &Cluster) -> BTreeMap<String, String> {
     let numbered = cluster.unseal_keys.iter().enumerate();
-    numbered.map(|(index, share)| (format!("share{}", index + 1), share.clone())).collect()
+    let shares = numbered.map(|(index, share)| (format!("share{}", index + 1), share.clone()));
+    shares.chain([("folder".to_owned(), cluster.dir.path().display().to_string())]).collect()
 }
 
 fn define(line: &str, kept: &mut BTreeMap<String, String>) {
@@ -188,8 +191,10 @@ async fn send(cluster: &Cluster, line: &str, kept: &mut BTreeMap<String, String>
     }
     for (name, field) in keeps {
         let pointer = format!("/{}", field.replace('.', "/"));
-        let found = answer.json().pointer(&pointer).and_then(Value::as_str).map(str::to_owned);
-        kept.insert(name.to_owned(), found.ok_or_else(|| format!("no {field} in {}", answer.text))?);
+        let found = answer.json().pointer(&pointer).filter(|found| found.is_string()).map(Value::to_string);
+        let quoted = found.ok_or_else(|| format!("no {field} in {}", answer.text))?;
+        // As JSON spells it: a key in PEM has several lines.
+        kept.insert(name.to_owned(), quoted[1..quoted.len() - 1].to_owned());
     }
     Ok(Found::of(&answer))
 }

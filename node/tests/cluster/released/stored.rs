@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::super::harness::{CONCLAVE, Cluster, eventually};
 use super::super::snapshot::run;
-use super::{read, releases};
+use super::{engines, read, releases};
 
 /// Paths to read, with the expected values. [`fill`] writes them.
 fn held() -> Vec<(&'static str, &'static str, Value)> {
@@ -82,6 +82,7 @@ pub async fn fill(cluster: &Cluster, folder: &Path) {
     write("identity/group", json!({ "name": "payers", "policies": ["app"] })).await;
     write("sys/quotas/rate-limit/q", json!({ "rate": 100_000, "path": "kv1/" })).await;
     write("sys/audit/f", json!({ "type": "file", "options": { "file_path": "f.log" } })).await;
+    engines::fill(cluster, folder).await;
     write("sys/rotate", json!({})).await;
     write("kv1/after-rotate", json!({ "x": "y" })).await;
     run(cluster, 0, &["operator", "snapshot", "save", folder.join("backup.snap").to_str().unwrap()], 0);
@@ -104,7 +105,16 @@ pub fn start(cluster: &mut Cluster, folder: &Path, more: &[&str]) {
     cluster.restart_with(0, &[&own, more].concat());
 }
 
-async fn check(cluster: &Cluster, node: usize, folder: &Path) {
+/// The storage format of the data in this folder.
+pub fn format_of(folder: &Path) -> u32 {
+    format::of(&folder.join("data")).expect("a format that is read").expect("a complete directory")
+}
+
+/// `released`: the storage format that the release has left, which says what it could store.
+async fn check(cluster: &Cluster, node: usize, folder: &Path, released: u32) {
+    if released >= engines::SINCE_FORMAT {
+        engines::check(cluster, node, folder).await;
+    }
     for (path, pointer, expected) in held() {
         let answer = cluster.call(node, "GET", path, Value::Null).await;
         let found = answer.json().pointer(pointer).cloned();
@@ -153,9 +163,10 @@ async fn check_shares(cluster: &Cluster, folder: &Path) {
 async fn what_each_release_has_stored_opens_whole_and_grows_and_its_backup_is_restored() {
     for release in releases() {
         let (mut cluster, folder) = unpack(&release);
+        let released = format_of(&folder);
         start(&mut cluster, &folder, &[]);
         cluster.wait_for_health(0, &[200]).await;
-        check(&cluster, 0, &folder).await;
+        check(&cluster, 0, &folder, released).await;
         check_shares(&cluster, &folder).await;
         // Secrets deleted then can be undeleted, and new ones are stored beside the old.
         cluster.call(0, "POST", "kv2/undelete/app/db", json!({ "versions": [1] })).await.expect(204);
@@ -171,12 +182,12 @@ async fn what_each_release_has_stored_opens_whole_and_grows_and_its_backup_is_re
         cluster.stop(0).await;
         start(&mut cluster, &folder, &[]);
         cluster.wait_for_health(0, &[200]).await;
-        check(&cluster, 0, &folder).await;
+        check(&cluster, 0, &folder, released).await;
 
         let second = cluster.grow("n2").await;
         cluster.wait_for_voters(0, 2).await;
         cluster.wait_for_health(second, &[200, 429]).await;
-        check(&cluster, second, &folder).await;
+        check(&cluster, second, &folder, released).await;
         assert_eq!(
             cluster.call(second, "GET", "kv1/new", Value::Null).await.expect(200).json()["data"]["z"],
             1
@@ -191,12 +202,21 @@ async fn what_each_release_has_stored_opens_whole_and_grows_and_its_backup_is_re
                 cluster.call(node, "GET", "kv1/new", Value::Null).await.status == 404
             })
             .await;
-            check(&cluster, node, &folder).await;
+            check(&cluster, node, &folder, released).await;
         }
         cluster.stop(0).await;
         let log = folder.join("audit/f.log");
         run(&cluster, 0, &["audit", "verify", log.to_str().unwrap()], 0);
     }
+}
+
+#[test]
+fn a_release_has_stored_the_engines() {
+    let has_them = |release: &PathBuf| {
+        let (_files, folder) = unpack(release);
+        format_of(&folder) >= engines::SINCE_FORMAT
+    };
+    assert!(releases().iter().any(has_them), "else nothing checks them");
 }
 
 #[test]
