@@ -117,7 +117,7 @@ async fn is_marked(cluster: &Cluster, node: usize) -> bool {
 
 async fn upgraded(place: usize) {
     let mut cluster = start().await;
-    let load = Load::begin(&cluster);
+    let load = Load::begin(&cluster).await;
     tokio::time::sleep(STEP).await;
     for node in order(&cluster, place).await {
         assert!(!is_marked(&cluster, node).await, "an earlier node can still come back");
@@ -158,7 +158,7 @@ async fn without_a_failed_request_the_leader_last() {
 #[ignore = "needs an earlier program: make upgrade"]
 async fn nodes_of_both_releases_lead_in_turns_and_one_goes_back() {
     let mut cluster = start().await;
-    let load = Load::begin(&cluster);
+    let load = Load::begin(&cluster).await;
     let nodes = order(&cluster, 0).await;
     replace(&mut cluster, nodes[0], CONCLAVE.into()).await;
 

@@ -1,4 +1,4 @@
-//! Clients that read, write and log in at all nodes while nodes are replaced, and remember the answers.
+//! Clients that read, write, log in and sign at all nodes while nodes are replaced, and remember the answers.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -8,7 +8,7 @@ use conclave_client::{Answer, Client, Request};
 use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 
-use super::super::harness::Cluster;
+use super::super::harness::{Cluster, eventually};
 
 /// Clients that rely on the library's own retries; as many others retry like Vault's: twice, a second apart.
 const CLIENTS: usize = 3;
@@ -18,6 +18,11 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 const PAUSE: Duration = Duration::from_millis(20);
 /// A login costs a deliberately slow hash: one in so many rounds.
 const PASSWORD_EVERY: usize = 20;
+/// A transit key of each of these types signs, in turns, in one of so many rounds.
+const SIGNERS: [&str; 3] = ["ed25519", "ecdsa-p256", "rsa-2048"];
+const TRANSIT_EVERY: usize = 10;
+/// "upgrade"
+const TEXT: &str = "dXBncmFkZQ==";
 
 /// Makes the role and the user that clients log in with.
 pub async fn prepare(cluster: &Cluster) {
@@ -33,6 +38,23 @@ pub async fn prepare(cluster: &Cluster) {
     cluster.call(0, "POST", "auth/userpass/users/ann", user).await.expect(204);
 }
 
+/// Makes the keys of transit. Returns whether the cluster's release has that engine.
+async fn prepare_transit(cluster: &Cluster) -> bool {
+    let routes = cluster.call(0, "GET", "sys/internal/specs/openapi", Value::Null).await.expect(200);
+    if !routes.text.contains("/rewrap/{name}") {
+        return false;
+    }
+    // The nodes of a new cluster must first have heard that they all read its format.
+    eventually("transit is mounted", async || {
+        cluster.call(0, "POST", "sys/mounts/transit", json!({ "type": "transit" })).await.status == 204
+    })
+    .await;
+    for kind in SIGNERS {
+        cluster.call(0, "POST", &format!("transit/keys/{kind}"), json!({ "type": kind })).await.expect(200);
+    }
+    true
+}
+
 pub struct Load {
     stop: Arc<AtomicBool>,
     clients: Vec<JoinHandle<Report>>,
@@ -44,6 +66,8 @@ pub struct Report {
     /// Paths and values whose writing was acknowledged.
     written: Vec<(String, String)>,
     logins: usize,
+    /// Requests to transit, with a part of the answer that every node must give.
+    proofs: Vec<(String, Value, &'static str, Value)>,
     failed: Vec<String>,
 }
 
@@ -52,11 +76,13 @@ struct Worker {
     client: Client,
     /// Repeats by itself, as Vault's client does.
     repeats: bool,
+    has_transit: bool,
     report: Report,
 }
 
 impl Load {
-    pub fn begin(cluster: &Cluster) -> Self {
+    pub async fn begin(cluster: &Cluster) -> Self {
+        let has_transit = prepare_transit(cluster).await;
         let stop = Arc::new(AtomicBool::new(false));
         let worker = |number: usize| {
             // Each begins at another node.
@@ -74,6 +100,7 @@ impl Load {
                 name: format!("c{number}"),
                 client: client.expect("a client"),
                 repeats,
+                has_transit,
                 report: Report::default(),
             };
             tokio::spawn(worker.run(Arc::clone(&stop)))
@@ -89,6 +116,7 @@ impl Load {
             let report = client.await.expect("a client does not panic");
             all.written.extend(report.written);
             all.failed.extend(report.failed);
+            all.proofs.extend(report.proofs);
             all.logins += report.logins;
         }
         all
@@ -98,13 +126,18 @@ impl Load {
 impl Report {
     /// Nothing failed, and everything that was acknowledged is at every node.
     pub async fn check(&self, cluster: &Cluster) {
-        println!("{} writes, {} logins, {} failures", self.written.len(), self.logins, self.failed.len());
+        let (writes, proofs, failures) = (self.written.len(), self.proofs.len(), self.failed.len());
+        println!("{writes} writes, {} logins, {proofs} uses of transit, {failures} failures", self.logins);
         assert!(self.failed.is_empty(), "requests failed:\n  {}", self.failed.join("\n  "));
         assert!(self.written.len() > 100 && self.logins > 10, "the clients did too little to prove anything");
         for node in 0..cluster.nodes.len() {
             for (path, value) in &self.written {
                 let found = cluster.get(node, path).await;
                 assert_eq!(found.as_ref(), Some(value), "{path} at {}", cluster.nodes[node].id);
+            }
+            for (path, body, field, value) in &self.proofs {
+                let answer = cluster.call(node, "POST", path, body.clone()).await.expect(200).json();
+                assert_eq!(&answer["data"][field], value, "{path} at {}", cluster.nodes[node].id);
             }
         }
     }
@@ -147,6 +180,25 @@ impl Worker {
         expect("a lookup", &own.data()["policies"][1], "reader")?;
         self.report.logins += 1;
         self.ask("a revocation", || Request::post("auth/token/revoke", token.clone())).await?;
+        if self.has_transit && round.is_multiple_of(TRANSIT_EVERY) {
+            self.use_transit(SIGNERS[round / TRANSIT_EVERY % SIGNERS.len()]).await?;
+        }
+        Ok(())
+    }
+
+    /// Signs with the key, and encrypts with it if it can.
+    async fn use_transit(&mut self, key: &str) -> Result<(), String> {
+        let path = |operation: &str| format!("transit/{operation}/{key}");
+        let signed =
+            self.ask("a signature", || Request::post(&path("sign"), json!({ "input": TEXT }))).await?;
+        let body = json!({ "input": TEXT, "signature": signed.data()["signature"] });
+        self.report.proofs.push((path("verify"), body, "valid", true.into()));
+        if key.starts_with("rsa") {
+            let plain = json!({ "plaintext": TEXT });
+            let sealed = self.ask("an encryption", || Request::post(&path("encrypt"), plain.clone())).await?;
+            let body = json!({ "ciphertext": sealed.data()["ciphertext"] });
+            self.report.proofs.push((path("decrypt"), body, "plaintext", TEXT.into()));
+        }
         Ok(())
     }
 
