@@ -16,8 +16,8 @@ SEED  ?= 1
 NODES ?=
 # How many simulated clusters, and the first one's seed (SEED).
 SEEDS ?= 1000
-# The earlier release that is upgraded: any commit of this history.
-FROM ?= de665a4
+# The earlier release that is upgraded: any commit of this history. CONCLAVE_FROM names its program, if you have that.
+FROM ?= c6ea901
 
 .PHONY: help setup build-tools build optimised package demo test verify fix bench fuzz chaos chaos-mutants chaos-crashes sim upgrade record audit
 
@@ -49,17 +49,23 @@ demo: build-tools ## three nodes, a killed leader, nothing lost: a minute's tour
 			&& deploy/demo "$(TARGET_DIR)/debug/conclave" "$(VENV)"; \
 	fi
 
-test: verify ## verify, then run every test
-	cargo test --locked --workspace
+# Some tests need the features, which do nothing until they are turned on: so one build serves all tests.
+test: verify ## verify, then run every test; those that cannot run here are counted, and fail with CI=true
+	deploy/count-skips cargo test --locked --workspace --no-fail-fast \
+		--features conclave-node/planted-bugs,conclave-node/fail-points -- --show-output
 
 verify: setup ## format, lints, docs and house rules; changes nothing
 	cargo fmt --all --check
-	cargo clippy --locked --workspace --all-targets -- -D warnings
-	RUSTDOCFLAGS="-D warnings" cargo doc --locked --workspace --no-deps --document-private-items
-	cargo test --locked --workspace --test tidy
+	deploy/lint "$(VENV)"
+	cargo clippy --locked --workspace --all-targets --features conclave-node/planted-bugs,conclave-node/fail-points -- -D warnings
+	cargo clippy --locked -p conclave-faults -- -D warnings
+	RUSTDOCFLAGS="-D warnings" cargo doc --locked --workspace --no-deps --document-private-items \
+		--features conclave-node/planted-bugs,conclave-node/fail-points
+	cargo test --locked --workspace --test tidy --features conclave-node/planted-bugs,conclave-node/fail-points
 
 fix: setup ## format and apply the lints' own suggestions
-	cargo clippy --locked --workspace --all-targets --fix --allow-dirty --allow-staged
+	cargo clippy --locked --workspace --all-targets --fix --allow-dirty --allow-staged \
+		--features conclave-node/planted-bugs,conclave-node/fail-points
 	cargo fmt --all
 
 bench: setup optimised ## measure Conclave beside OpenBao and the machine's ceilings: one table
@@ -96,9 +102,9 @@ sim: setup ## SEEDS (1000) clusters in simulated time, from SEED on; a seed that
 	cargo build --locked --release -p conclave-sim
 	@$(TARGET_DIR)/release/conclave-sim many --seeds $(SEEDS) --from $(SEED) --out "$(TARGET_DIR)/sim.json" $(SIM_ARGS)
 
-upgrade: setup ## a cluster of the release FROM (de665a4) becomes today's, node by node, while clients work
+upgrade: setup ## a cluster of the release FROM (c6ea901) becomes today's, node by node, while clients work
 	cargo test --locked -p conclave-node --test cluster --no-run
-	CONCLAVE_FROM=$$(deploy/release "$(FROM)" "$(TARGET_DIR)/releases") \
+	CONCLAVE_FROM=$${CONCLAVE_FROM:-$$(deploy/release "$(FROM)" "$(TARGET_DIR)/releases")} \
 		cargo test --locked -p conclave-node --test cluster upgrade:: -- --ignored --nocapture --test-threads 1
 
 record: setup ## keep what this release stores and offers: RELEASE names its folder below node/tests/released

@@ -310,7 +310,7 @@ async fn a_full_disk_refuses_records_and_leaves_a_whole_audit_log() {
     let folder = tempfile::tempdir().unwrap();
     let mount = |args: &[&str]| std::process::Command::new("mount").args(args).arg(folder.path()).output();
     if !mount(&["-t", "tmpfs", "-o", "size=256k", "tmpfs"]).is_ok_and(|output| output.status.success()) {
-        println!("skipped: mounting a small disk is not permitted here");
+        println!("SKIPPED: mounting a small disk is not permitted here");
         return;
     }
     let audit_log = open(folder.path(), vec![file_device("a")]);

@@ -32,7 +32,7 @@ impl SmallDisk {
         match mounted {
             Ok(output) if output.status.success() => Some(Self { folder }),
             _ => {
-                println!("skipped: mounting a small disk is not permitted here");
+                println!("SKIPPED: mounting a small disk is not permitted here");
                 None
             }
         }

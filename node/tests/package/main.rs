@@ -8,7 +8,7 @@ use std::process::Command;
 fn the_package_keeps_a_secret_in_a_bare_debian() {
     let is_debian = std::fs::read_to_string("/etc/os-release").is_ok_and(|text| text.contains("\nID=debian"));
     if !rustix::process::geteuid().is_root() || !is_debian {
-        eprintln!("skipped: it takes root, and Debian, to make a bare Debian");
+        println!("SKIPPED: it takes root, and Debian, to make a bare Debian");
         return;
     }
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));

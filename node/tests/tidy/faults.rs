@@ -3,10 +3,10 @@
 use crate::packages::metadata;
 use crate::{assert_clean, files, read};
 
-/// Cargo features that only the chaos tests may name.
+/// Cargo features that only tests may name.
 const UNFIT: &[&str] = &["planted-bugs", "fail-points"];
-/// The targets of the Makefile whose programs people use, or whose figures are published.
-const FIT_TARGETS: &[&str] = &["setup", "build", "demo", "bench", "test", "verify"];
+/// The targets of the Makefile that only check. People use the programs of all others, or publish their figures.
+const CHECKS: &[&str] = &["test", "verify", "fix", "chaos-mutants", "chaos-crashes"];
 
 #[test]
 fn no_crate_has_an_unfit_feature_by_default() {
@@ -43,8 +43,10 @@ fn makefile_findings(text: &str) -> Vec<String> {
             target = line.split(':').next().unwrap_or_default();
         }
         // Variables at the top belong to every target.
-        if FIT_TARGETS.contains(&target) || !line.starts_with('\t') {
+        if !CHECKS.contains(&target) || !line.starts_with('\t') {
             findings.extend(unfit_in(line).into_iter().map(|finding| format!("target {target}: {finding}")));
+        } else if line.contains("--release") {
+            findings.push(format!("target {target}: it would replace the program of `make build`"));
         }
     }
     findings
@@ -62,6 +64,8 @@ fn an_unfit_target_is_found() {
     for bad in [
         "build: setup\n\tcargo build --release --features planted-bugs\n",
         "bench: build\n\tcargo build --all-features\n",
+        "package: optimised\n\tcargo build --features fail-points\n",
+        "test: verify\n\tcargo test --release --features fail-points\n",
         "FLAGS := --features fail-points\n",
         "demo:\n\tCONCLAVE_PLANTED_BUG=x deploy/demo\n",
     ] {

@@ -10,6 +10,7 @@ mod edges;
 mod faults;
 mod packages;
 mod rules;
+mod scripts;
 mod sources;
 mod tree;
 

@@ -149,7 +149,7 @@ mod tests {
     /// One disk of a run of this test's own; nothing, with the reason, where that cannot be had.
     async fn disk(test: u32) -> Option<(Disks, PathBuf)> {
         if let Some(limit) = limit().await {
-            println!("skipped: {limit}");
+            println!("SKIPPED: {limit}");
             return None;
         }
         let run = format!("{}{test}", std::process::id());

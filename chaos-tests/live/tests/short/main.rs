@@ -96,7 +96,7 @@ fn checked(report: &str) -> Result<String, String> {
 }
 
 fn skipped(reason: &str) -> ExitCode {
-    println!("test {NAME} ... skipped: {reason}");
+    println!("SKIPPED: {NAME}: {reason}");
     ExitCode::SUCCESS
 }
 
