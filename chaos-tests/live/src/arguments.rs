@@ -89,7 +89,7 @@ impl Arguments {
     pub fn settings(&self, run: u64, left: Duration, diskless: Option<String>) -> anyhow::Result<Settings> {
         let mut kinds =
             if self.faults.is_empty() { Kind::value_variants().to_vec() } else { self.faults.clone() };
-        kinds.retain(|kind| self.venv.is_some() || !kind.breaks_database());
+        kinds.retain(|kind| self.venv.is_some() || !kind.needs_database());
         let mut ways = if self.crash_ways.is_empty() { WAYS.to_vec() } else { self.crash_ways.clone() };
         if let Some(limit) = &diskless {
             kinds.retain(|kind| !kind.needs_disks());

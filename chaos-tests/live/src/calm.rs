@@ -4,9 +4,13 @@
 use std::fmt::Write as _;
 use std::time::Duration;
 
+use jiff::Timestamp;
 use serde::Serialize;
 
 use crate::cluster::Cluster;
+use crate::episode::Episode;
+use crate::pressure::{self, Sample, Waited};
+use crate::recorder::Recorder;
 
 const TERM: &str = "conclave_raft_term";
 const MS_PER_S: u64 = 1_000;
@@ -15,22 +19,46 @@ const MS_PER_S: u64 = 1_000;
 pub struct Calm {
     pub ms: u64,
     pub elections: u64,
+    pub disturbed: Vec<Disturbed>,
+}
+
+/// A rest with an election, and what tells whether the servers or their machine are to blame.
+#[derive(Debug, Clone, Serialize)]
+pub struct Disturbed {
+    after_episode: u64,
+    /// As in the servers' logs.
+    began: String,
+    #[serde(skip)]
+    times_us: (u64, u64),
+    waited: Option<Waited>,
 }
 
 impl Calm {
-    /// Injects no fault into a healed cluster for this long, and counts its elections.
-    pub async fn rest(&mut self, cluster: &Cluster, lasts: Duration) {
+    /// Injects no fault into the healed cluster for the episode's rest, and counts its elections.
+    pub async fn rest(&mut self, cluster: &Cluster, episode: &Episode, recorder: &Recorder) {
+        let (began, began_us) = (Timestamp::now(), recorder.now());
         let before = term(cluster).await;
-        tokio::time::sleep(lasts).await;
-        if let (Some(before), Some(after)) = (before, term(cluster).await) {
-            self.ms += u64::try_from(lasts.as_millis()).unwrap_or(u64::MAX);
-            self.elections += after.saturating_sub(before);
+        tokio::time::sleep(Duration::from_millis(episode.rest_ms)).await;
+        let (Some(before), Some(after)) = (before, term(cluster).await) else { return };
+        self.ms += episode.rest_ms;
+        if after > before {
+            self.elections += after - before;
+            let (began, times_us) = (format!("{began:.3}"), (began_us, recorder.now()));
+            self.disturbed.push(Disturbed { after_episode: episode.number, began, times_us, waited: None });
         }
     }
 
-    pub fn add(&mut self, other: &Self) {
+    /// Notes how busy the machine was at each election.
+    pub fn explain(&mut self, pressure: &[Sample]) {
+        for rest in &mut self.disturbed {
+            rest.waited = pressure::around(pressure, rest.times_us);
+        }
+    }
+
+    pub fn add(&mut self, other: Self) {
         self.ms += other.ms;
         self.elections += other.elections;
+        self.disturbed.extend(other.disturbed);
     }
 
     pub fn write_markdown(&self, text: &mut String) -> std::fmt::Result {
@@ -38,7 +66,18 @@ impl Calm {
         writeln!(
             text,
             "While nothing was done to the clusters, in {seconds} s, there were {elections} elections.\n"
-        )
+        )?;
+        for Disturbed { after_episode, began, waited, .. } in &self.disturbed {
+            write!(text, "- an election in the rest after episode {after_episode}, from {began}")?;
+            if let Some(Waited { for_processor, for_disk }) = waited {
+                write!(
+                    text,
+                    ": programs waited for a processor {for_processor} % of the time, for a disk {for_disk} %"
+                )?;
+            }
+            writeln!(text)?;
+        }
+        Ok(())
     }
 }
 

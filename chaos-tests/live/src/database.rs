@@ -27,11 +27,14 @@ const ROTATION_MAX: Duration = Duration::from_secs(60);
 const JUDGE: (&str, &str) = ("judge", "for-the-harness");
 /// The path of the engine, and its role that makes users.
 pub const CREDS: &str = "database/creds/app";
+/// The same for users who last a few seconds.
+pub const BRIEF_CREDS: &str = "database/creds/brief";
 /// The same for users without a password, which are made quickly.
 pub const CROWD_CREDS: &str = "database/creds/crowd";
 /// The role of two users who exist already, and take turns.
 pub const STATIC_ROLE: &str = "shop";
-const CREATE: &str = r#"CREATE ROLE "{{name}}" LOGIN PASSWORD '{{password}}' VALID UNTIL '{{expiration}}';"#;
+pub const CREATE: &str =
+    r#"CREATE ROLE "{{name}}" LOGIN PASSWORD '{{password}}' VALID UNTIL '{{expiration}}';"#;
 
 /// What can be done to the server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -142,12 +145,13 @@ impl Database {
     /// nor the passwords that were replaced.
     pub async fn adopt(&self, api: &Api) -> anyhow::Result<()> {
         let root = |name: &str| self.settings[name].as_str().unwrap_or_default().replace('\'', "''");
+        // Agents go on meanwhile: a user who is made after the leases have gone must stay.
+        let drops: Vec<String> =
+            self.users().await?.iter().map(|user| format!("DROP ROLE IF EXISTS \"{user}\"")).collect();
         let reset = format!("ALTER ROLE {} PASSWORD '{}'", root("username"), root("password"));
         self.ask_as(JUDGE, &reset).await?;
         api.call(Method::POST, "database/config/main", Some(&self.settings)).await?;
         api.call(Method::PUT, "sys/leases/revoke-force/database", None).await?;
-        let drops: Vec<String> =
-            self.users().await?.iter().map(|user| format!("DROP ROLE \"{user}\"")).collect();
         self.ask_as(JUDGE, &drops.join(";")).await?;
         // One that the backup knows may not be over.
         let (path, began) = (format!("database/rotate-role/{STATIC_ROLE}"), Instant::now());
@@ -171,7 +175,10 @@ impl Database {
             Err(error) => {
                 let error = error.downcast_ref::<tokio_postgres::Error>();
                 match error.and_then(tokio_postgres::Error::code) {
-                    Some(&SqlState::INVALID_PASSWORD) => Login::Refused,
+                    // The second: the user may not log in any more.
+                    Some(&SqlState::INVALID_PASSWORD | &SqlState::INVALID_AUTHORIZATION_SPECIFICATION) => {
+                        Login::Refused
+                    }
                     _ => Login::Unknown,
                 }
             }

@@ -3,6 +3,7 @@
 //!
 //! It shares no code with the server: all its knowledge comes from outside.
 
+mod agents;
 mod arguments;
 mod calm;
 mod client;
@@ -33,6 +34,7 @@ use std::time::Instant;
 use anyhow::Context as _;
 use clap::Parser as _;
 
+use crate::agents::Agents;
 use crate::arguments::Arguments;
 use crate::cluster::{Cluster, Needs};
 use crate::database::Database;
@@ -132,8 +134,9 @@ fn one(
     report.setting.command = std::env::args().collect::<Vec<_>>().join(" ");
     report.write(&folder)?;
     if report.violations.is_empty() {
-        // A long outage is a defect: the files that explain it are kept.
-        tidy(&folder, nodes, arguments.keep_history || !report.failover.long.is_empty())?;
+        // A long outage is a defect, and so may be a needless election: the files that explain it are kept.
+        let is_suspect = !report.failover.long.is_empty() || report.calm.elections > 0;
+        tidy(&folder, nodes, arguments.keep_history || is_suspect)?;
         say(format_args!("seed {}: good, {} operations", settings.seed, report.operations.all));
     } else {
         say(format_args!(
@@ -193,6 +196,7 @@ fn tidy(folder: &Path, nodes: usize, keep_history: bool) -> anyhow::Result<()> {
     }
     if !keep_history {
         std::fs::remove_file(folder.join("history.jsonl"))?;
+        Agents::remove(folder)?;
     }
     Ok(())
 }

@@ -9,6 +9,7 @@ use conclave_oracle::history::{Action, Freshness, Operation, Outcome};
 use conclave_oracle::place::Place;
 use serde::Serialize;
 
+use crate::agents::Delivered;
 use crate::calm::Calm;
 use crate::coverage::Rights;
 use crate::crash::Hits;
@@ -43,6 +44,7 @@ pub struct Report {
     pub without_quorum_ms: Vec<u64>,
     pub compared: Compared,
     pub calm: Calm,
+    pub delivered: Delivered,
     pub violations: Vec<String>,
 }
 
@@ -267,7 +269,8 @@ impl Report {
         }
         self.without_quorum_ms.extend(other.without_quorum_ms);
         self.compared.add(&other.compared);
-        self.calm.add(&other.calm);
+        self.calm.add(other.calm);
+        self.delivered.add(other.delivered);
         self.violations.extend(other.violations);
     }
 
@@ -328,6 +331,7 @@ impl Report {
             )?;
         }
         self.compared.write_markdown(text)?;
+        self.delivered.write_markdown(text)?;
         self.calm.write_markdown(text)?;
         for (met, count) in &self.met {
             writeln!(text, "- {count} times {met}")?;

@@ -7,7 +7,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use conclave_faults::failpoint::PointRow;
+use tokio::task::JoinSet;
 
+use crate::agents::Agents;
 use crate::calm::Calm;
 use crate::client::{Agent, Application, Client, Consumer, Holder, KeyOwner, Shared, Watcher, Witness as _};
 use crate::cluster::{Cluster, Way};
@@ -70,29 +72,14 @@ pub async fn run(
 ) -> anyhow::Result<Report> {
     let recorder = Recorder::new(&folder.join("history.jsonl"))?;
     let urls = (0..cluster.nodes()).map(|node| cluster.url(node)).collect();
-    let shared = Arc::new(Shared::new(urls, cluster.token(), recorder, database.clone()));
-    let watch = Watch::begin(shared.clone())?;
     let canary = Canary::plant(cluster, settings.seed).await?;
     if let Some(database) = &database {
         database.configure(&cluster.api(0)).await?;
     }
-    let agent = Arc::new(Agent::start(cluster.program(), &shared, folder).await?);
-    let mut clients = tokio::task::JoinSet::new();
-    for home in 0..cluster.nodes() {
-        for place in 0..settings.clients_per_node {
-            let id = u32::try_from(place * cluster.nodes() + home)?;
-            clients.spawn(Client::new(id, home, shared.clone(), settings.seed)?.run());
-        }
-        clients.spawn(Holder::new(u32::try_from(home)?, shared.clone(), settings.seed)?.run());
-        clients.spawn(KeyOwner::new(u32::try_from(home)?, shared.clone(), settings.seed)?.run());
-        let (id, agent) = (u32::try_from(home)?, agent.clone());
-        clients.spawn(Application::new(id, shared.clone(), agent, settings.seed)?.run());
-        clients.spawn(Watcher::new(u32::try_from(home)?, shared.clone(), settings.seed)?.run());
-        if let Some(database) = &database {
-            let (id, shared, database) = (u32::try_from(home)?, shared.clone(), database.clone());
-            clients.spawn(Consumer::new(id, shared, database, settings.seed)?.run());
-        }
-    }
+    let agents = Agents::start(cluster, database.as_ref()).await?;
+    let shared = Arc::new(Shared::new(urls, cluster.token(), recorder, database, agents));
+    let watch = Watch::begin(shared.clone())?;
+    let mut clients = start_clients(cluster, settings, &shared).await?;
     let began = Instant::now();
     tokio::time::sleep(SETTLE).await;
     let mut events = Vec::new();
@@ -116,14 +103,13 @@ pub async fn run(
             violations.push(format!("episode {}: {error:#}", planned.number));
             break;
         }
-        calm.rest(cluster, Duration::from_millis(planned.rest_ms)).await;
+        calm.rest(cluster, &planned, &shared.recorder).await;
     }
     tokio::time::sleep(SETTLE).await;
     shared.stop.store(true, Ordering::Relaxed);
     while let Some(ended) = clients.join_next().await {
         ended.context("a client panicked")??;
     }
-    drop(agent);
     let pressure = watch.end()?;
     let mut compared = Compared::default();
     if violations.is_empty() {
@@ -142,6 +128,8 @@ pub async fn run(
     }
     let operations = shared.recorder.operations()?;
     violations.extend(judge(&operations));
+    let (delivered, found) = shared.agents.judge()?;
+    violations.extend(found);
     let (bytes, found) = canary.search(folder)?;
     compared.bytes_searched = bytes;
     violations.extend(found);
@@ -150,9 +138,42 @@ pub async fn run(
     let about = (settings.seed, cluster.nodes(), began.elapsed());
     let mut report = Report::of_run(about, &events, &crashed_us, &operations, violations);
     report.failover = failover::gaps(settings.seed, &events, &operations, &pressure);
-    (report.compared, report.calm) = (compared, calm);
+    calm.explain(&pressure);
+    (report.compared, report.calm, report.delivered) = (compared, calm, delivered);
     report.crashes = crashes.hits().clone();
     Ok(report)
+}
+
+/// They end once [`Shared::stop`] is set.
+async fn start_clients(
+    cluster: &Cluster,
+    settings: &Settings,
+    shared: &Arc<Shared>,
+) -> anyhow::Result<JoinSet<anyhow::Result<()>>> {
+    let agent = Arc::new(Agent::start(cluster.program(), shared, cluster.folder()).await?);
+    let mut clients = JoinSet::new();
+    for home in 0..cluster.nodes() {
+        for place in 0..settings.clients_per_node {
+            let id = u32::try_from(place * cluster.nodes() + home)?;
+            clients.spawn(Client::new(id, home, shared.clone(), settings.seed)?.run());
+        }
+        clients.spawn(Holder::new(u32::try_from(home)?, shared.clone(), settings.seed)?.run());
+        clients.spawn(KeyOwner::new(u32::try_from(home)?, shared.clone(), settings.seed)?.run());
+        let (id, agent) = (u32::try_from(home)?, agent.clone());
+        clients.spawn(Application::new(id, shared.clone(), agent, settings.seed)?.run());
+        clients.spawn(Watcher::new(u32::try_from(home)?, shared.clone(), settings.seed)?.run());
+        if let Some(database) = &shared.database {
+            let (id, shared, database) = (u32::try_from(home)?, shared.clone(), database.clone());
+            clients.spawn(Consumer::new(id, shared, database, settings.seed)?.run());
+        }
+    }
+    let shared = shared.clone();
+    clients.spawn(async move {
+        let found = shared.agents.observe(&shared.stop).await?;
+        shared.violations.lock().extend(found);
+        Ok(())
+    });
+    Ok(clients)
 }
 
 /// Compares what all nodes have, once they serve again.

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 
+use crate::cluster::minority;
 use crate::fault::{Aim, Kind, Planned};
 use crate::random::Random;
 
@@ -38,6 +39,7 @@ pub struct Episode {
 pub struct Schedule {
     random: Random,
     kinds: Vec<Kind>,
+    nodes: usize,
     episodes: u64,
     faults: u64,
 }
@@ -46,7 +48,7 @@ impl Schedule {
     /// `kinds` must not be empty.
     pub fn new(seed: u64, nodes: usize, kinds: &[Kind]) -> Self {
         let kinds = kinds.iter().copied().filter(|kind| kind.nodes_min() <= nodes).collect();
-        Self { random: Random::part(seed, PART), kinds, episodes: 0, faults: 0 }
+        Self { random: Random::part(seed, PART), kinds, nodes, episodes: 0, faults: 0 }
     }
 
     pub fn next(&mut self) -> Episode {
@@ -59,7 +61,9 @@ impl Schedule {
         let mut faults: Vec<Planned> = Vec::new();
         for place in 0..count {
             let fault = self.fault(place > 0);
-            if faults.iter().all(|other| fault.kind.goes_with(other.kind)) {
+            let spoiled = faults.iter().chain([&fault]).filter(|fault| fault.kind.spoils_node()).count();
+            if spoiled <= minority(self.nodes) && faults.iter().all(|other| fault.kind.goes_with(other.kind))
+            {
                 faults.push(fault);
             }
         }
@@ -123,6 +127,14 @@ mod tests {
         assert!(!together(Kind::KillAll, Kind::ClockOff) && !together(Kind::ClockOff, Kind::ClockJump));
         assert!(kinds.iter().all(|kind| *kind == Kind::Restore || !together(*kind, Kind::Restore)));
         assert!(together(Kind::Restore, Kind::Restore));
+    }
+
+    #[test]
+    fn no_more_nodes_lose_their_data_at_a_time_than_the_cluster_can_spare() {
+        for (nodes, most) in [(3, 1), (5, 2)] {
+            let mut schedule = Schedule::new(1, nodes, &[Kind::Churn, Kind::Leave, Kind::KillSnapshot]);
+            assert_eq!((0..400).map(|_| schedule.next().faults.len()).max(), Some(most));
+        }
     }
 
     #[test]

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use super::Shared;
 use super::witness::{Connection, Witness};
 use crate::cluster::name;
-use crate::database::{CREDS, CROWD_CREDS, Database, Login, STATIC_ROLE};
+use crate::database::{BRIEF_CREDS, CREDS, CROWD_CREDS, Database, Login, STATIC_ROLE};
 
 /// Its random source: numbers that no other client has.
 const FIRST_CONSUMER: u64 = 4_000_000;
@@ -78,7 +78,7 @@ impl Witness for Consumer {
         match self.connection.random.index(20) {
             _ if self.users.len() >= KEPT_MAX => self.revoke().await,
             0..=6 => self.create().await,
-            7 => drop(self.ask(Method::GET, "database/creds/brief", None).await),
+            7 => drop(self.ask(Method::GET, BRIEF_CREDS, None).await),
             8..=9 => self.renew().await,
             10..=13 => self.revoke().await,
             14..=16 => self.serve().await,

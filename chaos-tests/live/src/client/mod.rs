@@ -31,6 +31,7 @@ use parking_lot::Mutex;
 use reqwest::RequestBuilder;
 use serde_json::Value;
 
+use crate::agents::Agents;
 use crate::database::Database;
 use crate::random::Random;
 use crate::recorder::Recorder;
@@ -69,6 +70,8 @@ pub struct Shared {
     pub recorder: Recorder,
     /// Where the cluster makes users, if the run has one.
     pub database: Option<Arc<Database>>,
+    /// Those that write files.
+    pub agents: Agents,
     /// The current set of keys: old ones are mostly left alone, so that no key's history grows too
     /// long to judge.
     pub epoch: AtomicU64,
@@ -95,12 +98,14 @@ impl Shared {
         token: String,
         recorder: Recorder,
         database: Option<Arc<Database>>,
+        agents: Agents,
     ) -> Self {
         Self {
             urls,
             token,
             recorder,
             database,
+            agents,
             epoch: AtomicU64::new(0),
             oldest_epoch: AtomicU64::new(0),
             stop: AtomicBool::new(false),

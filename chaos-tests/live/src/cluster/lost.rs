@@ -1,6 +1,10 @@
 //! All machines are lost: only a backup and the holders of the key shares remain.
 
-use super::{Cluster, Health, Keys};
+use std::time::Instant;
+
+use reqwest::Method;
+
+use super::{Cluster, Health, Keys, POLL};
 use crate::invariant::audit_logs;
 
 /// Restores a backup of another cluster.
@@ -33,6 +37,20 @@ impl Cluster {
         for node in 0..self.nodes() {
             self.await_health(node, Health::serves).await?;
         }
+        self.activate().await?;
         Ok(true)
+    }
+
+    /// A copy changes nothing in other systems until it is told that it has taken the place of the original.
+    async fn activate(&self) -> anyhow::Result<()> {
+        let began = Instant::now();
+        loop {
+            match self.api(0).ask(Method::POST, "sys/activate", None).await {
+                // Earlier releases hold nothing back, and have no such route.
+                Ok((200 | 204 | 404, _)) => return Ok(()),
+                answer => anyhow::ensure!(began.elapsed() < self.heal_max, "sys/activate: {answer:?}"),
+            }
+            tokio::time::sleep(POLL).await;
+        }
     }
 }

@@ -1,25 +1,52 @@
 //! A node is taken out of the cluster or leaves it, is wiped, and joins again under its old name.
 
+use std::time::{Duration, Instant};
+
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 
 use super::{Fault, Scene};
+use crate::cluster::{Cluster, Health};
+
+/// The request is repeated for so long, as an operator would: another fault may have stopped all nodes.
+const REPEATED_MAX: Duration = Duration::from_secs(30);
+const PAUSE: Duration = Duration::from_millis(500);
 
 pub struct Churn {
     /// It is asked to leave itself; else another node is asked to remove it.
     leaves: bool,
     met: bool,
-    removed: bool,
+    removed: Result<(), &'static str>,
     joined: bool,
 }
 
 impl Churn {
     pub fn removed() -> Self {
-        Self { leaves: false, met: false, removed: false, joined: false }
+        Self {
+            leaves: false,
+            met: false,
+            removed: Err("a minority has lost its data already"),
+            joined: false,
+        }
     }
 
     pub fn leaving() -> Self {
         Self { leaves: true, ..Self::removed() }
+    }
+
+    async fn take_out(&self, cluster: &Cluster, node: usize) -> Result<(), &'static str> {
+        let began = Instant::now();
+        while began.elapsed() < REPEATED_MAX {
+            // While another fault holds its disk, it could not be wiped.
+            if !cluster.is_taken(node) {
+                let gone = if self.leaves { cluster.leave(node).await } else { cluster.remove(node).await };
+                if gone.is_ok() || cluster.api(node).health().await == Health::Removed {
+                    return Ok(());
+                }
+            }
+            tokio::time::sleep(PAUSE).await;
+        }
+        Err("the node was not removed")
     }
 }
 
@@ -28,11 +55,9 @@ impl Fault for Churn {
         async move {
             self.met = scene.meets_its_aim().await;
             let (cluster, node) = (scene.cluster, scene.node);
-            if !cluster.spoil(node) {
-                return Ok(());
+            if cluster.spoil(node) {
+                self.removed = self.take_out(cluster, node).await;
             }
-            let gone = if self.leaves { cluster.leave(node).await } else { cluster.remove(node).await };
-            self.removed = gone.is_ok();
             Ok(())
         }
         .boxed()
@@ -41,7 +66,7 @@ impl Fault for Churn {
     fn end<'a>(&'a mut self, scene: &'a Scene<'a>) -> BoxFuture<'a, anyhow::Result<()>> {
         async move {
             // If it cannot join now, because of another fault, healing lets it join.
-            self.joined = self.removed && scene.cluster.join_again(scene.node).await.is_ok();
+            self.joined = self.removed.is_ok() && scene.cluster.join_again(scene.node).await.is_ok();
             Ok(())
         }
         .boxed()
@@ -50,7 +75,7 @@ impl Fault for Churn {
     fn exercised(&self) -> Result<(), String> {
         match (self.met, self.removed, self.joined) {
             (false, ..) => Err("the node did not lead any more".to_owned()),
-            (_, false, _) => Err("the node was not removed".to_owned()),
+            (_, Err(why), _) => Err(why.to_owned()),
             (.., false) => Err("the node could not join again at once".to_owned()),
             _ => Ok(()),
         }

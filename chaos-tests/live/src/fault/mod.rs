@@ -3,6 +3,7 @@
 //! A fault reports whether it happened as meant. One that did not (the node to be paused did not
 //! lead, not one packet met the cut) is made and healed like any other, but not counted.
 
+mod agent;
 mod churn;
 mod clock;
 mod damage;
@@ -106,6 +107,14 @@ pub enum Kind {
     DatabaseHangs,
     /// Its disk is full.
     DatabaseFull,
+    /// The agents' tokens are revoked.
+    AgentToken,
+    /// The leases of their database users are revoked.
+    AgentLease,
+    /// They are killed, lose the files that they have written, and start again.
+    AgentRestart,
+    /// The same while a majority of the nodes is dead, hangs or is cut off.
+    AgentOutage,
 }
 
 /// The node that a fault is aimed at.
@@ -213,6 +222,9 @@ pub fn make(kind: Kind) -> Box<dyn Fault> {
         Kind::DatabaseDown | Kind::DatabaseHangs | Kind::DatabaseFull => {
             Box::new(database::DatabaseFault::new(kind))
         }
+        Kind::AgentToken | Kind::AgentLease | Kind::AgentRestart | Kind::AgentOutage => {
+            Box::new(agent::AgentFault::new(kind))
+        }
     }
 }
 
@@ -256,6 +268,7 @@ impl Kind {
             }
             Self::ClockOff | Self::ClockDrift | Self::ClockJump | Self::NoQuorum | Self::Restore => false,
             Self::DatabaseDown | Self::DatabaseHangs | Self::DatabaseFull => false,
+            Self::AgentToken | Self::AgentLease | Self::AgentRestart | Self::AgentOutage => false,
         }
     }
 
@@ -271,6 +284,19 @@ impl Kind {
         matches!(self, Self::DatabaseDown | Self::DatabaseHangs | Self::DatabaseFull)
     }
 
+    /// Whether it can be made only in a run with a database.
+    pub fn needs_database(self) -> bool {
+        self.breaks_database() || self == Self::AgentLease
+    }
+
+    /// Whether it costs a node its data, or its place in the cluster. Only a minority may lose that at a time.
+    pub fn spoils_node(self) -> bool {
+        matches!(
+            self,
+            Self::Churn | Self::Leave | Self::Damage | Self::Rollback | Self::Wipe | Self::KillSnapshot
+        )
+    }
+
     /// Whether it bends a node's wall clock.
     pub fn bends_clock(self) -> bool {
         matches!(self, Self::ClockOff | Self::ClockDrift | Self::ClockJump | Self::ClockBoot)
@@ -280,7 +306,12 @@ impl Kind {
     pub fn is_alone(self) -> bool {
         matches!(
             self,
-            Self::NoQuorum | Self::Restore | Self::RestoreElsewhere | Self::Suspend | Self::Relocate
+            Self::NoQuorum
+                | Self::Restore
+                | Self::RestoreElsewhere
+                | Self::Suspend
+                | Self::Relocate
+                | Self::AgentOutage
         )
     }
 

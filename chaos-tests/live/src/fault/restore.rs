@@ -12,6 +12,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use conclave_oracle::delivery::Credential;
 use conclave_oracle::history::{Operation, Outcome};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -45,6 +46,10 @@ impl Restore {
         let Ok(snapshot) = api.download(SNAPSHOT).await else { return Ok(()) };
         let saved_us = shared.recorder.now();
         self.saved = true;
+        // The agents' logins and users are then newer than the snapshot, and are lost in the restore.
+        for observer in &shared.agents.all {
+            observer.revoke_token(&api).await;
+        }
         tokio::time::sleep(WORK).await;
         shared.gate.shut().await?;
         let missing = serves::everywhere(scene.cluster, shared).await?;
@@ -62,6 +67,7 @@ impl Restore {
             shared.gate.open();
             self.restored = matches!(api.restore(&snapshot).await, Ok(200..300));
         }
+        shared.agents.all.iter().for_each(|observer| observer.doubt(Credential::Token));
         shared.gate.shut().await?;
         if self.restored {
             for node in 0..scene.cluster.nodes() {

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use conclave_faults::Checker;
 use reqwest::Method;
 
+use crate::agents::PROFILES;
 use crate::cluster::{Cluster, name};
 use crate::database::{Database, Login, STATIC_ROLE};
 
@@ -59,7 +60,7 @@ pub async fn check(cluster: &Cluster, database: &Database) -> anyhow::Result<(u6
 
 async fn leases(cluster: &Cluster) -> anyhow::Result<usize> {
     let mut count = 0;
-    for role in ROLES {
+    for role in ROLES.into_iter().chain(PROFILES.iter().map(|profile| profile.name)) {
         let path = format!("sys/leases/lookup/database/creds/{role}?list=true");
         let (status, answer) = cluster.api(0).ask(Method::GET, &path, None).await?;
         anyhow::ensure!(status == 200 || status == 404, "{path}: {status}: {}", answer["errors"]);

@@ -1,0 +1,196 @@
+//! One real `conclave agent` that logs in by AppRole, keeps a cache on disk, and writes an application's files.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::Context as _;
+use conclave_oracle::delivery::Credential;
+use parking_lot::Mutex;
+use reqwest::Method;
+use serde_json::json;
+
+use crate::cluster::{Api, Process};
+use crate::database::CREATE;
+
+/// The mount at which agents log in.
+pub const LOGINS: &str = "agents";
+
+/// How an agent learns that something has ended.
+pub struct Profile {
+    /// Also of its roles, its policy and its secret.
+    pub name: &'static str,
+    may_watch: bool,
+    /// Of its token and its database user: at first, and at most.
+    lifetimes: (&'static str, &'static str),
+    render_interval: &'static str,
+}
+
+pub const PROFILES: [Profile; 2] = [
+    // Nothing of its own ends during a run, so no renewal shows it what was revoked.
+    Profile { name: "agent-watching", may_watch: true, lifetimes: ("6h", "24h"), render_interval: "5m" },
+    // It has no events, and must renew and replace all the time.
+    Profile { name: "agent-polling", may_watch: false, lifetimes: ("30s", "90s"), render_interval: "3s" },
+];
+
+pub struct Agent {
+    pub profile: &'static Profile,
+    program: PathBuf,
+    folder: PathBuf,
+    /// Nothing during a restart.
+    process: Mutex<Option<Process>>,
+}
+
+impl Agent {
+    /// Gives it a role, a policy, a secret and a folder below `run`, and starts it.
+    pub async fn start(
+        profile: &'static Profile,
+        (program, run): (&Path, &Path),
+        (api, urls): (&Api, &[String]),
+        has_database: bool,
+    ) -> anyhow::Result<Self> {
+        let folder = run.join(profile.name);
+        std::fs::create_dir_all(folder.join("cache"))?;
+        let agent = Self { profile, program: program.to_owned(), folder, process: Mutex::default() };
+        agent.admit(api, has_database).await?;
+        std::fs::write(agent.folder.join("agent.hcl"), agent.config(urls, has_database))?;
+        agent.launch()?;
+        Ok(agent)
+    }
+
+    async fn admit(&self, api: &Api, has_database: bool) -> anyhow::Result<()> {
+        let Profile { name, may_watch, lifetimes: (ttl, max_ttl), .. } = *self.profile;
+        let mut paths = vec![self.secret(), self.creds()];
+        paths.extend(may_watch.then(|| "sys/events/subscribe/*".to_owned()));
+        let rules: Vec<_> =
+            paths.iter().map(|path| format!("path \"{path}\" {{ capabilities = [\"read\"] }}")).collect();
+        let role = format!("auth/{LOGINS}/role/{name}");
+        let mut writes = vec![
+            (format!("sys/policies/acl/{name}"), json!({"policy": rules.join("\n")})),
+            (
+                role.clone(),
+                json!({"role_id": name, "token_policies": name, "token_ttl": ttl, "token_max_ttl": max_ttl}),
+            ),
+            (self.secret(), json!({"data": {"value": "0"}})),
+        ];
+        if has_database {
+            let users = json!({"db_name": "main", "creation_statements": CREATE, "default_ttl": ttl, "max_ttl": max_ttl});
+            writes.push((format!("database/roles/{name}"), users));
+        }
+        for (path, body) in writes {
+            api.call(Method::POST, &path, Some(&body)).await?;
+        }
+        let made = api.call(Method::POST, &format!("{role}/secret-id"), None).await?;
+        std::fs::write(
+            self.folder.join("secret-id"),
+            made["data"]["secret_id"].as_str().context("no secret ID")?,
+        )?;
+        Ok(std::fs::write(self.folder.join("role-id"), name)?)
+    }
+
+    /// Its paths are relative to the agent's folder.
+    fn config(&self, urls: &[String], has_database: bool) -> String {
+        let (addresses, interval) = (urls.join(","), self.profile.render_interval);
+        let template = |credential, path: String, fields: &str| {
+            let (file, with) = (file_name(credential), format!(r#"{{{{ with secret \"{path}\" }}}}"#));
+            format!(
+                "template {{\n  contents = \"{with}{fields}{{{{ end }}}}\"\n  destination = \"{file}\"\n}}\n"
+            )
+        };
+        let mut text = format!(
+            r#"vault {{ address = "{addresses}" }}
+auto_auth {{
+  method "approle" {{
+    mount_path = "auth/{LOGINS}"
+    config = {{
+      role_id_file_path = "role-id"
+      secret_id_file_path = "secret-id"
+      remove_secret_id_file_after_reading = false
+    }}
+  }}
+  sink "file" {{ config = {{ path = "{sink}" }} }}
+}}
+cache {{
+  persist "file" {{ path = "cache" }}
+}}
+template_config {{ static_secret_render_interval = "{interval}" }}
+"#,
+            sink = file_name(Credential::Token)
+        );
+        text += &template(Credential::Secret, self.secret(), "{{ .Data.data.value }}");
+        if has_database {
+            text += &template(
+                Credential::DatabaseUser,
+                self.creds(),
+                "{{ .Data.username }} {{ .Data.password }}",
+            );
+        }
+        text
+    }
+
+    fn launch(&self) -> anyhow::Result<()> {
+        let mut command = Command::new(self.program.canonicalize()?);
+        command.args(["agent", "-config=agent.hcl"]).current_dir(&self.folder).env_clear();
+        *self.process.lock() = Some(Process::start(command, &self.log())?);
+        Ok(())
+    }
+
+    /// As after a reboot: the process is killed, and of its files only the cache is left.
+    pub async fn restart(&self) -> anyhow::Result<()> {
+        let process = self.process.lock().take();
+        // Another fault is restarting it.
+        let Some(process) = process else { return Ok(()) };
+        process.kill().await?;
+        for credential in [Credential::Token, Credential::Secret, Credential::DatabaseUser] {
+            if self.read(credential).is_some() {
+                std::fs::remove_file(self.folder.join(file_name(credential)))?;
+            }
+        }
+        self.launch()
+    }
+
+    /// If it has ended by itself: how. It is then started again.
+    pub fn revive(&self) -> anyhow::Result<Option<String>> {
+        let ended = self.process.lock().as_mut().and_then(Process::ended);
+        if ended.is_some() {
+            self.launch()?;
+        }
+        Ok(ended.map(|status| status.to_string()))
+    }
+
+    pub async fn stop(&self) -> anyhow::Result<()> {
+        let process = self.process.lock().take();
+        if let Some(process) = process {
+            process.kill().await?;
+        }
+        Ok(())
+    }
+
+    /// What the application finds in this file.
+    pub fn read(&self, credential: Credential) -> Option<String> {
+        std::fs::read_to_string(self.folder.join(file_name(credential))).ok()
+    }
+
+    pub fn secret(&self) -> String {
+        format!("secret/data/harness/{}", self.profile.name)
+    }
+
+    pub fn creds(&self) -> String {
+        format!("database/creds/{}", self.profile.name)
+    }
+
+    pub fn folder(&self) -> &Path {
+        &self.folder
+    }
+
+    pub fn log(&self) -> PathBuf {
+        self.folder.join("agent.log")
+    }
+}
+
+fn file_name(credential: Credential) -> &'static str {
+    match credential {
+        Credential::Token => "token",
+        Credential::Secret => "secret",
+        Credential::DatabaseUser => "database-user",
+    }
+}

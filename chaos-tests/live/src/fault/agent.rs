@@ -1,0 +1,80 @@
+//! What is done to the agents: their token or their database user is revoked, or they start anew, also without a cluster.
+
+use std::time::{Duration, Instant};
+
+use conclave_oracle::delivery::CACHE_GRACE_US;
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+
+use super::quorum::NoQuorum;
+use super::{Fault, Kind, Noted, Scene};
+use crate::agents::Observer;
+
+/// The quorum stays away until the files are back, at most so long: enough for the oracle to decide.
+const OUTAGE_MAX: Duration = Duration::from_micros(2 * CACHE_GRACE_US);
+/// It stays away until the applications have seen them, too.
+const NOTICED: Duration = Duration::from_secs(2);
+const POLL: Duration = Duration::from_millis(50);
+
+pub struct AgentFault {
+    kind: Kind,
+    outage: Option<NoQuorum>,
+    met: bool,
+}
+
+impl AgentFault {
+    pub fn new(kind: Kind) -> Self {
+        Self { kind, outage: (kind == Kind::AgentOutage).then(NoQuorum::default), met: false }
+    }
+
+    async fn play(&mut self, scene: &Scene<'_>) -> anyhow::Result<()> {
+        let (agents, api) = (&scene.shared.agents.all, scene.cluster.api(scene.node));
+        if let Some(outage) = &mut self.outage {
+            outage.begin(scene).await?;
+        }
+        for observer in agents {
+            self.met |= match self.kind {
+                Kind::AgentToken => observer.revoke_token(&api).await,
+                Kind::AgentLease => observer.revoke_users(&api).await,
+                _ => {
+                    let had_files = observer.has_files();
+                    observer.agent.restart().await?;
+                    had_files
+                }
+            };
+        }
+        if self.outage.is_some() {
+            let began = Instant::now();
+            while !agents.iter().all(Observer::has_files) && began.elapsed() < OUTAGE_MAX {
+                tokio::time::sleep(POLL).await;
+            }
+            tokio::time::sleep(NOTICED).await;
+        }
+        Ok(())
+    }
+}
+
+impl Fault for AgentFault {
+    fn begin<'a>(&'a mut self, scene: &'a Scene<'a>) -> BoxFuture<'a, anyhow::Result<()>> {
+        self.play(scene).boxed()
+    }
+
+    fn end<'a>(&'a mut self, scene: &'a Scene<'a>) -> BoxFuture<'a, anyhow::Result<()>> {
+        match &mut self.outage {
+            Some(outage) => outage.end(scene),
+            None => async { Ok(()) }.boxed(),
+        }
+    }
+
+    fn exercised(&self) -> Result<(), String> {
+        match self.kind {
+            _ if self.met => Ok(()),
+            Kind::AgentToken | Kind::AgentLease => Err("no revocation was confirmed".to_owned()),
+            _ => Err("no agent had written its files".to_owned()),
+        }
+    }
+
+    fn noted(&mut self) -> Noted {
+        self.outage.as_mut().map(NoQuorum::noted).unwrap_or_default()
+    }
+}
