@@ -2,7 +2,7 @@
 //! other requests on the same thread.
 //!
 //! Each decision starts on the request's own thread. One that reads too many records is aborted there and run
-//! again separately, on a limited share of the processors.
+//! again separately, on a limited share of the processors. So is one that computes for long, such as an RSA signature.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -23,11 +23,23 @@ pub const STEPS_MAX: usize = 500;
 const PATIENCE: Duration = Duration::from_secs(30);
 
 /// The turns of one node.
-pub struct LongReads(Semaphore);
+pub struct LongReads {
+    reads: Semaphore,
+    /// One for each processor: to sign may be all that a node is there for. They need little memory, and the system lets the
+    /// threads that answer go first, since those have slept.
+    computations: Semaphore,
+}
+
+/// What a decision had too much of.
+#[derive(Clone, Copy)]
+pub enum Excess {
+    Records,
+    Computation,
+}
 
 impl Default for LongReads {
     fn default() -> Self {
-        Self(Semaphore::new(spare_processors()))
+        Self { reads: Semaphore::new(spare_processors()), computations: Semaphore::new(processors()) }
     }
 }
 
@@ -36,20 +48,28 @@ impl LongReads {
     ///
     /// # Errors
     /// [`Failure::Overloaded`]: too many others came first.
-    pub async fn run<T>(&self, read: impl FnOnce() -> Result<T, Failure>) -> Result<T, Failure> {
-        let busy = |_| {
-            Failure::Overloaded(
-                "too many large lists are being read at once: try again in a moment".to_owned(),
-            )
+    pub async fn run<T>(
+        &self,
+        excess: Excess,
+        read: impl FnOnce() -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
+        let (turns, what) = match excess {
+            Excess::Records => (&self.reads, "large lists are being read"),
+            Excess::Computation => (&self.computations, "slow operations with keys are asked for"),
         };
-        let _turn = timeout(PATIENCE, self.0.acquire()).await.map_err(busy)?;
+        let busy = |_| Failure::Overloaded(format!("too many {what} at once: try again in a moment"));
+        let _turn = timeout(PATIENCE, turns.acquire()).await.map_err(busy)?;
         apart(read)
     }
 }
 
-/// Processors that long computations may use: half of them.
+fn processors() -> usize {
+    std::thread::available_parallelism().map_or(1, usize::from)
+}
+
+/// Processors that long reads and hashes of passwords may use: half of them.
 pub fn spare_processors() -> usize {
-    std::thread::available_parallelism().map_or(1, |processors| (processors.get() / 2).max(1))
+    (processors() / 2).max(1)
 }
 
 /// Runs a step that may take long, while others take over the other work of its thread.
@@ -64,17 +84,26 @@ pub fn apart<T>(run: impl FnOnce() -> T) -> T {
 pub struct Brief<'a> {
     view: &'a dyn View,
     steps_left: Cell<usize>,
-    is_over: Cell<bool>,
+    excess: Cell<Option<Excess>>,
 }
 
 impl<'a> Brief<'a> {
     pub fn new(view: &'a dyn View, steps_max: usize) -> Self {
-        Self { view, steps_left: Cell::new(steps_max), is_over: Cell::new(false) }
+        Self { view, steps_left: Cell::new(steps_max), excess: Cell::new(None) }
     }
 
-    /// Whether the limit of steps was exceeded: then the decision must be discarded.
-    pub fn is_over(&self) -> bool {
-        self.is_over.get()
+    /// By what the limit of steps was exceeded, if it was: then the decision must be discarded.
+    pub fn excess(&self) -> Option<Excess> {
+        self.excess.get()
+    }
+
+    fn take(&self, steps: usize, of: Excess) -> Result<(), ViewError> {
+        let Some(left) = self.steps_left.get().checked_sub(steps) else {
+            self.excess.set(Some(of));
+            return Err(ViewError("this read has too many steps to run here".to_owned()));
+        };
+        self.steps_left.set(left);
+        Ok(())
     }
 }
 
@@ -96,14 +125,7 @@ impl View for Brief<'_> {
     }
 
     fn spend(&self, steps: usize) -> Result<(), ViewError> {
-        match self.steps_left.get().checked_sub(steps) {
-            Some(left) => self.steps_left.set(left),
-            None => {
-                self.is_over.set(true);
-                return Err(ViewError("this read has too many steps to run here".to_owned()));
-            }
-        }
-        Ok(())
+        self.take(steps, Excess::Computation)
     }
 
     fn folder(&self, parent: &[u8], read: &mut ReadFolder<'_>) -> Result<Arc<Folder>, Error> {
@@ -118,7 +140,7 @@ struct BriefCursor<'a> {
 
 impl Cursor for BriefCursor<'_> {
     fn seek(&mut self, from: &[u8]) -> Result<Option<(Vec<u8>, Record)>, ViewError> {
-        self.brief.spend(1)?;
+        self.brief.take(1, Excess::Records)?;
         self.cursor.seek(from)
     }
 }

@@ -7,8 +7,7 @@ mod watching;
 
 use std::cell::RefCell;
 use std::net::IpAddr;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use conclave_core::Error;
 use conclave_core::audit::{self, DeviceTable};
@@ -86,7 +85,7 @@ pub async fn decide(
         // A record that opens with the keys at hand says nothing of newer ones, and a retired key must seal no more.
         cluster.refresh_keys()?;
     }
-    let is_long = AtomicBool::new(false);
+    let excess = OnceLock::new();
     let attempt = |steps_max| {
         with_fresh_keys(cluster, |unsealed| {
             let learned = Learned::default();
@@ -95,7 +94,9 @@ pub async fn decide(
                 let view = &Brief::new(view, steps_max);
                 let decision = Decision { cluster, unsealed, route, call, learned: &learned };
                 let decided = cluster.plan_on(view, now_ms, &unsealed.barrier, |ctx| decision.make(ctx));
-                is_long.fetch_or(view.is_over(), Ordering::Relaxed);
+                if let Some(found) = view.excess() {
+                    excess.get_or_init(|| found);
+                }
                 let mut decided = decided?;
                 decided.plan.txn = placed(view, decided.plan.txn)?;
                 Ok(decided)
@@ -112,11 +113,9 @@ pub async fn decide(
         })
     };
     let decided = attempt(long_read::STEPS_MAX);
-    if !is_long.load(Ordering::Relaxed) {
-        return decided;
-    }
+    let Some(&excess) = excess.get() else { return decided };
     drop(decided);
-    cluster.long_reads.run(|| attempt(usize::MAX)).await
+    cluster.long_reads.run(excess, || attempt(usize::MAX)).await
 }
 
 /// Where in the state a change goes that was planned on this view. It fails once that has made room for a restored one.
