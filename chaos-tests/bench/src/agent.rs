@@ -6,19 +6,19 @@ use std::path::Path;
 use std::time::Duration;
 
 use serde_json::json;
+use tempfile::TempDir;
 
 use crate::arguments::Arguments;
 use crate::ceiling;
 use crate::cluster::{Audit, Cluster, eventually};
 use crate::cores::Cores;
 use crate::http::Api;
-use crate::load::{KEYS, Load, Prepared, Rate, VALUE_BYTES, Work};
+use crate::load::{KEYS, Load, Prepared, VALUE_BYTES, Work};
 use crate::process::Process;
 use crate::report::Report;
 use crate::say;
-use crate::throughput::{Measured, fill};
+use crate::throughput::{Measured, TURN_SECONDS, fill};
 
-const TURN_SECONDS: u64 = 1;
 const TEMPLATES: u32 = 100;
 const SETTLE: Duration = Duration::from_secs(5);
 const IDLE: Duration = Duration::from_secs(20);
@@ -39,39 +39,54 @@ struct Agent {
     token: String,
 }
 
+/// Conclave's agent, which caches KV secrets, and OpenBao's, which cannot.
+pub struct Proxies {
+    both: [Agent; 2],
+    folder: TempDir,
+}
+
+impl Proxies {
+    /// Both clusters have the secrets of the load already.
+    pub async fn start(arguments: &Arguments, ours: &Cluster, theirs: &Cluster) -> anyhow::Result<Self> {
+        let folder = tempfile::tempdir()?;
+        let both = [
+            proxy(ours, &arguments.conclave, "cache_static_secrets = true", folder.path()).await?,
+            proxy(theirs, &arguments.bao(), "", folder.path()).await?,
+        ];
+        let first = &both[0];
+        let read = |key| (format!("secret/data/bench/{key}"), None);
+        // Fills the cache.
+        Api::new(&first.address, &first.token).many(16, KEYS.into(), read).await?;
+        Ok(Self { both, folder })
+    }
+
+    pub async fn measure(&self, connections: u32, turns: u64, cores: Cores) -> anyhow::Result<Measured> {
+        let load = |number: usize| {
+            Ok(Load {
+                address: self.both[number].address.clone(),
+                token: self.both[number].token.clone(),
+                script: Work::Read.script(self.folder.path(), &Prepared::default())?,
+                connections,
+                seconds: TURN_SECONDS,
+                cores,
+            })
+        };
+        Measured::in_turns(self.both.len(), turns, load).await
+    }
+}
+
 pub async fn measure(arguments: &Arguments, cores: Cores, report: &mut Report) -> anyhow::Result<()> {
     let folder = tempfile::tempdir()?;
     let ours = Cluster::conclave(&arguments.conclave, Audit::File).await?;
     let theirs = Cluster::openbao(&arguments.bao(), Audit::File).await?;
-    let mut agents = Vec::new();
-    for (cluster, program, cache) in
-        [(&ours, arguments.conclave.clone(), "cache_static_secrets = true"), (&theirs, arguments.bao(), "")]
-    {
-        fill(cluster).await?;
-        agents.push(proxy(cluster, &program, cache, folder.path()).await?);
-    }
-    let sample = Api::new(&agents[0].address, &agents[0].token).get("secret/data/bench/1").await?;
+    fill(&ours).await?;
+    fill(&theirs).await?;
+    let agents = Proxies::start(arguments, &ours, &theirs).await?;
+    let sample = Api::new(&agents.both[0].address, &agents.both[0].token).get("secret/data/bench/1").await?;
     for &connections in &arguments.connections {
-        let mut rates = vec![Vec::new(); agents.len()];
-        // The first turn fills the caches.
-        for turn in 0..=arguments.seconds {
-            for (agent, rates) in agents.iter().zip(&mut rates) {
-                let load = Load {
-                    address: agent.address.clone(),
-                    token: agent.token.clone(),
-                    script: Work::Read.script(folder.path(), &Prepared::default())?,
-                    connections,
-                    seconds: TURN_SECONDS,
-                    cores,
-                };
-                let rate: Rate = load.run().await?;
-                if turn > 0 {
-                    rates.push(rate);
-                }
-            }
-        }
+        let measured = agents.measure(connections, arguments.seconds, cores).await?;
         let ceiling = ceiling::bare_http(sample.clone(), connections, arguments.seconds, cores).await?;
-        report.agent(connections, &Measured { rates }, &ceiling);
+        report.agent(connections, &measured, &ceiling);
     }
     drop(agents);
     theirs.stop();
@@ -110,7 +125,10 @@ async fn watching_token(cluster: &Cluster) -> anyhow::Result<String> {
 
 /// Starts an agent of the first node, with its configuration in the file at `path`.
 pub fn start(cluster: &Cluster, program: &Path, path: &Path, config: &str) -> anyhow::Result<Process> {
-    std::fs::write(path, format!("vault {{ address = \"{}\" }}\n{config}", cluster.nodes[0].address))?;
+    let trusted =
+        cluster.authority.as_ref().map(|authority| format!("  ca_cert = \"{}\"\n", authority.file.display()));
+    let (address, trusted) = (&cluster.nodes[0].address, trusted.unwrap_or_default());
+    std::fs::write(path, format!("vault {{\n  address = \"{address}\"\n{trusted}}}\n{config}"))?;
     let arguments: Vec<OsString> =
         vec![program.into(), "agent".into(), format!("-config={}", path.display()).into()];
     Process::start(arguments, &path.with_extension("log"))

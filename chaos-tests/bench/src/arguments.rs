@@ -19,7 +19,13 @@ pub struct Arguments {
     /// Measuring time for each rate of each system, in seconds. The systems take turns of one second.
     #[arg(long, default_value_t = 11, value_parser = clap::value_parser!(u64).range(1..=600))]
     pub seconds: u64,
-    /// Numbers of concurrent connections; each gets figures of its own.
+    /// The same for the parts `summary` and `keys`, which have many rates. It is never more than --seconds.
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..=600))]
+    pub short_seconds: u64,
+    /// Of the part `keys`, measure only the rows that have one of these texts, such as "rsa-2048 sign".
+    #[arg(long, value_name = "TEXT")]
+    pub rows: Vec<String>,
+    /// Numbers of concurrent connections; each gets figures of its own. The parts `summary` and `keys` use the first.
     #[arg(long, value_delimiter = ',', default_values_t = [32, 128], value_parser = clap::value_parser!(u32).range(1..=1024))]
     pub connections: Vec<u32>,
     /// Run the load generator on the servers' cores instead of reserving cores for it.
@@ -50,6 +56,10 @@ pub struct Arguments {
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Part {
+    /// The README's table: with TLS, an audit log and a mixed load, on shared cores, as the range of three runs.
+    Summary,
+    /// Each type of transit key with each operation, and identity tokens; with TLS and an audit log, on shared cores.
+    Keys,
     /// Reads and writes a second, and the ceilings; without an audit log.
     Throughput,
     /// Reads, writes, lookups and logins a second, with an audit log.
@@ -83,6 +93,14 @@ pub enum Part {
 impl Arguments {
     pub fn measures(&self, part: Part) -> bool {
         self.only.is_empty() || self.only.contains(&part)
+    }
+
+    pub fn short_turns(&self) -> u64 {
+        self.short_seconds.min(self.seconds)
+    }
+
+    pub fn first_connections(&self) -> u32 {
+        self.connections[0]
     }
 
     pub fn bao(&self) -> PathBuf {

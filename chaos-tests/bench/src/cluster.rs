@@ -12,10 +12,12 @@ use serde::Deserialize;
 use serde_json::json;
 use tempfile::TempDir;
 
+use crate::arguments::Arguments;
 use crate::http::Api;
 use crate::load::{AppRole, Prepared, Work};
 use crate::process::Process;
 use crate::say;
+use crate::tls::Authority;
 
 /// Longest wait for a node to serve after it was started, or for a leader after one was lost.
 const READY: Duration = Duration::from_secs(120);
@@ -25,6 +27,8 @@ pub struct Cluster {
     pub name: &'static str,
     pub token: String,
     pub nodes: Vec<Node>,
+    /// `None`: it serves without TLS.
+    pub authority: Option<Authority>,
     /// Shares to unseal a restarted node with; empty where its peers do that.
     unseal: Vec<String>,
     /// Those for the first node after all have ended, where peers do it otherwise.
@@ -41,6 +45,13 @@ pub enum Audit {
     File,
 }
 
+/// Whether clients connect with TLS.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Tls {
+    Off,
+    On,
+}
+
 pub struct Node {
     pub name: String,
     pub address: String,
@@ -50,6 +61,7 @@ pub struct Node {
 /// `cluster.json` of `conclave dev`, as far as it is needed here.
 #[derive(Deserialize)]
 struct DevCluster {
+    ca_cert: Option<PathBuf>,
     root_token: String,
     unseal_keys: Vec<String>,
     nodes: Vec<DevNode>,
@@ -64,13 +76,30 @@ struct DevNode {
 }
 
 impl Cluster {
+    /// Conclave and OpenBao as people run them: with TLS and an audit log.
+    pub async fn both_as_deployed(arguments: &Arguments) -> anyhow::Result<[Self; 2]> {
+        let conclave = Self::start_conclave(&arguments.conclave, Audit::File, Tls::On).await?;
+        Ok([conclave, Self::start_openbao(&arguments.bao(), Audit::File, Tls::On).await?])
+    }
+
+    /// Without TLS.
     pub async fn conclave(program: &Path, audit: Audit) -> anyhow::Result<Self> {
+        Self::start_conclave(program, audit, Tls::Off).await
+    }
+
+    /// Without TLS.
+    pub async fn openbao(program: &Path, audit: Audit) -> anyhow::Result<Self> {
+        Self::start_openbao(program, audit, Tls::Off).await
+    }
+
+    async fn start_conclave(program: &Path, audit: Audit, tls: Tls) -> anyhow::Result<Self> {
         say("starting three Conclave nodes");
         let folder = tempfile::Builder::new().prefix("conclave-bench-").tempdir()?;
         let dir = folder.path().join("cluster");
         let output = Command::new(program)
-            .args(["dev", "--nodes", "3", "--no-tls", "--base-port", "0", "--detach", "--json", "--dir"])
+            .args(["dev", "--nodes", "3", "--base-port", "0", "--detach", "--json", "--dir"])
             .arg(&dir)
+            .args((tls == Tls::Off).then_some("--no-tls"))
             .output()
             .with_context(|| format!("cannot run {}", program.display()))?;
         anyhow::ensure!(output.status.success(), "conclave dev: {}", String::from_utf8_lossy(&output.stderr));
@@ -80,7 +109,9 @@ impl Cluster {
             let name = node.id.as_str().map_or_else(|| node.id.to_string(), str::to_owned);
             nodes.push(Node { name, address: node.api_addr, process: Process::adopt(node.pid, &node.log)? });
         }
+        let authority = described.ca_cert.filter(|_| tls == Tls::On).map(|file| Authority::read(&file));
         let cluster = Self {
+            authority: authority.transpose()?,
             name: "Conclave",
             token: described.root_token,
             nodes,
@@ -98,18 +129,27 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// OpenBao with integrated storage and its default settings; no TLS.
-    pub async fn openbao(program: &Path, audit: Audit) -> anyhow::Result<Self> {
+    /// OpenBao with integrated storage and its default settings.
+    async fn start_openbao(program: &Path, audit: Audit, tls: Tls) -> anyhow::Result<Self> {
         say("starting three OpenBao nodes");
         let folder = tempfile::Builder::new().prefix("openbao-bench-").tempdir()?;
+        let (authority, listener) =
+            (tls == Tls::On).then(|| Authority::for_openbao(folder.path())).transpose()?.unzip();
         let mut nodes = Vec::new();
         for number in 1..=NODES {
-            nodes.push(start_openbao(program, folder.path(), &format!("n{number}"), audit)?);
+            nodes.push(openbao_node(
+                program,
+                folder.path(),
+                &format!("n{number}"),
+                audit,
+                listener.as_deref(),
+            )?);
         }
         let mut cluster = Self {
             name: "OpenBao",
             token: String::new(),
             nodes,
+            authority,
             unseal: Vec::new(),
             key_shares: Vec::new(),
             folder,
@@ -133,11 +173,14 @@ impl Cluster {
         self.token = made["root_token"].as_str().context("init gives a root token")?.to_owned();
         self.unseal = vec![made["keys_base64"][0].as_str().context("init gives a share")?.to_owned()];
         self.unseal_node(0).await?;
-        let leader = self.nodes[0].address.clone();
+        let mut join = json!({"leader_api_addr": self.nodes[0].address});
+        if let Some(authority) = &self.authority {
+            join["leader_ca_cert"] = std::fs::read_to_string(&authority.file)?.into();
+        }
         let leads = self.api(0);
         eventually("OpenBao leads", async || Ok(leads.get("sys/health").await?.status == 200)).await?;
         for node in 1..NODES {
-            self.api(node).put("sys/storage/raft/join", &json!({"leader_api_addr": leader})).await?;
+            self.api(node).put("sys/storage/raft/join", &join).await?;
             self.unseal_node(node).await?;
         }
         Ok(())
@@ -153,7 +196,11 @@ impl Cluster {
     }
 
     pub fn api(&self, node: usize) -> Api {
-        Api::new(&self.nodes[node].address, &self.token)
+        let address = &self.nodes[node].address;
+        match &self.authority {
+            Some(authority) => Api::trusting(address, &self.token, authority.roots.clone()),
+            None => Api::new(address, &self.token),
+        }
     }
 
     /// A role whose secret id may be used without end, for logins.
@@ -187,7 +234,9 @@ impl Cluster {
         let api = self.api(self.leader().await?);
         api.put("sys/mounts/transit", &json!({"type": "transit"})).await?;
         api.put("transit/keys/bench", &json!({})).await?;
-        api.put("transit/keys/bench-ed25519", &json!({"type": "ed25519"})).await?;
+        for key_type in ["ed25519", "ecdsa-p256", "rsa-2048"] {
+            api.put(&format!("transit/keys/bench-{key_type}"), &json!({"type": key_type})).await?;
+        }
         let body = Work::Encrypt.body(&Prepared::default())?.context("an encryption has a text")?;
         let made = api.put("transit/encrypt/bench", &body).await?.json()?;
         made["data"]["ciphertext"].as_str().map(str::to_owned).context("no ciphertext in the answer")
@@ -228,6 +277,17 @@ impl Cluster {
             anyhow::ensure!(Instant::now() < deadline, "{}: no leader within {READY:?}", self.name);
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
+    }
+
+    /// # Errors
+    /// Another node leads by now: the figures are not those of the leader.
+    pub async fn expect_leader(&self, node: usize) -> anyhow::Result<()> {
+        anyhow::ensure!(
+            self.leader().await? == node,
+            "{}: the leader changed while it was measured",
+            self.name
+        );
+        Ok(())
     }
 
     /// Starts a killed node again and returns when it serves, unsealed.
@@ -292,15 +352,24 @@ impl Cluster {
     }
 }
 
-fn start_openbao(program: &Path, folder: &Path, name: &str, audit: Audit) -> anyhow::Result<Node> {
+/// `tls`: the listener's settings for it.
+fn openbao_node(
+    program: &Path,
+    folder: &Path,
+    name: &str,
+    audit: Audit,
+    tls: Option<&str>,
+) -> anyhow::Result<Node> {
     let (api, cluster) = (free_port()?, free_port()?);
+    let (scheme, tls) = tls.map_or(("http", "tls_disable = true"), |settings| ("https", settings));
+    let address = format!("{scheme}://127.0.0.1:{api}");
     let data = folder.join(name);
     std::fs::create_dir(&data)?;
     let config = folder.join(format!("{name}.hcl"));
     let text = format!(
         "storage \"raft\" {{\n  path = \"{}\"\n  node_id = \"{name}\"\n}}\n\
-         listener \"tcp\" {{\n  address = \"127.0.0.1:{api}\"\n  cluster_address = \"127.0.0.1:{cluster}\"\n  tls_disable = true\n}}\n\
-         api_addr = \"http://127.0.0.1:{api}\"\ncluster_addr = \"https://127.0.0.1:{cluster}\"\n",
+         listener \"tcp\" {{\n  address = \"127.0.0.1:{api}\"\n  cluster_address = \"127.0.0.1:{cluster}\"\n  {tls}\n}}\n\
+         api_addr = \"{address}\"\ncluster_addr = \"https://127.0.0.1:{cluster}\"\n",
         data.display()
     );
     let audit_section = match audit {
@@ -314,7 +383,7 @@ fn start_openbao(program: &Path, folder: &Path, name: &str, audit: Audit) -> any
     let arguments: Vec<OsString> =
         vec![program.into(), "server".into(), "-config".into(), config.into(), "-log-level=error".into()];
     let process = Process::start(arguments, &folder.join(format!("{name}.log")))?;
-    Ok(Node { name: name.to_owned(), address: format!("http://127.0.0.1:{api}"), process })
+    Ok(Node { name: name.to_owned(), address, process })
 }
 
 fn free_port() -> anyhow::Result<u16> {

@@ -8,9 +8,11 @@ use anyhow::Context as _;
 use bytes::Bytes;
 use http::{HeaderMap, Method, Request, StatusCode};
 use http_body_util::{BodyExt as _, Full};
+use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
+use rustls::{ClientConfig, RootCertStore};
 use serde_json::Value;
 
 /// Longest wait for one answer, unless a call says otherwise.
@@ -20,7 +22,7 @@ const READ_PAUSE: Duration = Duration::from_millis(5);
 
 #[derive(Clone)]
 pub struct Api {
-    client: Client<HttpConnector, Full<Bytes>>,
+    client: Client<HttpsConnector<HttpConnector>, Full<Bytes>>,
     address: String,
     token: String,
 }
@@ -35,7 +37,15 @@ pub struct Answer {
 impl Api {
     /// `address` with its scheme: `http://127.0.0.1:8200`.
     pub fn new(address: &str, token: &str) -> Self {
-        let client = Client::builder(TokioExecutor::new()).build_http();
+        Self::trusting(address, token, RootCertStore::empty())
+    }
+
+    /// For an address that may begin with `https`.
+    pub fn trusting(address: &str, token: &str, authorities: RootCertStore) -> Self {
+        let tls = ClientConfig::builder().with_root_certificates(authorities).with_no_client_auth();
+        let connector =
+            HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http().enable_http1().build();
+        let client = Client::builder(TokioExecutor::new()).build(connector);
         Self { client, address: address.to_owned(), token: token.to_owned() }
     }
 

@@ -63,6 +63,8 @@ pub enum Work {
     Read,
     /// Of a KV v2 secret.
     Write,
+    /// Of KV v2 secrets: one request in [`WRITE_EVERY`] writes one, and the others read.
+    Mixed,
     /// Of the token that the request carries.
     Lookup,
     /// By AppRole.
@@ -72,14 +74,15 @@ pub enum Work {
     /// Of a hundred such texts at once.
     EncryptBatch,
     Decrypt,
-    /// With Ed25519.
-    Sign,
+    /// With a key of this type.
+    Sign(&'static str),
     /// Made in a PostgreSQL, with a lease.
     DatabaseUser,
     /// The database is told the hash of the password, which the system computes.
     HashedDatabaseUser,
 }
 
+const WRITE_EVERY: u32 = 20;
 /// Texts of one batch.
 const BATCH_ITEMS: usize = 100;
 
@@ -103,7 +106,7 @@ impl Work {
         let text = BASE64.encode([b'x'; 64]);
         Ok(Some(match self {
             Self::Read | Self::Lookup | Self::DatabaseUser | Self::HashedDatabaseUser => return Ok(None),
-            Self::Write => json!({"data": {"value": "x".repeat(VALUE_BYTES)}}),
+            Self::Write | Self::Mixed => json!({"data": {"value": "x".repeat(VALUE_BYTES)}}),
             Self::Login => {
                 let AppRole { role_id, secret_id } = prepared.app.as_ref().context("a login needs a role")?;
                 json!({"role_id": role_id, "secret_id": secret_id})
@@ -111,40 +114,66 @@ impl Work {
             Self::Encrypt => json!({"plaintext": text}),
             Self::EncryptBatch => json!({"batch_input": vec![json!({"plaintext": text}); BATCH_ITEMS]}),
             Self::Decrypt => json!({"ciphertext": prepared.ciphertext}),
-            Self::Sign => json!({"input": text}),
+            Self::Sign(_) => json!({"input": text}),
         }))
     }
 
-    /// Writes the script that makes wrk do this. Its requests are made once, so that the load
-    /// spends its time on sending them.
+    /// Writes the script that makes wrk do this.
     pub fn script(self, folder: &Path, prepared: &Prepared) -> anyhow::Result<PathBuf> {
-        let secret = "\"/v1/secret/data/bench/\" .. n";
-        let (name, method, path, distinct) = match self {
-            Self::Read => ("read", "GET", secret, KEYS),
-            Self::Write => ("write", "PUT", secret, KEYS),
-            Self::Lookup => ("lookup", "GET", "\"/v1/auth/token/lookup-self\"", 1),
-            Self::Login => ("login", "POST", "\"/v1/auth/approle/login\"", 1),
-            Self::Encrypt => ("encrypt", "POST", "\"/v1/transit/encrypt/bench\"", 1),
-            Self::EncryptBatch => ("batch", "POST", "\"/v1/transit/encrypt/bench\"", 1),
-            Self::Decrypt => ("decrypt", "POST", "\"/v1/transit/decrypt/bench\"", 1),
-            Self::Sign => ("sign", "POST", "\"/v1/transit/sign/bench-ed25519\"", 1),
-            Self::DatabaseUser => ("database", "GET", "\"/v1/database/creds/bench\"", 1),
-            Self::HashedDatabaseUser => ("database-hashed", "GET", "\"/v1/database/creds/hashed\"", 1),
-        };
         let body = self.body(prepared)?;
-        let body = body.map_or_else(|| "nil".to_owned(), |body| format!("'{body}'"));
-        let script = format!(
-            "local requests, next_request = {{}}, 0\n\
-             function init()\n  wrk.headers[\"Content-Type\"] = \"application/json\"\n  \
-               for n = 0, {distinct} - 1 do\n    \
-                 requests[n] = wrk.format(\"{method}\", {path}, nil, {body})\n  \
-               end\nend\n\
-             function request()\n  next_request = (next_request + 1) % {distinct}\n  return requests[next_request]\nend\n"
-        );
-        let path = folder.join(name).with_extension("lua");
-        std::fs::write(&path, script)?;
-        Ok(path)
+        let path = match self {
+            Self::Read | Self::Write | Self::Mixed => {
+                let secret = |method: &str, number: &str, body: Option<&Value>| {
+                    format!(
+                        "wrk.format(\"{method}\", \"/v1/secret/data/bench/\" .. {number}, nil, {})",
+                        lua(body)
+                    )
+                };
+                let request = match self {
+                    Self::Read => secret("GET", "n", None),
+                    Self::Write => secret("PUT", "n", body.as_ref()),
+                    // What is written is read a moment later, so that no system answers from a cache alone.
+                    _ => format!(
+                        "n % {WRITE_EVERY} == 0 and {} or {}",
+                        secret("PUT", &format!("(n + {})", WRITE_EVERY / 2), body.as_ref()),
+                        secret("GET", "n", None)
+                    ),
+                };
+                return write_script(folder, KEYS, &request);
+            }
+            Self::Lookup => "auth/token/lookup-self",
+            Self::Login => "auth/approle/login",
+            Self::Encrypt | Self::EncryptBatch => "transit/encrypt/bench",
+            Self::Decrypt => "transit/decrypt/bench",
+            Self::Sign(key_type) => &format!("transit/sign/bench-{key_type}"),
+            Self::DatabaseUser => "database/creds/bench",
+            Self::HashedDatabaseUser => "database/creds/hashed",
+        };
+        script_of_one(folder, path, body.as_ref())
     }
+}
+
+/// Writes the script that repeats one request: a POST if it has a body, else a GET.
+pub fn script_of_one(folder: &Path, path: &str, body: Option<&Value>) -> anyhow::Result<PathBuf> {
+    let method = if body.is_some() { "POST" } else { "GET" };
+    write_script(folder, 1, &format!("wrk.format(\"{method}\", \"/v1/{path}\", nil, {})", lua(body)))
+}
+
+fn lua(body: Option<&Value>) -> String {
+    body.map_or_else(|| "nil".to_owned(), |body| format!("'{body}'"))
+}
+
+/// `request`: Lua for the request number `n`. All are made once, so that the load spends its time on sending them.
+fn write_script(folder: &Path, distinct: u32, request: &str) -> anyhow::Result<PathBuf> {
+    let script = format!(
+        "local requests, next_request = {{}}, 0\n\
+         function init()\n  wrk.headers[\"Content-Type\"] = \"application/json\"\n  \
+           for n = 0, {distinct} - 1 do\n    requests[n] = {request}\n  end\nend\n\
+         function request()\n  next_request = (next_request + 1) % {distinct}\n  return requests[next_request]\nend\n"
+    );
+    let path = folder.join("load.lua");
+    std::fs::write(&path, script)?;
+    Ok(path)
 }
 
 impl std::fmt::Display for Work {
@@ -152,12 +181,13 @@ impl std::fmt::Display for Work {
         f.write_str(match self {
             Self::Read => "KV v2 read",
             Self::Write => "KV v2 write",
+            Self::Mixed => "KV v2, 95 % reads and 5 % writes",
             Self::Lookup => "token lookup",
             Self::Login => "AppRole login",
             Self::Encrypt => "transit encryption",
             Self::EncryptBatch => "transit encryption of 100 texts",
             Self::Decrypt => "transit decryption",
-            Self::Sign => "transit signature (Ed25519)",
+            Self::Sign(key_type) => return write!(f, "transit signature ({key_type})"),
             Self::DatabaseUser => "PostgreSQL user on demand",
             Self::HashedDatabaseUser => "PostgreSQL user with a hashed password",
         })

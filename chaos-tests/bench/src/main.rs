@@ -1,9 +1,10 @@
 //! `make bench`: Conclave beside OpenBao and beside this machine's ceilings, in one run, as one
 //! Markdown table.
 //!
-//! Both clusters are three real processes on loopback without TLS, and without audit where a figure
-//! does not name it; the load is `wrk`, the same for both, on cores of its own (`cores.rs` says
-//! why). The ratio is the figure: the absolute numbers are this machine's. A measurement that had a
+//! Both clusters are three real processes on loopback, without TLS and without audit where a figure
+//! does not name them; the load is `wrk`, the same for both, on cores of its own (`cores.rs` says
+//! why) where a figure does not say that they are shared. The ratio is the figure: the absolute
+//! numbers are this machine's. A measurement that had a
 //! failed request says so in its cell; nothing is averaged away.
 
 mod agent;
@@ -17,6 +18,7 @@ mod database_leases;
 mod failover;
 mod growth;
 mod http;
+mod keys;
 mod leases;
 mod load;
 mod logins;
@@ -26,7 +28,9 @@ mod report;
 mod returning_agents;
 mod static_roles;
 mod steal;
+mod summary;
 mod throughput;
+mod tls;
 mod watchers;
 
 use std::process::ExitCode;
@@ -74,6 +78,12 @@ async fn terminated() {
 fn run(arguments: &Arguments) -> anyhow::Result<Report> {
     let cores = Cores::divide(arguments.share_cores)?;
     let mut report = Report::new(arguments, cores)?;
+    if arguments.measures(Part::Summary) {
+        unless_stopped(summary::measure(arguments, &mut report))?;
+    }
+    if arguments.measures(Part::Keys) {
+        unless_stopped(keys::measure(arguments, &mut report))?;
+    }
     if arguments.measures(Part::Throughput) {
         cores.as_server(|| unless_stopped(throughput::measure(arguments, cores, &mut report)))?;
     }

@@ -19,6 +19,7 @@ use crate::million::Million;
 use crate::returning_agents::ReturningAgents;
 use crate::static_roles::StaticRoles;
 use crate::steal::Ticks;
+use crate::summary::{self, Run};
 use crate::throughput::{AUDITED, At, DATABASE, Figure, Measured, SECRETS, TRANSIT};
 use crate::watchers::Watchers;
 
@@ -30,6 +31,10 @@ pub struct Report {
 
 /// Cell text where there is nothing to compare.
 const NONE: &str = "";
+/// How the parts `summary` and `keys` measure.
+const AS_DEPLOYED: &str = "TLS, file audit, shared cores";
+const AGENT: &str =
+    "KV v2 read through an agent: from Conclave's cache, beside OpenBao's agent, which has none for KV";
 
 impl Report {
     pub fn new(arguments: &Arguments, cores: Cores) -> anyhow::Result<Self> {
@@ -42,13 +47,48 @@ impl Report {
         let conclave = version(&arguments.conclave, "--version")?;
         let openbao = version(&arguments.bao(), "version")?;
         let preamble = format!(
-            "{} · {conclave} · {openbao} · {} · three nodes each on loopback, no TLS · load: wrk, {} \
-             turns a figure, {cores}",
+            "{} · {conclave} ({}) · {openbao} · {} · three nodes each on loopback · unless a row says otherwise: no TLS; \
+             load by wrk, {} turns a figure ({} with TLS), {cores}",
             jiff::Timestamp::now().strftime("%F %H:%M UTC"),
+            arguments.conclave.display(),
             machine(),
-            arguments.seconds
+            arguments.seconds,
+            arguments.short_turns()
         );
         Ok(Self { preamble, began: Ticks::now(), rows: Vec::new() })
+    }
+
+    /// Each figure from its worst run to its best.
+    pub fn summary(&mut self, connections: u32, runs: &[Run]) {
+        let mut range = |figure: &str, all: Vec<&Measured>| {
+            let figure =
+                format!("{connections} connections, {AS_DEPLOYED}, {} runs: {figure}, /s", runs.len());
+            let [ours, theirs] = [0, 1].map(|system| {
+                let rates: Vec<Rate> = all.iter().map(|measured| measured.rate(system)).collect();
+                let (least, most) = bounds(rates.iter().map(|rate| rate.per_second));
+                let failed = failures(rates.iter().map(|rate| rate.failed).sum());
+                format!("{} to {}{failed}", thousands(least), thousands(most))
+            });
+            let (least, most) = bounds(all.iter().map(|measured| measured.ratio(0, 1)));
+            self.row([&figure, &ours, &theirs, &format!("{} to {}", times(least), times(most)), NONE]);
+        };
+        for (place, Figure { work, at }) in summary::FIGURES.iter().enumerate() {
+            range(
+                &format!("{work} {at}{}", against(*at)),
+                runs.iter().map(|run| &run.figures[place]).collect(),
+            );
+        }
+        range(AGENT, runs.iter().map(|run| &run.agent).collect());
+    }
+
+    /// One operation with one type of key. If it is slower than OpenBao's, the row says why.
+    pub fn key(&mut self, connections: u32, title: &str, measured: &Measured, handicap: Option<&str>) {
+        let why = if measured.ratio(0, 1) < 1.0 {
+            handicap.unwrap_or("**SLOWER, for no known reason**")
+        } else {
+            NONE
+        };
+        self.rate(&format!("{connections} connections, {AS_DEPLOYED}: {title}, /s"), measured, why);
     }
 
     /// Without an audit log, beside the ceilings.
@@ -245,8 +285,7 @@ impl Report {
     pub fn agent(&mut self, connections: u32, measured: &Measured, ceiling: &Rate) {
         let most = ceiling.per_second;
         let share = 100.0 * measured.rate(0).per_second / most;
-        let figure =
-            format!("{connections} connections: KV v2 read through an agent that has it already, /s");
+        let figure = format!("{connections} connections: {AGENT}, /s");
         self.rate(&figure, measured, &format!("{share:.0} % of {}", thousands(most)));
     }
 
@@ -295,7 +334,7 @@ impl fmt::Display for Report {
             write!(f, " · steal time: {:.0} %", now.stolen_percent(began))?;
         }
         writeln!(f, "\n")?;
-        writeln!(f, "| figure | Conclave | OpenBao | ratio | share |")?;
+        writeln!(f, "| figure | Conclave | OpenBao | ratio | share, or note |")?;
         writeln!(f, "|---|---|---|---|---|")?;
         for row in &self.rows {
             writeln!(f, "| {} |", row.join(" | "))?;
@@ -318,8 +357,17 @@ fn against(at: At) -> &'static str {
 }
 
 fn rate_cell(rate: &Rate) -> String {
-    let failed = if rate.failed == 0 { String::new() } else { format!(", **{} FAILED**", rate.failed) };
+    let failed = failures(rate.failed);
     format!("{} (p50 {}, p99 {}{failed})", thousands(rate.per_second), rate.median, rate.p99)
+}
+
+fn failures(count: u64) -> String {
+    if count == 0 { String::new() } else { format!(", **{count} FAILED**") }
+}
+
+/// The least and the most.
+fn bounds(numbers: impl Iterator<Item = f64>) -> (f64, f64) {
+    numbers.fold((f64::INFINITY, 0.0), |(least, most), number| (least.min(number), most.max(number)))
 }
 
 fn times(ratio: f64) -> String {
@@ -363,6 +411,37 @@ mod tests {
     #[test]
     fn large_numbers_are_grouped() {
         assert_eq!([0.0, 999.4, 1000.0, 1_234_567.8].map(thousands), ["0", "999", "1,000", "1,234,568"]);
+    }
+
+    fn measured(ours: f64, theirs: f64, failed: u64) -> Measured {
+        let rate = |per_second| vec![Rate { per_second, median: "1ms".into(), p99: "2ms".into(), failed }];
+        Measured { rates: vec![rate(ours), rate(theirs)] }
+    }
+
+    fn empty() -> Report {
+        Report { preamble: String::new(), began: None, rows: Vec::new() }
+    }
+
+    #[test]
+    fn the_summary_has_the_worst_run_and_the_best_and_the_failures_of_all() {
+        let run = |ours, theirs, failed| Run {
+            figures: summary::FIGURES.iter().map(|_| measured(ours, theirs, failed)).collect(),
+            agent: measured(ours, theirs, 0),
+        };
+        let mut report = empty();
+        report.summary(32, &[run(900.0, 100.0, 0), run(1200.0, 200.0, 2), run(800.0, 100.0, 0)]);
+        assert_eq!(report.rows[0][1], "800 to 1,200, **2 FAILED**");
+        assert_eq!(report.rows[0][3], "**6.0x** to **9.0x**");
+    }
+
+    #[test]
+    fn an_operation_that_is_slower_says_why_or_that_nobody_knows() {
+        let mut report = empty();
+        for (ours, handicap) in [(2.0, Some("portable")), (0.5, Some("portable")), (0.5, None)] {
+            report.key(32, "rsa-2048 sign", &measured(ours, 1.0, 0), handicap);
+        }
+        let notes: Vec<&str> = report.rows.iter().map(|row| row[4].as_str()).collect();
+        assert_eq!(notes, ["", "portable", "**SLOWER, for no known reason**"]);
     }
 
     #[test]

@@ -1,5 +1,7 @@
 //! Requests a second, at the leader and at followers, of both systems; then the ceilings.
 
+use std::time::Duration;
+
 use anyhow::Context as _;
 use serde_json::json;
 use tempfile::TempDir;
@@ -25,7 +27,7 @@ pub enum At {
     Follower(usize),
 }
 
-const fn figure(work: Work, at: At) -> Figure {
+pub const fn figure(work: Work, at: At) -> Figure {
     Figure { work, at }
 }
 
@@ -56,8 +58,8 @@ pub const TRANSIT: [Figure; 8] = [
     figure(Work::Encrypt, At::Follower(0)),
     figure(Work::Decrypt, At::Leader),
     figure(Work::Decrypt, At::Follower(0)),
-    figure(Work::Sign, At::Leader),
-    figure(Work::Sign, At::Follower(0)),
+    figure(Work::Sign("ed25519"), At::Leader),
+    figure(Work::Sign("ed25519"), At::Follower(0)),
     figure(Work::EncryptBatch, At::Leader),
     figure(Work::EncryptBatch, At::Follower(0)),
 ];
@@ -73,7 +75,7 @@ pub const DATABASE: [Figure; 4] = [
 /// How long a system's turn is, in seconds: as short as wrk can do. A machine that is shared may be
 /// half as fast a moment later, so no system has all its time at once, and rates are compared turn
 /// by turn.
-const TURN_SECONDS: u64 = 1;
+pub const TURN_SECONDS: u64 = 1;
 /// The same for users of a database: the requests that are left at the end of a turn take a good part of a second.
 const DATABASE_TURN_SECONDS: u64 = 3;
 
@@ -84,6 +86,26 @@ pub struct Measured {
 }
 
 impl Measured {
+    /// Loads so many systems in turns. `load` gives one turn of a system.
+    pub async fn in_turns(
+        systems: usize,
+        turns: u64,
+        load: impl Fn(usize) -> anyhow::Result<Load>,
+    ) -> anyhow::Result<Self> {
+        let mut rates = vec![Vec::new(); systems];
+        for turn in 0..turns {
+            for number in order(systems, turn) {
+                let load = load(number)?;
+                let in_flight = f64::from(load.connections);
+                let rate = load.run().await?;
+                // The system still works on the requests that wrk has left: not in the next one's turn.
+                tokio::time::sleep(Duration::from_secs_f64((in_flight / rate.per_second).min(1.0))).await;
+                rates[number].push(rate);
+            }
+        }
+        Ok(Self { rates })
+    }
+
     /// The system's median turn, with the failures of all turns.
     pub fn rate(&self, system: usize) -> Rate {
         let mut turns = self.rates[system].clone();
@@ -186,31 +208,31 @@ async fn measure_all(
 ) -> anyhow::Result<Vec<Vec<Measured>>> {
     let mut all = Vec::new();
     for &connections in &arguments.connections {
-        let mut measured = Vec::new();
-        for figure in figures {
-            let mut rates = vec![Vec::new(); systems.len()];
-            for turn in 0..arguments.seconds {
-                for number in order(systems.len(), turn) {
-                    let load = systems[number].load(figure, connections, cores)?;
-                    rates[number].push(load.run().await?);
-                }
-            }
-            let figure = format!("{}, {}, {connections} connections", figure.work, figure.at);
-            let measured_now = Measured { rates };
-            for (number, system) in systems.iter().enumerate() {
-                let Rate { per_second, .. } = measured_now.rate(number);
-                say(format_args!("{}: {figure}: {per_second:.0} /s", system.name));
-            }
-            measured.push(measured_now);
+        all.push(measure_figures(systems, figures, connections, arguments.seconds, cores).await?);
+    }
+    Ok(all)
+}
+
+pub async fn measure_figures(
+    systems: &[System<'_>],
+    figures: &[Figure],
+    connections: u32,
+    turns: u64,
+    cores: Cores,
+) -> anyhow::Result<Vec<Measured>> {
+    let mut all = Vec::new();
+    for figure in figures {
+        let load = |number: usize| systems[number].load(figure, connections, cores);
+        let measured = Measured::in_turns(systems.len(), turns, load).await?;
+        let figure = format!("{}, {}, {connections} connections", figure.work, figure.at);
+        for (number, system) in systems.iter().enumerate() {
+            let Rate { per_second, .. } = measured.rate(number);
+            say(format_args!("{}: {figure}: {per_second:.0} /s", system.name));
         }
         all.push(measured);
-        for (cluster, leader) in systems.iter().filter_map(|system| system.cluster) {
-            let name = cluster.name;
-            anyhow::ensure!(
-                cluster.leader().await? == leader,
-                "{name}: the leader changed while it was measured"
-            );
-        }
+    }
+    for (cluster, leader) in systems.iter().filter_map(|system| system.cluster) {
+        cluster.expect_leader(leader).await?;
     }
     Ok(all)
 }
@@ -227,7 +249,7 @@ fn order(systems: usize, turn: u64) -> Vec<usize> {
 }
 
 /// A cluster or a bare server, with the data that the load asks for.
-struct System<'c> {
+pub struct System<'c> {
     name: &'static str,
     /// With the node that leads it.
     cluster: Option<(&'c Cluster, usize)>,
@@ -240,7 +262,7 @@ struct System<'c> {
 }
 
 impl<'c> System<'c> {
-    async fn of(cluster: &'c Cluster, figures: &[Figure]) -> anyhow::Result<Self> {
+    pub async fn of(cluster: &'c Cluster, figures: &[Figure]) -> anyhow::Result<Self> {
         let has = |work| figures.iter().any(|figure| figure.work == work);
         if has(Work::Read) {
             fill(cluster).await?;
@@ -249,7 +271,7 @@ impl<'c> System<'c> {
         if has(Work::Login) {
             prepared.app = Some(cluster.app_role().await?);
         }
-        if has(Work::Decrypt) {
+        if has(Work::Encrypt) {
             prepared.ciphertext = cluster.transit().await?;
         }
         let (leader, token) = (cluster.leader().await?, cluster.application_token().await?);
@@ -277,7 +299,7 @@ impl<'c> System<'c> {
     }
 
     /// Each of Conclave's nodes is compared with OpenBao's leader, which forwards nothing.
-    fn always_at_leader(mut self) -> Self {
+    pub fn always_at_leader(mut self) -> Self {
         self.addresses.truncate(1);
         self
     }
