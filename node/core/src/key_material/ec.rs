@@ -6,10 +6,13 @@ use p256::ecdsa::signature::rand_core::TryCryptoRng;
 use p256::elliptic_curve::Generate as _;
 use p256::elliptic_curve::sec1::ToSec1Point as _;
 use p256::pkcs8::{DecodePrivateKey as _, DecodePublicKey as _, EncodePrivateKey as _, EncodePublicKey as _};
+use rand::CryptoRng;
 use zeroize::Zeroizing;
 
 use super::key_type::KeyType;
 use super::malformed;
+use super::material::Material;
+use super::signature::Scheme;
 use crate::error::Error;
 
 /// How the two numbers of a signature are written.
@@ -63,53 +66,75 @@ pub fn public(key_type: KeyType, secret: &[u8]) -> Result<Vec<u8>, Error> {
     })
 }
 
-/// Signs a hash.
-///
-/// # Errors
-/// [`Error::Corrupt`].
-pub fn sign(
+/// A key that is ready to sign and to verify.
+pub struct Key {
     key_type: KeyType,
-    secret: &[u8],
-    hash: &[u8],
-    marshaling: Marshaling,
-    rng: &mut (impl TryCryptoRng<Error = Infallible> + ?Sized),
-) -> Result<Vec<u8>, Error> {
-    on_curve!(key_type, curve => {
-        let key = curve::ecdsa::SigningKey::from_slice(secret).map_err(|_| malformed())?;
-        loop {
-            let once = curve::SecretKey::generate_from_rng(rng).to_nonzero_scalar();
-            // About one in 2^256 numbers cannot be used to sign.
-            let Ok((signature, _)) = ecdsa::hazmat::sign_prehashed(key.as_nonzero_scalar(), &once, hash) else {
-                continue;
-            };
-            return Ok(match marshaling {
-                Marshaling::Asn1 => signature.to_der().as_bytes().to_vec(),
-                Marshaling::Jws => signature.to_bytes().to_vec(),
-            });
-        }
-    })
+    /// The portable libraries compute nothing in advance, so they take the key as it is stored.
+    material: Material,
+    #[cfg(target_arch = "x86_64")]
+    tuned: Option<super::tuned_ec::Key>,
 }
 
-/// Whether the holder of `public` signed this hash. `None`: the signature is malformed.
-///
-/// # Errors
-/// [`Error::Corrupt`].
-pub fn verify(
-    key_type: KeyType,
-    public: &[u8],
-    hash: &[u8],
-    signature: &[u8],
-    marshaling: Marshaling,
-) -> Result<Option<bool>, Error> {
-    on_curve!(key_type, curve => {
-        let key = curve::PublicKey::from_sec1_bytes(public).map_err(|_| malformed())?;
-        let signature = match marshaling {
-            Marshaling::Asn1 => curve::ecdsa::Signature::from_der(signature),
-            Marshaling::Jws => curve::ecdsa::Signature::from_slice(signature),
-        };
-        let Ok(signature) = signature else { return Ok(None) };
-        Ok(Some(ecdsa::hazmat::verify_prehashed(&key.to_projective(), hash, &signature).is_ok()))
-    })
+impl Key {
+    pub fn new(key_type: KeyType, material: &Material) -> Self {
+        Self {
+            key_type,
+            material: material.clone(),
+            #[cfg(target_arch = "x86_64")]
+            tuned: super::tuned_ec::Key::new(key_type, material),
+        }
+    }
+
+    pub fn has_secret(&self) -> bool {
+        self.material.has_secret()
+    }
+
+    /// # Errors
+    /// [`Error::Corrupt`].
+    pub fn sign(&self, scheme: Scheme, input: &[u8], rng: &mut dyn CryptoRng) -> Result<Vec<u8>, Error> {
+        on_curve!(self.key_type, curve => {
+            let marshal = |signature: curve::ecdsa::Signature| match scheme.marshaling {
+                Marshaling::Asn1 => signature.to_der().as_bytes().to_vec(),
+                Marshaling::Jws => signature.to_bytes().to_vec(),
+            };
+            #[cfg(target_arch = "x86_64")]
+            if let Some(numbers) = self.tuned.as_ref().and_then(|tuned| tuned.sign(scheme, input)) {
+                return curve::ecdsa::Signature::from_slice(&numbers).map(marshal).map_err(|_| malformed());
+            }
+            let key = curve::SecretKey::from_slice(self.material.secret()).map_err(|_| malformed())?;
+            let (key, hash) = (Zeroizing::new(key.to_nonzero_scalar()), scheme.digest(input));
+            loop {
+                let once = Zeroizing::new(curve::SecretKey::generate_from_rng(rng).to_nonzero_scalar());
+                // About one in 2^256 numbers cannot be used to sign.
+                if let Ok((signature, _)) = ecdsa::hazmat::sign_prehashed(&*key, &*once, &hash) {
+                    return Ok(marshal(signature));
+                }
+            }
+        })
+    }
+
+    /// Whether the key's holder signed the input. `None`: the signature is malformed.
+    ///
+    /// # Errors
+    /// [`Error::Corrupt`].
+    pub fn verify(&self, scheme: Scheme, input: &[u8], signature: &[u8]) -> Result<Option<bool>, Error> {
+        on_curve!(self.key_type, curve => {
+            let signature = match scheme.marshaling {
+                Marshaling::Asn1 => curve::ecdsa::Signature::from_der(signature),
+                Marshaling::Jws => curve::ecdsa::Signature::from_slice(signature),
+            };
+            let Ok(signature) = signature else { return Ok(None) };
+            #[cfg(target_arch = "x86_64")]
+            if let Some(tuned) = &self.tuned
+                && let Some(is_valid) = tuned.verify(scheme, input, &signature.to_bytes())
+            {
+                return Ok(Some(is_valid));
+            }
+            let key = curve::PublicKey::from_sec1_bytes(self.material.public()).map_err(|_| malformed())?;
+            let hash = scheme.digest(input);
+            Ok(Some(ecdsa::hazmat::verify_prehashed(&key.to_projective(), &hash, &signature).is_ok()))
+        })
+    }
 }
 
 /// The shared secret of a key agreement (ECDH).

@@ -56,7 +56,7 @@ impl KeyPair {
 
 /// Whether this processor has all instructions that graviola asks for: it panics without them.
 #[cfg(target_arch = "x86_64")]
-fn runs_graviola() -> bool {
+pub(super) fn runs_graviola() -> bool {
     use std::is_x86_feature_detected as has;
     has!("aes")
         && has!("pclmulqdq")

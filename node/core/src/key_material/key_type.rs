@@ -156,6 +156,11 @@ impl KeyType {
         }
     }
 
+    /// As [`KeyType::steps`], with the public key: about as much on curves, and little with RSA.
+    pub fn public_steps(self) -> usize {
+        if self.family() == Family::Rsa { self.steps() / 25 } else { self.steps() }
+    }
+
     /// What one operation with the private or shared key costs, in steps of
     /// [`View::spend`](crate::view::View::spend): one is about two microseconds. Measured.
     pub fn steps(self) -> usize {

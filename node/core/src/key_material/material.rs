@@ -34,10 +34,11 @@ pub enum Material {
 /// The form that operations use.
 pub enum Ready {
     Aead(Cipher),
-    Ed25519(Option<Box<KeyPair>>),
-    Ec,
+    /// With the public key.
+    Ed25519(Option<Box<KeyPair>>, Vec<u8>),
+    Ec(Box<ec::Key>),
     /// `None`: only the public key is known.
-    Rsa(Option<Box<::rsa::PrivateKey>>, Box<::rsa::PublicKey>),
+    Rsa(Option<Box<rsa::Secret>>, Box<::rsa::PublicKey>),
     Hmac,
 }
 
@@ -173,17 +174,24 @@ fn seed_in(der: &[u8]) -> Option<Zeroizing<Vec<u8>>> {
 }
 
 impl Ready {
+    /// A key that only verifies, from a public key as [`Material`] has it.
+    pub fn of_public(key_type: KeyType, public: &[u8]) -> Result<Self, Error> {
+        Self::of(key_type, &Material::Pair { secret: Zeroizing::default(), public: public.to_vec().into() })
+    }
+
     pub fn of(key_type: KeyType, material: &Material) -> Result<Self, Error> {
         Ok(match key_type.family() {
             Family::Aead => Self::Aead(Cipher::new(key_type, material.secret())?),
-            Family::Ed25519 if material.has_secret() => {
-                Self::Ed25519(Some(Box::new(KeyPair::from_seed(material.secret())?)))
+            Family::Ed25519 => {
+                let pair =
+                    material.has_secret().then(|| KeyPair::from_seed(material.secret())).transpose()?;
+                Self::Ed25519(pair.map(Box::new), material.public().to_vec())
             }
-            Family::Ed25519 => Self::Ed25519(None),
-            Family::Ec => Self::Ec,
+            Family::Ec => Self::Ec(Box::new(ec::Key::new(key_type, material))),
             Family::Hmac => Self::Hmac,
             Family::Rsa => {
-                let secret = material.has_secret().then(|| rsa::private(material.secret())).transpose()?;
+                let secret =
+                    material.has_secret().then(|| rsa::Secret::new(material.secret())).transpose()?;
                 Self::Rsa(secret.map(Box::new), Box::new(rsa::public(material.public())?))
             }
         })

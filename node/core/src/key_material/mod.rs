@@ -10,6 +10,9 @@ pub mod key_type;
 pub mod material;
 pub mod pem;
 pub mod rsa;
+pub mod signature;
+#[cfg(target_arch = "x86_64")]
+mod tuned_ec;
 pub mod x509;
 
 use crate::error::Error;

@@ -4,15 +4,18 @@ use ::rsa::pkcs1::{DecodeRsaPrivateKey as _, EncodeRsaPrivateKey as _};
 use ::rsa::pkcs8::{
     DecodePrivateKey as _, DecodePublicKey as _, EncodePrivateKey as _, EncodePublicKey as _,
 };
-use ::rsa::traits::PublicKeyParts as _;
+use ::rsa::traits::{PublicKeyParts as _, SignatureScheme as _};
 use ::rsa::{Oaep, Pkcs1v15Sign, PrivateKey, Pss, PublicKey};
 use rand::CryptoRng;
+use ring::rand::SystemRandom;
+use ring::signature::{self as tuned, RsaEncoding, RsaKeyPair, RsaParameters, RsaPublicKeyComponents};
 use sha2::Sha256;
 use zeroize::Zeroizing;
 
 use super::hash::{HashAlgorithm, with_digest};
 use super::key_type::KeyType;
 use super::malformed;
+use super::signature::Scheme;
 use crate::error::Error;
 
 /// How a hash is padded before it is signed.
@@ -29,6 +32,28 @@ pub enum Salt {
     Auto,
     AsHash,
     Bytes(usize),
+}
+
+/// A private key that is ready for use.
+pub struct Secret {
+    portable: PrivateKey,
+    /// `None`: ring does not take this key. It wants two primes of one length, and an exponent from 65,537 on.
+    tuned: Option<RsaKeyPair>,
+}
+
+impl Secret {
+    /// From PKCS#8.
+    ///
+    /// # Errors
+    /// [`Error::Corrupt`].
+    pub fn new(der: &[u8]) -> Result<Self, Error> {
+        Ok(Self { portable: private(der)?, tuned: RsaKeyPair::from_pkcs8(der).ok() })
+    }
+
+    #[cfg(test)]
+    pub fn is_tuned(&self) -> bool {
+        self.tuned.is_some()
+    }
 }
 
 /// A private key of this type, and its public half, in DER.
@@ -102,18 +127,18 @@ pub fn encrypt(key: &PublicKey, text: &[u8], rng: &mut dyn CryptoRng) -> Result<
 }
 
 /// The text; `None`: it was not encrypted for this key.
-pub fn decrypt(key: &PrivateKey, sealed: &[u8], rng: &mut dyn CryptoRng) -> Option<Zeroizing<Vec<u8>>> {
-    key.decrypt_blinded(rng, Oaep::<Sha256>::new(), sealed).ok().map(Zeroizing::new)
+pub fn decrypt(key: &Secret, sealed: &[u8], rng: &mut dyn CryptoRng) -> Option<Zeroizing<Vec<u8>>> {
+    key.portable.decrypt_blinded(rng, Oaep::<Sha256>::new(), sealed).ok().map(Zeroizing::new)
 }
 
 /// Decrypts with OAEP and any of its hashes: imported keys are wrapped like this.
 pub fn unwrap_key(
-    key: &PrivateKey,
+    key: &Secret,
     hash: HashAlgorithm,
     sealed: &[u8],
     rng: &mut dyn CryptoRng,
 ) -> Option<Zeroizing<Vec<u8>>> {
-    with_digest!(hash, D => key.decrypt_blinded(rng, Oaep::<D>::new(), sealed).ok().map(Zeroizing::new), none => None)
+    with_digest!(hash, D => key.portable.decrypt_blinded(rng, Oaep::<D>::new(), sealed).ok().map(Zeroizing::new), none => None)
 }
 
 /// The reverse of [`unwrap_key`].
@@ -138,55 +163,79 @@ fn salt_bytes(salt: Salt, key_bytes: usize, hash_bytes: usize) -> Result<usize, 
     }
 }
 
-/// Signs what `hash` has made of a message.
+/// Ring's names for a scheme, to sign and to verify; `None`: it does not have it.
+fn tuned_scheme(scheme: Scheme) -> Option<(&'static dyn RsaEncoding, &'static RsaParameters)> {
+    use HashAlgorithm::{Sha2_256, Sha2_384, Sha2_512};
+    const PSS: Padding = Padding::Pss(Salt::AsHash);
+    let as_hash = Padding::Pss(Salt::Bytes(scheme.hash.digest(&[]).len()));
+    let padding = if scheme.padding == as_hash { PSS } else { scheme.padding };
+    match (padding, scheme.hash) {
+        _ if scheme.prehashed => None,
+        (Padding::Pkcs1v15, Sha2_256) => Some((&tuned::RSA_PKCS1_SHA256, &tuned::RSA_PKCS1_2048_8192_SHA256)),
+        (Padding::Pkcs1v15, Sha2_384) => Some((&tuned::RSA_PKCS1_SHA384, &tuned::RSA_PKCS1_2048_8192_SHA384)),
+        (Padding::Pkcs1v15, Sha2_512) => Some((&tuned::RSA_PKCS1_SHA512, &tuned::RSA_PKCS1_2048_8192_SHA512)),
+        (PSS, Sha2_256) => Some((&tuned::RSA_PSS_SHA256, &tuned::RSA_PSS_2048_8192_SHA256)),
+        (PSS, Sha2_384) => Some((&tuned::RSA_PSS_SHA384, &tuned::RSA_PSS_2048_8192_SHA384)),
+        (PSS, Sha2_512) => Some((&tuned::RSA_PSS_SHA512, &tuned::RSA_PSS_2048_8192_SHA512)),
+        _ => None,
+    }
+}
+
+/// Signs without blinding, as ring and Go do: the arithmetic takes constant time, and what is raised to the private exponent
+/// is a padded hash, which no caller can choose freely. Decryptions, where a caller can, are blinded.
 ///
 /// # Errors
-/// [`Error::Invalid`]: it is not as long as such a hash, or the salt is too long.
-pub fn sign(
-    key: &PrivateKey,
-    hash: HashAlgorithm,
-    padding: Padding,
-    hashed: &[u8],
-    rng: &mut dyn CryptoRng,
-) -> Result<Vec<u8>, Error> {
-    let refused = |_| {
-        Error::invalid(
-            "with prehashed=true, the input must be a hash made with hash_algorithm: its length is wrong",
-        )
-    };
-    match padding {
+/// [`Error::Invalid`]: a prehashed input is not as long as such a hash, or the salt is too long.
+pub fn sign(key: &Secret, scheme: Scheme, input: &[u8], rng: &mut dyn CryptoRng) -> Result<Vec<u8>, Error> {
+    if let (Some(pair), Some((encoding, _))) = (&key.tuned, tuned_scheme(scheme)) {
+        let mut signature = vec![0; pair.public().modulus_len()];
+        #[expect(clippy::disallowed_methods, reason = "the exception that `signature.rs` states")]
+        let system = SystemRandom::new();
+        pair.sign(encoding, &system, input, &mut signature).map_err(|_| malformed())?;
+        return Ok(signature);
+    }
+    let (key, hash, hashed) = (&key.portable, scheme.hash, scheme.digest(input));
+    let signature = match scheme.padding {
         Padding::Pkcs1v15 => with_digest!(
             hash,
-            D => key.sign_with_rng(rng, Pkcs1v15Sign::new::<D>(), hashed).map_err(refused),
-            none => key.sign_with_rng(rng, Pkcs1v15Sign::new_unprefixed(), hashed).map_err(refused)
+            D => Pkcs1v15Sign::new::<D>().sign(None::<&mut dyn CryptoRng>, key, &hashed),
+            // Without a hash, the caller chooses nearly all bytes.
+            none => key.sign_with_rng(rng, Pkcs1v15Sign::new_unprefixed(), &hashed)
         ),
         Padding::Pss(salt) => {
             let salt = salt_bytes(salt, key.size(), hash.digest(&[]).len())?;
             with_digest!(
                 hash,
-                D => key.sign_with_rng(rng, Pss::<D>::new_with_salt(salt), hashed).map_err(refused),
-                none => Err(Error::invalid("PSS needs a hash algorithm"))
+                D => key.sign_with_rng(rng, Pss::<D> { blinded: false, ..Pss::new_with_salt(salt) }, &hashed),
+                none => return Err(Error::invalid("PSS needs a hash algorithm"))
             )
         }
-    }
+    };
+    signature.map_err(|_| {
+        Error::invalid(
+            "with prehashed=true, the input must be a hash made with hash_algorithm: its length is wrong",
+        )
+    })
 }
 
-/// Whether the key's holder signed what `hash` has made of a message.
+/// Whether the key's holder signed the input.
 ///
 /// # Errors
 /// [`Error::Invalid`]: the salt is longer than there can be.
-pub fn verify(
-    key: &PublicKey,
-    hash: HashAlgorithm,
-    padding: Padding,
-    hashed: &[u8],
-    signature: &[u8],
-) -> Result<bool, Error> {
-    match padding {
+pub fn verify(key: &PublicKey, scheme: Scheme, input: &[u8], signature: &[u8]) -> Result<bool, Error> {
+    if let Some((_, parameters)) = tuned_scheme(scheme) {
+        let components = RsaPublicKeyComponents { n: key.n_bytes(), e: key.e_bytes() };
+        // Ring's refusal does not tell a wrong signature from a key that it does not take.
+        if components.verify(parameters, input, signature).is_ok() {
+            return Ok(true);
+        }
+    }
+    let (hash, hashed) = (scheme.hash, scheme.digest(input));
+    match scheme.padding {
         Padding::Pkcs1v15 => Ok(with_digest!(
             hash,
-            D => key.verify(Pkcs1v15Sign::new::<D>(), hashed, signature).is_ok(),
-            none => key.verify(Pkcs1v15Sign::new_unprefixed(), hashed, signature).is_ok()
+            D => key.verify(Pkcs1v15Sign::new::<D>(), &hashed, signature).is_ok(),
+            none => key.verify(Pkcs1v15Sign::new_unprefixed(), &hashed, signature).is_ok()
         )),
         Padding::Pss(salt) => {
             let exact = match salt {
@@ -195,10 +244,7 @@ pub fn verify(
             };
             Ok(with_digest!(
                 hash,
-                D => {
-                    let scheme = Pss::<D> { salt_len: exact, ..Pss::new() };
-                    key.verify(scheme, hashed, signature).is_ok()
-                },
+                D => key.verify(Pss::<D> { salt_len: exact, ..Pss::new() }, &hashed, signature).is_ok(),
                 none => false
             ))
         }

@@ -12,8 +12,8 @@ use super::ec::{self, Marshaling};
 use super::hash::HashAlgorithm;
 use super::key_type::{Family, KeyType};
 use super::material::{Material, Ready};
-use super::pem;
-use super::rsa::{self, Padding};
+use super::signature::Scheme;
+use super::{pem, rsa};
 use crate::error::Error;
 use crate::plan::Context;
 
@@ -67,24 +67,16 @@ pub fn algorithm(
 /// # Errors
 /// [`Error::Invalid`]: the private key is not there. [`Error::Corrupt`].
 pub fn sign(
-    key_type: KeyType,
     material: &Material,
     ready: &Ready,
     hash: HashAlgorithm,
     input: &[u8],
     rng: &mut dyn CryptoRng,
 ) -> Result<Vec<u8>, Error> {
-    let missing = || Error::invalid("private key not imported for key version selected");
     if !material.has_secret() {
-        return Err(missing());
+        return Err(Error::invalid("private key not imported for key version selected"));
     }
-    let hashed = hash.digest(input);
-    match ready {
-        Ready::Ed25519(Some(pair)) => Ok(pair.sign(&hashed).to_vec()),
-        Ready::Ec => ec::sign(key_type, material.secret(), &hashed, Marshaling::Asn1, rng),
-        Ready::Rsa(Some(secret), _) => rsa::sign(secret, hash, Padding::Pkcs1v15, &hashed, rng),
-        _ => Err(missing()),
-    }
+    ready.sign(Scheme::of_message(hash, Marshaling::Asn1), input, rng)
 }
 
 /// An authority whose key an operator has given.
@@ -169,7 +161,7 @@ impl Authority {
                 FOR_CLIENTS,
             ],
         );
-        let signature = sign(self.key_type, &self.material, &ready, hash, &content, ctx.rng)?;
+        let signature = sign(&self.material, &ready, hash, &content, ctx.rng)?;
         Ok(tlv(SEQUENCE, &[&content, &algorithm, &tlv(BITS, &[&[0], &signature])]))
     }
 }

@@ -1,5 +1,7 @@
 //! Signers for tests: real keys of each kind, and tokens that they sign.
 
+#![expect(clippy::disallowed_methods, reason = "ring makes keys and signatures with no other random source")]
+
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use ring::rand::SystemRandom;

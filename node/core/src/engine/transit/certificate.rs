@@ -76,7 +76,7 @@ pub fn request(
     ctx.view.spend(key.key_type.steps())?;
     let ready = loaded.ready(number)?;
     let (algorithm, hash) = x509::algorithm(key.key_type, None);
-    let signature = x509::sign(key.key_type, &version.material, ready, hash, &to_sign, ctx.rng)?;
+    let signature = x509::sign(&version.material, ready, hash, &to_sign, ctx.rng)?;
     let signature = BitString::from_bytes(&signature).map_err(|_| malformed())?;
     let request = CertReq { info, algorithm, signature }.to_der().map_err(|_| malformed())?;
     let csr = pem::write("CERTIFICATE REQUEST", &request);

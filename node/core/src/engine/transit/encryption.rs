@@ -19,8 +19,8 @@ use crate::key_material::material::Ready;
 use crate::key_material::rsa;
 use crate::plan::{Context, Plan, Reply};
 
-/// Bytes that are encrypted in one step of [`View::spend`](crate::view::View::spend).
-const BYTES_PER_STEP: usize = 4_096;
+/// Bytes that are encrypted or hashed in one step of [`View::spend`](crate::view::View::spend).
+pub const BYTES_PER_STEP: usize = 4_096;
 /// Bytes of the key that nonces of convergent encryption are made with.
 const NONCE_KEY_BYTES: usize = 32;
 const ASSOCIATED_DATA: &str = "associated_data";
@@ -204,7 +204,7 @@ fn seal(
     plaintext: &[u8],
 ) -> Result<String, Error> {
     let key = &loaded.key;
-    ctx.view.spend(1 + plaintext.len() / BYTES_PER_STEP)?;
+    ctx.view.spend(key.key_type.public_steps() + plaintext.len() / BYTES_PER_STEP)?;
     let associated = associated_data(key, item)?;
     if item.get("nonce").and_then(Value::as_str).is_some_and(|nonce| !nonce.is_empty()) {
         return Err(Error::invalid("nonce provided when not allowed"));

@@ -1,22 +1,22 @@
 //! `sign`, `verify` and `hmac`.
 
-use ring::signature::{ED25519, UnparsedPublicKey};
 use serde::Serialize;
 use serde_json::{Map, Value};
 use subtle::ConstantTimeEq as _;
 
-use super::encryption::{derive, usable_version};
+use super::encryption::{BYTES_PER_STEP, derive, usable_version};
 use super::key::{self, Loaded};
 use super::{batch, text};
 use crate::engine::mount::Mount;
 use crate::error::Error;
 use crate::fields;
-use crate::key_material::ec::{self, Marshaling};
+use crate::key_material::ec::Marshaling;
 use crate::key_material::ed25519::KeyPair;
 use crate::key_material::hash::HashAlgorithm;
-use crate::key_material::key_type::{Family, KeyType};
+use crate::key_material::key_type::KeyType;
 use crate::key_material::material::Ready;
-use crate::key_material::rsa::{self, Padding, Salt};
+use crate::key_material::rsa::{Padding, Salt};
+use crate::key_material::signature::Scheme;
 use crate::plan::{Context, Plan};
 
 const SEED_BYTES: usize = 32;
@@ -41,55 +41,37 @@ struct Authenticated {
 }
 
 /// The signature settings of a request.
-struct Settings {
-    hash: HashAlgorithm,
-    marshaling: Marshaling,
-    padding: Padding,
-    /// The input is a hash already.
-    prehashed: bool,
-}
-
-impl Settings {
-    fn of(key_type: KeyType, in_path: &str, body: &Map<String, Value>) -> Result<Self, Error> {
-        let named = |name| Ok::<_, Error>(fields::text(body, name)?.unwrap_or_default().to_ascii_lowercase());
-        let hash = HashAlgorithm::of(in_path, body, &["hash_algorithm", "algorithm"])?;
-        let marshaling = match named("marshaling_algorithm")?.as_str() {
-            "" | "asn1" => Marshaling::Asn1,
-            "jws" => Marshaling::Jws,
-            _ => return Err(Error::invalid("invalid marshaling type: must be asn1 or jws")),
-        };
-        let salt = match named("salt_length")?.as_str() {
+fn scheme(key_type: KeyType, in_path: &str, body: &Map<String, Value>) -> Result<Scheme, Error> {
+    let named = |name| Ok::<_, Error>(fields::text(body, name)?.unwrap_or_default().to_ascii_lowercase());
+    let hash = HashAlgorithm::of(in_path, body, &["hash_algorithm", "algorithm"])?;
+    let marshaling = match named("marshaling_algorithm")?.as_str() {
+        "" | "asn1" => Marshaling::Asn1,
+        "jws" => Marshaling::Jws,
+        _ => return Err(Error::invalid("invalid marshaling type: must be asn1 or jws")),
+    };
+    let salt =
+        match named("salt_length")?.as_str() {
             "" | "auto" => Salt::Auto,
             "hash" => Salt::AsHash,
             bytes => Salt::Bytes(bytes.parse().map_err(|_| {
                 Error::invalid("salt_length must be \"auto\", \"hash\" or a number of bytes")
             })?),
         };
-        let padding = match named("signature_algorithm")?.as_str() {
-            "" | "pss" => Padding::Pss(salt),
-            "pkcs1v15" => Padding::Pkcs1v15,
-            _ => return Err(Error::invalid("unsupported signature_algorithm: must be pss or pkcs1v15")),
-        };
-        let prehashed = fields::boolean(body, "prehashed")?.unwrap_or(false);
-        if hash == HashAlgorithm::None && !(prehashed && padding == Padding::Pkcs1v15) {
-            return Err(Error::invalid(
-                "hash_algorithm=none requires both prehashed=true and signature_algorithm=pkcs1v15",
-            ));
-        }
-        if !key_type.signs() {
-            return Err(Error::invalid(format!("key type {} does not support signing", key_type.name())));
-        }
-        Ok(Self { hash, marshaling, padding, prehashed })
+    let padding = match named("signature_algorithm")?.as_str() {
+        "" | "pss" => Padding::Pss(salt),
+        "pkcs1v15" => Padding::Pkcs1v15,
+        _ => return Err(Error::invalid("unsupported signature_algorithm: must be pss or pkcs1v15")),
+    };
+    let prehashed = fields::boolean(body, "prehashed")?.unwrap_or(false);
+    if hash == HashAlgorithm::None && !(prehashed && padding == Padding::Pkcs1v15) {
+        return Err(Error::invalid(
+            "hash_algorithm=none requires both prehashed=true and signature_algorithm=pkcs1v15",
+        ));
     }
-
-    /// The bytes to sign: a hash of the input, or for Ed25519 the input itself.
-    fn hashed(&self, key_type: KeyType, input: &[u8]) -> Vec<u8> {
-        if self.prehashed || key_type.family() == Family::Ed25519 {
-            input.to_vec()
-        } else {
-            self.hash.digest(input)
-        }
+    if !key_type.signs() {
+        return Err(Error::invalid(format!("key type {} does not support signing", key_type.name())));
     }
+    Ok(Scheme { hash, prehashed, padding, marshaling })
 }
 
 /// `sign/NAME` and `sign/NAME/HASH`.
@@ -103,11 +85,11 @@ pub fn sign(
     body: &Map<String, Value>,
 ) -> Result<Plan, Error> {
     let loaded = key::expect(ctx, mount, name)?;
-    let settings = Settings::of(loaded.key.key_type, in_path, body)?;
+    let scheme = scheme(loaded.key.key_type, in_path, body)?;
     let version = usable_version(&loaded.key, text::version(body, "key_version")?)?;
     let reply = batch::answer(ctx, body, false, |ctx, item| {
         let input = text::bytes(item, "input")?;
-        sign_one(ctx, &loaded, version, &settings, item, &input)
+        sign_one(ctx, &loaded, version, scheme, item, &input)
     })?;
     Ok(reply.into())
 }
@@ -116,30 +98,23 @@ fn sign_one(
     ctx: &mut Context<'_>,
     loaded: &Loaded,
     version: u32,
-    settings: &Settings,
+    scheme: Scheme,
     item: &Map<String, Value>,
     input: &[u8],
 ) -> Result<Signed, Error> {
-    let key_type = loaded.key.key_type;
-    let material = &loaded.key.version(version)?.material;
-    if !material.has_secret() {
+    if !loaded.key.version(version)?.material.has_secret() {
         return Err(Error::invalid("requested version for signing does not contain a private part"));
     }
-    ctx.view.spend(key_type.steps())?;
-    let hashed = settings.hashed(key_type, input);
+    ctx.view.spend(loaded.key.key_type.steps() + input.len() / BYTES_PER_STEP)?;
     let mut public_key = None;
-    let signature = match loaded.ready(version)? {
-        Ready::Ed25519(_) if loaded.key.derived => {
-            let pair = derived_pair(loaded, version, item)?;
-            public_key = Some(text::encode(&pair.public_key()).to_string());
-            pair.sign(&hashed).to_vec()
-        }
-        Ready::Ed25519(Some(pair)) => pair.sign(&hashed).to_vec(),
-        Ready::Ec => ec::sign(key_type, material.secret(), &hashed, settings.marshaling, ctx.rng)?,
-        Ready::Rsa(Some(secret), _) => rsa::sign(secret, settings.hash, settings.padding, &hashed, ctx.rng)?,
-        _ => return Err(Error::invalid("requested version for signing does not contain a private part")),
+    let signature = if loaded.key.derived {
+        let pair = derived_pair(loaded, version, item)?;
+        public_key = Some(text::encode(&pair.public_key()).to_string());
+        pair.sign(input).to_vec()
+    } else {
+        loaded.ready(version)?.sign(scheme, input, ctx.rng)?
     };
-    let signature = match settings.marshaling {
+    let signature = match scheme.marshaling {
         Marshaling::Asn1 => text::marked(version, &signature),
         Marshaling::Jws => text::marked_for_urls(version, &signature),
     };
@@ -174,11 +149,11 @@ pub fn verify(
     let reply = match what_is_verified(body)? {
         "hmac" => {
             let hash = HashAlgorithm::of(in_path, body, &["hash_algorithm", "algorithm"])?;
-            batch::answer(ctx, body, false, |_, item| verify_hmac(&loaded, hash, item))?
+            batch::answer(ctx, body, false, |ctx, item| verify_hmac(ctx, &loaded, hash, item))?
         }
         _ => {
-            let settings = Settings::of(loaded.key.key_type, in_path, body)?;
-            batch::answer(ctx, body, false, |ctx, item| verify_one(ctx, &loaded, &settings, item))?
+            let scheme = scheme(loaded.key.key_type, in_path, body)?;
+            batch::answer(ctx, body, false, |ctx, item| verify_one(ctx, &loaded, scheme, item))?
         }
     };
     Ok(reply.into())
@@ -206,38 +181,25 @@ fn what_is_verified(body: &Map<String, Value>) -> Result<&'static str, Error> {
 fn verify_one(
     ctx: &mut Context<'_>,
     loaded: &Loaded,
-    settings: &Settings,
+    scheme: Scheme,
     item: &Map<String, Value>,
 ) -> Result<Verified, Error> {
     let key_type = loaded.key.key_type;
     let given = fields::text(item, "signature")?.unwrap_or_default();
     let (version, rest) = text::unmark(&loaded.key, &given, "signature")?;
-    let signature = match settings.marshaling {
+    let signature = match scheme.marshaling {
         Marshaling::Asn1 => text::decode(rest, "signature")?.to_vec(),
         Marshaling::Jws => text::decode_for_urls(rest)?,
     };
-    let hashed = settings.hashed(key_type, &text::bytes(item, "input")?);
-    let public = loaded.key.version(version)?.material.public();
-    // Verifying costs about as much as signing on curves, and next to nothing with RSA.
-    let steps = if key_type.family() == Family::Rsa { 30 } else { key_type.steps() };
-    ctx.view.spend(steps)?;
-    let valid = match loaded.ready(version)? {
-        Ready::Ed25519(_) if loaded.key.derived => {
-            let pair = derived_pair(loaded, version, item)?;
-            UnparsedPublicKey::new(&ED25519, pair.public_key()).verify(&hashed, &signature).is_ok()
-        }
-        Ready::Ed25519(_) => UnparsedPublicKey::new(&ED25519, public).verify(&hashed, &signature).is_ok(),
-        Ready::Ec => ec::verify(key_type, public, &hashed, &signature, settings.marshaling)?
-            .ok_or_else(|| Error::invalid("supplied signature is invalid"))?,
-        Ready::Rsa(_, public) => rsa::verify(public, settings.hash, settings.padding, &hashed, &signature)?,
-        _ => {
-            return Err(Error::invalid(format!(
-                "key type {} does not support verification",
-                key_type.name()
-            )));
-        }
+    let input = text::bytes(item, "input")?;
+    ctx.view.spend(key_type.public_steps() + input.len() / BYTES_PER_STEP)?;
+    let valid = if loaded.key.derived {
+        let public = derived_pair(loaded, version, item)?.public_key();
+        Ready::of_public(key_type, &public)?.verify(scheme, &input, &signature)?
+    } else {
+        loaded.ready(version)?.verify(scheme, &input, &signature)?
     };
-    Ok(Verified { valid })
+    Ok(Verified { valid: valid.ok_or_else(|| Error::invalid("supplied signature is invalid"))? })
 }
 
 /// `hmac/NAME` and `hmac/NAME/HASH`.
@@ -254,20 +216,36 @@ pub fn hmac(
     let hash = HashAlgorithm::of(in_path, body, &["algorithm", "hash_algorithm"])?;
     let version = usable_version(&loaded.key, text::version(body, "key_version")?)?;
     let secret = &loaded.key.version(version)?.hmac;
-    let reply = batch::answer(ctx, body, false, |_, item| {
+    let reply = batch::answer(ctx, body, false, |ctx, item| {
         if !item.contains_key("input") {
             return Err(Error::invalid("missing input for HMAC"));
         }
-        let mac = hash.hmac(secret, &text::bytes(item, "input")?)?;
+        let mac = hmac_of(ctx, hash, secret, item)?;
         Ok(Authenticated { hmac: text::marked(version, &mac) })
     })?;
     Ok(reply.into())
 }
 
-fn verify_hmac(loaded: &Loaded, hash: HashAlgorithm, item: &Map<String, Value>) -> Result<Verified, Error> {
+fn hmac_of(
+    ctx: &Context<'_>,
+    hash: HashAlgorithm,
+    secret: &[u8],
+    item: &Map<String, Value>,
+) -> Result<Vec<u8>, Error> {
+    let input = text::bytes(item, "input")?;
+    ctx.view.spend(1 + input.len() / BYTES_PER_STEP)?;
+    hash.hmac(secret, &input)
+}
+
+fn verify_hmac(
+    ctx: &Context<'_>,
+    loaded: &Loaded,
+    hash: HashAlgorithm,
+    item: &Map<String, Value>,
+) -> Result<Verified, Error> {
     let given = fields::text(item, "hmac")?.unwrap_or_default();
     let (version, rest) = text::unmark(&loaded.key, &given, "HMAC")?;
     let given = text::decode(rest, "hmac")?;
-    let mac = hash.hmac(&loaded.key.version(version)?.hmac, &text::bytes(item, "input")?)?;
+    let mac = hmac_of(ctx, hash, &loaded.key.version(version)?.hmac, item)?;
     Ok(Verified { valid: mac.ct_eq(&given).into() })
 }

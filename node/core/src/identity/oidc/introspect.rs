@@ -79,6 +79,6 @@ fn is_signed(
     let text = |name: &str| header.get(name).and_then(Value::as_str).unwrap_or_default();
     let public = table.keys.values().flat_map(|key| key.public(ctx.now_ms)).find(|key| key.id == text("kid"));
     let Some(key) = public.filter(|key| key.algorithm.name() == text("alg")) else { return Ok(false) };
-    ctx.view.spend(key.algorithm.key_type().steps())?;
+    ctx.view.spend(key.algorithm.key_type().public_steps())?;
     key.verifies(signed.as_bytes(), signature)
 }

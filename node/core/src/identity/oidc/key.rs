@@ -13,9 +13,9 @@ use super::table::{DEFAULT, Loaded, Table};
 use super::{Asked, check_name, names, seconds};
 use crate::error::Error;
 use crate::identity::new_id;
-use crate::key_material::ec::{self, Marshaling};
-use crate::key_material::material::{Material, Ready};
-use crate::key_material::rsa::{self as rsa_keys, Padding};
+use crate::key_material::ec::Marshaling;
+use crate::key_material::material::Material;
+use crate::key_material::signature::Scheme;
 use crate::plan::{Context, Plan, Reply};
 use crate::{fields, stored};
 
@@ -139,15 +139,8 @@ impl NamedKey {
         ctx.view.spend(key_type.steps())?;
         let header = json!({ "alg": algorithm.name(), "kid": key.id }).to_string();
         let signed = format!("{}.{}", BASE64.encode(header), BASE64.encode(claims.to_string()));
-        let hashed = algorithm.hash().digest(signed.as_bytes());
-        let signature = match loaded.ready(self, key)? {
-            Ready::Ed25519(Some(pair)) => pair.sign(signed.as_bytes()).to_vec(),
-            Ready::Ec => ec::sign(key_type, key.material.secret(), &hashed, Marshaling::Jws, ctx.rng)?,
-            Ready::Rsa(Some(secret), _) => {
-                rsa_keys::sign(secret, algorithm.hash(), Padding::Pkcs1v15, &hashed, ctx.rng)?
-            }
-            _ => return Err(stored::unknown()),
-        };
+        let scheme = Scheme::of_message(algorithm.hash(), Marshaling::Jws);
+        let signature = loaded.ready(self, key)?.sign(scheme, signed.as_bytes(), ctx.rng)?;
         Ok(format!("{signed}.{}", BASE64.encode(signature)))
     }
 

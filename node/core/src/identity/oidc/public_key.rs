@@ -2,17 +2,18 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
-use ring::signature::{ED25519, UnparsedPublicKey};
 use rsa::traits::PublicKeyParts as _;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::algorithm::SigningAlgorithm;
 use crate::error::Error;
-use crate::key_material::ec::{self, Marshaling};
+use crate::key_material::ec::Marshaling;
 use crate::key_material::encoded;
 use crate::key_material::key_type::Family;
-use crate::key_material::rsa::{self as rsa_keys, Padding};
+use crate::key_material::material::Ready;
+use crate::key_material::rsa as rsa_keys;
+use crate::key_material::signature::Scheme;
 use crate::stored;
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -62,20 +63,8 @@ impl PublicKey {
     /// # Errors
     /// [`Error::Corrupt`].
     pub fn verifies(&self, message: &[u8], signature: &[u8]) -> Result<bool, Error> {
-        let (key_type, hash) = (self.algorithm.key_type(), self.algorithm.hash());
-        match key_type.family() {
-            Family::Ed25519 => {
-                Ok(UnparsedPublicKey::new(&ED25519, &*self.bytes).verify(message, signature).is_ok())
-            }
-            Family::Ec => {
-                let hashed = hash.digest(message);
-                let verified = ec::verify(key_type, &self.bytes, &hashed, signature, Marshaling::Jws)?;
-                Ok(verified == Some(true))
-            }
-            _ => {
-                let key = rsa_keys::public(&self.bytes)?;
-                rsa_keys::verify(&key, hash, Padding::Pkcs1v15, &hash.digest(message), signature)
-            }
-        }
+        let scheme = Scheme::of_message(self.algorithm.hash(), Marshaling::Jws);
+        let key = Ready::of_public(self.algorithm.key_type(), &self.bytes)?;
+        Ok(key.verify(scheme, message, signature)? == Some(true))
     }
 }
