@@ -1,11 +1,11 @@
-//! RSA: signatures (PSS and PKCS#1 v1.5) and encryption (OAEP with SHA-256, as in OpenBao).
+//! RSA: signatures (PSS and PKCS#1 v1.5) and encryption (OAEP with SHA-256, and PKCS#1 v1.5).
 
 use ::rsa::pkcs1::{DecodeRsaPrivateKey as _, EncodeRsaPrivateKey as _};
 use ::rsa::pkcs8::{
     DecodePrivateKey as _, DecodePublicKey as _, EncodePrivateKey as _, EncodePublicKey as _,
 };
 use ::rsa::traits::{PublicKeyParts as _, SignatureScheme as _};
-use ::rsa::{Oaep, Pkcs1v15Sign, PrivateKey, Pss, PublicKey};
+use ::rsa::{Oaep, Pkcs1v15Encrypt, Pkcs1v15Sign, PrivateKey, Pss, PublicKey};
 use rand::CryptoRng;
 use ring::rand::SystemRandom;
 use ring::signature::{self as tuned, RsaEncoding, RsaKeyPair, RsaParameters, RsaPublicKeyComponents};
@@ -22,6 +22,13 @@ use crate::error::Error;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Padding {
     Pss(Salt),
+    Pkcs1v15,
+}
+
+/// How a text is padded before it is encrypted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum EncryptionPadding {
+    Oaep,
     Pkcs1v15,
 }
 
@@ -116,9 +123,18 @@ pub fn public_in(key_type: KeyType, der: &[u8]) -> Option<PublicKey> {
 ///
 /// # Errors
 /// [`Error::Invalid`]: the text is too long.
-pub fn encrypt(key: &PublicKey, text: &[u8], rng: &mut dyn CryptoRng) -> Result<Vec<u8>, Error> {
-    key.encrypt(rng, Oaep::<Sha256>::new(), text).map_err(|_| {
-        let bytes_max = key.size().saturating_sub(2 * 32 + 2);
+pub fn encrypt(
+    key: &PublicKey,
+    padding: EncryptionPadding,
+    text: &[u8],
+    rng: &mut dyn CryptoRng,
+) -> Result<Vec<u8>, Error> {
+    let (sealed, padding_bytes) = match padding {
+        EncryptionPadding::Oaep => (key.encrypt(rng, Oaep::<Sha256>::new(), text), 2 * 32 + 2),
+        EncryptionPadding::Pkcs1v15 => (key.encrypt(rng, Pkcs1v15Encrypt, text), 11),
+    };
+    sealed.map_err(|_| {
+        let bytes_max = key.size().saturating_sub(padding_bytes);
         Error::invalid(format!(
             "the plaintext is too long for an RSA key of this size, which takes {bytes_max} bytes: encrypt \
              a data key with it (datakey/) and the text with that"
@@ -127,8 +143,23 @@ pub fn encrypt(key: &PublicKey, text: &[u8], rng: &mut dyn CryptoRng) -> Result<
 }
 
 /// The text; `None`: it was not encrypted for this key.
-pub fn decrypt(key: &Secret, sealed: &[u8], rng: &mut dyn CryptoRng) -> Option<Zeroizing<Vec<u8>>> {
-    key.portable.decrypt_blinded(rng, Oaep::<Sha256>::new(), sealed).ok().map(Zeroizing::new)
+///
+/// With PKCS#1 v1.5, wrong padding gives random bytes instead of `None` (implicit rejection, as in OpenSSL): whoever can tell
+/// the two apart can decrypt and sign with the key (Bleichenbacher). So that a ciphertext with OAEP is not turned into such bytes
+/// by a wrong setting, OAEP is always tried first.
+pub fn decrypt(
+    key: &Secret,
+    padding: EncryptionPadding,
+    sealed: &[u8],
+    rng: &mut dyn CryptoRng,
+) -> Option<Zeroizing<Vec<u8>>> {
+    let text = match key.portable.decrypt_blinded(rng, Oaep::<Sha256>::new(), sealed) {
+        Err(_) if padding == EncryptionPadding::Pkcs1v15 => {
+            key.portable.decrypt_blinded(rng, Pkcs1v15Encrypt, sealed)
+        }
+        text => text,
+    };
+    text.ok().map(Zeroizing::new)
 }
 
 /// Decrypts with OAEP and any of its hashes: imported keys are wrapped like this.

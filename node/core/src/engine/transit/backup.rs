@@ -21,21 +21,23 @@ use crate::fields;
 use crate::key_material::key_type::{Family, KeyType};
 use crate::key_material::material::Material;
 use crate::key_material::{ec, rsa};
-use crate::plan::{Context, Plan, Reply};
+use crate::plan::{Context, Plan, Query, Reply};
 
 /// Derivation by HKDF, the only method for keys of the last ten years.
 const HKDF: u64 = 1;
 /// The version of the method by which convergent encryption derives its nonces.
 const CONVERGENT_VERSION: u64 = 3;
 const NS_PER_S: u64 = 1_000_000_000;
+/// Vault's number for HMAC keys. OpenBao has another for them, and this one for XChaCha20, which Vault lacks.
+const VAULT_HMAC: u64 = 11;
 /// Go's zero time.
 const NO_TIME: &str = "0001-01-01T00:00:00Z";
 
-/// `backup/NAME`.
+/// `backup/NAME`, and with `?format=vault` for the one type that Vault numbers otherwise.
 ///
 /// # Errors
 /// [`Error::Invalid`]: there is no such key, or it must not be exported.
-pub fn backup(ctx: &mut Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
+pub fn backup(ctx: &mut Context<'_>, mount: &Mount, name: &str, query: &Query) -> Result<Plan, Error> {
     let found =
         key::load(ctx, mount, name)?.ok_or_else(|| Error::invalid(format!("key {name:?} not found")))?;
     let mut key = found.key.clone();
@@ -51,9 +53,38 @@ pub fn backup(ctx: &mut Context<'_>, mount: &Mount, name: &str) -> Result<Plan, 
         ));
     }
     key.backed_up = Some(Mark { at_ms: ctx.now_ms, version: key.latest_version });
-    let text = Zeroizing::new(written(&key)?.to_string());
+    let (number, warning) = type_number(key.key_type, query.first("format").unwrap_or_default())?;
+    let text = Zeroizing::new(written(&key, number)?.to_string());
     let txn = key::put(ctx, mount, found.revision, &key)?;
-    Ok(Plan { txn, reply: Reply::json(&json!({ "backup": text::encode(text.as_bytes()).as_str() })) })
+    let mut reply = Reply::json(&json!({ "backup": text::encode(text.as_bytes()).as_str() }));
+    reply.warnings.extend(warning.map(str::to_owned));
+    Ok(Plan { txn, reply })
+}
+
+/// The number of a type for the reader that `format` names, and a warning if none is named and it matters.
+fn type_number(key_type: KeyType, format: &str) -> Result<(u64, Option<&'static str>), Error> {
+    const NOT_IN_VAULT: &str =
+        "Vault has no keys of type xchacha20-poly1305: it would take this backup for an HMAC key";
+    const ASK_FOR_VAULT: &str =
+        "Vault numbers HMAC keys otherwise: to restore this key there, read the backup with format=vault";
+    match (format, key_type) {
+        ("vault", KeyType::Hmac) => Ok((VAULT_HMAC, None)),
+        ("vault", KeyType::XChaCha20Poly1305) => Err(Error::invalid(NOT_IN_VAULT)),
+        ("", KeyType::Hmac) => Ok((key_type.number(), Some(ASK_FOR_VAULT))),
+        ("", KeyType::XChaCha20Poly1305) => Ok((key_type.number(), Some(NOT_IN_VAULT))),
+        ("" | "vault" | "openbao", _) => Ok((key_type.number(), None)),
+        _ => Err(Error::invalid("format must be openbao or vault")),
+    }
+}
+
+/// The type of a key from either system. Only HMAC keys have a size.
+fn type_in(policy: &Value) -> Result<KeyType, Error> {
+    let number = policy["type"].as_u64();
+    if number == Some(VAULT_HMAC) && policy["key_size"].as_u64().is_some_and(|size| size > 0) {
+        return Ok(KeyType::Hmac);
+    }
+    let key_type = KeyType::ALL.into_iter().find(|key_type| Some(key_type.number()) == number);
+    key_type.ok_or_else(|| malformed("its key type is not supported"))
 }
 
 /// `restore` and `restore/NAME`.
@@ -71,7 +102,7 @@ pub fn restore(
         return Err(Error::invalid("'backup' must be supplied"));
     }
     let told: Value = serde_json::from_slice(&given).map_err(|_| malformed("it is not a backup of a key"))?;
-    let mut key = read(&told)?;
+    let mut key = read(ctx, &told)?;
     if !name.is_empty() {
         name.clone_into(&mut key.name);
     }
@@ -96,7 +127,7 @@ fn number(bytes: &[u8]) -> Result<Value, Error> {
     number.map(Value::Number).map_err(|_| Error::Corrupt("a key of transit is malformed".to_owned()))
 }
 
-fn written(key: &Key) -> Result<Value, Error> {
+fn written(key: &Key, type_number: u64) -> Result<Value, Error> {
     let mark = |mark: Option<Mark>| {
         mark.map(|mark| json!({ "time": time_text(mark.at_ms), "version": mark.version }))
     };
@@ -113,7 +144,7 @@ fn written(key: &Key) -> Result<Value, Error> {
     Ok(json!({
         "policy": {
             "name": key.name,
-            "type": key.key_type.number(),
+            "type": type_number,
             "keys": keys,
             "derived": key.derived,
             "kdf": if key.derived { HKDF } else { 0 },
@@ -136,7 +167,7 @@ fn written(key: &Key) -> Result<Value, Error> {
             "Imported": key.imported,
             "AllowImportedKeyRotation": key.allow_rotation,
             "soft_deleted": key.soft_deleted,
-            "key_size": key.key_size,
+            "key_size": if key.key_type == KeyType::Hmac { key.key_size } else { 0 },
         },
         "archived_keys": { "keys": archived },
     }))
@@ -197,12 +228,10 @@ fn entry(key: &Key, version: &Version) -> Result<Value, Error> {
 }
 
 /// Reads a backup from Conclave, OpenBao or Vault.
-fn read(told: &Value) -> Result<Key, Error> {
+fn read(ctx: &Context<'_>, told: &Value) -> Result<Key, Error> {
     let policy = &told["policy"];
     let name = policy["name"].as_str().ok_or_else(|| malformed("it is not a backup of a key"))?;
-    let number = policy["type"].as_u64();
-    let key_type = KeyType::ALL.into_iter().find(|key_type| Some(key_type.number()) == number);
-    let key_type = key_type.ok_or_else(|| malformed("its key type is not supported"))?;
+    let key_type = type_in(policy)?;
     let flag = |name: &str| policy[name].as_bool().unwrap_or(false);
     let version = |name: &str| {
         let number = policy[name].as_u64().unwrap_or_default();
@@ -238,6 +267,7 @@ fn read(told: &Value) -> Result<Key, Error> {
         let current = policy["keys"].get(at.to_string());
         let entry = current.or_else(|| archived.and_then(|entries| entries.get(place)));
         let entry = entry.ok_or_else(|| malformed("a version of the key is missing"))?;
+        ctx.view.spend(key_type.steps())?;
         let version = read_entry(&key, entry)?;
         key.versions.insert(at, version);
     }

@@ -16,7 +16,7 @@ use crate::key_material::aead::Cipher;
 use crate::key_material::hash::HashAlgorithm;
 use crate::key_material::key_type::{Family, KeyType};
 use crate::key_material::material::Ready;
-use crate::key_material::rsa;
+use crate::key_material::rsa::{self, EncryptionPadding};
 use crate::plan::{Context, Plan, Reply};
 
 /// Bytes that are encrypted or hashed in one step of [`View::spend`](crate::view::View::spend).
@@ -24,6 +24,7 @@ pub const BYTES_PER_STEP: usize = 4_096;
 /// Bytes of the key that nonces of convergent encryption are made with.
 const NONCE_KEY_BYTES: usize = 32;
 const ASSOCIATED_DATA: &str = "associated_data";
+const PADDING_SCHEME: &str = "padding_scheme";
 
 #[derive(Serialize)]
 struct Encrypted {
@@ -68,7 +69,7 @@ pub fn encrypt(
         }
         let plaintext = text::bytes(item, "plaintext")?;
         let version = usable_version(&loaded.key, text::version(item, "key_version")?)?;
-        let ciphertext = seal(ctx, &loaded, version, item, &plaintext)?;
+        let ciphertext = seal(ctx, &loaded, version, item, PADDING_SCHEME, &plaintext)?;
         Ok(Encrypted { ciphertext, key_version: version })
     })?;
     Ok(Plan { txn, reply })
@@ -119,7 +120,7 @@ pub fn decrypt(
 ) -> Result<Plan, Error> {
     let loaded = key::expect(ctx, mount, name)?;
     let reply = batch::answer(ctx, body, true, |ctx, item| {
-        let plaintext = open(ctx, &loaded, item)?;
+        let plaintext = open(ctx, &loaded, item, PADDING_SCHEME)?;
         Ok(Decrypted { plaintext: text::encode(&plaintext) })
     })?;
     Ok(reply.into())
@@ -137,9 +138,9 @@ pub fn rewrap(
 ) -> Result<Plan, Error> {
     let loaded = key::expect(ctx, mount, name)?;
     let reply = batch::answer(ctx, body, false, |ctx, item| {
-        let plaintext = open(ctx, &loaded, item)?;
+        let plaintext = open(ctx, &loaded, item, "decrypt_padding_scheme")?;
         let version = usable_version(&loaded.key, text::version(item, "key_version")?)?;
-        let ciphertext = seal(ctx, &loaded, version, item, &plaintext)?;
+        let ciphertext = seal(ctx, &loaded, version, item, "encrypt_padding_scheme", &plaintext)?;
         Ok(Encrypted { ciphertext, key_version: version })
     })?;
     Ok(reply.into())
@@ -171,7 +172,7 @@ pub fn data_key(
     let version = usable_version(&loaded.key, text::version(body, "key_version")?)?;
     let mut made = Zeroizing::new(vec![0; bytes]);
     ctx.rng.fill_bytes(&mut made);
-    let ciphertext = seal(ctx, &loaded, version, body, &made)?;
+    let ciphertext = seal(ctx, &loaded, version, body, PADDING_SCHEME, &made)?;
     let plaintext = is_told.then(|| text::encode(&made));
     Ok(Reply::json(&DataKey { ciphertext, key_version: version, plaintext }).into())
 }
@@ -201,11 +202,13 @@ fn seal(
     loaded: &Loaded,
     version: u32,
     item: &Map<String, Value>,
+    padding_field: &str,
     plaintext: &[u8],
 ) -> Result<String, Error> {
     let key = &loaded.key;
     ctx.view.spend(key.key_type.public_steps() + plaintext.len() / BYTES_PER_STEP)?;
     let associated = associated_data(key, item)?;
+    let padding = padding(key, item, padding_field)?;
     if item.get("nonce").and_then(Value::as_str).is_some_and(|nonce| !nonce.is_empty()) {
         return Err(Error::invalid("nonce provided when not allowed"));
     }
@@ -230,7 +233,7 @@ fn seal(
             }
             cipher.seal(&nonce, &associated, plaintext)?
         }
-        Ready::Rsa(_, public) => rsa::encrypt(public, plaintext, ctx.rng)?,
+        Ready::Rsa(_, public) => rsa::encrypt(public, padding, plaintext, ctx.rng)?,
         _ => {
             let name = key.key_type.name();
             return Err(Error::invalid(format!("message encryption not supported for key type {name}")));
@@ -243,6 +246,7 @@ fn open(
     ctx: &mut Context<'_>,
     loaded: &Loaded,
     item: &Map<String, Value>,
+    padding_field: &str,
 ) -> Result<Zeroizing<Vec<u8>>, Error> {
     let key = &loaded.key;
     let name = key.key_type.name();
@@ -256,6 +260,7 @@ fn open(
     let (version, rest) = text::unmark(key, given, "ciphertext")?;
     let sealed = text::decode(rest, "ciphertext")?;
     let associated = associated_data(key, item)?;
+    let padding = padding(key, item, padding_field)?;
     let refused = || {
         Error::invalid(
             "the ciphertext was not made with this key, context and associated data, or was changed",
@@ -264,7 +269,11 @@ fn open(
     match loaded.ready(version)? {
         Ready::Rsa(Some(secret), _) => {
             ctx.view.spend(key.key_type.steps())?;
-            rsa::decrypt(secret, &sealed, ctx.rng).ok_or_else(refused)
+            rsa::decrypt(secret, padding, &sealed, ctx.rng).ok_or_else(|| {
+                Error::invalid(format!(
+                    "the ciphertext was not made with this key and {padding_field}, or was changed"
+                ))
+            })
         }
         Ready::Rsa(None, _) => Err(Error::invalid("this key version has no private key to decrypt with")),
         Ready::Aead(cipher) => {
@@ -276,6 +285,18 @@ fn open(
             Cipher::new(key.key_type, &derived)?.open(&associated, &sealed).ok_or_else(refused)
         }
         _ => Err(Error::invalid(format!("message decryption not supported for key type {name}"))),
+    }
+}
+
+fn padding(key: &Key, item: &Map<String, Value>, field: &str) -> Result<EncryptionPadding, Error> {
+    match fields::text(item, field)?.unwrap_or_default().to_ascii_lowercase().as_str() {
+        "" | "oaep" => Ok(EncryptionPadding::Oaep),
+        "pkcs1v15" if key.key_type.family() == Family::Rsa => Ok(EncryptionPadding::Pkcs1v15),
+        "pkcs1v15" => Err(Error::invalid(format!(
+            "unsupported key type {} for {field}: it is for RSA keys",
+            key.key_type.name()
+        ))),
+        _ => Err(Error::invalid(format!("unknown {field}: must be oaep or pkcs1v15"))),
     }
 }
 

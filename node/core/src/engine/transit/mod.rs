@@ -5,6 +5,7 @@
 //! EngineRecord [mount, "keys", name]   a key with all of its versions                       (key.rs)
 //!              [mount, "due", name]    when it is rotated; [mount, "next"]: the earliest    (schedule.rs)
 //!              [mount, "config"]       the settings of all keys                             (config.rs)
+//!              [mount, "cache"]        the size that `cache-config` was given               (config.rs)
 //! ```
 //!
 //! Operations that only use a key change nothing, and every node answers them from its own state.
@@ -54,6 +55,11 @@ const ENDPOINTS: &[Endpoint] = &[
     Endpoint::new(&[Write], "keys/{name}/set-certificate", "Store the certificate chain of a key."),
     Endpoint::new(&[Read], "wrapping_key", "Read the public key that wraps keys for import."),
     Endpoint::new(&[Read, Write], "config/keys", "Read or change the settings of all keys."),
+    Endpoint::new(
+        &[Read, Write],
+        "cache-config",
+        "Read or store Vault's size of the key cache. It has no effect.",
+    ),
     // An encryption creates the key if there is none, and is then a real write.
     Endpoint::computes("encrypt/{name}", "Encrypt data."),
     Endpoint::computes("decrypt/{name}", "Decrypt data."),
@@ -189,6 +195,7 @@ fn compute(
         "hash" if !rest.contains('/') => tools::handle(ctx, ToolRequest::Hash, rest, body),
         "random" => tools::handle(ctx, ToolRequest::Random, rest, body),
         "config" if rest == "keys" => config::write(ctx, mount, body),
+        "cache-config" if rest.is_empty() => config::write_cache(ctx, mount, body),
         "restore" if !rest.contains('/') => backup::restore(ctx, mount, rest, body),
         "wrapping_key" | "export" | "byok-export" | "backup" => Err(Error::Unsupported),
         _ if name.is_empty() => Err(Error::NotFound),
@@ -218,7 +225,10 @@ fn read(
     match area {
         "wrapping_key" if rest.is_empty() => import::read_wrapping_key(ctx, mount),
         "config" if rest == "keys" => config::read(ctx, mount),
-        "backup" if !first.is_empty() && second.is_empty() => backup::backup(ctx, mount, first),
+        "cache-config" if rest.is_empty() => config::read_cache(ctx, mount),
+        "backup" if !first.is_empty() && second.is_empty() => {
+            backup::backup(ctx, mount, first, request.query)
+        }
         "export" if !second.is_empty() => export::export(ctx, mount, (first, second, third), request.query),
         "byok-export" if !second.is_empty() => {
             export::export_wrapped(ctx, mount, (first, second, third), request.query)

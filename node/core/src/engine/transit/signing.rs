@@ -49,14 +49,21 @@ fn scheme(key_type: KeyType, in_path: &str, body: &Map<String, Value>) -> Result
         "jws" => Marshaling::Jws,
         _ => return Err(Error::invalid("invalid marshaling type: must be asn1 or jws")),
     };
-    let salt =
-        match named("salt_length")?.as_str() {
-            "" | "auto" => Salt::Auto,
-            "hash" => Salt::AsHash,
-            bytes => Salt::Bytes(bytes.parse().map_err(|_| {
-                Error::invalid("salt_length must be \"auto\", \"hash\" or a number of bytes")
-            })?),
-        };
+    let salt = match named("salt_length")?.as_str() {
+        "" | "auto" => Salt::Auto,
+        "hash" => Salt::AsHash,
+        // Go's numbers for these two, which programs in Go pass on.
+        number => match number.parse::<isize>() {
+            Ok(0) => Salt::Auto,
+            Ok(-1) => Salt::AsHash,
+            Ok(bytes @ 1..) => Salt::Bytes(bytes.unsigned_abs()),
+            _ => {
+                return Err(Error::invalid(
+                    "salt_length must be \"auto\" (0), \"hash\" (-1) or a number of bytes",
+                ));
+            }
+        },
+    };
     let padding = match named("signature_algorithm")?.as_str() {
         "" | "pss" => Padding::Pss(salt),
         "pkcs1v15" => Padding::Pkcs1v15,

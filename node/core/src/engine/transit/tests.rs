@@ -378,3 +378,100 @@ fn any_options_of_a_key_make_one_that_works_or_are_refused() {
         }
     }
 }
+
+#[test]
+fn salt_lengths_are_taken_as_go_numbers_them() {
+    let mut harness = harness();
+    assert_eq!(ask(&mut harness, "keys/k", &json!({ "type": "rsa-2048" })).status, 200);
+    let input = encoded("signed");
+    for (given, bytes) in
+        [(json!(-1), 32), (json!("-1"), 32), (json!("HASH"), 32), (json!(0), 222), (json!("+20"), 20)]
+    {
+        let signature =
+            told(ask(&mut harness, "sign/k", &json!({ "input": input, "salt_length": given })), "signature");
+        for (asked, valid) in
+            [(given.clone(), "true"), (json!(bytes), "true"), (json!(0), "true"), (json!(bytes - 1), "false")]
+        {
+            let body = json!({ "input": input, "signature": signature, "salt_length": asked });
+            assert_eq!(told(ask(&mut harness, "verify/k", &body), "valid"), valid, "{given} {asked}");
+        }
+    }
+    for wrong in [json!(-2), json!("longest"), json!(223)] {
+        let answer = ask(&mut harness, "sign/k", &json!({ "input": input, "salt_length": wrong }));
+        assert!(answer.status == 400 && answer.error.contains("salt_length"), "{wrong}: {}", answer.error);
+    }
+}
+
+#[test]
+fn rsa_pads_as_it_is_asked_to_and_never_tells_whether_old_padding_was_right() {
+    let mut harness = harness();
+    for (name, key_type) in [("k", "rsa-2048"), ("aes", "aes256-gcm96")] {
+        assert_eq!(ask(&mut harness, &format!("keys/{name}"), &json!({ "type": key_type })).status, 200);
+    }
+    let plain = encoded("text of a secret");
+    let decrypt = |harness: &mut Harness, ciphertext: &str, padding: &str| {
+        ask(harness, "decrypt/k", &json!({ "ciphertext": ciphertext, "padding_scheme": padding }))
+    };
+    let with_old = json!({ "plaintext": plain, "padding_scheme": "pkcs1v15" });
+    let old = told(ask(&mut harness, "encrypt/k", &with_old), "ciphertext");
+    assert_eq!(told(decrypt(&mut harness, &old, "pkcs1v15"), "plaintext"), plain);
+    assert!(decrypt(&mut harness, &old, "").error.contains("padding_scheme"));
+
+    let new = told(
+        ask(&mut harness, "rewrap/k", &json!({ "ciphertext": old, "decrypt_padding_scheme": "pkcs1v15" })),
+        "ciphertext",
+    );
+    // Releases that ignored the setting made OAEP for callers who go on sending it.
+    for padding in ["oaep", "pkcs1v15"] {
+        assert_eq!(told(decrypt(&mut harness, &new, padding), "plaintext"), plain);
+    }
+    let back =
+        ask(&mut harness, "rewrap/k", &json!({ "ciphertext": new, "encrypt_padding_scheme": "pkcs1v15" }));
+    let data_key = ask(&mut harness, "datakey/wrapped/k", &json!({ "padding_scheme": "pkcs1v15" }));
+    for ciphertext in [back, data_key].map(|answer| told(answer, "ciphertext")) {
+        assert_eq!(
+            ["oaep", "pkcs1v15"].map(|padding| decrypt(&mut harness, &ciphertext, padding).status),
+            [400, 200]
+        );
+    }
+
+    let forged = format!("vault:v1:{}", BASE64.encode([7; 256]));
+    let [first, again] = [(); 2].map(|()| told(decrypt(&mut harness, &forged, "pkcs1v15"), "plaintext"));
+    assert_eq!(first, again, "an answer that changed would give wrong padding away");
+
+    assert!(ask(&mut harness, "encrypt/aes", &with_old).error.contains("for RSA keys"));
+    assert!(decrypt(&mut harness, &old, "none").error.contains("oaep or pkcs1v15"));
+}
+
+#[test]
+fn the_size_of_the_cache_is_read_back() {
+    let mut harness = harness();
+    assert_eq!(told(harness.send("GET t/cache-config"), "size"), "0");
+    assert_eq!(told(ask(&mut harness, "cache-config", &json!({ "size": 500 })), "size"), "500");
+    for size in [-1, 9] {
+        assert_eq!(ask(&mut harness, "cache-config", &json!({ "size": size })).status, 400);
+    }
+    assert_eq!(told(harness.send("GET t/cache-config"), "size"), "500");
+}
+
+#[test]
+fn a_backup_keeps_its_type_in_the_numbers_of_both_systems() {
+    let mut harness = harness();
+    for (name, key_type, size, query, number) in [
+        ("a", "hmac", 32, "", 10),
+        ("b", "hmac", 32, "?format=vault", 11),
+        ("c", "hmac", 64, "?format=vault", 11),
+        ("d", "xchacha20-poly1305", 0, "", 11),
+    ] {
+        let settings =
+            json!({ "type": key_type, "key_size": size, "exportable": true, "allow_plaintext_backup": true });
+        assert_eq!(ask(&mut harness, &format!("keys/{name}"), &settings).status, 200);
+        let backup = told(harness.send(&format!("GET t/backup/{name}{query}")), "backup");
+        let inside: Value = serde_json::from_slice(&BASE64.decode(&backup).unwrap()).unwrap();
+        assert_eq!(inside["policy"]["type"], number);
+        assert_eq!(ask(&mut harness, &format!("restore/{name}2"), &json!({ "backup": backup })).status, 204);
+        assert_eq!(told(harness.send(&format!("GET t/keys/{name}2")), "type"), key_type);
+    }
+    assert!(harness.send("GET t/backup/d?format=vault").error.contains("Vault has no keys"));
+    assert_eq!(harness.send("GET t/backup/a?format=other").status, 400);
+}
