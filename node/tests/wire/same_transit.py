@@ -102,7 +102,8 @@ STEPS = [
     # How signatures are made.
     *(post(f"sign/{name}/{path}".rstrip("/"), {"input": HELLO, **more}, sg="data.signature") for name in ("rsa-2048", "ecdsa-p256") for path, more in (
         ("sha2-512", {}), ("sha1", {}), ("sha3-256", {}), ("none", {}), ("", {"hash_algorithm": "sha2-384"}), ("", {"signature_algorithm": "pkcs1v15"}),
-        ("", {"signature_algorithm": "bogus"}), ("", {"salt_length": "hash"}), ("", {"salt_length": "20"}), ("", {"salt_length": "-7"}), ("", {"marshaling_algorithm": "jws"}),
+        ("", {"signature_algorithm": "bogus"}), ("", {"salt_length": "hash"}), ("", {"salt_length": "20"}), ("", {"salt_length": "-7"}),
+        ("", {"salt_length": "-1"}), ("", {"salt_length": 0}), ("", {"marshaling_algorithm": "jws"}),
         ("", {"marshaling_algorithm": "bogus"}), ("", {"prehashed": True}), ("", {"hash_algorithm": "bogus"}))),
     # Versions.
     post("keys/k/rotate"), post("keys/k/rotate", {}), get("keys/k"), post("keys/none/rotate"), post("encrypt/k", {"plaintext": HELLO}, v3="data.ciphertext"),

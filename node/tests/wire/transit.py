@@ -73,20 +73,30 @@ def openssl_verifies(node):
         (folder / "text").write_bytes(TEXT)
         for name in SIGNING:
             bao(node, "write", "-f", f"transit/keys/{name}", f"type={name}")
-            signature = bao(node, "write", "-field=signature", f"transit/sign/{name}", f"input={ENCODED}").strip()
-            (folder / "signature").write_bytes(base64.b64decode(signature.split(":")[2]))
             public = bao_json(node, "read", f"transit/keys/{name}")["data"]["keys"]["1"]["public_key"]
             if name == "ed25519":
                 # 32 bytes in base64, with the prefix of such a key (RFC 8410).
                 der = bytes.fromhex("302a300506032b6570032100") + base64.b64decode(public)
                 public = f"-----BEGIN PUBLIC KEY-----\n{base64.b64encode(der).decode()}\n-----END PUBLIC KEY-----\n"
             (folder / "public.pem").write_text(public)
-            options = ["-digest", "sha256"] if name != "ed25519" else []
-            options += ["-pkeyopt", "rsa_padding_mode:pss", "-pkeyopt", "rsa_pss_saltlen:auto"] if name in RSA else []
-            for file, holds in (("text", True), ("public.pem", False)):
-                done = subprocess.run(["openssl", "pkeyutl", "-verify", "-pubin", "-inkey", "public.pem", "-rawin", "-in", file,
-                                       "-sigfile", "signature", *options], cwd=folder, capture_output=True, text=True, check=False)
-                equal(done.returncode == 0, holds, f"openssl verifies {name} of {file} ({done.stdout}{done.stderr})")
+            for fields, options in ways_to_sign(name):
+                signature = sent((node["api_addr"], TOKEN), f"transit/sign/{name}", input=ENCODED, **fields)["signature"]
+                (folder / "signature").write_bytes(base64.b64decode(signature.split(":")[2]))
+                for file, holds in (("text", True), ("public.pem", False)):
+                    done = subprocess.run(["openssl", "pkeyutl", "-verify", "-pubin", "-inkey", "public.pem", "-rawin", "-in", file,
+                                           "-sigfile", "signature", *options], cwd=folder, capture_output=True, text=True, check=False)
+                    equal(done.returncode == 0, holds, f"openssl verifies {name} with {fields} of {file} ({done.stdout}{done.stderr})")
+
+
+def ways_to_sign(name):
+    """The fields of requests that reach each library, and what openssl must be told of them."""
+    if name == "ed25519":
+        return [({}, [])]
+    pss = ["-pkeyopt", "rsa_padding_mode:pss", "-pkeyopt"]
+    paddings = [({}, [*pss, "rsa_pss_saltlen:max"]), ({"salt_length": -1}, [*pss, "rsa_pss_saltlen:digest"]),
+                ({"signature_algorithm": "pkcs1v15"}, [])] if name in RSA else [({}, [])]
+    return [({"hash_algorithm": f"sha2-{bits}", **fields}, ["-digest", f"sha{bits}", *options])
+            for bits in (224, 256, 384, 512) for fields, options in paddings]
 
 
 def keys_move(openbao, address):
