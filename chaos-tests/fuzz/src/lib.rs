@@ -43,6 +43,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "password_policy", run: policy::passwords },
     Target { name: "path", run: http::path },
     Target { name: "peer_message", run: peer::message },
+    Target { name: "pgp_key", run: operator::pgp_key },
     Target { name: "policy", run: policy::rules },
     Target { name: "record", run: storage::record },
     Target { name: "seal_config", run: seal::config },

@@ -44,4 +44,4 @@ mod webhook;
 
 pub use conclave_proto::{aws_signature, duration};
 pub use error::Error;
-pub use key_material::ed25519;
+pub use key_material::{ed25519, pgp};

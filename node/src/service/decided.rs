@@ -133,6 +133,7 @@ impl Shape {
             | Action::Cors(_)
             | Action::KeyStatus
             | Action::HaStatus
+            | Action::Ceremony(ceremony::Step::RekeyBackup, ceremony::Form::Vault)
             | Action::Policy(_, Form::Policy)
             | Action::Rights(
                 RightsRequest::Capabilities

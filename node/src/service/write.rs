@@ -19,6 +19,7 @@ use conclave_core::external_change::{CHANGE_MS_MAX, ExternalChange};
 use conclave_core::identity::oidc::{self, OidcRequest};
 use conclave_core::policy::{self, api::PolicyRequest};
 use conclave_core::{alert, cors, hold};
+use conclave_core::seal::ceremony;
 use conclave_proto::log::Txn;
 use conclave_proto::txn::Outcome;
 use tokio::time::Instant;
@@ -434,6 +435,7 @@ fn since_format(cluster: &Cluster, route: &Route, call: &Call) -> Result<Option<
         Action::Alert(_) => Ok(Some(alert::SINCE_FORMAT)),
         Action::Hold(_) => Ok(Some(hold::SINCE_FORMAT)),
         Action::Cors(_) => Ok(Some(cors::SINCE_FORMAT)),
+        Action::Ceremony(step, _) => Ok(ceremony::since_format(step, call.json()?)),
         Action::Policy(PolicyRequest::Write, form) => Ok(policy::api::since_format(form, call.json()?)),
         Action::Secret => {
             Ok(known_mounts(cluster).and_then(|mounts| engine::since_format_of(&mounts, &call.path)))

@@ -1,8 +1,11 @@
-//! Bodies of requests that an operator sends to a node: how a new cluster is to be sealed, and when
-//! keys rotate.
+//! Bodies of requests that an operator sends to a node: how a new cluster is to be sealed, when
+//! keys rotate, and the PGP keys that shares are encrypted to.
 
 use std::sync::LazyLock;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use conclave_core::pgp::Recipient;
 use conclave_core::plan::Context;
 use conclave_core::seal::shamir::check_split;
 use conclave_core::seal::{self, SealConfig, StaticKey};
@@ -41,6 +44,9 @@ fn initialize(body: &Map<String, Value>, static_key: Option<StaticKey>) {
         Ok(parameters) => parameters,
         Err(failure) => return check_refusal(&failure),
     };
+    if let Err(failure) = init::Recipients::of(body, &parameters, START_MS) {
+        return check_refusal(&failure);
+    }
     let (shares, threshold) = (parameters.shares, parameters.threshold);
     assert!(check_split(shares, threshold).is_ok() || (automatic && (shares, threshold) == (0, 0)));
     let mut rng = StdRng::seed_from_u64(9);
@@ -50,6 +56,19 @@ fn initialize(body: &Map<String, Value>, static_key: Option<StaticKey>) {
     assert_eq!(stored.as_ref(), Ok(&made.config));
     if automatic {
         assert!(made.config.unseal_with(&STATIC_KEY).is_ok());
+    }
+}
+
+/// A key file, armoured or binary. Whatever is accepted can be encrypted to: a rekey must not fail at its last share.
+pub fn pgp_key(input: &[u8]) {
+    let text = String::from_utf8(input.to_vec()).unwrap_or_else(|_| BASE64.encode(input));
+    let body = Map::from_iter([("pgp_key".to_owned(), text.into())]);
+    match Recipient::in_field(&body, "pgp_key", START_MS) {
+        Ok(Some(recipient)) => {
+            recipient.encrypt(b"a share", &mut StdRng::seed_from_u64(11)).expect("it was accepted");
+        }
+        Ok(None) => assert!(input.is_empty()),
+        Err(error) => check_refusal(&error.into()),
     }
 }
 

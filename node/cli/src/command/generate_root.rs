@@ -6,7 +6,7 @@ use clap::Args;
 use conclave_client::{Client, Request};
 use serde_json::{Value, json};
 
-use super::quorum;
+use super::{pgp_keys, quorum};
 use crate::failure::Failure;
 use crate::input;
 use crate::output::Report;
@@ -19,11 +19,12 @@ const UNBIASED_END: u8 = 248;
 /// Maximum length of a generated one-time password, in bytes.
 const OTP_BYTES_MAX: usize = 1_024;
 
-const TITLES: [(&str, &str); 7] = [
+const TITLES: [(&str, &str); 8] = [
     ("Nonce", "nonce"),
     ("Started", "started"),
     ("Progress", quorum::PROGRESS),
     ("Complete", "complete"),
+    ("PGP Fingerprint", "pgp_fingerprint"),
     ("Encoded Token", "encoded_token"),
     ("OTP", "otp"),
     ("OTP Length", "otp_length"),
@@ -37,6 +38,9 @@ pub struct GenerateRoot {
     /// One-time password that encodes the token
     #[arg(long, value_name = "PASSWORD")]
     otp: Option<String>,
+    /// With --init: file of a PGP public key that the token is encrypted to, instead of a one-time password
+    #[arg(long, value_name = "FILE", requires = "init", conflicts_with = "otp")]
+    pgp_key: Option<String>,
     /// Generate a one-time password for --otp
     #[arg(long)]
     generate_otp: bool,
@@ -71,6 +75,9 @@ pub async fn run(args: GenerateRoot, client: &Client) -> Result<Report, Failure>
         let mut body = quorum::shown(args.key.as_deref());
         if let Some(otp) = args.otp {
             body["otp"] = otp.into();
+        }
+        if let Some(path) = &args.pgp_key {
+            body["pgp_key"] = pgp_keys::read(path)?;
         }
         let begun = client.send(Request::put(ATTEMPT, body)).await;
         // Most operators run this command because they have no token.

@@ -7,13 +7,12 @@ use serde_json::{Value, json};
 use super::activate::{self, Activate};
 use super::generate_root::{self, GenerateRoot};
 use super::kv::object;
-use super::quorum;
 use super::raft::{self, Raft};
 use super::recover::{self, Recovery};
 use super::rekey::{self, Rekey};
 use super::snapshot::{self, Snapshot};
 use super::static_seal::{self, StaticSeal};
-use super::{ask_node, status};
+use super::{ask_node, pgp_keys, quorum, status};
 use crate::Local;
 use crate::failure::Failure;
 use crate::output::{Report, table};
@@ -71,6 +70,15 @@ pub struct Init {
     /// Number of recovery keys that generate a root token
     #[arg(long, value_name = "NUMBER")]
     recovery_threshold: Option<u32>,
+    /// Files of PGP public keys, separated by commas: each unseal key is encrypted to one of them, in order
+    #[arg(long, value_name = "FILES", value_delimiter = ',')]
+    pgp_keys: Vec<String>,
+    /// The same for recovery keys
+    #[arg(long, value_name = "FILES", value_delimiter = ',')]
+    recovery_pgp_keys: Vec<String>,
+    /// File of a PGP public key that the root token is encrypted to
+    #[arg(long, value_name = "FILE")]
+    root_token_pgp_key: Option<String>,
     /// Do not let members unseal a restarted member: operators must do it
     #[arg(long)]
     no_peer_unseal: bool,
@@ -137,12 +145,22 @@ async fn init(args: Init, client: &Client) -> Result<Report, Failure> {
         body["recovery_shares"] = shares.into();
         body["recovery_threshold"] = threshold.into();
     }
+    let mut is_encrypted = args.root_token_pgp_key.is_some();
+    for (name, paths) in [("pgp_keys", &args.pgp_keys), ("recovery_pgp_keys", &args.recovery_pgp_keys)] {
+        if !paths.is_empty() {
+            body[name] = pgp_keys::read_all(paths)?;
+            is_encrypted = true;
+        }
+    }
+    if let Some(path) = &args.root_token_pgp_key {
+        body["root_token_pgp_key"] = pgp_keys::read(path)?;
+    }
     let answer = ask_node(client, Method::Put, "sys/init", body).await?;
-    Ok(initialized(&answer, shares, threshold))
+    Ok(initialized(&answer, shares, threshold, is_encrypted))
 }
 
 /// The keys and the root token are shown here and never again.
-fn initialized(answer: &Value, shares: u32, threshold: u32) -> Report {
+fn initialized(answer: &Value, shares: u32, threshold: u32, is_encrypted: bool) -> Report {
     let list =
         |name: &str| answer.get(name).filter(|keys| !keys.is_null()).cloned().unwrap_or_else(|| json!([]));
     let mut json = json!({
@@ -190,6 +208,9 @@ fn initialized(answer: &Value, shares: u32, threshold: u32) -> Report {
              every secret is lost at the next full restart.\n"
         )
     });
+    if is_encrypted {
+        text.push_str(pgp_keys::HOW_TO_DECRYPT);
+    }
     Report::new(text, &json)
 }
 
@@ -228,7 +249,7 @@ mod tests {
 
     #[test]
     fn init_prints_every_key_and_the_root_token_once() {
-        let text = initialized(&answer(), 2, 2).render(Format::Table, None).unwrap();
+        let text = initialized(&answer(), 2, 2, false).render(Format::Table, None).unwrap();
         assert!(
             text.starts_with("Unseal Key 1: qg==\nUnseal Key 2: uw==\n\nInitial Root Token: s.root\n\n"),
             "{text}"
@@ -237,7 +258,7 @@ mod tests {
 
     #[test]
     fn init_has_the_json_that_scripts_know() {
-        let report = initialized(&answer(), 2, 2);
+        let report = initialized(&answer(), 2, 2, false);
         let json: Value = serde_json::from_str(&report.render(Format::Json, None).unwrap()).unwrap();
         let expect = json!({"unseal_keys_b64": ["qg==", "uw=="], "unseal_keys_hex": ["aa", "bb"],
             "unseal_shares": 2, "unseal_threshold": 2, "recovery_keys_b64": [], "recovery_keys_hex": [],

@@ -4,16 +4,17 @@ use clap::{Args, ValueEnum};
 use conclave_client::{Client, Request};
 use serde_json::{Value, json};
 
-use super::quorum;
+use super::{pgp_keys, quorum};
 use crate::failure::Failure;
 use crate::output::Report;
 
-const TITLES: [(&str, &str); 7] = [
+const TITLES: [(&str, &str); 8] = [
     ("Nonce", "nonce"),
     ("Started", "started"),
     ("Progress", quorum::PROGRESS),
     ("New Shares", "n"),
     ("New Threshold", "t"),
+    ("PGP Fingerprints", "pgp_fingerprints"),
     ("Verification Required", "verification_required"),
     ("Verification Nonce", "verification_nonce"),
 ];
@@ -36,6 +37,18 @@ pub struct Rekey {
     /// Number of new unseal keys that unseal a node
     #[arg(long, short = 't', default_value_t = 3, value_name = "NUMBER")]
     key_threshold: u32,
+    /// With --init: files of PGP public keys, separated by commas: each new key is encrypted to one of them, in order
+    #[arg(long, value_name = "FILES", value_delimiter = ',', requires = "init")]
+    pgp_keys: Vec<String>,
+    /// With --pgp-keys: keep a copy of the encrypted keys in the cluster
+    #[arg(long, requires = "pgp_keys")]
+    backup: bool,
+    /// Show that copy
+    #[arg(long, conflicts_with_all = ["init", "backup_delete"])]
+    backup_retrieve: bool,
+    /// Delete that copy
+    #[arg(long, conflicts_with = "init")]
+    backup_delete: bool,
     /// With --init: require verification of the new keys before they replace the old ones. With KEY: it is a
     /// new key to verify. With --status and --cancel: act on the verification
     #[arg(long)]
@@ -70,9 +83,23 @@ impl Target {
             Self::Recovery => format!("sys/rekey-recovery-key/{step}"),
         }
     }
+
+    fn backup_path(self) -> &'static str {
+        match self {
+            Self::Barrier => "sys/rekey/backup",
+            Self::Recovery => "sys/rekey/recovery-key-backup",
+        }
+    }
 }
 
 pub async fn run(args: Rekey, client: &Client) -> Result<Report, Failure> {
+    if args.backup_retrieve {
+        return Ok(backed_up(client.send(Request::get(args.target.backup_path())).await?.data()));
+    }
+    if args.backup_delete {
+        client.send(Request::delete(args.target.backup_path())).await?;
+        return Ok(Report::done("Success! Deleted the backup of the keys (if there was one)"));
+    }
     let step = if args.verify && !args.init { "verify" } else { "init" };
     let path = args.target.path(step);
     if args.init {
@@ -80,6 +107,10 @@ pub async fn run(args: Rekey, client: &Client) -> Result<Report, Failure> {
         body["secret_shares"] = args.key_shares.into();
         body["secret_threshold"] = args.key_threshold.into();
         body["require_verification"] = args.verify.into();
+        if !args.pgp_keys.is_empty() {
+            body["pgp_keys"] = pgp_keys::read_all(&args.pgp_keys)?;
+            body["backup"] = args.backup.into();
+        }
         return Ok(report(&client.send(Request::put(path, body)).await?.into_body(), false));
     }
     if args.status {
@@ -125,19 +156,39 @@ fn report(answer: &Value, verify: bool) -> Report {
 fn new_keys(answer: &Value) -> Report {
     let mut text = String::new();
     for (index, key) in answer["keys_base64"].as_array().into_iter().flatten().enumerate() {
-        text.push_str(&format!("Key {}: {}\n", index + 1, key.as_str().unwrap_or_default()));
+        let holder = answer["pgp_fingerprints"][index].as_str();
+        let holder =
+            holder.map(|fingerprint| format!(" fingerprint: {fingerprint}; value")).unwrap_or_default();
+        text.push_str(&format!("Key {}{holder}: {}\n", index + 1, key.as_str().unwrap_or_default()));
     }
     match answer["verification_nonce"].as_str() {
         Some(nonce) => text.push_str(&format!(
             "\nThe old keys stay valid until a quorum of the new ones is verified:\n\
              conclave operator rekey --verify --nonce={nonce}\n"
         )),
+        None if answer["backup"] == true => text.push_str("\nThe old keys are no longer valid.\n"),
         None => text.push_str(
             "\nThe old keys are no longer valid. The new ones are shown only now: distribute them to \
              different people.\n",
         ),
     }
+    if answer["backup"] == true {
+        text.push_str("The cluster keeps a copy of the new keys: --backup-retrieve shows it, --backup-delete deletes it.\n");
+    }
+    if answer["pgp_fingerprints"].is_array() {
+        text.push_str(pgp_keys::HOW_TO_DECRYPT);
+    }
     Report::new(text, answer)
+}
+
+fn backed_up(backup: &Value) -> Report {
+    let mut text = format!("Nonce: {}\n", backup["nonce"].as_str().unwrap_or_default());
+    for (fingerprint, keys) in backup["keys_base64"].as_object().into_iter().flatten() {
+        for key in keys.as_array().into_iter().flatten() {
+            text.push_str(&format!("Key of {fingerprint}: {}\n", key.as_str().unwrap_or_default()));
+        }
+    }
+    Report::new(format!("{text}\n{}", pgp_keys::HOW_TO_DECRYPT), backup)
 }
 
 #[cfg(test)]

@@ -103,6 +103,8 @@ kinds! {
     Rekey = 0x51,
     /// A static key that is being added to the seal or taken out of it.
     StaticSealChange = 0x53,
+    /// The key shares of a rekey, each encrypted to its holder's PGP key.
+    RekeyBackup = 0x54,
     /// A token's private storage, under its keyed hash.
     Cubbyhole = 0x52,
     /// A role for making tokens, under its name.
@@ -254,6 +256,7 @@ mod tests {
             (Kind::Rekey, 0x51),
             (Kind::Cubbyhole, 0x52),
             (Kind::StaticSealChange, 0x53),
+            (Kind::RekeyBackup, 0x54),
             (Kind::TokenRole, 0x60),
             (Kind::TokenTidying, 0x61),
             (Kind::Entity, 0x62),

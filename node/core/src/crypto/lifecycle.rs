@@ -98,6 +98,7 @@ impl Kind {
             | Self::BackupStatus
             | Self::RootGeneration
             | Self::Rekey
+            | Self::RekeyBackup
             | Self::StaticSealChange
             | Self::Cubbyhole
             | Self::TokenRole
@@ -186,7 +187,7 @@ impl Kind {
             | Self::TokenChild
             // A change that is repeated was made only if the state has it.
             | Self::Dedup => Backup::Restored("others"),
-            Self::SealConfig | Self::Keyring | Self::SealCount | Self::RotateConfig => Backup::Keys,
+            Self::SealConfig | Self::Keyring | Self::SealCount | Self::RotateConfig | Self::RekeyBackup => Backup::Keys,
             Self::ClusterCa
             | Self::NodeRegistry
             | Self::RestoreMarker

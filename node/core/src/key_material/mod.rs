@@ -9,6 +9,7 @@ pub mod hash;
 pub mod key_type;
 pub mod material;
 pub mod pem;
+pub mod pgp;
 pub mod rsa;
 pub mod signature;
 #[cfg(target_arch = "x86_64")]

@@ -15,6 +15,7 @@
 pub mod ceremony;
 pub mod config;
 pub mod count;
+pub mod handout;
 pub mod init;
 pub mod join_token;
 pub mod keys;

@@ -3,9 +3,13 @@
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
 use conclave_core::auth::token::plan_root_token;
 use conclave_core::crypto::{Barrier, Kind};
+use conclave_core::pgp::{self, Recipient};
 use conclave_core::plan::Context;
+use conclave_core::seal::handout::Handout;
 use conclave_core::seal::{self, Initialized, Parameters};
 use conclave_faults::failpoint::{Point, hit};
 use conclave_proto::log::Txn;
@@ -20,11 +24,11 @@ use crate::cluster::Cluster;
 use crate::identity::{ClusterCa, ClusterId, Identity, NodeKey, PeerIdentity};
 use crate::node::{Node, certificate_names};
 use crate::raft::clock::wall_clock_ms;
-use crate::service::Service;
 use crate::service::answer::Answer;
 use crate::service::call::Call;
 use crate::service::failure::Failure;
 use crate::service::sys::registry::Registry;
+use crate::service::{Service, apart};
 
 /// The founding node's id in the Raft group.
 const FIRST_NODE_ID: u64 = 1;
@@ -56,6 +60,8 @@ pub async fn init(service: &Service, call: &Call) -> Result<Answer, Failure> {
     if node.tls.identity().peer().is_some_and(|peer| peer.node_id != FIRST_NODE_ID) {
         return Err(Failure::AlreadyInitialized);
     }
+    // Only now, since it takes long and anybody may ask; and before anything is made that a refusal would leave behind.
+    let recipients = apart(|| Recipients::of(body, &parameters, wall_clock_ms()))?;
     // An earlier attempt may have died after the node became a member: then its cluster is finished, not replaced.
     let cluster_id = node.tls.identity().peer().map_or_else(ClusterId::random, |peer| peer.cluster_id);
     let ca = become_first_member(node, cluster_id)?;
@@ -74,6 +80,7 @@ pub async fn init(service: &Service, call: &Call) -> Result<Answer, Failure> {
     let mut keys = seal::initialize(&parameters, *cluster_id.as_bytes(), wall_clock_ms(), &mut rand::rng())?;
     keys.config.peer_unseal = peer_unseal;
     let (root_token, txn) = first_records(node, &cluster, &keys, &ca)?;
+    let answer = apart(|| answer(&keys, &root_token, &recipients, parameters.static_key.is_some()))?;
     hit(Point::InitRecords);
     match cluster.propose_patiently(txn).await {
         Ok(Outcome::Applied { .. }) => {}
@@ -87,7 +94,38 @@ pub async fn init(service: &Service, call: &Call) -> Result<Answer, Failure> {
         cluster.view(|view| cluster.seal.unseal_by_setting(&node.config.seal, view, &keys.config))?;
     }
     tracing::info!(shares = parameters.shares, threshold = parameters.threshold, "initialised a new cluster");
-    Ok(Answer::bare(200, &answer(&keys, &root_token, parameters.static_key.is_some())))
+    Ok(Answer::bare(200, &answer))
+}
+
+/// Whom the new secrets are encrypted to, if anybody.
+pub struct Recipients {
+    pub of_shares: Vec<Recipient>,
+    pub of_root_token: Option<Recipient>,
+}
+
+impl Recipients {
+    /// By the body of `init`. No list of keys is ignored: its shares would leave in clear.
+    pub fn of(body: &Map<String, Value>, parameters: &Parameters, now_ms: u64) -> Result<Self, Failure> {
+        let field = match (pgp::is_given(body, "recovery_pgp_keys"), parameters.static_key.is_some()) {
+            // Like `secret_shares`, it stands for the recovery keys of a cluster that unseals itself.
+            (false, _) => "pgp_keys",
+            (true, false) => {
+                return Err(Failure::invalid(
+                    "parameters recovery_pgp_keys not applicable to seal type shamir",
+                ));
+            }
+            (true, true) if pgp::is_given(body, "pgp_keys") => {
+                return Err(Failure::invalid(
+                    "this cluster has recovery keys only: give recovery_pgp_keys without pgp_keys",
+                ));
+            }
+            (true, true) => "recovery_pgp_keys",
+        };
+        Ok(Self {
+            of_shares: Recipient::for_shares(body, field, parameters.shares, now_ms)?,
+            of_root_token: Recipient::in_field(body, "root_token_pgp_key", now_ms)?,
+        })
+    }
 }
 
 /// How the cluster is to be sealed, by the body of `init` and the node's setting.
@@ -102,21 +140,6 @@ pub fn parameters(
             .or_else(|| value.as_str()?.parse().ok())
             .ok_or_else(|| Failure::invalid(format!("'{name}' must be a number"))),
     };
-    for name in ["pgp_keys", "recovery_pgp_keys", "root_token_pgp_key"] {
-        let is_given = |value: &Value| match value {
-            Value::Null => false,
-            Value::String(text) => !text.is_empty(),
-            Value::Array(keys) => !keys.is_empty(),
-            _ => true,
-        };
-        if body.get(name).is_some_and(is_given) {
-            let message = format!(
-                "{name} is not supported: the keys are returned to the client that \
-                                   initializes the cluster"
-            );
-            return Err(Failure::invalid(message));
-        }
-    }
     let automatic = static_key.is_some();
     let (shares, threshold) = if automatic {
         // Not every client knows that a cluster which unseals itself has keys of another name: without any, a lost root token
@@ -205,19 +228,29 @@ fn first_records(
     cluster.view_now(|view, now_ms| cluster.plan_on(view, now_ms, &barrier, plan))
 }
 
-fn answer(keys: &Initialized, root_token: &Secret<String>, automatic: bool) -> Value {
-    let hex: Vec<_> = keys.shares.iter().map(|share| share.to_hex().expose().clone()).collect();
-    let base64: Vec<_> = keys.shares.iter().map(|share| share.to_base64().expose().clone()).collect();
+fn answer(
+    keys: &Initialized,
+    root_token: &Secret<String>,
+    recipients: &Recipients,
+    automatic: bool,
+) -> Result<Value, Failure> {
+    let Handout { hex, base64 } = Handout::new(&keys.shares, &recipients.of_shares, &mut rand::rng())?;
+    let root_token = match &recipients.of_root_token {
+        Some(recipient) => {
+            BASE64.encode(recipient.encrypt(root_token.expose().as_bytes(), &mut rand::rng())?)
+        }
+        None => root_token.expose().clone(),
+    };
     let (names, other) = if automatic {
         (["recovery_keys", "recovery_keys_base64"], ["keys", "keys_base64"])
     } else {
         (["keys", "keys_base64"], ["", ""])
     };
-    let mut answer = json!({ names[0]: hex, names[1]: base64, "root_token": root_token.expose() });
+    let mut answer = json!({ names[0]: hex, names[1]: base64, "root_token": root_token });
     if automatic && let Some(fields) = answer.as_object_mut() {
         for name in other {
             fields.insert(name.to_owned(), json!([]));
         }
     }
-    answer
+    Ok(answer)
 }

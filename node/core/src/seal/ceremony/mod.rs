@@ -12,6 +12,7 @@
 
 mod quorum;
 mod rekey;
+mod rekey_backup;
 mod root_generation;
 mod static_seal;
 #[cfg(test)]
@@ -28,12 +29,14 @@ use super::config::{SealConfig, SealType, StaticKey};
 use super::keys::load_config;
 use crate::crypto::{Kind, RootKey, plain_key};
 use crate::error::Error;
-use crate::fields;
 use crate::plan::{Context, Operation, Plan, Reply};
 use crate::stored::{self, Stored};
+use crate::{fields, pgp};
 
 /// How long a ceremony may take, in milliseconds: the share holders may be in different places.
 const CEREMONY_MS: u64 = 24 * 3_600_000;
+/// The storage format since which releases know PGP keys and short one-time passwords.
+const PGP_SINCE_FORMAT: u32 = 7;
 /// Bytes of the name of one ceremony.
 const NONCE_BYTES: usize = 16;
 
@@ -50,6 +53,8 @@ pub enum Step {
     RekeyUpdate(Target),
     /// Read, restart or continue the verification of the new shares.
     RekeyVerify(Target),
+    /// Read or delete the encrypted copy of the new shares. A cluster has one set of shares, whatever they are called.
+    RekeyBackup,
     /// Read, begin or cancel a change of the static key.
     StaticSealInit,
     /// Submit a share for it.
@@ -120,6 +125,7 @@ pub fn handle(
     match ceremony.step {
         Step::RootAttempt | Step::RootUpdate => root_generation::handle(ctx, ceremony, &seal, body),
         Step::StaticSealInit | Step::StaticSealUpdate => static_seal::handle(ctx, ceremony, &seal, body),
+        Step::RekeyBackup => rekey_backup::handle(ctx, ceremony, rekey::unverified_backup(ctx, &seal)?),
         Step::RekeyInit(target) | Step::RekeyUpdate(target) | Step::RekeyVerify(target) => {
             let is_recovery = seal.config.seal_type() == SealType::Static;
             match target {
@@ -132,6 +138,17 @@ pub fn handle(
             }
         }
     }
+}
+
+/// The storage format since which releases can finish the ceremony that this request begins; `None`: all can. An earlier one
+/// that got the last share would hand out new shares in clear, or a token that nobody can decode.
+pub fn since_format(step: Step, body: &Map<String, Value>) -> Option<u32> {
+    let is_new = match step {
+        Step::RekeyInit(_) => pgp::is_given(body, "pgp_keys"),
+        Step::RootAttempt => pgp::is_given(body, "pgp_key") || root_generation::has_short_password(body),
+        _ => false,
+    };
+    is_new.then_some(PGP_SINCE_FORMAT)
 }
 
 /// The seal as it stands.

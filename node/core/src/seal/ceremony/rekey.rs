@@ -9,9 +9,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use super::super::config::SealConfig;
+use super::super::handout::Handout;
 use super::super::init::replace_shares;
-use super::super::shamir::Share;
 use super::quorum::{Shown, recognise};
+use super::rekey_backup::Backup;
 use super::{
     CEREMONY_MS, Caller, Ceremony, Form, Running, Seal, Step, begun_by, cancel, check_cancel, key_in, load,
     new_nonce, nonce_in, plan_end, plan_keep, warned,
@@ -19,6 +20,7 @@ use super::{
 use crate::crypto::{Kind, plain_key};
 use crate::error::Error;
 use crate::fields;
+use crate::pgp::{self, Recipient};
 use crate::plan::{Context, Operation, Plan, Reply};
 use crate::stored::Stored;
 
@@ -44,6 +46,12 @@ struct Rekey {
     begun_by: Option<String>,
     shown: Shown,
     made: Option<Made>,
+    /// Whom each new share is encrypted to; empty: they leave in clear.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    holders: Vec<Recipient>,
+    /// The encrypted shares are kept, too.
+    #[serde(default)]
+    backup: bool,
 }
 
 /// New shares that were returned, and must be verified before they are valid.
@@ -53,6 +61,16 @@ struct Made {
     /// The future seal configuration, in its stored form. Holds no secret.
     config: String,
     shown: Shown,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    backup: Option<Backup>,
+}
+
+impl Rekey {
+    /// `null` if there are none, as in Vault.
+    fn fingerprints(&self) -> Value {
+        let all = self.holders.iter().map(|holder| holder.fingerprint.as_str());
+        if self.holders.is_empty() { Value::Null } else { all.collect() }
+    }
 }
 
 impl Running for Rekey {
@@ -81,6 +99,11 @@ pub(super) fn require_none(ctx: &Context<'_>, seal: &Seal, txn: &mut Txn) -> Res
     let revision = ctx.view.stamp(&key)?.map_or(0, |stamp| stamp.revision);
     txn.require(key, revision);
     Ok(())
+}
+
+/// The backup of new shares that wait for their verification.
+pub(super) fn unverified_backup(ctx: &Context<'_>, seal: &Seal) -> Result<Option<Backup>, Error> {
+    Ok(load::<Rekey>(ctx, seal)?.and_then(|rekey| rekey.value.made?.backup))
 }
 
 pub(super) fn handle(
@@ -114,8 +137,19 @@ fn begin(
     is_running: bool,
     body: &Map<String, Value>,
 ) -> Result<Plan, Error> {
-    refuse_unsupported(body)?;
+    if fields::integer(body, "stored_shares")?.is_some_and(|stored| stored != 0) {
+        return Err(Error::invalid("stored_shares is not supported: key shares are never stored in clear"));
+    }
     let (shares, threshold) = split_in(body)?;
+    let backup = fields::boolean(body, "backup")?.unwrap_or_default();
+    if pgp::is_given(body, "pgp_keys") {
+        ctx.view.spend(pgp::STEPS)?;
+    } else if backup {
+        return Err(Error::invalid(
+            "cannot request a backup of the new keys without providing PGP keys for encryption",
+        ));
+    }
+    let holders = Recipient::for_shares(body, "pgp_keys", shares, ctx.now_ms)?;
     if is_running {
         return Err(Words(ceremony.form).already());
     }
@@ -127,27 +161,14 @@ fn begin(
         begun_by: begun_by(&ceremony.caller),
         shown: Shown::none_of(&seal.config)?,
         made: None,
+        holders,
+        backup,
     };
     let txn = plan_keep(ctx, seal, &rekey, ctx.now_ms + CEREMONY_MS)?;
     Ok(Plan {
         txn,
         reply: warned(status(Some(&rekey), ceremony.form, seal), ceremony.form, body, &INIT_FIELDS),
     })
-}
-
-fn refuse_unsupported(body: &Map<String, Value>) -> Result<(), Error> {
-    if fields::texts(body, "pgp_keys")?.is_some_and(|keys| !keys.is_empty()) {
-        return Err(Error::invalid(
-            "pgp_keys is not supported: the new keys are returned to the client that submits the last share",
-        ));
-    }
-    if fields::boolean(body, "backup")? == Some(true) {
-        return Err(Error::invalid("backup is not supported: key shares are never stored"));
-    }
-    if fields::integer(body, "stored_shares")?.is_some_and(|stored| stored != 0) {
-        return Err(Error::invalid("stored_shares is not supported: key shares are never stored"));
-    }
-    Ok(())
 }
 
 fn split_in(body: &Map<String, Value>) -> Result<(u8, u8), Error> {
@@ -186,17 +207,20 @@ fn update(
         let reply = status(Some(&rekey), ceremony.form, seal);
         return Ok(Plan { txn, reply: warned(reply, ceremony.form, body, &UPDATE_FIELDS) });
     }
+    ctx.view.spend(rekey.holders.len() * pgp::STEPS)?;
     let (config, shares) =
         replace_shares(&seal.config, ceremony.root_key, rekey.shares, rekey.threshold, ctx.now_ms, ctx.rng)?;
+    let handout = Handout::new(&shares, &rekey.holders, ctx.rng)?;
+    let backup = rekey.backup.then(|| Backup::new(&rekey.nonce, &rekey.holders, &handout));
     let txn = if rekey.verify {
         let shown = Shown::none_of(&config)?;
         let config = String::from_utf8(config.to_bytes()).expect("JSON is text");
-        rekey.made = Some(Made { nonce: new_nonce(ctx.rng), config, shown });
+        rekey.made = Some(Made { nonce: new_nonce(ctx.rng), config, shown, backup });
         plan_keep(ctx, seal, &rekey, current.expires_at_ms)?
     } else {
-        plan_seal(ctx, seal, config.to_bytes())?
+        plan_seal(ctx, seal, config.to_bytes(), backup.as_ref())?
     };
-    let reply = handed_out(&rekey, &shares, ceremony.form);
+    let reply = handed_out(&rekey, &handout, ceremony.form);
     Ok(Plan { txn, reply: warned(reply, ceremony.form, body, &UPDATE_FIELDS) })
 }
 
@@ -226,7 +250,7 @@ fn verify(
     let repeated = "given key has already been provided during this verify operation";
     let (txn, reply) = if made.shown.take(&config, &share, repeated)? {
         let reply = Reply::json(&json!({ "nonce": made.nonce, "complete": true }));
-        (plan_seal(ctx, seal, made.config.as_bytes().to_vec())?, reply)
+        (plan_seal(ctx, seal, made.config.as_bytes().to_vec(), made.backup.as_ref())?, reply)
     } else {
         (plan_keep(ctx, seal, &rekey, current.expires_at_ms)?, verify_status(&rekey))
     };
@@ -234,9 +258,17 @@ fn verify(
 }
 
 /// From here on the new shares open the seal, and the old ones do not.
-fn plan_seal(ctx: &Context<'_>, seal: &Seal, config: Vec<u8>) -> Result<Txn, Error> {
+fn plan_seal(
+    ctx: &mut Context<'_>,
+    seal: &Seal,
+    config: Vec<u8>,
+    backup: Option<&Backup>,
+) -> Result<Txn, Error> {
     let mut txn = plan_end::<Rekey>(ctx, seal)?;
     txn.put(plain_key(Kind::SealConfig), config);
+    if let Some(backup) = backup {
+        backup.put(ctx, &mut txn)?;
+    }
     Ok(txn)
 }
 
@@ -289,25 +321,23 @@ fn status(rekey: Option<&Rekey>, form: Form, seal: &Seal) -> Reply {
         "required": required,
         "verification_required": rekey.verify,
     });
-    if form == Form::Vault {
-        told["pgp_fingerprints"] = Value::Null;
-        told["backup"] = false.into();
+    if form == Form::Vault || !rekey.holders.is_empty() {
+        told["pgp_fingerprints"] = rekey.fingerprints();
+        told["backup"] = rekey.backup.into();
     }
     add_verification_nonce(&mut told, rekey, form);
     Reply::json(&told)
 }
 
 /// The answer with the new shares, which are returned only once.
-fn handed_out(rekey: &Rekey, shares: &[Share], form: Form) -> Reply {
-    let hex: Vec<_> = shares.iter().map(|share| share.to_hex().expose().clone()).collect();
-    let base64: Vec<_> = shares.iter().map(|share| share.to_base64().expose().clone()).collect();
+fn handed_out(rekey: &Rekey, handout: &Handout, form: Form) -> Reply {
     let mut told = json!({
         "nonce": rekey.nonce,
         "complete": true,
-        "keys": hex,
-        "keys_base64": base64,
-        "pgp_fingerprints": null,
-        "backup": false,
+        "keys": handout.hex,
+        "keys_base64": handout.base64,
+        "pgp_fingerprints": rekey.fingerprints(),
+        "backup": rekey.backup,
         "verification_required": rekey.verify,
     });
     add_verification_nonce(&mut told, rekey, form);

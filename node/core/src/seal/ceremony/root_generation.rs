@@ -2,10 +2,11 @@
 //! `sys/generate-root-token` as OpenBao names it.
 //!
 //! The token leaves XORed with a one-time password that only the caller who began the ceremony
-//! knows. So neither the holder of the last share nor anybody on the network path gets the token.
+//! knows, or encrypted to their PGP key. So neither the holder of the last share nor anybody on the
+//! network path gets the token.
 
 use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD_NO_PAD;
+use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
 use conclave_proto::secret::Secret;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
@@ -19,20 +20,27 @@ use super::{
 use crate::auth::token;
 use crate::crypto::Kind;
 use crate::error::Error;
-use crate::fields;
+use crate::pgp::{self, Recipient};
 use crate::plan::{Context, Operation, Plan, Reply};
 use crate::stored::Stored;
+use crate::{base62, fields};
 
 const ATTEMPT_FIELDS: [&str; 3] = ["otp", "pgp_key", "key"];
 const UPDATE_FIELDS: [&str; 2] = ["key", "nonce"];
+/// The lengths of OpenBao's and of Vault's one-time passwords, which programs have built in. Clients decode a token only if it is
+/// as long as the password, so these get a shorter token: 142 random bits at least, and no checksum.
+const SHORT_PASSWORDS: [usize; 2] = [26, 28];
+const TOKEN_PREFIX: &str = "s.";
 const REPEATED: &str = "given key has already been provided during this generation operation";
 
 /// The generation of a root token.
 #[derive(Clone, Serialize, Deserialize)]
 struct Generation {
     nonce: String,
-    /// The one-time password, as long as the token.
+    /// The one-time password, as long as the token; empty if there is a recipient.
     otp: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    recipient: Option<Recipient>,
     /// The hash of the token that began it.
     begun_by: Option<String>,
     shown: Shown,
@@ -76,24 +84,32 @@ fn begin(
     is_running: bool,
     body: &Map<String, Value>,
 ) -> Result<Plan, Error> {
-    if fields::text(body, "pgp_key")?.is_some_and(|key| !key.is_empty()) {
-        return Err(Error::invalid("pgp_key is not supported: use a one-time password ('otp')"));
-    }
     let given = fields::text(body, "otp")?.filter(|otp| !otp.is_empty());
-    if given.as_ref().is_some_and(|otp| otp.len() != token::TOKEN_CHARACTERS) {
+    if given.as_ref().is_some_and(|otp| otp.len() != token::TOKEN_CHARACTERS) && !has_short_password(body) {
         return Err(Error::invalid("OTP string has incorrect length"));
     }
+    if pgp::is_given(body, "pgp_key") {
+        if given.is_some() {
+            return Err(Error::invalid("give either otp or pgp_key, not both"));
+        }
+        ctx.view.spend(pgp::STEPS)?;
+    }
+    let recipient = Recipient::in_field(body, "pgp_key", ctx.now_ms)?;
     if is_running {
         return Err(Error::invalid("root generation already in progress"));
     }
     let shown = Shown::none_of(&seal.config)?;
-    let made = given.is_none().then(|| token::one_time_password(ctx.rng));
+    let made = (given.is_none() && recipient.is_none()).then(|| token::one_time_password(ctx.rng));
     let otp = given.or_else(|| made.clone()).unwrap_or_default();
     let generation =
-        Generation { nonce: new_nonce(ctx.rng), otp, begun_by: begun_by(&ceremony.caller), shown };
+        Generation { nonce: new_nonce(ctx.rng), otp, recipient, begun_by: begun_by(&ceremony.caller), shown };
     let txn = plan_keep(ctx, seal, &generation, ctx.now_ms + CEREMONY_MS)?;
     let told = Told { generation: Some(generation), otp: made, ..Told::default() };
     Ok(Plan { txn, reply: warned(told.reply(ceremony.form, seal), ceremony.form, body, &ATTEMPT_FIELDS) })
+}
+
+pub(super) fn has_short_password(body: &Map<String, Value>) -> bool {
+    matches!(fields::text(body, "otp"), Ok(Some(otp)) if SHORT_PASSWORDS.contains(&otp.len()))
 }
 
 fn update(
@@ -121,11 +137,19 @@ fn update(
     }
     let mut told = Told { is_update: true, ..Told::default() };
     let txn = if generation.shown.take(&seal.config, &share, REPEATED)? {
-        let (root_token, made) = token::plan_root_token(ctx, None)?;
+        let length = generation.otp.len();
+        let short = SHORT_PASSWORDS.contains(&length).then(|| {
+            let random = Zeroizing::new(base62::random(length - TOKEN_PREFIX.len(), ctx.rng));
+            Zeroizing::new([TOKEN_PREFIX, random.as_str()].concat())
+        });
+        let (root_token, made) = token::plan_root_token(ctx, short.as_ref().map(|text| text.as_str()))?;
         let mut txn = plan_end::<Generation>(ctx, seal)?;
         txn.preconditions.extend(made.preconditions);
         txn.writes.extend(made.writes);
-        told.encoded_token = Some(encode(&root_token, &generation.otp));
+        told.encoded_token = Some(match &generation.recipient {
+            Some(recipient) => STANDARD.encode(recipient.encrypt(root_token.expose().as_bytes(), ctx.rng)?),
+            None => encode(&root_token, &generation.otp),
+        });
         txn
     } else {
         plan_keep(ctx, seal, &generation, current.expires_at_ms)?
@@ -159,6 +183,8 @@ impl Told {
         let encoded = self.encoded_token.as_deref().unwrap_or_default();
         let otp_length = if self.is_update { 0 } else { token::TOKEN_CHARACTERS };
         let otp = self.otp.as_deref().unwrap_or_default();
+        let recipient = self.generation.as_ref().and_then(|generation| generation.recipient.as_ref());
+        let fingerprint = recipient.map_or("", |recipient| recipient.fingerprint.as_str());
         let mut told = json!({
             "started": nonce.is_some(),
             "progress": progress,
@@ -172,14 +198,14 @@ impl Told {
                 add("nonce", nonce.unwrap_or_default().into());
                 add("encoded_token", encoded.into());
                 add("encoded_root_token", encoded.into());
-                add("pgp_fingerprint", "".into());
+                add("pgp_fingerprint", fingerprint.into());
                 add("otp", otp.into());
                 add("otp_length", otp_length.into());
             }
             Form::OpenBao => {
                 if let Some(nonce) = nonce {
                     add("nonce", nonce.into());
-                    add("pgp_fingerprint", "".into());
+                    add("pgp_fingerprint", fingerprint.into());
                 }
                 if self.is_update {
                     add("encoded_token", encoded.into());

@@ -6,6 +6,7 @@ use super::*;
 use crate::auth::token::{self, TOKEN_CHARACTERS, TokenCaches};
 use crate::crypto::Barrier;
 use crate::crypto::testing::seeded;
+use crate::pgp::tests::{CURVE, CURVE_FINGERPRINT, RSA};
 use crate::seal::testing::{CLUSTER, NOW_MS, shamir, static_key};
 use crate::seal::{Initialized, Parameters, Progress, UnsealProgress, initialize, open_barrier};
 use crate::view::View as _;
@@ -284,6 +285,8 @@ fn what_is_not_supported_is_refused() {
     let mut world = World::new(shamir(3, 2));
     for (step, body, word) in [
         (ATTEMPT, json!({"pgp_key": "x"}), "pgp_key"),
+        (ATTEMPT, json!({"pgp_key": CURVE, "otp": "x".repeat(28)}), "not both"),
+        (INIT, json!({"secret_shares": 2, "secret_threshold": 2, "pgp_keys": [CURVE]}), "incorrect number"),
         (ATTEMPT, json!({"otp": "short"}), "incorrect length"),
         (INIT, json!({"secret_shares": 2, "secret_threshold": 2, "pgp_keys": ["x", "y"]}), "pgp_keys"),
         (INIT, json!({"secret_shares": 2, "secret_threshold": 2, "backup": true}), "backup"),
@@ -481,4 +484,70 @@ fn a_static_key_is_not_lost_to_new_shares_that_wait_to_be_shown() {
     let nonce = world.read(Step::StaticSealInit).unwrap()["nonce"].clone();
     let told = world.write(Step::StaticSealUpdate, json!({"key": world.share(1), "nonce": nonce})).unwrap();
     assert_eq!(told["complete"], true);
+}
+
+/// Shows the first two shares; the last answer.
+fn show_quorum(world: &mut World, step: Step, nonce: &Value) -> Value {
+    let [_, last] =
+        [0, 1].map(|index| world.write(step, json!({"key": world.share(index), "nonce": nonce})).unwrap());
+    last
+}
+
+#[test]
+fn the_token_is_as_long_as_the_password_of_each_system() {
+    for length in [26, 28, TOKEN_CHARACTERS] {
+        let (mut world, otp) = (World::new(shamir(3, 2)), "p".repeat(length));
+        let nonce = world.write(ATTEMPT, json!({"otp": otp})).unwrap()["nonce"].take();
+        let token = decoded(&show_quorum(&mut world, Step::RootUpdate, &nonce)["encoded_token"], &otp);
+        assert!(
+            token.starts_with("s.") && token[2..].bytes().all(|byte| byte.is_ascii_alphanumeric()),
+            "{token}"
+        );
+    }
+}
+
+#[test]
+fn what_an_earlier_release_would_finish_wrongly_waits_for_all_to_know_it() {
+    for (step, body, since) in [
+        (ATTEMPT, json!({}), None),
+        (ATTEMPT, json!({"otp": "p".repeat(TOKEN_CHARACTERS), "pgp_key": ""}), None),
+        (INIT, json!({"pgp_keys": [], "backup": false}), None),
+        (INIT, json!({"pgp_keys": null}), None),
+        (ATTEMPT, json!({"otp": "p".repeat(28)}), Some(7)),
+        (ATTEMPT, json!({"pgp_key": CURVE}), Some(7)),
+        (Step::RekeyInit(Target::Recovery), json!({"pgp_keys": [CURVE]}), Some(7)),
+    ] {
+        assert_eq!(since_format(step, body.as_object().unwrap()), since, "{body}");
+    }
+}
+
+#[test]
+fn a_backup_is_replaced_only_by_that_of_shares_which_became_valid() {
+    let mut world = World::new(shamir(3, 2));
+    let delete = |world: &mut World, caller, step| {
+        let body = json!({"key": world.share(0)});
+        world.ask_as(caller, Operation::Delete, step, body)
+    };
+    let mut rekey =
+        json!({"secret_shares": 3, "secret_threshold": 2, "pgp_keys": [CURVE, RSA, CURVE], "backup": true});
+    rekey["require_verification"] = true.into();
+    let nonce = world.write(INIT, rekey.clone()).unwrap()["nonce"].take();
+    show_quorum(&mut world, UPDATE, &nonce);
+    assert_eq!(world.read(Step::RekeyBackup).unwrap()["nonce"], nonce);
+    assert!(refusal(delete(&mut world, owner(), Step::RekeyBackup)).contains("not verified yet"));
+    delete(&mut world, owner(), INIT).unwrap();
+    assert!(refusal(world.read(Step::RekeyBackup)).contains("no backed-up keys"));
+    assert!(matches!(delete(&mut world, Caller::Keeper, Step::RekeyBackup), Err(Error::Denied)));
+
+    rekey["require_verification"] = false.into();
+    let nonce = world.write(INIT, rekey).unwrap()["nonce"].take();
+    let (made, backup) = (show_quorum(&mut world, UPDATE, &nonce), world.read(Step::RekeyBackup).unwrap());
+    assert_eq!(made["pgp_fingerprints"][2], CURVE_FINGERPRINT);
+    for form in ["keys", "keys_base64"] {
+        assert_eq!(backup[form][CURVE_FINGERPRINT], json!([made[form][0], made[form][2]]));
+    }
+    let shares: Vec<String> = serde_json::from_value(made["keys"].clone()).unwrap();
+    assert!(!world.opens(&shares), "they are encrypted");
+    delete(&mut world, owner(), Step::RekeyBackup).unwrap();
+    assert!(refusal(world.read(Step::RekeyBackup)).contains("no backed-up keys"));
 }

@@ -24,6 +24,7 @@ const MAKE_ROOT: &str = "Start, inspect or cancel the generation of a root token
 const GIVE_SHARE: &str = "Submit a key share.";
 const REKEY: &str = "Start, inspect or cancel the replacement of the key shares.";
 const STATIC_SEAL: &str = "Start, inspect or cancel adding or removing a static seal key.";
+const BACKUP: &str = "Read or delete the PGP-encrypted backup of the key shares.";
 const VERIFY: &str = "Verify the new key shares before they replace the old ones.";
 
 pub(super) const ROUTES: &[Route] = &[
@@ -82,6 +83,10 @@ pub(super) const ROUTES: &[Route] = &[
     shares(Step::RekeyInit(Target::Recovery), VAULT, RWD, "sys/rekey-recovery-key/init", REKEY),
     shares(Step::RekeyUpdate(Target::Recovery), VAULT, &[Write], "sys/rekey-recovery-key/update", GIVE_SHARE),
     shares(Step::RekeyVerify(Target::Recovery), VAULT, RWD, "sys/rekey-recovery-key/verify", VERIFY),
+    shares(Step::RekeyBackup, VAULT, &[Read, Delete], "sys/rekey/backup", BACKUP),
+    shares(Step::RekeyBackup, VAULT, &[Read, Delete], "sys/rekey/recovery-key-backup", BACKUP),
+    shares(Step::RekeyBackup, OPENBAO, &[Read, Delete], "sys/rotate/root/backup", BACKUP),
+    shares(Step::RekeyBackup, OPENBAO, &[Read, Delete], "sys/rotate/recovery/backup", BACKUP),
     shares(Step::StaticSealInit, VAULT, RWD, "sys/static-seal/init", STATIC_SEAL),
     shares(Step::StaticSealUpdate, VAULT, &[Write], "sys/static-seal/update", GIVE_SHARE),
     shares(Step::RekeyInit(Target::Unseal), OPENBAO, RWD, "sys/rotate/root/init", REKEY),

@@ -1,0 +1,82 @@
+//! The files of PGP public keys that shares and root tokens are encrypted to.
+
+use std::io::Read as _;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use serde_json::Value;
+
+use crate::failure::Failure;
+
+/// More than the server takes of one key.
+const FILE_BYTES_MAX: u64 = 1024 * 1024;
+/// The first byte of a private key's packet: in the legacy form with each width of its length, and in the new one.
+const PRIVATE_KEY_STARTS: [u8; 4] = [0x94, 0x95, 0x96, 0xc5];
+
+/// What the holder of an encrypted share or token does with it.
+pub const HOW_TO_DECRYPT: &str =
+    "To decrypt what is encrypted to your PGP key: echo TEXT | base64 -d | gpg -dq\n";
+
+/// The key in a binary, base64 or armoured file, as the API takes it.
+pub fn read(path: &str) -> Result<Value, Failure> {
+    if path.starts_with("keybase:") {
+        return Err(Failure::usage(format!(
+            "{path}: keys are not fetched from Keybase: save the key in a file, and name that"
+        )));
+    }
+    let mut bytes = Vec::new();
+    std::fs::File::open(path)
+        .and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes))
+        .map_err(|error| Failure::usage(format!("cannot read the PGP key {path}: {error}")))?;
+    text_of(&bytes)
+        .map(Value::String)
+        .map_err(|why| Failure::usage(format!("{path} {why}: write it with `gpg --export NAME`")))
+}
+
+pub fn read_all(paths: &[String]) -> Result<Value, Failure> {
+    paths.iter().map(|path| read(path.trim())).collect()
+}
+
+fn text_of(bytes: &[u8]) -> Result<String, &'static str> {
+    let text = match bytes {
+        // UTF-16, which Windows PowerShell makes of a program's output.
+        [0xff, 0xfe, rest @ ..] => rest.iter().step_by(2).copied().map(char::from).collect(),
+        _ => String::from_utf8(bytes.to_vec()).unwrap_or_else(|_| BASE64.encode(bytes)),
+    };
+    let text = text.trim_start_matches('\u{feff}').trim();
+    // A private key must not even be sent, in whatever form.
+    let decoded = BASE64.decode(text.split_whitespace().collect::<String>()).unwrap_or_default();
+    let is_armoured_private = |text: &str| text.contains("PRIVATE KEY");
+    if is_armoured_private(text)
+        || is_armoured_private(&String::from_utf8_lossy(&decoded))
+        || decoded.first().is_some_and(|first| PRIVATE_KEY_STARTS.contains(first))
+    {
+        return Err("holds a private key, and not the public one");
+    }
+    // An empty key would ask for no encryption. It is what gpg exports for a name that it does not know.
+    if text.is_empty() { Err("is empty") } else { Ok(text.to_owned()) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_binary_key_becomes_base64_and_text_stays_as_it_is() {
+        assert_eq!(text_of(&[0x98, 0x33, 0x04]).unwrap(), "mDME");
+        for saved in [&b"mDME\r\n"[..], b"\xef\xbb\xbfmDME", b"\xff\xfem\0D\0M\0E\0\r\0\n\0"] {
+            assert_eq!(text_of(saved).unwrap(), "mDME");
+        }
+    }
+
+    #[test]
+    fn private_keys_and_empty_files_are_never_sent() {
+        let armoured = concat!("-----BEGIN PGP PRIVATE", " KEY BLOCK-----\n\nlFgE\n");
+        for saved in
+            [&[0x94, 0x58, 0x04][..], b"lFgE\n", armoured.as_bytes(), BASE64.encode(armoured).as_bytes()]
+        {
+            assert!(text_of(saved).unwrap_err().contains("private key"));
+        }
+        assert_eq!(text_of(b"\n"), Err("is empty"));
+    }
+}
