@@ -35,14 +35,22 @@ const CONNECTIONS_MAX: u64 = 100;
 /// Longest settings, in bytes.
 const DETAILS_BYTES_MAX: usize = 128 * 1024;
 /// Fields that are no part of the connection's own details.
-const GENERAL: [&str; 6] = [
+const GENERAL: [&str; 9] = [
     "plugin_name",
     "plugin_version",
     "allowed_roles",
     "verify_connection",
     "root_rotation_statements",
+    "root_credentials_rotate_statements",
     "password_policy",
+    "skip_static_role_import_rotation",
+    "disable_automated_rotation",
 ];
+/// Vault's schedule for `rotate-root`, and its other ways to log in. It shows them, and clients send them, also where they are not used.
+const ROOT_SCHEDULE: [&str; 4] =
+    ["rotation_period", "rotation_schedule", "rotation_window", "rotation_policy"];
+const OTHER_LOGINS: [&str; 5] =
+    ["self_managed", "auth_type", "service_account_json", "use_private_ip", "use_psc"];
 /// The details that all databases have. One that is not known is refused: if it was ignored, it would be missed later.
 const DETAILS: [&str; 8] = [
     "connection_url",
@@ -115,6 +123,9 @@ pub struct Connection {
     pub allowed_roles: Vec<String>,
     pub root_rotation_statements: Vec<String>,
     password_policy: String,
+    /// New static roles keep the passwords that their users have, unless they say otherwise.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub skips_import_rotation: bool,
     details: Details,
     /// A password that is about to replace the present one: it may hold already.
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -206,7 +217,11 @@ impl Connection {
     pub fn system(&self, revision: u64) -> Result<Arc<ExternalSystem>, Error> {
         let details = &self.details;
         let dialect = self.dialect()?;
-        let connections = details.number("max_open_connections")?.unwrap_or(CONNECTIONS_DEFAULT);
+        let connections = match fields::integer(&details.0, "max_open_connections")? {
+            // Vault's way to say that there is no limit.
+            Some(..0) => CONNECTIONS_MAX,
+            _ => details.number("max_open_connections")?.unwrap_or(CONNECTIONS_DEFAULT),
+        };
         if connections > CONNECTIONS_MAX {
             return Err(Error::invalid(format!("max_open_connections is {CONNECTIONS_MAX} at most")));
         }
@@ -258,14 +273,18 @@ impl Connection {
         {
             *url = parsed.to_string();
         }
-        json!({
+        let mut shown = json!({
             "allowed_roles": self.allowed_roles,
             "connection_details": details,
             "password_policy": self.password_policy,
             "plugin_name": self.plugin,
             "plugin_version": "",
             "root_credentials_rotate_statements": self.root_rotation_statements,
-        })
+        });
+        if self.skips_import_rotation {
+            shown["skip_static_role_import_rotation"] = json!(true);
+        }
+        shown
     }
 }
 
@@ -383,6 +402,7 @@ fn configured(
             allowed_roles: Vec::new(),
             root_rotation_statements: Vec::new(),
             password_policy: String::new(),
+            skips_import_rotation: false,
             details: Details::default(),
             next_password: String::new(),
         },
@@ -391,13 +411,29 @@ fn configured(
     if let Some(allowed) = fields::texts(body, "allowed_roles")? {
         connection.allowed_roles = allowed;
     }
-    if let Some(given) = statements(body, "root_rotation_statements")? {
-        connection.root_rotation_statements = given;
+    // As it is read, and as it is written.
+    for field in ["root_credentials_rotate_statements", "root_rotation_statements"] {
+        if let Some(given) = statements(body, field)? {
+            connection.root_rotation_statements = given;
+        }
+    }
+    if let Some(skips) = fields::boolean(body, "skip_static_role_import_rotation")? {
+        connection.skips_import_rotation = skips;
     }
     if let Some(policy) = fields::text(body, "password_policy")? {
         connection.password_policy = policy;
     }
-    for (field, value) in body.iter().filter(|(field, _)| !GENERAL.contains(&field.as_str())) {
+    let has_no_schedule = fields::boolean(body, "disable_automated_rotation")?.unwrap_or(false);
+    for (field, value) in given_details(body) {
+        let is_schedule = ROOT_SCHEDULE.contains(&field.as_str());
+        if is_schedule && !has_no_schedule && !is_unset(value) {
+            return Err(Error::invalid(format!(
+                "{field} is not supported: have a timer write to rotate-root/{name}"
+            )));
+        }
+        if is_schedule || (OTHER_LOGINS.contains(&field.as_str()) && is_unset(value)) {
+            continue;
+        }
         if !DETAILS.contains(&field.as_str()) && !dialect.details().contains(&field.as_str()) {
             return Err(Error::invalid(format!("{} has no setting {field:?}", dialect.plugins()[0])));
         }
@@ -412,6 +448,22 @@ fn configured(
     match connection.details.text("password_authentication").as_str() {
         "" | "password" | "scram-sha-256" => Ok(connection),
         _ => Err(Error::invalid("password_authentication must be password or scram-sha-256")),
+    }
+}
+
+/// The details in a request: beside the other fields, or in `connection_details`, as they are read.
+fn given_details(body: &Map<String, Value>) -> impl Iterator<Item = (&String, &Value)> {
+    const NESTED: &str = "connection_details";
+    let nested = body.get(NESTED).and_then(Value::as_object);
+    let beside = body.iter().filter(move |(field, _)| nested.is_none() || *field != NESTED);
+    nested.into_iter().flatten().chain(beside).filter(|(field, _)| !GENERAL.contains(&field.as_str()))
+}
+
+fn is_unset(value: &Value) -> bool {
+    match value {
+        Value::Null | Value::Bool(false) => true,
+        Value::String(text) => ["", "0", "0s", "false"].contains(&text.as_str()),
+        other => other.as_u64() == Some(0),
     }
 }
 

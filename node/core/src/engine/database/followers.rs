@@ -49,7 +49,8 @@ struct Follower {
 pub fn credentials(ctx: &Context<'_>, mount: &Mount, role: &str) -> Result<Credentials, Error> {
     let unknown = || Error::invalid(format!("there is no static role {role}"));
     let found = static_role::load(ctx, mount.uuid(), role)?.ok_or_else(unknown)?;
-    let current = found.value.current.ok_or_else(unknown)?;
+    found.value.current.as_ref().ok_or_else(unknown)?;
+    let current = found.value.account(role)?.clone();
     connection::for_role(ctx, mount, &found.value.db_name, role)?;
     Ok(Credentials {
         key: static_role::key(ctx, mount.uuid(), role),

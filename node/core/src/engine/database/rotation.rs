@@ -91,6 +91,11 @@ pub fn next_due_ms(role: &StaticRole) -> u64 {
 }
 
 impl State {
+    /// Whether a new password was begun.
+    pub fn is_under_way(&self) -> bool {
+        self.next.is_some()
+    }
+
     /// Whether no earlier attempt can take effect any more.
     fn is_settled(&self, now_ms: u64) -> bool {
         self.attempts == 0 || now_ms >= self.attempted_ms.saturating_add(CHANGE_MS_MAX)

@@ -27,6 +27,8 @@ const PERIOD_S_MIN: u64 = 5;
 const MS_PER_S: u64 = 1_000;
 /// Earlier rotations that are told.
 const HISTORY: usize = 10;
+/// Longest password that a user may bring.
+const PASSWORD_BYTES_MAX: usize = 1_024;
 
 /// A user with a password, or with a private key in its place.
 #[derive(Clone, Serialize, Deserialize)]
@@ -53,8 +55,11 @@ pub struct StaticRole {
     #[serde(default)]
     pub credential: Credential,
     pub schedule: Schedule,
-    /// What callers are given. `None`: the role is being created.
+    /// What callers are given. `None`: the role is being created. Without a password: the user has one that the cluster was not told.
     pub current: Option<Account>,
+    /// It was created without a rotation.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub skips_import_rotation: bool,
     #[serde(default)]
     pub rotation: rotation::State,
     /// Unix milliseconds of the cluster's time, newest last.
@@ -68,6 +73,25 @@ impl StaticRole {
     /// Names the present password for consumers: a number that grows with each.
     pub fn version(&self) -> u64 {
         self.rotated_ms.last().copied().unwrap_or_default()
+    }
+
+    /// The user and password that callers are given.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`]: there are none yet.
+    pub fn account(&self, name: &str) -> Result<&Account, Error> {
+        match &self.current {
+            None => Err(Error::invalid(format!("unknown role: {name}"))),
+            Some(current) if current.password.is_empty() => Err(Error::invalid(format!(
+                "the password of {name} is not known before its first rotation: write it to {AREA}/{name}, or use rotate-role/{name}"
+            ))),
+            Some(current) => Ok(current),
+        }
+    }
+
+    /// Whether the user still has the password from before the role.
+    fn awaits_first_rotation(&self) -> bool {
+        self.skips_import_rotation && self.rotated_ms.len() <= 1 && !self.rotation.is_under_way()
     }
 
     /// Notes a new password, and forgets how old the oldest is.
@@ -120,6 +144,9 @@ pub fn read(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error>
         told.insert("alternate_username".to_owned(), json!(role.alternate_username));
         told.insert("grace_period".to_owned(), json!(role.grace_period_s));
     }
+    if role.skips_import_rotation {
+        told.insert("skip_import_rotation".to_owned(), json!(true));
+    }
     if role.confirmed_by_consumers {
         told.insert("confirmed_by_consumers".to_owned(), json!(true));
         told.insert("consumers".to_owned(), role.rotation.consumers.tell());
@@ -135,7 +162,7 @@ pub fn read(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error>
 pub fn read_credentials(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
     let unknown = || Error::invalid(format!("unknown role: {name}"));
     let role = load(ctx, mount.uuid(), name)?.ok_or_else(unknown)?.value;
-    let current = role.current.as_ref().ok_or_else(unknown)?;
+    let current = role.account(name)?;
     connection::for_role(ctx, mount, &role.db_name, name)?;
     let mut told = Map::new();
     role.tell_schedule(ctx, &mut told);
@@ -146,7 +173,7 @@ pub fn read_credentials(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<
     Ok(Reply::json(&Value::Object(told)).into())
 }
 
-/// Creates a role, and gives its user a first password of the cluster's; or changes the settings of one.
+/// Creates a role, and gives its user a first password of the cluster's unless that is to be skipped; or changes the settings of one.
 pub fn write(
     ctx: &mut Context<'_>,
     mount: &Mount,
@@ -177,13 +204,32 @@ pub fn write(
     }
     let mut txn = mount.guarded_txn(ctx);
     txn.require(record_key(ctx.barrier, mount.uuid(), role::AREA, name), 0);
-    if role.current.is_none() {
+    if revision == 0 {
+        let skips = fields::boolean(request.body, "skip_import_rotation")?;
+        role.skips_import_rotation = skips.unwrap_or(connection.skips_import_rotation);
+    }
+    if role.current.is_none() && !role.skips_import_rotation {
         let stored = Stored { revision, expires_at_ms: 0, value: role };
         return rotation::begin_for_request(ctx, mount, name, stored, txn);
     }
+    let mut reply = Reply::no_content();
+    let password = Zeroizing::new(fields::bounded_text(request.body, "password", PASSWORD_BYTES_MAX)?);
+    let is_news = role.current.as_ref().is_none_or(|now| !password.is_empty() && now.password != password);
+    if is_news && role.awaits_first_rotation() {
+        if !password.is_empty() && !matches!(role.credential, Credential::Password { .. }) {
+            return Err(Error::invalid("password is for credential_type=password"));
+        }
+        role.current = Some(Account { username: role.username.clone(), password });
+        role.rotated_ms = vec![ctx.now_ms];
+        followers::wake(ctx, &mut txn, mount.uuid(), name)?;
+    } else if is_news {
+        // The request that created the role may be sent again at any time.
+        reply.status = 200;
+        reply.warnings.push("password is ignored: the cluster has replaced it since.".to_owned());
+    }
     let due_ms = rotation::next_due_ms(&role);
     put(ctx, &mut txn, mount.uuid(), name, Stored { revision, expires_at_ms: 0, value: role }, due_ms)?;
-    Ok(Plan { txn, reply: Reply::no_content() }.into())
+    Ok(Plan { txn, reply }.into())
 }
 
 /// Takes the settings from a request; what it leaves out stays.

@@ -605,3 +605,21 @@ fn a_restore_brings_back_no_lease_that_has_ended_since() {
     assert!(before.view.apply(&deletion).is_ok());
     assert_eq!(ended(&before), 0);
 }
+
+#[test]
+fn a_connection_is_taken_as_vault_shows_it() {
+    let mut harness = harness();
+    let mut shown = json!({
+        "allowed_roles": ["*"], "disable_automated_rotation": false, "password_policy": "", "plugin_version": "",
+        "connection_details": {"connection_url": "postgresql://{{username}}:{{password}}@h/x", "username": "u", "max_open_connections": -1, "self_managed": false},
+        "plugin_name": "postgresql-database-plugin", "root_credentials_rotate_statements": ["SET"], "rotation_period": 0,
+        "rotation_policy": "", "rotation_schedule": "", "rotation_window": 0, "skip_static_role_import_rotation": false, "verify_connection": false,
+    });
+    let written = harness.send(&format!("POST db/config/new {shown}"));
+    assert_eq!(written.status, 204, "{}", written.error);
+    let read = harness.send("GET db/config/new").data;
+    assert_eq!(read["connection_details"]["username"], "u");
+    assert_eq!(read["root_credentials_rotate_statements"], json!(["SET"]));
+    shown["rotation_period"] = json!(3_600);
+    assert!(harness.send(&format!("POST db/config/new {shown}")).error.contains("rotate-root/new"));
+}

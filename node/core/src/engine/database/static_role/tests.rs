@@ -263,3 +263,30 @@ fn mistakes_in_static_roles_are_named_and_leave_nothing() {
     assert!(send(&mut harness, &mut fake, line).error.contains("it is down"));
     assert_eq!(harness.view.len(), records);
 }
+
+#[test]
+fn a_user_keeps_the_password_that_is_imported_until_the_first_rotation() {
+    let (mut harness, mut fake) = (with_database(), Fake::default());
+    let role = |more: &str| {
+        format!(
+            r#"POST db/static-roles/app-s {{"db_name": "main", "username": "blue", "rotation_period": "1h"{more}}}"#
+        )
+    };
+    let write = |harness: &mut Harness, more: &str| {
+        harness.send_with(&role(more), Requester::default(), |_| panic!("the database is asked"))
+    };
+    assert_eq!(write(&mut harness.fork(), r#", "skip_import_rotation": true"#).status, 204);
+    let config =
+        r#"POST db/config/main {"skip_static_role_import_rotation": true, "verify_connection": false}"#;
+    assert_eq!((harness.send(config).status, write(&mut harness, "").status), (204, 204));
+    assert!(harness.send("GET db/static-creds/app-s").error.contains("before its first rotation"));
+    for password in ["first", "second"] {
+        assert_eq!(write(&mut harness, &format!(r#", "password": "{password}""#)).status, 204);
+        assert_eq!(told(&mut harness), ("blue".to_owned(), password.to_owned()));
+    }
+    harness.now_ms += 3_600_000;
+    settle(&mut harness, &mut fake);
+    assert!(write(&mut harness, r#", "password": "second""#).warnings[0].contains("ignored"));
+    let now = told(&mut harness);
+    assert!(fake.lets_in(&now.0, &now.1));
+}
