@@ -4,7 +4,7 @@ use serde_json::{Map, Value};
 
 use super::entity::Which;
 use super::mounts::AuthMounts;
-use super::{alias, entity, group, group_alias, lookup, merge};
+use super::{alias, entity, group, group_alias, import, lookup, merge};
 use crate::error::Error;
 use crate::plan::{Context, Plan};
 
@@ -43,6 +43,10 @@ pub enum IdentityRequest {
     GroupAliasRead,
     GroupAliasDelete,
     GroupAliasList,
+    EntityImport,
+    EntityAliasImport,
+    GroupImport,
+    GroupAliasImport,
 }
 
 /// Plans a request that policies have allowed. `captured`: the ID or the name in the path.
@@ -91,5 +95,9 @@ pub fn handle(
         R::GroupAliasRead => group_alias::read(ctx, mounts, captured),
         R::GroupAliasDelete => group_alias::delete(ctx, captured),
         R::GroupAliasList => group_alias::list(ctx, mounts),
+        R::EntityImport => import::entity(ctx, body),
+        R::EntityAliasImport => import::entity_alias(ctx, body),
+        R::GroupImport => import::group(ctx, body),
+        R::GroupAliasImport => import::group_alias(ctx, body),
     }
 }

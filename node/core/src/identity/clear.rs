@@ -28,6 +28,11 @@ pub fn put(ctx: &mut Context<'_>, txn: &mut Txn, group: &str) -> Result<(), Erro
     stored::put(ctx, txn, &key, group, &Job { group: group.to_owned() }, 0)
 }
 
+/// Whether a deleted group with this ID may still have members.
+pub(super) fn is_pending(ctx: &Context<'_>, group: &str) -> Result<bool, Error> {
+    Ok(ctx.view.stamp(&ctx.barrier.key(Kind::GroupClearing, [group]))?.is_some())
+}
+
 /// The next piece of work, if there is any.
 ///
 /// # Errors

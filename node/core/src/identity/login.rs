@@ -104,7 +104,7 @@ fn is_same_but_for_login_metadata(before: &Entity, after: &Entity) -> bool {
     expected == *after
 }
 
-fn check_metadata(metadata: &BTreeMap<String, String>) -> Result<(), Error> {
+pub(super) fn check_metadata(metadata: &BTreeMap<String, String>) -> Result<(), Error> {
     let bytes: usize = metadata.iter().map(|(key, value)| key.len() + value.len()).sum();
     if metadata.len() <= LOGIN_METADATA_ENTRIES_MAX && bytes <= LOGIN_METADATA_BYTES_MAX {
         return Ok(());

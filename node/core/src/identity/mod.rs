@@ -16,6 +16,7 @@ mod entity;
 mod graph;
 mod group;
 mod group_alias;
+mod import;
 mod json;
 pub mod login;
 mod lookup;
@@ -30,6 +31,7 @@ pub mod resolved_entity;
 mod store;
 
 pub use api::{IdentityRequest, handle};
+pub(crate) use import::required_id;
 pub use login::{LoggedIn, LoginAlias, plan_login};
 pub use mounts::{AuthMount, AuthMounts, TOKEN_MOUNT_PATH};
 pub(crate) use name::new_id;

@@ -93,8 +93,20 @@ pub fn enable_auth(
     body: &Map<String, Value>,
 ) -> Result<Plan, Error> {
     expect_operation(permit, Operation::Write)?;
+    plan_method(context, table, path, body, String::new())
+}
+
+/// Mounts a login method. If `accessor` is empty, one is generated.
+pub(super) fn plan_method(
+    context: &mut Context<'_>,
+    table: &MountTable,
+    path: &str,
+    body: &Map<String, Value>,
+    accessor: String,
+) -> Result<Plan, Error> {
     let path = mount_path(&format!("{AUTH_PREFIX}{path}"))?;
-    let mut mount = MountRecord { path: path.clone(), created_ms: context.now_ms, ..MountRecord::default() };
+    let mut mount =
+        MountRecord { path: path.clone(), accessor, created_ms: context.now_ms, ..MountRecord::default() };
     let method = match fields::text(body, "type")?.unwrap_or_default().as_str() {
         "" => return Err(Error::invalid("backend type must be specified as a string")),
         TOKEN_TYPE => return Err(Error::invalid("token credential backend cannot be instantiated")),

@@ -14,6 +14,7 @@ use crate::auth::token;
 use crate::engine::{self, text::JsonText};
 use crate::error::Error;
 use crate::fields;
+use crate::identity::required_id;
 use crate::lease::secret;
 use crate::plan::{Context, Operation, Plan, Reply};
 use crate::policy::Permit;
@@ -40,8 +41,43 @@ pub fn enable(
     body: &Map<String, Value>,
 ) -> Result<Plan, Error> {
     expect_operation(permit, Operation::Write)?;
+    plan_engine(context, table, path, body, String::new())
+}
+
+/// `POST sys/import/mounts/PATH`: enables an engine, or below `auth/` a login method, with the `accessor` that it
+/// had on another server. Policies and aliases name auth mounts by their accessors, so the route needs `sudo`.
+///
+/// # Errors
+/// [`Error::Invalid`]: a mount has this accessor; and as [`enable`].
+pub fn import(
+    context: &mut Context<'_>,
+    permit: &Permit,
+    table: &MountTable,
+    path: &str,
+    body: &Map<String, Value>,
+) -> Result<Plan, Error> {
+    expect_operation(permit, Operation::Write)?;
+    let accessor = required_id(body, "accessor")?;
+    if table.iter().chain(&table.built_in).chain([&table.token]).any(|mount| mount.accessor() == accessor) {
+        return Err(Error::invalid("accessor is already in use"));
+    }
+    match path.strip_prefix(auth::AUTH_PREFIX) {
+        Some(path) => auth::plan_method(context, table, path, body, accessor),
+        None => plan_engine(context, table, path, body, accessor),
+    }
+}
+
+/// Mounts an engine. If `accessor` is empty, one is generated.
+fn plan_engine(
+    context: &mut Context<'_>,
+    table: &MountTable,
+    path: &str,
+    body: &Map<String, Value>,
+    accessor: String,
+) -> Result<Plan, Error> {
     let path = mount_path(path)?;
-    let mut mount = MountRecord { path: path.clone(), created_ms: context.now_ms, ..MountRecord::default() };
+    let mut mount =
+        MountRecord { path: path.clone(), accessor, created_ms: context.now_ms, ..MountRecord::default() };
     mount.options = settings::options(body)?;
     let engine_type = fields::text(body, "type")?.unwrap_or_default();
     mount.engine_type = match engine_type.as_str() {
@@ -75,7 +111,7 @@ pub(super) fn describe(mount: &mut MountRecord, body: &Map<String, Value>) -> Re
     Ok(())
 }
 
-/// Puts a new mount into the table, under a uuid, which is returned, and an accessor of its own.
+/// Puts a new mount into the table, under a uuid, which is returned, and with a new accessor if it has none.
 pub(super) fn plan_insert(
     context: &mut Context<'_>,
     table: &MountTable,
@@ -83,9 +119,11 @@ pub(super) fn plan_insert(
     kind: &str,
 ) -> Result<(Txn, String), Error> {
     mount.uuid = new_uuid(context);
-    let mut accessor = [0; 4];
-    context.rng.fill_bytes(&mut accessor);
-    mount.accessor = format!("{kind}_{}", hex::encode(accessor));
+    if mount.accessor.is_empty() {
+        let mut accessor = [0; 4];
+        context.rng.fill_bytes(&mut accessor);
+        mount.accessor = format!("{kind}_{}", hex::encode(accessor));
+    }
     let uuid = mount.uuid.clone();
     let mut table = table.clone();
     table.mounts.insert(mount.path.clone(), Mount { record: mount, table_revision: table.revision });

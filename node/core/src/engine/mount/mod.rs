@@ -22,7 +22,7 @@ use zeroize::Zeroizing;
 
 pub use self::auth::{AUTH_PREFIX, disable_auth, enable_auth, list_auth, read_auth};
 pub(in crate::engine) use self::change::new_uuid;
-pub use self::change::{disable, enable, remount, tune};
+pub use self::change::{disable, enable, import, remount, tune};
 pub use self::json::{RUNNING_VERSION, list, list_json, read, read_tune, remount_status, ui_mount};
 pub(super) use self::record::KvConfig;
 pub use self::record::LockoutConfig;

@@ -84,6 +84,36 @@ pub fn authorize(ctx: &mut Context<'_>, asked: &Asked<'_>) -> Result<Plan, Error
     }
 }
 
+/// `provider/NAME/check`: what the login page does with an authorization request before anybody has logged in.
+///
+/// With status 400 the client or its redirect URI is not known, and the user must not be sent there
+/// (RFC 6749, 4.1.2.1). With status 200 the URI is the client's, and `refusal` is the error to send there
+/// at once, if any.
+///
+/// # Errors
+/// [`Error::Corrupt`], [`Error::View`].
+pub fn check(ctx: &mut Context<'_>, asked: &Asked<'_>) -> Result<Plan, Error> {
+    let field = |name: &str| Ok::<_, Error>(fields::text(asked.body, name)?.unwrap_or_default());
+    let (redirect_uri, prompt) = (field("redirect_uri")?, field("prompt")?);
+    let loaded = Loaded::load(ctx)?;
+    let table = &loaded.table;
+    let is_verified = table.providers.contains_key(asked.captured)
+        && table.client(&field("client_id")?).is_some_and(|client| client.may_redirect(&redirect_uri));
+    let prompts: Vec<&str> = prompt.split_whitespace().collect();
+    let refusal = match grant(ctx, asked, table, None)? {
+        Err(refusal) if !is_verified => return Ok(refusal.answer_with(&field("state")?)),
+        Err(refusal) if !refusal.is_about_user() => Some(refusal),
+        // The page keeps no session, so no login is ever silent.
+        _ if prompts == ["none"] => Some(Refusal::new(Code::LoginRequired, "the user must log in")),
+        _ if prompts.contains(&"none") => {
+            Some(Refusal::new(Code::InvalidRequest, "prompt cannot have none together with other values"))
+        }
+        _ => None,
+    };
+    let refusal = refusal.as_ref().map(Refusal::members);
+    Ok(Reply::json(&json!({ "redirect_uri": redirect_uri, "refusal": refusal })).into())
+}
+
 fn grant(
     ctx: &mut Context<'_>,
     asked: &Asked<'_>,

@@ -12,6 +12,7 @@ use super::{Asked, check_name, seconds};
 use crate::base62;
 use crate::error::Error;
 use crate::fields;
+use crate::identity::required_id;
 use crate::plan::{Context, Plan, Reply};
 
 const TTL_S_DEFAULT: u64 = 24 * 60 * 60;
@@ -19,6 +20,8 @@ const ID_CHARACTERS: usize = 32;
 const SECRET_CHARACTERS: usize = 64;
 /// Lets secret scanners recognise a leaked secret.
 const SECRET_PREFIX: &str = "hvo_secret_";
+/// Lengths of an imported secret, in bytes.
+const SECRET_BYTES: std::ops::RangeInclusive<usize> = 32..=512;
 const REDIRECT_URIS_MAX: usize = 64;
 const REDIRECT_URI_BYTES_MAX: usize = 2_048;
 /// Loopback addresses of native applications, for which any port is allowed (RFC 8252, 7.3).
@@ -118,8 +121,45 @@ pub fn read(ctx: &Context<'_>, asked: &Asked<'_>) -> Result<Plan, Error> {
 /// # Errors
 /// [`Error::Invalid`].
 pub fn write(ctx: &mut Context<'_>, asked: &Asked<'_>) -> Result<Plan, Error> {
+    let loaded = Loaded::load(ctx)?;
+    store(ctx, asked, &loaded, None)
+}
+
+/// Creates a client with the ID and the secret that it had on another server. Services accept the ID tokens
+/// that name their ID, so the route needs `sudo`.
+///
+/// # Errors
+/// [`Error::Invalid`]: the name or the ID is in use; and as [`write()`].
+pub fn import(ctx: &mut Context<'_>, asked: &Asked<'_>) -> Result<Plan, Error> {
+    let loaded = Loaded::load(ctx)?;
+    let id = required_id(asked.body, "client_id")?;
+    if loaded.table.clients.contains_key(asked.captured) {
+        return Err(Error::invalid("client name is already in use"));
+    }
+    if loaded.table.client(&id).is_some() {
+        return Err(Error::invalid("client_id is already in use"));
+    }
+    let secret = Zeroizing::new(fields::text(asked.body, "client_secret")?.unwrap_or_default());
+    let is_public = fields::text(asked.body, "client_type")?.as_deref() == Some("public");
+    if is_public && !secret.is_empty() {
+        return Err(Error::invalid("a public client has no client_secret"));
+    }
+    if !is_public && !SECRET_BYTES.contains(&secret.len()) {
+        let (min, max) = SECRET_BYTES.into_inner();
+        return Err(Error::invalid(format!("client_secret must have {min} to {max} bytes")));
+    }
+    store(ctx, asked, &loaded, Some((id, secret)))
+}
+
+/// Creates or updates a client. `credentials`: the ID and the secret of a new one; `None`: they are generated.
+fn store(
+    ctx: &mut Context<'_>,
+    asked: &Asked<'_>,
+    loaded: &Loaded,
+    credentials: Option<(String, Zeroizing<String>)>,
+) -> Result<Plan, Error> {
     check_name(asked.captured)?;
-    let (loaded, body) = (Loaded::load(ctx)?, asked.body);
+    let body = asked.body;
     let mut table = loaded.table.clone();
     let present = table.clients.get(asked.captured).cloned();
     let is_new = present.is_none();
@@ -135,6 +175,9 @@ pub fn write(ctx: &mut Context<'_>, asked: &Asked<'_>) -> Result<Plan, Error> {
         authorization_code: true,
         client_credentials: false,
     });
+    if let Some(credentials) = credentials {
+        (client.client_id, client.secret) = credentials;
+    }
     if let Some(uris) = fields::texts(body, "redirect_uris")? {
         client.redirect_uris = checked_redirects(uris)?;
     }

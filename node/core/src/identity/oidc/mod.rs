@@ -49,6 +49,7 @@ pub enum OidcRequest {
     ConfigRead,
     ConfigWrite,
     KeyRotate,
+    ClientImport,
     Token,
     Introspect,
     Discovery,
@@ -56,6 +57,8 @@ pub enum OidcRequest {
     ProviderDiscovery,
     ProviderKeys,
     Authorize,
+    /// Checks an authorization request before the user logs in.
+    AuthorizeCheck,
     Exchange,
     UserInfo,
 }
@@ -83,7 +86,12 @@ impl OidcRequest {
     pub fn answers_bare(self) -> bool {
         !matches!(
             self,
-            Self::Named(..) | Self::ConfigRead | Self::ConfigWrite | Self::KeyRotate | Self::Token
+            Self::Named(..)
+                | Self::ConfigRead
+                | Self::ConfigWrite
+                | Self::KeyRotate
+                | Self::ClientImport
+                | Self::Token
         )
     }
 }
@@ -117,6 +125,7 @@ pub fn handle(ctx: &mut Context<'_>, request: OidcRequest, asked: &Asked<'_>) ->
         R::ConfigRead => settings::read(ctx),
         R::ConfigWrite => settings::write(ctx, asked),
         R::KeyRotate => key::rotate(ctx, asked),
+        R::ClientImport => client::import(ctx, asked),
         R::Token => role::token(ctx, asked),
         R::Introspect => introspect::introspect(ctx, asked),
         R::Discovery => settings::discovery(ctx, asked),
@@ -124,6 +133,7 @@ pub fn handle(ctx: &mut Context<'_>, request: OidcRequest, asked: &Asked<'_>) ->
         R::ProviderDiscovery => provider::discovery(ctx, asked),
         R::ProviderKeys => provider::keys(ctx, asked),
         R::Authorize => authorize::authorize(ctx, asked),
+        R::AuthorizeCheck => authorize::check(ctx, asked),
         R::Exchange => exchange::exchange(ctx, asked),
         R::UserInfo => user_info::user_info(ctx, asked),
     }

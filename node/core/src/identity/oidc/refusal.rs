@@ -1,6 +1,6 @@
 //! OAuth 2.0 errors: a code for programs, and a message for people.
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::plan::{Plan, Reply};
 
@@ -15,6 +15,7 @@ pub enum Code {
     UnsupportedResponseType,
     AccessDenied,
     InvalidToken,
+    LoginRequired,
     // OpenBao's codes for errors after which a user must not be redirected.
     InvalidClientId,
     InvalidRedirectUri,
@@ -34,6 +35,7 @@ impl Code {
             Self::UnsupportedResponseType => "unsupported_response_type",
             Self::AccessDenied => "access_denied",
             Self::InvalidToken => "invalid_token",
+            Self::LoginRequired => "login_required",
             Self::InvalidClientId => "invalid_client_id",
             Self::InvalidRedirectUri => "invalid_redirect_uri",
             Self::MaxAgeViolation => "max_age_violation",
@@ -55,6 +57,16 @@ impl Refusal {
         Self { code, message: message.into() }
     }
 
+    /// Whether it is about the user, and not about the client's request.
+    pub fn is_about_user(&self) -> bool {
+        self.code == Code::AccessDenied
+    }
+
+    /// The error's members, as a redirect to the client has them.
+    pub fn members(&self) -> Value {
+        json!({ "error": self.code.name(), "error_description": self.message })
+    }
+
     /// The answer of the token and the user info endpoint.
     pub fn answer(&self) -> Plan {
         let status = match self.code {
@@ -71,7 +83,7 @@ impl Refusal {
     }
 
     fn reply(&self, status: u16, state: Option<&str>) -> Plan {
-        let mut told = json!({ "error": self.code.name(), "error_description": self.message });
+        let mut told = self.members();
         if let Some(state) = state {
             told["state"] = state.into();
         }

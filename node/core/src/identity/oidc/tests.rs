@@ -319,3 +319,45 @@ fn what_others_refer_to_stays() {
         test.done(R::Named(of, Verb::Delete), name, json!({}));
     }
 }
+
+#[test]
+fn a_client_is_imported_with_its_id_and_secret_unless_they_are_in_use() {
+    let (mut test, taken, _) = Test::with_client(json!({}));
+    let secret = "s".repeat(64);
+    let body = |id: &str, secret: &str| json!({ "key": "k", "client_id": id, "client_secret": secret });
+    for (name, body, words) in [
+        ("c", body("old", &secret), "client name is already in use"),
+        ("d", body(&taken, &secret), "client_id is already in use"),
+        ("d", body("*", &secret), "client_id must consist of"),
+        ("d", body("old", ""), "client_secret must have"),
+    ] {
+        let (status, message) = test.ask(R::ClientImport, name, body, None);
+        assert!(status == 400 && message.as_str().unwrap().contains(words), "{message}");
+    }
+    test.done(R::ClientImport, "d", body("old", &secret));
+    test.write(Named::Client, "d", body("chosen", "by a caller without sudo"));
+    let shown = test.done(R::Named(Named::Client, Verb::Read), "d", json!({}));
+    assert_eq!((&shown["client_id"], &shown["client_secret"]), (&json!("old"), &json!(secret)));
+}
+
+#[test]
+fn errors_go_back_only_to_a_redirect_uri_of_the_client() {
+    let (mut test, id, _) = Test::with_client(json!({}));
+    for (provider, field, value, status, error) in [
+        ("p", "prompt", "login", 200, None),
+        ("p", "prompt", "none", 200, Some("login_required")),
+        ("p", "prompt", "none login", 200, Some("invalid_request")),
+        ("p", "response_type", "token", 200, Some("unsupported_response_type")),
+        ("p", "redirect_uri", "https://other.example/", 400, Some("invalid_redirect_uri")),
+        ("p", "client_id", "unknown", 400, Some("invalid_client_id")),
+        ("q", "prompt", "none", 400, Some("invalid_request")),
+    ] {
+        let mut body =
+            json!({ "client_id": id, "redirect_uri": CALLBACK, "response_type": "code", "scope": "openid" });
+        body[field] = value.into();
+        let (answered, data) = test.ask(R::AuthorizeCheck, provider, body, None);
+        let refusal = if answered == 200 { &data["refusal"] } else { &data };
+        assert_eq!((answered, refusal["error"].as_str()), (status, error), "{field}={value}");
+        assert_eq!(data["redirect_uri"].as_str(), (status == 200).then_some(CALLBACK));
+    }
+}
