@@ -2,13 +2,19 @@
 and Conclave's own `auth/oidc`. The redirect, the login and the token request go to different nodes.
 """
 
+import contextlib
+import http.client
+import json
+import os
+import re
+import subprocess
 import urllib.parse
 
 from authlib.integrations.requests_client import OAuth2Session
 from joserfc import jwt
 from joserfc.jwk import KeySet
 
-from wire import CA_CERT, NODES, TOKEN, bao, bao_json, check, equal, request
+from wire import BAO, CA_CERT, NODES, TIMEOUT_S, TOKEN, bao, bao_json, check, environment, equal, free_port, request
 
 PROVIDER = "identity/oidc/provider/staff"
 CALLBACK = "https://app.example/callback"
@@ -66,6 +72,29 @@ def own_logins(client, issuer):
         nonce = dict(urllib.parse.parse_qsl(urllib.parse.urlparse(link).query))["nonce"]
         login = told(node["api_addr"], f"/v1/auth/through/oidc/callback?{query}&nonce={nonce}")["auth"]
         equal(login["metadata"]["role"], "staff", "a login through the cluster itself")
+    bao(NODES[0], "write", "auth/through/config", *config, *([f"oidc_discovery_ca_pem=@{CA_CERT}"] if CA_CERT else []), "oidc_response_mode=form_post")
+    for program in (os.environ["CONCLAVE"], BAO):
+        by_posted_form(program)
+
+
+def by_posted_form(program):
+    """With `form_post` the browser posts the code to the port of the command. `bao` posts it on to the server, with the system's authorities."""
+    port = free_port()
+    line = [program, "login", "-no-store", "-format=json", "-method=oidc", "-path=through", "role=staff", "skip_browser=true", f"port={port}"]
+    variables = {**environment(NODES[1]), "SSL_CERT_FILE": CA_CERT or ""}
+    with subprocess.Popen(line, env=variables, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as waiting:
+        try:
+            link = next(found.group() for said in waiting.stderr if (found := re.search(r"https?://\S+/authorize\?\S+", said)))
+            check("response_mode=form_post" in link, "the provider is asked for a form")
+            form = at_the_page(link, NODES[2])[0].partition("?")[2]
+            # The command may exit before the whole page is sent.
+            with contextlib.suppress(OSError, http.client.HTTPException):
+                request(f"http://localhost:{port}", "POST", "/oidc/callback", form, None)
+            output, complaint = waiting.communicate(timeout=TIMEOUT_S)
+            equal(waiting.returncode, 0, f"{program} login: {complaint}")
+            equal(json.loads(output)["auth"]["metadata"]["role"], "staff", "a login by a posted form")
+        finally:
+            waiting.kill()
 
 
 def main():

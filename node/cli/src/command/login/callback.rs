@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
-use url::Url;
+use url::{Url, form_urlencoded};
 
 use crate::failure::Failure;
 
@@ -16,8 +16,8 @@ use crate::failure::Failure;
 pub const PATH: &str = "/oidc/callback";
 /// Maximum number of connections that are served at once.
 const CONNECTIONS_MAX: usize = 32;
-/// Maximum size of a request's head, in bytes: a code and a state have a few thousand.
-const HEAD_BYTES_MAX: u64 = 32 * 1024;
+/// Maximum size of a request, in bytes: a code and a state have a few thousand.
+const REQUEST_BYTES_MAX: u64 = 32 * 1024;
 /// Time limit for a browser to send its request after it has connected.
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time limit for a browser to read a page.
@@ -31,7 +31,8 @@ pub struct CallbackServer {
 /// A request to [`PATH`], which waits for its response.
 pub struct Callback {
     stream: TcpStream,
-    query: Vec<(String, String)>,
+    /// Those of the query, and those of a posted form (the response mode `form_post`).
+    parameters: Vec<(String, String)>,
 }
 
 impl CallbackServer {
@@ -72,9 +73,9 @@ impl CallbackServer {
 }
 
 impl Callback {
-    /// A query parameter; `None` if it is missing or empty.
+    /// A parameter; `None` if it is missing or empty.
     pub fn parameter(&self, name: &str) -> Option<&str> {
-        let found = self.query.iter().find(|(known, _)| known == name);
+        let found = self.parameters.iter().find(|(known, _)| known == name);
         found.map(|(_, value)| value.as_str()).filter(|value| !value.is_empty())
     }
 
@@ -88,21 +89,31 @@ fn lost(error: &std::io::Error) -> Failure {
     Failure::local(format!("cannot listen for the browser any longer: {error}"))
 }
 
-/// Reads a whole request, so that the browser accepts the response. `None`: it was for another path.
+/// Reads a whole request, so that the browser accepts the response. `None`: it was for another path, or incomplete.
 async fn read_request(stream: TcpStream) -> Option<Callback> {
-    let mut reader = BufReader::new(stream.take(HEAD_BYTES_MAX));
+    let mut reader = BufReader::new(stream.take(REQUEST_BYTES_MAX));
     let mut first = String::new();
     reader.read_line(&mut first).await.ok()?;
     let mut line = String::new();
+    let mut form_bytes = 0;
     while reader.read_line(&mut line).await.ok()? > "\r\n".len() {
+        if let Some((_, value)) =
+            line.split_once(':').filter(|(name, _)| name.eq_ignore_ascii_case("content-length"))
+        {
+            form_bytes = value.trim().parse().ok()?;
+        }
         line.clear();
+    }
+    let mut form = Vec::new();
+    if (&mut reader).take(form_bytes).read_to_end(&mut form).await.ok()? as u64 != form_bytes {
+        return None;
     }
     let stream = reader.into_inner().into_inner();
     match requested_url(&first) {
         Some(url) if url.path() == PATH => {
-            let query =
-                url.query_pairs().map(|(name, value)| (name.into_owned(), value.into_owned())).collect();
-            Some(Callback { stream, query })
+            let parameters =
+                url.query_pairs().into_owned().chain(form_urlencoded::parse(&form).into_owned()).collect();
+            Some(Callback { stream, parameters })
         }
         _ => {
             respond(stream, "404 Not Found", "Page not found.").await;
@@ -113,7 +124,7 @@ async fn read_request(stream: TcpStream) -> Option<Callback> {
 
 /// The URL in the first line of a request.
 fn requested_url(line: &str) -> Option<Url> {
-    let target = line.strip_prefix("GET ")?.split(' ').next()?;
+    let target = line.strip_prefix("GET ").or_else(|| line.strip_prefix("POST "))?.split(' ').next()?;
     if target.starts_with('/') { Url::parse(&format!("http://localhost{target}")).ok() } else { None }
 }
 
@@ -156,7 +167,7 @@ mod tests {
         let asked = tokio::spawn(async move {
             for request in [
                 "GET /favicon.ico HTTP/1.1\r\n\r\n",
-                "POST /oidc/callback?state=x HTTP/1.1\r\n\r\n",
+                "PUT /oidc/callback?state=x HTTP/1.1\r\n\r\n",
                 "GET http://elsewhere/oidc/callback HTTP/1.1\r\n\r\n",
                 "\r\n\r\n",
             ] {
@@ -173,6 +184,17 @@ mod tests {
         let page = asked.await.unwrap();
         assert!(page.starts_with("HTTP/1.1 200 OK\r\n") && page.contains("Welcome back."), "{page}");
         drop(silent);
+    }
+
+    #[tokio::test]
+    async fn a_posted_form_is_a_callback() {
+        let mut server = CallbackServer::open("127.0.0.1", 0).await.unwrap();
+        let request = "POST /oidc/callback HTTP/1.1\r\ncontent-LENGTH: 20\r\n\r\nstate=a+b&code=c%2Fd";
+        let asked = tokio::spawn(ask(server.port().unwrap(), request));
+        let callback = server.receive().await.unwrap();
+        assert_eq!((callback.parameter("state"), callback.parameter("code")), (Some("a b"), Some("c/d")));
+        callback.respond("200 OK", "Welcome back.").await;
+        assert!(asked.await.unwrap().contains("Welcome back."));
     }
 
     #[tokio::test]

@@ -25,6 +25,11 @@ pub const PEM_BYTES_MAX: usize = 64 * 1024;
 /// Longest other text, in bytes.
 const TEXT_BYTES_MAX: usize = 4_096;
 
+/// The response mode in which the provider sends the code in a form, and not in the URL.
+pub const FORM_POST: &str = "form_post";
+/// The storage format of releases that know it.
+const FORM_POST_SINCE_FORMAT: u32 = 7;
+
 /// Unsupported fields, which must be empty.
 const EMPTY_ONLY: [&str; 2] = ["provider_config", "override_allowed_server_names"];
 const FIELDS: [&str; 16] = [
@@ -79,6 +84,11 @@ pub enum Signer {
 pub struct Client {
     pub id: String,
     pub secret: String,
+}
+
+/// The storage format since which releases know the settings in `body`; `None`: all do.
+pub fn since_format(body: &Map<String, Value>) -> Option<u32> {
+    body.get("oidc_response_mode").is_some_and(|mode| mode == FORM_POST).then_some(FORM_POST_SINCE_FORMAT)
 }
 
 pub fn key(barrier: &Barrier, mount_uuid: &str) -> Vec<u8> {
@@ -150,6 +160,10 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, request: &MethodRequest<'_>) 
 }
 
 impl Config {
+    pub fn is_form_post(&self) -> bool {
+        self.response_mode == FORM_POST
+    }
+
     fn of(
         body: &Map<String, Value>,
         before: Option<&Self>,
@@ -177,8 +191,8 @@ impl Config {
             return Err(Error::invalid("invalid response_types: only 'code' is supported"));
         }
         let response_mode = text(body, "oidc_response_mode")?;
-        if !matches!(response_mode.as_str(), "" | "query") {
-            return Err(Error::invalid("invalid response_mode: only \"query\" is supported"));
+        if !matches!(response_mode.as_str(), "" | "query" | FORM_POST) {
+            return Err(Error::invalid("invalid response_mode: it must be query or form_post"));
         }
         let default_role = text(body, "default_role")?;
         let default_role = match default_role.as_str() {

@@ -12,6 +12,7 @@ mod provider;
 mod role;
 
 pub use self::claims::glob;
+pub use self::config::since_format;
 pub use self::document::{Library, Unread};
 use super::method::{self, LoginOutcome, Method, MethodRequest, RenewalTerms};
 use super::named;
@@ -29,7 +30,7 @@ const CALLBACK: &str = "oidc/callback";
 pub const ENDPOINTS: &[Endpoint] = &[
     Endpoint::login(&[Write], LOGIN, "Log in with a JWT of a trusted issuer."),
     Endpoint::login(&[Write], AUTH_URL, "Return the URL for a login at the OpenID Connect provider."),
-    Endpoint::login(&[Read], CALLBACK, "Complete a login after the provider has redirected the user."),
+    Endpoint::login(&[Read, Write], CALLBACK, "Complete a login after the provider has sent the user back."),
     Endpoint::new(&[Read, Write], "config", "Read or change the trusted issuer or OpenID Connect provider."),
     Endpoint::new(&[List], "role", "List roles."),
     Endpoint::new(&[Read, Write, Delete], "role/{name}", "Create, read, update or delete a role."),
@@ -83,6 +84,7 @@ pub fn login(
         (LOGIN, Operation::Write) => LoginOutcome::of(login::login(ctx, mount, method, request)),
         (AUTH_URL, Operation::Write) => PlanOutcome::of(oidc::auth_url(ctx, mount, request)).map(Into::into),
         (CALLBACK, Operation::Read) => oidc::callback(ctx, mount, method, request),
+        (CALLBACK, Operation::Write) => Ok(PlanOutcome::Ready(oidc::posted(ctx, mount, request)?).into()),
         _ => Err(Error::Unsupported),
     }
 }

@@ -161,6 +161,9 @@ pub fn auth_url(ctx: &mut Context<'_>, mount: &Mount, request: &MethodRequest<'_
     };
     let state = sent.seal(ctx);
     complete(&mut url, &flow, &role.value, &state, &sent);
+    if config.value.is_form_post() {
+        url.query_pairs_mut().append_pair("response_mode", config::FORM_POST);
+    }
     Ok(Reply::json(&json!({ "auth_url": url.as_str() })).into())
 }
 
@@ -234,6 +237,42 @@ pub fn callback(
     }
 }
 
+/// Receives the form of the response mode `form_post`, and returns its code and state for the `GET` that
+/// completes the login. Clients send both requests, so the state is not used up here.
+///
+/// The code is not stored: whoever began a login could otherwise collect the token of a user whom they have
+/// sent to the provider (CVE-2026-33757).
+///
+/// # Errors
+/// [`Error::Unsupported`]: the mount has another response mode. [`Error::Invalid`]: the state is unknown or
+/// expired, or the form has an error instead of a code.
+pub fn posted(ctx: &Context<'_>, mount: &Mount, request: &MethodRequest<'_>) -> Result<Plan, Error> {
+    let config = config::load(ctx, mount)?.ok_or_else(|| failed("Could not load configuration"))?;
+    if !config.value.is_form_post() {
+        return Err(Error::Unsupported);
+    }
+    let state = fields::bounded_text(request.body, "state", STATE_BYTES_MAX)?;
+    Sent::open(ctx, mount, &state).ok_or_else(|| failed("Expired or missing OAuth state."))?;
+    expect_no_refusal(&fields::text(request.body, "error")?.unwrap_or_default())?;
+    let code = fields::bounded_text(request.body, "code", CODE_BYTES_MAX)?;
+    if code.is_empty() {
+        return Err(failed("No code or id_token received."));
+    }
+    let warning = "the login is not complete yet: send code and state to this path with GET".to_owned();
+    Ok(Reply { warnings: vec![warning], ..Reply::json(&json!({ "code": code, "state": state })) }.into())
+}
+
+/// Fails if the provider has sent an error code. Only known codes are repeated.
+fn expect_no_refusal(error: &str) -> Result<(), Error> {
+    let refusal = error.trim().to_ascii_lowercase();
+    if refusal.is_empty() {
+        return Ok(());
+    }
+    let known = REFUSALS.iter().find(|known| **known == refusal);
+    let unknown = "An unknown error occurred during OIDC authentication. Check server logs for details";
+    Err(failed(known.copied().unwrap_or(unknown)))
+}
+
 /// The started login in the request's `state`.
 fn sent(ctx: &Context<'_>, mount: &Mount, query: &Query) -> Option<Sent> {
     let state = query.first("state").filter(|state| state.len() <= STATE_BYTES_MAX)?;
@@ -257,12 +296,7 @@ fn finish(
     let role = named::load::<role::Role>(ctx, mount.uuid(), &sent.role)?
         .ok_or_else(|| failed("Role could not be found"))?;
     let given = |name: &str| request.query.first(name).unwrap_or_default();
-    let refusal = given("error").trim().to_ascii_lowercase();
-    if !refusal.is_empty() {
-        let known = REFUSALS.iter().find(|known| **known == refusal);
-        let unknown = "An unknown error occurred during OIDC authentication. Check server logs for details";
-        return Err(failed(known.copied().unwrap_or(unknown)).into());
-    }
+    expect_no_refusal(given("error"))?;
     let is_same = sent.client_nonce.as_bytes().ct_eq(given("client_nonce").as_bytes());
     if !sent.client_nonce.is_empty() && !bool::from(is_same) {
         return Err(Error::invalid("invalid client_nonce").into());

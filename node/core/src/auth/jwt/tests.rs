@@ -340,6 +340,32 @@ fn a_user_who_comes_back_from_the_provider_with_a_code_is_logged_in_once() {
     assert_eq!(message(back(&mut world, &sent["state"])), "login failed: Expired or missing OAuth state.");
 }
 
+#[test]
+fn a_posted_code_logs_in_only_the_client_that_has_it() {
+    let (mut world, signer) = with_provider();
+    let form = |state: &str| json!({ "state": state, "code": "c0de" });
+    let sent = send(&mut world, json!({}));
+    assert!(!sent.contains_key("response_mode"));
+    assert!(matches!(world.write("oidc/oidc/callback", form(&sent["state"])), Err(Error::Unsupported)));
+
+    let settings = json!({
+        "oidc_discovery_url": "https://p", "oidc_client_id": "us", "oidc_client_secret": "s", "default_role": "people",
+        "oidc_response_mode": "form_post", "oidc_response_types": ["code"],
+    });
+    assert_eq!(super::since_format(settings.as_object().unwrap()), Some(7));
+    world.write("oidc/config", settings).unwrap();
+    let sent = send(&mut world, json!({}));
+    let state = sent["state"].as_str();
+    assert_eq!(sent["response_mode"], "form_post");
+    grant(&mut world, &signer, &sent, json!({}));
+    assert!(message(world.write("oidc/oidc/callback", form("made-up"))).contains("missing OAuth state"));
+    let refused = json!({ "state": state, "error": "access_denied" });
+    assert_eq!(message(world.write("oidc/oidc/callback", refused)), "login failed: access_denied");
+    assert_eq!(world.write("oidc/oidc/callback", form(state)).unwrap().data, form(state));
+    assert!(message(world.visit("oidc/oidc/callback", &[("state", state)])).contains("No code"));
+    assert_eq!(back(&mut world, state).unwrap().auth["metadata"], json!({ "role": "people" }));
+}
+
 /// CVE-2026-33758: nothing that came with the request is repeated.
 #[test]
 fn a_flow_that_went_wrong_gives_nothing_and_leaves_nothing() {
@@ -478,10 +504,7 @@ fn settings_are_shown_without_the_secret_and_with_whether_they_work() {
         ),
         (json!({ "jwks_url": "https://s", "jwks_ca_pem": "x" }), "error checking jwks_ca_pem"),
         (json!({ "jwks_url": "file:///etc/passwd" }), "error checking jwks URL"),
-        (
-            json!({ "jwt_validation_pubkeys": key, "oidc_response_mode": "form_post" }),
-            "invalid response_mode",
-        ),
+        (json!({ "jwt_validation_pubkeys": key, "oidc_response_mode": "fragment" }), "invalid response_mode"),
         (
             json!({ "jwt_validation_pubkeys": key, "oidc_response_types": "id_token" }),
             "invalid response_types",
