@@ -48,7 +48,13 @@ class Browser:
             return False
 
     def open(self, url):
+        """Returns when the page shows its form or an error, or has sent the browser on."""
         self.ask("POST", "/url", {"url": url})
+        self.wait_for_page()
+
+    def wait_for_page(self):
+        script = "return !!document.querySelector('#login:not([hidden]), #failure:not(:empty)') || document.body?.textContent == 'welcome'"
+        eventually(lambda: self.ask("POST", "/execute/sync", {"script": script, "args": []}), "the page does not start")
 
     def element(self, css):
         return self.ask("POST", "/element", {"using": "css selector", "value": css})[ELEMENT]
@@ -111,10 +117,42 @@ def main():
         check(not browser.url().startswith(callback), "a wrong password is taken")
         browser.type("#password", "pw" + ENTER)
         has_come_back(browser, "a&b")
+        refusals(browser, page(NODES[0], "r"), callback)
         second_factor(browser, page(NODES[2], "c"))
         has_come_back(browser, "c")
     finally:
         browser.close()
+
+
+def refusals(browser, url, callback):
+    """Errors go back to the client, if the redirect URI is its own. A request may be posted."""
+    def error():
+        eventually(lambda: browser.url().startswith(callback), "the browser is not sent back")
+        answer = dict(urllib.parse.parse_qsl(urllib.parse.urlparse(browser.url()).query))
+        equal((answer["state"], answer.get("code")), ("r", None), "the state, and no code")
+        return answer["error"]
+
+    browser.open(f"{url}&prompt=none")
+    equal(error(), "login_required", "a silent login")
+    browser.open(url.replace("response_type=code", "response_type=token"))
+    equal(error(), "unsupported_response_type", "a request that cannot succeed")
+    browser.open(url.replace("%2Fcallback", "%2Fother") + "&prompt=none")
+    check("redirect_uri is not allowed" in browser.text("#failure") and not browser.text("#login"), "another redirect URI gets nothing")
+
+    bao(NODES[0], "write", "identity/oidc/assignment/nobody", "entity_ids=")
+    bao(NODES[0], "write", "identity/oidc/client/app", "assignments=nobody")
+    browser.open(callback)
+    action, _, query = url.partition("?")
+    post = """const form = Object.assign(document.createElement("form"), { method: "post", action: arguments[0] });
+        for (const [name, value] of new URLSearchParams(arguments[1])) form.append(Object.assign(document.createElement("input"), { name, value }));
+        document.body.replaceChildren(form);
+        form.submit();"""
+    browser.ask("POST", "/execute/sync", {"script": post, "args": [action, query]})
+    browser.wait_for_page()
+    browser.type("#user", "ann")
+    browser.type("#password", "pw" + ENTER)
+    equal(error(), "access_denied", "a user who is not assigned")
+    bao(NODES[0], "write", "identity/oidc/client/app", "assignments=allow_all")
 
 
 def second_factor(browser, url):
