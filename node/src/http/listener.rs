@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::Either;
 use hyper::body::Incoming;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
@@ -124,7 +125,13 @@ impl Connection {
     ) {
         let client = self.client;
         let session = Arc::new(Session { service: self.service, peer: client, shown });
-        let handler = move |request| handle(Arc::clone(&session), request);
+        let handler = move |request: hyper::Request<Incoming>| {
+            if login_page::is_asked(request.method(), request.uri().path()) {
+                Either::Left(Box::pin(login_page::answer(request)))
+            } else {
+                Either::Right(handle(Arc::clone(&session), request))
+            }
+        };
         if let Err(error) = self.server.serve(stream, self.stop, handler).await {
             tracing::debug!(%client, %error, "a connection ended early");
         }
@@ -146,7 +153,6 @@ fn handle(
     mut request: hyper::Request<Incoming>,
 ) -> Pin<Box<impl Future<Output = hyper::Response<response::Payload>>>> {
     let peer = session.peer;
-    let page = login_page::answer(request.method(), request.uri().path());
     let cross_origin = CrossOrigin::of(&request, &session.service);
     let websocket = events::WebSocketRequest::of(&mut request);
     let proxies = &session.service.node().config.trusted_proxies;
@@ -158,9 +164,6 @@ fn handle(
     }
     Box::pin(async move {
         let service = &session.service;
-        if let Some(page) = page {
-            return page;
-        }
         let (mut answer, head, id) = match (&mut parsed, cross_origin.as_deref()) {
             (Ok(call), Some(CrossOrigin::Refused(failure))) => {
                 let answer = Box::pin(service.refuse(&RejectedRequest::from(&*call), failure)).await;

@@ -630,6 +630,8 @@ impl Decision<'_> {
             Action::ReadMountTune => mount::read_tune(table, captured)?.into(),
             Action::RemountStatus => mount::remount_status(table, captured)?.into(),
             Action::EnableMount => mount::enable(ctx, permit, table, captured, body)?,
+            Action::ImportMount => mount::import(ctx, permit, table, captured, body)?,
+            Action::ImportRoleId => auth::import_role_id(ctx, table, captured, body)?,
             Action::DisableMount => mount::disable(ctx, permit, table, captured)?,
             Action::TuneMount => mount::tune(ctx, permit, table, captured, body)?,
             Action::Remount => mount::remount(ctx, permit, table, body)?,

@@ -425,13 +425,15 @@ fn record_of(cluster: &Cluster, route: &Route, call: &Call) -> Option<String> {
 /// The storage format since which releases know the records that a request would make; `None`: all do.
 fn since_format(cluster: &Cluster, route: &Route, call: &Call) -> Result<Option<u32>, Failure> {
     match route.action {
-        Action::EnableMount => {
+        Action::EnableMount | Action::ImportMount => {
             let named = call.json()?.get("type").and_then(|name| name.as_str()).unwrap_or_default();
             Ok(engine::of_type(named).ok().map(|engine| engine.since_format()))
         }
         Action::Oidc(OidcRequest::Named(..) | OidcRequest::ConfigWrite | OidcRequest::KeyRotate) => {
             Ok(Some(oidc::SINCE_FORMAT))
         }
+        Action::Oidc(OidcRequest::ClientImport) => Ok(Some(oidc::SINCE_FORMAT)),
+        Action::Auth => Ok(call.json().ok().and_then(conclave_core::auth::since_format)),
         Action::Alert(_) => Ok(Some(alert::SINCE_FORMAT)),
         Action::Hold(_) => Ok(Some(hold::SINCE_FORMAT)),
         Action::Cors(_) => Ok(Some(cors::SINCE_FORMAT)),

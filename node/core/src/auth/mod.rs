@@ -19,6 +19,8 @@ pub mod wrapping;
 
 pub use crate::password_hash::{PasswordDone, PasswordWork};
 pub use approle::clear::next_batch as clear_approles;
+pub use aws::import_role_id;
+pub use jwt::since_format;
 pub use method::{Method, MethodRequest};
 pub use params::AskedKind;
 pub use userpass::locked::{locked_users, unlock_user};

@@ -24,6 +24,7 @@ mod xml;
 
 use self::bound::Holder;
 pub use self::login::{login, role_of};
+pub use self::role::import_role_id;
 use super::method::{self, MethodRequest, RenewalTerms};
 use super::named;
 use super::token::{LoginOrigin, TokenEntry};

@@ -7,16 +7,17 @@ use super::bound::Bound;
 use super::client::{self, refuse_unless_default};
 use super::iam::Entry;
 use crate::auth::approle::uuid;
-use crate::auth::method::MethodRequest;
+use crate::auth::method::{self, Method, MethodRequest};
 use crate::auth::named::{self, Named};
 use crate::auth::old_names::OldNames;
 use crate::auth::params::TokenParams;
 use crate::crypto::Kind;
-use crate::engine::mount::Mount;
+use crate::engine::mount::{Mount, MountTable};
 use crate::error::Error;
 use crate::external_call::Halt;
-use crate::fields;
+use crate::identity::required_id;
 use crate::plan::{Context, Plan, Reply};
+use crate::{fields, stored};
 
 /// The only supported type of logins: with a signed request.
 pub const IAM: &str = "iam";
@@ -102,6 +103,32 @@ pub fn write(
     txn.require(client::key(ctx.barrier, mount.uuid()), config_revision);
     let status = if warnings.is_empty() { 204 } else { 200 };
     Ok(Plan { txn, reply: Reply { warnings, ..Reply::empty(status) } })
+}
+
+/// `POST sys/import/role-id/PATH`: gives the role at this path the ID that it had on another server. The ID is the name
+/// of the alias of its logins, and so decides their entity: the route needs `sudo`.
+///
+/// # Errors
+/// [`Error::Invalid`]: there is no such role, or a role has this ID.
+pub fn import_role_id(
+    ctx: &mut Context<'_>,
+    table: &MountTable,
+    path: &str,
+    body: &Map<String, Value>,
+) -> Result<Plan, Error> {
+    let unknown = || Error::invalid("there is no role of an aws mount at this path");
+    let (mount, below) = table
+        .resolve(path)
+        .filter(|(mount, _)| Method::of(mount) == Some(Method::Aws))
+        .ok_or_else(unknown)?;
+    let name = method::subject(below.strip_prefix("role/").ok_or_else(unknown)?)?;
+    let found = named::load::<Role>(ctx, mount.uuid(), &name)?.ok_or_else(unknown)?;
+    let role_id = required_id(body, "role_id")?;
+    stored::each::<Role>(ctx.view, ctx.barrier, Kind::AwsRole, 0, |role| {
+        if role.role_id == role_id { Err(Error::invalid("role_id is already in use")) } else { Ok(()) }
+    })?;
+    let txn = named::put(ctx, mount, &name, found.revision, &Role { role_id, ..found.value })?;
+    Ok(Plan { txn, reply: Reply::no_content() })
 }
 
 impl Role {

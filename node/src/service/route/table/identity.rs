@@ -71,4 +71,15 @@ pub(super) const ROUTES: &[Route] = &[
     of(I::GroupAliasRead, &[Read], "identity/group-alias/id/:id", "Read a group alias."),
     of(I::GroupAliasWrite, &[Write], "identity/group-alias/id/:id", "Update a group alias."),
     of(I::GroupAliasDelete, &[Delete], "identity/group-alias/id/:id", "Delete a group alias."),
+    of(I::EntityImport, &[Write], "identity/import/entity", "Create an entity with a given ID.").with_sudo(),
+    of(
+        I::EntityAliasImport,
+        &[Write],
+        "identity/import/entity-alias",
+        "Create an entity alias with a given ID.",
+    )
+    .with_sudo(),
+    of(I::GroupImport, &[Write], "identity/import/group", "Create a group with a given ID.").with_sudo(),
+    of(I::GroupAliasImport, &[Write], "identity/import/group-alias", "Create a group alias with a given ID.")
+        .with_sudo(),
 ];

@@ -18,6 +18,22 @@ pub(super) const ROUTES: &[Route] = &[
         "Enable a secrets engine at a path.",
     ),
     token(
+        Action::ImportMount,
+        &[Write],
+        "sys/import/mounts/*",
+        Scope::Replicated,
+        "Enable a secrets engine or a login method with a given accessor.",
+    )
+    .with_sudo(),
+    token(
+        Action::ImportRoleId,
+        &[Write],
+        "sys/import/role-id/*",
+        Scope::Replicated,
+        "Set the ID of a role of an aws mount.",
+    )
+    .with_sudo(),
+    token(
         Action::DisableMount,
         &[Delete],
         "sys/mounts/*",

@@ -103,6 +103,13 @@ pub(super) const ROUTES: &[Route] = &[
         "Create or update an OIDC client.",
     ),
     named(Named::Client, Verb::Delete, &[Delete], "identity/oidc/client/:name", "Delete an OIDC client."),
+    of(
+        O::ClientImport,
+        &[Write],
+        "identity/import/oidc-client/:name",
+        "Create an OIDC client with a given ID and secret.",
+    )
+    .with_sudo(),
     public(
         O::ProviderDiscovery,
         &[Read],
@@ -120,6 +127,12 @@ pub(super) const ROUTES: &[Route] = &[
         &[Read, Write],
         "identity/oidc/provider/*/authorize",
         "Issue an authorization code for an OIDC client.",
+    ),
+    public(
+        O::AuthorizeCheck,
+        &[Read],
+        "identity/oidc/provider/*/check",
+        "Check an authorization request before the user logs in.",
     ),
     public(
         O::Exchange,
