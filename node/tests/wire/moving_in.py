@@ -58,7 +58,7 @@ def everything():
         line = ["import", "vault", f"-from={openbao.address}", "-format=json"]
         first = json.loads(conclave(*line, CONCLAVE_FROM_TOKEN=openbao.token))
         equal(first["taken"]["secrets"], SECRETS + 3, f"secrets taken over: {first}")
-        for words in ("keys/ (transit): only key-value secrets", "users/ann: its password"):
+        for words in ("auth/approle/: secret IDs cannot be read", "users/ann: its password"):
             check(any(words in message for message in first["left"]), f"{words} is among what was left: {first['left']}")
         same(old)
         again = json.loads(conclave(*line, CONCLAVE_FROM_TOKEN=openbao.token))

@@ -1,12 +1,13 @@
 //! An import from one server to another: counts what was imported, and lists what was not.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::time::{Duration, Instant};
 
-use conclave_client::{Client, Error, Request};
+use conclave_client::{Client, Error, Refusal, Request};
 use serde_json::{Map, Value, json};
 
+use super::selection::Selection;
 use crate::command::kv::object;
 use crate::failure::Failure;
 use crate::output::Report;
@@ -17,15 +18,42 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 pub const DIFFERS: &str =
     "it differs here and was not changed: -overwrite replaces it with that of the other server";
 
+/// Members of a request that no response has.
+const WRITE_ONLY: [&str; 1] = ["password"];
+
 pub struct Copy {
     from: Client,
     to: Client,
+    pub selection: Selection,
     /// Items that exist here and differ are overwritten.
     pub overwrites: bool,
+    /// Nothing is written.
+    pub is_dry_run: bool,
+    pub gaps: Gaps,
     taken: BTreeMap<&'static str, u64>,
+    /// The paths that a dry run would have written.
+    planned: BTreeSet<String>,
+    notes: Vec<String>,
     left: Vec<String>,
     deleted_versions: u64,
     printed: Instant,
+}
+
+/// Where a restriction of the other server is missing here, so that a login could get more rights than it has there.
+#[derive(Default)]
+pub struct Gaps {
+    /// A policy or a group is missing, which any login may lead to.
+    pub is_everywhere: bool,
+    /// The other server's accessors of the mounts at which a login would not lead to its entity.
+    pub accessors: BTreeSet<String>,
+}
+
+/// The state of an item here after [`Copy::put`].
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Outcome {
+    Same,
+    Differs,
+    Refused,
 }
 
 /// Why something cannot be read or written.
@@ -39,14 +67,7 @@ pub enum Trouble {
 impl From<Error> for Trouble {
     fn from(error: Error) -> Self {
         match error.refusal() {
-            Some(refusal) if (400..500).contains(&refusal.status()) => {
-                let told = refusal.errors().join(": ").trim().replace('\n', " ");
-                Self::Item(if told.is_empty() {
-                    format!("refused with status {}", refusal.status())
-                } else {
-                    told
-                })
-            }
+            Some(refusal) if (400..500).contains(&refusal.status()) => Self::Item(reason(refusal)),
             None if matches!(error, Error::Configuration(_)) => Self::Item(error.to_string()),
             _ => Self::All(error.into()),
         }
@@ -54,12 +75,17 @@ impl From<Error> for Trouble {
 }
 
 impl Copy {
-    pub fn new(from: Client, to: Client, overwrites: bool) -> Self {
+    pub fn new(from: Client, to: Client, selection: Selection) -> Self {
         Self {
             from,
             to,
-            overwrites,
+            selection,
+            overwrites: false,
+            is_dry_run: false,
+            gaps: Gaps::default(),
             taken: BTreeMap::new(),
+            planned: BTreeSet::new(),
+            notes: Vec::new(),
             left: Vec::new(),
             deleted_versions: 0,
             printed: Instant::now(),
@@ -83,10 +109,24 @@ impl Copy {
         self.or_left(path, found)
     }
 
-    /// The names below a path of the other server.
+    /// As [`Copy::there`], if the path is selected.
+    pub async fn selected(&mut self, path: &str) -> Result<Option<Value>, Failure> {
+        if !self.selection.takes(path) {
+            return Ok(None);
+        }
+        self.there(path).await
+    }
+
+    /// The selected names below a path of the other server.
     pub async fn names(&mut self, path: &str) -> Result<Vec<String>, Failure> {
+        if !self.selection.touches(path) {
+            return Ok(Vec::new());
+        }
+        self.selection.takes(path);
         let found = names(&self.from, path).await;
-        self.or_left(path, found)
+        let mut found = self.or_left(path, found)?;
+        found.retain(|name| self.selection.takes(&format!("{path}/{name}")));
+        Ok(found)
     }
 
     /// Reports an item that failed, so that the import continues with the others.
@@ -101,38 +141,78 @@ impl Copy {
         }
     }
 
-    /// Writes an item that does not exist here, or that differs if overwriting is on. Returns
-    /// whether the item exists here now.
-    pub async fn put(&mut self, kind: &'static str, path: &str, body: Value) -> Result<bool, Failure> {
-        match self.here(path).await? {
-            Some(here) if holds(&here, &body) => Ok(true),
-            Some(_) if !self.overwrites => {
-                self.leave(format!("{path}: {DIFFERS}"));
-                Ok(true)
-            }
-            _ => self.write(kind, path, body).await,
-        }
+    /// Writes an item that does not exist here, or that differs if overwriting is on.
+    pub async fn put(&mut self, kind: &'static str, path: &str, body: Value) -> Result<Outcome, Failure> {
+        self.put_over(|_| false, kind, path, body).await
     }
 
-    /// As [`Copy::put`], but overwrites the defaults of an item that was just created.
-    pub async fn put_or_write(
+    /// As [`Copy::put`], but also overwrites an item that `is_default`: nobody has written it here.
+    pub async fn put_over(
         &mut self,
-        is_new: bool,
+        is_default: impl FnOnce(&Value) -> bool,
         kind: &'static str,
         path: &str,
         body: Value,
-    ) -> Result<bool, Failure> {
-        if is_new { self.write(kind, path, body).await } else { self.put(kind, path, body).await }
+    ) -> Result<Outcome, Failure> {
+        match self.here(path).await? {
+            Some(here) if holds(&here, &body) => return Ok(Outcome::Same),
+            Some(here) if !self.overwrites && !is_default(&here) => {
+                self.leave(format!("{path}: {DIFFERS}"));
+                return Ok(Outcome::Differs);
+            }
+            _ => {}
+        }
+        if !self.write(kind, path, body.clone()).await? {
+            return Ok(Outcome::Refused);
+        }
+        self.read_back(path, &body).await
+    }
+
+    /// Reports the members of a written item that this server has ignored.
+    pub async fn read_back(&mut self, path: &str, body: &Value) -> Result<Outcome, Failure> {
+        if self.is_dry_run {
+            return Ok(Outcome::Same);
+        }
+        let here = self.here(path).await?.unwrap_or_default();
+        let lost: Vec<&str> = differing(&here, body).filter(|name| !WRITE_ONLY.contains(name)).collect();
+        if lost.is_empty() {
+            return Ok(Outcome::Same);
+        }
+        self.leave(format!(
+            "{path}: imported without {}, which this server does not keep: check that it is safe to use as it is",
+            lost.join(", ")
+        ));
+        Ok(Outcome::Differs)
     }
 
     /// Writes to this server. A refusal is reported with its reason.
     pub async fn write(&mut self, kind: &'static str, path: &str, body: Value) -> Result<bool, Failure> {
-        let written = self.to.send(Request::post(path, body)).await;
-        let is_written = self.or_left(path, written.map(|_| true).map_err(Trouble::from))?;
+        self.send(kind, path, Request::post(path, body)).await
+    }
+
+    /// As [`Copy::write`], for a request whose path is not that of the item.
+    pub async fn send(&mut self, kind: &'static str, item: &str, request: Request) -> Result<bool, Failure> {
+        let sent = self.attempt(request).await;
+        let is_written = self.or_left(item, sent.map(|()| true))?;
         if is_written {
-            self.count(kind);
+            self.count_written(kind, item);
         }
         Ok(is_written)
+    }
+
+    /// Changes this server, unless this is a dry run. Nothing is reported.
+    pub async fn attempt(&self, request: Request) -> Result<(), Trouble> {
+        if !self.is_dry_run {
+            self.to.send(request).await?;
+        }
+        Ok(())
+    }
+
+    pub fn count_written(&mut self, kind: &'static str, item: &str) {
+        if self.is_dry_run {
+            self.planned.insert(item.to_owned());
+        }
+        self.count(kind);
     }
 
     pub fn count(&mut self, kind: &'static str) {
@@ -153,6 +233,11 @@ impl Copy {
         self.left.push(message.into());
     }
 
+    /// Reports something that was imported, but is not as it was there.
+    pub fn note(&mut self, message: impl Into<String>) {
+        self.notes.push(message.into());
+    }
+
     fn taken(&self) -> String {
         let counts: Vec<String> = self.taken.iter().map(|(kind, count)| format!("{kind}: {count}")).collect();
         if counts.is_empty() { "nothing".to_owned() } else { counts.join(", ") }
@@ -166,15 +251,40 @@ impl Copy {
             ));
         }
         let to = self.to.addresses().first().map(|to| (*to).to_owned()).unwrap_or_default();
-        let mut text = format!("Imported from {from} to {to}: {}\n", self.taken());
-        if !self.left.is_empty() {
-            let _written = write!(text, "\nNot imported ({}):\n", self.left.len());
+        let verb = if self.is_dry_run { "Dry run, nothing was changed. Would import" } else { "Imported" };
+        let mut text = format!("{verb} from {from} to {to}: {}\n", self.taken());
+        let planned = Vec::from_iter(self.planned);
+        for (heading, lines) in
+            [("Would write", &planned), ("Different here", &self.notes), ("Not imported", &self.left)]
+        {
+            if !lines.is_empty() {
+                let _written = writeln!(text, "\n{heading} ({}):\n  {}", lines.len(), lines.join("\n  "));
+            }
         }
-        for message in &self.left {
-            let _written = writeln!(text, "  {message}");
+        let mut data = json!({ "taken": self.taken, "notes": self.notes, "left": self.left });
+        if self.is_dry_run {
+            data["would_write"] = planned.into();
         }
-        Report::new(text, &json!({ "taken": self.taken, "left": self.left }))
+        Report::new(text, &data)
     }
+}
+
+/// As [`read`], where the status 500 is about the item: Vault refuses some reads with it.
+pub async fn read_item(client: &Client, request: Request) -> Result<Option<Value>, Trouble> {
+    match client.send(request).await {
+        Ok(answer) => Ok(Some(answer.data().clone())),
+        Err(error) if error.status() == Some(404) => Ok(None),
+        Err(error) => Err(match error.refusal().filter(|refusal| refusal.status() == 500) {
+            Some(refusal) => Trouble::Item(reason(refusal)),
+            None => error.into(),
+        }),
+    }
+}
+
+/// The errors of a refusal in one line.
+fn reason(refusal: &Refusal) -> String {
+    let words = refusal.errors().join(": ").split_whitespace().collect::<Vec<_>>().join(" ");
+    if words.is_empty() { format!("refused with status {}", refusal.status()) } else { words }
 }
 
 /// The data of a response; `None`: not found.
@@ -188,8 +298,7 @@ pub async fn read(client: &Client, request: Request) -> Result<Option<Value>, Tr
 
 pub async fn names(client: &Client, path: &str) -> Result<Vec<String>, Trouble> {
     let listed = read(client, Request::list(path)).await?.unwrap_or_default();
-    let names = listed["keys"].as_array().into_iter().flatten().filter_map(Value::as_str);
-    Ok(names.map(str::to_owned).collect())
+    Ok(texts(&listed["keys"]).map(str::to_owned).collect())
 }
 
 /// The members that are set. An empty list counts as set.
@@ -204,16 +313,33 @@ pub fn set_members(data: &Value) -> Map<String, Value> {
     members.map(|(name, value)| (name.clone(), value.clone())).collect()
 }
 
-/// Whether the item here has all members of `body`. Empty values may be missing; lists may be in another
+/// The texts in a list.
+pub fn texts(list: &Value) -> impl Iterator<Item = &str> {
+    list.as_array().into_iter().flatten().filter_map(Value::as_str)
+}
+
+/// A text; empty if it is none.
+pub fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}
+
+/// Whether a value is missing, or is the zero of its type.
+pub fn is_empty(value: &Value) -> bool {
+    matches!(value, Value::Null | Value::Bool(false))
+        || value == &json!(0)
+        || value == &json!("")
+        || value.as_array().is_some_and(Vec::is_empty)
+        || value.as_object().is_some_and(Map::is_empty)
+}
+
+/// Whether the item here has all members of `body`.
+pub fn holds(here: &Value, body: &Value) -> bool {
+    differing(here, body).next().is_none()
+}
+
+/// The members of `body` that the item here does not have. Empty values may be missing; lists may be in another
 /// order.
-fn holds(here: &Value, body: &Value) -> bool {
-    let is_empty = |value: &Value| {
-        matches!(value, Value::Null | Value::Bool(false))
-            || value == &json!(0)
-            || value == &json!("")
-            || value.as_array().is_some_and(Vec::is_empty)
-            || value.as_object().is_some_and(Map::is_empty)
-    };
+fn differing<'v>(here: &'v Value, body: &'v Value) -> impl Iterator<Item = &'v str> {
     let sorted = |value: &Value| match value.as_array() {
         Some(list) => {
             let mut texts: Vec<String> = list.iter().map(Value::to_string).collect();
@@ -222,10 +348,10 @@ fn holds(here: &Value, body: &Value) -> bool {
         }
         None => value.clone(),
     };
-    let is_same = |(name, value): (&String, &Value)| {
+    let is_same = move |name: &str, value: &Value| {
         (is_empty(value) && is_empty(&here[name])) || sorted(value) == sorted(&here[name])
     };
-    object(body).iter().all(is_same)
+    object(body).iter().filter(move |(name, value)| !is_same(name, value)).map(|(name, _)| name.as_str())
 }
 
 #[cfg(test)]

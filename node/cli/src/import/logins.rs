@@ -1,43 +1,65 @@
-//! Imports auth mounts, with their settings and roles. Passwords and other values that a server never
-//! returns cannot be imported.
-
-use std::collections::BTreeMap;
+//! Imports the settings, roles and users of auth mounts. Passwords and other values that a server never returns
+//! cannot be imported.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use conclave_client::Request;
 use serde_json::{Value, json};
 
-use super::copy::{Copy, set_members};
-use crate::command::kv::object;
+use super::copy::{Copy, DIFFERS, Outcome, set_members};
+use super::mounts::Mount;
+use super::remainder::{self, Stays};
 use crate::failure::Failure;
-
-const TOKEN: &str = "token";
 
 /// The paths below an auth mount of one type.
 struct Kept {
-    method: &'static str,
+    methods: &'static [&'static str],
     /// Paths of the settings.
     settings: &'static [&'static str],
     /// The path below which its roles or users are.
     entries: &'static str,
-    /// What the operator must do by hand, if there are any entries.
-    by_hand: &'static str,
+    stays: &'static [Stays],
 }
 
 const ALL: [Kept; 7] = [
-    Kept { method: TOKEN, settings: &[], entries: "roles", by_hand: "" },
+    Kept { methods: &["token"], settings: &[], entries: "roles", stays: &[] },
+    Kept { methods: &["approle"], settings: &[], entries: "role", stays: &[] },
+    Kept { methods: &["userpass"], settings: &[], entries: "users", stays: &[] },
     Kept {
-        method: "approle",
-        settings: &[],
-        entries: "role",
-        by_hand: "create new secret IDs for its clients",
+        methods: &["cert"],
+        settings: &["config"],
+        entries: "certs",
+        stays: &[Stays::list(
+            "crls",
+            "revocation lists cannot be read: write them here from their files. Until then, revoked certificates can log in",
+        )],
     },
-    Kept { method: "userpass", settings: &[], entries: "users", by_hand: "" },
-    Kept { method: "cert", settings: &["config"], entries: "certs", by_hand: "" },
-    Kept { method: "kubernetes", settings: &["config"], entries: "role", by_hand: "" },
-    Kept { method: "jwt", settings: &["config"], entries: "role", by_hand: "" },
-    Kept { method: "aws", settings: &["config/client", "config/identity"], entries: "role", by_hand: "" },
+    Kept { methods: &["kubernetes"], settings: &["config"], entries: "role", stays: &[] },
+    Kept {
+        methods: &["jwt", "oidc"],
+        settings: &["config"],
+        entries: "role",
+        stays: &[Stays::list(
+            "cel/role",
+            "this server has no CEL roles: write ordinary roles for these logins",
+        )],
+    },
+    Kept {
+        methods: &["aws"],
+        settings: &["config/client", "config/identity"],
+        entries: "role",
+        stays: &[
+            Stays::list(
+                "config/sts",
+                "this server assumes no roles in other accounts: check the roles that name them",
+            ),
+            Stays::list("config/certificates", EC2),
+            Stays::list("identity-accesslist", EC2),
+            Stays::list("roletag-denylist", EC2),
+        ],
+    },
 ];
+const EC2: &str = "this server has no EC2 logins: give the instances IAM roles, and use auth_type=iam";
 
 /// Settings that responses omit because they are secret, each after the field that shows that it is set.
 const SECRET_SETTINGS: [(&str, &str); 3] = [
@@ -46,66 +68,58 @@ const SECRET_SETTINGS: [(&str, &str); 3] = [
     ("access_key", "secret_key"),
 ];
 
-/// Imports them, and returns the accessor of each mount here by that of the mount there.
-pub async fn all(copy: &mut Copy) -> Result<BTreeMap<String, String>, Failure> {
-    let there = copy.there("sys/auth").await?.unwrap_or_default();
-    let before = copy.here("sys/auth").await?.unwrap_or_default();
-    let mut paths = Vec::new();
-    for (path, told) in object(&there) {
-        let kind = told["type"].as_str().unwrap_or_default();
-        let method = if kind == "oidc" { "jwt" } else { kind };
-        let Some(kept) = ALL.iter().find(|kept| kept.method == method) else {
-            copy.leave(format!("the auth mount auth/{path}: this server does not support the method {kind}"));
-            continue;
-        };
-        let mount = path.trim_end_matches('/');
-        match before[path]["type"].as_str() {
-            None => {
-                let mut config = set_members(&told["config"]);
-                let lockout = config.remove("user_lockout_config");
-                let body = json!({ "type": kind, "description": told["description"], "config": config });
-                if !copy.write("auth mounts", &format!("sys/auth/{mount}"), body).await? {
-                    continue;
-                }
-                if let Some(lockout) = lockout.filter(|_| kind == "userpass") {
-                    tune_lockout(copy, mount, &lockout).await?;
-                }
-            }
-            Some(other) if other != kind => {
-                copy.leave(format!(
-                    "the auth mount auth/{path}: the method {other} is mounted at this path here"
-                ));
-                continue;
-            }
-            Some(_) => {}
+/// Members of a role that are not written with it: its ID, and a setting that decides about no login.
+const NOT_WRITTEN: [&str; 2] = ["role_id", "ocsp_max_retries"];
+
+fn kept(method: &str) -> Option<&'static Kept> {
+    ALL.iter().find(|kept| kept.methods.contains(&method))
+}
+
+/// Why an auth mount of this type cannot be imported; `None`: it can.
+pub fn obstacle(method: &str) -> Option<&'static str> {
+    kept(method).is_none().then_some(
+        "this server has no such login method: give its users another one. Their entities and external groups are \
+         imported as they are now, and no longer follow this mount",
+    )
+}
+
+pub async fn all(copy: &mut Copy, mount: &Mount) -> Result<(), Failure> {
+    let Some(kept) = kept(&mount.kind) else { return Ok(()) };
+    let path = mount.path.trim_end_matches('/');
+    settings(copy, mount, kept).await?;
+    let folder = format!("{path}/{}", kept.entries);
+    let names = copy.names(&folder).await?;
+    let has_gap = copy.gaps.is_everywhere || copy.gaps.accessors.contains(&mount.accessor);
+    let mut withheld = 0;
+    for name in &names {
+        let path = format!("{folder}/{name}");
+        let is_new = copy.here(&path).await?.is_none();
+        if is_new && has_gap {
+            withheld += 1;
+        } else {
+            entry(copy, &mount.kind, &path, is_new).await?;
         }
-        below(copy, &format!("auth/{mount}"), kept).await?;
-        paths.push(path.clone());
     }
-    if !copy.names("identity/mfa/login-enforcement").await?.is_empty() {
-        copy.leave("login MFA: the secrets of devices cannot be read: set it up again on this server");
+    if withheld > 0 {
+        copy.leave(format!(
+            "{folder} ({withheld} new): a policy, an entity, a group or a setting named above is missing or differs, so their logins \
+             could get more rights than they have there: correct that and import again, or import them all the same with \
+             -only={path}"
+        ));
     }
-    let here = copy.here("sys/auth").await?.unwrap_or_default();
-    let accessor = |mounts: &Value, path: &str| mounts[path]["accessor"].as_str().map(str::to_owned);
-    Ok(paths.iter().filter_map(|path| Some((accessor(&there, path)?, accessor(&here, path)?))).collect())
+    if !names.is_empty() && mount.kind == "approle" {
+        copy.leave(format!(
+            "{path}/: secret IDs cannot be read: create new secret IDs for its clients, or register those that they have \
+             with conclave write {folder}/NAME/custom-secret-id secret_id=-"
+        ));
+    }
+    remainder::name(copy, &mount.path, kept.stays).await
 }
 
-/// Sets the user lockout, which requires an existing mount, and has other field names in requests than in
-/// responses.
-async fn tune_lockout(copy: &mut Copy, mount: &str, told: &Value) -> Result<(), Failure> {
-    let text = |name: &str| told[name].as_u64().map(|number| number.to_string());
-    let lockout = json!({
-        "lockout_threshold": text("lockout_threshold"), "lockout_duration": text("lockout_duration"),
-        "lockout_counter_reset_duration": text("lockout_counter_reset"), "lockout_disable": told["disable_lockout"] == true,
-    });
-    let body = json!({ "user_lockout_config": set_members(&lockout) });
-    copy.write("settings of logins", &format!("sys/auth/{mount}/tune"), body).await.map(drop)
-}
-
-async fn below(copy: &mut Copy, mount: &str, kept: &Kept) -> Result<(), Failure> {
+async fn settings(copy: &mut Copy, mount: &Mount, kept: &Kept) -> Result<(), Failure> {
     for settings in kept.settings {
-        let path = format!("{mount}/{settings}");
-        let Some(told) = copy.there(&path).await? else { continue };
+        let path = format!("{}{settings}", mount.path);
+        let Some(told) = copy.selected(&path).await? else { continue };
         let mut told = set_members(&told);
         // 0 means the server's default, which cannot be written.
         told.retain(|_, value| value != &json!(0));
@@ -113,44 +127,56 @@ async fn below(copy: &mut Copy, mount: &str, kept: &Kept) -> Result<(), Failure>
             told.get(*sign).is_some_and(|value| value != &json!(false)) && !told.contains_key(*name)
         });
         if let Some((_, name)) = secret {
-            copy.leave(format!("{path}: its {name} cannot be read: write the settings by hand"));
-            continue;
-        }
-        copy.put("settings of logins", &path, Value::Object(told)).await?;
-    }
-    let folder = format!("{mount}/{}", kept.entries);
-    let names = copy.names(&folder).await?;
-    for name in &names {
-        let path = format!("{folder}/{name}");
-        let Some(told) = copy.there(&path).await? else { continue };
-        let mut body = set_members(&told);
-        let is_new = copy.here(&path).await?.is_none();
-        if kept.method == "userpass" && is_new {
-            // The user gets the same policies, and a random password that nobody knows.
-            let password = BASE64.encode(rand::random::<[u8; 32]>());
-            body.insert("password".to_owned(), password.into());
             copy.leave(format!(
-                "{path}: its password cannot be read: set a new one with conclave write {path} password=-"
+                "{path}: its {name} cannot be read: read the settings there, and write them here with {name}=-"
             ));
-        }
-        if !copy.put("roles and users", &path, Value::Object(body)).await? || kept.method != "approle" {
             continue;
         }
-        let id = format!("{path}/role-id");
-        if let Some(told) = copy.there(&id).await? {
-            let body = json!({ "role_id": told["role_id"] });
-            // The server has generated a role ID for a new role, which is overwritten.
-            copy.put_or_write(is_new, "role IDs", &id, body).await?;
+        let outcome = copy.put_over(|_| mount.is_new, "settings of logins", &path, told.into()).await?;
+        // These settings decide the names and the metadata of aliases.
+        if outcome == Outcome::Refused && matches!(mount.kind.as_str(), "aws" | "cert") {
+            copy.gaps.accessors.insert(mount.accessor.clone());
         }
     }
-    if kept.method == "cert" && !copy.names(&format!("{mount}/crls")).await?.is_empty() {
+    Ok(())
+}
+
+/// Imports a role or a user.
+async fn entry(copy: &mut Copy, method: &str, path: &str, is_new: bool) -> Result<(), Failure> {
+    let Some(there) = copy.there(path).await? else { return Ok(()) };
+    let mut body = set_members(&there);
+    body.retain(|name, _| !NOT_WRITTEN.contains(&name.as_str()));
+    if method == "userpass" && is_new {
+        // The user gets the same policies, and a random password that nobody knows.
+        let password = BASE64.encode(rand::random::<[u8; 32]>());
+        body.insert("password".to_owned(), password.into());
         copy.leave(format!(
-            "{mount}/crls: revocation lists are not imported: until you write them, revoked \
-            certificates can log in"
+            "{path}: its password cannot be read: set a new one with conclave write {path} password=-"
         ));
     }
-    if !names.is_empty() && !kept.by_hand.is_empty() {
-        copy.leave(format!("{mount}/: {}", kept.by_hand));
+    if copy.put("roles and users", path, Value::Object(body)).await? == Outcome::Refused {
+        return Ok(());
+    }
+    // A role's ID is the name of its alias. The server has generated one for a new role, which is overwritten.
+    match method {
+        "approle" => {
+            let path = format!("{path}/role-id");
+            if let Some(there) = copy.there(&path).await? {
+                copy.put_over(|_| is_new, "role IDs", &path, json!({ "role_id": there["role_id"] })).await?;
+            }
+        }
+        "aws" if copy.here(path).await?.is_none_or(|here| here["role_id"] != there["role_id"]) => {
+            if is_new || copy.overwrites {
+                let request = Request::post(
+                    format!("sys/import/role-id/{path}"),
+                    json!({ "role_id": there["role_id"] }),
+                );
+                copy.send("role IDs", path, request).await?;
+            } else {
+                copy.leave(format!("the role_id of {path}, by which logins find their entity: {DIFFERS}"));
+            }
+        }
+        _ => {}
     }
     Ok(())
 }

@@ -3,14 +3,25 @@
 //! ```text
 //! import .env secret/app             the fields of one secret, from a file
 //! import vault --from https://old    everything that a running Vault or OpenBao returns:
-//!                                    settings -> secrets -> logins -> identities, each of which may be repeated
+//!     mounts -> policies -> identities -> roles and users -> OIDC provider -> engines' data -> what stays behind
 //! ```
+//!
+//! Roles and users come after policies and identities: nobody can log in before all that restricts them is there.
 
 mod copy;
+mod database;
 mod identities;
+mod ids;
 mod logins;
+mod mounts;
+mod oidc;
+mod policies;
+mod policy_text;
+mod rabbitmq;
+mod remainder;
 mod secrets;
-mod settings;
+mod selection;
+mod transit;
 
 use std::io::IsTerminal as _;
 use std::path::PathBuf;
@@ -20,6 +31,8 @@ use conclave_client::{Client, Environment, Request};
 use serde_json::{Map, Value, json};
 
 use self::copy::Copy;
+use self::ids::Ids;
+use self::selection::Selection;
 use crate::command::kv::{object, versioned_body, written};
 use crate::command::mount::{Kind, Location, Version};
 use crate::env_file;
@@ -56,6 +69,13 @@ pub struct Import {
     /// copies only items that are new on the other server or have changed only there
     #[arg(long, requires = "from")]
     overwrite: bool,
+    /// Show what would be imported and what would stay behind, and change nothing
+    #[arg(long, requires = "from")]
+    dry_run: bool,
+    /// Import only what is at or below this path, such as secret/team, auth/approle, sys/policies or identity; may be
+    /// repeated
+    #[arg(long, value_name = "PATH", requires = "from")]
+    only: Vec<String>,
 }
 
 pub async fn run(args: Import, session: &Session) -> Result<Report, Failure> {
@@ -68,7 +88,9 @@ pub async fn run(args: Import, session: &Session) -> Result<Report, Failure> {
             }
             // The environment variables configure the target cluster, not this client.
             let from = builder.environment(Environment::default()).build()?;
-            everything(Copy::new(from, session.client()?, args.overwrite), &url).await
+            let mut copy = Copy::new(from, session.client()?, Selection::new(&args.only)?);
+            (copy.overwrites, copy.is_dry_run) = (args.overwrite, args.dry_run);
+            everything(copy, &url).await
         }
         (None, None) if args.source == VAULT => Err(Failure::usage(
             "the address of the other server is missing: conclave import vault --from=https://...",
@@ -103,15 +125,17 @@ fn token(file: Option<PathBuf>) -> Result<String, Failure> {
 }
 
 async fn everything(mut copy: Copy, url: &str) -> Result<Report, Failure> {
-    let completed = import_all(&mut copy).await;
-    let report = copy.report(url);
-    match completed {
-        Ok(()) => Ok(report),
+    let completed = match import_all(&mut copy).await {
+        Ok(()) => copy.selection.expect_all_found(),
         Err(failure) => {
-            eprintln!("{}", report.render(Format::Table, None)?);
             Err(failure.with_hint("The import stopped early. Run the command again to continue it."))
         }
+    };
+    let report = copy.report(url);
+    if completed.is_err() {
+        eprintln!("{}", report.render(Format::Table, None)?);
     }
+    completed.map(|()| report)
 }
 
 async fn import_all(copy: &mut Copy) -> Result<(), Failure> {
@@ -124,13 +148,30 @@ async fn import_all(copy: &mut Copy) -> Result<(), Failure> {
              -address the new one",
         ));
     }
-    let mounts = settings::mounts(copy).await?;
-    settings::policies(copy).await?;
-    for mount in &mounts {
-        secrets::all(copy, mount).await?;
+    let auth_mounts = mounts::all(copy, mounts::AUTH, logins::obstacle).await?;
+    let ids = Ids::load(copy).await?;
+    policies::all(copy, &ids).await?;
+    identities::all(copy, &ids).await?;
+    for mount in &auth_mounts {
+        logins::all(copy, mount).await?;
     }
-    let accessors = logins::all(copy).await?;
-    identities::all(copy, &accessors).await
+    oidc::all(copy, &ids).await?;
+    for mount in &mounts::all(copy, mounts::ENGINES, engine_obstacle).await? {
+        match mount.kind.as_str() {
+            "database" => database::all(copy, mount).await?,
+            "rabbitmq" => rabbitmq::all(copy, mount).await?,
+            "transit" => transit::all(copy, mount).await?,
+            "totp" => remainder::totp_keys(copy, mount).await?,
+            _ => secrets::all(copy, mount).await?,
+        }
+    }
+    remainder::all(copy).await
+}
+
+/// Why a secrets engine of this type cannot be imported; `None`: it can.
+fn engine_obstacle(kind: &str) -> Option<&'static str> {
+    (!matches!(kind, "kv" | "generic" | "database" | "rabbitmq" | "transit" | "totp"))
+        .then_some("this server has no such secrets engine: keep using the other server for it")
 }
 
 /// Writes the fields in the file, and creates the secret if it does not exist.

@@ -10,8 +10,8 @@ use futures::stream::{self, StreamExt as _};
 use jiff::Timestamp;
 use serde_json::{Map, Value, json};
 
-use super::copy::{Copy, DIFFERS, Trouble, names, read};
-use super::settings::Mount;
+use super::copy::{Copy, DIFFERS, Trouble, names, read, set_members};
+use super::mounts::Mount;
 use crate::command::kv::object;
 use crate::failure::Failure;
 
@@ -37,11 +37,20 @@ struct Way<'a> {
     from: &'a Client,
     to: &'a Client,
     overwrites: bool,
+    is_dry_run: bool,
 }
 
 pub async fn all(copy: &mut Copy, mount: &Mount) -> Result<(), Failure> {
+    let config = format!("{}config", mount.path);
+    // Before the secrets: the configuration limits the number of their versions.
+    if mount.is_versioned
+        && (mount.is_new || copy.selection.takes(&mount.path))
+        && let Some(there) = copy.there(&config).await?
+    {
+        copy.put_over(|_| mount.is_new, "settings of mounts", &config, set_members(&there).into()).await?;
+    }
     let (from, to) = copy.ends();
-    let way = Way { from: &from, to: &to, overwrites: copy.overwrites };
+    let way = Way { from: &from, to: &to, overwrites: copy.overwrites, is_dry_run: copy.is_dry_run };
     let folder = if mount.is_versioned { format!("{}metadata/", mount.path) } else { mount.path.clone() };
     let mut folders = vec![String::new()];
     while !folders.is_empty() {
@@ -52,8 +61,10 @@ pub async fn all(copy: &mut Copy, mount: &Mount) -> Result<(), Failure> {
         let listed: Vec<_> = listed.buffer_unordered(CONCURRENCY).collect().await;
         for (found, path, below) in listed {
             let found = copy.or_left(&path, found)?;
-            let (deeper, secrets): (Vec<_>, Vec<_>) =
+            let (mut deeper, mut secrets): (Vec<_>, Vec<_>) =
                 found.into_iter().map(|name| format!("{below}{name}")).partition(|name| name.ends_with('/'));
+            deeper.retain(|name| copy.selection.touches(&format!("{}{name}", mount.path)));
+            secrets.retain(|name| copy.selection.takes(&format!("{}{name}", mount.path)));
             folders.extend(deeper);
             let mut copied = stream::iter(secrets.into_iter().map(|name| {
                 let way = &way;
@@ -70,7 +81,7 @@ pub async fn all(copy: &mut Copy, mount: &Mount) -> Result<(), Failure> {
             while let Some((name, became)) = copied.next().await {
                 let left = match became {
                     Ok(Became::Taken { deleted }) => {
-                        copy.count("secrets");
+                        copy.count_written("secrets", &format!("{}{name}", mount.path));
                         copy.count_deleted(deleted);
                         continue;
                     }
@@ -100,7 +111,9 @@ async fn plain(way: &Way<'_>, path: &str) -> Result<Became, Trouble> {
         Some(_) if !way.overwrites => return Ok(Became::Left(DIFFERS.to_owned())),
         _ => {}
     }
-    way.to.send(Request::put(path, there)).await?;
+    if !way.is_dry_run {
+        way.to.send(Request::put(path, there)).await?;
+    }
     Ok(Became::Taken { deleted: 0 })
 }
 
@@ -116,10 +129,15 @@ async fn versioned(way: &Way<'_>, mount: &str, name: &str) -> Result<Became, Tro
             return Ok(Became::Left(DIFFERS.to_owned()));
         }
     }
+    let numbers = readable(&there);
+    let destroyed = object(&there["versions"]).values().filter(|state| state["destroyed"] == true).count();
+    let deleted = object(&there["versions"]).len() - destroyed - numbers.len();
+    if way.is_dry_run {
+        return Ok(Became::Taken { deleted: deleted as u64 });
+    }
     let mut data = BTreeMap::new();
     let (mut bytes, mut cut) = (0, 0);
     // The newest first: above the size limit, the oldest are omitted.
-    let numbers = readable(&there);
     for number in numbers.iter().rev() {
         let request = Request::get(format!("{mount}data/{name}")).query("version", number.to_string());
         let Some(found) = read(way.from, request).await? else { continue };
@@ -130,8 +148,6 @@ async fn versioned(way: &Way<'_>, mount: &str, name: &str) -> Result<Became, Tro
             data.insert(number.to_string(), found["data"].clone());
         }
     }
-    let destroyed = object(&there["versions"]).values().filter(|state| state["destroyed"] == true).count();
-    let deleted = object(&there["versions"]).len() - destroyed - numbers.len();
     let cas = here.map(|here| here["current_version"].clone());
     let options = cas.map_or_else(Map::new, |cas| Map::from_iter([("cas".to_owned(), cas)]));
     let body = json!({ "metadata": there, "data": data, "options": options });

@@ -1,0 +1,310 @@
+//! The text of an ACL policy, in HCL or JSON, rewritten so that it means here what it meant on the other server.
+//!
+//! The text is only split into tokens: the policy may be one that this server cannot parse.
+
+use std::collections::BTreeSet;
+use std::fmt::Write as _;
+use std::sync::LazyLock;
+
+use regex::{Captures, Regex};
+use serde_json::{Value, json};
+
+use super::ids::{Changed, Ids};
+
+/// Begins the policy that stands in for one that cannot be imported.
+pub const STAND_IN: &str =
+    "# Stands in for a policy that could not be imported, and denies all of its paths.\n";
+/// Most paths that are denied for one rule with changed IDs.
+const PATHS_MAX: usize = 10_000;
+
+/// The rules of the default policy of every Vault, OpenBao and Conclave.
+const DEFAULT_RULES: [(&str, &str); 13] = [
+    ("auth/token/lookup-self", "read"),
+    ("auth/token/renew-self", "update"),
+    ("auth/token/revoke-self", "update"),
+    ("cubbyhole/*", "create delete list read update"),
+    ("identity/entity/id/{{identity.entity.id}}", "read"),
+    ("identity/entity/name/{{identity.entity.name}}", "read"),
+    ("identity/oidc/provider/+/authorize", "read update"),
+    ("sys/capabilities-self", "update"),
+    ("sys/leases/lookup", "update"),
+    ("sys/leases/renew", "update"),
+    ("sys/wrapping/lookup", "update"),
+    ("sys/wrapping/unwrap", "update"),
+    ("sys/wrapping/wrap", "update"),
+];
+/// Those that only some of them have.
+const OPTIONAL_DEFAULT_RULES: [(&str, &str); 6] = [
+    ("sys/control-group/request", "update"),
+    ("sys/internal/ui/resultant-acl", "read"),
+    ("sys/policies/explain", "update"),
+    ("sys/renew", "update"),
+    ("sys/tools/hash", "update"),
+    ("sys/tools/hash/*", "update"),
+];
+
+/// A comment, a string, a word or a brace.
+static TOKEN: LazyLock<Regex> = LazyLock::new(|| {
+    Regex::new(r#"(?s)#[^\n]*|//[^\n]*|/\*.*?\*/|"(?:[^"\\]|\\.)*"|[A-Za-z0-9_.-]+|[{}]"#)
+        .expect("it is a valid expression")
+});
+static TEMPLATE: LazyLock<Regex> =
+    LazyLock::new(|| Regex::new(r"\{\{(.*?)\}\}").expect("it is a valid expression"));
+
+/// A block in braces, with the label before it: the path, if it is a rule.
+#[derive(Default)]
+struct Block {
+    label: String,
+    words: BTreeSet<String>,
+}
+
+impl Block {
+    fn is_rule(&self) -> bool {
+        !self.label.ends_with("_parameters")
+            && ["capabilities", "policy"].iter().any(|key| self.words.contains(*key))
+    }
+
+    fn denies(&self) -> bool {
+        self.words.contains("deny")
+    }
+}
+
+fn rules(text: &str) -> Vec<Block> {
+    let (mut open, mut rules, mut last) = (Vec::<Block>::new(), Vec::new(), String::new());
+    for token in TOKEN.find_iter(text).map(|token| token.as_str()) {
+        match token {
+            "{" => open.push(Block { label: last.trim_start_matches('/').to_owned(), ..Block::default() }),
+            "}" => rules.extend(open.pop().filter(Block::is_rule)),
+            comment if comment.starts_with(['#', '/']) => {}
+            word => {
+                last = serde_json::from_str(word).unwrap_or_else(|_| word.trim_matches('"').to_owned());
+                if let Some(block) = open.last_mut() {
+                    block.words.insert(last.to_lowercase());
+                }
+            }
+        }
+    }
+    rules
+}
+
+/// A policy for this server.
+pub struct Rewritten {
+    pub text: String,
+    /// A path of secrets has a template for an ID, and some of these IDs have changed.
+    pub has_moved_paths: bool,
+}
+
+/// Replaces the IDs and accessors that have changed. `None`: a deny cannot be kept.
+///
+/// Secrets keep their paths, so an ID in such a path stays. Where a rule denies such a path by a template for an ID,
+/// the paths with the former IDs are denied too, for all holders of the policy.
+pub fn rewrite(text: &str, ids: &Ids) -> Option<Rewritten> {
+    let text = replace_ids(text, ids);
+    let (mut has_moved_paths, mut denied) = (false, BTreeSet::new());
+    for rule in rules(&text).iter().filter(|rule| !names_identities(&rule.label)) {
+        let mut paths = vec![rule.label.clone()];
+        for template in TEMPLATE.captures_iter(&rule.label) {
+            let Some(changed) = changed_values(template[1].trim(), ids) else { continue };
+            has_moved_paths = true;
+            if !rule.denies() {
+                break;
+            }
+            if paths.len() * changed.len() > PATHS_MAX {
+                return None;
+            }
+            let whole = &template[0];
+            let former: Vec<String> =
+                paths.iter().flat_map(|path| changed.keys().map(move |id| path.replace(whole, id))).collect();
+            paths.extend(former);
+        }
+        denied.extend(paths.into_iter().skip(1));
+    }
+    Some(Rewritten { text: with_denied(text, &denied)?, has_moved_paths })
+}
+
+fn replace_ids(text: &str, ids: &Ids) -> String {
+    let replaced = TOKEN.replace_all(text, |token: &Captures<'_>| match token[0].strip_prefix('"') {
+        Some(string) if string.contains('/') && !names_identities(string) => {
+            TEMPLATE.replace_all(&token[0], |template: &Captures<'_>| ids.replace(&template[0])).into_owned()
+        }
+        Some(_) => ids.replace(&token[0]),
+        None => token[0].to_owned(),
+    });
+    replaced.into_owned()
+}
+
+/// Whether an ID in this path stands for the entity, group or mount itself.
+fn names_identities(path: &str) -> bool {
+    ["identity/", "sys/locked-users/"].iter().any(|prefix| path.trim_start_matches('/').starts_with(prefix))
+}
+
+/// The changed IDs that a template's variable may stand for; `None`: there are none.
+fn changed_values<'i>(variable: &str, ids: &'i Ids) -> Option<&'i Changed> {
+    let changed = match variable.split('.').collect::<Vec<_>>()[..] {
+        ["identity", "entity", "id"] => &ids.entities,
+        ["identity", "entity", "aliases", _, "id"] => &ids.aliases,
+        ["identity", "groups", _, _, "id"] => &ids.groups,
+        _ => return None,
+    };
+    (!changed.is_empty()).then_some(changed)
+}
+
+/// Adds rules that deny these paths.
+fn with_denied(mut text: String, paths: &BTreeSet<String>) -> Option<String> {
+    if paths.is_empty() {
+        return Some(text);
+    }
+    if !text.trim_start().starts_with('{') {
+        text.push('\n');
+        for path in paths {
+            let _written = writeln!(text, "path {} {{ capabilities = [\"deny\"] }}", json!(path));
+        }
+        return Some(text);
+    }
+    let mut document: Value = serde_json::from_str(&text).ok()?;
+    let denied = paths.iter().map(|path| (path.clone(), json!({ "capabilities": ["deny"] })));
+    match document.get_mut("path")? {
+        Value::Object(rules) => rules.extend(denied),
+        Value::Array(rules) => rules.push(Value::Object(denied.collect())),
+        _ => return None,
+    }
+    Some(document.to_string())
+}
+
+/// A policy that denies all paths of this one. No policy at all would not be safe: the rules that this one overrides,
+/// by a deny or by a longer path, would apply.
+pub fn stand_in(text: &str) -> Option<String> {
+    let paths: BTreeSet<String> = rules(text).into_iter().map(|rule| rule.label).collect();
+    with_denied(STAND_IN.to_owned(), &paths).filter(|_| !paths.is_empty())
+}
+
+/// Whether `text` denies every path that `other` denies.
+pub fn has_denies_of(text: &str, other: &str) -> bool {
+    let denied =
+        |text| rules(text).into_iter().filter(Block::denies).map(|rule| rule.label).collect::<BTreeSet<_>>();
+    denied(text).is_superset(&denied(other))
+}
+
+/// Whether it is the default policy as a server creates it.
+pub fn is_unchanged_default(text: &str) -> bool {
+    let capabilities = |rule: &Block| {
+        rule.words
+            .iter()
+            .map(String::as_str)
+            .filter(|word| *word != "capabilities")
+            .collect::<Vec<_>>()
+            .join(" ")
+    };
+    let found: Vec<(String, String)> =
+        rules(text).iter().map(|rule| (rule.label.clone(), capabilities(rule))).collect();
+    let found: BTreeSet<(&str, &str)> =
+        found.iter().map(|(path, words)| (path.as_str(), words.as_str())).collect();
+    &found - &BTreeSet::from(OPTIONAL_DEFAULT_RULES) == BTreeSet::from(DEFAULT_RULES)
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn ids() -> Ids {
+        let changed = |old: &str, new: &str| Changed::from([(old.to_owned(), new.to_owned())]);
+        Ids {
+            accessors: changed("auth_token_1", "auth_token_2"),
+            entities: changed("e-old", "e-new"),
+            groups: changed("g-old", "g-new"),
+            aliases: Changed::new(),
+        }
+    }
+
+    fn denied(text: &str) -> Vec<String> {
+        rules(text).into_iter().filter(Block::denies).map(|rule| rule.label).collect()
+    }
+
+    #[test]
+    fn ids_are_replaced_where_they_stand_for_an_identity_and_stay_in_paths_of_secrets() {
+        for (there, here) in [
+            (
+                "kv/{{identity.entity.aliases.auth_token_1.name}}",
+                "kv/{{identity.entity.aliases.auth_token_2.name}}",
+            ),
+            (
+                "kv/{{identity.entity.aliases.auth_token_12.name}}",
+                "kv/{{identity.entity.aliases.auth_token_12.name}}",
+            ),
+            (
+                "kv/g-old/{{ identity.groups.ids.g-old.name }}",
+                "kv/g-old/{{ identity.groups.ids.g-new.name }}",
+            ),
+            ("identity/entity/id/e-old", "identity/entity/id/e-new"),
+            ("kv/e-old/*", "kv/e-old/*"),
+        ] {
+            let policy = |path: &str, id: &str| {
+                format!(
+                    "# an odd \" e-old\npath \"{path}\" {{\n  capabilities = [\"deny\"]\n  denied_parameters = {{ \"id\" = [\"{id}\"] }}\n}}"
+                )
+            };
+            assert_eq!(rewrite(&policy(there, "e-old"), &ids()).unwrap().text, policy(here, "e-new"));
+        }
+    }
+
+    #[test]
+    fn a_deny_by_an_id_that_has_changed_also_covers_the_path_with_the_former_id() {
+        for text in [
+            r#"path "kv/{{identity.entity.id}}/*" { capabilities = ["deny"] } // the end"#,
+            r#"path "/kv/{{identity.entity.id}}/*" { policy = "deny" }"#,
+            r#"{"path": {"kv/{{identity.entity.id}}/*": {"capabilities": ["deny"]}}}"#,
+            r#"{"path": [{"kv/{{identity.entity.id}}/*": [{"capabilities": ["deny"]}]}]}"#,
+        ] {
+            let rewritten = rewrite(text, &ids()).unwrap();
+            let paths = BTreeSet::from_iter(denied(&rewritten.text));
+            assert_eq!(
+                paths,
+                ["kv/e-old/*", "kv/{{identity.entity.id}}/*"].map(str::to_owned).into(),
+                "{text}"
+            );
+            assert!(rewritten.has_moved_paths);
+            assert_eq!(rewrite(text, &Ids::default()).unwrap().text, text);
+        }
+        let grant = r#"path "kv/{{identity.groups.names.ops.id}}" { capabilities = ["read"] }"#;
+        let rewritten = rewrite(grant, &ids()).unwrap();
+        assert!(rewritten.text == grant && rewritten.has_moved_paths);
+    }
+
+    #[test]
+    fn a_stand_in_denies_every_path_of_the_policy() {
+        let text = r#"
+            /* path "old" { capabilities = ["read"] } */
+            path "kv/a \"b\"" { capabilities = ["read"] allowed_parameters = { "policy" = [] } }
+            path "kv/c" { capabilities = ["deny"] }
+        "#;
+        let stand_in = stand_in(text).unwrap();
+        assert_eq!(denied(&stand_in), ["kv/a \"b\"", "kv/c"]);
+        assert!(has_denies_of(&stand_in, text) && !has_denies_of(text, &stand_in));
+    }
+
+    #[test]
+    fn any_change_of_the_default_policy_is_seen() {
+        let rule = |(path, words): &(&str, &str)| {
+            format!("path \"{path}\" {{ capabilities = {} }}\n", json!(words.split(' ').collect::<Vec<_>>()))
+        };
+        let text: String = DEFAULT_RULES.iter().chain(&OPTIONAL_DEFAULT_RULES[..2]).map(rule).collect();
+        assert!(is_unchanged_default(&text));
+        for changed in [
+            text.clone() + &rule(&("kv/*", "deny")),
+            text.replace(&rule(&DEFAULT_RULES[3]), ""),
+            text.replacen("[\"update\"]", "[\"update\"] max_wrapping_ttl = 5", 1),
+        ] {
+            assert!(!is_unchanged_default(&changed), "{changed}");
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn without_changed_ids_any_text_stays_as_it_is(text in r#"(path|deny|policy|e-old|\{\{|\}\}|[{}"\\#/* \né.]){0,40}"#) {
+            prop_assert_eq!(rewrite(&text, &Ids::default()).unwrap().text, text.as_str());
+            let _any = (rewrite(&text, &ids()), stand_in(&text));
+        }
+    }
+}
