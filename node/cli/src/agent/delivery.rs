@@ -1,8 +1,6 @@
 //! Gives secrets to files and to a process, and again when they change.
 
-use std::fmt::Display;
 use std::process::Command;
-use std::time::Duration;
 
 use conclave_client::Client;
 use tokio::sync::watch;
@@ -12,97 +10,55 @@ use super::config::{Config, Content, Destination, KubernetesSecret, Process, Tem
 use super::file;
 use super::kubernetes::secrets::{Cluster, Data};
 use super::reports::Reports;
-use super::secrets::Secrets;
-use super::template::{self, Rendered, Written};
+use super::source::{Source, Unrendered};
+use super::template::Written;
+use super::undelivered::Undelivered;
 use crate::command::run::child::{self, Child};
 use crate::failure::Failure;
-
-/// Changes that come together are written together.
-const CHANGES_SETTLE: Duration = Duration::from_millis(100);
-/// A template that asks for more and more secrets in a row does not end.
-const ROUNDS_MAX: usize = 50;
 
 /// Renders all templates of the configuration, for as long as the agent runs, or once if `exits`. Returns an exit code. `client`: without a
 /// token.
 pub async fn deliver(
     config: &Config,
     client: &Client,
-    mut access: watch::Receiver<Access>,
+    access: watch::Receiver<Access>,
     reports: &Reports,
+    undelivered: &Undelivered,
     exits: bool,
 ) -> Result<i32, Failure> {
-    let first = access.wait_for(|access| matches!(access, Access::Token(_) | Access::Offline)).await;
-    let first = first.map_err(|_| Failure::local("the login has ended"))?.clone();
+    let source = Source::open(config, client, access.clone(), reports).await?;
     let kubernetes = &config.kubernetes;
     if config.templates.is_empty() && config.process.is_none() && kubernetes.secrets.is_empty() {
-        return if exits && first.token().is_some() { Ok(0) } else { std::future::pending().await };
+        let is_done = exits && access.borrow().token().is_some();
+        return if is_done { Ok(0) } else { std::future::pending().await };
     }
-    let mut delivery = Delivery {
-        config,
-        client,
-        access,
-        reports,
-        secrets: Secrets::new(allowed(client, &first)?, config.refresh),
-        kubernetes: (!kubernetes.secrets.is_empty()).then(|| Cluster::new(kubernetes)).transpose()?,
-    };
+    let kubernetes = (!kubernetes.secrets.is_empty()).then(|| Cluster::new(kubernetes)).transpose()?;
+    let mut delivery = Delivery { config, source, undelivered, kubernetes };
     match &config.process {
         Some(process) => delivery.run_process(process).await,
         None => delivery.write_files(exits).await.map(|()| 0),
     }
 }
 
-/// The client for what the agent may do.
-fn allowed(client: &Client, access: &Access) -> Result<Client, Failure> {
-    match access.token() {
-        Some(token) => Ok(client.with_token(token)?),
-        None => Ok(client.offline()),
-    }
-}
-
 struct Delivery<'d> {
     config: &'d Config,
-    client: &'d Client,
-    access: watch::Receiver<Access>,
-    reports: &'d Reports,
-    secrets: Secrets,
+    source: Source<'d>,
+    undelivered: &'d Undelivered,
     kubernetes: Option<Cluster>,
 }
 
 impl Delivery<'_> {
-    /// The output of a template, once all secrets are there that it needs.
     async fn render(&mut self, content: &Content) -> Result<(String, Vec<Written>), Failure> {
-        let fault = |why: &dyn Display| Failure::refused(format!("{}: {why}", content.name));
-        for _ in 0..ROUNDS_MAX {
-            match template::render(content, self.secrets.known()) {
-                Rendered::Text(text, written) => return Ok((text, written)),
-                Rendered::Failed(why) => return Err(fault(&why)),
-                Rendered::Missing(questions) => {
-                    self.secrets.read(&questions).await.map_err(|failure| fault(&failure))?;
-                }
-            }
+        let rendered = self.source.render(content).await;
+        self.undelivered.set(&content.name, rendered.is_err());
+        match rendered {
+            Ok(product) => Ok((product.content, product.written)),
+            Err(Unrendered::Unread(failure) | Unrendered::Wrong(failure)) => Err(failure),
         }
-        Err(fault(&"it asks for more and more secrets"))
     }
 
-    /// Waits for changes, and reads what has changed. Returns when there may be something new.
     async fn wait(&mut self) {
-        let changed = tokio::select! {
-            changed = self.secrets.changed() => changed,
-            Ok(()) = self.access.changed() => {
-                let access = self.access.borrow_and_update().clone();
-                // Without a token, it goes on with the client that it has: no node responds anyway.
-                if access.token().is_some()
-                    && let Ok(client) = allowed(self.client, &access)
-                {
-                    self.secrets.use_client(client);
-                }
-                return;
-            }
-        };
-        tokio::time::sleep(CHANGES_SETTLE).await;
-        if let Err(failure) = self.secrets.read(&changed).await {
-            eprintln!("{failure}\n  What was written stays as it is");
-        }
+        self.source.wait(std::future::pending::<()>()).await;
     }
 
     async fn write_files(&mut self, exits: bool) -> Result<(), Failure> {
@@ -126,7 +82,7 @@ impl Delivery<'_> {
                 return Ok(());
             }
             if is_whole {
-                self.secrets.report(self.reports).await;
+                self.source.report().await;
             }
             self.wait().await;
         }
@@ -150,7 +106,7 @@ impl Delivery<'_> {
             let is_changed = file::write(destination, &content)
                 .map_err(|error| Failure::local(format!("cannot write {path}: {error}")))?;
             if is_changed {
-                eprintln!("Wrote {path}");
+                info!("Wrote {path}");
             }
             is_new |= is_changed;
         }
@@ -163,7 +119,7 @@ impl Delivery<'_> {
 
     async fn write_secret(&mut self, secret: &KubernetesSecret) -> Result<(), Failure> {
         let mut data = match &secret.path {
-            Some(path) => self.secrets.fields(path).await?,
+            Some(path) => self.source.fields(path).await?,
             None => Data::new(),
         };
         for (key, content) in &secret.data {
@@ -171,7 +127,7 @@ impl Delivery<'_> {
         }
         let Some(cluster) = &mut self.kubernetes else { return Ok(()) };
         if cluster.put(secret, &data).await? {
-            eprintln!("Wrote the Secret {}", secret.name);
+            info!("Wrote the Secret {}", secret.name);
         }
         Ok(())
     }
@@ -204,7 +160,7 @@ impl Delivery<'_> {
             loop {
                 let change = async {
                     if has_newest {
-                        self.secrets.report(self.reports).await;
+                        self.source.report().await;
                     }
                     self.wait().await;
                 };

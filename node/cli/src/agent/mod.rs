@@ -8,6 +8,9 @@
 //!
 //! Its configuration is that of Vault Agent.
 
+#[macro_use]
+mod log;
+
 mod access;
 mod certificate;
 mod config;
@@ -21,17 +24,18 @@ mod proxy;
 mod reports;
 mod secrets;
 mod sink;
+mod source;
 mod template;
+mod undelivered;
+mod work;
 
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use conclave_client::{Client, Environment};
+use conclave_client::Environment;
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::sync::watch;
 
-use self::access::{Access, AgentCache};
-use self::config::{Cache, Config, Connection};
+use self::config::Config;
 use self::kubernetes::csi::Csi;
 use self::reports::Reports;
 use crate::failure::Failure;
@@ -95,7 +99,7 @@ async fn deliver(args: Delivery, is_for_kubernetes: bool) -> Result<Report, Fail
     let (pid_file, has_process) = (config.pid_file.clone(), config.process.is_some());
     let reports = Reports::default();
     let ended = tokio::select! {
-        ended = work(config, &reports, exits) => ended,
+        ended = work::work(config, Environment::read()?, &reports, exits) => ended,
         () = told_to_end(), if !has_process => Ok(0),
     };
     reports.withdraw().await;
@@ -117,64 +121,4 @@ async fn told_to_end() {
         _ = term.recv() => {}
         _ = interrupt.recv() => {}
     }
-}
-
-async fn work(mut config: Config, reports: &Reports, exits: bool) -> Result<i32, Failure> {
-    let environment = Environment::read()?;
-    let given = environment.token.clone().filter(|_| config.method.is_none());
-    if config.method.is_none() && given.is_none() && config.proxy.listeners.is_empty() {
-        return Err(Failure::usage("there is no token: configure auto_auth, or set CONCLAVE_TOKEN"));
-    }
-    let (access, received) = watch::channel(given.map_or(Access::Pending, Access::Token));
-    let client = client(&config.connection, environment)?;
-    if let Some((method, ttl)) =
-        config.method.as_ref().and_then(|method| Some((method, method.wrap_ttl.as_ref()?)))
-    {
-        login::deliver_wrapped(&client, method, ttl, &config.sinks).await?;
-        return if exits { Ok(0) } else { std::future::pending().await };
-    }
-    let proxy = std::mem::take(&mut config.proxy);
-    let disk = match &proxy.cache {
-        Some(Cache { folder: Some(folder), offline_max, .. }) => {
-            Some(AgentCache::open(folder, *offline_max)?)
-        }
-        _ => None,
-    };
-    let cache = disk.as_ref().zip(config.method.as_ref()).map(|(disk, method)| disk.own(method));
-    let lasting = cache.clone().map_or_else(|| client.clone(), |cache| client.with_offline_cache(cache));
-    let login = async {
-        match &config.method {
-            None => std::future::pending().await,
-            Some(method) => {
-                login::keep_logged_in(client.clone(), method, &config.sinks, &access, cache.as_ref()).await
-            }
-        }
-    };
-    let serving = async {
-        if proxy.listeners.is_empty() && proxy.aws.is_none() {
-            return std::future::pending().await;
-        }
-        proxy::serve(proxy, disk, cache.clone(), client.clone(), received.clone()).await
-    };
-    tokio::select! {
-        ended = login => ended.map(|()| 0),
-        ended = serving => ended.map(|()| 0),
-        ended = delivery::deliver(&config, &lasting, received.clone(), reports, exits) => ended,
-    }
-}
-
-/// A client without a token. The environment comes first, as in Vault Agent.
-fn client(connection: &Connection, mut environment: Environment) -> Result<Client, Failure> {
-    environment.token = None;
-    let mut builder = Client::builder();
-    if environment.addresses.is_empty() {
-        builder = builder.addresses(&connection.addresses);
-    }
-    environment.ca_cert = environment.ca_cert.or_else(|| connection.ca_cert.clone());
-    environment.ca_path = environment.ca_path.or_else(|| connection.ca_path.clone());
-    environment.client_cert = environment.client_cert.or_else(|| connection.client_cert.clone());
-    environment.client_key = environment.client_key.or_else(|| connection.client_key.clone());
-    environment.server_name = environment.server_name.or_else(|| connection.server_name.clone());
-    environment.skip_verify |= connection.skip_verify;
-    Ok(builder.environment(environment).build()?)
 }

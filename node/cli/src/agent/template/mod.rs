@@ -71,8 +71,15 @@ pub struct Written {
     pub content: String,
 }
 
+pub struct Product {
+    pub content: String,
+    pub written: Vec<Written>,
+}
+
 pub enum Rendered {
-    Text(String, Vec<Written>),
+    Done(Product),
+    /// A file that it reads cannot be read, and may come later.
+    Unreadable(String),
     /// These must be read first.
     Missing(BTreeSet<Question>),
     /// The error message names no value.
@@ -101,7 +108,7 @@ impl std::io::Write for Output {
 pub fn check(content: &Content) -> Result<(), String> {
     match render(content, &Arc::default()) {
         Rendered::Failed(why) => Err(why),
-        Rendered::Text(..) | Rendered::Missing(_) => Ok(()),
+        Rendered::Done(_) | Rendered::Unreadable(_) | Rendered::Missing(_) => Ok(()),
     }
 }
 
@@ -130,7 +137,7 @@ pub fn render(content: &Content, known: &Arc<Known>) -> Rendered {
         // What fails for want of a secret may not fail once it is there.
         _ if !missing.is_empty() => Rendered::Missing(missing),
         Ok(()) => match String::from_utf8(output.0) {
-            Ok(text) => Rendered::Text(text, std::mem::take(&mut *written.lock())),
+            Ok(content) => Rendered::Done(Product { content, written: std::mem::take(&mut *written.lock()) }),
             Err(_) => Rendered::Failed("it prints something that is no text".to_owned()),
         },
         Err(error) => Rendered::Failed(told(&error)),
@@ -168,9 +175,9 @@ mod tests {
 
     fn text_of(text: &str, known: &Arc<Known>) -> String {
         match render(&content(text), known) {
-            Rendered::Text(text, _) => text,
+            Rendered::Done(product) => product.content,
             Rendered::Missing(missing) => format!("missing: {missing:?}"),
-            Rendered::Failed(why) => format!("failed: {why}"),
+            Rendered::Failed(why) | Rendered::Unreadable(why) => format!("failed: {why}"),
         }
     }
 

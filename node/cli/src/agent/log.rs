@@ -1,0 +1,156 @@
+//! The agent's log: on standard error, as text or JSON, and also in a file that is rotated.
+
+use std::fs::{File, OpenOptions};
+use std::io::{self, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use jiff::Timestamp;
+use parking_lot::Mutex;
+use serde_json::json;
+
+/// Logs what has gone well. Takes the arguments of `format!`.
+macro_rules! info {
+    ($($argument:tt)*) => { $crate::agent::log::write("info", &format!($($argument)*)) };
+}
+
+/// Logs what has failed. Takes the arguments of `format!`.
+macro_rules! warn {
+    ($($argument:tt)*) => { $crate::agent::log::write("warn", &format!($($argument)*)) };
+}
+
+/// Of the file, where a folder is named.
+const NAME: &str = "agent.log";
+const MODE: u32 = 0o640;
+
+#[derive(Default)]
+pub struct Settings {
+    pub is_json: bool,
+    pub file: Option<PathBuf>,
+    pub rotation: Rotation,
+}
+
+pub struct Rotation {
+    /// Zero: no limit.
+    pub age_max: Duration,
+    /// Zero: no limit.
+    pub bytes_max: u64,
+    /// How many earlier files stay; `None`: all.
+    pub files_max: Option<usize>,
+}
+
+impl Default for Rotation {
+    fn default() -> Self {
+        Self { age_max: Duration::from_secs(24 * 60 * 60), bytes_max: 0, files_max: None }
+    }
+}
+
+struct Log {
+    is_json: bool,
+    file: Option<LogFile>,
+}
+
+static LOG: Mutex<Log> = Mutex::new(Log { is_json: false, file: None });
+
+pub fn open(settings: Settings) {
+    let Settings { is_json, file, rotation } = settings;
+    let file = file.map(|path| {
+        let is_folder = path.is_dir() || path.as_os_str().as_encoded_bytes().ends_with(b"/");
+        let path = if is_folder { path.join(NAME) } else { path };
+        LogFile { path, rotation, begun: Instant::now(), has_failed: false }
+    });
+    *LOG.lock() = Log { is_json, file };
+}
+
+pub fn write(level: &str, message: &str) {
+    let mut log = LOG.lock();
+    let now = Timestamp::now();
+    let line = match log.is_json {
+        true => {
+            json!({ "@level": level, "@message": message, "@module": "agent", "@timestamp": now.to_string() })
+                .to_string()
+        }
+        false => message.to_owned(),
+    };
+    // A reader that has gone, or a full disk, must not end the agent.
+    let _unread = writeln!(io::stderr(), "{line}");
+    let line = if log.is_json { line } else { format!("{now:.3} [{}] {line}", level.to_uppercase()) };
+    let Some(file) = &mut log.file else { return };
+    let written = file.append(&line);
+    if let Some(error) = written.as_ref().err().filter(|_| !file.has_failed) {
+        let _unread = writeln!(io::stderr(), "cannot write the log to {}: {error}", file.path.display());
+    }
+    file.has_failed = written.is_err();
+}
+
+/// Opened for each line, so that `logrotate` may move it.
+struct LogFile {
+    path: PathBuf,
+    rotation: Rotation,
+    begun: Instant,
+    has_failed: bool,
+}
+
+impl LogFile {
+    fn append(&mut self, line: &str) -> io::Result<()> {
+        let open = |path: &Path| OpenOptions::new().create(true).append(true).mode(MODE).open(path);
+        let mut file = open(&self.path)?;
+        if self.is_full(&file)? {
+            self.rotate()?;
+            file = open(&self.path)?;
+        }
+        file.write_all(format!("{line}\n").as_bytes())
+    }
+
+    fn is_full(&self, file: &File) -> io::Result<bool> {
+        let Rotation { age_max, bytes_max, .. } = self.rotation;
+        let is_old = !age_max.is_zero() && self.begun.elapsed() >= age_max;
+        let is_large = bytes_max > 0 && file.metadata()?.len() >= bytes_max;
+        // Never a device, or a link to one.
+        Ok((is_old || is_large) && self.path.symlink_metadata()?.is_file())
+    }
+
+    /// `agent.log` becomes `agent-NANOSECONDS.log`.
+    fn rotate(&mut self) -> io::Result<()> {
+        let begin = format!("{}-", self.path.file_stem().unwrap_or_default().display());
+        let end =
+            self.path.extension().map_or_else(|| ".log".to_owned(), |end| format!(".{}", end.display()));
+        let name = format!("{begin}{}{end}", Timestamp::now().as_nanosecond());
+        std::fs::rename(&self.path, self.path.with_file_name(name))?;
+        self.begun = Instant::now();
+        let Some(files_max) = self.rotation.files_max else { return Ok(()) };
+        let entries = std::fs::read_dir(self.path.with_file_name("."))?.flatten();
+        let earlier = entries.filter_map(|entry| {
+            let name = entry.file_name();
+            let time = name.to_str()?.strip_prefix(&begin)?.strip_suffix(&end)?;
+            // More digits than the number of another agent's file has.
+            Some((time.parse::<u128>().ok().filter(|_| time.len() > 18)?, entry.path()))
+        });
+        let mut earlier: Vec<_> = earlier.collect();
+        earlier.sort_unstable();
+        earlier.iter().rev().skip(files_max).try_for_each(|(_, path)| std::fs::remove_file(path))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_full_file_is_set_aside_and_the_oldest_go() {
+        let folder = tempfile::tempdir().unwrap();
+        std::fs::write(folder.path().join("agent-2.log"), "of another agent").unwrap();
+        let rotation = Rotation { bytes_max: 4, files_max: Some(1), ..Rotation::default() };
+        let path = folder.path().join(NAME);
+        let mut file = LogFile { path, rotation, begun: Instant::now(), has_failed: false };
+        for line in ["a", "b", "c", "d", "e"] {
+            file.append(line).unwrap();
+        }
+        let entries = std::fs::read_dir(folder.path()).unwrap();
+        let mut texts: Vec<_> =
+            entries.map(|entry| std::fs::read_to_string(entry.unwrap().path()).unwrap()).collect();
+        texts.sort();
+        assert_eq!(texts, ["c\nd\n", "e\n", "of another agent"]);
+    }
+}

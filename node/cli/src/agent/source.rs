@@ -1,0 +1,107 @@
+//! Where deliveries get their contents: templates, rendered with the secrets that the agent may read at present.
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::time::Duration;
+
+use conclave_client::Client;
+use tokio::sync::watch;
+
+use super::access::Access;
+use super::config::{Config, Content};
+use super::reports::Reports;
+use super::secrets::Secrets;
+use super::template::{self, Product, Rendered};
+use crate::failure::Failure;
+
+/// Changes that come together are written together.
+const CHANGES_SETTLE: Duration = Duration::from_millis(100);
+/// A template that asks for more and more secrets in a row does not end.
+const ROUNDS_MAX: usize = 50;
+
+pub enum Unrendered {
+    /// Something that it needs cannot be read at present.
+    Unread(Failure),
+    /// It does not work with the secrets as they are.
+    Wrong(Failure),
+}
+
+pub struct Source<'s> {
+    client: &'s Client,
+    access: watch::Receiver<Access>,
+    reports: &'s Reports,
+    secrets: Secrets,
+}
+
+impl<'s> Source<'s> {
+    /// Waits until secrets can be read. `client`: without a token.
+    pub async fn open(
+        config: &Config,
+        client: &'s Client,
+        mut access: watch::Receiver<Access>,
+        reports: &'s Reports,
+    ) -> Result<Self, Failure> {
+        let first = access.wait_for(|access| matches!(access, Access::Token(_) | Access::Offline)).await;
+        let first = first.map_err(|_| Failure::local("the login has ended"))?.clone();
+        Ok(Self { client, access, reports, secrets: Secrets::new(allowed(client, &first)?, config.refresh) })
+    }
+
+    /// The output of a template, once all secrets are there that it needs.
+    pub async fn render(&mut self, content: &Content) -> Result<Product, Unrendered> {
+        let fault = |why: &dyn Display| Failure::refused(format!("{}: {why}", content.name));
+        for _ in 0..ROUNDS_MAX {
+            match template::render(content, self.secrets.known()) {
+                Rendered::Done(product) => return Ok(product),
+                Rendered::Failed(why) => return Err(Unrendered::Wrong(fault(&why))),
+                Rendered::Unreadable(why) => return Err(Unrendered::Unread(fault(&why))),
+                Rendered::Missing(questions) => {
+                    let read = self.secrets.read(&questions).await;
+                    read.map_err(|failure| Unrendered::Unread(fault(&failure)))?;
+                }
+            }
+        }
+        Err(Unrendered::Wrong(fault(&"it asks for more and more secrets")))
+    }
+
+    /// All fields of a secret, as texts.
+    pub async fn fields(&mut self, path: &str) -> Result<BTreeMap<String, String>, Failure> {
+        self.secrets.fields(path).await
+    }
+
+    /// What was rendered is in use now.
+    pub async fn report(&self) {
+        self.secrets.report(self.reports).await;
+    }
+
+    /// Waits for changes, and reads what has changed. Returns when there may be something new; or, with what `other` gives, when
+    /// that comes first.
+    pub async fn wait<T>(&mut self, other: impl Future<Output = T>) -> Option<T> {
+        let changed = tokio::select! {
+            changed = self.secrets.changed() => changed,
+            Ok(()) = self.access.changed() => {
+                let access = self.access.borrow_and_update().clone();
+                // Without a token, it goes on with the client that it has: no node responds anyway.
+                if access.token().is_some()
+                    && let Ok(client) = allowed(self.client, &access)
+                {
+                    self.secrets.use_client(client);
+                }
+                return None;
+            }
+            other = other => return Some(other),
+        };
+        tokio::time::sleep(CHANGES_SETTLE).await;
+        if let Err(failure) = self.secrets.read(&changed).await {
+            warn!("{failure}\n  What was written stays as it is");
+        }
+        None
+    }
+}
+
+/// The client for what the agent may do.
+fn allowed(client: &Client, access: &Access) -> Result<Client, Failure> {
+    match access.token() {
+        Some(token) => Ok(client.with_token(token)?),
+        None => Ok(client.offline()),
+    }
+}
