@@ -31,6 +31,5 @@ pub mod rejoin;
 pub mod seal;
 pub mod server;
 pub mod service;
-mod service_manager;
 pub mod task;
 mod yielding;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Parser as _;
+use conclave_cli::service_manager::{self, State};
 use conclave_core::seal::join_token::JoinToken;
 use conclave_faults::{failpoint, planted};
 use rustix::fs::Mode;
@@ -21,8 +22,7 @@ use crate::node::{Node, VERSION};
 use crate::rejoin::{self, Loss};
 use crate::service::peer::PeerService;
 use crate::service::{Service, sys};
-use crate::service_manager::State;
-use crate::{audit, logging, recover, service_manager, task};
+use crate::{audit, logging, recover, task};
 
 /// Exit code for settings that cannot be used, or a node that cannot start.
 const EXIT_USAGE: u8 = 2;
@@ -145,7 +145,7 @@ async fn serve(config: Config) -> Result<(), StartError> {
     tokio::spawn(reload_when_told(Arc::clone(&node), hangup));
     open.send_replace(true);
     let tasks = tokio::spawn(task::run(service, stopping));
-    service_manager::notify(State::Ready);
+    notify(State::Ready);
     let rejoining = take_back(Arc::clone(&node), loss);
     let stopped_by = tokio::select! {
         () = wait_for_signal() => Ok(()),
@@ -156,7 +156,7 @@ async fn serve(config: Config) -> Result<(), StartError> {
         return Err(give_up(&node, fault));
     }
     tracing::info!("stopping");
-    service_manager::notify(State::Stopping);
+    notify(State::Stopping);
     hand_over(&node).await;
     stop.send_replace(true);
     if let Some(cluster) = node.cluster() {
@@ -185,13 +185,13 @@ async fn wait_for_signal() {
 /// SIGHUP: sent by operators who rotate an audit file or renew a certificate. It never ends the node.
 async fn reload_when_told(node: Arc<Node>, mut hangup: Signal) {
     while hangup.recv().await.is_some() {
-        service_manager::notify(State::Reloading);
+        notify(State::Reloading);
         let node = Arc::clone(&node);
         // Files may be slow.
         if let Err(error) = tokio::task::spawn_blocking(move || node.reload()).await {
             tracing::error!(%error, "the node's files could not be reloaded");
         }
-        service_manager::notify(State::Ready);
+        notify(State::Ready);
     }
 }
 
@@ -276,4 +276,10 @@ async fn is_removed(node: &Node) -> bool {
     let Some(cluster) = node.cluster() else { return false };
     let mut fenced = cluster.fence.watch();
     tokio::time::timeout(REMOVAL_HEARD, fenced.wait_for(|fenced| *fenced)).await.is_ok()
+}
+
+fn notify(state: State) {
+    if let Err(error) = service_manager::notify(state) {
+        tracing::warn!(%error, "the service manager could not be notified of this node's state");
+    }
 }

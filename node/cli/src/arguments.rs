@@ -42,7 +42,7 @@ pub struct Arguments {
 }
 
 /// Flags that every command takes.
-#[derive(Args)]
+#[derive(Args, Clone)]
 pub struct Global {
     /// Address of a node, or a comma-separated list of addresses to try in turn
     /// [env: CONCLAVE_ADDR, VAULT_ADDR, BAO_ADDR] [default: https://127.0.0.1:8200]

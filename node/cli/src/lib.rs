@@ -20,9 +20,11 @@ mod import;
 mod input;
 mod output;
 pub mod ports;
+pub mod service_manager;
 mod session;
 #[cfg(test)]
 mod tests;
+mod text_file;
 mod token_file;
 
 use std::ffi::OsString;

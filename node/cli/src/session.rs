@@ -18,6 +18,7 @@ const WRAP_TTL_VARIABLES: [&str; 3] = ["CONCLAVE_WRAP_TTL", "VAULT_WRAP_TTL", "B
 /// Variables for an MFA code, in order of precedence.
 const MFA_VARIABLES: [&str; 3] = ["CONCLAVE_MFA", "VAULT_MFA", "BAO_MFA"];
 
+#[derive(Clone)]
 pub struct Session {
     pub format: Format,
     pub field: Option<String>,
@@ -77,6 +78,25 @@ impl Session {
         let environment = Environment { token: None, ..Environment::read()? };
         let builder = self.builder()?.trust_this_machine(self.global.ca_cert.is_none());
         Ok(builder.environment(environment).build()?)
+    }
+
+    /// The settings of the environment, with the flags for the connection in their place.
+    pub fn environment(&self) -> Result<Environment, Failure> {
+        let (global, mut environment) = (self.global.clone(), Environment::read()?);
+        if !global.address.is_empty() {
+            let addresses = global.address.iter().flat_map(|list| list.split(',')).map(str::trim);
+            environment.addresses =
+                addresses.filter(|address| !address.is_empty()).map(str::to_owned).collect();
+        }
+        if global.ca_cert.is_some() || global.ca_path.is_some() {
+            (environment.ca_cert, environment.ca_path) = (global.ca_cert, global.ca_path);
+        }
+        environment.server_name = global.tls_server_name.or(environment.server_name);
+        environment.client_cert = global.client_cert.or(environment.client_cert);
+        environment.client_key = global.client_key.or(environment.client_key);
+        environment.skip_verify |= global.tls_skip_verify;
+        environment.timeout = global.timeout.map(Duration::from_secs).or(environment.timeout);
+        Ok(environment)
     }
 
     fn builder(&self) -> Result<Builder, Failure> {

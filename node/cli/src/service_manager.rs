@@ -1,4 +1,4 @@
-//! The messages of this node to the service manager that started it (systemd's `sd_notify`): that it answers its API, that it
+//! The messages of a node or an agent to the service manager that started it (systemd's `sd_notify`): that it is ready, that it
 //! reloads, and that it stops. Without `NOTIFY_SOCKET` there is none.
 
 use std::env;
@@ -21,11 +21,11 @@ pub enum State {
 }
 
 /// Notifies the service manager, if there is one.
-pub fn notify(state: State) {
-    let Some(socket) = env::var_os(SOCKET).filter(|socket| !socket.is_empty()) else { return };
-    if let Err(error) = tell(&socket, state) {
-        tracing::warn!(%error, "the service manager could not be notified of this node's state");
-    }
+///
+/// # Errors
+/// Its socket does not take the message.
+pub fn notify(state: State) -> io::Result<()> {
+    env::var_os(SOCKET).filter(|socket| !socket.is_empty()).map_or(Ok(()), |socket| tell(&socket, state))
 }
 
 fn tell(socket: &OsStr, state: State) -> io::Result<()> {
