@@ -6,23 +6,52 @@
 //! NAME='as it stands, over lines'                        NAME="with \n, \", \\ and \$"
 //! ```
 //!
-//! `$OTHER` is not expanded: a password may contain `$`. A carriage return is written as `\\r`, which
+//! Backticks quote as `'` does, as for `dotenv` of Node.js. `$OTHER` is not expanded: a password may contain `$`. A carriage return is written as `\\r`, which
 //! shells do not interpret. No error message repeats a line.
 
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
+use std::path::Path;
 
 use serde_json::{Map, Value};
 
 use crate::failure::Failure;
+use crate::text_file;
+
+/// It has no `Debug`, since it may hold passwords.
+#[derive(Default)]
+pub struct EnvFile {
+    pub values: Map<String, Value>,
+    /// Names whose value is empty on purpose: `NAME=""`, where `NAME=` has none.
+    pub optional: BTreeSet<String>,
+    /// Names whose value has a `${OTHER}` that other programs expand.
+    unexpanded: BTreeSet<String>,
+}
+
+/// Reads such a file, and warns of what other programs would read differently.
+///
+/// # Errors
+/// It cannot be read, or a line is invalid.
+pub fn read(path: &Path) -> Result<EnvFile, Failure> {
+    let fault = |why: String| Failure::usage(format!("{}: {why}", path.display()));
+    let file = parse(&text_file::read(path).map_err(fault)?).map_err(|failure| fault(failure.to_string()))?;
+    for name in &file.unexpanded {
+        eprintln!(
+            "Warning: {}: ${{...}} in the value of {name} is not expanded; if that is meant, put the value between ' and '",
+            path.display()
+        );
+    }
+    Ok(file)
+}
 
 /// Parses such a text. If a name is given twice, the last value counts, as in a shell.
 ///
 /// # Errors
 /// The error message gives the number of the invalid line.
-pub fn parse(text: &str) -> Result<Map<String, Value>, Failure> {
+pub fn parse(text: &str) -> Result<EnvFile, Failure> {
     let text = text.strip_prefix('\u{feff}').unwrap_or(text).replace("\r\n", "\n").replace('\r', "\n");
     let mut rest = text.as_str();
-    let mut values = Map::new();
+    let mut file = EnvFile::default();
     while !rest.is_empty() {
         let number = text[..text.len() - rest.len()].matches('\n').count() + 1;
         let refuse = |what: &str| Failure::usage(format!("line {number} {what}"));
@@ -42,27 +71,47 @@ pub fn parse(text: &str) -> Result<Map<String, Value>, Failure> {
         if !is_name(name) {
             return Err(refuse("does not begin with a name (letters, digits, _, . and -) and '='"));
         }
-        let value = match begun.chars().next() {
-            Some(quote @ ('"' | '\'')) => {
+        // A password may begin with a backtick.
+        let is_closed = || quoted(&begun[1..], '`').is_some_and(|(_, behind)| ends_line(behind));
+        let quote = begun
+            .chars()
+            .next()
+            .filter(|first| matches!(first, '"' | '\'') || (*first == '`' && is_closed()));
+        let value = match quote {
+            Some(quote) => {
                 let (value, behind) = quoted(&begun[1..], quote)
                     .ok_or_else(|| refuse(&format!("begins a value with {quote} that is never closed")))?;
-                let (tail, after) = behind.split_once('\n').unwrap_or((behind, ""));
-                if !matches!(tail.trim_start().chars().next(), None | Some('#')) {
+                if !ends_line(behind) {
                     return Err(refuse("has text after the closing quote of its value"));
                 }
-                rest = after;
+                rest = behind.split_once('\n').map_or("", |(_, after)| after);
                 value
             }
-            _ => {
+            None => {
                 rest = after;
                 let line = begun.split_once('\n').map_or(begun, |(line, _)| line);
                 // An empty value leaves `begun` on the next line: only spaces of its own line were skipped.
                 if is_spaced && line.starts_with('#') { String::new() } else { plain(line).to_owned() }
             }
         };
-        values.insert(name.to_owned(), Value::String(value));
+        let written = &begun[..begun.len() - rest.len()];
+        let has_reference = quote != Some('\'') && value.contains("${") && !written.contains("\\${");
+        let is_optional = quote.is_some() && value.is_empty();
+        for (names, is_so) in [(&mut file.optional, is_optional), (&mut file.unexpanded, has_reference)] {
+            names.remove(name);
+            names.extend(is_so.then(|| name.to_owned()));
+        }
+        file.values.insert(name.to_owned(), Value::String(value));
     }
-    Ok(values)
+    Ok(file)
+}
+
+/// Whether the line that this text is the rest of has at most a comment left.
+fn ends_line(rest: &str) -> bool {
+    matches!(
+        rest.trim_start_matches(|sign: char| sign != '\n' && sign.is_whitespace()).chars().next(),
+        None | Some('#' | '\n')
+    )
 }
 
 /// Whether a shell reads a line with this name as an assignment, and executes nothing.
@@ -148,7 +197,7 @@ mod tests {
     use super::*;
 
     fn read(text: &str) -> Value {
-        Value::Object(parse(text).unwrap())
+        Value::Object(parse(text).unwrap().values)
     }
 
     #[test]
@@ -167,12 +216,23 @@ mod tests {
                 "K=\"-----BEGIN-----\nabc\n-----END-----\n\"\nB=1",
                 json!({ "K": "-----BEGIN-----\nabc\n-----END-----\n", "B": "1" }),
             ),
+            (
+                "A=`it's \"so\"` # c\nB=`a\nb`\nC=`a`b\nD=`a",
+                json!({ "A": "it's \"so\"", "B": "a\nb", "C": "`a`b", "D": "`a" }),
+            ),
             ("A=1\nA=2", json!({ "A": "2" })),
             ("A=a=b==\nexported=1", json!({ "A": "a=b==", "exported": "1" })),
             ("", json!({})),
         ] {
             assert_eq!(read(text), expected, "{text:?}");
         }
+    }
+
+    #[test]
+    fn empty_quotes_and_references_are_noted() {
+        let file =
+            parse("A=\nB=\"\"\nC=''\nC=\nD=\"${A}\"\nE=x${A}\nF='${A}'\nG=\"\\${A}\"\nH=1 # ${A}").unwrap();
+        assert!(file.optional.iter().eq(["B"]) && file.unexpanded.iter().eq(["D", "E"]));
     }
 
     #[test]
@@ -184,7 +244,7 @@ mod tests {
             ("A='canary\nB=1\n", "line 1 begins a value with ' that is never closed"),
             ("A='\n\n'\nB='a'canary", "line 4 has text after"),
         ] {
-            let said = parse(text).unwrap_err().to_string();
+            let said = parse(text).err().unwrap().to_string();
             assert!(said.starts_with(words) && !said.contains("canary"), "{said}");
         }
     }
@@ -203,7 +263,7 @@ mod tests {
         fn what_is_printed_is_read_as_it_was(value in "([a-z$`'\"\\\\# \t\r\n=é]|\\PC){0,30}") {
             let fields = json!({ "NAME": value, "other.name": "x" });
             let text = print(fields.as_object().unwrap()).unwrap();
-            prop_assert_eq!(Value::Object(parse(&text).unwrap()), fields, "{}", text);
+            prop_assert_eq!(Value::Object(parse(&text).unwrap().values), fields, "{}", text);
         }
     }
 }

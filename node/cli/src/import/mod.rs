@@ -176,8 +176,7 @@ fn engine_obstacle(kind: &str) -> Option<&'static str> {
 
 /// Writes the fields in the file, and creates the secret if it does not exist.
 async fn file(path: &str, key: &str, client: &Client) -> Result<Report, Failure> {
-    let text = input::read_file(path)?;
-    let fields = env_file::parse(&text).map_err(|error| Failure::usage(format!("{path}: {error}")))?;
+    let fields = env_file::read(path.as_ref())?.values;
     if fields.is_empty() {
         return Err(Failure::usage(format!("{path} contains no NAME=value line")));
     }

@@ -47,12 +47,7 @@ pub struct Run {
 pub async fn run(args: Run, session: &Session) -> Result<Report, Failure> {
     let offline_max = conclave_proto::duration::parse(&args.offline_max)
         .map_err(|_| Failure::usage("--offline-max must be a duration, such as 24h, or 0"))?;
-    let wanted = args.env_file.as_ref().map(|path| {
-        let fault = |error| Failure::local(format!("cannot read {}: {error}", path.display()));
-        let text = std::fs::read_to_string(path).map_err(fault)?;
-        env_file::parse(&text).map_err(|failure| Failure::usage(format!("{}: {failure}", path.display())))
-    });
-    let wanted = wanted.transpose()?;
+    let wanted = args.env_file.as_deref().map(env_file::read).transpose()?.map(|file| file.values);
     let client = session.client()?;
     let token = Session::token()?;
     let last_values = LastValues::new(&client.addresses(), &args.path, token.as_ref(), offline_max);
@@ -195,7 +190,7 @@ mod tests {
     fn variables_are_those_of_the_file_with_the_secrets_values() {
         let fields = json!({"DB_URL": "u", "api-key": "k", "port": 5432, "a": "1", "A": "2", "other": "x"});
         let named =
-            |file: &str| variables(fields.as_object().unwrap(), Some(&env_file::parse(file).unwrap()));
+            |file: &str| variables(fields.as_object().unwrap(), Some(&env_file::parse(file).unwrap().values));
         let expected = [("DB_URL", "u"), ("API_KEY", "k"), ("PORT", "5432"), ("LEVEL", "info"), ("a", "1")];
         let expected: Vec<_> = expected.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
         let mut found = named("DB_URL=\nAPI_KEY=\nPORT=1\nLEVEL=info\na=\n").unwrap();

@@ -1,0 +1,169 @@
+//! A command that runs beside this process, and gets the signals that this process gets.
+
+pub mod group;
+
+use std::io;
+use std::os::unix::process::ExitStatusExt as _;
+use std::process::{Command, ExitStatus};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use futures::FutureExt as _;
+use rustix::process::Signal;
+use tokio::signal::unix::{Signal as Received, SignalKind, signal};
+
+use self::group::Group;
+use crate::failure::Failure;
+
+/// How long it may take to end before it is killed.
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// # Errors
+/// No process can have such a variable. The error message has no value.
+pub fn check(variables: &[(String, String)]) -> Result<(), Failure> {
+    if variables
+        .iter()
+        .any(|(name, value)| name.is_empty() || name.contains(['=', '\0']) || value.contains('\0'))
+    {
+        return Err(Failure::refused(
+            "a field cannot be an environment variable: its name has a '=', or its value a NUL character",
+        ));
+    }
+    Ok(())
+}
+
+static WAS_STARTED: AtomicBool = AtomicBool::new(false);
+
+/// Whether signals go to a command by now, so that this process ends when that does.
+pub fn was_started() -> bool {
+    WAS_STARTED.load(Ordering::Relaxed)
+}
+
+pub struct Child {
+    process: tokio::process::Child,
+    group: Group,
+    /// Passed on.
+    signals: Vec<(Signal, Received)>,
+    /// This process was told to end.
+    is_ending: bool,
+    /// All processes of the command were told to end.
+    are_all_told: bool,
+}
+
+impl Child {
+    pub fn start(command: &mut Command, variables: &[(String, String)]) -> io::Result<Self> {
+        let mut fresh = tokio::process::Command::new(command.get_program());
+        for (name, _) in command.get_envs().filter(|(_, value)| value.is_none()) {
+            fresh.env_remove(name);
+        }
+        fresh.args(command.get_args()).envs(variables.iter().map(|(name, value)| (name, value)));
+        let pairs = [
+            (Signal::TERM, SignalKind::terminate()),
+            (Signal::INT, SignalKind::interrupt()),
+            (Signal::HUP, SignalKind::hangup()),
+            (Signal::QUIT, SignalKind::quit()),
+            (Signal::USR1, SignalKind::user_defined1()),
+            (Signal::USR2, SignalKind::user_defined2()),
+        ];
+        let signals = pairs.into_iter().map(|(passed, kind)| Ok((passed, signal(kind)?)));
+        let signals = signals.collect::<io::Result<_>>()?;
+        let (process, group) = Group::start(&mut fresh)?;
+        WAS_STARTED.store(true, Ordering::Relaxed);
+        Ok(Self { process, group, signals, is_ending: false, are_all_told: false })
+    }
+
+    /// SIGHUP is meant for this process, and is not passed on.
+    pub fn withhold_hangup(&mut self) {
+        self.signals.retain(|(passed, _)| *passed != Signal::HUP);
+    }
+
+    /// The exit code, as a shell tells it. If a signal has ended the command, what that has started ends too.
+    pub async fn wait(&mut self) -> i32 {
+        let status = loop {
+            tokio::select! {
+                biased;
+                received = next(&mut self.signals) => self.pass_on(received),
+                status = self.process.wait() => break status,
+            }
+        };
+        if self.is_ending || status.as_ref().is_ok_and(|status| status.signal().is_some()) {
+            if !self.are_all_told {
+                self.tell_all(Signal::TERM);
+            }
+            self.wait_for_all().await;
+        }
+        status.map_or(1, code)
+    }
+
+    /// Has all its processes end, by the signal with this number. Returns its exit code if it is not to be started again: it has
+    /// ended by itself already, or this process was told to end.
+    pub async fn stop(mut self, number: i32) -> Option<i32> {
+        if self.is_ending || matches!(self.process.try_wait(), Ok(Some(_))) {
+            return Some(self.wait().await);
+        }
+        self.tell_all(Signal::from_named_raw(number).unwrap_or(Signal::TERM));
+        self.wait_for_all().await;
+        // Fails only if it has ended, as it should have.
+        let _ended = self.process.start_kill();
+        let status = self.process.wait().await;
+        while let Some(received) = next(&mut self.signals).now_or_never() {
+            self.pass_on(received);
+        }
+        self.is_ending.then(|| status.map_or(1, code))
+    }
+
+    fn pass_on(&mut self, signal: Signal) {
+        let ends = [Signal::TERM, Signal::INT].contains(&signal);
+        self.is_ending |= ends;
+        // From a terminal all have Ctrl-C already. Other signals have a meaning for a server that they lack for its workers.
+        if signal == Signal::TERM || (ends && !self.group.shares_terminal()) {
+            self.tell_all(signal);
+        } else if self.process.id().is_some() {
+            self.group.signal_leader(signal);
+        }
+    }
+
+    fn tell_all(&mut self, signal: Signal) {
+        self.group.signal(signal);
+        self.are_all_told = true;
+    }
+
+    /// Kills those that take too long.
+    async fn wait_for_all(&mut self) {
+        let deadline = tokio::time::Instant::now() + STOP_TIMEOUT;
+        loop {
+            let ended = async {
+                let _told_later = self.process.wait().await;
+                self.group.ended().await;
+            };
+            tokio::select! {
+                received = next(&mut self.signals) => self.pass_on(received),
+                () = ended => return,
+                () = tokio::time::sleep_until(deadline) => return self.group.kill().await,
+            }
+        }
+    }
+}
+
+/// A command does not go on when nothing is left to renew its secrets.
+impl Drop for Child {
+    fn drop(&mut self) {
+        if self.process.id().is_some() {
+            self.group.signal(Signal::TERM);
+        }
+    }
+}
+
+async fn next(signals: &mut [(Signal, Received)]) -> Signal {
+    let received = signals.iter_mut().map(|(passed, received)| {
+        Box::pin(async {
+            received.recv().await;
+            *passed
+        })
+    });
+    futures::future::select_all(received).await.0
+}
+
+fn code(status: ExitStatus) -> i32 {
+    status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or_default())
+}
