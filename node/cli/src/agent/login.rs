@@ -84,11 +84,6 @@ pub async fn keep_logged_in(
         kept.write(cache);
         kept.token = None;
         let own = client.with_token(&token)?;
-        for sink in sinks {
-            if let Err(failure) = sink::write(sink, &own, &token).await {
-                eprintln!("{failure}");
-            }
-        }
         access.send_replace(Access::Token(token));
         match own.keep_token().await {
             Ok(left) => tokio::time::sleep(left.mul_f64(LAST_PART)).await,
@@ -203,7 +198,7 @@ async fn request(client: &Client, method: &Method, kept: &mut Kept) -> Result<Re
                 .into_iter()
                 .filter_map(|(ours, theirs)| Some((theirs.to_owned(), option(ours)?.into())));
             let mount = method.mount.strip_prefix("auth/").unwrap_or(&method.mount);
-            aws::login(mount, Given::of(given.collect()), |name| std::env::var(name).ok())?
+            aws::login_with_role(mount, Given::of(given.collect()), |name| std::env::var(name).ok()).await?
         }
         other => {
             return Err(Failure::usage(format!(

@@ -144,7 +144,9 @@ async fn by_method(login: &Login, session: &Session) -> Result<(Secret<String>, 
             given.or_asked("jwt", "JWT (will be hidden): ")?;
             client.send(given.to(mount)).await?
         }
-        "aws" => client.send(aws::login(mount, given, |name| std::env::var(name).ok())?).await?,
+        "aws" => {
+            client.send(aws::login_with_role(mount, given, |name| std::env::var(name).ok()).await?).await?
+        }
         "oidc" => oidc::login(mount, given, &client).await?,
         _ => {
             return Err(Failure::usage(

@@ -3,6 +3,8 @@
 //!
 //! The signature is AWS's version 4. It is ten lines here; AWS's library would add ten dependencies.
 
+mod web_identity;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use conclave_client::{Request, Secret};
@@ -33,35 +35,46 @@ struct Signer {
     session: Option<String>,
 }
 
-pub fn login(
+/// The request that logs in. Without a key, it assumes the role that the environment names, as in a pod with IRSA.
+pub async fn login_with_role(
     mount: &str,
     mut given: Given,
     variable: impl Fn(&str) -> Option<String>,
 ) -> Result<Request, Failure> {
     given.only("aws", &OPTIONS)?;
     let variable = |name: &str| variable(name).filter(|value| !value.is_empty());
-    let signer = Signer::of(&mut given, &variable)?;
     let region = match given.text("region") {
-        Some(region) if region == AUTO => variable("AWS_REGION").or_else(|| variable("AWS_DEFAULT_REGION")),
+        Some(region) if region == AUTO => region_of(&variable),
         region => region,
     };
-    let region = region.unwrap_or_else(|| REGION.to_owned());
-    if !region.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-') {
-        return Err(Failure::usage("region must be an AWS region, such as eu-central-1"));
-    }
+    let region = checked(region)?;
     let server = given.text("header_value");
     if server.as_ref().is_some_and(|server| !server.bytes().all(|byte| byte.is_ascii_graphic())) {
         return Err(Failure::usage(
             "header_value must consist of printable ASCII characters, without spaces",
         ));
     }
+    let signer = Signer::of(&mut given, &variable).await?;
     let mut body = signed_request(&signer, &region, server, Timestamp::now());
     body.insert("role".to_owned(), given.text("role").unwrap_or_default().into());
     Ok(Request::put(format!("auth/{mount}/login"), Value::Object(body)))
 }
 
+fn region_of(variable: &impl Fn(&str) -> Option<String>) -> Option<String> {
+    variable("AWS_REGION").or_else(|| variable("AWS_DEFAULT_REGION"))
+}
+
+/// A region becomes part of a host's name.
+fn checked(region: Option<String>) -> Result<String, Failure> {
+    let region = region.unwrap_or_else(|| REGION.to_owned());
+    if !region.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-') {
+        return Err(Failure::usage("region must be an AWS region, such as eu-central-1"));
+    }
+    Ok(region)
+}
+
 impl Signer {
-    fn of(given: &mut Given, variable: &impl Fn(&str) -> Option<String>) -> Result<Self, Failure> {
+    async fn of(given: &mut Given, variable: &impl Fn(&str) -> Option<String>) -> Result<Self, Failure> {
         let own = match (given.text("aws_access_key_id"), given.text("aws_secret_access_key")) {
             (Some(key_id), Some(secret_key)) => Some((key_id, secret_key)),
             (None, None) => None,
@@ -83,11 +96,17 @@ impl Signer {
         let (key_id, secret_key, session) = match own {
             Some((key_id, secret_key)) => (key_id, secret_key, session),
             None => {
+                if variable("AWS_ACCESS_KEY_ID").is_none()
+                    && let Some((role, file)) =
+                        variable("AWS_ROLE_ARN").zip(variable("AWS_WEB_IDENTITY_TOKEN_FILE"))
+                {
+                    return web_identity::assume(&role, &file, variable).await;
+                }
                 let missing = || {
                     Failure::usage(
                         "no AWS credentials: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, and \
                          AWS_SESSION_TOKEN for an \
-                         assumed role",
+                         assumed role; or AWS_ROLE_ARN and AWS_WEB_IDENTITY_TOKEN_FILE",
                     )
                 };
                 let key_id = variable("AWS_ACCESS_KEY_ID").ok_or_else(missing)?;
@@ -138,16 +157,17 @@ fn host(region: &str) -> String {
 mod tests {
     use super::*;
 
-    fn asked(data: &[&str], variables: &[(&str, &str)]) -> Result<Request, Failure> {
+    async fn asked(data: &[&str], variables: &[(&str, &str)]) -> Result<Request, Failure> {
         let data: Vec<String> = data.iter().map(|text| (*text).to_owned()).collect();
         let find = |asked: &str| variables.iter().find(|(name, _)| *name == asked);
-        login("aws", Given::read(&data)?, |name| find(name).map(|(_, value)| (*value).to_owned()))
+        login_with_role("aws", Given::read(&data)?, |name| find(name).map(|(_, value)| (*value).to_owned()))
+            .await
     }
 
-    #[test]
-    fn missing_credentials_and_invalid_options_are_refused() {
+    #[tokio::test]
+    async fn missing_credentials_and_invalid_options_are_refused() {
         let key = [("AWS_ACCESS_KEY_ID", "AKIA"), ("AWS_SECRET_ACCESS_KEY", "canary")];
-        assert!(asked(&["role=app", "region=auto"], &key).is_ok());
+        assert!(asked(&["role=app", "region=auto"], &key).await.is_ok());
         let elsewhere = [key[0], key[1], ("AWS_REGION", "evil.example/")];
         for (data, variables, expect) in [
             ("role=app", &key[..1], "AWS_SECRET_ACCESS_KEY"),
@@ -156,7 +176,7 @@ mod tests {
             ("region=auto", &elsewhere[..], "region"),
             ("header_value=a b", &key[..], "header_value"),
         ] {
-            let failure = asked(&[data], variables).err().expect("it is refused");
+            let failure = asked(&[data], variables).await.err().expect("it is refused");
             let message = failure.to_string();
             assert!(failure.code() == 1 && message.contains(expect), "{data}: {message}");
             assert!(!message.contains("canary"), "{message}");
