@@ -1,5 +1,35 @@
 # `conclave agent kubernetes-csi`: the provider "conclave" for the Secrets Store CSI driver, on each node.
-# Use an image with the program `conclave` in it. The driver must pass pods' tokens for the audience "vault" (tokenRequests).
+# Use an image with the program `conclave` in it.
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: conclave-csi
+  namespace: kube-system
+---
+# The provider asks for a pod's token if the driver passes none. This right lets it act as any service account: leave out the role and its
+# binding if the driver passes tokens for the audience "vault" (tokenRequests).
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: conclave-csi
+rules:
+  - apiGroups: [""]
+    resources: [serviceaccounts/token]
+    verbs: [create]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: conclave-csi
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: ClusterRole
+  name: conclave-csi
+subjects:
+  - kind: ServiceAccount
+    name: conclave-csi
+    namespace: kube-system
+---
 apiVersion: apps/v1
 kind: DaemonSet
 metadata:
@@ -12,6 +42,7 @@ spec:
     metadata:
       labels: {app: conclave-csi}
     spec:
+      serviceAccountName: conclave-csi
       containers:
         - name: provider
           image: conclave:latest

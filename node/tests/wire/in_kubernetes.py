@@ -71,6 +71,7 @@ kubernetes_secret "shop" {{
   owner = "deployment/shop"
   data  = {{ url = "postgres://shop:{{{{ with secret \\"secret/shop\\" }}}}{{{{ .Data.data.password }}}}{{{{ end }}}}@db" }}
 }}
+kubernetes_secret "late" {{ namespace = "late", path = "secret/shop" }}
 kubernetes_secret "others" {{ path = "secret/shop" }}
 """)
     kubernetes.run("create", "secret", "generic", "others", "--from-literal=a=b")
@@ -92,6 +93,11 @@ kubernetes_secret "others" {{ path = "secret/shop" }}
         write(password="second", port=5432)
         check(kubernetes.secret("others")["data"].keys() == {"a"} and "is not the agent's" in log(), "a Secret of somebody else is left alone")
         equal(kubernetes.secret("shop")["metadata"]["resourceVersion"], changed, "what has not changed is not written")
+        kubernetes.run("create", "clusterrolebinding", "anywhere", "--clusterrole=cluster-admin", "--serviceaccount=default:conclave-sync")
+        eventually(lambda: "(status 404)" in log(), "a write to a missing namespace fails")
+        check("Wrote the Secret late" not in log(), "and does not count")
+        kubernetes.run("create", "namespace", "late")
+        eventually(lambda: kubernetes.run("get", "secret", "late", "-n", "late"), "it is repeated until it holds")
     finally:
         agent.terminate()
         equal(agent.wait(30), 0, f"the agent's exit code: {log()}")
@@ -128,11 +134,12 @@ def fields(data):
     return found
 
 
-def mount(channel, kubernetes, account, objects):
+def mount(channel, kubernetes, account, objects, further=()):
     """As the driver asks: the files by their paths, with mode and content; or the error."""
     tokens = {"vault": {"token": kubernetes.token(account), "expirationTimestamp": "2030-01-01T00:00:00Z"}}
     attributes = {"roleName": "shop", "objects": objects, "csi.storage.k8s.io/pod.namespace": "default",
                   "csi.storage.k8s.io/serviceAccount.name": account, "csi.storage.k8s.io/serviceAccount.tokens": json.dumps(tokens)}
+    attributes.update(further)
     asked = text_field(1, json.dumps(attributes)) + text_field(3, "/target") + text_field(4, "420")
     call = channel.unary_unary("/v1alpha1.CSIDriverProvider/Mount")
     try:
@@ -145,7 +152,10 @@ def mount(channel, kubernetes, account, objects):
 
 
 def as_volumes(kubernetes):
-    provider = start("kubernetes-csi", f"-endpoint={FOLDER}/conclave.sock", f"-cache={FOLDER}/cache")
+    with open(f"{FOLDER}/provider", "w", encoding="utf-8") as file:
+        file.write(kubernetes.run("create", "token", "conclave-csi", "-n", "kube-system"))
+    provider = start("kubernetes-csi", f"-endpoint={FOLDER}/conclave.sock", f"-cache={FOLDER}/cache", f"-kubernetes-host={kubernetes.host}",
+                     f"-kubernetes-ca-cert={kubernetes.ca_cert}", f"-kubernetes-token-path={FOLDER}/provider")
     channel = grpc.insecure_channel(f"unix:{FOLDER}/conclave.sock", options=[("grpc.default_authority", "localhost")])
     password = "- objectName: db/password\n  secretPath: secret/data/shop\n  secretKey: password\n  filePermission: 0400\n"
     whole = "- objectName: all\n  secretPath: secret/data/shop\n"
@@ -161,6 +171,11 @@ def as_volumes(kubernetes):
                                       ("shop", password.replace("db/", "../"), "inside the volume"), ("shop", password.replace("password\n  f", "pasword\n  f"), "pasword")):
             refused = mount(channel, kubernetes, account, objects)
             check(isinstance(refused, grpc.RpcError) and why in refused.details(), f"{account}, {objects}: {refused}")
+        bao(NODES[0], "lease", "revoke", "-prefix", "-sync", "auth/kubernetes/login")
+        equal(mount(channel, kubernetes, "shop", password), {"db/password": (0o400, "second")}, "after the kept token was revoked")
+        uid = kubernetes.run("run", "shop", "--image=shop", '--overrides={"spec": {"serviceAccountName": "shop"}}', "-o", "jsonpath={.metadata.uid}")
+        no_token = {"audience": "vault", "csi.storage.k8s.io/serviceAccount.tokens": "", "csi.storage.k8s.io/pod.name": "shop", "csi.storage.k8s.io/pod.uid": uid}
+        equal(mount(channel, kubernetes, "shop", password, no_token), {"db/password": (0o400, "second")}, "the driver passes no token")
         for node in NODES:
             os.kill(node["pid"], signal.SIGKILL)
         equal(mount(channel, kubernetes, "shop", password), {"db/password": (0o400, "second")}, "a pod that starts while no node responds")

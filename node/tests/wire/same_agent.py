@@ -106,6 +106,12 @@ TEMPLATES = [
     '{{ scratch.Set "a" 1 }}{{ scratch.SetX "a" 2 }}{{ scratch.SetX "b" 3 }}{{ scratch.Get "a" }}{{ scratch.Get "b" }}{{ scratch.Key "a" }}{{ scratch.Key "c" }}',
     '{{ scratch.MapSet "m" "z" 1 }}{{ scratch.MapSet "m" "a" 2 }}{{ scratch.MapSetX "m" "a" 3 }}{{ scratch.MapValues "m" }}{{ scratch.MapValues "n" }}',
     of_shop('{{ range $k, $v := .Data.data }}{{ $v | scratch.MapSet "m" $k }}{{ end }}') + '{{ if scratch.Key "m" }}{{ (scratch.Get "m") | toJSON }}{{ end }}',
+    of_shop('{{ if .Data.data.no }}a{{ else }}b{{ end }}{{ with .Data.data.no }}c{{ end }}{{ or .Data.data.no "d" }}{{ range .Data.data.no }}e{{ end }}'),
+    of_shop('{{ $n := .Data.data.no }}{{ not $n }}{{ eq $n "x" }}{{ $n | sprig_default "d" }}{{ sprig_empty $n }}{{ contains "a" $n }}'),
+    '{{ $k := base64Decode "/u3+\\n7Q==" }}{{ len $k }} {{ base64Encode $k }} {{ sha256Hex $k }} {{ parseInt "" }}{{ parseFloat "" }}',
+    '{{ sprig_sha512sum "a" }}{{ sprig_regexFindAll "[0-9]" "1a2b3" 2 }}{{ sprig_regexSplit "[,;]" "a,b;c" -1 }}{{ sprig_regexReplaceAllLiteral "a" "bab" "$1" }}',
+    '{{ (sprig_split ":" "a:b")._1 }}{{ sprig_base "a/b/" }}{{ sprig_toStrings (sprig_list 1 true) | sprig_mustToJson }}',
+    of_shop('{{ sprig_dig "map" "k" "d" .Data.data }}{{ sprig_dig "map" "no" "d" .Data.data }}{{ sprig_pluck "k" .Data.data.map .Data.data }}'),
     '{{ define "t" }}<{{ . }}{{ scratch.Set "s" . }}>{{ end }}{{ executeTemplate "t" "x" | toUpper }}{{ scratch.Get "s" }}',
 ]
 

@@ -4,14 +4,12 @@ use std::fs::{File, Permissions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
 
-use rustix::fs::{Gid, Uid, fchown};
+use rustix::fs::{Gid, Uid, fchown, makedev};
 use tempfile::NamedTempFile;
 use tokio::net::UnixListener;
 
-use super::config::{Destination, Template};
-use crate::huge_pages;
+use super::config::Destination;
 
 const MODE_BITS: u32 = 0o7777;
 /// Of a new file.
@@ -19,7 +17,13 @@ const MODE: u32 = 0o644;
 
 /// Puts a file in the place of another, once all of it is on disk. `prepare` sets what belongs to it.
 pub fn replace(path: &Path, content: &[u8], prepare: impl FnOnce(&File) -> io::Result<()>) -> io::Result<()> {
-    let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    if is_null(path) {
+        return Ok(());
+    }
+    let folder = folder_of(path);
+    if folder == Path::new("/dev") {
+        return Err(io::Error::other("it would replace a device: name a file, or /dev/null"));
+    }
     // Readable by its owner alone until it has its mode.
     let mut fresh = NamedTempFile::with_prefix_in(".agent-", folder)?;
     fresh.write_all(content)?;
@@ -27,6 +31,16 @@ pub fn replace(path: &Path, content: &[u8], prepare: impl FnOnce(&File) -> io::R
     fresh.as_file().sync_all()?;
     fresh.persist(path)?;
     File::open(folder)?.sync_all()
+}
+
+pub fn folder_of(path: &Path) -> &Path {
+    path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."))
+}
+
+/// Whether this is the null device, the usual destination of a template that has all its output for `writeToFile`.
+pub fn is_null(path: &Path) -> bool {
+    let found = path.symlink_metadata();
+    found.is_ok_and(|found| found.file_type().is_char_device() && found.rdev() == makedev(1, 3))
 }
 
 /// Listens on a socket at this path, also if a program that has ended left one behind. Any other file stays.
@@ -39,12 +53,13 @@ pub fn listen(path: &Path) -> io::Result<UnixListener> {
 }
 
 /// Writes what a template gave, and returns whether the file was changed.
-pub fn write(destination: &Destination, text: &str) -> io::Result<bool> {
+pub fn write(destination: &Destination, text: &[u8]) -> io::Result<bool> {
     let path = &destination.path;
     let owner = owner(destination.user.as_deref(), destination.group.as_deref())?;
     let present = match path.symlink_metadata() {
         Ok(found) if found.is_file() => Some((std::fs::read(path)?, found)),
         Ok(found) if found.is_symlink() => None,
+        Ok(_) if is_null(path) => return Ok(false),
         Ok(_) => return Err(io::Error::other("what is there is no file")),
         Err(error) if error.kind() == io::ErrorKind::NotFound => None,
         Err(error) => return Err(error),
@@ -53,7 +68,7 @@ pub fn write(destination: &Destination, text: &str) -> io::Result<bool> {
     let mode = destination.mode.or(present_mode).unwrap_or(MODE);
     if let Some((content, metadata)) = &present {
         let is_owned = |wanted: Option<u32>, is: u32| wanted.is_none_or(|wanted| wanted == is);
-        if content == text.as_bytes()
+        if content == text
             && present_mode == Some(mode)
             && is_owned(owner.0, metadata.uid())
             && is_owned(owner.1, metadata.gid())
@@ -72,7 +87,20 @@ pub fn write(destination: &Destination, text: &str) -> io::Result<bool> {
     {
         std::fs::create_dir_all(folder)?;
     }
-    replace(path, text.as_bytes(), |file| {
+    replace(path, text, |file| {
+        if let Some((_, before)) = &present {
+            // Only root may give a file away, and others only to their own groups. The new content matters more.
+            let kept = [
+                owner.1.is_some() || fchown(file, None, Some(Gid::from_raw(before.gid()))).is_ok(),
+                owner.0.is_some() || fchown(file, Some(Uid::from_raw(before.uid())), None).is_ok(),
+            ];
+            if kept.contains(&false) {
+                warn!(
+                    "{} cannot keep its owner and group: the agent may not give it to them",
+                    path.display()
+                );
+            }
+        }
         if owner != (None, None) {
             fchown(file, owner.0.map(Uid::from_raw), owner.1.map(Gid::from_raw))?;
         }
@@ -100,39 +128,8 @@ fn number_of(name: &str, list: &str) -> io::Result<u32> {
     number.ok_or_else(|| io::Error::other(format!("{list} has no {name:?}")))
 }
 
-/// Runs the command of a template, which has a time limit.
-///
-/// # Errors
-/// What went wrong.
-pub async fn run_command(template: &Template) -> Result<(), String> {
-    let Some((command, limit)) = &template.command else { return Ok(()) };
-    let mut process = match &command[..] {
-        [line] => {
-            let mut shell = tokio::process::Command::new("sh");
-            shell.args(["-c", line]);
-            shell
-        }
-        [program, arguments @ ..] => {
-            let mut process = tokio::process::Command::new(program);
-            process.args(arguments);
-            process
-        }
-        [] => return Ok(()),
-    };
-    let running = async { huge_pages::spawn(process.stdin(Stdio::null()).kill_on_drop(true))?.wait().await };
-    match tokio::time::timeout(*limit, running).await {
-        Ok(Ok(status)) if status.success() => Ok(()),
-        Ok(Ok(status)) => Err(format!("its command ended with {status}")),
-        Ok(Err(error)) => Err(format!("its command cannot be run: {error}")),
-        Err(_) => Err(format!("its command was ended after {} s", limit.as_secs())),
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
-    use super::super::config::Content;
     use super::*;
 
     fn destination(path: PathBuf) -> Destination {
@@ -151,16 +148,16 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let mut target = destination(folder.path().join("new/app.env"));
         assert!(
-            write(&target, "a").unwrap() && !write(&target, "a").unwrap() && write(&target, "b").unwrap()
+            write(&target, b"a").unwrap() && !write(&target, b"a").unwrap() && write(&target, b"b").unwrap()
         );
         let mode = |path: &Path| std::fs::metadata(path).unwrap().permissions().mode() & MODE_BITS;
         assert_eq!((mode(&target.path), std::fs::read(&target.path).unwrap()), (0o600, b"b".to_vec()));
         assert_eq!(std::fs::read(folder.path().join("new/app.env.bak")).unwrap(), b"a");
         target.mode = Some(0o640);
-        assert!(write(&target, "b").unwrap(), "its mode has changed");
+        assert!(write(&target, b"b").unwrap(), "its mode has changed");
         assert_eq!(std::fs::read_dir(folder.path().join("new")).unwrap().count(), 2, "nothing else is left");
         target.user = Some("nobody-by-this-name".to_owned());
-        assert!(write(&target, "c").is_err());
+        assert!(write(&target, b"c").is_err());
         assert_eq!(std::fs::read(&target.path).unwrap(), b"b");
     }
 
@@ -171,7 +168,7 @@ mod tests {
         let (link, other) = (folder.path().join("link"), folder.path().join("other"));
         std::fs::write(&other, "mine").unwrap();
         std::os::unix::fs::symlink(&other, &link).unwrap();
-        assert!(write(&destination(link.clone()), "mine").unwrap());
+        assert!(write(&destination(link.clone()), b"mine").unwrap());
         assert!(link.symlink_metadata().unwrap().is_file());
         std::fs::write(&other, "still mine").unwrap();
         assert_eq!(std::fs::read(&link).unwrap(), b"mine");
@@ -189,23 +186,5 @@ mod tests {
         std::fs::write(&path, "a file").unwrap();
         assert!(listen(&path).is_err());
         assert_eq!(std::fs::read(&path).unwrap(), b"a file");
-    }
-
-    #[tokio::test]
-    async fn a_command_that_fails_or_hangs_is_told() {
-        let content = Content::new(String::new(), String::new());
-        let mut template = Template { content, destination: destination(PathBuf::from("/x")), command: None };
-        for (command, expected) in
-            [(vec!["true"], None), (vec!["exit 3"], Some("3")), (vec!["sleep", "9"], Some("was ended"))]
-        {
-            template.command =
-                Some((command.into_iter().map(str::to_owned).collect(), Duration::from_millis(300)));
-            let outcome = run_command(&template).await.err();
-            assert!(
-                outcome.as_deref().unwrap_or_default().contains(expected.unwrap_or_default()),
-                "{outcome:?}"
-            );
-            assert_eq!(outcome.is_some(), expected.is_some());
-        }
     }
 }

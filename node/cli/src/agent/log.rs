@@ -60,28 +60,42 @@ pub fn open(settings: Settings) {
         let path = if is_folder { path.join(NAME) } else { path };
         LogFile { path, rotation, begun: Instant::now(), has_failed: false }
     });
-    *LOG.lock() = Log { is_json, file };
+    let mut log = LOG.lock();
+    *log = Log { is_json, file };
+    log.keep("info", "The agent starts");
 }
 
 pub fn write(level: &str, message: &str) {
     let mut log = LOG.lock();
-    let now = Timestamp::now();
-    let line = match log.is_json {
-        true => {
-            json!({ "@level": level, "@message": message, "@module": "agent", "@timestamp": now.to_string() })
-                .to_string()
-        }
-        false => message.to_owned(),
-    };
+    let line = if log.is_json { as_json(level, message) } else { message.to_owned() };
     // A reader that has gone, or a full disk, must not end the agent.
     let _unread = writeln!(io::stderr(), "{line}");
-    let line = if log.is_json { line } else { format!("{now:.3} [{}] {line}", level.to_uppercase()) };
-    let Some(file) = &mut log.file else { return };
-    let written = file.append(&line);
-    if let Some(error) = written.as_ref().err().filter(|_| !file.has_failed) {
-        let _unread = writeln!(io::stderr(), "cannot write the log to {}: {error}", file.path.display());
+    log.keep(level, message);
+}
+
+/// Why the agent ends, which standard error gets anyway.
+pub fn write_last(message: &str) {
+    LOG.lock().keep("error", message);
+}
+
+/// With the names of Vault's log.
+fn as_json(level: &str, message: &str) -> String {
+    let now = Timestamp::now().to_string();
+    json!({ "@level": level, "@message": message, "@module": "agent", "@timestamp": now }).to_string()
+}
+
+impl Log {
+    fn keep(&mut self, level: &str, message: &str) {
+        let Some(file) = &mut self.file else { return };
+        let written = file.append(&match self.is_json {
+            true => as_json(level, message),
+            false => format!("{:.3} [{}] {message}", Timestamp::now(), level.to_uppercase()),
+        });
+        if let Some(error) = written.as_ref().err().filter(|_| !file.has_failed) {
+            let _unread = writeln!(io::stderr(), "cannot write the log to {}: {error}", file.path.display());
+        }
+        file.has_failed = written.is_err();
     }
-    file.has_failed = written.is_err();
 }
 
 /// Opened for each line, so that `logrotate` may move it.

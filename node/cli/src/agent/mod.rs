@@ -22,6 +22,7 @@ mod lifetime;
 mod login;
 mod proxy;
 mod reports;
+mod retries;
 mod secrets;
 mod sink;
 mod source;
@@ -29,17 +30,20 @@ mod template;
 mod undelivered;
 mod work;
 
+use std::convert::Infallible;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use conclave_client::Environment;
-use tokio::signal::unix::{SignalKind, signal};
+use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use self::config::Config;
+use self::config::{Config, LogFlags};
 use self::kubernetes::csi::Csi;
 use self::reports::Reports;
+use crate::command::run::child;
 use crate::failure::Failure;
 use crate::output::Report;
+use crate::service_manager::{self, State};
+use crate::session::Session;
 
 #[derive(Args)]
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
@@ -58,9 +62,8 @@ struct Delivery {
     /// End once everything was written
     #[arg(long)]
     exit_after_auth: bool,
-    /// Accepted as by Vault Agent; the log is the same at every level
-    #[arg(long = "log-level", value_name = "LEVEL")]
-    _log_level: Option<String>,
+    #[command(flatten)]
+    log: LogFlags,
 }
 
 #[derive(Subcommand)]
@@ -71,16 +74,54 @@ enum Mode {
     KubernetesCsi(Csi),
 }
 
-pub async fn run(args: Agent) -> Result<Report, Failure> {
-    match args.mode {
-        None => deliver(args.delivery, false).await,
-        Some(Mode::KubernetesSync(delivery)) => deliver(delivery, true).await,
-        Some(Mode::KubernetesCsi(csi)) => kubernetes::csi::run(csi).await,
+pub async fn run(args: Agent, session: &Session) -> Result<Report, Failure> {
+    let hangups =
+        signal(SignalKind::hangup()).map_err(|error| Failure::local(format!("cannot start: {error}")))?;
+    let work = async {
+        match args.mode {
+            None => deliver(args.delivery, session, false).await,
+            Some(Mode::KubernetesSync(delivery)) => deliver(delivery, session, true).await,
+            Some(Mode::KubernetesCsi(csi)) => kubernetes::csi::run(csi, session).await.map(|()| 0),
+        }
+    };
+    let ended = tokio::select! {
+        // Not ready before the configuration is read and the listeners are open.
+        biased;
+        ended = work => ended,
+        never = answer_service_manager(hangups) => match never {},
+    };
+    notify(State::Stopping);
+    match ended.inspect_err(|failure| log::write_last(&failure.to_string()))? {
+        0 => Ok(Report::text(String::new())),
+        code => std::process::exit(code),
     }
 }
 
-async fn deliver(args: Delivery, is_for_kubernetes: bool) -> Result<Report, Failure> {
-    let config = Config::read(&args.config)?;
+/// Says that the agent is ready: at first, and after each SIGHUP, which is how `systemctl reload` asks.
+async fn answer_service_manager(mut hangups: Signal) -> Infallible {
+    notify(State::Ready);
+    while hangups.recv().await.is_some() {
+        notify(State::Reloading);
+        info!("SIGHUP: the agent goes on. A changed configuration needs a restart");
+        notify(State::Ready);
+    }
+    std::future::pending().await
+}
+
+fn notify(state: State) {
+    if let Err(error) = service_manager::notify(state) {
+        warn!("The service manager cannot be notified: {error}");
+    }
+}
+
+/// Returns an exit code.
+async fn deliver(args: Delivery, session: &Session, is_for_kubernetes: bool) -> Result<i32, Failure> {
+    let mut config = Config::read(&args.config, &args.log)?;
+    log::open(std::mem::take(&mut config.log));
+    for warning in &config.warnings {
+        warn!("Warning: {warning}");
+    }
+    let environment = session.environment()?;
     if is_for_kubernetes && config.kubernetes.secrets.is_empty() {
         return Err(Failure::usage("the configuration has no kubernetes_secret"));
     }
@@ -96,19 +137,23 @@ async fn deliver(args: Delivery, is_for_kubernetes: bool) -> Result<Report, Fail
         file::replace(path, id.as_bytes(), |_| Ok(()))
             .map_err(|error| Failure::local(format!("cannot write {}: {error}", path.display())))?;
     }
-    let (pid_file, has_process) = (config.pid_file.clone(), config.process.is_some());
+    let pid_file = config.pid_file.clone().filter(|path| !file::is_null(path));
     let reports = Reports::default();
+    let ending = async {
+        told_to_end().await;
+        if child::was_started() {
+            std::future::pending::<()>().await;
+        }
+    };
     let ended = tokio::select! {
-        ended = work::work(config, Environment::read()?, &reports, exits) => ended,
-        () = told_to_end(), if !has_process => Ok(0),
+        biased;
+        () = ending => Ok(0),
+        ended = work::work(config, environment, &reports, exits) => ended,
     };
     reports.withdraw().await;
     // It may have gone.
     let _gone = pid_file.map(std::fs::remove_file);
-    match ended? {
-        0 => Ok(Report::text(String::new())),
-        code => std::process::exit(code),
-    }
+    ended
 }
 
 async fn told_to_end() {

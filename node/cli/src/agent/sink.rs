@@ -1,5 +1,6 @@
 //! Gives the token to files: as it is, wrapped, or encrypted for a program that has published a key.
 
+use std::convert::Infallible;
 use std::os::unix::fs::PermissionsExt as _;
 
 use base64::Engine as _;
@@ -11,20 +12,117 @@ use ring::hkdf::{HKDF_SHA256, Salt};
 use ring::rand::SystemRandom;
 use rustix::fs::{Gid, Uid, fchown};
 use serde_json::{Value, json};
+use tokio::sync::watch;
 
+use super::access::Access;
 use super::config::{Recipient, Sink};
 use super::file;
+use super::retries::{Retries, WRITE_PAUSE_MAX};
+use super::undelivered::Undelivered;
 use crate::failure::Failure;
 
 const KEY_BYTES: usize = 32;
 
-/// `client`: with the token, which wraps itself.
-pub async fn write(sink: &Sink, client: &Client, token: &Secret<String>) -> Result<(), Failure> {
+/// Gives each new token to all sinks, until they have it.
+pub struct Sinks<'s> {
+    /// Each with the token that it has.
+    sinks: Vec<(&'s Sink, Option<Secret<String>>)>,
+    client: &'s Client,
+    access: watch::Receiver<Access>,
+    retries: Retries,
+}
+
+impl<'s> Sinks<'s> {
+    /// `client`: without a token.
+    pub fn new(
+        sinks: &'s [Sink],
+        client: &'s Client,
+        access: watch::Receiver<Access>,
+        undelivered: &Undelivered,
+    ) -> Self {
+        let sinks = sinks.iter().map(|sink| (sink, None)).collect();
+        Self { sinks, client, access, retries: Retries::new(undelivered) }
+    }
+
+    /// # Errors
+    /// No file can be made where a sink is to be.
+    pub fn check_folders(&self) -> Result<(), Failure> {
+        for (sink, _) in self.sinks.iter().filter(|(sink, _)| !file::is_null(&sink.path)) {
+            tempfile::tempfile_in(file::folder_of(&sink.path)).map_err(|error| unwritten(sink, &error))?;
+        }
+        Ok(())
+    }
+
+    pub async fn keep(&mut self) -> Infallible {
+        loop {
+            let token = self.access.borrow_and_update().token().cloned();
+            if let Some(token) = &token {
+                let _never_the_last = self.write_all(token, u32::MAX).await;
+            }
+            tokio::select! {
+                Ok(()) = self.access.changed() => {}
+                () = self.retries.due(), if token.is_some() => {}
+                else => return std::future::pending().await,
+            }
+        }
+    }
+
+    /// Returns once there is a token, and all have it.
+    ///
+    /// # Errors
+    /// One has not, after so many retries.
+    pub async fn finish(&mut self, retries: u32) -> Result<(), Failure> {
+        if self.sinks.is_empty() {
+            return Ok(());
+        }
+        let access = self.access.wait_for(|access| access.token().is_some()).await;
+        let token = access.ok().and_then(|access| access.token().cloned());
+        let token = token.ok_or_else(|| Failure::local("the login has ended"))?;
+        loop {
+            self.write_all(&token, retries).await?;
+            if self.retries.is_empty() {
+                return Ok(());
+            }
+            self.retries.due().await;
+        }
+    }
+
+    async fn write_all(&mut self, token: &Secret<String>, retries: u32) -> Result<(), Failure> {
+        // Those that need the cluster may take long.
+        self.sinks.sort_by_key(|(sink, _)| sink.wrap_ttl.is_some());
+        for (sink, has) in &mut self.sinks {
+            if has.as_ref().is_some_and(|has| has.expose() == token.expose()) {
+                continue;
+            }
+            let name = sink.path.display().to_string();
+            match write(sink, self.client, token).await {
+                Ok(()) => {
+                    *has = Some(token.clone());
+                    self.retries.succeeded(&name);
+                }
+                Err(failure) if self.retries.is_last(&name, retries) => return Err(failure),
+                Err(failure) => {
+                    *has = None;
+                    self.retries.failed(&name, &failure, WRITE_PAUSE_MAX);
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+fn unwritten(sink: &Sink, why: &dyn std::fmt::Display) -> Failure {
+    Failure::local(format!("cannot write the token to {}: {why}", sink.path.display()))
+}
+
+/// `client`: without a token.
+async fn write(sink: &Sink, client: &Client, token: &Secret<String>) -> Result<(), Failure> {
     let wrapped = match &sink.wrap_ttl {
         None => None,
         Some(ttl) => {
             let body = json!({ "token": token.expose() });
-            let answer = client.with_wrap_ttl(ttl)?.send(Request::post("sys/wrapping/wrap", body)).await?;
+            let client = client.with_token(token)?.with_wrap_ttl(ttl)?;
+            let answer = client.send(Request::post("sys/wrapping/wrap", body)).await?;
             Some(answer.body()["wrap_info"].to_string())
         }
     };
@@ -33,11 +131,9 @@ pub async fn write(sink: &Sink, client: &Client, token: &Secret<String>) -> Resu
 
 /// Writes this text, encrypted if the sink asks for it.
 pub fn pour(sink: &Sink, text: &str) -> Result<(), Failure> {
-    let fault =
-        |why: String| Failure::local(format!("cannot write the token to {}: {why}", sink.path.display()));
     let text = match &sink.recipient {
         None => text.to_owned(),
-        Some(recipient) => sealed(recipient, text).map_err(fault)?,
+        Some(recipient) => sealed(recipient, text).map_err(|why| unwritten(sink, &why))?,
     };
     let written = file::replace(&sink.path, text.as_bytes(), |file| {
         if (sink.uid, sink.gid) != (None, None) {
@@ -45,7 +141,7 @@ pub fn pour(sink: &Sink, text: &str) -> Result<(), Failure> {
         }
         file.set_permissions(std::fs::Permissions::from_mode(sink.mode))
     });
-    written.map_err(|error| fault(error.to_string()))
+    written.map_err(|error| unwritten(sink, &error))
 }
 
 /// In Vault's envelope, which `vault write sys/...` knows nothing of: programs open it with their private key.

@@ -76,7 +76,7 @@ pub async fn run(command: Command, session: &Session, local: &Local) -> Result<R
         Command::Delete(path) => logical::delete(path, &session.client()?).await,
         Command::List(list) => logical::list(list, &session.client()?).await,
         Command::Import(import) => import::run(import, session).await,
-        Command::Agent(agent) => agent::run(agent).await,
+        Command::Agent(agent) => agent::run(agent, session).await,
         Command::Run(run) => run::run(run, session).await,
         Command::Watch(watch) => watch::run(watch, session).await,
         Command::PathHelp(path) => logical::path_help(path, &session.client()?).await,

@@ -212,6 +212,10 @@ impl<'t> Reader<'t> {
             'n' => return Ok('\n'),
             't' => return Ok('\t'),
             'r' => return Ok('\r'),
+            'a' => return Ok('\x07'),
+            'b' => return Ok('\x08'),
+            'f' => return Ok('\x0c'),
+            'v' => return Ok('\x0b'),
             '"' | '\\' => return Ok(kind),
             'x' => 2,
             'u' => 4,
@@ -224,22 +228,26 @@ impl<'t> Reader<'t> {
         Ok(letter)
     }
 
-    /// Lines up to their mark: `<<EOT`; or `<<-EOT`, which are indented as much as the mark at the end is.
+    /// Lines up to their mark: `<<EOT`; or `<<-EOT`, which are indented as much as the mark at the end is. After `<<EOT`, the
+    /// indentation of that mark is part of the text, as it is for Vault.
     fn lines(&mut self) -> Result<String, String> {
         let is_indented = self.take("-");
-        let mark = self.until("\n").unwrap_or_default().trim_end_matches('\r');
+        let mark = self.until("\n").unwrap_or_default().trim_end();
         if mark.is_empty() {
             return Err("<< needs a mark, such as <<EOT".to_owned());
         }
-        let mut lines = Vec::new();
+        let mut lines: Vec<&str> = Vec::new();
         while !self.rest().is_empty() {
             let rest = self.rest();
             let line = rest.split_inclusive('\n').next().unwrap_or_default();
-            let bare = line.trim_end_matches(['\n', '\r']);
-            let indent = if is_indented { &bare[..bare.len() - bare.trim_start().len()] } else { "" };
+            let bare = line.trim_end();
+            let indent = &bare[..bare.len() - bare.trim_start().len()];
             if &bare[indent.len()..] == mark {
                 self.at += bare.len();
-                let is_shared = lines.iter().all(|line: &&str| line.starts_with(indent));
+                if !is_indented {
+                    return Ok(lines.concat() + indent);
+                }
+                let is_shared = lines.iter().all(|line| line.starts_with(indent));
                 let cut = if is_shared { indent.len() } else { 0 };
                 return Ok(lines.into_iter().map(|line| &line[cut..]).collect());
             }
@@ -291,6 +299,7 @@ mod tests {
             ),
             ("a = <<EOT\n  one\n${two}\nEOT\nb = 1", json!({"a": "  one\n${two}\n", "b": 1})),
             ("a = <<-EOT\n    one\n      two\n    EOT\n", json!({"a": "one\n  two\n"})),
+            ("b {\n  a = <<EOT \n  one\n  EOT \n}", json!({"b": {"a": "  one\n  "}})),
             ("a = <<-EOT\n  one\n    EOT\n", json!({"a": "  one\n"})),
             ("\u{feff}a = 1\r\nb = <<E\r\nx\r\nE\r\n", json!({"a": 1, "b": "x\r\n"})),
             ("", json!({})),

@@ -35,7 +35,7 @@ pub fn read(root: &mut Section) -> Result<Kubernetes, Failure> {
         kubernetes.host = section.text("host")?;
         kubernetes.ca_cert = section.path("ca_cert")?;
         kubernetes.token_path = section.path("token_path")?;
-        section.end()?;
+        section.end_strictly()?;
     }
     for (name, mut section) in root.labelled("kubernetes_secret")? {
         let data = section.section("data")?.map(Section::rest).transpose()?.unwrap_or_default();
@@ -51,7 +51,7 @@ pub fn read(root: &mut Section) -> Result<Kubernetes, Failure> {
             data: data.collect(),
             name,
         };
-        section.end()?;
+        section.end_strictly()?;
         if secret.path.is_none() && secret.data.is_empty() {
             return Err(Failure::usage(format!("kubernetes_secret {:?} needs a path, or data", secret.name)));
         }

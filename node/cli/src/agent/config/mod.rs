@@ -1,9 +1,14 @@
-//! The agent's configuration: that of Vault Agent, in HCL or JSON. What this agent does not know is refused by name.
+//! The agent's configuration: that of Vault Agent, in HCL or JSON. A key that neither agent knows is refused by name.
 
 mod hcl;
 mod kubernetes;
+mod log;
 mod proxy;
 mod section;
+mod template;
+#[cfg(test)]
+mod tests;
+mod unused;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -11,15 +16,20 @@ use std::time::Duration;
 use serde_json::{Map, Value};
 
 pub use self::kubernetes::{Kubernetes, KubernetesSecret};
+pub use self::log::LogFlags;
 pub use self::proxy::{Aws, Cache, Listener, OwnToken, Proxy, Socket};
 use self::section::Section;
+pub use self::template::{AbsentFields, Content, Destination, Process, Template};
 use super::lifetime::Refresh;
 use crate::failure::Failure;
+use crate::text_file;
 
-const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
+const RETRIES: u32 = 12;
 const BACKOFF_MIN: Duration = Duration::from_secs(1);
 const BACKOFF_MAX: Duration = Duration::from_secs(5 * 60);
 const TOKEN_MODE: u32 = 0o640;
+/// The blocks of several files add up. Of anything else, the last file's counts.
+const REPEATED: [&str; 4] = ["template", "env_template", "listener", "kubernetes_secret"];
 
 pub struct Config {
     pub pid_file: Option<PathBuf>,
@@ -30,9 +40,14 @@ pub struct Config {
     pub templates: Vec<Template>,
     pub refresh: Refresh,
     pub exit_on_failure: bool,
+    /// How often something is tried again before it ends the agent, if it does.
+    pub retries: u32,
     pub process: Option<Process>,
     pub proxy: Proxy,
     pub kubernetes: Kubernetes,
+    pub log: super::log::Settings,
+    /// For the log.
+    pub warnings: Vec<String>,
 }
 
 /// How to reach the cluster, where the environment does not say.
@@ -55,6 +70,10 @@ pub struct Method {
     pub wrap_ttl: Option<String>,
     pub backoff: (Duration, Duration),
     pub exit_on_error: bool,
+    /// The part of a token's time after which it is renewed.
+    pub renewal_threshold: Option<f64>,
+    /// It logs in again when its credentials change.
+    pub reauthenticates: bool,
     pub options: Map<String, Value>,
 }
 
@@ -76,105 +95,47 @@ pub struct Recipient {
     pub aad: String,
 }
 
-pub struct Template {
-    pub content: Content,
-    pub destination: Destination,
-    pub command: Option<(Vec<String>, Duration)>,
-}
-
-/// A file, and how it is written.
-pub struct Destination {
-    pub path: PathBuf,
-    pub makes_folders: bool,
-    /// `None`: that of the present file, or the usual one.
-    pub mode: Option<u32>,
-    pub user: Option<String>,
-    pub group: Option<String>,
-    pub keeps_backup: bool,
-}
-
-/// What is rendered.
-pub struct Content {
-    /// For error messages.
-    pub name: String,
-    pub text: String,
-    pub delimiters: (String, String),
-    pub needs_all_keys: bool,
-    /// The file that gets the output, if one does.
-    pub file: Option<PathBuf>,
-    /// The only folder whose files it may read.
-    pub sandbox: Option<PathBuf>,
-    /// Functions that it must not call. A name may end in `*`.
-    pub denied: Vec<String>,
-}
-
-impl Content {
-    /// A template with the usual settings.
-    pub fn new(name: String, text: String) -> Self {
-        let delimiters = ("{{".to_owned(), "}}".to_owned());
-        Self { name, text, delimiters, needs_all_keys: true, file: None, sandbox: None, denied: Vec::new() }
-    }
-}
-
-/// A process that gets secrets as environment variables.
-pub struct Process {
-    pub command: Vec<String>,
-    pub restarts: bool,
-    pub stop_signal: i32,
-    /// By the variable's name.
-    pub variables: Vec<(String, Content)>,
-}
-
 impl Config {
     /// Reads a file, or all `.hcl` and `.json` files of a folder, as one configuration.
-    pub fn read(paths: &[PathBuf]) -> Result<Self, Failure> {
+    pub fn read(paths: &[PathBuf], flags: &LogFlags) -> Result<Self, Failure> {
         let mut all = Map::new();
         for path in paths.iter().map(|path| files(path)).collect::<Result<Vec<_>, _>>()?.concat() {
             let fault = |why: String| Failure::usage(format!("{}: {why}", path.display()));
-            let text = std::fs::read_to_string(&path).map_err(|error| fault(error.to_string()))?;
+            let text = text_file::read(&path).map_err(fault)?;
             merge(&mut all, parse(&text).map_err(fault)?);
         }
-        Self::of(Value::Object(all))
+        Self::of(all, flags)
     }
 
-    fn of(value: Value) -> Result<Self, Failure> {
-        let mut root = Section::new("", value)?;
+    fn of(fields: Map<String, Value>, flags: &LogFlags) -> Result<Self, Failure> {
+        let mut root = Section::root(fields);
         let pid_file = root.path("pid_file")?;
         let exit_after_auth = root.truth("exit_after_auth")?.unwrap_or(false);
-        // They are about how it logs and measures itself, which is the same for every configuration here.
-        for ignored in
-            ["log_level", "log_format", "log_file", "disable_idle_connections", "disable_keep_alives"]
-        {
-            root.texts(ignored)?;
+        let log = log::read(&mut root, flags)?;
+        for unused in ["disable_idle_connections", "disable_keep_alives"] {
+            root.texts(unused)?;
         }
         if let Some(mut telemetry) = root.section("telemetry")? {
-            // Metrics are always there for Prometheus. Keys that name another receiver are refused.
+            // Metrics are always there for Prometheus.
             telemetry.duration("prometheus_retention_time")?;
             telemetry.truth("disable_hostname")?;
             telemetry.end()?;
         }
-        let connection = root.section("vault")?.map(connection).transpose()?.unwrap_or_default();
+        let (connection, retries) = root.section("vault")?.map(connection).transpose()?.unwrap_or_default();
         let (method, sinks) = root.section("auto_auth")?.map(auto_auth).transpose()?.unwrap_or_default();
         let (mut exit_on_failure, mut refresh) = (false, Refresh::default());
         if let Some(mut section) = root.section("template_config")? {
             exit_on_failure = section.truth("exit_on_retry_failure")?.unwrap_or(false);
-            refresh.interval = section.duration("static_secret_render_interval")?.unwrap_or(refresh.interval);
+            let interval = section.duration("static_secret_render_interval")?;
+            refresh.interval = interval.filter(|interval| !interval.is_zero()).unwrap_or(refresh.interval);
             refresh.threshold = section.fraction("lease_renewal_threshold")?.unwrap_or(refresh.threshold);
             section.number::<i64>("max_connections_per_host")?;
             section.end()?;
         }
-        let templates =
-            root.sections("template")?.into_iter().map(template).collect::<Result<Vec<_>, _>>()?;
-        let variables = root.labelled("env_template")?.into_iter().map(|(name, mut section)| {
-            let content = content(&mut section, &name)?;
-            section.end()?;
-            Ok::<_, Failure>((name, content))
-        });
-        let variables = variables.collect::<Result<Vec<_>, _>>()?;
-        let process = root.section("exec")?.map(|section| process(section, variables)).transpose()?;
+        let (templates, process) = template::read(&mut root)?;
         let proxy = proxy::read(&mut root)?;
         let kubernetes = kubernetes::read(&mut root)?;
-        root.end()?;
+        let warnings = root.end_all()?;
         if process.is_some() && !(templates.is_empty() && kubernetes.secrets.is_empty()) {
             return Err(Failure::usage(
                 "exec takes env_template blocks: it cannot be combined with template or kubernetes_secret",
@@ -199,9 +160,12 @@ impl Config {
             templates,
             refresh,
             exit_on_failure,
+            retries: retries.unwrap_or(RETRIES),
             process,
             proxy,
             kubernetes,
+            log,
+            warnings,
         })
     }
 }
@@ -230,12 +194,18 @@ fn parse(text: &str) -> Result<Map<String, Value>, String> {
     }
 }
 
-/// Blocks of several files add up.
 fn merge(into: &mut Map<String, Value>, from: Map<String, Value>) {
-    from.into_iter().for_each(|(name, value)| hcl::add(into, name, value));
+    for (name, value) in from {
+        if !REPEATED.contains(&name.as_str()) {
+            into.remove(&name);
+        }
+        hcl::add(into, name, value);
+    }
 }
 
-fn connection(mut section: Section) -> Result<Connection, Failure> {
+/// With the number of retries, if that is set.
+fn connection(mut section: Section) -> Result<(Connection, Option<u32>), Failure> {
+    section.no_namespace()?;
     let connection = Connection {
         addresses: section.texts("address")?.unwrap_or_default(),
         ca_cert: section.path("ca_cert")?,
@@ -245,61 +215,88 @@ fn connection(mut section: Section) -> Result<Connection, Failure> {
         server_name: section.text("tls_server_name")?,
         skip_verify: section.truth("tls_skip_verify")?.unwrap_or(false),
     };
+    let mut retries = None;
     if let Some(mut retry) = section.section("retry")? {
-        // This agent tries for ever.
-        retry.number::<i64>("num_retries")?;
+        // 0 is the usual number, and -1 is none.
+        let given = retry.number::<i32>("num_retries")?.filter(|count| *count != 0);
+        retries = given.map(|count| u32::try_from(count).unwrap_or(0));
         retry.end()?;
     }
     section.end()?;
-    Ok(connection)
+    Ok((connection, retries))
 }
 
 fn auto_auth(mut section: Section) -> Result<(Option<Method>, Vec<Sink>), Failure> {
-    section.truth("enable_reauth_on_new_credentials")?;
+    let reauthenticates = section.truth("enable_reauth_on_new_credentials")?.unwrap_or(false);
     let mut methods = section.labelled("method")?;
-    let sinks = section.labelled("sink")?;
+    let mut sinks = section.labelled("sink")?;
+    for mut block in section.sections("sinks")? {
+        if block.has("sink") {
+            sinks.extend(block.labelled("sink")?);
+            block.end()?;
+        } else {
+            sinks.extend(block.by_label()?);
+        }
+    }
+    section.no_namespace()?;
     section.end()?;
     if methods.len() > 1 {
         return Err(Failure::usage("there can be one auto_auth.method"));
     }
-    let method = methods.pop().map(|(kind, mut section)| {
-        let mount = section.text("mount_path")?.unwrap_or_else(|| format!("auth/{kind}"));
-        let options = section.section("config")?.map(Section::rest).transpose()?.unwrap_or_default();
-        let method = Method {
-            mount: mount.trim_matches('/').to_owned(),
-            wrap_ttl: section.text("wrap_ttl")?,
-            backoff: (
-                section.duration("min_backoff")?.unwrap_or(BACKOFF_MIN),
-                section.duration("max_backoff")?.unwrap_or(BACKOFF_MAX),
-            ),
-            exit_on_error: section.truth("exit_on_err")?.unwrap_or(false),
-            kind,
-            options,
-        };
-        section.end()?;
-        Ok::<_, Failure>(method)
-    });
-    let sinks = sinks.into_iter().map(|(kind, mut section)| {
-        if kind != "file" {
-            return Err(Failure::usage(format!("auto_auth.sink {kind:?} is not known: use \"file\"")));
-        }
-        let wrap_ttl = section.text("wrap_ttl")?;
-        let recipient = recipient(&mut section)?;
-        let mut config =
-            section.section("config")?.ok_or_else(|| Failure::usage("auto_auth.sink has no config"))?;
-        let sink = Sink {
-            path: config.needed("path")?.into(),
-            mode: mode(&mut config, "mode")?.unwrap_or(TOKEN_MODE),
-            uid: config.number("uid")?,
-            gid: config.number("gid")?,
-            wrap_ttl,
-            recipient,
-        };
-        config.end()?;
-        section.end()?;
-        Ok(sink)
-    });
+    let method = methods.pop().map(|(kind, section)| method(kind.to_lowercase(), section, reauthenticates));
+    let sinks = sinks.into_iter().map(|(kind, section)| sink(&kind, section));
     Ok((method.transpose()?, sinks.collect::<Result<_, _>>()?))
+}
+
+fn method(kind: String, mut section: Section, reauthenticates: bool) -> Result<Method, Failure> {
+    section.no_namespace()?;
+    let mount = section.text("mount_path")?.unwrap_or_else(|| format!("auth/{kind}"));
+    let options = section.section("config")?.map(Section::rest).transpose()?.unwrap_or_default();
+    let pause = |given: Option<Duration>| given.filter(|pause| !pause.is_zero());
+    let method = Method {
+        mount: mount.trim_matches('/').to_owned(),
+        wrap_ttl: wrap_ttl(&mut section)?,
+        backoff: (
+            pause(section.duration("min_backoff")?).unwrap_or(BACKOFF_MIN),
+            pause(section.duration("max_backoff")?).unwrap_or(BACKOFF_MAX),
+        ),
+        exit_on_error: section.truth("exit_on_err")?.unwrap_or(false),
+        renewal_threshold: section.fraction("lease_renewal_threshold")?,
+        reauthenticates,
+        kind,
+        options,
+    };
+    section.end()?;
+    Ok(method)
+}
+
+/// Zero is no wrapping.
+fn wrap_ttl(section: &mut Section) -> Result<Option<String>, Failure> {
+    let is_zero = |ttl: &str| conclave_proto::duration::parse(ttl).is_ok_and(|ttl| ttl.is_zero());
+    Ok(section.text("wrap_ttl")?.filter(|ttl| !is_zero(ttl)))
+}
+
+fn sink(kind: &str, mut section: Section) -> Result<Sink, Failure> {
+    if !kind.eq_ignore_ascii_case("file") {
+        return Err(Failure::usage(format!("auto_auth.sink {kind:?} is not known: use \"file\"")));
+    }
+    let mut config =
+        section.section("config")?.ok_or_else(|| Failure::usage("auto_auth.sink has no config"))?;
+    let user = config.text("owner")?.or(config.text("uid")?);
+    let group = config.text("group")?.or(config.text("gid")?);
+    let (uid, gid) = super::file::owner(user.as_deref(), group.as_deref())
+        .map_err(|error| Failure::usage(format!("the owner or group of auto_auth.sink: {error}")))?;
+    let sink = Sink {
+        path: config.needed("path")?.into(),
+        mode: mode(&mut config, "mode")?.unwrap_or(TOKEN_MODE),
+        uid,
+        gid,
+        wrap_ttl: wrap_ttl(&mut section)?,
+        recipient: recipient(&mut section)?,
+    };
+    config.end()?;
+    section.end()?;
+    Ok(sink)
 }
 
 fn recipient(section: &mut Section) -> Result<Option<Recipient>, Failure> {
@@ -326,159 +323,4 @@ fn mode(section: &mut Section, field: &str) -> Result<Option<u32>, Failure> {
         _ => octal(text.strip_prefix("0o").unwrap_or(&text)),
     };
     mode.map(Some).ok_or_else(|| Failure::usage(format!("{field} must be a mode, such as \"0640\"")))
-}
-
-fn content(section: &mut Section, name: &str) -> Result<Content, Failure> {
-    let (source, contents) = (section.path("source")?, section.text("contents")?);
-    let text = match (&source, contents) {
-        (Some(path), None) => std::fs::read_to_string(path)
-            .map_err(|error| Failure::local(format!("cannot read {}: {error}", path.display())))?,
-        (None, Some(text)) => text,
-        _ => return Err(Failure::usage(format!("the template for {name} needs either source or contents"))),
-    };
-    let delimiter = |given: Option<String>, usual: &str| given.unwrap_or_else(|| usual.to_owned());
-    Ok(Content {
-        name: source.map_or_else(|| name.to_owned(), |path| path.display().to_string()),
-        text,
-        delimiters: (
-            delimiter(section.text("left_delimiter")?, "{{"),
-            delimiter(section.text("right_delimiter")?, "}}"),
-        ),
-        needs_all_keys: section.truth("error_on_missing_key")?.unwrap_or(true),
-        file: None,
-        sandbox: section.path("sandbox_path")?,
-        denied: section.texts("function_denylist")?.unwrap_or_default(),
-    })
-}
-
-fn template(mut section: Section) -> Result<Template, Failure> {
-    let path: PathBuf = section.needed("destination")?.into();
-    let content = Content { file: Some(path.clone()), ..content(&mut section, &path.display().to_string())? };
-    let mut command = section.texts("command")?.map(|command| (command, COMMAND_TIMEOUT));
-    let timeout = section.duration("command_timeout")?;
-    if let Some(mut exec) = section.section("exec")? {
-        let given = exec.texts("command")?.ok_or_else(|| Failure::usage("template.exec has no command"))?;
-        command = Some((given, exec.duration("timeout")?.unwrap_or(COMMAND_TIMEOUT)));
-        exec.end()?;
-    }
-    if let (Some((_, limit)), Some(timeout)) = (&mut command, timeout) {
-        *limit = timeout;
-    }
-    if let Some(mut wait) = section.section("wait")? {
-        // Changes that come together are written together anyway.
-        wait.duration("min")?;
-        wait.duration("max")?;
-        wait.end()?;
-    }
-    let destination = Destination {
-        path,
-        makes_folders: section.truth("create_dest_dirs")?.unwrap_or(true),
-        mode: mode(&mut section, "perms")?,
-        user: section.text("user")?,
-        group: section.text("group")?,
-        keeps_backup: section.truth("backup")?.unwrap_or(false),
-    };
-    section.end()?;
-    Ok(Template { content, destination, command })
-}
-
-fn process(mut section: Section, variables: Vec<(String, Content)>) -> Result<Process, Failure> {
-    let command = section.texts("command")?.ok_or_else(|| Failure::usage("exec.command is missing"))?;
-    let restarts = match section.text("restart_on_secret_changes")?.as_deref() {
-        None | Some("always") => true,
-        Some("never") => false,
-        Some(_) => return Err(Failure::usage("exec.restart_on_secret_changes must be always or never")),
-    };
-    let signal = section.text("restart_stop_signal")?.unwrap_or_else(|| "SIGTERM".to_owned());
-    let known = [("HUP", 1), ("INT", 2), ("QUIT", 3), ("KILL", 9), ("USR1", 10), ("USR2", 12), ("TERM", 15)];
-    let name = signal.strip_prefix("SIG").unwrap_or(&signal);
-    let found = known.iter().find(|(known, _)| *known == name).map(|(_, number)| *number);
-    let stop_signal =
-        found.ok_or_else(|| Failure::usage("exec.restart_stop_signal must be a signal, such as SIGTERM"))?;
-    section.end()?;
-    Ok(Process { command, restarts, stop_signal, variables })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn read(text: &str) -> Result<Config, String> {
-        let fields = parse(text)?;
-        Config::of(Value::Object(fields)).map_err(|failure| failure.to_string())
-    }
-
-    const WHOLE: &str = r#"
-        pid_file = "/run/agent.pid"
-        telemetry { disable_hostname = true }
-        template_config { lease_renewal_threshold = 0.5 }
-        vault {
-          address = "https://n1:8200"
-          retry { num_retries = 5 }
-        }
-        auto_auth {
-          method "approle" {
-            mount_path = "auth/teams"
-            config = {
-              role_id_file_path   = "/r"
-              secret_id_file_path = "/s"
-            }
-          }
-          sink "file" {
-            config = {
-              path = "/t"
-              mode = 0600
-            }
-          }
-          sink {
-            type = "file"
-            config { path = "/u" }
-          }
-        }
-        template {
-          contents    = "a"
-          destination = "/x/a"
-          perms       = "0600"
-          command     = "reload"
-        }
-        template {
-          contents = <<EOT
-{{ with secret "secret/data/a" }}{{ .Data.data.b }}{{ end }}
-EOT
-          destination = "/x/b"
-          exec {
-            command = ["a", "b"]
-            timeout = "5s"
-          }
-        }
-    "#;
-
-    #[test]
-    fn a_configuration_of_vault_agent_is_read_as_it_is() {
-        let config = read(WHOLE).unwrap();
-        let method = config.method.unwrap();
-        assert_eq!((&*method.kind, &*method.mount, method.options.len()), ("approle", "auth/teams", 2));
-        let sinks: Vec<_> =
-            config.sinks.iter().map(|sink| (sink.path.to_str().unwrap(), sink.mode)).collect();
-        assert_eq!(sinks, [("/t", 0o600), ("/u", 0o640)]);
-        assert_eq!(config.templates.len(), 2);
-        assert!(config.templates[1].content.text.contains("secret \"secret/data/a\""));
-        assert_eq!(config.templates[1].command.as_ref().unwrap().1, Duration::from_secs(5));
-    }
-
-    #[test]
-    fn what_is_not_known_is_refused_by_name() {
-        for (text, name) in [
-            ("listner \"tcp\" {}", "listner"),
-            ("vault { adress = \"x\" }", "vault.adress"),
-            ("auto_auth { method \"approle\" { conf = {} } }", "auto_auth.method.conf"),
-            ("template { contents = \"a\" }", "template.destination"),
-            ("template_config { lease_renewal_threshold = 90 }", "lease_renewal_threshold"),
-            ("telemetry { statsd_address = \"x\" }", "telemetry.statsd_address"),
-            ("exit_after_auth = \"maybe\"", "exit_after_auth"),
-        ] {
-            let said = read(text).err().unwrap();
-            assert!(said.contains(name), "{text}: {said}");
-        }
-    }
 }

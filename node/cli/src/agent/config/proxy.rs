@@ -101,14 +101,14 @@ pub fn read(root: &mut Section) -> Result<Proxy, Failure> {
             token_file: section.path("token_file")?.unwrap_or_else(|| AWS_TOKEN_FILE.into()),
             mount: section.text("mount")?.unwrap_or_else(|| "secret".to_owned()).trim_matches('/').to_owned(),
         };
-        section.end()?;
+        section.end_strictly()?;
         Ok::<_, Failure>(aws)
     });
     Ok(Proxy { listeners, own_token, cache: cache.transpose()?, aws: aws.transpose()? })
 }
 
 fn own(section: &mut Section) -> Result<OwnToken, Failure> {
-    if section.peek("use_auto_auth_token") == Some("force") {
+    if section.peek("use_auto_auth_token").is_some_and(|word| word.eq_ignore_ascii_case("force")) {
         section.text("use_auto_auth_token")?;
         return Ok(OwnToken::Always);
     }
@@ -149,9 +149,17 @@ fn listener(kind: &str, mut section: Section) -> Result<Listener, Failure> {
         Some(_) => return Err(Failure::usage("listener.role must be default or metrics_only")),
     };
     let mut can_be_quit = false;
-    if let Some(mut api) = section.section("agent_api")? {
+    if let Some(mut api) = section.section("agent_api")?.or(section.section("proxy_api")?) {
         can_be_quit = api.truth("enable_quit")?.unwrap_or(false);
         api.end()?;
+    }
+    // To pass over these would let in more than they allow.
+    let needs_certificate = section.truth("tls_require_and_verify_client_cert")? == Some(true);
+    let needs_newest = section.text("tls_min_version")?.is_some_and(|version| version == "tls13");
+    if tls.is_some() && (needs_certificate || needs_newest) {
+        return Err(Failure::usage(
+            "listener.tls_require_and_verify_client_cert and tls_min_version = \"tls13\" are not supported: use a listener \"unix\"",
+        ));
     }
     let needs_header = section.truth("require_request_header")?.unwrap_or(false);
     section.end()?;
@@ -176,7 +184,7 @@ fn cache(mut section: Section) -> Result<Cache, Failure> {
     for (path, mut limits) in section.labelled("path")? {
         let limit = limits.duration("offline_max")?;
         let limit = limit.ok_or_else(|| Failure::usage(format!("cache.path {path:?} has no offline_max")))?;
-        limits.end()?;
+        limits.end_strictly()?;
         paths.push((path, limit));
     }
     let has_static_secrets = section.truth("cache_static_secrets")?.unwrap_or(false);

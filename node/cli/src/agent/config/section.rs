@@ -1,27 +1,36 @@
 //! A block of the configuration, whose keys are taken one by one: what is left is refused by name.
 
+use std::cell::RefCell;
 use std::path::PathBuf;
+use std::rc::Rc;
 use std::str::FromStr;
 use std::time::Duration;
 
 use conclave_proto::duration;
 use serde_json::{Map, Value};
 
+use super::unused;
 use crate::failure::Failure;
 
 pub struct Section {
     /// As error messages call it: `auto_auth.method`.
     place: String,
     fields: Map<String, Value>,
+    /// Of the whole configuration.
+    warnings: Rc<RefCell<Vec<String>>>,
 }
 
 impl Section {
-    pub fn new(place: impl Into<String>, value: Value) -> Result<Self, Failure> {
-        let place = place.into();
-        match value {
-            Value::Object(fields) => Ok(Self { place, fields }),
-            _ => Err(Failure::usage(format!("{place} must be a block"))),
-        }
+    pub fn root(fields: Map<String, Value>) -> Self {
+        Self { place: String::new(), fields, warnings: Rc::default() }
+    }
+
+    pub fn warn(&self, warning: String) {
+        self.warnings.borrow_mut().push(warning);
+    }
+
+    pub fn has(&self, field: &str) -> bool {
+        self.fields.contains_key(field)
     }
 
     fn name(&self, field: &str) -> String {
@@ -65,8 +74,8 @@ impl Section {
     pub fn truth(&mut self, field: &str) -> Result<Option<bool>, Failure> {
         match self.text(field)?.as_deref() {
             None => Ok(None),
-            Some("true" | "1") => Ok(Some(true)),
-            Some("false" | "0") => Ok(Some(false)),
+            Some("true" | "True" | "TRUE" | "t" | "T" | "1") => Ok(Some(true)),
+            Some("false" | "False" | "FALSE" | "f" | "F" | "0") => Ok(Some(false)),
             Some(_) => Err(self.refuse(field, "true or false")),
         }
     }
@@ -108,7 +117,13 @@ impl Section {
             Some(Value::Array(blocks)) => blocks,
             Some(block) => vec![block],
         };
-        blocks.into_iter().map(|block| Self::new(place.clone(), block)).collect()
+        let section = |block| match block {
+            Value::Object(fields) => {
+                Ok(Self { place: place.clone(), fields, warnings: Rc::clone(&self.warnings) })
+            }
+            _ => Err(Failure::usage(format!("{place} must be a block"))),
+        };
+        blocks.into_iter().map(section).collect()
     }
 
     /// The block with this name, of which there may be one.
@@ -122,21 +137,39 @@ impl Section {
 
     /// The blocks with this name and what they are labelled with: `sink "file" {...}`, or `sink { type = "file" ... }`.
     pub fn labelled(&mut self, field: &str) -> Result<Vec<(String, Self)>, Failure> {
+        let found = self.sections(field)?.into_iter().map(Self::by_label).collect::<Result<Vec<_>, _>>()?;
+        Ok(found.into_iter().flatten().collect())
+    }
+
+    /// As [`Section::labelled`], of one block.
+    pub fn by_label(mut self) -> Result<Vec<(String, Self)>, Failure> {
+        if self.has("type") {
+            return Ok(vec![(self.needed("type")?, self)]);
+        }
         let mut found = Vec::new();
-        for mut section in self.sections(field)? {
-            if section.fields.contains_key("type") {
-                found.push((section.needed("type")?, section));
-                continue;
-            }
-            let labels: Vec<String> = section.fields.keys().cloned().collect();
-            for label in labels {
-                for mut block in section.sections(&label)? {
-                    block.place.clone_from(&section.place);
-                    found.push((label.clone(), block));
+        let labels: Vec<String> = self.fields.keys().cloned().collect();
+        for label in labels {
+            for mut block in self.sections(&label)? {
+                block.place.clone_from(&self.place);
+                if block.peek("type") == Some(&label) {
+                    block.text("type")?;
                 }
+                found.push((label.clone(), block));
             }
         }
         Ok(found)
+    }
+
+    /// # Errors
+    /// It names a namespace, whose secrets are not those of the same paths here.
+    pub fn no_namespace(&mut self) -> Result<(), Failure> {
+        match self.text("namespace")?.as_deref().map(|name| name.trim_matches('/')) {
+            None | Some("" | "root") => Ok(()),
+            Some(_) => Err(Failure::usage(format!(
+                "namespaces are not supported: remove {}",
+                self.name("namespace")
+            ))),
+        }
     }
 
     /// All that is left, as texts.
@@ -151,9 +184,30 @@ impl Section {
         Ok(rest)
     }
 
+    /// Warns of keys that were not taken.
+    ///
+    /// # Errors
+    /// One is not even a key of Vault's, or must not be passed over.
+    pub fn end(mut self) -> Result<(), Failure> {
+        let known: Vec<String> =
+            self.fields.keys().filter(|field| unused::is_known(field)).cloned().collect();
+        for field in known {
+            self.fields.remove(&field);
+            self.warn(format!("{} has no effect", self.name(&field)));
+        }
+        self.end_strictly()
+    }
+
+    /// As [`Section::end`], for the whole configuration. Returns the warnings of all blocks.
+    pub fn end_all(self) -> Result<Vec<String>, Failure> {
+        let warnings = Rc::clone(&self.warnings);
+        self.end()?;
+        Ok(warnings.take())
+    }
+
     /// # Errors
     /// A key was not taken: it is unknown, or not supported.
-    pub fn end(self) -> Result<(), Failure> {
+    pub fn end_strictly(self) -> Result<(), Failure> {
         match self.fields.keys().next() {
             None => Ok(()),
             Some(field) => {

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use reqwest::{Certificate, Client, Method};
+use reqwest::{Certificate, Client, Method, StatusCode};
 use serde_json::Value;
 
 use crate::agent::config::Kubernetes;
@@ -60,13 +60,26 @@ impl Api {
         })
     }
 
-    /// The object in the answer; `None`: there is none at this path.
-    pub async fn send(
+    /// `None`: there is no object at this path.
+    pub async fn find(&self, path: &str) -> Result<Option<Value>, Failure> {
+        match self.exchange(Method::GET, path, None).await? {
+            (StatusCode::NOT_FOUND, _) => Ok(None),
+            (status, answer) => accepted(path, status, answer).map(Some),
+        }
+    }
+
+    /// Makes a change, and returns the object in the answer.
+    pub async fn send(&self, method: Method, path: &str, body: Option<&Value>) -> Result<Value, Failure> {
+        let (status, answer) = self.exchange(method, path, body).await?;
+        accepted(path, status, answer)
+    }
+
+    async fn exchange(
         &self,
         method: Method,
         path: &str,
         body: Option<&Value>,
-    ) -> Result<Option<Value>, Failure> {
+    ) -> Result<(StatusCode, Value), Failure> {
         let token = std::fs::read_to_string(&self.token_path)
             .map_err(|error| Failure::local(format!("{}: {error}", self.token_path.display())))?;
         let mut request = self.http.request(method, format!("{}{path}", self.host)).bearer_auth(token.trim());
@@ -78,14 +91,15 @@ impl Api {
         };
         let response = request.send().await.map_err(fault)?;
         let status = response.status();
-        let answer: Value = response.json().await.map_err(fault)?;
-        match status.as_u16() {
-            200..=299 => Ok(Some(answer)),
-            404 => Ok(None),
-            _ => Err(Failure::refused(format!(
-                "Kubernetes refuses {path}: {}",
-                answer["message"].as_str().unwrap_or(status.as_str())
-            ))),
-        }
+        // What stands before the API may answer with a page.
+        Ok((status, serde_json::from_slice(&response.bytes().await.map_err(fault)?).unwrap_or_default()))
     }
+}
+
+fn accepted(path: &str, status: StatusCode, answer: Value) -> Result<Value, Failure> {
+    if status.is_success() && answer.is_object() {
+        return Ok(answer);
+    }
+    let why = answer["message"].as_str().unwrap_or("its answer is not one of the API");
+    Err(Failure::refused(format!("Kubernetes refuses {path}: {why} (status {})", status.as_u16())))
 }

@@ -24,12 +24,14 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 use tonic::{Response, Status};
 
+use super::api::Api;
 use super::parameters::{Object, Parameters};
 use crate::agent::access::AgentCache;
+use crate::agent::config::Kubernetes;
 use crate::agent::file;
 use crate::command::login::factor;
 use crate::failure::Failure;
-use crate::output::Report;
+use crate::session::Session;
 
 const OFFLINE_MAX: &str = "24h";
 /// Of a token's time, how long it serves further pods of the same service account.
@@ -53,9 +55,20 @@ pub struct Csi {
     /// How old these may be
     #[arg(long, value_name = "DURATION", default_value = OFFLINE_MAX)]
     offline_max: String,
+    /// Kubernetes' API, which is asked for a pod's token if the driver passes none [default: as in a pod]
+    #[arg(long, value_name = "URL")]
+    kubernetes_host: Option<String>,
+    /// PEM file with the authority of that API [default: as in a pod]
+    #[arg(long, value_name = "FILE")]
+    kubernetes_ca_cert: Option<PathBuf>,
+    /// File with the provider's own token for that API [default: as in a pod]
+    #[arg(long, value_name = "FILE")]
+    kubernetes_token_path: Option<PathBuf>,
 }
 
 struct Provider {
+    settings: Session,
+    kubernetes: Kubernetes,
     cache: Option<AgentCache>,
     /// Versions of files are told as this makes them, so that they say nothing of the content.
     key: hmac::Key,
@@ -63,7 +76,7 @@ struct Provider {
     sessions: Mutex<HashMap<String, (Client, Instant)>>,
 }
 
-pub async fn run(args: Csi) -> Result<Report, Failure> {
+pub async fn run(args: Csi, settings: &Session) -> Result<(), Failure> {
     let offline_max = conclave_proto::duration::parse(&args.offline_max)
         .map_err(|_| Failure::usage("--offline-max must be a duration, such as 24h, or 0"))?;
     let cache = args.cache.map(|folder| AgentCache::open(&folder, offline_max)).transpose()?;
@@ -71,7 +84,14 @@ pub async fn run(args: Csi) -> Result<Report, Failure> {
         Some(cache) => cache.key_for("csi versions"),
         None => hmac::Key::new(hmac::HMAC_SHA256, &rand::random::<[u8; 32]>()),
     };
-    let provider = Provider { cache, key, sessions: Mutex::default() };
+    let kubernetes = Kubernetes {
+        host: args.kubernetes_host,
+        ca_cert: args.kubernetes_ca_cert,
+        token_path: args.kubernetes_token_path,
+        secrets: Vec::new(),
+    };
+    let provider =
+        Provider { settings: settings.clone(), kubernetes, cache, key, sessions: Mutex::default() };
     let path = &args.endpoint;
     let fault =
         |error: std::io::Error| Failure::local(format!("cannot listen on {}: {error}", path.display()));
@@ -93,7 +113,7 @@ pub async fn run(args: Csi) -> Result<Report, Failure> {
         () = crate::agent::told_to_end() => {}
     }
     let _gone = std::fs::remove_file(path);
-    Ok(Report::text(String::new()))
+    Ok(())
 }
 
 #[tonic::async_trait]
@@ -117,7 +137,7 @@ impl CsiDriverProvider for Provider {
             Err(failure) => {
                 let whose = format!("{}/{}", parameters.namespace, parameters.service_account);
                 let why = format!("{whose}: {failure}");
-                eprintln!("No volume for {why}");
+                warn!("No volume for {why}");
                 // The driver tries again at once if it may help.
                 Err(if failure.is_outage() {
                     Status::unavailable(why)
@@ -136,29 +156,25 @@ impl Provider {
         objects: &[Object],
         mode: i32,
     ) -> Result<MountResponse, Failure> {
-        let session = format!(
-            "{} {} {} {} {}",
-            parameters.namespace,
-            parameters.service_account,
-            parameters.role,
-            parameters.mount,
-            parameters.address
-        );
-        let client = self.client(parameters, &session).await?;
+        let kept = self.kept(parameters);
+        let mut is_kept = kept.is_some();
+        let mut client = match kept {
+            Some(client) => client,
+            None => self.log_in(parameters).await?,
+        };
         let mut answer = MountResponse::default();
         let mut read: HashMap<String, Value> = HashMap::new();
         for object in objects {
             let asked = json!([object.secret_path, object.method, object.secret_args]).to_string();
             if !read.contains_key(&asked) {
-                let found = match ask(&client, object).await {
-                    Err(failure) if failure.is_refusal() => {
-                        // The token may have ended before its time.
-                        self.sessions.lock().remove(&session);
-                        return Err(failure);
-                    }
-                    found => found?,
-                };
-                read.insert(asked.clone(), found);
+                let mut found = ask(&client, object).await;
+                if is_kept && found.as_ref().is_err_and(Failure::is_refusal) {
+                    // The token may have ended before its time.
+                    self.sessions.lock().remove(&session(parameters));
+                    (client, is_kept) = (self.log_in(parameters).await?, false);
+                    found = ask(&client, object).await;
+                }
+                read.insert(asked.clone(), found?);
             }
             let contents = content(object, &read[&asked])?;
             let version = hmac::sign(&self.key, &[object.object_name.as_bytes(), b"\0", &contents].concat());
@@ -175,24 +191,44 @@ impl Provider {
         Ok(answer)
     }
 
+    /// The client of an earlier pod of the same service account.
+    fn kept(&self, parameters: &Parameters) -> Option<Client> {
+        let sessions = self.sessions.lock();
+        let (client, ends_at) = sessions.get(&session(parameters))?;
+        (Instant::now() < *ends_at).then(|| client.clone())
+    }
+
+    async fn token_of_pod(&self, parameters: &Parameters) -> Result<String, Failure> {
+        if let Some(token) = parameters.token() {
+            return Ok(token);
+        }
+        let asked = async {
+            let (path, body) = parameters.token_request().map_err(Failure::refused)?;
+            let answer = Api::new(&self.kubernetes)?.send(reqwest::Method::POST, &path, Some(&body)).await?;
+            let token = answer["status"]["token"].as_str().map(str::to_owned);
+            token.ok_or_else(|| Failure::refused("Kubernetes has answered without a token"))
+        };
+        asked.await.map_err(|failure| {
+            failure.with_hint(
+                "The driver passes no token of the pod: add the audience to tokenRequests of the CSIDriver, or allow the provider to \
+                 create serviceaccounts/token",
+            )
+        })
+    }
+
     /// A client that is logged in as the pod, or that answers from what its service account has read before.
-    async fn client(&self, parameters: &Parameters, session: &str) -> Result<Client, Failure> {
-        if let Some((client, ends_at)) = self.sessions.lock().get(session)
-            && Instant::now() < *ends_at
-        {
-            return Ok(client.clone());
-        }
-        let mut client = client(parameters)?;
+    async fn log_in(&self, parameters: &Parameters) -> Result<Client, Failure> {
+        let mut client = client(parameters, self.settings.environment()?)?;
         if let Some(cache) = &self.cache {
-            client = client.with_offline_cache(cache.part(&format!("csi {session}")));
+            client = client.with_offline_cache(cache.part(&format!("csi {}", account(parameters))));
         }
-        let body = json!({ "role": parameters.role, "jwt": parameters.token().map_err(Failure::refused)? });
+        let body = json!({ "role": parameters.role, "jwt": self.token_of_pod(parameters).await? });
         let mount = parameters.mount.trim_matches('/');
         let mount = mount.strip_prefix("auth/").unwrap_or(mount);
         let answer = match client.send(Request::put(format!("auth/{mount}/login"), body)).await {
             Ok(answer) => answer,
             Err(error) if error.is_outage() && self.cache.is_some() => {
-                eprintln!(
+                warn!(
                     "No node responds, so {}/{} gets the files of before",
                     parameters.namespace, parameters.service_account
                 );
@@ -207,16 +243,29 @@ impl Provider {
         if sessions.len() >= SESSIONS_MAX {
             sessions.retain(|_, (_, ends_at)| Instant::now() < *ends_at);
         }
-        sessions.insert(session.to_owned(), (client.clone(), ends_at));
+        sessions.insert(session(parameters), (client.clone(), ends_at));
         Ok(client)
     }
 }
 
-fn client(parameters: &Parameters) -> Result<Client, Failure> {
+/// Whose files they are.
+fn account(parameters: &Parameters) -> String {
+    let Parameters { namespace, service_account, role, mount, address, .. } = parameters;
+    format!("{namespace} {service_account} {role} {mount} {address}")
+}
+
+/// Volumes for which this is the same share a login.
+fn session(parameters: &Parameters) -> String {
+    format!("{} {} {}", account(parameters), parameters.audience, parameters.client_cert)
+}
+
+fn client(parameters: &Parameters, environment: Environment) -> Result<Client, Failure> {
     let path = |text: &str| Some(text).filter(|text| !text.is_empty()).map(|text| Path::new(text).to_owned());
-    let mut environment = Environment { token: None, ..Environment::read()? };
+    let mut environment = Environment { token: None, ..environment };
     environment.ca_cert = path(&parameters.ca_cert).or(environment.ca_cert);
     environment.ca_path = path(&parameters.ca_path).or(environment.ca_path);
+    environment.client_cert = path(&parameters.client_cert).or(environment.client_cert);
+    environment.client_key = path(&parameters.client_key).or(environment.client_key);
     environment.skip_verify |= parameters.skips_verify().map_err(Failure::usage)?;
     let mut builder = Client::builder().address(&parameters.address).timeout(Duration::from_secs(20));
     if !parameters.server_name.is_empty() {
@@ -263,7 +312,7 @@ fn content(object: &Object, answer: &Value) -> Result<Vec<u8>, Failure> {
     };
     let decoded = match object.encoding.as_str() {
         "" | "utf-8" => Some(text.into_bytes()),
-        "base64" => STANDARD.decode(text.trim()).ok(),
+        "base64" => STANDARD.decode(text.trim().replace(['\r', '\n'], "")).ok(),
         "hex" => hex::decode(text.trim()).ok(),
         other => {
             return Err(Failure::usage(format!("{name}: encoding {other:?} must be utf-8, base64 or hex")));

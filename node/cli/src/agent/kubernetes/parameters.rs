@@ -4,10 +4,12 @@ use std::collections::BTreeMap;
 
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
 /// The audience of the pod's token, unless another is configured.
 const AUDIENCE: &str = "vault";
+/// Of a token that the provider asks for. It is used at once, and Kubernetes makes none for less.
+const TOKEN_SECONDS: u32 = 600;
 
 #[derive(Deserialize)]
 pub struct Parameters {
@@ -23,11 +25,21 @@ pub struct Parameters {
     pub ca_path: String,
     #[serde(rename = "vaultTLSServerName", default)]
     pub server_name: String,
+    #[serde(rename = "vaultTLSClientCertPath", default)]
+    pub client_cert: String,
+    #[serde(rename = "vaultTLSClientKeyPath", default)]
+    pub client_key: String,
+    #[serde(rename = "vaultNamespace", default)]
+    cluster_namespace: String,
     #[serde(rename = "vaultSkipTLSVerify", default)]
     skip_verify: String,
     #[serde(default)]
-    audience: String,
+    pub audience: String,
     objects: String,
+    #[serde(rename = "csi.storage.k8s.io/pod.name", default)]
+    pod: String,
+    #[serde(rename = "csi.storage.k8s.io/pod.uid", default)]
+    pod_uid: String,
     #[serde(rename = "csi.storage.k8s.io/pod.namespace", default)]
     pub namespace: String,
     #[serde(rename = "csi.storage.k8s.io/serviceAccount.name", default)]
@@ -78,6 +90,11 @@ impl Parameters {
     pub fn parse(text: &str) -> Result<(Self, Vec<Object>), String> {
         let parameters: Self =
             serde_json::from_str(text).map_err(|error| format!("the SecretProviderClass: {error}"))?;
+        if !matches!(parameters.cluster_namespace.trim_matches('/'), "" | "root") {
+            return Err(
+                "namespaces are not supported: remove vaultNamespace from the SecretProviderClass".to_owned()
+            );
+        }
         let objects: Vec<Object> = yaml_serde::from_str(&parameters.objects)
             .map_err(|error| format!("objects in the SecretProviderClass: {error}"))?;
         if objects.is_empty() {
@@ -94,31 +111,46 @@ impl Parameters {
     }
 
     pub fn skips_verify(&self) -> Result<bool, String> {
-        match self.skip_verify.as_str() {
-            "" | "false" => Ok(false),
-            "true" => Ok(true),
+        match self.skip_verify.to_lowercase().as_str() {
+            "" | "false" | "f" | "0" => Ok(false),
+            "true" | "t" | "1" => Ok(true),
             _ => Err("vaultSkipTLSVerify must be \"true\" or \"false\"".to_owned()),
         }
     }
 
-    /// The pod's own token.
-    pub fn token(&self) -> Result<String, String> {
+    /// The pod's own token, if the driver passes one.
+    pub fn token(&self) -> Option<String> {
         #[derive(Deserialize)]
         struct Issued {
             token: String,
         }
         let audience = if self.audience.is_empty() { AUDIENCE } else { &self.audience };
         let mut tokens: BTreeMap<String, Issued> = serde_json::from_str(&self.tokens).unwrap_or_default();
-        tokens.remove(audience).map(|issued| issued.token).ok_or_else(|| {
-            format!("the driver passes no token for the audience {audience:?}: add it to tokenRequests of the CSIDriver")
-        })
+        tokens.remove(audience).map(|issued| issued.token)
+    }
+
+    /// The path and the body of a request to Kubernetes for a token that ends with the pod.
+    pub fn token_request(&self) -> Result<(String, Value), String> {
+        let Self { namespace, service_account, .. } = self;
+        let is_name = |name: &str| {
+            name.starts_with(|first: char| first.is_ascii_alphanumeric())
+                && name.chars().all(|letter| letter.is_ascii_alphanumeric() || matches!(letter, '-' | '.'))
+        };
+        if ![namespace, service_account, &self.pod].into_iter().all(|name| is_name(name)) {
+            return Err("the driver names no pod: set podInfoOnMount in the CSIDriver".to_owned());
+        }
+        let audiences: Vec<_> =
+            [&self.audience].into_iter().filter(|audience| !audience.is_empty()).collect();
+        let pod = json!({ "apiVersion": "v1", "kind": "Pod", "name": self.pod, "uid": self.pod_uid });
+        let spec =
+            json!({ "audiences": audiences, "expirationSeconds": TOKEN_SECONDS, "boundObjectRef": pod });
+        let body = json!({ "apiVersion": "authentication.k8s.io/v1", "kind": "TokenRequest", "spec": spec });
+        Ok((format!("/api/v1/namespaces/{namespace}/serviceaccounts/{service_account}/token"), body))
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     fn parse(objects: &str) -> Result<(Parameters, Vec<Object>), String> {
@@ -142,6 +174,9 @@ mod tests {
         );
         assert_eq!(objects[0].file_permission, Some(0o400));
         assert_eq!(objects.len(), 2);
+        assert!(parameters.token_request().unwrap_err().contains("podInfoOnMount"));
+        let in_namespace = json!({ "roleName": "shop", "objects": "", "vaultNamespace": "team" }).to_string();
+        assert!(Parameters::parse(&in_namespace).err().unwrap().contains("vaultNamespace"));
     }
 
     #[test]

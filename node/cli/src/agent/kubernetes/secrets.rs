@@ -19,7 +19,7 @@ const MANAGER: &str = "conclave";
 const CHECK_INTERVAL: Duration = Duration::from_secs(5 * 60);
 
 /// The values of a Secret, by their keys.
-pub type Data = BTreeMap<String, String>;
+pub type Data = BTreeMap<String, Vec<u8>>;
 
 pub struct Cluster {
     api: Api,
@@ -32,23 +32,30 @@ impl Cluster {
         Ok(Self { api: Api::new(settings)?, written: HashMap::new() })
     }
 
+    /// `NAMESPACE/NAME`
+    pub fn place(&self, secret: &KubernetesSecret) -> String {
+        format!("{}/{}", secret.namespace.as_ref().unwrap_or(&self.api.namespace), secret.name)
+    }
+
     /// Writes a Secret if it is not as it should be, and returns whether it was not.
     pub async fn put(&mut self, secret: &KubernetesSecret, data: &Data) -> Result<bool, Failure> {
         let namespace = secret.namespace.as_ref().unwrap_or(&self.api.namespace).clone();
-        let place = format!("{namespace}/{}", secret.name);
+        let place = self.place(secret);
         if let Some((written, at)) = self.written.get(&place)
             && written == data
             && at.elapsed() < CHECK_INTERVAL
         {
             return Ok(false);
         }
+        // Whatever a write that fails has left is not known.
+        self.written.remove(&place);
         let folder = format!("/api/v1/namespaces/{namespace}/secrets");
         let path = format!("{folder}/{}", secret.name);
         let owner = match &secret.owner {
             Some(owner) => Some(self.owner(&namespace, owner).await?),
             None => None,
         };
-        let present = self.api.send(Method::GET, &path, None).await?;
+        let present = self.api.find(&path).await?;
         let wanted = wanted(secret, &namespace, data, owner, present.as_ref());
         let is_new = match &present {
             Some(present) if *present == wanted => false,
@@ -94,7 +101,7 @@ impl Cluster {
         };
         let group = if version == "v1" { "api" } else { "apis" };
         let path = format!("/{group}/{version}/namespaces/{namespace}/{folder}/{name}");
-        let found = self.api.send(Method::GET, &path, None).await?;
+        let found = self.api.find(&path).await?;
         let found = found.ok_or_else(|| {
             Failure::refused(format!("{owner} does not exist in the namespace {namespace}"))
         })?;

@@ -1,7 +1,6 @@
 //! The functions of Vault Agent's templates: here those that read secrets, or write them.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use gotmpl::{FuncMap, TemplateError, Value};
@@ -10,10 +9,10 @@ use serde_json::{Value as Json, json};
 
 use super::super::config::{Content, Destination};
 use super::nested::Nested;
-use super::plain::{Outcome, PLAIN, one, text, texts, wrong};
+use super::plain::{PLAIN, one, text, texts, wrong};
 use super::sprig::{SAME, SPRIG};
 use super::value::{Found, Numbers, Plain};
-use super::{Known, Question, Written, scratch, yaml};
+use super::{Known, Notes, Question, Written, absent, bytes, included, scratch, yaml};
 
 /// Writes a value as text.
 type Form = fn(&Json) -> Result<String, TemplateError>;
@@ -52,12 +51,11 @@ pub fn why_missing(name: &str) -> String {
     format!("there is no function {name}: {why}")
 }
 
-/// All functions. `missing` gets the questions whose answers are not known, and `written` what is to be written to further files.
+/// All functions, for one rendering.
 pub fn all(
     content: &Content,
     known: &Arc<Known>,
-    missing: &Arc<Mutex<BTreeSet<Question>>>,
-    written: &Arc<Mutex<Vec<Written>>>,
+    notes: &Arc<Mutex<Notes>>,
     nested: &Arc<Nested>,
 ) -> FuncMap {
     let mut functions = FuncMap::new();
@@ -72,25 +70,26 @@ pub fn all(
     ];
     for (name, form) in forms {
         let numbers = Arc::clone(&numbers);
-        let function = move |given: &[Value]| Ok(text(form(&numbers.to_json(one(given)?))?.trim()));
+        let function = move |given: &[Value]| {
+            let written = form(&numbers.to_json(one(given)?))?;
+            Ok(text(bytes::to_text(written.trim().as_bytes())))
+        };
         functions.insert(name.into(), Arc::new(function));
     }
-    let written = Arc::clone(written);
+    let written = Arc::clone(notes);
     functions.insert(
         "writeToFile".into(),
         Arc::new(move |given| {
-            written.lock().push(to_write(given)?);
+            written.lock().written.push(to_write(given)?);
             Ok(text(""))
         }),
     );
     let ask = {
-        let (known, missing) = (Arc::clone(known), Arc::clone(missing));
-        move |question: Question| match known.get(&question) {
-            Some(found) => found.as_ref().map_or(Value::Nil, |found| found.value.clone()),
-            None => {
-                missing.lock().insert(question);
-                Value::Nil
-            }
+        let (known, notes) = (Arc::clone(known), Arc::clone(notes));
+        move |question: Question| {
+            let found = known.get(&question).and_then(Option::as_ref);
+            notes.lock().asked.insert(question);
+            found.map_or(Value::Nil, |found| found.value.clone())
         }
     };
     let list = ask.clone();
@@ -116,8 +115,8 @@ pub fn all(
             Ok(ask(if given.len() == 1 { Question::Read { path } } else { Question::Write { path, fields } }))
         }),
     );
-    let sandbox = content.sandbox.clone();
-    functions.insert("file".into(), Arc::new(move |given| read_file(given, sandbox.as_deref())));
+    let (sandbox, notes) = (content.sandbox.clone(), Arc::clone(notes));
+    functions.insert("file".into(), Arc::new(move |given| included::read(given, sandbox.as_deref(), &notes)));
     let nested = Arc::clone(nested);
     functions.insert("executeTemplate".into(), Arc::new(move |given| nested.execute(given)));
     scratch::add_methods(&mut functions);
@@ -137,12 +136,13 @@ pub fn all(
             *function = Arc::new(|_| Err(wrong("it calls a function of its function_denylist")));
         }
     }
+    absent::add_functions(&mut functions);
     functions
 }
 
 /// `PATH NAME=VALUE...`. An empty field is skipped: `secret PATH ""` writes without fields.
 fn path_and_fields(given: &[Value]) -> Result<(String, BTreeMap<String, String>), TemplateError> {
-    let mut texts = given.iter().map(ToString::to_string);
+    let mut texts = given.iter().map(|value| bytes::readable(&value.to_string()));
     let path = texts.next().ok_or_else(|| wrong("a path is needed"))?;
     let pair = |field: String| {
         let (name, value) = field.split_once('=').ok_or_else(|| wrong("a field must be name=value"))?;
@@ -150,16 +150,6 @@ fn path_and_fields(given: &[Value]) -> Result<(String, BTreeMap<String, String>)
     };
     let fields = texts.filter(|field| !field.is_empty()).map(pair).collect::<Result<_, _>>()?;
     Ok((path.trim().to_owned(), fields))
-}
-
-fn read_file(given: &[Value], sandbox: Option<&Path>) -> Outcome {
-    let unreadable = |_| wrong("a file cannot be read");
-    let [path] = texts(given)?;
-    let path = std::fs::canonicalize(path).map_err(unreadable)?;
-    if sandbox.is_some_and(|sandbox| !sandbox.canonicalize().is_ok_and(|sandbox| path.starts_with(sandbox))) {
-        return Err(wrong("a file is outside of sandbox_path"));
-    }
-    std::fs::read_to_string(path).map(text).map_err(unreadable)
 }
 
 /// JSON as Go writes it, which can stand in HTML.
@@ -191,5 +181,6 @@ fn to_write(given: &[Value]) -> Result<Written, TemplateError> {
         group: named(group),
         keeps_backup: false,
     };
-    Ok(Written { destination, is_added: flags.contains("append"), content: format!("{content}{end}") })
+    let content = bytes::of_text(&format!("{content}{end}"));
+    Ok(Written { destination, is_added: flags.contains("append"), content })
 }

@@ -3,13 +3,17 @@
 //! A template names the secrets that it needs by using them. So it is rendered again and again, each time with the secrets that it
 //! missed before, until it misses none.
 
+mod absent;
+mod bytes;
 mod functions;
+mod included;
 mod nested;
 mod plain;
 mod scratch;
 mod sockaddr;
 mod sprig;
 mod timestamp;
+mod tree;
 mod value;
 mod yaml;
 
@@ -21,9 +25,10 @@ use gotmpl::{MissingKey, TemplateError, Value};
 use parking_lot::Mutex;
 
 use self::nested::Nested;
-use super::config::{Content, Destination};
+use super::config::{AbsentFields, Content, Destination};
 
 pub use self::functions::secret;
+pub use self::included::Included;
 pub use self::value::Found;
 
 /// Largest output of a template, in bytes.
@@ -68,12 +73,24 @@ pub struct Written {
     pub destination: Destination,
     /// To what is written to this file before it.
     pub is_added: bool,
-    pub content: String,
+    pub content: Vec<u8>,
 }
 
 pub struct Product {
-    pub content: String,
+    pub content: Vec<u8>,
     pub written: Vec<Written>,
+    /// What it is made of.
+    pub asked: BTreeSet<Question>,
+    pub included: Vec<Included>,
+}
+
+/// What the functions of one rendering have to tell.
+#[derive(Default)]
+pub struct Notes {
+    asked: BTreeSet<Question>,
+    written: Vec<Written>,
+    included: Vec<Included>,
+    unreadable: Option<String>,
 }
 
 pub enum Rendered {
@@ -90,12 +107,14 @@ pub enum Rendered {
 struct Output(Vec<u8>);
 
 impl std::io::Write for Output {
-    fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
+    /// The library writes whole texts.
+    fn write(&mut self, text: &[u8]) -> std::io::Result<usize> {
+        let bytes = bytes::of_text(std::str::from_utf8(text).map_err(std::io::Error::other)?);
         if self.0.len() + bytes.len() > OUTPUT_BYTES_MAX {
             return Err(std::io::Error::other(format!("it prints more than {OUTPUT_BYTES_MAX} bytes")));
         }
-        self.0.extend_from_slice(bytes);
-        Ok(bytes.len())
+        self.0.extend(bytes);
+        Ok(text.len())
     }
 
     fn flush(&mut self) -> std::io::Result<()> {
@@ -113,18 +132,22 @@ pub fn check(content: &Content) -> Result<(), String> {
 }
 
 pub fn render(content: &Content, known: &Arc<Known>) -> Rendered {
-    let missing = Arc::new(Mutex::new(BTreeSet::new()));
-    let written = Arc::new(Mutex::new(Vec::new()));
+    let notes = Arc::new(Mutex::new(Notes::default()));
     let nested = Arc::new(Nested::default());
     let (left, right) = &content.delimiters;
+    let is_strict = content.absent_fields == AbsentFields::Refused;
     let template = gotmpl::Template::new(&content.name)
         .delims(left, right)
         .max_range_iters(TURNS_MAX)
-        .missing_key(if content.needs_all_keys { MissingKey::Error } else { MissingKey::ZeroValue })
-        .funcs(functions::all(content, known, &missing, &written, &nested));
+        .missing_key(if is_strict { MissingKey::Error } else { MissingKey::ZeroValue })
+        .funcs(functions::all(content, known, &notes, &nested));
     let mut output = Output(Vec::new());
-    let done = template.parse(&content.text).and_then(|template| {
-        let template = Arc::new(scratch::rename_calls(template));
+    let done = template.parse(&bytes::to_text(&content.text)).and_then(|template| {
+        let mut template = tree::change(template, scratch::rename_calls);
+        if content.absent_fields == AbsentFields::Unprinted {
+            template = tree::change(template, absent::add_calls);
+        }
+        let template = Arc::new(template);
         nested.within(&template);
         // One of only white space is not kept under its name.
         match template.lookup(&content.name) {
@@ -132,15 +155,14 @@ pub fn render(content: &Content, known: &Arc<Known>) -> Rendered {
             None => template.execute(&mut output, &Value::Nil),
         }
     });
-    let missing = std::mem::take(&mut *missing.lock());
+    let Notes { asked, written, included, unreadable } = std::mem::take(&mut *notes.lock());
+    let missing: BTreeSet<_> =
+        asked.iter().filter(|question| !known.contains_key(question)).cloned().collect();
     match done {
         // What fails for want of a secret may not fail once it is there.
         _ if !missing.is_empty() => Rendered::Missing(missing),
-        Ok(()) => match String::from_utf8(output.0) {
-            Ok(content) => Rendered::Done(Product { content, written: std::mem::take(&mut *written.lock()) }),
-            Err(_) => Rendered::Failed("it prints something that is no text".to_owned()),
-        },
-        Err(error) => Rendered::Failed(told(&error)),
+        Ok(()) => Rendered::Done(Product { content: output.0, written, asked, included }),
+        Err(error) => unreadable.map_or_else(|| Rendered::Failed(told(&error)), Rendered::Unreadable),
     }
 }
 
@@ -175,7 +197,7 @@ mod tests {
 
     fn text_of(text: &str, known: &Arc<Known>) -> String {
         match render(&content(text), known) {
-            Rendered::Done(product) => product.content,
+            Rendered::Done(product) => String::from_utf8(product.content).unwrap(),
             Rendered::Missing(missing) => format!("missing: {missing:?}"),
             Rendered::Failed(why) | Rendered::Unreadable(why) => format!("failed: {why}"),
         }
@@ -249,6 +271,89 @@ mod tests {
         ] {
             assert_eq!(text_of(text, &known), expected, "{text}");
         }
+    }
+
+    fn of_fields(inner: &str) -> String {
+        format!(
+            "{{{{ with secret \"secret/data/a\" }}}}{{{{ with .Data.data }}}}{inner}{{{{ end }}}}{{{{ end }}}}"
+        )
+    }
+
+    #[test]
+    fn an_absent_field_can_be_tested_for() {
+        for (text, expected) in [
+            ("{{ if .opt }}a{{ else if .opt.inner }}b{{ else }}c{{ end }}", "c"),
+            ("{{ with .opt }}{{ . }}{{ else }}none{{ end }}{{ range .opt }}x{{ end }}", "none"),
+            ("{{ or .opt .other .port }} {{ or .opt \"d\" | toUpper }} {{ not .opt }}", "5432 D true"),
+            (
+                "{{ if and .opt (parseBool .opt) }}a{{ end }}{{ eq .opt \"x\" }}{{ .opt | ne \"x\" }}",
+                "falsetrue",
+            ),
+            ("{{ $o := .opt }}{{ if $o }}{{ $o }}{{ end }}{{ $d := . }}{{ or $d.opt $d.port }}", "5432"),
+            ("{{ .opt | sprig_default 1 }}{{ sprig_coalesce .opt 2 }}{{ sprig_empty .opt }}", "12true"),
+            ("{{ if (secret \"secret/data/a\").Data.data.opt }}a{{ end }}{{ eq .opt nil }}", "true"),
+            ("{{ scratch.Set \"o\" .opt }}{{ if scratch.Get \"o\" }}a{{ end }}{{ sprig_dict }}", "map[]"),
+        ] {
+            assert_eq!(text_of(&of_fields(text), &known()), expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn an_absent_field_is_not_printed_in_any_way() {
+        for text in [
+            "{{ .opt }}",
+            "{{ .opt.inner }}",
+            "{{ or .other .opt }}",
+            "{{ $o := .opt }}{{ $o }}",
+            "{{ .opt | toJSON }}",
+            "{{ printf \"%s\" .opt }}",
+            "{{ sprig_dict \"a\" .opt | toJSON }}",
+            "{{ .opt | writeToFile \"/x\" \"\" \"\" \"0600\" }}",
+            "{{ with $p := print .opt }}{{ $p }}{{ end }}",
+            "{{ with secret (print \"secret/\" .opt) }}{{ end }}",
+        ] {
+            assert_eq!(
+                text_of(&of_fields(text), &known()),
+                "failed: map has no entry for key: opt",
+                "{text}"
+            );
+        }
+        let with =
+            |absent_fields, text| render(&Content { absent_fields, ..content(&of_fields(text)) }, &known());
+        assert!(matches!(with(AbsentFields::Refused, "{{ if .opt }}{{ end }}"), Rendered::Failed(_)));
+        let printed = with(AbsentFields::Printed, "{{ .opt }}");
+        assert!(matches!(printed, Rendered::Done(product) if product.content == b"<no value>"));
+    }
+
+    #[test]
+    fn bytes_that_are_no_text_pass_through() {
+        for (text, expected) in [
+            (r#"{{ "/u3+7Q==" | base64Decode }}"#, &b"\xfe\xed\xfe\xed"[..]),
+            (r#"{{ "YWJj\r\nZGVm\n" | base64Decode }}{{ "_w==" | base64URLDecode }}"#, b"abcdef\xff"),
+            (
+                r#"{{ $k := sprig_b64dec "/wA=" }}{{ len $k }} {{ printf "%s!" $k | base64Encode }}"#,
+                b"2 /wAh",
+            ),
+            (r#"{{ "/w==" | base64Decode | md5sum }}"#, b"00594fd4f42ba43fc1ca0427a0576295"),
+            (r#"{{ define "k" }}{{ base64Decode "/w==" }}{{ end }}{{ executeTemplate "k" }}"#, b"\xff"),
+            ("\u{10ffff}", "\u{10ffff}".as_bytes()),
+        ] {
+            let rendered = render(&content(text), &known());
+            assert!(matches!(rendered, Rendered::Done(product) if product.content == expected), "{text}");
+        }
+    }
+
+    #[test]
+    fn an_included_file_may_come_later_and_change() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("part");
+        let template = content(&format!("{{{{ file \"{}\" }}}}", path.display()));
+        assert!(matches!(render(&template, &known()), Rendered::Unreadable(_)) && check(&template).is_ok());
+        std::fs::write(&path, b"\xff").unwrap();
+        let Rendered::Done(product) = render(&template, &known()) else { panic!("it is there") };
+        assert!(product.content == b"\xff" && !product.included[0].has_changed());
+        std::fs::write(&path, "other").unwrap();
+        assert!(product.included[0].has_changed());
     }
 
     #[test]

@@ -5,8 +5,8 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use gotmpl::{Template, Value};
 
-use super::Output;
 use super::plain::{Outcome, text, wrong};
+use super::{Output, bytes};
 
 /// Calls within calls. Each may use the whole depth that the library allows a template.
 const DEPTH_MAX: usize = 5;
@@ -44,6 +44,6 @@ impl Nested {
         let mut output = Output(Vec::new());
         template.execute_template(&mut output, &name.to_string(), data)?;
         self.depth.fetch_sub(1, Ordering::Relaxed);
-        String::from_utf8(output.0).map(text).map_err(|_| wrong("it prints something that is no text"))
+        Ok(text(bytes::to_text(&output.0)))
     }
 }

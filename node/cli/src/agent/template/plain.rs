@@ -3,17 +3,19 @@
 use std::sync::Arc;
 
 use base64::Engine as _;
+use base64::alphabet::{self, Alphabet};
 use base64::engine::general_purpose::{STANDARD, URL_SAFE};
+use base64::engine::{GeneralPurpose, GeneralPurposeConfig};
 use gotmpl::{TemplateError, Value};
 use md5::{Digest as _, Md5};
 use regex::Regex;
 use ring::{digest, hmac};
 use serde_json::Value as Json;
 
-use super::OWN_MESSAGE;
 use super::sockaddr::sockaddr;
 use super::timestamp::timestamp;
 use super::value::{Numbers, of_parsed};
+use super::{OWN_MESSAGE, bytes};
 
 pub type Outcome = Result<Value, TemplateError>;
 pub type Function = fn(&[Value]) -> Outcome;
@@ -21,7 +23,7 @@ pub type Function = fn(&[Value]) -> Outcome;
 /// Numbers that `loop` gives at most.
 const LOOP_MAX: i64 = 1_000_000;
 
-pub const PLAIN: [(&str, Function); 49] = [
+pub const PLAIN: [(&str, Function); 50] = [
     ("env", |given| {
         let [name] = texts(given)?;
         Ok(text(std::env::var(name).unwrap_or_default()))
@@ -35,10 +37,16 @@ pub const PLAIN: [(&str, Function); 49] = [
         Ok(text(std::env::var(name).unwrap_or(default)))
     }),
     ("sockaddr", sockaddr),
-    ("base64Encode", |given| texts(given).map(|[value]| text(STANDARD.encode(value)))),
-    ("base64URLEncode", |given| texts(given).map(|[value]| text(URL_SAFE.encode(value)))),
-    ("base64Decode", |given| texts(given).and_then(|[value]| decoded(STANDARD.decode(value.trim())))),
-    ("base64URLDecode", |given| texts(given).and_then(|[value]| decoded(URL_SAFE.decode(value.trim())))),
+    ("len", |given| {
+        let value = one(given)?;
+        let length = value.as_str().map(|text| bytes::of_text(text).len()).or_else(|| value.len());
+        let length = length.ok_or_else(|| wrong("len needs a text, a list or a map"))?;
+        Ok(Value::Int(length.try_into().unwrap_or(i64::MAX)))
+    }),
+    ("base64Encode", |given| raw(given).map(|[value]| text(STANDARD.encode(value)))),
+    ("base64URLEncode", |given| raw(given).map(|[value]| text(URL_SAFE.encode(value)))),
+    ("base64Decode", |given| decoded(given, &alphabet::STANDARD)),
+    ("base64URLDecode", |given| decoded(given, &alphabet::URL_SAFE)),
     ("toUpper", |given| texts(given).map(|[value]| text(value.to_uppercase()))),
     ("toLower", |given| texts(given).map(|[value]| text(value.to_lowercase()))),
     ("toTitle", |given| texts(given).map(|[value]| text(titled(&value)))),
@@ -76,22 +84,24 @@ pub const PLAIN: [(&str, Function); 49] = [
         Ok(text(regex(&pattern)?.replace_all(&value, by.as_str())))
     }),
     ("sha256Hex", |given| {
-        let [value] = texts(given)?;
-        Ok(text(hex::encode(digest::digest(&digest::SHA256, value.as_bytes()))))
+        let [value] = raw(given)?;
+        Ok(text(hex::encode(digest::digest(&digest::SHA256, &value))))
     }),
     ("hmacSHA256Hex", |given| {
-        let [value, key] = texts(given)?;
-        let key = hmac::Key::new(hmac::HMAC_SHA256, key.as_bytes());
-        Ok(text(hex::encode(hmac::sign(&key, value.as_bytes()))))
+        let [value, key] = raw(given)?;
+        let key = hmac::Key::new(hmac::HMAC_SHA256, &key);
+        Ok(text(hex::encode(hmac::sign(&key, &value))))
     }),
-    ("md5sum", |given| texts(given).map(|[value]| text(hex::encode(Md5::digest(value))))),
+    ("md5sum", |given| raw(given).map(|[value]| text(hex::encode(Md5::digest(value))))),
     ("timestamp", timestamp),
     ("parseYAML", |given| {
         let [value] = texts(given)?;
         if value.is_empty() {
             return Ok(Value::Map(Arc::default()));
         }
-        yaml_serde::from_str(&value).map(|value: Json| of_parsed(&value)).map_err(|_| wrong("it is not YAML"))
+        yaml_serde::from_str(&bytes::readable(&value))
+            .map(|value: Json| of_parsed(&value))
+            .map_err(|_| wrong("it is not YAML"))
     }),
     ("splitToMap", |given| {
         let [items, parts, value] = texts(given)?;
@@ -132,12 +142,15 @@ pub const PLAIN: [(&str, Function); 49] = [
         if value.is_empty() {
             return Ok(Value::Map(Arc::default()));
         }
-        serde_json::from_str(&value).map(|json: Json| of_parsed(&json)).map_err(|_| wrong("it is not JSON"))
+        serde_json::from_str(&bytes::readable(&value))
+            .map(|json: Json| of_parsed(&json))
+            .map_err(|_| wrong("it is not JSON"))
     }),
-    ("parseInt", |given| whole(one(given)?).map(Value::Int)),
-    ("parseUint", |given| whole(one(given)?).map(Value::Int)),
+    ("parseInt", parsed_whole),
+    ("parseUint", parsed_whole),
     ("parseFloat", |given| {
         let [value] = texts(given)?;
+        let value = if value.is_empty() { "0" } else { &value };
         value.parse().map(Value::Float).map_err(|_| wrong("it is no number"))
     }),
     ("parseBool", |given| match texts(given)? {
@@ -196,6 +209,17 @@ pub fn texts<const COUNT: usize>(arguments: &[Value]) -> Result<[String; COUNT],
     texts.try_into().map_err(|_| wrong("the number of arguments is wrong"))
 }
 
+/// As [`texts`], for functions that work on bytes.
+pub fn raw<const COUNT: usize>(arguments: &[Value]) -> Result<[Vec<u8>; COUNT], TemplateError> {
+    texts(arguments).map(|texts: [String; COUNT]| texts.map(|text| bytes::of_text(&text)))
+}
+
+/// An empty text, such as a variable that is not set, is 0.
+fn parsed_whole(given: &[Value]) -> Outcome {
+    let value = one(given)?;
+    if value.as_str() == Some("") { Ok(Value::Int(0)) } else { whole(value).map(Value::Int) }
+}
+
 pub fn whole(value: &Value) -> Result<i64, TemplateError> {
     let parsed = value.as_int().or_else(|| value.as_str()?.parse().ok());
     parsed.ok_or_else(|| wrong("a whole number is needed"))
@@ -210,9 +234,12 @@ pub fn one(given: &[Value]) -> Result<&Value, TemplateError> {
     Ok(value)
 }
 
-fn decoded(bytes: Result<Vec<u8>, base64::DecodeError>) -> Outcome {
-    let decoded = bytes.ok().and_then(|bytes| String::from_utf8(bytes).ok());
-    decoded.map(text).ok_or_else(|| wrong("it is not Base64 of a text"))
+/// It may be in lines, as `base64` prints it.
+fn decoded(given: &[Value], alphabet: &Alphabet) -> Outcome {
+    let [value] = texts(given)?;
+    let forgiving = GeneralPurposeConfig::new().with_decode_allow_trailing_bits(true);
+    let decoded = GeneralPurpose::new(alphabet, forgiving).decode(value.trim().replace(['\r', '\n'], ""));
+    decoded.map(|decoded| text(bytes::to_text(&decoded))).map_err(|_| wrong("it is not Base64"))
 }
 
 fn titled(value: &str) -> String {

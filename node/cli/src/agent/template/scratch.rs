@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use gotmpl::parse::{Expr, ListNode, Node, PipeNode};
-use gotmpl::{FuncMap, Template, Value};
+use gotmpl::parse::{Expr, PipeNode};
+use gotmpl::{FuncMap, Value};
 use parking_lot::Mutex;
 
 use super::plain::{Outcome, one, text, wrong};
@@ -61,45 +61,15 @@ fn set_in_map(values: &mut Values, given: &[Value], replaces: bool) -> Outcome {
 }
 
 /// Has the template call the functions where it names the methods.
-pub fn rename_calls(mut template: Template) -> Template {
-    let names: Vec<String> = template.templates().into_iter().map(str::to_owned).collect();
-    for name in names {
-        let Some(mut tree) = template.lookup(&name).cloned() else { continue };
-        rename_in_list(&mut tree);
-        template = template.add_parse_tree(&name, tree);
-    }
-    template
-}
-
-fn rename_in_list(list: &mut ListNode) {
-    for node in &mut list.nodes {
-        match node {
-            Node::List(list) => rename_in_list(list),
-            Node::Action(action) => rename_in_pipe(&mut action.pipe),
-            Node::If(branch) | Node::Range(branch) | Node::With(branch) => {
-                rename_in_pipe(&mut branch.pipe);
-                rename_in_list(&mut branch.body);
-                branch.else_body.iter_mut().for_each(rename_in_list);
-            }
-            Node::Template(call) => call.pipe.iter_mut().for_each(rename_in_pipe),
-            Node::Define(_) | Node::Text(_) | Node::Break(_) | Node::Continue(_) => {}
-        }
-    }
-}
-
-fn rename_in_pipe(pipe: &mut PipeNode) {
+pub fn rename_calls(pipe: &mut PipeNode, _is_printed: bool) {
     pipe.commands.iter_mut().flat_map(|command| &mut command.args).for_each(rename);
 }
 
 fn rename(expression: &mut Expr) {
-    match expression {
-        Expr::Pipe(_, pipe) => rename_in_pipe(pipe),
-        Expr::Chain(at, inner, fields) => match (&**inner, &fields[..]) {
-            (Expr::Identifier(_, name), [method]) if name == NAME => {
-                *expression = Expr::Identifier(*at, format!("{NAME}.{method}").into());
-            }
-            _ => rename(inner),
-        },
-        _ => {}
+    if let Expr::Chain(at, inner, fields) = expression
+        && let (Expr::Identifier(_, name), [method]) = (&**inner, &fields[..])
+        && name == NAME
+    {
+        *expression = Expr::Identifier(*at, format!("{NAME}.{method}").into());
     }
 }

@@ -8,12 +8,12 @@ use std::sync::Arc;
 use gotmpl::{TemplateError, Value};
 use ring::digest;
 
-use super::plain::{self, Function, Outcome, map, one, regex, text, texts, wrong};
+use super::plain::{self, Function, Outcome, map, one, raw, regex, text, texts, wrong};
 
 const REPEATED_BYTES_MAX: usize = 1024 * 1024;
 
 /// Those that the agent's own functions are as well, with their names there.
-pub const SAME: [(&str, &str); 17] = [
+pub const SAME: [(&str, &str); 21] = [
     ("sprig_upper", "toUpper"),
     ("sprig_lower", "toLower"),
     ("sprig_title", "toTitle"),
@@ -28,12 +28,16 @@ pub const SAME: [(&str, &str); 17] = [
     ("sprig_sha256sum", "sha256Hex"),
     ("sprig_regexMatch", "regexMatch"),
     ("sprig_fromJson", "parseJSON"),
+    ("sprig_mustFromJson", "parseJSON"),
+    ("sprig_mustToJson", "toJSON"),
+    ("sprig_mustToPrettyJson", "toJSONPretty"),
+    ("sprig_mustToRawJson", "toUnescapedJSON"),
     ("sprig_toJson", "toJSON"),
     ("sprig_toPrettyJson", "toJSONPretty"),
     ("sprig_toRawJson", "toUnescapedJSON"),
 ];
 
-pub const SPRIG: [(&str, Function); 58] = [
+pub const SPRIG: [(&str, Function); 67] = [
     // Defaults and choices.
     ("sprig_default", |given| match given {
         [default] => Ok(default.clone()),
@@ -88,8 +92,41 @@ pub const SPRIG: [(&str, Function); 58] = [
     ("sprig_cat", |given| Ok(text(joined(given, |value| value)))),
     ("sprig_toString", |given| Ok(text(one(given)?.to_string()))),
     ("sprig_sha1sum", |given| {
-        let [value] = texts(given)?;
-        Ok(text(hex::encode(digest::digest(&digest::SHA1_FOR_LEGACY_USE_ONLY, value.as_bytes()))))
+        let [value] = raw(given)?;
+        Ok(text(hex::encode(digest::digest(&digest::SHA1_FOR_LEGACY_USE_ONLY, &value))))
+    }),
+    ("sprig_sha512sum", |given| {
+        raw(given).map(|[value]| text(hex::encode(digest::digest(&digest::SHA512, &value))))
+    }),
+    ("sprig_regexReplaceAllLiteral", |given| {
+        let [pattern, value, by] = texts(given)?;
+        Ok(text(regex(&pattern)?.replace_all(&value, regex::NoExpand(&by))))
+    }),
+    ("sprig_regexFindAll", |given| {
+        let [pattern, value, count] = texts(given)?;
+        let found = regex(&pattern)?
+            .find_iter(&value)
+            .take(at_most(&count))
+            .map(|found| text(found.as_str()))
+            .collect();
+        Ok(Value::List(found))
+    }),
+    ("sprig_regexSplit", |given| {
+        let [pattern, value, count] = texts(given)?;
+        let parts = regex(&pattern)?.splitn(&value, at_most(&count)).map(text).collect();
+        Ok(Value::List(parts))
+    }),
+    ("sprig_split", |given| {
+        let [separator, value] = texts(given)?;
+        Ok(map(value
+            .split(&*separator)
+            .enumerate()
+            .map(|(index, part)| (format!("_{index}").into(), text(part)))))
+    }),
+    ("sprig_base", |given| {
+        let [path] = texts(given)?;
+        let last = path.rsplit('/').find(|part| !part.is_empty());
+        Ok(text(last.unwrap_or(if path.is_empty() { "." } else { "/" })))
     }),
     ("sprig_regexFind", |given| {
         let [pattern, value] = texts(given)?;
@@ -159,6 +196,9 @@ pub const SPRIG: [(&str, Function); 58] = [
         texts.sort_unstable();
         Ok(Value::List(texts.into_iter().map(text).collect()))
     }),
+    ("sprig_toStrings", |given| {
+        Ok(Value::List(items(one(given)?)?.iter().map(|item| text(item.to_string())).collect()))
+    }),
     ("sprig_splitList", |given| {
         let [separator, value] = texts(given)?;
         Ok(Value::List(value.split(&*separator).map(text).collect()))
@@ -178,6 +218,21 @@ pub const SPRIG: [(&str, Function); 58] = [
         let [from, name] = two(given)?;
         Ok(Value::Bool(fields(from)?.contains_key(&*name.to_string())))
     }),
+    ("sprig_dig", |given| {
+        let [names @ .., default, from] = given else {
+            return Err(wrong("dig needs names, a default and a map"));
+        };
+        fields(from)?;
+        Ok(names
+            .iter()
+            .try_fold(from, |value, name| value.field(&name.to_string()))
+            .unwrap_or(default)
+            .clone())
+    }),
+    ("sprig_pluck", |given| {
+        let (name, maps) = given.split_first().ok_or_else(|| wrong("pluck needs a name"))?;
+        Ok(Value::List(maps.iter().filter_map(|from| from.field(&name.to_string())).cloned().collect()))
+    }),
     ("sprig_keys", |given| {
         let maps = given.iter().map(fields).collect::<Result<Vec<_>, _>>()?;
         Ok(Value::List(maps.into_iter().flat_map(BTreeMap::keys).map(|name| text(&**name)).collect()))
@@ -195,6 +250,11 @@ pub const SPRIG: [(&str, Function); 58] = [
 fn two(given: &[Value]) -> Result<[&Value; 2], TemplateError> {
     let [one, other] = given else { return Err(wrong("two arguments are needed")) };
     Ok([one, other])
+}
+
+/// A count below 0 sets no limit.
+fn at_most(count: &str) -> usize {
+    count.parse().unwrap_or(usize::MAX)
 }
 
 fn items(value: &Value) -> Result<&[Value], TemplateError> {

@@ -7,6 +7,8 @@ use gotmpl::Value;
 use serde::{Serialize, Serializer};
 use serde_json::Value as Json;
 
+use super::bytes;
+
 /// The answer to a question of a template.
 #[derive(Clone)]
 pub struct Found {
@@ -30,7 +32,7 @@ impl Found {
     /// A value in it as a text: that itself, or JSON.
     pub fn text(&self, value: &Value) -> String {
         match value {
-            Value::String(text) => text.to_string(),
+            Value::String(text) => bytes::readable(text),
             other => Numbers::of(std::iter::once(self)).to_json(other).to_string(),
         }
     }
@@ -57,7 +59,7 @@ impl Numbers {
             Value::String(text) if self.0.contains(&text.as_ptr().addr()) => {
                 serde_json::from_str(text).unwrap_or_else(|_| (&**text).into())
             }
-            Value::String(text) => (&**text).into(),
+            Value::String(text) => bytes::readable(text).into(),
             Value::List(items) => items.iter().map(|item| self.to_json(item)).collect(),
             Value::Map(fields) => {
                 fields.iter().map(|(name, value)| (name.to_string(), self.to_json(value))).collect()
@@ -86,7 +88,7 @@ fn convert(json: &Json, number: &mut dyn FnMut(&serde_json::Number) -> Value) ->
         Json::Null => Value::Nil,
         Json::Bool(truth) => Value::Bool(*truth),
         Json::Number(found) => number(found),
-        Json::String(text) => Value::String(text.as_str().into()),
+        Json::String(text) => Value::String(bytes::to_text(text.as_bytes()).into()),
         Json::Array(items) => Value::List(items.iter().map(|item| convert(item, number)).collect()),
         Json::Object(fields) => {
             let fields =

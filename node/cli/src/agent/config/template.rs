@@ -1,0 +1,206 @@
+//! The blocks `template`, `env_template` and `exec`. As Vault Agent does, it refuses any key in them that it does not know.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use conclave_proto::duration;
+use rustix::process::Signal;
+
+use super::mode;
+use super::section::Section;
+use crate::failure::Failure;
+
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
+const STOP_SIGNALS: [(&str, Signal); 9] = [
+    ("HUP", Signal::HUP),
+    ("INT", Signal::INT),
+    ("QUIT", Signal::QUIT),
+    ("ABRT", Signal::ABORT),
+    ("KILL", Signal::KILL),
+    ("USR1", Signal::USR1),
+    ("USR2", Signal::USR2),
+    ("TERM", Signal::TERM),
+    ("WINCH", Signal::WINCH),
+];
+
+pub struct Template {
+    pub content: Content,
+    pub destination: Destination,
+    /// With its time limit; zero: it has none.
+    pub command: Option<(Vec<String>, Duration)>,
+    /// With `exit_on_retry_failure`, its failure ends the agent.
+    pub is_error_fatal: bool,
+}
+
+/// A file, and how it is written.
+pub struct Destination {
+    pub path: PathBuf,
+    pub makes_folders: bool,
+    /// `None`: that of the present file, or the usual one. So too for the user and the group.
+    pub mode: Option<u32>,
+    pub user: Option<String>,
+    pub group: Option<String>,
+    pub keeps_backup: bool,
+}
+
+/// What is rendered.
+pub struct Content {
+    /// For error messages.
+    pub name: String,
+    pub text: Vec<u8>,
+    pub delimiters: (String, String),
+    pub absent_fields: AbsentFields,
+    /// The file that gets the output, if one does.
+    pub file: Option<PathBuf>,
+    /// The only folder whose files it may read.
+    pub sandbox: Option<PathBuf>,
+    /// Functions that it must not call. A name may end in `*`.
+    pub denied: Vec<String>,
+}
+
+/// What a template may do with a field that a secret does not have.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum AbsentFields {
+    /// Nothing.
+    Refused,
+    /// Test for it.
+    Unprinted,
+    /// Also print it, as `<no value>`.
+    Printed,
+}
+
+impl Content {
+    /// A template with the usual settings.
+    pub fn new(name: String, text: impl Into<Vec<u8>>) -> Self {
+        let delimiters = ("{{".to_owned(), "}}".to_owned());
+        let (text, absent_fields) = (text.into(), AbsentFields::Unprinted);
+        Self { name, text, delimiters, absent_fields, file: None, sandbox: None, denied: Vec::new() }
+    }
+}
+
+/// A process that gets secrets as environment variables.
+pub struct Process {
+    /// Not empty.
+    pub command: Vec<String>,
+    pub restarts: bool,
+    pub stop_signal: i32,
+    /// By the variable's name.
+    pub variables: Vec<(String, Content)>,
+}
+
+pub fn read(root: &mut Section) -> Result<(Vec<Template>, Option<Process>), Failure> {
+    let templates = root.sections("template")?.into_iter().map(template).collect::<Result<_, _>>()?;
+    let variables = root.labelled("env_template")?.into_iter().map(|(name, mut section)| {
+        let content = content(&mut section, &name)?;
+        section.end_strictly()?;
+        Ok::<_, Failure>((name, content))
+    });
+    let variables = variables.collect::<Result<Vec<_>, _>>()?;
+    let exec = root.section("exec")?;
+    if exec.is_none() && !variables.is_empty() {
+        root.warn("env_template has no effect without exec".to_owned());
+    }
+    Ok((templates, exec.map(|section| process(section, variables)).transpose()?))
+}
+
+fn content(section: &mut Section, name: &str) -> Result<Content, Failure> {
+    let (source, contents) = (section.path("source")?, section.text("contents")?);
+    let text = match (&source, contents) {
+        (Some(path), None) => std::fs::read(path)
+            .map_err(|error| Failure::local(format!("cannot read {}: {error}", path.display())))?,
+        (None, Some(text)) => text.into_bytes(),
+        _ => return Err(Failure::usage(format!("the template for {name} needs either source or contents"))),
+    };
+    let name = source.map_or_else(|| name.to_owned(), |path| path.display().to_string());
+    if matches!(text[..], [0xff, 0xfe, ..] | [0xfe, 0xff, ..]) {
+        // None of its actions would be found.
+        return Err(Failure::usage(format!("{name} is UTF-16: save it as UTF-8")));
+    }
+    let delimiter = |given: Option<String>, usual: &str| given.unwrap_or_else(|| usual.to_owned());
+    let denied = [section.texts("function_denylist")?, section.texts("function_blacklist")?];
+    let denied = denied.iter().flatten().flatten().flat_map(|names| names.split(','));
+    Ok(Content {
+        name,
+        text,
+        delimiters: (
+            delimiter(section.text("left_delimiter")?, "{{"),
+            delimiter(section.text("right_delimiter")?, "}}"),
+        ),
+        absent_fields: match section.truth("error_on_missing_key")? {
+            Some(true) => AbsentFields::Refused,
+            None => AbsentFields::Unprinted,
+            Some(false) => AbsentFields::Printed,
+        },
+        file: None,
+        sandbox: section.path("sandbox_path")?,
+        denied: denied.map(|name| name.trim().to_owned()).collect(),
+    })
+}
+
+fn template(mut section: Section) -> Result<Template, Failure> {
+    let path: PathBuf = section.needed("destination")?.into();
+    let content = Content { file: Some(path.clone()), ..content(&mut section, &path.display().to_string())? };
+    let command = command(&mut section)?;
+    wait(&mut section)?;
+    let destination = Destination {
+        path,
+        makes_folders: section.truth("create_dest_dirs")?.unwrap_or(true),
+        mode: mode(&mut section, "perms")?,
+        user: section.text("user")?.or(section.text("uid")?),
+        group: section.text("group")?.or(section.text("gid")?),
+        keeps_backup: section.truth("backup")?.unwrap_or(false),
+    };
+    let is_error_fatal = section.truth("error_fatal")?.unwrap_or(true);
+    section.end_strictly()?;
+    Ok(Template { content, destination, command, is_error_fatal })
+}
+
+fn command(section: &mut Section) -> Result<Option<(Vec<String>, Duration)>, Failure> {
+    let mut words = section.texts("command")?;
+    let mut limit = section.duration("command_timeout")?;
+    for mut exec in section.sections("exec")? {
+        words = exec.texts("command")?.or(words);
+        limit = limit.or(exec.duration("timeout")?);
+        // They are about a command that is still running at the next change.
+        for unused in ["enabled", "kill_signal", "kill_timeout", "reload_signal", "splay"] {
+            exec.text(unused)?;
+        }
+        exec.end_strictly()?;
+    }
+    Ok(words.filter(|words| !words.is_empty()).map(|words| (words, limit.unwrap_or(COMMAND_TIMEOUT))))
+}
+
+/// A block, or `"MIN:MAX"`. It is only checked: changes that come together are written together anyway.
+fn wait(section: &mut Section) -> Result<(), Failure> {
+    if section.peek("wait").is_some() {
+        let text = section.text("wait")?;
+        let mut limits = text.iter().flat_map(|text| text.splitn(2, ':'));
+        if limits.any(|limit| duration::parse(limit.trim()).is_err()) {
+            return Err(Failure::usage("template.wait must be a block, or like \"2s:10s\""));
+        }
+    }
+    for mut wait in section.sections("wait")? {
+        wait.truth("enabled")?;
+        wait.duration("min")?;
+        wait.duration("max")?;
+        wait.end_strictly()?;
+    }
+    Ok(())
+}
+
+fn process(mut section: Section, variables: Vec<(String, Content)>) -> Result<Process, Failure> {
+    let command = section.texts("command")?.filter(|words| !words.is_empty());
+    let command = command.ok_or_else(|| Failure::usage("exec.command is missing"))?;
+    let restarts = match section.text("restart_on_secret_changes")?.as_deref() {
+        None | Some("always") => true,
+        Some("never") => false,
+        Some(_) => return Err(Failure::usage("exec.restart_on_secret_changes must be always or never")),
+    };
+    let signal = section.text("restart_stop_signal")?.unwrap_or_else(|| "SIGTERM".to_owned()).to_uppercase();
+    let name = signal.strip_prefix("SIG").unwrap_or(&signal);
+    let found = STOP_SIGNALS.iter().find(|(known, _)| *known == name).map(|(_, signal)| signal.as_raw());
+    let stop_signal =
+        found.ok_or_else(|| Failure::usage("exec.restart_stop_signal must be a signal, such as SIGTERM"))?;
+    section.end_strictly()?;
+    Ok(Process { command, restarts, stop_signal, variables })
+}

@@ -1,0 +1,70 @@
+//! Runs the command of a template.
+
+use std::io;
+use std::process::{ExitStatus, Stdio};
+use std::time::Duration;
+
+use tokio::process::Command;
+
+use crate::command::run::child::group::Group;
+use crate::failure::Failure;
+
+/// `name`: of the template. A command whose `limit` is zero may run for ever, so nothing waits for it.
+pub async fn run(name: &str, words: &[String], limit: Duration) -> Result<(), Failure> {
+    let (program, arguments) = match words {
+        [line] => ("sh", vec!["-c", line]),
+        [program, arguments @ ..] => (program.as_str(), arguments.iter().map(String::as_str).collect()),
+        [] => return Ok(()),
+    };
+    let mut command = Command::new(program);
+    command.args(arguments).stdin(Stdio::null()).kill_on_drop(!limit.is_zero());
+    let (mut child, mut group) = match Group::start(&mut command) {
+        Ok(started) => started,
+        Err(error) => return outcome(name, Err(error)),
+    };
+    if limit.is_zero() {
+        let name = name.to_owned();
+        tokio::spawn(async move {
+            if let Err(failure) = outcome(&name, child.wait().await) {
+                warn!("{failure}");
+            }
+        });
+        return Ok(());
+    }
+    match tokio::time::timeout(limit, child.wait()).await {
+        Ok(status) => outcome(name, status),
+        Err(_) => {
+            group.kill().await;
+            Err(Failure::local(format!("{name}: its command was ended after {} s", limit.as_secs_f32())))
+        }
+    }
+}
+
+fn outcome(name: &str, status: io::Result<ExitStatus>) -> Result<(), Failure> {
+    match status {
+        Ok(status) if status.success() => Ok(()),
+        Ok(status) => Err(Failure::local(format!("{name}: its command ended with {status}"))),
+        Err(error) => Err(Failure::local(format!("{name}: its command cannot be run: {error}"))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_command_that_fails_or_hangs_is_told() {
+        let (long, short) = (Duration::from_secs(60), Duration::from_millis(300));
+        for (words, limit, expected) in [
+            (vec!["true"], long, None),
+            (vec!["exit 3"], long, Some("3")),
+            (vec!["/nonexistent", "a"], long, Some("cannot be run")),
+            (vec!["sleep", "90"], short, Some("was ended")),
+        ] {
+            let words: Vec<_> = words.into_iter().map(str::to_owned).collect();
+            let said = run("t", &words, limit).await.err().map(|failure| failure.to_string());
+            assert!(said.as_deref().unwrap_or_default().contains(expected.unwrap_or_default()), "{said:?}");
+            assert_eq!(said.is_some(), expected.is_some());
+        }
+    }
+}

@@ -1,0 +1,199 @@
+//! Keeps files and Secrets of Kubernetes up to date. All files are rendered, then written, and then their commands run.
+
+use std::collections::BTreeSet;
+
+use super::{Delivery, Fault, command};
+use crate::agent::config::{Destination, KubernetesSecret, Template};
+use crate::agent::file;
+use crate::agent::kubernetes::secrets::{Cluster, Data};
+use crate::agent::source::Unrendered;
+use crate::agent::template::{Product, Question};
+use crate::failure::Failure;
+
+/// A template, and how far its file is.
+struct Target<'t> {
+    template: &'t Template,
+    name: String,
+    state: State,
+    /// The secrets that it was last rendered from.
+    asked: BTreeSet<Question>,
+    /// What it last had for the null device, which cannot be read back.
+    discarded: Option<Vec<u8>>,
+    owes_command: bool,
+}
+
+#[derive(PartialEq)]
+enum State {
+    Written,
+    Unrendered,
+    Unwritten,
+}
+
+/// Returns once all is written if `exits`.
+pub async fn keep(
+    delivery: &mut Delivery<'_>,
+    mut cluster: Option<Cluster>,
+    exits: bool,
+) -> Result<(), Failure> {
+    let config = delivery.config;
+    let mut targets = targets(&config.templates);
+    let mut is_for_all = true;
+    loop {
+        write_files(delivery, &mut targets, is_for_all, exits).await?;
+        let is_in_use = run_commands(&mut targets, config.exit_on_failure).await?;
+        if let Some(cluster) = &mut cluster {
+            for secret in &config.kubernetes.secrets {
+                let name = format!("Secret {}", cluster.place(secret));
+                if is_for_all || delivery.retries.is_due(&name) {
+                    match write_secret(delivery, cluster, &name, secret).await {
+                        Ok(()) => delivery.retries.succeeded(&name),
+                        Err(fault) => delivery.failed(&name, fault, true)?,
+                    }
+                }
+            }
+        }
+        if exits && delivery.retries.is_empty() {
+            return Ok(());
+        }
+        if is_in_use && delivery.retries.is_empty() {
+            delivery.source.report().await;
+        }
+        is_for_all = delivery.wait().await;
+    }
+}
+
+fn targets(templates: &[Template]) -> Vec<Target<'_>> {
+    let targets = templates.iter().enumerate().map(|(index, template)| {
+        let path = &template.destination.path;
+        let name = match templates[..index].iter().any(|other| other.destination.path == *path) {
+            true => format!("{} (template {})", path.display(), index + 1),
+            false => path.display().to_string(),
+        };
+        let (state, asked) = (State::Unrendered, BTreeSet::new());
+        Target { template, name, state, asked, discarded: None, owes_command: false }
+    });
+    targets.collect()
+}
+
+async fn write_files(
+    delivery: &mut Delivery<'_>,
+    targets: &mut [Target<'_>],
+    is_for_all: bool,
+    exits: bool,
+) -> Result<(), Failure> {
+    let mut rendered = Vec::new();
+    for target in targets {
+        if is_for_all || delivery.retries.is_due(&target.name) {
+            rendered.push((delivery.render(&target.name, &target.template.content).await, target));
+        }
+    }
+    let mut ended = Ok(());
+    for (product, target) in rendered {
+        target.state = if product.is_ok() { State::Unwritten } else { State::Unrendered };
+        let may_end = target.template.is_error_fatal;
+        match product.and_then(|product| target.write(product).map_err(Fault::Unwritten)) {
+            Ok(()) => delivery.retries.succeeded(&target.name),
+            // Whoever waits for the agent's end should hear of it now.
+            Err(Fault::Unwritten(failure)) if exits && may_end && delivery.config.exit_on_failure => {
+                ended = ended.and(Err(failure));
+            }
+            Err(fault) => ended = ended.and(delivery.failed(&target.name, fault, may_end)),
+        }
+    }
+    ended
+}
+
+impl Target<'_> {
+    fn write(&mut self, product: Product) -> Result<(), Failure> {
+        self.asked = product.asked;
+        let mut files: Vec<(&Destination, Vec<u8>)> = Vec::new();
+        for one in &product.written {
+            let before = files.iter_mut().find(|(destination, _)| destination.path == one.destination.path);
+            match before {
+                Some((_, content)) if one.is_added => content.extend(&one.content),
+                Some((_, content)) => content.clone_from(&one.content),
+                None => files.push((&one.destination, one.content.clone())),
+            }
+        }
+        if file::is_null(&self.template.destination.path) {
+            self.owes_command |= self.discarded.as_ref() != Some(&product.content);
+            self.discarded = Some(product.content);
+        } else {
+            files.push((&self.template.destination, product.content));
+        }
+        for (destination, content) in files {
+            let path = destination.path.display();
+            let written = file::write(destination, &content);
+            // A write can fail after the file was replaced.
+            self.owes_command |= !matches!(written, Ok(false));
+            if written.map_err(|error| Failure::local(format!("cannot write {path}: {error}")))? {
+                info!("Wrote {path}");
+            }
+        }
+        self.state = State::Written;
+        Ok(())
+    }
+
+    /// Whether its command would find this file new and the other one old, such as a certificate and its key.
+    fn waits_for(&self, other: &Self) -> bool {
+        let shares_secret = !self.asked.is_disjoint(&other.asked);
+        match other.state {
+            State::Written => false,
+            State::Unrendered => shares_secret,
+            State::Unwritten => shares_secret || self.words() == other.words(),
+        }
+    }
+
+    fn words(&self) -> Option<&Vec<String>> {
+        self.template.command.as_ref().map(|(words, _)| words)
+    }
+}
+
+/// Runs the commands of the files that have changed, each one once. Returns whether all have succeeded.
+async fn run_commands(targets: &mut [Target<'_>], ends_on_failure: bool) -> Result<bool, Failure> {
+    let mut have_succeeded = true;
+    for index in 0..targets.len() {
+        let target = &targets[index];
+        let template = target.template;
+        let Some((words, limit)) = template.command.as_ref().filter(|_| target.owes_command) else {
+            continue;
+        };
+        if targets.iter().any(|other| target.waits_for(other)) {
+            continue;
+        }
+        let ran = command::run(&target.name, words, *limit).await;
+        for target in targets.iter_mut().filter(|target| target.state == State::Written) {
+            target.owes_command &= target.words() != Some(words);
+        }
+        match ran {
+            Ok(()) => {}
+            Err(failure) if ends_on_failure => return Err(failure),
+            Err(failure) => {
+                warn!("{failure}");
+                have_succeeded = false;
+            }
+        }
+    }
+    Ok(have_succeeded)
+}
+
+async fn write_secret(
+    delivery: &mut Delivery<'_>,
+    cluster: &mut Cluster,
+    name: &str,
+    secret: &KubernetesSecret,
+) -> Result<(), Fault> {
+    let mut data = Data::new();
+    if let Some(path) = &secret.path {
+        let fields = delivery.source.fields(path).await;
+        let fields = fields.map_err(|failure| Fault::Unrendered(Unrendered::Unread(failure)))?;
+        data.extend(fields.into_iter().map(|(key, value)| (key, value.into_bytes())));
+    }
+    for (key, content) in &secret.data {
+        data.insert(key.clone(), delivery.render(&format!("{name}, {key}"), content).await?.content);
+    }
+    if cluster.put(secret, &data).await.map_err(Fault::Unwritten)? {
+        info!("Wrote the Secret {}", secret.name);
+    }
+    Ok(())
+}

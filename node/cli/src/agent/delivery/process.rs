@@ -1,0 +1,99 @@
+//! Runs a process with secrets as environment variables, and restarts it when they change.
+
+use std::path::Path;
+use std::process::Command;
+
+use super::{Delivery, Fault};
+use crate::agent::config::{Content, Process};
+use crate::agent::source::Unrendered;
+use crate::command::run::child::{self, Child};
+use crate::failure::Failure;
+
+type Variables = Vec<(String, String)>;
+
+/// Returns the exit code of the process.
+pub async fn run(delivery: &mut Delivery<'_>, process: &Process) -> Result<i32, Failure> {
+    let mut command = command(&process.command);
+    let mut variables = loop {
+        match render_all(delivery, process, true).await? {
+            Some(variables) => break variables,
+            None => delivery.wait().await,
+        };
+    };
+    loop {
+        let mut child = Child::start(&mut command, &variables)
+            .map_err(|error| Failure::local(format!("cannot run {}: {error}", process.command[0])))?;
+        child.withhold_hangup();
+        variables = tokio::select! {
+            code = child.wait() => return Ok(code),
+            changed = changed(delivery, process, &variables) => changed?,
+        };
+        info!("The secrets have changed: restarting the process");
+        if let Some(code) = child.stop(process.stop_signal).await {
+            return Ok(code);
+        }
+    }
+}
+
+/// A single text with spaces is a line for the shell, unless it is the path of a file.
+fn command(words: &[String]) -> Command {
+    let is_line = matches!(words, [line] if line.contains(char::is_whitespace) && !Path::new(line).is_file());
+    let mut command = Command::new(if is_line { "sh" } else { &words[0] });
+    if is_line {
+        command.arg("-c").arg(&words[0]);
+    }
+    command.args(&words[1..]);
+    command
+}
+
+/// Resolves when the process is to be restarted, with its new variables. Until then it goes on with what it has.
+async fn changed(
+    delivery: &mut Delivery<'_>,
+    process: &Process,
+    present: &Variables,
+) -> Result<Variables, Failure> {
+    let mut has_newest = true;
+    loop {
+        if has_newest {
+            delivery.source.report().await;
+        }
+        delivery.wait().await;
+        let newest = render_all(delivery, process, false).await?;
+        has_newest = newest.as_ref() == Some(present);
+        if let Some(newest) = newest.filter(|_| process.restarts && !has_newest) {
+            return Ok(newest);
+        }
+    }
+}
+
+/// `None`: not all of them can be rendered at present.
+async fn render_all(
+    delivery: &mut Delivery<'_>,
+    process: &Process,
+    may_end: bool,
+) -> Result<Option<Variables>, Failure> {
+    let mut variables = Vec::new();
+    for (name, content) in &process.variables {
+        match render(delivery, name, content).await {
+            Ok(variable) => {
+                delivery.retries.succeeded(name);
+                variables.push(variable);
+            }
+            Err(fault) => delivery.failed(name, fault, may_end)?,
+        }
+    }
+    Ok(Some(variables).filter(|variables| variables.len() == process.variables.len()))
+}
+
+async fn render(
+    delivery: &mut Delivery<'_>,
+    name: &str,
+    content: &Content,
+) -> Result<(String, String), Fault> {
+    let wrong = |failure| Fault::Unrendered(Unrendered::Wrong(failure));
+    let value = String::from_utf8(delivery.render(name, content).await?.content)
+        .map_err(|_| wrong(Failure::refused(format!("{name}: it prints something that is no text"))))?;
+    let variable = (name.to_owned(), value);
+    child::check(std::slice::from_ref(&variable)).map_err(wrong)?;
+    Ok(variable)
+}

@@ -1,0 +1,49 @@
+//! `file PATH`: the content of a file of this machine, and whether that has changed since.
+
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+
+use gotmpl::Value;
+use parking_lot::Mutex;
+
+use super::plain::{Outcome, text, texts, wrong};
+use super::{Notes, bytes};
+
+pub struct Included {
+    path: PathBuf,
+    stamp: Option<Stamp>,
+}
+
+/// The inode, the size, and the time of the last change.
+type Stamp = (u64, u64, i64, i64);
+
+impl Included {
+    pub fn has_changed(&self) -> bool {
+        stamp(&self.path) != self.stamp
+    }
+}
+
+fn stamp(path: &Path) -> Option<Stamp> {
+    path.metadata().ok().map(|found| (found.ino(), found.size(), found.ctime(), found.ctime_nsec()))
+}
+
+pub fn read(given: &[Value], sandbox: Option<&Path>, notes: &Mutex<Notes>) -> Outcome {
+    let [path] = texts(given)?;
+    if path.is_empty() {
+        return Ok(text(""));
+    }
+    let path = PathBuf::from(path.trim());
+    let unreadable = |error: std::io::Error| {
+        // Without the path, which a secret may have given.
+        notes.lock().unreadable = Some(format!("a file that it includes cannot be read: {error}"));
+        wrong("a file cannot be read")
+    };
+    let stamp = stamp(&path);
+    let real = path.canonicalize().map_err(unreadable)?;
+    if sandbox.is_some_and(|sandbox| !sandbox.canonicalize().is_ok_and(|sandbox| real.starts_with(sandbox))) {
+        return Err(wrong("a file is outside of sandbox_path"));
+    }
+    let content = std::fs::read(real).map_err(unreadable)?;
+    notes.lock().included.push(Included { path, stamp });
+    Ok(text(bytes::to_text(&content)))
+}
