@@ -95,12 +95,12 @@ template {{ destination = "/dev/null" contents = {field("service", "v")} command
 def it_ends_after_its_retries() -> None:
     once = "exit_after_auth = true\ntemplate_config { exit_on_retry_failure = true }\n"
     late, never, no_folder = Run(), Run(), Run()
-    late.agent(f'{once}template {{ destination = "v" contents = {field("late", "v")} }}')
+    late.agent(f'{once}template {{ destination = "v" contents = {field("late", "v")} command = "false" }}')
     never.agent(f'{once}vault {{ retry {{ num_retries = 2 }} }}\ntemplate {{ destination = "v" contents = {field("never", "v")} }}')
     no_folder.agent("exit_after_auth = true", sinks='sink "file" { config = { path = "none/sink" } }')
     eventually(lambda: "secret/data/late" in late.text("log"), "the first attempt fails")
     put("late", v="1")
-    late.ends(0, "a secret that comes late")
+    late.ends(0, "a secret that comes late, and a command that fails")
     equal(late.text("v"), "1", "its file")
     no_folder.ends(1, "a sink in a missing folder")
     never.ends(2, "a secret that never comes")

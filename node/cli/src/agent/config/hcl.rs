@@ -3,6 +3,8 @@
 //!
 //! A key that stands several times, as blocks do, has a list of their values; a label is a key inside: `method "approle" {...}` is
 //! `method { approle {...} }`.
+//!
+//! Its form in JSON is read here too: Vault takes repeated keys and commas before a closing bracket there, which JSON's parsers do not.
 
 use serde_json::{Map, Number, Value};
 
@@ -11,8 +13,8 @@ const DEPTH_MAX: usize = 50;
 /// # Errors
 /// The line, and what is wrong there.
 pub fn parse(text: &str) -> Result<Map<String, Value>, String> {
-    let mut reader = Reader { text, at: 0 };
-    reader.object(None, 0).map_err(|why| {
+    let mut reader = Reader { text, at: 0, is_json: false };
+    reader.whole().map_err(|why| {
         let line = text[..reader.at.min(text.len())].matches('\n').count() + 1;
         format!("line {line}: {why}")
     })
@@ -31,9 +33,18 @@ pub fn add(fields: &mut Map<String, Value>, name: String, value: Value) {
 struct Reader<'t> {
     text: &'t str,
     at: usize,
+    is_json: bool,
 }
 
 impl<'t> Reader<'t> {
+    fn whole(&mut self) -> Result<Map<String, Value>, String> {
+        self.skip()?;
+        self.is_json = self.take("{");
+        let fields = self.object(self.is_json.then_some("}"), 0)?;
+        self.skip()?;
+        if self.rest().is_empty() { Ok(fields) } else { Err("there is text after the last }".to_owned()) }
+    }
+
     fn rest(&self) -> &'t str {
         &self.text[self.at..]
     }
@@ -91,9 +102,12 @@ impl<'t> Reader<'t> {
             let mut labels = Vec::new();
             let mut value = loop {
                 self.skip()?;
-                if self.take("=") {
+                if self.take(if self.is_json { ":" } else { "=" }) {
                     self.skip()?;
                     break self.value(depth)?;
+                }
+                if self.is_json {
+                    return Err(format!("after {name:?}, there must be :"));
                 }
                 if self.take("{") {
                     break Value::Object(self.object(Some("}"), depth + 1)?);
@@ -102,6 +116,9 @@ impl<'t> Reader<'t> {
             };
             for label in labels.into_iter().rev() {
                 value = Map::from_iter([(label, value)]).into();
+            }
+            if self.is_json && !is_block(&value) {
+                fields.remove(&name);
             }
             add(&mut fields, name, value);
             self.skip()?;
@@ -138,6 +155,7 @@ impl<'t> Reader<'t> {
         match word {
             "true" => Ok(true.into()),
             "false" => Ok(false.into()),
+            "null" if self.is_json => Ok(Value::Null),
             _ => number(word)
                 .map(Value::Number)
                 .ok_or_else(|| format!("{word:?} is no value: put texts between \"\"")),
@@ -173,6 +191,16 @@ impl<'t> Reader<'t> {
 
     /// A text after its first quotation mark. Those between `${` and `}` do not end it.
     fn text(&mut self) -> Result<String, String> {
+        if self.is_json {
+            let mut texts =
+                serde_json::Deserializer::from_str(&self.text[self.at - 1..]).into_iter::<String>();
+            let text = texts
+                .next()
+                .and_then(Result::ok)
+                .ok_or("a text does not end on its line, or has a wrong \\")?;
+            self.at += texts.byte_offset() - 1;
+            return Ok(text);
+        }
         let mut text = String::new();
         let mut braces = 0_usize;
         while let Some(letter) = self.rest().chars().next() {
@@ -217,6 +245,13 @@ impl<'t> Reader<'t> {
             'f' => return Ok('\x0c'),
             'v' => return Ok('\x0b'),
             '"' | '\\' => return Ok(kind),
+            '0'..='3' => {
+                let code =
+                    self.text.get(self.at - 1..self.at + 2).and_then(|code| u8::from_str_radix(code, 8).ok());
+                let letter = code.map(char::from).ok_or("a code of a character is wrong")?;
+                self.at += 2;
+                return Ok(letter);
+            }
             'x' => 2,
             'u' => 4,
             'U' => 8,
@@ -258,6 +293,10 @@ impl<'t> Reader<'t> {
     }
 }
 
+fn is_block(value: &Value) -> bool {
+    value.is_object() || value.get(0).is_some_and(Value::is_object)
+}
+
 /// `0640` and `0x1a0` are the number that they are in Go.
 fn number(word: &str) -> Option<Number> {
     let (sign, digits) = match word.strip_prefix('-') {
@@ -292,6 +331,7 @@ mod tests {
             ("a { b { c = true } }", json!({"a": {"b": {"c": true}}})),
             ("m \"x\" { c = 1 }\nm \"y\" {}", json!({"m": [{"x": {"c": 1}}, {"y": {}}]})),
             ("# one\n// two\n/* three\n*/ a = [1, \"b\", ] // end", json!({"a": [1, "b"]})),
+            (r#"a = "\101\033""#, json!({"a": "A\u{1b}"})),
             ("mode = 0640 x = -1.5", json!({"mode": 416, "x": -1.5})),
             (
                 r#"a = "${env "HOME"}/x" b = "\"\\\t\u00e4$5""#,
@@ -302,6 +342,10 @@ mod tests {
             ("b {\n  a = <<EOT \n  one\n  EOT \n}", json!({"b": {"a": "  one\n  "}})),
             ("a = <<-EOT\n  one\n    EOT\n", json!({"a": "  one\n"})),
             ("\u{feff}a = 1\r\nb = <<E\r\nx\r\nE\r\n", json!({"a": 1, "b": "x\r\n"})),
+            (
+                r#"/* JSON */ {"t": {"a": "${\/\ud83d\udd11"}, "t": [{"b": null,},], "n": 1, "n": 0.5}"#,
+                json!({"t": [{"a": "${/\u{1f511}"}, {"b": null}], "n": 0.5}),
+            ),
             ("", json!({})),
         ] {
             assert_eq!(parse(text).map(Value::Object), Ok(expected), "{text}");
@@ -315,6 +359,8 @@ mod tests {
             ("a {\n b = 1\n", 3, "}"),
             ("a = \"x\nb = 1", 1, "<<EOT"),
             ("a = <<EOT\nx\n", 3, "EOT"),
+            ("{\n\"a\" 1}", 2, ":"),
+            ("{}\n{}", 2, "after the last"),
             ("a b", 1, "= or {"),
             ("a = [1 2]", 1, "comma"),
             ("a = \"\\d\"", 1, "\\d"),
@@ -328,7 +374,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_text_is_too_much(text in "([a{}=\"\\[\\],<\\-\n$\\\\#/* 0x]|EOT|<<EOT\n|\\PC){0,60}") {
+        fn no_text_is_too_much(text in "([a{}:=\"\\[\\],<\\-\n$\\\\#/* 0x]|EOT|<<EOT\n|\\PC){0,60}") {
             let _either = parse(&text);
         }
     }

@@ -98,13 +98,17 @@ pub struct Recipient {
 impl Config {
     /// Reads a file, or all `.hcl` and `.json` files of a folder, as one configuration.
     pub fn read(paths: &[PathBuf], flags: &LogFlags) -> Result<Self, Failure> {
-        let mut all = Map::new();
+        let (mut all, mut warnings) = (Map::new(), Vec::new());
         for path in paths.iter().map(|path| files(path)).collect::<Result<Vec<_>, _>>()?.concat() {
             let fault = |why: String| Failure::usage(format!("{}: {why}", path.display()));
             let text = text_file::read(&path).map_err(fault)?;
-            merge(&mut all, parse(&text).map_err(fault)?);
+            let fields = hcl::parse(&text).map_err(fault)?;
+            warnings.extend(fields.is_empty().then(|| format!("{} is empty", path.display())));
+            merge(&mut all, fields);
         }
-        Self::of(all, flags)
+        let mut config = Self::of(all, flags)?;
+        config.warnings.extend(warnings);
+        Ok(config)
     }
 
     fn of(fields: Map<String, Value>, flags: &LogFlags) -> Result<Self, Failure> {
@@ -181,17 +185,6 @@ fn files(path: &Path) -> Result<Vec<PathBuf>, Failure> {
     files.retain(|file| file.extension().is_some_and(|ending| ending == "hcl" || ending == "json"));
     files.sort();
     Ok(files)
-}
-
-fn parse(text: &str) -> Result<Map<String, Value>, String> {
-    let parsed = match text.trim_start().starts_with('{') {
-        true => serde_json::from_str(text).map_err(|error| error.to_string()),
-        false => return hcl::parse(text),
-    };
-    match parsed? {
-        Value::Object(fields) => Ok(fields),
-        _ => Err("this is no configuration".to_owned()),
-    }
 }
 
 fn merge(into: &mut Map<String, Value>, from: Map<String, Value>) {

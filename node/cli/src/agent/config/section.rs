@@ -92,10 +92,10 @@ impl Section {
         text.parse().map(Some).map_err(|_| self.refuse(field, "a whole number"))
     }
 
-    /// A number above 0 and below 1.
+    /// A number above 0, and at most 1.
     pub fn fraction(&mut self, field: &str) -> Result<Option<f64>, Failure> {
         let Some(text) = self.text(field)? else { return Ok(None) };
-        let parsed = text.parse().ok().filter(|number| *number > 0.0 && *number < 1.0);
+        let parsed = text.parse().ok().filter(|number| *number > 0.0 && *number <= 1.0);
         parsed.map(Some).ok_or_else(|| self.refuse(field, "between 0 and 1, such as 0.9"))
     }
 
@@ -158,6 +158,14 @@ impl Section {
             }
         }
         Ok(found)
+    }
+
+    /// For a block that may have a label without a meaning, and has values besides blocks.
+    pub fn without_label(self) -> Result<Vec<Self>, Failure> {
+        if self.fields.is_empty() || !self.fields.values().all(Value::is_object) {
+            return Ok(vec![self]);
+        }
+        Ok(self.by_label()?.into_iter().map(|(_, block)| block).collect())
     }
 
     /// # Errors

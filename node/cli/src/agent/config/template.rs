@@ -54,7 +54,7 @@ pub struct Content {
     pub file: Option<PathBuf>,
     /// The only folder whose files it may read.
     pub sandbox: Option<PathBuf>,
-    /// Functions that it must not call. A name may end in `*`.
+    /// Functions that it must not call. A `*` in a name stands for any text.
     pub denied: Vec<String>,
 }
 
@@ -89,7 +89,11 @@ pub struct Process {
 }
 
 pub fn read(root: &mut Section) -> Result<(Vec<Template>, Option<Process>), Failure> {
-    let templates = root.sections("template")?.into_iter().map(template).collect::<Result<_, _>>()?;
+    let mut templates = Vec::new();
+    for section in root.sections("template")? {
+        templates.extend(section.without_label()?.into_iter().map(template));
+    }
+    let templates = templates.into_iter().collect::<Result<_, _>>()?;
     let variables = root.labelled("env_template")?.into_iter().map(|(name, mut section)| {
         let content = content(&mut section, &name)?;
         section.end_strictly()?;

@@ -3,7 +3,7 @@
 use super::*;
 
 fn read(text: &str) -> Result<Config, String> {
-    let fields = parse(text)?;
+    let fields = hcl::parse(text)?;
     Config::of(fields, &LogFlags::default()).map_err(|failure| failure.to_string())
 }
 
@@ -128,7 +128,7 @@ fn sinks_are_found_in_each_form() {
 
 #[test]
 fn a_template_takes_the_keys_of_consul_template() {
-    let text = r#"template {
+    let text = r#"template "label" {
       contents = "a"  destination = "/a"  uid = 7  wait = "1s:2s"  error_fatal = false  function_blacklist = "env,file"
       command = "reload"  exec { timeout = "0s"  kill_timeout = "5s" }
     }"#;

@@ -40,7 +40,8 @@ pub async fn keep(
     let mut is_for_all = true;
     loop {
         write_files(delivery, &mut targets, is_for_all, exits).await?;
-        let is_in_use = run_commands(&mut targets, config.exit_on_failure).await?;
+        // In an init container, the program that a command is to reload does not run yet.
+        let is_in_use = run_commands(&mut targets, config.exit_on_failure && !exits).await?;
         if let Some(cluster) = &mut cluster {
             for secret in &config.kubernetes.secrets {
                 let name = format!("Secret {}", cluster.place(secret));

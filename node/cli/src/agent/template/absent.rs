@@ -22,8 +22,8 @@ const AS_NIL: &str = "absent.nil";
 const CHOOSING: &str =
     "and or not sprig_default sprig_coalesce sprig_ternary scratch.Set scratch.SetX executeTemplate";
 /// Functions that answer with true or false, to which an absent field is `nil`.
-const TESTING: &str =
-    "eq ne in contains containsAll containsAny containsNone containsNotAll sprig_empty sprig_all sprig_any";
+const TESTING: &str = "eq ne in contains containsAll containsAny containsNone containsNotAll sprig_empty sprig_all sprig_any \
+    sprig_kindIs";
 
 type Fields = Arc<BTreeMap<Arc<str>, Value>>;
 

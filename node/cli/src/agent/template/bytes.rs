@@ -9,6 +9,10 @@ fn stood_for(letter: char) -> Option<u8> {
     u8::try_from(u32::from(letter).checked_sub(STAND_INS)?).ok().filter(|byte| !byte.is_ascii())
 }
 
+pub fn has_stand_ins(text: &str) -> bool {
+    text.chars().any(|letter| stood_for(letter).is_some())
+}
+
 pub fn to_text(bytes: &[u8]) -> String {
     let stand_in = |byte: &u8| char::from_u32(STAND_INS + u32::from(*byte));
     let mut text = String::with_capacity(bytes.len());

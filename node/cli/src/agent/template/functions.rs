@@ -8,6 +8,7 @@ use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
 
 use super::super::config::{Content, Destination};
+use super::builtins::BUILTINS;
 use super::nested::Nested;
 use super::plain::{PLAIN, one, text, texts, wrong};
 use super::sprig::{SAME, SPRIG};
@@ -129,15 +130,22 @@ pub fn all(
     for (name, function) in &mut functions {
         // A method is denied with its object.
         let name = name.split('.').next().unwrap_or_default();
-        let denies = |denied: &String| {
-            denied.strip_suffix('*').map_or(denied == name, |begin| name.starts_with(begin))
-        };
-        if content.denied.iter().any(denies) {
+        if content.denied.iter().any(|denied| matches(denied, name)) {
             *function = Arc::new(|_| Err(wrong("it calls a function of its function_denylist")));
         }
     }
+    functions.extend(BUILTINS.map(|(name, function)| (name.into(), Arc::new(function) as gotmpl::ValueFunc)));
     absent::add_functions(&mut functions);
     functions
+}
+
+/// A `*` in the pattern stands for any text.
+fn matches(pattern: &str, name: &str) -> bool {
+    let Some((first, others)) = pattern.split_once('*') else { return pattern == name };
+    let (between, last) = others.rsplit_once('*').unwrap_or(("", others));
+    let rest = name.strip_prefix(first).and_then(|rest| rest.strip_suffix(last));
+    rest.and_then(|rest| between.split('*').try_fold(rest, |rest, part| Some(rest.split_once(part)?.1)))
+        .is_some()
 }
 
 /// `PATH NAME=VALUE...`. An empty field is skipped: `secret PATH ""` writes without fields.

@@ -4,6 +4,7 @@
 //! missed before, until it misses none.
 
 mod absent;
+mod builtins;
 mod bytes;
 mod functions;
 mod included;
@@ -334,6 +335,11 @@ mod tests {
                 r#"{{ $k := sprig_b64dec "/wA=" }}{{ len $k }} {{ printf "%s!" $k | base64Encode }}"#,
                 b"2 /wAh",
             ),
+            (
+                r#"{{ base64Decode "/wA=" | printf "%d%% %x" 5 }} {{ base64Decode "/yA=" | urlquery }}"#,
+                b"5% ff00 %FF+",
+            ),
+            (r#"{{ $k := base64Decode "/v8A" }}{{ slice $k 1 2 }}{{ sprig_trunc 1 $k }}"#, b"\xff\xfe"),
             (r#"{{ "/w==" | base64Decode | md5sum }}"#, b"00594fd4f42ba43fc1ca0427a0576295"),
             (r#"{{ define "k" }}{{ base64Decode "/w==" }}{{ end }}{{ executeTemplate "k" }}"#, b"\xff"),
             ("\u{10ffff}", "\u{10ffff}".as_bytes()),
@@ -375,10 +381,14 @@ mod tests {
                 "{name}"
             );
         }
-        for (function, is_called) in
-            [("env", false), ("sprig_upper", false), ("scratch.Key", false), ("toUpper", true)]
-        {
-            let denied = ["env", "sprig_*", "scratch"].map(str::to_owned).into();
+        for (function, is_called) in [
+            ("env", false),
+            ("sprig_upper", false),
+            ("scratch.Key", false),
+            ("toLower", false),
+            ("toUpper", true),
+        ] {
+            let denied = ["env", "sprig_*", "scratch", "*Lo*r"].map(str::to_owned).into();
             let template = Content { denied, ..content(&format!("{{{{ {function} \"a\" }}}}")) };
             assert_eq!(check(&template).is_ok(), is_called, "{function}");
         }

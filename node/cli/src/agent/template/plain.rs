@@ -21,9 +21,9 @@ pub type Outcome = Result<Value, TemplateError>;
 pub type Function = fn(&[Value]) -> Outcome;
 
 /// Numbers that `loop` gives at most.
-const LOOP_MAX: i64 = 1_000_000;
+pub const LOOP_MAX: i64 = 1_000_000;
 
-pub const PLAIN: [(&str, Function); 50] = [
+pub const PLAIN: [(&str, Function); 49] = [
     ("env", |given| {
         let [name] = texts(given)?;
         Ok(text(std::env::var(name).unwrap_or_default()))
@@ -37,12 +37,6 @@ pub const PLAIN: [(&str, Function); 50] = [
         Ok(text(std::env::var(name).unwrap_or(default)))
     }),
     ("sockaddr", sockaddr),
-    ("len", |given| {
-        let value = one(given)?;
-        let length = value.as_str().map(|text| bytes::of_text(text).len()).or_else(|| value.len());
-        let length = length.ok_or_else(|| wrong("len needs a text, a list or a map"))?;
-        Ok(Value::Int(length.try_into().unwrap_or(i64::MAX)))
-    }),
     ("base64Encode", |given| raw(given).map(|[value]| text(STANDARD.encode(value)))),
     ("base64URLEncode", |given| raw(given).map(|[value]| text(URL_SAFE.encode(value)))),
     ("base64Decode", |given| decoded(given, &alphabet::STANDARD)),

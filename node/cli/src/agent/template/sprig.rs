@@ -8,12 +8,13 @@ use std::sync::Arc;
 use gotmpl::{TemplateError, Value};
 use ring::digest;
 
+use super::bytes;
 use super::plain::{self, Function, Outcome, map, one, raw, regex, text, texts, wrong};
 
 const REPEATED_BYTES_MAX: usize = 1024 * 1024;
 
 /// Those that the agent's own functions are as well, with their names there.
-pub const SAME: [(&str, &str); 21] = [
+pub const SAME: [(&str, &str); 22] = [
     ("sprig_upper", "toUpper"),
     ("sprig_lower", "toLower"),
     ("sprig_title", "toTitle"),
@@ -27,6 +28,7 @@ pub const SAME: [(&str, &str); 21] = [
     ("sprig_b64dec", "base64Decode"),
     ("sprig_sha256sum", "sha256Hex"),
     ("sprig_regexMatch", "regexMatch"),
+    ("sprig_float64", "parseFloat"),
     ("sprig_fromJson", "parseJSON"),
     ("sprig_mustFromJson", "parseJSON"),
     ("sprig_mustToJson", "toJSON"),
@@ -37,7 +39,7 @@ pub const SAME: [(&str, &str); 21] = [
     ("sprig_toRawJson", "toUnescapedJSON"),
 ];
 
-pub const SPRIG: [(&str, Function); 67] = [
+pub const SPRIG: [(&str, Function); 68] = [
     // Defaults and choices.
     ("sprig_default", |given| match given {
         [default] => Ok(default.clone()),
@@ -55,6 +57,15 @@ pub const SPRIG: [(&str, Function); 67] = [
     ("sprig_all", |given| Ok(Value::Bool(given.iter().all(Value::is_truthy)))),
     ("sprig_any", |given| Ok(Value::Bool(given.iter().any(Value::is_truthy)))),
     ("sprig_fail", |_| Err(wrong("the template calls fail"))),
+    ("sprig_kindIs", |given| {
+        let [kind, value] = two(given)?;
+        let found = match value.type_name() {
+            "list" => "slice",
+            "nil" => "invalid",
+            other => other,
+        };
+        Ok(Value::Bool(kind.as_str() == Some(found)))
+    }),
     // Texts.
     ("sprig_nospace", |given| texts(given).map(|[value]| text(value.split_whitespace().collect::<String>()))),
     ("sprig_contains", |given| texts(given).map(|[part, value]| Value::Bool(value.contains(&part)))),
@@ -62,17 +73,17 @@ pub const SPRIG: [(&str, Function); 67] = [
     ("sprig_hasSuffix", |given| texts(given).map(|[part, value]| Value::Bool(value.ends_with(&part)))),
     ("sprig_trunc", |given| {
         let [count, value] = two(given)?;
-        let (count, value) = (whole(count)?, value.to_string());
+        let (count, value) = (whole(count)?, bytes::of_text(&value.to_string()));
         let length = usize::try_from(count.unsigned_abs()).unwrap_or(usize::MAX);
         Ok(text(match value.len().checked_sub(length) {
             Some(cut) if count < 0 => part_of(&value, cut, value.len())?,
             Some(_) => part_of(&value, 0, length)?,
-            None => &value,
+            None => bytes::to_text(&value),
         }))
     }),
     ("sprig_substr", |given| {
         let [from, to, value] = given else { return Err(wrong("substr needs two numbers and a text")) };
-        let value = value.to_string();
+        let value = bytes::of_text(&value.to_string());
         let from = usize::try_from(whole(from)?).unwrap_or(0);
         let to = usize::try_from(whole(to)?).unwrap_or(usize::MAX).min(value.len());
         part_of(&value, from, to).map(text)
@@ -94,9 +105,6 @@ pub const SPRIG: [(&str, Function); 67] = [
     ("sprig_sha1sum", |given| {
         let [value] = raw(given)?;
         Ok(text(hex::encode(digest::digest(&digest::SHA1_FOR_LEGACY_USE_ONLY, &value))))
-    }),
-    ("sprig_sha512sum", |given| {
-        raw(given).map(|[value]| text(hex::encode(digest::digest(&digest::SHA512, &value))))
     }),
     ("sprig_regexReplaceAllLiteral", |given| {
         let [pattern, value, by] = texts(given)?;
@@ -150,6 +158,13 @@ pub const SPRIG: [(&str, Function); 67] = [
     ("sprig_min", |given| calculated(given, |one, other| Some(one.min(other)))),
     // Lists.
     ("sprig_list", |given| Ok(Value::List(given.into()))),
+    ("sprig_until", |given| {
+        let count = whole(one(given)?)?;
+        if count.unsigned_abs() > plain::LOOP_MAX.unsigned_abs() {
+            return Err(wrong("until gives too many numbers"));
+        }
+        Ok(Value::List((0..count.abs()).map(|index| Value::Int(index * count.signum())).collect()))
+    }),
     ("sprig_tuple", |given| Ok(Value::List(given.into()))),
     ("sprig_first", |given| Ok(items(one(given)?)?.first().cloned().unwrap_or(Value::Nil))),
     ("sprig_last", |given| Ok(items(one(given)?)?.last().cloned().unwrap_or(Value::Nil))),
@@ -293,8 +308,8 @@ fn calculated(given: &[Value], next: fn(i64, i64) -> Option<i64>) -> Outcome {
     result.map(Value::Int)
 }
 
-fn part_of(value: &str, from: usize, to: usize) -> Result<&str, TemplateError> {
-    value.get(from..to).ok_or_else(|| wrong("a text is cut in the middle of a letter, or has no such part"))
+fn part_of(value: &[u8], from: usize, to: usize) -> Result<String, TemplateError> {
+    value.get(from..to).map(bytes::to_text).ok_or_else(|| wrong("a text has no such part"))
 }
 
 fn indented(given: &[Value]) -> Result<String, TemplateError> {
