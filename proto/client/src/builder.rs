@@ -43,6 +43,7 @@ pub struct Builder {
     addresses: Vec<String>,
     token: Option<Secret<String>>,
     ca_cert: Option<PathBuf>,
+    ca_cert_pem: Option<String>,
     ca_path: Option<PathBuf>,
     server_name: Option<String>,
     client_cert: Option<PathBuf>,
@@ -65,6 +66,7 @@ impl Builder {
             addresses: Vec::new(),
             token: None,
             ca_cert: None,
+            ca_cert_pem: None,
             ca_path: None,
             server_name: None,
             client_cert: None,
@@ -219,6 +221,9 @@ impl Builder {
             self.addresses = environment.addresses;
         }
         self.token = self.token.or(environment.token);
+        if self.ca_cert.is_none() && self.ca_path.is_none() {
+            self.ca_cert_pem = environment.ca_cert_pem;
+        }
         self.ca_cert = self.ca_cert.or(environment.ca_cert);
         self.ca_path = self.ca_path.or(environment.ca_path);
         self.server_name = self.server_name.or(environment.server_name);
@@ -242,6 +247,7 @@ impl Builder {
         let roots = match (&self.ca_cert, &self.ca_path) {
             _ if !secure || skip_verify => Vec::new(),
             (Some(file), _) => tls::authorities_of_file(file)?,
+            (None, _) if let Some(pem) = &self.ca_cert_pem => tls::authorities_of_variable(pem)?,
             (None, Some(folder)) => tls::authorities_of_folder(folder)?,
             (None, None) => rustls_native_certs::load_native_certs().certs,
         };
@@ -270,6 +276,7 @@ impl Builder {
             listener: self.listener,
             offline_cache: self.offline_cache,
             is_offline: false,
+            has_fast_failover: false,
         })
     }
 }
@@ -356,6 +363,16 @@ mod tests {
         let empty = tempfile::NamedTempFile::new().unwrap();
         assert!(message(Client::builder().ca_cert(empty.path())).contains("contains no certificate"));
         assert!(message(Client::builder().ca_cert("/nonexistent/ca.pem")).contains("/nonexistent/ca.pem"));
+    }
+
+    #[test]
+    fn a_ca_in_a_variable_counts_unless_a_file_is_named() {
+        let variables = |name: &str| (name == "VAULT_CACERT_BYTES").then(|| "canary".to_owned());
+        let environment = || Environment::from(variables).unwrap();
+        let refusal = message(Client::builder().environment(environment()));
+        assert!(refusal.contains("CACERT_BYTES contains no certificate") && !refusal.contains("canary"));
+        let named = Client::builder().ca_cert("/nonexistent/ca.pem").environment(environment());
+        assert!(message(named).contains("/nonexistent/ca.pem"));
     }
 
     #[test]

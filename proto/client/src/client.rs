@@ -10,6 +10,7 @@ use conclave_proto::wire::{
     HEADER_IDEMPOTENCY_KEY, HEADER_TOKEN, HEADER_WRAP_TTL, IDEMPOTENCY_KEY_BYTES_MAX,
 };
 use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
+use tokio::time::timeout;
 
 use crate::address::{Address, EncodedPath};
 use crate::answer::Answer;
@@ -24,6 +25,8 @@ use crate::waiting::Listener;
 
 /// Time limit for one node, if another node can answer the request instead.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a read waits, and then how long a health query does, before the offline cache answers.
+const OFFLINE_PATIENCE: Duration = Duration::from_secs(1);
 
 /// A client of a cluster. Cloning is cheap, and clones share their connections.
 #[derive(Clone)]
@@ -39,6 +42,7 @@ pub struct Client {
     pub(crate) listener: Option<Listener>,
     pub(crate) offline_cache: Option<OfflineCache>,
     pub(crate) is_offline: bool,
+    pub(crate) has_fast_failover: bool,
 }
 
 /// A validated request, which can be sent several times.
@@ -129,7 +133,15 @@ impl Client {
         if self.is_offline {
             return kept(&cache, &question).ok_or(Error::Unreachable { failures: Vec::new() });
         }
-        let answer = self.told_while(self.send_prepared(request)).await;
+        let last = async {
+            tokio::time::sleep(OFFLINE_PATIENCE).await;
+            let is_serving = matches!(timeout(OFFLINE_PATIENCE, self.find_serving_node()).await, Ok(Ok(())));
+            kept(&cache, &question).filter(|_| !is_serving)
+        };
+        let answer = tokio::select! {
+            answer = self.told_while(self.send_prepared(request)) => answer,
+            Some(last) = last => return Ok(last),
+        };
         match &answer {
             // Without it, an outage will be noticed: no reason to fail now.
             Ok(answer) => drop(cache.keep(&question, answer.body.to_string().as_bytes())),
@@ -151,6 +163,15 @@ impl Client {
         cache.of(self.headers.get(HEADER_TOKEN).and_then(|token| token.to_str().ok()))
     }
 
+    /// Removes the answer to this read from the offline cache.
+    pub fn forget(&self, request: Request) {
+        if let Some(cache) = self.offline_cache.as_ref().and_then(|cache| self.own(cache))
+            && let Ok(request) = self.prepare(request)
+        {
+            cache.forget(&self.question(&request));
+        }
+    }
+
     /// What identifies a read in the cache. Nodes are those of one cluster, whatever their order.
     fn question(&self, request: &Prepared) -> Vec<u8> {
         let mut nodes = self.addresses();
@@ -161,10 +182,14 @@ impl Client {
 
     async fn send_prepared(&self, request: Prepared) -> Result<Answer, Error> {
         let repeatable = !request.method.changes() || request.idempotency_key.is_some();
+        self.hedged(repeatable, || self.send_in_turns(&request, repeatable)).await
+    }
+
+    async fn send_in_turns(&self, request: &Prepared, repeatable: bool) -> Result<Answer, Error> {
         let mut turns = Turns::new(self, repeatable);
         loop {
             let (node, left) = turns.next().await?;
-            match self.attempt(node, &request, repeatable, left).await {
+            match self.attempt(node, request, repeatable, left).await {
                 Ok(answer) => {
                     turns.succeeded(node);
                     return Ok(answer);
@@ -236,10 +261,14 @@ impl Client {
     }
 }
 
-/// The last answer, which tells its age.
+/// The last answer, which tells its age; none whose lease has ended.
 fn kept(cache: &OfflineCache, question: &[u8]) -> Option<Answer> {
     let found = cache.find(question)?;
-    let body = serde_json::from_slice(&found.content).ok()?;
+    let body: serde_json::Value = serde_json::from_slice(&found.content).ok()?;
+    let has_lease = body["lease_id"].as_str().is_some_and(|id| !id.is_empty());
+    if has_lease && body["lease_duration"].as_u64().is_some_and(|lasts_s| found.age.as_secs() >= lasts_s) {
+        return None;
+    }
     Some(Answer { status: 200, index: None, node: None, stale_for: None, offline_for: Some(found.age), body })
 }
 
@@ -454,6 +483,22 @@ mod tests {
         assert_eq!(own.send(Request::get(PATH)).await.unwrap_err().status(), Some(403));
         assert!(own.send(Request::get(PATH)).await.is_err(), "it was refused meanwhile");
         assert_eq!(server.seen().len(), 6);
+    }
+
+    #[tokio::test]
+    async fn the_last_answer_serves_while_nodes_hang_unless_its_lease_has_ended() {
+        let folder = tempfile::tempdir().unwrap();
+        let leased =
+            |seconds: u64| Reply::json(200, &format!(r#"{{"lease_id":"a","lease_duration":{seconds}}}"#));
+        let server = Server::start([leased(1), leased(600), Reply::Hang, Reply::Hang]).await;
+        let client =
+            client(&[&server]).with_offline_cache(OfflineCache::new(folder.path(), Duration::from_secs(600)));
+        for path in ["short", "long"] {
+            client.send(Request::get(path)).await.unwrap();
+        }
+        let age = client.send(Request::get("long")).await.unwrap().offline_for().unwrap();
+        assert!(age < Duration::from_secs(50), "it has waited for the request's time limit");
+        assert!(client.offline().send(Request::get("short")).await.is_err());
     }
 
     #[tokio::test]

@@ -13,10 +13,10 @@ const PREFIXES: [&str; 3] = ["CONCLAVE_", "VAULT_", "BAO_"];
 
 /// Variables of Vault's clients that this client does not support. They are refused: ignoring them could
 /// send requests to another server, or trust another CA.
-const UNSUPPORTED: [&str; 5] = ["AGENT_ADDR", "CACERT_BYTES", "HTTP_PROXY", "PROXY_ADDR", "SRV_LOOKUP"];
+const UNSUPPORTED: [&str; 4] = ["AGENT_ADDR", "HTTP_PROXY", "PROXY_ADDR", "SRV_LOOKUP"];
 
 /// The settings in the environment. An empty variable counts as unset.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Clone)]
 pub struct Environment {
     /// `*_ADDR`: one address, or several, separated by commas.
     pub addresses: Vec<String>,
@@ -24,6 +24,8 @@ pub struct Environment {
     pub token: Option<Secret<String>>,
     /// `*_CACERT`: a PEM file.
     pub ca_cert: Option<PathBuf>,
+    /// `*_CACERT_BYTES`: the PEM text itself, used if no file is set.
+    pub ca_cert_pem: Option<String>,
     /// `*_CAPATH`: a directory of PEM files.
     pub ca_path: Option<PathBuf>,
     /// `*_TLS_SERVER_NAME`: the name to expect in nodes' certificates.
@@ -76,6 +78,7 @@ impl Environment {
             addresses: first("ADDR").map(|(_, list)| split_addresses(&list)).unwrap_or_default(),
             token: first("TOKEN").map(|(_, token)| Secret::new(token.trim().to_owned())),
             ca_cert: first("CACERT").map(|(_, path)| path.into()),
+            ca_cert_pem: first("CACERT_BYTES").map(|(_, pem)| pem),
             ca_path: first("CAPATH").map(|(_, path)| path.into()),
             server_name: first("TLS_SERVER_NAME").map(|(_, name)| name),
             client_cert: first("CLIENT_CERT").map(|(_, path)| path.into()),

@@ -44,24 +44,28 @@ impl Client {
         let key = headers.get(HEADER_IDEMPOTENCY_KEY).and_then(|key| key.to_str().ok()).map(str::to_owned);
         let repeatable = !changes || key.is_some();
         let target = head.uri.path_and_query().map_or("", |target| target.as_str());
-        let mut turns = Turns::new(self, repeatable);
-        loop {
-            let (node, left) = turns.next().await?;
-            let attempt = Attempt {
-                address: self.addresses[node].as_str(),
-                changes,
-                any_status: false,
-                idempotency_key: key.as_deref(),
-                timeout: left,
-            };
-            match self.pass_on(node, &attempt, head.method.clone(), target, &headers, body.clone()).await {
-                Ok(answer) => {
-                    turns.succeeded(node);
-                    return Ok(answer);
+        let (method, headers, key, body) = (&head.method, &headers, key.as_deref(), &body);
+        let send = move || async move {
+            let mut turns = Turns::new(self, repeatable);
+            loop {
+                let (node, left) = turns.next().await?;
+                let attempt = Attempt {
+                    address: self.addresses[node].as_str(),
+                    changes,
+                    any_status: false,
+                    idempotency_key: key,
+                    timeout: left,
+                };
+                match self.pass_on(node, &attempt, method.clone(), target, headers, body.clone()).await {
+                    Ok(answer) => {
+                        turns.succeeded(node);
+                        return Ok::<_, Error>(answer);
+                    }
+                    Err(failure) => turns.failed(node, failure)?,
                 }
-                Err(failure) => turns.failed(node, failure)?,
             }
-        }
+        };
+        self.hedged(repeatable, send).await
     }
 
     async fn pass_on(

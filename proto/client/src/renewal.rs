@@ -8,8 +8,9 @@ use crate::client::Client;
 use crate::error::Error;
 use crate::request::Request;
 
-/// The pause before another attempt, while no node responds.
-const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// The pauses before further attempts, while no node responds.
+const PAUSE_MIN: Duration = Duration::from_millis(250);
+const PAUSE_MAX: Duration = Duration::from_secs(5);
 
 impl Client {
     /// Renews the client's token in time, for as long as that is possible; run it beside the rest. It returns how long the token is
@@ -20,6 +21,8 @@ impl Client {
     pub async fn keep_token(&self) -> Result<Duration, Error> {
         let told = self.send(Request::get("auth/token/lookup-self")).await?;
         let ttl = seconds(&told.data()["ttl"]);
+        // In its last second, a token has the same TTL as one that never expires.
+        let ttl = if told.data()["expire_time"].is_string() { ttl.max(PAUSE_MIN) } else { ttl };
         self.keep(ttl, || Request::post("auth/token/renew-self", json!({})), |body| &body["auth"]).await
     }
 
@@ -41,7 +44,7 @@ impl Client {
         if lasts.is_zero() {
             return std::future::pending().await;
         }
-        let mut since = Instant::now();
+        let (mut since, mut pause) = (Instant::now(), PAUSE_MIN);
         loop {
             // Leaves a third of the time for an outage.
             tokio::time::sleep((lasts * 2 / 3).saturating_sub(since.elapsed())).await;
@@ -51,11 +54,13 @@ impl Client {
                 }
                 Err(error) if since.elapsed() >= lasts => return Err(error),
                 Err(_) => {
-                    tokio::time::sleep(RETRY_PAUSE).await;
+                    tokio::time::sleep(pause).await;
+                    pause = (pause * 2).min(PAUSE_MAX);
                     continue;
                 }
                 Ok(answer) => answer,
             };
+            pause = PAUSE_MIN;
             let left = lasts.saturating_sub(since.elapsed());
             (lasts, since) = (seconds(&lease_in(answer.body())["lease_duration"]), Instant::now());
             // It was hardly given more time than it had.
@@ -84,6 +89,15 @@ mod tests {
         let client = Client::builder().address(server.address()).rounds_max(1).build().unwrap();
         assert_eq!(client.keep_token().await.unwrap(), Duration::from_secs(1));
         assert!(server.seen()[3].line.starts_with("POST /v1/auth/token/renew-self"));
+    }
+
+    #[tokio::test]
+    async fn a_token_in_its_last_second_does_not_last_for_ever() {
+        let looked_up = Reply::json(200, r#"{"data":{"ttl":0,"expire_time":"2030-01-01T00:00:00Z"}}"#);
+        let server = Server::start([looked_up, Reply::json(403, "{}")]).await;
+        let client = Client::builder().address(server.address()).build().unwrap();
+        let kept = tokio::time::timeout(Duration::from_secs(30), client.keep_token()).await;
+        assert_eq!(kept.unwrap().unwrap_err().status(), Some(403));
     }
 
     #[tokio::test]

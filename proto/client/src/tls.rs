@@ -17,7 +17,18 @@ const PROTOCOLS: [&[u8]; 2] = [b"h2", b"http/1.1"];
 pub fn authorities_of_file(path: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {
     let fault = |reason: &str| Error::Configuration(format!("the CA file {} {reason}", path.display()));
     let pem = std::fs::read(path).map_err(|error| fault(&format!("cannot be read: {error}")))?;
-    let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&pem).collect();
+    authorities(&pem, fault)
+}
+
+/// The certificates in the variable `*_CACERT_BYTES`.
+pub fn authorities_of_variable(pem: &str) -> Result<Vec<CertificateDer<'static>>, Error> {
+    authorities(pem.as_bytes(), |reason| {
+        Error::Configuration(format!("the variable *_CACERT_BYTES {reason}"))
+    })
+}
+
+fn authorities(pem: &[u8], fault: impl Fn(&str) -> Error) -> Result<Vec<CertificateDer<'static>>, Error> {
+    let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
     let certificates = certificates.map_err(|_| fault("is not valid PEM"))?;
     if certificates.is_empty() {
         return Err(fault("contains no certificate"));

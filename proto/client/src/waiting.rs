@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use reqwest::Url;
 use serde_json::Value;
 use tokio::task::JoinSet;
 
@@ -54,13 +53,13 @@ impl Client {
     /// The reasons why nodes cannot serve, in the order of their addresses. Empty: all can, and the
     /// request is only slow.
     async fn troubles(&self) -> String {
-        let Ok(path) = EncodedPath::parse(HEALTH) else { return String::new() };
         let mut asked = JoinSet::new();
         for (place, address) in self.addresses.iter().enumerate() {
-            let (http, url) = (self.http.clone(), address.endpoint(&path, &[]));
-            let name = Address::as_str(address).to_owned();
-            asked
-                .spawn(async move { (place, trouble(&http, url).await.map(|why| format!("{name}: {why}"))) });
+            let (http, address) = (self.http.clone(), address.clone());
+            asked.spawn(async move {
+                let trouble = trouble(&http, &address, HEALTH_TIMEOUT).await;
+                (place, trouble.map(|why| format!("{}: {why}", address.as_str())))
+            });
         }
         let mut troubles = asked.join_all().await;
         troubles.sort_unstable();
@@ -69,9 +68,10 @@ impl Client {
 }
 
 /// The reason why a node cannot serve; `None`: it can.
-async fn trouble(http: &reqwest::Client, url: Url) -> Option<String> {
+pub(crate) async fn trouble(http: &reqwest::Client, address: &Address, limit: Duration) -> Option<String> {
+    let url = address.endpoint(&EncodedPath::parse(HEALTH).ok()?, &[]);
     let answered = async {
-        let response = http.get(url).timeout(HEALTH_TIMEOUT).send().await?;
+        let response = http.get(url).timeout(limit).send().await?;
         Ok((response.status().as_u16(), response.bytes().await?))
     };
     let (status, body) = match answered.await {
@@ -83,6 +83,8 @@ async fn trouble(http: &reqwest::Client, url: Url) -> Option<String> {
     let reasons: Vec<_> = reasons.filter_map(|reason| reason["message"].as_str()).collect();
     match (health["serving"].as_bool(), status) {
         (Some(true), _) | (None, 200 | 429 | 472 | 473) => None,
+        // A gateway that does not pass health queries on says nothing about the nodes behind it.
+        (None, 401 | 403 | 404 | 412) => None,
         _ if !reasons.is_empty() => Some(reasons.join(", ")),
         // Vault, OpenBao or an older release.
         _ if health["sealed"] == true => Some("it is sealed".to_owned()),

@@ -1,11 +1,12 @@
 //! Watches secrets: a stream of events that goes on at another node when one fails, without a gap.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use reqwest::Response;
 use reqwest::header::ACCEPT;
 use serde_json::Value;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use crate::address::EncodedPath;
 use crate::attempt::{Attempt, Failure};
@@ -19,6 +20,11 @@ const SILENCE_MAX: Duration = Duration::from_secs(40);
 const STREAM_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);
 /// Events are much smaller.
 const LINE_BYTES_MAX: usize = 1024 * 1024;
+/// A stream that ends sooner than this is begun again after a pause, which grows up to it.
+const STREAM_MIN: Duration = Duration::from_secs(2);
+const PAUSE_MIN: Duration = Duration::from_millis(20);
+/// How often a stream looks whether its client has left the node.
+const FAILOVER_INTERVAL: Duration = Duration::from_secs(1);
 const LIST_AGAIN: &str = "conclave/list-again";
 
 /// What has happened to a watched secret.
@@ -28,6 +34,16 @@ pub enum Event {
     Changed(Changed),
     /// Changes were missed, because they are older than what nodes keep, or a backup was restored: read the secrets again.
     ListAgain,
+}
+
+/// What a stream has brought: [`Watch::progress`].
+#[derive(Debug, Clone, PartialEq)]
+pub enum Progress {
+    Event(Event),
+    /// The node has proven that nothing else has changed until now.
+    Quiet,
+    /// The stream has ended. The next call goes on where it has stopped.
+    Interrupted,
 }
 
 /// A change of a secret. It never contains a value.
@@ -53,10 +69,13 @@ pub struct Watch {
     last: Option<String>,
     stream: Option<Stream>,
     node: usize,
+    /// Before the next stream.
+    pause: Duration,
 }
 
 struct Stream {
     response: Response,
+    begun: Instant,
     buffer: Vec<u8>,
     /// Of the event that is being read: waiting for it may be interrupted.
     id: String,
@@ -68,7 +87,8 @@ impl Client {
     /// token may read.
     pub fn watch(&self, path: impl Into<String>) -> Watch {
         let path = Some(path.into()).filter(|path| !path.is_empty());
-        Watch { client: self.clone(), pattern: "*".to_owned(), path, last: None, stream: None, node: 0 }
+        let (client, pattern) = (self.clone(), "*".to_owned());
+        Watch { client, pattern, path, last: None, stream: None, node: 0, pause: Duration::ZERO }
     }
 }
 
@@ -90,8 +110,20 @@ impl Watch {
     /// # Errors
     /// As [`Watch::next`].
     pub async fn begin(&mut self) -> Result<(), Error> {
-        if self.stream.is_none() {
-            self.stream = Some(self.find_node().await?);
+        while self.stream.is_none() {
+            tokio::time::sleep(self.pause).await;
+            let client = self.client.clone();
+            if client.has_fast_failover {
+                self.node = client.node_in_use();
+            }
+            let node = self.node;
+            self.stream = tokio::select! {
+                stream = self.find_node() => Some(stream?),
+                () = client.failed_over(node) => None,
+            };
+            if client.has_fast_failover && self.stream.is_some() {
+                client.preferred.store(self.node, Ordering::Relaxed);
+            }
         }
         Ok(())
     }
@@ -103,18 +135,39 @@ impl Watch {
     /// and goes on where this one has stopped.
     pub async fn next(&mut self) -> Result<Event, Error> {
         loop {
-            self.begin().await?;
-            let Some(stream) = &mut self.stream else { continue };
-            match stream.next().await {
-                Some((id, text)) => {
-                    self.last = Some(id);
-                    if let Some(event) = event(&text) {
-                        return Ok(event);
-                    }
-                }
-                None => self.stream = None,
+            if let Progress::Event(event) = self.progress().await? {
+                return Ok(event);
             }
         }
+    }
+
+    /// As [`Watch::next`], and also tells when nothing has changed, and when changes are not heard of for the moment.
+    ///
+    /// # Errors
+    /// As [`Watch::next`].
+    pub async fn progress(&mut self) -> Result<Progress, Error> {
+        self.begin().await?;
+        let Some(stream) = &mut self.stream else { return Ok(Progress::Interrupted) };
+        let (client, node) = (&self.client, self.node);
+        let left = async {
+            while client.node_in_use() == node {
+                tokio::time::sleep(FAILOVER_INTERVAL).await;
+            }
+        };
+        let next = tokio::select! {
+            biased;
+            next = stream.next() => next,
+            () = left, if client.has_fast_failover => None,
+        };
+        let Some((id, text)) = next else {
+            let was_short = stream.begun.elapsed() < STREAM_MIN;
+            self.pause =
+                if was_short { (self.pause * 2).clamp(PAUSE_MIN, STREAM_MIN) } else { Duration::ZERO };
+            self.stream = None;
+            return Ok(Progress::Interrupted);
+        };
+        self.last = Some(id);
+        Ok(event(&text).map_or(Progress::Quiet, Progress::Event))
     }
 
     /// Finds a node that tells the events, within the limits of the client.
@@ -177,7 +230,13 @@ impl Watch {
         let index = response.headers().get(conclave_proto::wire::HEADER_INDEX);
         // A stream that breaks before its first event begins anew where it had begun.
         self.last = self.last.take().or_else(|| Some(index?.to_str().ok()?.to_owned()));
-        Ok(Stream { response, buffer: Vec::new(), id: String::new(), data: String::new() })
+        Ok(Stream {
+            response,
+            begun: Instant::now(),
+            buffer: Vec::new(),
+            id: String::new(),
+            data: String::new(),
+        })
     }
 }
 
