@@ -90,6 +90,7 @@ impl Session {
         }
         if global.ca_cert.is_some() || global.ca_path.is_some() {
             (environment.ca_cert, environment.ca_path) = (global.ca_cert, global.ca_path);
+            environment.ca_cert_pem = None;
         }
         environment.server_name = global.tls_server_name.or(environment.server_name);
         environment.client_cert = global.client_cert.or(environment.client_cert);

@@ -124,6 +124,8 @@ def as_agent_of_aws():
     found = aws("/secretsmanager/get?secretId=shop").json
     equal((found["Name"], found["SecretString"], found["VersionStages"]), ("shop", '{"password":"first"}', ["AWSCURRENT"]), "as AWS's agent")
     equal(aws(f"/secretsmanager/get?secretId=shop&versionId={found['VersionId']}").json, found, "a version")
+    equal(aws(f"/secretsmanager/get?secretId={found['ARN']}&refreshNow=true").json, found, "by its ARN")
+    check(abs(float(found["CreatedDate"]) - time.time()) < 3600, f"a time in Unix seconds: {found['CreatedDate']}")
     equal(aws("/secretsmanager/get?secretId=shop", word="other").status, 403, "another word")
     equal(aws("/secretsmanager/get?secretId=shop", **{"X-Forwarded-For": "1.2.3.4"}).status, 400, "a forwarded request")
     equal(aws("/secretsmanager/get?secretId=none").json["__type"], "ResourceNotFoundException", "no such secret")

@@ -39,6 +39,12 @@ def with_a_file():
     check("API_KEY" in run("true", f"-env-file={EXAMPLE}", code=2), "a missing value is named")
 
 
+def the_token_stays_behind():
+    check("root token" in run("exit 3", code=3), "a root token is inherited without a warning")
+    for flags in ([], ["-watch"]):
+        equal(run('printf "%s" "$BAO_TOKEN$VAULT_TOKEN"; exit 3', "-without-token", *flags, code=3, VAULT_TOKEN=TOKEN), "", f"the token, {flags}")
+
+
 def as_if_it_were_the_command():
     run("exit 7", code=7)
     for flags in ([], ["-watch"]):
@@ -107,6 +113,7 @@ def as_documented():
 
 
 with_a_file()
+the_token_stays_behind()
 as_documented()
 as_if_it_were_the_command()
 restarted_on_change()

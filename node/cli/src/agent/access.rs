@@ -1,4 +1,4 @@
-//! What the agent may do at present, as its login tells the rest of it.
+//! Who may open which of the answers in the agent's folder.
 
 use std::path::Path;
 use std::time::Duration;
@@ -6,28 +6,9 @@ use std::time::Duration;
 use conclave_client::{OfflineCache, Secret};
 use ring::hmac;
 
+pub use super::cache::Access;
 use super::config::Method;
 use crate::failure::Failure;
-
-#[derive(Clone)]
-pub enum Access {
-    /// The first login is under way.
-    Pending,
-    /// No node responds, and there is no token: what was read earlier must do.
-    Offline,
-    /// The cluster refuses the login: what was allowed earlier does not count any more.
-    Refused,
-    Token(Secret<String>),
-}
-
-impl Access {
-    pub fn token(&self) -> Option<&Secret<String>> {
-        match self {
-            Self::Token(token) => Some(token),
-            Self::Pending | Self::Offline | Self::Refused => None,
-        }
-    }
-}
 
 /// The answers that are kept in the agent's folder. They cannot be read on another machine, or without the folder's key.
 pub struct AgentCache {
@@ -70,13 +51,22 @@ impl AgentCache {
 
     /// The part for the agent itself, whose token changes. With another role, it is another agent.
     pub fn own(&self, method: &Method) -> OfflineCache {
+        self.of_method("agent", method)
+    }
+
+    /// The part for its login, which stays when its answers are forgotten.
+    pub fn login(&self, method: &Method) -> OfflineCache {
+        self.of_method("login", method)
+    }
+
+    fn of_method(&self, purpose: &str, method: &Method) -> OfflineCache {
         let role = method
             .options
             .get("role_id_file_path")
             .and_then(|path| std::fs::read_to_string(path.as_str()?).ok());
         let options = serde_json::Value::Object(method.options.clone());
         self.part(&format!(
-            "agent {} {} {options} {}",
+            "{purpose} {} {} {options} {}",
             method.kind,
             method.mount,
             role.unwrap_or_default().trim()

@@ -12,6 +12,7 @@
 mod log;
 
 mod access;
+pub mod cache;
 mod certificate;
 mod config;
 mod delivery;

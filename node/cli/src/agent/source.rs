@@ -4,11 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::time::Duration;
 
-use conclave_client::Client;
-use tokio::sync::watch;
-
-use super::access::Access;
-use super::config::{Config, Content};
+use super::config::Content;
 use super::reports::Reports;
 use super::secrets::Secrets;
 use super::template::{self, Product, Rendered};
@@ -27,23 +23,15 @@ pub enum Unrendered {
 }
 
 pub struct Source<'s> {
-    client: &'s Client,
-    access: watch::Receiver<Access>,
     reports: &'s Reports,
     secrets: Secrets,
 }
 
 impl<'s> Source<'s> {
-    /// Waits until secrets can be read. `client`: without a token.
-    pub async fn open(
-        config: &Config,
-        client: &'s Client,
-        mut access: watch::Receiver<Access>,
-        reports: &'s Reports,
-    ) -> Result<Self, Failure> {
-        let first = access.wait_for(|access| matches!(access, Access::Token(_) | Access::Offline)).await;
-        let first = first.map_err(|_| Failure::local("the login has ended"))?.clone();
-        Ok(Self { client, access, reports, secrets: Secrets::new(allowed(client, &first)?, config.refresh) })
+    /// Waits until secrets can be read: from the cluster, or without a token from the cache.
+    pub async fn open(secrets: Secrets, reports: &'s Reports) -> Self {
+        secrets.ready().await;
+        Self { reports, secrets }
     }
 
     /// The output of a template, once all secrets are there that it needs.
@@ -73,35 +61,17 @@ impl<'s> Source<'s> {
         self.secrets.report(self.reports).await;
     }
 
-    /// Waits for changes, and reads what has changed. Returns when there may be something new; or, with what `other` gives, when
-    /// that comes first.
+    /// Returns when there may be something new; or, with what `other` gives, when that comes first.
     pub async fn wait<T>(&mut self, other: impl Future<Output = T>) -> Option<T> {
-        let changed = tokio::select! {
-            changed = self.secrets.changed() => changed,
-            Ok(()) = self.access.changed() => {
-                let access = self.access.borrow_and_update().clone();
-                // Without a token, it goes on with the client that it has: no node responds anyway.
-                if access.token().is_some()
-                    && let Ok(client) = allowed(self.client, &access)
-                {
-                    self.secrets.use_client(client);
-                }
-                return None;
-            }
-            other = other => return Some(other),
+        let changed = async {
+            self.secrets.changed().await;
+            tokio::time::sleep(CHANGES_SETTLE).await;
         };
-        tokio::time::sleep(CHANGES_SETTLE).await;
-        if let Err(failure) = self.secrets.read(&changed).await {
-            warn!("{failure}\n  What was written stays as it is");
-        }
-        None
-    }
-}
-
-/// The client for what the agent may do.
-fn allowed(client: &Client, access: &Access) -> Result<Client, Failure> {
-    match access.token() {
-        Some(token) => Ok(client.with_token(token)?),
-        None => Ok(client.offline()),
+        let other = tokio::select! {
+            () = changed => None,
+            other = other => Some(other),
+        };
+        self.secrets.update();
+        other
     }
 }

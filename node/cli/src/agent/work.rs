@@ -1,14 +1,23 @@
 //! Connects the agent's parts, and runs them until one ends.
 
-use conclave_client::{Client, Environment};
-use tokio::sync::watch;
+use std::sync::Arc;
+use std::time::Duration;
 
-use super::access::{Access, AgentCache};
-use super::config::{Cache, Config, Connection};
+use conclave_client::{Client, Environment};
+
+use super::access::AgentCache;
+use super::cache::{CHECK_INTERVAL, Contact, Link, Purpose, Settings, TokenState};
+use super::config::Config;
+use super::login::Login;
+use super::proxy::Caches;
 use super::reports::Reports;
+use super::secrets::Secrets;
 use super::undelivered::Undelivered;
-use super::{delivery, login, proxy};
+use super::{delivery, proxy};
 use crate::failure::Failure;
+
+/// Of answers in memory, where the configuration has no `cache`.
+const OFFLINE_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// Returns an exit code. `environment`: with the flags.
 pub async fn work(
@@ -21,57 +30,90 @@ pub async fn work(
     if config.method.is_none() && given.is_none() && config.proxy.listeners.is_empty() {
         return Err(Failure::usage("there is no token: configure auto_auth, or set CONCLAVE_TOKEN"));
     }
-    let (access, received) = watch::channel(given.map_or(Access::Pending, Access::Token));
-    let client = client(&config.connection, environment)?;
-    if let Some((method, ttl)) =
-        config.method.as_ref().and_then(|method| Some((method, method.wrap_ttl.as_ref()?)))
-    {
-        login::deliver_wrapped(&client, method, ttl, &config.sinks).await?;
-        return if exits { Ok(0) } else { std::future::pending().await };
-    }
-    let proxy = std::mem::take(&mut config.proxy);
-    let disk = match &proxy.cache {
-        Some(Cache { folder: Some(folder), offline_max, .. }) => {
-            Some(AgentCache::open(folder, *offline_max)?)
+    let has_login = config.method.is_some() || given.is_some();
+    let environment = connected(&config, environment);
+    let client = client(environment.clone())?;
+    let token = TokenState::new(given);
+    let link = Link { client: client.clone(), contact: Contact::open(client), token };
+    let mut proxy = std::mem::take(&mut config.proxy);
+    let rules = proxy.cache.take().map(Arc::new);
+    let folder = rules.as_ref().and_then(|rules| rules.folder.as_ref());
+    // Limits of age are the cache's business.
+    let disk = folder.map(|folder| AgentCache::open(folder, Duration::MAX)).transpose()?;
+    let login = config
+        .method
+        .as_ref()
+        .map(|method| Login::new(method, &link, environment, disk.as_ref()))
+        .transpose()?;
+    let ttl = config.method.as_ref().and_then(|method| method.wrap_ttl.as_ref());
+    let login = match (login, ttl) {
+        (Some(login), Some(ttl)) => {
+            login.deliver_wrapped(ttl, &config.sinks).await?;
+            return if exits { Ok(0) } else { std::future::pending().await };
         }
-        _ => None,
+        (login, _) => login,
     };
-    let cache = disk.as_ref().zip(config.method.as_ref()).map(|(disk, method)| disk.own(method));
-    let lasting = cache.clone().map_or_else(|| client.clone(), |cache| client.with_offline_cache(cache));
+    let own_disk = disk.as_ref().and_then(|disk| match &config.method {
+        Some(method) => Some(disk.own(method)),
+        None => Some(disk.of_token(link.token.token()?.expose())),
+    });
+    let limits = rules.clone();
+    let settings = Settings {
+        purpose: Purpose::Delivery,
+        offline_max: Arc::new(move |path| {
+            limits.as_ref().map_or(OFFLINE_MAX, |rules| rules.offline_max(path))
+        }),
+        refresh: config.refresh,
+        scope: String::new(),
+    };
+    let secrets = Secrets::new(link.clone(), own_disk.clone(), settings.clone());
     let undelivered = Undelivered::default();
     let login = async {
-        match &config.method {
-            None => std::future::pending().await,
-            Some(method) => {
-                login::keep_logged_in(client.clone(), method, &config.sinks, &access, cache.as_ref()).await
-            }
+        match login {
+            Some(login) => login.keep_logged_in().await,
+            None => Ok(link.token.check_given(&link.client, &link.contact, CHECK_INTERVAL).await),
         }
     };
     let serving = async {
         if proxy.listeners.is_empty() && proxy.aws.is_none() {
             return std::future::pending().await;
         }
-        proxy::serve(proxy, disk, cache.clone(), client.clone(), received.clone()).await
+        let caches = rules.map(|rules| Caches::new(&link, &rules, settings, disk, own_disk));
+        proxy::serve(proxy, link.clone(), caches, has_login, undelivered.clone()).await
     };
+    let access = link.token.access.subscribe();
     tokio::select! {
-        ended = login => ended.map(|()| 0),
+        ended = login => ended.map(|never| match never {}),
         ended = serving => ended.map(|()| 0),
-        ended = delivery::deliver(&config, &lasting, received.clone(), reports, &undelivered, exits) => ended,
+        ended = delivery::deliver(&config, &link.client, access, secrets, reports, &undelivered, exits) => ended,
     }
 }
 
-/// A client without a token. The environment comes first, as in Vault Agent.
-fn client(connection: &Connection, mut environment: Environment) -> Result<Client, Failure> {
+/// How to reach the cluster, without a token. The environment comes first, as in Vault Agent.
+fn connected(config: &Config, mut environment: Environment) -> Environment {
+    let connection = &config.connection;
     environment.token = None;
-    let mut builder = Client::builder();
     if environment.addresses.is_empty() {
-        builder = builder.addresses(&connection.addresses);
+        let addresses = connection.addresses.iter().flat_map(|list| list.split(','));
+        environment.addresses =
+            addresses.map(str::trim).filter(|one| !one.is_empty()).map(str::to_owned).collect();
     }
-    environment.ca_cert = environment.ca_cert.or_else(|| connection.ca_cert.clone());
+    if environment.ca_cert_pem.is_none() {
+        environment.ca_cert = environment.ca_cert.or_else(|| connection.ca_cert.clone());
+    }
     environment.ca_path = environment.ca_path.or_else(|| connection.ca_path.clone());
+    if environment.ca_cert.is_none() && environment.ca_cert_pem.is_none() && environment.ca_path.is_none() {
+        // The method `cert` may be the only place that names the authority.
+        let of_login = config.method.as_ref().and_then(|method| method.options.get("ca_cert")?.as_str());
+        environment.ca_cert = of_login.filter(|path| !path.is_empty()).map(Into::into);
+    }
     environment.client_cert = environment.client_cert.or_else(|| connection.client_cert.clone());
     environment.client_key = environment.client_key.or_else(|| connection.client_key.clone());
     environment.server_name = environment.server_name.or_else(|| connection.server_name.clone());
     environment.skip_verify |= connection.skip_verify;
-    Ok(builder.environment(environment).build()?)
+    environment
+}
+
+pub fn client(environment: Environment) -> Result<Client, Failure> {
+    Ok(Client::builder().environment(environment).build()?.with_fast_failover())
 }

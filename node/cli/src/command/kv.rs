@@ -159,18 +159,8 @@ async fn get(args: Get, client: &Client) -> Result<Report, Failure> {
     }
 }
 
-/// The fields of the newest version of a secret, decrypted.
-pub async fn fields_at(path: &str, client: &Client) -> Result<Map<String, Value>, Failure> {
-    let location = Location::find(client, None, path).await?.with_key()?;
-    let path = location.path(Kind::Data);
-    let mut answer = client.send(Request::get(&path)).await.map_err(|error| Failure::at(&path, error))?;
-    let at = if location.version() == Version::Two { "/data/data" } else { "/data" };
-    decrypt(client, location.key(), &mut answer, at).await?;
-    Ok(answer.body().pointer(at).map(object).cloned().unwrap_or_default())
-}
-
 /// Decrypts data that a client has encrypted, in place.
-pub async fn decrypt(client: &Client, key: &str, answer: &mut Answer, at: &str) -> Result<(), Failure> {
+async fn decrypt(client: &Client, key: &str, answer: &mut Answer, at: &str) -> Result<(), Failure> {
     let Some(data) = answer.body_mut().pointer_mut(at) else { return Ok(()) };
     if is_encrypted(object(data)) {
         let opened = client.decrypt_data(key, object(data)).await;

@@ -15,6 +15,7 @@ use super::config::{Config, Content};
 use super::kubernetes::secrets::Cluster;
 use super::reports::Reports;
 use super::retries::{READ_PAUSE_MAX, Retries, WRITE_PAUSE_MAX};
+use super::secrets::Secrets;
 use super::sink::Sinks;
 use super::source::{Source, Unrendered};
 use super::template::{Included, Product};
@@ -30,6 +31,7 @@ pub async fn deliver(
     config: &Config,
     client: &Client,
     mut access: watch::Receiver<Access>,
+    secrets: Secrets,
     reports: &Reports,
     undelivered: &Undelivered,
     exits: bool,
@@ -46,7 +48,7 @@ pub async fn deliver(
             return if exits && has_token { Ok(0) } else { std::future::pending().await };
         }
         let cluster = (!kubernetes.secrets.is_empty()).then(|| Cluster::new(kubernetes)).transpose()?;
-        let source = Source::open(config, client, access.clone(), reports).await?;
+        let source = Source::open(secrets, reports).await;
         let mut delivery =
             Delivery { config, source, retries: Retries::new(undelivered), included: BTreeMap::new() };
         match &config.process {

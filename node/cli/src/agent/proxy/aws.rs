@@ -10,10 +10,11 @@ use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use hyper::header::HeaderValue;
 use hyper::{Request, Response, StatusCode};
+use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use super::listener::{Bound, Serving, serve};
-use super::{Payload, Proxy, Question, Who, json_answer, secret_header};
+use super::{Payload, Proxy, Question, Who, json_answer};
 use crate::agent::config::Aws;
 use crate::failure::Failure;
 
@@ -61,7 +62,9 @@ async fn answer(
     }
     let query = url::form_urlencoded::parse(head.uri.query().unwrap_or_default().as_bytes());
     let query: std::collections::HashMap<String, String> = query.into_owned().collect();
-    let by_path = head.uri.path().strip_prefix("/v1/").map(str::to_owned);
+    let by_path = head.uri.path().strip_prefix("/v1/");
+    let by_path =
+        by_path.map(|name| percent_encoding::percent_decode_str(name).decode_utf8_lossy().into_owned());
     let Some(name) =
         query.get("secretId").cloned().filter(|_| head.uri.path() == "/secretsmanager/get").or(by_path)
     else {
@@ -69,6 +72,12 @@ async fn answer(
             StatusCode::BAD_REQUEST,
             "secretId is missing: GET /secretsmanager/get?secretId=NAME",
         );
+    };
+    let name = name.strip_prefix(&arn(settings, "")).unwrap_or(&name);
+    let wants_newest = match query.get("refreshNow").map(|text| text.to_ascii_lowercase()).as_deref() {
+        None | Some("false" | "0") => false,
+        Some("true" | "1") => true,
+        Some(_) => return refused(StatusCode::BAD_REQUEST, "refreshNow must be true or false"),
     };
     let (version, stage) =
         (query.get("versionId"), query.get("versionStage").map_or("AWSCURRENT", String::as_str));
@@ -79,7 +88,7 @@ async fn answer(
             None => return not_found(),
         },
     };
-    let read = async |number: Option<u64>| secret(settings, proxy, &name, number).await;
+    let read = async |number: Option<u64>| secret(settings, proxy, name, number, wants_newest).await;
     let current = match read(number).await {
         Ok(found) => found,
         Err(response) => return response,
@@ -95,7 +104,7 @@ async fn answer(
         }
         _ => return not_found(),
     };
-    json_answer(StatusCode::OK, &as_secret(settings, &name, stage, &found))
+    json_answer(StatusCode::OK, &as_secret(settings, name, stage, &found))
 }
 
 fn not_found() -> Response<Payload> {
@@ -109,14 +118,12 @@ async fn secret(
     proxy: &Proxy,
     name: &str,
     version: Option<u64>,
+    wants_newest: bool,
 ) -> Result<Value, Response<Payload>> {
     let name = percent_encoding::utf8_percent_encode(name, PATH).to_string();
     let version = version.map(|number| format!("?version={number}")).unwrap_or_default();
     let question = Question::read(&format!("{}/data/{name}{version}", settings.mount));
-    let token = proxy.own();
-    let header = token.as_deref().and_then(secret_header).unwrap_or(HeaderValue::from_static(""));
-    let request = question.request(&header);
-    let response = proxy.decide(Who::Agent(token), Some(question), request).await;
+    let response = proxy.decide(&Who::Agent, Some(&question), question.request(), wants_newest).await;
     match response.status() {
         StatusCode::OK => {}
         StatusCode::NOT_FOUND => return Err(not_found()),
@@ -134,13 +141,23 @@ fn version_of(secret: &Value) -> u64 {
     secret["metadata"]["version"].as_u64().unwrap_or(1)
 }
 
+fn arn(settings: &Aws, name: &str) -> String {
+    format!("arn:aws:secretsmanager:conclave:{}:secret:{name}", settings.mount)
+}
+
+/// As AWS's agent tells a time: Unix seconds with a fraction, as a text.
+fn unix_time(time: &str) -> Option<String> {
+    let time: Timestamp = time.parse().ok()?;
+    Some(format!("{}.{:03}", time.as_second(), time.subsec_millisecond()))
+}
+
 fn as_secret(settings: &Aws, name: &str, stage: &str, secret: &Value) -> Value {
     json!({
-        "ARN": format!("arn:aws:secretsmanager:conclave:{}:secret:{name}", settings.mount),
+        "ARN": arn(settings, name),
         "Name": name,
         "VersionId": format!("{VERSION_PREFIX}{:012}", version_of(secret)),
         "SecretString": secret["data"].to_string(),
         "VersionStages": [stage],
-        "CreatedDate": secret["metadata"]["created_time"],
+        "CreatedDate": secret["metadata"]["created_time"].as_str().and_then(unix_time),
     })
 }

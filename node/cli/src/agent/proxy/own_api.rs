@@ -10,7 +10,8 @@ use hyper::{Method, Response, StatusCode};
 use rustix::process::{Signal, getpid, kill_process};
 use serde_json::{Value, json};
 
-use super::{Access, Listener, Payload, Proxy, json_answer, refusal};
+use super::{Listener, Payload, Proxy, json_answer, refusal};
+use crate::agent::cache::{Access, Answer};
 
 const BODY_BYTES_MAX: usize = 64 * 1024;
 
@@ -40,17 +41,21 @@ pub async fn answer(
     }
 }
 
-/// Says whether programs get what they ask for: from the cluster, or from the cache.
+/// Says whether programs get what the cluster has now.
 fn health(proxy: &Proxy) -> Response<Payload> {
-    let login = match &*proxy.access.borrow() {
-        Access::Token(_) => "valid",
-        Access::Pending => "pending",
-        Access::Offline => "no node responds",
-        Access::Refused => "refused",
+    let responds = proxy.link.contact.responds();
+    let (login, responds) = match &*proxy.link.token.access.borrow() {
+        _ if !proxy.has_login => ("none", responds),
+        Access::Token(_) => ("valid", responds),
+        Access::Refused => ("refused", responds),
+        Access::Failed => ("failed", responds),
+        Access::Pending | Access::Revoked if responds => ("pending", true),
+        Access::Pending | Access::Revoked | Access::Offline => ("no node responds", false),
     };
-    let is_well = login == "valid" && !proxy.outage.is_on();
+    let undelivered = proxy.undelivered.names();
+    let is_well = matches!(login, "valid" | "none") && responds && undelivered.is_empty();
     let status = if is_well { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
-    json_answer(status, &json!({ "login": login, "cluster_responds": !proxy.outage.is_on() }))
+    json_answer(status, &json!({ "login": login, "cluster_responds": responds, "undelivered": undelivered }))
 }
 
 fn metrics(proxy: &Proxy) -> String {
@@ -58,7 +63,7 @@ fn metrics(proxy: &Proxy) -> String {
     let answers = [
         ("cluster", &counts.cluster),
         ("cache", &counts.cache),
-        ("stale", &proxy.outage.stale_answers),
+        ("stale", &counts.stale),
         ("failed", &counts.failed),
     ];
     let mut text =
@@ -70,11 +75,15 @@ fn metrics(proxy: &Proxy) -> String {
         let _infallible = writeln!(text, "conclave_agent_requests_total{{answer=\"{answer}\"}} {count}");
     }
     let gauges = [
-        ("cluster_responds", "1 if the cluster answers, 0 if the cache does.", !proxy.outage.is_on()),
-        ("logged_in", "1 if the agent has a valid token.", proxy.access.borrow().token().is_some()),
+        (
+            "cluster_responds",
+            "1 if the cluster answers, 0 if the cache does.",
+            usize::from(proxy.link.contact.responds()),
+        ),
+        ("logged_in", "1 if the agent has a valid token.", usize::from(proxy.link.token.token().is_some())),
+        ("undelivered", "Files, sinks and Secrets that are not up to date.", proxy.undelivered.names().len()),
     ];
-    for (name, help, is_so) in gauges {
-        let value = u8::from(is_so);
+    for (name, help, value) in gauges {
         let _infallible = write!(
             text,
             "# HELP conclave_agent_{name} {help}\n# TYPE conclave_agent_{name} gauge\nconclave_agent_{name} {value}\n"
@@ -83,20 +92,26 @@ fn metrics(proxy: &Proxy) -> String {
     text
 }
 
-/// `{"type": "all"}`, or `request_path` or `token` with a `value`.
+/// `{"type": "all"}`, or `request_path`, `lease` or `token` with a `value`.
 fn clear(proxy: &Proxy, body: &Bytes) -> Response<Payload> {
     let asked: Value = serde_json::from_slice(body).unwrap_or_default();
     let (kind, value) = (asked["type"].as_str(), asked["value"].as_str().unwrap_or_default());
-    let Some(keeping) = &proxy.keeping else { return json_answer(StatusCode::OK, &json!({})) };
-    let callers: Vec<_> =
-        keeping.callers.lock().iter().map(|(token, (caller, _))| (token.clone(), caller.clone())).collect();
-    let own: Vec<_> = keeping.own.lock().iter().cloned().collect();
-    let all = callers.iter().chain(&own);
-    match kind {
-        Some("all") => all.for_each(|(_, caller)| caller.forget_all()),
-        Some("token") => all.filter(|(token, _)| token == value).for_each(|(_, caller)| caller.forget_all()),
-        Some("request_path") => all.for_each(|(_, caller)| caller.forget_below(value)),
-        _ => return refusal(StatusCode::BAD_REQUEST, "type must be all, token or request_path"),
+    let Some(caches) = &proxy.caches else { return json_answer(StatusCode::OK, &json!({})) };
+    let is_below =
+        |answer: &Answer| answer.paths.iter().any(|path| path.starts_with(value.trim_start_matches("/v1/")));
+    for answers in caches.all() {
+        match kind {
+            Some("all") => answers.forget_all(),
+            Some("token") if answers.token().token().is_some_and(|token| token.expose() == value) => {
+                answers.forget_all()
+            }
+            Some("token") => {}
+            Some("request_path") => answers.forget(is_below),
+            Some("lease") => {
+                answers.forget(|answer| answer.lease.as_ref().is_some_and(|lease| lease.id == value))
+            }
+            _ => return refusal(StatusCode::BAD_REQUEST, "type must be all, token, request_path or lease"),
+        }
     }
     json_answer(StatusCode::OK, &json!({}))
 }

@@ -1,14 +1,26 @@
 //! A read whose answer may be kept.
 
+use std::time::{Duration, SystemTime};
+
 use bytes::Bytes;
 use conclave_proto::wire::{HEADER_MFA, HEADER_TOKEN, HEADER_WRAP_TTL};
+use futures::future::BoxFuture;
+use http_body_util::{BodyExt as _, Limited};
 use hyper::header::{ACCEPT, HeaderValue, UPGRADE};
 use hyper::http::request::Parts;
+use hyper::{Response, StatusCode};
 use percent_encoding::percent_decode_str;
 
+use super::secret_header;
+use crate::agent::cache::{self, Answer, Caller, Cause, Fault, Question as _, Refresh};
+
+/// Larger answers are passed on and not kept.
+pub const ANSWER_BYTES_MAX: usize = 1024 * 1024;
+/// How long the rest of an answer may take once it has begun.
+const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 const HEADER_NAMESPACE: &str = "x-vault-namespace";
 
-#[derive(Clone, PartialEq, Eq, Hash)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Question {
     is_list: bool,
     /// The path and the query, as they were sent.
@@ -37,33 +49,68 @@ impl Question {
         Self { is_list: false, target: format!("/v1/{path}"), namespace: None }
     }
 
-    pub fn is_list(&self) -> bool {
-        self.is_list || self.target.contains("list=true")
-    }
-
-    /// Below `/v1/`, as people write it.
-    pub fn path(&self) -> String {
-        let path = self.target.split('?').next().unwrap_or_default();
-        percent_decode_str(path.strip_prefix("/v1/").unwrap_or(path)).decode_utf8_lossy().into_owned()
-    }
-
-    /// What names the answer in the offline cache.
-    pub fn name(&self) -> Vec<u8> {
-        let namespace = self.namespace.as_ref().map_or(&[][..], HeaderValue::as_bytes);
-        [if self.is_list { b"LIST ".as_slice() } else { b"GET " }, self.target.as_bytes(), b"\n", namespace]
-            .concat()
-    }
-
-    /// The request, with this token.
-    pub fn request(&self, token: &HeaderValue) -> hyper::Request<Bytes> {
+    /// The request, without a token.
+    pub fn request(&self) -> hyper::Request<Bytes> {
         let method = if self.is_list { "LIST" } else { "GET" };
-        let mut request =
-            hyper::Request::builder().method(method).uri(&self.target).header(HEADER_TOKEN, token);
+        let mut request = hyper::Request::builder().method(method).uri(&self.target);
         if let Some(namespace) = &self.namespace {
             request = request.header(HEADER_NAMESPACE, namespace);
         }
         request.body(Bytes::new()).expect("it was a request before")
     }
+
+    /// What the cache keeps of a body that the cluster has just given.
+    pub fn answer(&self, body: Bytes, refresh: Refresh) -> Answer {
+        let told = serde_json::from_slice(&body).unwrap_or_default();
+        Answer::new(&self.path(), body, &told, SystemTime::now(), refresh)
+    }
+}
+
+impl cache::Question for Question {
+    fn name(&self) -> Vec<u8> {
+        let namespace = self.namespace.as_ref().map_or(&[][..], HeaderValue::as_bytes);
+        [if self.is_list { b"LIST ".as_slice() } else { b"GET " }, self.target.as_bytes(), b"\n", namespace]
+            .concat()
+    }
+
+    /// Below `/v1/`, as people write it. That of a list ends with a slash.
+    fn path(&self) -> String {
+        let (path, query) = self.target.split_once('?').unwrap_or((&self.target, ""));
+        let path = percent_decode_str(path.strip_prefix("/v1/").unwrap_or(path)).decode_utf8_lossy();
+        let is_list = self.is_list || query.contains("list=true");
+        if is_list { format!("{}/", path.trim_end_matches('/')) } else { path.into_owned() }
+    }
+
+    fn ask<'a>(
+        &'a self,
+        caller: &'a Caller,
+        _: Option<&'a Answer>,
+        refresh: Refresh,
+    ) -> BoxFuture<'a, Result<Answer, Fault>> {
+        Box::pin(async move {
+            let mut request = self.request();
+            if let Some(token) = secret_header(caller.token.expose()) {
+                request.headers_mut().insert(HEADER_TOKEN, token);
+            }
+            let response = caller.client.forward(request).await?;
+            let status = response.status();
+            let body =
+                whole(response).await.ok_or_else(|| Fault::new(Cause::Outage, "the answer broke off"))?;
+            match status {
+                StatusCode::OK => Ok(self.answer(body, refresh)),
+                _ => Err(Fault::new(
+                    Cause::of(status.as_u16(), &String::from_utf8_lossy(&body)),
+                    "it is refused",
+                )),
+            }
+        })
+    }
+}
+
+/// `None`: it broke off, or is too large.
+pub async fn whole(response: Response<conclave_client::Body>) -> Option<Bytes> {
+    let body = Limited::new(response.into_body(), ANSWER_BYTES_MAX).collect();
+    Some(tokio::time::timeout(BODY_TIMEOUT, body).await.ok()?.ok()?.to_bytes())
 }
 
 /// Whether an answer means something later: one-time codes, signed tokens and the state of nodes do not.

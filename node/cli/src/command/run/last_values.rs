@@ -1,126 +1,186 @@
-//! The last values of secrets, for the time when no node responds.
+//! The values of a command's secrets, from the cache: the cluster's, or the last ones while no node responds.
 //!
-//! They are encrypted with a key that follows from the token, so that only a caller with this token can read them. The content is JSON:
-//! `{"saved_at": Unix seconds, "fields": {...}}`.
+//! They are encrypted with a key that follows from the token, so that only a caller with this token can read them.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use conclave_client::{SealedFile, Secret};
-use conclave_proto::duration::format_s;
+use conclave_client::{Client, OfflineCache, Request, SealedFile, Secret};
+use futures::future::BoxFuture;
 use ring::hmac;
-use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value};
+use serde::Deserialize;
+use serde_json::{Map, Value, json};
+use tokio::sync::watch;
 
-use crate::failure::Failure;
+use crate::agent::cache::{
+    Answer, Cache, Caller, Cause, Contact, Fault, Link, Purpose, Question, Refresh, Served, Settings,
+    TokenState, told,
+};
+use crate::command::mount::{Kind, Location, Version};
 
-pub struct LastValues {
-    /// `None`: nothing is kept.
-    file: Option<SealedFile>,
-    age_max: Duration,
+/// How long a start waits for the cluster if there are earlier values.
+const PATIENCE: Duration = Duration::from_millis(2_300);
+
+/// One of the secrets of a command.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct Part {
+    /// Names the cluster and all secrets of the command.
+    command: String,
+    path: String,
 }
 
-#[derive(Serialize, Deserialize)]
-struct Saved {
-    saved_at: u64,
-    fields: Map<String, Value>,
+impl Question for Part {
+    fn name(&self) -> Vec<u8> {
+        format!("{} {}", self.command, self.path).into()
+    }
+
+    fn path(&self) -> String {
+        self.path.clone()
+    }
+
+    /// The body has the fields of the newest version, decrypted.
+    fn ask<'a>(
+        &'a self,
+        caller: &'a Caller,
+        _: Option<&'a Answer>,
+        refresh: Refresh,
+    ) -> BoxFuture<'a, Result<Answer, Fault>> {
+        Box::pin(async move {
+            let (client, at) = (&caller.client, SystemTime::now());
+            let location = Location::find(client, None, &self.path).await?.with_key()?;
+            let path = location.path(Kind::Data);
+            let body =
+                client.send(Request::get(&path)).await.map_err(|error| Fault::at(&path, error))?.into_body();
+            let data = if location.version() == Version::Two { &body["data"]["data"] } else { &body["data"] };
+            let data = data.as_object().cloned().unwrap_or_default();
+            let fields = client.decrypt_data(location.key(), &data).await;
+            let fields = fields.map_err(|error| Fault::at("the transit key of this secret", error))?;
+            Ok(Answer::new(&path, Value::Object(fields).to_string().into(), &body, at, refresh))
+        })
+    }
 }
 
-impl LastValues {
-    pub fn new(
-        addresses: &[&str],
+pub struct Values {
+    cache: Cache<Part>,
+    parts: Vec<Part>,
+    updates: watch::Receiver<()>,
+}
+
+impl Values {
+    pub fn open(
+        client: &Client,
+        token: Option<Secret<String>>,
         paths: &[String],
-        token: Option<&Secret<String>>,
-        age_max: Duration,
+        offline_max: Duration,
+        purpose: Purpose,
     ) -> Self {
-        let folder = std::env::var_os("XDG_CACHE_HOME").filter(|path| !path.is_empty()).map(PathBuf::from);
-        let home =
-            || Some(PathBuf::from(std::env::var_os("HOME").filter(|home| !home.is_empty())?).join(".cache"));
-        let folder = folder.or_else(home).filter(|_| !age_max.is_zero());
-        let file = folder.zip(token).map(|(folder, token)| file(&folder, addresses, paths, token.expose()));
-        Self { file, age_max }
-    }
-
-    /// Keeps them if possible: the command does not depend on that.
-    pub fn keep(&self, fields: &Map<String, Value>) {
-        if let Some(file) = &self.file
-            && let Err(error) = write(file, &Saved { saved_at: now_s(), fields: fields.clone() })
+        let command = json!([client.addresses(), paths]).to_string();
+        let parts: Vec<_> =
+            paths.iter().map(|path| Part { command: command.clone(), path: path.clone() }).collect();
+        let place = folder().zip(token.clone()).filter(|_| !offline_max.is_zero());
+        let disk =
+            place.clone().map(|(folder, token)| OfflineCache::new(folder, Duration::MAX).for_owner(token));
+        let client = client.with_fast_failover();
+        // Without a token the cluster is asked all the same: an agent between may add one.
+        let token = TokenState::new(Some(token.unwrap_or_else(|| Secret::new(String::new()))));
+        let link = Link { contact: Contact::open(client.clone()), client, token };
+        let settings = Settings {
+            purpose,
+            offline_max: Arc::new(move |_| offline_max),
+            refresh: Refresh::default(),
+            scope: if let [path] = paths { path.trim_matches('/').to_owned() } else { String::new() },
+        };
+        let cache = Cache::open(link, disk, settings, purpose == Purpose::Delivery);
+        if let Some(answer) =
+            place.and_then(|(folder, token)| take_earlier(&earlier_file(&folder, &command, &token)))
         {
-            eprintln!("The values cannot be kept for an outage: {}: {error}", file.path().display());
+            parts.iter().for_each(|part| cache.adopt(part, answer.clone()));
         }
+        Self { updates: cache.updates(), cache, parts }
     }
 
-    pub fn forget(&self) {
-        self.file.iter().for_each(SealedFile::remove);
+    /// The fields of all secrets, and whether the cluster has given them. It is said if they are those of before.
+    pub async fn first(&self) -> Result<(Map<String, Value>, bool), Fault> {
+        let read = self.parts.iter().map(|part| async move {
+            match self.cache.get(part, PATIENCE).await {
+                // There is nothing else to start with.
+                Err(fault) if fault.cause == Cause::Outage => self.cache.asked(part).await,
+                served => return served,
+            }
+            self.cache.current(part)
+        });
+        let served = futures::future::try_join_all(read).await?;
+        let age = served.iter().filter(|one| one.is_stale).map(|one| one.age).max();
+        if let Some(age) = age {
+            eprintln!("Using the values of {} ago", told(age));
+        }
+        Ok((merged(&served), age.is_none()))
     }
 
-    /// The last values, and says so; `outage` if there are none that may be used.
-    pub fn find(&self, outage: Failure) -> Result<Map<String, Value>, Failure> {
-        let Some(saved) = self.file.as_ref().and_then(read) else { return Err(outage) };
-        let age_s = now_s().saturating_sub(saved.saved_at);
-        let age = format_s(i64::try_from(age_s).unwrap_or(i64::MAX));
-        if Duration::from_secs(age_s) > self.age_max {
-            let hint = format!("The values of the last run are {age} old: --offline-max allows more");
-            return Err(outage.with_hint(&hint));
-        }
-        eprintln!("{outage}\n  Using the values of {age} ago");
-        Ok(saved.fields)
+    /// Resolves when one of the secrets may have changed.
+    pub async fn changed(&self) {
+        // The cache has the sender.
+        let _is_open = self.updates.clone().changed().await;
+    }
+
+    /// The fields of all secrets, as far as they are known now.
+    pub fn current(&mut self) -> Result<Map<String, Value>, Fault> {
+        self.updates.mark_unchanged();
+        let served: Result<Vec<_>, _> = self.parts.iter().map(|part| self.cache.current(part)).collect();
+        Ok(merged(&served?))
     }
 }
 
-fn file(folder: &Path, addresses: &[&str], paths: &[String], token: &str) -> SealedFile {
-    let root = hmac::Key::new(hmac::HMAC_SHA256, token.as_bytes());
+/// Of equal fields the last one counts.
+fn merged(served: &[Served]) -> Map<String, Value> {
+    served
+        .iter()
+        .flat_map(|one| serde_json::from_slice::<Map<String, Value>>(&one.body).unwrap_or_default())
+        .collect()
+}
+
+fn folder() -> Option<PathBuf> {
+    let variable = |name: &str| std::env::var_os(name).filter(|path| !path.is_empty()).map(PathBuf::from);
+    Some(variable("XDG_CACHE_HOME").or_else(|| Some(variable("HOME")?.join(".cache")))?.join("conclave/run"))
+}
+
+/// Where earlier releases kept the values.
+fn earlier_file(folder: &Path, command: &str, token: &Secret<String>) -> SealedFile {
+    let root = hmac::Key::new(hmac::HMAC_SHA256, token.expose().as_bytes());
     let key = hmac::sign(&root, b"conclave run: values");
     let key = key.as_ref().try_into().expect("an HMAC has 32 bytes");
-    let asked = serde_json::to_vec(&(addresses, paths)).expect("texts become JSON");
-    let name = hmac::sign(&root, &[b"conclave run: name", &asked[..]].concat());
-    SealedFile::new(folder.join("conclave/run").join(hex::encode(&name.as_ref()[..16])), key, "")
+    let name = hmac::sign(&root, &[b"conclave run: name", command.as_bytes()].concat());
+    SealedFile::new(folder.join(hex::encode(&name.as_ref()[..16])), key, "")
 }
 
-fn write(file: &SealedFile, saved: &Saved) -> std::io::Result<()> {
-    file.write(&serde_json::to_vec(saved)?)
-}
-
-fn read(file: &SealedFile) -> Option<Saved> {
-    serde_json::from_slice(&file.read()?).ok()
-}
-
-fn now_s() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |time| time.as_secs())
+fn take_earlier(file: &SealedFile) -> Option<Answer> {
+    #[derive(Deserialize)]
+    struct Saved {
+        /// Unix seconds.
+        saved_at: u32,
+        fields: Value,
+    }
+    let saved: Saved = serde_json::from_slice(&file.read()?).ok()?;
+    file.remove();
+    let (body, at) =
+        (saved.fields.to_string().into(), UNIX_EPOCH + Duration::from_secs(saved.saved_at.into()));
+    Some(Answer::new("", body, &Value::Null, at, Refresh::default()))
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
-    fn own(folder: &tempfile::TempDir, token: &str) -> SealedFile {
-        file(folder.path(), &["https://a"], &["secret/shop".to_owned()], token)
-    }
-
-    fn saved(age_s: u64) -> Saved {
-        let fields = json!({"password": "canary"}).as_object().unwrap().clone();
-        Saved { saved_at: now_s() - age_s, fields }
-    }
-
     #[test]
-    fn values_come_back_to_the_same_token_alone() {
+    fn values_of_an_earlier_release_are_taken_once_and_by_their_token_alone() {
         let folder = tempfile::tempdir().unwrap();
-        write(&own(&folder, "s.one"), &saved(0)).unwrap();
-        assert_eq!(read(&own(&folder, "s.one")).unwrap().fields["password"], "canary");
-        assert!(read(&own(&folder, "s.two")).is_none());
-        assert!(!own(&folder, "s.one").path().ends_with("shop"));
-    }
-
-    #[test]
-    fn values_that_are_too_old_are_not_used() {
-        let folder = tempfile::tempdir().unwrap();
-        for (age_s, is_used) in [(60, true), (7_200, false)] {
-            let file = own(&folder, "s.one");
-            write(&file, &saved(age_s)).unwrap();
-            let last = LastValues { file: Some(file), age_max: Duration::from_secs(3_600) };
-            assert_eq!(last.find(Failure::refused("no node")).is_ok(), is_used, "{age_s}");
-        }
+        let file = |token: &str| earlier_file(folder.path(), "[]", &Secret::new(token.to_owned()));
+        file("s.one").write(br#"{"saved_at":1000,"fields":{"password":"canary"}}"#).unwrap();
+        assert!(take_earlier(&file("s.two")).is_none());
+        let taken = take_earlier(&file("s.one")).unwrap();
+        assert_eq!(taken.body, r#"{"password":"canary"}"#);
+        assert_eq!(taken.vouched_at, UNIX_EPOCH + Duration::from_secs(1_000));
+        assert!(take_earlier(&file("s.one")).is_none());
     }
 }

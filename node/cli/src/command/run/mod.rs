@@ -10,13 +10,13 @@ use std::process::Command;
 use std::time::Duration;
 
 use clap::Args;
-use conclave_client::{Client, Event};
+use conclave_client::Client;
 use serde_json::{Map, Value};
 
 use self::child::Child;
-use self::last_values::LastValues;
-use super::kv;
-use crate::env_file;
+use self::last_values::Values;
+use crate::agent::cache::{Purpose, look_up};
+use crate::env_file::{self, EnvFile};
 use crate::failure::Failure;
 use crate::output::Report;
 use crate::session::Session;
@@ -24,6 +24,8 @@ use crate::session::Session;
 const STOP_SIGNAL: i32 = 15;
 /// Changes that come together cause one restart.
 const CHANGES_SETTLE: Duration = Duration::from_millis(200);
+const TOKEN_VARIABLES: [&str; 3] = ["CONCLAVE_TOKEN", "VAULT_TOKEN", "BAO_TOKEN"];
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Args)]
 pub struct Run {
@@ -39,6 +41,9 @@ pub struct Run {
     /// Restart the command when its variables change
     #[arg(long)]
     watch: bool,
+    /// Keep the token from the command: remove CONCLAVE_TOKEN, VAULT_TOKEN and BAO_TOKEN from its environment
+    #[arg(long)]
+    without_token: bool,
     /// The command, after --
     #[arg(last = true, required = true, value_name = "COMMAND")]
     command: Vec<OsString>,
@@ -47,60 +52,67 @@ pub struct Run {
 pub async fn run(args: Run, session: &Session) -> Result<Report, Failure> {
     let offline_max = conclave_proto::duration::parse(&args.offline_max)
         .map_err(|_| Failure::usage("--offline-max must be a duration, such as 24h, or 0"))?;
-    let wanted = args.env_file.as_deref().map(env_file::read).transpose()?.map(|file| file.values);
+    let wanted = args.env_file.as_deref().map(env_file::read).transpose()?;
     let client = session.client()?;
-    let token = Session::token()?;
-    let last_values = LastValues::new(&client.addresses(), &args.path, token.as_ref(), offline_max);
-    let read = async || {
-        let fields = match fields(&args.path, &client).await {
-            Ok(fields) => {
-                last_values.keep(&fields);
-                fields
-            }
-            Err(failure) if failure.is_outage() => last_values.find(failure)?,
-            Err(failure) => {
-                // It was refused or is gone: what was allowed once does not count.
-                last_values.forget();
-                return Err(failure);
-            }
-        };
-        variables(&fields, wanted.as_ref())
-    };
+    let purpose = if args.watch { Purpose::Delivery } else { Purpose::Once };
+    let mut values = Values::open(&client, Session::token()?, &args.path, offline_max, purpose);
+    let (fields, is_from_the_cluster) = values.first().await?;
+    let mut given = variables(&fields, wanted.as_ref())?;
     let mut command = Command::new(&args.command[0]);
     command.args(&args.command[1..]);
+    if args.without_token {
+        TOKEN_VARIABLES.iter().for_each(|name| _ = command.env_remove(name));
+    } else if is_from_the_cluster && Session::has_token_in_environment()? && is_root(&client).await {
+        eprintln!(
+            "Warning: the command inherits a root token from the environment: -without-token keeps it back"
+        );
+    }
     if !args.watch {
-        let variables = read().await?;
         // In the place of this process: signals and the exit code are the command's own.
-        let error = command.envs(variables).exec();
+        let error = command.envs(given).exec();
         return Err(not_started(&args.command[0], &error));
     }
-    let mut watches: Vec<_> = args.path.iter().map(|path| client.watch(path.trim_matches('/'))).collect();
-    for watch in &mut watches {
-        // Before the values are read. What prevents it is told when the first change is waited for.
-        let _failed = watch.begin().await;
-    }
-    let mut variables = read().await?;
     loop {
-        let started = Child::start(&mut command, &variables);
+        let started = Child::start(&mut command, &given);
         let mut child = started.map_err(|error| not_started(&args.command[0], &error))?;
-        loop {
-            tokio::select! {
-                code = child.wait() => std::process::exit(code),
-                () = any_change(&mut watches) => {}
-            }
-            tokio::time::sleep(CHANGES_SETTLE).await;
-            match read().await {
-                Ok(changed) if changed == variables => {}
-                Ok(changed) => {
-                    eprintln!("The values have changed: restarting the command");
-                    variables = changed;
-                    break;
-                }
-                Err(failure) => eprintln!("{failure}\n  The command goes on with the values that it has"),
-            }
-        }
+        given = tokio::select! {
+            code = child.wait() => std::process::exit(code),
+            changed = other_variables(&mut values, &given, wanted.as_ref()) => changed,
+        };
+        eprintln!("The values have changed: restarting the command");
         if let Some(code) = child.stop(STOP_SIGNAL).await {
             std::process::exit(code);
+        }
+    }
+}
+
+/// As far as the cluster tells at once.
+async fn is_root(client: &Client) -> bool {
+    let told = tokio::time::timeout(LOOKUP_TIMEOUT, look_up(client)).await.ok().and_then(Result::ok);
+    told.is_some_and(|told| {
+        told.data()["policies"].as_array().is_some_and(|all| all.contains(&"root".into()))
+    })
+}
+
+/// Waits until the command is to have other variables than those that it was `given`.
+async fn other_variables(
+    values: &mut Values,
+    given: &[(String, String)],
+    wanted: Option<&EnvFile>,
+) -> Vec<(String, String)> {
+    let mut told = None;
+    loop {
+        values.changed().await;
+        tokio::time::sleep(CHANGES_SETTLE).await;
+        match values.current().map_err(Failure::from).and_then(|fields| variables(&fields, wanted)) {
+            Ok(changed) if changed != given => return changed,
+            Ok(_) => told = None,
+            Err(failure) => {
+                let message = failure.to_string();
+                if told.replace(message.clone()).is_none_or(|told| told != message) {
+                    eprintln!("{message}\n  The command goes on with the values that it has");
+                }
+            }
         }
     }
 }
@@ -109,35 +121,10 @@ fn not_started(program: &OsString, error: &std::io::Error) -> Failure {
     Failure::local(format!("cannot run {}: {error}", program.display()))
 }
 
-/// Resolves when one of the secrets may have changed.
-async fn any_change(watches: &mut [conclave_client::Watch]) {
-    let one = async |watch: &mut conclave_client::Watch| loop {
-        match watch.next().await {
-            Ok(Event::Changed(_) | Event::ListAgain) => return,
-            Ok(_) => {}
-            // It has waited for long already where no node responds.
-            Err(error) if error.status().is_none() => {}
-            Err(error) => {
-                eprintln!("{}\n  Changes of the values will not be noticed", Failure::from(error));
-                return std::future::pending().await;
-            }
-        }
-    };
-    futures::future::select_all(watches.iter_mut().map(|watch| Box::pin(one(watch)))).await;
-}
-
-async fn fields(paths: &[String], client: &Client) -> Result<Map<String, Value>, Failure> {
-    let mut fields = Map::new();
-    for path in paths {
-        fields.extend(kv::fields_at(path, client).await?);
-    }
-    Ok(fields)
-}
-
 /// The variables for the command. `wanted`: their names, and their defaults.
 fn variables(
     fields: &Map<String, Value>,
-    wanted: Option<&Map<String, Value>>,
+    wanted: Option<&EnvFile>,
 ) -> Result<Vec<(String, String)>, Failure> {
     let text = |value: &Value| match value {
         Value::String(text) => text.clone(),
@@ -149,15 +136,15 @@ fn variables(
     match wanted {
         None => variables.extend(fields.iter().map(|(name, value)| (name.clone(), text(value)))),
         Some(wanted) => {
-            for (name, default) in wanted {
+            for (name, default) in &wanted.values {
                 let default = text(default);
                 match find(fields, name) {
                     Some(value) => variables.push((name.clone(), text(value))),
-                    None if default.is_empty() && std::env::var_os(name).is_none() => {
-                        missing.push(name.as_str())
-                    }
                     // A variable that is set already is not replaced by a default.
                     None if std::env::var_os(name).is_some() => {}
+                    None if default.is_empty() && !wanted.optional.contains(name) => {
+                        missing.push(name.as_str())
+                    }
                     None => variables.push((name.clone(), default)),
                 }
             }
@@ -165,7 +152,7 @@ fn variables(
     }
     if !missing.is_empty() {
         return Err(Failure::refused(format!(
-            "no value for {}: add it to the secret (conclave kv patch), or a default to the file",
+            "no value for {}: add it to the secret (conclave kv patch), or a default to the file (NAME=\"\" for an empty one)",
             missing.join(", ")
         )));
     }
@@ -190,12 +177,13 @@ mod tests {
     fn variables_are_those_of_the_file_with_the_secrets_values() {
         let fields = json!({"DB_URL": "u", "api-key": "k", "port": 5432, "a": "1", "A": "2", "other": "x"});
         let named =
-            |file: &str| variables(fields.as_object().unwrap(), Some(&env_file::parse(file).unwrap().values));
+            |file: &str| variables(fields.as_object().unwrap(), Some(&env_file::parse(file).unwrap()));
         let expected = [("DB_URL", "u"), ("API_KEY", "k"), ("PORT", "5432"), ("LEVEL", "info"), ("a", "1")];
         let expected: Vec<_> = expected.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
         let mut found = named("DB_URL=\nAPI_KEY=\nPORT=1\nLEVEL=info\na=\n").unwrap();
         found.sort_by_key(|(name, _)| expected.iter().position(|(known, _)| known == name));
         assert_eq!(found, expected);
+        assert_eq!(named("NOT_THERE=\"\"\n").unwrap(), [("NOT_THERE".to_owned(), String::new())]);
         let failure = named("DB_URL=\nNOT_THERE_A=\nNOT_THERE_B=\n").unwrap_err().to_string();
         assert!(failure.starts_with("no value for NOT_THERE_A, NOT_THERE_B:"), "{failure}");
     }

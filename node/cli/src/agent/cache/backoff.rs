@@ -1,0 +1,55 @@
+//! The pauses of a loop that retries.
+
+use std::time::Duration;
+
+/// No configuration makes a loop spin.
+const PAUSE_MIN: Duration = Duration::from_millis(100);
+
+#[derive(Clone, Copy)]
+pub struct Backoff {
+    first: Duration,
+    longest: Duration,
+    next: Duration,
+}
+
+impl Backoff {
+    pub fn new(first: Duration, longest: Duration) -> Self {
+        let first = first.max(PAUSE_MIN);
+        Self { first, longest: longest.max(first), next: first }
+    }
+
+    /// The next pause; the one after it is twice as long.
+    pub fn pause(&mut self) -> Duration {
+        let pause = self.next;
+        self.next = pause.saturating_mul(2).min(self.longest);
+        jittered(pause)
+    }
+
+    pub async fn wait(&mut self) {
+        tokio::time::sleep(self.pause()).await;
+    }
+
+    pub fn reset(&mut self) {
+        self.next = self.first;
+    }
+}
+
+/// Up to a quarter less, so that many agents do not come back in the same moment.
+pub fn jittered(pause: Duration) -> Duration {
+    pause.mul_f64(1.0 - rand::random::<f64>() / 4.0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pauses_grow_to_their_limit_also_from_zero() {
+        let mut backoff = Backoff::new(Duration::ZERO, Duration::from_millis(500));
+        for longest_ms in [100, 200, 400, 500, 500] {
+            assert!((longest_ms * 3 / 4..=longest_ms).contains(&backoff.pause().as_millis()), "{longest_ms}");
+        }
+        backoff.reset();
+        assert!(backoff.pause() <= PAUSE_MIN);
+    }
+}

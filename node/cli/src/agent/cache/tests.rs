@@ -1,0 +1,103 @@
+//! The rules by which answers are used and forgotten, with a question whose answers are given.
+
+use std::path::Path;
+use std::time::SystemTime;
+
+use serde_json::{Value, json};
+
+use super::*;
+
+const MINUTE: Duration = Duration::from_secs(60);
+
+/// Its path, and the status of its answer.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct Given(&'static str, u16);
+
+impl Question for Given {
+    fn name(&self) -> Vec<u8> {
+        self.0.into()
+    }
+
+    fn path(&self) -> String {
+        self.0.to_owned()
+    }
+
+    fn ask<'a>(&'a self, _: &'a Caller, _: Option<&'a Answer>, _: Refresh) -> BoxFuture<'a, Result<Answer, Fault>> {
+        Box::pin(async move {
+            match self.1 {
+                0 => std::future::pending().await,
+                200 => Ok(answer(self.0, &json!({"data": {"a": "new"}}), Duration::ZERO)),
+                status => Err(Fault::new(Cause::of(status, "invalid token"), "no")),
+            }
+        })
+    }
+}
+
+fn answer(path: &str, told: &Value, age: Duration) -> Answer {
+    Answer::new(path, told.to_string().into(), told, SystemTime::now() - age, Refresh::default())
+}
+
+fn disk(folder: &Path) -> OfflineCache {
+    OfflineCache::new(folder, Duration::MAX).for_owner(Secret::new("owner".to_owned()))
+}
+
+/// As after a restart. Answers may be ten minutes old, and those below `pay/` not at all.
+fn open(folder: &Path) -> Cache<Given> {
+    let link = Link {
+        client: Client::builder().address("http://127.0.0.1:1").build().unwrap(),
+        contact: Arc::new(Contact::new()),
+        token: TokenState::new(Some(Secret::new("s.token".to_owned()))),
+    };
+    let settings = Settings {
+        purpose: Purpose::Once,
+        offline_max: Arc::new(|path| if path.starts_with("pay/") { Duration::ZERO } else { MINUTE * 10 }),
+        refresh: Refresh::default(),
+        scope: String::new(),
+    };
+    Cache::open(link, Some(disk(folder)), settings, false)
+}
+
+#[tokio::test]
+async fn while_nodes_hang_an_answer_serves_within_its_limit_and_its_lease() {
+    let folder = tempfile::tempdir().unwrap();
+    let leased = |seconds: u64| json!({"lease_id": "a", "lease_duration": seconds});
+    let cases = [
+        ("young", json!({"data": {}}), MINUTE, true),
+        ("old", json!({"data": {}}), MINUTE * 11, false),
+        ("pay/card", json!({"data": {}}), Duration::ZERO, false),
+        ("leased", leased(3_600), MINUTE, true),
+        ("expired", leased(30), MINUTE, false),
+        ("token", json!({"auth": {"lease_duration": 30}}), MINUTE, false),
+    ];
+    let cache = open(folder.path());
+    for (turn, (path, told, age, serves)) in cases.into_iter().enumerate() {
+        disk(folder.path()).keep(path.as_bytes(), &answer(path, &told, age).encode()).unwrap();
+        // Only the first waits: a test whose others did would not end.
+        let patience = if turn == 0 { Duration::from_millis(10) } else { MINUTE * 60 };
+        let served = cache.get(&Given(path, 0), patience).await.ok();
+        assert_eq!(served.map(|served| served.is_stale && served.age >= age), serves.then_some(true), "{path}");
+    }
+}
+
+#[tokio::test]
+async fn a_refusal_forgets_its_answer_and_a_refused_token_all() {
+    let folder = tempfile::tempdir().unwrap();
+    let get = async |path, status| open(folder.path()).get(&Given(path, status), MINUTE).await.ok().map(|one| one.is_stale);
+    for path in ["a", "b", "c", "pay/card"] {
+        assert_eq!(get(path, 200).await, Some(false));
+    }
+    assert!(disk(folder.path()).find(b"pay/card").is_none(), "it is on disk for nothing");
+    for status in [429, 503] {
+        assert_eq!(get("a", status).await, Some(true));
+    }
+    assert_eq!((get("a", 404).await, get("a", 503).await, get("b", 503).await), (None, None, Some(true)));
+    assert_eq!((get("b", 403).await, get("c", 503).await), (None, None));
+}
+
+#[tokio::test]
+async fn an_answer_of_an_earlier_release_serves() {
+    let folder = tempfile::tempdir().unwrap();
+    let body = br#"{"lease_id":"","data":{"a":"b"}}"#;
+    disk(folder.path()).keep(b"a", body).unwrap();
+    assert_eq!(open(folder.path()).get(&Given("a", 503), MINUTE).await.unwrap().body, body[..]);
+}

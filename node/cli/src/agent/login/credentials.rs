@@ -1,0 +1,326 @@
+//! What each login method needs from this machine, and the request that it makes of that.
+
+use std::path::Path;
+use std::time::Duration;
+
+use conclave_client::{Client, Environment, Request, Secret};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+
+use crate::agent::cache::{Cause, Fault};
+use crate::agent::config::Method;
+use crate::command::login::{aws, given::Given};
+use crate::failure::Failure;
+
+/// Where Kubernetes puts a pod's own token.
+const POD_TOKEN: &str = "/var/run/secrets/kubernetes.io/serviceaccount/token";
+/// How often files are looked at for new credentials, unless the configuration says.
+const READ_PERIOD: Duration = Duration::from_secs(1);
+const READ_PERIOD_MIN: Duration = Duration::from_millis(100);
+
+/// The keys of each method's `config`. Vault's injector for Kubernetes adds `token_path` to all.
+const KEYS: [(&str, &str); 6] = [
+    (
+        "approle",
+        "role_id_file_path secret_id_file_path remove_secret_id_file_after_reading secret_id_response_wrapping_path",
+    ),
+    ("aws", "type role region header_value access_key secret_key session_token credential_poll_interval"),
+    ("cert", "name ca_cert client_cert client_key reload reload_period"),
+    ("jwt", "path role remove_jwt_after_reading remove_jwt_follows_symlinks jwt_read_period"),
+    ("kubernetes", "role"),
+    ("token_file", "token_file_path"),
+];
+/// Those that name a file with credentials.
+const FILES: [&str; 7] = [
+    "role_id_file_path",
+    "secret_id_file_path",
+    "client_cert",
+    "client_key",
+    "path",
+    "token_file_path",
+    "token_path",
+];
+
+/// What a login needs again, although its file is removed after reading.
+#[derive(Default, Serialize, Deserialize)]
+pub struct Taken {
+    secret_id: Option<String>,
+    jwt: Option<String>,
+}
+
+pub struct Credentials<'c> {
+    method: &'c Method,
+    period: Duration,
+}
+
+impl<'c> Credentials<'c> {
+    /// # Errors
+    /// The method, or one of its keys, is not known.
+    pub fn new(method: &'c Method) -> Result<Self, Failure> {
+        let kind = &method.kind;
+        let Some((_, keys)) = KEYS.iter().find(|(known, _)| known == kind) else {
+            return Err(Failure::usage(format!(
+                "auto_auth.method {kind:?} is not known: use approle, aws, cert, jwt, kubernetes or token_file"
+            )));
+        };
+        let is_known = |name: &str| name == "token_path" || keys.split(' ').any(|key| key == name);
+        if let Some(unknown) = method.options.keys().find(|name| !is_known(name) && kind != "token_file") {
+            return Err(Failure::usage(format!(
+                "auto_auth.method.config.{unknown} is not a key that {kind} knows"
+            )));
+        }
+        let mut credentials = Self { method, period: READ_PERIOD };
+        for name in ["jwt_read_period", "reload_period"] {
+            let Some(text) = credentials.option(name) else { continue };
+            let wrong =
+                |_| Failure::usage(format!("auto_auth.method.config.{name} must be a duration, such as 1m"));
+            credentials.period = conclave_proto::duration::parse(text).map_err(wrong)?.max(READ_PERIOD_MIN);
+        }
+        Ok(credentials)
+    }
+
+    fn option(&self, name: &str) -> Option<&'c str> {
+        self.method.options.get(name).and_then(Value::as_str)
+    }
+
+    fn needed(&self, name: &str) -> Result<&'c str, Failure> {
+        self.option(name).ok_or_else(|| Failure::usage(format!("auto_auth.method.config.{name} is missing")))
+    }
+
+    pub fn is_true(&self, name: &str, default: bool) -> Result<bool, Failure> {
+        match self.option(name).map(str::to_ascii_lowercase).as_deref() {
+            None => Ok(default),
+            Some("true" | "t" | "1") => Ok(true),
+            Some("false" | "f" | "0") => Ok(false),
+            Some(_) => Err(Failure::usage(format!("auto_auth.method.config.{name} must be true or false"))),
+        }
+    }
+
+    /// How logins reach the cluster, if the method has a certificate of its own.
+    pub fn connection(&self, mut environment: Environment) -> Option<Environment> {
+        let file = |name: &str| self.option(name).filter(|path| !path.is_empty()).map(Into::into);
+        environment.ca_cert = file("ca_cert").or(environment.ca_cert);
+        environment.client_cert = file("client_cert").or(environment.client_cert);
+        environment.client_key = file("client_key").or(environment.client_key);
+        (self.method.kind == "cert").then_some(environment)
+    }
+
+    /// The token of the method `token_file`; `None`: it is another method.
+    pub fn token(&self) -> Option<Result<Secret<String>, Failure>> {
+        (self.method.kind == "token_file").then(|| read(self.needed("token_file_path")?).map(Secret::new))
+    }
+
+    /// Resolves when one of the method's files has another content than it has now.
+    pub fn replaced(&self) -> impl Future<Output = ()> + use<'c> {
+        let is_pod = self.method.kind == "kubernetes";
+        let names = FILES.iter().filter(|name| is_pod || **name != "token_path");
+        let mut files: Vec<&str> = names.filter_map(|name| self.option(name)).collect();
+        files.extend((is_pod && files.is_empty()).then_some(POD_TOKEN));
+        let content = |file: &str| read(file).ok().map(Secret::new);
+        let before: Vec<_> = files.into_iter().map(|file| (file, content(file))).collect();
+        let period = self.period;
+        async move {
+            let is_new = |(file, before): &(&str, Option<Secret<String>>)| {
+                content(file)
+                    .is_some_and(|now| before.as_ref().is_none_or(|before| before.expose() != now.expose()))
+            };
+            loop {
+                tokio::time::sleep(period).await;
+                if before.iter().any(is_new) {
+                    return;
+                }
+            }
+        }
+    }
+
+    /// The request that logs in.
+    pub async fn request(&self, client: &Client, taken: &mut Taken) -> Result<Request, Fault> {
+        let body = match self.method.kind.as_str() {
+            "approle" => self.approle(client, taken).await?,
+            "cert" => self.option("name").map_or_else(|| json!({}), |name| json!({ "name": name })),
+            "jwt" => {
+                let (file, role) = (self.needed("path")?, self.needed("role")?);
+                let removes = self.is_true("remove_jwt_after_reading", true)?;
+                let target =
+                    self.is_true("remove_jwt_follows_symlinks", false)?.then(|| std::fs::canonicalize(file));
+                if let Some(jwt) = read_new(file, taken.jwt.is_some())? {
+                    taken.jwt = Some(jwt);
+                    if removes {
+                        remove(&target.and_then(Result::ok).unwrap_or_else(|| file.into()));
+                    }
+                }
+                json!({ "role": role, "jwt": taken.jwt })
+            }
+            "kubernetes" => {
+                json!({ "role": self.needed("role")?, "jwt": read(self.option("token_path").unwrap_or(POD_TOKEN))? })
+            }
+            "aws" => return Ok(self.aws().await?),
+            _ => {
+                return Err(Fault::new(
+                    Cause::Local,
+                    "the method token_file makes no login that could be wrapped",
+                ));
+            }
+        };
+        Ok(Request::put(format!("{}/login", self.method.mount), body))
+    }
+
+    async fn approle(&self, client: &Client, taken: &mut Taken) -> Result<Value, Fault> {
+        let role_id = read(self.needed("role_id_file_path")?)?;
+        let removes = self.is_true("remove_secret_id_file_after_reading", true)?;
+        if let Some(file) = self.option("secret_id_file_path")
+            && let Some(found) = read_new(file, taken.secret_id.is_some())?
+        {
+            let opened = match self.option("secret_id_response_wrapping_path") {
+                Some(made_at) => unwrapped(client, &found, made_at).await,
+                None => Ok(found),
+            };
+            // A wrapped one is needed again after an outage.
+            if removes && opened.as_ref().err().is_none_or(|fault| fault.cause != Cause::Outage) {
+                remove(Path::new(file));
+            }
+            match opened {
+                Ok(secret_id) => taken.secret_id = Some(secret_id),
+                // The file has stayed, and its token was used for the secret id that is known.
+                Err(fault) if fault.cause == Cause::Refused && taken.secret_id.is_some() => {}
+                Err(fault) => return Err(fault),
+            }
+        }
+        let mut body = Map::from_iter([("role_id".to_owned(), role_id.into())]);
+        body.extend(taken.secret_id.clone().map(|secret_id| ("secret_id".to_owned(), secret_id.into())));
+        Ok(body.into())
+    }
+
+    async fn aws(&self) -> Result<Request, Failure> {
+        if self.option("type").is_some_and(|kind| kind != "iam") {
+            return Err(Failure::usage("auto_auth.method aws: only the type iam is supported"));
+        }
+        let names = [
+            ("role", "role"),
+            ("region", "region"),
+            ("header_value", "header_value"),
+            ("access_key", "aws_access_key_id"),
+            ("secret_key", "aws_secret_access_key"),
+            ("session_token", "aws_security_token"),
+        ];
+        let given = names
+            .into_iter()
+            .filter_map(|(ours, theirs)| Some((theirs.to_owned(), self.option(ours)?.into())));
+        let mount = self.method.mount.strip_prefix("auth/").unwrap_or(&self.method.mount);
+        aws::login_with_role(mount, Given::of(given.collect()), |name| std::env::var(name).ok()).await
+    }
+}
+
+/// Without what editors put around it. A file that is missing may come later.
+fn read(path: &str) -> Result<String, Failure> {
+    let text = std::fs::read_to_string(path)
+        .map_err(|error| Failure::refused(format!("cannot read {path}: {error}")))?;
+    match text.trim_start_matches('\u{feff}').trim() {
+        "" => Err(Failure::refused(format!("{path} is empty"))),
+        text => Ok(text.to_owned()),
+    }
+}
+
+/// As [`read`]. `None`: there is nothing in it, and it was read before.
+fn read_new(path: &str, was_read: bool) -> Result<Option<String>, Failure> {
+    let is_void = || std::fs::metadata(path).map_or(true, |file| file.len() == 0);
+    if was_read && is_void() { Ok(None) } else { read(path).map(Some) }
+}
+
+/// It may be on a volume that cannot be written, which is no reason to go without secrets.
+fn remove(path: &Path) {
+    if let Err(error) = std::fs::remove_file(path) {
+        warn!("cannot remove {} after reading it: {error}", path.display());
+    }
+}
+
+/// The secret id in a wrapped response, which must have been made at the path that the configuration names.
+async fn unwrapped(client: &Client, token: &str, made_at: &str) -> Result<String, Fault> {
+    let found = client.send(Request::post("sys/wrapping/lookup", json!({ "token": token }))).await?;
+    let path = found.data()["creation_path"].as_str().unwrap_or_default();
+    if made_at.trim_matches('/') != path.trim_matches('/') {
+        return Err(Fault::new(
+            Cause::Other,
+            "the wrapped secret id was not made at secret_id_response_wrapping_path: somebody may have replaced it",
+        ));
+    }
+    let opened = client
+        .with_token(&Secret::new(token.to_owned()))?
+        .send(Request::post("sys/wrapping/unwrap", json!({})))
+        .await?;
+    opened.data()["secret_id"]
+        .as_str()
+        .map(str::to_owned)
+        .ok_or_else(|| Fault::new(Cause::Other, "the wrapped response has no secret id"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::agent::config::Config;
+
+    fn method(folder: &Path, kind: &str, config: Value) -> Method {
+        let path = folder.join("agent.json");
+        std::fs::write(
+            &path,
+            json!({"auto_auth": {"method": [{"type": kind, "config": config}]}}).to_string(),
+        )
+        .unwrap();
+        Config::read(&[path], &Default::default()).unwrap().method.unwrap()
+    }
+
+    #[test]
+    fn a_file_that_is_removed_after_reading_is_needed_once() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("secret-id");
+        let path = path.to_str().unwrap();
+        assert!(read_new(path, false).is_err(), "it may come later");
+        assert_eq!(read_new(path, true).unwrap(), None);
+        std::fs::write(path, "\u{feff}id\r\n").unwrap();
+        assert_eq!(read_new(path, true).unwrap().as_deref(), Some("id"));
+    }
+
+    #[test]
+    fn every_method_takes_what_the_injector_adds_and_no_other_methods_keys() {
+        let folder = tempfile::tempdir().unwrap();
+        let checked =
+            |kind: &str, config: Value| Credentials::new(&method(folder.path(), kind, config)).map(drop);
+        for (kind, _) in KEYS {
+            checked(kind, json!({"token_path": "/token"})).unwrap();
+        }
+        checked("cert", json!({"client_cert": "c", "client_key": "k", "ca_cert": "a", "reload": true}))
+            .unwrap();
+        checked("jwt", json!({"jwt_read_period": "500ms"})).unwrap();
+        assert!(
+            checked("jwt", json!({"jwt_read_period": "soon"}))
+                .unwrap_err()
+                .to_string()
+                .contains("jwt_read_period")
+        );
+        assert!(checked("approle", json!({"reload": true})).unwrap_err().to_string().contains("reload"));
+    }
+
+    #[tokio::test]
+    async fn a_jwt_is_removed_or_the_link_to_it_and_a_new_one_is_noticed() {
+        let client = Client::builder().address("http://127.0.0.1:1").build().unwrap();
+        for follows in [false, true] {
+            let folder = tempfile::tempdir().unwrap();
+            let (link, file) = (folder.path().join("link"), folder.path().join("jwt"));
+            std::fs::write(&file, "first").unwrap();
+            std::os::unix::fs::symlink(&file, &link).unwrap();
+            let config = json!({"path": link, "role": "r", "remove_jwt_follows_symlinks": follows, "jwt_read_period": "100ms"});
+            let method = method(folder.path(), "jwt", config);
+            let (credentials, mut taken) = (Credentials::new(&method).unwrap(), Taken::default());
+            let replaced = credentials.replaced();
+            for _ in 0..2 {
+                assert!(credentials.request(&client, &mut taken).await.is_ok());
+            }
+            assert_eq!(
+                (taken.jwt.as_deref(), file.exists(), link.is_symlink()),
+                (Some("first"), !follows, follows)
+            );
+            std::fs::write(&link, "second").unwrap();
+            tokio::time::timeout(Duration::from_secs(30), replaced).await.unwrap();
+        }
+    }
+}
