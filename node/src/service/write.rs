@@ -439,9 +439,11 @@ fn since_format(cluster: &Cluster, route: &Route, call: &Call) -> Result<Option<
         Action::Cors(_) => Ok(Some(cors::SINCE_FORMAT)),
         Action::Ceremony(step, _) => Ok(ceremony::since_format(step, call.json()?)),
         Action::Policy(PolicyRequest::Write, form) => Ok(policy::api::since_format(form, call.json()?)),
-        Action::Secret => {
-            Ok(known_mounts(cluster).and_then(|mounts| engine::since_format_of(&mounts, &call.path)))
-        }
+        Action::Secret => Ok(known_mounts(cluster).and_then(|mounts| {
+            let by_body =
+                call.json().ok().and_then(|body| engine::since_format_for(&mounts, &call.path, body));
+            engine::since_format_of(&mounts, &call.path).max(by_body)
+        })),
         _ => Ok(None),
     }
 }

@@ -142,6 +142,11 @@ pub trait Engine: Sync {
         false
     }
 
+    /// What it is in the body of a write that policies must grant `sudo` for; `None`: nothing.
+    fn needs_sudo_for(&self, _path: &str, _body: &Map<String, Value>) -> Option<&'static str> {
+        None
+    }
+
     /// Another path that the caller must be allowed to read: a write to `path` has its content kept where others may read it.
     ///
     /// # Errors
@@ -152,6 +157,11 @@ pub trait Engine: Sync {
 
     /// The first storage format whose releases know the records that a write to `path` makes. `None`: it is that of the engine.
     fn since_format_of(&self, _path: &str) -> Option<u32> {
+        None
+    }
+
+    /// As [`Engine::since_format_of`], where it depends on the body.
+    fn since_format_for(&self, _path: &str, _body: &Map<String, Value>) -> Option<u32> {
         None
     }
 
@@ -380,6 +390,12 @@ pub fn source_of(mount: &Mount, path: &str, body: &Map<String, Value>) -> Result
 pub fn since_format_of(table: &MountTable, path: &str) -> Option<u32> {
     let (mount, rest) = table.resolve(path)?;
     of(mount).ok()?.since_format_of(rest)
+}
+
+/// As [`Engine::since_format_for`], of whatever serves the path.
+pub fn since_format_for(table: &MountTable, path: &str, body: &Map<String, Value>) -> Option<u32> {
+    let (mount, rest) = table.resolve(path)?;
+    of(mount).ok()?.since_format_for(rest, body)
 }
 
 /// As [`Engine::rule_warnings`], of the engine that serves the rule's path.

@@ -1,5 +1,6 @@
 //! Requests to secrets engines, and about the leases of what they have made.
 
+use conclave_core::Error;
 use conclave_core::auth::token::{Identified, TokenKind};
 use conclave_core::engine::mount::MountTable;
 use conclave_core::engine::{self, cubbyhole};
@@ -8,7 +9,7 @@ use conclave_core::plan::{Context, Operation, PlanOutcome, Request, Requester};
 use conclave_core::policy::Permit;
 use serde_json::{Map, Value};
 
-use super::super::access::permit_read;
+use super::super::access::{self, Target, permit_read};
 use super::super::failure::Failure;
 use super::Decision;
 
@@ -38,6 +39,12 @@ impl Decision<'_> {
             && let Some(source) = engine::source_of(mount, rest, body)?
         {
             permit_read(&caller.identity, source)?;
+        }
+        if let Some(what) = engine::of(mount)?.needs_sudo_for(rest, body) {
+            let creates = engine::of(mount)?.creates(ctx, mount, rest)?;
+            let target = Target { creates, kept: None, root_protected: true };
+            access::permit(&caller.identity, self.call, &target)
+                .map_err(|_| Error::refused(format!("permission denied: {what} needs sudo")))?;
         }
         let changed = self.call.changed.lock().clone();
         let hash = caller.hash();
