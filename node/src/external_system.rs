@@ -5,12 +5,14 @@
 
 mod bounded;
 mod channel;
+mod login;
 mod mongodb;
 mod mysql;
 mod postgresql;
 mod rabbitmq;
 mod redis;
 mod server_clock;
+mod tls_files;
 mod together;
 mod trust;
 
@@ -20,7 +22,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use conclave_core::external_change::{
-    CHANGE_MS_MAX, Changed, ExternalChange, ExternalSystem, ExternalUser, Protocol,
+    CHANGE_MS_MAX, Changed, ExternalChange, ExternalSystem, ExternalUser, NewPassword, Protocol, RevokedUser,
 };
 use conclave_faults::failpoint::{Point, hit};
 use futures::future::BoxFuture;
@@ -29,6 +31,7 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use zeroize::Zeroizing;
 
+use self::login::{Login, LoginError, Verdict, at_first};
 use self::together::Together;
 use crate::service::{apart, spare_processors};
 
@@ -48,19 +51,26 @@ pub struct ChangeError {
     pub message: String,
     /// The change may have reached the system, which may still be making it.
     pub is_unanswered: bool,
+    /// It has answered, and does not let the user in.
+    pub is_login_refused: bool,
 }
 
 impl ChangeError {
     pub fn new(message: impl ToString, is_unanswered: bool) -> Self {
-        Self { message: message.to_string(), is_unanswered }
+        Self { message: message.to_string(), is_unanswered, is_login_refused: false }
     }
 }
 
 /// The system has refused the change, or was not told of it.
 impl<T: Into<String>> From<T> for ChangeError {
     fn from(message: T) -> Self {
-        Self { message: message.into(), is_unanswered: false }
+        Self { message: message.into(), is_unanswered: false, is_login_refused: false }
     }
+}
+
+/// The failure of a revocation that has ended the access of its user all the same.
+fn not_dropped(reason: &str) -> ChangeError {
+    format!("the user can no longer log in, but is not dropped yet: {reason}").into()
 }
 
 /// Makes a change, and returns what the next decision has to know of it.
@@ -70,7 +80,8 @@ pub async fn make(changer: &dyn Changer, change: &ExternalChange, deadline: Inst
     }
     let result = changer.change(change, deadline).await;
     let is_unanswered = result.as_ref().is_err_and(|error| error.is_unanswered);
-    Changed { is_unanswered, ..Changed::of(change, result.map_err(|error| error.message)) }
+    let is_login_refused = result.as_ref().is_err_and(|error| error.is_login_refused);
+    Changed { is_unanswered, is_login_refused, ..Changed::of(change, result.map_err(|error| error.message)) }
 }
 
 /// Whatever makes changes: the network, or a simulation.
@@ -105,21 +116,48 @@ trait Session: Send {
         deadline: Instant,
     ) -> BoxFuture<'a, Result<(), ChangeError>>;
 
+    /// See [`ExternalChange::revokes`].
+    fn revoke<'a>(
+        &'a mut self,
+        _users: &'a [RevokedUser],
+        statements: &'a [Zeroizing<String>],
+        deadline: Instant,
+    ) -> BoxFuture<'a, Result<(), ChangeError>> {
+        self.run(statements, deadline)
+    }
+
+    /// That there is no such user is an error.
+    fn set_password<'a>(
+        &'a mut self,
+        _new: &'a NewPassword,
+        _deadline: Instant,
+    ) -> BoxFuture<'a, Result<(), ChangeError>> {
+        Box::pin(async { Err("it needs statements to set a password".into()) })
+    }
+
     /// All users that there are, one more than `USERS_MAX` at most.
     fn users(&mut self) -> BoxFuture<'_, Result<Vec<ExternalUser>, String>> {
         Box::pin(async { Err("it does not tell its users".to_owned()) })
     }
 }
 
-/// Why a login failed.
-struct LoginError {
-    message: String,
-    is_wrong_password: bool,
+/// What a session is asked to do.
+#[derive(Clone, Copy)]
+enum Task<'a> {
+    LogIn,
+    Run(&'a [Zeroizing<String>]),
+    Revoke(&'a [RevokedUser], &'a [Zeroizing<String>]),
+    SetPassword(&'a NewPassword),
 }
 
-impl<T: Into<String>> From<T> for LoginError {
-    fn from(message: T) -> Self {
-        Self { message: message.into(), is_wrong_password: false }
+impl<'a> Task<'a> {
+    fn of(change: &'a ExternalChange) -> Self {
+        match &change.sets_password {
+            Some(new) => Self::SetPassword(new),
+            None if !change.revokes.is_empty() => Self::Revoke(&change.revokes, &change.statements),
+            None if change.statements.is_empty() => Self::LogIn,
+            None => Self::Run(&change.statements),
+        }
     }
 }
 
@@ -165,7 +203,7 @@ impl Changer for Connections {
         Box::pin(async move {
             let deadline = deadline.min(Instant::now() + CHANGE_MAX);
             let change = &*self.hashed(change).await;
-            let pool = self.pool_of(&change.system);
+            let pool = self.pool_of(change);
             hit(Point::ExternalChange);
             let made = tokio::time::timeout_at(deadline, pool.change(change, deadline)).await;
             hit(Point::ExternalChanged);
@@ -180,7 +218,7 @@ impl Changer for Connections {
         deadline: Instant,
     ) -> BoxFuture<'a, Result<Vec<ExternalUser>, String>> {
         Box::pin(async move {
-            let pool = self.pool_of(&question.system);
+            let pool = self.pool_of(question);
             let told = tokio::time::timeout_at(deadline.min(Instant::now() + CHANGE_MAX), pool.users()).await;
             let told = told.unwrap_or_else(|_| Err("it did not answer in time".to_owned()));
             told.map_err(|message| question.without_secrets(&message))
@@ -210,10 +248,11 @@ impl Connections {
         Cow::Owned(apart(|| change.clone().hashed()))
     }
 
-    /// The pool of a system as it is configured now: one with earlier settings is closed as soon as nobody uses it.
-    fn pool_of(&self, system: &Arc<ExternalSystem>) -> Arc<Pool> {
-        let mut pools = self.pools.lock();
-        if let Some(pool) = pools.get(&system.id).filter(|pool| pool.system == *system) {
+    /// The pool of a system as it is configured now: one with earlier settings is closed as soon as nobody uses it. A trial
+    /// only needs a place in whichever there is.
+    fn pool_of(&self, change: &ExternalChange) -> Arc<Pool> {
+        let (system, mut pools) = (&change.system, self.pools.lock());
+        if let Some(pool) = pools.get(&system.id).filter(|pool| change.is_trial || pool.system == *system) {
             return Arc::clone(pool);
         }
         let pool = Arc::new(Pool {
@@ -230,28 +269,44 @@ impl Connections {
 
 impl Pool {
     async fn change(&self, change: &ExternalChange, deadline: Instant) -> Result<(), ChangeError> {
-        if change.shares_transactions {
+        if change.is_trial {
+            self.try_login(&change.system).await
+        } else if change.shares_transactions {
             self.change_together(change, deadline).await
         } else {
-            self.run(&change.statements, deadline).await
+            self.run(Task::of(change), deadline).await
         }
     }
 
-    async fn run(&self, statements: &[Zeroizing<String>], deadline: Instant) -> Result<(), ChangeError> {
+    /// The connection is closed at once: it is one of those that the user may have.
+    async fn try_login(&self, system: &ExternalSystem) -> Result<(), ChangeError> {
+        let _place =
+            self.places.acquire().await.map_err(|_| "its connections are being closed".to_owned())?;
+        match self.connect_in_time(system, Login::Trial).await {
+            Ok(_) | Err(LoginError { verdict: Verdict::Accepted, .. }) => Ok(()),
+            Err(error) => Err(ChangeError {
+                is_login_refused: error.verdict == Verdict::Refused,
+                ..error.message.into()
+            }),
+        }
+    }
+
+    async fn run(&self, task: Task<'_>, deadline: Instant) -> Result<(), ChangeError> {
         let _place =
             self.places.acquire().await.map_err(|_| "its connections are being closed".to_owned())?;
         let idle = self.idle.lock().pop();
         let mut idle = match idle.filter(|idle| self.is_usable(idle)) {
             // Only a new login proves anything of the settings.
-            Some(idle) if !statements.is_empty() => idle,
-            _ => self.connect_in_time().await?,
+            Some(idle) if !matches!(task, Task::LogIn) => idle,
+            _ => self.connect().await?,
         };
-        if !statements.is_empty() {
-            if Instant::now() >= deadline {
-                // This machine has slept.
-                return Err("there was no time left for it".into());
-            }
-            idle.session.run(statements, deadline).await?;
+        match task {
+            Task::LogIn => {}
+            // This machine has slept.
+            _ if Instant::now() >= deadline => return Err("there was no time left for it".into()),
+            Task::Run(statements) => idle.session.run(statements, deadline).await?,
+            Task::Revoke(users, statements) => idle.session.revoke(users, statements, deadline).await?,
+            Task::SetPassword(new) => idle.session.set_password(new, deadline).await?,
         }
         idle.used = Instant::now();
         self.idle.lock().push(idle);
@@ -264,7 +319,7 @@ impl Pool {
         let idle = self.idle.lock().pop().filter(|idle| self.is_usable(idle));
         let mut idle = match idle {
             Some(idle) => idle,
-            None => self.connect_in_time().await?,
+            None => self.connect().await?,
         };
         let users = idle.session.users().await?;
         idle.used = Instant::now();
@@ -278,43 +333,59 @@ impl Pool {
         is_young && idle.used.elapsed() < IDLE_MAX && idle.session.is_open()
     }
 
+    async fn connect(&self) -> Result<Idle, String> {
+        let session = self.connect_in_time(&self.system, Login::Own).await.map_err(|error| error.message)?;
+        Ok(Idle { session, opened: Instant::now(), used: Instant::now() })
+    }
+
     /// Connects, unless that has just failed. Of those who wait, one at a time tries again.
-    async fn connect_in_time(&self) -> Result<Idle, String> {
+    async fn connect_in_time(
+        &self,
+        system: &ExternalSystem,
+        login: Login,
+    ) -> Result<Box<dyn Session>, LoginError> {
         if let Some(down) = self.down.lock().as_mut() {
             if Instant::now() < down.try_again {
-                return Err(down.message.clone());
+                return Err(down.message.clone().into());
             }
             down.try_again = Instant::now() + CONNECT_MAX;
         }
-        let connected = tokio::time::timeout(CONNECT_MAX, self.connect()).await;
-        let connected = connected.unwrap_or_else(|_| Err("it did not answer in time".to_owned()));
-        *self.down.lock() = connected
-            .as_ref()
-            .err()
-            .map(|message| Down { message: message.clone(), try_again: Instant::now() + DOWN_PAUSE });
-        connected
-    }
-
-    /// Logs in. If the password does not hold any more, the one is tried that was to replace it.
-    async fn connect(&self) -> Result<Idle, String> {
-        let next = Some(self.system.next_password.as_str()).filter(|next| !next.is_empty());
-        let opened = match open(&self.system, None).await {
-            Err(error) if error.is_wrong_password && next.is_some() => open(&self.system, next).await,
-            opened => opened,
+        let connected = open(system, login).await;
+        let holds_for_all = |error: &&LoginError| login != Login::Trial || error.verdict == Verdict::Unknown;
+        let down = |error: &LoginError| Down {
+            message: error.message.clone(),
+            try_again: Instant::now() + DOWN_PAUSE,
         };
-        let session = opened.map_err(|error| error.message)?;
-        Ok(Idle { session, opened: Instant::now(), used: Instant::now() })
+        *self.down.lock() = connected.as_ref().err().filter(holds_for_all).map(down);
+        connected
     }
 }
 
-/// Logs in, with another password than the configured one if it is given.
-async fn open(system: &ExternalSystem, password: Option<&str>) -> Result<Box<dyn Session>, LoginError> {
+/// Logs in, within [`CONNECT_MAX`].
+async fn open(system: &ExternalSystem, login: Login) -> Result<Box<dyn Session>, LoginError> {
+    /// Of a system that has one address, or whose driver finds the right host by itself.
+    const ONE_HOST: &[()] = &[()];
     Ok(match system.protocol {
-        Protocol::PostgreSql => Box::new(postgresql::PostgreSql::open(system, password).await?),
-        Protocol::MySql => Box::new(mysql::MySql::open(system, password).await?),
-        Protocol::Redis => Box::new(redis::Redis::open(system, password).await?),
-        Protocol::MongoDb => Box::new(mongodb::MongoDb::open(system, password).await?),
-        Protocol::RabbitMq => Box::new(rabbitmq::RabbitMq::open(system, password).await?),
+        Protocol::PostgreSql => Box::new(postgresql::PostgreSql::open(system, login).await?),
+        Protocol::MySql => Box::new(mysql::MySql::open(system, login).await?),
+        Protocol::Redis => Box::new(
+            at_first(system, login, ONE_HOST, None, |_, login| {
+                Box::pin(redis::Redis::open(system, login.password(system)))
+            })
+            .await?,
+        ),
+        Protocol::MongoDb => Box::new(
+            at_first(system, login, ONE_HOST, None, |_, login| {
+                Box::pin(mongodb::MongoDb::open(system, login))
+            })
+            .await?,
+        ),
+        Protocol::RabbitMq => Box::new(
+            at_first(system, login, ONE_HOST, None, |_, login| {
+                Box::pin(rabbitmq::RabbitMq::open(system, login.password(system)))
+            })
+            .await?,
+        ),
     })
 }
 

@@ -6,6 +6,8 @@
 //!
 //! If the leader is lost on the way, the intent falls due (`due.rs`), and the next leader undoes whatever was made.
 
+pub mod connection_url;
+
 use std::fmt;
 use std::sync::Arc;
 
@@ -59,6 +61,8 @@ pub struct TlsSettings {
     pub authorities: String,
     /// A certificate with its key, as PEM; empty: none.
     pub certificate: Zeroizing<String>,
+    /// The name in the system's certificate; empty: the one that is connected to.
+    pub server_name: String,
     pub skips_verification: bool,
 }
 
@@ -66,8 +70,17 @@ pub struct TlsSettings {
 #[derive(Clone)]
 pub struct ExternalChange {
     pub system: Arc<ExternalSystem>,
-    /// All of them take effect, or none where the system has transactions. Without any, it is only tried whether one can log in.
+    /// All of them take effect, or none where the system has transactions. If there is nothing to do, it is only tried whether one
+    /// can log in.
     pub statements: Vec<Zeroizing<String>>,
+    /// Users whose access ends before the statements are carried out, whatever becomes of these. Without statements, they are dropped.
+    /// The change is made once the system shows that they are gone, or cannot log in.
+    pub revokes: Vec<RevokedUser>,
+    /// In the place of statements, where the user must be looked for first.
+    pub sets_password: Option<NewPassword>,
+    /// The login is that of another user than the cluster's: with the system's `username` and `password` whatever its URL says, and
+    /// only as far as it takes to know that the password is right.
+    pub is_trial: bool,
     /// For the decision that follows, such as a new password. It is kept nowhere else.
     pub memo: Zeroizing<Vec<u8>>,
     /// Texts that no error message may contain.
@@ -79,6 +92,23 @@ pub struct ExternalChange {
     pub shares_transactions: bool,
     /// Nothing is changed: the system is asked for its users.
     pub lists_users: bool,
+}
+
+/// A user whose lease has ended.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct RevokedUser {
+    pub name: String,
+    /// Where to look for them ([`ExternalUser::place`]) in a system that does not list its users.
+    pub places: Vec<String>,
+    /// They were made at none but these.
+    pub are_places_certain: bool,
+}
+
+/// A password for a user who exists.
+#[derive(Clone)]
+pub struct NewPassword {
+    pub username: String,
+    pub password: Zeroizing<String>,
 }
 
 /// A user that a system has.
@@ -98,12 +128,14 @@ pub struct Changed {
     pub result: Result<(), String>,
     /// The system has not answered: it may still be making the change.
     pub is_unanswered: bool,
+    /// The system has answered, and does not let the user in.
+    pub is_login_refused: bool,
 }
 
 impl Changed {
     /// The system's answer to a change.
     pub fn of(change: &ExternalChange, result: Result<(), String>) -> Self {
-        Self { memo: change.memo.clone(), result, is_unanswered: false }
+        Self { memo: change.memo.clone(), result, is_unanswered: false, is_login_refused: false }
     }
 
     /// The answer to a question for users: they are the memo, as a list in JSON.
@@ -113,7 +145,7 @@ impl Changed {
             _ => Err(format!("it has more than {USERS_MAX} users, too many to compare")),
         });
         let (memo, result) = listed.map_or_else(|message| (Vec::new(), Err(message)), |memo| (memo, Ok(())));
-        Self { memo: Zeroizing::new(memo), result, is_unanswered: false }
+        Self { memo: Zeroizing::new(memo), result, is_unanswered: false, is_login_refused: false }
     }
 }
 
@@ -123,6 +155,9 @@ impl ExternalChange {
         Self {
             system,
             statements: Vec::new(),
+            revokes: Vec::new(),
+            sets_password: None,
+            is_trial: false,
             memo: Zeroizing::default(),
             secrets: Vec::new(),
             unhashed: None,

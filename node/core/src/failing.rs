@@ -1,4 +1,4 @@
-//! What keeps failing in other systems: secrets that cannot be revoked, and passwords that cannot be replaced.
+//! What keeps failing in other systems: secrets that cannot be revoked, and passwords that cannot be replaced or do not log in.
 //!
 //! Whatever fails is tried again after a pause that grows, so it is never long overdue itself. Therefore it is listed as well,
 //! ordered by since when it fails: the first is the oldest, and none must be opened to be counted.
@@ -21,7 +21,7 @@ use crate::view::View;
 const PAUSE_MS: u64 = 1_000;
 /// So often something must have failed before it is listed: about a minute.
 const FAILURES_SHOWN: u32 = 6;
-/// How long a rotation stays listed that is not tried again: its mount may be gone.
+/// How long a rotation or password stays listed that is not tried again: its mount may be gone.
 const FORGOTTEN_MS: u64 = 15 * 60 * 1_000;
 /// What is counted at most.
 const COUNT_MAX: u64 = 100_000;
@@ -62,6 +62,8 @@ pub enum Work {
     Revocation,
     /// Of the password of a static role.
     Rotation,
+    /// A login with the password that a static role hands out.
+    Password,
 }
 
 impl Work {
@@ -69,6 +71,7 @@ impl Work {
         match self {
             Self::Revocation => "revocation",
             Self::Rotation => "rotation",
+            Self::Password => "password",
         }
     }
 
@@ -77,7 +80,13 @@ impl Work {
         match self {
             Self::Revocation => "irrevocable",
             Self::Rotation => "unrotated",
+            Self::Password => "refused",
         }
+    }
+
+    /// How often it must have failed to be listed. A refused password is no fault that passes.
+    fn failures_shown(self) -> u32 {
+        if self == Self::Password { 1 } else { FAILURES_SHOWN }
     }
 
     fn prefix(self, barrier: &Barrier) -> Vec<u8> {
@@ -106,7 +115,9 @@ pub fn list(
 ) -> Result<(), Error> {
     let (is_news, expires_ms) = match work {
         Work::Revocation => (failure.times == FAILURES_SHOWN, 0),
-        Work::Rotation => (failure.times >= FAILURES_SHOWN, ctx.now_ms.saturating_add(FORGOTTEN_MS)),
+        Work::Rotation | Work::Password => {
+            (failure.times >= work.failures_shown(), ctx.now_ms.saturating_add(FORGOTTEN_MS))
+        }
     };
     if !is_news {
         return Ok(());
@@ -117,7 +128,7 @@ pub fn list(
 
 /// Takes it off the list: it has succeeded, or is not wanted any more.
 pub fn unlist(barrier: &Barrier, txn: &mut Txn, work: Work, name: &str, failure: &Failure) {
-    if failure.times >= FAILURES_SHOWN {
+    if failure.times >= work.failures_shown() {
         txn.delete(work.key(barrier, failure.since_ms, name));
     }
 }

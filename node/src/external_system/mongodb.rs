@@ -4,70 +4,246 @@ use std::os::fd::{AsRawFd as _, OwnedFd};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use conclave_core::external_change::{ExternalSystem, ExternalUser, TlsSettings, USERS_MAX};
+use conclave_core::external_change::{
+    ExternalSystem, ExternalUser, NewPassword, RevokedUser, TlsSettings, USERS_MAX,
+};
 use futures::future::BoxFuture;
+use mongodb::Client;
 use mongodb::bson::{Bson, Document, doc};
 use mongodb::error::{Error, ErrorKind};
-use mongodb::options::{ClientOptions, Tls, TlsOptions};
-use mongodb::{Client, Database};
+use mongodb::options::{Acknowledgment, ClientOptions, Credential, Tls, TlsOptions, WriteConcern};
 use rustix::fs::MemfdFlags;
 use serde_json::Value;
 use tokio::time::Instant;
 use zeroize::Zeroizing;
 
-use super::{ChangeError, LoginError, Session};
+use super::trust::system_authorities;
+use super::{ChangeError, Login, LoginError, Session, Verdict, tls_files};
 
 /// How long a server is looked for.
 const SELECTION: Duration = Duration::from_secs(5);
-/// Codes of failures: a wrong password, and a user who does not exist.
+/// How long the other members of a replica set are waited for at most.
+const REPLICATION_MAX: Duration = Duration::from_secs(10);
+/// Codes of failures: a wrong password, a user who does not exist, and a command that is not allowed.
 const AUTHENTICATION_FAILED: i32 = 18;
 const USER_NOT_FOUND: i32 = 11;
+const UNAUTHORIZED: i32 = 13;
+const ADMIN: &str = "admin";
+/// In an answer: the primary has made the change, and may lose it in a failover.
+const NOT_REPLICATED: &str = "writeConcernError";
 
-pub struct MongoDb(Client);
+pub struct MongoDb {
+    client: Client,
+    write_concern: Document,
+    /// The cluster's own user, and the database that has them.
+    own: (String, String),
+    /// Where the users of static roles are looked for, in this order.
+    homes: Vec<String>,
+}
+
+/// What has come of a command about a user.
+enum Written {
+    Made,
+    NoSuchUser,
+    NotAllowed(ChangeError),
+}
 
 impl MongoDb {
-    pub async fn open(system: &ExternalSystem, password: Option<&str>) -> Result<Self, LoginError> {
+    pub async fn open(system: &ExternalSystem, login: Login) -> Result<Self, LoginError> {
         let mut options =
             ClientOptions::parse(system.url.as_str()).await.map_err(|error| error.to_string())?;
         options.server_selection_timeout = Some(SELECTION);
         options.connect_timeout = Some(SELECTION);
         options.max_pool_size = Some(1);
-        let _files = set_tls(&mut options, &system.tls).map_err(|error| format!("tls_ca: {error}"))?;
-        if let Some(password) = password {
-            options.credential.get_or_insert_default().password = Some(password.to_owned());
-        }
-        Self::log_in(options).await.map_err(|error| LoginError {
-            message: error.to_string(),
-            is_wrong_password: is_code(&error, AUTHENTICATION_FAILED),
-        })
+        let _files = set_tls(&mut options, &system.tls)?;
+        let configured = options.credential.clone().unwrap_or_default();
+        let named = options.default_database.clone();
+        let source = configured.source.or_else(|| named.clone()).unwrap_or_else(|| ADMIN.to_owned());
+        let mut homes: Vec<String> = named.into_iter().chain([source.clone(), ADMIN.to_owned()]).collect();
+        homes.retain(|home| home != "$external");
+        homes.dedup();
+        let write_concern = write_concern(options.write_concern.take().unwrap_or_default());
+        let client = if login == Login::Trial {
+            try_login(options, system, &homes).await?
+        } else {
+            if let Some(password) = login.password(system) {
+                options.credential.get_or_insert_default().password = Some(password.to_owned());
+            }
+            log_in(options).await?
+        };
+        Ok(Self { client, write_concern, own: (configured.username.unwrap_or_default(), source), homes })
     }
 
-    async fn log_in(options: ClientOptions) -> Result<Self, Error> {
-        let client = Client::with_options(options)?;
-        client.database("admin").run_command(doc! { "connectionStatus": 1 }).await?;
-        Ok(Self(client))
+    /// One that hangs would make a change later, when nobody waits for it.
+    async fn ping(&self) -> Result<(), ChangeError> {
+        let answer = self.client.database(ADMIN).run_command(doc! { "ping": 1 }).await;
+        answer.map(drop).map_err(|error| told(&error).into())
+    }
+
+    /// Has a user changed, on as many members as the settings ask for.
+    async fn write(&self, database: &str, mut command: Document) -> Result<Written, ChangeError> {
+        command.insert("writeConcern", self.write_concern.clone());
+        let not_replicated =
+            |why: &str| Err(format!("too few members of the replica set have the change: {why}").into());
+        match self.client.database(database).run_command(command).await {
+            Ok(answer) => match answer.get_document(NOT_REPLICATED) {
+                Ok(error) => not_replicated(error.get_str("errmsg").unwrap_or_default()),
+                Err(_) => Ok(Written::Made),
+            },
+            // An earlier attempt may have made it at the primary alone.
+            Err(error)
+                if error
+                    .server_response()
+                    .is_some_and(|answer| answer.get_document(NOT_REPLICATED).is_ok()) =>
+            {
+                not_replicated(&told(&error))
+            }
+            Err(error) if is_code(&error, USER_NOT_FOUND) => Ok(Written::NoSuchUser),
+            Err(error) if is_code(&error, UNAUTHORIZED) => Ok(Written::NotAllowed(failed(&error))),
+            Err(error) => Err(failed(&error)),
+        }
+    }
+
+    /// The users in the answer to a `usersInfo`.
+    async fn find(&self, database: &str, question: Document) -> Result<Vec<ExternalUser>, Error> {
+        let answer = self.client.database(database).run_command(question).await?;
+        let user = |user: &Bson| {
+            let user = user.as_document()?;
+            let text = |field| user.get_str(field).ok().map(str::to_owned);
+            Some(ExternalUser { name: text("user")?, place: text("db")? })
+        };
+        Ok(answer.get_array("users").into_iter().flatten().filter_map(user).take(USERS_MAX + 1).collect())
+    }
+
+    /// Drops the user from all databases that have one of this name. Its connections lose their rights with that.
+    async fn revoke_user(&self, user: &RevokedUser) -> Result<(), ChangeError> {
+        let name = user.name.as_str();
+        let listed = match self
+            .find(ADMIN, doc! { "usersInfo": { "forAllDBs": true }, "filter": { "user": name } })
+            .await
+        {
+            Ok(users) => Some(users),
+            Err(error) if matches!(*error.kind, ErrorKind::Command(_)) => None,
+            Err(error) => return Err(failed(&error)),
+        };
+        let is_certain = listed.is_some() || user.are_places_certain;
+        let mut places: Vec<String> = listed.into_iter().flatten().map(|found| found.place).collect();
+        if places.is_empty() {
+            places = if user.places.is_empty() { vec![ADMIN.to_owned()] } else { user.places.clone() };
+        }
+        let (mut is_dropped, mut refusal) = (false, None);
+        for place in &places {
+            // What is running would go on after the drop. Not every administrator may do these two.
+            let without_roles = doc! { "updateUser": name, "roles": [], "writeConcern": { "w": 1 } };
+            let _taken = self.client.database(place).run_command(without_roles).await;
+            let sessions = doc! { "killAllSessions": [{ "user": name, "db": place }] };
+            let _ended = self.client.database(ADMIN).run_command(sessions).await;
+            match self.write(place, doc! { "dropUser": name }).await? {
+                Written::Made => is_dropped = true,
+                Written::NoSuchUser => {}
+                Written::NotAllowed(error) => refusal = Some(error),
+            }
+            if self.find(place, doc! { "usersInfo": name }).await.is_ok_and(|left| !left.is_empty()) {
+                return Err(refusal.unwrap_or_else(|| "the user is still there after dropUser".into()));
+            }
+        }
+        match refusal {
+            Some(error) if is_certain || !is_dropped => Err(error),
+            _ if is_certain || is_dropped => Ok(()),
+            _ => Err("the user is in none of the databases that its role names: grant userAdminAnyDatabase to the cluster's user, so \
+                      that it can look at all"
+                .into()),
+        }
     }
 }
 
+async fn log_in(options: ClientOptions) -> Result<Client, LoginError> {
+    let login_error = |error: Error| {
+        let is_refused =
+            matches!(*error.kind, ErrorKind::Authentication { .. }) || is_code(&error, AUTHENTICATION_FAILED);
+        LoginError {
+            message: told(&error),
+            verdict: if is_refused { Verdict::Refused } else { Verdict::Unknown },
+        }
+    };
+    let client = Client::with_options(options).map_err(login_error)?;
+    client.database(ADMIN).run_command(doc! { "connectionStatus": 1 }).await.map_err(login_error)?;
+    Ok(client)
+}
+
+/// Logs in as another user, in the first of these databases that lets it.
+async fn try_login(
+    mut options: ClientOptions,
+    system: &ExternalSystem,
+    homes: &[String],
+) -> Result<Client, LoginError> {
+    let mut refused = LoginError::from("connection_url names no database");
+    for home in homes {
+        let credential =
+            Credential::builder().username(system.username.clone()).password(system.password.to_string());
+        options.credential = Some(credential.source(home.clone()).build());
+        match log_in(options.clone()).await {
+            Err(error) if error.verdict == Verdict::Refused => refused = error,
+            opened => return opened,
+        }
+    }
+    Err(refused)
+}
+
+/// As commands have it: a majority, unless the settings say otherwise. A change that nobody answers is never asked for.
+fn write_concern(configured: WriteConcern) -> Document {
+    let members = match configured.w {
+        Some(Acknowledgment::Nodes(count)) => Bson::Int64(count.max(1).into()),
+        Some(Acknowledgment::Custom(mode)) => Bson::String(mode),
+        _ => Bson::String("majority".to_owned()),
+    };
+    let limit =
+        configured.w_timeout.filter(|limit| !limit.is_zero()).unwrap_or(REPLICATION_MAX).min(REPLICATION_MAX);
+    let mut concern = doc! { "w": members, "wtimeout": i64::try_from(limit.as_millis()).unwrap_or_default() };
+    if let Some(journal) = configured.journal {
+        concern.insert("j", journal);
+    }
+    concern
+}
+
 /// The driver takes certificates from files only, once, as it is made: they are in memory, so that no key is on a disk.
-fn set_tls(options: &mut ClientOptions, settings: &TlsSettings) -> Result<Vec<OwnedFd>, std::io::Error> {
+fn set_tls(options: &mut ClientOptions, settings: &TlsSettings) -> Result<Vec<OwnedFd>, String> {
+    let has_own = !settings.authorities.is_empty() || !settings.certificate.is_empty();
+    let named = match &options.tls {
+        Some(Tls::Enabled(named)) => named.clone(),
+        _ if has_own => TlsOptions::default(),
+        _ => return Ok(Vec::new()),
+    };
+    let own_file = named.cert_key_file_path.as_deref();
+    let settings = tls_files::completed(settings, named.ca_file_path.as_deref(), own_file.as_slice())?;
     let mut files = Vec::new();
     let mut file = |pem: &str| {
         if pem.is_empty() {
             return Ok(None);
         }
-        let file = rustix::fs::memfd_create("pem", MemfdFlags::CLOEXEC)?;
-        rustix::io::write(&file, pem.as_bytes())?;
+        let file = rustix::fs::memfd_create("pem", MemfdFlags::CLOEXEC)
+            .map_err(|error| format!("tls_ca: {error}"))?;
+        rustix::io::write(&file, pem.as_bytes()).map_err(|error| format!("tls_ca: {error}"))?;
         let path = PathBuf::from(format!("/proc/self/fd/{}", file.as_raw_fd()));
         files.push(file);
-        Ok::<_, std::io::Error>(Some(path))
+        Ok::<_, String>(Some(path))
     };
-    let (authorities, certificate) = (file(&settings.authorities)?, file(&settings.certificate)?);
-    if authorities.is_some() || certificate.is_some() {
-        let tls = TlsOptions::builder().ca_file_path(authorities).cert_key_file_path(certificate).build();
-        options.tls = Some(Tls::Enabled(tls));
-    }
+    // With certificates among the settings, nothing in the URL turns their check off.
+    let mut tls = if has_own { TlsOptions::default() } else { named };
+    tls.ca_file_path =
+        file(if settings.authorities.is_empty() { system_authorities() } else { &settings.authorities })?;
+    tls.cert_key_file_path = file(&settings.certificate)?;
+    options.tls = Some(Tls::Enabled(tls));
     Ok(files)
+}
+
+/// Without the whole answer in hexadecimal digits, which the driver adds.
+fn told(error: &Error) -> String {
+    error.kind.to_string()
+}
+
+fn failed(error: &Error) -> ChangeError {
+    ChangeError::new(told(error), !matches!(*error.kind, ErrorKind::Command(_)))
 }
 
 fn is_code(error: &Error, code: i32) -> bool {
@@ -97,13 +273,6 @@ fn to_bson(value: &Value) -> Bson {
     }
 }
 
-async fn run(database: &Database, command: Document) -> Result<(), Error> {
-    match database.run_command(command).await {
-        Err(error) if !is_code(&error, USER_NOT_FOUND) => Err(error),
-        _ => Ok(()),
-    }
-}
-
 impl Session for MongoDb {
     fn is_open(&self) -> bool {
         true
@@ -115,8 +284,7 @@ impl Session for MongoDb {
         _deadline: Instant,
     ) -> BoxFuture<'a, Result<(), ChangeError>> {
         Box::pin(async move {
-            // One that hangs would make the change later, when nobody waits for it.
-            run(&self.0.database("admin"), doc! { "ping": 1 }).await.map_err(|error| error.to_string())?;
+            self.ping().await?;
             for statement in statements {
                 let wrong = || "a command is no object".to_owned();
                 let statement: Value = serde_json::from_str(statement).map_err(|_| wrong())?;
@@ -133,29 +301,64 @@ impl Session for MongoDb {
                         ordered.insert(name.clone(), to_bson(value));
                     }
                 }
-                ordered.insert("writeConcern", doc! { "w": "majority" });
-                let done = run(&self.0.database(database), ordered).await;
-                done.map_err(|error| {
-                    ChangeError::new(&error, !matches!(*error.kind, ErrorKind::Command(_)))
-                })?;
+                match self.write(database, ordered).await? {
+                    Written::Made => {}
+                    Written::NoSuchUser => return Err("there is no such user".into()),
+                    Written::NotAllowed(error) => return Err(error),
+                }
             }
             Ok(())
+        })
+    }
+
+    /// One who fails holds up no others.
+    fn revoke<'a>(
+        &'a mut self,
+        users: &'a [RevokedUser],
+        _statements: &'a [Zeroizing<String>],
+        _deadline: Instant,
+    ) -> BoxFuture<'a, Result<(), ChangeError>> {
+        Box::pin(async move {
+            let mut made = Ok(());
+            for user in users {
+                made = made.and(self.revoke_user(user).await);
+            }
+            made
+        })
+    }
+
+    fn set_password<'a>(
+        &'a mut self,
+        new: &'a NewPassword,
+        _deadline: Instant,
+    ) -> BoxFuture<'a, Result<(), ChangeError>> {
+        Box::pin(async move {
+            self.ping().await?;
+            let (own, source) = &self.own;
+            let homes =
+                if new.username == *own { std::slice::from_ref(source) } else { self.homes.as_slice() };
+            let mut refusal = None;
+            for home in homes {
+                match self
+                    .write(home, doc! { "updateUser": &new.username, "pwd": new.password.as_str() })
+                    .await?
+                {
+                    Written::Made => return Ok(()),
+                    Written::NoSuchUser => {}
+                    Written::NotAllowed(error) => refusal = Some(error),
+                }
+            }
+            let (name, homes) = (&new.username, homes.join(" or "));
+            Err(refusal.unwrap_or_else(|| {
+                format!("there is no user {name:?} in {homes}: name its database in connection_url").into()
+            }))
         })
     }
 
     /// The server puts them all into one answer, which has 16 MiB at most.
     fn users(&mut self) -> BoxFuture<'_, Result<Vec<ExternalUser>, String>> {
         Box::pin(async move {
-            let question = doc! { "usersInfo": { "forAllDBs": true } };
-            let answer = self.0.database("admin").run_command(question).await;
-            let answer = answer.map_err(|error| error.to_string())?;
-            let users = answer.get_array("users").map_err(|error| error.to_string())?;
-            let user = |user: &Bson| {
-                let user = user.as_document()?;
-                let text = |field| user.get_str(field).ok().map(str::to_owned);
-                Some(ExternalUser { name: text("user")?, place: text("db")? })
-            };
-            Ok(users.iter().filter_map(user).take(USERS_MAX + 1).collect())
+            self.find(ADMIN, doc! { "usersInfo": { "forAllDBs": true } }).await.map_err(|error| told(&error))
         })
     }
 }

@@ -1,20 +1,27 @@
 //! A session with a MySQL or MariaDB server.
 
+mod accounts;
+
 use std::time::Duration;
 
-use conclave_core::external_change::{ExternalSystem, ExternalUser, TlsSettings, USERS_MAX};
+use conclave_core::external_change::{
+    ExternalSystem, ExternalUser, NewPassword, RevokedUser, TlsSettings, USERS_MAX,
+};
 use futures::future::BoxFuture;
 use mysql_async::prelude::Queryable as _;
-use mysql_async::{ClientIdentity, Conn, Error, Opts, OptsBuilder, SslOpts};
+use mysql_async::{ClientIdentity, Conn, DriverError, Error, OptsBuilder, ServerError, SslOpts};
 use tokio::time::Instant;
 use zeroize::Zeroizing;
 
 use super::server_clock::ServerClock;
-use super::{ChangeError, LoginError, Session};
+use super::trust::system_authorities;
+use super::{ChangeError, Login, LoginError, Session, Verdict, at_first};
 
 const PORT: u16 = 3_306;
-/// The code of a login with a wrong password.
-const ACCESS_DENIED: u16 = 1_045;
+/// Codes of logins that are refused: for the password, the host, a password that has expired, or an account that is locked.
+const REFUSED: [u16; 7] = [1_045, 1_130, 1_698, 1_862, 3_118, 3_955, 4_151];
+/// And of those that fail only after the password, as the user has too many connections.
+const AT_LIMIT: [u16; 2] = [1_203, 1_226];
 /// Bytes of a row or a change at most.
 const PACKET_BYTES_MAX: usize = 1024 * 1024;
 /// Bytes of a user's name or host at most, in any version.
@@ -66,61 +73,119 @@ impl<'a> Dsn<'a> {
 }
 
 impl MySql {
-    /// Logs in at the first host that answers.
-    pub async fn open(system: &ExternalSystem, other: Option<&str>) -> Result<Self, LoginError> {
-        let dsn = Dsn::parse(&system.url)?;
-        let tls = tls(&system.tls, dsn.tls)?;
+    pub async fn open(system: &ExternalSystem, login: Login) -> Result<Self, LoginError> {
+        let dsn = &Dsn::parse(&system.url)?;
+        at_first(system, login, &dsn.hosts, None, |host, login| {
+            Box::pin(Self::log_in(system, login, dsn, *host))
+        })
+        .await
+    }
+
+    async fn log_in(
+        system: &ExternalSystem,
+        login: Login,
+        dsn: &Dsn<'_>,
+        (host, port): (&str, u16),
+    ) -> Result<Self, LoginError> {
         let (user, password) = match dsn.credentials {
             Some(given) if system.username.is_empty() => given,
             _ => (system.username.as_str(), system.password.as_str()),
         };
-        let mut failed = LoginError::from("connection_url names no host");
-        for &(host, port) in &dsn.hosts {
-            let options = OptsBuilder::default()
-                .ip_or_hostname(host)
-                .tcp_port(port)
-                .user(Some(user))
-                .pass(Some(other.unwrap_or(password)))
-                .db_name(Some(dsn.database).filter(|name| !name.is_empty()))
-                .prefer_socket(false)
-                .max_allowed_packet(Some(PACKET_BYTES_MAX))
-                .ssl_opts(tls.clone());
-            match log_in(options.into()).await {
-                Ok((connection, time)) => return Ok(Self { connection, clock: ServerClock::read(&time)? }),
-                Err(error) => {
-                    failed.message = error.to_string();
-                    failed.is_wrong_password |=
-                        matches!(&error, Error::Server(error) if error.code == ACCESS_DENIED);
-                }
+        let options = OptsBuilder::default()
+            .ip_or_hostname(host)
+            .tcp_port(port)
+            .user(Some(user))
+            .pass(Some(login.password(system).unwrap_or(password)))
+            .db_name(Some(dsn.database).filter(|name| !name.is_empty() && login != Login::Trial))
+            .prefer_socket(false)
+            .max_allowed_packet(Some(PACKET_BYTES_MAX));
+        let may_be_plain = dsn.tls == "preferred" && !has_own_tls(&system.tls);
+        let connected = match Conn::new(options.clone().ssl_opts(tls(&system.tls, dsn.tls))).await {
+            Err(Error::Driver(DriverError::NoClientSslFlagFromServer)) if may_be_plain => {
+                Conn::new(options).await
+            }
+            connected => connected,
+        };
+        let mut connection = connected.map_err(|error| login_error(&error))?;
+        let time = connection.query_first("SELECT UNIX_TIMESTAMP()").await;
+        let time: Option<String> = time.map_err(|error| login_error(&error))?;
+        Ok(Self { connection, clock: ServerClock::read(&time.unwrap_or_default())? })
+    }
+
+    /// Carries a statement out, unless the server refuses it: then the session goes on.
+    async fn execute(
+        &mut self,
+        statement: &str,
+        deadline: Instant,
+    ) -> Result<Result<(), ServerError>, ChangeError> {
+        if deadline.saturating_duration_since(Instant::now()) < Duration::from_millis(1) {
+            return Err("there was no time left for it".into());
+        }
+        // A number that is too large is an error: then the statement behind it is not carried out.
+        let until_s = self.clock.at(deadline);
+        let guarded = Zeroizing::new(format!(
+            "SELECT EXP(IF(UNIX_TIMESTAMP() > {until_s:.0}, 10000, 0));\n{statement}"
+        ));
+        match self.connection.query_drop(guarded.as_str()).await {
+            Ok(()) => Ok(Ok(())),
+            Err(Error::Server(refusal)) => Ok(Err(refusal)),
+            Err(error) => Err(failed(&error)),
+        }
+    }
+
+    /// One after the other, until one is refused: changes of users are no part of transactions here.
+    async fn execute_all(
+        &mut self,
+        statements: &[Zeroizing<String>],
+        deadline: Instant,
+    ) -> Result<Result<(), ServerError>, ChangeError> {
+        for statement in statements {
+            if let Err(refusal) = self.execute(statement, deadline).await? {
+                return Ok(Err(refusal));
             }
         }
-        Err(failed)
+        Ok(Ok(()))
     }
 }
 
-/// A connection, and the server's time.
-async fn log_in(options: Opts) -> Result<(Conn, String), Error> {
-    let mut connection = Conn::new(options).await?;
-    let time = connection.query_first("SELECT UNIX_TIMESTAMP()").await?;
-    Ok((connection, time.unwrap_or_default()))
+fn failed(error: &Error) -> ChangeError {
+    ChangeError::new(error, !matches!(error, Error::Server(_)))
 }
 
-fn tls(settings: &TlsSettings, mode: &str) -> Result<Option<SslOpts>, String> {
-    let has_own = !settings.authorities.is_empty() || !settings.certificate.is_empty();
+fn login_error(error: &Error) -> LoginError {
+    let verdict = match error {
+        Error::Server(error) if REFUSED.contains(&error.code) => Verdict::Refused,
+        Error::Server(error) if AT_LIMIT.contains(&error.code) => Verdict::Accepted,
+        _ => Verdict::Unknown,
+    };
+    LoginError { message: error.to_string(), verdict }
+}
+
+fn has_own_tls(settings: &TlsSettings) -> bool {
+    !settings.authorities.is_empty() || !settings.certificate.is_empty()
+}
+
+/// `None`: the connection is not encrypted.
+fn tls(settings: &TlsSettings, mode: &str) -> Option<SslOpts> {
     let checks = match mode {
-        "" | "false" if !has_own => return Ok(None),
+        "" | "false" if !has_own_tls(settings) => return None,
         "skip-verify" | "preferred" => false,
         _ => !settings.skips_verification,
     };
-    let mut options = SslOpts::default();
-    if !settings.authorities.is_empty() {
-        options = options.with_root_certs(vec![settings.authorities.clone().into_bytes().into()]);
-    }
+    let has_authorities = !settings.authorities.is_empty();
+    let authorities =
+        if has_authorities || !checks { settings.authorities.as_str() } else { system_authorities() };
+    let mut options = SslOpts::default()
+        .with_root_certs(vec![authorities.as_bytes().to_vec().into()])
+        .with_disable_built_in_roots(has_authorities)
+        .with_danger_tls_hostname_override(
+            Some(settings.server_name.clone()).filter(|name| !name.is_empty()),
+        );
     if !settings.certificate.is_empty() {
         let pem = settings.certificate.as_bytes().to_vec();
         options = options.with_client_identity(Some(ClientIdentity::new(pem.clone().into(), pem.into())));
     }
-    Ok(Some(options.with_danger_accept_invalid_certs(!checks).with_danger_skip_domain_validation(!checks)))
+    Some(options.with_danger_accept_invalid_certs(!checks).with_danger_skip_domain_validation(!checks))
 }
 
 impl Session for MySql {
@@ -128,28 +193,38 @@ impl Session for MySql {
         !self.connection.is_disconnected()
     }
 
-    /// One after the other: changes of users are no part of transactions here.
     fn run<'a>(
         &'a mut self,
         statements: &'a [Zeroizing<String>],
         deadline: Instant,
     ) -> BoxFuture<'a, Result<(), ChangeError>> {
         Box::pin(async move {
-            for statement in statements {
-                if deadline.saturating_duration_since(Instant::now()) < Duration::from_millis(1) {
-                    return Err("there was no time left for it".into());
-                }
-                // A number that is too large is an error: then the statement behind it is not carried out.
-                let until_s = self.clock.at(deadline);
-                let guarded = Zeroizing::new(format!(
-                    "SELECT EXP(IF(UNIX_TIMESTAMP() > {until_s:.0}, 10000, 0));\n{}",
-                    statement.as_str()
-                ));
-                let done = self.connection.query_drop(guarded.as_str()).await;
-                done.map_err(|error| ChangeError::new(&error, !matches!(error, Error::Server(_))))?;
-            }
-            Ok(())
+            self.execute_all(statements, deadline).await?.map_err(|refusal| refusal.to_string().into())
         })
+    }
+
+    /// One who fails holds up no others.
+    fn revoke<'a>(
+        &'a mut self,
+        users: &'a [RevokedUser],
+        statements: &'a [Zeroizing<String>],
+        deadline: Instant,
+    ) -> BoxFuture<'a, Result<(), ChangeError>> {
+        Box::pin(async move {
+            let mut made = Ok(());
+            for user in users {
+                made = made.and(self.revoke_user(user, statements, deadline).await);
+            }
+            made
+        })
+    }
+
+    fn set_password<'a>(
+        &'a mut self,
+        new: &'a NewPassword,
+        deadline: Instant,
+    ) -> BoxFuture<'a, Result<(), ChangeError>> {
+        Box::pin(self.set_passwords(new, deadline))
     }
 
     /// Without MariaDB's roles: these have no host.

@@ -1,32 +1,33 @@
 //! A session with a PostgreSQL server.
 
-use std::io;
+mod revocation;
+mod settings;
+
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use conclave_core::external_change::{ExternalSystem, ExternalUser, USERS_MAX};
+use conclave_core::external_change::{ExternalSystem, ExternalUser, RevokedUser, USERS_MAX};
 use futures::future::BoxFuture;
 use rand::seq::SliceRandom as _;
 use tokio::time::Instant;
-use tokio_postgres::config::{Host, LoadBalanceHosts, SslMode, TargetSessionAttrs};
+use tokio_postgres::config::{Host, LoadBalanceHosts, SslNegotiation};
 use tokio_postgres::error::SqlState;
 use tokio_postgres::{Client, Config, Error, SimpleQueryMessage};
 use tokio_util::task::AbortOnDropHandle;
 use zeroize::Zeroizing;
 
+use self::settings::Settings;
 use super::bounded::{Allowance, Bounded};
 use super::channel::Channels;
 use super::server_clock::ServerClock;
-use super::trust::{Check, client_config};
-use super::{CONNECT_MAX, ChangeError, LoginError, Session};
+use super::trust::client_config;
+use super::{ChangeError, Login, LoginError, Session, Verdict, at_first};
 
 const PORT: u16 = 5_432;
-/// Tells the server's operators who it is.
-const APPLICATION: &str = "conclave";
 /// Pause before a transaction is repeated, in milliseconds: by chance, so that those that were in each other's way are not again.
 const CONFLICT_PAUSE_MS: RangeInclusive<u64> = 5..=50;
-/// In URLs and in lists of settings.
-const SSL_MODE: &str = "sslmode=";
+/// A server takes a TLS handshake that comes unannounced only if it names this protocol.
+const ALPN: &[u8] = b"postgresql";
 
 pub struct PostgreSql {
     client: Client,
@@ -36,45 +37,53 @@ pub struct PostgreSql {
     _connection: AbortOnDropHandle<()>,
 }
 
+/// Why the server has not carried statements out. The session goes on.
+struct Refusal {
+    code: SqlState,
+    message: String,
+}
+
 impl PostgreSql {
-    pub async fn open(system: &ExternalSystem, password: Option<&str>) -> Result<Self, LoginError> {
-        let (url, mode, check) = split_mode(&system.url)?;
-        let mut config: Config =
-            url.parse().map_err(|error: Error| format!("connection_url: {}", told(&error)))?;
-        config.ssl_mode(mode);
-        if config.get_application_name().is_none() {
-            config.application_name(APPLICATION);
+    pub async fn open(system: &ExternalSystem, login: Login) -> Result<Self, LoginError> {
+        let settings = Settings::of(system)?;
+        let config = &settings.config;
+        let mut tls = client_config(&settings.tls, settings.check)?;
+        if config.get_ssl_negotiation() == SslNegotiation::Direct {
+            tls.alpn_protocols = vec![ALPN.to_vec()];
         }
-        if let Some(password) = password {
-            config.password(password);
-        }
-        let tls = Channels::new(client_config(&system.tls, check)?);
-        let mut places = places(&config)?;
+        let tls = Channels::new(tls);
+        let mut places = places(config)?;
         if config.get_load_balance_hosts() == LoadBalanceHosts::Random {
             places.shuffle(&mut rand::rng());
         }
-        let mut failed = LoginError::from("connection_url names no host");
-        for place in places {
-            match Self::log_in(&config, &tls, &place).await {
-                Ok(session) => return Ok(session),
-                Err(error) => failed = error,
-            }
-        }
-        Err(failed)
+        let (limit, settings, tls) = (config.get_connect_timeout().copied(), &settings, &tls);
+        at_first(system, login, &places, limit, |place, login| {
+            Box::pin(Self::log_in(system, login, settings, tls, place))
+        })
+        .await
     }
 
-    async fn log_in(config: &Config, tls: &Channels, place: &Place) -> Result<Self, LoginError> {
-        let connecting = Bounded::connect((place.address.as_str(), place.port));
-        let limit = config.get_connect_timeout().copied().unwrap_or(CONNECT_MAX);
-        let connected = tokio::time::timeout(limit, connecting).await;
-        let connected = connected.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
+    async fn log_in(
+        system: &ExternalSystem,
+        login: Login,
+        settings: &Settings,
+        tls: &Channels,
+        place: &Place,
+    ) -> Result<Self, LoginError> {
+        let mut config = settings.config.clone();
+        if let Some(password) = login.password(system) {
+            config.password(password);
+        }
+        if login == Login::Trial {
+            config.user(&system.username);
+        }
+        let connected = Bounded::connect((place.address.as_str(), place.port)).await;
         let (stream, allowance) =
             connected.map_err(|error| format!("error connecting to server: {error}"))?;
         let tls = tls.to(&place.name).map_err(|error| error.to_string())?;
-        let (client, connection) = config.connect_raw(stream, tls).await.map_err(|error| LoginError {
-            message: told(&error),
-            is_wrong_password: is_wrong_password(&error),
-        })?;
+        let connected = config.connect_raw(stream, tls).await;
+        let (client, connection) =
+            connected.map_err(|error| LoginError { message: told(&error), verdict: verdict(&error) })?;
         let connection = tokio::spawn(async move {
             if let Err(error) = connection.await {
                 tracing::debug!(error = %told(&error), "a connection to a database has ended");
@@ -82,9 +91,12 @@ impl PostgreSql {
         });
         let connection = AbortOnDropHandle::new(connection);
         let clock = ServerClock::read(&ask(&client, "SELECT extract(epoch FROM clock_timestamp())").await?)?;
-        let session = Self { client, allowance, clock, _connection: connection };
-        session.check_writes(config.get_target_session_attrs()).await?;
-        Ok(session)
+        if let Some(target) = settings.target
+            && ask(&client, target.question).await? != target.answer
+        {
+            return Err(target.complaint.into());
+        }
+        Ok(Self { client, allowance, clock, _connection: connection })
     }
 
     /// The statements between those that begin and end a transaction. The server gives it up at the deadline; and it does not begin
@@ -105,16 +117,25 @@ impl PostgreSql {
         text
     }
 
-    /// Of several servers, only one may take writes.
-    async fn check_writes(&self, wanted: TargetSessionAttrs) -> Result<(), String> {
-        if wanted == TargetSessionAttrs::Any {
-            return Ok(());
-        }
-        let is_read_only = ask(&self.client, "SHOW transaction_read_only").await? == "on";
-        match (wanted, is_read_only) {
-            (TargetSessionAttrs::ReadWrite, true) => Err("the database does not allow writes".to_owned()),
-            (TargetSessionAttrs::ReadOnly, false) => Err("the database is not read only".to_owned()),
-            _ => Ok(()),
+    /// As one transaction, in one round trip. It is repeated if others were in its way, as when several users get or lose rights on
+    /// one table.
+    async fn execute(
+        &self,
+        statements: &[Zeroizing<String>],
+        deadline: Instant,
+    ) -> Result<Result<(), Refusal>, ChangeError> {
+        loop {
+            self.allowance.renew();
+            let Err(error) = self.client.batch_execute(&self.transaction(statements, deadline)).await else {
+                return Ok(Ok(()));
+            };
+            let Some(code) = error.code().cloned() else { return Err(ChangeError::new(told(&error), true)) };
+            self.client.batch_execute("ROLLBACK").await.map_err(|_| told(&error))?;
+            let pause = Duration::from_millis(rand::random_range(CONFLICT_PAUSE_MS));
+            if !is_conflict(&error) || Instant::now() + pause >= deadline {
+                return Ok(Err(Refusal { code, message: told(&error) }));
+            }
+            tokio::time::sleep(pause).await;
         }
     }
 }
@@ -124,41 +145,31 @@ impl Session for PostgreSql {
         !self.client.is_closed()
     }
 
-    /// As one transaction, in one round trip. It is repeated if others were in its way, as when several users get or lose rights on
-    /// one table.
     fn run<'a>(
         &'a mut self,
         statements: &'a [Zeroizing<String>],
         deadline: Instant,
     ) -> BoxFuture<'a, Result<(), ChangeError>> {
         Box::pin(async move {
-            loop {
-                self.allowance.renew();
-                let error = match self.client.batch_execute(&self.transaction(statements, deadline)).await {
-                    Ok(()) => return Ok(()),
-                    Err(error) => error,
-                };
-                let pause = Duration::from_millis(rand::random_range(CONFLICT_PAUSE_MS));
-                if !is_conflict(&error) || Instant::now() + pause >= deadline {
-                    return Err(ChangeError::new(told(&error), error.as_db_error().is_none()));
-                }
-                self.client.batch_execute("ROLLBACK").await.map_err(|error| told(&error))?;
-                tokio::time::sleep(pause).await;
-            }
+            self.execute(statements, deadline).await?.map_err(|refusal| refusal.message.into())
         })
+    }
+
+    fn revoke<'a>(
+        &'a mut self,
+        users: &'a [RevokedUser],
+        statements: &'a [Zeroizing<String>],
+        deadline: Instant,
+    ) -> BoxFuture<'a, Result<(), ChangeError>> {
+        Box::pin(self.revoke_users(users, statements, deadline))
     }
 
     fn users(&mut self) -> BoxFuture<'_, Result<Vec<ExternalUser>, String>> {
         self.allowance.renew();
         Box::pin(async move {
             let question = format!("SELECT rolname FROM pg_roles LIMIT {}", USERS_MAX + 1);
-            let answer = self.client.simple_query(&question).await.map_err(|error| told(&error))?;
-            let name = |message: &SimpleQueryMessage| match message {
-                SimpleQueryMessage::Row(row) => row.get(0).map(str::to_owned),
-                _ => None,
-            };
             let user = |name| ExternalUser { name, place: String::new() };
-            Ok(answer.iter().filter_map(name).map(user).collect())
+            Ok(rows(&self.client, &question).await?.into_iter().flatten().map(user).collect())
         })
     }
 }
@@ -196,14 +207,21 @@ fn places(config: &Config) -> Result<Vec<Place>, String> {
     (0..count).map(place).collect()
 }
 
-/// The first value of the answer; empty: there is none.
-async fn ask(client: &Client, question: &str) -> Result<String, String> {
+/// The rows of the answer; a null is empty.
+async fn rows(client: &Client, question: &str) -> Result<Vec<Vec<String>>, String> {
     let answer = client.simple_query(question).await.map_err(|error| told(&error))?;
-    let value = |message: &SimpleQueryMessage| match message {
-        SimpleQueryMessage::Row(row) => row.get(0).map(str::to_owned),
+    let values = |message: &SimpleQueryMessage| match message {
+        SimpleQueryMessage::Row(row) => {
+            Some((0..row.len()).map(|column| row.get(column).unwrap_or_default().to_owned()).collect())
+        }
         _ => None,
     };
-    Ok(answer.iter().find_map(value).unwrap_or_default())
+    Ok(answer.iter().filter_map(values).collect())
+}
+
+/// The first value of the answer; empty: there is none.
+async fn ask(client: &Client, question: &str) -> Result<String, String> {
+    Ok(rows(client, question).await?.into_iter().flatten().next().unwrap_or_default())
 }
 
 /// Whether another transaction was in the way, so that nothing has taken effect.
@@ -215,10 +233,22 @@ fn is_conflict(error: &Error) -> bool {
     })
 }
 
-fn is_wrong_password(error: &Error) -> bool {
-    error.code().is_some_and(|code| {
-        *code == SqlState::INVALID_PASSWORD || *code == SqlState::INVALID_AUTHORIZATION_SPECIFICATION
-    })
+fn verdict(error: &Error) -> Verdict {
+    /// Where the server checks the limits of a user and of a database, which it does after the password.
+    const LIMITS: [&str; 2] = ["InitializeSessionUserId", "CheckMyDatabase"];
+    let Some(error) = error.as_db_error() else { return Verdict::Unknown };
+    let is = |codes: &[SqlState]| codes.contains(error.code());
+    // PgBouncer has one code for all of its refusals.
+    let is_poolers = is(&[SqlState::PROTOCOL_VIOLATION]) && error.message().contains("authentication failed");
+    let is_at_limit = is(&[SqlState::TOO_MANY_CONNECTIONS])
+        && error.routine().is_some_and(|routine| LIMITS.contains(&routine));
+    if is(&[SqlState::INVALID_PASSWORD, SqlState::INVALID_AUTHORIZATION_SPECIFICATION]) || is_poolers {
+        Verdict::Refused
+    } else if is(&[SqlState::INSUFFICIENT_PRIVILEGE, SqlState::INVALID_CATALOG_NAME]) || is_at_limit {
+        Verdict::Accepted
+    } else {
+        Verdict::Unknown
+    }
 }
 
 /// The error with its cause; of one that the server tells, what that says.
@@ -236,56 +266,9 @@ fn told(error: &Error) -> String {
     told
 }
 
-/// The URL or list of settings without its `sslmode`, which the library does not know in all of its forms.
-fn split_mode(url: &str) -> Result<(Zeroizing<String>, SslMode, Check), String> {
-    let Some(at) = url.find(SSL_MODE) else {
-        return Ok((Zeroizing::new(url.to_owned()), SslMode::Prefer, Check::Nothing));
-    };
-    let rest = &url[at + SSL_MODE.len()..];
-    let end = rest.find(['&', ' ']).unwrap_or(rest.len());
-    let (mode, check) = match rest[..end].trim_matches('\'') {
-        "disable" => (SslMode::Disable, Check::Nothing),
-        "allow" | "prefer" => (SslMode::Prefer, Check::Nothing),
-        "require" => (SslMode::Require, Check::Nothing),
-        "verify-ca" => (SslMode::Require, Check::Authority),
-        "verify-full" => (SslMode::Require, Check::Name),
-        _ => {
-            return Err(
-                "sslmode must be disable, allow, prefer, require, verify-ca or verify-full".to_owned()
-            );
-        }
-    };
-    Ok((Zeroizing::new(format!("{}{}", &url[..at], rest[end..].trim_start_matches('&'))), mode, check))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn all_modes_of_tls_are_known_and_leave_the_rest_of_the_url() {
-        for (url, left, mode, check) in [
-            (
-                "postgresql://u:p@h/d?sslmode=verify-full&connect_timeout=5",
-                "postgresql://u:p@h/d?connect_timeout=5",
-                SslMode::Require,
-                Check::Name,
-            ),
-            (
-                "postgresql://u:p@h/d?sslmode=disable",
-                "postgresql://u:p@h/d?",
-                SslMode::Disable,
-                Check::Nothing,
-            ),
-            ("host=h sslmode=verify-ca user=u", "host=h  user=u", SslMode::Require, Check::Authority),
-            ("host=h user=u", "host=h user=u", SslMode::Prefer, Check::Nothing),
-        ] {
-            let (found, found_mode, found_check) = split_mode(url).unwrap();
-            assert_eq!((found.as_str(), found_mode, found_check), (left, mode, check));
-            assert!(found.parse::<Config>().is_ok(), "{left}");
-        }
-        assert!(split_mode("host=h sslmode=maybe").is_err());
-    }
 
     #[test]
     fn servers_are_named_by_name_or_address() {

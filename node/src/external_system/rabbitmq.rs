@@ -11,7 +11,7 @@ use serde_json::Value;
 use tokio::time::Instant;
 use zeroize::Zeroizing;
 
-use super::{CHANGE_MAX, ChangeError, LoginError, Session};
+use super::{CHANGE_MAX, ChangeError, LoginError, Session, Verdict};
 use crate::outbound::{Answered, Outbound, Settings, Trust};
 
 /// Bytes of an answer at most. None that is asked for is long.
@@ -42,8 +42,9 @@ impl RabbitMq {
         };
         let answered = session.ask(Method::GET, "whoami", "").await?;
         if !answered.is_success() {
-            let is_wrong_password = answered.status == StatusCode::UNAUTHORIZED;
-            return Err(LoginError { message: refusal(&answered), is_wrong_password });
+            let verdict =
+                if answered.status == StatusCode::UNAUTHORIZED { Verdict::Refused } else { Verdict::Unknown };
+            return Err(LoginError { message: refusal(&answered), verdict });
         }
         let user: Value = serde_json::from_slice(&answered.body)
             .map_err(|_| "connection_uri leads to something else than a management API")?;

@@ -1,11 +1,14 @@
 //! A session with a Redis or Valkey server.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use conclave_core::external_change::{ExternalSystem, ExternalUser, TlsSettings, USERS_MAX};
+use conclave_core::external_change::{
+    ExternalSystem, ExternalUser, NewPassword, RevokedUser, TlsSettings, USERS_MAX,
+};
 use futures::future::BoxFuture;
 use redis::aio::MultiplexedConnection;
-use redis::{AsyncConnectionConfig, Cmd, ErrorKind, RedisConnectionInfo};
+use redis::{AsyncConnectionConfig, Cmd, ErrorKind, RedisConnectionInfo, RedisError, Value};
 use rustls::ClientConfig;
 use rustls_pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -16,7 +19,12 @@ use zeroize::Zeroizing;
 
 use super::bounded::{Allowance, Bounded};
 use super::trust::{Check, client_config};
-use super::{ChangeError, LoginError, Session};
+use super::{ChangeError, LoginError, Session, Verdict};
+
+/// How long one answer may take. The library's own limit is too short for a server that writes its users to a disk.
+const ANSWER_MAX: Duration = Duration::from_secs(3);
+/// The code of a command that the cluster's user may not use.
+const NOT_PERMITTED: &str = "NOPERM";
 
 pub struct Redis {
     connection: MultiplexedConnection,
@@ -44,6 +52,58 @@ impl Redis {
         let driver = AbortOnDropHandle::new(tokio::spawn(driver));
         Ok(Self { connection, allowance, is_open: true, _driver: driver })
     }
+
+    async fn send(&mut self, words: &[&str]) -> Result<Value, RedisError> {
+        let mut command = Cmd::new();
+        for word in words {
+            command.arg(*word);
+        }
+        self.allowance.renew();
+        let answer = command.query_async(&mut self.connection).await;
+        self.is_open &= !answer.as_ref().is_err_and(|error| error.code().is_none());
+        answer
+    }
+
+    /// One that hangs would make a change later, when nobody waits for it. A refusal is an answer, too.
+    async fn ping(&mut self) -> Result<(), ChangeError> {
+        match self.send(&["PING"]).await {
+            Err(error) if error.code().is_none() => Err(error.to_string().into()),
+            _ => Ok(()),
+        }
+    }
+
+    async fn change(&mut self, words: &[&str]) -> Result<(), ChangeError> {
+        self.send(words).await.map(drop).map_err(|error| failed(&error))
+    }
+
+    /// `None`: the cluster's user may not ask.
+    async fn has_user(&mut self, name: &str) -> Result<Option<bool>, ChangeError> {
+        match self.send(&["ACL", "GETUSER", name]).await {
+            Ok(user) => Ok(Some(user != Value::Nil)),
+            Err(error) if error.code() == Some(NOT_PERMITTED) => Ok(None),
+            Err(error) => Err(failed(&error)),
+        }
+    }
+
+    /// Without this, a restart undoes the changes in a server that has a file for its users. Others have none, or keep it to themselves.
+    async fn save(&mut self) -> Result<(), ChangeError> {
+        let Err(error) = self.send(&["ACL", "SAVE"]).await else { return Ok(()) };
+        let message = error.to_string();
+        let has_no_file = ["not configured to use an acl file", "unknown", "not supported", "unsupported"]
+            .iter()
+            .any(|words| message.to_lowercase().contains(words));
+        if has_no_file || error.code() == Some(NOT_PERMITTED) {
+            return Ok(());
+        }
+        Err(ChangeError {
+            message: format!("ACL SAVE failed, so a restart would undo it: {message}"),
+            ..failed(&error)
+        })
+    }
+}
+
+fn failed(error: &RedisError) -> ChangeError {
+    ChangeError::new(error, error.code().is_none())
 }
 
 fn tls(settings: &TlsSettings) -> Result<ClientConfig, String> {
@@ -67,10 +127,15 @@ async fn log_in(
     if !system.username.is_empty() {
         login = login.set_username(&system.username);
     }
-    let opened = MultiplexedConnection::new_with_config(&login, stream, AsyncConnectionConfig::new()).await;
+    let config = AsyncConnectionConfig::new().set_response_timeout(Some(ANSWER_MAX));
+    let opened = MultiplexedConnection::new_with_config(&login, stream, config).await;
     let (connection, driver) = opened.map_err(|error| LoginError {
         message: error.to_string(),
-        is_wrong_password: error.kind() == ErrorKind::AuthenticationFailed,
+        verdict: if error.kind() == ErrorKind::AuthenticationFailed {
+            Verdict::Refused
+        } else {
+            Verdict::Unknown
+        },
     })?;
     Ok((connection, Box::pin(driver)))
 }
@@ -85,30 +150,50 @@ impl Session for Redis {
         statements: &'a [Zeroizing<String>],
         _deadline: Instant,
     ) -> BoxFuture<'a, Result<(), ChangeError>> {
-        self.allowance.renew();
         Box::pin(async move {
-            // One that hangs would make the change later, when nobody waits for it. A refusal is an answer, too.
-            if let Err(error) = redis::cmd("PING").exec_async(&mut self.connection).await
-                && error.code().is_none()
-            {
-                return Err(error.to_string().into());
-            }
+            self.ping().await?;
             for statement in statements {
                 let words: Vec<Zeroizing<String>> = serde_json::from_str(statement)
                     .map_err(|_| "a command is no list of words".to_owned())?;
-                let mut command = Cmd::new();
-                for word in &words {
-                    command.arg(word.as_str());
-                }
-                let done: Result<(), _> = command.exec_async(&mut self.connection).await;
-                if let Err(error) = done {
-                    self.is_open = false;
-                    return Err(ChangeError::new(&error, error.code().is_none()));
+                self.change(&words.iter().map(|word| word.as_str()).collect::<Vec<_>>()).await?;
+            }
+            self.save().await
+        })
+    }
+
+    /// The server closes the connections of a user that it deletes.
+    fn revoke<'a>(
+        &'a mut self,
+        users: &'a [RevokedUser],
+        _statements: &'a [Zeroizing<String>],
+        _deadline: Instant,
+    ) -> BoxFuture<'a, Result<(), ChangeError>> {
+        Box::pin(async move {
+            for user in users {
+                self.change(&["ACL", "DELUSER", &user.name]).await?;
+                if self.has_user(&user.name).await? == Some(true) {
+                    return Err("the user is still there after ACL DELUSER".into());
                 }
             }
-            // Without this, a restart forgets the users of a server that has a file for them. Others refuse it.
-            let _not_configured = redis::cmd("ACL").arg("SAVE").exec_async(&mut self.connection).await;
-            Ok(())
+            self.save().await
+        })
+    }
+
+    fn set_password<'a>(
+        &'a mut self,
+        new: &'a NewPassword,
+        _deadline: Instant,
+    ) -> BoxFuture<'a, Result<(), ChangeError>> {
+        Box::pin(async move {
+            // `SETUSER` would make one.
+            if self.has_user(&new.username).await? == Some(false) {
+                return Err(format!("there is no user {:?}", new.username).into());
+            }
+            // If the file cannot be written, the old password is to stay.
+            self.save().await?;
+            let password = Zeroizing::new(format!(">{}", new.password.as_str()));
+            self.change(&["ACL", "SETUSER", &new.username, "RESETPASS", &password]).await?;
+            self.save().await
         })
     }
 

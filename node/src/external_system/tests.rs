@@ -7,7 +7,7 @@ use conclave_core::external_change::TlsSettings;
 
 use super::*;
 
-fn change(url: String) -> ExternalChange {
+pub fn change(url: String) -> ExternalChange {
     ExternalChange::login(Arc::new(ExternalSystem {
         id: "a".to_owned(),
         revision: 1,

@@ -5,13 +5,13 @@
 
 use std::time::Duration;
 
-use conclave_core::external_change::ExternalChange;
+use conclave_core::external_change::{ExternalChange, RevokedUser};
 use parking_lot::Mutex;
 use tokio::sync::oneshot::{self, error::TryRecvError};
 use tokio::time::Instant;
 use zeroize::Zeroizing;
 
-use super::{ChangeError, Pool};
+use super::{ChangeError, Pool, Task};
 
 /// Changes in one transaction: a server has a lock for each user and table that they are about.
 const TOGETHER_MAX: usize = 64;
@@ -28,6 +28,7 @@ pub struct Together {
 }
 
 struct Waiting {
+    revokes: Vec<RevokedUser>,
     statements: Vec<Zeroizing<String>>,
     deadline: Instant,
     /// Told whether it was made.
@@ -44,12 +45,13 @@ impl Pool {
         if self.is_made_with_others(change, deadline).await {
             return Ok(());
         }
-        self.run(&change.statements, deadline).await
+        self.run(Task::of(change), deadline).await
     }
 
     async fn is_made_with_others(&self, change: &ExternalChange, deadline: Instant) -> bool {
         let (done, mut made) = oneshot::channel();
-        self.together.waiting.lock().push(Waiting { statements: change.statements.clone(), deadline, done });
+        let (revokes, statements) = (change.revokes.clone(), change.statements.clone());
+        self.together.waiting.lock().push(Waiting { revokes, statements, deadline, done });
         let _turn = tokio::select! {
             biased;
             made = &mut made => return made.unwrap_or(false),
@@ -73,14 +75,16 @@ impl Pool {
             let mut waiting = self.together.waiting.lock();
             // Nobody waits any more for those that ran out of time.
             waiting.retain(|waiting| !waiting.done.is_closed());
-            let count = waiting.len().min(TOGETHER_MAX);
-            waiting.drain(..count).collect()
+            // Users are dropped by the statements of their roles, or else all by the driver's.
+            let kind = waiting.first().map(|first| first.statements.is_empty());
+            waiting.extract_if(.., |one| Some(one.statements.is_empty()) == kind).take(TOGETHER_MAX).collect()
         };
         // None of them may take effect after its time.
         let last = Instant::now() + TRANSACTION_MAX;
         let deadline = changes.iter().fold(last, |first, change| first.min(change.deadline));
         let all: Vec<_> = changes.iter().flat_map(|change| change.statements.iter().cloned()).collect();
-        let are_made = self.run(&all, deadline).await.is_ok();
+        let users: Vec<_> = changes.iter().flat_map(|change| change.revokes.iter().cloned()).collect();
+        let are_made = self.run(Task::Revoke(&users, &all), deadline).await.is_ok();
         for change in changes {
             let _gone = change.done.send(are_made);
         }

@@ -1,11 +1,13 @@
 //! How far the certificate of another system is checked: as the settings of databases have it, which know more than "fully".
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use conclave_core::external_change::TlsSettings;
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, SignatureScheme};
+use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
 use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 
@@ -56,6 +58,20 @@ pub fn client_config(settings: &TlsSettings, check: Check) -> Result<ClientConfi
     builder
         .with_client_auth_cert(chain, key)
         .map_err(|_| "private_key does not belong to tls_certificate".to_owned())
+}
+
+/// The authorities of this node's system as PEM, for drivers that otherwise know only a list of their own. Empty: it has none.
+pub fn system_authorities() -> &'static str {
+    static PEM: OnceLock<String> = OnceLock::new();
+    PEM.get_or_init(|| {
+        let all = rustls_native_certs::load_native_certs().certs.into_iter();
+        let usable = all.filter(|certificate| RootCertStore::empty().add(certificate.clone()).is_ok());
+        usable
+            .map(|der| {
+                format!("-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n", STANDARD.encode(der))
+            })
+            .collect()
+    })
 }
 
 #[derive(Debug)]

@@ -10,6 +10,7 @@ use crate::cluster::Cluster;
 
 pub const LEASES_IRREVOCABLE: &str = "conclave_leases_irrevocable";
 pub const ROTATIONS_FAILING: &str = "conclave_rotations_failing";
+pub const PASSWORDS_FAILING: &str = "conclave_passwords_failing";
 pub const FAILING_SECONDS: &str = "conclave_failing_seconds";
 pub const LATE_SECONDS: &str = "conclave_due_late_seconds";
 pub const HELD_WORK: &str = "conclave_held_work";
@@ -29,7 +30,11 @@ pub fn observe(cluster: &Cluster, leads: bool) -> Result<(), Error> {
         let seconds = |ms: u64| ms as f64 / 1_000.0;
         let rotations = overview(view, barrier, Work::Rotation, now_ms)?;
         gauge!(ROTATIONS_FAILING).set(rotations.count as f64);
-        for (work, seen) in [(Work::Revocation, revocations), (Work::Rotation, rotations)] {
+        let passwords = overview(view, barrier, Work::Password, now_ms)?;
+        gauge!(PASSWORDS_FAILING).set(passwords.count as f64);
+        for (work, seen) in
+            [(Work::Revocation, revocations), (Work::Rotation, rotations), (Work::Password, passwords)]
+        {
             let failing_ms = seen.oldest_ms.map_or(0, |since_ms| now_ms.saturating_sub(since_ms));
             gauge!(FAILING_SECONDS, "work" => work.name()).set(seconds(failing_ms));
         }

@@ -76,9 +76,13 @@ const GAUGES: &[(&str, &str)] = &[
         "Static roles and KV secrets whose rotation keeps failing. Told by the leader.",
     ),
     (
+        super::failing::PASSWORDS_FAILING,
+        "Static roles whose password the database refuses. Told by the leader.",
+    ),
+    (
         super::failing::FAILING_SECONDS,
-        "How long the oldest of these has been failing, by work: revocation or rotation; 0 if none is. Told by the \
-         leader.",
+        "How long the oldest of these has been failing, by work: revocation, rotation or password; 0 if none is. Told \
+         by the leader.",
     ),
     (
         super::failing::LATE_SECONDS,

@@ -1,4 +1,4 @@
-//! `conclave lease failing`: what could not be revoked or rotated in other systems.
+//! `conclave lease failing`: what could not be revoked or rotated in other systems, and passwords that do not log in there.
 
 use conclave_client::{Client, Request};
 use serde_json::Value;
@@ -7,7 +7,8 @@ use crate::failure::Failure;
 use crate::output::{Report, table};
 
 /// The lists of a response, and their names for people.
-const COUNTS: [(&str, &str); 2] = [("revocations", "revocation"), ("rotations", "rotation")];
+const COUNTS: [(&str, &str); 3] =
+    [("revocations", "revocation"), ("rotations", "rotation"), ("passwords", "password")];
 
 pub async fn run(client: &Client) -> Result<Report, Failure> {
     let answer = client.send(Request::get("sys/failing")).await?;

@@ -1,4 +1,4 @@
-//! `sys/failing`: names the revocations and rotations that keep failing, in one request.
+//! `sys/failing`: names the revocations, rotations and passwords that keep failing, in one request.
 
 use serde_json::{Value, json};
 
@@ -34,15 +34,22 @@ pub fn read(ctx: &Context<'_>, table: &MountTable, query: &Query) -> Result<Plan
     let revocations =
         overview(ctx.view, ctx.barrier, Work::Revocation, ctx.now_ms)?.count + unreadable.len() as u64;
     unreadable.into_iter().take(limit).for_each(|id| tell(Work::Revocation, id, None));
-    for (since_ms, name) in oldest(ctx, Work::Rotation, limit)? {
-        let (mount_uuid, name) = name.split_once('/').ok_or_else(stored::unknown)?;
-        // What belonged to a mount that is gone is soon forgotten.
-        if let Some(mount) = table.iter().find(|mount| mount.uuid() == mount_uuid) {
-            let below = engine::of(mount)?.rotation_path(ctx, mount, name)?;
-            tell(Work::Rotation, format!("{}{below}", mount.path()), Some(since_ms));
+    for work in [Work::Rotation, Work::Password] {
+        for (since_ms, name) in oldest(ctx, work, limit)? {
+            let (mount_uuid, name) = name.split_once('/').ok_or_else(stored::unknown)?;
+            // What belonged to a mount that is gone is soon forgotten.
+            if let Some(mount) = table.iter().find(|mount| mount.uuid() == mount_uuid) {
+                let below = engine::of(mount)?.rotation_path(ctx, mount, name)?;
+                tell(work, format!("{}{below}", mount.path()), Some(since_ms));
+            }
         }
     }
-    let rotations = overview(ctx.view, ctx.barrier, Work::Rotation, ctx.now_ms)?.count;
-    let told = json!({ "failing": Value::from(failing), "revocations": revocations, "rotations": rotations });
+    let count = |work| overview(ctx.view, ctx.barrier, work, ctx.now_ms).map(|seen| seen.count);
+    let told = json!({
+        "failing": Value::from(failing),
+        "revocations": revocations,
+        "rotations": count(Work::Rotation)?,
+        "passwords": count(Work::Password)?,
+    });
     Ok(Reply::json(&told).into())
 }

@@ -6,19 +6,20 @@ use conclave_proto::log::Txn;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
-use url::Url;
 use zeroize::Zeroizing;
 
 use super::credential::{Credential, Told};
 use super::dialect::{self, Dialect, User};
-use super::record_key;
 use super::role::statements;
+use super::statement::decoded;
 use super::static_role::Account;
+use super::{postgresql, record_key, redis};
 use crate::carry_over::{CARRIED_MS_MAX, Earlier};
 use crate::engine::mount::Mount;
 use crate::engine::{named, password, username};
 use crate::error::Error;
-use crate::external_change::{Changed, ExternalChange, ExternalSystem, TlsSettings};
+use crate::external_change::connection_url::ConnectionUrl;
+use crate::external_change::{Changed, ExternalChange, ExternalSystem, NewPassword, Protocol, TlsSettings};
 use crate::lease::secret;
 use crate::plan::{Context, Plan, PlanOutcome, Query, Reply, Request};
 use crate::scram::ScramPassword;
@@ -78,6 +79,11 @@ impl Details {
         self.0.get(name).and_then(fields::text_of).unwrap_or_default()
     }
 
+    /// As [`Details::text`], of one that may be given as an object as well.
+    pub fn json(&self, name: &str) -> String {
+        self.0.get(name).filter(|value| value.is_object()).map_or_else(|| self.text(name), Value::to_string)
+    }
+
     /// # Errors
     /// [`Error::Invalid`]: it is no number, or negative.
     pub fn number(&self, name: &str) -> Result<Option<u64>, Error> {
@@ -129,7 +135,7 @@ pub struct Connection {
     details: Details,
     /// A password that is about to replace the present one: it may hold already.
     #[serde(default, skip_serializing_if = "String::is_empty")]
-    next_password: String,
+    pub next_password: String,
 }
 
 impl Connection {
@@ -197,7 +203,63 @@ impl Connection {
 
     /// The user that the cluster itself logs in as.
     pub fn username(&self) -> String {
-        self.details.text("username")
+        match self.details.text("username") {
+            none if none.is_empty() => {
+                ConnectionUrl::parse(&self.details.text("connection_url")).credentials().0
+            }
+            username => username,
+        }
+    }
+
+    pub fn password(&self) -> Zeroizing<String> {
+        Zeroizing::new(self.details.text("password"))
+    }
+
+    /// Forgets the password for the one that was to replace it.
+    pub fn take_next_password(&mut self) {
+        self.details.0.insert("password".to_owned(), std::mem::take(&mut self.next_password).into());
+    }
+
+    /// # Errors
+    /// [`Error::Invalid`]: the cluster would not log in with a new `password`.
+    pub fn check_can_rotate(&self) -> Result<(), Error> {
+        let unable = |why: &str| Err(Error::invalid(format!("unable to rotate root credentials: {why}")));
+        if self.details.text("username").is_empty() || self.password().is_empty() {
+            return unable("no username or password in configuration");
+        }
+        let is_by_url = matches!(self.dialect()?.protocol(), Protocol::PostgreSql | Protocol::MongoDb);
+        let url = self.details.text("connection_url");
+        if is_by_url && (!url.contains("{{password}}") || ConnectionUrl::parse(&url).has_password()) {
+            return unable("connection_url must have {{password}} in the place of the password");
+        }
+        Ok(())
+    }
+
+    /// The change that gives a user a new secret, by the statements that were `written` or else by the engine's own.
+    ///
+    /// # Errors
+    /// As [`Dialect::set_password`] and [`Connection::system`].
+    pub fn set_password(
+        &self,
+        revision: u64,
+        username: &str,
+        told: Told,
+        written: &[String],
+    ) -> Result<ExternalChange, Error> {
+        let user = User {
+            name: username,
+            password: &told.password,
+            public_key: &told.public_key,
+            ..User::default()
+        };
+        let statements = self.dialect()?.set_password(user, &decoded(written))?;
+        let new = NewPassword { username: username.to_owned(), password: told.password };
+        Ok(ExternalChange {
+            sets_password: statements.is_empty().then_some(new),
+            statements,
+            unhashed: told.unhashed,
+            ..ExternalChange::login(self.system(revision)?)
+        })
     }
 
     /// Whether the role may have users made there.
@@ -228,7 +290,7 @@ impl Connection {
         let own = ["tls_certificate", "private_key", "tls_certificate_key"].map(|name| details.text(name));
         let certificate = Zeroizing::new(own.join("\n").trim().to_owned());
         let lifetime_s = fields::duration_s(&details.0, "max_connection_lifetime")?.unwrap_or_default();
-        Ok(Arc::new(ExternalSystem {
+        let mut system = ExternalSystem {
             id: self.id.clone(),
             revision,
             protocol: dialect.protocol(),
@@ -240,38 +302,34 @@ impl Connection {
                 is_on: details.is_on("tls")?,
                 authorities: [details.text("tls_ca"), details.text("ca_cert")].concat(),
                 certificate,
+                server_name: details.text("tls_server_name"),
                 skips_verification: details.is_on("tls_skip_verify")? || details.is_on("insecure_tls")?,
             },
             connections_max: usize::try_from(connections).unwrap_or(1),
             lifetime_s: u64::try_from(lifetime_s).unwrap_or_default(),
-        }))
+        };
+        dialect.complete(details, &mut system);
+        Ok(Arc::new(system))
     }
 
-    /// As [`Connection::system`], but for one user of the database, whose connections are not kept for others.
+    /// Tries whether a user of the database can log in.
     ///
     /// # Errors
     /// As [`Connection::system`].
-    pub fn system_as(&self, account: &Account, revision: u64) -> Result<Arc<ExternalSystem>, Error> {
-        let mut other = self.clone();
-        other.id = format!("{}:{}", self.id, account.username);
-        other.next_password = String::new();
-        other.details.0.insert("username".to_owned(), account.username.as_str().into());
-        other.details.0.insert("password".to_owned(), account.password.as_str().into());
-        other.system(revision)
+    pub fn trial(&self, account: &Account, revision: u64) -> Result<ExternalChange, Error> {
+        let mut system = Arc::unwrap_or_clone(self.system(revision)?);
+        // The URL still has it.
+        let own = std::mem::replace(&mut system.password, account.password.clone());
+        (system.username, system.next_password) = (account.username.clone(), Zeroizing::default());
+        Ok(ExternalChange { is_trial: true, secrets: vec![own], ..ExternalChange::login(Arc::new(system)) })
     }
 
     /// As operators are shown it: without its secrets.
     fn shown(&self) -> Value {
         let mut details = self.details.0.clone();
         details.retain(|name, _| !SECRET.contains(&name.as_str()));
-        if let Some(Value::String(url)) = details.get_mut("connection_url")
-            && let Ok(mut parsed) = Url::parse(url)
-            && parsed
-                .password()
-                .is_some_and(|password| !password.contains("%7B%7B") && !password.contains("{{"))
-            && parsed.set_password(Some("xxxxx")).is_ok()
-        {
-            *url = parsed.to_string();
+        if let Some(Value::String(url)) = details.get_mut("connection_url") {
+            *url = ConnectionUrl::parse(url).without_passwords();
         }
         let mut shown = json!({
             "allowed_roles": self.allowed_roles,
@@ -349,6 +407,7 @@ pub fn write(
     let connection = configured(ctx, name, before, request.body)?;
     // Its connections are not those of the present settings: the next revision is not known yet, and greater.
     let system = connection.system(revision + 1)?;
+    check_key_file(&connection.details, &system)?;
     username::check(ctx, &connection.username_template()?)?;
     if fields::boolean(request.body, "verify_connection")?.unwrap_or(true) {
         match request.changed {
@@ -368,9 +427,7 @@ pub fn write(
     txn.require(key.clone(), revision);
     stored::put(ctx, &mut txn, &key, name, &connection, 0)?;
     let mut reply = Reply::no_content();
-    let has_password = Url::parse(&connection.details.text("connection_url"))
-        .is_ok_and(|url| url.password().is_some_and(|password| !password.contains("%7B%7B")));
-    if has_password {
+    if ConnectionUrl::parse(&connection.details.text("connection_url")).has_password() {
         reply.status = 200;
         reply.warnings.push(
             "Password found in connection_url, use a templated url to enable root rotation and prevent read access \
@@ -449,6 +506,45 @@ fn configured(
         "" | "password" | "scram-sha-256" => Ok(connection),
         _ => Err(Error::invalid("password_authentication must be password or scram-sha-256")),
     }
+}
+
+/// Whether a request has the leader log in with a private key from its files, which need not be the caller's to use.
+pub fn names_key_file(body: &Map<String, Value>) -> bool {
+    let mut urls = given_details(body).filter(|(field, _)| *field == "connection_url");
+    urls.any(|(_, url)| ConnectionUrl::parse(url.as_str().unwrap_or_default()).names_key_file())
+}
+
+/// Sees to it that only `connection_url` says which key is shown to which server, and no setting that is filled in there.
+fn check_key_file(details: &Details, system: &ExternalSystem) -> Result<(), Error> {
+    let is_named = ConnectionUrl::parse(&system.url).names_key_file();
+    let url = details.text("connection_url");
+    let url = ConnectionUrl::parse(&url);
+    let is_filled_in = |written: &str| written.contains("{{");
+    let has_fixed_file = url.names_key_file()
+        && url
+            .parameters
+            .iter()
+            .all(|one| !is_filled_in(one.written) || one.is_one_of(&["user", "password"]));
+    if is_named && (!has_fixed_file || details.is_on("disable_escaping")?) {
+        return Err(Error::invalid(
+            "a key file must be named by connection_url itself, without disable_escaping: or give the key as a setting",
+        ));
+    }
+    Ok(())
+}
+
+/// Whether a request has settings that releases before storage format 7 refuse to connect with, or overlook.
+pub fn has_newer_settings(body: &Map<String, Value>) -> bool {
+    let is_newer = |(field, value): (&String, &Value)| match field.as_str() {
+        "tls_server_name" | "write_concern" => !is_unset(value),
+        "max_open_connections" => fields::integer_of(value).is_some_and(|count| count < 0),
+        "connection_url" => {
+            postgresql::has_newer_parameters(value.as_str().unwrap_or_default())
+                || redis::is_url(value.as_str().unwrap_or_default())
+        }
+        _ => false,
+    };
+    given_details(body).any(is_newer)
 }
 
 /// The details in a request: beside the other fields, or in `connection_details`, as they are read.
@@ -566,58 +662,6 @@ pub fn reset(
             let (key, mut txn) = (record_key(ctx.barrier, mount.uuid(), AREA, name), mount.guarded_txn(ctx));
             txn.require(key.clone(), found.revision);
             stored::put(ctx, &mut txn, &key, name, &found.value, 0)?;
-            Ok(Plan { txn, reply: Reply::no_content() }.into())
-        }
-    }
-}
-
-/// Replaces the password that the cluster logs in with. The new one is stored first: whichever holds after a failure, one of the
-/// two does, and both are tried.
-pub fn rotate_root(
-    ctx: &mut Context<'_>,
-    mount: &Mount,
-    name: &str,
-    request: &Request<'_>,
-) -> Result<PlanOutcome, Error> {
-    let found = load(ctx, mount.uuid(), name)?.ok_or_else(|| unknown(name))?;
-    let mut connection = found.value;
-    let username = connection.details.text("username");
-    if username.is_empty() || connection.details.text("password").is_empty() {
-        return Err(Error::invalid(
-            "unable to rotate root credentials: no username or password in configuration",
-        ));
-    }
-    let (key, mut txn) = (record_key(ctx.barrier, mount.uuid(), AREA, name), mount.guarded_txn(ctx));
-    txn.require(key.clone(), found.revision);
-    match request.changed {
-        None => {
-            // One that was interrupted may have taken effect: then its password must not be forgotten.
-            let next = match connection.next_password.as_str() {
-                "" => password::generate(ctx, &connection.password_policy)?,
-                next => Zeroizing::new(next.to_owned()),
-            };
-            let told = connection.tell_password(ctx, &next)?;
-            let user = User { name: &username, password: &told.password, ..User::default() };
-            let statements =
-                connection.dialect()?.set_password(user, &connection.root_rotation_statements)?;
-            let system = connection.system(found.revision)?;
-            connection.next_password = next.to_string();
-            stored::put(ctx, &mut txn, &key, name, &connection, 0)?;
-            let change = ExternalChange {
-                statements,
-                secrets: vec![next],
-                unhashed: told.unhashed,
-                ..ExternalChange::login(system)
-            };
-            Ok(PlanOutcome::Intended(txn, Box::new(change)))
-        }
-        Some(Changed { result: Err(message), .. }) => {
-            Err(Error::Upstream(format!("failed to update user: {message}")))
-        }
-        Some(_) => {
-            let next = std::mem::take(&mut connection.next_password);
-            connection.details.0.insert("password".to_owned(), next.into());
-            stored::put(ctx, &mut txn, &key, name, &connection, 0)?;
             Ok(Plan { txn, reply: Reply::no_content() }.into())
         }
     }

@@ -9,6 +9,7 @@ use serde_json::{Map, Value, json};
 use zeroize::Zeroizing;
 
 use super::connection::Connection;
+use super::statement::decoded;
 use crate::error::Error;
 use crate::fields;
 use crate::key_material::hash::HashAlgorithm;
@@ -148,6 +149,7 @@ impl Credential {
     /// # Errors
     /// [`Error::Invalid`]: a user would be made whom nobody can log in as, or anybody.
     pub fn check_statements(&self, name: &str, statements: &[String]) -> Result<(), Error> {
+        let statements = decoded(statements);
         let names = |wanted: &str| statements.iter().any(|statement| statement.contains(wanted));
         match self {
             Self::Password { .. } => Ok(()),

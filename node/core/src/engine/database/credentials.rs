@@ -7,13 +7,14 @@ use serde_json::json;
 
 use super::connection::{self, Connection};
 use super::credential::Credential;
+use super::statement::decoded;
 use super::{NAME, dialect, record_key, role};
 use crate::carry_over::Earlier;
 use crate::engine::dynamic_user::{self, NewUser};
 use crate::engine::mount::Mount;
 use crate::engine::username;
 use crate::error::Error;
-use crate::external_change::ExternalChange;
+use crate::external_change::{ExternalChange, RevokedUser};
 use crate::lease::secret::{self, NewSecret, SecretLease};
 use crate::plan::{Context, PlanOutcome, Request};
 use crate::stored::{self, Stored};
@@ -30,6 +31,9 @@ pub struct User {
     /// Those of the role when the user was made: it may be gone when they are needed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub revocation_statements: Vec<String>,
+    /// The hosts or databases at which the user was made; empty: there are no such, or they are not known.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub places: Vec<String>,
 }
 
 pub fn create(
@@ -70,14 +74,16 @@ fn intend(
         Some(template) => username::generate(ctx, template, caller, name)?,
         None => connection.make_username(ctx, caller, name)?,
     };
+    let creation = decoded(&role.creation_statements);
     let user = User {
         username: username.clone(),
         role: name.to_owned(),
         db_name: role.db_name,
         revocation_statements: match role.revocation_statements {
-            own if own.is_empty() => dialect.revocation_of(&role.creation_statements),
+            own if own.is_empty() => dialect.revocation_of(&creation),
             own => own,
         },
+        places: distinct(dialect.places(&creation)),
     };
     let (mut ttl_s, mut max_ttl_s) = (role.default_ttl_s, role.max_ttl_s);
     if let Credential::ClientCertificate(_) = role.credential {
@@ -102,7 +108,7 @@ fn intend(
         public_key: &made.told.public_key,
         expiration: &text_of(ends),
     };
-    let statements = dialect.create(user, &role.creation_statements)?;
+    let statements = dialect.create(user, &creation)?;
     let new = NewUser { lease: found.id, username, given: made.given };
     let change = new.made_by(connection.system(revision)?, statements);
     let change = ExternalChange { unhashed: made.told.unhashed, ..change };
@@ -115,16 +121,30 @@ fn of(ctx: &Context<'_>, lease: &SecretLease) -> Result<(User, Stored<Connection
     Ok((user, connection))
 }
 
-/// Drops the user of a lease.
+fn distinct(mut places: Vec<String>) -> Vec<String> {
+    places.sort();
+    places.dedup();
+    places
+}
+
+/// Ends the access of the user of a lease, and drops them.
 pub fn revocation(ctx: &Context<'_>, lease: &SecretLease) -> Result<ExternalChange, Error> {
     let (user, Stored { value: connection, revision, .. }) = of(ctx, lease)?;
-    // Those of today, if the role is still there: an operator may have mended them.
-    let role = role::load(ctx, &lease.mount_uuid, &user.role)?.map(|role| role.value.revocation_statements);
-    let given = role.filter(|given| !given.is_empty()).unwrap_or(user.revocation_statements);
-    let dropped = dialect::User { name: &user.username, ..dialect::User::default() };
+    let role = role::load(ctx, &lease.mount_uuid, &user.role)?.map(|role| role.value).unwrap_or_default();
+    let (kept, todays) = (decoded(&user.revocation_statements), decoded(&role.revocation_statements));
     let dialect = connection.dialect()?;
+    let are_places_certain = !user.places.is_empty();
+    let mut places = user.places;
+    if !are_places_certain {
+        let hints = [&decoded(&role.creation_statements), &kept, &todays];
+        places = distinct(hints.into_iter().flat_map(|statements| dialect.places(statements)).collect());
+    }
+    // Those of today, if the role is still there: an operator may have mended them.
+    let given = if todays.is_empty() { kept } else { todays };
+    let dropped = dialect::User { name: &user.username, ..dialect::User::default() };
     Ok(ExternalChange {
         statements: dialect.drop_user(dropped, &given)?,
+        revokes: vec![RevokedUser { name: user.username, places, are_places_certain }],
         // One that has failed would hold up the others again.
         shares_transactions: lease.failure.is_none() && dialect.drops_together(&given),
         ..ExternalChange::login(connection.system(revision)?)
@@ -154,7 +174,7 @@ pub fn renewal(
         role.ok_or_else(|| Error::invalid(format!("the role {:?} of this lease is gone", user.role)))?;
     let expiration = text_of(ends(ctx, expires_ms)?);
     let renewed = dialect::User { name: &user.username, expiration: &expiration, ..dialect::User::default() };
-    let statements = connection.dialect()?.set_expiration(renewed, &role.value.renew_statements)?;
+    let statements = connection.dialect()?.set_expiration(renewed, &decoded(&role.value.renew_statements))?;
     if statements.is_empty() {
         return Ok(None);
     }

@@ -6,7 +6,7 @@ use super::connection::Details;
 use super::statement::filled;
 use super::{mongodb, mysql, postgresql, redis};
 use crate::error::Error;
-use crate::external_change::Protocol;
+use crate::external_change::{ExternalSystem, Protocol};
 
 /// Statements that are carried out together.
 pub type Statements = Vec<Zeroizing<String>>;
@@ -27,7 +27,7 @@ pub struct User<'a> {
     pub expiration: &'a str,
 }
 
-/// One kind of database. `given` are the statements of a role; empty: its own are used.
+/// One kind of database. `given` are the statements of a role, decoded; empty: its own are used.
 pub trait Dialect: Sync {
     /// The names that `plugin_name` knows it by.
     fn plugins(&self) -> &'static [&'static str];
@@ -53,27 +53,36 @@ pub trait Dialect: Sync {
         details.connection_url()
     }
 
+    /// Adds what its settings say in a way of their own.
+    fn complete(&self, _details: &Details, _system: &mut ExternalSystem) {}
+
     /// # Errors
     /// [`Error::Invalid`]: the statements are wrong, or missing.
     fn create(&self, user: User<'_>, given: &[String]) -> Result<Statements, Error>;
 
+    /// Nothing, where the driver does it.
+    ///
     /// # Errors
     /// As [`Dialect::create`].
-    fn set_password(&self, user: User<'_>, given: &[String]) -> Result<Statements, Error>;
+    fn set_password(&self, _user: User<'_>, _given: &[String]) -> Result<Statements, Error> {
+        Ok(Vec::new())
+    }
 
     /// Nothing, where users do not end by themselves.
     ///
     /// # Errors
     /// As [`Dialect::create`].
-    fn set_expiration(&self, user: User<'_>, given: &[String]) -> Result<Statements, Error>;
+    fn set_expiration(&self, _user: User<'_>, _given: &[String]) -> Result<Statements, Error> {
+        Ok(Vec::new())
+    }
 
-    /// What must be known later to drop a user that was created so.
+    /// What nodes of earlier releases must know to drop a user that was created so.
     fn revocation_of(&self, _creation: &[String]) -> Vec<String> {
         Vec::new()
     }
 
-    /// What must be known to drop a user at this place (`ExternalUser`).
-    fn revocation_at(&self, _place: &str) -> Vec<String> {
+    /// The places (`ExternalUser`) at which these statements name a user.
+    fn places(&self, _given: &[String]) -> Vec<String> {
         Vec::new()
     }
 
@@ -82,11 +91,13 @@ pub trait Dialect: Sync {
         false
     }
 
-    /// That there is no such user is no error.
+    /// Nothing, where the driver does it.
     ///
     /// # Errors
     /// As [`Dialect::create`].
-    fn drop_user(&self, user: User<'_>, given: &[String]) -> Result<Statements, Error>;
+    fn drop_user(&self, _user: User<'_>, _given: &[String]) -> Result<Statements, Error> {
+        Ok(Vec::new())
+    }
 }
 
 /// The dialect of a plugin.
@@ -113,10 +124,10 @@ pub struct Sql {
     pub protocol: Protocol,
     pub details: &'static [&'static str],
     pub username_template: &'static str,
+    /// Empty: the driver does it.
     pub set_password: &'static str,
     /// Empty: its users do not end by themselves.
     pub set_expiration: &'static str,
-    pub drop_user: &'static str,
 }
 
 impl Sql {
@@ -170,10 +181,11 @@ impl Dialect for Sql {
         Self::filled(user, given, self.set_expiration)
     }
 
-    /// Where users have hosts, the statement names the one that they have as a rule: any.
-    fn revocation_at(&self, place: &str) -> Vec<String> {
-        let has_hosts = !place.is_empty();
-        has_hosts.then(|| self.drop_user.replace("'%'", &format!("'{place}'"))).into_iter().collect()
+    fn places(&self, given: &[String]) -> Vec<String> {
+        match self.protocol {
+            Protocol::MySql => given.iter().flat_map(|statement| mysql::hosts(statement)).collect(),
+            _ => Vec::new(),
+        }
     }
 
     /// The other databases end a transaction with each of these statements.
@@ -182,7 +194,7 @@ impl Dialect for Sql {
     }
 
     fn drop_user(&self, user: User<'_>, given: &[String]) -> Result<Statements, Error> {
-        Self::filled(user, given, self.drop_user)
+        Self::filled(user, given, "")
     }
 }
 

@@ -23,13 +23,16 @@ mod postgresql;
 mod reconcile;
 mod redis;
 mod role;
+mod root_rotation;
 mod rotation;
 mod statement;
 mod static_role;
 #[cfg(test)]
 mod tests;
+mod verification;
 
 use conclave_proto::log::Txn;
+use serde_json::{Map, Value};
 
 use super::Engine;
 use super::mount::{Mount, MountTable};
@@ -39,6 +42,7 @@ use crate::due::{Entry, Step};
 use crate::endpoint::Endpoint;
 use crate::error::Error;
 use crate::external_change::{Changed, ExternalChange};
+use crate::fields;
 use crate::lease::secret::SecretLease;
 use crate::plan::Operation::{Delete, List, Read, Write};
 use crate::plan::{Context, Operation, PlanOutcome, Request};
@@ -122,6 +126,21 @@ impl Engine for Database {
         path.starts_with("reconcile/")
     }
 
+    fn needs_sudo_for(&self, path: &str, body: &Map<String, Value>) -> Option<&'static str> {
+        (path.starts_with("config/") && connection::names_key_file(body))
+            .then_some("a connection_url that names a key file of the server's")
+    }
+
+    fn since_format_for(&self, path: &str, body: &Map<String, Value>) -> Option<u32> {
+        let is_on = |field| fields::boolean(body, field).ok().flatten();
+        let is_newer = role::has_encoded_statements(body)
+            || [is_on("skip_import_rotation"), is_on("skip_static_role_import_rotation")]
+                .contains(&Some(true))
+            || is_on("verify_password") == Some(false)
+            || (path.starts_with("config/") && connection::has_newer_settings(body));
+        is_newer.then_some(7)
+    }
+
     fn handle(
         &self,
         ctx: &mut Context<'_>,
@@ -140,7 +159,7 @@ impl Engine for Database {
             ("config", _, Write) => connection::write(ctx, mount, name, request),
             ("config", _, Delete) => connection::delete(ctx, mount, name).map(Into::into),
             ("reset", _, Write) => connection::reset(ctx, mount, name, request),
-            ("rotate-root", _, Write) => connection::rotate_root(ctx, mount, name, request),
+            ("rotate-root", _, Write) => root_rotation::rotate(ctx, mount, name, request.changed),
             ("reconcile", _, Write) => reconcile::reconcile(ctx, mount, name, request),
             ("roles", _, Read) => role::read(ctx, mount, name).map(Into::into),
             ("roles", _, Write) => role::write(ctx, mount, name, request.body).map(Into::into),
@@ -223,13 +242,16 @@ impl Engine for Database {
         credentials::carry_over_connection(ctx, txn, earlier, lease)
     }
 
-    /// Deletes databases that were kept for the users that they still had.
+    /// Deletes databases that were kept for the users that they still had, and has the passwords of earlier releases' roles tried.
     fn next_piece(
         &self,
         ctx: &mut Context<'_>,
         _table: &MountTable,
         mount: &Mount,
     ) -> Result<Option<Txn>, Error> {
-        connection::clear_retired(ctx, mount)
+        match connection::clear_retired(ctx, mount)? {
+            None => verification::plan_for_earlier(ctx, mount),
+            piece => Ok(piece),
+        }
     }
 }

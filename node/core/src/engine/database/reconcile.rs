@@ -111,13 +111,14 @@ fn begin(
     let mut txn = mount.guarded_txn(ctx);
     txn.require(record_key(ctx.barrier, mount.uuid(), connection::AREA, &connection.name), found.revision);
     orphans.truncate(DROPPED_MAX);
-    let (mut leases, mut statements) = (Vec::new(), Vec::new());
+    let (mut leases, mut revokes) = (Vec::new(), Vec::new());
     for orphan in &orphans {
         let user = User {
             username: orphan.name.clone(),
             role: String::new(),
             db_name: connection.name.clone(),
-            revocation_statements: connection.dialect()?.revocation_at(&orphan.place),
+            revocation_statements: Vec::new(),
+            places: vec![orphan.place.clone()],
         };
         let new = NewSecret {
             engine: NAME,
@@ -128,13 +129,13 @@ fn begin(
             data: json!(user),
         };
         let recorded = secret::intend(ctx, &mut txn, mount, &Requester::default(), new)?;
-        statements.extend(credentials::revocation(ctx, &recorded.lease)?.statements);
+        revokes.extend(credentials::revocation(ctx, &recorded.lease)?.revokes);
         leases.push(recorded.id);
     }
     told["revoked"] = orphans.iter().map(|orphan| orphan.name.as_str()).collect();
     let memo = serde_json::to_vec(&Dropped { leases, told }).expect("texts always become JSON");
     let change = ExternalChange {
-        statements,
+        revokes,
         memo: Zeroizing::new(memo),
         ..ExternalChange::login(connection.system(found.revision)?)
     };

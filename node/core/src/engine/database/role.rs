@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use super::credential::Credential;
-use super::statement::STATEMENTS_BYTES_MAX;
+use super::statement::{STATEMENTS_BYTES_MAX, decoded};
 use super::{record_key, static_role};
 use crate::engine::mount::Mount;
 use crate::engine::named;
@@ -122,7 +122,7 @@ pub fn delete(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Erro
     Ok(Plan { txn, reply: Reply::no_content() })
 }
 
-/// Statements as a list, or as one text, which may be encoded in Base64. Unlike other lists, it is not split at commas.
+/// Statements as a list, or as one text, as they were written (`statement::decoded`). Unlike other lists, it is not split at commas.
 pub fn statements(body: &Map<String, Value>, name: &str) -> Result<Option<Vec<String>>, Error> {
     let given = match body.get(name) {
         None => return Ok(None),
@@ -135,4 +135,14 @@ pub fn statements(body: &Map<String, Value>, name: &str) -> Result<Option<Vec<St
         return Err(Error::invalid(format!("{name} have at most {STATEMENTS_BYTES_MAX} bytes")));
     }
     Ok(Some(given))
+}
+
+/// Whether a request has statements that releases before storage format 7 would send without decoding them. A list of rules for
+/// Redis is none of these: a rule has no placeholder.
+pub fn has_encoded_statements(body: &Map<String, Value>) -> bool {
+    let names = body.keys().filter(|name| name.ends_with("_statements"));
+    names.filter_map(|name| statements(body, name).ok().flatten()).any(|written| {
+        let meant = decoded(&written);
+        meant != written && meant.iter().any(|statement| statement.contains('{'))
+    })
 }

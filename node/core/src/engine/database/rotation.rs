@@ -1,7 +1,7 @@
 //! Replaces the password of a static role, and loses none on the way.
 //!
 //! ```text
-//! one user:   the new password is stored -> set in the database -> told to callers
+//! one user:   the new password is stored -> set in the database -> tried -> told to callers
 //! two users:  the new password of the one that is not in use is stored -> set -> tried -> told; the other one's ends after
 //!             the grace period
 //! ```
@@ -15,7 +15,7 @@ use zeroize::Zeroizing;
 
 use super::connection::{self, Connection};
 use super::static_role::{self, Account, StaticRole};
-use super::{NAME, dialect, followers};
+use super::{NAME, followers, verification};
 use crate::crypto::Barrier;
 use crate::due::{Entry, Item, Step};
 use crate::engine::consumers::{Consumers, Report};
@@ -31,6 +31,8 @@ use crate::stored::{self, Stored};
 const PAUSE_MS_MAX: u64 = 60_000;
 /// When the leader goes on by itself with a rotation that a request has begun: setting the same password twice does no harm.
 const REQUEST_MS: u64 = 2_000;
+/// How long what is left to do counts as part of its request.
+const REQUESTED_MS_MAX: u64 = 10 * 60 * 1_000;
 
 /// How far a rotation is.
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -48,6 +50,9 @@ pub struct State {
     attempts: u32,
     #[serde(default)]
     attempted_ms: u64,
+    /// When a request has asked for what is to be done next; 0: none has.
+    #[serde(default)]
+    requested_ms: u64,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failure: Option<Failure>,
     #[serde(default, skip_serializing_if = "Consumers::is_empty")]
@@ -66,6 +71,11 @@ struct Previous {
 enum Work {
     Set,
     Try,
+    /// The new password was refused, for a user who has never logged in from here. If the old one is refused too, it is the cluster that
+    /// the database keeps out: then the new one counts as in earlier releases, since callers would else be left with one that has ended.
+    TryOld,
+    /// The password of now is tried (`verification.rs`).
+    Verify,
     /// The user who is no longer in use gets a password that nobody knows.
     Retire,
 }
@@ -87,7 +97,7 @@ pub fn next_due_ms(role: &StaticRole) -> u64 {
         return role.due_ms;
     }
     let ends_ms = role.rotation.previous.as_ref().map_or(u64::MAX, |previous| previous.ends_ms);
-    role.rotation.planned_ms.min(ends_ms)
+    role.rotation.planned_ms.min(ends_ms).min(verification::next_ms(role))
 }
 
 impl State {
@@ -151,28 +161,20 @@ fn change(
     account: Account,
 ) -> Result<Box<ExternalChange>, Error> {
     let connection = &found.value;
-    let (system, statements, unhashed) = if work == Work::Try {
-        (connection.system_as(&account, found.revision)?, Vec::new(), None)
-    } else {
-        let told = role.credential.tell_database(ctx, connection, &account.password)?;
-        let user = dialect::User {
-            name: &account.username,
-            password: &told.password,
-            public_key: &told.public_key,
-            ..dialect::User::default()
-        };
-        let statements = connection.dialect()?.set_password(user, &role.rotation_statements)?;
-        (connection.system(found.revision)?, statements, told.unhashed)
+    let mut change = match work {
+        Work::Try => connection.trial(&account, found.revision)?,
+        Work::TryOld | Work::Verify => {
+            connection.trial(role.current.as_ref().unwrap_or(&account), found.revision)?
+        }
+        Work::Set | Work::Retire => {
+            let told = role.credential.tell_database(ctx, connection, &account.password)?;
+            connection.set_password(found.revision, &account.username, told, &role.rotation_statements)?
+        }
     };
-    let secrets = vec![account.password.clone()];
-    let memo = serde_json::to_vec(&Memo { work, account }).expect("texts always become JSON");
-    Ok(Box::new(ExternalChange {
-        statements,
-        memo: Zeroizing::new(memo),
-        secrets,
-        unhashed,
-        ..ExternalChange::login(system)
-    }))
+    change.secrets.push(account.password.clone());
+    change.memo =
+        Zeroizing::new(serde_json::to_vec(&Memo { work, account }).expect("texts always become JSON"));
+    Ok(Box::new(change))
 }
 
 /// Begins a new password, or goes on with the one that was begun.
@@ -229,6 +231,7 @@ pub fn begin_for_request(
     mut txn: Txn,
 ) -> Result<PlanOutcome, Error> {
     let change = begin(ctx, mount.uuid(), &mut found.value)?;
+    found.value.rotation.requested_ms = ctx.now_ms;
     let due_ms = ctx.now_ms + REQUEST_MS;
     static_role::put(ctx, &mut txn, mount.uuid(), name, found, due_ms)?;
     Ok(PlanOutcome::Intended(txn, change))
@@ -245,8 +248,8 @@ pub fn finish(
     let found =
         found.ok_or_else(|| Error::invalid(format!("the static role {name} was deleted meanwhile")))?;
     let is_new = found.value.current.is_none();
-    let step = advance(ctx, mount.uuid(), name, found, changed)?;
-    Ok(match (step, &changed.result) {
+    let (step, result) = advance(ctx, mount.uuid(), name, found, changed)?;
+    Ok(match (step, result) {
         (Step::Change(change), _) => PlanOutcome::Intended(Txn::default(), change),
         (Step::Commit(_), Err(message)) if is_new => {
             // As if it had not been asked for.
@@ -266,39 +269,82 @@ pub fn finish(
     })
 }
 
-/// Takes in what the last piece of work has come to.
+/// The work that follows this answer of the database's, if any does.
+fn next_work(role: &StaticRole, work: Work, changed: &Changed) -> Option<Work> {
+    let has_one_user = role.alternate_username.is_empty();
+    match work {
+        Work::Set if changed.result.is_ok() && verification::is_on(role) => Some(Work::Try),
+        Work::Try if changed.is_login_refused && has_one_user && !role.verification.is_required => {
+            Some(Work::TryOld)
+        }
+        _ => None,
+    }
+}
+
+/// What the rotation has come to with the last piece of its work.
+fn outcome(work: Work, changed: &Changed) -> Result<(), String> {
+    match (work, &changed.result) {
+        (Work::Try, Err(message)) if changed.is_login_refused => Err(format!(
+            "the database has accepted the new password, but the user cannot log in with it: {message}. If the user may not log \
+             in from the cluster's nodes, set verify_password=false"
+        )),
+        (Work::TryOld, Ok(())) => {
+            Err("the new password does not log in, and the old one still does".to_owned())
+        }
+        (Work::TryOld, _) if changed.is_login_refused => Ok(()),
+        (_, result) => result.clone(),
+    }
+}
+
+/// Takes in what the last piece of work has come to, and tells what that means for the rotation.
 fn advance(
     ctx: &mut Context<'_>,
     mount_uuid: &str,
     name: &str,
     mut found: Stored<StaticRole>,
     changed: &Changed,
-) -> Result<Step, Error> {
+) -> Result<(Step, Result<(), String>), Error> {
     let Memo { work, account } = serde_json::from_slice(&changed.memo).map_err(|_| stored::unknown())?;
     let role = &mut found.value;
+    let is_same = |other: &&Account| *other.password == *account.password;
     let concerned = match work {
         Work::Retire => role.rotation.previous.as_ref().map(|previous| &previous.username),
-        Work::Set | Work::Try => {
-            let next = role.rotation.next.as_ref().filter(|next| *next.password == *account.password);
-            next.map(|next| &next.username)
+        Work::Set | Work::Try | Work::TryOld => {
+            role.rotation.next.as_ref().filter(is_same).map(|next| &next.username)
         }
+        Work::Verify => role.current.as_ref().filter(is_same).map(|current| &current.username),
     };
     if concerned != Some(&account.username) {
         // Another attempt was quicker.
-        return Ok(Step::Settled);
+        return Ok((Step::Settled, Ok(())));
     }
-    let takes_turns = !role.alternate_username.is_empty();
-    if work == Work::Set && changed.result.is_ok() && takes_turns {
+    if let Some(next) = next_work(role, work, changed) {
         let found_connection = connection::load(ctx, mount_uuid, &role.db_name)?;
         let connection = found_connection.ok_or_else(|| connection::unknown(&role.db_name))?;
-        return Ok(Step::Change(change(ctx, &connection, role, Work::Try, account)?));
+        return Ok((Step::Change(change(ctx, &connection, role, next, account)?), Ok(())));
+    }
+    let (mut txn, result) = (Txn::default(), outcome(work, changed));
+    // A database that cannot be reached says nothing of a password.
+    match &changed.result {
+        Ok(()) if work != Work::Retire => {
+            role.verification.is_required |= work != Work::Set;
+            role.verification.clear_failure(ctx.barrier, &mut txn, mount_uuid, name);
+        }
+        Err(message) if changed.is_login_refused && matches!(work, Work::TryOld | Work::Verify) => {
+            role.verification.note_refusal(ctx.now_ms, message);
+        }
+        _ => {}
+    }
+    if work == Work::Verify {
+        verification::put(ctx, &mut txn, mount_uuid, name, found)?;
+        return Ok((Step::Commit(txn), result));
     }
     role.rotation.end_attempt();
-    let mut txn = Txn::default();
-    let due_ms = match &changed.result {
+    let due_ms = match &result {
         Err(message) => ctx.now_ms + role.rotation.note_failure(ctx.now_ms, message),
         Ok(()) => {
             role.rotation.clear_failure(ctx.barrier, &mut txn, mount_uuid, name);
+            role.rotation.requested_ms = 0;
             if work == Work::Retire {
                 role.rotation.previous = None;
             } else {
@@ -309,7 +355,7 @@ fn advance(
         }
     };
     static_role::put(ctx, &mut txn, mount_uuid, name, found, due_ms)?;
-    Ok(Step::Commit(txn))
+    Ok((Step::Commit(txn), result))
 }
 
 /// From now on, callers are told the new password.
@@ -317,6 +363,7 @@ fn complete(ctx: &Context<'_>, role: &mut StaticRole, account: Account) -> Resul
     let before = role.current.replace(account);
     role.rotation.next = None;
     role.note_rotation(ctx.now_ms);
+    role.verification.plan(ctx.now_ms);
     role.rotation.planned_ms = role.schedule.next_ms(ctx, ctx.now_ms)?;
     let before =
         before.filter(|before| role.current.as_ref().is_some_and(|now| now.username != before.username));
@@ -328,6 +375,17 @@ fn complete(ctx: &Context<'_>, role: &mut StaticRole, account: Account) -> Resul
         },
     });
     Ok(())
+}
+
+/// Whether a role is due only to complete what a request has begun a short while ago: not one that a backup knows of.
+///
+/// # Errors
+/// [`Error::Corrupt`], [`Error::View`].
+#[cfg_attr(not(test), expect(dead_code))]
+pub fn is_requested(ctx: &Context<'_>, mount_uuid: &str, name: &str) -> Result<bool, Error> {
+    let requested_ms =
+        static_role::load(ctx, mount_uuid, name)?.map_or(0, |found| found.value.rotation.requested_ms);
+    Ok(requested_ms > 0 && ctx.now_ms < requested_ms.saturating_add(REQUESTED_MS_MAX))
 }
 
 /// Decides about a static role that has fallen due.
@@ -345,7 +403,7 @@ pub fn fall_due(
         return Ok(Step::Commit(txn));
     };
     if let Some(changed) = changed {
-        return advance(ctx, mount_uuid, name, found, changed);
+        return advance(ctx, mount_uuid, name, found, changed).map(|(step, _)| step);
     }
     let (role, now_ms) = (&mut found.value, ctx.now_ms);
     let ended = role.rotation.previous.as_ref().filter(|previous| previous.ends_ms <= now_ms).cloned();
@@ -357,6 +415,8 @@ pub fn fall_due(
         return Ok(Step::Commit(txn));
     } else if let Some(previous) = ended {
         retire(ctx, mount_uuid, role, previous.username).map(Some)
+    } else if role.rotation.planned_ms > now_ms && verification::next_ms(role) <= now_ms {
+        return verify(ctx, mount_uuid, name, found);
     } else if role.rotation.planned_ms > now_ms {
         Ok(None)
     } else if role.schedule.is_open(role.rotation.planned_ms, now_ms) {
@@ -375,6 +435,25 @@ pub fn fall_due(
         Ok(Some(change)) => Step::Intend(txn, change),
         _ => Step::Commit(txn),
     })
+}
+
+/// Tries the password of now.
+fn verify(
+    ctx: &mut Context<'_>,
+    mount_uuid: &str,
+    name: &str,
+    found: Stored<StaticRole>,
+) -> Result<Step, Error> {
+    let role = &found.value;
+    if let Some((connection, current)) =
+        connection::load(ctx, mount_uuid, &role.db_name)?.zip(role.current.clone())
+    {
+        return change(ctx, &connection, role, Work::Verify, current).map(Step::Change);
+    }
+    // Without its database, the role tells nobody a password.
+    let mut txn = Txn::default();
+    verification::put(ctx, &mut txn, mount_uuid, name, found)?;
+    Ok(Step::Commit(txn))
 }
 
 /// Ends the credentials of the user who is no longer in use.
@@ -424,6 +503,7 @@ pub fn confirm(ctx: &mut Context<'_>, mount: &Mount, name: &str) -> Result<Plan,
     let mut found = found.ok_or_else(|| Error::invalid("no static role found for role name"))?;
     let Some(previous) = &mut found.value.rotation.previous else { return Ok(Reply::no_content().into()) };
     previous.ends_ms = ctx.now_ms.min(previous.ends_ms);
+    found.value.rotation.requested_ms = ctx.now_ms;
     let mut txn = mount.guarded_txn(ctx);
     let due_ms = next_due_ms(&found.value);
     static_role::put(ctx, &mut txn, mount.uuid(), name, found, due_ms)?;

@@ -1,11 +1,31 @@
 //! Statements with `{{name}}` and the like filled in. A value is written so that it cannot end the text that it stands in.
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use zeroize::Zeroizing;
 
 use crate::error::Error;
 
 /// Statements of one purpose, all together, in bytes.
 pub const STATEMENTS_BYTES_MAX: usize = 64 * 1024;
+
+/// Statements as they are meant. Vault takes each also as a list in JSON, and either in Base64. They are stored and shown as they
+/// were written, since clients compare that with what they wrote.
+pub fn decoded(written: &[String]) -> Vec<String> {
+    let list = |text: String| serde_json::from_str::<Vec<String>>(&text).unwrap_or_else(|_| vec![text]);
+    let all = written.iter().flat_map(|text| list(from_base64(text)));
+    all.filter(|statement| !statement.trim().is_empty()).collect()
+}
+
+/// The text that this is the Base64 of, or else itself; without the mark that some editors begin a file with.
+pub fn from_base64(written: &str) -> String {
+    const MARK: char = '\u{feff}';
+    let written = written.trim_start_matches(MARK);
+    let bytes = STANDARD.decode(written.trim().replace(['\r', '\n'], "")).ok();
+    let text = bytes.and_then(|bytes| String::from_utf8(bytes).ok());
+    let text = text.filter(|text| text.chars().all(|one| one.is_whitespace() || !one.is_control()));
+    text.as_deref().unwrap_or(written).trim_start_matches(MARK).to_owned()
+}
 
 /// Fills `values` in for their names in double braces. Other names stay as they stand.
 ///
@@ -145,6 +165,24 @@ mod tests {
         assert!(filled("DROP ROLE {{name}}", &values).is_err());
         assert_eq!(filled("DROP ROLE {{name}}", &[("name", "v-a-b")]).unwrap().as_str(), "DROP ROLE v-a-b");
         assert!(filled("'{{name}}'", &[("name", "a\\")]).is_err());
+    }
+
+    #[test]
+    fn statements_may_be_a_list_in_json_and_in_base64() {
+        let (one, list) = ("DROP ROLE \"{{name}}\";\n", r#" ["SELECT 1", "", "ROLLBACK"]"#);
+        let mut wrapped = STANDARD.encode(one) + "\r\n";
+        wrapped.insert(8, '\n');
+        for (written, expect) in [
+            (wrapped, vec![one]),
+            (format!("\u{feff}{one}"), vec![one]),
+            (list.to_owned(), vec!["SELECT 1", "ROLLBACK"]),
+            (STANDARD.encode(list), vec!["SELECT 1", "ROLLBACK"]),
+            ("[]".to_owned(), vec![]),
+            ("ROLLBACK".to_owned(), vec!["ROLLBACK"]),
+            ("+get".to_owned(), vec!["+get"]),
+        ] {
+            assert_eq!(decoded(&[written]), expect);
+        }
     }
 
     #[test]

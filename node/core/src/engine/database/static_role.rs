@@ -9,6 +9,7 @@ use zeroize::Zeroizing;
 
 use super::credential::Credential;
 use super::role::{self, statements};
+use super::verification::{self, Verification};
 use super::{connection, followers, record_key, rotation};
 use crate::carry_over::Earlier;
 use crate::due;
@@ -62,6 +63,8 @@ pub struct StaticRole {
     pub skips_import_rotation: bool,
     #[serde(default)]
     pub rotation: rotation::State,
+    #[serde(default)]
+    pub verification: Verification,
     /// Unix milliseconds of the cluster's time, newest last.
     #[serde(default)]
     pub rotated_ms: Vec<u64>,
@@ -140,6 +143,7 @@ pub fn read(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error>
     }
     role.tell_schedule(ctx, &mut told);
     role.credential.tell(&mut told);
+    role.verification.tell(&mut told);
     if !role.alternate_username.is_empty() {
         told.insert("alternate_username".to_owned(), json!(role.alternate_username));
         told.insert("grace_period".to_owned(), json!(role.grace_period_s));
@@ -204,7 +208,12 @@ pub fn write(
     }
     let mut txn = mount.guarded_txn(ctx);
     txn.require(record_key(ctx.barrier, mount.uuid(), role::AREA, name), 0);
+    if !verification::is_on(&role) {
+        role.verification.clear_failure(ctx.barrier, &mut txn, mount.uuid(), name);
+    }
+    role.verification.plan(ctx.now_ms);
     if revision == 0 {
+        role.verification.is_required = true;
         let skips = fields::boolean(request.body, "skip_import_rotation")?;
         role.skips_import_rotation = skips.unwrap_or(connection.skips_import_rotation);
     }
@@ -221,6 +230,7 @@ pub fn write(
         }
         role.current = Some(Account { username: role.username.clone(), password });
         role.rotated_ms = vec![ctx.now_ms];
+        role.verification.clear_failure(ctx.barrier, &mut txn, mount.uuid(), name);
         followers::wake(ctx, &mut txn, mount.uuid(), name)?;
     } else if is_news {
         // The request that created the role may be sent again at any time.
@@ -281,6 +291,7 @@ fn configure(role: &mut StaticRole, body: &Map<String, Value>) -> Result<(), Err
             "confirmed_by_consumers needs an alternate_username: one user has one password",
         ));
     }
+    role.verification.configure(body)?;
     let before = role.credential.name();
     role.credential.configure(body)?;
     if !is_new && role.credential.name() != before {
@@ -305,6 +316,7 @@ pub fn delete(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Erro
         txn.require(key.clone(), found.revision);
         txn.delete(key);
         found.value.rotation.clear_failure(ctx.barrier, &mut txn, mount.uuid(), name);
+        found.value.verification.clear_failure(ctx.barrier, &mut txn, mount.uuid(), name);
         txn.delete(due::key(ctx.barrier, found.value.due_ms, &rotation::item(mount.uuid(), name)));
     }
     Ok(Plan { txn, reply: Reply::no_content() })
@@ -318,7 +330,12 @@ pub fn carry_over(
     mount_uuid: &str,
     name: &str,
 ) -> Result<(), Error> {
-    let found = load(ctx, mount_uuid, name)?.filter(|found| found.revision < earlier.restored_at);
+    // The password of the backup is overdue to be tried, and may have been by now.
+    let changed_at = |found: &Stored<StaticRole>| match found.value.verification.revision_before {
+        0 => found.revision,
+        revision => revision,
+    };
+    let found = load(ctx, mount_uuid, name)?.filter(|found| changed_at(found) < earlier.restored_at);
     let Some(mut found) = found else { return Ok(()) };
     let before = earlier.load::<StaticRole>(ctx.barrier, &key(ctx, mount_uuid, name))?;
     let role = &mut found.value;
@@ -328,6 +345,7 @@ pub fn carry_over(
     };
     let Some(before) = before.filter(same) else { return Ok(()) };
     (role.current, role.rotation, role.rotated_ms) = (before.current, before.rotation, before.rotated_ms);
+    role.verification.clear_failure(ctx.barrier, txn, mount_uuid, name);
     followers::wake(ctx, txn, mount_uuid, name)?;
     put(ctx, txn, mount_uuid, name, found, before.due_ms)
 }
@@ -337,6 +355,22 @@ pub fn carry_over(
 /// # Errors
 /// The active key has sealed too much.
 pub fn put(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    mount_uuid: &str,
+    name: &str,
+    mut found: Stored<StaticRole>,
+    due_ms: u64,
+) -> Result<(), Error> {
+    found.value.verification.revision_before = 0;
+    store(ctx, txn, mount_uuid, name, found, due_ms)
+}
+
+/// As [`put`], whether more has changed than what is known of its logins, or not.
+///
+/// # Errors
+/// As [`put`].
+pub fn store(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
     mount_uuid: &str,
@@ -351,6 +385,7 @@ pub fn put(
     }
     role.due_ms = due_ms;
     role.rotation.list_failure(ctx, txn, mount_uuid, name)?;
+    role.verification.list_failure(ctx, txn, mount_uuid, name)?;
     stored::put(ctx, txn, &key, name, &role, 0)?;
     due::put(ctx, txn, due_ms, &item)
 }

@@ -3,12 +3,13 @@ use std::collections::BTreeSet;
 use conclave_proto::log::Txn;
 use serde_json::{Map, Value, json};
 
+use super::Database;
 use super::dialect::{self, User};
 use crate::carry_over::{Earlier, Progress, next_piece};
 use crate::crypto::{Kind, plain_key};
 use crate::due;
 use crate::engine::testing::{Answer, Harness, settle_with};
-use crate::engine::username;
+use crate::engine::{Engine as _, username};
 use crate::error::Error;
 use crate::external_change::{CHANGE_MS_MAX, Changed, ExternalChange, ExternalUser, INTENT_MS};
 use crate::failing::{self, Overview, Work};
@@ -37,9 +38,10 @@ impl Fake {
             let name = |quote| statement.split(quote).nth(1).unwrap_or_default().to_owned();
             if statement.starts_with("CREATE ROLE") {
                 self.users.insert(name('"'));
-            } else if statement.starts_with("DO ") {
-                self.users.remove(&name('\''));
             }
+        }
+        for user in change.revokes.iter().filter(|_| !self.refuses) {
+            self.users.remove(&user.name);
         }
         Changed::of(change, result)
     }
@@ -336,20 +338,34 @@ fn settings_are_shown_without_their_secrets_and_mistakes_are_named() {
 #[test]
 fn the_password_that_the_cluster_uses_is_replaced_and_never_lost() {
     let mut harness = harness();
-    let mut passwords = Vec::new();
-    let mut rotate = |harness: &mut Harness, works: bool| {
+    let (mut passwords, mut tried) = (Vec::new(), String::new());
+    let mut rotate = |harness: &mut Harness, is_set: bool, logs_in: bool| {
         harness.send_with("POST db/rotate-root/main {}", Requester::default(), |change| {
-            passwords.push((change.system.password.to_string(), change.statements[0].to_string()));
-            let result = if works { Ok(()) } else { Err("lost".to_owned()) };
-            Changed::of(change, result)
+            let works = if let Some(statement) = change.statements.first() {
+                passwords.push((change.system.password.to_string(), statement.to_string()));
+                is_set
+            } else {
+                assert!(change.system.next_password.is_empty(), "no other password may stand in for it");
+                tried = change.system.url.to_string();
+                logs_in
+            };
+            Changed::of(change, if works { Ok(()) } else { Err("lost".to_owned()) })
         })
     };
-    assert!(rotate(&mut harness, false).error.contains("lost"));
-    assert_eq!(rotate(&mut harness, true).status, 204);
-    assert_eq!(rotate(&mut harness, true).status, 204);
-    assert_eq!(passwords[0], passwords[1], "the password that may hold already is set again");
-    assert!(passwords[1].1.contains(&passwords[2].0), "the next change logs in with it");
-    assert_ne!(passwords[1].1, passwords[2].1);
+    assert!(rotate(&mut harness, false, true).error.contains("lost"));
+    assert!(rotate(&mut harness, true, false).error.contains("the old one is kept"));
+    assert_eq!(rotate(&mut harness, true, true).status, 204);
+    assert_eq!(rotate(&mut harness, true, true).status, 204);
+    assert!(
+        passwords[0] == passwords[1] && passwords[1] == passwords[2],
+        "the password that may hold already is set again"
+    );
+    assert!(passwords[2].1.contains(&passwords[3].0), "the next change logs in with it");
+    assert!(passwords[2].1 != passwords[3].1 && tried.contains(passwords[3].1.split('\'').nth(1).unwrap()));
+    let fixed =
+        r#"POST db/config/main {"connection_url": "postgresql://root:p@h/d", "verify_connection": false}"#;
+    assert_eq!(harness.send(fixed).status, 200);
+    assert!(harness.send("POST db/rotate-root/main {}").error.contains("must have {{password}}"));
     assert_eq!(harness.send("GET db/config/main").data["connection_details"]["password"], Value::Null);
 }
 
@@ -378,6 +394,7 @@ fn each_kind_of_database_is_asked_in_its_own_words() {
     let all = |plugin: &str, creation: &[&str]| {
         let dialect = dialect::of(plugin).unwrap();
         let creation: Vec<String> = creation.iter().map(|text| (*text).to_owned()).collect();
+        let creation = super::statement::decoded(&creation);
         let kept = dialect.revocation_of(&creation);
         let parts = [
             dialect.create(user, &creation),
@@ -411,28 +428,20 @@ fn each_kind_of_database_is_asked_in_its_own_words() {
     assert!(
         password.contains("PASSWORD 'p-1'") && expiration.contains("VALID UNTIL '2026-12-24 10:00:00+0000'")
     );
-    assert!(drop.contains("'v-x'") && !drop.contains("{{"), "{drop}");
+    assert_eq!(drop, "", "the driver does it");
     assert_eq!(
         all("mysql-database-plugin", &["CREATE USER '{{name}}'@'%' IDENTIFIED BY '{{password}}'"]),
-        [
-            "CREATE USER 'v-x'@'%' IDENTIFIED BY 'p-1'",
-            "ALTER USER 'v-x'@'%' IDENTIFIED BY 'p-1'",
-            "",
-            "DROP USER IF EXISTS 'v-x'@'%'",
-        ]
+        ["CREATE USER 'v-x'@'%' IDENTIFIED BY 'p-1'", "", "", ""]
     );
     assert_eq!(
         all("redis-database-plugin", &[r#"["~app:*", "+get"]"#]),
-        [
-            r#"["ACL","SETUSER","v-x","ON",">p-1","~app:*","+get"]"#,
-            r#"["ACL","SETUSER","v-x","RESETPASS",">p-1"]"#,
-            "",
-            r#"["ACL","DELUSER","v-x"]"#,
-        ]
+        [r#"["ACL","SETUSER","v-x","ON",">p-1","~app:*","+get"]"#, "", "", ""]
     );
-    let [create, _, _, drop] = all("mongodb-database-plugin", &[r#"{"db": "app", "roles": ["readWrite"]}"#]);
-    assert_eq!(create, r#"{"command":{"createUser":"v-x","pwd":"p-1","roles":["readWrite"]},"db":"app"}"#);
-    assert_eq!(drop, r#"{"command":{"dropUser":"v-x"},"db":"app"}"#);
+    let roles = r#"{"db": "app", "roles": ["readWrite", {"role": "read"}, {"role": "read", "db": "b"}]}"#;
+    assert_eq!(
+        all("mongodb-database-plugin", &[roles])[0],
+        r#"{"command":{"createUser":"v-x","pwd":"p-1","roles":["readWrite","read",{"db":"b","role":"read"}]},"db":"app"}"#
+    );
     for (plugin, creation) in [
         ("redis-database-plugin", "nopass"),
         ("redis-database-plugin", r#"["~*", ">own"]"#),
@@ -622,4 +631,59 @@ fn a_connection_is_taken_as_vault_shows_it() {
     assert_eq!(read["root_credentials_rotate_statements"], json!(["SET"]));
     shown["rotation_period"] = json!(3_600);
     assert!(harness.send(&format!("POST db/config/new {shown}")).error.contains("rotate-root/new"));
+}
+
+#[test]
+fn a_revocation_knows_where_its_user_was_made_or_else_where_the_role_makes_them() {
+    let mut harness = harness();
+    let config = r#"POST db/config/my {"plugin_name": "mysql-database-plugin", "connection_url": "tcp(h)/", "allowed_roles": "*", "verify_connection": false}"#;
+    let role = |host: &str| {
+        let creation = format!("CREATE USER '{{{{name}}}}'@'{host}'");
+        format!("POST db/roles/my {}", json!({"db_name": "my", "creation_statements": creation}))
+    };
+    assert_eq!([config, &role("localhost")].map(|line| harness.send(line).status), [204, 204]);
+    let made =
+        harness.send_with("GET db/creds/my", Requester::default(), |change| Changed::of(change, Ok(())));
+    assert_eq!(harness.send(&role("10.%")).status, 204);
+    let ctx = harness.context();
+    let mut lease = lease::secret::find(ctx.view, ctx.barrier, &made.lease.id).unwrap().unwrap().lease;
+    let user = super::credentials::revocation(&ctx, &lease).unwrap().revokes.remove(0);
+    assert_eq!((user.places, user.are_places_certain), (vec!["localhost".to_owned()], true));
+    // As earlier releases have stored it.
+    lease.data.as_object_mut().unwrap().remove("places").unwrap();
+    let user = super::credentials::revocation(&ctx, &lease).unwrap().revokes.remove(0);
+    assert_eq!((user.places, user.are_places_certain), (vec!["10.%".to_owned()], false));
+}
+
+#[test]
+fn only_what_earlier_releases_would_misread_waits_for_their_upgrade() {
+    let since = |path: &str, body: Value| Database.since_format_for(path, body.as_object().unwrap());
+    for (path, body) in [
+        ("config/a", json!({"connection_url": "postgresql://h/d?sslrootcert=ca.pem"})),
+        ("config/a", json!({"connection_details": {"max_open_connections": -1}})),
+        ("roles/a", json!({"revocation_statements": r#"["DROP ROLE {{name}}"]"#})),
+        ("static-roles/a", json!({"skip_import_rotation": true})),
+    ] {
+        assert_eq!(since(path, body.clone()), Some(7), "{body}");
+    }
+    for (path, body) in [
+        ("config/a", json!({"connection_url": "host=h sslmode=verify-full target_session_attrs=read-write"})),
+        ("config/a", json!({"connection_url": "u:p@tcp(h)/?tls=true"})),
+        (
+            "roles/a",
+            json!({"creation_statements": r#"["~*", "+@read"]"#, "revocation_statements": ["DROP ROLE {{name}}"]}),
+        ),
+    ] {
+        assert_eq!(since(path, body.clone()), None, "{body}");
+    }
+}
+
+#[test]
+fn no_other_setting_smuggles_a_key_file_into_the_url() {
+    let smuggled = json!({"connection_url": "host=h user={{username}}", "username": "u sslkey=key.pem", "disable_escaping": true, "verify_connection": false});
+    assert_eq!(Database.needs_sudo_for("config/main", smuggled.as_object().unwrap()), None);
+    assert!(harness().send(&format!("POST db/config/main {smuggled}")).error.contains("key file"));
+    let nested =
+        json!({"connection_details": {"connection_url": "mongodb://h/?TLSCertificateKeyFile=key.pem"}});
+    assert!(Database.needs_sudo_for("config/main", nested.as_object().unwrap()).is_some());
 }

@@ -1,13 +1,17 @@
 use std::collections::BTreeMap;
 
+use conclave_proto::log::Txn;
 use serde_json::{Value, json};
 
+use super::super::rotation;
 use super::super::tests::{failing, harness as with_database, told_failing};
+use crate::carry_over::Earlier;
 use crate::due;
 use crate::engine::testing::{Answer, Harness, settle_with};
 use crate::external_change::{CHANGE_MS_MAX, Changed, ExternalChange};
 use crate::failing::{Overview, Work};
 use crate::plan::Requester;
+use crate::view::View as _;
 
 /// A database that knows the passwords of its users.
 #[derive(Default)]
@@ -16,6 +20,10 @@ pub struct Fake {
     refuses: bool,
     /// It does as it is told, and says that it has not.
     loses_answers: bool,
+    /// It says that it has done as it was told, and has not.
+    ignores: bool,
+    /// Its users may not log in from the cluster's nodes.
+    keeps_out: bool,
 }
 
 impl Fake {
@@ -24,13 +32,15 @@ impl Fake {
         if self.refuses {
             return told(Err("it is down"));
         }
-        for statement in &change.statements {
+        for statement in change.statements.iter().filter(|_| !self.ignores) {
             let part = |quote| statement.split(quote).nth(1).unwrap().to_owned();
             assert!(statement.starts_with("ALTER ROLE"), "{}", statement.as_str());
             self.passwords.insert(part('"'), part('\''));
         }
-        if change.statements.is_empty() && !self.lets_in(&change.system.username, &change.system.password) {
-            return told(Err("a wrong password"));
+        if change.is_trial
+            && (self.keeps_out || !self.lets_in(&change.system.username, &change.system.password))
+        {
+            return Changed { is_login_refused: true, ..told(Err("a wrong password")) };
         }
         told(if self.loses_answers { Err("connection reset") } else { Ok(()) })
     }
@@ -138,7 +148,9 @@ fn an_interrupted_rotation_is_completed_with_the_same_password() {
 #[test]
 fn a_rotation_that_keeps_failing_is_listed_until_it_succeeds_or_nobody_tries_it() {
     let (mut harness, mut fake) = with_role(r#""rotation_period": "1h""#);
-    harness.now_ms += 3_600_000;
+    harness.now_ms += 3_599_999;
+    settle(&mut harness, &mut fake);
+    harness.now_ms += 1;
     let late_ms = |harness: &Harness| due::late_ms(&harness.view, harness.now_ms).unwrap();
     assert_eq!(late_ms(&harness), 0);
     harness.now_ms += 5_000;
@@ -289,4 +301,124 @@ fn a_user_keeps_the_password_that_is_imported_until_the_first_rotation() {
     assert!(write(&mut harness, r#", "password": "second""#).warnings[0].contains("ignored"));
     let now = told(&mut harness);
     assert!(fake.lets_in(&now.0, &now.1));
+}
+
+#[test]
+fn a_password_that_does_not_log_in_is_told_to_nobody() {
+    let (mut harness, mut fake) = with_role(r#""rotation_period": "1h""#);
+    let first = told(&mut harness);
+    fake.ignores = true;
+    assert!(
+        send(&mut harness, &mut fake, "POST db/rotate-role/app-s {}").error.contains("cannot log in with it")
+    );
+    assert_eq!(told(&mut harness), first);
+    let other = |more: &str| {
+        format!(
+            r#"POST db/static-roles/app-2 {{"db_name": "main", "username": "u", "rotation_period": 60{more}}}"#
+        )
+    };
+    (fake.ignores, fake.keeps_out) = (false, true);
+    assert!(send(&mut harness, &mut fake, &other("")).error.contains("verify_password=false"));
+    assert_eq!(harness.send("GET db/static-roles/app-2").status, 404);
+    assert_eq!(send(&mut harness, &mut fake, &other(r#", "verify_password": false"#)).status, 204);
+}
+
+#[test]
+fn a_password_that_somebody_else_has_changed_is_listed_until_it_is_replaced() {
+    let (mut harness, mut fake) = with_role(r#""rotation_period": "24h""#);
+    let listed_later = |harness: &mut Harness, fake: &mut Fake| {
+        harness.now_ms += 300_000;
+        settle(harness, fake);
+        failing(harness, Work::Password).count
+    };
+    assert_eq!(listed_later(&mut harness, &mut fake), 0);
+    fake.passwords.insert("blue".to_owned(), "another".to_owned());
+    fake.refuses = true;
+    assert_eq!(listed_later(&mut harness, &mut fake), 0, "a database that is down says nothing of it");
+    fake.refuses = false;
+    for _ in 0..5 {
+        assert_eq!(listed_later(&mut harness, &mut fake), 1);
+    }
+    let listed = told_failing(&mut harness, "")["failing"][0].take();
+    assert_eq!((&listed["work"], &listed["path"]), (&json!("password"), &json!("db/static-roles/app-s")));
+    for mend in [
+        "POST db/rotate-role/app-s {}",
+        "DELETE db/static-roles/app-s",
+        r#"POST db/static-roles/app-s {"verify_password": false}"#,
+    ] {
+        let mut mended = harness.fork();
+        assert_eq!(send(&mut mended, &mut Fake::default(), mend).status, 204);
+        assert_eq!(failing(&mut mended, Work::Password).count, 0, "{mend}");
+    }
+}
+
+#[test]
+fn a_restore_keeps_the_password_that_holds_although_that_of_the_backup_was_tried() {
+    let (mut before, mut fake) = with_role(r#""rotation_period": "1h""#);
+    let mut restored = before.fork();
+    assert_eq!(send(&mut before, &mut fake, "POST db/rotate-role/app-s {}").status, 204);
+    let key = super::key(&before.context(), &mount_uuid(&mut restored), "app-s");
+    let restored_at = before.view.stamp(&key).unwrap().unwrap().revision + 1;
+    for _ in 0..10 {
+        restored.now_ms += 300_000;
+        settle(&mut restored, &mut fake);
+    }
+    assert!(restored.view.stamp(&key).unwrap().unwrap().revision >= restored_at);
+    restored.carry_over_from(Earlier { view: &before.view, restored_at });
+    assert_eq!((told(&mut restored), failing(&mut restored, Work::Password).count), (told(&mut before), 0));
+}
+
+fn mount_uuid(harness: &mut Harness) -> String {
+    harness.table().resolve("db/creds").unwrap().0.uuid().to_owned()
+}
+
+#[test]
+fn roles_of_earlier_releases_are_tried_too_and_go_on_where_the_cluster_is_kept_out() {
+    let (mut harness, mut fake) = with_role(r#""rotation_period": "1h""#);
+    let uuid = mount_uuid(&mut harness);
+    let (mut ctx, mut txn) = (harness.context(), Txn::default());
+    let mut found = super::load(&ctx, &uuid, "app-s").unwrap().unwrap();
+    found.value.verification = super::Verification::default();
+    let due_ms = rotation::next_due_ms(&found.value);
+    super::put(&mut ctx, &mut txn, &uuid, "app-s", found, due_ms).unwrap();
+    assert!(harness.view.apply(&txn).is_ok());
+    let first = told(&mut harness);
+
+    let (mut other, mut ignoring) =
+        (harness.fork(), Fake { passwords: fake.passwords.clone(), ignores: true, ..Fake::default() });
+    assert!(
+        send(&mut other, &mut ignoring, "POST db/rotate-role/app-s {}")
+            .error
+            .contains("the old one still does")
+    );
+    assert_eq!(told(&mut other), first);
+
+    fake.keeps_out = true;
+    assert_eq!((harness.housekeep(), harness.housekeep()), (1, 0));
+    harness.now_ms += 300_000;
+    settle(&mut harness, &mut fake);
+    assert_eq!(failing(&mut harness, Work::Password).count, 1);
+    assert_eq!(send(&mut harness, &mut fake, "POST db/rotate-role/app-s {}").status, 204);
+    let now = told(&mut harness);
+    assert!(now != first && fake.lets_in(&now.0, &now.1));
+}
+
+#[test]
+fn only_what_a_request_has_just_begun_counts_as_requested() {
+    let (mut harness, mut fake) = with_role(r#""alternate_username": "green", "rotation_period": "1h""#);
+    let uuid = mount_uuid(&mut harness);
+    let is_requested =
+        |harness: &mut Harness| rotation::is_requested(&harness.context(), &uuid, "app-s").unwrap();
+    assert!(!is_requested(&mut harness));
+    fake.refuses = true;
+    send(&mut harness, &mut fake, "POST db/rotate-role/app-s {}");
+    assert!(is_requested(&mut harness));
+    harness.now_ms += 600_000;
+    assert!(!is_requested(&mut harness));
+    fake.refuses = false;
+    settle(&mut harness, &mut fake);
+    assert_eq!(harness.send("POST db/confirm-rotation/app-s {}").status, 204);
+    assert!(is_requested(&mut harness));
+    settle(&mut harness, &mut fake);
+    assert!(!is_requested(&mut harness));
 }

@@ -1,0 +1,249 @@
+//! The parts of a `connection_url`: a URL, a data source name as Go's MySQL driver has it, or PostgreSQL's list of `name=value`.
+//!
+//! Parsers of URLs refuse many of these, such as those with several hosts.
+
+use std::ops::Range;
+
+use percent_encoding::percent_decode_str;
+use zeroize::Zeroizing;
+
+/// Shown in the place of a password.
+const MASK: &str = "xxxxx";
+/// Parameters whose values are secret, and those that name a file with a private key. In lower case.
+const SECRET: [&str; 3] = ["password", "sslpassword", "tlscertificatekeyfilepassword"];
+const KEY_FILES: [&str; 2] = ["sslkey", "tlscertificatekeyfile"];
+/// The parameters that the library for PostgreSQL reads by itself.
+pub const POSTGRESQL_PARAMETERS: [&str; 16] = [
+    "user",
+    "password",
+    "dbname",
+    "application_name",
+    "sslnegotiation",
+    "host",
+    "hostaddr",
+    "port",
+    "connect_timeout",
+    "tcp_user_timeout",
+    "keepalives",
+    "keepalives_idle",
+    "keepalives_interval",
+    "keepalives_retries",
+    "channel_binding",
+    "load_balance_hosts",
+];
+
+pub struct ConnectionUrl<'a> {
+    text: &'a str,
+    /// What stands before the parameters; empty: it is a list.
+    base: &'a str,
+    pub parameters: Vec<Parameter<'a>>,
+}
+
+pub struct Parameter<'a> {
+    pub name: &'a str,
+    /// Without quotes and escapes.
+    pub value: Zeroizing<String>,
+    /// Name and value as they were written.
+    pub written: &'a str,
+    value_at: Range<usize>,
+}
+
+impl Parameter<'_> {
+    pub fn is_one_of(&self, names: &[&str]) -> bool {
+        names.iter().any(|name| self.name.eq_ignore_ascii_case(name))
+    }
+}
+
+impl<'a> ConnectionUrl<'a> {
+    pub fn parse(text: &'a str) -> Self {
+        if begins_with_parameter(text) {
+            return Self { text, base: "", parameters: listed(text) };
+        }
+        // A password may have a question mark.
+        let mut marks = text.match_indices('?').map(|(at, _)| at);
+        let Some(mark) = marks.find(|at| begins_with_parameter(&text[at + 1..])) else {
+            return Self { text, base: text.trim_end_matches('?'), parameters: Vec::new() };
+        };
+        let (mut parameters, mut at) = (Vec::new(), mark + 1);
+        for written in text[at..].split('&') {
+            let (name, value) = written.split_once('=').unwrap_or((written, ""));
+            let end = at + written.len();
+            if !written.is_empty() {
+                let decoded = decoded(&Zeroizing::new(value.replace('+', " ")));
+                parameters.push(Parameter {
+                    name,
+                    value: decoded,
+                    written,
+                    value_at: end - value.len()..end,
+                });
+            }
+            at = end + 1;
+        }
+        Self { text, base: &text[..mark], parameters }
+    }
+
+    /// Whether it is no URL, but `name=value` only.
+    pub fn is_list(&self) -> bool {
+        self.base.is_empty()
+    }
+
+    /// The same with other parameters, as they are written.
+    pub fn with(&self, parameters: &[&str]) -> Zeroizing<String> {
+        Zeroizing::new(match (self.base, parameters) {
+            (base, []) => base.to_owned(),
+            ("", _) => parameters.join(" "),
+            (base, _) => {
+                let has_path = base.split_once("://").is_none_or(|(_, rest)| rest.contains('/'));
+                let query = Zeroizing::new(parameters.join("&"));
+                format!("{base}{}?{}", if has_path { "" } else { "/" }, query.as_str())
+            }
+        })
+    }
+
+    /// Where user and password stand before the host.
+    fn credentials_at(&self) -> Option<(Range<usize>, Range<usize>)> {
+        let (from, within) = match self.base.find("://") {
+            _ if self.is_list() => return None,
+            Some(scheme) => (scheme + "://".len(), self.base),
+            None => (0, self.text),
+        };
+        let end = within.rfind('@').filter(|end| *end >= from)?;
+        Some(match within[from..end].find(':') {
+            Some(colon) => (from..from + colon, from + colon + 1..end),
+            None => (from..end, end..end),
+        })
+    }
+
+    /// The user and the password that stand before the host; empty: none does.
+    pub fn credentials(&self) -> (String, Zeroizing<String>) {
+        let (user, password) = self.credentials_at().unwrap_or_default();
+        (decoded(&self.text[user]).to_string(), decoded(&self.text[password]))
+    }
+
+    /// Where passwords stand, first to last. A placeholder is none.
+    fn passwords_at(&self) -> Vec<Range<usize>> {
+        let first = self.credentials_at().map(|(_, password)| password);
+        let end = first.as_ref().map_or(0, |first| first.end);
+        let named = self.parameters.iter().filter(|parameter| parameter.is_one_of(&SECRET));
+        let named = named.map(|parameter| parameter.value_at.clone()).filter(|at| at.start >= end);
+        let is_password =
+            |at: &Range<usize>| !["", "{{password}}"].contains(&self.text[at.clone()].trim_matches('\''));
+        first.into_iter().chain(named).filter(is_password).collect()
+    }
+
+    pub fn has_password(&self) -> bool {
+        !self.passwords_at().is_empty()
+    }
+
+    /// As operators are shown it.
+    pub fn without_passwords(&self) -> String {
+        let (mut shown, mut from) = (String::new(), 0);
+        for password in self.passwords_at() {
+            shown.extend([&self.text[from..password.start], MASK]);
+            from = password.end;
+        }
+        shown + &self.text[from..]
+    }
+
+    /// Whether it has a node log in with a private key from its own files.
+    pub fn names_key_file(&self) -> bool {
+        self.parameters.iter().any(|parameter| parameter.is_one_of(&KEY_FILES))
+    }
+}
+
+fn decoded(text: &str) -> Zeroizing<String> {
+    Zeroizing::new(percent_decode_str(text).decode_utf8_lossy().into_owned())
+}
+
+fn begins_with_parameter(text: &str) -> bool {
+    let is_in_name = |character: char| character.is_ascii_alphanumeric() || "_.".contains(character);
+    text.split_once('=')
+        .is_some_and(|(name, _)| !name.trim().is_empty() && name.trim().chars().all(is_in_name))
+}
+
+/// The parameters of `host=a password='b c'`.
+fn listed(text: &str) -> Vec<Parameter<'_>> {
+    let (mut parameters, mut rest) = (Vec::new(), text.trim_start());
+    while !rest.is_empty() {
+        let (name, after) = rest.split_once('=').unwrap_or((rest, ""));
+        let after = after.trim_start();
+        let is_quoted = after.starts_with('\'');
+        let (mut value, mut length) = (Zeroizing::new(String::new()), after.len());
+        let mut characters = after.char_indices().skip(usize::from(is_quoted));
+        while let Some((at, character)) = characters.next() {
+            if if is_quoted { character == '\'' } else { character.is_whitespace() } {
+                length = at + usize::from(is_quoted);
+                break;
+            }
+            value.extend(if character == '\\' {
+                characters.next().map(|(_, next)| next)
+            } else {
+                Some(character)
+            });
+        }
+        let value_from = text.len() - after.len();
+        let written = &rest[..rest.len() - after.len() + length];
+        parameters.push(Parameter {
+            name: name.trim(),
+            value,
+            written,
+            value_at: value_from..value_from + length,
+        });
+        rest = after[length..].trim_start();
+    }
+    parameters
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    #[test]
+    fn no_form_shows_a_password() {
+        for shown in [
+            "postgresql://u:xxxxx@h:5432/d?sslmode=disable",
+            "postgresql://u:xxxxx@a:1,b:2/d",
+            "mongodb://u:xxxxx@a:1,b:2/?replicaSet=r&appName=a@b",
+            "u:xxxxx@tcp(h:3306)/d?tls=true",
+            "valkey://:xxxxx@h",
+        ] {
+            for password in ["secret", "s@c?r:t/"] {
+                assert_eq!(ConnectionUrl::parse(&shown.replace(MASK, password)).without_passwords(), shown);
+            }
+        }
+        for (url, shown) in [
+            ("postgresql://h:1/d?password=a%20b&user=u", "postgresql://h:1/d?password=xxxxx&user=u"),
+            (r"host=h password = 'a \' b' user=u@x", "host=h password = xxxxx user=u@x"),
+        ] {
+            assert_eq!(ConnectionUrl::parse(url).without_passwords(), shown);
+        }
+        for url in
+            ["{{username}}:{{password}}@tcp(h)/", "host=h password='{{password}}'", "postgresql://u@h:1/d"]
+        {
+            assert!(!ConnectionUrl::parse(url).has_password(), "{url}");
+        }
+    }
+
+    #[test]
+    fn parameters_are_read_and_can_be_left_out() {
+        for (url, left) in
+            [("postgresql://h?a=x%2Fy+z&b=1", "postgresql://h/?b=1"), (" a='x/y z'\nb=1 ", "b=1")]
+        {
+            let url = ConnectionUrl::parse(url);
+            assert_eq!((url.parameters[0].name, url.parameters[0].value.as_str()), ("a", "x/y z"));
+            assert_eq!(url.with(&[url.parameters[1].written]).as_str(), left);
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn any_text_can_be_shown(text in r"(password|://|[a=?&@:' \\ä%]){0,14}") {
+            let url = ConnectionUrl::parse(&text);
+            url.credentials();
+            prop_assert!(url.has_password() || url.without_passwords() == text);
+            prop_assert!(!url.has_password() || url.without_passwords().contains(MASK));
+        }
+    }
+}

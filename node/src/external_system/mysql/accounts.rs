@@ -1,0 +1,193 @@
+//! The accounts of a user of MySQL or MariaDB, who has one at each of their hosts: how they end, and get a password.
+//!
+//! ```text
+//! ACCOUNT LOCK -> their sessions end -> their rights go -> DROP USER -> they are looked up
+//! ```
+//!
+//! The next step is tried even if one was refused. A role's own statements take the place of the last two changes, and find the user's
+//! rights as they were; if they fail, the rights go all the same.
+
+use conclave_core::external_change::{NewPassword, RevokedUser};
+use mysql_async::prelude::Queryable as _;
+use mysql_async::{Error, Row};
+use tokio::time::Instant;
+use zeroize::Zeroizing;
+
+use super::super::{ChangeError, not_dropped};
+use super::{MySql, failed};
+
+const ANY_HOST: &str = "%";
+/// Codes of failures: there is no such account, as `ALTER USER` and `DROP USER` say it, and as the forms of `REVOKE` do.
+const NO_ACCOUNT: u16 = 1_396;
+const NO_GRANT: [u16; 3] = [1_141, 1_147, 1_269];
+const NO_SESSION: u16 = 1_094;
+/// Accounts of one name, and sessions that are ended at a time, at most.
+const ACCOUNTS_MAX: usize = 1_000;
+const SESSIONS_MAX: usize = 100_000;
+
+/// The accounts of a user that were found.
+#[derive(Default)]
+struct Accounts {
+    /// As statements name them.
+    names: Vec<String>,
+    /// The server has listed them: there are no others.
+    are_listed: bool,
+    /// Not all are locked.
+    are_open: bool,
+}
+
+fn account(name: &str, host: &str) -> String {
+    format!("`{}`@`{}`", name.replace('`', "``"), host.replace('`', "``"))
+}
+
+impl MySql {
+    pub(super) async fn revoke_user(
+        &mut self,
+        user: &RevokedUser,
+        statements: &[Zeroizing<String>],
+        deadline: Instant,
+    ) -> Result<(), ChangeError> {
+        let found = self.lock(user, deadline).await?;
+        let ended = self.end_sessions(&user.name, deadline).await?;
+        let mut made = self.execute_all(statements, deadline).await?;
+        if statements.is_empty() || made.is_err() {
+            for account in &found.names {
+                let _taken = self
+                    .execute(&format!("REVOKE ALL PRIVILEGES, GRANT OPTION FROM {account}"), deadline)
+                    .await?;
+            }
+        }
+        for account in found.names.iter().filter(|_| statements.is_empty()) {
+            made = made.and(self.execute(&format!("DROP USER {account}"), deadline).await?);
+        }
+        let left = self.lock(user, deadline).await?;
+        if !found.are_listed && found.names.is_empty() && !user.are_places_certain {
+            return Err("the user is at none of the hosts that its role names: grant SELECT on mysql.user to the cluster's user, so \
+                        that it can look at all"
+                .into());
+        }
+        match made {
+            Err(error)
+                if left.names.is_empty() && (error.code == NO_ACCOUNT || NO_GRANT.contains(&error.code)) =>
+            {
+                ended
+            }
+            Err(error) if left.are_open || left.names.is_empty() => Err(error.to_string().into()),
+            Err(error) => Err(not_dropped(&error.to_string())),
+            Ok(()) if left.are_open && left.are_listed => {
+                Err("the user can still log in after the revocation_statements".into())
+            }
+            Ok(()) => ended,
+        }
+    }
+
+    /// Locks the accounts that there are.
+    async fn lock(&mut self, user: &RevokedUser, deadline: Instant) -> Result<Accounts, ChangeError> {
+        let listed = self.hosts(&user.name).await?;
+        let mut found = Accounts { are_listed: listed.is_some(), ..Accounts::default() };
+        let likely = || {
+            user.places
+                .iter()
+                .filter(|host| *host != ANY_HOST)
+                .cloned()
+                .chain([ANY_HOST.to_owned()])
+                .collect()
+        };
+        for host in listed.unwrap_or_else(likely) {
+            let account = account(&user.name, &host);
+            match self.execute(&format!("ALTER USER {account} ACCOUNT LOCK"), deadline).await? {
+                Err(error) if error.code == NO_ACCOUNT && !found.are_listed => continue,
+                locked => found.are_open |= locked.is_err(),
+            }
+            found.names.push(account);
+        }
+        Ok(found)
+    }
+
+    /// `None`: the cluster's user may not ask.
+    async fn hosts(&mut self, name: &str) -> Result<Option<Vec<String>>, ChangeError> {
+        let question =
+            format!("SELECT host FROM mysql.user WHERE user = X'{}' AND host <> ''", hex::encode(name));
+        let add = |mut hosts: Vec<String>, row: Row| {
+            hosts.extend(text(&row, 0).filter(|_| hosts.len() < ACCOUNTS_MAX));
+            hosts
+        };
+        match self.connection.query_fold(question, Vec::new(), add).await {
+            Ok(hosts) => Ok(Some(hosts)),
+            Err(Error::Server(_)) => Ok(None),
+            Err(error) => Err(failed(&error)),
+        }
+    }
+
+    /// A session keeps its rights on a database even after its user is dropped. Without `PROCESS`, those of others are not shown.
+    async fn end_sessions(
+        &mut self,
+        name: &str,
+        deadline: Instant,
+    ) -> Result<Result<(), ChangeError>, ChangeError> {
+        let add = |mut ids: Vec<u64>, row: Row| {
+            let is_meant =
+                text(&row, 1).as_deref() == Some(name) && text(&row, 4).as_deref() != Some("Killed");
+            let id = text(&row, 0).and_then(|id| id.parse::<u64>().ok());
+            ids.extend(id.filter(|_| is_meant && ids.len() < SESSIONS_MAX));
+            ids
+        };
+        let ids = match self.connection.query_fold("SHOW PROCESSLIST", Vec::new(), add).await {
+            Ok(ids) => ids,
+            Err(error @ Error::Server(_)) => return Ok(Err(failed(&error))),
+            Err(error) => return Err(failed(&error)),
+        };
+        let mut ended = Ok(());
+        for id in ids {
+            if let Err(error) = self.execute(&format!("KILL CONNECTION {id}"), deadline).await?
+                && error.code != NO_SESSION
+            {
+                let right = "CONNECTION_ADMIN (in MariaDB: CONNECTION ADMIN)";
+                ended = Err(format!(
+                    "a session of the user is still open: grant {right} to the cluster's user: {error}"
+                )
+                .into());
+            }
+        }
+        Ok(ended)
+    }
+
+    /// At all hosts of the user. Of the cluster's own user, only where the cluster may log in: `root@localhost` stays the operators'.
+    pub(super) async fn set_passwords(
+        &mut self,
+        new: &NewPassword,
+        deadline: Instant,
+    ) -> Result<(), ChangeError> {
+        // It would take the meaning of a quote away in some modes of the server, and in others not.
+        if new.password.contains(['\\', '\0']) {
+            return Err("password must not have a backslash".into());
+        }
+        let own: Option<Row> =
+            self.connection.query_first("SELECT CURRENT_USER()").await.map_err(|error| failed(&error))?;
+        let own = own.and_then(|row| text(&row, 0)).unwrap_or_default();
+        let mut hosts = match own.rsplit_once('@') {
+            Some((name, host)) if name == new.username => vec![ANY_HOST.to_owned(), host.to_owned()],
+            _ => self.hosts(&new.username).await?.unwrap_or_else(|| vec![ANY_HOST.to_owned()]),
+        };
+        hosts.dedup();
+        let password = Zeroizing::new(new.password.replace('\'', "''"));
+        let mut made = Err(format!("there is no user {:?}", new.username).into());
+        for host in hosts {
+            let account = account(&new.username, &host);
+            let statement =
+                Zeroizing::new(format!("ALTER USER {account} IDENTIFIED BY '{}'", password.as_str()));
+            match self.execute(&statement, deadline).await? {
+                Ok(()) => made = Ok(()),
+                Err(error) if error.code == NO_ACCOUNT => {
+                    made = made.map_err(|_| ChangeError::from(error.to_string()));
+                }
+                Err(error) => return Err(error.to_string().into()),
+            }
+        }
+        made
+    }
+}
+
+fn text(row: &Row, column: usize) -> Option<String> {
+    row.get_opt(column)?.ok()
+}

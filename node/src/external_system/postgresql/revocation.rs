@@ -1,0 +1,231 @@
+//! Ends the access of users of PostgreSQL, and drops them.
+//!
+//! ```text
+//! NOLOGIN -> their sessions end -> their rights go -> DROP ROLE -> they are looked up
+//! ```
+//!
+//! Each step is committed by itself, and the next is tried even if it was refused. A role's own statements take the place of the
+//! last two changes, and find the user's rights as they were; if they fail, the rights go all the same.
+
+use std::time::Duration;
+
+use conclave_core::external_change::RevokedUser;
+use tokio::time::Instant;
+use tokio_postgres::error::SqlState;
+use zeroize::Zeroizing;
+
+use super::super::{ChangeError, not_dropped};
+use super::{PostgreSql, Refusal, rows};
+
+/// How long sessions may take to end, and the pause between looks at them.
+const ENDING_MAX: Duration = Duration::from_secs(2);
+const ENDING_PAUSE: Duration = Duration::from_millis(20);
+/// Users may have made functions with the names of the server's own.
+const OWN_NAMES_ONLY: &str = "SET LOCAL search_path = pg_catalog, pg_temp";
+
+/// Ends the sessions of the roles `{ids}`. An administrator who is no superuser must have a role's rights for that: the grant is undone
+/// at once, since some rights, such as `rds_iam`, would change how the administrator logs in.
+const END_SESSIONS: &str = r"DO $conclave$
+DECLARE
+    inherits CONSTANT text := CASE WHEN current_setting('server_version_num')::int >= 160000 THEN ' WITH INHERIT TRUE' ELSE '' END;
+    session record;
+BEGIN
+    FOR session IN SELECT pid, usename, usesysid FROM pg_stat_activity WHERE usesysid IN ({ids}) LOOP
+        BEGIN
+            IF NOT pg_has_role(session.usesysid, 'USAGE') AND NOT pg_has_role('pg_signal_backend', 'USAGE') THEN
+                EXECUTE format('GRANT %I TO CURRENT_USER%s', session.usename, inherits);
+            END IF;
+            PERFORM pg_terminate_backend(session.pid);
+            RAISE 'undone';
+        EXCEPTION WHEN OTHERS THEN
+            NULL;
+        END;
+    END LOOP;
+END
+$conclave$";
+
+/// Takes all memberships and rights from the roles `{ids}`, as far as it may. `DROP OWNED` takes rights in one go, but drops what the
+/// role owns as well: so it is only for those who own no data. What is left is taken object by object. Conflicts with other
+/// transactions are not caught: the whole is repeated then.
+const TAKE_RIGHTS: &str = r"DO $conclave$
+DECLARE
+    is_recent CONSTANT boolean := current_setting('server_version_num')::int >= 160000;
+    here CONSTANT oid := (SELECT oid FROM pg_database WHERE datname = current_database());
+    commands text[];
+    command text;
+BEGIN
+    FOR step IN 1..3 LOOP
+        IF step = 1 THEN
+            commands := ARRAY(
+                SELECT format('REVOKE %s FROM %s', roleid::regrole, member::regrole)
+                    || CASE WHEN is_recent THEN format(' GRANTED BY %s CASCADE', grantor::regrole) ELSE '' END
+                FROM pg_auth_members WHERE member IN ({ids}));
+        ELSIF step = 2 THEN
+            commands := ARRAY(
+                SELECT format(CASE WHEN pg_has_role(refobjid, 'USAGE') THEN 'DROP OWNED BY %1$s'
+                                   ELSE 'GRANT %1$s TO CURRENT_USER%2$s; DROP OWNED BY %1$s; REVOKE %1$s FROM CURRENT_USER' END,
+                              refobjid::regrole, CASE WHEN is_recent THEN ' WITH INHERIT TRUE' ELSE '' END)
+                FROM pg_shdepend WHERE refclassid = 'pg_authid'::regclass AND refobjid IN ({ids}) GROUP BY refobjid
+                HAVING NOT bool_or(deptype = 'o' AND classid NOT IN ('pg_default_acl'::regclass, 'pg_user_mapping'::regclass)));
+        ELSE
+            commands := ARRAY(
+                SELECT format('REVOKE ALL ON %s %s FROM %s CASCADE', kind,
+                              (pg_identify_object(classid, objid, 0)).identity, refobjid::regrole)
+                FROM pg_shdepend JOIN (VALUES
+                    ('pg_class', 'TABLE'), ('pg_namespace', 'SCHEMA'), ('pg_database', 'DATABASE'), ('pg_proc', 'ROUTINE'),
+                    ('pg_type', 'TYPE'), ('pg_language', 'LANGUAGE'), ('pg_largeobject', 'LARGE OBJECT'),
+                    ('pg_tablespace', 'TABLESPACE'), ('pg_foreign_server', 'FOREIGN SERVER'), ('pg_parameter_acl', 'PARAMETER'),
+                    ('pg_foreign_data_wrapper', 'FOREIGN DATA WRAPPER')) AS kinds (catalog, kind) ON classid::regclass::text = catalog
+                WHERE refclassid = 'pg_authid'::regclass AND refobjid IN ({ids}) AND deptype = 'a' AND dbid IN (0, here)
+                UNION
+                SELECT format('ALTER DEFAULT PRIVILEGES FOR ROLE %s%s REVOKE ALL ON %s FROM %s', defaclrole::regrole,
+                              ' IN SCHEMA ' || nullif(defaclnamespace, 0)::regnamespace, kind, grantee::regrole)
+                FROM pg_default_acl JOIN (VALUES
+                    ('r', 'TABLES'), ('S', 'SEQUENCES'), ('f', 'FUNCTIONS'), ('T', 'TYPES'), ('n', 'SCHEMAS'), ('L', 'LARGE OBJECTS'))
+                    AS kinds (letter, kind) ON defaclobjtype::text = letter, aclexplode(defaclacl)
+                WHERE grantee IN ({ids}) AND grantee <> defaclrole);
+        END IF;
+        FOREACH command IN ARRAY commands LOOP
+            BEGIN
+                EXECUTE command;
+            EXCEPTION
+                WHEN internal_error OR transaction_rollback THEN RAISE;
+                WHEN OTHERS THEN NULL;
+            END;
+        END LOOP;
+    END LOOP;
+END
+$conclave$";
+
+/// A role that the server has.
+struct Role {
+    id: String,
+    /// In quotes.
+    name: String,
+    has_login: bool,
+    /// Its `VALID UNTIL` has passed.
+    has_expired: bool,
+}
+
+type Made = Result<Result<(), Refusal>, ChangeError>;
+
+fn ids(roles: &[Role]) -> String {
+    roles.iter().map(|role| role.id.as_str()).collect::<Vec<_>>().join(",")
+}
+
+impl PostgreSql {
+    pub(super) async fn revoke_users(
+        &self,
+        users: &[RevokedUser],
+        statements: &[Zeroizing<String>],
+        deadline: Instant,
+    ) -> Result<(), ChangeError> {
+        let roles = self.roles(users).await?;
+        let logins = roles.iter().filter(|role| role.has_login);
+        let logins: String = logins.map(|role| format!("ALTER ROLE {} NOLOGIN;", role.name)).collect();
+        // What is refused here shows in the end.
+        let _locked = self.execute_own(&logins, deadline).await?;
+        let mut has_sessions = self.end_sessions(&roles, deadline).await?;
+        let mut made = Ok(());
+        if !statements.is_empty() {
+            made = self.execute(statements, deadline).await?;
+        }
+        if statements.is_empty() || made.is_err() {
+            let _taken = self.execute_about(TAKE_RIGHTS, &roles, deadline).await?;
+            // Nobody can be granted a role that is a member of theirs, as these may have been until now.
+            has_sessions = has_sessions && self.end_sessions(&roles, deadline).await?;
+        }
+        if statements.is_empty() {
+            let drops: String =
+                roles.iter().map(|role| format!("DROP ROLE IF EXISTS {};", role.name)).collect();
+            made = self.execute_own(&drops, deadline).await?;
+        }
+        let left = if roles.is_empty() { Vec::new() } else { self.roles(users).await? };
+        let is_open = left.iter().any(|role| role.has_login && !role.has_expired);
+        match made {
+            // The statements name a user who was dropped before.
+            Err(refusal)
+                if users.len() == 1 && left.is_empty() && refusal.code == SqlState::UNDEFINED_OBJECT =>
+            {
+                Ok(())
+            }
+            Err(refusal) if is_open || left.is_empty() => Err(refusal.message.into()),
+            Err(refusal) => Err(not_dropped(&refusal.message)),
+            Ok(()) if is_open => Err("the user can still log in after the revocation_statements".into()),
+            Ok(()) if has_sessions && !left.is_empty() => {
+                Err("the user's sessions cannot be ended: grant pg_signal_backend to the cluster's user"
+                    .into())
+            }
+            Ok(()) => Ok(()),
+        }
+    }
+
+    /// Those of these users that there are. A name that stood without quotes in its statement is in lower case.
+    async fn roles(&self, users: &[RevokedUser]) -> Result<Vec<Role>, ChangeError> {
+        let literal = |name: &str| format!("E'{}'", name.replace('\\', r"\\").replace('\'', "''"));
+        let names =
+            users.iter().flat_map(|user| [literal(&user.name), literal(&user.name.to_ascii_lowercase())]);
+        let question = format!(
+            "SELECT oid, rolname, rolcanlogin, rolvaliduntil < pg_catalog.now() FROM pg_catalog.pg_roles \
+             WHERE rolname IN ({}) AND rolname <> session_user",
+            names.collect::<Vec<_>>().join(",")
+        );
+        self.allowance.renew();
+        let found = rows(&self.client, &question).await?;
+        let named = |name: &str| found.iter().find(|row| row.get(1).is_some_and(|known| known == cut(name)));
+        let role = |user: &RevokedUser| match named(&user.name)
+            .or_else(|| named(&user.name.to_ascii_lowercase()))?
+            .as_slice()
+        {
+            [id, name, has_login, has_expired] => Some(Role {
+                id: id.parse::<u64>().ok()?.to_string(),
+                name: format!("\"{}\"", name.replace('"', "\"\"")),
+                has_login: has_login == "t",
+                has_expired: has_expired == "t",
+            }),
+            _ => None,
+        };
+        Ok(users.iter().filter_map(role).collect())
+    }
+
+    /// Returns whether there are sessions left. It waits for their end: until then, they own their temporary tables.
+    async fn end_sessions(&self, roles: &[Role], deadline: Instant) -> Result<bool, ChangeError> {
+        if roles.is_empty() {
+            return Ok(false);
+        }
+        let question =
+            format!("SELECT 1 FROM pg_catalog.pg_stat_activity WHERE usesysid IN ({}) LIMIT 1", ids(roles));
+        let (until, mut is_first) = (deadline.min(Instant::now() + ENDING_MAX), true);
+        while !rows(&self.client, &question).await?.is_empty() {
+            if Instant::now() >= until && !is_first {
+                return Ok(true);
+            }
+            let _ended = self.execute_about(END_SESSIONS, roles, deadline).await?;
+            tokio::time::sleep(ENDING_PAUSE).await;
+            is_first = false;
+        }
+        Ok(false)
+    }
+
+    async fn execute_about(&self, code: &str, roles: &[Role], deadline: Instant) -> Made {
+        if roles.is_empty() {
+            Ok(Ok(()))
+        } else {
+            self.execute_own(&code.replace("{ids}", &ids(roles)), deadline).await
+        }
+    }
+
+    async fn execute_own(&self, statements: &str, deadline: Instant) -> Made {
+        if statements.is_empty() {
+            return Ok(Ok(()));
+        }
+        self.execute(&[OWN_NAMES_ONLY, statements].map(|text| Zeroizing::new(text.to_owned())), deadline)
+            .await
+    }
+}
+
+/// A name as the server keeps it.
+fn cut(name: &str) -> &str {
+    const NAME_BYTES_MAX: usize = 63;
+    name.get(..NAME_BYTES_MAX).unwrap_or(name)
+}

@@ -1,0 +1,188 @@
+//! What a `connection_url` says, as Vault's driver reads it: the library knows only some of its parameters.
+
+use std::path::Path;
+
+use conclave_core::external_change::connection_url::{ConnectionUrl, POSTGRESQL_PARAMETERS};
+use conclave_core::external_change::{ExternalSystem, TlsSettings};
+use tokio_postgres::Config;
+use tokio_postgres::config::{SslMode, SslNegotiation};
+
+use super::super::tls_files;
+use super::super::trust::Check;
+use super::told;
+
+/// Tells the server's operators who it is.
+const APPLICATION: &str = "conclave";
+/// They tune what other drivers do, and this one does not.
+const IGNORED: [&str; 16] = [
+    "default_query_exec_mode",
+    "statement_cache_capacity",
+    "statement_cache_mode",
+    "description_cache_capacity",
+    "prefer_simple_protocol",
+    "binary_parameters",
+    "disable_prepared_binary_result",
+    "min_read_buffer_size",
+    "client_encoding",
+    "fallback_application_name",
+    "keepalives_count",
+    "sslcompression",
+    "sslsni",
+    "gssencmode",
+    "krbsrvname",
+    "krbspn",
+];
+/// They would have more of the node's files read, or have keys stand in the URL.
+const REFUSED: [&str; 6] = ["passfile", "service", "servicefile", "sslcrl", "sslpassword", "sslinline"];
+const IS_READ_ONLY: &str = "SHOW transaction_read_only";
+const IS_STANDBY: &str = "SELECT pg_catalog.pg_is_in_recovery()";
+
+pub struct Settings {
+    pub config: Config,
+    pub tls: TlsSettings,
+    pub check: Check,
+    /// `None`: any server will do.
+    pub target: Option<Target>,
+}
+
+/// Which of several servers is wanted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Target {
+    pub question: &'static str,
+    pub answer: &'static str,
+    /// What is said of one that answers otherwise.
+    pub complaint: &'static str,
+}
+
+impl Settings {
+    /// # Errors
+    /// An error message: the URL is wrong, or a file that it names.
+    pub fn of(system: &ExternalSystem) -> Result<Self, String> {
+        let url = ConnectionUrl::parse(&system.url);
+        let (mut known, mut options, mut own_files) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut mode, mut authorities, mut wanted) = ("", "", "any");
+        for parameter in &url.parameters {
+            let value = parameter.value.as_str();
+            match parameter.name {
+                "sslmode" => mode = value,
+                "sslrootcert" => authorities = value,
+                "sslcert" | "sslkey" => own_files.extend((!value.is_empty()).then(|| Path::new(value))),
+                "target_session_attrs" => wanted = value,
+                "options" => options.push(value.to_owned()),
+                name if POSTGRESQL_PARAMETERS.contains(&name) => known.push(parameter.written),
+                name if IGNORED.contains(&name) || name.starts_with("pool_") => {}
+                name if REFUSED.contains(&name) => {
+                    return Err(format!(
+                        "connection_url: {name} is not supported: use the settings password, tls_ca, tls_certificate and private_key"
+                    ));
+                }
+                // A run-time parameter. The server refuses those that it does not know.
+                name => options.push(format!("-c {}={}", escaped(name), escaped(value))),
+            }
+        }
+        let mut config: Config =
+            url.with(&known).parse().map_err(|error| format!("connection_url: {}", told(&error)))?;
+        if !options.is_empty() {
+            config.options(options.join(" "));
+        }
+        if config.get_application_name().is_none() {
+            config.application_name(APPLICATION);
+        }
+        if authorities == "system" {
+            (mode, authorities) = ("verify-full", "");
+        }
+        let (mode, check) = tls_mode(mode, config.get_ssl_negotiation() == SslNegotiation::Direct)?;
+        config.ssl_mode(mode);
+        let tls = match mode {
+            SslMode::Disable => system.tls.clone(),
+            _ => tls_files::completed(
+                &system.tls,
+                (!authorities.is_empty()).then(|| Path::new(authorities)),
+                &own_files,
+            )?,
+        };
+        Ok(Self { config, tls, check, target: target(wanted)? })
+    }
+}
+
+/// As one word of `options`.
+fn escaped(text: &str) -> String {
+    let escape = |character: char| (character == '\\' || character.is_ascii_whitespace()).then_some('\\');
+    text.chars().flat_map(|character| escape(character).into_iter().chain([character])).collect()
+}
+
+fn tls_mode(mode: &str, is_direct: bool) -> Result<(SslMode, Check), String> {
+    Ok(match mode {
+        "disable" => (SslMode::Disable, Check::Nothing),
+        "" | "allow" | "prefer" if !is_direct => (SslMode::Prefer, Check::Nothing),
+        "" | "allow" | "prefer" | "require" => (SslMode::Require, Check::Nothing),
+        "verify-ca" => (SslMode::Require, Check::Authority),
+        "verify-full" => (SslMode::Require, Check::Name),
+        _ => {
+            return Err(
+                "sslmode must be disable, allow, prefer, require, verify-ca or verify-full".to_owned()
+            );
+        }
+    })
+}
+
+fn target(wanted: &str) -> Result<Option<Target>, String> {
+    let (question, answer, complaint) = match wanted {
+        // Users cannot be made at a standby: none is looked for.
+        "any" | "prefer-standby" => return Ok(None),
+        "read-write" => (IS_READ_ONLY, "off", "the database does not allow writes"),
+        "read-only" => (IS_READ_ONLY, "on", "the database is not read only"),
+        "primary" => (IS_STANDBY, "f", "the server is a standby"),
+        "standby" => (IS_STANDBY, "t", "the server is no standby"),
+        _ => {
+            return Err(
+                "target_session_attrs must be any, read-write, read-only, primary, standby or prefer-standby"
+                    .to_owned(),
+            );
+        }
+    };
+    Ok(Some(Target { question, answer, complaint }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::super::tests::change;
+    use super::*;
+
+    fn of(url: &str) -> Result<Settings, String> {
+        Settings::of(&change(url.to_owned()).system)
+    }
+
+    #[test]
+    fn all_modes_of_tls_are_known() {
+        for (url, mode, check) in [
+            ("postgresql://u:p@h/d?sslmode=verify-full&connect_timeout=5", SslMode::Require, Check::Name),
+            (
+                "postgresql://u:sslmode=p@h/d?sslmode=disable&sslrootcert=none",
+                SslMode::Disable,
+                Check::Nothing,
+            ),
+            ("postgresql://u@h?sslrootcert=system", SslMode::Require, Check::Name),
+            ("postgresql://u@h?sslnegotiation=direct", SslMode::Require, Check::Nothing),
+            ("host=h sslmode='verify-ca' user=u", SslMode::Require, Check::Authority),
+            ("host=h user=u", SslMode::Prefer, Check::Nothing),
+        ] {
+            let found = of(url).unwrap();
+            assert_eq!(
+                (found.config.get_ssl_mode(), found.check, found.config.get_user()),
+                (mode, check, Some("u")),
+                "{url}"
+            );
+        }
+        for wrong in ["host=h sslmode=maybe", "host=h passfile=p", "host=h target_session_attrs=best"] {
+            assert!(of(wrong).is_err(), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn parameters_that_no_driver_knows_are_the_servers() {
+        let found = of("postgresql://h/d?search_path=a,+b&default_query_exec_mode=exec&options=-c%20x.y%3D1")
+            .unwrap();
+        assert_eq!(found.config.get_options(), Some(r"-c search_path=a,\ b -c x.y=1"));
+    }
+}

@@ -1,0 +1,90 @@
+//! Certificates and keys in files that a `connection_url` names.
+//!
+//! Whoever configures a database need not be somebody who may read this node's files. So nothing but a small regular file is opened,
+//! and all that can be wrong with one has the same message.
+
+use std::fs::{self, File};
+use std::io::Read as _;
+use std::path::Path;
+
+use conclave_core::external_change::TlsSettings;
+use rustls_pki_types::pem::PemObject as _;
+use rustls_pki_types::{CertificateDer, PrivateKeyDer};
+use zeroize::Zeroizing;
+
+use crate::service::apart;
+
+/// Bundles of all public authorities have a quarter of it.
+const FILE_BYTES_MAX: u64 = 1024 * 1024;
+
+/// The settings with what they lack taken from these files: of the authorities, and of the own certificate and its key.
+///
+/// # Errors
+/// An error message: a file is not what it should be.
+pub fn completed(
+    settings: &TlsSettings,
+    authorities: Option<&Path>,
+    own: &[&Path],
+) -> Result<TlsSettings, String> {
+    let has_certificate = |pem: &&Zeroizing<String>| CertificateDer::from_pem_slice(pem.as_bytes()).is_ok();
+    let wrong = |what: &str, setting: &str| {
+        format!(
+            "connection_url names no file with {what} as PEM that the leader can read: put it on every node, or give its content as \
+             {setting}"
+        )
+    };
+    let mut settings = settings.clone();
+    if let Some(path) = authorities.filter(|_| settings.authorities.is_empty()) {
+        let pem = read(&[path]);
+        let pem = pem.as_ref().filter(has_certificate).ok_or_else(|| wrong("certificates", "tls_ca"))?;
+        settings.authorities = pem.to_string();
+    }
+    if !own.is_empty() && settings.certificate.is_empty() {
+        let pem = read(own);
+        let pem = pem
+            .as_ref()
+            .filter(has_certificate)
+            .filter(|pem| PrivateKeyDer::from_pem_slice(pem.as_bytes()).is_ok());
+        settings.certificate = pem.ok_or_else(|| wrong("a certificate and its key", "a setting"))?.clone();
+    }
+    Ok(settings)
+}
+
+/// The files, one after the other.
+fn read(paths: &[&Path]) -> Option<Zeroizing<String>> {
+    apart(|| {
+        let mut text = Zeroizing::new(String::new());
+        for path in paths {
+            // Pipes, devices and the files of the kernel have no size, and may never end.
+            fs::metadata(path)
+                .ok()
+                .filter(|file| file.is_file() && (1..=FILE_BYTES_MAX).contains(&file.len()))?;
+            File::open(path).ok()?.take(FILE_BYTES_MAX).read_to_string(&mut text).ok()?;
+            text.push('\n');
+        }
+        Some(Zeroizing::new(text.replace('\u{feff}', "")))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn files_tell_nothing_of_themselves_but_whether_they_have_certificates() {
+        let folder = tempfile::tempdir().unwrap();
+        let made = rcgen::generate_simple_self_signed(Vec::new()).unwrap();
+        let path = |name: &str| folder.path().join(name);
+        let large = made.cert.pem().repeat(4_000);
+        for (name, content) in [("good", made.cert.pem()), ("text", "canary".to_owned()), ("large", large)] {
+            fs::write(path(name), content).unwrap();
+        }
+        let read = |name: &str| {
+            completed(&TlsSettings::default(), Some(&path(name)), &[]).map(|read| read.authorities)
+        };
+        assert!(read("good").unwrap().contains("BEGIN CERTIFICATE"));
+        for name in ["text", "large", "."] {
+            assert_eq!(read(name).unwrap_err(), read("none").unwrap_err(), "{name}");
+        }
+    }
+}
