@@ -23,7 +23,7 @@ import redis
 
 from basics import TIMEOUT_S, check, eventually, free_port
 
-# Where `make setup` unpacks those that are not installed, and MongoDB.
+# Where `make setup` unpacks those that are not installed, and has those from conda-forge.
 _UNPACKED = os.path.join(sys.prefix, "..", "databases")
 ROOT = ("root", "p/w'1")
 # Of a user: in a statement, each of its signs would end something.
@@ -188,7 +188,7 @@ class Server:
 
 class PostgreSql(Server):
     name = "postgresql"
-    program = program("usr/lib/postgresql/*/bin/postgres")
+    program = program("postgresql/bin/postgres", "usr/lib/postgresql/*/bin/postgres")
     create = ["""CREATE ROLE "{{name}}" LOGIN PASSWORD '{{password}}' VALID UNTIL '{{expiration}}'; GRANT SELECT ON ALL TABLES IN SCHEMA public TO "{{name}}";"""]
     # It fails after the user was made.
     create_half = """CREATE ROLE "{{name}}" LOGIN PASSWORD '{{password}}'; GRANT nobody TO "{{name}}" """
@@ -312,7 +312,7 @@ class MariaDb(Server):
 
 class Redis(Server):
     name = "redis"
-    program = program("usr/bin/redis-server")
+    program = program("valkey/bin/valkey-server", "usr/bin/redis-server")
     create = ['["~*", "+@read"]']
     create_half = '["~*", "+nobody"]'
 
