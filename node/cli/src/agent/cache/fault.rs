@@ -107,7 +107,11 @@ mod tests {
     fn a_refusal_says_whether_it_is_about_the_token() {
         for (status, errors, cause) in [
             (403, "2 errors occurred:\n\t* permission denied\n\t* invalid token\n\n", Cause::InvalidToken),
-            (403, "the token has expired, was revoked, or is not valid here: log in again", Cause::InvalidToken),
+            (
+                403,
+                "the token has expired, was revoked, or is not valid here: log in again",
+                Cause::InvalidToken,
+            ),
             (403, "permission denied\nthe token's policies do not allow this", Cause::Forbidden),
             (403, "permission denied", Cause::Denied),
             (404, "", Cause::Refused),

@@ -55,7 +55,9 @@ impl Lease {
                     self.renewed(began, seconds(&answer.body()["lease_duration"]).unwrap_or_default());
                     return Ok(Some(self));
                 }
-                Err(fault) if matches!(fault.cause, Cause::Outage | Cause::InvalidToken) => return Err(fault),
+                Err(fault) if matches!(fault.cause, Cause::Outage | Cause::InvalidToken) => {
+                    return Err(fault);
+                }
                 Err(fault) => {
                     self.is_renewable = false;
                     if fault.cause != Cause::Refused {
@@ -104,7 +106,8 @@ mod tests {
     use super::*;
 
     fn lease(is_renewable: bool, at: SystemTime) -> Lease {
-        Lease::of(&json!({"lease_id": "a", "lease_duration": 100, "renewable": is_renewable}), at, 0.9).unwrap()
+        Lease::of(&json!({"lease_id": "a", "lease_duration": 100, "renewable": is_renewable}), at, 0.9)
+            .unwrap()
     }
 
     #[test]

@@ -32,8 +32,8 @@ use tokio::time::Instant;
 pub use self::answer::{Answer, Kind, seconds, until};
 pub use self::backoff::Backoff;
 pub use self::contact::Contact;
-pub use self::entry::Mark;
 use self::entry::Entry;
+pub use self::entry::Mark;
 pub use self::fault::{Cause, Fault};
 pub use self::store::told;
 use self::store::{PROXY_CHECK_INTERVAL, Store, holder};
@@ -210,7 +210,8 @@ impl<Q: Question> Cache<Q> {
         });
         if let Some(answer) = answer {
             let (age, limit) = (told(answer.age()), told(store.offline_max(answer)));
-            fault.message += &format!("\n  The last values are {age} old, and their limit (offline max) is {limit}");
+            fault.message +=
+                &format!("\n  The last values are {age} old, and their limit (offline max) is {limit}");
         }
         Err(fault)
     }
@@ -229,8 +230,10 @@ impl<Q: Question> Cache<Q> {
         let entry = entries.get_mut(question)?;
         entry.used_at = Instant::now();
         // No event tells of a change of policies.
-        let is_fresh = |read_at: Instant| read_at >= watched_since && read_at.elapsed() < PROXY_CHECK_INTERVAL;
-        let is_fresh = entry.read_at.is_some_and(is_fresh) && !entry.is_doubted && self.store.contact.responds();
+        let is_fresh =
+            |read_at: Instant| read_at >= watched_since && read_at.elapsed() < PROXY_CHECK_INTERVAL;
+        let is_fresh =
+            entry.read_at.is_some_and(is_fresh) && !entry.is_doubted && self.store.contact.responds();
         let answer = entry.answer.as_ref().filter(|answer| is_fresh && answer.only_reads())?;
         (!answer.has_ended()).then(|| Served::of(answer, false))
     }

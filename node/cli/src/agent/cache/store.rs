@@ -99,7 +99,8 @@ impl<Q: Question> Store<Q> {
 
     fn load(&self, question: &Q) -> Entry {
         let mut entry = Entry::new();
-        let kept = self.disk.as_ref().and_then(|disk| disk.with_age_max(Duration::MAX).find(&question.name()));
+        let kept =
+            self.disk.as_ref().and_then(|disk| disk.with_age_max(Duration::MAX).find(&question.name()));
         entry.answer = kept.and_then(|kept| Answer::decode(kept, &question.path(), self.settings.refresh));
         let Some(answer) = &entry.answer else { return entry };
         let has_lost_its_token = match &*self.token.access.borrow() {
@@ -281,7 +282,8 @@ impl<Q: Question> Store<Q> {
         let size = |entries: &BTreeMap<Q, Entry>| {
             entries.values().filter_map(|entry| Some(entry.answer.as_ref()?.body.len())).sum::<usize>()
         };
-        if entries.len() <= ANSWERS_MAX && (!entries.len().is_multiple_of(100) || size(entries) <= BYTES_MAX) {
+        if entries.len() <= ANSWERS_MAX && (!entries.len().is_multiple_of(100) || size(entries) <= BYTES_MAX)
+        {
             return;
         }
         let mut used: Vec<Instant> = entries.values().map(|entry| entry.used_at).collect();

@@ -22,7 +22,12 @@ impl Question for Given {
         self.0.to_owned()
     }
 
-    fn ask<'a>(&'a self, _: &'a Caller, _: Option<&'a Answer>, _: Refresh) -> BoxFuture<'a, Result<Answer, Fault>> {
+    fn ask<'a>(
+        &'a self,
+        _: &'a Caller,
+        _: Option<&'a Answer>,
+        _: Refresh,
+    ) -> BoxFuture<'a, Result<Answer, Fault>> {
         Box::pin(async move {
             match self.1 {
                 0 => std::future::pending().await,
@@ -75,14 +80,20 @@ async fn while_nodes_hang_an_answer_serves_within_its_limit_and_its_lease() {
         // Only the first waits: a test whose others did would not end.
         let patience = if turn == 0 { Duration::from_millis(10) } else { MINUTE * 60 };
         let served = cache.get(&Given(path, 0), patience).await.ok();
-        assert_eq!(served.map(|served| served.is_stale && served.age >= age), serves.then_some(true), "{path}");
+        assert_eq!(
+            served.map(|served| served.is_stale && served.age >= age),
+            serves.then_some(true),
+            "{path}"
+        );
     }
 }
 
 #[tokio::test]
 async fn a_refusal_forgets_its_answer_and_a_refused_token_all() {
     let folder = tempfile::tempdir().unwrap();
-    let get = async |path, status| open(folder.path()).get(&Given(path, status), MINUTE).await.ok().map(|one| one.is_stale);
+    let get = async |path, status| {
+        open(folder.path()).get(&Given(path, status), MINUTE).await.ok().map(|one| one.is_stale)
+    };
     for path in ["a", "b", "c", "pay/card"] {
         assert_eq!(get(path, 200).await, Some(false));
     }

@@ -129,7 +129,8 @@ impl TokenState {
 
     /// Keeps `access` true for a given token. `client`: without a token.
     pub async fn check_given(&self, client: &Client, contact: &Contact, interval: Duration) -> Infallible {
-        let Some((token, Ok(client))) = self.given.as_ref().map(|token| (token, client.with_token(token))) else {
+        let Some((token, Ok(client))) = self.given.as_ref().map(|token| (token, client.with_token(token)))
+        else {
             return std::future::pending().await;
         };
         let mut access = self.access.subscribe();

@@ -136,7 +136,8 @@ impl<Q: Question> Store<Q> {
             if let Some(answer) = &entry.answer {
                 next = answer.ends_at().map_or(next, |end| next.min(now + until(end)));
                 // Nothing can be asked about it, and it is right until it ends.
-                let is_final = !answer.only_reads() && answer.lease.as_ref().is_none_or(|lease| !lease.is_checked);
+                let is_final =
+                    !answer.only_reads() && answer.lease.as_ref().is_none_or(|lease| !lease.is_checked);
                 if is_final && is_in_contact && entry.read_at.is_some() {
                     self.vouch(question, entry, count);
                 }
@@ -164,7 +165,9 @@ impl<Q: Question> Store<Q> {
         }
         let before = match self.entries.lock().get(question) {
             None => return,
-            Some(entry) if self.is_proxy() && entry.answer.as_ref().is_none_or(|one| !one.only_reads()) => return,
+            Some(entry) if self.is_proxy() && entry.answer.as_ref().is_none_or(|one| !one.only_reads()) => {
+                return;
+            }
             // It may be elsewhere since a failure, or since the last start.
             Some(entry) => entry.answer.clone().filter(|_| entry.fault.is_none() && entry.read_at.is_some()),
         };
@@ -193,7 +196,11 @@ impl<Q: Question> Store<Q> {
     /// The cluster does not tell at present.
     pub async fn confirm_lease(&self, question: &Q, caller: &Caller) -> Result<bool, Cause> {
         let own = |answer: &&Answer| answer.holder.as_ref() == Some(&caller.holder);
-        let before = self.entries.lock().get(question).and_then(|entry| entry.answer.as_ref().filter(own)?.lease.clone());
+        let before = self
+            .entries
+            .lock()
+            .get(question)
+            .and_then(|entry| entry.answer.as_ref().filter(own)?.lease.clone());
         let Some(before) = before else { return Ok(false) };
         let confirmed = before.clone().confirmed(&caller.client, self.settings.refresh.threshold).await;
         let lease = confirmed.map_err(|fault| {
@@ -327,5 +334,8 @@ impl<Q: Question> Store<Q> {
 }
 
 pub fn refusal() -> Fault {
-    Fault::new(Cause::Refused, "the cluster refuses the token or the login, so nothing that was read before is used")
+    Fault::new(
+        Cause::Refused,
+        "the cluster refuses the token or the login, so nothing that was read before is used",
+    )
 }

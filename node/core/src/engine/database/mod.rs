@@ -207,6 +207,10 @@ impl Engine for Database {
         rotation::fall_due(ctx, entry, mount_uuid, name, changed)
     }
 
+    fn is_requested(&self, ctx: &Context<'_>, mount_uuid: &str, name: &str) -> Result<bool, Error> {
+        rotation::is_requested(ctx, mount_uuid, name)
+    }
+
     fn rotation_path(&self, _: &Context<'_>, _: &Mount, name: &str) -> Result<String, Error> {
         Ok(format!("{}/{name}", static_role::AREA))
     }

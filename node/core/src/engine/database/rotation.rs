@@ -381,7 +381,6 @@ fn complete(ctx: &Context<'_>, role: &mut StaticRole, account: Account) -> Resul
 ///
 /// # Errors
 /// [`Error::Corrupt`], [`Error::View`].
-#[cfg_attr(not(test), expect(dead_code))]
 pub fn is_requested(ctx: &Context<'_>, mount_uuid: &str, name: &str) -> Result<bool, Error> {
     let requested_ms =
         static_role::load(ctx, mount_uuid, name)?.map_or(0, |found| found.value.rotation.requested_ms);
