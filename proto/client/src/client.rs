@@ -50,6 +50,7 @@ struct Prepared {
     method: Method,
     path: EncodedPath,
     query: Vec<(String, String)>,
+    headers: Vec<(&'static str, &'static str)>,
     body: Option<Bytes>,
     any_status: bool,
     unwrapped: bool,
@@ -220,6 +221,7 @@ impl Client {
             method: request.method,
             path: EncodedPath::parse(&request.path)?,
             query: request.query,
+            headers: request.headers,
             body: request.body.map(|body| body.to_string().into()),
             any_status: request.any_status,
             unwrapped: request.unwrapped,
@@ -251,6 +253,9 @@ impl Client {
             .http
             .request(request.method.http(), address.endpoint(&request.path, &request.query))
             .headers(headers);
+        for (name, value) in &request.headers {
+            http = http.header(*name, *value);
+        }
         if let Some(key) = &request.idempotency_key {
             http = http.header(HEADER_IDEMPOTENCY_KEY, key);
         }
