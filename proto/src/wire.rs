@@ -20,6 +20,11 @@ pub const HEADER_MAX_STALE: &str = "x-conclave-max-stale";
 pub const HEADER_STALE_FOR: &str = "x-conclave-stale-for";
 /// Identifies a change, so that a retry is safe: it is applied once, and a retry gets the first response.
 pub const HEADER_IDEMPOTENCY_KEY: &str = "x-conclave-idempotency-key";
+/// With [`WARNINGS_ALL`]: answer a change with its warnings also where Vault answers without a body.
+pub const HEADER_WARNINGS: &str = "x-conclave-warnings";
+pub const WARNINGS_ALL: &str = "all";
+/// One of these warnings: everything was as requested already, or there was nothing to act on.
+pub const WARNING_NOTHING_CHANGED: &str = "The request changed nothing";
 /// Identifies the request in logs and in the response's `request_id`.
 pub const HEADER_REQUEST_ID: &str = "x-request-id";
 

@@ -55,22 +55,27 @@ impl Endpoint {
     }
 
     fn matches(&self, path: &str) -> bool {
-        // A table is searched for many requests, and most rows differ at once.
-        if !self.pattern.starts_with('{') && self.pattern.bytes().next() != path.bytes().next() {
+        matches(self.pattern, path)
+    }
+}
+
+/// Whether `path` is one of those that a pattern stands for ([`Endpoint::pattern`]).
+pub(crate) fn matches(pattern: &str, path: &str) -> bool {
+    // A table is searched for many requests, and most rows differ at once.
+    if !pattern.starts_with('{') && pattern.bytes().next() != path.bytes().next() {
+        return false;
+    }
+    let mut asked = path.trim_end_matches('/').split('/');
+    for part in pattern.split('/') {
+        if part == "{path}" {
+            return true;
+        }
+        let fits = |segment: &str| segment == part || (part.starts_with('{') && !segment.is_empty());
+        if !asked.next().is_some_and(fits) {
             return false;
         }
-        let mut asked = path.trim_end_matches('/').split('/');
-        for part in self.pattern.split('/') {
-            if part == "{path}" {
-                return true;
-            }
-            let fits = |segment: &str| segment == part || (part.starts_with('{') && !segment.is_empty());
-            if !asked.next().is_some_and(fits) {
-                return false;
-            }
-        }
-        asked.next().is_none()
     }
+    asked.next().is_none()
 }
 
 /// Whether a table has this.

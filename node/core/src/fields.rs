@@ -12,11 +12,10 @@ use zeroize::Zeroizing;
 use crate::duration;
 use crate::error::Error;
 use crate::plan::Query;
+pub(crate) use crate::warnings::unknown_warning;
 
 /// Networks of one field at most.
 const NETWORKS_MAX: usize = 64;
-/// Parameters that every endpoint knows, because they choose the operation.
-const KNOWN_EVERYWHERE: [&str; 3] = ["help", "list", "scan"];
 
 /// A whole number; `null` and empty text count as 0, as for Vault.
 pub(crate) fn integer(body: &Map<String, Value>, name: &str) -> Result<Option<i64>, Error> {
@@ -248,18 +247,6 @@ pub(crate) fn network_text(network: &IpNet) -> String {
     }
 }
 
-/// Vault's warning about parameters that this endpoint does not know, sorted.
-pub(crate) fn unknown_warning<'a>(names: impl Iterator<Item = &'a str>, known: &[&str]) -> Vec<String> {
-    let mut unknown: Vec<&str> =
-        names.filter(|name| !known.contains(name) && !KNOWN_EVERYWHERE.contains(name)).collect();
-    if unknown.is_empty() {
-        return Vec::new();
-    }
-    unknown.sort_unstable();
-    unknown.dedup();
-    vec![format!("Endpoint ignored these unrecognized parameters: [{}]", unknown.join(" "))]
-}
-
 #[cfg(test)]
 mod tests {
     use serde_json::json;
@@ -354,16 +341,6 @@ mod tests {
         ] {
             assert!(!error.to_string().contains("canary"), "{error}");
         }
-    }
-
-    #[test]
-    fn unknown_parameters_are_named_once_and_in_order() {
-        let names = ["zeta", "data", "bogus", "list", "zeta"];
-        assert_eq!(
-            unknown_warning(names.into_iter(), &["data"]),
-            ["Endpoint ignored these unrecognized parameters: [bogus zeta]"]
-        );
-        assert!(unknown_warning(["data", "scan"].into_iter(), &["data"]).is_empty());
     }
 
     #[test]

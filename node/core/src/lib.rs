@@ -26,6 +26,7 @@ pub mod hold;
 pub mod identity;
 mod job_queue;
 mod key_material;
+pub mod known_fields;
 pub mod lease;
 pub mod paging;
 pub mod password_hash;
@@ -40,6 +41,7 @@ mod strict_json;
 pub mod tools;
 mod totp;
 pub mod view;
+pub mod warnings;
 mod webhook;
 
 pub use conclave_proto::{aws_signature, duration};

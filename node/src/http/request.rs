@@ -28,6 +28,7 @@ const REQUEST_ID: HeaderName = HeaderName::from_static(wire::HEADER_REQUEST_ID);
 const CONSISTENCY: HeaderName = HeaderName::from_static(wire::HEADER_CONSISTENCY);
 const MAX_STALE: HeaderName = HeaderName::from_static(wire::HEADER_MAX_STALE);
 const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static(wire::HEADER_IDEMPOTENCY_KEY);
+const WARNINGS: HeaderName = HeaderName::from_static(wire::HEADER_WARNINGS);
 const WRAP_TTL: HeaderName = HeaderName::from_static(wire::HEADER_WRAP_TTL);
 const WRAP_FORMAT: HeaderName = HeaderName::from_static("x-vault-wrap-format");
 const NAMESPACE: HeaderName = HeaderName::from_static("x-vault-namespace");
@@ -231,6 +232,7 @@ fn parse_headers(headers: &HeaderMap) -> Result<CallHeaders, Failure> {
         merge_patch: text(CONTENT_TYPE)?
             .and_then(|value| value.split(';').next())
             .is_some_and(|mime| mime.trim().eq_ignore_ascii_case("application/merge-patch+json")),
+        all_warnings: text(WARNINGS)? == Some(wire::WARNINGS_ALL),
         wrap_ttl_s: text(WRAP_TTL)?.map(wrap_ttl_s).transpose()?.flatten(),
         codes: codes(headers)?,
         client: authorization.and_then(oauth_client),

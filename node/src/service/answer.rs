@@ -5,10 +5,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use conclave_core::plan::Reply;
+use conclave_proto::wire::WARNING_NOTHING_CHANGED;
 use serde::Serialize;
 use serde_json::Value;
 use tokio::sync::mpsc;
 
+use super::call::Call;
 use super::failure::Failure;
 use crate::limit::Allowance;
 use crate::metrics;
@@ -69,6 +71,15 @@ impl Answer {
 
     pub fn no_content() -> Self {
         Self::new(204, Bytes::new())
+    }
+
+    /// To a request that found nothing to change: without content, unless the client asks for all warnings.
+    pub fn unchanged(call: &Call) -> Self {
+        if !call.headers.all_warnings {
+            return Self::no_content();
+        }
+        let reply = Reply { warnings: vec![WARNING_NOTHING_CHANGED.to_owned()], ..Reply::empty(200) };
+        Self::enveloped(&call.request_id, &reply, None)
     }
 
     /// JSON without an envelope, as health, seal-status and init answer.

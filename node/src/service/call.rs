@@ -57,6 +57,8 @@ pub struct CallHeaders {
     pub consistency: Consistency,
     pub idempotency_key: Option<String>,
     pub merge_patch: bool,
+    /// The client wants warnings also where Vault answers without a body.
+    pub all_warnings: bool,
     /// The answer is to be wrapped for so long, in seconds.
     pub wrap_ttl_s: Option<u64>,
     /// Of other factors, sent with a login.

@@ -101,6 +101,7 @@ pub fn forwarded_call(
             wire::HEADER_TOKEN => headers.token = Some(value()?.to_owned().into()),
             wire::HEADER_IDEMPOTENCY_KEY => headers.idempotency_key = Some(idempotency_key(value()?)?),
             MERGE_PATCH => headers.merge_patch = true,
+            wire::HEADER_WARNINGS => headers.all_warnings = true,
             OAUTH_CLIENT => headers.client = Some(value()?.to_owned().into()),
             CLIENT_CERTIFICATE => {
                 let shown = certificates.get_or_insert_default();
@@ -170,6 +171,9 @@ pub fn to_wire(call: &Call, attempt: &Bytes) -> ForwardRequest {
     }
     if call.headers.merge_patch {
         push(MERGE_PATCH, "");
+    }
+    if call.headers.all_warnings {
+        push(wire::HEADER_WARNINGS, wire::WARNINGS_ALL);
     }
     if let Some(shown) = &call.certificates {
         let one = |value: &Bytes| Header { name: CLIENT_CERTIFICATE.to_owned(), value: value.clone() };

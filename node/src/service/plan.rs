@@ -3,6 +3,7 @@
 
 mod logins;
 mod secrets;
+mod warnings;
 mod watching;
 
 use std::cell::RefCell;
@@ -533,13 +534,14 @@ impl Decision<'_> {
         table: &MountTable,
         body: &Map<String, Value>,
     ) -> Result<Decided, Failure> {
-        let outcome = match self.route.action {
+        let mut outcome = match self.route.action {
             Action::Secret => self.secret(ctx, permit, caller, table, body)?,
             Action::Auth => self.below_auth(ctx, permit, table, body)?,
             Action::Token(request) => PlanOutcome::of(self.token(ctx, request, caller, table, body))?,
             Action::Lease(request) => self.lease(ctx, request, permit, table, body)?,
             _ => self.plan(ctx, permit, caller, table, body)?.into(),
         };
+        self.warn(ctx, table, body, &mut outcome)?;
         self.completed(ctx, permit, outcome)
     }
 

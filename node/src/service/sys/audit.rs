@@ -62,7 +62,7 @@ pub async fn enable(service: &Arc<Service>, cluster: &Cluster, call: &Call) -> R
     let changed = change(cluster, |ctx| audit::plan_enable(ctx, &enabled).map(Some)).await;
     // If the device was not enabled after all, this closes it.
     adopt(service, cluster).await?;
-    changed.map(|()| Answer::no_content())
+    changed.map(|_| Answer::no_content())
 }
 
 /// Disables a device on all nodes; its files stay. As in Vault, disabling an unknown device succeeds.
@@ -71,20 +71,21 @@ pub async fn disable(service: &Arc<Service>, cluster: &Cluster, call: &Call) -> 
     if service.node().audit().is_configured(name) {
         return Err(Failure::invalid("cannot disable configuration-managed audit device"));
     }
-    change(cluster, |ctx| audit::plan_disable(ctx, name)).await?;
+    let has_changed = change(cluster, |ctx| audit::plan_disable(ctx, name)).await?;
     adopt(service, cluster).await?;
-    Ok(Answer::no_content())
+    Ok(if has_changed { Answer::no_content() } else { Answer::unchanged(call) })
 }
 
+/// Returns whether there was anything to commit.
 async fn change(
     cluster: &Cluster,
     plan: impl Fn(&mut Context<'_>) -> Result<Option<Txn>, conclave_core::Error>,
-) -> Result<(), Failure> {
+) -> Result<bool, Failure> {
     for _ in 0..PLANS_MAX {
         let unsealed = cluster.seal.unsealed().ok_or(Failure::Sealed)?;
-        let Some(txn) = cluster.plan(&unsealed, &plan)? else { return Ok(()) };
+        let Some(txn) = cluster.plan(&unsealed, &plan)? else { return Ok(false) };
         if let Outcome::Applied { .. } = cluster.propose_patiently(txn).await? {
-            return Ok(());
+            return Ok(true);
         }
     }
     Err(overtaken())

@@ -85,8 +85,11 @@ fn change_each(
     for &number in numbers {
         change(&mut meta, number);
     }
+    let unchanged = numbers.iter().filter(|number| meta.version(**number) == before.version(**number));
+    let warnings = unchanged.map(|number| state_of(&meta, *number, context.now_ms)).collect();
+    let reply = Reply { warnings, ..Reply::no_content() };
     if meta == before {
-        return Ok(Reply::no_content().into());
+        return Ok(reply.into());
     }
     let mut txn = slot.txn(context)?;
     slot.put_meta(context, &mut txn, &meta)?;
@@ -95,7 +98,18 @@ fn change_each(
             slot.delete_version(context, &mut txn, is.number);
         }
     }
-    Ok(Plan { txn, reply: Reply::no_content() })
+    Ok(Plan { txn, reply })
+}
+
+/// Why a version stayed as it was, for clients that ask for all warnings.
+fn state_of(meta: &Meta, number: u64, now_ms: u64) -> String {
+    match meta.version(number) {
+        None if number == 0 => "The secret has no such version".to_owned(),
+        None => format!("Version {number} does not exist"),
+        Some(version) if version.destroyed => format!("Version {number} is destroyed"),
+        Some(version) if version.is_readable(now_ms) => format!("Version {number} is not deleted"),
+        Some(_) => format!("Version {number} is deleted already"),
+    }
 }
 
 /// The field `versions`: a list of numbers or texts, one number, or text with commas. What cannot
