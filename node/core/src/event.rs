@@ -2,8 +2,13 @@
 //!
 //! They are made from the records that a node applies, so every node has the same ones. Their form is that of Vault's event
 //! notifications, which is [CloudEvents](https://cloudevents.io).
+//!
+//! Where the records do not show what happened, as with a patch, the transaction has an [`Announcement`] as well: a record that
+//! says so, and soon expires.
 
 use bytes::Bytes;
+use conclave_proto::log::Txn;
+use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use crate::alert::{self, Alert};
@@ -11,10 +16,16 @@ use crate::crypto::{Barrier, Kind, Opened};
 use crate::engine::mount::{Mount, MountTable};
 use crate::engine::{self, time_text};
 use crate::error::Error;
+use crate::plan::Context;
 use crate::stored;
 
 /// The first bytes of the keys of all records whose changes make events.
-pub const KINDS: &[u8] = &[Kind::KvV1 as u8, Kind::KvMeta as u8, Kind::Alert as u8];
+pub const KINDS: &[u8] = &[Kind::KvV1 as u8, Kind::KvMeta as u8, Kind::Alert as u8, Kind::EngineMoment as u8];
+
+/// The path of announcements below their mount. No record of an engine has such a name.
+const ANNOUNCEMENTS: &str = "/events";
+/// How long an announcement is stored, in milliseconds: it only has to be applied.
+const ANNOUNCEMENT_MS: u64 = 60_000;
 
 /// A record of an engine that was written or deleted.
 pub struct ChangedRecord<'r> {
@@ -38,9 +49,40 @@ pub struct Told {
     pub versions: Option<(u64, u64)>,
 }
 
+/// An event in full, as its record has it.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Announcement {
+    /// The fields are those of [`Told`].
+    pub event_type: String,
+    pub path: String,
+    pub data_path: String,
+    pub versions: Option<(u64, u64)>,
+    /// Of the role or connection that it is about.
+    pub name: Option<String>,
+}
+
+impl Announcement {
+    /// Has the event told when `txn` is applied.
+    ///
+    /// # Errors
+    /// As [`stored::put`].
+    pub fn put(&self, ctx: &mut Context<'_>, txn: &mut Txn, mount_uuid: &str) -> Result<(), Error> {
+        let key = ctx.barrier.key(Kind::EngineMoment, [mount_uuid, ANNOUNCEMENTS, &self.event_type]);
+        let expires_at_ms = ctx.now_ms.saturating_add(ANNOUNCEMENT_MS);
+        stored::put(ctx, txn, &key, &format!("{mount_uuid}/{ANNOUNCEMENTS}"), self, expires_at_ms)
+    }
+}
+
+impl From<Told> for Announcement {
+    fn from(Told { event_type, path, data_path, versions }: Told) -> Self {
+        Self { event_type: event_type.to_owned(), path, data_path, versions, name: None }
+    }
+}
+
 /// An event, as all nodes of the cluster tell it.
 pub struct Event {
-    pub event_type: &'static str,
+    pub event_type: String,
     /// The path at which the secret is read: who may see the event is decided by that.
     pub data_path: String,
     /// JSON in one line.
@@ -75,13 +117,18 @@ impl Event {
         let Some(any) = after.as_ref().or(before.as_ref()) else { return Ok(None) };
         let Some((uuid, path)) = any.path.split_once('/') else { return Ok(None) };
         let Some(mount) = table.iter().find(|mount| mount.uuid() == uuid) else { return Ok(None) };
+        if change.key.first() == Some(&(Kind::EngineMoment as u8)) {
+            let Some(after) = after.as_ref().filter(|_| path == ANNOUNCEMENTS) else { return Ok(None) };
+            let told = serde_json::from_slice(&after.payload).map_err(|_| stored::unknown())?;
+            return Ok(Some(Self::new(mount, told, change.time_ms, cluster, id)));
+        }
         let kind = if change.key.first() == Some(&(Kind::KvV1 as u8)) { Kind::KvV1 } else { Kind::KvMeta };
         fn payload(opened: &Option<Opened>) -> Option<&[u8]> {
             opened.as_ref().map(|opened| opened.payload.as_slice())
         }
         let record = ChangedRecord { kind, path, before: payload(&before), after: payload(&after) };
         let told = engine::of(mount)?.tells(mount, &record)?;
-        Ok(told.map(|told| Self::new(mount, told, change.time_ms, cluster, id)))
+        Ok(told.map(|told| Self::new(mount, told.into(), change.time_ms, cluster, id)))
     }
 
     /// A new alert; `None`: one that was told before counts more by now.
@@ -114,19 +161,20 @@ impl Event {
         }
         let data = json!({ "event": { "id": id, "metadata": metadata }, "event_type": alert::EVENT_TYPE });
         let text = envelope(cluster, id, change.time_ms, data);
-        Ok(Some(Self { event_type: alert::EVENT_TYPE, data_path: alert::PATH.to_owned(), text }))
+        Ok(Some(Self { event_type: alert::EVENT_TYPE.to_owned(), data_path: alert::PATH.to_owned(), text }))
     }
 
-    fn new(mount: &Mount, told: Told, time_ms: u64, cluster: &str, id: &str) -> Self {
-        let Told { event_type, path, data_path, versions } = told;
+    fn new(mount: &Mount, told: Announcement, time_ms: u64, cluster: &str, id: &str) -> Self {
+        let Announcement { event_type, path, data_path, versions, name } = told;
         let data_path = format!("{}{data_path}", mount.path());
-        let operation = event_type.split_once('/').map_or(event_type, |(_, operation)| operation);
+        let operation = event_type.split_once('/').map_or(event_type.as_str(), |(_, operation)| operation);
         // All values are texts, as in Vault.
         let mut metadata = Map::new();
         metadata.insert("path".to_owned(), format!("{}{path}", mount.path()).into());
         metadata.insert("data_path".to_owned(), data_path.as_str().into());
         metadata.insert("operation".to_owned(), operation.into());
         metadata.insert("modified".to_owned(), "true".into());
+        metadata.extend(name.map(|name| ("name".to_owned(), name.into())));
         if let Some((current, oldest)) = versions {
             metadata.insert("current_version".to_owned(), current.to_string().into());
             metadata.insert("oldest_version".to_owned(), oldest.to_string().into());
@@ -243,6 +291,32 @@ mod tests {
             "kv-v2/metadata-delete v2/metadata/a/b 2",
             "kv-v1/write v1/c -",
             "kv-v1/delete v1/c -",
+        ];
+        assert_eq!(told, expected);
+    }
+
+    #[test]
+    fn a_patch_is_told_as_a_write_and_as_a_patch() {
+        let told = events_of(
+            &mut Harness::with_mounts(),
+            r#"
+            POST v2/data/a {"data":{"k":1}}
+            PATCH v2/data/a {"data":{"k":2}}
+            PATCH v2/data/a {"data":{"k":3}}
+            PATCH v2/metadata/a {"max_versions":5}
+            POST v2/config {"max_versions":7}
+            POST v2/config {"max_versions":7}
+            "#,
+        );
+        let expected = [
+            "kv-v2/data-write v2/data/a 1",
+            "kv-v2/data-write v2/data/a 2",
+            "kv-v2/data-patch v2/data/a 2",
+            "kv-v2/data-write v2/data/a 3",
+            "kv-v2/data-patch v2/data/a 3",
+            "kv-v2/metadata-write v2/metadata/a 3",
+            "kv-v2/metadata-patch v2/metadata/a 3",
+            "kv-v2/config-write v2/config -",
         ];
         assert_eq!(told, expected);
     }

@@ -39,7 +39,7 @@ impl Filter {
             let rest = event.data_path.strip_prefix(path.as_str());
             rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/') || path.ends_with('/'))
         };
-        self.pattern.matches(event.event_type) && self.path.as_ref().is_none_or(is_at)
+        self.pattern.matches(&event.event_type) && self.path.as_ref().is_none_or(is_at)
     }
 }
 

@@ -112,6 +112,19 @@ def over_a_websocket():
     equal(WebSocket(NODES[1], "/v1/sys/events/subscribe/kv*", "s.wrong").status, 403, "a stranger wants a WebSocket")
 
 
+def patched() -> None:
+    """Those who wait for writes are told of a patch, and so are those who wait for patches."""
+    write("patched")
+    token = environment(NODES[1])["BAO_TOKEN"]
+    watchers = {kind: WebSocket(NODES[1], f"/v1/sys/events/subscribe/{kind}", token) for kind in ("kv-v2/data-write", "kv-v2/data-patch")}
+    conclave("kv", "patch", "secret/patched", "n=1")
+    for kind, told in watchers.items():
+        while (event := told.receive()["data"])["event"]["metadata"]["current_version"] != "2":
+            pass
+        equal((event["event_type"], event["event"]["metadata"]["data_path"]), (kind, "secret/data/patched"), "the event of a patch")
+        told.socket.close()
+
+
 def within_rights():
     can_subscribe = 'path "sys/events/subscribe/*" { capabilities = ["read"] }'
     token = token_for(f"""{can_subscribe}
@@ -172,6 +185,7 @@ def cut_off():
 
 
 over_a_websocket()
+patched()
 within_rights()
 through_a_death()
 in_the_past()

@@ -147,7 +147,7 @@ impl Barrier {
     ) -> Result<Vec<u8>, Error> {
         let sealed_bytes = SEALED_OVERHEAD_BYTES + path.len() + payload.len();
         let too_large =
-            || Error::TooLarge(format!("a record may have at most {RECORD_BYTES_MAX} bytes when sealed"));
+            || Error::TooLarge(format!("too large to store: the limit is {RECORD_BYTES_MAX} bytes"));
         let path_bytes = u16::try_from(path.len()).map_err(|_| too_large())?;
         if sealed_bytes > RECORD_BYTES_MAX {
             return Err(too_large());

@@ -15,6 +15,7 @@ mod connection;
 mod credential;
 mod credentials;
 mod dialect;
+mod event;
 pub(super) mod followers;
 mod mongodb;
 mod mysql;
@@ -149,7 +150,7 @@ impl Engine for Database {
     ) -> Result<PlanOutcome, Error> {
         let path = request.path.trim_end_matches('/');
         let (area, name) = path.split_once('/').unwrap_or((path, ""));
-        match (area, name, request.operation) {
+        let outcome = match (area, name, request.operation) {
             ("config", "", List) => connection::list(ctx, mount, request.query).map(Into::into),
             ("roles", "", List) => role::list(ctx, mount, request.query).map(Into::into),
             (static_role::AREA, "", List) => static_role::list(ctx, mount, request.query).map(Into::into),
@@ -176,7 +177,8 @@ impl Engine for Database {
                 Err(Error::Unsupported)
             }
             _ => Err(Error::NotFound),
-        }
+        };
+        event::announced(ctx, mount, request, outcome?)
     }
 
     fn revocation(

@@ -386,6 +386,7 @@ pub fn store(
     role.due_ms = due_ms;
     role.rotation.list_failure(ctx, txn, mount_uuid, name)?;
     role.verification.list_failure(ctx, txn, mount_uuid, name)?;
+    super::event::announce_rotation(ctx, txn, mount_uuid, name, &role)?;
     stored::put(ctx, txn, &key, name, &role, 0)?;
     due::put(ctx, txn, due_ms, &item)
 }

@@ -271,3 +271,15 @@ fn nothing_listed(scan: bool) -> Result<Plan, Error> {
 fn not_found_with(warning: String) -> Plan {
     Reply { warnings: vec![warning], ..Reply::empty(404) }.into()
 }
+
+/// Says of a record that is too large that it is the secret.
+fn of_secret(error: Error) -> Error {
+    match error {
+        Error::TooLarge(_) => Error::TooLarge(format!(
+            "the secret is too large: its fields as JSON and its path must fit into {} MiB. Split it into several \
+             secrets",
+            conclave_proto::wire::RECORD_BYTES_MAX >> 20
+        )),
+        other => other,
+    }
+}

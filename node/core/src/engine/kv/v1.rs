@@ -104,7 +104,7 @@ fn write(context: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
     }
     let address = address(context, mount, path);
     let mut txn = records::txn_guarded_by(context, mount);
-    records::put(context, &mut txn, &address, &Secret::encode(request.body))?;
+    records::put(context, &mut txn, &address, &Secret::encode(request.body)).map_err(super::of_secret)?;
     Ok(Plan { txn, reply: Reply::no_content() })
 }
 

@@ -2,7 +2,7 @@
 
 use serde_json::{Map, Value, json};
 
-use super::metadata_fields;
+use super::{event, metadata_fields};
 use crate::engine::mount::{KvConfig, Mount, MountTable};
 use crate::engine::text::JsonText;
 use crate::error::Error;
@@ -49,5 +49,7 @@ fn write(context: &mut Context<'_>, mount: &Mount, body: &Map<String, Value>) ->
     }
     let mut table = MountTable::load(context.view, context.barrier)?;
     table.change(mount.uuid(), |mount| mount.set_kv_config(config))?;
-    Ok(Plan { txn: table.into_txn(context)?, reply: Reply::no_content() })
+    let mut txn = table.into_txn(context)?;
+    event::announce_config(context, &mut txn, mount)?;
+    Ok(Plan { txn, reply: Reply::no_content() })
 }

@@ -115,9 +115,18 @@ pub(super) fn body_warnings(request: &Request<'_>) -> Vec<String> {
 /// Adds `json_text` as the next version and drops the oldest beyond the limit.
 pub(super) fn put_version(
     context: &mut Context<'_>,
-    mut slot: Slot<'_>,
+    slot: Slot<'_>,
     json_text: &[u8],
 ) -> Result<Plan, Error> {
+    next_version(context, slot, json_text).map(|(plan, _)| plan)
+}
+
+/// As [`put_version`], with the secret's new metadata.
+pub(super) fn next_version(
+    context: &mut Context<'_>,
+    mut slot: Slot<'_>,
+    json_text: &[u8],
+) -> Result<(Plan, Meta), Error> {
     let mut meta = slot.meta.take().unwrap_or_else(|| Meta::new(context.now_ms));
     let config = slot.mount.kv_config();
     let deletion_ms = meta.deletion_of_version_made(context.now_ms, config);
@@ -127,10 +136,11 @@ pub(super) fn put_version(
     let mut txn = slot.txn(context)?;
     slot.put_meta(context, &mut txn, &meta)?;
     let address = slot.version_address(context, number);
-    records::put(context, &mut txn, &address, json_text)?;
+    records::put(context, &mut txn, &address, json_text).map_err(crate::engine::kv::of_secret)?;
     for version in dropped {
         slot.delete_version(context, &mut txn, version);
     }
     let version = meta.version(number).expect("it was pushed just now, and pruning keeps at least one");
-    Ok(Plan { txn, reply: JsonText::of(&VersionJson { meta: &meta, version }).reply(200) })
+    let reply = JsonText::of(&VersionJson { meta: &meta, version }).reply(200);
+    Ok((Plan { txn, reply }, meta))
 }

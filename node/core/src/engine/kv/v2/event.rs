@@ -1,12 +1,41 @@
 //! What a change of a secret's metadata is called for those who watch it, in Vault's words.
 //!
-//! The metadata's record changes with everything that happens to a secret, and says what did. A patch is a new version like any
-//! other here, so that it is told as a write.
+//! The metadata's record changes with everything that happens to a secret, and says what did. A patch is told as a write, which
+//! it is for all who wait for new versions, and then announced as a patch.
+
+use conclave_proto::log::Txn;
+use conclave_proto::path::SecretPath;
 
 use super::meta::{Meta, Version};
 use crate::engine::mount::Mount;
 use crate::error::Error;
-use crate::event::{ChangedRecord, Told};
+use crate::event::{Announcement, ChangedRecord, Told};
+use crate::plan::Context;
+
+/// Announces a patch of the secret's `data` or `metadata`, after which it has these versions: the current and the oldest.
+pub(super) fn announce_patch(
+    context: &mut Context<'_>,
+    txn: &mut Txn,
+    mount: &Mount,
+    (folder, path): (&str, &SecretPath),
+    versions: (u64, u64),
+) -> Result<(), Error> {
+    let announcement = Announcement {
+        event_type: format!("kv-v2/{folder}-patch"),
+        path: format!("{folder}/{}", path.as_str()),
+        data_path: format!("data/{}", path.as_str()),
+        versions: Some(versions),
+        name: None,
+    };
+    announcement.put(context, txn, mount.uuid())
+}
+
+/// Announces a change of the mount's settings.
+pub(super) fn announce_config(context: &mut Context<'_>, txn: &mut Txn, mount: &Mount) -> Result<(), Error> {
+    let (path, data_path) = ("config".to_owned(), "config".to_owned());
+    let told = Told { event_type: "kv-v2/config-write", path, data_path, versions: None };
+    Announcement::from(told).put(context, txn, mount.uuid())
+}
 
 pub fn told(mount: &Mount, record: &ChangedRecord<'_>) -> Result<Option<Told>, Error> {
     let meta = |payload: Option<&[u8]>| payload.map(Meta::from_payload).transpose();

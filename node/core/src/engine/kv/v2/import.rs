@@ -45,7 +45,7 @@ pub(super) fn write(
     for (number, text) in &history.data {
         let address = slot.version_address(context, *number);
         slot.forget_write(&mut txn, &address.key);
-        records::put(context, &mut txn, &address, text)?;
+        records::put(context, &mut txn, &address, text).map_err(crate::engine::kv::of_secret)?;
     }
     Ok(Plan { txn, reply: Reply::no_content() })
 }

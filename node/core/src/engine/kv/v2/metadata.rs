@@ -7,7 +7,7 @@ use serde::ser::{SerializeMap, Serializer};
 
 use super::meta::{Meta, MetaJson};
 use super::metadata_fields::{Changes, KNOWN_PARAMETERS};
-use super::{Slot, rotation};
+use super::{Slot, event, rotation};
 use crate::crypto::Kind;
 use crate::engine::kv::{nothing_listed, prefix_to_list};
 use crate::engine::listing::{Listing, Names, keys_reply};
@@ -55,13 +55,14 @@ pub(super) fn patch(
 ) -> Result<Plan, Error> {
     let changes = Changes::of_patch(request.body)?;
     let slot = Slot::load(context, mount, path)?;
-    if slot.meta.is_none() {
-        return Err(Error::NotFound);
-    }
+    let versions = slot.meta.as_ref().map(|meta| (meta.current_version, meta.oldest_version));
+    let versions = versions.ok_or(Error::NotFound)?;
     if changes.is_empty() {
         return Ok(Reply::no_content().into());
     }
-    change(context, slot, &changes, Changes::merge)
+    let mut plan = change(context, slot, &changes, Changes::merge)?;
+    event::announce_patch(context, &mut plan.txn, mount, ("metadata", path), versions)?;
+    Ok(plan)
 }
 
 fn change(

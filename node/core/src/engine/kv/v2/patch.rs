@@ -6,7 +6,7 @@ use serde_json::{Map, Value};
 use zeroize::Zeroize;
 
 use super::meta::{Meta, VersionJson};
-use super::{Slot, data};
+use super::{Slot, data, event};
 use crate::engine::mount::Mount;
 use crate::engine::text::JsonText;
 use crate::error::Error;
@@ -30,7 +30,9 @@ pub(super) fn patch(
     let stored = data::read_version(context, &slot, current.number)?;
     let mut merged = WipedValue::parse(&stored.payload)?;
     merge(&mut merged.0, patch);
-    let mut plan = data::put_version(context, slot, &JsonText::of(&merged.0).into_bytes())?;
+    let (mut plan, meta) = data::next_version(context, slot, &JsonText::of(&merged.0).into_bytes())?;
+    let versions = (meta.current_version, meta.oldest_version);
+    event::announce_patch(context, &mut plan.txn, mount, ("data", path), versions)?;
     plan.reply.warnings = data::body_warnings(request);
     Ok(plan)
 }
