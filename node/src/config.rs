@@ -15,6 +15,7 @@ use serde::Deserialize;
 
 use crate::audit;
 use crate::backup_schedule::BackupSettings;
+use crate::logging;
 use crate::raft::ReadProof;
 
 /// Longest name of a node, in bytes.
@@ -202,7 +203,7 @@ struct Settings {
     /// Memory for RocksDB's block cache, in MiB [default: 64].
     #[arg(long, env = "CONCLAVE_BLOCK_CACHE_MIB")]
     block_cache_mib: Option<usize>,
-    /// Log level: error, warn, info, debug, or a filter such as `info,conclave_node::task=debug` [default: info].
+    /// Log level: error, warn, info, debug, trace, or a filter such as `info,conclave_node::task=debug` [default: info].
     #[arg(long, env = "CONCLAVE_LOG_LEVEL")]
     log_level: Option<String>,
     /// Log format [default: text].
@@ -343,7 +344,7 @@ impl Config {
             snapshot_after_entries: settings.snapshot_after_entries,
             entries_kept: settings.entries_kept,
             block_cache_bytes: settings.block_cache_mib.unwrap_or(BLOCK_CACHE_MIB) * 1024 * 1024,
-            log_level: settings.log_level.unwrap_or_else(|| "info".to_owned()),
+            log_level: logging::filter_of(&settings.log_level.unwrap_or_default()).map_err(ConfigError)?,
             log_format: settings.log_format.unwrap_or(LogFormat::Text),
             service_account_dir: settings
                 .service_account_dir
@@ -389,7 +390,10 @@ fn read_file(path: &Path) -> Result<Settings, ConfigError> {
     // The parser's message quotes the offending line, which could hold the join token: name only the place.
     toml::from_str(&text).map_err(|error| {
         let line = error.span().map_or(0, |span| text[..span.start].matches('\n').count() + 1);
-        ConfigError(format!("configuration file {}, line {line}: {}", path.display(), error.message()))
+        let is_plain = text.lines().nth(line.saturating_sub(1)).is_none_or(str::is_ascii);
+        let hint =
+            if is_plain { "" } else { " (does the line have a no-break space or typographic quotes?)" };
+        ConfigError(format!("configuration file {}, line {line}: {}{hint}", path.display(), error.message()))
     })
 }
 
@@ -453,6 +457,8 @@ mod tests {
         let message = |result: Result<Config, ConfigError>| result.unwrap_err().to_string();
         assert!(message(load(&[])).contains("data_dir is not set"));
         assert!(message(with_file("data_dirr = '/d'", &[])).contains("data_dirr"));
+        assert!(message(with_file("data_dir\u{a0}= '/d'", &[])).contains("no-break space"));
+        assert!(message(with_file("data_dir = '/d'\nlog_level = 'loud'", &[])).contains("log_level must be"));
         assert!(message(load(&["--data-dir", "/d", "--node-name", "a b"])).contains("node_name"));
         assert!(
             message(load(&["--data-dir", "/d", "--cluster-addr", "https://x:1"])).contains("cluster_addr")

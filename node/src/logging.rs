@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use tracing::callsite::Identifier;
+use tracing::level_filters::LevelFilter;
 use tracing::{Event, Subscriber};
 use tracing_subscriber::layer::{Context, SubscriberExt as _};
 use tracing_subscriber::util::SubscriberInitExt as _;
@@ -23,6 +24,41 @@ const OPENRAFT: &str = "openraft";
 
 /// Lines that were not written since that was told last.
 static LEFT_OUT: AtomicU64 = AtomicU64::new(0);
+
+/// The filter that the setting `log_level` stands for. Vault's names of levels are taken, in any case.
+///
+/// # Errors
+/// It is no level and no filter. A filter would take any word for the name of a module, and write nothing else.
+pub fn filter_of(setting: &str) -> Result<String, String> {
+    let refuse = || {
+        format!(
+            "log_level must be error, warn, info, debug or trace, or a filter such as \
+             info,conclave_node::task=debug, and not {setting:?}"
+        )
+    };
+    let level = |word: &str| match word.trim().to_ascii_lowercase().as_str() {
+        "warning" => Some(LevelFilter::WARN),
+        "err" => Some(LevelFilter::ERROR),
+        "notice" => Some(LevelFilter::INFO),
+        other => other.parse::<LevelFilter>().ok(),
+    };
+    let is_module = |word: &str| word.contains("::") || word.starts_with("conclave") || word == OPENRAFT;
+    let (mut general, mut modules) = (None, Vec::new());
+    for directive in setting.split(',').map(str::trim).filter(|directive| !directive.is_empty()) {
+        match directive.rsplit_once('=') {
+            Some((module, word)) => {
+                modules.push(format!("{}={}", module.trim(), level(word).ok_or_else(refuse)?))
+            }
+            None if is_module(directive) => modules.push(directive.to_owned()),
+            None => general = Some(level(directive).ok_or_else(refuse)?),
+        }
+    }
+    // Warnings of the modules that a filter does not name are still written.
+    let general = general.unwrap_or(if modules.is_empty() { LevelFilter::INFO } else { LevelFilter::WARN });
+    modules.insert(0, general.to_string());
+    let filter = modules.join(",");
+    EnvFilter::try_new(&filter).map(|_| filter.clone()).map_err(|_| refuse())
+}
 
 /// Begins the log of this process, by its settings.
 ///
@@ -132,6 +168,25 @@ mod tests {
         let of = |target: &str| written.iter().filter(|written| *written == target).count();
         assert_eq!((of("openraft::engine"), of("conclave_node::task")), (LINES_MAX as usize + 1, 10));
         assert!(LEFT_OUT.load(Ordering::Relaxed) >= 8);
+    }
+
+    #[test]
+    fn no_setting_silences_the_log_by_mistake() {
+        for (setting, filter) in [
+            ("warning", "warn"),
+            (" WARN\n", "warn"),
+            ("err", "error"),
+            ("", "info"),
+            ("Debug", "debug"),
+            ("info, openraft=warning", "info,openraft=warn"),
+            ("conclave_node::task=debug", "warn,conclave_node::task=debug"),
+            ("info,conclave_node::task", "info,conclave_node::task"),
+        ] {
+            assert_eq!(filter_of(setting).as_deref(), Ok(filter), "{setting}");
+        }
+        for setting in ["verbose", "inf", "info,loud", "openraft=loud", "info debug", "'info'"] {
+            assert!(filter_of(setting).unwrap_err().contains("log_level must be"), "{setting}");
+        }
     }
 
     #[test]
