@@ -94,6 +94,15 @@ pub fn tell(data_dir: &Path) {
     }
 }
 
+/// The ids of the members that recoveries of this directory have left out.
+pub fn excluded_ids(data_dir: &Path) -> Vec<u64> {
+    let noted = std::fs::read_to_string(data_dir.join(RECOVERIES_FILE)).unwrap_or_default();
+    let recoveries = noted.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
+    let excluded =
+        recoveries.flat_map(|recovery| recovery["excluded"].as_array().cloned().unwrap_or_default());
+    excluded.filter_map(|member| member["node_id"].as_u64()).collect()
+}
+
 fn no_member(data_dir: &Path) -> String {
     format!("{} is not the data directory of a cluster member", data_dir.display())
 }

@@ -65,9 +65,6 @@ async fn the_one_member_that_is_left_goes_on_with_everything_it_has_and_others_j
     cluster.put(0, "e", "e").await.expect(200);
     cluster.kill(1).await;
     std::fs::remove_dir_all(&dirs[1]).unwrap();
-    // Its earlier admission still holds its name.
-    let name = json!({ "server_id": cluster.nodes[1].id });
-    cluster.call(0, "POST", "sys/storage/raft/remove-peer", name).await.expect(204);
     let token = cluster.call(0, "POST", "sys/cluster/join-token", Value::Null).await.json();
     let token = token["data"]["token"].as_str().unwrap().to_owned();
     let member = cluster.nodes[0].api_addr.clone();

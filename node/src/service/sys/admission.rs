@@ -119,6 +119,7 @@ pub async fn admit(cluster: &Arc<Cluster>, data_dir: &Path, call: &Call) -> Resu
     check_release(data_dir, &request)?;
     let holder = request.holder()?;
     let unsealed = cluster.seal.unsealed().ok_or(Attempt::NotLeader)?;
+    forget_excluded(cluster, &unsealed, data_dir).await?;
     let replaced = lost_member(cluster, &unsealed, &token, &request).await?;
     let response = commit(cluster, || plan_admission(cluster, &unsealed, &token, holder, &request)).await?;
     let node_id = response.node_id;
@@ -138,6 +139,28 @@ pub async fn admit(cluster: &Arc<Cluster>, data_dir: &Path, call: &Call) -> Resu
     cluster.membership.add_learner(node_id, address).await.map_err(change_failed)?;
     hit(Point::AdmitAdded);
     Ok(Answer::bare(200, &json!({ "data": response })))
+}
+
+/// Frees the names of the members that a recovery has left out. It could not: the register is encrypted. The recovered node is the
+/// only member afterwards, so the next admission is its own.
+async fn forget_excluded(cluster: &Cluster, unsealed: &Unsealed, data_dir: &Path) -> Result<(), Attempt> {
+    let mut excluded = crate::recover::excluded_ids(data_dir);
+    // A recovery is noted before it is done, and may have failed.
+    excluded.retain(|node_id| cluster.node(*node_id).is_none());
+    if excluded.is_empty() {
+        return Ok(());
+    }
+    commit(cluster, || {
+        cluster.plan(unsealed, |ctx| {
+            let (mut registry, mut txn) = Registry::load(ctx)?;
+            if !registry.forget_ids(&excluded) {
+                return Ok((Txn::default(), ()));
+            }
+            registry.put(ctx, &mut txn)?;
+            Ok((txn, ()))
+        })
+    })
+    .await
 }
 
 /// Refuses a node of a release that may not know records that the cluster has stored since all its members run a later one.

@@ -110,6 +110,14 @@ impl Registry {
         self.admissions.len() + self.successions.len() < known
     }
 
+    /// As [`Registry::forget`], by the ids of nodes: their names may be those of others by now.
+    pub fn forget_ids(&mut self, node_ids: &[u64]) -> bool {
+        let known = self.admissions.len() + self.successions.len();
+        self.admissions.retain(|admission| !node_ids.contains(&admission.node_id));
+        self.successions.retain(|succession| !node_ids.contains(&succession.to));
+        self.admissions.len() + self.successions.len() < known
+    }
+
     /// Lets the holder of a join token take the place of the member `name`.
     pub fn replace(&mut self, token_id: &str, name: &str, now_ms: u64, until_ms: u64) -> Result<(), Failure> {
         self.replacements.retain(|replacement| replacement.until_ms > now_ms);
@@ -198,6 +206,16 @@ mod tests {
         // A removed node has no succession any more.
         assert!(registry.forget("n1") && !registry.forget("n1"));
         assert_eq!((registry.present_id(1), registry.successor_name(3)), (1, None));
+    }
+
+    #[test]
+    fn the_name_of_a_node_that_a_recovery_left_out_is_free() {
+        let mut registry = Registry::new(1);
+        let lost = registry.admit("n3", 0, 600).unwrap();
+        assert!(registry.admit("n3", 1, 600).is_err());
+        assert!(registry.forget_ids(&[lost]));
+        let new = registry.admit("n3", 2, 600).unwrap();
+        assert!(!registry.forget_ids(&[lost]) && registry.has(new) && !registry.has(lost));
     }
 
     #[test]
