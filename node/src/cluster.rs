@@ -428,6 +428,7 @@ impl Cluster {
             wall_clock_ms: (self.wall_clock)(),
             contacts: self.contacts.told(),
             storage_format: *format::READ.end(),
+            reasons: self.contacts.own_reasons(),
         })
     }
 

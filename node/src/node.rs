@@ -182,6 +182,11 @@ impl Node {
         own.into_iter().filter_map(|(name, pem)| Some((name, validity_of(&pem?).ok()?.1))).collect()
     }
 
+    /// The operator's own certificate for the API, if there is one.
+    pub fn api_certificate(&self) -> Option<Arc<FileCertificate>> {
+        self.api_certificate.get().cloned()
+    }
+
     /// The audit log.
     pub fn audit(&self) -> &Arc<AuditLog> {
         &self.audit

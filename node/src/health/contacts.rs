@@ -8,17 +8,17 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use conclave_proto::peer::{MemberContact, StatusResponse};
+use conclave_proto::peer::{MemberContact, Reason, StatusResponse};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::SILENCE_MAX;
+use super::{SILENCE_MAX, Trouble};
 
 /// Answers that took longer are too inaccurate for comparing clocks.
 const CLOCK_ROUND_TRIP_MAX: Duration = Duration::from_millis(500);
 
 /// The last known status of one other member.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq)]
 pub struct Contact {
     /// When it was last heard from; if it never was, when this node began to ask.
     pub last: Instant,
@@ -29,6 +29,8 @@ pub struct Contact {
     /// It has not answered this node's last question.
     pub missed: bool,
     pub sealed: bool,
+    /// Why it cannot serve.
+    pub reasons: Vec<Reason>,
     pub version: String,
     /// How far its clock is ahead of this node's, in milliseconds.
     pub clock_ahead_ms: Option<i64>,
@@ -43,6 +45,7 @@ impl Contact {
             here: None,
             missed: false,
             sealed: false,
+            reasons: Vec::new(),
             version,
             clock_ahead_ms: None,
         }
@@ -74,14 +77,17 @@ pub struct Asked {
     pub wall_ms: u64,
 }
 
-/// One node's knowledge of the others.
+/// One node's knowledge of the others, and what it tells them of itself.
 #[derive(Default)]
-pub struct Contacts(Mutex<BTreeMap<u64, Contact>>);
+pub struct Contacts {
+    others: Mutex<BTreeMap<u64, Contact>>,
+    own_reasons: Mutex<Vec<Reason>>,
+}
 
 impl Contacts {
     /// Knows exactly these other members from now on.
     pub fn keep(&self, members: &[u64]) {
-        let mut known = self.0.lock();
+        let mut known = self.others.lock();
         known.retain(|node_id, _| members.contains(node_id));
         for node_id in members {
             known.entry(*node_id).or_insert_with(|| Contact::begun(Instant::now()));
@@ -94,7 +100,7 @@ impl Contacts {
     }
 
     fn hear_at(&self, now: Instant, node_id: u64, asked: Asked, answer: &StatusResponse) {
-        let mut known = self.0.lock();
+        let mut known = self.others.lock();
         let Some(contact) = known.get_mut(&node_id) else { return };
         let took = now.duration_since(asked.at);
         // An older release does not tell its time.
@@ -105,6 +111,7 @@ impl Contacts {
         }
         (contact.last, contact.here, contact.was_heard, contact.missed) = (now, Some(now), true, false);
         contact.sealed = answer.sealed;
+        contact.reasons.clone_from(&answer.reasons);
         contact.version.clone_from(&answer.version);
         for told in &answer.contacts {
             let Some(other) = known.get_mut(&told.node_id) else { continue };
@@ -117,14 +124,14 @@ impl Contacts {
 
     /// `node_id` has not answered.
     pub fn miss(&self, node_id: u64) {
-        if let Some(contact) = self.0.lock().get_mut(&node_id) {
+        if let Some(contact) = self.others.lock().get_mut(&node_id) {
             contact.missed = true;
         }
     }
 
     /// The contacts as this node tells them to others.
     pub fn told(&self) -> Vec<MemberContact> {
-        let known = self.0.lock();
+        let known = self.others.lock();
         let heard = known.iter().filter(|(_, contact)| contact.was_heard);
         heard
             .map(|(node_id, contact)| MemberContact {
@@ -134,23 +141,34 @@ impl Contacts {
             .collect()
     }
 
+    /// Notes why this node cannot serve.
+    pub fn set_own_troubles(&self, troubles: &[Trouble]) {
+        let reason =
+            |trouble: &Trouble| Reason { code: trouble.code().to_owned(), message: trouble.message() };
+        *self.own_reasons.lock() = troubles.iter().map(reason).collect();
+    }
+
+    pub fn own_reasons(&self) -> Vec<Reason> {
+        self.own_reasons.lock().clone()
+    }
+
     pub fn of(&self, node_id: u64) -> Option<Contact> {
-        self.0.lock().get(&node_id).cloned()
+        self.others.lock().get(&node_id).cloned()
     }
 
     pub fn is_reached(&self, node_id: u64) -> bool {
-        self.0.lock().get(&node_id).is_some_and(Contact::is_reached)
+        self.others.lock().get(&node_id).is_some_and(Contact::is_reached)
     }
 
     /// Whether it has answered the last question: one that has just died shows by that first.
     pub fn has_answered(&self, node_id: u64) -> bool {
-        self.0.lock().get(&node_id).is_some_and(|contact| contact.is_reached() && !contact.missed)
+        self.others.lock().get(&node_id).is_some_and(|contact| contact.is_reached() && !contact.missed)
     }
 
     /// How far this node's clock is ahead of the median of the clocks of all members that answer, in
     /// milliseconds. Of three nodes, only the one whose clock is wrong reports a difference.
     pub fn clock_ahead_ms(&self) -> i64 {
-        let known = self.0.lock();
+        let known = self.others.lock();
         let others = known.values().filter(|contact| contact.is_reached());
         distance_from_the_middle(others.filter_map(|contact| contact.clock_ahead_ms).collect())
     }

@@ -1,10 +1,12 @@
 //! The operator's own API certificate, read again when its files change, so that renewing it needs no restart: at once when the
 //! node is told to reload, and else by itself after a while.
 
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
+use conclave_core::engine::time_text;
 use parking_lot::Mutex;
 use rustls::ServerConfig;
 use rustls::server::{ClientHello, ResolvesServerCert};
@@ -14,9 +16,14 @@ use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 
 use crate::cluster::StartError;
 use crate::identity::any_client::AnyClient;
+use crate::raft::clock::wall_clock_ms;
 
 /// How often the files are looked at, at most.
 const LOOK_PAUSE: Duration = Duration::from_secs(10);
+
+/// How long before its end a certificate is warned of at most, and how often the log repeats that.
+const WARNING_TIME: Duration = Duration::from_secs(14 * 86_400);
+const WARNING_PAUSE: Duration = Duration::from_secs(3_600);
 
 /// When both files were changed last.
 type Changed = (Option<SystemTime>, Option<SystemTime>);
@@ -69,6 +76,29 @@ impl FileCertificate {
         self.take_over(&mut self.loaded.lock());
     }
 
+    /// Says that the certificate in use is not valid, or soon will not be.
+    pub fn warning(&self) -> Option<String> {
+        let certified = self.current();
+        let (_, parsed) = x509_parser::parse_x509_certificate(certified.cert.first()?).ok()?;
+        let ms = |time: x509_parser::time::ASN1Time| u64::try_from(time.timestamp()).unwrap_or(0) * 1_000;
+        warning(ms(parsed.validity().not_before)..ms(parsed.validity().not_after), wall_clock_ms())
+    }
+
+    /// Writes [`FileCertificate::warning`] to the log: when it changes, and every hour.
+    pub async fn warn_of_expiry(self: Arc<Self>) {
+        let mut told: Option<(String, Instant)> = None;
+        loop {
+            let is_new = |warning: &String| {
+                told.as_ref().is_none_or(|(text, at)| text != warning || at.elapsed() >= WARNING_PAUSE)
+            };
+            if let Some(warning) = self.warning().filter(is_new) {
+                tracing::warn!("{warning}");
+                told = Some((warning, Instant::now()));
+            }
+            tokio::time::sleep(LOOK_PAUSE).await;
+        }
+    }
+
     fn take_over(&self, loaded: &mut Loaded) {
         loaded.looked = Instant::now();
         let changed = (changed_at(&self.certificate), changed_at(&self.key));
@@ -110,6 +140,22 @@ impl ResolvesServerCert for FileCertificate {
     }
 }
 
+/// Times are Unix milliseconds.
+fn warning(valid: Range<u64>, now_ms: u64) -> Option<String> {
+    // Certificates that live for days or hours are renewed with a third of their time left.
+    let soon_ms = (WARNING_TIME.as_millis() as u64).min(valid.end.saturating_sub(valid.start) / 4);
+    let (state, at_ms) = match now_ms {
+        _ if now_ms >= valid.end => ("expired at", valid.end),
+        _ if now_ms < valid.start => ("is not valid before", valid.start),
+        _ if valid.end - now_ms <= soon_ms => ("expires at", valid.end),
+        _ => return None,
+    };
+    Some(format!(
+        "the API's certificate {state} {}: replace the files of tls_cert_file and tls_key_file",
+        time_text(at_ms)
+    ))
+}
+
 fn changed_at(path: &Path) -> Option<SystemTime> {
     std::fs::metadata(path).ok()?.modified().ok()
 }
@@ -149,6 +195,17 @@ mod tests {
 
     fn shown(certificate: &FileCertificate) -> CertificateDer<'static> {
         certificate.current().cert[0].clone()
+    }
+
+    #[test]
+    fn a_certificate_is_warned_of_near_its_end_and_outside_its_time() {
+        const DAY_MS: u64 = 86_400_000;
+        let told = |days: u64, at_day: u64| {
+            warning(DAY_MS..(1 + days) * DAY_MS, at_day * DAY_MS).unwrap_or_default()
+        };
+        assert_eq!([told(90, 76), told(8, 6)], ["", ""]);
+        assert!(told(90, 77).contains("expires at 1970-04-02") && told(8, 7).contains("expires at"));
+        assert!(told(90, 91).contains("expired at") && told(90, 0).contains("not valid before"));
     }
 
     #[test]

@@ -10,6 +10,7 @@ use tokio::time::Instant;
 
 use crate::cluster::Cluster;
 use crate::health::{self, SILENCE_MAX, Trouble};
+use crate::node::Node;
 use crate::raft::Member;
 
 /// Pause between rounds.
@@ -17,10 +18,11 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// How long a member may take to answer.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-pub async fn run(cluster: Arc<Cluster>) {
+pub async fn run(node: Arc<Node>, cluster: Arc<Cluster>) {
     let mut told = Told::default();
     let began = Instant::now();
     loop {
+        cluster.contacts.set_own_troubles(&health::troubles(&node));
         greet_all(&cluster).await;
         // A contact or proof that is missing since the start may just take its time.
         if began.elapsed() > SILENCE_MAX && !cluster.fence.is_fenced() {

@@ -39,6 +39,9 @@ pub async fn run(service: Arc<Service>, mut stopping: watch::Receiver<bool>) {
         always.spawn(disk::run(Arc::clone(service.node())));
         always.spawn(disk::run_for_audit_files(Arc::clone(service.node())));
     }
+    if let Some(certificate) = service.node().api_certificate() {
+        always.spawn(certificate.warn_of_expiry());
+    }
     let mut joined = service.node().joined();
     loop {
         tokio::select! {
@@ -73,7 +76,7 @@ fn begin(service: &Arc<Service>, cluster: Arc<Cluster>) -> JoinSet<()> {
     tasks.spawn(replica::run(Arc::clone(&node), Arc::clone(&cluster)));
     tasks.spawn(backup::run(Arc::clone(&node), Arc::clone(&cluster)));
     tasks.spawn(static_key::run(Arc::clone(&node), Arc::clone(&cluster)));
-    tasks.spawn(contact::run(Arc::clone(&cluster)));
+    tasks.spawn(contact::run(Arc::clone(&node), Arc::clone(&cluster)));
     tasks.spawn(format::run(Arc::clone(&node), Arc::clone(&cluster)));
     tasks.spawn(audit::run(Arc::clone(service), Arc::clone(&cluster)));
     tasks.spawn(due::run(Arc::clone(&cluster), Arc::clone(service.changer())));

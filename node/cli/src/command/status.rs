@@ -22,7 +22,9 @@ pub async fn run(client: &Client) -> Result<Report, Failure> {
         status.extend(object(leader.data()).clone());
     }
     let code = if status.get("sealed") == Some(&Value::Bool(false)) { 0 } else { CODE_SEALED };
-    Ok(Report::new(shown(&status), &Value::Object(status)).with_code(code))
+    let mut report = Report::new(shown(&status), &Value::Object(status)).with_code(code);
+    seal.warnings().into_iter().for_each(|warning| report.warn(warning));
+    Ok(report)
 }
 
 /// The status as a table, with the leader if the response contains it.

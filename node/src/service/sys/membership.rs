@@ -21,7 +21,7 @@ use tokio::time::Instant;
 use super::admission;
 use super::registry::Registry;
 use crate::cluster::Cluster;
-use crate::health::Contact;
+use crate::health::{Contact, Trouble};
 use crate::identity::ClusterCa;
 use crate::node::VERSION;
 use crate::raft::{Member, MembershipError, Role};
@@ -102,7 +102,7 @@ pub async fn remove_peer(cluster: &Arc<Cluster>, call: &Call) -> Result<Answer, 
     let _no_admission_meanwhile = cluster.admitting.lock().await;
     admission::revoke(cluster, name).await?;
     // As with Vault, removing a node that is no member is done already.
-    let Some(member) = cluster.find_member(name) else { return Ok(Answer::no_content()) };
+    let Some(member) = cluster.find_member(name) else { return Ok(Answer::unchanged(call)) };
     let node_id = member.node_id;
     // The leader hands over first, and the next leader removes it: no write waits for an election.
     cluster.membership.remove(node_id).await.map_err(change_failed)?;
@@ -240,11 +240,24 @@ pub fn members(cluster: &Cluster) -> Value {
     let describe = |member: Member| {
         let contact = cluster.contacts.of(member.node_id);
         let dead = contact.as_ref().filter(|contact| contact.is_dead());
-        let sealed = match &contact {
-            _ if member.node_id == cluster.node_id => Some(cluster.seal.is_sealed()),
-            Some(contact) if contact.was_heard && dead.is_none() => Some(contact.sealed),
-            _ => None,
+        let (sealed, reasons) = match &contact {
+            _ if member.node_id == cluster.node_id => {
+                (Some(cluster.seal.is_sealed()), Some(cluster.contacts.own_reasons()))
+            }
+            Some(contact) if contact.was_heard && dead.is_none() => {
+                (Some(contact.sealed), Some(contact.reasons.clone()))
+            }
+            _ => (None, None),
         };
+        // Whether it is sealed is known from a later moment.
+        let reasons = reasons.map(|mut reasons| {
+            reasons.retain(|why| why.code != Trouble::Sealed.code() || sealed == Some(true));
+            reasons
+        });
+        let serving = reasons.as_ref().map(|reasons| reasons.is_empty() && sealed == Some(false));
+        let reasons = reasons.iter().flatten();
+        let reasons: Vec<_> =
+            reasons.map(|why| json!({ "code": why.code, "message": why.message })).collect();
         json!({
             "id": member.node.name,
             "raft_id": member.node_id,
@@ -254,6 +267,8 @@ pub fn members(cluster: &Cluster) -> Value {
             "status": if dead.is_some() { "dead" } else { "alive" },
             "dead_since": dead.map(|contact| time_of(cluster, contact)),
             "sealed": sealed,
+            "serving": if dead.is_some() { Some(false) } else { serving },
+            "reasons": reasons,
         })
     };
     let members: Vec<_> = members_now(cluster).into_iter().map(describe).collect();

@@ -69,6 +69,7 @@ pub fn health(service: &Service, call: &Call) -> Result<Answer, Failure> {
     });
     let fields = body.as_object_mut().expect("built as an object");
     tell_troubles(fields, &troubles);
+    tell_warnings(fields, service);
     if let Some(cluster) = cluster.as_ref().filter(|_| !leads && !sealed && !fenced) {
         fields.insert("ha_connection_healthy".to_owned(), json!(!cluster.is_cut_off()));
     }
@@ -114,6 +115,7 @@ pub fn seal_status(service: &Service) -> Answer {
     if let Some(hold) = cluster.as_ref().and_then(|cluster| cluster.hold()) {
         fields.insert("hold".to_owned(), hold.status());
     }
+    tell_warnings(fields, service);
     tell_troubles(fields, &health::troubles(service.node()));
     if let Some(cluster) = cluster.filter(|_| !sealed) {
         name_cluster(fields, &cluster);
@@ -159,6 +161,13 @@ fn tell_troubles(fields: &mut Map<String, Value>, troubles: &[Trouble]) {
     fields.insert("serving".to_owned(), json!(troubles.is_empty()));
     if !troubles.is_empty() {
         fields.insert("reasons".to_owned(), troubles.iter().map(Trouble::to_json).collect());
+    }
+}
+
+/// What needs an operator, although the node serves.
+fn tell_warnings(fields: &mut Map<String, Value>, service: &Service) {
+    if let Some(warning) = service.node().api_certificate().and_then(|certificate| certificate.warning()) {
+        fields.insert("warnings".to_owned(), json!([warning]));
     }
 }
 
