@@ -7,7 +7,7 @@ use std::io;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use reqwest::header::HeaderMap;
+use reqwest::header::{CONTENT_LENGTH, HeaderMap};
 use reqwest::redirect::{Attempt, Policy};
 use reqwest::{Client, Method};
 use rustls::{CertificateError, ClientConfig, RootCertStore};
@@ -104,10 +104,14 @@ impl Outbound {
         &self,
         method: Method,
         url: &str,
-        headers: HeaderMap,
+        mut headers: HeaderMap,
         body: Vec<u8>,
         answer_bytes_max: usize,
     ) -> Result<Answered, OutboundError> {
+        if body.is_empty() && [Method::POST, Method::PUT].contains(&method) {
+            // hyper sends no length then, and some servers, Google's among them, answer that with 411.
+            headers.insert(CONTENT_LENGTH, 0.into());
+        }
         let unanswered = |error| OutboundError::Unanswered(reason_of(error));
         let request = self.0.request(method, url).headers(headers).body(body);
         let mut response = request.send().await.map_err(unanswered)?;

@@ -17,6 +17,8 @@ use crate::raft::clock::wall_clock_ms;
 const SERVICE: &str = "s3";
 /// How long one request may take, which sends or fetches a part at most.
 const LIMIT: Duration = Duration::from_secs(90);
+/// The same for a request that the store works on for long: joining the parts of a large object takes minutes.
+const SLOW_LIMIT: Duration = Duration::from_secs(30 * 60);
 /// How often a request is sent, and the pause before it is sent again, which doubles.
 const ATTEMPTS_MAX: u32 = 3;
 const PAUSE: Duration = Duration::from_secs(1);
@@ -31,6 +33,7 @@ pub struct Bucket {
     region: String,
     keys: Keys,
     outbound: Outbound,
+    patient: Outbound,
     runtime: Handle,
 }
 
@@ -45,6 +48,8 @@ pub struct Ask<'a> {
     pub body: &'a [u8],
     /// Most bytes of the answer; 0: those of a short one.
     pub answer_bytes_max: usize,
+    /// The store may take minutes. It sends the status 200 at once, and reports an error in the body.
+    pub is_slow: bool,
 }
 
 impl Bucket {
@@ -58,6 +63,7 @@ impl Bucket {
             pem => Trust::Authorities(pem.as_bytes()),
         };
         let outbound = Outbound::new(&Settings { trust, limit: LIMIT, redirects_max: 0 })?;
+        let patient = Outbound::new(&Settings { trust, limit: SLOW_LIMIT, redirects_max: 0 })?;
         let keys = settings.keys.clone().or_else(|| keys_of(|name| std::env::var(name).ok()));
         let keys = keys.ok_or_else(|| {
             io::Error::other(
@@ -65,13 +71,14 @@ impl Bucket {
                  AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY in the environment of each node",
             )
         })?;
-        Ok(Self { url, region: settings.region.clone(), keys, outbound, runtime })
+        Ok(Self { url, region: settings.region.clone(), keys, outbound, patient, runtime })
     }
 
     /// Sends the request until the store answers with a success.
     ///
     /// # Errors
-    /// It refuses to do `doing`. [`io::ErrorKind::NotConnected`]: it does not answer.
+    /// It refuses to do `doing`. [`io::ErrorKind::NotConnected`]: it does not answer. [`io::ErrorKind::NotFound`]: it does not
+    /// know the upload.
     pub fn ask(&self, method: &Method, doing: &str, ask: &Ask<'_>) -> io::Result<Answered> {
         let mut pause = PAUSE;
         for _ in 1..ATTEMPTS_MAX {
@@ -128,8 +135,14 @@ impl Bucket {
         let url =
             format!("{}://{host}{path}{}{query}", self.url.scheme(), if query.is_empty() { "" } else { "?" });
         let answer_bytes_max = ask.answer_bytes_max.max(ANSWER_BYTES_MAX);
-        let asked = self.outbound.ask(method.clone(), &url, headers, ask.body.to_vec(), answer_bytes_max);
-        self.runtime.block_on(asked)
+        let outbound = if ask.is_slow { &self.patient } else { &self.outbound };
+        let asked = outbound.ask(method.clone(), &url, headers, ask.body.to_vec(), answer_bytes_max);
+        let mut answered = self.runtime.block_on(asked)?;
+        if ask.is_slow && answered.is_success() && first_text(&answered.body, "Error").is_some() {
+            // AWS asks clients to try these again.
+            answered.status = 500;
+        }
+        Ok(answered)
     }
 }
 
@@ -154,7 +167,7 @@ fn is_busy(status: u16) -> bool {
 }
 
 /// Only the error code of the response is shown: the rest may contain the signature or the signed text.
-pub fn refused(doing: &str, answered: &Answered) -> io::Error {
+fn refused(doing: &str, answered: &Answered) -> io::Error {
     let code = first_text(&answered.body, "Code").unwrap_or_default();
     let is_code = code.len() <= CODE_BYTES_MAX && code.bytes().all(|byte| byte.is_ascii_alphanumeric());
     let code = if is_code { code.as_str() } else { "" };
@@ -167,12 +180,14 @@ pub fn refused(doing: &str, answered: &Answered) -> io::Error {
         ("AuthorizationHeaderMalformed" | "PermanentRedirect" | "IllegalLocationConstraintException", _)
         | (_, 301 | 307) => "the bucket is in another region: correct aws_s3_region",
         ("AccessDenied", _) | (_, 401 | 403) => {
-            "let the access key list the bucket (s3:ListBucket), and get, put and delete objects there"
+            "let the access key list the bucket (s3:ListBucket, s3:ListBucketMultipartUploads), get, put and \
+             delete objects there, and use its KMS key, if it has one (kms:GenerateDataKey, kms:Decrypt)"
         }
         _ => "see the store's own log",
     };
+    let kind = if code == "NoSuchUpload" { io::ErrorKind::NotFound } else { io::ErrorKind::Other };
     let code = if code.is_empty() { String::new() } else { format!(" {code}") };
-    io::Error::other(format!("the store refused to {doing}: {}{code}: {hint}", answered.status))
+    io::Error::new(kind, format!("the store refused to {doing}: {}{code}: {hint}", answered.status))
 }
 
 /// The text of the first element of this name.
@@ -182,7 +197,9 @@ pub fn first_text(xml: &[u8], name: &str) -> Option<String> {
 
 /// The texts of all elements of this name, in order; none if it is no XML.
 pub fn texts(xml: &[u8], name: &str) -> Vec<String> {
-    let Some(document) = std::str::from_utf8(xml).ok().and_then(|text| roxmltree::Document::parse(text).ok())
+    // A store that works for long sends spaces meanwhile.
+    let Some(document) =
+        std::str::from_utf8(xml.trim_ascii()).ok().and_then(|text| roxmltree::Document::parse(text).ok())
     else {
         return Vec::new();
     };

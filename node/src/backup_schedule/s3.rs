@@ -11,7 +11,7 @@ use md5::{Digest as _, Md5};
 use reqwest::Method;
 use tokio::runtime::Handle;
 
-use super::request::{Ask, Bucket, first_text, refused, texts};
+use super::request::{Ask, Bucket, first_text, texts};
 use super::store::{Fill, Store};
 
 /// Bytes of a part. A store takes 10,000 of them, of at least 5 MiB: enough for the largest backup.
@@ -78,7 +78,9 @@ impl Store for Objects {
         match self.tidy() {
             Err(error) if error.kind() == io::ErrorKind::NotConnected => return Err(error),
             // Not every store supports this, and not every access key may list uploads.
-            Err(error) => tracing::debug!(%error, "unfinished uploads of backups could not be aborted"),
+            Err(error) => {
+                tracing::warn!(%error, "unfinished uploads of backups could not be aborted: their parts may take space")
+            }
             Ok(()) => {}
         }
         let key = format!("{}{name}", self.folder);
@@ -210,11 +212,13 @@ impl<'o> Upload<'o> {
         }
         body.push_str("</CompleteMultipartUpload>");
         let query = &[("uploadId", self.id.as_deref().unwrap_or_default())];
-        let ask = Ask { key: &self.key, query, body: body.as_bytes(), ..Ask::default() };
-        let doing = "complete a backup";
-        let answered = self.objects.bucket.ask(&Method::POST, doing, &ask)?;
-        // The store sends status 200 before it is done, and may still report an error in the body.
-        let etag = first_text(&answered.body, "ETag").ok_or_else(|| refused(doing, &answered))?;
+        let ask = Ask { key: &self.key, query, body: body.as_bytes(), is_slow: true, ..Ask::default() };
+        let etag = match self.objects.bucket.ask(&Method::POST, "complete a backup", &ask) {
+            Ok(answered) => first_text(&answered.body, "ETag").unwrap_or_default(),
+            // An attempt whose answer was lost may have completed it. Reading it back tells.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
+            Err(error) => return Err(error),
+        };
         self.id = None;
         Ok(Written { key: self.key.clone(), bytes: self.bytes, etag })
     }
