@@ -9,6 +9,12 @@ pub const CODE_LOCAL: u8 = 1;
 /// The server refused the request or did not respond.
 pub const CODE_REFUSED: u8 = 2;
 
+/// The TLS error for a certificate whose authority is not trusted.
+pub const UNKNOWN_AUTHORITY: &str = "UnknownIssuer";
+const TRUST_HINT: &str = "The node's certificate is signed by an authority that is not trusted here. Set VAULT_CACERT or \
+    -ca-cert to that authority's certificate: tls/ca.pem in a node's data directory, or, if the node has a \
+    tls_cert_file, the certificate of the CA that issued it.";
+
 #[derive(Debug)]
 pub struct Failure {
     message: String,
@@ -74,9 +80,13 @@ impl Failure {
         self.json
     }
 
-    /// The server's error message, with a hint if permission was denied.
+    /// The server's error message, with a hint if permission was denied to a token that is valid.
     pub fn of_rights(error: Error, hint: &str) -> Self {
-        let is_forbidden = error.status() == Some(403);
+        let is_of_token =
+            |text: &String| ["invalid token", "has no token"].iter().any(|why| text.contains(why));
+        let is_forbidden = error
+            .refusal()
+            .is_some_and(|refusal| refusal.status() == 403 && !refusal.errors().iter().any(is_of_token));
         let failure = Self::from(error);
         if is_forbidden { failure.with_hint(hint) } else { failure }
     }
@@ -118,11 +128,15 @@ impl From<Error> for Failure {
         let Some(refusal) = error.refusal() else {
             let cause = if error.is_outage() { Cause::Outage } else { Cause::Other };
             let failure = Self { cause, ..Self::refused(format!("Error: {error}")) };
-            return if matches!(error, Error::Configuration(_)) { failure.into_local() } else { failure };
+            return match error {
+                Error::Configuration(_) => failure.into_local(),
+                _ if failure.message.contains(UNKNOWN_AUTHORITY) => failure.with_hint(TRUST_HINT),
+                _ => failure,
+            };
         };
         let told: Vec<&str> = refusal.errors().iter().map(|text| plain(text)).collect();
         let told = if told.is_empty() { "the server refused".to_owned() } else { told.join(": ") };
-        let mut message = format!("Error: {told}");
+        let mut message = format!("Error: {}", with_flags(&told));
         message.push_str(&format!(" (status {} from {})", refusal.status(), refusal.address()));
         for warning in refusal.answer().warnings() {
             message.push_str(&format!("\n  {}", warning.trim()));
@@ -130,6 +144,13 @@ impl From<Error> for Failure {
         let cause = if error.is_outage() { Cause::Outage } else { Cause::Refusal };
         Self { cause, ..Self::refused(message) }
     }
+}
+
+/// A message of the server with the flags that stand for the headers it names.
+pub fn with_flags(message: &str) -> String {
+    message
+        .replace("'X-Conclave-Consistency: stale'", "the flag -stale=any")
+        .replace("X-Conclave-Max-Stale", "-stale")
 }
 
 /// Vault formats some errors as a list of one: "1 error occurred:\n\t* permission denied\n\n".

@@ -75,10 +75,13 @@ fn is_credential(key: &str) -> bool {
 /// The contents of a file or of standard input; for a credential, without the trailing newline.
 fn as_meant(key: &str, text: String) -> String {
     let line = text.strip_suffix('\n').map(|line| line.strip_suffix('\r').unwrap_or(line));
-    match line {
-        Some(line) if is_credential(key) && !line.contains('\n') => line.to_owned(),
-        _ => text,
-    }
+    let line = line.unwrap_or(&text);
+    if is_credential(key) && !line.contains('\n') { without_mark(line).to_owned() } else { text }
+}
+
+/// Without the byte order mark that editors on Windows put first.
+fn without_mark(text: &str) -> &str {
+    text.strip_prefix('\u{feff}').unwrap_or(text)
 }
 
 /// Prompts for a credential at the terminal.
@@ -146,7 +149,7 @@ fn read(source: impl Read, name: &str) -> Result<String, Failure> {
 
 fn object(text: &str, name: &str) -> Result<Map<String, Value>, Failure> {
     // Without the parser's own message, which may quote the input.
-    serde_json::from_str(text).map_err(|error| {
+    serde_json::from_str(without_mark(text)).map_err(|error| {
         Failure::usage(format!(
             "{name} is not a JSON object (line {}, column {})",
             error.line(),
@@ -217,6 +220,8 @@ mod tests {
             "a b \r\n",
             json!({"token_reviewer_jwt": "line", "password": "a b "}),
         );
+        check(&["password=-"], "\u{feff}a\r\n", json!({"password": "a"}));
+        check(&["-"], "\u{feff}{\"a\": 1}\r\n", json!({"a": 1}));
         check(&["password=-"], "two\nlines\n", json!({"password": "two\nlines\n"}));
     }
 

@@ -102,7 +102,7 @@ impl Session {
 
     fn builder(&self) -> Result<Builder, Failure> {
         // To standard error, so that programs that read the output are not affected.
-        let tell = |what: &str| eprintln!("Waiting for {what}");
+        let tell = |what: &str| eprintln!("Waiting for {}", crate::failure::with_flags(what));
         let mut builder = Client::builder()
             .addresses(&self.global.address)
             .skip_verify(self.global.tls_skip_verify)

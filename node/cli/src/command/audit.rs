@@ -78,8 +78,14 @@ pub async fn run(audit: Audit, session: &Session, verify: AuditVerify) -> Result
         Audit::Enable(args) => enable(args, &session.client()?).await,
         Audit::Disable { path } => {
             let path = trimmed(&path);
-            session.client()?.send(Request::delete(format!("sys/audit/{path}"))).await?;
-            Ok(Report::done(format!("Success! Disabled audit device (if it was enabled) at: {path}/")))
+            let answer =
+                super::change::send(&session.client()?, Request::delete(format!("sys/audit/{path}"))).await?;
+            let done = format!("Success! Disabled audit device (if it was enabled) at: {path}/");
+            Ok(super::change::report(
+                &answer,
+                &done,
+                &format!("Nothing was disabled: there is no audit device at {path}/"),
+            ))
         }
         Audit::Alerts => super::alerts::run(&session.client()?).await,
         Audit::Query(query) => super::audit_query::run(&query),

@@ -6,7 +6,7 @@ use serde_json::{Map, Value, json};
 
 use super::secrets::{Settings, detailed_mounts, relocate, short_mounts};
 use super::totp::Totp;
-use super::trimmed;
+use super::{change, trimmed};
 use crate::failure::Failure;
 use crate::output::Report;
 
@@ -139,8 +139,10 @@ pub async fn run(auth: Auth, client: &Client) -> Result<Report, Failure> {
         }
         Auth::Disable { path } => {
             let path = trimmed(&path);
-            client.send(Request::delete(format!("sys/auth/{path}"))).await?;
-            Ok(Report::done(format!("Success! Disabled the auth method (if it existed) at: {path}/")))
+            let answer = change::send(client, Request::delete(format!("sys/auth/{path}"))).await?;
+            let done = format!("Success! Disabled the auth method (if it existed) at: {path}/");
+            let nothing = format!("Nothing was disabled: no auth method is mounted at auth/{path}/");
+            Ok(change::report(&answer, &done, &nothing))
         }
         Auth::Move { source, destination } => {
             // OpenBao requires the prefix for this request, and for no other.
@@ -152,8 +154,10 @@ pub async fn run(auth: Auth, client: &Client) -> Result<Report, Failure> {
         Auth::Totp(args) => super::totp::run(args, client).await,
         Auth::Tune(args) => {
             let path = trimmed(&args.path);
-            client.send(Request::post(format!("sys/auth/{path}/tune"), args.body()?)).await?;
-            Ok(Report::done(format!("Success! Tuned the auth method at: {path}/")))
+            let answer =
+                change::send(client, Request::post(format!("sys/auth/{path}/tune"), args.body()?)).await?;
+            let done = format!("Success! Tuned the auth method at: {path}/");
+            Ok(change::report(&answer, &done, &format!("Nothing changed at: {path}/")))
         }
     }
 }

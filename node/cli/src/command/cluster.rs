@@ -5,11 +5,8 @@ use conclave_client::{Client, Method, Request};
 use serde_json::{Value, json};
 
 use super::{ask_node, trimmed};
-use crate::failure::Failure;
+use crate::failure::{Failure, UNKNOWN_AUTHORITY};
 use crate::output::{Report, table, value};
-
-/// The TLS error for a certificate whose authority is not trusted.
-const UNKNOWN_AUTHORITY: &str = "UnknownIssuer";
 
 #[derive(Args)]
 pub struct JoinToken {
@@ -55,6 +52,11 @@ fn status(member: &Value) -> String {
     match (member["status"].as_str(), member["dead_since"].as_str()) {
         (Some(status), Some(since)) => format!("{status} since {since}"),
         (Some(_), None) if member["sealed"] == true => "sealed".to_owned(),
+        (Some(_), None) if member["serving"] == false => {
+            let reasons = member["reasons"].as_array().into_iter().flatten();
+            let reasons: Vec<_> = reasons.filter_map(|reason| reason["message"].as_str()).collect();
+            format!("not serving: {}", reasons.join("; "))
+        }
         (Some(status), None) => status.to_owned(),
         // Older servers do not report it.
         (None, _) => "n/a".to_owned(),
@@ -92,6 +94,7 @@ pub async fn join(args: Join, client: &Client) -> Result<Report, Failure> {
         if !reason.contains(UNKNOWN_AUTHORITY) {
             return failure;
         }
+        let reason = reason.lines().next().unwrap_or_default();
         Failure::refused(format!(
             "{reason}\nA new node's certificate is self-signed. Run this command on the new node itself, \
              which accepts it, \
@@ -125,6 +128,8 @@ mod tests {
             {"id": "n3", "raft_id": 3, "api_addr": "https://127.0.0.1:8220", "cluster_addr": "127.0.0.1:8221", "role": "voter",
              "status": "alive", "dead_since": null, "sealed": true},
             {"id": "n4", "raft_id": 4, "api_addr": "https://127.0.0.1:8230", "cluster_addr": "127.0.0.1:8231", "role": "voter"},
+            {"id": "n5", "raft_id": 5, "api_addr": "https://127.0.0.1:8240", "cluster_addr": "127.0.0.1:8241", "role": "voter",
+             "status": "alive", "sealed": false, "serving": false, "reasons": [{"code": "disk_full", "message": "disk full"}]},
         ]);
         let expect = "\
 Node    API Address               Cluster Address    Role       Status
@@ -133,6 +138,7 @@ n1      https://127.0.0.1:8200    127.0.0.1:8201     leader     alive
 n2      https://127.0.0.1:8210    127.0.0.1:8211     learner    dead since 2026-12-23T18:40:01Z
 n3      https://127.0.0.1:8220    127.0.0.1:8221     voter      sealed
 n4      https://127.0.0.1:8230    127.0.0.1:8231     voter      n/a
+n5      https://127.0.0.1:8240    127.0.0.1:8241     voter      not serving: disk full
 ";
         assert_eq!(shown(&members), expect);
     }

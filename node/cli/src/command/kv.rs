@@ -6,8 +6,8 @@ use serde_json::{Map, Value, json};
 
 use super::kv_metadata::Metadata;
 use super::kv_patch::{self, Patch};
-use super::logical;
 use super::mount::{Kind, Location, Version};
+use super::{change, kv_delete, logical};
 use crate::failure::Failure;
 use crate::input;
 use crate::output::{Report, table};
@@ -84,6 +84,9 @@ pub struct Delete {
     /// Versions to delete, separated by commas [default: the newest]
     #[arg(long, value_name = "NUMBERS", value_delimiter = ',')]
     versions: Vec<u64>,
+    /// KEY is a folder: delete the newest version of every secret in it
+    #[arg(long, short, conflicts_with = "versions")]
+    recursive: bool,
 }
 
 #[derive(Args)]
@@ -122,6 +125,10 @@ pub async fn run(kv: Kv, client: &Client) -> Result<Report, Failure> {
 impl Place {
     pub async fn find(&self, client: &Client) -> Result<Location, Failure> {
         Location::find(client, self.mount.as_deref(), &self.path).await
+    }
+
+    pub fn names_a_folder(&self) -> bool {
+        self.path.ends_with('/')
     }
 
     pub async fn find_key(&self, client: &Client) -> Result<Location, Failure> {
@@ -234,21 +241,29 @@ pub fn written(path: &str, answer: &Answer) -> Report {
 }
 
 async fn delete(args: Delete, client: &Client) -> Result<Report, Failure> {
-    let location = args.place.find_key(client).await?;
-    let path = location.path(Kind::Data);
     if args.versions.is_empty() {
-        client.send(Request::delete(&path)).await?;
-    } else {
-        let location = location.versioned()?;
-        client.send(Request::post(location.path(Kind::Delete), versions_body(&args.versions))).await?;
+        return kv_delete::run(&args.place, Kind::Data, args.recursive, client).await;
     }
-    Ok(Report::done(format!("Success! Data deleted (if it existed) at: {path}")))
+    change_versions(Versions { place: args.place, versions: args.versions }, Kind::Delete, client).await
 }
 
 async fn change_versions(args: Versions, kind: Kind, client: &Client) -> Result<Report, Failure> {
-    let path = args.place.find_key(client).await?.versioned()?.path(kind);
-    client.send(Request::put(&path, versions_body(&args.versions))).await?;
-    Ok(Report::done(format!("Success! Data written to: {path}")))
+    let location = args.place.find_key(client).await?.versioned()?;
+    let (path, body) = (location.path(kind), versions_body(&args.versions));
+    let written = format!("Success! Data written to: {path}");
+    let (request, done, success) = match kind {
+        Kind::Undelete => (Request::put(path, body), "restored", written),
+        Kind::Destroy => (Request::put(path, body), "destroyed", written),
+        _ => {
+            let success = format!("Success! Data deleted (if it existed) at: {}", location.path(Kind::Data));
+            (Request::post(path, body), "deleted", success)
+        }
+    };
+    let answer = change::send(client, request).await?;
+    if change::changed_nothing(&answer) {
+        return Ok(kv_delete::unchanged(&answer, done, &location, None, client).await);
+    }
+    Ok(change::done(&answer, &success))
 }
 
 /// Vault's clients send the numbers as text.

@@ -6,6 +6,7 @@ use serde_json::{Map, Value, json};
 
 use super::kv::{Place, object};
 use super::mount::Kind;
+use super::{change, kv_delete};
 use crate::failure::Failure;
 use crate::input;
 use crate::output::{Report, table};
@@ -19,7 +20,16 @@ pub enum Metadata {
     /// Update some of a secret's settings
     Patch(Patch),
     /// Permanently remove a secret with all its versions
-    Delete(Place),
+    Delete(Delete),
+}
+
+#[derive(Args)]
+pub struct Delete {
+    #[command(flatten)]
+    place: Place,
+    /// KEY is a folder: permanently remove every secret in it
+    #[arg(long, short)]
+    recursive: bool,
 }
 
 #[derive(Args)]
@@ -63,15 +73,11 @@ pub async fn run(metadata: Metadata, client: &Client) -> Result<Report, Failure>
         Metadata::Put(args) => {
             let body = args.settings.body()?;
             let path = path(&args.place, client).await?;
-            client.send(Request::put(&path, Value::Object(body))).await?;
-            Ok(Report::done(format!("Success! Data written to: {path}")))
+            let answer = change::send(client, Request::put(&path, Value::Object(body))).await?;
+            Ok(change::written(&answer, &path))
         }
         Metadata::Patch(args) => patch(args, client).await,
-        Metadata::Delete(place) => {
-            let path = path(&place, client).await?;
-            client.send(Request::delete(&path)).await?;
-            Ok(Report::done(format!("Success! Data deleted (if it existed) at: {path}")))
-        }
+        Metadata::Delete(args) => kv_delete::run(&args.place, Kind::Metadata, args.recursive, client).await,
     }
 }
 
@@ -108,9 +114,8 @@ async fn patch(args: Patch, client: &Client) -> Result<Report, Failure> {
         }
     }
     let path = path(&args.place, client).await?;
-    let patched = client.send(Request::patch(&path, Value::Object(body))).await;
-    patched.map_err(|error| Failure::at(&path, error))?;
-    Ok(Report::done(format!("Success! Data written to: {path}")))
+    let patched = change::send(client, Request::patch(&path, Value::Object(body))).await;
+    Ok(change::written(&patched.map_err(|error| Failure::at(&path, error))?, &path))
 }
 
 impl Settings {

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::kv::object;
 use super::reconcile::{self, Reconcile};
-use super::{failing, logical, trimmed};
+use super::{change, failing, logical, trimmed};
 use crate::failure::Failure;
 use crate::output::{Report, table};
 
@@ -73,13 +73,10 @@ pub async fn run(lease: Lease, client: &Client) -> Result<Report, Failure> {
         }
         Lease::Revoke(revoke) => {
             let (path, body, done) = revoke.request();
-            let answer = client.send(Request::put(path, body)).await?;
-            // The server warns if there were more leases than it could wait for.
-            Ok(if answer.body()["warnings"].is_array() {
-                Report::answer(&answer, done + "\n")
-            } else {
-                Report::done(done)
-            })
+            let answer = change::send(client, Request::put(path, body)).await?;
+            let place = if revoke.prefix { "below" } else { "with the ID" };
+            let nothing = format!("Nothing was revoked: there is no lease {place} {}", revoke.id.trim());
+            Ok(change::report(&answer, &done, &nothing))
         }
     }
 }

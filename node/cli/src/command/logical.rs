@@ -5,7 +5,7 @@ use conclave_client::{Answer, Client, Request, Secret};
 use serde_json::{Map, Value, json};
 
 use super::kv::object;
-use super::trimmed;
+use super::{change, trimmed};
 use crate::failure::Failure;
 use crate::input;
 use crate::output::{Report, table};
@@ -84,18 +84,22 @@ async fn send(
         return Err(Failure::usage("Must supply data, or --force to write without any"));
     }
     let data = input::data(&args.data)?;
-    let answer = client.send(request(path.to_owned(), Value::Object(data))).await?;
+    let answer = change::send(client, request(path.to_owned(), Value::Object(data))).await?;
     let is_bare = answer.data().is_null() && answer.auth().is_none() && wrapped(&answer).is_none();
-    if is_bare && answer.warnings().is_empty() {
-        return Ok(Report::done(format!("Success! Data written to: {path}")));
-    }
-    Ok(report(&answer))
+    Ok(if is_bare { change::written(&answer, path) } else { report(&answer) })
 }
 
 pub async fn delete(args: Path, client: &Client) -> Result<Report, Failure> {
     let path = trimmed(&args.path);
-    client.send(Request::delete(path)).await?;
-    Ok(Report::done(format!("Success! Data deleted (if it existed) at: {path}")))
+    let answer = change::send(client, Request::delete(path)).await?;
+    if !change::changed_nothing(&answer) {
+        return Ok(change::done(&answer, &format!("Success! Data deleted (if it existed) at: {path}")));
+    }
+    let why = match client.send(Request::list(path)).await {
+        Ok(listed) if !listed.keys().is_empty() => format!("{path}/ is a folder: see `conclave list {path}`"),
+        _ => format!("there is nothing to delete at {path}"),
+    };
+    Ok(change::unchanged(&answer, &format!("Nothing was deleted: {why}")))
 }
 
 pub async fn list(args: List, client: &Client) -> Result<Report, Failure> {

@@ -16,6 +16,7 @@ pub enum Version {
 }
 
 /// A key and the mount that contains it.
+#[derive(Clone)]
 pub struct Location {
     mount: String,
     version: Version,
@@ -105,6 +106,17 @@ impl Location {
     /// The key, below the mount.
     pub fn key(&self) -> &str {
         &self.key
+    }
+
+    /// Another key of the same mount.
+    #[must_use]
+    pub fn at(&self, key: &str) -> Self {
+        Self { key: key.to_owned(), ..self.clone() }
+    }
+
+    /// The path as people type it.
+    pub fn shown(&self) -> String {
+        trimmed(&format!("{}/{}", self.mount, self.key)).to_owned()
     }
 
     /// The API path of the key.

@@ -7,7 +7,7 @@ use conclave_client::Request;
 use serde_json::json;
 
 use super::explain::{self, Explain};
-use super::trimmed;
+use super::{change, trimmed};
 use crate::PolicyFormat;
 use crate::failure::Failure;
 use crate::output::Report;
@@ -70,17 +70,14 @@ pub async fn run(policy: Policy, session: &Session, format: PolicyFormat) -> Res
             let name = trimmed(&name).to_owned();
             let body = json!({ "policy": text_in(&file)? });
             let answer = client()?.send(Request::put(format!("sys/policies/acl/{name}"), body)).await?;
-            let done = format!("Success! Uploaded policy: {name}");
-            Ok(if answer.body().is_null() {
-                Report::done(done)
-            } else {
-                Report::answer(&answer, done + "\n")
-            })
+            Ok(change::done(&answer, &format!("Success! Uploaded policy: {name}")))
         }
         Policy::Delete { name } => {
             let name = trimmed(&name).to_owned();
-            client()?.send(Request::delete(format!("sys/policies/acl/{name}"))).await?;
-            Ok(Report::done(format!("Success! Deleted policy: {name}")))
+            let answer =
+                change::send(&client()?, Request::delete(format!("sys/policies/acl/{name}"))).await?;
+            let nothing = format!("Nothing was deleted: there is no policy {name}");
+            Ok(change::report(&answer, &format!("Success! Deleted policy: {name}"), &nothing))
         }
     }
 }

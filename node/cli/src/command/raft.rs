@@ -36,8 +36,14 @@ pub async fn run(raft: Raft, session: &Session, verify: BackupVerify) -> Result<
         }
         Raft::RemovePeer(args) => {
             let body = json!({ "server_id": args.server_id });
-            session.client()?.send(Request::post("sys/storage/raft/remove-peer", body)).await?;
-            Ok(Report::done("Peer removed successfully!"))
+            let answer =
+                super::change::send(&session.client()?, Request::post("sys/storage/raft/remove-peer", body))
+                    .await?;
+            Ok(super::change::report(
+                &answer,
+                "Peer removed successfully!",
+                "Nothing was removed: no member has this name",
+            ))
         }
         Raft::Snapshot(snapshot) => snapshot::run(snapshot, session, verify).await,
     }

@@ -8,7 +8,8 @@ use conclave_proto::duration::format_short_s;
 use serde_json::{Map, Value, json};
 
 use super::kv::object;
-use super::trimmed;
+use super::mount::{Location, Version};
+use super::{change, kv_delete, trimmed};
 use crate::failure::Failure;
 use crate::input;
 use crate::output::{Report, table, value};
@@ -101,23 +102,18 @@ pub async fn run(secrets: Secrets, client: &Client) -> Result<Report, Failure> {
             client.send(Request::post(format!("sys/mounts/{path}"), body)).await?;
             Ok(Report::done(format!("Success! Enabled the {} secrets engine at: {path}/", args.engine)))
         }
-        Secrets::Disable { path } => {
-            let path = trimmed(&path);
-            client.send(Request::delete(format!("sys/mounts/{path}"))).await?;
-            Ok(Report::done(format!("Success! Disabled the secrets engine (if it existed) at: {path}/")))
-        }
+        Secrets::Disable { path } => disable(trimmed(&path), client).await,
         Secrets::Tune(args) => {
             let path = trimmed(&args.path);
             let mut body = args.settings.config();
             args.settings.describe(&mut body)?;
-            let answer =
-                client.send(Request::post(format!("sys/mounts/{path}/tune"), Value::Object(body))).await?;
-            let done = format!("Success! Tuned the secrets engine at: {path}/\n");
-            Ok(if answer.body().is_null() {
-                Report::done(done.trim_end())
-            } else {
-                Report::answer(&answer, done)
-            })
+            let request = Request::post(format!("sys/mounts/{path}/tune"), Value::Object(body));
+            let done = format!("Success! Tuned the secrets engine at: {path}/");
+            Ok(change::report(
+                &change::send(client, request).await?,
+                &done,
+                &format!("Nothing changed at: {path}/"),
+            ))
         }
         Secrets::Move { source, destination } => {
             let (from, to) = (trimmed(&source), trimmed(&destination));
@@ -125,6 +121,25 @@ pub async fn run(secrets: Secrets, client: &Client) -> Result<Report, Failure> {
             Ok(Report::done(format!("Success! Moved the secrets engine {from}/ to {to}/")))
         }
     }
+}
+
+async fn disable(path: &str, client: &Client) -> Result<Report, Failure> {
+    let answer = change::send(client, Request::delete(format!("sys/mounts/{path}"))).await?;
+    if !change::changed_nothing(&answer) {
+        return Ok(change::done(
+            &answer,
+            &format!("Success! Disabled the secrets engine (if it existed) at: {path}/"),
+        ));
+    }
+    let mut message = format!("Nothing was disabled: no secrets engine is mounted at {path}/");
+    if let Ok(location) = Location::find(client, None, path).await {
+        message.push_str(&format!(", which lies in the mount {}/", location.at("").shown()));
+        let command = if location.version() == Version::Two { "kv metadata delete" } else { "kv delete" };
+        if let Some(folder) = kv_delete::describe_folder(&location, Some(command), client).await {
+            message.push_str(&format!("\n{folder}"));
+        }
+    }
+    Ok(change::unchanged(&answer, &message))
 }
 
 async fn list(detailed: bool, client: &Client) -> Result<Report, Failure> {

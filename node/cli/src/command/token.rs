@@ -5,10 +5,13 @@ use conclave_client::{Client, Request};
 use serde_json::{Map, Value, json};
 
 use super::kv::object;
-use super::{logical, trimmed};
+use super::{change, logical, trimmed};
 use crate::failure::Failure;
 use crate::input;
 use crate::output::{Report, table, value};
+
+/// Vault's warning, and this server's.
+const NO_SUCH_ACCESSOR: &str = "No token found with this accessor";
 
 #[derive(Subcommand)]
 pub enum Token {
@@ -132,14 +135,18 @@ pub async fn run(token: Token, client: &Client) -> Result<Report, Failure> {
             Ok(logical::report(&answer))
         }
         Token::Revoke(revoke) => {
-            let answer = client.send(revoke.request()?).await?;
-            let done = "Success! Revoked token (if it existed)";
-            // The server warns if there were more tokens than it could wait for.
-            Ok(if answer.warnings().is_empty() {
-                Report::done(done)
-            } else {
-                Report::answer(&answer, format!("{done}\n"))
-            })
+            let nothing = match (revoke.mode.as_deref(), &revoke.which.token) {
+                (Some("path"), Some(path)) => format!(
+                    "Nothing was revoked: there is no token of a login below {path}. The tokens of all roles of a \
+                     login method share the path auth/MOUNT/login"
+                ),
+                _ => "Nothing was revoked: there is no such token".to_owned(),
+            };
+            let answer = change::send(client, revoke.request()?).await?;
+            if answer.warnings().contains(&NO_SUCH_ACCESSOR) {
+                return Ok(change::unchanged(&answer, &nothing));
+            }
+            Ok(change::report(&answer, "Success! Revoked token (if it existed)", &nothing))
         }
         Token::Capabilities(capabilities) => {
             let answer = client.send(capabilities.request()?).await?;

@@ -1,0 +1,53 @@
+//! Requests that change something and have no other result: "Success" is printed only if they did.
+
+use conclave_client::{Answer, Client, Error, Request};
+use conclave_proto::wire::{HEADER_WARNINGS, WARNING_NOTHING_CHANGED, WARNINGS_ALL};
+use serde_json::json;
+
+use crate::output::Report;
+
+/// Sends a request, and asks for the warnings that an answer without a body would drop.
+pub async fn send(client: &Client, request: Request) -> Result<Answer, Error> {
+    client.send(request.header(HEADER_WARNINGS, WARNINGS_ALL)).await
+}
+
+/// Whether the server says that the request changed nothing. Vault and earlier releases never do.
+pub fn changed_nothing(answer: &Answer) -> bool {
+    answer.warnings().contains(&WARNING_NOTHING_CHANGED)
+}
+
+/// The server's other warnings.
+pub fn warnings(answer: &Answer) -> impl Iterator<Item = &str> {
+    answer.warnings().into_iter().filter(|warning| *warning != WARNING_NOTHING_CHANGED)
+}
+
+/// One of the two messages, with the server's warnings.
+pub fn report(answer: &Answer, success: &str, nothing: &str) -> Report {
+    if changed_nothing(answer) { unchanged(answer, nothing) } else { done(answer, success) }
+}
+
+/// The message of a success, with the server's warnings.
+pub fn done(answer: &Answer, message: &str) -> Report {
+    if answer.warnings().is_empty() {
+        Report::done(message)
+    } else {
+        Report::answer(answer, format!("{message}\n"))
+    }
+}
+
+/// Says why nothing changed. The exit code is 0, as Vault's: scripts repeat such commands.
+pub fn unchanged(answer: &Answer, message: &str) -> Report {
+    let mut report = nothing(message);
+    warnings(answer).for_each(|warning| report.warn(warning));
+    report
+}
+
+/// As [`unchanged`], without an answer.
+pub fn nothing(message: &str) -> Report {
+    Report::new(format!("{message}\n"), &json!({ "changed": false, "message": message }))
+}
+
+/// The result of a write to `path` that is answered without data.
+pub fn written(answer: &Answer, path: &str) -> Report {
+    report(answer, &format!("Success! Data written to: {path}"), &format!("Nothing changed at: {path}"))
+}
