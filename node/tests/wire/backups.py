@@ -3,12 +3,10 @@
 import http.server
 import os
 import secrets
-import subprocess
-import tempfile
 import threading
 
 from amazon import aws, first_user, start_moto
-from wire import NODES, bao_json, check, environment, equal, eventually, request
+from wire import NODES, bao_json, check, conclave, equal, eventually, request
 
 BUCKET = "backups"
 PREFIX = "prod/eu"
@@ -86,13 +84,47 @@ def damaged():
     server.shutdown()
 
 
-def restore(node, backup):
-    with tempfile.NamedTemporaryFile() as file:
-        file.write(backup)
-        file.flush()
-        program = [os.environ["CONCLAVE"], "operator", "snapshot", "restore", file.name]
-        done = subprocess.run(program, env=environment(node), capture_output=True, text=True, check=False)
-    equal(done.returncode, 0, f"the backup is restored: {done.stderr}")
+class Strict(Faulty):
+    """An S3 store that demands a length, as Google's does, and reports errors after the status 200, as AWS's may."""
+
+    objects, parts, completions = {}, [], []
+
+    def do_POST(self) -> None:
+        if "Content-Length" not in self.headers:
+            return self.answer(411)
+        self.rfile.read(int(self.headers["Content-Length"]))
+        if "uploadId" not in self.path:
+            return self.answer(200, b"<R><UploadId>1</UploadId></R>")
+        self.completions.append(self.path)
+        if len(self.completions) == 1:
+            return self.answer(200, b'\n <?xml version="1.0"?> <Error><Code>InternalError</Code></Error>')
+        if self.objects:
+            return self.answer(404, b"<Error><Code>NoSuchUpload</Code></Error>")
+        # It is done, and the answer is lost.
+        self.objects[self.path.partition("?")[0]] = b"".join(self.parts)
+        return None
+
+    def do_PUT(self) -> None:
+        self.parts.append(self.rfile.read(int(self.headers["Content-Length"])))
+        self.answer(200, ETag='"1"')
+
+    def do_GET(self) -> None:
+        if self.path not in self.objects:
+            return self.answer(200, b"<None/>")
+        first, last = map(int, self.headers["Range"].removeprefix("bytes=").split("-"))
+        return self.answer(206, self.objects[self.path][first:last + 1])
+
+
+def in_parts() -> None:
+    server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Strict)
+    threading.Thread(target=server.serve_forever, daemon=True).start()
+    schedule = {"interval": "1h", "storage_type": "aws-s3", "aws_s3_bucket": BUCKET, "aws_s3_disable_tls": True,
+                "aws_s3_endpoint": f"http://127.0.0.1:{server.server_port}", "aws_access_key_id": "a", "aws_secret_access_key": "b"}
+    ask(NODES[0], "POST", CONFIG, schedule, 204)
+    eventually(lambda: status()["last_snapshot_url"] or status()["consecutive_errors"], "a backup in parts ends", 90)
+    equal((status()["last_snapshot_error"], len(Strict.completions)), ("", 3), "its error, and the attempts to complete it")
+    ask(NODES[0], "DELETE", CONFIG, status=204)
+    server.shutdown()
 
 
 def main():
@@ -107,6 +139,7 @@ def main():
         for number in range(SECRETS):
             value = {"data": {"value": secrets.token_hex(SECRET_BYTES // 2)}}
             ask(NODES[number % len(NODES)], "POST", f"secret/data/large/{number}", value)
+        in_parts()
         schedule = {"interval": "1h", "retain": 2, "storage_type": "aws-s3", "aws_s3_bucket": BUCKET, "aws_s3_region": "us-east-1",
                     "aws_s3_endpoint": url, "aws_s3_disable_tls": True, "path_prefix": PREFIX, "aws_access_key_id": key[0],
                     "aws_secret_access_key": "wrong" * 8}
@@ -114,9 +147,10 @@ def main():
         eventually(lambda: status()["consecutive_errors"], "a wrong key is noticed")
         told = status()
         check("SignatureDoesNotMatch" in told["last_snapshot_error"] and told["failing_since"], f"why: {told}")
+        check("SignatureDoesNotMatch" in conclave("operator", "snapshot", "backup", code=2), "the command says why it fails")
         equal(len(objects()), 1, "objects after a failure")
 
-        change({"aws_secret_access_key": key[1], "aws_access_key_id": key[0]})
+        change({"aws_secret_access_key": f"{key[1]}\n", "aws_access_key_id": key[0]})
         first = status()
         equal((first["last_snapshot_error"], first["consecutive_errors"]), ("", 0), "nothing fails any more")
         check(first["last_snapshot_size"] > 8 * 1024 * 1024, f"it has several parts: {first}")
@@ -124,9 +158,14 @@ def main():
         check(name.startswith(f"{PREFIX}/vault-snapshot-") and name in objects(), f"{name} is in the bucket")
         equal(s3.head_object(Bucket=BUCKET, Key=name)["ContentLength"], first["last_snapshot_size"], "its size")
         equal(s3.list_multipart_uploads(Bucket=BUCKET).get("Uploads", []), [], "unfinished uploads")
-        backup = s3.get_object(Bucket=BUCKET, Key=name)["Body"].read()
+        keys = {"AWS_ACCESS_KEY_ID": key[0], "AWS_SECRET_ACCESS_KEY": key[1], "AWS_ENDPOINT_URL": url, "AWS_ENDPOINT_URL_S3": url,
+                "AWS_REGION": "us-east-1", "AWS_SESSION_TOKEN": ""}
+        verify = ["operator", "snapshot", "verify", f"s3://{BUCKET}/{name}"]
+        check("is complete" in conclave(*verify, **keys), "a backup is verified in its bucket")
+        check("403" in conclave(*verify, code=1, **{**keys, "AWS_SECRET_ACCESS_KEY": "wrong"}), "not with a wrong key")
 
-        change({"interval": "2h"})
+        told = conclave("operator", "snapshot", "backup", node=1)
+        check(status()["last_snapshot_url"] in told and name not in told, f"a backup now: {told}")
         equal(len(objects()), 3, "two are kept")
         change({"interval": "3h"})
         left = objects()
@@ -147,7 +186,7 @@ def main():
 
         # The object in the bucket can be restored.
         ask(NODES[0], "DELETE", "secret/metadata/large/0", status=204)
-        restore(NODES[1], backup)
+        conclave("operator", "snapshot", "restore", status()["last_snapshot_url"], node=1, **keys)
         ask(NODES[2], "GET", "secret/data/large/0")
         ask(NODES[0], "DELETE", CONFIG, status=204)
         equal(request(NODES[0]["api_addr"], "GET", f"/v1/{STATUS}").status, 404, "the schedule is gone")

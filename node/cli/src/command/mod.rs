@@ -5,6 +5,8 @@ mod alerts;
 pub mod audit;
 mod audit_query;
 pub mod auth;
+mod backup_now;
+mod backup_source;
 mod change;
 pub mod cluster;
 mod explain;

@@ -9,6 +9,8 @@ use clap::{Args, Subcommand};
 use conclave_client::{Client, Request};
 use serde_json::Value;
 
+use super::backup_now::{self, Backup};
+use super::backup_source::BackupFile;
 use crate::BackupVerify;
 use crate::failure::Failure;
 use crate::output::{Report, table};
@@ -30,9 +32,11 @@ pub enum Snapshot {
         /// File to write; an existing file is replaced
         file: PathBuf,
     },
+    /// Have a schedule make a backup now, and wait until it is verified
+    Backup(Backup),
     /// Verify a backup offline, and show what it contains (exit code 1: it is damaged)
     Verify {
-        /// The backup
+        /// The backup: a file, s3://BUCKET/KEY, or the URL that a schedule's status shows
         file: PathBuf,
     },
     /// Replace all data with a backup
@@ -45,15 +49,17 @@ pub struct Restore {
     /// until "operator activate"
     #[arg(long)]
     force: bool,
-    /// The backup
+    /// The backup: a file, s3://BUCKET/KEY, or the URL that a schedule's status shows
     file: PathBuf,
 }
 
 pub async fn run(snapshot: Snapshot, session: &Session, verify: BackupVerify) -> Result<Report, Failure> {
     match snapshot {
         Snapshot::Save { file } => save(&file, &session.client()?).await,
+        Snapshot::Backup(args) => backup_now::run(args, &session.client()?).await,
         Snapshot::Verify { file } => {
-            let done = tokio::task::spawn_blocking(move || verify(&file)).await;
+            let file = BackupFile::of(&file).await?;
+            let done = tokio::task::spawn_blocking(move || verify(file.path())).await;
             let report =
                 done.map_err(|error| Failure::local(format!("the verification stopped early: {error}")))?;
             let report = report.map_err(Failure::local)?;
@@ -143,7 +149,8 @@ async fn save(path: &Path, client: &Client) -> Result<Report, Failure> {
 }
 
 async fn restore(args: Restore, client: &Client) -> Result<Report, Failure> {
-    let file = tokio::fs::File::open(&args.file).await.map_err(|error| {
+    let backup = BackupFile::of(&args.file).await?;
+    let file = tokio::fs::File::open(backup.path()).await.map_err(|error| {
         let hint = if error.kind() == ErrorKind::NotFound { " (is the path right?)" } else { "" };
         Failure::usage(format!("cannot read {}: {error}{hint}", args.file.display()))
     })?;

@@ -22,6 +22,8 @@ pub enum BackupRequest {
     Write,
     Delete,
     Status,
+    /// Makes the next backup due at once.
+    Start,
 }
 
 /// Plans what was asked of the schedule `named`. `configured`: that of this node's configuration.
@@ -55,10 +57,27 @@ pub fn handle(
             let status = status.or_else(|| found.map(|_| Status::new(ctx.now_ms))).ok_or(Error::NotFound)?;
             Ok(Reply::json(&told(&status, ctx.now_ms)).into())
         }
+        BackupRequest::Start => found.ok_or(Error::NotFound).and_then(|_| start(ctx, named)),
         BackupRequest::Write => write(ctx, schedules, named, body),
         BackupRequest::Delete if configured.is_some() => Err(of_configuration()),
         BackupRequest::Delete => delete(ctx, schedules, named),
     }
+}
+
+/// Answers with the status before the backup. One that is being made has an older state than the caller wants, and its end
+/// sets when the next is due: the caller has to ask again.
+fn start(ctx: &mut Context<'_>, named: &str) -> Result<Plan, Error> {
+    let (status, revision) = status::load(ctx.view, ctx.barrier, named)?;
+    let mut status = status.unwrap_or_else(|| Status::new(ctx.now_ms));
+    let (mut txn, mut warnings) = (Txn::default(), Vec::new());
+    if status.run.is_some() {
+        warnings
+            .push("No backup was started, because one is being made: ask again when it is done".to_owned());
+    } else {
+        status.next_ms = status.next_ms.min(ctx.now_ms);
+        status::put(ctx, &mut txn, named, &status, revision)?;
+    }
+    Ok(Plan { txn, reply: Reply { warnings, ..Reply::json(&told(&status, ctx.now_ms)) } })
 }
 
 fn of_configuration() -> Error {

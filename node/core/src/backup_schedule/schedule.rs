@@ -182,13 +182,18 @@ fn missing(name: &str, example: &str) -> Error {
 }
 
 fn text(body: &Map<String, Value>, name: &str) -> Result<Option<String>, Error> {
-    let given = fields::text(body, name)?;
+    let given = fields::text(body, name)?.map(|text| trimmed(&text));
     if given.as_ref().is_some_and(|text| text.len() > TEXT_BYTES_MAX || text.contains(char::is_control)) {
         return Err(Error::invalid(format!(
             "'{name}' has at most {TEXT_BYTES_MAX} bytes, none of them control characters"
         )));
     }
-    Ok(given.map(|text| text.trim().to_owned()))
+    Ok(given)
+}
+
+/// Without the newline and the byte order mark that a value from a file may have.
+fn trimmed(text: &str) -> String {
+    text.trim_start_matches('\u{feff}').trim().to_owned()
 }
 
 /// Characters that every file system and every object store accepts without escapes.
@@ -295,7 +300,7 @@ fn encryption(body: &Map<String, Value>, before: Option<&Encryption>) -> Result<
 /// New keys replace all of the old ones; two empty texts leave them to the environment.
 fn keys(body: &Map<String, Value>, before: Option<&Keys>) -> Result<Option<Keys>, Error> {
     let (id, secret) = (text(body, "aws_access_key_id")?, text(body, "aws_secret_access_key")?);
-    let session_token = fields::bounded_text(body, "aws_session_token", 4 * TEXT_BYTES_MAX)?;
+    let session_token = trimmed(&fields::bounded_text(body, "aws_session_token", 4 * TEXT_BYTES_MAX)?);
     if (id.is_none() && secret.is_none()) && session_token.is_empty() {
         return Ok(before.cloned());
     }

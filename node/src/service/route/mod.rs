@@ -407,6 +407,7 @@ mod tests {
                 "Backup(Delete)",
                 "Backup(List)",
                 "Backup(Read)",
+                "Backup(Start)",
                 "Backup(Write)",
                 "Cors(Delete)",
                 "Cors(Read)",

@@ -24,6 +24,13 @@ pub(super) const ROUTES: &[Route] = &[
     backup(B::Write, &[Write], SCHEDULE, "Create or update a backup schedule.").with_sudo(),
     backup(B::Delete, &[Delete], SCHEDULE, "Delete a backup schedule, but not its backups.").with_sudo(),
     backup(
+        B::Start,
+        &[Write],
+        "sys/storage/raft/snapshot-auto/start/:name",
+        "Start a schedule's next backup now.",
+    )
+    .with_sudo(),
+    backup(
         B::Status,
         &[Read],
         "sys/storage/raft/snapshot-auto/status/:name",

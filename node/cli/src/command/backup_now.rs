@@ -1,0 +1,94 @@
+//! `conclave operator snapshot backup`: has a schedule make a backup now, and waits until that is verified.
+
+use std::time::Duration;
+
+use clap::Args;
+use conclave_client::{Answer, Client, Request};
+use serde_json::{Value, json};
+use tokio::time::Instant;
+
+use crate::failure::Failure;
+use crate::output::Report;
+
+const API: &str = "sys/storage/raft/snapshot-auto";
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// How long no node may begin. A node that has stopped keeps its claim for a minute.
+const START_TIMEOUT: Duration = Duration::from_secs(90);
+
+#[derive(Args)]
+pub struct Backup {
+    /// The schedule [default: the only one]
+    schedule: Option<String>,
+}
+
+pub async fn run(args: Backup, client: &Client) -> Result<Report, Failure> {
+    let name = match args.schedule {
+        Some(name) => name,
+        None => only_schedule(client).await?,
+    };
+    let before = loop {
+        let asked = client.send(Request::post(format!("{API}/start/{name}"), json!({}))).await;
+        let before = asked.map_err(|error| Failure::at(&format!("{API}/config/{name}"), error))?;
+        if !is_running(before.data()) {
+            break before;
+        }
+        // That one has an earlier state.
+        wait(&name, client, |status| !is_running(status)).await?;
+    };
+    let differs = |status: &Value, field: &str| status[field] != before.data()[field];
+    let is_made = |status: &Value| differs(status, "last_snapshot_start");
+    let after =
+        wait(&name, client, |status| is_made(status) || differs(status, "consecutive_errors")).await?;
+    let status = after.data();
+    let text = |field: &str| status[field].as_str().unwrap_or_default();
+    if !is_made(status) {
+        let (node, error) = (text("last_snapshot_error_node"), text("last_snapshot_error"));
+        return Err(Failure::refused(format!("Error: the backup failed at the node {node}: {error}")));
+    }
+    let (bytes, node, url) =
+        (&status["last_snapshot_size"], text("last_snapshot_node"), text("last_snapshot_url"));
+    let mut report =
+        Report::answer(&after, format!("Success! The node {node} wrote and verified {bytes} bytes: {url}\n"));
+    if !text("last_rotation_error").is_empty() {
+        report.warn(format!("older backups were not deleted: {}", text("last_rotation_error")));
+    }
+    Ok(report)
+}
+
+fn is_running(status: &Value) -> bool {
+    status["snapshot_start"] != ""
+}
+
+async fn only_schedule(client: &Client) -> Result<String, Failure> {
+    let listed = client.send(Request::list(format!("{API}/config"))).await;
+    let listed = listed.map_err(|error| match error.status() {
+        Some(404) => Failure::refused(
+            "There is no backup schedule. To back up to a file: conclave operator snapshot save FILE",
+        ),
+        _ => error.into(),
+    })?;
+    match listed.keys()[..] {
+        [only] => Ok(only.to_owned()),
+        ref several => Err(Failure::usage(format!("name one of the schedules: {}", several.join(", ")))),
+    }
+}
+
+/// The first status that `is_awaited`, however long a backup takes.
+async fn wait(name: &str, client: &Client, is_awaited: impl Fn(&Value) -> bool) -> Result<Answer, Failure> {
+    let path = format!("{API}/status/{name}");
+    let mut idle_since = Instant::now();
+    loop {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        let status = client.send(Request::get(&path)).await.map_err(|error| Failure::at(&path, error))?;
+        if is_awaited(status.data()) {
+            return Ok(status);
+        }
+        if is_running(status.data()) {
+            idle_since = Instant::now();
+        } else if idle_since.elapsed() > START_TIMEOUT {
+            return Err(Failure::refused(format!(
+                "Error: no node has begun the backup, which stays due. See `conclave status` and `conclave read {path}`"
+            )));
+        }
+    }
+}
