@@ -247,6 +247,46 @@ fn mounts_of_logins_move_as_those_of_openbao_but_for_the_listed_differences() {
     run_on(&DevCluster::start(), "same_moves.py");
 }
 
+#[test]
+fn the_agent_writes_files_and_runs_commands_as_that_of_vault() {
+    run_on(&DevCluster::start(), "agent_files.py");
+}
+
+#[test]
+fn the_agent_takes_what_the_injector_of_kubernetes_generates() {
+    run_on(&DevCluster::start(), "agent_injected.py");
+}
+
+#[test]
+fn the_agent_and_run_come_back_from_revocations_restores_and_outages() {
+    run_on(&DevCluster::start(), "recovering.py");
+}
+
+#[test]
+fn access_to_a_database_ends_with_its_lease_and_passwords_are_tried() {
+    run_on(&DevCluster::start(), "database_access.py");
+}
+
+#[test]
+fn an_import_keeps_what_policies_and_ids_mean_and_names_what_stays_behind() {
+    run_on(&DevCluster::start(), "import_meanings.py");
+}
+
+#[test]
+fn commands_that_change_nothing_say_so() {
+    run_on(&DevCluster::start(), "mistakes.py");
+}
+
+#[test]
+fn key_shares_and_root_tokens_are_encrypted_to_keys_of_gpg() {
+    run_on(&DevCluster::start(), "pgp.py");
+}
+
+#[test]
+fn a_restored_copy_changes_nothing_outside_until_it_is_activated() {
+    run_on(&DevCluster::start(), "rehearsal.py");
+}
+
 #[track_caller]
 fn run(script: &str) {
     run_on(&DevCluster::shared(), script);

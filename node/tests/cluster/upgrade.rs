@@ -11,7 +11,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use conclave_storage::format;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::harness::{CONCLAVE, Cluster, eventually};
 use load::Load;
@@ -115,6 +115,12 @@ async fn is_marked(cluster: &Cluster, node: usize) -> bool {
     marked.trim_end().ends_with(&format!(" {}", format::READ.end()))
 }
 
+/// Asks a node of today's release for something that the releases before could not apply. Returns the status.
+async fn hold(cluster: &Cluster, node: usize) -> u16 {
+    let body = json!({ "mounts": ["secret/"], "reason": "an upgrade" });
+    cluster.call(node, "POST", "sys/hold", body).await.status
+}
+
 async fn upgraded(place: usize) {
     let mut cluster = start().await;
     let load = Load::begin(&cluster).await;
@@ -128,6 +134,7 @@ async fn upgraded(place: usize) {
     for node in 0..3 {
         eventually("the data is marked as this release's", async || is_marked(&cluster, node).await).await;
     }
+    eventually("what is new is accepted", async || hold(&cluster, 0).await < 300).await;
     cluster.stop(0).await;
     refuses(&cluster, 0);
     cluster.restart(0);
@@ -161,6 +168,8 @@ async fn nodes_of_both_releases_lead_in_turns_and_one_goes_back() {
     let load = Load::begin(&cluster).await;
     let nodes = order(&cluster, 0).await;
     replace(&mut cluster, nodes[0], CONCLAVE.into()).await;
+
+    assert_eq!(hold(&cluster, nodes[0]).await, 400, "the other nodes could not apply it");
 
     let mixed = std::env::var("CONCLAVE_MIXED_S").map_or(MIXED_S, |text| text.parse().expect("seconds"));
     let began = Instant::now();
