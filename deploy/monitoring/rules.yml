@@ -159,6 +159,14 @@ groups:
           summary: "{{ $labels.job }}: rotations that keep failing: {{ $value }}"
           description: "The old values stay in use until the database or the webhook accepts new ones. `conclave lease failing` names them."
 
+      - alert: ConclavePasswordsFail
+        expr: max by (job) (conclave_passwords_failing) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }}: passwords of static roles that the database refuses: {{ $value }}"
+          description: "Callers get a password that does not work: somebody else has changed it. `conclave lease failing` names the roles."
+
       - alert: ConclaveLate
         expr: max by (job) (conclave_due_late_seconds) > 300
         for: 5m

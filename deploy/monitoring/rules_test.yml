@@ -33,6 +33,7 @@ tests:
       - {series: 'conclave_leases_irrevocable{job="conclave", instance="n1"}', values: 0x100 2x10 0x90}
       - {series: 'conclave_rotations_failing{job="conclave", instance="n1"}', values: 0x200}
       - {series: 'conclave_due_late_seconds{job="conclave", instance="n1"}', values: 0.3x200}
+      - {series: 'conclave_passwords_failing{job="conclave", instance="n1"}', values: 0x200}
       - {series: 'conclave_held{job="conclave", instance="n1"}', values: 0x200}
       - {series: 'conclave_audit_devices{job="conclave", instance="n1"}', values: 1x200}
       - {series: 'conclave_audit_disk_free_bytes{job="conclave", instance="n1", device="file"}', values: 50x200}
@@ -59,6 +60,7 @@ tests:
       - {eval_time: 1h, alertname: ConclaveLeasesIrrevocable}
       - {eval_time: 1h, alertname: ConclaveRotationsFail}
       - {eval_time: 1h, alertname: ConclaveLate}
+      - {eval_time: 1h, alertname: ConclavePasswordsFail}
       - {eval_time: 1h, alertname: ConclaveHeld}
       - {eval_time: 90m, alertname: ConclaveNoAuditDevice}
       - {eval_time: 90m, alertname: ConclaveNoBackupSchedule}
@@ -256,8 +258,16 @@ tests:
       - {series: 'conclave_leases_irrevocable{job="conclave", instance="n1"}', values: 3x20}
       - {series: 'conclave_leases_irrevocable{job="conclave", instance="n2"}', values: _x19 3x40}
       - {series: 'conclave_rotations_failing{job="conclave", instance="n2"}', values: 1x60}
+      - {series: 'conclave_passwords_failing{job="conclave", instance="n2"}', values: 2x60}
       - {series: 'conclave_due_late_seconds{job="conclave", instance="n2"}', values: 600x60}
     alert_rule_test:
+      - eval_time: 20m
+        alertname: ConclavePasswordsFail
+        exp_alerts:
+          - exp_labels: {severity: critical, job: conclave}
+            exp_annotations:
+              summary: "conclave: passwords of static roles that the database refuses: 2"
+              description: "Callers get a password that does not work: somebody else has changed it. `conclave lease failing` names the roles."
       - eval_time: 20m
         alertname: ConclaveLeasesIrrevocable
         exp_alerts:

@@ -9,7 +9,19 @@ import time
 from typing import Any
 
 from databases import PostgreSql
-from wire import CLUSTER, NODES, TOKEN, bao, bao_json, bao_write, check, conclave, equal, eventually, request
+from wire import (
+    CLUSTER,
+    NODES,
+    TOKEN,
+    bao,
+    bao_json,
+    bao_write,
+    check,
+    conclave,
+    equal,
+    eventually,
+    request,
+)
 
 DOCUMENT = os.path.join(os.path.dirname(__file__), "../../docs/rehearsing-a-restore.md")
 # What the backup has is due so soon. Production puts it off before that.
