@@ -254,6 +254,7 @@ const TRANSIT: &[Row] = &[
     ("keys/{name}/import_version", &["name ciphertext hash_function public_key version"]),
     ("keys/{name}/set-certificate", &["name certificate_chain version"]),
     ("keys/{name}/trim", &["name min_available_version"]),
+    ("cache-config", &["size"]),
     ("config/keys", &["disable_upsert"]),
     ("restore/{path}", &["name backup force"]),
 ];
@@ -329,6 +330,8 @@ const ROUTES: &[Row] = &[
     ("sys/mounts/{path}/tune", TUNE),
     ("sys/cluster/join-token", &["ttl replace"]),
     ("sys/config/auditing/request-headers/{name}", &["header hmac"]),
+    ("sys/config/cors", &["allowed_origins allowed_headers allow_credentials enable enabled"]),
+    ("sys/hold", &["mounts reason"]),
     ("sys/leases/renew", RENEWAL),
     ("sys/leases/renew/{path}", RENEWAL),
     ("sys/policies/acl/{path}", POLICY),

@@ -9,6 +9,7 @@ use super::{CONFIGURED, FIELDS, SCHEDULES_MAX, Schedule, Schedules};
 use crate::engine::time_text;
 use crate::error::Error;
 use crate::fields::unknown_warning;
+use crate::hold;
 use crate::plan::{Context, Plan, Reply};
 
 /// Longest name of a schedule, in bytes: it is a part of file names, and a label of metrics.
@@ -67,6 +68,12 @@ pub fn handle(
 /// Answers with the status before the backup. One that is being made has an older state than the caller wants, and its end
 /// sets when the next is due: the caller has to ask again.
 fn start(ctx: &mut Context<'_>, named: &str) -> Result<Plan, Error> {
+    if hold::is_cluster_held(ctx.view, ctx.barrier)? {
+        return Err(Error::invalid(
+            "this cluster is held, and its schedules make no backups until 'conclave operator activate': \
+             'conclave operator snapshot save FILE' works meanwhile",
+        ));
+    }
     let (status, revision) = status::load(ctx.view, ctx.barrier, named)?;
     let mut status = status.unwrap_or_else(|| Status::new(ctx.now_ms));
     let (mut txn, mut warnings) = (Txn::default(), Vec::new());
