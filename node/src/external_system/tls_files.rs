@@ -1,6 +1,6 @@
 //! Certificates and keys in files that a `connection_url` names.
 //!
-//! Whoever configures a database need not be somebody who may read this node's files. So nothing but a small regular file is opened,
+//! The operator of a database mount may have no right to read this node's files. So nothing but a small regular file is opened,
 //! and all that can be wrong with one has the same message.
 
 use std::fs::{self, File};

@@ -9,9 +9,8 @@ use zeroize::Zeroizing;
 
 /// Shown in the place of a password.
 const MASK: &str = "xxxxx";
-/// Parameters whose values are secret, and those that name a file with a private key. In lower case.
-const SECRET: [&str; 3] = ["password", "sslpassword", "tlscertificatekeyfilepassword"];
-const KEY_FILES: [&str; 2] = ["sslkey", "tlscertificatekeyfile"];
+/// Parameters whose values are secret.
+const SECRET: [&str; 3] = ["password", "sslpassword", "tlsCertificateKeyFilePassword"];
 /// The parameters that the library for PostgreSQL reads by itself.
 pub const POSTGRESQL_PARAMETERS: [&str; 16] = [
     "user",
@@ -61,7 +60,8 @@ impl<'a> ConnectionUrl<'a> {
         }
         // A password may have a question mark.
         let mut marks = text.match_indices('?').map(|(at, _)| at);
-        let Some(mark) = marks.find(|at| begins_with_parameter(&text[at + 1..])) else {
+        let Some(mark) = marks.find(|at| begins_with_parameter(text[at + 1..].trim_start_matches('&')))
+        else {
             return Self { text, base: text.trim_end_matches('?'), parameters: Vec::new() };
         };
         let (mut parameters, mut at) = (Vec::new(), mark + 1);
@@ -147,7 +147,9 @@ impl<'a> ConnectionUrl<'a> {
 
     /// Whether it has a node log in with a private key from its own files.
     pub fn names_key_file(&self) -> bool {
-        self.parameters.iter().any(|parameter| parameter.is_one_of(&KEY_FILES))
+        // MongoDB's driver reads the URL by itself: so in any place, and in any spelling that it would take.
+        Zeroizing::new(self.text.to_lowercase()).contains("tlscertificatekeyfile")
+            || self.parameters.iter().any(|parameter| parameter.name == "sslkey")
     }
 }
 
