@@ -4,6 +4,7 @@ use std::convert::Infallible;
 use std::fs::Permissions;
 use std::io;
 use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +18,8 @@ use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, UnixListener};
-use tokio::sync::Semaphore;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::{Semaphore, watch};
 use tokio_rustls::TlsAcceptor;
 
 use super::{Listener, Payload, Proxy};
@@ -76,19 +78,7 @@ pub async fn open(listener: Listener, proxy: Arc<Proxy>) -> Result<Serving, Fail
             Bound::Unix(bound)
         }
     };
-    let tls = listener.tls.as_ref().map(|(certificate, key)| {
-        let fault =
-            |error: &dyn std::fmt::Display| Failure::local(format!("{}: {error}", certificate.display()));
-        let chain =
-            CertificateDer::pem_file_iter(certificate).and_then(Iterator::collect::<Result<Vec<_>, _>>);
-        let key = PrivateKeyDer::from_pem_file(key).map_err(|error| fault(&error))?;
-        let config = rustls::ServerConfig::builder().with_no_client_auth();
-        let config = config
-            .with_single_cert(chain.map_err(|error| fault(&error))?, key)
-            .map_err(|error| fault(&error))?;
-        Ok::<_, Failure>(TlsAcceptor::from(Arc::new(config)))
-    });
-    let tls = tls.transpose()?;
+    let tls = listener.tls.clone().map(|(certificate, key)| reloaded(certificate, key)).transpose()?;
     let listener = Arc::new(listener);
     Ok(serve(bound, tls, move |request| {
         let (proxy, listener) = (Arc::clone(&proxy), Arc::clone(&listener));
@@ -96,10 +86,36 @@ pub async fn open(listener: Listener, proxy: Arc<Proxy>) -> Result<Serving, Fail
     }))
 }
 
+/// With the certificate in these files, which are read again at each SIGHUP.
+fn reloaded(certificate: PathBuf, key: PathBuf) -> Result<watch::Receiver<TlsAcceptor>, Failure> {
+    let (sender, receiver) = watch::channel(acceptor(&certificate, &key)?);
+    let mut hangups =
+        signal(SignalKind::hangup()).map_err(|error| Failure::local(format!("cannot start: {error}")))?;
+    tokio::spawn(async move {
+        while hangups.recv().await.is_some() {
+            match acceptor(&certificate, &key) {
+                Ok(acceptor) => drop(sender.send_replace(acceptor)),
+                Err(failure) => warn!("{failure}\n  The listener keeps the certificate that it has"),
+            }
+        }
+    });
+    Ok(receiver)
+}
+
+fn acceptor(certificate: &Path, key: &Path) -> Result<TlsAcceptor, Failure> {
+    let fault =
+        |file: &Path, error: &dyn std::fmt::Display| Failure::local(format!("{}: {error}", file.display()));
+    let chain = CertificateDer::pem_file_iter(certificate).and_then(Iterator::collect::<Result<Vec<_>, _>>);
+    let chain = chain.map_err(|error| fault(certificate, &error))?;
+    let key = PrivateKeyDer::from_pem_file(key).map_err(|error| fault(key, &error))?;
+    let config = rustls::ServerConfig::builder().with_no_client_auth().with_single_cert(chain, key);
+    Ok(TlsAcceptor::from(Arc::new(config.map_err(|error| fault(certificate, &error))?)))
+}
+
 /// Serves connections, each request by `answer`.
 pub fn serve<F>(
     bound: Bound,
-    tls: Option<TlsAcceptor>,
+    tls: Option<watch::Receiver<TlsAcceptor>>,
     answer: impl Fn(Request<Incoming>) -> F + Clone + Send + Sync + 'static,
 ) -> Serving
 where
@@ -113,7 +129,7 @@ where
                 tokio::time::sleep(ACCEPT_PAUSE).await;
                 continue;
             };
-            let (tls, answer) = (tls.clone(), answer.clone());
+            let (tls, answer) = (tls.as_ref().map(|tls| tls.borrow().clone()), answer.clone());
             tokio::spawn(async move {
                 match tls {
                     None => connection(stream, answer).await,
