@@ -7,19 +7,21 @@ import atexit
 import json
 import os
 import pathlib
+import shutil
 import signal
+import ssl
 import subprocess
 import tempfile
 import time
+import uuid
 from typing import Any
 
+import certificates
 from databases import PostgreSql
 from wire import (
     CA_CERT,
     NODES,
     Answer,
-    bao,
-    bao_write,
     check,
     conclave,
     equal,
@@ -42,7 +44,13 @@ OFFLINE_MAX_S = 20
 
 
 def api(method: str, path: str, body: Any = None) -> Any:
-    answer = request(NODES[2]["api_addr"], method, f"/v1/{path}", body)
+    """Outlasts a change of leaders."""
+    once = {"X-Conclave-Idempotency-Key": str(uuid.uuid4())}
+    for _ in range(10):
+        answer = request(NODES[2]["api_addr"], method, f"/v1/{path}", body, headers=once)
+        if answer.status < 500:
+            break
+        time.sleep(1)
     check(answer.status < 300, f"{method} {path}: {answer.body}")
     return answer.json
 
@@ -140,8 +148,8 @@ def prepare(database: PostgreSql) -> None:
     api("PUT", "sys/policies/acl/reads", {"policy": reads})
     api("PUT", "sys/policies/acl/watches", {"policy": 'path "sys/events/subscribe/*" { capabilities = ["read"] }'})
     api("POST", "sys/auth/approle", {"type": "approle"})
-    bao(NODES[0], "secrets", "enable", "database")
-    bao_write(NODES[0], "database/config/main", database.settings())
+    api("POST", "sys/mounts/database", {"type": "database"})
+    api("POST", "database/config/main", database.settings())
     for role, ttl in (("long", "1h"), ("short", "6s")):
         api("POST", f"database/roles/{role}", {"db_name": "main", "creation_statements": database.create, "default_ttl": ttl, "max_ttl": "2h"})
 
@@ -181,6 +189,29 @@ def after_a_restore(watching: Agent, backup: pathlib.Path, database: PostgreSql)
     watching.other("sink", token)
     watching.has("shop", "first")
     check(works(database, watching.other("user", before)), "the user after a restore")
+
+
+def with_certificates() -> None:
+    """That of the method `cert` comes after the start; that of a listener is replaced."""
+    folder, port = ROOT / "certified", free_port()
+    folder.mkdir()
+    authority = pathlib.Path(certificates.authority(str(folder))).read_text()
+    api("POST", "sys/auth/cert", {"type": "cert"})
+    api("POST", "auth/cert/certs/agent", {"certificate": authority, "token_policies": "reads"})
+    certificate, key = certificates.issued(str(folder), "/CN=first", "extendedKeyUsage=clientAuth")
+    own = {"client_cert": str(folder / "later.pem"), "client_key": key, "ca_cert": CA_CERT, "reload": True}
+    (folder / "agent.json").write_text(json.dumps({
+        "auto_auth": {"method": [{"type": "cert", "config": own}], "sink": [{"type": "file", "config": {"path": str(folder / "sink")}}]},
+        "listener": [{"type": "tcp", "address": f"127.0.0.1:{port}", "tls_cert_file": certificate, "tls_key_file": key}],
+    }))
+    agent = spawn(folder / "log", "agent", f"-config={folder / 'agent.json'}", VAULT_CACERT_BYTES="")
+    eventually(lambda: "Login failed" in (folder / "log").read_text(), "a certificate that is missing is not told")
+    shutil.copy(certificate, folder / "later.pem")
+    eventually((folder / "sink").exists, "no login by a certificate")
+    certificates.issued(str(folder), "/CN=second", "extendedKeyUsage=serverAuth")
+    agent.send_signal(signal.SIGHUP)
+    eventually(lambda: ssl.get_server_certificate(("127.0.0.1", port)) == pathlib.Path(certificate).read_text(), "SIGHUP reads no certificate")
+    agent.terminate()
 
 
 def signal_nodes(number: int, nodes: list[Any]) -> None:
@@ -239,6 +270,7 @@ def main() -> None:
     backup = ROOT / "backup"
     conclave("operator", "snapshot", "save", str(backup))
 
+    with_certificates()
     after_revocations(watching, polling, database)
     after_a_restore(watching, backup, database)
     by_file.until(lambda: by_file.health()["login"] == "refused", "a token that has expired counts as valid")

@@ -63,15 +63,12 @@ impl<'s> Source<'s> {
 
     /// Returns when there may be something new; or, with what `other` gives, when that comes first.
     pub async fn wait<T>(&mut self, other: impl Future<Output = T>) -> Option<T> {
-        let changed = async {
-            self.secrets.changed().await;
-            tokio::time::sleep(CHANGES_SETTLE).await;
-        };
-        let other = tokio::select! {
-            () = changed => None,
-            other = other => Some(other),
-        };
+        tokio::select! {
+            () = self.secrets.changed() => {}
+            other = other => return Some(other),
+        }
+        tokio::time::sleep(CHANGES_SETTLE).await;
         self.secrets.update();
-        other
+        None
     }
 }

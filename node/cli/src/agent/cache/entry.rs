@@ -9,7 +9,8 @@ use super::answer::Answer;
 use super::backoff::Backoff;
 use super::fault::Fault;
 
-const RETRY_MIN: Duration = Duration::from_secs(1);
+/// As the pauses of deliveries, so that each of their attempts finds a newer one.
+const RETRY_MIN: Duration = Duration::from_millis(250);
 const RETRY_MAX: Duration = Duration::from_secs(60);
 /// If more come while a request is under way, it is repeated.
 const CHANGES_KEPT: usize = 256;

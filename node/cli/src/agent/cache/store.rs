@@ -258,7 +258,9 @@ impl<Q: Question> Store<Q> {
     pub fn forget_all(&self, why: &Fault) {
         self.disk.iter().for_each(OfflineCache::forget_all);
         self.entries.lock().retain(|_, entry| {
-            *entry = Entry { fault: Some(why.clone()), is_asked: true, ..Entry::new() };
+            // The server's own words say more.
+            let refusal = entry.fault.take().filter(|fault| fault.cause == Cause::InvalidToken);
+            *entry = Entry { fault: refusal.or_else(|| Some(why.clone())), is_asked: true, ..Entry::new() };
             !self.is_proxy()
         });
         self.updates.send_replace(());

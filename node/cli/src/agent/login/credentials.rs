@@ -18,7 +18,7 @@ const POD_TOKEN: &str = "/var/run/secrets/kubernetes.io/serviceaccount/token";
 const READ_PERIOD: Duration = Duration::from_secs(1);
 const READ_PERIOD_MIN: Duration = Duration::from_millis(100);
 
-/// The keys of each method's `config`. Vault's injector for Kubernetes adds `token_path` to all.
+/// The keys of each method's `config`. Vault's injector for Kubernetes adds `role` and `token_path` to all.
 const KEYS: [(&str, &str); 6] = [
     (
         "approle",
@@ -63,7 +63,8 @@ impl<'c> Credentials<'c> {
                 "auto_auth.method {kind:?} is not known: use approle, aws, cert, jwt, kubernetes or token_file"
             )));
         };
-        let is_known = |name: &str| name == "token_path" || keys.split(' ').any(|key| key == name);
+        let is_known =
+            |name: &str| matches!(name, "role" | "token_path") || keys.split(' ').any(|key| key == name);
         if let Some(unknown) = method.options.keys().find(|name| !is_known(name) && kind != "token_file") {
             return Err(Failure::usage(format!(
                 "auto_auth.method.config.{unknown} is not a key that {kind} knows"
@@ -286,7 +287,7 @@ mod tests {
         let checked =
             |kind: &str, config: Value| Credentials::new(&method(folder.path(), kind, config)).map(drop);
         for (kind, _) in KEYS {
-            checked(kind, json!({"token_path": "/token"})).unwrap();
+            checked(kind, json!({"role": "r", "token_path": "/token"})).unwrap();
         }
         checked("cert", json!({"client_cert": "c", "client_key": "k", "ca_cert": "a", "reload": true}))
             .unwrap();
