@@ -87,7 +87,7 @@ kubernetes_secret "others" {{ path = "secret/shop" }}
         made = kubernetes.secret("shop")["metadata"]
         equal([owner["name"] for owner in made["ownerReferences"]], ["shop"], "the owner")
         write(password="second", port=5432)
-        eventually(lambda: data()["url"] == "postgres://shop:second@db", "a change is in the Secret", 10)
+        eventually(lambda: data()["url"] == "postgres://shop:second@db", "a change is in the Secret")
         changed = kubernetes.secret("shop")["metadata"]["resourceVersion"]
         request(NODES[0]["api_addr"], "POST", "/v1/secret/metadata/shop", {"custom_metadata": {"a": "b"}})
         write(password="second", port=5432)
