@@ -143,7 +143,7 @@ mod tests {
             (Work::Encrypt, "{\"ciphertext\":\"vault:v1:"),
             (Work::EncryptBatch, "{\"batch_results\":[{\"ciphertext\":"),
             (Work::Decrypt, "{\"plaintext\":\"YQ==\"}"),
-            (Work::Sign, "{\"signature\":\"vault:v1:"),
+            (Work::Sign("ed25519"), "{\"signature\":\"vault:v1:"),
         ] {
             let body = work.body(&prepared).unwrap().unwrap().to_string();
             let answer = keys.compute(&serde_json::from_str(&body).unwrap()).unwrap();
