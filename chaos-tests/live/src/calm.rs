@@ -8,9 +8,9 @@ use jiff::Timestamp;
 use serde::Serialize;
 
 use crate::cluster::Cluster;
-use crate::episode::Episode;
 use crate::pressure::{self, Sample, Waited};
 use crate::recorder::Recorder;
+use crate::schedule::Episode;
 
 const TERM: &str = "conclave_raft_term";
 const MS_PER_S: u64 = 1_000;
