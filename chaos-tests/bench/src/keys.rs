@@ -232,40 +232,55 @@ pub async fn measure(arguments: &Arguments, report: &mut Report) -> anyhow::Resu
         |row: &Row| arguments.rows.is_empty() || arguments.rows.iter().any(|text| row.title().contains(text));
     let rows: Vec<Row> = rows().into_iter().filter(is_wanted).collect();
     anyhow::ensure!(!rows.is_empty(), "no row has the text of --rows; one is called \"rsa-2048 sign\"");
-    let (cores, connections, scripts) =
-        (Cores::divide(true)?, arguments.first_connections(), tempfile::tempdir()?);
     let clusters = Cluster::both_as_deployed(arguments).await?;
     let mut systems = Vec::new();
     for cluster in &clusters {
-        let leader = cluster.leader().await?;
-        systems.push((cluster, leader, application(cluster, &cluster.api(leader)).await?));
+        systems.push((cluster, application(cluster, &cluster.api(cluster.leader().await?)).await?));
     }
     for row in rows {
         let title = row.title();
-        let mut requests = Vec::new();
-        for (cluster, leader, token) in &systems {
-            let root = cluster.api(*leader);
-            let prepared = row.prepare(&root, &root.with_token(token)).await;
-            requests.push(prepared.with_context(|| format!("{}: {title}", cluster.name))?);
+        let mut outcome = measure_row(&row, &systems, arguments).await;
+        // One election must not cost all other rows.
+        if let Err(error) = &outcome {
+            say(format_args!("{title}: {error:#}; once more"));
+            outcome = measure_row(&row, &systems, arguments).await;
         }
-        let load = |number: usize| {
-            let ((cluster, leader, token), Request { path, body }) = (&systems[number], &requests[number]);
-            Ok(Load {
-                address: cluster.nodes[*leader].address.clone(),
-                token: token.clone(),
-                script: script_of_one(scripts.path(), path, body.as_ref())?,
-                connections,
-                seconds: TURN_SECONDS,
-                cores,
-            })
-        };
-        let measured = Measured::in_turns(systems.len(), arguments.short_turns(), load).await?;
+        let measured = outcome.with_context(|| title.clone())?;
         say(format_args!("{title}: {:.1}x", measured.ratio(0, 1)));
-        report.key(connections, &title, &measured, row.handicap());
+        report.key(arguments.first_connections(), &title, &measured, row.handicap());
     }
-    for (cluster, leader, _) in systems {
-        cluster.expect_leader(leader).await?;
-    }
+    drop(systems);
     clusters.into_iter().for_each(Cluster::stop);
     Ok(())
+}
+
+/// `systems`: each cluster with an application's token.
+async fn measure_row(
+    row: &Row,
+    systems: &[(&Cluster, String)],
+    arguments: &Arguments,
+) -> anyhow::Result<Measured> {
+    let (cores, scripts) = (Cores::divide(true)?, tempfile::tempdir()?);
+    let mut requests = Vec::new();
+    for (cluster, token) in systems {
+        let leader = cluster.leader().await?;
+        let root = cluster.api(leader);
+        requests.push((leader, row.prepare(&root, &root.with_token(token)).await.context(cluster.name)?));
+    }
+    let load = |number: usize| {
+        let ((cluster, token), (leader, Request { path, body })) = (&systems[number], &requests[number]);
+        Ok(Load {
+            address: cluster.nodes[*leader].address.clone(),
+            token: token.clone(),
+            script: script_of_one(scripts.path(), path, body.as_ref())?,
+            connections: arguments.first_connections(),
+            seconds: TURN_SECONDS,
+            cores,
+        })
+    };
+    let measured = Measured::in_turns(systems.len(), arguments.short_turns(), load).await?;
+    for ((cluster, _), (leader, _)) in systems.iter().zip(&requests) {
+        cluster.expect_leader(*leader).await?;
+    }
+    Ok(measured)
 }

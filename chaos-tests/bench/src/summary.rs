@@ -31,20 +31,29 @@ pub struct Run {
 }
 
 pub async fn measure(arguments: &Arguments, report: &mut Report) -> anyhow::Result<()> {
+    let mut runs = Vec::new();
+    for number in 1..=RUNS {
+        say(format_args!("summary: run {number} of {RUNS}"));
+        let mut outcome = run(arguments).await;
+        // One election must not cost the other runs.
+        if let Err(error) = &outcome {
+            say(format_args!("{error:#}; once more"));
+            outcome = run(arguments).await;
+        }
+        runs.push(outcome?);
+    }
+    report.summary(arguments.first_connections(), &runs);
+    Ok(())
+}
+
+async fn run(arguments: &Arguments) -> anyhow::Result<Run> {
     let (cores, connections, turns) =
         (Cores::divide(true)?, arguments.first_connections(), arguments.short_turns());
-    let mut runs = Vec::new();
-    for run in 1..=RUNS {
-        say(format_args!("summary: run {run} of {RUNS}"));
-        let [ours, theirs] = Cluster::both_as_deployed(arguments).await?;
-        let systems =
-            [System::of(&ours, &FIGURES).await?, System::of(&theirs, &FIGURES).await?.always_at_leader()];
-        let figures = measure_figures(&systems, &FIGURES, connections, turns, cores).await?;
-        let agent =
-            Proxies::start(arguments, &ours, &theirs).await?.measure(connections, turns, cores).await?;
-        runs.push(Run { figures, agent });
-        [ours, theirs].into_iter().for_each(Cluster::stop);
-    }
-    report.summary(connections, &runs);
-    Ok(())
+    let [ours, theirs] = Cluster::both_as_deployed(arguments).await?;
+    let systems =
+        [System::of(&ours, &FIGURES).await?, System::of(&theirs, &FIGURES).await?.always_at_leader()];
+    let figures = measure_figures(&systems, &FIGURES, connections, turns, cores).await?;
+    let agent = Proxies::start(arguments, &ours, &theirs).await?.measure(connections, turns, cores).await?;
+    [ours, theirs].into_iter().for_each(Cluster::stop);
+    Ok(Run { figures, agent })
 }
