@@ -84,7 +84,8 @@ def main() -> None:
             refused(keyring)
             shares = rekeyed(keyring, CLUSTER["unseal_keys"][:3])
             root_tokens(keyring, shares)
-            verified_by_bao(keyring, shares)
+            for command in ("rotate-keys", "rekey"):
+                shares = verified_by_bao(keyring, command, shares)
             initialised(keyring)
             initialised_with_recovery_keys(keyring)
         finally:
@@ -148,12 +149,14 @@ def root_tokens(keyring: Keyring, shares: list[str]) -> None:
         expect_root(bao(NODES[0], "operator", "generate-root", f"-decode={encoded}", f"-otp={otp}").strip())
 
 
-def verified_by_bao(keyring: Keyring, shares: list[str]) -> None:
-    rotate = ("operator", "rotate-keys")
+def verified_by_bao(keyring: Keyring, command: str, shares: list[str]) -> list[str]:
+    rotate = ("operator", command)
     nonce = bao_json(NODES[0], *rotate, "-init", "-key-shares=1", "-key-threshold=1", f"-pgp-keys={keyring.file('rsa')}", "-backup", "-verify")["nonce"]
     made = [bao_json(NODES[1], *rotate, f"-nonce={nonce}", share) for share in shares][-1]
-    bao(NODES[2], *rotate, "-verify", f"-nonce={made['verification_nonce']}", keyring.decrypt(made["keys_base64"][0], "rsa"))
+    share = keyring.decrypt(made["keys_base64"][0], "rsa")
+    bao(NODES[2], *rotate, "-verify", f"-nonce={made['verification_nonce']}", share)
     check(made["keys_base64"][0] in bao(NODES[0], *rotate, "-backup-retrieve", form="json"), "the backup of verified shares")
+    return [share]
 
 
 @contextmanager

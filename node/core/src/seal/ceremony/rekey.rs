@@ -141,7 +141,9 @@ fn begin(
         return Err(Error::invalid("stored_shares is not supported: key shares are never stored in clear"));
     }
     let (shares, threshold) = split_in(body)?;
-    let backup = fields::boolean(body, "backup")?.unwrap_or_default();
+    // The Go clients of Vault and OpenBao send it with a capital.
+    let backup =
+        fields::boolean(body, "backup")? == Some(true) || fields::boolean(body, "Backup")? == Some(true);
     if pgp::is_given(body, "pgp_keys") {
         ctx.view.spend(pgp::STEPS)?;
     } else if backup {

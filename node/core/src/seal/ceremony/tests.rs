@@ -540,6 +540,8 @@ fn a_backup_is_replaced_only_by_that_of_shares_which_became_valid() {
     assert!(matches!(delete(&mut world, Caller::Keeper, Step::RekeyBackup), Err(Error::Denied)));
 
     rekey["require_verification"] = false.into();
+    // As `vault operator rekey -backup` asks.
+    rekey["Backup"] = rekey["backup"].take();
     let nonce = world.write(INIT, rekey).unwrap()["nonce"].take();
     let (made, backup) = (show_quorum(&mut world, UPDATE, &nonce), world.read(Step::RekeyBackup).unwrap());
     assert_eq!(made["pgp_fingerprints"][2], CURVE_FINGERPRINT);
