@@ -21,7 +21,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(2);
 const OUTAGE_MIN: Duration = Duration::from_secs(1);
 /// For so long, a node that has lost its majority may still report that it serves.
 const HEALTH_LAG: Duration = Duration::from_secs(5);
-/// For so long, an answer counts more than health queries: a node with a full disk still answers reads.
+/// For so long, an answer despite failing health queries counts more: a node with a full disk still answers reads.
 const ANSWER_COUNTS: Duration = Duration::from_secs(12);
 
 #[derive(Clone)]
@@ -126,8 +126,10 @@ impl Contact {
                     }
                 }
                 Err(error) => {
-                    let has_answered = self.answered_at.lock().is_some_and(|at| at.elapsed() < ANSWER_COUNTS);
-                    if failing_since.get_or_insert(began).elapsed() >= OUTAGE_MIN && !has_answered {
+                    let since = *failing_since.get_or_insert(began);
+                    let has_answered =
+                        self.answered_at.lock().is_some_and(|at| at > since && at.elapsed() < ANSWER_COUNTS);
+                    if since.elapsed() >= OUTAGE_MIN && !has_answered {
                         self.begin(error.to_string(), Duration::ZERO);
                     }
                 }

@@ -302,6 +302,19 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_secret_id_that_cannot_be_removed_logs_in() {
+        let (folder, file) = (tempfile::tempdir().unwrap(), tempfile::tempfile().unwrap());
+        // Not even root can remove it by this name.
+        let path = format!("/proc/self/fd/{}", std::os::fd::AsRawFd::as_raw_fd(&file));
+        std::fs::write(&path, "id").unwrap();
+        let method =
+            method(folder.path(), "approle", json!({"role_id_file_path": path, "secret_id_file_path": path}));
+        let client = Client::builder().address("http://127.0.0.1:1").build().unwrap();
+        let body = Credentials::new(&method).unwrap().approle(&client, &mut Taken::default()).await.unwrap();
+        assert_eq!(body["secret_id"], "id");
+    }
+
+    #[tokio::test]
     async fn a_jwt_is_removed_or_the_link_to_it_and_a_new_one_is_noticed() {
         let client = Client::builder().address("http://127.0.0.1:1").build().unwrap();
         for follows in [false, true] {

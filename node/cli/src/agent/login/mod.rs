@@ -214,6 +214,7 @@ impl<'l> Login<'l> {
         let mut backoff = self.backoff();
         loop {
             let replaced = self.credentials.replaced();
+            let began_in_outage = !self.link.contact.responds();
             let fault = match self.log_in().await {
                 Ok(token) => {
                     self.link.contact.answered();
@@ -221,6 +222,9 @@ impl<'l> Login<'l> {
                 }
                 Err(fault) => fault,
             };
+            if began_in_outage && self.link.contact.responds() {
+                backoff.reset();
+            }
             // A refusal holds until a login succeeds.
             if self.link.token.token().is_none() && !self.link.token.is_refused() {
                 self.tell(match fault.cause {
