@@ -272,7 +272,7 @@ fn watchers_are_told_once_of_an_alert_and_never_of_an_accessor() {
     leader.observe(&Activity { requests: 1, ..activity.clone() });
     let (key, first) = sealed(&mut leader);
     let event = told(&mut leader, None, &first, &key).unwrap();
-    assert_eq!((event.event_type, event.data_path.as_str()), ("conclave/alert", "sys/alerts"));
+    assert_eq!((event.event_type.as_str(), event.data_path.as_str()), ("conclave/alert", "sys/alerts"));
     let json: Value = serde_json::from_slice(&event.text).unwrap();
     assert_eq!(json["data"]["event"]["metadata"]["rule"], "root-token");
     assert!(!event.text.windows(6).any(|text| text == b"canary"));
