@@ -155,6 +155,10 @@ fn failed(error: &Error) -> ChangeError {
 fn login_error(error: &Error) -> LoginError {
     let verdict = match error {
         Error::Server(error) if REFUSED.contains(&error.code) => Verdict::Refused,
+        // For an account that it does not have, MySQL asks for any of its ways to log in.
+        Error::Driver(DriverError::UnknownAuthPlugin { .. } | DriverError::CleartextPluginDisabled) => {
+            Verdict::Refused
+        }
         Error::Server(error) if AT_LIMIT.contains(&error.code) => Verdict::Accepted,
         _ => Verdict::Unknown,
     };
