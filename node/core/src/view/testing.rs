@@ -72,6 +72,14 @@ impl MemoryView {
         self.records.keys().filter(|key| !counted::is_count(key)).count()
     }
 
+    /// The number of records that do not expire by themselves.
+    pub(crate) fn lasting(&self) -> usize {
+        self.records
+            .iter()
+            .filter(|(key, record)| !counted::is_count(key) && record.expires_at_ms == 0)
+            .count()
+    }
+
     pub(crate) fn records(&self) -> impl Iterator<Item = (&Vec<u8>, &Record)> {
         self.records.iter()
     }

@@ -212,7 +212,7 @@ fn compare(harness: &mut Harness, model: &Model) {
     // that has some.
     let versions = model.0.values().flat_map(|secret| secret.versions.values());
     let records = 1 + model.0.len() + versions.filter(|version| version.data.is_some()).count();
-    assert_eq!(harness.view.len(), records);
+    assert_eq!(harness.view.lasting(), records);
 }
 
 fn steps() -> impl Strategy<Value = Vec<Step>> {

@@ -30,7 +30,7 @@ fn only_so_many_versions_are_kept_as_secret_mount_or_default_say() {
     put(&mut harness);
     assert_eq!(known(&mut harness), (1, 15, 15));
     assert_eq!(harness.send("GET v2/data/foo?version=14").status, 404);
-    assert_eq!(harness.view.len(), 3, "the table, the metadata and one version");
+    assert_eq!(harness.view.lasting(), 3, "the table, the metadata and one version");
 }
 
 #[test]
