@@ -177,7 +177,7 @@ mod tests {
         without_mount["metadata"] = json!({ "desk": "7" });
         world.make(R::EntityAliasImport, without_mount);
         assert_eq!(world.login(UP, "ann", None).unwrap(), "e-1");
-        assert_eq!(world.policies("e-1"), ["ops", "own"]);
+        assert_eq!(world.policies("e-1"), ["own", "ops"]);
         let subject = world.brings("e-1").unwrap().subject.clone();
         let aliases = subject.entity.unwrap().aliases;
         assert_eq!(
