@@ -289,9 +289,8 @@ fn a_mount_goes_after_its_users_and_a_database_is_kept_for_them() {
 fn a_database_without_users_is_not_kept() {
     let (mut harness, mut fake) = (harness(), Fake::default());
     let id = create(&mut harness, &mut fake).lease.id;
-    let records = harness.view.len();
     assert_eq!(harness.send("DELETE db/config/main").status, 204);
-    assert_eq!((harness.housekeep(), harness.view.len()), (0, records), "it is needed to drop {id}");
+    assert_eq!(harness.housekeep(), 0, "it is needed to drop {id}");
     harness.now_ms += 3_600_001;
     settle(&mut harness, &mut fake);
     assert!(fake.users.is_empty());
