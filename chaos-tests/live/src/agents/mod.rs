@@ -135,7 +135,7 @@ impl Delivered {
         for (times, what) in [
             (
                 &self.recoveries_ms,
-                "a credential that was dead or missing was replaced, while the cluster served for",
+                "a credential that was dead, old or missing was replaced, while the cluster served for",
             ),
             (&self.from_cache_ms, "a file came from the cache, without a cluster, after"),
         ] {

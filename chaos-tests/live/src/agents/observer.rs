@@ -26,6 +26,8 @@ pub struct Observer {
     database: Option<Arc<Database>>,
     began: Instant,
     samples: Mutex<Vec<Sample>>,
+    /// When the last look began at which everything worked.
+    worked: Mutex<Option<Instant>>,
 }
 
 /// What one look leaves for the next.
@@ -41,7 +43,7 @@ pub struct Memory {
 
 impl Observer {
     pub fn new(agent: Agent, nodes: Vec<Api>, database: Option<Arc<Database>>, began: Instant) -> Self {
-        Self { agent, nodes, database, began, samples: Mutex::default() }
+        Self { agent, nodes, database, began, samples: Mutex::default(), worked: Mutex::default() }
     }
 
     fn credentials(&self) -> impl Iterator<Item = Credential> {
@@ -54,12 +56,17 @@ impl Observer {
         files.all(|credential| self.agent.read(credential).is_some())
     }
 
+    /// Whether the application has had all that it needs at some time after this moment.
+    pub fn has_worked_since(&self, moment: Instant) -> bool {
+        self.worked.lock().is_some_and(|worked| worked > moment)
+    }
+
     /// Samples each file. Returns whether the application has all that it needs.
     pub async fn look(&self, memory: &mut Memory) -> bool {
         let api = &self.nodes[memory.node % self.nodes.len()];
         let serves = matches!(ask(api, Method::POST, PROBE, json!({"data": {}})).await, Some((200, _)));
         memory.node += usize::from(!serves);
-        let mut all_work = true;
+        let (began, mut all_work) = (Instant::now(), true);
         for credential in self.credentials() {
             let (at_us, now) = (self.now_us(), self.agent.read(credential));
             let is_there = now.is_some();
@@ -80,6 +87,9 @@ impl Observer {
             if works && credential == Credential::Secret {
                 memory.looks_at_value += 1;
             }
+        }
+        if all_work {
+            *self.worked.lock() = Some(began);
         }
         if serves && memory.looks_at_value >= LOOKS_PER_VALUE {
             (memory.looks_at_value, memory.value) = (0, memory.value + 1);
@@ -137,7 +147,7 @@ impl Observer {
     /// Revokes the leases of the agent's database users, as an operator does. Returns whether that was confirmed.
     pub async fn revoke_users(&self, api: &Api) -> bool {
         let path = format!("sys/leases/revoke-prefix/{}", self.agent.creds());
-        api.call(Method::PUT, &path, Some(&json!({"sync": false}))).await.is_ok()
+        api.call(Method::PUT, &path, Some(&json!({"sync": true}))).await.is_ok()
     }
 
     /// In the order of their times.

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use conclave_oracle::delivery::CACHE_GRACE_US;
+use conclave_oracle::delivery::{CACHE_GRACE_US, GRACE_US};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 
@@ -14,6 +14,8 @@ use crate::agents::Observer;
 const OUTAGE_MAX: Duration = Duration::from_micros(2 * CACHE_GRACE_US);
 /// It stays away until the applications have seen them, too.
 const NOTICED: Duration = Duration::from_secs(2);
+/// After a revocation the next episode waits as well: a restart would cure an agent that does not recover by itself.
+const RECOVERY_MAX: Duration = Duration::from_micros(2 * GRACE_US);
 const POLL: Duration = Duration::from_millis(50);
 
 pub struct AgentFault {
@@ -43,14 +45,22 @@ impl AgentFault {
                 }
             };
         }
+        let done = Instant::now();
         if self.outage.is_some() {
-            let began = Instant::now();
-            while !agents.iter().all(Observer::has_files) && began.elapsed() < OUTAGE_MAX {
-                tokio::time::sleep(POLL).await;
-            }
+            wait(OUTAGE_MAX, || agents.iter().all(Observer::has_files)).await;
             tokio::time::sleep(NOTICED).await;
+        } else if self.met && self.kind != Kind::AgentRestart {
+            wait(RECOVERY_MAX, || agents.iter().all(|observer| observer.has_worked_since(done))).await;
         }
         Ok(())
+    }
+}
+
+/// Whether it came to hold in time is the oracle's business.
+async fn wait(max: Duration, holds: impl Fn() -> bool) {
+    let began = Instant::now();
+    while !holds() && began.elapsed() < max {
+        tokio::time::sleep(POLL).await;
     }
 }
 

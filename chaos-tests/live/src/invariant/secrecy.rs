@@ -95,6 +95,10 @@ impl Canary {
             if more == 0 {
                 return Ok(read);
             }
+            // Most of a disk's image is empty, and comparing is much quicker than searching.
+            if window[1..] == window[..window.len() - 1] && window[0] == 0 {
+                continue;
+            }
             let mut news = self.in_bytes(&window, &path.display().to_string());
             if path.to_string_lossy().ends_with(LOG_SUFFIX) {
                 news.retain(|new| !new.starts_with(PATH));
