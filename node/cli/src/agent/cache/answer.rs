@@ -2,12 +2,12 @@
 //!
 //! On disk it is a zero byte, the rest of [`Answer`] as one line of JSON, and the body. Earlier releases kept the body alone.
 
-use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use conclave_client::Kept;
 use jiff::Timestamp;
+use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
@@ -50,7 +50,7 @@ pub struct Answer {
     pub lasts: Duration,
     /// Equal for answers with equal data, whose bodies differ in the id of the request.
     #[serde(skip)]
-    pub digest: u64,
+    pub digest: Vec<u8>,
 }
 
 impl Answer {
@@ -63,8 +63,6 @@ impl Answer {
             || (data["keys"].is_array() && path.contains("/metadata/"))
             // Version 1 advises how long to use a secret.
             || told["lease_duration"].as_u64().is_some_and(|advised| advised > 0);
-        let mut digest = DefaultHasher::new();
-        data.to_string().hash(&mut digest);
         Self {
             body,
             paths: vec![path.to_owned()],
@@ -78,7 +76,7 @@ impl Answer {
             lease,
             holder: None,
             lasts: if is_kv { refresh.interval } else { refresh.after(told, then) },
-            digest: digest.finish(),
+            digest: digest(&SHA256, data.to_string().as_bytes()).as_ref().to_vec(),
         }
     }
 

@@ -254,7 +254,13 @@ impl<'l> Login<'l> {
         let request = self.credentials.request(&client, &mut self.kept.taken).await?;
         // Its file may be gone.
         self.save();
-        let answer = client.send(request).await?;
+        let answer = client.send(request).await.map_err(Fault::from).map_err(|mut fault| {
+            // Where there is no login method, servers ask for a token.
+            if fault.cause == Cause::Denied {
+                fault.message += &format!("\n  Is a login method enabled at {}?", self.method.mount);
+            }
+            fault
+        })?;
         Ok(Token {
             secret: factor::token_of(&answer)?,
             term: Term::granted(&answer.body()["auth"], SystemTime::now()),
