@@ -1,10 +1,18 @@
 //! Whether this machine lets file systems be mounted from files, and their power be cut.
 
+use tokio::sync::OnceCell;
+
 use super::{Disks, Flush};
 
 /// The reason why disk faults cannot be exercised, or `None` if they can. A disk made for the
 /// purpose is used to try them.
 pub async fn limit() -> Option<String> {
+    // Tests ask at the same time, and would break each other's disk.
+    static FOUND: OnceCell<Option<String>> = OnceCell::const_new();
+    FOUND.get_or_init(probe).await.clone()
+}
+
+async fn probe() -> Option<String> {
     let run = format!("{}-probe", std::process::id());
     let folder = std::env::temp_dir().join(format!("conclave-chaos-{run}"));
     let tried = attempt(&run, &folder).await;
