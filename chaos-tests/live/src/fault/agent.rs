@@ -32,6 +32,9 @@ impl AgentFault {
     async fn play(&mut self, scene: &Scene<'_>) -> anyhow::Result<()> {
         let (agents, api) = (&scene.shared.agents.all, scene.cluster.api(scene.node));
         if let Some(outage) = &mut self.outage {
+            // An empty cache would show nothing.
+            let began = Instant::now();
+            wait(RECOVERY_MAX, || agents.iter().all(|observer| observer.has_worked_since(began))).await;
             outage.begin(scene).await?;
         }
         for observer in agents {

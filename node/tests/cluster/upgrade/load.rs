@@ -190,12 +190,12 @@ impl Worker {
     async fn use_transit(&mut self, key: &str) -> Result<(), String> {
         let path = |operation: &str| format!("transit/{operation}/{key}");
         let signed =
-            self.ask("a signature", || Request::post(&path("sign"), json!({ "input": TEXT }))).await?;
+            self.ask("a signature", || Request::post(path("sign"), json!({ "input": TEXT }))).await?;
         let body = json!({ "input": TEXT, "signature": signed.data()["signature"] });
         self.report.proofs.push((path("verify"), body, "valid", true.into()));
         if key.starts_with("rsa") {
             let plain = json!({ "plaintext": TEXT });
-            let sealed = self.ask("an encryption", || Request::post(&path("encrypt"), plain.clone())).await?;
+            let sealed = self.ask("an encryption", || Request::post(path("encrypt"), plain.clone())).await?;
             let body = json!({ "ciphertext": sealed.data()["ciphertext"] });
             self.report.proofs.push((path("decrypt"), body, "plaintext", TEXT.into()));
         }
