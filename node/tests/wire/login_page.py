@@ -120,6 +120,9 @@ def main():
         refusals(browser, page(NODES[0], "r"), callback)
         second_factor(browser, page(NODES[2], "c"))
         has_come_back(browser, "c")
+    except SystemExit:
+        print(f"the page shows: {browser.text('body')}")
+        raise
     finally:
         browser.close()
 
