@@ -109,8 +109,8 @@ def source() -> Iterator[Server]:
             vault.wait()
 
 
-def run_import(old: Server, *flags: str) -> Any:
-    return json.loads(conclave("import", "vault", f"-from={old.address}", "-format=json", *flags, CONCLAVE_FROM_TOKEN=old.token))
+def run_import(old: Server, *flags: str, **variables: str) -> Any:
+    return json.loads(conclave("import", "vault", f"-from={old.address}", "-format=json", *flags, CONCLAVE_FROM_TOKEN=old.token, **variables))
 
 
 def expect_line(lines: list[str], *words: str) -> None:
@@ -189,6 +189,27 @@ def check_sudo() -> None:
         HERE.write(f"auth/iam/role/{name}", bound_iam_principal_arn=ARN, resolve_aws_unique_ids=False)
         equal(HERE.status(f"sys/import/role-id/auth/iam/role/{name}", TOKEN, {"role_id": "old"}), status, f"the same ID for the role {name}")
     equal(HERE.read("auth/iam/role/a")["role_id"], "old", "the ID of a role")
+
+
+def check_without_sudo(old: Server) -> None:
+    """A token that may not choose IDs imports with new ones, and the denies still hold."""
+    old.write("sys/auth/late", type="userpass")
+    accessor, eve = old.read("sys/auth/late")["accessor"], old.write("identity/entity", name="Eve")["id"]
+    alias = old.write("identity/entity-alias", canonical_id=eve, mount_accessor=accessor, name="eve")["id"]
+    templates = ["id", f"aliases.{accessor}.name", f"aliases.{accessor}.id"]
+    old.policy("late", {f"kv/late/{{{{identity.entity.{template}}}}}": "deny" for template in templates} | {"kv/late/*": "read"})
+    old.write("identity/group", name="late", member_entity_ids=[eve], policies="late")
+    old.write("auth/late/users/eve", password="pw")
+    paths = [f"kv/late/{name}" for name in (eve, "eve", alias, "other")]
+    for path in paths:
+        old.write(path, x="1")
+    usual = '"create", "read", "update", "list"'
+    HERE.write("sys/policies/acl/importer", policy=f'path "*" {{ capabilities = [{usual}] }}\npath "sys/auth/*" {{ capabilities = [{usual}, "sudo"] }}')
+    token = HERE.write("auth/token/create", policies=["importer"])["client_token"]
+    only = [f"-only={path}" for path in ("auth/late", "identity/entity/name/Eve", "identity/group/name/late", "sys/policies/acl/late", "kv/late")]
+    expect_line(run_import(old, *only, BAO_TOKEN=token)["notes"], "have new IDs")
+    token = HERE.log_in("late", "eve")
+    equal([HERE.status(path, token) for path in paths], [403, 403, 403, 200], "what Eve may read")
 
 
 def check_new_users(old: Server) -> None:
@@ -354,6 +375,7 @@ def main() -> None:
         check_engines(old, database)
         check_new_users(old)
         check_sudo()
+        check_without_sudo(old)
 
 
 if __name__ == "__main__":

@@ -18,6 +18,10 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 pub const DIFFERS: &str =
     "it differs here and was not changed: -overwrite replaces it with that of the other server";
 
+const NEW_IDS: &str = "mounts, entities, groups and aliases have new IDs, because this token lacks sudo on sys/import/* \
+                       and identity/import/*: claims such as sub change, external groups have no members until these \
+                       log in, and logins by aws roles get new entities. To keep the IDs, delete what was imported, \
+                       and import with sudo";
 /// Members of a request that no response has.
 const WRITE_ONLY: [&str; 1] = ["password"];
 
@@ -30,6 +34,8 @@ pub struct Copy {
     /// Nothing is written.
     pub is_dry_run: bool,
     pub gaps: Gaps,
+    /// Something was created with a new ID, because the token may not choose IDs.
+    pub has_new_ids: bool,
     taken: BTreeMap<&'static str, u64>,
     /// The paths that a dry run would have written.
     planned: BTreeSet<String>,
@@ -46,6 +52,8 @@ pub struct Gaps {
     pub is_everywhere: bool,
     /// The other server's accessors of the mounts at which a login would not lead to its entity.
     pub accessors: BTreeSet<String>,
+    /// Its accessors of the mounts that stay behind, if their aliases could not be created.
+    pub without_aliases: BTreeSet<String>,
 }
 
 /// The state of an item here after [`Copy::put`].
@@ -83,6 +91,7 @@ impl Copy {
             overwrites: false,
             is_dry_run: false,
             gaps: Gaps::default(),
+            has_new_ids: false,
             taken: BTreeMap::new(),
             planned: BTreeSet::new(),
             notes: Vec::new(),
@@ -198,6 +207,35 @@ impl Copy {
             self.count_written(kind, item);
         }
         Ok(is_written)
+    }
+
+    /// Creates an item by `import`, which keeps its ID; or by `plain` with a new ID, if the token may not choose IDs.
+    /// Returns the data of the response; `None`: it was refused.
+    pub async fn create(
+        &mut self,
+        kind: &'static str,
+        item: &str,
+        import: Request,
+        plain: Request,
+    ) -> Result<Option<Value>, Failure> {
+        if self.is_dry_run {
+            self.count_written(kind, item);
+            return Ok(Some(Value::Null));
+        }
+        let mut sent = self.to.send(import).await;
+        if sent.as_ref().is_err_and(|error| error.status() == Some(403)) {
+            sent = self.to.send(plain).await;
+            if sent.is_ok() && !self.has_new_ids {
+                self.has_new_ids = true;
+                self.note(NEW_IDS);
+            }
+        }
+        let data =
+            self.or_left(item, sent.map(|answer| Some(answer.data().clone())).map_err(Trouble::from))?;
+        if data.is_some() {
+            self.count_written(kind, item);
+        }
+        Ok(data)
     }
 
     /// Changes this server, unless this is a dry run. Nothing is reported.

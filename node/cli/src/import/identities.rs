@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use conclave_client::Request;
 use serde_json::{Value, json};
 
-use super::body;
 use super::copy::{Copy, DIFFERS, Outcome, Trouble, holds, names, read, text, texts};
 use super::ids::Ids;
+use super::{body, logins};
 use crate::command::kv::object;
 use crate::failure::Failure;
 
@@ -44,7 +44,8 @@ impl Present {
     }
 }
 
-pub async fn all(copy: &mut Copy, ids: &Ids) -> Result<(), Failure> {
+/// Adds the entities and groups that get new IDs to `ids`.
+pub async fn all(copy: &mut Copy, ids: &mut Ids) -> Result<(), Failure> {
     let mut present = Present::default();
     if copy.selection.touches("identity/group/name") {
         for list in ["identity/entity/id", "identity/group/id"] {
@@ -53,8 +54,8 @@ pub async fn all(copy: &mut Copy, ids: &Ids) -> Result<(), Failure> {
         }
     }
     for (id, path, info) in selected(copy, "entity").await? {
-        let item = load(copy, ids, "entity", &id, path).await?;
-        let is_whole = match &item {
+        let mut item = load(copy, ids, "entity", &id, path).await?;
+        let is_whole = match &mut item {
             Some(item) => entity(copy, ids, item, &mut present).await?,
             None => false,
         };
@@ -66,14 +67,14 @@ pub async fn all(copy: &mut Copy, ids: &Ids) -> Result<(), Failure> {
     // All groups first, since a group may be a member of another.
     let mut groups = Vec::new();
     for (id, path, _) in selected(copy, "group").await? {
-        let Some(item) = load(copy, ids, "group", &id, path).await? else {
+        let Some(mut item) = load(copy, ids, "group", &id, path).await? else {
             copy.gaps.is_everywhere = true;
             continue;
         };
         let mut new = body(GROUP_FIELDS.map(|name| (name, &item.there[name])));
         let fields = new.clone();
         new["member_entity_ids"] = members(&item, "member_entity_ids", ids, &present).into();
-        let outcome = write(copy, &item, "groups", fields, new).await?;
+        let outcome = write(copy, ids, &mut item, "groups", fields, new).await?;
         copy.gaps.is_everywhere |= is_gap(outcome, &item);
         if outcome != Outcome::Refused {
             present.add(&item);
@@ -125,18 +126,36 @@ async fn load(
 /// Creates an entity or a group from `new`, or updates its `fields`.
 async fn write(
     copy: &mut Copy,
-    item: &Item,
+    ids: &mut Ids,
+    item: &mut Item,
     kind: &'static str,
     fields: Value,
     mut new: Value,
 ) -> Result<Outcome, Failure> {
-    let Item { class, path, id, .. } = item;
     if item.here.is_none() {
-        new["id"] = id.as_str().into();
-        let is_created =
-            copy.send(kind, path, Request::post(format!("identity/import/{class}"), new)).await?;
-        return Ok(if is_created { Outcome::Same } else { Outcome::Refused });
+        let class = item.class;
+        // The ordinary route would update an item that has the name.
+        if matches!(read(&copy.ends().1, Request::get(&item.path)).await, Ok(Some(_))) {
+            copy.leave(format!(
+                "{}: another {class} has this name here: rename one of them, and import again",
+                item.path
+            ));
+            return Ok(Outcome::Refused);
+        }
+        let plain = if new["type"] == "external" { fields } else { new.clone() };
+        let plain = Request::post(format!("identity/{class}"), plain);
+        new["id"] = item.id.as_str().into();
+        let import = Request::post(format!("identity/import/{class}"), new);
+        let Some(created) = copy.create(kind, &item.path, import, plain).await? else {
+            return Ok(Outcome::Refused);
+        };
+        if let Some(id) = created["id"].as_str().filter(|id| item.id != *id) {
+            let changed = if class == "group" { &mut ids.groups } else { &mut ids.entities };
+            changed.insert(std::mem::replace(&mut item.id, id.to_owned()), id.to_owned());
+        }
+        return Ok(Outcome::Same);
     }
+    let Item { class, path, id, .. } = &*item;
     if item.there["id"] != *id {
         copy.note(format!(
             "{path}: it exists here with the ID {id} instead of {}, which changes claims such as sub, and paths with the \
@@ -158,9 +177,14 @@ fn is_gap(outcome: Outcome, item: &Item) -> bool {
 }
 
 /// Returns whether its logins lead to an entity with the same restrictions.
-async fn entity(copy: &mut Copy, ids: &Ids, item: &Item, present: &mut Present) -> Result<bool, Failure> {
+async fn entity(
+    copy: &mut Copy,
+    ids: &mut Ids,
+    item: &mut Item,
+    present: &mut Present,
+) -> Result<bool, Failure> {
     let fields = body(ENTITY_FIELDS.map(|name| (name, &item.there[name])));
-    let outcome = write(copy, item, "entities", fields.clone(), fields).await?;
+    let outcome = write(copy, ids, item, "entities", fields.clone(), fields).await?;
     if outcome == Outcome::Refused {
         return Ok(false);
     }
@@ -206,9 +230,20 @@ async fn alias(copy: &mut Copy, ids: &Ids, owner: &Item, there: &Value) -> Resul
         ));
         return Ok(false);
     }
-    let mut new = body(["id", "name", "metadata", "custom_metadata"].map(|name| (name, &there[name])));
+    let mut new = body(["name", "metadata", "custom_metadata"].map(|name| (name, &there[name])));
     (new["canonical_id"], new["mount_accessor"]) = (owner.id.as_str().into(), accessor);
-    copy.send("aliases", &owner.path, Request::post(format!("identity/import/{class}-alias"), new)).await
+    let plain = Request::post(format!("identity/{class}-alias"), new.clone());
+    new["id"] = there["id"].clone();
+    let import = Request::post(format!("identity/import/{class}-alias"), new);
+    if copy.create("aliases", &owner.path, import, plain).await?.is_some() {
+        return Ok(true);
+    }
+    // Nobody logs in by an alias at a mount that stays behind: only policies that name it can miss it.
+    let stays_behind = logins::obstacle(text(&there["mount_type"])).is_some();
+    if stays_behind {
+        copy.gaps.without_aliases.insert(text(&there["mount_accessor"]).to_owned());
+    }
+    Ok(stays_behind)
 }
 
 /// The members of a group that exist here, by their IDs here.

@@ -3,7 +3,7 @@
 //! ```text
 //! import .env secret/app             the fields of one secret, from a file
 //! import vault --from https://old    everything that a running Vault or OpenBao returns:
-//!     mounts -> policies -> identities -> roles and users -> OIDC provider -> engines' data -> what stays behind
+//!     mounts -> identities -> policies -> roles and users -> OIDC provider -> engines' data -> what stays behind
 //! ```
 //!
 //! Roles and users come after policies and identities: nobody can log in before all that restricts them is there.
@@ -149,9 +149,12 @@ async fn import_all(copy: &mut Copy) -> Result<(), Failure> {
         ));
     }
     let auth_mounts = mounts::all(copy, mounts::AUTH, logins::obstacle).await?;
-    let ids = Ids::load(copy).await?;
+    let mut ids = Ids::load(copy).await?;
+    identities::all(copy, &mut ids).await?;
+    if copy.has_new_ids {
+        ids = Ids::load(copy).await?;
+    }
     policies::all(copy, &ids).await?;
-    identities::all(copy, &ids).await?;
     for mount in &auth_mounts {
         logins::all(copy, mount).await?;
     }

@@ -3,7 +3,7 @@
 use conclave_client::Request;
 use serde_json::{Map, Value, json};
 
-use super::copy::{Copy, DIFFERS, Trouble, holds, is_empty, set_members, text};
+use super::copy::{Copy, DIFFERS, holds, is_empty, set_members, text};
 use crate::command::kv::object;
 use crate::failure::Failure;
 
@@ -122,24 +122,7 @@ async fn create(
     let plain = Request::post(path, body.clone());
     body["accessor"] = mount.accessor.as_str().into();
     let import = Request::post(format!("sys/import/mounts/{}", mount.path.trim_end_matches('/')), body);
-    if !table.prefix.is_empty() {
-        return copy.send(table.kind, &mount.path, import).await;
-    }
-    match copy.attempt(import).await {
-        Ok(()) => copy.count_written(table.kind, &mount.path),
-        // No right depends on the accessor of a secrets engine, so a token without `sudo` can do without it.
-        Err(Trouble::Item(why)) => {
-            if !copy.send(table.kind, &mount.path, plain).await? {
-                return Ok(false);
-            }
-            copy.note(format!(
-                "the mount {} has a new accessor in audit records and events: {why}",
-                mount.path
-            ));
-        }
-        Err(Trouble::All(failure)) => return Err(failure),
-    }
-    Ok(true)
+    Ok(copy.create(table.kind, &mount.path, import, plain).await?.is_some())
 }
 
 /// Imports the settings of a mount that existed here, and the user lockout, which a new mount cannot be given.

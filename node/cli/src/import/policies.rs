@@ -53,6 +53,14 @@ async fn acl(copy: &mut Copy, path: &str, ids: &Ids) -> Result<bool, Failure> {
     if path == DEFAULT && policy_text::is_unchanged_default(original) {
         return Ok(true);
     }
+    let names_lost_alias =
+        copy.gaps.without_aliases.iter().any(|accessor| original.contains(accessor.as_str()));
+    if names_lost_alias && !policy_text::has_denies_of("", original) {
+        copy.leave(format!(
+            "{path}: it denies paths, and names aliases that only a token with sudo can import"
+        ));
+        copy.gaps.is_everywhere = true;
+    }
     let Some(rewritten) = policy_text::rewrite(original, ids) else {
         copy.leave(format!(
             "{path}: it denies paths by IDs that are different here: delete the entities and groups that exist here \
