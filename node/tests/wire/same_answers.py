@@ -164,7 +164,6 @@ OWN_WORDS = {
 _HEALTH = "performance_standby is there as in Vault; there is no performance replication to be primary of"
 _HINT = "the hint names our own command"
 _BLAME = "a bad request gets 400"
-_NO_BACKUP = "there is no backup of keys, so there is no such path"
 DIFFERENT = {
     "GET /v1/sys/health": _HEALTH,
     "GET /v1/sys/health?activecode=299": _HEALTH,
@@ -177,8 +176,6 @@ DIFFERENT = {
     "GET /v1/cubbyhole": _BLAME,
     "DELETE /v1/cubbyhole/": "only a list's path ends in a slash",
     "GET /v1/cubbyhole/?list=true&after=x&limit=1": "all lists support pages",
-    "GET /v1/sys/rekey/backup": _NO_BACKUP,
-    "GET /v1/sys/rotate/root/backup": _NO_BACKUP,
     f"PUT {_HEADERS}/x-vault-token {{}}": "no audit log contains a secret in clear",
     f"PUT {_HEADERS}/x%20e {{}}": "no request can have such a header",
     f"LIST {_HEADERS}": "the path exists, and does not support the operation",
