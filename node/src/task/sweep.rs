@@ -124,10 +124,10 @@ impl Sweep {
         });
         let (txn, progress) = match planned {
             // They have the keys of the cluster that this one was before.
-            Err(Error::Corrupt(reason)) => {
+            Err(Error::Corrupt(_)) => {
                 tracing::warn!(
-                    reason,
-                    "the users of databases that were made before the restore are not known any more"
+                    "the state before the restore does not open with today's keys: if it had users of \
+                     databases, they are not known any more"
                 );
                 (Txn::default(), Progress::Done)
             }

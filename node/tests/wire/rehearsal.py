@@ -78,6 +78,7 @@ def main() -> None:
     bao_write(NODES[0], "database/config/main", database.settings())
     create = """CREATE ROLE "{{name}}" LOGIN PASSWORD '{{password}}'"""
     bao_write(NODES[0], "database/roles/app", {"db_name": "main", "creation_statements": create, "default_ttl": SOON_S, "max_ttl": "2h"})
+    bao_write(NODES[0], "database/roles/lasting", {"db_name": "main", "creation_statements": create, "default_ttl": "1h"})
     with tempfile.TemporaryDirectory(prefix="conclave-rehearsal-") as folder:
         copy = Copy(folder)
         try:
@@ -111,6 +112,13 @@ def rehearse(database: PostgreSql, copy: Copy) -> None:
     equal([copy.metric(name) for name in ("conclave_held", "conclave_due_late_seconds", "conclave_audit_devices", "conclave_backup_schedules")],
           ["1", "0", "0", "0"], "the metrics of the copy")
 
+    # Production has made this one since the backup.
+    in_use.append(login_of(bao_json(NODES[0], "read", "database/creds/lasting")))
+    for path, body in (("database/reconcile/main", {"revoke": True}), ("sys/leases/renew", {"lease_id": lasting["lease_id"]})):
+        refused = request(copy.address, "POST", f"/v1/{path}", body, token=copy.token)
+        check(refused.status == 400 and b"held" in refused.body, f"{path} in the copy: {refused.status} {refused.body!r}")
+    equal(copy.ask("POST", "database/reconcile/main")["data"]["orphans"], [], "production's users are called orphans")
+
     # By now the copy has production's keys, so that neither -force nor a key share is needed.
     check("is held" in copy.run("conclave operator snapshot restore backup.snap"), "a second restore does not say that the copy is held")
     does_no_harm(database, copy, in_use)
@@ -125,7 +133,7 @@ def rehearse(database: PostgreSql, copy: Copy) -> None:
     told = copy.run("conclave operator activate")
     for words in ("Success!", "no audit device", "no backup schedule"):
         check(words in told, f"the activation does not say {words!r}: {told}")
-    eventually(lambda: not any(database.can_log_in(*login) for login in in_use), "an active cluster leaves due work undone")
+    eventually(lambda: not any(database.can_log_in(*login) for login in in_use[:2]), "an active cluster leaves due work undone")
     check(database.can_log_in(*login_of(lasting)), "a restore has ended a lease that was not due")
     equal(copy.metric("conclave_held"), "0", "the metric of an active cluster")
 

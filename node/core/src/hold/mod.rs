@@ -107,7 +107,7 @@ impl Hold {
     /// [`Error::Corrupt`], [`Error::View`].
     pub fn applies_to(&self, ctx: &Context<'_>, entry: &Entry) -> Result<bool, Error> {
         match (&entry.item, &self.scope) {
-            (Item::Record { mount_uuid, .. }, Scope::Mounts(held)) if !held.contains(mount_uuid) => Ok(false),
+            (Item::Record { mount_uuid, .. }, _) if !self.covers(mount_uuid) => Ok(false),
             (Item::Record { engine, mount_uuid, name }, _) => {
                 let Some(engine) = engine::named(engine) else { return Ok(true) };
                 // A request that the backup has caught halfway was made to the other cluster.
@@ -132,8 +132,18 @@ impl Hold {
     }
 
     /// Whether a lease is the other cluster's, and no request to this one has revoked it.
-    fn keeps(&self, Found { revision, lease, .. }: &Found) -> bool {
-        *revision < self.revision || (lease.issued_ms <= self.since_ms && lease.state != State::Ending)
+    pub fn keeps(&self, Found { revision, lease, .. }: &Found) -> bool {
+        let is_untouched = *revision < self.revision;
+        let is_older = lease.issued_ms <= self.since_ms && lease.state != State::Ending;
+        self.scope == Scope::Cluster && (is_untouched || is_older)
+    }
+
+    /// Whether another cluster may still use the systems of a mount.
+    pub fn covers(&self, mount_uuid: &str) -> bool {
+        match &self.scope {
+            Scope::Cluster => true,
+            Scope::Mounts(held) => held.contains(mount_uuid),
+        }
     }
 
     /// Calls `visit` with the due entries behind `after`, and with whether each must wait. Returns whether it has stopped

@@ -13,6 +13,7 @@ use crate::engine::time_text;
 use crate::error::Error;
 use crate::external_change::Changed;
 use crate::fields;
+use crate::hold::Hold;
 use crate::paging::Page;
 use crate::plan::{Context, Plan, PlanOutcome, Query, Reply};
 use crate::{duration, engine, failing};
@@ -107,6 +108,13 @@ fn renew(
     }
     if !lease.renewable {
         return Err(Error::invalid("lease is not renewable"));
+    }
+    // The other cluster may have granted more time since the backup, which this renewal would take away in the database.
+    if Hold::load(ctx.view, ctx.barrier)?.is_some_and(|hold| hold.keeps(&found)) {
+        return Err(Error::invalid(
+            "this lease came with another cluster's backup, and cannot be renewed while this cluster is held: \
+             ask for a new secret, or run 'conclave operator activate' if the other cluster is gone",
+        ));
     }
     let max_ttl_s = lease.max_ttl_s.min(mount.effective_max_lease_s());
     let latest_ms = lease.issued_ms.saturating_add(max_ttl_s * MS_PER_S);

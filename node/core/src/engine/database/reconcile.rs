@@ -28,6 +28,7 @@ use crate::engine::mount::{Mount, MountTable};
 use crate::error::Error;
 use crate::external_change::{Changed, ExternalChange, ExternalUser};
 use crate::fields;
+use crate::hold::Hold;
 use crate::lease::secret::{self, NewSecret};
 use crate::plan::{Context, Plan, PlanOutcome, Reply, Request, Requester};
 use crate::scan::scan;
@@ -68,6 +69,13 @@ pub fn reconcile(
 ) -> Result<PlanOutcome, Error> {
     let revokes = fields::boolean(request.body, "revoke")?.unwrap_or(false);
     let found = connection::load(ctx, mount.uuid(), name)?.ok_or_else(|| connection::unknown(name))?;
+    let is_held = Hold::load(ctx.view, ctx.barrier)?.is_some_and(|hold| hold.covers(mount.uuid()));
+    if revokes && is_held && request.changed.is_none() {
+        return Err(Error::invalid(
+            "this mount is held, so users without a lease here may be those of another cluster: drop them only \
+             when that is gone, after 'conclave operator activate'",
+        ));
+    }
     let Some(changed) = request.changed else {
         let question = ExternalChange::list_users(found.value.system(found.revision)?);
         return Ok(PlanOutcome::Intended(Txn::default(), Box::new(question)));
@@ -79,7 +87,10 @@ pub fn reconcile(
     match serde_json::from_slice::<Answered>(&changed.memo).map_err(|_| stored::unknown())? {
         Answered::Dropped(dropped) => finish(ctx, &dropped, changed),
         Answered::Users(users) => {
-            let strangers = compare(ctx, mount, &found.value, users)?;
+            let mut strangers = compare(ctx, mount, &found.value, users)?;
+            if is_held {
+                strangers.unknown.append(&mut strangers.orphans);
+            }
             let names = |users: &[ExternalUser]| -> Vec<String> {
                 users.iter().take(TOLD_MAX).map(|user| user.name.clone()).collect()
             };
