@@ -176,7 +176,7 @@ def outages(database):
     check("database/creds/reader/" in told and "tried again" in told, f"a revocation by prefix that waits is told: {told}")
     database.start()
     eventually(lambda: not database.users(), "a user outlasts the lease that ended in an outage")
-    check("succeed" in conclave("lease", "failing", node=2), "what keeps failing")
+    check("Nothing keeps failing" in conclave("lease", "failing", node=2), "what keeps failing")
 
 
 def roots(database):

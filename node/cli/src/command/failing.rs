@@ -28,7 +28,8 @@ fn shown(told: &Value) -> String {
         }
     }
     match rows.as_slice() {
-        [] => "All revocations and rotations succeed.\n".to_owned(),
+        [] => "Nothing keeps failing. A revocation or rotation is listed after a minute of failures.\n"
+            .to_owned(),
         rows => table::columns(["Work", "Path", "Since"], rows),
     }
 }
@@ -47,7 +48,8 @@ mod tests {
         assert!(shown.contains("db/static-roles/a") && shown.contains("and 2 more"), "{shown}");
         assert!(!shown.contains("revocation"), "{shown}");
         assert!(
-            super::shown(&json!({ "failing": [], "revocations": 0, "rotations": 0 })).contains("succeed")
+            super::shown(&json!({ "failing": [], "revocations": 0, "rotations": 0 }))
+                .contains("Nothing keeps failing")
         );
     }
 }
