@@ -162,30 +162,34 @@ async fn a_real_prometheus_alerts_of_a_dead_member_and_of_a_lost_majority() {
         let answer = prometheus.ask(&format!("query?query={}", percent(&query))).await;
         assert_eq!(answer["status"], "success", "{query}: {answer}");
     }
-    prometheus.expect(&["ConclaveNoAuditDevice".to_owned(), "ConclaveNoBackupSchedule".to_owned()]).await;
-    let device = json!({ "type": "file", "options": { "file_path": "audit.log" } });
-    cluster.call(0, "PUT", "sys/audit/file", device).await.expect(204);
-    let schedule = json!({ "interval": "1h", "storage_type": "local", "path_prefix": cluster.dir.path() });
-    cluster.call(0, "PUT", "sys/storage/raft/snapshot-auto/config/hourly", schedule).await.expect(204);
-    eventually("the disk of each audit file is measured", async || {
-        let answer = prometheus.ask("query?query=count(conclave_audit_disk_free_bytes)").await;
-        answer["data"]["result"][0]["value"][1] == "3"
-    })
-    .await;
-    prometheus.expect(&[]).await;
+    let lacking = ["ConclaveNoAuditDevice".to_owned(), "ConclaveNoBackupSchedule".to_owned()];
+    let and_lacking = |alerts: &[String]| [alerts, &lacking].concat();
+    prometheus.expect(&lacking).await;
 
     let leader = cluster.leader().await;
     let others: Vec<_> = (0..3).filter(|node| *node != leader).collect();
     let down = |node: usize| format!("ConclaveMemberDown {}", cluster.nodes[node].id);
     let (first, second) = (down(others[0]), down(others[1]));
     cluster.kill(others[0]).await;
-    prometheus.expect(std::slice::from_ref(&first)).await;
+    prometheus.expect(&and_lacking(std::slice::from_ref(&first))).await;
     cluster.kill(others[1]).await;
-    prometheus.expect(&[first, second, "ConclaveNoMajority".to_owned()]).await;
+    prometheus.expect(&and_lacking(&[first, second, "ConclaveNoMajority".to_owned()])).await;
     for node in others {
         cluster.restart(node);
     }
-    prometheus.expect(&[]).await;
+    prometheus.expect(&lacking).await;
+
+    let device = json!({ "type": "file", "options": { "file_path": "audit.log" } });
+    cluster.call(0, "PUT", "sys/audit/file", device).await.expect(204);
+    let schedule = json!({ "interval": "1h", "storage_type": "local", "path_prefix": cluster.dir.path() });
+    cluster.call(0, "PUT", "sys/storage/raft/snapshot-auto/config/hourly", schedule).await.expect(204);
+    // The root token raises an alert of its own.
+    eventually("nothing is lacking, and the disk of each audit file is measured", async || {
+        let disks = prometheus.ask("query?query=count(conclave_audit_disk_free_bytes)").await;
+        let firing = prometheus.firing().await;
+        disks["data"]["result"][0]["value"][1] == "3" && !lacking.iter().any(|alert| firing.contains(alert))
+    })
+    .await;
 }
 
 fn percent(text: &str) -> String {
