@@ -91,7 +91,7 @@ impl<'s> Sinks<'s> {
         // Those that need the cluster may take long.
         self.sinks.sort_by_key(|(sink, _)| sink.wrap_ttl.is_some());
         for (sink, has) in &mut self.sinks {
-            if has.as_ref().is_some_and(|has| has.expose() == token.expose()) {
+            if has.as_ref().is_some_and(|has| has.matches(token.expose().as_ref())) {
                 continue;
             }
             let name = sink.path.display().to_string();

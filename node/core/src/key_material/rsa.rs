@@ -144,7 +144,7 @@ pub fn encrypt(
 
 /// The text; `None`: it was not encrypted for this key.
 ///
-/// With PKCS#1 v1.5, wrong padding gives random bytes instead of `None` (implicit rejection, as in OpenSSL): whoever can tell
+/// With PKCS#1 v1.5, wrong padding gives random bytes instead of `None` (implicit rejection, as in OpenSSL): a caller who can tell
 /// the two apart can decrypt and sign with the key (Bleichenbacher). So that a ciphertext with OAEP is not turned into such bytes
 /// by a wrong setting, OAEP is always tried first.
 pub fn decrypt(

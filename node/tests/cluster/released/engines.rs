@@ -198,7 +198,7 @@ async fn fill_operations(api: Api<'_>, notes: &mut Notes) {
             .is_some_and(|url| !url.is_empty())
     })
     .await;
-    // Whoever opens the data later gets no files in a folder of this machine's.
+    // A test that opens the data later gets no files in a folder of this machine's.
     let bucket = json!({ "storage_type": "aws-s3", "path_prefix": "prod", "aws_s3_bucket": "backups", "retain": 3,
                          "aws_s3_endpoint": format!("https://{NOWHERE}"),
                          "aws_access_key_id": "id", "aws_secret_access_key": "secret" });

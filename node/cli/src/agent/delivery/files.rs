@@ -94,7 +94,7 @@ async fn write_files(
         let may_end = target.template.is_error_fatal;
         match product.and_then(|product| target.write(product).map_err(Fault::Unwritten)) {
             Ok(()) => delivery.retries.succeeded(&target.name),
-            // Whoever waits for the agent's end should hear of it now.
+            // A caller that waits for the agent's end should hear of it now.
             Err(Fault::Unwritten(failure)) if exits && may_end && delivery.config.exit_on_failure => {
                 ended = ended.and(Err(failure));
             }

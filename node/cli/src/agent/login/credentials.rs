@@ -122,8 +122,9 @@ impl<'c> Credentials<'c> {
         let period = self.period;
         async move {
             let is_new = |(file, before): &(&str, Option<Secret<String>>)| {
-                content(file)
-                    .is_some_and(|now| before.as_ref().is_none_or(|before| before.expose() != now.expose()))
+                content(file).is_some_and(|now| {
+                    before.as_ref().is_none_or(|before| !before.matches(now.expose().as_ref()))
+                })
             };
             loop {
                 tokio::time::sleep(period).await;

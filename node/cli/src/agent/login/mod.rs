@@ -152,7 +152,7 @@ impl<'l> Login<'l> {
             .credentials
             .token()
             .and_then(Result::ok)
-            .is_some_and(|given| given.expose() != secret.expose())
+            .is_some_and(|given| !given.matches(secret.expose().as_ref()))
         {
             return None;
         }
@@ -179,7 +179,7 @@ impl<'l> Login<'l> {
         let (term, mut renewed) = watch::channel(token.term);
         (self.kept.token, self.kept.term) = (Some(token.secret.expose().clone()), token.term);
         self.save();
-        if link.token.token().is_none_or(|known| known.expose() != token.secret.expose()) {
+        if link.token.token().is_none_or(|known| !known.matches(token.secret.expose().as_ref())) {
             self.tell(Access::Token(token.secret));
         }
         // Shows whether it may look itself up, and so what a later refusal means.

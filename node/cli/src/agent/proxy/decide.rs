@@ -103,7 +103,8 @@ impl Proxy {
                 return false;
             }
             self.link.token.failed(Cause::InvalidToken);
-            let is_other = |access: &Access| access.token().is_none_or(|now| now.expose() != token.expose());
+            let is_other =
+                |access: &Access| access.token().is_none_or(|now| !now.matches(token.expose().as_ref()));
             access.wait_for(is_other).await.is_ok()
         };
         tokio::time::timeout(LOGIN_PATIENCE, noticed).await.unwrap_or(false)

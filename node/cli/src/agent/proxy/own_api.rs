@@ -102,7 +102,7 @@ fn clear(proxy: &Proxy, body: &Bytes) -> Response<Payload> {
     for answers in caches.all() {
         match kind {
             Some("all") => answers.forget_all(),
-            Some("token") if answers.token().token().is_some_and(|token| token.expose() == value) => {
+            Some("token") if answers.token().token().is_some_and(|token| token.matches(value.as_bytes())) => {
                 answers.forget_all()
             }
             Some("token") => {}

@@ -240,7 +240,7 @@ pub fn callback(
 /// Receives the form of the response mode `form_post`, and returns its code and state for the `GET` that
 /// completes the login. Clients send both requests, so the state is not used up here.
 ///
-/// The code is not stored: whoever began a login could otherwise collect the token of a user whom they have
+/// The code is not stored: the caller who began a login could otherwise collect the token of a user whom they have
 /// sent to the provider (CVE-2026-33757).
 ///
 /// # Errors

@@ -93,7 +93,7 @@ impl StaticRole {
     }
 
     /// Whether the user still has the password from before the role.
-    fn awaits_first_rotation(&self) -> bool {
+    fn lacks_first_rotation(&self) -> bool {
         self.skips_import_rotation && self.rotated_ms.len() <= 1 && !self.rotation.is_under_way()
     }
 
@@ -224,7 +224,7 @@ pub fn write(
     let mut reply = Reply::no_content();
     let password = Zeroizing::new(fields::bounded_text(request.body, "password", PASSWORD_BYTES_MAX)?);
     let is_news = role.current.as_ref().is_none_or(|now| !password.is_empty() && now.password != password);
-    if is_news && role.awaits_first_rotation() {
+    if is_news && role.lacks_first_rotation() {
         if !password.is_empty() && !matches!(role.credential, Credential::Password { .. }) {
             return Err(Error::invalid("password is for credential_type=password"));
         }
