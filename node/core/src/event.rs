@@ -3,7 +3,7 @@
 //! They are made from the records that a node applies, so every node has the same ones. Their form is that of Vault's event
 //! notifications, which is [CloudEvents](https://cloudevents.io).
 //!
-//! Where the records do not show what happened, as with a patch, the transaction has an [`Announcement`] as well: a record that
+//! Where the records do not show what happened, as with a patch, the transaction has an `Announcement` as well: a record that
 //! says so, and soon expires.
 
 use bytes::Bytes;
