@@ -15,7 +15,7 @@ use crate::lease::secret;
 use crate::plan::Context;
 use crate::scan::right_after;
 use crate::view::View;
-use crate::{due, engine, hold, stored};
+use crate::{due, engine, stored};
 
 /// How long settings are kept at most for leases that a restore has brought to their end: their mount may be gone.
 pub const CARRIED_MS_MAX: u64 = 30 * 24 * 60 * 60 * 1_000;
@@ -29,6 +29,8 @@ pub struct Earlier<'a> {
     pub view: &'a dyn View,
     /// Records of the present state with a lower revision are as the backup had them.
     pub restored_at: u64,
+    /// Another cluster made the backup.
+    pub is_foreign: bool,
 }
 
 impl Earlier<'_> {
@@ -90,10 +92,7 @@ pub fn next_piece(
         }
         Progress::Earlier(from) => (from.clone(), true),
         // A lease of another cluster's backup was not revoked just because this one did not know it.
-        Progress::Restored(_) if hold::is_cluster_held(ctx.view, ctx.barrier)? => {
-            return Ok((txn, Progress::Done));
-        }
-        Progress::Restored(from) if earlier.is_whole()? => (from.clone(), false),
+        Progress::Restored(from) if !earlier.is_foreign && earlier.is_whole()? => (from.clone(), false),
         Progress::Restored(_) | Progress::Done => return Ok((txn, Progress::Done)),
     };
     let view = if is_earlier { earlier.view } else { ctx.view };

@@ -145,6 +145,8 @@ pub struct Mark {
 pub enum State {
     #[default]
     Whole,
+    /// Whole, and restored from the backup of another cluster that has the same keys.
+    Foreign,
     /// A version before this one is restoring in place, or was interrupted: nothing may be read.
     Torn,
     /// It came from another cluster, whose keys have not taken over yet.
@@ -153,6 +155,7 @@ pub enum State {
 
 const FIRST: u8 = b'1';
 const SECOND: u8 = b'2';
+const FOREIGN: &[u8] = b"foreign";
 
 impl Mark {
     /// The mark as it stands in the view, which may be one of places or of keys.
@@ -178,8 +181,17 @@ impl Mark {
         content
     }
 
+    /// The mark of [`State::Foreign`], to be written.
+    pub fn foreign_content(slot: Slot) -> Vec<u8> {
+        [&Self::content(slot, None), FOREIGN].concat()
+    }
+
     pub fn is_whole(&self) -> bool {
-        matches!(self.state, State::Whole)
+        matches!(self.state, State::Whole | State::Foreign)
+    }
+
+    pub fn is_foreign(&self) -> bool {
+        matches!(self.state, State::Foreign)
     }
 
     pub fn is_handed_over(&self) -> bool {
@@ -209,10 +221,11 @@ impl Mark {
 
 impl State {
     fn parse(bytes: &[u8]) -> Result<Self, Error> {
-        if bytes.is_empty() {
-            return Ok(Self::Whole);
-        }
-        Ok(Self::HandedOver(Box::new(Handover::from_bytes(bytes)?)))
+        Ok(match bytes {
+            [] => Self::Whole,
+            FOREIGN => Self::Foreign,
+            handover => Self::HandedOver(Box::new(Handover::from_bytes(handover)?)),
+        })
     }
 }
 

@@ -119,7 +119,7 @@ impl Sweep {
         mark: &Mark,
     ) -> Result<Option<Txn>, Error> {
         let planned = cluster.view_of(mark.slot.other(), |view| {
-            let earlier = Earlier { view, restored_at: mark.revision };
+            let earlier = Earlier { view, restored_at: mark.revision, is_foreign: mark.is_foreign() };
             cluster.plan(unsealed, |ctx| carry_over::next_piece(ctx, earlier, &self.carried))
         });
         let (txn, progress) = match planned {

@@ -169,7 +169,7 @@ impl Harness {
 
     /// Takes over what other systems have changed, as the leader does it after a restore.
     pub(crate) fn carry_over(&mut self, before: &Self) {
-        self.carry_over_from(Earlier { view: &before.view, restored_at: u64::MAX });
+        self.carry_over_from(Earlier { view: &before.view, restored_at: u64::MAX, is_foreign: false });
     }
 
     pub(crate) fn carry_over_from(&mut self, earlier: Earlier<'_>) {

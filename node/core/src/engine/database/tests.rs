@@ -528,7 +528,8 @@ fn a_restore_forgets_no_user_and_no_password() {
     assert_eq!(fake.users.len(), 3);
 
     // What a restore has left that was given up is no state from before one.
-    let (mut progress, remains) = (Progress::default(), Earlier { view: &before.view, restored_at: 0 });
+    let (mut progress, remains) =
+        (Progress::default(), Earlier { view: &before.view, restored_at: 0, is_foreign: false });
     while progress != Progress::Done {
         let (txn, next) = next_piece(&mut restored.context(), remains, &progress).unwrap();
         assert!(txn.is_empty());
@@ -570,7 +571,7 @@ fn a_user_who_is_recorded_in_the_log_entry_of_a_restore_is_dropped_afterwards() 
     assert!(before.view.apply(&intent).is_ok());
     let restored_at = before.view.stamp(&intent.writes[0].key).unwrap().unwrap().revision;
     fake.make(&creation);
-    restored.carry_over_from(Earlier { view: &before.view, restored_at });
+    restored.carry_over_from(Earlier { view: &before.view, restored_at, is_foreign: false });
     restored.now_ms += INTENT_MS + 1;
     settle(&mut restored, &mut fake);
     assert!(fake.users.is_empty());
@@ -588,6 +589,16 @@ fn a_restore_brings_back_no_lease_whose_user_is_being_dropped() {
     restored.carry_over(&before);
     settle(&mut restored, &mut fake);
     assert!(fake.users.is_empty());
+}
+
+#[test]
+fn a_lease_in_another_clusters_backup_is_kept_also_after_the_hold_has_ended() {
+    let (before, mut fake) = (harness(), Fake::default());
+    let mut restored = before.fork();
+    create(&mut restored, &mut fake);
+    restored.carry_over_from(Earlier { view: &before.view, restored_at: u64::MAX, is_foreign: true });
+    settle(&mut restored, &mut fake);
+    assert_eq!(fake.users.len(), 1);
 }
 
 #[test]

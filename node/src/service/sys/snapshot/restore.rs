@@ -370,7 +370,12 @@ impl<'a> Import<'a> {
 
     /// The cluster's keys stay the same.
     fn plan_keeping_keys(&self, ctx: &mut Context<'_>, contents: &Contents) -> Result<Txn, Error> {
-        let mut txn = self.plan_mark(None);
+        // The mark outlasts the hold, which an operator may end before the earlier state has been carried over.
+        let mut txn = self.plan_mark(if self.has_made(contents) {
+            Mark::content(self.target(), None)
+        } else {
+            Mark::foreign_content(self.target())
+        });
         let is_held = hold::is_cluster_held(ctx.view, ctx.barrier)?;
         if is_held || !self.has_made(contents) {
             // Written anew even if it is there: all that is restored now must be older than the hold.
@@ -402,15 +407,15 @@ impl<'a> Import<'a> {
         let mut left = Txn::default();
         let (signed, is_own_backup) = (contents.signed.clone(), self.has_made(contents));
         let handover = Handover::plan(ctx, &config, recipient, signed, is_own_backup, &mut left)?;
-        let mut txn = self.plan_mark(Some(&handover));
+        let mut txn = self.plan_mark(Mark::content(self.target(), Some(&handover)));
         txn.append(left);
         Ok(txn)
     }
 
-    fn plan_mark(&self, handover: Option<&Handover>) -> Txn {
+    fn plan_mark(&self, content: Vec<u8>) -> Txn {
         let (key, mut txn) = (plain_key(Kind::RestoreMarker), Txn::default());
         txn.require(key.clone(), self.mark.revision);
-        txn.put(key, Mark::content(self.target(), handover));
+        txn.put(key, content);
         txn
     }
 

@@ -364,7 +364,7 @@ fn a_restore_keeps_the_password_that_holds_although_that_of_the_backup_was_tried
         settle(&mut restored, &mut fake);
     }
     assert!(restored.view.stamp(&key).unwrap().unwrap().revision >= restored_at);
-    restored.carry_over_from(Earlier { view: &before.view, restored_at });
+    restored.carry_over_from(Earlier { view: &before.view, restored_at, is_foreign: false });
     assert_eq!((told(&mut restored), failing(&mut restored, Work::Password).count), (told(&mut before), 0));
 }
 
