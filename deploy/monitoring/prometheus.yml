@@ -1,6 +1,6 @@
 # An example: one cluster of three nodes, scraped with a token whose policy is
 #   path "sys/metrics" { capabilities = ["read"] }
-# Prometheus renews no token: let the agent keep the file current (node/docs/monitoring.md).
+# Prometheus renews no token: let the agent keep the file current (node/docs/operating/monitoring.md).
 # Servers with unauthenticated_metrics_access need no "authorization".
 global:
   scrape_interval: 15s

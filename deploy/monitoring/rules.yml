@@ -1,4 +1,4 @@
-# Alerts for Conclave, for Prometheus 2.42 and later. What to do about each: node/docs/monitoring.md.
+# Alerts for Conclave, for Prometheus 2.42 and later. What to do about each: node/docs/operating/monitoring.md.
 #
 # The name of each scrape job must contain "conclave", and each cluster needs a job of its own: see the example prometheus.yml in this
 # folder. The thresholds and "for" are defaults that suit most clusters: change them here.

@@ -5,7 +5,7 @@
 //! alone. Each node counts its starts and tells them to the others, which keep the count on disk, beside what
 //! they heard of its progress; the leader knows what the node acknowledged. If another node remembers more
 //! than the starting node has, that node has lost votes and entries, and must not use its ID again. The
-//! limits of this check stand in `node/docs/rejoining-after-data-loss.md`.
+//! limits of this check stand in `node/docs/internals/rejoining.md`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

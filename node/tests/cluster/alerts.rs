@@ -53,7 +53,7 @@ fn each_alert_fires_when_it_should_and_only_then() {
     let (rules, tests, docs) = (
         read("rules.yml"),
         read("rules_test.yml"),
-        std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/monitoring.md"))
+        std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/operating/monitoring.md"))
             .expect("the page"),
     );
     let alerts: Vec<_> = rules.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")).collect();

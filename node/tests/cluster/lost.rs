@@ -1,4 +1,4 @@
-//! Every command of `node/docs/when-everything-is-lost.md`, exactly as printed there: machines are
+//! Every command of `node/docs/operating/when-everything-is-lost.md`, exactly as printed there: machines are
 //! folders here, and the placeholders (names of hosts, keys, tokens) are filled in.
 
 use std::collections::BTreeMap;
@@ -7,7 +7,7 @@ use std::process::{Child, Command, Stdio};
 use super::harness::{CONCLAVE, Cluster, eventually, free_port};
 use super::snapshot::run;
 
-const PAGE: &str = include_str!("../../docs/when-everything-is-lost.md");
+const PAGE: &str = include_str!("../../docs/operating/when-everything-is-lost.md");
 
 /// One command of the page, and the machine that it is typed at.
 struct Typed {

@@ -1,4 +1,4 @@
-"""Runs `bao agent` and `conclave agent` with the files of `deploy/compose`, set up by the commands in `node/docs/compose.md`."""
+"""Runs `bao agent` and `conclave agent` with the files of `deploy/compose`, set up by the commands in `node/docs/operating/compose.md`."""
 
 import os
 import shutil
@@ -12,7 +12,7 @@ ROOT = os.path.join(os.path.dirname(__file__), "..", "..", "..")
 
 def commands():
     """Returns the commands of the page, except the one that needs Docker."""
-    with open(os.path.join(ROOT, "node/docs/compose.md"), encoding="utf-8") as page:
+    with open(os.path.join(ROOT, "node/docs/operating/compose.md"), encoding="utf-8") as page:
         lines = [line[2:].rstrip("\n") for line in page if line.startswith("$ ")]
     check(lines[-1] == "docker compose up", "the page ends with the start")
     return "\n".join(line for line in lines[:-1] if not line.startswith("cd "))

@@ -23,7 +23,7 @@ from wire import (
     request,
 )
 
-DOCUMENT = os.path.join(os.path.dirname(__file__), "../../docs/rehearsing-a-restore.md")
+DOCUMENT = os.path.join(os.path.dirname(__file__), "../../docs/operating/rehearsing-a-restore.md")
 # What the backup has is due so soon. Production puts it off before that.
 SOON_S = 10
 # The leader looks for due work five times a second.

@@ -31,7 +31,7 @@ async fn what_each_release_offered_is_still_there() {
     assert!(
         lost.is_empty(),
         "{} things are gone that a release had, and programs written against it use them. Bring them back, beside what \
-         is new if need be (docs/upgrades.md says what is promised):\n  {}",
+         is new if need be (docs/operating/upgrades.md says what is promised):\n  {}",
         lost.len(),
         lost.join("\n  ")
     );
