@@ -1,4 +1,4 @@
-//! `node/docs/advisories.md` promises a test for each class of mistake: every test that it names is there, and every
+//! `node/docs/reference/advisories.md` promises a test for each class of mistake: every test that it names is there, and every
 //! advisory has its row.
 
 use std::collections::BTreeSet;
@@ -6,7 +6,7 @@ use std::path::Path;
 
 use crate::{assert_clean, files, read};
 
-const PAGE: &str = "node/docs/advisories.md";
+const PAGE: &str = "node/docs/reference/advisories.md";
 /// Advisories that the page answers, by their numbers.
 const ROWS: std::ops::RangeInclusive<u32> = 1..=90;
 /// Beginnings of a row's text that may stand in place of a test.

@@ -16,9 +16,9 @@ mod tree;
 
 use std::path::{Path, PathBuf};
 
-/// The workspace's root: this crate lies directly below it.
+/// The workspace's root.
 fn root() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the node crate lies below the workspace root")
+    Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("this crate is chaos-tests/tidy")
 }
 
 /// Every file of the project, as paths below the root, in order; what Git ignores by name is left out.

@@ -32,6 +32,7 @@ const EDGES: &[(&str, &[&str], &[&str])] = &[
         &["conclave-oracle", "conclave-proto", "conclave-storage", "conclave-core", "conclave-node"],
         &[],
     ),
+    ("conclave-tidy", &[], &[]),
     ("conclave-mutants", &["conclave-faults"], &[]),
     ("conclave-fuzz", &["conclave-proto", "conclave-storage", "conclave-core", "conclave-node"], &[]),
 ];
