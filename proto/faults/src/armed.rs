@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use rustix::process::{Signal, getpid, kill_process};
 
-use crate::failpoint::{BadSetting, FILE, POINTS, Point, SETTING, check};
+use crate::points::{POINTS, Point};
+use crate::setting::{BadSetting, FILE, SETTING, check, parts};
 
 /// How often the file is read.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -25,9 +26,6 @@ impl Drop for Armed {
 }
 
 /// Arms the points that the environment configures, until the returned guard is dropped.
-///
-/// # Errors
-/// [`BadSetting`].
 pub fn arm() -> Result<Armed, BadSetting> {
     check(&std::env::var(SETTING).unwrap_or_default())?;
     let armed = Armed { _scenario: fail::FailScenario::setup(), over: Arc::default() };
@@ -59,24 +57,16 @@ fn follow(path: &Path, seen: &str) -> Result<String, BadSetting> {
         return Ok(now);
     }
     check(&now)?;
-    let named = |text: &'static str| BadSetting::new(text);
     parts(seen).filter_map(|part| part.split_once('=')).for_each(|(name, _)| fail::remove(name));
     for (name, actions) in parts(&now).filter_map(|part| part.split_once('=')) {
-        fail::cfg(name, actions).map_err(|_| named("the file contains an unknown action"))?;
+        fail::cfg(name, actions).map_err(|_| BadSetting::new("the file contains an unknown action"))?;
     }
     Ok(now)
 }
 
-fn parts(setting: &str) -> impl Iterator<Item = &str> {
-    setting.split(';').map(str::trim).filter(|part| !part.is_empty())
-}
-
-/// Calls `told` whenever the point is passed, while points are armed.
-///
-/// # Panics
-/// The crate `fail` rejects the callback, which it never does.
-pub fn watch(point: Point, told: impl Fn(Point) + Send + Sync + 'static) {
-    fail::cfg_callback(name(point), move || told(point)).expect("a callback needs no parsing");
+/// Calls `callback` whenever the point is passed, while points are armed.
+pub fn watch(point: Point, callback: impl Fn(Point) + Send + Sync + 'static) {
+    fail::cfg_callback(name(point), move || callback(point)).expect("a callback needs no parsing");
 }
 
 fn name(point: Point) -> &'static str {

@@ -9,54 +9,10 @@
 //! [`FILE`], also whenever that changes. So points can be armed without restarting a node.
 
 pub use crate::points::{Leaves, POINTS, Point, PointRow};
-
-/// The variable with points and their actions.
-pub const SETTING: &str = "FAILPOINTS";
-/// The variable with the path of a file that contains the same setting, and may change at any time.
-pub const FILE: &str = "FAILPOINTS_FILE";
+pub use crate::setting::{BadSetting, FILE, SETTING, check};
 
 /// Whether this build includes fail points.
 pub const BUILT_IN: bool = cfg!(feature = "fail-points");
-
-/// The value of [`SETTING`] or the content of the file is invalid. A server must not start with it, because
-/// a harness would wait for a point that is never hit.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct BadSetting(String);
-
-impl BadSetting {
-    #[cfg(feature = "fail-points")]
-    pub(crate) fn new(message: &str) -> Self {
-        Self(message.to_owned())
-    }
-}
-
-impl std::fmt::Display for BadSetting {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "FAILPOINTS: {}", self.0)
-    }
-}
-
-impl std::error::Error for BadSetting {}
-
-/// Checks that all points in a setting (`name=actions;name=actions`) exist.
-///
-/// # Errors
-/// [`BadSetting`].
-pub fn check(setting: &str) -> Result<(), BadSetting> {
-    for part in setting.split(';').map(str::trim).filter(|part| !part.is_empty()) {
-        let Some((name, _)) = part.split_once('=') else {
-            return Err(BadSetting(format!("`{part}` is not name=actions")));
-        };
-        if !POINTS.iter().any(|row| row.name == name.trim()) {
-            let names: Vec<&str> = POINTS.iter().map(|row| row.name).collect();
-            return Err(BadSetting(format!(
-                "unknown fail point `{name}`. Valid names: {}",
-                names.join(", ")
-            )));
-        }
-    }
-    Ok(())
-}
 
 /// Passes a point.
 #[cfg(not(feature = "fail-points"))]
@@ -68,9 +24,6 @@ pub const fn hit(_point: Point) {}
 pub struct Unarmed;
 
 /// Does nothing in builds without fail points.
-///
-/// # Errors
-/// [`BadSetting`].
 #[cfg(not(feature = "fail-points"))]
 pub const fn arm() -> Result<Unarmed, BadSetting> {
     Ok(Unarmed)
@@ -80,21 +33,11 @@ pub const fn arm() -> Result<Unarmed, BadSetting> {
 pub use crate::armed::{Armed, arm, hit, watch};
 
 #[cfg(test)]
+#[cfg(feature = "fail-points")]
 mod tests {
     use super::*;
 
-    #[test]
-    fn a_setting_with_an_unknown_point_is_refused() {
-        assert_eq!(check(""), Ok(()));
-        assert_eq!(check("log-synced=2*off->1*return(abort); vote-written=pause"), Ok(()));
-        for bad in ["log-sinked=off", "log-synced"] {
-            let refusal = check(bad).unwrap_err().to_string();
-            assert!(refusal.contains(bad.split('=').next().unwrap()), "{refusal}");
-        }
-    }
-
     /// Runs one test of this program in a process of its own, to pass points there.
-    #[cfg(feature = "fail-points")]
     fn this_program_passing(test: &str) -> std::process::Command {
         let mut command = std::process::Command::new(std::env::current_exe().unwrap());
         command.args(["--exact", &format!("failpoint::tests::{test}")]);
@@ -102,14 +45,12 @@ mod tests {
     }
 
     /// Helper of the tests below, which run it in another process with points armed.
-    #[cfg(feature = "fail-points")]
     #[test]
     fn a_point_is_passed_three_times() {
         let _armed = arm().unwrap();
         (0..3).for_each(|_| hit(Point::LogSynced));
     }
 
-    #[cfg(feature = "fail-points")]
     #[test]
     fn a_process_ends_at_exactly_the_configured_hit() {
         use std::os::unix::process::ExitStatusExt as _;
@@ -129,14 +70,12 @@ mod tests {
     }
 
     /// Waits for the process to be stopped by a signal, or to end.
-    #[cfg(feature = "fail-points")]
     fn stopped(child: &std::process::Child) -> bool {
         use rustix::process::{Pid, Signal, WaitOptions, waitpid};
         let (_, status) = waitpid(Some(Pid::from_child(child)), WaitOptions::UNTRACED).unwrap().unwrap();
         status.stopping_signal() == Some(Signal::STOP.as_raw())
     }
 
-    #[cfg(feature = "fail-points")]
     #[test]
     fn a_process_that_is_stopped_at_a_point_does_not_continue_after_sigcont() {
         use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
@@ -152,7 +91,6 @@ mod tests {
     }
 
     /// Helper of the test below, which runs it with a file. Without one it returns at once.
-    #[cfg(feature = "fail-points")]
     #[test]
     fn a_point_is_passed_until_the_process_ends_there() {
         let _armed = arm().unwrap();
@@ -162,7 +100,6 @@ mod tests {
         }
     }
 
-    #[cfg(feature = "fail-points")]
     #[test]
     fn a_running_process_follows_changes_of_its_file() {
         use std::os::unix::process::ExitStatusExt as _;

@@ -13,5 +13,6 @@ mod bugs;
 pub mod failpoint;
 pub mod planted;
 mod points;
+mod setting;
 
 pub use bugs::{BUGS, Bug, Checker, PlantedBug, Scope};
