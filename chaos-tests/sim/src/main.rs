@@ -6,6 +6,7 @@
 //! failed is repeated by its number.
 
 mod arguments;
+mod borrowers;
 mod clients;
 mod database;
 mod disk;

@@ -14,8 +14,9 @@ use http::Method;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
+use crate::borrowers::Borrowers;
 use crate::clients::Clients;
-use crate::database::{self, Borrowers, SimDatabase};
+use crate::database::{self, SimDatabase};
 use crate::disk::{Bug, SimDisk};
 use crate::faults::{Faults, Schedule};
 use crate::host::{Host, Settings, name};
