@@ -10,8 +10,9 @@ use parking_lot::Mutex;
 use serde::Serialize;
 
 use crate::client::Shared;
-use crate::cluster::{Cluster, name};
+use crate::cluster::Cluster;
 use crate::fault::{self, Aim, Kind, Planned, Scene};
+use crate::node::name;
 use crate::random::Random;
 use crate::say;
 use crate::schedule::Episode;

@@ -8,6 +8,7 @@ use serde::Serialize;
 
 use crate::episode::Event;
 use crate::fault::{Aim, Kind};
+use crate::percentiles::percentiles;
 use crate::pressure::{self, Sample, Waited};
 
 /// Upper bounds of the histogram's bars, in milliseconds.
@@ -107,17 +108,6 @@ fn longest(times: &[u64], from: u64, until: u64) -> (u64, u64) {
         .map(|pair| (pair[0], pair[1] - pair[0]))
         .max_by_key(|(_, gap)| *gap)
         .unwrap_or((from, 0))
-}
-
-/// The median, the 99th percentile and the greatest, by nearest rank; zeros if there is nothing.
-pub fn percentiles(values: &[u64]) -> (u64, u64, u64) {
-    let mut sorted = values.to_vec();
-    sorted.sort_unstable();
-    let rank = |percent: usize| {
-        let place = (sorted.len() * percent).div_ceil(100);
-        sorted.get(place.saturating_sub(1)).copied().unwrap_or(0)
-    };
-    (rank(50), rank(99), rank(100))
 }
 
 impl Gaps {
@@ -228,12 +218,5 @@ mod tests {
         assert_eq!(lines[0], format!("<= 100 ms     2 {}", "#".repeat(40)));
         assert_eq!(lines[1], format!("<= 250 ms     1 {}", "#".repeat(20)));
         assert_eq!(lines[8], format!("above     1 {}", "#".repeat(20)));
-    }
-
-    #[test]
-    fn percentiles_are_by_nearest_rank() {
-        let values: Vec<u64> = (1..=100).rev().collect();
-        assert_eq!(percentiles(&values), (50, 99, 100));
-        assert_eq!(percentiles(&[]), (0, 0, 0));
     }
 }

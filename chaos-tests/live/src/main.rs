@@ -7,6 +7,7 @@ mod agents;
 mod arguments;
 mod calm;
 mod client;
+mod clocks;
 mod cluster;
 mod coverage;
 mod crash;
@@ -17,8 +18,11 @@ mod failover;
 mod fault;
 mod invariant;
 mod judge;
+mod logs;
 mod machine;
 mod net;
+mod node;
+mod percentiles;
 mod pressure;
 mod random;
 mod recorder;
@@ -88,7 +92,7 @@ fn chaos(arguments: &Arguments) -> anyhow::Result<Report> {
         }
         let mut settings = arguments.settings(number, left, diskless.clone())?;
         settings.earlier = sum.crashes.clone();
-        let unbent = settings.bends_clocks() && cluster::library().is_none();
+        let unbent = settings.bends_clocks() && clocks::library().is_none();
         if unbent {
             settings.kinds.retain(|kind| !kind.bends_clock());
             anyhow::ensure!(!settings.kinds.is_empty(), NO_FAKETIME);
@@ -172,6 +176,7 @@ async fn broken(
         has_points: !settings.points.is_empty(),
     };
     let cluster = Cluster::found(net, &arguments.conclave, folder, needs).await?;
+    client::create_mounts(&cluster.api(0)).await?;
     say("the cluster serves");
     run::run(&cluster, settings, folder, database).await
 }
@@ -189,10 +194,10 @@ fn tidy(folder: &Path, nodes: usize, keep_history: bool) -> anyhow::Result<()> {
     for node in 0..nodes {
         disk::remove(folder, node)?;
         if !keep_history {
-            std::fs::remove_file(folder.join(format!("{}.log", cluster::name(node))))?;
+            std::fs::remove_file(folder.join(format!("{}.log", node::name(node))))?;
             audit_logs::remove(folder, node);
         }
-        drop(std::fs::remove_file(folder.join(format!("{}.points", cluster::name(node)))));
+        drop(std::fs::remove_file(folder.join(format!("{}.points", node::name(node)))));
     }
     if !keep_history {
         std::fs::remove_file(folder.join("history.jsonl"))?;

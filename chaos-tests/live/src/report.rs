@@ -14,8 +14,9 @@ use crate::calm::Calm;
 use crate::coverage::Rights;
 use crate::crash::Hits;
 use crate::episode::Event;
-use crate::failover::{self, Gaps};
+use crate::failover::Gaps;
 use crate::fault::{Aim, Kind};
+use crate::percentiles::percentiles;
 
 /// Runs without an event bound its probability by this over their number, with 95 % confidence.
 const RULE_OF_THREE: f64 = 3.0;
@@ -319,11 +320,11 @@ impl Report {
         self.rights.write_markdown(text)?;
         self.failover.write_markdown(text)?;
         if !self.healing_ms.is_empty() {
-            let (p50, p99, max) = failover::percentiles(&self.healing_ms);
+            let (p50, p99, max) = percentiles(&self.healing_ms);
             writeln!(text, "All nodes served again after p50 {p50} ms, p99 {p99} ms, at most {max} ms.\n")?;
         }
         if !self.without_quorum_ms.is_empty() {
-            let (p50, p99, max) = failover::percentiles(&self.without_quorum_ms);
+            let (p50, p99, max) = percentiles(&self.without_quorum_ms);
             let count = self.without_quorum_ms.len();
             writeln!(
                 text,

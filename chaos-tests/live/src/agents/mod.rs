@@ -18,8 +18,8 @@ use serde_json::json;
 
 use crate::cluster::Cluster;
 use crate::database::Database;
-use crate::failover::percentiles;
-use crate::invariant::logs;
+use crate::logs;
+use crate::percentiles::percentiles;
 use agent::{Agent, LOGINS};
 use observer::Memory;
 

@@ -12,8 +12,8 @@ use serde_json::{Value, json};
 
 use super::Shared;
 use super::witness::{Connection, Witness};
-use crate::cluster::name;
 use crate::database::{BRIEF_CREDS, CREDS, CROWD_CREDS, Database, Login, STATIC_ROLE};
+use crate::node::name;
 
 /// Its random source: numbers that no other client has.
 const FIRST_CONSUMER: u64 = 4_000_000;

@@ -5,6 +5,7 @@ mod application;
 mod consumer;
 mod gate;
 mod indexes;
+mod mounts;
 mod recent;
 mod request;
 mod rights;
@@ -15,7 +16,8 @@ mod workload;
 
 pub use application::{Agent, Application};
 pub use consumer::Consumer;
-pub use rights::{HELD, Holder, LOCK_MS, LOCK_THRESHOLD, enable_codes, locks};
+pub use mounts::create_mounts;
+pub use rights::Holder;
 pub use transit::KeyOwner;
 pub use watcher::Watcher;
 pub use witness::Witness;
@@ -53,7 +55,7 @@ const REPEAT_PAUSE_MAX: Duration = Duration::from_millis(400);
 const THINK_MAX: Duration = Duration::from_millis(60);
 
 /// Lifetime of a version where the server deletes versions automatically.
-pub const LASTS_MS: u64 = 5_000;
+const LASTS_MS: u64 = 5_000;
 /// Keys of such versions that clients read: about as many as are written while one lasts, and as long again.
 const RECENT_MAX: usize = 40;
 /// Clients that only observe have numbers from here.

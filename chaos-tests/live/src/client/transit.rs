@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use super::Shared;
 use super::witness::{Connection, Witness};
-use crate::cluster::name;
+use crate::node::name;
 
 /// Its random source: numbers that no other client has.
 const FIRST_OWNER: u64 = 3_000_000;

@@ -10,7 +10,7 @@ use tokio::time::timeout;
 
 use super::Shared;
 use super::witness::{Connection, Witness};
-use crate::cluster::name;
+use crate::node::name;
 
 /// Its random source: numbers that no other client has.
 const FIRST_WATCHER: u64 = 4_000_000;

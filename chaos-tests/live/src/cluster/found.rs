@@ -5,13 +5,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
-use conclave_oracle::place::{FLEETING, PLAIN};
 use parking_lot::Mutex;
 use reqwest::Method;
 use serde_json::{Value, json};
 
 use super::{Clocks, Cluster, Health, Keys, Needs, name};
-use crate::client::{HELD, LASTS_MS, LOCK_MS, LOCK_THRESHOLD, enable_codes, locks};
 use crate::net::Net;
 
 /// How long each step may take on a machine that has much else to do.
@@ -20,12 +18,9 @@ const POLL: Duration = Duration::from_millis(100);
 const CONNECT_MAX: Duration = Duration::from_secs(1);
 const SHARES: u64 = 3;
 const THRESHOLD: u64 = 2;
-/// How long wrong passwords are counted: longer than any run.
-const COUNTED: &str = "24h";
-const MS_PER_S: u64 = 1_000;
 
 impl Cluster {
-    /// All nodes serve and vote, and the mounts that clients work with are there.
+    /// All nodes serve and vote.
     pub async fn found(net: Arc<Net>, program: &Path, folder: &Path, needs: Needs) -> anyhow::Result<Self> {
         let nodes = net.nodes();
         let Needs { disks, environment, bends_clocks, heal_max, has_points } = needs;
@@ -48,7 +43,6 @@ impl Cluster {
             has_points,
         };
         cluster.begin().await?;
-        cluster.mount().await?;
         Ok(cluster)
     }
 
@@ -75,34 +69,6 @@ impl Cluster {
             self.await_health(node, Health::serves).await?;
         }
         self.await_voters().await
-    }
-
-    /// A mount for each kind of secret that clients work with.
-    async fn mount(&self) -> anyhow::Result<()> {
-        let fleeting = format!("{FLEETING}{LASTS_MS}");
-        for (path, version) in [("secret", "2"), (PLAIN, "1"), (&fleeting, "2")] {
-            let body = json!({"type": "kv", "options": {"version": version}});
-            self.api(0).call(Method::POST, &format!("sys/mounts/{path}"), Some(&body)).await?;
-        }
-        self.api(0).call(Method::POST, "sys/mounts/transit", Some(&json!({"type": "transit"}))).await?;
-        let body = json!({"delete_version_after": format!("{LASTS_MS}ms")});
-        self.api(0).call(Method::POST, &format!("{fleeting}/config"), Some(&body)).await?;
-        self.enable_logins().await
-    }
-
-    /// Users with a low lockout threshold and a short lockout, and the secret that tokens are tried on.
-    async fn enable_logins(&self) -> anyhow::Result<()> {
-        let (api, mount) = (self.api(0), format!("sys/auth/{}", locks()));
-        api.call(Method::POST, &mount, Some(&json!({"type": "userpass"}))).await?;
-        let lockout = json!({
-            "lockout_threshold": LOCK_THRESHOLD.to_string(),
-            "lockout_duration": format!("{}s", LOCK_MS / MS_PER_S),
-            "lockout_counter_reset_duration": COUNTED,
-        });
-        let tuned = json!({ "user_lockout_config": lockout });
-        api.call(Method::POST, &format!("{mount}/tune"), Some(&tuned)).await?;
-        api.call(Method::POST, HELD, Some(&json!({"data": {"value": 0}}))).await?;
-        enable_codes(&api).await
     }
 
     pub(super) async fn await_health(

@@ -5,7 +5,7 @@ use std::time::Instant;
 use reqwest::Method;
 
 use super::{Cluster, Health, Keys, POLL};
-use crate::invariant::audit_logs;
+use crate::disk::zero_fill;
 
 /// Restores a backup of another cluster.
 const SNAPSHOT_FORCE: &str = "sys/storage/raft/snapshot-force";
@@ -18,7 +18,9 @@ impl Cluster {
     pub async fn lose(&self) -> anyhow::Result<Heirs> {
         for node in 0..self.nodes() {
             self.wipe(node).await?;
-            audit_logs::discard(self, node)?;
+            let log = self.audit_log(node);
+            zero_fill(&log)?;
+            std::fs::remove_file(log)?;
         }
         Ok(Heirs(self.keys.lock().clone()))
     }

@@ -1,7 +1,6 @@
 //! Real servers, each in its namespace: made into a cluster, broken, and mended.
 
 mod api;
-mod clocks;
 mod condition;
 mod crash;
 mod environment;
@@ -18,13 +17,14 @@ use parking_lot::Mutex;
 use reqwest::Method;
 use serde_json::{Value, json};
 
+use crate::clocks::Clocks;
 use crate::disk::Disks;
 use crate::net::Net;
+use crate::node::name;
 use condition::{Condition, Spoiled};
 pub use process::Process;
 
 pub use api::{API_PORT, Api, Health, Probe, SNAPSHOT};
-pub use clocks::{Clocks, forget_clock, library};
 pub use condition::minority;
 pub use crash::Way;
 pub use environment::Variable;
@@ -339,10 +339,6 @@ impl Cluster {
         }
         Ok(())
     }
-}
-
-pub fn name(node: usize) -> String {
-    format!("n{}", node + 1)
 }
 
 /// The program's version and commit, as it prints them.

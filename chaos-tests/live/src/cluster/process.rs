@@ -90,6 +90,6 @@ impl Drop for Process {
             drop(self.send(Signal::KILL));
             drop(self.child.wait());
         }
-        super::forget_clock(self.child.id());
+        crate::clocks::forget_clock(self.child.id());
     }
 }

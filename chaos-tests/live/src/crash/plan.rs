@@ -6,7 +6,8 @@ use anyhow::Context as _;
 use conclave_faults::failpoint::PointRow;
 
 use super::{Hits, Stage, Trigger, trigger};
-use crate::cluster::{Cluster, Way, name};
+use crate::cluster::{Cluster, Way};
+use crate::node::name;
 use crate::random::Random;
 use crate::say;
 

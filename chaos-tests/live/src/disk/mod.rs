@@ -6,6 +6,7 @@
 
 mod cut;
 pub mod damage;
+mod erase;
 mod leftover;
 mod probe;
 mod tool;
@@ -18,11 +19,12 @@ use anyhow::Context as _;
 use parking_lot::Mutex;
 use rustix::fs::{FallocateFlags, fallocate};
 
-use crate::cluster::name;
 use crate::net;
+use crate::node::name;
 use tool::tool;
 
 pub use cut::Flush;
+pub use erase::zero_fill;
 pub use leftover::remove_leftovers;
 pub use probe::limit;
 

@@ -11,7 +11,8 @@ use futures::future::BoxFuture;
 use tokio::task::JoinHandle;
 
 use super::{Fault, Kind, Noted, Scene};
-use crate::cluster::{Api, Clocks};
+use crate::clocks::Clocks;
+use crate::cluster::Api;
 use crate::random::Random;
 
 /// From a tenth of a second to a day: each of these, up to ten times as much, is as likely as the others.

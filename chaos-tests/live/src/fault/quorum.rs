@@ -9,8 +9,9 @@ use reqwest::Method;
 use serde_json::json;
 
 use super::{Fault, Noted, Scene};
-use crate::cluster::{Probe, name};
+use crate::cluster::Probe;
 use crate::net::Cuts;
+use crate::node::name;
 
 /// An isolated leader may answer from its leader lease for a moment; after this time the lease is long over.
 const LEASE_OVER: Duration = Duration::from_secs(2);

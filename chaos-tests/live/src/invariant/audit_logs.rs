@@ -2,15 +2,15 @@
 //! chain heads that the cluster has recorded. The audit logs lie beside the nodes' data, on the
 //! same disks.
 
-use std::fs::File;
-use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use reqwest::Method;
 use serde_json::Value;
 
-use crate::cluster::{Cluster, name};
+use crate::cluster::Cluster;
+use crate::disk::zero_fill;
+use crate::node::name;
 
 /// The chain heads that the cluster has recorded, as its API returns them.
 const ANCHORS: &str = "anchors.json";
@@ -19,8 +19,6 @@ const TRIES: u32 = 3;
 const TRY_PAUSE: Duration = Duration::from_secs(2);
 /// Most findings of one audit log that are reported.
 const TOLD_MAX: usize = 5;
-/// Bytes that are overwritten at a time.
-const WINDOW_BYTES: usize = 1024 * 1024;
 
 /// The number of verified lines, and the violations.
 #[derive(Debug, Default)]
@@ -90,30 +88,10 @@ pub fn keep(cluster: &Cluster, folder: &Path) -> anyhow::Result<()> {
         let log = cluster.audit_log(node);
         if log.is_file() {
             std::fs::copy(&log, kept(folder, node))?;
-            blank(&log)?;
+            zero_fill(&log)?;
         }
     }
     Ok(())
-}
-
-/// Removes the node's audit log, and overwrites its content on the disk.
-pub fn discard(cluster: &Cluster, node: usize) -> anyhow::Result<()> {
-    let log = cluster.audit_log(node);
-    blank(&log)?;
-    Ok(std::fs::remove_file(log)?)
-}
-
-/// Overwrites a file in place.
-fn blank(path: &Path) -> anyhow::Result<()> {
-    let mut file = File::options().write(true).open(path)?;
-    let mut left = usize::try_from(file.metadata()?.len())?;
-    let nothing = vec![0; WINDOW_BYTES];
-    while left > 0 {
-        let piece = left.min(nothing.len());
-        file.write_all(&nothing[..piece])?;
-        left -= piece;
-    }
-    Ok(file.sync_all()?)
 }
 
 /// The path of a kept audit log.
@@ -145,15 +123,5 @@ mod tests {
         assert_eq!(verified.violations, ["n2: its audit log is not intact: line 3: this line was changed"]);
         verified.add("n3", &json!({"whole": true, "lines": 0}));
         assert_eq!(verified.violations.len(), 2);
-    }
-
-    #[test]
-    fn an_audit_log_is_overwritten_in_place() {
-        let path = std::env::temp_dir().join(format!("conclave-chaos-audit-log-{}", std::process::id()));
-        let length = WINDOW_BYTES + 5;
-        std::fs::write(&path, vec![b'x'; length]).unwrap();
-        blank(&path).unwrap();
-        assert_eq!(std::fs::read(&path).unwrap(), vec![0; length]);
-        std::fs::remove_file(path).unwrap();
     }
 }

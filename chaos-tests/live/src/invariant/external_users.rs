@@ -7,8 +7,9 @@ use conclave_faults::Checker;
 use reqwest::Method;
 
 use crate::agents::PROFILES;
-use crate::cluster::{Cluster, name};
+use crate::cluster::Cluster;
 use crate::database::{Database, Login, STATIC_ROLE};
+use crate::node::name;
 
 /// An unfinished creation is undone after a minute, and a revocation that has failed comes again within ten.
 const SETTLED_MAX: Duration = Duration::from_secs(700);

@@ -2,7 +2,6 @@
 
 pub mod audit_logs;
 pub mod external_users;
-pub mod logs;
 pub mod secrecy;
 pub mod serves;
 pub mod states;

@@ -10,7 +10,8 @@ use conclave_oracle::place::PLAIN;
 use reqwest::Method;
 use serde_json::json;
 
-use crate::cluster::{Cluster, name};
+use crate::cluster::Cluster;
+use crate::node::name;
 use crate::random::Random;
 
 use super::audit_logs::LOG_SUFFIX;

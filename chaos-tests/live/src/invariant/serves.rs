@@ -8,7 +8,8 @@ use std::time::{Duration, Instant};
 use conclave_oracle::history::{Action, Freshness, Operation, Outcome};
 
 use crate::client::{Client, Shared, folders, keys};
-use crate::cluster::{Cluster, name};
+use crate::cluster::Cluster;
+use crate::node::name;
 
 /// How long a node that serves may take until it has answered everything.
 const ALL_MAX: Duration = Duration::from_secs(60);

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use reqwest::Method;
 use serde_json::Value;
 
-use crate::cluster::{Cluster, name};
+use crate::cluster::Cluster;
+use crate::node::name;
 
 /// The metric that counts state hashes that differ from a peer's.
 const MISMATCHES: &str = "conclave_state_hash_mismatches_total";

@@ -80,7 +80,7 @@ pub fn remove(run: &str) {
         for pid in pids(space).into_iter().filter(|pid| *pid != own) {
             if let Some(pid) = Pid::from_raw(pid) {
                 let _gone = kill_process(pid, Signal::KILL);
-                crate::cluster::forget_clock(pid.as_raw_nonzero().get().unsigned_abs());
+                crate::clocks::forget_clock(pid.as_raw_nonzero().get().unsigned_abs());
             }
         }
     }
