@@ -60,8 +60,24 @@ pub struct Builder {
     offline_cache: Option<OfflineCache>,
 }
 
+impl Client {
+    pub fn builder() -> Builder {
+        Builder::new()
+    }
+
+    /// A client with the settings from the environment: `CONCLAVE_ADDR`, `CONCLAVE_TOKEN`,
+    /// `CONCLAVE_CACERT`, `CONCLAVE_SKIP_VERIFY` and the others of [`Environment`], each also with
+    /// the prefix `VAULT_` or `BAO_`.
+    ///
+    /// # Errors
+    /// [`Error::Configuration`]: a variable is invalid.
+    pub fn from_environment() -> Result<Self, Error> {
+        Self::builder().environment(Environment::read()?).build()
+    }
+}
+
 impl Builder {
-    pub(crate) fn new() -> Self {
+    fn new() -> Self {
         Self {
             addresses: Vec::new(),
             token: None,

@@ -15,13 +15,11 @@ use tokio::time::timeout;
 use crate::address::{Address, EncodedPath};
 use crate::answer::Answer;
 use crate::attempt::{Attempt, Failure};
-use crate::builder::Builder;
-use crate::environment::Environment;
 use crate::error::Error;
 use crate::offline::OfflineCache;
 use crate::request::{Method, Repeat, Request};
 use crate::turns::Turns;
-use crate::waiting::Listener;
+use crate::waiting::{Listener, report_while};
 
 /// Time limit for one node, if another node can answer the request instead.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -58,20 +56,6 @@ struct Prepared {
 }
 
 impl Client {
-    pub fn builder() -> Builder {
-        Builder::new()
-    }
-
-    /// A client with the settings from the environment: `CONCLAVE_ADDR`, `CONCLAVE_TOKEN`,
-    /// `CONCLAVE_CACERT`, `CONCLAVE_SKIP_VERIFY` and the others of [`Environment`], each also with
-    /// the prefix `VAULT_` or `BAO_`.
-    ///
-    /// # Errors
-    /// [`Error::Configuration`]: a variable is invalid.
-    pub fn from_environment() -> Result<Self, Error> {
-        Self::builder().environment(Environment::read()?).build()
-    }
-
     /// The addresses of the nodes, in the order they were given.
     pub fn addresses(&self) -> Vec<&str> {
         self.addresses.iter().map(Address::as_str).collect()
@@ -128,7 +112,7 @@ impl Client {
         let is_kept = !request.method.changes() && !request.any_status;
         let Some(cache) = self.offline_cache.as_ref().filter(|_| is_kept).and_then(|cache| self.own(cache))
         else {
-            return self.told_while(self.send_prepared(request)).await;
+            return self.reporting_waits(self.send_prepared(request)).await;
         };
         let question = self.question(&request);
         if self.is_offline {
@@ -140,7 +124,7 @@ impl Client {
             kept(&cache, &question).filter(|_| !is_serving)
         };
         let answer = tokio::select! {
-            answer = self.told_while(self.send_prepared(request)) => answer,
+            answer = self.reporting_waits(self.send_prepared(request)) => answer,
             Some(last) = last => return Ok(last),
         };
         match &answer {
@@ -187,7 +171,7 @@ impl Client {
     }
 
     async fn send_in_turns(&self, request: &Prepared, repeatable: bool) -> Result<Answer, Error> {
-        let mut turns = Turns::new(self, repeatable);
+        let mut turns = self.turns(repeatable);
         loop {
             let (node, left) = turns.next().await?;
             match self.attempt(node, request, repeatable, left).await {
@@ -198,6 +182,15 @@ impl Client {
                 Err(failure) => turns.failed(node, failure)?,
             }
         }
+    }
+
+    pub(crate) fn turns(&self, repeatable: bool) -> Turns<'_> {
+        Turns::new(self.addresses.len(), &self.preferred, self.timeout, self.rounds_max, repeatable)
+    }
+
+    /// Runs `work`, and meanwhile reports to the listener what it waits for.
+    pub(crate) fn reporting_waits<F: Future>(&self, work: F) -> impl Future<Output = F::Output> {
+        report_while(self.listener.as_ref(), &self.http, &self.addresses, work)
     }
 
     fn prepare(&self, request: Request) -> Result<Prepared, Error> {

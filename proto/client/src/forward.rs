@@ -14,7 +14,6 @@ use crate::attempt::{Attempt, Failure};
 use crate::client::Client;
 use crate::error::{Error, NodeFailure};
 use crate::retry::Outcome;
-use crate::turns::Turns;
 
 /// How long an answer may take once it has begun: it may be a stream of events.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);
@@ -46,7 +45,7 @@ impl Client {
         let target = head.uri.path_and_query().map_or("", |target| target.as_str());
         let (method, headers, key, body) = (&head.method, &headers, key.as_deref(), &body);
         let send = move || async move {
-            let mut turns = Turns::new(self, repeatable);
+            let mut turns = self.turns(repeatable);
             loop {
                 let (node, left) = turns.next().await?;
                 let attempt = Attempt {

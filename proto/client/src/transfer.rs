@@ -26,7 +26,7 @@ impl Client {
         let url = self.addresses[0].endpoint(&EncodedPath::parse(path)?, &[]);
         let request = self.http.get(url).headers(self.headers.clone()).timeout(attempt.timeout);
         let mut response =
-            self.told_while(request.send()).await.map_err(|error| attempt.unanswered(error).error)?;
+            self.reporting_waits(request.send()).await.map_err(|error| attempt.unanswered(error).error)?;
         if !response.status().is_success() {
             return Err(refusal(&attempt, response).await);
         }
@@ -54,7 +54,7 @@ impl Client {
             .timeout(attempt.timeout)
             .body(file);
         let response =
-            self.told_while(request.send()).await.map_err(|error| attempt.unanswered(error).error)?;
+            self.reporting_waits(request.send()).await.map_err(|error| attempt.unanswered(error).error)?;
         if response.status().is_success() { Ok(()) } else { Err(refusal(&attempt, response).await) }
     }
 

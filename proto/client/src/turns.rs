@@ -1,18 +1,18 @@
 //! The order in which a request tries the nodes, and when it has failed.
 
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use tokio::time::Instant;
 
 use crate::attempt::Failure;
-use crate::client::Client;
 use crate::error::{Error, NodeFailure};
 use crate::retry::{self, Outcome, Verdict};
 
 /// The attempts of one request: all nodes, then a pause, and all again, until the limits are reached.
 pub(crate) struct Turns<'c> {
-    client: &'c Client,
+    /// The node that responded last, which all requests of a client share.
+    preferred: &'c AtomicUsize,
     repeatable: bool,
     deadline: Instant,
     history: History,
@@ -26,15 +26,21 @@ pub(crate) struct Turns<'c> {
 }
 
 impl<'c> Turns<'c> {
-    pub fn new(client: &'c Client, repeatable: bool) -> Self {
+    pub fn new(
+        nodes: usize,
+        preferred: &'c AtomicUsize,
+        timeout: Duration,
+        rounds_max: usize,
+        repeatable: bool,
+    ) -> Self {
         Self {
-            client,
+            preferred,
             repeatable,
-            deadline: Instant::now() + client.timeout,
+            deadline: Instant::now() + timeout,
             history: History::default(),
-            waits: Box::new(retry::waits(client.rounds_max)),
-            sealed: vec![false; client.addresses.len()],
-            first: client.preferred.load(Ordering::Relaxed),
+            waits: Box::new(retry::waits(rounds_max)),
+            sealed: vec![false; nodes],
+            first: preferred.load(Ordering::Relaxed),
             passed: 0,
             again: None,
         }
@@ -69,7 +75,7 @@ impl<'c> Turns<'c> {
 
     /// The next request begins with this node.
     pub fn succeeded(&self, node: usize) {
-        self.client.preferred.store(node, Ordering::Relaxed);
+        self.preferred.store(node, Ordering::Relaxed);
     }
 
     /// # Errors

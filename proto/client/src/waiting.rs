@@ -8,7 +8,6 @@ use tokio::task::JoinSet;
 
 use crate::address::{Address, EncodedPath};
 use crate::attempt::reason_of;
-use crate::client::Client;
 
 /// Time before the first health query of a waiting request.
 const PATIENCE: Duration = Duration::from_millis(800);
@@ -28,43 +27,46 @@ impl std::fmt::Debug for Listener {
     }
 }
 
-impl Client {
-    /// Runs `work`, and meanwhile reports to the listener what it waits for, whenever that changes.
-    pub(crate) async fn told_while<T>(&self, work: impl Future<Output = T>) -> T {
-        let Some(Listener(tell)) = &self.listener else { return work.await };
-        tokio::pin!(work);
-        let mut told = String::new();
-        let mut pause = PATIENCE;
-        loop {
-            tokio::select! {
-                biased;
-                done = &mut work => return done,
-                troubles = async { tokio::time::sleep(pause).await; self.troubles().await } => {
-                    if !troubles.is_empty() && troubles != told {
-                        tell(&troubles);
-                    }
-                    told = troubles;
-                    pause = PAUSE;
+/// Runs `work`, and meanwhile reports to the listener what it waits for, whenever that changes.
+pub(crate) async fn report_while<T>(
+    listener: Option<&Listener>,
+    http: &reqwest::Client,
+    addresses: &[Address],
+    work: impl Future<Output = T>,
+) -> T {
+    let Some(Listener(tell)) = listener else { return work.await };
+    tokio::pin!(work);
+    let mut told = String::new();
+    let mut pause = PATIENCE;
+    loop {
+        tokio::select! {
+            biased;
+            done = &mut work => return done,
+            troubles = async { tokio::time::sleep(pause).await; troubles(http, addresses).await } => {
+                if !troubles.is_empty() && troubles != told {
+                    tell(&troubles);
                 }
+                told = troubles;
+                pause = PAUSE;
             }
         }
     }
+}
 
-    /// The reasons why nodes cannot serve, in the order of their addresses. Empty: all can, and the
-    /// request is only slow.
-    async fn troubles(&self) -> String {
-        let mut asked = JoinSet::new();
-        for (place, address) in self.addresses.iter().enumerate() {
-            let (http, address) = (self.http.clone(), address.clone());
-            asked.spawn(async move {
-                let trouble = trouble(&http, &address, HEALTH_TIMEOUT).await;
-                (place, trouble.map(|why| format!("{}: {why}", address.as_str())))
-            });
-        }
-        let mut troubles = asked.join_all().await;
-        troubles.sort_unstable();
-        troubles.into_iter().filter_map(|(_, trouble)| trouble).collect::<Vec<_>>().join("; ")
+/// The reasons why nodes cannot serve, in the order of their addresses. Empty: all can, and the
+/// request is only slow.
+async fn troubles(http: &reqwest::Client, addresses: &[Address]) -> String {
+    let mut asked = JoinSet::new();
+    for (place, address) in addresses.iter().enumerate() {
+        let (http, address) = (http.clone(), address.clone());
+        asked.spawn(async move {
+            let trouble = trouble(&http, &address, HEALTH_TIMEOUT).await;
+            (place, trouble.map(|why| format!("{}: {why}", address.as_str())))
+        });
     }
+    let mut troubles = asked.join_all().await;
+    troubles.sort_unstable();
+    troubles.into_iter().filter_map(|(_, trouble)| trouble).collect::<Vec<_>>().join("; ")
 }
 
 /// The reason why a node cannot serve; `None`: it can.
@@ -97,6 +99,7 @@ mod tests {
     use std::sync::Mutex;
 
     use super::*;
+    use crate::client::Client;
     use crate::request::Request;
     use crate::testing::{Reply, Server};
 
