@@ -5,17 +5,17 @@
 //! Each piece can be made again: a record that has changed since the restore is left as it is.
 
 use conclave_proto::log::Txn;
+use conclave_kernel::crypto::{Barrier, Kind, plain_key};
+use conclave_kernel::due::{Item, self};
+use conclave_kernel::mount::MountTable;
+use conclave_kernel::error::Error;
+use conclave_kernel::lease::secret;
+use conclave_kernel::context::Context;
+use conclave_kernel::scan::right_after;
+use conclave_kernel::view::View;
+use conclave_kernel::backend::engine;
+use conclave_kernel::stored;
 use serde::de::DeserializeOwned;
-
-use crate::crypto::{Barrier, Kind, plain_key};
-use crate::due::Item;
-use crate::engine::mount::MountTable;
-use crate::error::Error;
-use crate::lease::secret;
-use crate::plan::Context;
-use crate::scan::right_after;
-use crate::view::View;
-use crate::{due, engine, stored};
 
 /// How long settings are kept at most for leases that a restore has brought to their end: their mount may be gone.
 pub const CARRIED_MS_MAX: u64 = 30 * 24 * 60 * 60 * 1_000;

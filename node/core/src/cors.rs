@@ -1,14 +1,14 @@
 //! `sys/config/cors`: the origins whose pages may call the API from a browser.
 
 use conclave_proto::log::Txn;
+use conclave_kernel::crypto::{Barrier, Kind, plain_key};
+use conclave_kernel::error::Error;
+use conclave_kernel::context::Context;
+use conclave_kernel::plan::{Plan, Reply};
+use conclave_kernel::view::View;
+use conclave_kernel::{fields, stored};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
-
-use crate::crypto::{Barrier, Kind, plain_key};
-use crate::error::Error;
-use crate::plan::{Context, Plan, Reply};
-use crate::view::View;
-use crate::{fields, stored};
 
 /// The first storage format whose releases know these settings.
 pub const SINCE_FORMAT: u32 = 7;

@@ -3,7 +3,7 @@
 //! A write with any other field gets a warning ([`crate::warnings`]). A path without a row takes any fields, as a KV v1 secret
 //! does, or its handler judges them, as those of logins do. The first row that matches counts.
 
-use crate::endpoint;
+use conclave_kernel::backend::endpoint;
 
 /// A path, and its fields in groups, with spaces between the names.
 type Row = (&'static str, &'static [&'static str]);
@@ -357,10 +357,11 @@ const ROUTES: &[Row] = &[
 
 #[cfg(test)]
 mod tests {
+    use conclave_access::method::Method;
+    use conclave_kernel::backend::engine::ENGINES;
+    use conclave_kernel::operation::Operation;
+
     use super::*;
-    use crate::auth::Method;
-    use crate::engine::ENGINES;
-    use crate::plan::Operation;
 
     #[test]
     fn each_row_is_of_a_path_that_takes_writes() {
@@ -373,7 +374,7 @@ mod tests {
                 let writes = |path: &String| endpoint::lists(endpoints, Operation::Write, path);
                 let examples = ["x", "x/y"].map(|rest| endpoint::example(&pattern.replace("{path}", rest)));
                 assert!(examples.iter().any(writes), "{name}: {pattern}");
-                assert!(KnownFields(groups).names().all(crate::fields::is_name), "{name}: {pattern}");
+                assert!(KnownFields(groups).names().all(conclave_kernel::fields::is_name), "{name}: {pattern}");
             }
         }
         assert_eq!(types, 12);

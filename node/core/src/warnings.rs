@@ -2,12 +2,13 @@
 //! policies that do not exist.
 
 use serde_json::{Map, Value};
+use conclave_kernel::error::Error;
+use conclave_kernel::fields;
+use conclave_kernel::context::Context;
+use conclave_kernel::plan::Reply;
+use conclave_access::policy::{name, store};
 
-use crate::error::Error;
-use crate::fields;
 use crate::known_fields::KnownFields;
-use crate::plan::{Context, Reply};
-use crate::policy::{name, store};
 
 /// How Vault's warning about unknown fields begins.
 const IGNORED: &str = "Endpoint ignored these unrecognized parameters";
@@ -99,7 +100,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::engine::testing::Harness;
+    use crate::testing::engines::Harness;
 
     fn role() -> KnownFields {
         KnownFields::below_mount("approle", "role/web").unwrap()

@@ -1,15 +1,16 @@
 //! `sys/alerts`: recent alerts, and their rules, silences and webhook.
 
 use conclave_proto::log::Txn;
+use conclave_kernel::time::time_text;
+use conclave_kernel::error::Error;
+use conclave_kernel::context::Context;
+use conclave_kernel::plan::{Plan, Reply};
+use conclave_kernel::{fields, webhook};
 use serde_json::{Map, Value, json};
 
 use super::rule::{Measure, Rule, Tuning};
 use super::settings::{Settings, Silence, Webhook};
 use super::{Alert, load};
-use crate::engine::time_text;
-use crate::error::Error;
-use crate::plan::{Context, Plan, Reply};
-use crate::{fields, webhook};
 
 const NAME_BYTES_MAX: usize = 128;
 const TEXT_BYTES_MAX: usize = 1_024;

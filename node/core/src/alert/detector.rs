@@ -5,18 +5,18 @@ use std::hash::Hasher as _;
 
 use conclave_proto::log::Txn;
 use conclave_proto::peer::{Act, Activity};
+use conclave_access::token;
+use conclave_kernel::crypto::Barrier;
+use conclave_kernel::error::Error;
+use conclave_kernel::context::Context;
+use conclave_kernel::stored;
+use conclave_kernel::view::View;
 use siphasher::sip::SipHasher13;
 
 use super::rule::{Measure, Rule, Tuning};
 use super::settings::Settings;
 use super::usual::{BATCH_MAX, Met, Sort, Usual};
 use super::{ALERTS_MAX, Alert, Client, EXAMPLES_MAX, key_of, load};
-use crate::auth::token;
-use crate::crypto::Barrier;
-use crate::error::Error;
-use crate::plan::Context;
-use crate::stored;
-use crate::view::View;
 
 /// Clients whose recent requests are counted, and tokens that are remembered: those that were used last.
 const CLIENTS_MAX: usize = 20_000;

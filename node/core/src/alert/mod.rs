@@ -17,6 +17,13 @@ mod settings;
 mod usual;
 
 use conclave_proto::peer::Activity;
+use conclave_kernel::crypto::{Barrier, Kind, plain_key};
+use conclave_kernel::time::time_text;
+use conclave_kernel::error::Error;
+use conclave_kernel::external_call::ExternalRequest;
+use conclave_kernel::stored;
+use conclave_kernel::view::View;
+use conclave_kernel::webhook::Receiver;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use zeroize::Zeroizing;
@@ -24,13 +31,6 @@ use zeroize::Zeroizing;
 pub use self::detector::Detector;
 pub use self::rule::{Rule, Tuning};
 pub use self::settings::{Settings, Silence, Webhook};
-use crate::crypto::{Barrier, Kind, plain_key};
-use crate::engine::time_text;
-use crate::error::Error;
-use crate::external_call::ExternalRequest;
-use crate::stored;
-use crate::view::View;
-use crate::webhook::Receiver;
 
 /// The storage format since which releases know the records of alerts.
 pub const SINCE_FORMAT: u32 = 6;
@@ -153,7 +153,7 @@ fn key_of(barrier: &Barrier, id: u64) -> Vec<u8> {
 /// The alerts that are kept, the newest first, with the revisions of their records.
 fn load(view: &dyn View, barrier: &Barrier) -> Result<Vec<(Alert, u64)>, Error> {
     let mut alerts = Vec::new();
-    crate::scan::scan(view, &plain_key(Kind::Alert), None, |key, record| {
+    conclave_kernel::scan::scan(view, &plain_key(Kind::Alert), None, |key, record| {
         let opened = barrier.open(key, &record.sealed)?;
         let alert = serde_json::from_slice::<Alert>(&opened.payload).map_err(|_| stored::unknown())?;
         alerts.push((alert, record.revision));

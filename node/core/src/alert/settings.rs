@@ -3,16 +3,16 @@
 use std::collections::BTreeMap;
 
 use conclave_proto::log::Txn;
+use conclave_kernel::crypto::{Barrier, Kind, plain_key};
+use conclave_kernel::error::Error;
+use conclave_kernel::context::Context;
+use conclave_kernel::stored;
+use conclave_kernel::view::View;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
 use super::Client;
 use super::rule::{Rule, Tuning};
-use crate::crypto::{Barrier, Kind, plain_key};
-use crate::error::Error;
-use crate::plan::Context;
-use crate::stored;
-use crate::view::View;
 
 /// All settings, in one record: every node looks at it every second.
 #[derive(Default, Serialize, Deserialize)]

@@ -1,14 +1,15 @@
 use std::collections::BTreeMap;
 
 use conclave_proto::peer::{Act, Activity};
+use conclave_kernel::crypto::{Kind, plain_key};
+use conclave_kernel::testing::START_MS;
+use conclave_kernel::view::View as _;
 use serde_json::{Map, Value, json};
 
 use super::api::{AlertRequest, handle};
 use super::{Alert, Client, Detector, Rule, Settings};
-use crate::crypto::{Kind, plain_key};
-use crate::engine::testing::{Harness, START_MS};
+use crate::testing::engines::Harness;
 use crate::event::{Event, SealedChange};
-use crate::view::View as _;
 
 const MINUTE_MS: u64 = 60_000;
 const DAY_MS: u64 = 24 * 60 * MINUTE_MS;
@@ -96,7 +97,7 @@ fn activity_of(record: &Value) -> Activity {
     let is_valid = !text("/auth/display_name").is_empty();
     let is_refused = status == 403;
     let is_stale = text("/response/warnings/0").contains("stale");
-    let issued_ms = crate::fields::moment_ms_of(&record["auth"]["token_issue_time"]).unwrap_or_default();
+    let issued_ms = conclave_kernel::fields::moment_ms_of(&record["auth"]["token_issue_time"]).unwrap_or_default();
     let ttl_ms = record["auth"]["token_ttl"].as_u64().unwrap_or_default() * 1_000;
     Activity {
         entity_id: text("/auth/entity_id"),
@@ -141,7 +142,7 @@ fn each_rule_is_raised_by_its_trace_and_by_nothing_usual() {
         }
         for line in trace.lines() {
             let record: Value = serde_json::from_str(line).unwrap();
-            leader.harness.now_ms = crate::fields::moment_ms_of(&record["time"]).unwrap();
+            leader.harness.now_ms = conclave_kernel::fields::moment_ms_of(&record["time"]).unwrap();
             leader.observe(&activity_of(&record));
         }
         leader.alerts().into_iter().map(|(rule, ..)| rule).collect::<Vec<_>>()
@@ -261,7 +262,7 @@ fn watchers_are_told_once_of_an_alert_and_never_of_an_accessor() {
     };
     let sealed = |leader: &mut Leader| {
         let mut found = None;
-        crate::scan::scan(&leader.harness.view, &plain_key(Kind::Alert), None, |key, record| {
+        conclave_kernel::scan::scan(&leader.harness.view, &plain_key(Kind::Alert), None, |key, record| {
             found = Some((key.to_vec(), record.sealed.to_vec()));
             Ok(std::ops::ControlFlow::Break(()))
         })
@@ -383,7 +384,7 @@ fn a_message_is_signed_and_has_no_accessor() {
     let headers: BTreeMap<_, _> =
         request.headers.iter().map(|(name, value)| (name.as_str(), value)).collect();
     assert!(headers["webhook-signature"].starts_with("v1,"));
-    let crate::external_call::Task::Post(body) = &request.task else { panic!("not posted") };
+    let conclave_kernel::external_call::Task::Post(body) = &request.task else { panic!("not posted") };
     let body: Map<String, Value> = serde_json::from_slice(body).unwrap();
     assert_eq!((&body["type"], &body["data"]["rule"]), (&json!("conclave/alert"), &json!("root-token")));
     assert!(!Value::from(body).to_string().contains("canary"));

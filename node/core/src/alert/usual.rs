@@ -8,13 +8,12 @@ use std::collections::HashMap;
 use std::ops::ControlFlow;
 
 use conclave_proto::log::Txn;
-
-use crate::crypto::{Barrier, Kind, plain_key};
-use crate::error::Error;
-use crate::plan::Context;
-use crate::scan::scan;
-use crate::stored;
-use crate::view::View;
+use conclave_kernel::crypto::{Barrier, Kind, plain_key};
+use conclave_kernel::error::Error;
+use conclave_kernel::context::Context;
+use conclave_kernel::scan::scan;
+use conclave_kernel::stored;
+use conclave_kernel::view::View;
 
 /// Things of one kind that are kept of one client. One that has more is not judged by them any longer.
 const THINGS_OF_CLIENT_MAX: usize = 2_000;
@@ -258,7 +257,7 @@ fn each_batch(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::testing::Harness;
+    use crate::testing::engines::Harness;
 
     const DAY_MS: u64 = 86_400_000;
 

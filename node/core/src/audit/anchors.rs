@@ -2,12 +2,12 @@
 //! heads that a majority of the nodes has noted.
 
 use conclave_proto::log::Txn;
+use conclave_kernel::crypto::{Kind, plain_key};
+use conclave_kernel::error::Error;
+use conclave_kernel::context::Context;
 use serde::{Deserialize, Serialize};
 
 use super::chain::Head;
-use crate::crypto::{Kind, plain_key};
-use crate::error::Error;
-use crate::plan::Context;
 
 /// Heads kept of an audit log since it was last opened. The newest proves all lines before it; the
 /// older ones show since when a log has been replaced.
@@ -112,7 +112,7 @@ fn are_of_one_log(one: &Head, other: &Head) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::testing::Harness;
+    use crate::testing::engines::Harness;
 
     fn head(node: &str, number: u64) -> Head {
         Head { node: node.to_owned(), device: "file".to_owned(), number, hash: [number as u8; 32] }

@@ -7,18 +7,18 @@
 use std::collections::BTreeMap;
 
 use conclave_proto::log::Txn;
+use conclave_kernel::crypto::{Barrier, Kind, plain_key};
+use conclave_kernel::error::Error;
+use conclave_kernel::{fields, stored};
+use conclave_kernel::context::Context;
+use conclave_kernel::plan::{Plan, Reply};
+use conclave_kernel::view::View;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use super::hash::Salt;
 use super::table::{devices, write};
 use super::write::member;
-use crate::crypto::{Barrier, Kind, plain_key};
-use crate::error::Error;
-use crate::fields;
-use crate::plan::{Context, Plan, Reply};
-use crate::stored;
-use crate::view::View;
 
 /// Headers that can be named at most: each is looked for in every request.
 const HEADERS_MAX: usize = 64;
@@ -141,7 +141,7 @@ pub(super) fn write_headers(salt: Option<&Salt>, headers: &[ToldHeader<'_>], out
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::testing::Harness;
+    use crate::testing::engines::Harness;
 
     fn ask(harness: &mut Harness, request: HeaderRequest, name: &str, body: Value) -> Result<Value, Error> {
         let plan =

@@ -8,15 +8,16 @@
 use std::net::SocketAddr;
 use std::ops::Range;
 
+use conclave_kernel::mount::RUNNING_VERSION;
+use conclave_access::identity::TOKEN_MOUNT_PATH;
+use conclave_kernel::operation::Operation;
+
 use super::caller::{Caller, Told};
 use super::granted::{Granted, Place, Wrapped};
 use super::hash::{Salt, Texts};
 use super::headers::{ToldHeader, write_headers};
 use super::memory::Memory;
 use super::write::{OMITTED, member, member_if_any, object, raw, raw_hash, text, time, word};
-use crate::engine::mount::RUNNING_VERSION;
-use crate::identity::TOKEN_MOUNT_PATH;
-use crate::plan::Operation;
 
 /// Longest data of a request or an answer in a record, in bytes; longer data is marked as omitted.
 const DATA_BYTES_MAX: usize = 1024 * 1024;

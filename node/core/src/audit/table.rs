@@ -4,16 +4,15 @@
 use std::collections::BTreeMap;
 
 use conclave_proto::log::Txn;
+use conclave_kernel::crypto::{Barrier, Kind, plain_key};
+use conclave_kernel::error::Error;
+use conclave_kernel::{fields, stored};
+use conclave_kernel::context::Context;
+use conclave_kernel::view::View;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use super::headers::{ToldHeaders, told_headers};
-use crate::crypto::{Barrier, Kind, plain_key};
-use crate::error::Error;
-use crate::fields;
-use crate::plan::Context;
-use crate::stored;
-use crate::view::View;
 
 /// Devices that can be enabled at most: each is a thread at every node.
 const DEVICES_MAX: usize = 16;
@@ -148,10 +147,10 @@ pub(super) fn write(ctx: &mut Context<'_>, table: &DeviceTable) -> Result<Txn, E
 #[cfg(test)]
 mod tests {
     use serde_json::json;
+    use conclave_kernel::crypto::testing::seeded;
 
     use super::*;
-    use crate::crypto::testing::seeded;
-    use crate::engine::testing::Harness;
+    use crate::testing::engines::Harness;
 
     fn asked(name: &str, body: Value) -> Result<Enabled, Error> {
         Enabled::asked(name, body.as_object().unwrap(), &mut seeded(1))

@@ -1,16 +1,17 @@
 //! `sys/storage/raft/snapshot-auto`: Vault Enterprise's API, which OpenBao does not have.
 
 use conclave_proto::log::Txn;
+use conclave_kernel::time::time_text;
+use conclave_kernel::error::Error;
+use conclave_kernel::fields::unknown_warning;
+use conclave_kernel::hold;
+use conclave_kernel::context::Context;
+use conclave_kernel::plan::{Plan, Reply};
 use serde_json::{Map, Value, json};
 
 use super::schedule::is_plain;
 use super::status::{self, Status};
 use super::{CONFIGURED, FIELDS, SCHEDULES_MAX, Schedule, Schedules};
-use crate::engine::time_text;
-use crate::error::Error;
-use crate::fields::unknown_warning;
-use crate::hold;
-use crate::plan::{Context, Plan, Reply};
 
 /// Longest name of a schedule, in bytes: it is a part of file names, and a label of metrics.
 const NAME_BYTES_MAX: usize = 64;

@@ -1,7 +1,7 @@
 //! Schedules as operators write, read and delete them.
 
 use super::*;
-use crate::engine::testing::Harness;
+use crate::testing::engines::Harness;
 
 const FOLDER: &str = r#"{"interval": "24h", "storage_type": "local", "path_prefix": "/backups"}"#;
 

@@ -19,14 +19,14 @@ pub mod status;
 use std::collections::BTreeMap;
 
 use conclave_proto::log::Txn;
+use conclave_kernel::crypto::{Barrier, Kind, plain_key};
+use conclave_kernel::error::Error;
+use conclave_kernel::context::Context;
+use conclave_kernel::stored;
+use conclave_kernel::view::View;
 
 pub use self::schedule::{Encryption, FIELDS, Keys, Place, S3, Schedule};
 pub use self::status::{Good, Run, Status};
-use crate::crypto::{Barrier, Kind, plain_key};
-use crate::error::Error;
-use crate::plan::Context;
-use crate::stored;
-use crate::view::View;
 
 /// The schedule that the `[backup]` section of the nodes' configuration sets.
 pub const CONFIGURED: &str = "config-file";

@@ -7,10 +7,9 @@ use std::net::Ipv6Addr;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use url::{Host, Url};
-
-use crate::error::Error;
-use crate::external_call::holds_authorities;
-use crate::fields;
+use conclave_kernel::error::Error;
+use conclave_kernel::external_call::holds_authorities;
+use conclave_kernel::fields;
 
 const INTERVAL_S_MAX: i64 = 366 * 86_400;
 const RETAIN_DEFAULT: u32 = 1;

@@ -6,14 +6,14 @@
 //! does, and one that was cut off meanwhile can no longer change the status.
 
 use conclave_proto::log::Txn;
+use conclave_kernel::crypto::{Barrier, Kind, plain_key};
+use conclave_kernel::error::Error;
+use conclave_kernel::context::Context;
+use conclave_kernel::stored;
+use conclave_kernel::view::View;
 use serde::{Deserialize, Serialize};
 
 use super::Schedule;
-use crate::crypto::{Barrier, Kind, plain_key};
-use crate::error::Error;
-use crate::plan::Context;
-use crate::stored;
-use crate::view::View;
 
 /// How long a claim is valid unless it is renewed, in milliseconds.
 pub const CLAIM_MS: u64 = 60_000;

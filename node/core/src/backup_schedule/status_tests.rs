@@ -1,9 +1,10 @@
 //! Which node makes a backup, and when the next one is due.
 
 use serde_json::json;
+use conclave_kernel::testing::START_MS;
 
 use super::*;
-use crate::engine::testing::{Harness, START_MS};
+use crate::testing::engines::Harness;
 
 const HOUR_MS: u64 = 3_600_000;
 const NAME: &str = "hourly";

@@ -3,15 +3,15 @@
 use std::collections::BTreeSet;
 
 use conclave_proto::log::Txn;
+use conclave_kernel::hold::{Hold, Scope};
+use conclave_kernel::crypto::{Kind, plain_key};
+use conclave_kernel::mount::MountTable;
+use conclave_kernel::time::time_text;
+use conclave_kernel::error::Error;
+use conclave_kernel::fields;
+use conclave_kernel::context::Context;
+use conclave_kernel::plan::{Plan, Reply};
 use serde_json::{Map, Value, json};
-
-use super::{Hold, Scope};
-use crate::crypto::{Kind, plain_key};
-use crate::engine::mount::MountTable;
-use crate::engine::time_text;
-use crate::error::Error;
-use crate::fields;
-use crate::plan::{Context, Plan, Reply};
 
 const REASON_BYTES_MAX: usize = 256;
 

@@ -1,13 +1,13 @@
 use serde_json::{Value, json};
+use conclave_kernel::hold::*;
+use conclave_kernel::due::Step;
+use conclave_kernel::external_change::Changed;
+use conclave_kernel::lease::secret::NewSecret;
+use conclave_kernel::plan::Requester;
 
 use super::api::{HoldRequest, handle};
-use super::*;
-use crate::due::Step;
-use crate::engine::testing::Harness;
-use crate::external_change::Changed;
+use crate::testing::engines::Harness;
 use crate::lease::revoke;
-use crate::lease::secret::NewSecret;
-use crate::plan::Requester;
 
 const HOUR_MS: u64 = 60 * 60 * 1_000;
 

@@ -2,21 +2,25 @@
 
 use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
+use conclave_kernel::lease::{record, secret};
+use conclave_access::token::{self, Found, plan_revoke, tidy};
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::listing::{Listing, keys_reply};
+use conclave_kernel::mount::{Mount, MountTable};
+use conclave_kernel::time::time_text;
+use conclave_kernel::error::Error;
+use conclave_kernel::external_change::Changed;
+use conclave_kernel::{fields, failing};
+use conclave_kernel::hold::Hold;
+use conclave_kernel::paging::Page;
+use conclave_kernel::context::Context;
+use conclave_kernel::plan::{Plan, PlanOutcome, Reply};
+use conclave_kernel::query::Query;
+use conclave_proto::duration;
+use conclave_kernel::backend::engine;
 use serde_json::{Map, Value, json};
 
-use super::{record, revoke, secret};
-use crate::auth::token::{self, Found, plan_revoke, tidy};
-use crate::crypto::Kind;
-use crate::engine::listing::{Listing, keys_reply};
-use crate::engine::mount::{Mount, MountTable};
-use crate::engine::time_text;
-use crate::error::Error;
-use crate::external_change::Changed;
-use crate::fields;
-use crate::hold::Hold;
-use crate::paging::Page;
-use crate::plan::{Context, Plan, PlanOutcome, Query, Reply};
-use crate::{duration, engine, failing};
+use super::revoke;
 
 const MS_PER_S: u64 = 1_000;
 

@@ -13,16 +13,16 @@ use std::ops::ControlFlow;
 
 use conclave_faults::{Bug, planted};
 use conclave_proto::log::Txn;
+use conclave_kernel::lease::{record, secret};
+use conclave_access::token::{TokenEntry, end_all, store};
+use conclave_kernel::crypto::{Barrier, Kind};
+use conclave_kernel::error::Error;
+use conclave_kernel::context::Context;
+use conclave_kernel::plan::{Plan, Reply};
+use conclave_kernel::scan::{right_after, scan};
+use conclave_kernel::view::View;
+use conclave_kernel::{job_queue, stored};
 use serde::{Deserialize, Serialize};
-
-use super::{record, secret};
-use crate::auth::token::{TokenEntry, end_all, store};
-use crate::crypto::{Barrier, Kind};
-use crate::error::Error;
-use crate::plan::{Context, Plan, Reply};
-use crate::scan::{right_after, scan};
-use crate::view::View;
-use crate::{job_queue, stored};
 
 /// Leases that one piece looks at.
 const BATCH: usize = 256;

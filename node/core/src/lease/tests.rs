@@ -1,12 +1,13 @@
 //! Leases of tokens that logins made, asked for as the server asks.
 
 use serde_json::{Map, Value, json};
+use conclave_access::token::{self, plan_root_token, plan_wrapping_token, store, tidy};
+use conclave_kernel::error::Error;
+use conclave_kernel::plan::{Plan, PlanOutcome, Reply};
+use conclave_kernel::query::Query;
 
 use super::*;
-use crate::auth::testing::{World, renew as renew_token};
-use crate::auth::token::{self, plan_root_token, plan_wrapping_token, store, tidy};
-use crate::error::Error;
-use crate::plan::{Plan, PlanOutcome, Query, Reply};
+use crate::testing::logins::{World, renew as renew_token};
 
 const HOUR_MS: u64 = 3_600_000;
 /// Leases of one piece of work, and some more.
@@ -484,10 +485,10 @@ fn make_unreadable(world: &mut World, token: &str) {
     let hash = world.barrier.token_hash(token.as_bytes());
     let key = store::token_key(&world.barrier, &hash);
     let reply = world.commit(|ctx| {
-        let mut found = crate::stored::load::<Value>(ctx.view, ctx.barrier, &key, 0)?.unwrap();
+        let mut found = conclave_kernel::stored::load::<Value>(ctx.view, ctx.barrier, &key, 0)?.unwrap();
         found.value["v"] = json!(99);
         let mut txn = conclave_proto::log::Txn::default();
-        crate::stored::put(ctx, &mut txn, &key, &hash, &found.value, found.expires_at_ms)?;
+        conclave_kernel::stored::put(ctx, &mut txn, &key, &hash, &found.value, found.expires_at_ms)?;
         Ok(Plan { txn, reply: Reply::no_content() })
     });
     reply.unwrap();

@@ -1,13 +1,14 @@
 //! `sys/quotas`: writes, reads and deletes rate limit quotas.
 
 use conclave_proto::log::Txn;
+use conclave_access::method::subject;
+use conclave_kernel::error::Error;
+use conclave_kernel::fields;
+use conclave_kernel::context::Context;
+use conclave_kernel::plan::{Plan, Reply};
 use serde_json::{Map, Value, json};
 
 use super::{EXEMPT_PATHS_MAX, Quotas, Rule};
-use crate::auth::method::subject;
-use crate::error::Error;
-use crate::fields;
-use crate::plan::{Context, Plan, Reply};
 
 /// Longest name of a rule, in bytes: it is a label of a metric.
 const NAME_BYTES_MAX: usize = 128;
@@ -253,10 +254,11 @@ fn seconds(body: &Map<String, Value>, name: &str) -> Result<Option<u64>, Error> 
 
 #[cfg(test)]
 mod tests {
+    use conclave_kernel::crypto::testing::seeded;
+    use conclave_kernel::testing::{START_MS as NOW_MS, barrier};
+    use conclave_kernel::view::testing::MemoryView;
+
     use super::*;
-    use crate::crypto::testing::seeded;
-    use crate::seal::testing::{NOW_MS, barrier};
-    use crate::view::testing::MemoryView;
 
     fn ask(state: &mut MemoryView, request: QuotaRequest, named: &str, body: &Value) -> Result<Value, Error> {
         let (barrier, mut rng) = (barrier(), seeded(1));

@@ -2,14 +2,15 @@
 
 use conclave_proto::counted::LEVELS_MAX;
 use conclave_proto::log::Txn;
+use conclave_kernel::lease::quota::{LeaseQuotas, LeaseRule};
+use conclave_kernel::error::Error;
+use conclave_kernel::fields;
+use conclave_kernel::lease::record;
+use conclave_kernel::context::Context;
+use conclave_kernel::plan::{Plan, Reply};
 use serde_json::{Map, Value, json};
 
 use super::api::{Mounted, check_inheritable, check_name, check_role, placed_in};
-use super::leases::{LeaseQuotas, LeaseRule};
-use crate::error::Error;
-use crate::fields;
-use crate::lease::record;
-use crate::plan::{Context, Plan, Reply};
 
 /// The requests about lease-count quotas.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]

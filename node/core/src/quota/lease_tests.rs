@@ -1,12 +1,13 @@
 //! Quotas on the number of leases, on logins as the server plans them.
 
 use serde_json::{Value, json};
+use conclave_access::method::Method;
+use conclave_kernel::mount::Mount;
+use conclave_kernel::operation::Operation;
+use conclave_kernel::plan::PlanOutcome;
 
 use super::*;
-use crate::auth::Method;
-use crate::auth::testing::World;
-use crate::engine::mount::Mount;
-use crate::plan::{Operation, PlanOutcome};
+use crate::testing::logins::World;
 
 const HOUR_MS: u64 = 3_600_000;
 
@@ -70,8 +71,8 @@ fn as_many_as_are_allowed_are_let_in_and_one_that_ends_makes_room() {
     let hash = world.barrier.token_hash(early.as_bytes());
     world
         .commit(|ctx| {
-            let found = crate::auth::token::find(ctx.view, ctx.barrier, &hash, ctx.now_ms)?.unwrap();
-            Ok(Plan { txn: crate::auth::token::plan_revoke(ctx, &found)?, reply: Reply::no_content() })
+            let found = conclave_access::token::find(ctx.view, ctx.barrier, &hash, ctx.now_ms)?.unwrap();
+            Ok(Plan { txn: conclave_access::token::plan_revoke(ctx, &found)?, reply: Reply::no_content() })
         })
         .unwrap();
     log_in(&mut world, "a").unwrap();
@@ -185,9 +186,9 @@ fn a_lease_that_has_ended_makes_room_in_its_role_too() {
     let hash = world.barrier.token_hash(token.as_bytes());
     world
         .commit(|ctx| {
-            let found = crate::auth::token::find(ctx.view, ctx.barrier, &hash, ctx.now_ms)?.unwrap();
+            let found = conclave_access::token::find(ctx.view, ctx.barrier, &hash, ctx.now_ms)?.unwrap();
             Ok(Plan {
-                txn: crate::auth::testing::renew(ctx, &found, HOUR_MS)?.txn,
+                txn: crate::testing::logins::renew(ctx, &found, HOUR_MS)?.txn,
                 reply: Reply::no_content(),
             })
         })
@@ -195,8 +196,8 @@ fn a_lease_that_has_ended_makes_room_in_its_role_too() {
     assert_eq!(counter(&mut world, "role"), 1);
     world
         .commit(|ctx| {
-            let found = crate::auth::token::find(ctx.view, ctx.barrier, &hash, ctx.now_ms)?.unwrap();
-            Ok(Plan { txn: crate::auth::token::plan_revoke(ctx, &found)?, reply: Reply::no_content() })
+            let found = conclave_access::token::find(ctx.view, ctx.barrier, &hash, ctx.now_ms)?.unwrap();
+            Ok(Plan { txn: conclave_access::token::plan_revoke(ctx, &found)?, reply: Reply::no_content() })
         })
         .unwrap();
     assert_eq!(counter(&mut world, "role"), 0);

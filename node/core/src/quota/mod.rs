@@ -13,14 +13,14 @@ use std::cell::OnceCell;
 use std::cmp::Reverse;
 
 use conclave_proto::log::Txn;
+use conclave_kernel::crypto::{Barrier, Kind, plain_key};
+use conclave_kernel::error::Error;
+use conclave_kernel::context::Context;
+use conclave_kernel::stored;
+use conclave_kernel::view::View;
 use serde::{Deserialize, Serialize};
 
 pub use self::moved::plan_move;
-use crate::crypto::{Barrier, Kind, plain_key};
-use crate::error::Error;
-use crate::plan::Context;
-use crate::stored;
-use crate::view::View;
 
 /// Rules of a cluster at most: each request is checked against them.
 const RULES_MAX: usize = 1_000;

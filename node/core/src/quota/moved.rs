@@ -2,12 +2,12 @@
 
 use conclave_proto::counted::LEVELS_MAX;
 use conclave_proto::log::Txn;
+use conclave_kernel::lease::quota::{self, LeaseQuotas, LeaseRule};
+use conclave_kernel::error::Error;
+use conclave_kernel::lease::record;
+use conclave_kernel::context::Context;
 
-use super::leases::{self, LeaseQuotas, LeaseRule};
 use super::{Quotas, Rule, record_key};
-use crate::error::Error;
-use crate::lease::record;
-use crate::plan::Context;
 
 /// Moves all rules for the mount at `from`, or for paths below it, to `to`. Both end in a slash.
 ///

@@ -8,17 +8,14 @@ use std::fmt;
 
 use conclave_proto::log::Txn;
 use conclave_proto::secret::Secret;
+use conclave_kernel::crypto::{ClusterId, KEY_BYTES, Kind, NONCE_BYTES, RootKey, TAG_BYTES, cipher, decrypt_in_place, derive_key, encrypt_in_place, plain_key, random_key};
+use conclave_kernel::error::Error;
 use rand::CryptoRng;
 use serde::{Deserialize, Serialize};
 use subtle::ConstantTimeEq;
 use zeroize::Zeroizing;
 
 use super::shamir::{self, SetId, Share};
-use crate::crypto::{
-    ClusterId, KEY_BYTES, Kind, NONCE_BYTES, RootKey, TAG_BYTES, cipher, decrypt_in_place, derive_key,
-    encrypt_in_place, plain_key, random_key,
-};
-use crate::error::Error;
 
 /// Longest name of a static key, in bytes.
 pub const KEY_ID_BYTES_MAX: usize = 128;

@@ -6,12 +6,11 @@
 //! safe.
 
 use conclave_proto::log::Txn;
+use conclave_kernel::crypto::{Barrier, Kind, plain_key};
+use conclave_kernel::error::Error;
+use conclave_kernel::context::Context;
+use conclave_kernel::view::View;
 use rand::CryptoRng;
-
-use crate::crypto::{Barrier, Kind, plain_key};
-use crate::error::Error;
-use crate::plan::Context;
-use crate::view::View;
 
 /// Seals to reserve at once: a hundredth of what a term may do before its rotation.
 pub const SEALS_RESERVED_AT_ONCE: u64 = 1 << 24;
@@ -72,11 +71,13 @@ fn sealed(barrier: &Barrier, key: &[u8], seals: u64, rng: &mut dyn CryptoRng) ->
 
 #[cfg(test)]
 mod tests {
+    use conclave_kernel::crypto::testing::seeded;
+    use conclave_kernel::testing::START_MS as NOW_MS;
+    use conclave_kernel::view::testing::MemoryView;
+
     use super::*;
-    use crate::crypto::testing::seeded;
-    use crate::seal::testing::{NOW_MS, shamir};
+    use crate::seal::testing::shamir;
     use crate::seal::{open_barrier, plan_rotation};
-    use crate::view::testing::MemoryView;
 
     fn reserve(state: &MemoryView, barrier: &Barrier) -> (Reservation, Txn) {
         let mut rng = seeded(1);

@@ -3,10 +3,10 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use rand::CryptoRng;
+use conclave_kernel::error::Error;
+use conclave_keys::pgp::Recipient;
 
 use super::shamir::Share;
-use crate::error::Error;
-use crate::pgp::Recipient;
 
 /// The same shares in the two encodings of Vault's answers.
 pub struct Handout {

@@ -4,12 +4,12 @@
 //! node stays unsealed.
 
 use conclave_proto::log::Txn;
+use conclave_kernel::crypto::{ClusterId, Keyring, Kind, RootKey, plain_key};
+use conclave_kernel::error::Error;
 use rand::CryptoRng;
 
 use super::config::{SealConfig, StaticKey};
 use super::shamir::{self, Share};
-use crate::crypto::{ClusterId, Keyring, Kind, RootKey, plain_key};
-use crate::error::Error;
 
 /// How a new cluster is to be sealed.
 pub struct Parameters {

@@ -1,13 +1,13 @@
 //! From the replicated state to a working barrier, and to a new key term.
 
 use bytes::Bytes;
-use conclave_proto::log::Txn;
 use rand::CryptoRng;
+use conclave_proto::log::Txn;
+use conclave_kernel::crypto::{Barrier, Keyring, Kind, RootKey, plain_key};
+use conclave_kernel::error::Error;
+use conclave_kernel::view::View;
 
 use super::config::SealConfig;
-use crate::crypto::{Barrier, Keyring, Kind, RootKey, plain_key};
-use crate::error::Error;
-use crate::view::View;
 
 /// The seal, with the revision of its record; `None`: the cluster is not initialised. Works while sealed.
 ///

@@ -7,11 +7,11 @@
 use std::fmt;
 
 use rand::CryptoRng;
+use conclave_kernel::crypto::RootKey;
+use conclave_kernel::error::Error;
 
 use super::config::SealConfig;
 use super::shamir::{self, Share};
-use crate::crypto::RootKey;
-use crate::error::Error;
 
 /// Bytes of the name of one attempt.
 const NONCE_BYTES: usize = 16;

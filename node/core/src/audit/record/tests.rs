@@ -1,9 +1,9 @@
 use std::sync::{Arc, LazyLock};
 
 use serde_json::{Value, json};
+use conclave_access::token::TokenEntry;
 
 use super::*;
-use crate::auth::token::TokenEntry;
 
 const CANARY: &str = "canary-5d1f";
 

@@ -19,6 +19,14 @@ mod static_seal;
 mod tests;
 
 use conclave_proto::log::Txn;
+use conclave_kernel::crypto::{Kind, RootKey, plain_key};
+use conclave_kernel::error::Error;
+use conclave_kernel::context::Context;
+use conclave_kernel::operation::Operation;
+use conclave_kernel::plan::{Plan, Reply};
+use conclave_kernel::stored::{self, Stored};
+use conclave_kernel::fields;
+use conclave_keys::pgp;
 use rand::CryptoRng;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -27,11 +35,6 @@ use serde_json::{Map, Value};
 use self::quorum::Shown;
 use super::config::{SealConfig, SealType, StaticKey};
 use super::keys::load_config;
-use crate::crypto::{Kind, RootKey, plain_key};
-use crate::error::Error;
-use crate::plan::{Context, Operation, Plan, Reply};
-use crate::stored::{self, Stored};
-use crate::{fields, pgp};
 
 /// How long a ceremony may take, in milliseconds: the share holders may be in different places.
 const CEREMONY_MS: u64 = 24 * 3_600_000;

@@ -1,10 +1,10 @@
 //! The key shares that were submitted so far.
 
 use serde::{Deserialize, Serialize};
+use conclave_kernel::error::Error;
 
 use super::super::config::SealConfig;
 use super::super::shamir::{SetId, Share};
-use crate::error::Error;
 
 /// The numbers of the submitted shares of one split. Holds no share.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -5,15 +5,17 @@
 use std::collections::BTreeMap;
 
 use conclave_proto::log::Txn;
+use conclave_kernel::crypto::{Kind, plain_key};
+use conclave_kernel::error::Error;
+use conclave_keys::pgp::Recipient;
+use conclave_kernel::context::Context;
+use conclave_kernel::operation::Operation;
+use conclave_kernel::plan::{Plan, Reply};
+use conclave_kernel::stored;
 use serde::{Deserialize, Serialize};
 
 use super::{Caller, Ceremony};
-use crate::crypto::{Kind, plain_key};
-use crate::error::Error;
-use crate::pgp::Recipient;
-use crate::plan::{Context, Operation, Plan, Reply};
 use crate::seal::handout::Handout;
-use crate::stored;
 
 /// As it is stored and answered. The shares are listed by their holders' fingerprints.
 #[derive(Clone, Serialize, Deserialize)]

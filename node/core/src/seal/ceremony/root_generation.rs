@@ -7,23 +7,22 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
-use conclave_proto::secret::Secret;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use zeroize::Zeroizing;
+use conclave_proto::secret::Secret;
+use conclave_access::token;
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::error::Error;
+use conclave_keys::pgp::{self, Recipient};
+use conclave_kernel::context::Context;
+use conclave_kernel::operation::Operation;
+use conclave_kernel::plan::{Plan, Reply};
+use conclave_kernel::stored::Stored;
+use conclave_kernel::{base62, fields};
 
 use super::quorum::Shown;
-use super::{
-    CEREMONY_MS, Ceremony, Form, Running, Seal, Step, begun_by, cancel, key_in, load, new_nonce, nonce_in,
-    plan_end, plan_keep, warned,
-};
-use crate::auth::token;
-use crate::crypto::Kind;
-use crate::error::Error;
-use crate::pgp::{self, Recipient};
-use crate::plan::{Context, Operation, Plan, Reply};
-use crate::stored::Stored;
-use crate::{base62, fields};
+use super::{CEREMONY_MS, Ceremony, Form, Running, Seal, Step, begun_by, cancel, key_in, load, new_nonce, nonce_in, plan_end, plan_keep, warned};
 
 const ATTEMPT_FIELDS: [&str; 3] = ["otp", "pgp_key", "key"];
 const UPDATE_FIELDS: [&str; 2] = ["key", "nonce"];

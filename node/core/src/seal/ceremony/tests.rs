@@ -1,16 +1,17 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use serde_json::json;
+use conclave_access::token::{self, TOKEN_CHARACTERS, TokenCaches};
+use conclave_kernel::crypto::Barrier;
+use conclave_kernel::crypto::testing::seeded;
+use conclave_keys::pgp::tests::{CURVE, CURVE_FINGERPRINT, RSA};
+use conclave_kernel::testing::START_MS as NOW_MS;
+use conclave_kernel::view::View as _;
+use conclave_kernel::view::testing::MemoryView;
 
 use super::*;
-use crate::auth::token::{self, TOKEN_CHARACTERS, TokenCaches};
-use crate::crypto::Barrier;
-use crate::crypto::testing::seeded;
-use crate::pgp::tests::{CURVE, CURVE_FINGERPRINT, RSA};
-use crate::seal::testing::{CLUSTER, NOW_MS, shamir, static_key};
+use crate::seal::testing::{CLUSTER, shamir, static_key};
 use crate::seal::{Initialized, Parameters, Progress, UnsealProgress, initialize, open_barrier};
-use crate::view::View as _;
-use crate::view::testing::MemoryView;
 
 const ATTEMPT: Step = Step::RootAttempt;
 const INIT: Step = Step::RekeyInit(Target::Unseal);

@@ -1,8 +1,10 @@
+use conclave_kernel::crypto::testing::seeded;
+use conclave_kernel::testing::START_MS as NOW_MS;
+use conclave_kernel::view::testing::MemoryView;
+
 use super::*;
-use crate::crypto::testing::seeded;
-use crate::seal::testing::{CLUSTER, NOW_MS, shamir, static_key};
+use crate::seal::testing::{CLUSTER, shamir, static_key};
 use crate::seal::{SealType, load_config, open_barrier};
-use crate::view::testing::MemoryView;
 
 #[test]
 fn a_new_cluster_stores_its_seal_and_keyring_once() {

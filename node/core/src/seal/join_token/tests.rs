@@ -1,9 +1,9 @@
 use proptest::prelude::*;
+use conclave_kernel::crypto::testing::seeded;
+use conclave_kernel::testing::{START_MS as NOW_MS, barrier};
+use conclave_kernel::view::testing::MemoryView;
 
 use super::*;
-use crate::crypto::testing::seeded;
-use crate::seal::testing::{NOW_MS, barrier};
-use crate::view::testing::MemoryView;
 
 const CA: &[u8] = b"a certificate";
 const TTL_MS: u64 = JOIN_TOKEN_TTL_MS_DEFAULT;

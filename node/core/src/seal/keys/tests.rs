@@ -1,7 +1,9 @@
+use conclave_kernel::crypto::testing::seeded;
+use conclave_kernel::testing::START_MS as NOW_MS;
+use conclave_kernel::view::testing::MemoryView;
+
 use super::*;
-use crate::crypto::testing::seeded;
-use crate::seal::testing::{NOW_MS, shamir};
-use crate::view::testing::MemoryView;
+use crate::seal::testing::shamir;
 
 #[test]
 fn a_rotation_seals_with_a_new_term_and_keeps_the_old_records() {

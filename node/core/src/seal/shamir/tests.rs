@@ -1,7 +1,7 @@
 use proptest::prelude::*;
+use conclave_kernel::crypto::testing::seeded;
 
 use super::*;
-use crate::crypto::testing::seeded;
 
 const KEY: [u8; KEY_BYTES] = *b"a key of exactly 32 bytes, a key";
 

@@ -1,6 +1,8 @@
+use conclave_kernel::crypto::testing::seeded;
+use conclave_kernel::testing::START_MS as NOW_MS;
+
 use super::*;
-use crate::crypto::testing::seeded;
-use crate::seal::testing::{CLUSTER, NOW_MS, shamir, static_key};
+use crate::seal::testing::{CLUSTER, shamir, static_key};
 use crate::seal::{Parameters, initialize, replace_shares};
 
 fn texts(shares: &[Share]) -> Vec<String> {

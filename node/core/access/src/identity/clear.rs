@@ -1,0 +1,57 @@
+//! Clears away the members of deleted groups. A deleted group gives nothing to anybody; only the
+//! records of its memberships are left. The leader deletes them, a piece at a time.
+
+use conclave_proto::log::Txn;
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::error::Error;
+use conclave_kernel::context::Context;
+use conclave_kernel::{job_queue, stored};
+use serde::{Deserialize, Serialize};
+
+use super::{member, store};
+
+/// Members that are removed at a time.
+const BATCH: usize = 256;
+
+/// A job to clear away the members of a group.
+#[derive(Serialize, Deserialize)]
+struct Job {
+    group: String,
+}
+
+/// Writes a job, if the group has members.
+///
+/// # Errors
+/// As `stored::put`.
+pub fn put(ctx: &mut Context<'_>, txn: &mut Txn, group: &str) -> Result<(), Error> {
+    let key = ctx.barrier.key(Kind::GroupClearing, [group]);
+    stored::put(ctx, txn, &key, group, &Job { group: group.to_owned() }, 0)
+}
+
+/// Whether a deleted group with this ID may still have members.
+pub(super) fn is_pending(ctx: &Context<'_>, group: &str) -> Result<bool, Error> {
+    Ok(ctx.view.stamp(&ctx.barrier.key(Kind::GroupClearing, [group]))?.is_some())
+}
+
+/// The next piece of work, if there is any.
+///
+/// # Errors
+/// [`Error::Corrupt`], [`Error::View`].
+pub fn next_batch(ctx: &mut Context<'_>) -> Result<Option<Txn>, Error> {
+    job_queue::next_piece(ctx, Kind::GroupClearing, clear)
+}
+
+fn clear(ctx: &mut Context<'_>, txn: &mut Txn, job_key: &[u8], job: Job) -> Result<bool, Error> {
+    let group = job.group;
+    let members = member::ids(ctx, &group, BATCH)?;
+    for id in members.iter().take(BATCH) {
+        match store::entity(ctx, id)? {
+            Some(entity) => member::leave(ctx, txn, &entity, &group)?,
+            None => txn.delete(member::key(ctx.barrier, &group, id)),
+        }
+    }
+    if members.len() <= BATCH {
+        txn.delete(job_key.to_vec());
+    }
+    Ok(true)
+}

@@ -1,0 +1,51 @@
+//! Nested groups: finds all parents of a group, so that no cycle can arise.
+
+use std::collections::BTreeSet;
+
+use conclave_kernel::error::Error;
+use conclave_kernel::context::Context;
+
+use super::record::Group;
+use super::resolved_entity::GROUPS_MAX;
+use super::store;
+
+/// Member groups of a group at most.
+pub const MEMBER_GROUPS_MAX: usize = 256;
+
+/// Checks that the groups `wanted` can be members of `group`: none is the group itself or one of its parents.
+///
+/// # Errors
+/// [`Error::Invalid`].
+pub fn check_members(ctx: &Context<'_>, group: &Group, wanted: &BTreeSet<String>) -> Result<(), Error> {
+    if wanted.len() > MEMBER_GROUPS_MAX {
+        return Err(Error::invalid(format!("a group has at most {MEMBER_GROUPS_MAX} member groups")));
+    }
+    if wanted.contains(&group.id) {
+        return Err(Error::invalid("a group cannot be a member of itself"));
+    }
+    for id in above(ctx, group)? {
+        if wanted.contains(&id) {
+            let message = format!("cyclic relationship detected for member group ID {id:?}");
+            return Err(Error::invalid(message));
+        }
+    }
+    Ok(())
+}
+
+/// All groups that `group` is in, and those that they are in.
+fn above(ctx: &Context<'_>, group: &Group) -> Result<BTreeSet<String>, Error> {
+    let mut found = BTreeSet::new();
+    let mut open = group.parent_group_ids.clone();
+    while let Some(id) = open.pop() {
+        if !found.insert(id.clone()) {
+            continue;
+        }
+        if found.len() > GROUPS_MAX {
+            return Err(Error::invalid(format!("a group can be a member of at most {GROUPS_MAX} groups")));
+        }
+        if let Some(parent) = store::group(ctx.view, ctx.barrier, &id)? {
+            open.extend(parent.value.parent_group_ids);
+        }
+    }
+    Ok(found)
+}

@@ -1,0 +1,246 @@
+//! `identity/import/*`: creates entities, groups and aliases with the IDs that they had on another server.
+//!
+//! Policies, paths of secrets and other services know users by these IDs, so an ID brings rights with it:
+//! the routes need `sudo`. They only create. An ID or a name that is in use is refused.
+//!
+//! An alias may name an accessor that no mount has, as it does after its mount was disabled: templates in
+//! policies still read it.
+
+use conclave_proto::log::Txn;
+use conclave_kernel::error::Error;
+use conclave_kernel::fields;
+use conclave_kernel::context::Context;
+use conclave_kernel::plan::{Plan, Reply};
+use serde_json::{Map, Value, json};
+
+use super::record::{Alias, Entity, Group, GroupKind};
+use super::{alias, clear, group, login, member, name, policies, store};
+
+/// # Errors
+/// [`Error::Invalid`].
+pub fn entity(ctx: &mut Context<'_>, body: &Map<String, Value>) -> Result<Plan, Error> {
+    let (id, name) = (required_id(body, "id")?, required_name(body)?);
+    // The record of a merged entity counts too: its tokens are still in use.
+    if store::entity_record(ctx.view, ctx.barrier, &id)?.is_some() {
+        return Err(Error::invalid("entity ID is already in use"));
+    }
+    if store::entity_by_name(ctx, &name)?.is_some() {
+        return Err(Error::invalid("entity name is already in use"));
+    }
+    let entity = Entity {
+        metadata: name::metadata(body, "metadata")?.unwrap_or_default(),
+        policies: policies::given(body)?.unwrap_or_default(),
+        disabled: fields::boolean(body, "disabled")?.unwrap_or(false),
+        ..Entity::new(id, name, ctx.now_ms)
+    };
+    let mut txn = Txn::default();
+    store::put_entity(ctx, &mut txn, None, &entity)?;
+    Ok(Plan { txn, reply: Reply::json(&json!({ "id": entity.id, "name": entity.name })) })
+}
+
+/// # Errors
+/// [`Error::Invalid`].
+pub fn entity_alias(ctx: &mut Context<'_>, body: &Map<String, Value>) -> Result<Plan, Error> {
+    let alias = given_alias(ctx, body)?;
+    let owner = store::entity(ctx, &required_id(body, "canonical_id")?)?;
+    let owner = owner.ok_or_else(|| Error::invalid("invalid canonical ID"))?;
+    if store::entity_by_alias_id(ctx, &alias.id)?.is_some() {
+        return Err(Error::invalid("alias ID is already in use"));
+    }
+    if store::entity_by_alias(ctx, &alias.mount_accessor, &alias.name)?.is_some() {
+        return Err(Error::invalid("another alias has this name at this mount"));
+    }
+    if owner.value.alias_at(&alias.mount_accessor).is_some() {
+        return Err(Error::invalid("the entity already has an alias at this mount"));
+    }
+    let reply = Reply::json(&json!({ "canonical_id": owner.value.id, "id": alias.id }));
+    let mut after = owner.value.clone();
+    alias::add(&mut after, alias)?;
+    let mut txn = Txn::default();
+    store::put_entity(ctx, &mut txn, Some(&owner), &after)?;
+    Ok(Plan { txn, reply })
+}
+
+/// An external group can have members here too: those that its mount reported at their last logins.
+///
+/// # Errors
+/// [`Error::Invalid`].
+pub fn group(ctx: &mut Context<'_>, body: &Map<String, Value>) -> Result<Plan, Error> {
+    let (id, name) = (required_id(body, "id")?, required_name(body)?);
+    if store::is_group(ctx, &id)? {
+        return Err(Error::invalid("group ID is already in use"));
+    }
+    if clear::is_pending(ctx, &id)? {
+        return Err(Error::invalid(
+            "the members of a deleted group with this ID are still being removed: try again in a moment",
+        ));
+    }
+    if store::group_by_name(ctx, &name)?.is_some() {
+        return Err(Error::invalid("group name is already in use"));
+    }
+    let group = Group {
+        metadata: name::metadata(body, "metadata")?.unwrap_or_default(),
+        policies: policies::given(body)?.unwrap_or_default(),
+        modify_index: 1,
+        ..Group::new(id, name, group::asked_kind(body, None)?, ctx.now_ms)
+    };
+    let members = fields::texts(body, "member_entity_ids")?.unwrap_or_default();
+    let mut txn = Txn::default();
+    member::plan_change(ctx, &mut txn, &group.id, &members.into_iter().collect())?;
+    store::put_group(ctx, &mut txn, None, &group)?;
+    store::begin_group_epoch(ctx, &mut txn)?;
+    Ok(Plan { txn, reply: Reply::json(&json!({ "id": group.id, "name": group.name })) })
+}
+
+/// # Errors
+/// [`Error::Invalid`].
+pub fn group_alias(ctx: &mut Context<'_>, body: &Map<String, Value>) -> Result<Plan, Error> {
+    let alias = given_alias(ctx, body)?;
+    let owner = store::group(ctx.view, ctx.barrier, &required_id(body, "canonical_id")?)?;
+    let owner = owner.ok_or_else(|| Error::invalid("invalid group ID given in 'canonical_id'"))?;
+    if owner.value.kind == GroupKind::Internal {
+        return Err(Error::invalid("alias can't be set on an internal group"));
+    }
+    if store::group_by_alias_id(ctx, &alias.id)?.is_some() {
+        return Err(Error::invalid("alias ID is already in use"));
+    }
+    if store::group_by_alias(ctx, &alias.mount_accessor, &alias.name)?.is_some() {
+        return Err(Error::invalid("combination of mount and group alias name is already in use"));
+    }
+    if owner.value.alias.is_some() {
+        return Err(Error::invalid("the group already has an alias"));
+    }
+    let reply = Reply::json(&json!({ "canonical_id": owner.value.id, "id": alias.id }));
+    let modify_index = owner.value.modify_index + 1;
+    let after = Group { alias: Some(alias), modify_index, updated_ms: ctx.now_ms, ..owner.value.clone() };
+    let mut txn = Txn::default();
+    store::put_group(ctx, &mut txn, Some(&owner), &after)?;
+    store::begin_group_epoch(ctx, &mut txn)?;
+    Ok(Plan { txn, reply })
+}
+
+fn given_alias(ctx: &Context<'_>, body: &Map<String, Value>) -> Result<Alias, Error> {
+    let (id, accessor) = (required_id(body, "id")?, required_id(body, "mount_accessor")?);
+    let metadata = fields::pairs(body, "metadata")?.unwrap_or_default();
+    login::check_metadata(&metadata)?;
+    Ok(Alias {
+        metadata,
+        custom_metadata: name::metadata(body, "custom_metadata")?.unwrap_or_default(),
+        ..Alias::new(id, &accessor, &required_name(body)?, ctx.now_ms)
+    })
+}
+
+fn required_name(body: &Map<String, Value>) -> Result<String, Error> {
+    name::checked(&fields::text(body, "name")?.unwrap_or_default()).map(str::to_owned)
+}
+
+/// An ID or an accessor that a caller has chosen. It has no character with a meaning in a path or a template.
+///
+/// # Errors
+/// [`Error::Invalid`]: it is missing, or has other characters.
+pub fn required_id(body: &Map<String, Value>, field: &str) -> Result<String, Error> {
+    const BYTES_MAX: usize = 128;
+    let id = fields::text(body, field)?.unwrap_or_default();
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
+    if (1..=BYTES_MAX).contains(&id.len()) && id.bytes().all(is_plain) {
+        return Ok(id);
+    }
+    Err(Error::invalid(format!("{field} must consist of 1 to {BYTES_MAX} letters, digits, '-' and '_'")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::identity::IdentityRequest as R;
+    use crate::identity::testing::{JWT, UP, World};
+
+    fn alias(id: &str, owner: &str, accessor: &str, name: &str) -> Value {
+        json!({ "id": id, "canonical_id": owner, "mount_accessor": accessor, "name": name })
+    }
+
+    /// Ann, with an alias, in an external group.
+    fn imported() -> World {
+        let mut world = World::new();
+        world.make(R::EntityImport, json!({ "id": "e-1", "name": "Ann", "policies": "own" }));
+        world.make(R::EntityAliasImport, alias("a-1", "e-1", UP, "ann"));
+        let group = json!({
+            "id": "g-1", "name": "ops", "type": "external", "policies": "ops", "member_entity_ids": ["e-1"],
+        });
+        world.make(R::GroupImport, group);
+        world.make(R::GroupAliasImport, alias("b-1", "g-1", JWT, "ops"));
+        world
+    }
+
+    #[test]
+    fn logins_and_templates_find_the_imported_ids() {
+        let mut world = imported();
+        let mut without_mount = alias("a-2", "e-1", "auth_ldap_3", "cn=ann");
+        without_mount["metadata"] = json!({ "desk": "7" });
+        world.make(R::EntityAliasImport, without_mount);
+        assert_eq!(world.login(UP, "ann", None).unwrap(), "e-1");
+        assert_eq!(world.policies("e-1"), ["own", "ops"]);
+        let subject = world.brings("e-1").unwrap().subject.clone();
+        let aliases = subject.entity.unwrap().aliases;
+        assert_eq!(
+            [&aliases[0].id, &aliases[1].metadata["desk"], &subject.groups[0].id],
+            ["a-1", "7", "g-1"]
+        );
+
+        world.make(R::EntityAliasImport, alias("a-3", "e-1", JWT, "ann"));
+        world.login(JWT, "ann", Some(&[])).unwrap();
+        assert_eq!(world.policies("e-1"), ["own"], "the next login decides who is in an external group");
+    }
+
+    #[test]
+    fn an_id_or_a_name_that_is_in_use_is_refused() {
+        let mut world = imported();
+        for id in ["e-2", "e-3"] {
+            world.make(R::EntityImport, json!({ "id": id, "name": id }));
+        }
+        world.run(R::EntityMerge, "", json!({ "to_entity_id": "e-2", "from_entity_ids": "e-3" })).unwrap();
+        world.make(R::GroupImport, json!({ "id": "g-2", "name": "dev", "type": "external" }));
+        for (request, body, words) in [
+            (R::EntityImport, json!({ "id": "e-1", "name": "Eve" }), "entity ID is already"),
+            (R::EntityImport, json!({ "id": "e-3", "name": "Eve" }), "entity ID is already"),
+            (R::EntityImport, json!({ "id": "e-9", "name": "ANN" }), "entity name is already"),
+            (
+                R::EntityImport,
+                json!({ "id": "e-9", "name": "Eve", "policies": "root" }),
+                "cannot contain root",
+            ),
+            (R::EntityImport, json!({ "id": "a/*", "name": "Eve" }), "id must consist of"),
+            (R::EntityImport, json!({ "name": "Eve" }), "id must consist of"),
+            (R::EntityAliasImport, alias("a-1", "e-2", UP, "eve"), "alias ID is already"),
+            (R::EntityAliasImport, alias("a-9", "e-2", UP, "Ann"), "another alias has this name"),
+            (R::EntityAliasImport, alias("a-9", "e-1", UP, "eve"), "already has an alias"),
+            (R::GroupImport, json!({ "id": "g-1", "name": "new" }), "group ID is already"),
+            (R::GroupImport, json!({ "id": "g-9", "name": "OPS" }), "group name is already"),
+            (R::GroupAliasImport, alias("b-1", "g-2", JWT, "dev"), "alias ID is already"),
+            (R::GroupAliasImport, alias("b-9", "g-2", JWT, "ops"), "name is already in use"),
+            (R::GroupAliasImport, alias("b-9", "g-1", JWT, "dev"), "already has an alias"),
+        ] {
+            let message = world.refused(request, "", body.clone());
+            assert!(message.contains(words), "{body}: {message}");
+        }
+    }
+
+    #[test]
+    fn of_two_concurrent_imports_of_one_id_one_fails() {
+        let mut world = World::new();
+        let mut plan = |name| world.ask(R::EntityImport, "", json!({ "id": "e-1", "name": name })).unwrap();
+        let (first, second) = (plan("Ann"), plan("Eve"));
+        world.state.apply(&first.txn).unwrap();
+        assert!(world.state.apply(&second.txn).is_err());
+    }
+
+    #[test]
+    fn a_group_does_not_inherit_the_members_of_a_deleted_one() {
+        let mut world = imported();
+        world.run(R::GroupDeleteById, "g-1", json!({})).unwrap();
+        let again = json!({ "id": "g-1", "name": "ops", "policies": "ops" });
+        assert!(world.refused(R::GroupImport, "", again.clone()).contains("still being removed"));
+        world.clear_all();
+        world.make(R::GroupImport, again);
+        assert_eq!(world.policies("e-1"), ["own"]);
+    }
+}

@@ -1,0 +1,154 @@
+//! Finds the entity with the alias of a login, or creates it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use conclave_proto::log::{Precondition, Txn};
+use conclave_kernel::error::Error;
+use conclave_kernel::context::Context;
+
+use super::record::{Alias, Entity, Group, GroupKind};
+use super::{alias, entity, member, name, resolved_entity, store};
+
+/// Groups that a mount may report for one login at most.
+pub const LOGIN_GROUPS_MAX: usize = 1_000;
+/// Metadata that a mount may report for one login at most: entries, and bytes of all keys and values. The
+/// limits are higher than for metadata through the API, so that the settings of every login method fit.
+const LOGIN_METADATA_ENTRIES_MAX: usize = 128;
+const LOGIN_METADATA_BYTES_MAX: usize = 32 * 1024;
+
+/// The identity that a mount has proven at a login.
+pub struct LoginAlias<'a> {
+    pub mount_accessor: &'a str,
+    /// The name that the mount has proven, not the one that was typed.
+    pub name: &'a str,
+    pub metadata: BTreeMap<String, String>,
+    /// The groups that the mount reports; `None`: it knows of none, and the entity's groups stay as
+    /// they are.
+    pub groups: Option<Vec<String>>,
+}
+
+/// The entity of a login.
+pub struct LoggedIn {
+    /// The entity after the login is committed.
+    pub entity: Entity,
+    /// The login creates the entity.
+    pub is_new: bool,
+}
+
+/// Adds the changes of the entity to a login's transaction, and returns the entity after them, for the token.
+/// Token and entity are written in one transaction: either both exist, or neither. A known entity without
+/// changes costs no write.
+///
+/// An alias has the metadata of its newest login, and templates in policies read it there for all
+/// tokens of the entity, as in OpenBao. If each token had only the metadata of its own login, rules
+/// that deny by metadata could be evaded.
+///
+/// # Errors
+/// [`Error::Denied`]: the entity is disabled, or known by another name. [`Error::Invalid`]: the
+/// name, the metadata or the groups cannot be kept.
+pub fn plan_login(ctx: &mut Context<'_>, txn: &mut Txn, login: &LoginAlias<'_>) -> Result<LoggedIn, Error> {
+    name::checked(login.name)?;
+    check_metadata(&login.metadata)?;
+    let before = store::entity_by_alias(ctx, login.mount_accessor, login.name)?;
+    if before.as_ref().is_some_and(|before| before.value.disabled) {
+        return Err(Error::Denied);
+    }
+    let mut after = match &before {
+        Some(before) => before.value.clone(),
+        None => entity::fresh(ctx, None)?,
+    };
+    match after.aliases.iter_mut().find(|alias| alias.mount_accessor == login.mount_accessor) {
+        Some(known) if !name::is_called(&known.name, login.name) => return Err(Error::Denied),
+        Some(known) if known.metadata == login.metadata => {
+            // Another login may have changed it, and this node may not have applied that yet.
+            if known.metadata_varies {
+                txn.preconditions.push(store::require_login_metadata(ctx.view, ctx.barrier, known)?);
+            }
+        }
+        Some(known) => {
+            known.metadata.clone_from(&login.metadata);
+            known.updated_ms = ctx.now_ms;
+            known.metadata_varies = true;
+            store::put_login_metadata(ctx, txn, known, &after.id)?;
+        }
+        None => {
+            let mut new = Alias::new(name::new_id(ctx), login.mount_accessor, login.name, ctx.now_ms);
+            new.metadata.clone_from(&login.metadata);
+            alias::add(&mut after, new)?;
+        }
+    }
+    if let Some(groups) = &login.groups {
+        follow_groups(ctx, txn, &mut after, login.mount_accessor, groups)?;
+    }
+    match &before {
+        Some(before) if is_same_but_for_login_metadata(&before.value, &after) => {
+            // It must still exist unchanged when the token is created.
+            let key = store::entity_key(ctx.barrier, &after.id);
+            txn.preconditions.push(Precondition { key: key.into(), revision: before.revision });
+        }
+        before => store::put_entity(ctx, txn, before.as_ref(), &after)?,
+    }
+    Ok(LoggedIn { entity: after, is_new: before.is_none() })
+}
+
+/// Whether an entity's own record needs no change: metadata that varies between logins has a place
+/// of its own.
+fn is_same_but_for_login_metadata(before: &Entity, after: &Entity) -> bool {
+    let mut expected = before.clone();
+    for (alias, newer) in
+        expected.aliases.iter_mut().zip(&after.aliases).filter(|(alias, _)| alias.metadata_varies)
+    {
+        alias.metadata.clone_from(&newer.metadata);
+        alias.updated_ms = newer.updated_ms;
+    }
+    expected == *after
+}
+
+pub(super) fn check_metadata(metadata: &BTreeMap<String, String>) -> Result<(), Error> {
+    let bytes: usize = metadata.iter().map(|(key, value)| key.len() + value.len()).sum();
+    if metadata.len() <= LOGIN_METADATA_ENTRIES_MAX && bytes <= LOGIN_METADATA_BYTES_MAX {
+        return Ok(());
+    }
+    Err(Error::invalid(format!(
+        "the metadata of a login has at most {LOGIN_METADATA_ENTRIES_MAX} entries and \
+         {LOGIN_METADATA_BYTES_MAX} bytes"
+    )))
+}
+
+/// Makes the entity a member of the reported external groups of this mount, and removes it from its others.
+fn follow_groups(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    entity: &mut Entity,
+    accessor: &str,
+    told: &[String],
+) -> Result<(), Error> {
+    if told.len() > LOGIN_GROUPS_MAX {
+        return Err(Error::invalid(format!("a login can report at most {LOGIN_GROUPS_MAX} groups")));
+    }
+    if !told.is_empty() || !entity.group_ids.is_empty() {
+        resolved_entity::require_epoch(ctx.view, &mut txn.preconditions)?;
+    }
+    let mut wanted = BTreeSet::new();
+    for told_name in told {
+        let group = store::group_by_alias(ctx, accessor, told_name)?.map(|found| found.value);
+        let is_named =
+            |group: &Group| group.alias.as_ref().is_some_and(|alias| name::is_called(&alias.name, told_name));
+        wanted.extend(group.filter(is_named).map(|group| group.id));
+    }
+    let is_of_mount = |group: &Group| {
+        group.kind == GroupKind::External
+            && group.alias.as_ref().is_some_and(|alias| alias.mount_accessor == accessor)
+    };
+    for id in entity.group_ids.clone() {
+        let group = store::group(ctx.view, ctx.barrier, &id)?;
+        if group.is_some_and(|group| is_of_mount(&group.value)) && !wanted.remove(&id) {
+            member::remove(ctx, txn, entity, &id);
+        }
+    }
+    // The groups that are left are new to the entity.
+    for id in wanted {
+        member::add(ctx, txn, entity, &id)?;
+    }
+    Ok(())
+}

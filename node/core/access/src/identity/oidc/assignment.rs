@@ -1,0 +1,101 @@
+//! Assignments: the entities and groups that may log in to a client.
+
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use conclave_kernel::error::Error;
+use conclave_kernel::fields;
+use conclave_kernel::context::Context;
+use conclave_kernel::plan::{Plan, Reply};
+
+use super::client::Client;
+use super::table::{ALLOW_ALL, Loaded, Table};
+use super::{Asked, check_name, names};
+use crate::identity::ResolvedEntity;
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub struct Assignment {
+    entity_ids: Vec<String>,
+    group_ids: Vec<String>,
+}
+
+impl Assignment {
+    pub fn everybody() -> Self {
+        Self { entity_ids: vec!["*".to_owned()], group_ids: vec!["*".to_owned()] }
+    }
+
+    fn names(&self, who: &ResolvedEntity) -> bool {
+        let is_one = |id: &String| *id == who.entity.id || who.entity.merged_ids.contains(id);
+        let mut groups = who.direct_group_ids.iter().chain(&who.inherited_group_ids);
+        self.entity_ids.iter().any(is_one) || groups.any(|group| self.group_ids.contains(group))
+    }
+}
+
+/// Whether one of these assignments includes the entity, and the entity is not disabled.
+pub fn is_assigned(table: &Table, assignments: &[String], who: &ResolvedEntity) -> bool {
+    !who.entity.disabled
+        && assignments.iter().any(|name| {
+            name == ALLOW_ALL || table.assignments.get(name).is_some_and(|assignment| assignment.names(who))
+        })
+}
+
+pub fn list(ctx: &Context<'_>) -> Result<Plan, Error> {
+    names(Loaded::load(ctx)?.table.assignments.keys())
+}
+
+pub fn read(ctx: &Context<'_>, asked: &Asked<'_>) -> Result<Plan, Error> {
+    let loaded = Loaded::load(ctx)?;
+    let found = loaded.table.assignments.get(asked.captured).ok_or(Error::NotFound)?;
+    Ok(Reply::json(&json!({ "entity_ids": found.entity_ids, "group_ids": found.group_ids })).into())
+}
+
+/// # Errors
+/// [`Error::Invalid`].
+pub fn write(ctx: &mut Context<'_>, asked: &Asked<'_>) -> Result<Plan, Error> {
+    check_name(asked.captured)?;
+    if asked.captured == ALLOW_ALL {
+        return Err(Error::invalid(format!("modification of assignment {ALLOW_ALL:?} not allowed")));
+    }
+    let loaded = Loaded::load(ctx)?;
+    let mut table = loaded.table.clone();
+    let assignment = table.assignments.entry(asked.captured.to_owned()).or_default();
+    let ids = |name| -> Result<Option<Vec<String>>, Error> {
+        let given = fields::texts(asked.body, name)?;
+        Ok(given.map(|ids| unique(ids.into_iter().map(|id| id.to_lowercase()))))
+    };
+    if let Some(ids) = ids("entity_ids")? {
+        assignment.entity_ids = ids;
+    }
+    if let Some(ids) = ids("group_ids")? {
+        assignment.group_ids = ids;
+    }
+    loaded.changed(ctx, &table, Vec::new())
+}
+
+/// # Errors
+/// [`Error::Invalid`]: a client needs it.
+pub fn delete(ctx: &mut Context<'_>, asked: &Asked<'_>) -> Result<Plan, Error> {
+    let (loaded, name) = (Loaded::load(ctx)?, asked.captured);
+    if name == ALLOW_ALL {
+        return Err(Error::invalid(format!("deletion of assignment {ALLOW_ALL:?} not allowed")));
+    }
+    let refers = |client: &Client| client.assignments.iter().any(|one| one == name);
+    let clients = Table::names_of(&loaded.table.clients, refers);
+    if !clients.is_empty() {
+        return Err(Error::invalid(format!(
+            "unable to delete the assignment because it is currently referenced by these clients: {}",
+            clients.join(", ")
+        )));
+    }
+    loaded.delete(ctx, |table| table.assignments.remove(name).is_some())
+}
+
+/// Removes duplicates, and keeps the order.
+pub fn unique(texts: impl Iterator<Item = String>) -> Vec<String> {
+    let mut kept = Vec::new();
+    for text in texts {
+        if !kept.contains(&text) {
+            kept.push(text);
+        }
+    }
+    kept
+}

@@ -1,0 +1,206 @@
+//! The authorization endpoint: issues an authorization code for the caller, which the client exchanges for
+//! tokens.
+//!
+//! The code contains its data in sealed form. So it costs no write, and every node can issue it.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use zeroize::Zeroizing;
+use conclave_kernel::crypto::{Barrier, Carried};
+use conclave_kernel::error::Error;
+use conclave_kernel::fields;
+use conclave_kernel::context::Context;
+use conclave_kernel::plan::{Plan, Reply};
+
+use super::Asked;
+use super::assignment::is_assigned;
+use super::refusal::{Code, Refusal};
+use super::scope::OPENID;
+use super::table::{Loaded, Table};
+use crate::identity::{ResolvedEntity, new_id};
+
+const MS_PER_S: u64 = 1_000;
+/// Lifetime of a code.
+const CODE_LIFE_MS: u64 = 5 * 60 * MS_PER_S;
+/// Of RFC 7636.
+const CHALLENGE_BYTES: std::ops::RangeInclusive<usize> = 43..=128;
+const NONCE_BYTES_MAX: usize = 512;
+
+/// The data in a code.
+#[derive(Serialize, Deserialize)]
+pub struct Grant {
+    /// Identifies the code once it was used.
+    pub id: String,
+    pub provider: String,
+    pub client_id: String,
+    pub entity_id: String,
+    pub redirect_uri: String,
+    pub nonce: String,
+    pub scopes: Vec<String>,
+    /// When the user logged in, in Unix seconds; 0: the client did not ask for it.
+    pub auth_time_s: u64,
+    pub challenge: Option<Challenge>,
+    pub expires_at_ms: u64,
+}
+
+/// The PKCE code challenge.
+#[derive(Serialize, Deserialize)]
+pub struct Challenge {
+    pub text: String,
+    /// The challenge is the SHA-256 of the verifier (`S256`), and not the verifier itself.
+    pub is_hashed: bool,
+}
+
+/// Seals a value as a string that only this cluster can read.
+pub fn carried<T: Serialize>(ctx: &mut Context<'_>, what: Carried, value: &T) -> String {
+    let payload = Zeroizing::new(serde_json::to_vec(value).expect("text and numbers always become JSON"));
+    BASE64.encode(ctx.barrier.seal_carried(what, &payload, ctx.rng))
+}
+
+/// Reads a sealed value; `None`: this cluster did not make it.
+pub fn open<T: for<'de> Deserialize<'de>>(barrier: &Barrier, what: Carried, text: &str) -> Option<T> {
+    let payload = barrier.open_carried(what, &BASE64.decode(text).ok()?)?;
+    serde_json::from_slice(&payload).ok()
+}
+
+/// `provider/NAME/authorize`.
+///
+/// # Errors
+/// [`Error::Corrupt`], [`Error::View`]. Errors in the request are answers.
+pub fn authorize(ctx: &mut Context<'_>, asked: &Asked<'_>) -> Result<Plan, Error> {
+    let state = fields::text(asked.body, "state")?.unwrap_or_default();
+    let loaded = Loaded::load(ctx)?;
+    let who = match asked.entity_id {
+        "" => None,
+        id => ResolvedEntity::load(ctx.view, ctx.barrier, id)?,
+    };
+    match grant(ctx, asked, &loaded.table, who.as_ref())? {
+        Err(refusal) => Ok(refusal.answer_with(&state)),
+        Ok(grant) => {
+            let code = carried(ctx, Carried::AuthorizationCode, &grant);
+            Ok(Reply::json(&json!({ "code": code, "state": state })).into())
+        }
+    }
+}
+
+/// `provider/NAME/check`: what the login page does with an authorization request before anybody has logged in.
+///
+/// With status 400 the client or its redirect URI is not known, and the user must not be sent there
+/// (RFC 6749, 4.1.2.1). With status 200 the URI is the client's, and `refusal` is the error to send there
+/// at once, if any.
+///
+/// # Errors
+/// [`Error::Corrupt`], [`Error::View`].
+pub fn check(ctx: &mut Context<'_>, asked: &Asked<'_>) -> Result<Plan, Error> {
+    let field = |name: &str| Ok::<_, Error>(fields::text(asked.body, name)?.unwrap_or_default());
+    let (redirect_uri, prompt) = (field("redirect_uri")?, field("prompt")?);
+    let loaded = Loaded::load(ctx)?;
+    let table = &loaded.table;
+    let is_verified = table.providers.contains_key(asked.captured)
+        && table.client(&field("client_id")?).is_some_and(|client| client.may_redirect(&redirect_uri));
+    let prompts: Vec<&str> = prompt.split_whitespace().collect();
+    let refusal = match grant(ctx, asked, table, None)? {
+        Err(refusal) if !is_verified => return Ok(refusal.answer_with(&field("state")?)),
+        Err(refusal) if !refusal.is_about_user() => Some(refusal),
+        // The page keeps no session, so no login is ever silent.
+        _ if prompts == ["none"] => Some(Refusal::new(Code::LoginRequired, "the user must log in")),
+        _ if prompts.contains(&"none") => {
+            Some(Refusal::new(Code::InvalidRequest, "prompt cannot have none together with other values"))
+        }
+        _ => None,
+    };
+    let refusal = refusal.as_ref().map(Refusal::members);
+    Ok(Reply::json(&json!({ "redirect_uri": redirect_uri, "refusal": refusal })).into())
+}
+
+fn grant(
+    ctx: &mut Context<'_>,
+    asked: &Asked<'_>,
+    table: &Table,
+    who: Option<&ResolvedEntity>,
+) -> Result<Result<Grant, Refusal>, Error> {
+    let field = |name: &str| Ok::<_, Error>(fields::text(asked.body, name)?.unwrap_or_default());
+    let refuse = |code, message: &str| Ok(Err(Refusal::new(code, message)));
+    let client_id = field("client_id")?;
+    if client_id.is_empty() {
+        return refuse(Code::InvalidClientId, "client_id parameter is required");
+    }
+    let Some(client) = table.client(&client_id) else {
+        return refuse(Code::InvalidClientId, "client with client_id not found");
+    };
+    if !client.authorization_code {
+        return refuse(
+            Code::InvalidGrant,
+            "client not allowed to perform authorization code credential flow",
+        );
+    }
+    let redirect_uri = field("redirect_uri")?;
+    if redirect_uri.is_empty() {
+        return refuse(Code::InvalidRequest, "redirect_uri parameter is required");
+    }
+    if !client.may_redirect(&redirect_uri) {
+        return refuse(Code::InvalidRedirectUri, "redirect_uri is not allowed for the client");
+    }
+    let Some(provider) = table.providers.get(asked.captured) else {
+        return refuse(Code::InvalidRequest, "provider not found");
+    };
+    if !provider.allows(&client_id) {
+        return refuse(Code::UnauthorizedClient, "client is not authorized to use the provider");
+    }
+    if asked.body.contains_key("request") {
+        return refuse(Code::RequestNotSupported, "request parameter is not supported");
+    }
+    if asked.body.contains_key("request_uri") {
+        return refuse(Code::RequestUriNotSupported, "request_uri parameter is not supported");
+    }
+    let Some(scopes) = provider.scopes(&field("scope")?) else {
+        return refuse(Code::InvalidRequest, &format!("scope parameter must contain the {OPENID:?} value"));
+    };
+    match field("response_type")?.as_str() {
+        "code" => {}
+        "" => return refuse(Code::InvalidRequest, "response_type parameter is required"),
+        _ => return refuse(Code::UnsupportedResponseType, "unsupported response_type value"),
+    }
+    let Some(who) = who else {
+        return refuse(Code::AccessDenied, "identity entity must be associated with the request");
+    };
+    if !is_assigned(table, &client.assignments, who) {
+        return refuse(Code::AccessDenied, "identity entity not authorized by client assignment");
+    }
+    let challenge = match (field("code_challenge")?, field("code_challenge_method")?.as_str()) {
+        (text, _) if text.is_empty() => None,
+        (text, _) if !CHALLENGE_BYTES.contains(&text.len()) => {
+            return refuse(Code::InvalidRequest, "invalid code_challenge");
+        }
+        (text, "S256") => Some(Challenge { text, is_hashed: true }),
+        (text, "" | "plain") => Some(Challenge { text, is_hashed: false }),
+        _ => return refuse(Code::InvalidRequest, "invalid code_challenge_method"),
+    };
+    if challenge.is_none() && client.is_public {
+        return refuse(Code::InvalidRequest, "PKCE is required for public clients");
+    }
+    let mut auth_time_s = 0;
+    if let Some(max_age_s) = fields::integer(asked.body, "max_age")? {
+        let Some(max_age_s) = u64::try_from(max_age_s).ok().filter(|seconds| *seconds > 0) else {
+            return refuse(Code::InvalidRequest, "max_age must be greater than zero");
+        };
+        if ctx.now_ms.saturating_sub(asked.logged_in_ms) > max_age_s.saturating_mul(MS_PER_S) {
+            return refuse(Code::MaxAgeViolation, "active re-authentication is required by max_age");
+        }
+        auth_time_s = asked.logged_in_ms / MS_PER_S;
+    }
+    Ok(Ok(Grant {
+        id: new_id(ctx),
+        provider: asked.captured.to_owned(),
+        client_id,
+        entity_id: who.entity.id.clone(),
+        redirect_uri,
+        nonce: fields::bounded_text(asked.body, "nonce", NONCE_BYTES_MAX)?,
+        scopes,
+        auth_time_s,
+        challenge,
+        expires_at_ms: ctx.now_ms.saturating_add(CODE_LIFE_MS),
+    }))
+}

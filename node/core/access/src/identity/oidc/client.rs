@@ -1,0 +1,254 @@
+//! OpenID clients: the services that users log in to.
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+use subtle::ConstantTimeEq as _;
+use url::Url;
+use zeroize::Zeroizing;
+use conclave_kernel::base62;
+use conclave_kernel::error::Error;
+use conclave_kernel::fields::{self, required_id};
+use conclave_kernel::context::Context;
+use conclave_kernel::plan::{Plan, Reply};
+
+use super::assignment::unique;
+use super::table::{DEFAULT, Loaded};
+use super::{Asked, check_name, seconds};
+
+const TTL_S_DEFAULT: u64 = 24 * 60 * 60;
+const ID_CHARACTERS: usize = 32;
+const SECRET_CHARACTERS: usize = 64;
+/// Lets secret scanners recognise a leaked secret.
+const SECRET_PREFIX: &str = "hvo_secret_";
+/// Lengths of an imported secret, in bytes.
+const SECRET_BYTES: std::ops::RangeInclusive<usize> = 32..=512;
+const REDIRECT_URIS_MAX: usize = 64;
+const REDIRECT_URI_BYTES_MAX: usize = 2_048;
+/// Loopback addresses of native applications, for which any port is allowed (RFC 8252, 7.3).
+const LOOPBACK: [&str; 3] = ["localhost", "127.0.0.1", "[::1]"];
+
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Client {
+    pub redirect_uris: Vec<String>,
+    pub assignments: Vec<String>,
+    pub key: String,
+    pub id_token_ttl_s: u64,
+    pub access_token_ttl_s: u64,
+    /// A public client: it cannot keep a secret, and must use PKCE.
+    pub is_public: bool,
+    pub client_id: String,
+    secret: Zeroizing<String>,
+    /// The authorization code flow is enabled.
+    pub authorization_code: bool,
+    /// The client credentials flow is enabled.
+    pub client_credentials: bool,
+}
+
+impl Client {
+    /// Checks the client's secret. A public client has none.
+    pub fn is_shown(&self, secret: &str) -> bool {
+        self.is_public || self.secret.as_bytes().ct_eq(secret.as_bytes()).into()
+    }
+
+    /// Whether users may be redirected to `uri`: it must be registered, except for the port of a
+    /// loopback address.
+    pub fn may_redirect(&self, to: &str) -> bool {
+        if self.redirect_uris.iter().any(|registered| registered == to) {
+            return true;
+        }
+        let Some(without_port) = on_loopback(to) else { return false };
+        self.redirect_uris.iter().any(|registered| on_loopback(registered).as_ref() == Some(&without_port))
+    }
+
+    fn show(&self) -> Value {
+        json!({
+            "redirect_uris": self.redirect_uris,
+            "assignments": self.assignments,
+            "key": self.key,
+            "id_token_ttl": self.id_token_ttl_s,
+            "access_token_ttl": self.access_token_ttl_s,
+            "client_type": if self.is_public { "public" } else { "confidential" },
+            "client_id": self.client_id,
+            "client_credentials": self.client_credentials,
+            "authorization_code": self.authorization_code,
+        })
+    }
+}
+
+/// A loopback address without its port.
+fn on_loopback(text: &str) -> Option<Url> {
+    let mut url = Url::parse(text).ok()?;
+    if !LOOPBACK.contains(&url.host_str()?) || !url.username().is_empty() || url.password().is_some() {
+        return None;
+    }
+    url.set_port(None).ok()?;
+    Some(url)
+}
+
+pub fn list(ctx: &Context<'_>) -> Result<Plan, Error> {
+    let loaded = Loaded::load(ctx)?;
+    let info: Map<String, Value> =
+        loaded.table.clients.iter().map(|(name, client)| (name.clone(), client.show())).collect();
+    listed(info)
+}
+
+/// The names of all clients, with their properties.
+///
+/// # Errors
+/// [`Error::NotFound`]: there are none.
+pub fn listed(info: Map<String, Value>) -> Result<Plan, Error> {
+    if info.is_empty() {
+        return Err(Error::NotFound);
+    }
+    let keys: Vec<&String> = info.keys().collect();
+    Ok(Reply::json(&json!({ "keys": keys, "key_info": info })).into())
+}
+
+/// With its secret.
+///
+/// # Errors
+/// [`Error::NotFound`].
+pub fn read(ctx: &Context<'_>, asked: &Asked<'_>) -> Result<Plan, Error> {
+    let loaded = Loaded::load(ctx)?;
+    let client = loaded.table.clients.get(asked.captured).ok_or(Error::NotFound)?;
+    let mut told = client.show();
+    if !client.is_public {
+        told["client_secret"] = client.secret.as_str().into();
+    }
+    Ok(Reply::json(&told).into())
+}
+
+/// # Errors
+/// [`Error::Invalid`].
+pub fn write(ctx: &mut Context<'_>, asked: &Asked<'_>) -> Result<Plan, Error> {
+    let loaded = Loaded::load(ctx)?;
+    store(ctx, asked, &loaded, None)
+}
+
+/// Creates a client with the ID and the secret that it had on another server. Services accept the ID tokens
+/// that name their ID, so the route needs `sudo`.
+///
+/// # Errors
+/// [`Error::Invalid`]: the name or the ID is in use; and as [`write()`].
+pub fn import(ctx: &mut Context<'_>, asked: &Asked<'_>) -> Result<Plan, Error> {
+    let loaded = Loaded::load(ctx)?;
+    let id = required_id(asked.body, "client_id")?;
+    if loaded.table.clients.contains_key(asked.captured) {
+        return Err(Error::invalid("client name is already in use"));
+    }
+    if loaded.table.client(&id).is_some() {
+        return Err(Error::invalid("client_id is already in use"));
+    }
+    let secret = Zeroizing::new(fields::text(asked.body, "client_secret")?.unwrap_or_default());
+    let is_public = fields::text(asked.body, "client_type")?.as_deref() == Some("public");
+    if is_public && !secret.is_empty() {
+        return Err(Error::invalid("a public client has no client_secret"));
+    }
+    if !is_public && !SECRET_BYTES.contains(&secret.len()) {
+        let (min, max) = SECRET_BYTES.into_inner();
+        return Err(Error::invalid(format!("client_secret must have {min} to {max} bytes")));
+    }
+    store(ctx, asked, &loaded, Some((id, secret)))
+}
+
+/// Creates or updates a client. `credentials`: the ID and the secret of a new one; `None`: they are generated.
+fn store(
+    ctx: &mut Context<'_>,
+    asked: &Asked<'_>,
+    loaded: &Loaded,
+    credentials: Option<(String, Zeroizing<String>)>,
+) -> Result<Plan, Error> {
+    check_name(asked.captured)?;
+    let body = asked.body;
+    let mut table = loaded.table.clone();
+    let present = table.clients.get(asked.captured).cloned();
+    let is_new = present.is_none();
+    let mut client = present.unwrap_or_else(|| Client {
+        redirect_uris: Vec::new(),
+        assignments: Vec::new(),
+        key: DEFAULT.to_owned(),
+        id_token_ttl_s: TTL_S_DEFAULT,
+        access_token_ttl_s: TTL_S_DEFAULT,
+        is_public: false,
+        client_id: base62::random(ID_CHARACTERS, ctx.rng),
+        secret: Zeroizing::default(),
+        authorization_code: true,
+        client_credentials: false,
+    });
+    if let Some(credentials) = credentials {
+        (client.client_id, client.secret) = credentials;
+    }
+    if let Some(uris) = fields::texts(body, "redirect_uris")? {
+        client.redirect_uris = checked_redirects(uris)?;
+    }
+    if let Some(names) = fields::texts(body, "assignments")? {
+        client.assignments = unique(names.into_iter());
+    }
+    if let Some(missing) = client.assignments.iter().find(|name| !table.assignments.contains_key(*name)) {
+        return Err(Error::invalid(format!("assignment {missing:?} does not exist")));
+    }
+    if let Some(key) = fields::text(body, "key")? {
+        if !is_new && key != client.key {
+            return Err(Error::invalid("key modification is not allowed"));
+        }
+        client.key = key;
+    }
+    if let Some(kind) = fields::text(body, "client_type")? {
+        let is_public = match kind.as_str() {
+            "public" => true,
+            "confidential" => false,
+            _ => return Err(Error::invalid("invalid client_type: must be confidential or public")),
+        };
+        if !is_new && is_public != client.is_public {
+            return Err(Error::invalid("client_type modification is not allowed"));
+        }
+        client.is_public = is_public;
+    }
+    client.id_token_ttl_s = seconds(body, "id_token_ttl")?.unwrap_or(client.id_token_ttl_s);
+    client.access_token_ttl_s = seconds(body, "access_token_ttl")?.unwrap_or(client.access_token_ttl_s);
+    client.authorization_code =
+        fields::boolean(body, "authorization_code")?.unwrap_or(client.authorization_code);
+    client.client_credentials =
+        fields::boolean(body, "client_credentials")?.unwrap_or(client.client_credentials);
+    let missing = || Error::invalid(format!("key {:?} does not exist", client.key));
+    let key = table.keys.get_mut(&client.key).ok_or_else(missing)?;
+    if client.id_token_ttl_s > key.verification_ttl_s {
+        return Err(Error::invalid(
+            "a client's id_token_ttl cannot be greater than the verification_ttl of the key it references",
+        ));
+    }
+    key.prepare(ctx)?;
+    if !client.is_public && client.secret.is_empty() {
+        let random = Zeroizing::new(base62::random(SECRET_CHARACTERS, ctx.rng));
+        client.secret = Zeroizing::new(format!("{SECRET_PREFIX}{}", random.as_str()));
+    }
+    table.clients.insert(asked.captured.to_owned(), client);
+    loaded.changed(ctx, &table, Vec::new())
+}
+
+/// # Errors
+/// [`Error::Invalid`]: there are too many, or one is not a valid redirect URI.
+fn checked_redirects(uris: Vec<String>) -> Result<Vec<String>, Error> {
+    let uris = unique(uris.into_iter());
+    if uris.len() > REDIRECT_URIS_MAX {
+        return Err(Error::invalid(format!("a client has at most {REDIRECT_URIS_MAX} redirect_uris")));
+    }
+    for uri in &uris {
+        // These schemes run code or open local data in the page that redirects.
+        let is_address = Url::parse(uri).is_ok_and(|url| {
+            !matches!(url.scheme(), "javascript" | "data" | "vbscript" | "file" | "blob")
+                && url.fragment().is_none()
+        });
+        if !is_address || uri.len() > REDIRECT_URI_BYTES_MAX {
+            return Err(Error::invalid(format!(
+                "each of redirect_uris must be an absolute URI without a fragment, such as \
+                 https://app.example/callback, of at most {REDIRECT_URI_BYTES_MAX} bytes"
+            )));
+        }
+    }
+    Ok(uris)
+}
+
+pub fn delete(ctx: &mut Context<'_>, asked: &Asked<'_>) -> Result<Plan, Error> {
+    Loaded::load(ctx)?.delete(ctx, |table| table.clients.remove(asked.captured).is_some())
+}

@@ -1,0 +1,239 @@
+//! The token endpoint: authenticates a client, and issues tokens for an authorization code or for the client
+//! itself.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
+use serde_json::{Value, json};
+use sha2::{Digest as _, Sha256};
+use subtle::ConstantTimeEq as _;
+use conclave_proto::log::Txn;
+use conclave_kernel::crypto::{Carried, Kind};
+use conclave_kernel::error::Error;
+use conclave_kernel::{fields, stored};
+use conclave_kernel::context::Context;
+use conclave_kernel::plan::{Plan, Reply};
+
+use super::{Asked, claims};
+use super::algorithm::SigningAlgorithm;
+use super::assignment::is_assigned;
+use super::authorize::{Challenge, Grant, carried, open};
+use super::client::Client;
+use super::key::NamedKey;
+use super::provider::Provider;
+use super::refusal::{Code, Refusal};
+use super::role::NAMESPACE;
+use super::scope::{self, OPENID};
+use super::table::Loaded;
+use super::user_info::AccessToken;
+use crate::identity::{ResolvedEntity, new_id};
+use crate::policy::Subject;
+
+const MS_PER_S: u64 = 1_000;
+
+/// The authenticated client, with its provider and key.
+struct Asking<'t> {
+    loaded: &'t Loaded,
+    provider: &'t Provider,
+    client: &'t Client,
+    key: &'t NamedKey,
+}
+
+/// The outcome of a request: the answer with a transaction, or a refusal.
+type Outcome = Result<Result<(Value, Txn), Refusal>, Error>;
+
+/// `provider/NAME/token`.
+///
+/// # Errors
+/// [`Error::Corrupt`], [`Error::View`]. Errors in the request are answers.
+pub fn exchange(ctx: &mut Context<'_>, asked: &Asked<'_>) -> Result<Plan, Error> {
+    let loaded = Loaded::load(ctx)?;
+    let asking = match asking(&loaded, asked)? {
+        Ok(asking) => asking,
+        Err(refusal) => return Ok(refusal.answer()),
+    };
+    let grant_type = fields::text(asked.body, "grant_type")?.unwrap_or_default();
+    let allowed = match grant_type.as_str() {
+        "authorization_code" => asking.client.authorization_code,
+        "client_credentials" => asking.client.client_credentials,
+        _ => {
+            let message = "unsupported grant_type or parameter is empty value";
+            return Ok(Refusal::new(Code::UnsupportedGrantType, message).answer());
+        }
+    };
+    if !allowed {
+        let message = "client is not authorized to use given credentials flow";
+        return Ok(Refusal::new(Code::InvalidGrant, message).answer());
+    }
+    let outcome = match grant_type.as_str() {
+        "client_credentials" => for_itself(ctx, asked, &asking)?,
+        _ => for_code(ctx, asked, &asking)?,
+    };
+    Ok(match outcome {
+        Ok((told, txn)) => Plan { txn, reply: Reply::json(&told) },
+        Err(refusal) => refusal.answer(),
+    })
+}
+
+/// Authenticates the client. The answer does not reveal whether a client exists if its secret is wrong.
+fn asking<'t>(loaded: &'t Loaded, asked: &Asked<'_>) -> Result<Result<Asking<'t>, Refusal>, Error> {
+    let refuse = |code, message: &str| Ok(Err(Refusal::new(code, message)));
+    let field = |name: &str| Ok::<_, Error>(fields::text(asked.body, name)?.unwrap_or_default());
+    let Some(provider) = loaded.table.providers.get(asked.captured) else {
+        return refuse(Code::InvalidRequest, "provider not found");
+    };
+    let (client_id, secret) = match asked.client {
+        Some((id, secret)) => (id.to_owned(), secret.to_owned()),
+        None => (field("client_id")?, field("client_secret")?),
+    };
+    if client_id.is_empty() {
+        return refuse(Code::InvalidRequest, "client_id parameter is required");
+    }
+    let Some(client) = loaded.table.client(&client_id).filter(|client| client.is_shown(&secret)) else {
+        return refuse(Code::InvalidClient, "client failed to authenticate");
+    };
+    if !provider.allows(&client_id) {
+        return refuse(Code::InvalidClient, "client is not authorized to use the provider");
+    }
+    let Some(key) = loaded.table.keys.get(&client.key).filter(|key| key.allows(&client_id)) else {
+        return refuse(Code::InvalidClient, "client is not authorized to use the key");
+    };
+    Ok(Ok(Asking { loaded, provider, client, key }))
+}
+
+fn for_itself(ctx: &mut Context<'_>, asked: &Asked<'_>, asking: &Asking<'_>) -> Outcome {
+    let Asking { loaded, provider, client, key } = *asking;
+    let Some(scopes) = provider.scopes(&fields::text(asked.body, "scope")?.unwrap_or_default()) else {
+        let message = format!("scope parameter must contain the {OPENID:?} value");
+        return Ok(Err(Refusal::new(Code::InvalidRequest, message)));
+    };
+    let now_s = ctx.agreed_ms / MS_PER_S;
+    let mut payload = json!({
+        "iss": provider.issuer(asked.captured, asked.address),
+        "namespace": NAMESPACE,
+        "sub": client.client_id,
+        "aud": client.client_id,
+        "exp": now_s + client.access_token_ttl_s,
+        "iat": now_s,
+        "jti": new_id(ctx),
+    });
+    match scope::claims_of(&loaded.table, &scopes, &Subject::default(), now_s) {
+        Ok(told) => claims::merge(&mut payload, told),
+        Err(refusal) => return Ok(Err(refusal)),
+    }
+    let token = key.sign(ctx, loaded, &payload)?;
+    let told =
+        json!({ "token_type": "Bearer", "access_token": token, "expires_in": client.access_token_ttl_s });
+    Ok(Ok((told, Txn::default())))
+}
+
+fn for_code(ctx: &mut Context<'_>, asked: &Asked<'_>, asking: &Asking<'_>) -> Outcome {
+    let Asking { loaded, provider, client, key } = *asking;
+    let refuse = |code, message: &str| Ok(Err(Refusal::new(code, message)));
+    let field = |name: &str| Ok::<_, Error>(fields::text(asked.body, name)?.unwrap_or_default());
+    let code = field("code")?;
+    if code.is_empty() {
+        return refuse(Code::InvalidRequest, "code parameter is required");
+    }
+    let grant = open::<Grant>(ctx.barrier, Carried::AuthorizationCode, &code);
+    let Some(grant) = grant.filter(|grant| grant.expires_at_ms > ctx.now_ms) else {
+        return refuse(Code::InvalidGrant, "authorization grant is invalid or expired");
+    };
+    let used_key = ctx.barrier.key(Kind::AuthorizationCode, [grant.id.as_str()]);
+    // An expired record may still exist.
+    let stamp = ctx.view.stamp(&used_key)?;
+    if stored::load::<()>(ctx.view, ctx.barrier, &used_key, ctx.now_ms)?.is_some() {
+        return refuse(Code::InvalidGrant, "authorization grant is invalid or expired");
+    }
+    if grant.client_id != client.client_id {
+        return refuse(Code::InvalidGrant, "authorization code was not issued to the client");
+    }
+    if grant.provider != asked.captured {
+        return refuse(Code::InvalidGrant, "authorization code was not issued by the provider");
+    }
+    match field("redirect_uri")? {
+        uri if uri.is_empty() => return refuse(Code::InvalidRequest, "redirect_uri parameter is required"),
+        uri if uri != grant.redirect_uri => {
+            let message = "redirect_uri does not match the redirect_uri used in the authorization request";
+            return refuse(Code::InvalidGrant, message);
+        }
+        _ => {}
+    }
+    let Some(who) = ResolvedEntity::load(ctx.view, ctx.barrier, &grant.entity_id)? else {
+        return refuse(Code::InvalidRequest, "identity entity associated with the request not found");
+    };
+    if !is_assigned(&loaded.table, &client.assignments, &who) {
+        return refuse(Code::InvalidRequest, "identity entity not authorized by client assignment");
+    }
+    if let Err(refusal) = check_verifier(grant.challenge.as_ref(), client.is_public, &field("code_verifier")?)
+    {
+        return Ok(Err(refusal));
+    }
+    let now_s = ctx.agreed_ms / MS_PER_S;
+    let access_token = AccessToken {
+        provider: grant.provider.clone(),
+        client_id: grant.client_id.clone(),
+        entity_id: grant.entity_id.clone(),
+        scopes: grant.scopes.clone(),
+        expires_at_ms: ctx.now_ms.saturating_add(client.access_token_ttl_s.saturating_mul(MS_PER_S)),
+    };
+    let access_token = carried(ctx, Carried::AccessToken, &access_token);
+    let mut payload = json!({
+        "iss": provider.issuer(asked.captured, asked.address),
+        "namespace": NAMESPACE,
+        "sub": who.entity.id,
+        "aud": grant.client_id,
+        "exp": now_s + client.id_token_ttl_s,
+        "iat": now_s,
+        "at_hash": half_hash(key.algorithm, &access_token),
+        "c_hash": half_hash(key.algorithm, &code),
+    });
+    if !grant.nonce.is_empty() {
+        payload["nonce"] = grant.nonce.as_str().into();
+    }
+    if grant.auth_time_s > 0 {
+        payload["auth_time"] = grant.auth_time_s.into();
+    }
+    match scope::claims_of(&loaded.table, &grant.scopes, &who.subject, now_s) {
+        Ok(told) => claims::merge(&mut payload, told),
+        Err(refusal) => return Ok(Err(refusal)),
+    }
+    let id_token = key.sign(ctx, loaded, &payload)?;
+    let mut txn = Txn::default();
+    txn.require(used_key.clone(), stamp.map_or(0, |stamp| stamp.revision));
+    stored::put(ctx, &mut txn, &used_key, "identity/oidc", &(), grant.expires_at_ms)?;
+    let told = json!({
+        "token_type": "Bearer",
+        "access_token": access_token,
+        "id_token": id_token,
+        "expires_in": client.access_token_ttl_s,
+    });
+    Ok(Ok((told, txn)))
+}
+
+/// Checks the PKCE code verifier (RFC 7636).
+fn check_verifier(challenge: Option<&Challenge>, is_public: bool, verifier: &str) -> Result<(), Refusal> {
+    let refuse = |code, message: &str| Err(Refusal::new(code, message));
+    let Some(challenge) = challenge else {
+        return match (is_public, verifier) {
+            (true, _) => refuse(Code::InvalidRequest, "PKCE is required for public clients"),
+            (false, "") => Ok(()),
+            _ => refuse(Code::InvalidRequest, "unexpected code_verifier for token exchange"),
+        };
+    };
+    if verifier.is_empty() {
+        return refuse(Code::InvalidRequest, "expected code_verifier for token exchange");
+    }
+    let answer =
+        if challenge.is_hashed { BASE64.encode(Sha256::digest(verifier)) } else { verifier.to_owned() };
+    if answer.as_bytes().ct_eq(challenge.text.as_bytes()).into() {
+        Ok(())
+    } else {
+        refuse(Code::InvalidGrant, "invalid code_verifier for token exchange")
+    }
+}
+
+/// The hash that ties a code or an access token to an ID token (OpenID Connect Core, 3.1.3.6).
+fn half_hash(algorithm: SigningAlgorithm, text: &str) -> String {
+    let hash = algorithm.hash().digest(text.as_bytes());
+    BASE64.encode(&hash[..hash.len() / 2])
+}

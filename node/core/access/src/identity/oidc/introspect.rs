@@ -1,0 +1,84 @@
+//! Token introspection: whether an identity token was issued by this cluster and is still valid.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
+use serde_json::{Map, Value, json};
+use conclave_kernel::error::Error;
+use conclave_kernel::{fields, strict_json};
+use conclave_kernel::context::Context;
+use conclave_kernel::plan::{Plan, Reply};
+
+use super::table::{Loaded, Table};
+use super::{Asked, settings};
+use crate::identity::ResolvedEntity;
+
+const MS_PER_S: u64 = 1_000;
+
+/// `introspect`.
+///
+/// # Errors
+/// [`Error::Corrupt`], [`Error::View`].
+pub fn introspect(ctx: &mut Context<'_>, asked: &Asked<'_>) -> Result<Plan, Error> {
+    let token = fields::jwt(asked.body, "token")?.unwrap_or_default();
+    let client_id = fields::text(asked.body, "client_id")?.unwrap_or_default();
+    let told = match verdict(ctx, asked, &token, &client_id)? {
+        Ok(()) => json!({ "active": true }),
+        Err(why) => json!({ "active": false, "error": why }),
+    };
+    Ok(Reply::json(&told).into())
+}
+
+fn verdict(
+    ctx: &mut Context<'_>,
+    asked: &Asked<'_>,
+    token: &str,
+    client_id: &str,
+) -> Result<Result<(), &'static str>, Error> {
+    let loaded = Loaded::load(ctx)?;
+    let Some((header, claims, signed, signature)) = parts(token) else {
+        return Ok(Err("error parsing token: it is no signed token"));
+    };
+    if !is_signed(ctx, &loaded.table, &header, signed, &signature)? {
+        return Ok(Err("unable to validate the token signature"));
+    }
+    let text = |name: &str| claims.get(name).and_then(Value::as_str).unwrap_or_default();
+    if text("iss") != settings::issuer(&loaded.table.issuer, asked.address) {
+        return Ok(Err("error validating claims: invalid issuer claim (iss)"));
+    }
+    if !client_id.is_empty() && text("aud") != client_id {
+        return Ok(Err("error validating claims: invalid audience claim (aud)"));
+    }
+    if claims.get("exp").and_then(Value::as_u64).unwrap_or_default() < ctx.agreed_ms / MS_PER_S {
+        return Ok(Err("error validating claims: token is expired (exp)"));
+    }
+    Ok(match ResolvedEntity::load(ctx.view, ctx.barrier, text("sub"))? {
+        None => Err("entity was not found"),
+        Some(who) if who.entity.disabled => Err("entity is disabled"),
+        Some(_) => Ok(()),
+    })
+}
+
+type Parts<'t> = (Map<String, Value>, Map<String, Value>, &'t str, Vec<u8>);
+
+/// Header, claims, what the signature is over, and the signature.
+fn parts(token: &str) -> Option<Parts<'_>> {
+    let (signed, signature) = token.rsplit_once('.')?;
+    let (header, claims) = signed.split_once('.')?;
+    let object = |part: &str| strict_json::object(&BASE64.decode(part).ok()?);
+    Some((object(header)?, object(claims)?, signed, BASE64.decode(signature).ok()?))
+}
+
+/// Whether one of the cluster's keys has signed the token, with the key's own algorithm.
+fn is_signed(
+    ctx: &Context<'_>,
+    table: &Table,
+    header: &Map<String, Value>,
+    signed: &str,
+    signature: &[u8],
+) -> Result<bool, Error> {
+    let text = |name: &str| header.get(name).and_then(Value::as_str).unwrap_or_default();
+    let public = table.keys.values().flat_map(|key| key.public(ctx.now_ms)).find(|key| key.id == text("kid"));
+    let Some(key) = public.filter(|key| key.algorithm.name() == text("alg")) else { return Ok(false) };
+    ctx.view.spend(key.algorithm.key_type().public_steps())?;
+    key.verifies(signed.as_bytes(), signature)
+}

@@ -1,0 +1,272 @@
+//! Named keys: each signs with one key pair, publishes the next one in advance, and keeps
+//! publishing the former ones while their tokens are valid.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use conclave_proto::log::Txn;
+use conclave_kernel::error::Error;
+use conclave_keys::ec::Marshaling;
+use conclave_keys::material::Material;
+use conclave_keys::signature::Scheme;
+use conclave_kernel::context::Context;
+use conclave_kernel::plan::{Plan, Reply};
+use conclave_kernel::{fields, stored};
+
+use super::algorithm::SigningAlgorithm;
+use super::public_key::PublicKey;
+use super::table::{DEFAULT, Loaded, Table};
+use super::{Asked, check_name, names, seconds};
+use crate::identity::new_id;
+
+const MS_PER_S: u64 = 1_000;
+const DAY_S: u64 = 24 * 60 * 60;
+const ROTATION_PERIOD_S_MIN: u64 = 60;
+/// How long a key pair may verify after its rotation at most, in rotation periods.
+const VERIFICATION_PERIODS_MAX: u64 = 10;
+/// Allows all clients.
+pub const ANY: &str = "*";
+
+/// Whether a list of client ids allows this one.
+pub fn allows(allowed_client_ids: &[String], client_id: &str) -> bool {
+    allowed_client_ids.iter().any(|allowed| allowed == ANY || allowed == client_id)
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub struct NamedKey {
+    pub algorithm: SigningAlgorithm,
+    pub rotation_period_s: u64,
+    /// How long a key pair still verifies after its rotation.
+    pub verification_ttl_s: u64,
+    pub allowed_client_ids: Vec<String>,
+    next_rotation_ms: u64,
+    /// `None`: the key was not used yet.
+    pub signing: Option<SigningKey>,
+    next: Option<SigningKey>,
+    retired: Vec<Retired>,
+}
+
+/// A key pair.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct SigningKey {
+    pub id: String,
+    pub material: Material,
+}
+
+/// The public key of a former key pair.
+#[derive(Clone, Serialize, Deserialize)]
+struct Retired {
+    key: PublicKey,
+    until_ms: u64,
+}
+
+impl NamedKey {
+    /// The built-in key.
+    pub fn usual() -> Self {
+        Self {
+            algorithm: SigningAlgorithm::Rs256,
+            rotation_period_s: DAY_S,
+            verification_ttl_s: DAY_S,
+            allowed_client_ids: vec![ANY.to_owned()],
+            next_rotation_ms: 0,
+            signing: None,
+            next: None,
+            retired: Vec::new(),
+        }
+    }
+
+    pub fn allows(&self, client_id: &str) -> bool {
+        allows(&self.allowed_client_ids, client_id)
+    }
+
+    /// Generates the key pairs if there are none.
+    ///
+    /// # Errors
+    /// [`Error::View`]: this takes too long here, and is done again on a separate thread.
+    pub fn prepare(&mut self, ctx: &mut Context<'_>) -> Result<(), Error> {
+        if self.signing.is_none() {
+            self.signing = Some(self.generate(ctx)?);
+            self.next = Some(self.generate(ctx)?);
+            self.next_rotation_ms = ctx.now_ms.saturating_add(self.rotation_period_s * MS_PER_S);
+        }
+        Ok(())
+    }
+
+    fn generate(&self, ctx: &mut Context<'_>) -> Result<SigningKey, Error> {
+        let material = Material::generate(ctx, self.algorithm.key_type(), 0)?;
+        Ok(SigningKey { id: new_id(ctx), material })
+    }
+
+    fn rotate(&mut self, ctx: &mut Context<'_>, verification_ttl_s: u64) -> Result<(), Error> {
+        self.prepare(ctx)?;
+        let until_ms = ctx.now_ms.saturating_add(verification_ttl_s * MS_PER_S);
+        let old = self.signing.take().ok_or_else(stored::unknown)?;
+        self.retired.push(Retired { key: self.public_half(&old), until_ms });
+        self.signing = self.next.take();
+        self.next = Some(self.generate(ctx)?);
+        self.next_rotation_ms = ctx.now_ms.saturating_add(self.rotation_period_s * MS_PER_S);
+        Ok(())
+    }
+
+    /// All public keys by which tokens of this key may be verified at `now_ms`.
+    pub fn public(&self, now_ms: u64) -> Vec<PublicKey> {
+        let current = self.signing.iter().chain(&self.next).map(|key| self.public_half(key));
+        let retired = self.retired.iter().filter(|retired| retired.until_ms > now_ms);
+        current.chain(retired.map(|retired| retired.key.clone())).collect()
+    }
+
+    /// The same, as they are published.
+    ///
+    /// # Errors
+    /// [`Error::Corrupt`].
+    pub fn published(&self, now_ms: u64) -> Result<Vec<Value>, Error> {
+        self.public(now_ms).iter().map(PublicKey::jwk).collect()
+    }
+
+    fn public_half(&self, key: &SigningKey) -> PublicKey {
+        let bytes = key.material.public().to_vec().into();
+        PublicKey { id: key.id.clone(), algorithm: self.algorithm, bytes }
+    }
+
+    /// A token with these claims.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`]: the key was never used. [`Error::View`]: signing takes too long here.
+    pub fn sign(&self, ctx: &mut Context<'_>, loaded: &Loaded, claims: &Value) -> Result<String, Error> {
+        let missing = || Error::invalid("the key has no key pair yet: rotate it once");
+        let key = self.signing.as_ref().ok_or_else(missing)?;
+        let (algorithm, key_type) = (self.algorithm, self.algorithm.key_type());
+        ctx.view.spend(key_type.steps())?;
+        let header = json!({ "alg": algorithm.name(), "kid": key.id }).to_string();
+        let signed = format!("{}.{}", BASE64.encode(header), BASE64.encode(claims.to_string()));
+        let scheme = Scheme::of_message(algorithm.hash(), Marshaling::Jws);
+        let signature = loaded.ready(self, key)?.sign(scheme, signed.as_bytes(), ctx.rng)?;
+        Ok(format!("{signed}.{}", BASE64.encode(signature)))
+    }
+
+    fn show(&self) -> Value {
+        json!({
+            "algorithm": self.algorithm.name(),
+            "rotation_period": self.rotation_period_s,
+            "verification_ttl": self.verification_ttl_s,
+            "allowed_client_ids": self.allowed_client_ids,
+        })
+    }
+}
+
+pub fn list(ctx: &Context<'_>) -> Result<Plan, Error> {
+    names(Loaded::load(ctx)?.table.keys.keys())
+}
+
+pub fn read(ctx: &Context<'_>, asked: &Asked<'_>) -> Result<Plan, Error> {
+    let loaded = Loaded::load(ctx)?;
+    Ok(Reply::json(&loaded.table.keys.get(asked.captured).ok_or(Error::NotFound)?.show()).into())
+}
+
+/// Creates a key, or updates the fields that are in the body.
+///
+/// # Errors
+/// [`Error::Invalid`].
+pub fn write(ctx: &mut Context<'_>, asked: &Asked<'_>) -> Result<Plan, Error> {
+    check_name(asked.captured)?;
+    let (loaded, body) = (Loaded::load(ctx)?, asked.body);
+    let mut table = loaded.table.clone();
+    let present = table.keys.get(asked.captured).cloned();
+    let mut key =
+        present.clone().unwrap_or_else(|| NamedKey { allowed_client_ids: Vec::new(), ..NamedKey::usual() });
+    key.rotation_period_s = seconds(body, "rotation_period")?.unwrap_or(key.rotation_period_s);
+    if key.rotation_period_s < ROTATION_PERIOD_S_MIN {
+        return Err(Error::invalid("rotation_period must be at least one minute"));
+    }
+    key.verification_ttl_s = seconds(body, "verification_ttl")?.unwrap_or(key.verification_ttl_s);
+    if key.verification_ttl_s > key.rotation_period_s.saturating_mul(VERIFICATION_PERIODS_MAX) {
+        return Err(Error::invalid("verification_ttl cannot be longer than 10x rotation_period"));
+    }
+    let name = asked.captured;
+    let too_long = |ttl_s: u64| ttl_s > key.verification_ttl_s;
+    let roles = Table::names_of(&table.roles, |role| role.key == name && too_long(role.ttl_s));
+    let clients =
+        Table::names_of(&table.clients, |client| client.key == name && too_long(client.id_token_ttl_s));
+    if let Some(what) = roles.first().map(|_| "roles").or_else(|| clients.first().map(|_| "clients")) {
+        return Err(Error::invalid(format!(
+            "verification_ttl is shorter than the lifetime of the tokens of these {what}: {}",
+            if roles.is_empty() { clients.join(", ") } else { roles.join(", ") }
+        )));
+    }
+    if let Some(ids) = fields::texts(body, "allowed_client_ids")? {
+        key.allowed_client_ids = ids;
+    }
+    if let Some(named) = fields::text(body, "algorithm")?.filter(|named| !named.is_empty()) {
+        let algorithm = SigningAlgorithm::named(&named)?;
+        if algorithm != key.algorithm && key.signing.is_some() {
+            // Tokens that it has signed stay valid.
+            let old = [key.signing.take(), key.next.take()];
+            for old in old.iter().flatten() {
+                let until_ms = ctx.now_ms.saturating_add(key.verification_ttl_s * MS_PER_S);
+                key.retired.push(Retired { key: key.public_half(old), until_ms });
+            }
+        }
+        key.algorithm = algorithm;
+    }
+    key.prepare(ctx)?;
+    let by_new_period = ctx.now_ms.saturating_add(key.rotation_period_s * MS_PER_S);
+    key.next_rotation_ms = key.next_rotation_ms.min(by_new_period);
+    table.keys.insert(name.to_owned(), key);
+    loaded.changed(ctx, &table, Vec::new())
+}
+
+/// # Errors
+/// [`Error::Invalid`]: a role or a client needs it.
+pub fn delete(ctx: &mut Context<'_>, asked: &Asked<'_>) -> Result<Plan, Error> {
+    let (loaded, name) = (Loaded::load(ctx)?, asked.captured);
+    if name == DEFAULT {
+        return Err(Error::invalid(format!("deletion of key {DEFAULT:?} not allowed")));
+    }
+    let roles = Table::names_of(&loaded.table.roles, |role| role.key == name);
+    let clients = Table::names_of(&loaded.table.clients, |client| client.key == name);
+    for (what, names) in [("roles", roles), ("clients", clients)] {
+        if !names.is_empty() {
+            return Err(Error::invalid(format!(
+                "unable to delete the key because it is currently referenced by these {what}: {}",
+                names.join(", ")
+            )));
+        }
+    }
+    loaded.delete(ctx, |table| table.keys.remove(name).is_some())
+}
+
+/// # Errors
+/// [`Error::Invalid`]: there is no such key.
+pub fn rotate(ctx: &mut Context<'_>, asked: &Asked<'_>) -> Result<Plan, Error> {
+    let loaded = Loaded::load(ctx)?;
+    let mut table = loaded.table.clone();
+    let missing = || Error::invalid("no named key found at this path");
+    let key = table.keys.get_mut(asked.captured).ok_or_else(missing)?;
+    let verification_ttl_s = seconds(asked.body, "verification_ttl")?.unwrap_or(key.verification_ttl_s);
+    key.rotate(ctx, verification_ttl_s)?;
+    loaded.changed(ctx, &table, Vec::new())
+}
+
+/// As [`super::next_piece`].
+///
+/// # Errors
+/// [`Error::Corrupt`], [`Error::View`].
+pub fn next_piece(ctx: &mut Context<'_>) -> Result<Option<Txn>, Error> {
+    let loaded = Loaded::load(ctx)?;
+    let now_ms = ctx.now_ms;
+    let is_due = |key: &NamedKey| {
+        key.signing.is_some() && key.next_rotation_ms <= now_ms
+            || key.retired.iter().any(|retired| retired.until_ms <= now_ms)
+    };
+    let Some(name) = loaded.table.keys.iter().find(|(_, key)| is_due(key)).map(|(name, _)| name) else {
+        return Ok(None);
+    };
+    let mut table = loaded.table.clone();
+    let key = table.keys.get_mut(name).ok_or_else(stored::unknown)?;
+    key.retired.retain(|retired| retired.until_ms > now_ms);
+    if key.signing.is_some() && key.next_rotation_ms <= now_ms {
+        key.rotate(ctx, key.verification_ttl_s)?;
+    }
+    loaded.put(ctx, &table).map(Some)
+}

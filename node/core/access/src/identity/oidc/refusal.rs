@@ -1,0 +1,91 @@
+//! OAuth 2.0 errors: a code for programs, and a message for people.
+
+use serde_json::{Value, json};
+use conclave_kernel::plan::{Plan, Reply};
+
+/// Codes of RFC 6749 and OpenID Connect, with the status of each.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Code {
+    InvalidRequest,
+    InvalidClient,
+    InvalidGrant,
+    UnauthorizedClient,
+    UnsupportedGrantType,
+    UnsupportedResponseType,
+    AccessDenied,
+    InvalidToken,
+    LoginRequired,
+    // OpenBao's codes for errors after which a user must not be redirected.
+    InvalidClientId,
+    InvalidRedirectUri,
+    MaxAgeViolation,
+    RequestNotSupported,
+    RequestUriNotSupported,
+}
+
+impl Code {
+    fn name(self) -> &'static str {
+        match self {
+            Self::InvalidRequest => "invalid_request",
+            Self::InvalidClient => "invalid_client",
+            Self::InvalidGrant => "invalid_grant",
+            Self::UnauthorizedClient => "unauthorized_client",
+            Self::UnsupportedGrantType => "unsupported_grant_type",
+            Self::UnsupportedResponseType => "unsupported_response_type",
+            Self::AccessDenied => "access_denied",
+            Self::InvalidToken => "invalid_token",
+            Self::LoginRequired => "login_required",
+            Self::InvalidClientId => "invalid_client_id",
+            Self::InvalidRedirectUri => "invalid_redirect_uri",
+            Self::MaxAgeViolation => "max_age_violation",
+            Self::RequestNotSupported => "request_not_supported",
+            Self::RequestUriNotSupported => "request_uri_not_supported",
+        }
+    }
+}
+
+/// An error of an endpoint.
+#[derive(Debug)]
+pub struct Refusal {
+    code: Code,
+    message: String,
+}
+
+impl Refusal {
+    pub fn new(code: Code, message: impl Into<String>) -> Self {
+        Self { code, message: message.into() }
+    }
+
+    /// Whether it is about the user, and not about the client's request.
+    pub fn is_about_user(&self) -> bool {
+        self.code == Code::AccessDenied
+    }
+
+    /// The error's members, as a redirect to the client has them.
+    pub fn members(&self) -> Value {
+        json!({ "error": self.code.name(), "error_description": self.message })
+    }
+
+    /// The answer of the token and the user info endpoint.
+    pub fn answer(&self) -> Plan {
+        let status = match self.code {
+            Code::InvalidClient | Code::InvalidToken => 401,
+            Code::AccessDenied => 403,
+            _ => 400,
+        };
+        self.reply(status, None)
+    }
+
+    /// The answer of the authorization endpoint, which returns `state`.
+    pub fn answer_with(&self, state: &str) -> Plan {
+        self.reply(400, Some(state))
+    }
+
+    fn reply(&self, status: u16, state: Option<&str>) -> Plan {
+        let mut told = self.members();
+        if let Some(state) = state {
+            told["state"] = state.into();
+        }
+        Reply { status, ..Reply::json(&told) }.into()
+    }
+}

@@ -1,0 +1,125 @@
+//! Roles, and the identity tokens that they issue.
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use conclave_kernel::{base62, fields};
+use conclave_kernel::error::Error;
+use conclave_kernel::context::Context;
+use conclave_kernel::plan::{Plan, Reply};
+
+use super::key::ANY;
+use super::settings::{self, issuer_warnings};
+use super::table::Loaded;
+use super::{Asked, check_name, claims, names, seconds};
+use crate::identity::ResolvedEntity;
+
+const MS_PER_S: u64 = 1_000;
+const TTL_S_DEFAULT: u64 = 24 * 60 * 60;
+const CLIENT_ID_CHARACTERS: usize = 26;
+/// There is one namespace.
+pub const NAMESPACE: &str = "root";
+
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Role {
+    pub key: String,
+    template: String,
+    pub ttl_s: u64,
+    /// The audience of its tokens.
+    client_id: String,
+}
+
+pub fn list(ctx: &Context<'_>) -> Result<Plan, Error> {
+    names(Loaded::load(ctx)?.table.roles.keys())
+}
+
+pub fn read(ctx: &Context<'_>, asked: &Asked<'_>) -> Result<Plan, Error> {
+    let loaded = Loaded::load(ctx)?;
+    let role = loaded.table.roles.get(asked.captured).ok_or(Error::NotFound)?;
+    let told =
+        json!({ "key": role.key, "template": role.template, "ttl": role.ttl_s, "client_id": role.client_id });
+    Ok(Reply::json(&told).into())
+}
+
+/// Creates a role, or updates the fields that are in the body.
+///
+/// # Errors
+/// [`Error::Invalid`].
+pub fn write(ctx: &mut Context<'_>, asked: &Asked<'_>) -> Result<Plan, Error> {
+    check_name(asked.captured)?;
+    let (loaded, body) = (Loaded::load(ctx)?, asked.body);
+    let mut table = loaded.table.clone();
+    let mut role = table.roles.get(asked.captured).cloned().unwrap_or_else(|| Role {
+        key: String::new(),
+        template: String::new(),
+        ttl_s: TTL_S_DEFAULT,
+        client_id: String::new(),
+    });
+    if let Some(key) = fields::text(body, "key")? {
+        role.key = key;
+    }
+    if role.key.is_empty() {
+        return Err(Error::invalid("the key parameter is required"));
+    }
+    if let Some(template) = fields::text(body, "template")? {
+        role.template = claims::checked(&template)?;
+    }
+    role.ttl_s = seconds(body, "ttl")?.unwrap_or(role.ttl_s);
+    let missing = || Error::invalid(format!("cannot find key {:?}", role.key));
+    let key = table.keys.get_mut(&role.key).ok_or_else(missing)?;
+    if role.ttl_s > key.verification_ttl_s {
+        return Err(Error::invalid(
+            "a role's token ttl cannot be longer than the verification_ttl of the key it references",
+        ));
+    }
+    key.prepare(ctx)?;
+    if let Some(client_id) = fields::text(body, "client_id")? {
+        role.client_id = client_id;
+    }
+    if role.client_id.is_empty() {
+        role.client_id = base62::random(CLIENT_ID_CHARACTERS, ctx.rng);
+    }
+    table.roles.insert(asked.captured.to_owned(), role);
+    loaded.changed(ctx, &table, Vec::new())
+}
+
+pub fn delete(ctx: &mut Context<'_>, asked: &Asked<'_>) -> Result<Plan, Error> {
+    Loaded::load(ctx)?.delete(ctx, |table| table.roles.remove(asked.captured).is_some())
+}
+
+/// `token/NAME`: issues an identity token for the caller.
+///
+/// # Errors
+/// [`Error::Invalid`]: there is no such role, it may not use its key, or the caller has no entity.
+pub fn token(ctx: &mut Context<'_>, asked: &Asked<'_>) -> Result<Plan, Error> {
+    let loaded = Loaded::load(ctx)?;
+    let role = loaded.table.roles.get(asked.captured);
+    let role = role.ok_or_else(|| Error::invalid(format!("role {:?} not found", asked.captured)))?;
+    let key = loaded.table.keys.get(&role.key);
+    let key = key.ok_or_else(|| Error::invalid(format!("key {:?} not found", role.key)))?;
+    if !key.allows(&role.client_id) {
+        return Err(Error::invalid(format!(
+            "the key {:?} does not list the client ID of the role {:?} as an allowed client ID: add it, or \
+             {ANY:?} for all, to the key's allowed_client_ids",
+            role.key, asked.captured
+        )));
+    }
+    if asked.entity_id.is_empty() {
+        return Err(Error::invalid("no entity associated with the request's token"));
+    }
+    let who = ResolvedEntity::load(ctx.view, ctx.barrier, asked.entity_id)?;
+    let who = who.ok_or_else(|| Error::invalid("the entity of the request's token no longer exists"))?;
+    let now_s = ctx.agreed_ms / MS_PER_S;
+    let mut payload = json!({
+        "iss": settings::issuer(&loaded.table.issuer, asked.address),
+        "namespace": NAMESPACE,
+        "sub": who.entity.id,
+        "aud": role.client_id,
+        "exp": now_s + role.ttl_s,
+        "iat": now_s,
+    });
+    // The template was checked when it was stored.
+    claims::merge(&mut payload, claims::filled(&role.template, &who.subject, now_s).map_err(Error::invalid)?);
+    let token = key.sign(ctx, &loaded, &payload)?;
+    let told: Value = json!({ "token": token, "client_id": role.client_id, "ttl": role.ttl_s });
+    Ok(Reply { warnings: issuer_warnings(&loaded.table.issuer), ..Reply::json(&told) }.into())
+}

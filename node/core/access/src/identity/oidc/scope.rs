@@ -1,0 +1,102 @@
+//! Scopes: the claims about a user that a client can request.
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+use conclave_kernel::error::Error;
+use conclave_kernel::fields;
+use conclave_kernel::context::Context;
+use conclave_kernel::plan::{Plan, Reply};
+
+use super::provider::Provider;
+use super::refusal::{Code, Refusal};
+use super::table::{Loaded, Table};
+use super::{Asked, check_name, claims, names};
+use crate::policy::Subject;
+
+/// The scope that makes a request one of OpenID Connect.
+pub const OPENID: &str = "openid";
+const DESCRIPTION_BYTES_MAX: usize = 1_024;
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub struct Scope {
+    template: String,
+    description: String,
+}
+
+impl Scope {
+    /// The names of its claims.
+    pub fn claims(&self) -> Vec<String> {
+        let filled = claims::filled(&self.template, &Subject::default(), 0).unwrap_or_default();
+        filled.into_iter().map(|(name, _)| name).collect()
+    }
+}
+
+/// The claims of these scopes about `subject`.
+///
+/// # Errors
+/// [`Refusal`]: two scopes have a claim of the same name.
+pub fn claims_of(
+    table: &Table,
+    scopes: &[String],
+    subject: &Subject,
+    now_s: u64,
+) -> Result<Map<String, Value>, Refusal> {
+    let mut all = Map::new();
+    for (name, scope) in scopes.iter().filter_map(|name| Some((name, table.scopes.get(name)?))) {
+        // It was checked when it was stored.
+        for (claim, value) in claims::filled(&scope.template, subject, now_s).unwrap_or_default() {
+            if all.insert(claim.clone(), value).is_some() {
+                let message = format!(
+                    "found scopes with conflicting top-level claim: claim {claim:?} in scope {name:?} and \
+                     another"
+                );
+                return Err(Refusal::new(Code::InvalidRequest, message));
+            }
+        }
+    }
+    Ok(all)
+}
+
+pub fn list(ctx: &Context<'_>) -> Result<Plan, Error> {
+    names(Loaded::load(ctx)?.table.scopes.keys())
+}
+
+pub fn read(ctx: &Context<'_>, asked: &Asked<'_>) -> Result<Plan, Error> {
+    let loaded = Loaded::load(ctx)?;
+    let scope = loaded.table.scopes.get(asked.captured).ok_or(Error::NotFound)?;
+    Ok(Reply::json(&json!({ "template": scope.template, "description": scope.description })).into())
+}
+
+/// # Errors
+/// [`Error::Invalid`].
+pub fn write(ctx: &mut Context<'_>, asked: &Asked<'_>) -> Result<Plan, Error> {
+    check_name(asked.captured)?;
+    if asked.captured == OPENID {
+        return Err(Error::invalid(format!("the {OPENID:?} scope name is reserved")));
+    }
+    let loaded = Loaded::load(ctx)?;
+    let mut table = loaded.table.clone();
+    let scope = table.scopes.entry(asked.captured.to_owned()).or_default();
+    if asked.body.contains_key("description") {
+        scope.description = fields::bounded_text(asked.body, "description", DESCRIPTION_BYTES_MAX)?;
+    }
+    if let Some(template) = fields::text(asked.body, "template")? {
+        scope.template = claims::checked(&template)?;
+    }
+    loaded.changed(ctx, &table, Vec::new())
+}
+
+/// # Errors
+/// [`Error::Invalid`]: a provider needs it.
+pub fn delete(ctx: &mut Context<'_>, asked: &Asked<'_>) -> Result<Plan, Error> {
+    let (loaded, name) = (Loaded::load(ctx)?, asked.captured);
+    let refers = |provider: &Provider| provider.scopes_supported.iter().any(|one| one == name);
+    let providers = Table::names_of(&loaded.table.providers, refers);
+    if !providers.is_empty() {
+        return Err(Error::invalid(format!(
+            "unable to delete the scope because it is currently referenced by these providers: {}",
+            providers.join(", ")
+        )));
+    }
+    loaded.delete(ctx, |table| table.scopes.remove(name).is_some())
+}

@@ -1,0 +1,109 @@
+//! `config`, and the discovery documents for the tokens of roles: the issuer and the public keys.
+
+use serde_json::json;
+use url::Url;
+use conclave_kernel::error::Error;
+use conclave_kernel::fields;
+use conclave_kernel::context::Context;
+use conclave_kernel::plan::{Plan, Reply};
+
+use super::Asked;
+use super::algorithm::SigningAlgorithm;
+use super::table::Loaded;
+
+/// Below an issuer's address.
+const PATH: &str = "/v1/identity/oidc";
+
+/// The issuer in tokens: the configured address, or that of the node that issues them.
+pub fn issuer(set: &str, address: &str) -> String {
+    format!("{}{PATH}", if set.is_empty() { address } else { set })
+}
+
+/// The warning if no issuer is set.
+pub fn issuer_warnings(set: &str) -> Vec<String> {
+    const EACH_NODE: &str = "no issuer is set, so each node puts its own address into the tokens that it \
+                             issues: set one that leads to all nodes (identity/oidc/config, or the \
+                             provider's issuer)";
+    if set.is_empty() { vec![EACH_NODE.to_owned()] } else { Vec::new() }
+}
+
+/// Reads an issuer from a request.
+///
+/// # Errors
+/// [`Error::Invalid`]: it is more or less than a scheme, a host and a port.
+pub fn checked_issuer(given: &str) -> Result<String, Error> {
+    let given = given.trim_end_matches('/');
+    if given.is_empty() {
+        return Ok(String::new());
+    }
+    let is_plain = Url::parse(given).is_ok_and(|url| {
+        matches!(url.scheme(), "http" | "https")
+            && url.host_str().is_some_and(|host| !host.is_empty())
+            && matches!(url.path(), "" | "/")
+            && url.query().is_none()
+            && url.fragment().is_none()
+            && url.username().is_empty()
+            && url.password().is_none()
+    });
+    if is_plain {
+        return Ok(given.to_owned());
+    }
+    Err(Error::invalid(
+        "invalid issuer, which must include only a scheme, host, and optional port (e.g. \
+         https://example.com:8200)",
+    ))
+}
+
+pub fn read(ctx: &Context<'_>) -> Result<Plan, Error> {
+    let set = &Loaded::load(ctx)?.table.issuer;
+    Ok(Reply { warnings: issuer_warnings(set), ..Reply::json(&json!({ "issuer": set })) }.into())
+}
+
+/// # Errors
+/// [`Error::Invalid`]: it is not a valid issuer.
+pub fn write(ctx: &mut Context<'_>, asked: &Asked<'_>) -> Result<Plan, Error> {
+    let Some(given) = fields::text(asked.body, "issuer")? else { return Ok(Reply::no_content().into()) };
+    let loaded = Loaded::load(ctx)?;
+    let mut table = loaded.table.clone();
+    table.issuer = checked_issuer(&given)?;
+    let warnings = set_warnings(&table.issuer);
+    loaded.changed(ctx, &table, warnings)
+}
+
+/// The warnings when an issuer is set.
+pub fn set_warnings(set: &str) -> Vec<String> {
+    let all = "all tokens are validated against the new issuer: reconfigure services that use the former one";
+    if set.is_empty() { Vec::new() } else { vec![all.to_owned()] }
+}
+
+/// `.well-known/openid-configuration`.
+///
+/// # Errors
+/// [`Error::Corrupt`], [`Error::View`].
+pub fn discovery(ctx: &Context<'_>, asked: &Asked<'_>) -> Result<Plan, Error> {
+    let issuer = issuer(&Loaded::load(ctx)?.table.issuer, asked.address);
+    let told = json!({
+        "issuer": issuer,
+        "jwks_uri": format!("{issuer}/.well-known/keys"),
+        "response_types_supported": ["id_token"],
+        "subject_types_supported": ["public"],
+        "id_token_signing_alg_values_supported": SigningAlgorithm::ALL.map(SigningAlgorithm::name),
+    });
+    Ok(Reply::json(&told).into())
+}
+
+/// `.well-known/keys`: those of all keys that a role uses.
+///
+/// # Errors
+/// [`Error::Corrupt`], [`Error::View`].
+pub fn keys(ctx: &Context<'_>) -> Result<Plan, Error> {
+    let loaded = Loaded::load(ctx)?;
+    let table = &loaded.table;
+    let mut keys = Vec::new();
+    for (name, key) in &table.keys {
+        if table.roles.values().any(|role| role.key == *name) {
+            keys.extend(key.published(ctx.now_ms)?);
+        }
+    }
+    Ok(Reply::json(&json!({ "keys": keys })).into())
+}

@@ -1,0 +1,165 @@
+//! All keys and settings, in one record.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
+
+use conclave_proto::log::Txn;
+use conclave_kernel::crypto::{Kind, plain_key};
+use conclave_kernel::error::Error;
+use conclave_keys::material::Ready;
+use conclave_kernel::context::Context;
+use conclave_kernel::plan::{Plan, Reply};
+use conclave_kernel::stored;
+use serde::{Deserialize, Serialize};
+
+use super::assignment::Assignment;
+use super::client::Client;
+use super::key::{NamedKey, SigningKey};
+use super::provider::Provider;
+use super::role::Role;
+use super::scope::Scope;
+
+/// Version of the record's form: every field that came later has a default.
+const VERSION: u32 = 1;
+/// Longest name, in bytes.
+pub const NAME_BYTES_MAX: usize = 256;
+/// The names of the built-in entries, as in OpenBao.
+pub const DEFAULT: &str = "default";
+pub const ALLOW_ALL: &str = "allow_all";
+
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Table {
+    version: u32,
+    /// The issuer's address; empty: that of the node that issues a token.
+    pub issuer: String,
+    pub keys: BTreeMap<String, NamedKey>,
+    pub roles: BTreeMap<String, Role>,
+    pub assignments: BTreeMap<String, Assignment>,
+    pub scopes: BTreeMap<String, Scope>,
+    pub clients: BTreeMap<String, Client>,
+    pub providers: BTreeMap<String, Provider>,
+}
+
+/// The current table, with keys that are ready for use: cached for each revision of its record.
+pub struct Loaded {
+    pub table: Table,
+    revision: u64,
+    ready: BTreeMap<String, OnceLock<Ready>>,
+}
+
+fn record_key() -> Vec<u8> {
+    plain_key(Kind::IdentityTokens)
+}
+
+impl Table {
+    fn new() -> Self {
+        let with_default = |value| BTreeMap::from([(DEFAULT.to_owned(), value)]);
+        Self {
+            version: VERSION,
+            issuer: String::new(),
+            keys: with_default(NamedKey::usual()),
+            roles: BTreeMap::new(),
+            assignments: BTreeMap::from([(ALLOW_ALL.to_owned(), Assignment::everybody())]),
+            scopes: BTreeMap::new(),
+            clients: BTreeMap::new(),
+            providers: BTreeMap::from([(DEFAULT.to_owned(), Provider::usual())]),
+        }
+    }
+
+    /// The client with this id.
+    pub fn client(&self, id: &str) -> Option<&Client> {
+        self.clients.values().find(|client| client.client_id == id)
+    }
+
+    /// The entries that refer to another one, for the error message if it cannot be deleted.
+    pub fn names_of<T>(entries: &BTreeMap<String, T>, refers: impl Fn(&T) -> bool) -> Vec<&str> {
+        entries.iter().filter(|(_, entry)| refers(entry)).map(|(name, _)| name.as_str()).collect()
+    }
+}
+
+impl Loaded {
+    /// # Errors
+    /// [`Error::Corrupt`], [`Error::View`].
+    pub fn load(ctx: &Context<'_>) -> Result<Arc<Self>, Error> {
+        let at = record_key();
+        let found = ctx.view.opened(&at, &mut || {
+            let Some(found) = stored::load::<Table>(ctx.view, ctx.barrier, &at, 0)? else { return Ok(None) };
+            if found.value.version != VERSION {
+                return Err(stored::unknown());
+            }
+            Ok(Some((found.revision, Arc::new(Self::new(found.value, found.revision)) as _)))
+        })?;
+        match found {
+            None => Ok(Arc::new(Self::new(Table::new(), 0))),
+            Some((_, value)) => value.downcast::<Self>().map_err(|_| stored::unknown()),
+        }
+    }
+
+    fn new(table: Table, revision: u64) -> Self {
+        let ids = table.keys.values().filter_map(|key| key.signing.as_ref());
+        let ready = ids.map(|key| (key.id.clone(), OnceLock::new())).collect();
+        Self { table, revision, ready }
+    }
+
+    /// The key for a signature.
+    ///
+    /// # Errors
+    /// [`Error::Corrupt`].
+    pub fn ready(&self, of: &NamedKey, key: &SigningKey) -> Result<&Ready, Error> {
+        let cell = self.ready.get(&key.id).ok_or_else(stored::unknown)?;
+        if let Some(ready) = cell.get() {
+            return Ok(ready);
+        }
+        let ready = Ready::of(of.algorithm.key_type(), &key.material)?;
+        Ok(cell.get_or_init(|| ready))
+    }
+
+    /// Writes the new table.
+    ///
+    /// # Errors
+    /// [`Error::TooLarge`].
+    pub fn put(&self, ctx: &mut Context<'_>, table: &Table) -> Result<Txn, Error> {
+        let mut txn = Txn::default();
+        txn.require(record_key(), self.revision);
+        stored::put(ctx, &mut txn, &record_key(), "identity/oidc", table, 0).map_err(
+            |error| match error {
+                Error::TooLarge(_) => Error::TooLarge(
+                    "there are too many OIDC keys, roles and clients: delete unused ones".to_owned(),
+                ),
+                error => error,
+            },
+        )?;
+        Ok(txn)
+    }
+
+    /// Deletes the entry that `remove` takes out, if it is there. It is no error if there is none.
+    ///
+    /// # Errors
+    /// As [`Loaded::put`].
+    pub fn delete(
+        &self,
+        ctx: &mut Context<'_>,
+        remove: impl FnOnce(&mut Table) -> bool,
+    ) -> Result<Plan, Error> {
+        let mut table = self.table.clone();
+        if remove(&mut table) {
+            self.changed(ctx, &table, Vec::new())
+        } else {
+            Ok(Reply::no_content().into())
+        }
+    }
+
+    /// As [`Loaded::put`], with an answer that has no content except for warnings.
+    ///
+    /// # Errors
+    /// As [`Loaded::put`].
+    pub fn changed(
+        &self,
+        ctx: &mut Context<'_>,
+        table: &Table,
+        warnings: Vec<String>,
+    ) -> Result<Plan, Error> {
+        let status = if warnings.is_empty() { 204 } else { 200 };
+        Ok(Plan { txn: self.put(ctx, table)?, reply: Reply { warnings, ..Reply::empty(status) } })
+    }
+}

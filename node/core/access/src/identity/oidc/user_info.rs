@@ -1,0 +1,70 @@
+//! The UserInfo endpoint: returns the user's claims for an access token.
+
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use conclave_kernel::crypto::Carried;
+use conclave_kernel::error::Error;
+use conclave_kernel::context::Context;
+use conclave_kernel::plan::{Plan, Reply};
+
+use super::assignment::is_assigned;
+use super::authorize::open;
+use super::refusal::{Code, Refusal};
+use super::table::Loaded;
+use super::{Asked, claims, scope};
+use crate::identity::ResolvedEntity;
+
+const MS_PER_S: u64 = 1_000;
+
+/// The data in an access token. It is only valid at this endpoint.
+#[derive(Serialize, Deserialize)]
+pub struct AccessToken {
+    pub provider: String,
+    pub client_id: String,
+    pub entity_id: String,
+    pub scopes: Vec<String>,
+    pub expires_at_ms: u64,
+}
+
+/// `provider/NAME/userinfo`.
+///
+/// # Errors
+/// [`Error::Corrupt`], [`Error::View`]. Errors in the request are answers.
+pub fn user_info(ctx: &mut Context<'_>, asked: &Asked<'_>) -> Result<Plan, Error> {
+    let refuse = |code, message: &str| Ok(Refusal::new(code, message).answer());
+    let loaded = Loaded::load(ctx)?;
+    let table = &loaded.table;
+    let Some(provider) = table.providers.get(asked.captured) else {
+        return refuse(Code::InvalidRequest, "provider not found");
+    };
+    let Some(bearer) = asked.bearer else {
+        return refuse(Code::InvalidToken, "access token must be sent as a Bearer token");
+    };
+    let token = open::<AccessToken>(ctx.barrier, Carried::AccessToken, bearer);
+    let Some(token) = token.filter(|token| token.provider == asked.captured) else {
+        return refuse(Code::InvalidToken, "access token is malformed or invalid");
+    };
+    if token.expires_at_ms <= ctx.now_ms {
+        return refuse(Code::InvalidToken, "access token is expired");
+    }
+    let Some(client) = table.client(&token.client_id) else {
+        return refuse(Code::AccessDenied, "client not found");
+    };
+    let Some(who) = ResolvedEntity::load(ctx.view, ctx.barrier, &token.entity_id)? else {
+        return refuse(Code::AccessDenied, "identity entity associated with the request not found");
+    };
+    if !is_assigned(table, &client.assignments, &who) {
+        return refuse(Code::AccessDenied, "identity entity not authorized by client assignment");
+    }
+    if !provider.allows(&token.client_id) {
+        return refuse(Code::AccessDenied, "client is not authorized to use the provider");
+    }
+    let scopes: Vec<String> =
+        token.scopes.into_iter().filter(|scope| provider.scopes_supported.contains(scope)).collect();
+    let mut told = json!({ "sub": who.entity.id });
+    match scope::claims_of(table, &scopes, &who.subject, ctx.agreed_ms / MS_PER_S) {
+        Ok(found) => claims::merge(&mut told, found),
+        Err(refusal) => return Ok(refusal.answer()),
+    }
+    Ok(Reply::json(&told).into())
+}

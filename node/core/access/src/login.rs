@@ -1,0 +1,235 @@
+//! Creates the token of a login that a method has accepted: the part that all methods share.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use conclave_proto::log::Txn;
+use conclave_proto::duration;
+use conclave_kernel::mount::Mount;
+use conclave_kernel::error::Error;
+use conclave_kernel::context::Context;
+use conclave_kernel::plan::{Plan, Reply};
+use ipnet::IpNet;
+
+use crate::params::{TokenParams, common, is_within};
+use crate::token::{AuditDetails, AuthBlock, LoginOrigin, TokenEntry, TokenKind, check_rules, mount_root};
+use crate::identity::{self, LoggedIn, LoginAlias, ResolvedEntity};
+use crate::policy::name;
+
+const MS_PER_S: u64 = 1_000;
+
+/// What a method has verified about a caller.
+pub struct Accepted<'a> {
+    pub origin: LoginOrigin,
+    /// The caller's name, which follows the mount's in the token's display name; may be empty.
+    pub display_name: &'a str,
+    pub meta: BTreeMap<String, String>,
+    /// The metadata that is kept with the entity's alias.
+    pub alias_meta: BTreeMap<String, String>,
+    /// The caller's external groups; `None`: the method reports no groups.
+    pub groups: Option<Vec<String>>,
+    pub params: &'a TokenParams,
+    /// Further restricts the networks of `params`; empty: no further restriction.
+    pub bound_cidrs: &'a [IpNet],
+    /// The request's path.
+    pub path: &'a str,
+    pub from: Option<IpAddr>,
+    /// Warnings about the request, for the caller.
+    pub warnings: Vec<String>,
+}
+
+/// A login that a method has accepted: its writes, and the terms of its token.
+pub struct AcceptedLogin {
+    pub txn: Txn,
+    pub reply: Reply,
+    pub token: Box<TokenTerms>,
+}
+
+/// The content of the token of an accepted login.
+pub struct TokenTerms {
+    pub entry: TokenEntry,
+    /// The token's entity, as it will be when this login has been committed.
+    pub who: ResolvedEntity,
+    /// The login creates the entity.
+    pub is_new: bool,
+    /// Warnings about the token, for its holder.
+    pub warnings: Vec<String>,
+    /// Marks the codes and states of the login as used. These writes are committed even if the
+    /// login is refused because a second factor is missing or wrong.
+    pub spent: Txn,
+    /// The index of the first of the transaction's preconditions that are the method's own.
+    pub own_from: usize,
+}
+
+/// Accepts a login. `Method::login` has its token created by `issue`, once MFA is satisfied. The
+/// method adds its own writes to the transaction, so that all of them are committed together.
+///
+/// # Errors
+/// [`Error::Denied`]: the client's address is not allowed. [`Error::Invalid`]: the policies include
+/// `root`.
+pub fn plan_login(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    accepted: Accepted<'_>,
+) -> Result<AcceptedLogin, Error> {
+    let params = accepted.params;
+    let is_bound = !accepted.bound_cidrs.is_empty() || !params.bound_cidrs.is_empty();
+    let mut bound_cidrs = match accepted.bound_cidrs {
+        [] => params.bound_cidrs.clone(),
+        narrower => common(narrower, &params.bound_cidrs),
+    };
+    if is_bound && !is_within(&bound_cidrs, accepted.from) {
+        return Err(Error::Denied);
+    }
+    if params.strictly_bind_ip {
+        let from = accepted.from.ok_or(Error::Denied)?;
+        bound_cidrs = vec![IpNet::from(from.to_canonical())];
+    }
+    let policies = policies_of(params)?;
+    let mut warnings = Vec::new();
+    let Lifetimes { ttl_ms, max_ttl_ms, period_ms } = lifetimes(params, mount, &mut warnings);
+    let kind = mount.kind_for(params.kind);
+    if kind == TokenKind::Batch {
+        params.check_batch()?;
+    }
+    let mut entry = TokenEntry {
+        kind,
+        ttl_ms,
+        explicit_max_ttl_ms: params.explicit_max_ttl_s * MS_PER_S,
+        max_ttl_ms,
+        period_ms,
+        uses_left: params.num_uses,
+        renewable: kind == TokenKind::Service,
+        display_name: display_name(mount, accepted.display_name),
+        meta: accepted.meta,
+        bound_cidrs,
+        login: Some(accepted.origin),
+        parent: Some(mount_root::hash(ctx.barrier, mount.token_root_id())),
+        ..TokenEntry::new(String::new(), policies, accepted.path, ctx.now_ms)
+    };
+    let mut txn = mount.guarded_txn(ctx);
+    let (who, is_new) = entity_of(ctx, &mut txn, &entry, accepted.alias_meta, accepted.groups)?;
+    entry.entity_id = who.entity.id.clone();
+    let own_from = txn.preconditions.len();
+    let token = Box::new(TokenTerms { entry, who, is_new, warnings, spent: Txn::default(), own_from });
+    Ok(AcceptedLogin { txn, reply: Reply { warnings: accepted.warnings, ..Reply::empty(200) }, token })
+}
+
+/// Creates the token of a login that needs no further proof, in the login's own transaction.
+///
+/// # Errors
+/// The active key has sealed too much.
+pub(crate) fn issue(ctx: &mut Context<'_>, mut plan: Plan, terms: TokenTerms) -> Result<Plan, Error> {
+    let TokenTerms { mut entry, who, is_new, warnings, .. } = terms;
+    check_rules(ctx, &entry.policies, &who.policies)?;
+    let ends_ms = ctx.now_ms.saturating_add(entry.ttl_ms);
+    let token = mount_root::issue(ctx, &mut plan.txn, &mut entry, ends_ms)?;
+    let auth = AuthBlock::of(&entry, token.expose(), true, entry.ttl_ms, &who.policies);
+    let no_default_policy = !entry.policies.iter().any(|policy| policy == name::DEFAULT);
+    let details = AuditDetails { entity_created: is_new, no_default_policy, ..AuditDetails::default() };
+    auth.hand_over(&mut plan.reply, &details);
+    plan.reply.warnings.extend(warnings);
+    Ok(plan)
+}
+
+/// The entity of the login's alias, as the login leaves it, and whether the login creates it.
+fn entity_of(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    entry: &TokenEntry,
+    metadata: BTreeMap<String, String>,
+    groups: Option<Vec<String>>,
+) -> Result<(ResolvedEntity, bool), Error> {
+    let origin = entry.login.as_ref().ok_or(Error::Denied)?;
+    let alias = LoginAlias { mount_accessor: &origin.mount_accessor, name: &origin.alias, metadata, groups };
+    let LoggedIn { entity, is_new } = identity::plan_login(ctx, txn, &alias)?;
+    Ok((ResolvedEntity::after_login(ctx.view, ctx.barrier, entity)?, is_new))
+}
+
+/// The policies of a login's token, sorted and without duplicates. `default` is added unless the
+/// settings exclude it.
+pub fn policies_of(params: &TokenParams) -> Result<Vec<String>, Error> {
+    let mut policies = params.policies.clone();
+    if policies.iter().any(|policy| policy == name::ROOT) {
+        return Err(Error::invalid("auth methods cannot create root tokens"));
+    }
+    if !params.no_default_policy {
+        policies.push(name::DEFAULT.to_owned());
+    }
+    policies.sort_unstable();
+    policies.dedup();
+    Ok(policies)
+}
+
+/// The mount's name, followed by the caller's.
+fn display_name(mount: &Mount, name: &str) -> String {
+    let mount = mount.own_path().trim_end_matches('/').replace('/', "-");
+    if name.is_empty() { mount } else { format!("{mount}-{name}") }
+}
+
+/// How long a login's token lasts, in milliseconds.
+pub(crate) struct Lifetimes {
+    /// The initial lifetime, and that of each renewal without an increment.
+    pub ttl_ms: u64,
+    /// Counted from the token's creation.
+    pub max_ttl_ms: u64,
+    /// 0: it is not periodic.
+    pub period_ms: u64,
+}
+
+/// The lifetimes by the settings of a user or role, within the limits of the mount.
+pub(crate) fn lifetimes(params: &TokenParams, mount: &Mount, warnings: &mut Vec<String>) -> Lifetimes {
+    let mount_max_s = mount.effective_max_lease_s();
+    let max_ttl_s = if params.max_ttl_s == 0 { mount_max_s } else { params.max_ttl_s.min(mount_max_s) };
+    Lifetimes {
+        ttl_ms: lasts_s(params, mount, warnings) * MS_PER_S,
+        max_ttl_ms: max_ttl_s * MS_PER_S,
+        period_ms: period_s(params, mount) * MS_PER_S,
+    }
+}
+
+/// The renewal period in seconds; 0: the token is not periodic.
+fn period_s(params: &TokenParams, mount: &Mount) -> u64 {
+    params.period_s.min(mount.effective_max_lease_s())
+}
+
+/// The initial lifetime of the token, in seconds.
+fn lasts_s(params: &TokenParams, mount: &Mount, warnings: &mut Vec<String>) -> u64 {
+    let mount_max_s = mount.effective_max_lease_s();
+    if params.period_s > 0 {
+        let lasts_s = at_most(period_s(params, mount), params.explicit_max_ttl_s);
+        if lasts_s < params.period_s {
+            warnings.push(capped("period", params.period_s, lasts_s));
+        }
+        return lasts_s;
+    }
+    let longest_s = at_most(at_most(mount_max_s, params.max_ttl_s), params.explicit_max_ttl_s);
+    let asked_s = match params.ttl_s {
+        0 => mount.effective_default_lease_s().min(mount_max_s),
+        seconds => seconds,
+    };
+    if asked_s > longest_s {
+        warnings.push(capped("TTL", asked_s, longest_s));
+    }
+    asked_s.min(longest_s)
+}
+
+/// A limit of 0 means no limit.
+fn at_most(seconds: u64, limit_s: u64) -> u64 {
+    if limit_s == 0 { seconds } else { seconds.min(limit_s) }
+}
+
+fn capped(what: &str, asked_s: u64, longest_s: u64) -> String {
+    format!(
+        "{what} of \"{}\" exceeded the effective max_ttl of \"{}\"; {what} value is capped accordingly",
+        short(asked_s),
+        short(longest_s)
+    )
+}
+
+/// Formats a duration as OpenBao does here: without trailing units that are 0.
+fn short(seconds: u64) -> String {
+    let text = duration::format_s(i64::try_from(seconds).unwrap_or(i64::MAX));
+    let text = text.strip_suffix("m0s").map_or(text.clone(), |rest| format!("{rest}m"));
+    text.strip_suffix("h0m").map_or(text.clone(), |rest| format!("{rest}h"))
+}

@@ -1,0 +1,66 @@
+//! `identity/mfa/*`: requests about MFA methods, secrets and enforcements.
+
+use serde_json::{Map, Value};
+use conclave_kernel::error::Error;
+use conclave_kernel::fields;
+use conclave_kernel::context::Context;
+use conclave_kernel::plan::Plan;
+
+use super::{enforcement, method, secret};
+use crate::identity::AuthMounts;
+
+/// The requests. The ID or name is part of the path.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum MfaRequest {
+    MethodList,
+    MethodRead,
+    TotpList,
+    TotpRead,
+    TotpCreate,
+    TotpWrite,
+    TotpDelete,
+    Generate,
+    AdminGenerate,
+    AdminDestroy,
+    EnforcementList,
+    EnforcementRead,
+    EnforcementWrite,
+    EnforcementDelete,
+}
+
+/// The caller, and the request.
+pub struct Asked<'a> {
+    pub mounts: &'a AuthMounts,
+    /// The caller's entity; empty: the caller has none.
+    pub entity_id: &'a str,
+    /// The ID or name in the path.
+    pub captured: &'a str,
+    pub body: &'a Map<String, Value>,
+}
+
+/// Handles a request. The caller must already be permitted to make it.
+///
+/// # Errors
+/// [`Error`].
+pub fn handle(ctx: &mut Context<'_>, request: MfaRequest, asked: &Asked<'_>) -> Result<Plan, Error> {
+    use MfaRequest as R;
+    let Asked { mounts, captured, body, .. } = *asked;
+    match request {
+        // TOTP is the only type of methods.
+        R::MethodList | R::TotpList => method::list(ctx),
+        R::MethodRead | R::TotpRead => method::read(ctx, captured),
+        R::TotpCreate => method::write(ctx, None, body),
+        R::TotpWrite => method::write(ctx, Some(captured), body),
+        R::TotpDelete => method::delete(ctx, captured),
+        R::Generate => secret::generate(ctx, asked.entity_id, body),
+        R::AdminGenerate => {
+            let entity = fields::text(body, "entity_id")?.unwrap_or_default();
+            secret::generate(ctx, &entity, body)
+        }
+        R::AdminDestroy => secret::destroy(ctx, body),
+        R::EnforcementList => enforcement::list(ctx),
+        R::EnforcementRead => enforcement::read(ctx, captured),
+        R::EnforcementWrite => enforcement::write(ctx, mounts, captured, body),
+        R::EnforcementDelete => enforcement::delete(ctx, captured),
+    }
+}

@@ -1,0 +1,54 @@
+//! The records that a pending login was accepted by: its user or role, the mount's settings, and
+//! its credential. It can be completed only while all of them are unchanged, so that revoking any
+//! of them also revokes the pending login.
+
+use conclave_proto::log::Txn;
+use conclave_kernel::error::Error;
+use conclave_kernel::context::Context;
+use conclave_kernel::stored;
+use serde::{Deserialize, Serialize};
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct Basis(Vec<BasisRecord>);
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+struct BasisRecord {
+    #[serde(with = "hex::serde")]
+    key: Vec<u8>,
+    /// `None`: the login itself wrote the record, as when it counted the use of a secret ID. Such a
+    /// record must only exist.
+    revision: Option<u64>,
+}
+
+impl Basis {
+    /// The records that `txn` requires, from its precondition `from` on, except those that it
+    /// deletes.
+    pub fn of(txn: &Txn, from: usize) -> Self {
+        let record = |precondition: &conclave_proto::log::Precondition| {
+            let key = precondition.key.to_vec();
+            match txn.writes.iter().rev().find(|write| write.key == precondition.key) {
+                None => Some(BasisRecord { key, revision: Some(precondition.revision) }),
+                Some(write) => write.value.as_ref().map(|_| BasisRecord { key, revision: None }),
+            }
+        };
+        Self(txn.preconditions.iter().skip(from).filter_map(record).collect())
+    }
+
+    /// Adds the records to the preconditions of `txn`.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`]: one of them has changed or expired. [`Error::View`].
+    pub fn require(&self, ctx: &Context<'_>, txn: &mut Txn) -> Result<(), Error> {
+        for BasisRecord { key, revision } in &self.0 {
+            let stamp = ctx.view.stamp(key)?;
+            let stamp = stamp.filter(|stamp| !stored::has_expired(stamp.expires_at_ms, ctx.now_ms));
+            let now = stamp.map_or(0, |stamp| stamp.revision);
+            if revision.is_some_and(|then| then != now) || (revision.is_none() && now == 0) {
+                return Err(Error::invalid("the login is no longer valid: log in again"));
+            }
+            txn.require(key.clone(), now);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,130 @@
+//! Checks codes against enforcements. The transaction of a login also marks an accepted code as
+//! used and counts a wrong one. So a code is accepted once and every guess counts, even if clients
+//! try codes at several nodes at the same time.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use conclave_proto::log::Txn;
+use conclave_kernel::backend::mfa_codes::{Codes, passcode};
+use conclave_kernel::crypto::{Barrier, Kind};
+use conclave_kernel::error::Error;
+use conclave_kernel::context::Context;
+use conclave_kernel::stored;
+use conclave_keys::totp::Verdict;
+use serde::{Deserialize, Serialize};
+
+use super::secret;
+use super::table::{Enforcement, Method, Table};
+
+const MS_PER_S: u64 = 1_000;
+
+/// Wrong codes of an entity, until the record expires.
+#[derive(Serialize, Deserialize)]
+struct Attempts {
+    count: u64,
+}
+
+pub fn key(barrier: &Barrier, method: &str, entity: &str) -> Vec<u8> {
+    barrier.key(Kind::TotpAttempts, [method, entity])
+}
+
+/// The prefix of the keys of a method's counts.
+pub fn prefix(barrier: &Barrier, method: &str) -> Vec<u8> {
+    barrier.key(Kind::TotpAttempts, [method])
+}
+
+/// Checks `codes` against all of the `demanded` enforcements. Adds the marks of used codes and the
+/// counts of wrong ones to `txn`, which must be committed whatever the result is. The inner error
+/// says which enforcement is not satisfied, and why.
+///
+/// # Errors
+/// [`Error::Corrupt`], [`Error::View`].
+pub fn codes(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    table: &Table,
+    demanded: &[&Enforcement],
+    entity: &str,
+    codes: &Codes,
+) -> Result<Result<(), String>, Error> {
+    // Check each method once: its code counts for all enforcements that name the method.
+    let ids: BTreeSet<&String> = demanded.iter().flat_map(|enforcement| &enforcement.method_ids).collect();
+    let mut verdicts = BTreeMap::new();
+    for id in ids {
+        let Some(method) = table.methods.get(id) else { continue };
+        let Some(sent) = codes.of_method(id, &method.name) else { continue };
+        let verdict = match passcode(sent) {
+            Ok(code) => one(ctx, txn, method, entity, code)?,
+            Err(message) => Err(message.to_owned()),
+        };
+        verdicts.insert(id, verdict);
+    }
+    for enforcement in demanded {
+        let tried = || enforcement.method_ids.iter().filter_map(|id| verdicts.get(id));
+        if tried().any(Result::is_ok) {
+            continue;
+        }
+        let mut messages: Vec<String> = tried().filter_map(|verdict| verdict.clone().err()).collect();
+        messages.push(format!(
+            "login MFA validation failed for methodID: [{}]",
+            enforcement.method_ids.join(" ")
+        ));
+        return Ok(Err(format!(
+            "failed to satisfy enforcement {}. error: {}",
+            enforcement.name,
+            messages.join("; ")
+        )));
+    }
+    Ok(Ok(()))
+}
+
+/// Checks one code of one method.
+fn one(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    method: &Method,
+    entity: &str,
+    code: &str,
+) -> Result<Result<(), String>, Error> {
+    let Some(found) = secret::load(ctx, &method.id, entity)? else {
+        return Ok(Err(format!(
+            "MFA secret for method name {:?} not present in entity {entity:?}",
+            method.name
+        )));
+    };
+    let key = key(ctx.barrier, &method.id, entity);
+    let period_s = found.value.scheme.period_s;
+    // An expired record may still be stored, so the transaction must require its revision too.
+    let revision = ctx.view.stamp(&key)?.map_or(0, |stamp| stamp.revision);
+    let counted = stored::load::<Attempts>(ctx.view, ctx.barrier, &key, ctx.now_ms)?;
+    let count = counted.as_ref().map_or(0, |counted| counted.value.count);
+    if count >= method.attempts_max {
+        return Ok(Err(format!(
+            "maximum TOTP validation attempts {} exceeded the allowed attempts {}. Please try again in \
+             {period_s}s seconds",
+            count + 1,
+            method.attempts_max
+        )));
+    }
+    match found.value.scheme.judge(&found.value.bytes, ctx.agreed_ms, found.value.used_step, code) {
+        Verdict::Used => Ok(Err(format!("code already used; new code is available in {period_s} seconds"))),
+        Verdict::Taken(step) => {
+            secret::put_used(ctx, txn, (&method.id, entity), &found, step)?;
+            // The transaction conflicts if more wrong codes were counted meanwhile: there may be
+            // too many now.
+            txn.require(key.clone(), revision);
+            if revision > 0 {
+                txn.delete(key);
+            }
+            Ok(Ok(()))
+        }
+        Verdict::Wrong => {
+            txn.require(key.clone(), revision);
+            let new_period_ends_ms = ctx.now_ms.saturating_add(period_s * MS_PER_S);
+            let expires_at_ms = counted.map_or(new_period_ends_ms, |counted| counted.expires_at_ms);
+            let path = format!("{}/{entity}", method.id);
+            stored::put(ctx, txn, &key, &path, &Attempts { count: count + 1 }, expires_at_ms)?;
+            Ok(Err("failed to validate TOTP passcode".to_owned()))
+        }
+    }
+}

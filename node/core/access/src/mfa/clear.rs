@@ -1,0 +1,46 @@
+//! Deletes the secrets of deleted MFA methods. They are already invalid. Deleting a method queues a
+//! job; the leader processes the jobs in batches.
+
+use conclave_proto::log::Txn;
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::error::Error;
+use conclave_kernel::context::Context;
+use conclave_kernel::{job_queue, scan, stored};
+use serde::{Deserialize, Serialize};
+
+use super::{check, secret};
+
+/// Records that one batch deletes.
+const BATCH: usize = 256;
+
+/// A job to delete the secrets of a method.
+#[derive(Serialize, Deserialize)]
+struct Job {
+    method: String,
+}
+
+/// Queues a job.
+///
+/// # Errors
+/// As `stored::put`.
+pub fn put(ctx: &mut Context<'_>, txn: &mut Txn, method: &str) -> Result<(), Error> {
+    let key = ctx.barrier.key(Kind::TotpClearing, [method]);
+    stored::put(ctx, txn, &key, method, &Job { method: method.to_owned() }, 0)
+}
+
+/// The next batch of work, if there is any.
+///
+/// # Errors
+/// [`Error::Corrupt`], [`Error::View`].
+pub fn next_batch(ctx: &mut Context<'_>) -> Result<Option<Txn>, Error> {
+    job_queue::next_piece(ctx, Kind::TotpClearing, clear)
+}
+
+fn clear(ctx: &mut Context<'_>, txn: &mut Txn, job_key: &[u8], job: Job) -> Result<bool, Error> {
+    let method = job.method;
+    let below = [secret::prefix(ctx.barrier, &method), check::prefix(ctx.barrier, &method)];
+    if scan::delete_below(ctx.view, txn, below, BATCH)? {
+        txn.delete(job_key.to_vec());
+    }
+    Ok(true)
+}

@@ -1,0 +1,168 @@
+//! TOTP secrets, which an entity's device shares with the cluster. A secret is generated here and
+//! returned once; later only codes are checked against it.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+use zeroize::{Zeroize as _, Zeroizing};
+use conclave_faults::{Bug, planted};
+use conclave_proto::log::Txn;
+use conclave_kernel::crypto::{Barrier, Kind};
+use conclave_kernel::error::Error;
+use conclave_kernel::fields;
+use conclave_kernel::context::Context;
+use conclave_kernel::plan::{Plan, Reply};
+use conclave_kernel::stored::{self, Stored};
+use conclave_keys::totp::{Scheme, barcode, otpauth};
+
+use super::check;
+use super::table::{Method, Table};
+use crate::identity;
+
+/// Version of the record's form: every field that came later has a default.
+const VERSION: u32 = 1;
+
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Secret {
+    version: u32,
+    #[serde(with = "hex")]
+    pub bytes: Vec<u8>,
+    /// The parameters at the time when the secret was generated: the device uses them.
+    pub scheme: Scheme,
+    /// The time step of the last accepted code: codes of this step and of earlier ones are refused.
+    #[serde(default)]
+    pub used_step: u64,
+}
+
+impl Drop for Secret {
+    fn drop(&mut self) {
+        self.bytes.zeroize();
+    }
+}
+
+fn key(barrier: &Barrier, method: &str, entity: &str) -> Vec<u8> {
+    barrier.key(Kind::TotpSecret, [method, entity])
+}
+
+/// The prefix of the keys of a method's secrets.
+pub fn prefix(barrier: &Barrier, method: &str) -> Vec<u8> {
+    barrier.key(Kind::TotpSecret, [method])
+}
+
+pub fn load(ctx: &Context<'_>, method: &str, entity: &str) -> Result<Option<Stored<Secret>>, Error> {
+    match stored::load::<Secret>(ctx.view, ctx.barrier, &key(ctx.barrier, method, entity), 0)? {
+        Some(found) if found.value.version != VERSION => Err(stored::unknown()),
+        found => Ok(found),
+    }
+}
+
+/// Records that the code of `step` was accepted. The transaction conflicts if another one was
+/// accepted meanwhile.
+///
+/// # Errors
+/// As `stored::put`.
+pub fn put_used(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    (method, entity): (&str, &str),
+    found: &Stored<Secret>,
+    step: u64,
+) -> Result<(), Error> {
+    let key = key(ctx.barrier, method, entity);
+    if !planted::is(Bug::CodeUnguarded) {
+        txn.require(key.clone(), found.revision);
+    }
+    let mut used = found.value.clone();
+    used.used_step = step;
+    stored::put(ctx, txn, &key, &format!("{method}/{entity}"), &used, 0)
+}
+
+/// `identity/mfa/method/totp/generate` and `admin-generate`.
+///
+/// # Errors
+/// [`Error::Invalid`].
+pub fn generate(ctx: &mut Context<'_>, entity: &str, body: &Map<String, Value>) -> Result<Plan, Error> {
+    let table = Table::load(ctx)?;
+    let method = method_in(&table, body)?;
+    if entity.is_empty() {
+        return Err(Error::invalid("missing entityID"));
+    }
+    let resolved = identity::ResolvedEntity::load(ctx.view, ctx.barrier, entity)?;
+    let resolved = resolved.ok_or_else(|| Error::invalid("invalid entity ID"))?;
+    let entity = resolved.entity.id.as_str();
+    if load(ctx, &method.id, entity)?.is_some() {
+        let message = format!("Entity already has a secret for MFA method {:?}", method.name);
+        return Ok(Reply { warnings: vec![message], ..Reply::empty(200) }.into());
+    }
+    let mut secret =
+        Secret { version: VERSION, bytes: vec![0; method.key_bytes], scheme: method.scheme, used_step: 0 };
+    ctx.rng.fill_bytes(&mut secret.bytes);
+    let url = otpauth::write(&method.issuer, entity, &method.scheme, &secret.bytes);
+    let picture = match method.barcode_pixels {
+        0 => Zeroizing::new(String::new()),
+        pixels => Zeroizing::new(BASE64.encode(barcode::png(&url, pixels)?.as_slice())),
+    };
+    let mut txn = Txn::default();
+    table.require(&mut txn);
+    txn.preconditions.extend(resolved.preconditions.iter().cloned());
+    let key = key(ctx.barrier, &method.id, entity);
+    txn.require(key.clone(), 0);
+    stored::put(ctx, &mut txn, &key, &format!("{}/{entity}", method.id), &secret, 0)?;
+    let warnings = fields::unknown_warning(body.keys().map(String::as_str), &["method_id", "entity_id"]);
+    let reply = Reply::json(&json!({ "barcode": picture.as_str(), "url": url.as_str() }));
+    Ok(Plan { txn, reply: Reply { warnings, ..reply } })
+}
+
+/// `identity/mfa/method/totp/admin-destroy`: deletes an entity's secret, so that it needs a new
+/// one.
+///
+/// # Errors
+/// [`Error::Invalid`].
+pub fn destroy(ctx: &mut Context<'_>, body: &Map<String, Value>) -> Result<Plan, Error> {
+    let table = Table::load(ctx)?;
+    let method_id = fields::text(body, "method_id")?.unwrap_or_default();
+    if method_id.is_empty() {
+        return Err(Error::invalid("missing method ID"));
+    }
+    let entity = fields::text(body, "entity_id")?.unwrap_or_default();
+    if entity.is_empty() {
+        return Err(Error::invalid("missing entity ID"));
+    }
+    if !identity::is_entity(ctx, &entity)? {
+        return Err(Error::invalid("invalid entity ID"));
+    }
+    let method = method_in(&table, body)?;
+    let mut txn = Txn::default();
+    forget(ctx, &mut txn, &method.id, &entity)?;
+    Ok(Plan { txn, reply: Reply::no_content() })
+}
+
+fn method_in<'t>(table: &'t Table, body: &Map<String, Value>) -> Result<&'t Method, Error> {
+    let id = fields::text(body, "method_id")?.unwrap_or_default();
+    if id.is_empty() {
+        return Err(Error::invalid("missing method ID"));
+    }
+    let missing = || Error::invalid(format!("configuration for method ID {id:?} does not exist"));
+    table.methods.get(&id).ok_or_else(missing)
+}
+
+/// Deletes the secrets of a deleted entity, and its counts of wrong codes.
+///
+/// # Errors
+/// [`Error::Corrupt`], [`Error::View`].
+pub fn forget_entity(ctx: &Context<'_>, txn: &mut Txn, entity: &str) -> Result<(), Error> {
+    for method in Table::load(ctx)?.methods.keys() {
+        forget(ctx, txn, method, entity)?;
+    }
+    Ok(())
+}
+
+fn forget(ctx: &Context<'_>, txn: &mut Txn, method: &str, entity: &str) -> Result<(), Error> {
+    for key in [key(ctx.barrier, method, entity), check::key(ctx.barrier, method, entity)] {
+        if ctx.view.stamp(&key)?.is_some() {
+            txn.delete(key);
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,252 @@
+//! The token settings that all login methods share (`token_ttl` and so on).
+
+use std::net::IpAddr;
+
+use ipnet::IpNet;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+use conclave_kernel::mount::Mount;
+use conclave_kernel::error::Error;
+use conclave_kernel::fields;
+
+use crate::policy::name;
+
+/// Policies of a login at most.
+const POLICIES_MAX: usize = 256;
+/// Networks of a list at most.
+const CIDRS_MAX: usize = 256;
+/// Longest lifetime, in seconds: a century, so that no sum of times overflows.
+const DURATION_S_MAX: i64 = 100 * 366 * 24 * 3_600;
+
+/// The token settings of a user or role. Times are in seconds; 0: the mount's setting applies.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct TokenParams {
+    pub bound_cidrs: Vec<IpNet>,
+    pub explicit_max_ttl_s: u64,
+    pub max_ttl_s: u64,
+    pub no_default_policy: bool,
+    pub num_uses: u64,
+    pub period_s: u64,
+    pub policies: Vec<String>,
+    pub strictly_bind_ip: bool,
+    pub ttl_s: u64,
+    #[serde(rename = "token_type")]
+    pub kind: AskedKind,
+}
+
+/// The type of token that a user or role is configured for.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum AskedKind {
+    /// As the mount's settings say.
+    #[default]
+    Default,
+    Service,
+    Batch,
+}
+
+impl AskedKind {
+    fn named(name: &str) -> Option<Self> {
+        match name {
+            "" | "default" | "default-service" => Some(Self::Default),
+            "service" => Some(Self::Service),
+            "batch" => Some(Self::Batch),
+            _ => None,
+        }
+    }
+
+    fn name(self) -> &'static str {
+        match self {
+            Self::Default => "default",
+            Self::Service => "service",
+            Self::Batch => "batch",
+        }
+    }
+}
+
+impl TokenParams {
+    /// The names of the settings in requests.
+    pub const FIELDS: [&str; 10] = [
+        "token_bound_cidrs",
+        "token_explicit_max_ttl",
+        "token_max_ttl",
+        "token_no_default_policy",
+        "token_num_uses",
+        "token_period",
+        "token_policies",
+        "token_strictly_bind_ip",
+        "token_ttl",
+        "token_type",
+    ];
+
+    /// Sets the fields that `body` has.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`], naming the field.
+    pub fn apply(&mut self, body: &Map<String, Value>) -> Result<(), Error> {
+        if let Some(cidrs) = fields::texts(body, "token_bound_cidrs")? {
+            self.bound_cidrs = nets(&cidrs, "token_bound_cidrs")?;
+        }
+        for (name, seconds) in [
+            ("token_explicit_max_ttl", &mut self.explicit_max_ttl_s),
+            ("token_max_ttl", &mut self.max_ttl_s),
+            ("token_period", &mut self.period_s),
+            ("token_ttl", &mut self.ttl_s),
+        ] {
+            if let Some(given) = fields::duration_s(body, name)? {
+                *seconds = lifetime_s(given, name)?;
+            }
+        }
+        if let Some(no_default_policy) = fields::boolean(body, "token_no_default_policy")? {
+            self.no_default_policy = no_default_policy;
+        }
+        if let Some(uses) = fields::integer(body, "token_num_uses")? {
+            self.num_uses =
+                u64::try_from(uses).map_err(|_| Error::invalid("'token_num_uses' cannot be negative"))?;
+        }
+        if let Some(policies) = fields::texts(body, "token_policies")? {
+            self.policies = policies_of(&policies)?;
+        }
+        if let Some(strictly_bind_ip) = fields::boolean(body, "token_strictly_bind_ip")? {
+            self.strictly_bind_ip = strictly_bind_ip;
+        }
+        if let Some(kind) = fields::text(body, "token_type")? {
+            self.kind = AskedKind::named(&kind).ok_or_else(|| {
+                Error::invalid("invalid 'token_type' value: it must be \"service\", \"batch\" or \"default\"")
+            })?;
+        }
+        if self.kind == AskedKind::Batch {
+            self.check_batch()?;
+        }
+        if self.max_ttl_s > 0 && self.ttl_s > self.max_ttl_s {
+            return Err(Error::invalid("'token_ttl' cannot be greater than 'token_max_ttl'"));
+        }
+        Ok(())
+    }
+
+    /// Checks the settings for batch tokens. These have no record, so their uses cannot be counted
+    /// and they cannot be renewed.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`]: the settings ask for periodic tokens, or for a limited number of uses.
+    pub fn check_batch(&self) -> Result<(), Error> {
+        let refuse = |what: &str| {
+            Err(Error::invalid(format!(
+                "'token_type' cannot be 'batch' or 'default_batch' when set to generate {what}"
+            )))
+        };
+        if self.period_s > 0 {
+            return refuse("periodic tokens");
+        }
+        if self.num_uses > 0 {
+            return refuse("tokens with limited use count");
+        }
+        Ok(())
+    }
+
+    /// Adds the fields with their values to a response.
+    pub fn show(&self, shown: &mut Map<String, Value>) {
+        let fields = json!({
+            "token_bound_cidrs": net_texts(&self.bound_cidrs),
+            "token_explicit_max_ttl": self.explicit_max_ttl_s,
+            "token_max_ttl": self.max_ttl_s,
+            "token_no_default_policy": self.no_default_policy,
+            "token_num_uses": self.num_uses,
+            "token_period": self.period_s,
+            "token_policies": self.policies,
+            "token_strictly_bind_ip": self.strictly_bind_ip,
+            "token_ttl": self.ttl_s,
+            "token_type": self.kind.name(),
+        });
+        if let Value::Object(fields) = fields {
+            shown.extend(fields);
+        }
+    }
+
+    /// Warnings for the operator who writes these settings.
+    pub fn warnings(&self, mount: &Mount) -> Vec<String> {
+        let is_cut = self.max_ttl_s > mount.effective_max_lease_s();
+        let message = "token_max_ttl is greater than the backend mount's maximum TTL value; issued tokens' \
+                       max TTL value will be truncated";
+        if is_cut { vec![message.to_owned()] } else { Vec::new() }
+    }
+}
+
+/// The names of policies, normalized, sorted and without duplicates.
+///
+/// # Errors
+/// [`Error::Invalid`]: there are too many, or one is not a valid name.
+pub fn policies_of(given: &[String]) -> Result<Vec<String>, Error> {
+    if given.len() > POLICIES_MAX {
+        return Err(Error::invalid(format!("a login has at most {POLICIES_MAX} policies")));
+    }
+    let mut policies: Vec<String> =
+        given.iter().map(|policy| name::normalised(policy.trim())).collect::<Result<_, _>>()?;
+    if policies.iter().any(|policy| !name::is_assignable(policy)) {
+        return Err(Error::invalid("one of these policies cannot be assigned"));
+    }
+    policies.sort_unstable();
+    policies.dedup();
+    Ok(policies)
+}
+
+/// Parses networks and single addresses.
+///
+/// # Errors
+/// [`Error::Invalid`]: there are too many, or one is neither.
+pub fn nets(given: &[String], field: &str) -> Result<Vec<IpNet>, Error> {
+    if given.len() > CIDRS_MAX {
+        return Err(Error::invalid(format!("{field} has at most {CIDRS_MAX} entries")));
+    }
+    let net = |text: &String| {
+        let text = text.trim();
+        text.parse::<IpNet>().or_else(|_| text.parse::<IpAddr>().map(IpNet::from))
+    };
+    let nets: Result<Vec<IpNet>, _> = given.iter().map(net).collect();
+    nets.map_err(|_| {
+        Error::invalid(format!(
+            "error parsing {field}: each entry must be a network such as 10.0.0.0/8, or an address"
+        ))
+    })
+}
+
+/// Formats networks; one of a single address is written as that address.
+pub fn net_texts(nets: &[IpNet]) -> Vec<String> {
+    let text = |net: &IpNet| {
+        if net.prefix_len() == net.max_prefix_len() { net.addr().to_string() } else { net.to_string() }
+    };
+    nets.iter().map(text).collect()
+}
+
+/// Whether `from` is in one of `nets`. An unknown address is in none.
+pub fn is_within(nets: &[IpNet], from: Option<IpAddr>) -> bool {
+    from.is_some_and(|from| {
+        let from = from.to_canonical();
+        nets.iter().any(|net| net.contains(&from))
+    })
+}
+
+/// The intersection of two lists of networks; if `others` is empty, all of `nets`.
+pub fn common(nets: &[IpNet], others: &[IpNet]) -> Vec<IpNet> {
+    if others.is_empty() {
+        return nets.to_vec();
+    }
+    // Two CIDR blocks either contain one another or are disjoint.
+    let of_both = |net: &IpNet, other: &IpNet| match (other.contains(net), net.contains(other)) {
+        (true, _) => Some(*net),
+        (_, true) => Some(*other),
+        _ => None,
+    };
+    nets.iter().flat_map(|net| others.iter().filter_map(move |other| of_both(net, other))).collect()
+}
+
+/// # Errors
+/// [`Error::Invalid`]: it is negative, or longer than a century.
+pub fn lifetime_s(seconds: i64, field: &str) -> Result<u64, Error> {
+    let fits = u64::try_from(seconds).ok().filter(|_| seconds <= DURATION_S_MAX);
+    fits.ok_or_else(|| {
+        let what = if seconds < 0 { "cannot be negative" } else { "is too long" };
+        Error::invalid(format!("'{field}' {what}"))
+    })
+}

@@ -1,0 +1,66 @@
+//! Policies and requests for tests.
+
+use std::sync::{Arc, LazyLock};
+
+use serde_json::{Map, Value};
+use conclave_kernel::operation::Operation;
+
+use super::acl::{Acl, Named};
+use super::decide::Access;
+use super::parse::Policy;
+use super::template::Subject;
+
+pub static NO_PARAMETERS: LazyLock<Map<String, Value>> = LazyLock::new(Map::new);
+
+/// Spellings that were taken for `root` somewhere, or could be: CVE-2025-5999 and CVE-2025-64761.
+pub const SPELLINGS_OF_ROOT: [&str; 13] = [
+    "root",
+    "Root",
+    "rooT",
+    "ROOT ",
+    " root",
+    "root\t",
+    "root\0",
+    "\u{a0}root",
+    "ro\u{200b}ot",
+    "r\u{f3}ot",
+    "\u{ff52}oot",
+    "root,",
+    "a, Root",
+];
+
+/// A request without parameters, for a route that needs no `sudo`.
+pub fn access(operation: Operation, path: &str) -> Access<'_> {
+    Access {
+        operation,
+        path,
+        kept: None,
+        creates: false,
+        root_protected: false,
+        parameters: &NO_PARAMETERS,
+        wrap_ttl_s: None,
+        list_limit: None,
+    }
+}
+
+#[track_caller]
+pub fn policy(text: &str) -> Policy {
+    Policy::parse(text).unwrap_or_else(|error| panic!("{error}: {text}"))
+}
+
+/// Policies named p0, p1 and so on.
+#[track_caller]
+pub fn named(texts: &[&str]) -> Vec<Named> {
+    let name = |(number, text): (usize, &&str)| Named {
+        name: format!("p{number}").into(),
+        policy: Arc::new(policy(text)),
+        expires_ms: None,
+    };
+    texts.iter().enumerate().map(name).collect()
+}
+
+/// The rights that they grant together to a caller without an entity.
+#[track_caller]
+pub fn acl(texts: &[&str]) -> Acl {
+    Acl::compile(&named(texts), &Subject::default(), 0).expect("they are within bounds")
+}

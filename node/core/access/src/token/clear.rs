@@ -1,0 +1,162 @@
+//! Deletes the descendants of revoked tokens. They are already invalid and only take up space.
+//!
+//! Revoking a token queues a job with its hash; the leader processes the jobs in batches. A token
+//! that expires leaves no job: its children's records are deleted when they expire themselves.
+
+use std::ops::ControlFlow;
+
+use conclave_proto::log::Txn;
+use conclave_kernel::crypto::{Barrier, Kind};
+use conclave_kernel::error::Error;
+use conclave_kernel::lease::{record as lease, secret};
+use conclave_kernel::context::Context;
+use conclave_kernel::scan::scan;
+use conclave_kernel::view::View;
+use conclave_kernel::{job_queue, stored};
+use serde::{Deserialize, Serialize};
+
+use super::store;
+
+/// Tokens that one batch deletes.
+const BATCH: usize = 256;
+
+/// A job to delete the descendants of a token.
+#[derive(Debug, Serialize, Deserialize)]
+struct Job {
+    hash: String,
+    /// For a mount root: the mount's path, below which the leases of its tokens are.
+    #[serde(default)]
+    mount: Option<String>,
+    /// The key to continue from, in hex; empty: start at the beginning.
+    #[serde(default)]
+    from: String,
+}
+
+/// A batch of index records, by which tokens are found.
+struct Piece {
+    /// The keys of the index records, and the hashes of the tokens.
+    index: Vec<(Vec<u8>, String)>,
+    /// The key to continue from; `None`: there are no more.
+    next: Option<Vec<u8>>,
+}
+
+/// Queues a job for the children of a token, if it has any, and ends the leases of its secrets.
+///
+/// # Errors
+/// The active key has sealed too much.
+pub fn put(ctx: &mut Context<'_>, txn: &mut Txn, hash: &str) -> Result<(), Error> {
+    secret::end_all_of(ctx, txn, hash)?;
+    if !has_children(ctx.view, ctx.barrier, hash)? {
+        return Ok(());
+    }
+    put_job(ctx, txn, &Job { hash: hash.to_owned(), mount: None, from: String::new() })
+}
+
+/// Queues a job for the tokens of logins at the mount that was at `path`. `hash` is that of its
+/// mount root.
+///
+/// # Errors
+/// The active key has sealed too much.
+pub fn put_for_logins(ctx: &mut Context<'_>, txn: &mut Txn, hash: &str, path: &str) -> Result<(), Error> {
+    put_job(ctx, txn, &Job { hash: hash.to_owned(), mount: Some(path.to_owned()), from: String::new() })
+}
+
+fn put_job(ctx: &mut Context<'_>, txn: &mut Txn, job: &Job) -> Result<(), Error> {
+    let key = ctx.barrier.key(Kind::TokenClearing, [job.hash.as_str()]);
+    stored::put(ctx, txn, &key, &job.hash, job, 0)
+}
+
+/// Whether this token still has children in the index.
+///
+/// # Errors
+/// [`Error::View`].
+pub fn has_children(view: &dyn View, barrier: &Barrier, hash: &str) -> Result<bool, Error> {
+    let prefix = barrier.key(Kind::TokenChild, [hash]);
+    Ok(scan(view, &prefix, None, |_, _| Ok(ControlFlow::Break(())))?.is_some())
+}
+
+/// Deletes the remaining children of an earlier token with this hash, since a new token with the
+/// same custom ID would become their parent.
+///
+/// # Errors
+/// [`Error::Invalid`]: the earlier token still exists, or has too many children to delete at once.
+pub fn make_room(ctx: &mut Context<'_>, txn: &mut Txn, hash: &str) -> Result<(), Error> {
+    if store::load(ctx.view, ctx.barrier, &store::token_key(ctx.barrier, hash), ctx.now_ms)?.is_some() {
+        return Err(Error::invalid("cannot create a token with a duplicate ID"));
+    }
+    let late = || {
+        Error::invalid(
+            "the child tokens of an earlier token with this ID are being deleted: try again in a moment",
+        )
+    };
+    if ctx.view.stamp(&ctx.barrier.key(Kind::TokenClearing, [hash]))?.is_some() {
+        return Err(late());
+    }
+    let prefix = ctx.barrier.key(Kind::TokenChild, [hash]);
+    let piece = piece(ctx, &prefix, "")?;
+    if piece.next.is_some() {
+        return Err(late());
+    }
+    clear_children(ctx, txn, hash, &piece.index)
+}
+
+/// The next batch of work, if there is any.
+///
+/// # Errors
+/// [`Error::Corrupt`], [`Error::View`].
+pub fn next_batch(ctx: &mut Context<'_>) -> Result<Option<Txn>, Error> {
+    job_queue::next_piece(ctx, Kind::TokenClearing, clear)
+}
+
+fn clear(ctx: &mut Context<'_>, txn: &mut Txn, job_key: &[u8], job: Job) -> Result<bool, Error> {
+    let prefix = match &job.mount {
+        None => ctx.barrier.key(Kind::TokenChild, [job.hash.as_str()]),
+        Some(path) => lease::key(ctx.barrier, path),
+    };
+    let piece = piece(ctx, &prefix, &job.from)?;
+    clear_children(ctx, txn, &job.hash, &piece.index)?;
+    match piece.next {
+        Some(next) => put_job(ctx, txn, &Job { from: hex::encode(next), ..job })?,
+        None => txn.delete(job_key.to_vec()),
+    }
+    Ok(true)
+}
+
+/// Deletes the tokens of these index records that are children of `parent`.
+fn clear_children(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    parent: &str,
+    index: &[(Vec<u8>, String)],
+) -> Result<(), Error> {
+    for (index_key, hash) in index {
+        let key = store::token_key(ctx.barrier, hash);
+        match store::load(ctx.view, ctx.barrier, &key, 0)? {
+            // The lease may belong to a new mount at the same path.
+            Some(child) if child.value.parent.as_deref() != Some(parent) => {}
+            Some(child) => {
+                txn.require(key, child.revision);
+                store::delete(ctx.barrier, txn, hash, &child.value);
+                put(ctx, txn, hash)?;
+            }
+            None => txn.delete(index_key.clone()),
+        }
+    }
+    Ok(())
+}
+
+/// The next index records below `prefix`, whose paths end with the hash of a token.
+fn piece(ctx: &Context<'_>, prefix: &[u8], from: &str) -> Result<Piece, Error> {
+    let from = hex::decode(from).map_err(|_| stored::unknown())?;
+    let from = Some(from.as_slice()).filter(|from| !from.is_empty());
+    let mut index = Vec::new();
+    let next = scan(ctx.view, prefix, from, |key, record| {
+        if index.len() == BATCH {
+            return Ok(ControlFlow::Break(()));
+        }
+        let path = ctx.barrier.open(key, &record.sealed)?.path;
+        index.push((key.to_vec(), lease::hash_in(&path).unwrap_or(&path).to_owned()));
+        Ok(ControlFlow::Continue(()))
+    })?;
+    Ok(Piece { index, next })
+}

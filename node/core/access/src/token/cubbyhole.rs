@@ -1,0 +1,65 @@
+//! A token's cubbyhole: private storage in one record, under the token's keyed hash. It is deleted
+//! in the same transaction as the token, and renewed with it. The size limit of records limits it
+//! too.
+
+use std::collections::BTreeMap;
+
+use conclave_proto::log::Txn;
+use conclave_kernel::crypto::{Barrier, Kind};
+use conclave_kernel::error::Error;
+use conclave_kernel::context::Context;
+use conclave_kernel::stored::{self, Stored};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+
+/// The contents of a cubbyhole, by path.
+#[derive(Default, Serialize, Deserialize)]
+pub struct Kept {
+    pub entries: BTreeMap<String, Map<String, Value>>,
+}
+
+pub fn key(barrier: &Barrier, hash: &str) -> Vec<u8> {
+    barrier.key(Kind::Cubbyhole, [hash])
+}
+
+/// The cubbyhole of the token with this hash. It is not checked whether the token is valid.
+///
+/// # Errors
+/// [`Error::Corrupt`], [`Error::View`].
+pub fn load(ctx: &Context<'_>, hash: &str) -> Result<Option<Stored<Kept>>, Error> {
+    stored::load(ctx.view, ctx.barrier, &key(ctx.barrier, hash), ctx.now_ms)
+}
+
+/// Writes a cubbyhole whose record was at `revision` (0: there was none), to expire with the token.
+///
+/// # Errors
+/// [`Error::TooLarge`], or the active key has sealed too much.
+pub fn put(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    hash: &str,
+    kept: &Kept,
+    revision: u64,
+    expires_at_ms: u64,
+) -> Result<(), Error> {
+    let key = key(ctx.barrier, hash);
+    txn.require(key.clone(), revision);
+    stored::put(ctx, txn, &key, hash, kept, expires_at_ms).map_err(|error| match error {
+        Error::TooLarge(_) => Error::TooLarge(format!(
+            "a token can store at most {} KiB in its cubbyhole",
+            conclave_proto::wire::RECORD_BYTES_MAX / 1024
+        )),
+        other => other,
+    })
+}
+
+/// Extends the cubbyhole to the token's new expiry time.
+///
+/// # Errors
+/// As [`load`] and [`put`].
+pub fn prolong(ctx: &mut Context<'_>, txn: &mut Txn, hash: &str, expires_at_ms: u64) -> Result<(), Error> {
+    match load(ctx, hash)? {
+        Some(found) => put(ctx, txn, hash, &found.value, found.revision, expires_at_ms),
+        None => Ok(()),
+    }
+}

@@ -1,0 +1,213 @@
+//! The record of a token.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use ipnet::IpNet;
+use serde::{Deserialize, Serialize};
+
+use super::root::ROOT_PATH;
+use crate::method::Method;
+use crate::policy::name;
+
+/// Version of the record's form: every field that came later has a default.
+const VERSION: u32 = 1;
+
+/// The type of a token.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum TokenKind {
+    /// It has a record, until it is revoked or expires.
+    #[default]
+    Service,
+    /// It has no record: its text contains its properties. It is valid until it expires or its
+    /// parent ends.
+    Batch,
+}
+
+/// The record of a token. It does not contain the token itself.
+///
+/// Each login writes such a record, so field names are short, and fields with default values are
+/// left out.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TokenEntry {
+    #[serde(rename = "v")]
+    pub version: u32,
+    #[serde(rename = "k", default, skip_serializing_if = "is_default")]
+    pub kind: TokenKind,
+    /// By the accessor, the token can be looked up, renewed and revoked, but not used. It is
+    /// sensitive too. It is derived from the token's hash.
+    #[serde(skip)]
+    pub accessor: String,
+    /// Sorted, without duplicates.
+    #[serde(rename = "p", default, skip_serializing_if = "is_default")]
+    pub policies: Vec<String>,
+    /// Unix milliseconds of the cluster's time.
+    #[serde(rename = "c")]
+    pub created_ms: u64,
+    /// The lifetime that was granted at creation, in milliseconds; 0: it never expires. The current
+    /// expiry time is that of the record.
+    #[serde(rename = "t", default, skip_serializing_if = "is_default")]
+    pub ttl_ms: u64,
+    /// Time of the last renewal, in Unix milliseconds; 0: never.
+    #[serde(rename = "rt", default, skip_serializing_if = "is_default")]
+    pub renewed_ms: u64,
+    /// The increment of the last renewal, in milliseconds, and the default for the next one; 0: it
+    /// was never renewed.
+    #[serde(rename = "rf", default, skip_serializing_if = "is_default")]
+    pub renewed_for_ms: u64,
+    /// Maximum lifetime since creation, whatever renewals it gets, in milliseconds; 0: no such
+    /// limit.
+    #[serde(rename = "xt", default, skip_serializing_if = "is_default")]
+    pub explicit_max_ttl_ms: u64,
+    /// The renewal period in milliseconds; the token never expires while it is renewed within the
+    /// period. 0: it is not periodic.
+    #[serde(rename = "pt", default, skip_serializing_if = "is_default")]
+    pub period_ms: u64,
+    /// Remaining uses; 0: unlimited.
+    #[serde(rename = "n", default, skip_serializing_if = "is_default")]
+    pub uses_left: u64,
+    #[serde(rename = "w", default, skip_serializing_if = "is_default")]
+    pub renewable: bool,
+    #[serde(rename = "d", default, skip_serializing_if = "is_default")]
+    pub display_name: String,
+    /// The API path that created the token, as Vault spells it.
+    #[serde(rename = "u", default, skip_serializing_if = "is_default")]
+    pub path: String,
+    /// The hash of the parent token, in hex; `None`: it is an orphan.
+    #[serde(rename = "f", default, skip_serializing_if = "is_default")]
+    pub parent: Option<String>,
+    #[serde(rename = "m", default, skip_serializing_if = "is_default")]
+    pub meta: BTreeMap<String, String>,
+    /// The token role that it was created with; empty: none.
+    #[serde(rename = "r", default, skip_serializing_if = "is_default")]
+    pub role: String,
+    /// The holder's entity; empty: none.
+    #[serde(rename = "e", default, skip_serializing_if = "is_default")]
+    pub entity_id: String,
+    /// Networks that it can be used from; empty: any.
+    #[serde(rename = "b", default, skip_serializing_if = "is_default")]
+    pub bound_cidrs: Vec<IpNet>,
+    /// As `explicit_max_ttl_ms`, but without effect on periodic tokens; 0: the mount's limit
+    /// applies.
+    #[serde(rename = "mt", default, skip_serializing_if = "is_default")]
+    pub max_ttl_ms: u64,
+    /// The login that the token comes from, if any.
+    #[serde(rename = "l", default, skip_serializing_if = "is_default")]
+    pub login: Option<LoginOrigin>,
+    /// For certificate logins: the fingerprint of the client's key, in hex.
+    #[serde(rename = "ck", default, skip_serializing_if = "is_default")]
+    pub certificate_key: String,
+    /// In stored records: the name of the shared record with the remaining fields; empty: there is
+    /// none.
+    #[serde(rename = "s", default, skip_serializing_if = "is_default")]
+    pub shared: String,
+    /// The token was revoked, but its children stay valid as orphans.
+    #[serde(rename = "o", default, skip_serializing_if = "is_default")]
+    pub released: bool,
+    /// Not a token, but the mount root: the parent of all tokens of a login mount, as long as the
+    /// mount exists.
+    #[serde(rename = "a", default, skip_serializing_if = "is_default")]
+    pub is_mount_root: bool,
+}
+
+/// The login that a token comes from: its mount, its alias, and its user or role.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LoginOrigin {
+    #[serde(rename = "t")]
+    pub method: Method,
+    #[serde(rename = "u")]
+    pub mount_uuid: String,
+    #[serde(rename = "m")]
+    pub mount_accessor: String,
+    /// The name of the caller's alias at the mount.
+    #[serde(rename = "a")]
+    pub alias: String,
+    /// The user or role whose settings apply to the token.
+    #[serde(rename = "s")]
+    pub subject: String,
+    /// The caller's identity at another service, which renewals check against the role again;
+    /// empty: they do not.
+    #[serde(rename = "p", default, skip_serializing_if = "is_default")]
+    pub principal: String,
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
+
+/// Keeps accessors out of logs.
+impl fmt::Debug for TokenEntry {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("TokenEntry")
+    }
+}
+
+impl TokenEntry {
+    pub fn new(accessor: String, policies: Vec<String>, path: &str, created_ms: u64) -> Self {
+        Self {
+            version: VERSION,
+            kind: TokenKind::Service,
+            accessor,
+            policies,
+            created_ms,
+            ttl_ms: 0,
+            renewed_ms: 0,
+            renewed_for_ms: 0,
+            explicit_max_ttl_ms: 0,
+            period_ms: 0,
+            uses_left: 0,
+            renewable: false,
+            display_name: String::new(),
+            path: path.to_owned(),
+            parent: None,
+            meta: BTreeMap::new(),
+            role: String::new(),
+            entity_id: String::new(),
+            bound_cidrs: Vec::new(),
+            max_ttl_ms: 0,
+            login: None,
+            certificate_key: String::new(),
+            shared: String::new(),
+            released: false,
+            is_mount_root: false,
+        }
+    }
+
+    /// The record that replaces a revoked token whose children live on as orphans: it is not a
+    /// valid token and has no ancestors.
+    pub fn released(now_ms: u64) -> Self {
+        Self { released: true, ..Self::new(String::new(), Vec::new(), "", now_ms) }
+    }
+
+    /// The record that is the parent of all tokens of a login mount.
+    pub fn mount_root(now_ms: u64) -> Self {
+        Self { is_mount_root: true, ..Self::released(now_ms) }
+    }
+
+    pub fn is_known_version(&self) -> bool {
+        self.version == VERSION
+    }
+
+    /// The hash of the parent that lists this token as a child. Tokens of logins are found by their
+    /// leases instead, below the mount's path.
+    pub fn listed_below(&self) -> Option<&str> {
+        self.parent.as_deref().filter(|_| self.login.is_none())
+    }
+
+    /// Whether the token has a lease: all service tokens have one, except root tokens of `init` and
+    /// of key shares.
+    pub fn has_lease(&self) -> bool {
+        self.kind == TokenKind::Service && !self.released && self.path != ROOT_PATH
+    }
+
+    pub fn is_root(&self) -> bool {
+        self.policies.iter().any(|policy| policy == name::ROOT)
+    }
+
+    /// The latest time at which the token expires, whatever renewals it gets; `None`: it has no
+    /// such limit.
+    pub fn ends_at_latest_ms(&self) -> Option<u64> {
+        (self.explicit_max_ttl_ms > 0).then(|| self.created_ms.saturating_add(self.explicit_max_ttl_ms))
+    }
+}

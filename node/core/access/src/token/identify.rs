@@ -1,0 +1,204 @@
+//! Identifies the holder of a token, at every request: from its record, or its own text, and the
+//! records of its ancestors, entity and policies.
+//!
+//! The revisions of the records are looked up each time, since a token is valid only while its
+//! records exist. Decrypted, parsed and compiled contents are cached by these revisions.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use quick_cache::sync::Cache;
+use conclave_faults::{Bug, planted};
+use conclave_proto::log::Precondition;
+use conclave_kernel::crypto::Barrier;
+use conclave_kernel::error::Error;
+use conclave_kernel::stored::has_expired;
+use conclave_kernel::view::{Stamp, View};
+
+use super::acl_cache::AclCache;
+use super::ancestry::{self, Mac, Member, mac_of};
+use super::batch::{self, BATCH_TOKEN_BYTES_MAX};
+use super::entry::TokenEntry;
+use super::store::{self, token_key};
+use crate::identity::{EntityCache, ResolvedEntity};
+use crate::policy::Identity;
+
+/// Longest service token, in bytes.
+pub const TOKEN_BYTES_MAX: usize = 256;
+/// Maximum number of cached token records.
+const CACHED_TOKENS_MAX: usize = 10_000;
+
+/// Caches the contents of recently used records. It has no tokens, only keyed hashes; still, drop
+/// it with the keys.
+pub struct TokenCaches {
+    tokens: Cache<Mac, Arc<Member>>,
+    entities: Arc<EntityCache>,
+    acls: Arc<AclCache>,
+}
+
+impl Default for TokenCaches {
+    fn default() -> Self {
+        Self { tokens: Cache::new(CACHED_TOKENS_MAX), entities: Arc::default(), acls: Arc::default() }
+    }
+}
+
+impl TokenCaches {
+    /// Caches with tokens of their own, and the same entities and ACLs: those are large, and slow to make.
+    #[must_use]
+    pub fn sharing_rights(&self) -> Self {
+        let (entities, acls) = (Arc::clone(&self.entities), Arc::clone(&self.acls));
+        Self { tokens: Cache::new(CACHED_TOKENS_MAX), entities, acls }
+    }
+}
+
+/// A caller whose token is valid in one view.
+pub struct Identified {
+    pub identity: Identity,
+    pub entry: Arc<TokenEntry>,
+    /// The token's keyed hash.
+    pub mac: Mac,
+    /// Unix milliseconds of the cluster's time at which the token expires; 0: never.
+    pub expires_at_ms: u64,
+    /// The token's parent was revoked, and the token lives on as an orphan.
+    pub is_released: bool,
+    /// The number of the token's ancestors.
+    pub ancestors: usize,
+    /// The caller's entity, if the token has one.
+    pub resolved: Option<Arc<ResolvedEntity>>,
+    /// Require that the token, its ancestors, its entity and all policies are unchanged. Every
+    /// transaction that depends on them has these preconditions.
+    pub preconditions: Vec<Precondition>,
+}
+
+/// Keeps accessors, names and tokens out of logs.
+impl std::fmt::Debug for Identified {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Identified")
+    }
+}
+
+impl Identified {
+    /// The token's keyed hash in hex, as records have it.
+    pub fn hash(&self) -> String {
+        const_hex::encode(self.mac)
+    }
+
+    pub fn is_orphan(&self) -> bool {
+        self.entry.parent.is_none() || self.is_released
+    }
+}
+
+/// Identifies the holder of `token`, as of `view` at `now_ms` (the cluster's time, Unix
+/// milliseconds), calling from `from` if that is known. `caches` belong to `barrier`.
+///
+/// # Errors
+/// [`Error::Denied`]: there is no such token, it has expired, it may not be used from this address,
+/// or its entity is disabled. The caller does not learn which. [`Error::Corrupt`], [`Error::View`]:
+/// a record cannot be read.
+pub fn identify(
+    view: &dyn View,
+    barrier: &Barrier,
+    caches: &TokenCaches,
+    now_ms: u64,
+    token: &str,
+    from: Option<IpAddr>,
+) -> Result<Identified, Error> {
+    let longest = if batch::is_batch(token) { BATCH_TOKEN_BYTES_MAX } else { TOKEN_BYTES_MAX };
+    if token.is_empty() || token.len() > longest {
+        return Err(Error::Denied);
+    }
+    let mac = barrier.token_mac(token.as_bytes());
+    let mut preconditions = Vec::with_capacity(4);
+    let (entry, parent, expires_at_ms) = if batch::is_batch(token) {
+        let (entry, expires_at_ms) = batch::open(barrier, token, now_ms)?.ok_or(Error::Denied)?;
+        let parent = entry.parent.as_deref().map(mac_of).transpose()?;
+        (Arc::new(entry), parent, expires_at_ms)
+    } else {
+        let (member, stamp) = open(view, barrier, caches, now_ms, mac)?.ok_or(Error::Denied)?;
+        preconditions.push(member.precondition());
+        (Arc::clone(&member.entry), member.parent, stamp.expires_at_ms)
+    };
+    if entry.released || !is_bound_to(&entry, from) {
+        return Err(Error::Denied);
+    }
+    let find = |mac| Ok(open(view, barrier, caches, now_ms, mac)?.map(|(member, _)| member));
+    let ancestry = ancestry::follow(parent, find)?.ok_or(Error::Denied)?;
+    let ancestors = ancestry.preconditions.len();
+    preconditions.extend(ancestry.preconditions);
+    let resolved = resolved(view, barrier, caches, &entry.entity_id)?;
+    if let Some(resolved) = &resolved {
+        preconditions.extend(resolved.preconditions.iter().cloned());
+    }
+    let identity = if entry.is_root() {
+        Identity::root()
+    } else {
+        let (acl, epoch) = caches.acls.acl(view, barrier, now_ms, &entry.policies, resolved.as_ref())?;
+        preconditions.push(epoch);
+        Identity::holding(acl)
+    };
+    Ok(Identified {
+        identity,
+        entry,
+        mac,
+        expires_at_ms,
+        is_released: ancestry.is_released,
+        ancestors,
+        resolved,
+        preconditions,
+    })
+}
+
+/// The token's entity. A token whose entity is deleted or disabled is refused.
+fn resolved(
+    view: &dyn View,
+    barrier: &Barrier,
+    caches: &TokenCaches,
+    entity_id: &str,
+) -> Result<Option<Arc<ResolvedEntity>>, Error> {
+    if entity_id.is_empty() {
+        return Ok(None);
+    }
+    let found = caches.entities.resolve(view, barrier, entity_id)?;
+    found.filter(|resolved| !resolved.entity.disabled).map(Some).ok_or(Error::Denied)
+}
+
+fn open(
+    view: &dyn View,
+    barrier: &Barrier,
+    caches: &TokenCaches,
+    now_ms: u64,
+    mac: Mac,
+) -> Result<Option<(Arc<Member>, Stamp)>, Error> {
+    let cached = caches.tokens.get(&mac);
+    let key: Bytes = match &cached {
+        Some(cached) => cached.key.clone(),
+        None => token_key(barrier, &hex::encode(mac)).into(),
+    };
+    let Some(stamp) = view.stamp(&key)?.filter(|stamp| !has_expired(stamp.expires_at_ms, now_ms)) else {
+        if planted::is(Bug::EndedTokenRemembered) {
+            return Ok(cached.map(|cached| {
+                let revision = cached.revision;
+                (cached, Stamp { revision, expires_at_ms: 0 })
+            }));
+        }
+        return Ok(None);
+    };
+    if let Some(cached) = cached.filter(|cached| cached.revision == stamp.revision) {
+        return Ok(Some((cached, stamp)));
+    }
+    let Some((member, expires_at_ms)) = store::member(view, barrier, key, now_ms)? else { return Ok(None) };
+    let member = Arc::new(member);
+    caches.tokens.insert(mac, Arc::clone(&member));
+    let stamp = Stamp { revision: member.revision, expires_at_ms };
+    Ok(Some((member, stamp)))
+}
+
+/// Whether the token may be used from this address. An unknown address satisfies no restriction.
+fn is_bound_to(entry: &TokenEntry, from: Option<IpAddr>) -> bool {
+    entry.bound_cidrs.is_empty()
+        || from.is_some_and(|from| {
+            let from = from.to_canonical();
+            entry.bound_cidrs.iter().any(|net| net.contains(&from))
+        })
+}

@@ -1,0 +1,52 @@
+//! Tokens: creates, looks up, renews and revokes them.
+//!
+//! A token is never stored. Its record is stored under a keyed hash of it, encrypted like any
+//! other; reading the disk reveals neither tokens nor how many belong to one holder. A token is
+//! valid as long as its record and those of all its ancestors exist, so revoking a token revokes
+//! its descendants in the same write. Their records are deleted afterwards ([`clear`]). A batch
+//! token has no record: its text contains its properties, encrypted. Every use looks the records up
+//! and passes their revisions on, so that a transaction that depends on a token conflicts if the
+//! token was revoked meanwhile (I7).
+
+mod acl_cache;
+mod ancestry;
+mod api;
+mod batch;
+pub mod clear;
+mod create;
+pub mod cubbyhole;
+mod entry;
+mod granted;
+mod identify;
+mod lookup;
+pub(crate) mod mount_root;
+mod renew;
+mod replaced;
+mod revoke;
+mod role;
+mod role_api;
+mod root;
+mod shared;
+pub(crate) mod store;
+mod text;
+pub mod tidy;
+mod wrapping;
+
+pub use acl_cache::{acl_of, check_rules};
+pub use api::{Caller, TokenRequest, handle, plan_use};
+pub use batch::BATCH_TOKEN_BYTES_MAX;
+pub use create::{Created, Creation, Maker, plan_create};
+pub use entry::{LoginOrigin, TokenEntry, TokenKind};
+pub use identify::{Identified, TOKEN_BYTES_MAX, TokenCaches, identify};
+pub use lookup::{AuditDetails, AuthBlock, LookupData};
+pub use renew::{Renewed, plan_renew};
+pub use revoke::{end_all, plan_revoke, plan_revoke_once, plan_revoke_orphan};
+pub use role::matches_glob;
+pub use role_api::has_role;
+pub use root::plan_root_token;
+pub use store::{Found, accessor_of, accessors, find, find_by_accessor, find_token, token_key};
+pub use text::{TOKEN_CHARACTERS, one_time_password};
+pub use wrapping::plan_wrapping_token;
+
+#[cfg(test)]
+mod tests;

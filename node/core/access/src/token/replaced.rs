@@ -1,0 +1,33 @@
+//! Detects whether a token's record may have been replaced by another one.
+//!
+//! The keys of a token's record, of its index records and of its cubbyhole never change while the
+//! token exists. So a revocation does not require the record's revision: otherwise a client that
+//! renews or uses a token without pause could prevent its revocation, and that of all tokens
+//! revoked together with it. Only two things can replace a revoked token: an empty record that lets
+//! its children live on, and another token with the same custom ID. Both need `sudo`, and both
+//! write one record, whose revision every revocation requires.
+
+use conclave_proto::log::Txn;
+use conclave_kernel::crypto::{Kind, plain_key};
+use conclave_kernel::error::Error;
+use conclave_kernel::context::Context;
+use conclave_kernel::stored;
+
+/// Records that `txn` may replace a token.
+///
+/// # Errors
+/// The active key has sealed too much.
+pub fn note(ctx: &mut Context<'_>, txn: &mut Txn) -> Result<(), Error> {
+    stored::put(ctx, txn, &plain_key(Kind::TokenReplaced), "replaced tokens", &(), 0)
+}
+
+/// Requires that no token has been replaced since this view.
+///
+/// # Errors
+/// [`Error::View`].
+pub fn require_none(ctx: &Context<'_>, txn: &mut Txn) -> Result<(), Error> {
+    let key = plain_key(Kind::TokenReplaced);
+    let revision = ctx.view.stamp(&key)?.map_or(0, |stamp| stamp.revision);
+    txn.require(key, revision);
+    Ok(())
+}

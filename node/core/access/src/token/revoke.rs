@@ -1,0 +1,84 @@
+//! Revokes tokens, each with its descendants.
+
+use conclave_proto::log::Txn;
+use conclave_kernel::error::Error;
+use conclave_kernel::lease::secret;
+use conclave_kernel::context::Context;
+
+use super::entry::{TokenEntry, TokenKind};
+use super::store::{self, Found};
+use super::{clear, replaced};
+
+/// How long the record stays that replaces a token whose children live on, if no child is known. It
+/// must outlive tokens that are created at the same moment, and batch tokens, which have no record:
+/// ten years.
+const RELEASED_MS: u64 = 10 * 365 * 24 * 3_600 * 1_000;
+
+/// Revokes a token, even if it is renewed or used meanwhile. Its descendants become invalid at the
+/// same moment; their records are deleted later.
+///
+/// # Errors
+/// [`Error::Invalid`]: it is a batch token. The active key has sealed too much.
+pub fn plan_revoke(ctx: &mut Context<'_>, token: &Found) -> Result<Txn, Error> {
+    check_kind(token)?;
+    let mut txn = Txn::default();
+    end_all(ctx, &mut txn, [(token.hash.as_str(), &*token.entry)])?;
+    Ok(txn)
+}
+
+/// Revokes a token only if its record is unchanged: of several such transactions, one is committed.
+///
+/// # Errors
+/// As [`plan_revoke`].
+pub fn plan_revoke_once(ctx: &mut Context<'_>, token: &Found) -> Result<Txn, Error> {
+    let mut txn = plan_revoke(ctx, token)?;
+    txn.preconditions.extend(token.preconditions.first().cloned());
+    Ok(txn)
+}
+
+/// Revokes tokens by their hashes and records; the records may be older than the stored ones.
+///
+/// # Errors
+/// [`Error::View`]. The active key has sealed too much.
+pub fn end_all<'a>(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    tokens: impl IntoIterator<Item = (&'a str, &'a TokenEntry)>,
+) -> Result<(), Error> {
+    replaced::require_none(ctx, txn)?;
+    for (hash, entry) in tokens {
+        store::delete(ctx.barrier, txn, hash, entry);
+        clear::put(ctx, txn, hash)?;
+    }
+    Ok(())
+}
+
+/// Revokes a token, but not its children, which live on as orphans. A record in the token's place
+/// says so. It is written even if no child is known, since one may be created at the same moment.
+/// The token must be unchanged: replacing one that was revoked meanwhile would make its children
+/// valid again.
+///
+/// # Errors
+/// [`Error::Invalid`]: it is a batch token. The active key has sealed too much.
+pub fn plan_revoke_orphan(ctx: &mut Context<'_>, token: &Found) -> Result<Txn, Error> {
+    check_kind(token)?;
+    let mut txn = Txn::default();
+    txn.preconditions.extend(token.preconditions.first().cloned());
+    let ends_ms = match clear::has_children(ctx.view, ctx.barrier, &token.hash)? {
+        true => 0,
+        false => ctx.now_ms.saturating_add(RELEASED_MS),
+    };
+    store::delete_index(ctx.barrier, &mut txn, &token.hash, &token.entry);
+    store::put_again(ctx, &mut txn, &token.hash, &TokenEntry::released(ctx.now_ms), ends_ms)?;
+    secret::end_all_of(ctx, &mut txn, &token.hash)?;
+    replaced::note(ctx, &mut txn)?;
+    Ok(txn)
+}
+
+/// Batch tokens have no record that could be deleted.
+fn check_kind(token: &Found) -> Result<(), Error> {
+    match token.entry.kind {
+        TokenKind::Service => Ok(()),
+        TokenKind::Batch => Err(Error::invalid("batch tokens cannot be revoked")),
+    }
+}

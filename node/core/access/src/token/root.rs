@@ -1,0 +1,47 @@
+//! Root tokens: only `init` and the holders of key shares can create them.
+
+use conclave_proto::log::Txn;
+use conclave_proto::secret::Secret;
+use conclave_kernel::error::Error;
+use conclave_kernel::context::Context;
+
+use super::batch::{BATCH_PREFIX, is_batch};
+use super::entry::TokenEntry;
+use super::identify::TOKEN_BYTES_MAX;
+use super::{store, text};
+use crate::policy::name;
+
+/// The API path of such root tokens, as Vault spells it.
+pub(super) const ROOT_PATH: &str = "auth/token/root";
+
+/// Creates a root token: a random one, or a fixed one for development. It never expires.
+///
+/// # Errors
+/// [`Error::Invalid`]: the fixed text is empty, longer than [`TOKEN_BYTES_MAX`] or not printable
+/// ASCII.
+pub fn plan_root_token(ctx: &mut Context<'_>, fixed: Option<&str>) -> Result<(Secret<String>, Txn), Error> {
+    let token = match fixed {
+        Some(text) => fixed_token(text)?,
+        None => text::service(ctx.rng),
+    };
+    let hash = ctx.barrier.token_hash(token.expose().as_bytes());
+    let accessor = store::accessor_of(ctx.barrier, &hash);
+    let entry = TokenEntry {
+        display_name: name::ROOT.to_owned(),
+        ..TokenEntry::new(accessor, vec![name::ROOT.to_owned()], ROOT_PATH, ctx.now_ms)
+    };
+    let mut txn = Txn::default();
+    store::put_new(ctx, &mut txn, &hash, &entry, 0)?;
+    Ok((token, txn))
+}
+
+fn fixed_token(text: &str) -> Result<Secret<String>, Error> {
+    if is_batch(text) {
+        return Err(Error::invalid(format!("a fixed root token must not begin with {BATCH_PREFIX:?}")));
+    }
+    if text.is_empty() || text.len() > TOKEN_BYTES_MAX || !text.bytes().all(|byte| byte.is_ascii_graphic()) {
+        let message = format!("a fixed root token must be 1 to {TOKEN_BYTES_MAX} printable ASCII characters");
+        return Err(Error::Invalid(message));
+    }
+    Ok(Secret::new(text.to_owned()))
+}

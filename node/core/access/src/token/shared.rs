@@ -1,0 +1,91 @@
+//! Shared token records: tokens of one user's or role's logins have most properties in common
+//! (policies, metadata, entity, origin). One record has these properties, and each token's record
+//! refers to it.
+//!
+//! Details of a caller's credential that may differ at each login stay in the token's record:
+//! otherwise a caller could fill the cluster with shared records, which revoking the tokens does
+//! not delete.
+//!
+//! The record's key is a keyed hash of its content, so the content never changes. Only the expiry
+//! time is extended, so that it outlives all tokens that refer to it.
+
+use std::mem;
+
+use conclave_proto::log::Txn;
+use conclave_kernel::crypto::{Barrier, Kind};
+use conclave_kernel::error::Error;
+use conclave_kernel::context::Context;
+use conclave_kernel::stored;
+use conclave_kernel::view::View;
+
+use super::entry::TokenEntry;
+
+/// Not the beginning of a token: no header can contain the first byte.
+const PREFIX: &[u8] = b"\0shared/";
+/// How much longer a shared record lasts than the token that it is written for, in milliseconds, or
+/// twice as long as the token if that is longer. So most logins find a record that they need not
+/// extend.
+const BEYOND_MS_MIN: u64 = 3_600_000;
+
+/// Splits a token's record into its own part, which is returned, and the shared one, which is
+/// written unless it exists and lasts long enough.
+///
+/// # Errors
+/// As [`stored::put`].
+pub fn split(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    entry: &TokenEntry,
+    expires_at_ms: u64,
+) -> Result<TokenEntry, Error> {
+    let Some(login) = &entry.login else { return Ok(entry.clone()) };
+    let nothing = TokenEntry::new(String::new(), Vec::new(), "", 0);
+    let mut common = with_own(entry.clone(), &nothing);
+    let (meta, display_name) = if login.method.is_told_by_proof(&common.meta) {
+        (mem::take(&mut common.meta), mem::take(&mut common.display_name))
+    } else {
+        Default::default()
+    };
+    let content = serde_json::to_vec(&common).expect("text and numbers always become JSON");
+    let name = ctx.barrier.token_hash(&[PREFIX, &content].concat());
+    let key = ctx.barrier.key(Kind::TokenShared, [name.as_str()]);
+    let stamp = ctx.view.stamp(&key)?;
+    txn.require(key.clone(), stamp.map_or(0, |stamp| stamp.revision));
+    let lasts = |until_ms: u64| until_ms == 0 || (expires_at_ms != 0 && expires_at_ms < until_ms);
+    if !stamp.is_some_and(|stamp| lasts(stamp.expires_at_ms)) {
+        let beyond_ms = expires_at_ms.saturating_sub(ctx.now_ms).max(BEYOND_MS_MIN);
+        let until_ms = if expires_at_ms == 0 { 0 } else { expires_at_ms.saturating_add(beyond_ms) };
+        stored::put(ctx, txn, &key, "", &common, until_ms)?;
+    }
+    Ok(with_own(TokenEntry { shared: name, meta, display_name, ..nothing }, entry))
+}
+
+/// Joins a token's own record with the shared one.
+///
+/// # Errors
+/// [`Error::Corrupt`], [`Error::View`].
+pub fn join(view: &dyn View, barrier: &Barrier, own: TokenEntry) -> Result<TokenEntry, Error> {
+    if own.shared.is_empty() {
+        return Ok(own);
+    }
+    let key = barrier.key(Kind::TokenShared, [own.shared.as_str()]);
+    let common = stored::load::<TokenEntry>(view, barrier, &key, 0)?;
+    let common = common.ok_or_else(|| Error::Corrupt("a part of a token's record is missing".to_owned()))?;
+    let mut whole = with_own(common.value, &own);
+    whole.meta.extend(own.meta);
+    whole.display_name.push_str(&own.display_name);
+    Ok(whole)
+}
+
+/// `entry` with the fields of `own` that are never shared.
+fn with_own(entry: TokenEntry, own: &TokenEntry) -> TokenEntry {
+    TokenEntry {
+        created_ms: own.created_ms,
+        renewed_ms: own.renewed_ms,
+        renewed_for_ms: own.renewed_for_ms,
+        uses_left: own.uses_left,
+        bound_cidrs: own.bound_cidrs.clone(),
+        certificate_key: own.certificate_key.clone(),
+        ..entry
+    }
+}

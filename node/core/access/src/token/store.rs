@@ -1,0 +1,272 @@
+//! Stores tokens: the record under the token's accessor, which is derived from its keyed hash, and
+//! index records by parent and by the path that created it (its lease).
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use conclave_proto::log::{Precondition, Txn};
+use conclave_kernel::crypto::{Barrier, Kind};
+use conclave_kernel::error::Error;
+use conclave_kernel::lease::record as lease;
+use conclave_kernel::context::Context;
+use conclave_core::quota;
+use conclave_kernel::stored::{self, Stored};
+use conclave_kernel::view::View;
+
+use super::ancestry::{self, Member, mac_of};
+use super::{batch, shared, text};
+use super::entry::TokenEntry;
+
+/// A token that was found.
+#[derive(Clone)]
+pub struct Found {
+    /// The token's keyed hash, in hex.
+    pub hash: String,
+    pub entry: Arc<TokenEntry>,
+    /// Unix milliseconds of the cluster's time at which it expires; 0: never.
+    pub expires_at_ms: u64,
+    /// Require that the token and its ancestors are unchanged: the token's own first, if it has a
+    /// record.
+    pub preconditions: Vec<Precondition>,
+    /// Its parent was revoked, and it lives on as an orphan.
+    pub is_released: bool,
+}
+
+impl Found {
+    fn alone(hash: String, entry: Arc<TokenEntry>, expires_at_ms: u64) -> Self {
+        Self { hash, entry, expires_at_ms, preconditions: Vec::new(), is_released: false }
+    }
+
+    pub fn is_orphan(&self) -> bool {
+        self.entry.parent.is_none() || self.is_released
+    }
+}
+
+/// Marks a token as the child of another.
+#[derive(Serialize, Deserialize)]
+struct Child {}
+
+/// The accessor of the token with this hash.
+pub fn accessor_of(barrier: &Barrier, hash: &str) -> String {
+    text::accessor(&barrier.accessor_mac(hash))
+}
+
+pub fn token_key(barrier: &Barrier, hash: &str) -> Vec<u8> {
+    key_at(barrier, &accessor_of(barrier, hash))
+}
+
+fn key_at(barrier: &Barrier, accessor: &str) -> Vec<u8> {
+    barrier.key(Kind::Token, [accessor])
+}
+
+pub fn child_key(barrier: &Barrier, parent: &str, hash: &str) -> Vec<u8> {
+    barrier.key(Kind::TokenChild, [parent, hash])
+}
+
+/// A token's record. Its ancestors are not checked.
+///
+/// # Errors
+/// [`Error::Corrupt`], [`Error::View`].
+pub fn load(
+    view: &dyn View,
+    barrier: &Barrier,
+    key: &[u8],
+    now_ms: u64,
+) -> Result<Option<Stored<TokenEntry>>, Error> {
+    Ok(load_named(view, barrier, key, now_ms)?.map(|(_, found)| found))
+}
+
+/// As [`load`], with the token's hash.
+fn load_named(
+    view: &dyn View,
+    barrier: &Barrier,
+    key: &[u8],
+    now_ms: u64,
+) -> Result<Option<(String, Stored<TokenEntry>)>, Error> {
+    let Some((hash, mut found)) = stored::load_named::<TokenEntry>(view, barrier, key, now_ms)? else {
+        return Ok(None);
+    };
+    if !found.value.is_known_version() {
+        return Err(stored::unknown());
+    }
+    found.value = shared::join(view, barrier, found.value)?;
+    if !found.value.released {
+        found.value.accessor = accessor_of(barrier, &hash);
+    }
+    Ok(Some((hash, found)))
+}
+
+/// The token's record at `key` as a member of an ancestry, and when it expires.
+///
+/// # Errors
+/// [`Error::Corrupt`], [`Error::View`].
+pub fn member(
+    view: &dyn View,
+    barrier: &Barrier,
+    key: Bytes,
+    now_ms: u64,
+) -> Result<Option<(Member, u64)>, Error> {
+    let Some(found) = load(view, barrier, &key, now_ms)? else { return Ok(None) };
+    let parent = found.value.parent.as_deref().map(mac_of).transpose()?;
+    let member = Member { key, revision: found.revision, entry: Arc::new(found.value), parent };
+    Ok(Some((member, found.expires_at_ms)))
+}
+
+/// Finds a service or batch token by its text, if it is valid at `now_ms`.
+///
+/// # Errors
+/// [`Error::Corrupt`], [`Error::View`].
+pub fn find_token(
+    view: &dyn View,
+    barrier: &Barrier,
+    token: &str,
+    now_ms: u64,
+) -> Result<Option<Found>, Error> {
+    let hash = barrier.token_hash(token.as_bytes());
+    if !batch::is_batch(token) {
+        return find(view, barrier, &hash, now_ms);
+    }
+    let Some((entry, expires_at_ms)) = batch::open(barrier, token, now_ms)? else { return Ok(None) };
+    with_ancestry(view, barrier, now_ms, Found::alone(hash, Arc::new(entry), expires_at_ms))
+}
+
+/// Finds the token with this hash, if it is valid at `now_ms`.
+///
+/// # Errors
+/// [`Error::Corrupt`], [`Error::View`].
+pub fn find(view: &dyn View, barrier: &Barrier, hash: &str, now_ms: u64) -> Result<Option<Found>, Error> {
+    let key = token_key(barrier, hash);
+    let Some((token, expires_at_ms)) = member(view, barrier, key.into(), now_ms)? else { return Ok(None) };
+    if token.entry.released {
+        return Ok(None);
+    }
+    let mut found = Found::alone(hash.to_owned(), Arc::clone(&token.entry), expires_at_ms);
+    found.preconditions.push(token.precondition());
+    with_ancestry(view, barrier, now_ms, found)
+}
+
+/// Adds the preconditions of the token's ancestors; `None`: one of them is not valid.
+fn with_ancestry(
+    view: &dyn View,
+    barrier: &Barrier,
+    now_ms: u64,
+    mut found: Found,
+) -> Result<Option<Found>, Error> {
+    let parent = found.entry.parent.as_deref().map(mac_of).transpose()?;
+    let ancestor = |mac| {
+        let key = token_key(barrier, &hex::encode(mac)).into();
+        Ok(member(view, barrier, key, now_ms)?.map(|(member, _)| Arc::new(member)))
+    };
+    let Some(ancestry) = ancestry::follow(parent, ancestor)? else { return Ok(None) };
+    found.is_released = ancestry.is_released;
+    found.preconditions.extend(ancestry.preconditions);
+    Ok(Some(found))
+}
+
+/// Finds the token with this accessor, if it is valid.
+///
+/// # Errors
+/// [`Error::Corrupt`], [`Error::View`].
+pub fn find_by_accessor(
+    view: &dyn View,
+    barrier: &Barrier,
+    accessor: &str,
+    now_ms: u64,
+) -> Result<Option<Found>, Error> {
+    match load_named(view, barrier, &key_at(barrier, accessor), now_ms)? {
+        Some((hash, _)) => find(view, barrier, &hash, now_ms),
+        None => Ok(None),
+    }
+}
+
+/// Writes a new token and its index records.
+///
+/// # Errors
+/// [`Error::LeaseQuota`]: a quota allows no more leases. As [`stored::put`].
+pub fn put_new(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    hash: &str,
+    entry: &TokenEntry,
+    expires_at_ms: u64,
+) -> Result<(), Error> {
+    quota::leases::admit(ctx, txn, hash, entry, expires_at_ms)?;
+    txn.require(token_key(ctx.barrier, hash), 0);
+    put_again(ctx, txn, hash, entry, expires_at_ms)?;
+    put_index(ctx, txn, hash, entry, expires_at_ms)
+}
+
+/// Overwrites a token's record, with its new expiry time. The caller adds the preconditions.
+///
+/// # Errors
+/// As [`stored::put`].
+pub fn put_again(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    hash: &str,
+    entry: &TokenEntry,
+    expires_at_ms: u64,
+) -> Result<(), Error> {
+    let key = token_key(ctx.barrier, hash);
+    let own = shared::split(ctx, txn, entry, expires_at_ms)?;
+    stored::put(ctx, txn, &key, hash, &own, expires_at_ms)
+}
+
+/// Writes the index records of a token, which expire with it.
+///
+/// # Errors
+/// As [`stored::put`].
+pub fn put_index(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    hash: &str,
+    entry: &TokenEntry,
+    expires_at_ms: u64,
+) -> Result<(), Error> {
+    if let Some(parent) = entry.listed_below() {
+        let key = child_key(ctx.barrier, parent, hash);
+        stored::put(ctx, txn, &key, hash, &Child {}, expires_at_ms)?;
+    }
+    lease::put(ctx, txn, hash, entry, expires_at_ms)
+}
+
+/// Deletes a token, its index records and its cubbyhole, but not its children.
+pub fn delete(barrier: &Barrier, txn: &mut Txn, hash: &str, entry: &TokenEntry) {
+    txn.delete(token_key(barrier, hash));
+    delete_index(barrier, txn, hash, entry);
+}
+
+/// Deletes the index records and the cubbyhole of a token.
+pub fn delete_index(barrier: &Barrier, txn: &mut Txn, hash: &str, entry: &TokenEntry) {
+    let kept = super::cubbyhole::key(barrier, hash);
+    // Drop data that the token's last use writes to its cubbyhole in the same transaction.
+    txn.writes.retain(|write| write.key != kept);
+    txn.delete(kept);
+    if let Some(parent) = entry.listed_below() {
+        txn.delete(child_key(barrier, parent, hash));
+    }
+    lease::delete(barrier, txn, hash, entry);
+}
+
+/// The accessors of all service tokens that have not expired, sorted.
+///
+/// # Errors
+/// [`Error::TooLarge`]: there are more than one response can list.
+pub fn accessors(view: &dyn View, barrier: &Barrier, now_ms: u64) -> Result<Vec<String>, Error> {
+    let mut accessors = Vec::new();
+    stored::each_named::<TokenEntry>(view, barrier, Kind::Token, now_ms, |hash, entry| {
+        if !entry.released {
+            accessors.push(accessor_of(barrier, hash));
+        }
+        if accessors.len() > ACCESSORS_MAX {
+            return Err(Error::TooLarge(format!("there are more than {ACCESSORS_MAX} tokens")));
+        }
+        Ok(())
+    })?;
+    accessors.sort_unstable();
+    Ok(accessors)
+}
+
+/// Maximum number of accessors in one response.
+const ACCESSORS_MAX: usize = 1_000_000;

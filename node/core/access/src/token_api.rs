@@ -1,0 +1,302 @@
+//! `auth/token/*`: requests about tokens and their roles, with the same responses as OpenBao.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use serde_json::{Map, Value, json};
+use zeroize::Zeroizing;
+use conclave_proto::log::Txn;
+use conclave_kernel::mount::MountTable;
+use conclave_kernel::time::time_text;
+use conclave_kernel::error::Error;
+use conclave_kernel::external_call::ExternalResponses;
+use conclave_kernel::effect::Halt;
+use conclave_kernel::fields;
+use conclave_kernel::context::Context;
+use conclave_kernel::plan::{Plan, Reply};
+use conclave_kernel::stored::Stored;
+
+use crate::token::create::{self, Creation, Maker, plan_create};
+use crate::token::entry::TokenEntry;
+use crate::token::identify::Identified;
+use crate::token::lookup::{AuditDetails, AuthBlock, LookupData};
+use crate::token::renew::{issuing_mount, plan_renew};
+use crate::token::revoke::{plan_revoke, plan_revoke_orphan};
+use crate::token::role::{self, Role};
+use crate::token::store::{self, Found};
+use crate::token::{role_api, tidy};
+use crate::{login, method};
+use crate::identity::ResolvedEntity;
+use crate::policy::store as policies;
+
+const MS_PER_S: u64 = 1_000;
+
+/// The requests about tokens and their roles.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum TokenRequest {
+    Create,
+    CreateOrphan,
+    CreateByRole,
+    Lookup,
+    LookupSelf,
+    LookupAccessor,
+    Renew,
+    RenewSelf,
+    RenewAccessor,
+    Revoke,
+    RevokeSelf,
+    RevokeAccessor,
+    RevokeOrphan,
+    Accessors,
+    Tidy,
+    RoleList,
+    RoleRead,
+    RoleWrite,
+    RoleDelete,
+}
+
+/// The caller, and the request.
+pub struct Caller<'a> {
+    pub identified: &'a Identified,
+    /// The caller's token: never log it.
+    pub token: &'a str,
+    /// The request's path.
+    pub path: &'a str,
+    /// The role's name in the path.
+    pub captured: &'a str,
+    /// Their settings limit the lifetimes of tokens.
+    pub mounts: &'a MountTable,
+    /// The client's certificates from the TLS handshake; `None`: there were none.
+    pub certificates: Option<&'a [Bytes]>,
+    /// The results of the external requests that earlier decisions of this request asked for.
+    pub responses: &'a ExternalResponses,
+}
+
+/// Handles a request. The caller must already be permitted to make it.
+///
+/// # Errors
+/// [`Error`]. [`Halt::Blocked`]: another server must be asked first.
+pub fn handle(
+    ctx: &mut Context<'_>,
+    request: TokenRequest,
+    caller: &Caller<'_>,
+    body: &Map<String, Value>,
+) -> Result<Plan, Halt> {
+    use TokenRequest as R;
+    let planned = match request {
+        R::Create => create(ctx, caller, Creation::of(body)?, None, body),
+        R::CreateOrphan => create(ctx, caller, Creation::of(body)?.as_orphan(), None, body),
+        R::CreateByRole => {
+            let unknown = || Error::invalid(format!("unknown role {}", caller.captured));
+            let role = role::load(ctx.view, ctx.barrier, caller.captured)?.ok_or_else(unknown)?;
+            create(ctx, caller, Creation::of(body)?, Some(&role), body)
+        }
+        R::LookupSelf => Ok(lookup_self(ctx, caller)),
+        R::Lookup => match token_in(body)? {
+            Some(token) => lookup(ctx, caller, &token),
+            None => Ok(lookup_self(ctx, caller)),
+        },
+        R::LookupAccessor => {
+            let found = by_accessor(ctx, body)?.ok_or_else(invalid_accessor)?;
+            told(ctx, &found, "")
+        }
+        R::RenewSelf => return renew(ctx, caller, caller.token, body),
+        R::Renew => return renew(ctx, caller, &token_in(body)?.ok_or_else(missing_token)?, body),
+        R::RenewAccessor => {
+            let found = by_accessor(ctx, body)?.ok_or_else(invalid_accessor)?;
+            return renew_found(ctx, caller, &found, "", body);
+        }
+        R::RevokeSelf => revoke(ctx, caller.token),
+        R::Revoke => revoke(ctx, &token_in(body)?.ok_or_else(missing_token)?),
+        R::RevokeAccessor => match by_accessor(ctx, body)? {
+            Some(found) => Ok(done(plan_revoke(ctx, &found)?)),
+            None => Ok(warned("No token found with this accessor")),
+        },
+        R::RevokeOrphan => {
+            let token = token_in(body)?.ok_or_else(missing_token)?;
+            let found = find(ctx, &token)?.ok_or_else(|| Error::invalid("token to revoke not found"))?;
+            Ok(done(plan_revoke_orphan(ctx, &found)?))
+        }
+        R::Accessors => {
+            let keys = store::accessors(ctx.view, ctx.barrier, ctx.now_ms)?;
+            Ok(Reply::json(&json!({ "keys": keys })).into())
+        }
+        R::Tidy => tidy::plan_start(ctx),
+        R::RoleList => role_api::list(ctx),
+        R::RoleRead => role_api::read(ctx, caller.captured),
+        R::RoleWrite => role_api::write(ctx, caller.mounts.token_mount(), caller.captured, body),
+        R::RoleDelete => role_api::delete(ctx, caller.captured),
+    };
+    Ok(planned?)
+}
+
+fn create(
+    ctx: &mut Context<'_>,
+    caller: &Caller<'_>,
+    creation: Creation,
+    role: Option<&Stored<Role>>,
+    body: &Map<String, Value>,
+) -> Result<Plan, Error> {
+    let may_sudo = caller.identified.identity.acl().may_sudo(caller.path);
+    let Caller { identified, path, mounts, .. } = *caller;
+    let maker = Maker { caller: identified, may_sudo, path, role, mount: mounts.token_mount() };
+    let created = plan_create(ctx, creation, maker)?;
+    let mut warnings = created.warnings;
+    for policy in &created.entry.policies {
+        if policies::text(ctx.view, ctx.barrier, ctx.now_ms, policy)?.is_none() {
+            warnings.push(format!("Policy {policy:?} does not exist"));
+        }
+    }
+    warnings.extend(fields::unknown_warning(body.keys().map(String::as_str), &create::FIELDS));
+    let (entry, token) = (&created.entry, created.token.expose());
+    let auth =
+        AuthBlock::of(entry, token, entry.parent.is_none(), created.lasts_ms, &created.identity_policies);
+    let mut reply = Reply { warnings, ..Reply::empty(200) };
+    auth.hand_over(&mut reply, &AuditDetails::default());
+    Ok(Plan { txn: created.txn, reply })
+}
+
+fn lookup(ctx: &Context<'_>, caller: &Caller<'_>, token: &str) -> Result<Plan, Error> {
+    // As in OpenBao, looking up a token that does not exist fails with "bad token".
+    let found = find(ctx, token)?.ok_or(Error::BadToken)?;
+    if found.hash == caller.identified.hash() {
+        return Ok(lookup_self(ctx, caller));
+    }
+    told(ctx, &found, token)
+}
+
+/// Looks up the caller's own token, which needs no further reads: identifying the caller has made
+/// them.
+fn lookup_self(ctx: &Context<'_>, caller: &Caller<'_>) -> Plan {
+    let Identified { entry, resolved, expires_at_ms, .. } = caller.identified;
+    let policies = resolved.as_ref().map_or(&[][..], |resolved| &resolved.policies);
+    let is_orphan = caller.identified.is_orphan();
+    let data = LookupData::of(entry, caller.token, is_orphan, *expires_at_ms, ctx.now_ms, policies);
+    Reply::json(&data.after_this_use()).into()
+}
+
+fn told(ctx: &Context<'_>, found: &Found, id: &str) -> Result<Plan, Error> {
+    let policies = identity_policies(ctx, found)?;
+    let Found { entry, expires_at_ms, .. } = found;
+    let data = LookupData::of(entry, id, found.is_orphan(), *expires_at_ms, ctx.now_ms, &policies);
+    Ok(Reply::json(&data).into())
+}
+
+/// The policies that the token has from its entity.
+fn identity_policies(ctx: &Context<'_>, found: &Found) -> Result<Vec<String>, Error> {
+    if found.entry.entity_id.is_empty() {
+        return Ok(Vec::new());
+    }
+    let resolved = ResolvedEntity::load(ctx.view, ctx.barrier, &found.entry.entity_id)?;
+    Ok(resolved.map(|resolved| resolved.policies).unwrap_or_default())
+}
+
+fn renew(
+    ctx: &mut Context<'_>,
+    caller: &Caller<'_>,
+    token: &str,
+    body: &Map<String, Value>,
+) -> Result<Plan, Halt> {
+    let found = find(ctx, token)?.ok_or_else(|| Error::invalid("token not found"))?;
+    renew_found(ctx, caller, &found, token, body)
+}
+
+fn renew_found(
+    ctx: &mut Context<'_>,
+    caller: &Caller<'_>,
+    found: &Found,
+    token: &str,
+    body: &Map<String, Value>,
+) -> Result<Plan, Halt> {
+    let mut increment_ms = fields::seconds(body, "increment")?.unwrap_or_default().saturating_mul(MS_PER_S);
+    let (held, params) = method::may_renew(ctx, &found.entry, caller.certificates, caller.responses)?;
+    let mut found = found.clone();
+    let entry = Arc::make_mut(&mut found.entry);
+    if let Some(params) = params {
+        // Changes to a user or role also apply to renewals of existing tokens.
+        let lifetimes = login::lifetimes(&params, issuing_mount(caller.mounts, entry), &mut Vec::new());
+        (entry.max_ttl_ms, entry.period_ms) = (lifetimes.max_ttl_ms, lifetimes.period_ms);
+        if increment_ms == 0 {
+            increment_ms = lifetimes.ttl_ms;
+        }
+    }
+    let (is_own, uses_left) = (caller.identified.hash() == found.hash, entry.uses_left);
+    if is_own {
+        entry.uses_left = uses_left.saturating_sub(1);
+    }
+    let mut renewed = plan_renew(ctx, caller.mounts, &found, increment_ms)?;
+    if is_own && uses_left == 1 {
+        // The renewal was the token's last use, which revokes it.
+        renewed.txn = Txn::default();
+    }
+    renewed.txn.preconditions.extend(held);
+    let policies = identity_policies(ctx, &found)?;
+    let auth = AuthBlock::of(&renewed.entry, token, found.is_orphan(), renewed.lasts_ms, &policies);
+    let mut reply = Reply { warnings: renewed.warnings, ..Reply::empty(200) };
+    let token_issue_time = time_text(renewed.entry.created_ms / MS_PER_S * MS_PER_S);
+    auth.hand_over(&mut reply, &AuditDetails { token_issue_time, ..AuditDetails::default() });
+    Ok(Plan { txn: renewed.txn, reply })
+}
+
+fn revoke(ctx: &mut Context<'_>, token: &str) -> Result<Plan, Error> {
+    match find(ctx, token)? {
+        Some(found) => Ok(done(plan_revoke(ctx, &found)?)),
+        None => Ok(Reply::no_content().into()),
+    }
+}
+
+fn find(ctx: &Context<'_>, token: &str) -> Result<Option<Found>, Error> {
+    store::find_token(ctx.view, ctx.barrier, token, ctx.now_ms)
+}
+
+fn by_accessor(ctx: &Context<'_>, body: &Map<String, Value>) -> Result<Option<Found>, Error> {
+    let accessor = fields::text(body, "accessor")?.unwrap_or_default();
+    if accessor.is_empty() {
+        return Err(Error::invalid("missing accessor"));
+    }
+    store::find_by_accessor(ctx.view, ctx.barrier, &accessor, ctx.now_ms)
+}
+
+fn token_in(body: &Map<String, Value>) -> Result<Option<Zeroizing<String>>, Error> {
+    Ok(fields::text(body, "token")?.filter(|token| !token.is_empty()).map(Zeroizing::new))
+}
+
+fn done(txn: Txn) -> Plan {
+    Plan { txn, reply: Reply::no_content() }
+}
+
+fn warned(message: &str) -> Plan {
+    Reply { warnings: vec![message.to_owned()], ..Reply::empty(200) }.into()
+}
+
+fn invalid_accessor() -> Error {
+    Error::invalid("invalid accessor")
+}
+
+fn missing_token() -> Error {
+    Error::invalid("missing token ID")
+}
+
+/// Counts a use of a token with a limited number of uses; the last one revokes the token. Does
+/// nothing for other tokens.
+///
+/// # Errors
+/// The active key has sealed too much.
+pub fn plan_use(ctx: &mut Context<'_>, caller: &Identified, txn: &mut Txn) -> Result<(), Error> {
+    let uses_left = caller.entry.uses_left;
+    if uses_left == 0 {
+        return Ok(());
+    }
+    let hash = caller.hash();
+    let key = store::token_key(ctx.barrier, &hash);
+    // The request has revoked or renewed the token itself, which counts as its use.
+    if txn.writes.iter().any(|write| write.key == key) {
+        return Ok(());
+    }
+    if uses_left == 1 {
+        store::delete(ctx.barrier, txn, &hash, &caller.entry);
+        return crate::token::clear::put(ctx, txn, &hash);
+    }
+    let entry = TokenEntry { uses_left: uses_left - 1, ..(*caller.entry).clone() };
+    store::put_again(ctx, txn, &hash, &entry, caller.expires_at_ms)
+}

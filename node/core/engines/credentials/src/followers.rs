@@ -1,0 +1,134 @@
+//! Secrets of KV mounts that follow a static role: each change of its credentials is written to them (`kv/v2/rotation/following.rs`).
+//!
+//! The transaction that takes new credentials into use has them fall due. So the change reaches them whichever leader is lost.
+//!
+//! ```text
+//! EngineRecord [mount, "followers", role]   which they are. It outlasts the role, which may be created again
+//! ```
+
+use conclave_proto::log::Txn;
+use conclave_database::{connection, record_key, static_role};
+use conclave_kernel::due::{self, Item};
+use conclave_kernel::mount::Mount;
+use conclave_kernel::error::Error;
+use conclave_kernel::context::Context;
+use conclave_kernel::stored;
+use serde::{Deserialize, Serialize};
+use zeroize::Zeroizing;
+
+use crate::named;
+
+const AREA: &str = "followers";
+/// Secrets that can follow one static role: all of them fall due in one transaction.
+const FOLLOWERS_MAX: usize = 100;
+
+/// The credentials of a static role that are in use, and the record that says so.
+pub struct Credentials {
+    pub key: Vec<u8>,
+    pub revision: u64,
+    pub username: String,
+    /// Or a private key.
+    pub password: Zeroizing<String>,
+    /// Unix milliseconds of the cluster's time. No others of this role were made then.
+    pub made_ms: u64,
+    /// When the next ones are planned.
+    pub next_ms: u64,
+}
+
+/// A record of another engine's.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct Follower {
+    engine: String,
+    mount_uuid: String,
+    name: String,
+}
+
+/// # Errors
+/// [`Error::Invalid`], [`Error::Refused`]: there is no such role, or its database does not allow it any more.
+/// [`Error::Corrupt`], [`Error::View`].
+pub fn credentials(ctx: &Context<'_>, mount: &Mount, role: &str) -> Result<Credentials, Error> {
+    let unknown = || Error::invalid(format!("there is no static role {role}"));
+    let found = static_role::load(ctx, mount.uuid(), role)?.ok_or_else(unknown)?;
+    found.value.current.as_ref().ok_or_else(unknown)?;
+    let current = found.value.account(role)?.clone();
+    connection::for_role(ctx, mount, &found.value.db_name, role)?;
+    Ok(Credentials {
+        key: static_role::key(ctx, mount.uuid(), role),
+        revision: found.revision,
+        username: current.username,
+        password: current.password,
+        made_ms: found.value.rotated_ms.last().copied().unwrap_or_default(),
+        next_ms: found.value.rotation.planned_ms,
+    })
+}
+
+/// Has a record fall due whenever the credentials of a role change.
+///
+/// # Errors
+/// [`Error::Invalid`]: too many do. [`Error::Corrupt`], [`Error::View`].
+pub fn add(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    mount_uuid: &str,
+    role: &str,
+    item: &Item,
+) -> Result<(), Error> {
+    let Item::Record { engine, mount_uuid: own_uuid, name } = item else { return Err(stored::unknown()) };
+    let (engine, own_uuid, name) = (engine.clone(), own_uuid.clone(), name.clone());
+    let new = Follower { engine, mount_uuid: own_uuid, name };
+    let (revision, mut followers) = load(ctx, mount_uuid, role)?;
+    followers.retain(|follower| *follower != new);
+    if followers.len() >= FOLLOWERS_MAX {
+        return Err(Error::invalid(format!(
+            "{FOLLOWERS_MAX} secrets follow this static role, and no more can"
+        )));
+    }
+    followers.push(new);
+    put(ctx, txn, mount_uuid, role, revision, &followers)
+}
+
+/// Has all followers of a role fall due now.
+///
+/// # Errors
+/// [`Error::Corrupt`], [`Error::View`].
+pub fn wake(ctx: &mut Context<'_>, txn: &mut Txn, mount_uuid: &str, role: &str) -> Result<(), Error> {
+    let (revision, followers) = load(ctx, mount_uuid, role)?;
+    // None may be added meanwhile that is not told.
+    txn.require(record_key(ctx.barrier, mount_uuid, AREA, role), revision);
+    let now_ms = ctx.now_ms;
+    for Follower { engine, mount_uuid, name } in followers {
+        due::put(ctx, txn, now_ms, &Item::Record { engine, mount_uuid, name })?;
+    }
+    Ok(())
+}
+
+/// The followers of a role that are still there, and the revision of their record.
+fn load(ctx: &Context<'_>, mount_uuid: &str, role: &str) -> Result<(u64, Vec<Follower>), Error> {
+    let key = record_key(ctx.barrier, mount_uuid, AREA, role);
+    let found = stored::load::<Vec<Follower>>(ctx.view, ctx.barrier, &key, 0)?;
+    let Some(found) = found else { return Ok((0, Vec::new())) };
+    let mut followers = Vec::with_capacity(found.value.len());
+    for follower in found.value {
+        let key = named::path_key(ctx.barrier, &follower.mount_uuid, &follower.name);
+        if ctx.view.stamp(&key)?.is_some() {
+            followers.push(follower);
+        }
+    }
+    Ok((found.revision, followers))
+}
+
+fn put(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    mount_uuid: &str,
+    role: &str,
+    revision: u64,
+    followers: &Vec<Follower>,
+) -> Result<(), Error> {
+    let key = record_key(ctx.barrier, mount_uuid, AREA, role);
+    txn.require(key.clone(), revision);
+    stored::put(ctx, txn, &key, role, followers, 0)
+}
+
+#[cfg(test)]
+mod tests;

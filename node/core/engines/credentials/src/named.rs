@@ -1,0 +1,44 @@
+//! Records of an engine that have a name, such as roles: where they lie, and how they are listed.
+
+use serde_json::json;
+use conclave_kernel::mount::Mount;
+use conclave_kernel::crypto::{Barrier, Kind};
+use conclave_kernel::error::Error;
+use conclave_kernel::context::Context;
+use conclave_kernel::plan::{Plan, Reply};
+use conclave_kernel::query::Query;
+use conclave_kernel::{fields, paging, stored};
+
+/// Longest name, in bytes.
+pub const NAME_BYTES_MAX: usize = 256;
+
+/// Where the record with this name lies. `area`: the part of the mount's paths that it belongs to.
+pub fn record_key(barrier: &Barrier, mount_uuid: &str, area: &str, name: &str) -> Vec<u8> {
+    barrier.key(Kind::EngineRecord, [mount_uuid, area, name])
+}
+
+/// The same for a name that is a path, whose parts can be listed.
+pub fn path_key(barrier: &Barrier, mount_uuid: &str, path: &str) -> Vec<u8> {
+    barrier.key(Kind::EngineRecord, std::iter::once(mount_uuid).chain(path.split('/')))
+}
+
+/// The names in one area of a mount.
+///
+/// # Errors
+/// [`Error::NotFound`]: there are none. As [`stored::names_below`].
+pub fn list(ctx: &Context<'_>, mount: &Mount, area: &str, query: &Query) -> Result<Plan, Error> {
+    let below = ctx.barrier.key(Kind::EngineRecord, [mount.uuid(), area]);
+    let names = stored::names_below(ctx.view, ctx.barrier, &below, ctx.now_ms)?;
+    Ok(Reply::json(&json!({ "keys": paging::page(names, query)? })).into())
+}
+
+/// # Errors
+/// [`Error::Invalid`]: nothing can have this name.
+pub fn check_name(name: &str) -> Result<(), Error> {
+    if name.len() > NAME_BYTES_MAX || !fields::is_name(name) {
+        return Err(Error::invalid(format!(
+            "a name has 1 to {NAME_BYTES_MAX} letters, digits and signs of _-., and begins and ends with a letter or digit"
+        )));
+    }
+    Ok(())
+}

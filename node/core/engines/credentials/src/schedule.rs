@@ -1,0 +1,128 @@
+//! When secrets are replaced: after a period, or at times as cron has them.
+
+use croner::Cron;
+use croner::parser::{CronParser, Seconds, Year};
+use jiff::Timestamp;
+use jiff::tz::TimeZone;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+use conclave_kernel::error::Error;
+use conclave_kernel::fields;
+use conclave_kernel::context::Context;
+
+const MS_PER_S: u64 = 1_000;
+/// Shortest window, in seconds, as Vault has it.
+const WINDOW_S_MIN: u64 = 3_600;
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Schedule {
+    Period {
+        seconds: u64,
+    },
+    /// In UTC.
+    Times {
+        cron: String,
+        /// A rotation that could not begin so soon after its time waits for the next; 0: it begins as soon as it can.
+        window_s: u64,
+    },
+}
+
+impl Default for Schedule {
+    fn default() -> Self {
+        Self::Period { seconds: 0 }
+    }
+}
+
+impl Schedule {
+    /// Takes the schedule from a request; what it leaves out stays.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`]: there is none, there are two, or it cannot be read.
+    pub fn configure(&mut self, body: &Map<String, Value>, is_new: bool) -> Result<(), Error> {
+        let period = fields::seconds(body, "rotation_period")?.filter(|period| *period > 0);
+        let window = fields::seconds(body, "rotation_window")?;
+        let times = fields::text(body, "rotation_schedule")?.filter(|times| !times.is_empty());
+        match (period, times) {
+            (Some(_), Some(_)) => {
+                return Err(Error::invalid("rotation_period and rotation_schedule exclude each other"));
+            }
+            (Some(seconds), None) => *self = Self::Period { seconds },
+            (None, Some(cron)) => {
+                parse(&cron)?;
+                *self = Self::Times { cron, window_s: 0 };
+            }
+            (None, None) if is_new => {
+                return Err(Error::invalid(
+                    "rotation_period or rotation_schedule is required to create static accounts",
+                ));
+            }
+            (None, None) => {}
+        }
+        match (self, window) {
+            (_, None | Some(0)) => Ok(()),
+            (Self::Period { .. }, Some(_)) => {
+                Err(Error::invalid("rotation_window needs a rotation_schedule"))
+            }
+            (Self::Times { .. }, Some(window)) if window < WINDOW_S_MIN => {
+                Err(Error::invalid(format!("rotation_window must be {WINDOW_S_MIN} seconds or more")))
+            }
+            (Self::Times { window_s, .. }, Some(window)) => {
+                *window_s = window;
+                Ok(())
+            }
+        }
+    }
+
+    /// Adds the settings to an answer, under the names that a request has them by.
+    pub fn tell(&self, told: &mut Map<String, Value>) {
+        match self {
+            Self::Period { seconds } => {
+                told.insert("rotation_period".to_owned(), json!(seconds));
+            }
+            Self::Times { cron, window_s } => {
+                told.insert("rotation_schedule".to_owned(), json!(cron));
+                if *window_s > 0 {
+                    told.insert("rotation_window".to_owned(), json!(window_s));
+                }
+            }
+        }
+    }
+
+    /// The next time after `last_ms`, in Unix milliseconds of the cluster's time, as that.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`]: it has no time any more.
+    pub fn next_ms(&self, ctx: &Context<'_>, last_ms: u64) -> Result<u64, Error> {
+        let cron = match self {
+            Self::Period { seconds } => return Ok(last_ms.saturating_add(seconds.saturating_mul(MS_PER_S))),
+            Self::Times { cron, .. } => parse(cron)?,
+        };
+        // People mean their clocks, which the cluster's time may be ahead of.
+        let ahead_ms = ctx.now_ms.saturating_sub(ctx.agreed_ms);
+        let from = i64::try_from(last_ms.saturating_sub(ahead_ms)).ok();
+        let from = from.and_then(|from| Timestamp::from_millisecond(from).ok()).unwrap_or(Timestamp::MAX);
+        let next = cron.find_next_occurrence(&from.to_zoned_datetime(TimeZone::UTC), false);
+        let next = next.map_err(|_| Error::invalid("rotation_schedule names no time that comes"))?;
+        Ok(u64::try_from(next.timestamp().as_millisecond()).unwrap_or_default().saturating_add(ahead_ms))
+    }
+
+    /// Whether a rotation that was planned for this time may begin now.
+    pub fn is_open(&self, planned_ms: u64, now_ms: u64) -> bool {
+        match self {
+            Self::Times { window_s, .. } if *window_s > 0 => {
+                now_ms <= planned_ms.saturating_add(window_s * MS_PER_S)
+            }
+            _ => true,
+        }
+    }
+}
+
+fn parse(cron: &str) -> Result<Cron, Error> {
+    let parser = CronParser::builder().seconds(Seconds::Disallowed).year(Year::Disallowed).build();
+    parser.parse(cron).map_err(|error| {
+        Error::invalid(format!(
+            "rotation_schedule must have five fields, such as \"30 2 * * SAT\" for Saturdays at half past two in UTC: {error}"
+        ))
+    })
+}

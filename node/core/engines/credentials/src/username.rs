@@ -1,0 +1,289 @@
+//! Names of the users that are made, by Go templates as Vault has them.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use gotmpl::{MissingKey, Template, TemplateError, Value};
+use jiff::Timestamp;
+use sha2::{Digest as _, Sha256};
+use conclave_kernel::base62;
+use conclave_kernel::error::Error;
+use conclave_kernel::context::Context;
+
+/// Longest template, in bytes.
+const TEMPLATE_BYTES_MAX: usize = 1_024;
+/// Longest name that a template may make, in bytes.
+pub const NAME_BYTES_MAX: usize = 128;
+/// Characters that a template can draw with `random`.
+pub const RANDOM_MAX: usize = 128;
+/// A mark for a character that is not known. Marks are control characters: no name has any.
+pub const UNKNOWN: char = '\u{3}';
+/// Rounds of loops in a template at most.
+const ROUNDS_MAX: u64 = 100;
+const MS_PER_S: u64 = 1_000;
+
+/// Makes a name. What callers choose (their display name) keeps only characters that mean nothing in any statement.
+///
+/// # Errors
+/// [`Error::Invalid`]: the template is wrong, or makes a name that no user can have.
+pub fn generate(
+    ctx: &mut Context<'_>,
+    template: &str,
+    display_name: &str,
+    role: &str,
+) -> Result<String, Error> {
+    if template.len() > TEMPLATE_BYTES_MAX {
+        return Err(Error::invalid(format!("username_template has at most {TEMPLATE_BYTES_MAX} bytes")));
+    }
+    let mut uuid = [0; 16];
+    ctx.rng.fill_bytes(&mut uuid);
+    let drawn = Drawn {
+        uuid: uuid::Builder::from_random_bytes(uuid).into_uuid().to_string(),
+        characters: base62::random(RANDOM_MAX, ctx.rng),
+        seconds: (ctx.now_ms / MS_PER_S).to_string(),
+        millis: ctx.now_ms.to_string(),
+    };
+    let name = run(template, &harmless(display_name), &harmless(role), drawn)?;
+    if name.is_empty() || name.len() > NAME_BYTES_MAX || !name.chars().all(is_harmless) {
+        return Err(Error::invalid(format!(
+            "username_template must make names of 1 to {NAME_BYTES_MAX} letters, digits and signs of -_.@+:"
+        )));
+    }
+    Ok(name)
+}
+
+/// Runs a template with the names of a caller and a role, in harmless characters.
+///
+/// # Errors
+/// [`Error::Invalid`]: the template is wrong.
+pub fn run(template: &str, display_name: &str, role: &str, drawn: Drawn) -> Result<String, Error> {
+    let data = BTreeMap::from([
+        ("DisplayName".to_owned(), Value::from(display_name)),
+        ("RoleName".to_owned(), Value::from(role)),
+    ]);
+    let made = functions(Template::new("username"), drawn)
+        .missing_key(MissingKey::Error)
+        .max_range_iters(ROUNDS_MAX)
+        .parse(template)
+        .and_then(|template| template.execute_to_string(&Value::from(data)));
+    made.map_err(|error| Error::invalid(format!("invalid username_template: {error}")))
+}
+
+/// Tries a template out: it must make another name each time. Else a user would take the place of an earlier one, and be dropped
+/// with the lease of that one.
+///
+/// # Errors
+/// [`Error::Invalid`]: as [`generate`], or it makes a name again.
+pub fn check(ctx: &mut Context<'_>, template: &str) -> Result<(), Error> {
+    if generate(ctx, template, "", "")? == generate(ctx, template, "", "")? {
+        return Err(Error::invalid(
+            "username_template must make another name each time: use random or uuid in it",
+        ));
+    }
+    Ok(())
+}
+
+pub fn is_harmless(character: char) -> bool {
+    character.is_ascii_alphanumeric() || "-_.@+:".contains(character)
+}
+
+pub fn harmless(text: &str) -> String {
+    text.chars().map(|character| if is_harmless(character) { character } else { '-' }).collect()
+}
+
+/// Drawn before a template is run: it may use all of it, and no more. Or marks in its place (`own_names.rs`).
+pub struct Drawn {
+    pub uuid: String,
+    /// [`RANDOM_MAX`] of them.
+    pub characters: String,
+    /// The time.
+    pub seconds: String,
+    pub millis: String,
+}
+
+/// What a function has made of `text`. Where there are marks in that, the result is not known.
+fn derived(text: &str, made: String) -> Value {
+    if text.contains(char::is_control) { UNKNOWN.to_string().repeat(made.len()).into() } else { made.into() }
+}
+
+fn functions(template: Template, drawn: Drawn) -> Template {
+    let (characters, used) = (drawn.characters, AtomicUsize::new(0));
+    let millis = drawn.millis.clone();
+    template
+        .func("timestamp", move |args| Ok(timestamp(&millis, last(args)?).into()))
+        .func("random", move |args| {
+            let length = args.first().and_then(Value::as_int).and_then(|length| usize::try_from(length).ok());
+            let length = length.filter(|length| (1..=RANDOM_MAX).contains(length));
+            let from = used.fetch_add(length.unwrap_or_default(), Ordering::Relaxed);
+            let drawn = length.and_then(|length| characters.get(from..from.saturating_add(length)));
+            drawn.map(Value::from).ok_or_else(|| wrong("random makes 1 to 128 characters"))
+        })
+        .func("uuid", move |_| Ok(drawn.uuid.as_str().into()))
+        .func("truncate", |args| {
+            let (length, text) = length_and_text(args)?;
+            Ok(text.chars().take(length).collect::<String>().into())
+        })
+        .func("truncate_sha256", |args| {
+            /// Characters of the hash that stands for what was cut off.
+            const HASH: usize = 8;
+            let (length, text) = length_and_text(args)?;
+            if length <= HASH {
+                return Err(wrong("truncate_sha256 needs a length above 8"));
+            }
+            if text.chars().count() <= length {
+                return Ok(text.into());
+            }
+            let kept: String = text.chars().take(length - HASH).collect();
+            let cut: String = text.chars().skip(length - HASH).collect();
+            let hash = derived(&cut, hex::encode(Sha256::digest(&cut))[..HASH].to_owned());
+            Ok(format!("{kept}{}", hash.as_str().unwrap_or_default()).into())
+        })
+        .func("uppercase", |args| Ok(last(args)?.to_uppercase().into()))
+        .func("lowercase", |args| Ok(last(args)?.to_lowercase().into()))
+        .func("replace", |args| match args {
+            [Value::String(from), Value::String(to), Value::String(text)] => {
+                Ok(text.replace(&**from, to).into())
+            }
+            _ => Err(wrong("replace needs two texts")),
+        })
+        .func("sha256", |args| Ok(derived(last(args)?, hex::encode(Sha256::digest(last(args)?)))))
+        .func("base64", |args| Ok(derived(last(args)?, STANDARD.encode(last(args)?))))
+        .func("hex", |args| Ok(derived(last(args)?, hex::encode(last(args)?))))
+        .func("unix_time", move |_| Ok(drawn.seconds.as_str().into()))
+        .func("unix_time_millis", move |_| Ok(drawn.millis.as_str().into()))
+}
+
+/// The parts of Go's layouts for times, each before those that it begins with, and what `strftime` has for them in UTC.
+const LAYOUT: [(&str, &str); 31] = [
+    ("January", "%B"),
+    ("Jan", "%b"),
+    ("Monday", "%A"),
+    ("Mon", "%a"),
+    ("MST", "UTC"),
+    ("PM", "%p"),
+    ("pm", "%P"),
+    ("Z07:00", "Z"),
+    ("Z0700", "Z"),
+    ("Z07", "Z"),
+    ("-07:00", "+00:00"),
+    ("-0700", "+0000"),
+    ("-07", "+00"),
+    (".000000000", ".%9f"),
+    (".000000", ".%6f"),
+    (".000", ".%3f"),
+    ("2006", "%Y"),
+    ("002", "%j"),
+    ("01", "%m"),
+    ("02", "%d"),
+    ("03", "%I"),
+    ("04", "%M"),
+    ("05", "%S"),
+    ("06", "%y"),
+    ("15", "%H"),
+    ("1", "%-m"),
+    ("2", "%-d"),
+    ("3", "%-I"),
+    ("4", "%-M"),
+    ("5", "%-S"),
+    ("%", "%%"),
+];
+
+/// A time in Unix milliseconds, in a layout of Go's such as `20060102`. If it is marks, so is the result.
+fn timestamp(millis: &str, layout: &str) -> String {
+    let at = millis.parse().ok().and_then(|millis| Timestamp::from_millisecond(millis).ok());
+    let (mut text, mut rest) = (String::new(), layout);
+    while let Some(first) = rest.chars().next() {
+        let Some((part, format)) = LAYOUT.iter().find(|(part, _)| rest.starts_with(part)) else {
+            text.push(first);
+            rest = &rest[first.len_utf8()..];
+            continue;
+        };
+        let made = at.unwrap_or_default().strftime(format).to_string();
+        text.extend(made.chars().map(|character| if at.is_some() { character } else { UNKNOWN }));
+        rest = &rest[part.len()..];
+    }
+    text
+}
+
+fn wrong(message: &str) -> TemplateError {
+    TemplateError::Exec(message.to_owned())
+}
+
+fn last(args: &[Value]) -> Result<&str, TemplateError> {
+    args.last().and_then(Value::as_str).ok_or_else(|| wrong("a text is missing"))
+}
+
+fn length_and_text(args: &[Value]) -> Result<(usize, &str), TemplateError> {
+    let length = args.first().and_then(Value::as_int).and_then(|length| usize::try_from(length).ok());
+    Ok((length.ok_or_else(|| wrong("a length is missing"))?, last(args)?))
+}
+
+#[cfg(test)]
+mod tests {
+    use conclave_core::testing::engines::Harness;
+
+    use super::*;
+
+    fn made(template: &str) -> Result<String, Error> {
+        let mut harness = Harness::new();
+        generate(&mut harness.context(), template, "token-o'brien \"x\"; DROP", "read-only")
+    }
+
+    #[test]
+    fn names_are_made_as_vault_makes_them() {
+        for (template, expect) in [
+            ("{{ .DisplayName | truncate 8 }}", "token-o-"),
+            (
+                "{{ printf \"%s_%s\" (.RoleName | uppercase) (.RoleName | replace \"-\" \"\") }}",
+                "READ-ONLY_readonly",
+            ),
+            ("{{ .RoleName | truncate_sha256 9 }}", "read-only"),
+            ("{{ .RoleName | hex | truncate 4 | lowercase }}", "7265"),
+        ] {
+            assert_eq!(made(template).unwrap(), expect, "{template}");
+        }
+        assert_eq!(made("{{uuid}}").unwrap().len(), 36);
+    }
+
+    #[test]
+    fn times_are_written_in_the_layouts_of_go() {
+        for (layout, expect) in [
+            ("20060102", "20260307"),
+            ("2006-01-02T15:04:05Z07:00", "2026-03-07T14:08:09Z"),
+            ("Mon_Jan-2.06_3PM_05.000", "Sat_Mar-7.26_2PM_09.250"),
+        ] {
+            assert_eq!(timestamp("1772892489250", layout), expect);
+        }
+        assert_eq!(made(r#"u_{{timestamp "20060102"}}_{{random 8}}"#).unwrap().len(), 19);
+    }
+
+    #[test]
+    fn a_template_must_make_another_name_each_time() {
+        let mut harness = Harness::new();
+        let mut checked = |template| check(&mut harness.context(), template);
+        assert_eq!((checked("v-{{ uuid }}"), checked("v-{{ random 20 }}")), (Ok(()), Ok(())));
+        for template in ["v-{{ .RoleName }}", "v-{{ unix_time }}", "{{"] {
+            assert!(matches!(checked(template), Err(Error::Invalid(_))), "{template}");
+        }
+    }
+
+    #[test]
+    fn a_template_that_makes_no_name_is_refused() {
+        for template in [
+            "",
+            "{{ .DisplayName",
+            "{{ .Nobody }}",
+            "{{ random 0 }}",
+            "{{ random 1000000 }}",
+            "a'b",
+            "{{ \"ä\" }}",
+            "{{ range 1000000000 }}a{{ end }}",
+            &"a".repeat(TEMPLATE_BYTES_MAX + 1),
+            &"a".repeat(NAME_BYTES_MAX + 1),
+        ] {
+            assert!(matches!(made(template), Err(Error::Invalid(_))), "{template:.40}");
+        }
+    }
+}

@@ -1,0 +1,677 @@
+//! `config/NAME`: a database, and how the cluster logs in there.
+
+use std::sync::Arc;
+
+use conclave_proto::log::Txn;
+use conclave_kernel::restore::{CARRIED_MS_MAX, Earlier};
+use conclave_kernel::mount::Mount;
+use conclave_credentials::{named, password, username};
+use conclave_kernel::error::Error;
+use conclave_kernel::external_change::connection_url::ConnectionUrl;
+use conclave_kernel::external_change::{Changed, ExternalChange, ExternalSystem, NewPassword, Protocol, TlsSettings};
+use conclave_kernel::lease::secret;
+use conclave_kernel::context::Context;
+use conclave_kernel::plan::{Plan, PlanOutcome, Reply};
+use conclave_kernel::query::Query;
+use conclave_kernel::backend::Request;
+use conclave_kernel::scram::ScramPassword;
+use conclave_kernel::stored::{self, Stored};
+use conclave_kernel::{base62, fields};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+use zeroize::Zeroizing;
+
+use crate::credential::{Credential, Told};
+use crate::dialect::{self, Dialect, User};
+use crate::role::statements;
+use crate::statement::decoded;
+use crate::static_role::Account;
+use crate::{postgresql, record_key, redis};
+
+pub const AREA: &str = "config";
+const RETIRED: &str = "retired";
+/// Characters of a connection's id.
+const ID_CHARACTERS: usize = 16;
+/// Connections at a time, if nothing is said, and at most.
+const CONNECTIONS_DEFAULT: u64 = 4;
+const CONNECTIONS_MAX: u64 = 100;
+/// Longest settings, in bytes.
+const DETAILS_BYTES_MAX: usize = 128 * 1024;
+/// Fields that are no part of the connection's own details.
+const GENERAL: [&str; 9] = [
+    "plugin_name",
+    "plugin_version",
+    "allowed_roles",
+    "verify_connection",
+    "root_rotation_statements",
+    "root_credentials_rotate_statements",
+    "password_policy",
+    "skip_static_role_import_rotation",
+    "disable_automated_rotation",
+];
+/// Vault's schedule for `rotate-root`, and its other ways to log in. It shows them, and clients send them, also where they are not used.
+const ROOT_SCHEDULE: [&str; 4] =
+    ["rotation_period", "rotation_schedule", "rotation_window", "rotation_policy"];
+const OTHER_LOGINS: [&str; 5] =
+    ["self_managed", "auth_type", "service_account_json", "use_private_ip", "use_psc"];
+/// The details that all databases have. One that is not known is refused: if it was ignored, it would be missed later.
+const DETAILS: [&str; 8] = [
+    "connection_url",
+    "username",
+    "password",
+    "username_template",
+    "max_open_connections",
+    "max_idle_connections",
+    "max_connection_lifetime",
+    "disable_escaping",
+];
+/// Details that are never shown again.
+const SECRET: [&str; 3] = ["password", "private_key", "tls_certificate_key"];
+/// Encoded in a URL: everything but letters, digits and the signs that mean nothing there.
+const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
+
+/// The settings of a database that depend on its kind, as they were given.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct Details(Map<String, Value>);
+
+impl Details {
+    /// Empty, if it is not set.
+    pub fn text(&self, name: &str) -> String {
+        self.0.get(name).and_then(fields::text_of).unwrap_or_default()
+    }
+
+    /// As [`Details::text`], of one that may be given as an object as well.
+    pub fn json(&self, name: &str) -> String {
+        self.0.get(name).filter(|value| value.is_object()).map_or_else(|| self.text(name), Value::to_string)
+    }
+
+    /// # Errors
+    /// [`Error::Invalid`]: it is no number, or negative.
+    pub fn number(&self, name: &str) -> Result<Option<u64>, Error> {
+        let number = fields::integer(&self.0, name)?.filter(|number| *number != 0);
+        number.map(|number| fields::not_negative(name, number)).transpose()
+    }
+
+    fn is_on(&self, name: &str) -> Result<bool, Error> {
+        Ok(fields::boolean(&self.0, name)?.unwrap_or(false))
+    }
+
+    /// `connection_url` with username and password filled in.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`]: there is none.
+    pub fn connection_url(&self) -> Result<Zeroizing<String>, Error> {
+        let template = self.text("connection_url");
+        if template.is_empty() {
+            return Err(Error::invalid("connection_url cannot be empty"));
+        }
+        let (username, password) = (self.text("username"), Zeroizing::new(self.text("password")));
+        let names_one = |text: &str| text.contains("{{username}}") || text.contains("{{password}}");
+        if names_one(&username) || names_one(&password) {
+            return Err(Error::invalid("username and/or password cannot contain the template variables"));
+        }
+        let escapes = !self.is_on("disable_escaping")?;
+        let written = |text: &str| match escapes {
+            true => utf8_percent_encode(text, ENCODED).to_string(),
+            false => text.to_owned(),
+        };
+        let url = template.replace("{{username}}", &written(&username));
+        Ok(Zeroizing::new(url.replace("{{password}}", &Zeroizing::new(written(&password)))))
+    }
+}
+
+/// A database, as it was configured.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Connection {
+    /// Stays when its settings change: its leases name it.
+    pub id: String,
+    pub name: String,
+    plugin: String,
+    pub allowed_roles: Vec<String>,
+    pub root_rotation_statements: Vec<String>,
+    password_policy: String,
+    /// New static roles keep the passwords that their users have, unless they say otherwise.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub skips_import_rotation: bool,
+    details: Details,
+    /// A password that is about to replace the present one: it may hold already.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub next_password: String,
+}
+
+impl Connection {
+    /// # Errors
+    /// [`Error::Invalid`]: a later release has stored it.
+    pub fn dialect(&self) -> Result<&'static dyn Dialect, Error> {
+        dialect::of(&self.plugin)
+    }
+
+    /// # Errors
+    /// [`Error::Invalid`]: as [`username::generate`].
+    pub fn make_username(
+        &self,
+        ctx: &mut Context<'_>,
+        display_name: &str,
+        role: &str,
+    ) -> Result<String, Error> {
+        username::generate(ctx, &self.username_template()?, display_name, role)
+    }
+
+    /// The template for the names of its users.
+    ///
+    /// # Errors
+    /// As [`Connection::dialect`].
+    pub fn username_template(&self) -> Result<String, Error> {
+        let own = self.details.text("username_template");
+        Ok(if own.is_empty() { self.dialect()?.username_template().to_owned() } else { own })
+    }
+
+    /// A new password by the policy of a role, or else by the connection's.
+    ///
+    /// # Errors
+    /// As [`password::generate`].
+    pub fn make_password(
+        &self,
+        ctx: &mut Context<'_>,
+        role_policy: &str,
+    ) -> Result<Zeroizing<String>, Error> {
+        let policy = if role_policy.is_empty() { &self.password_policy } else { role_policy };
+        password::generate(ctx, policy)
+    }
+
+    /// A password as the database is told it.
+    ///
+    /// # Errors
+    /// As [`ScramPassword::new`].
+    pub fn tell_password(&self, ctx: &mut Context<'_>, password: &str) -> Result<Told, Error> {
+        if self.details.text("password_authentication") != "scram-sha-256" {
+            return Ok(Told { password: Zeroizing::new(password.to_owned()), ..Told::default() });
+        }
+        let unhashed = ScramPassword::new(ctx, password)?;
+        Ok(Told { password: unhashed.beginning(), unhashed: Some(unhashed), ..Told::default() })
+    }
+
+    /// # Errors
+    /// [`Error::Invalid`]: its users cannot have such credentials.
+    pub fn check_takes(&self, credential: &Credential) -> Result<(), Error> {
+        let (dialect, kind) = (self.dialect()?, credential.name());
+        if matches!(credential, Credential::Password { .. }) || dialect.takes_keys() {
+            return Ok(());
+        }
+        let plugin = &self.plugin;
+        Err(Error::invalid(format!("unsupported credential_type: {kind:?}: {plugin} takes passwords only")))
+    }
+
+    /// The user that the cluster itself logs in as.
+    pub fn username(&self) -> String {
+        match self.details.text("username") {
+            none if none.is_empty() => {
+                ConnectionUrl::parse(&self.details.text("connection_url")).credentials().0
+            }
+            username => username,
+        }
+    }
+
+    pub fn password(&self) -> Zeroizing<String> {
+        Zeroizing::new(self.details.text("password"))
+    }
+
+    /// Forgets the password for the one that was to replace it.
+    pub fn take_next_password(&mut self) {
+        self.details.0.insert("password".to_owned(), std::mem::take(&mut self.next_password).into());
+    }
+
+    /// # Errors
+    /// [`Error::Invalid`]: the cluster would not log in with a new `password`.
+    pub fn check_can_rotate(&self) -> Result<(), Error> {
+        let unable = |why: &str| Err(Error::invalid(format!("unable to rotate root credentials: {why}")));
+        if self.details.text("username").is_empty() || self.password().is_empty() {
+            return unable("no username or password in configuration");
+        }
+        let is_by_url = matches!(self.dialect()?.protocol(), Protocol::PostgreSql | Protocol::MongoDb);
+        let url = self.details.text("connection_url");
+        if is_by_url && (!url.contains("{{password}}") || ConnectionUrl::parse(&url).has_password()) {
+            return unable("connection_url must have {{password}} in the place of the password");
+        }
+        Ok(())
+    }
+
+    /// The change that gives a user a new secret, by the statements that were `written` or else by the engine's own.
+    ///
+    /// # Errors
+    /// As [`Dialect::set_password`] and [`Connection::system`].
+    pub fn set_password(
+        &self,
+        revision: u64,
+        username: &str,
+        told: Told,
+        written: &[String],
+    ) -> Result<ExternalChange, Error> {
+        let user = User {
+            name: username,
+            password: &told.password,
+            public_key: &told.public_key,
+            ..User::default()
+        };
+        let statements = self.dialect()?.set_password(user, &decoded(written))?;
+        let new = NewPassword { username: username.to_owned(), password: told.password };
+        Ok(ExternalChange {
+            sets_password: statements.is_empty().then_some(new),
+            statements,
+            unhashed: told.unhashed,
+            ..ExternalChange::login(self.system(revision)?)
+        })
+    }
+
+    /// Whether the role may have users made there.
+    pub fn allows(&self, role: &str) -> bool {
+        self.allowed_roles.iter().any(|allowed| match allowed.split_once('*') {
+            None => allowed == role,
+            Some((start, end)) => {
+                role.len() >= start.len() + end.len() && role.starts_with(start) && role.ends_with(end)
+            }
+        })
+    }
+
+    /// Where it is, and how to log in there.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`]: the settings contradict each other, or lack something.
+    pub fn system(&self, revision: u64) -> Result<Arc<ExternalSystem>, Error> {
+        let details = &self.details;
+        let dialect = self.dialect()?;
+        let connections = match fields::integer(&details.0, "max_open_connections")? {
+            // Vault's way to say that there is no limit.
+            Some(..0) => CONNECTIONS_MAX,
+            _ => details.number("max_open_connections")?.unwrap_or(CONNECTIONS_DEFAULT),
+        };
+        if connections > CONNECTIONS_MAX {
+            return Err(Error::invalid(format!("max_open_connections is {CONNECTIONS_MAX} at most")));
+        }
+        let own = ["tls_certificate", "private_key", "tls_certificate_key"].map(|name| details.text(name));
+        let certificate = Zeroizing::new(own.join("\n").trim().to_owned());
+        let lifetime_s = fields::duration_s(&details.0, "max_connection_lifetime")?.unwrap_or_default();
+        let mut system = ExternalSystem {
+            id: self.id.clone(),
+            revision,
+            protocol: dialect.protocol(),
+            url: dialect.url(details)?,
+            username: details.text("username"),
+            password: Zeroizing::new(details.text("password")),
+            next_password: Zeroizing::new(self.next_password.clone()),
+            tls: TlsSettings {
+                is_on: details.is_on("tls")?,
+                authorities: [details.text("tls_ca"), details.text("ca_cert")].concat(),
+                certificate,
+                server_name: details.text("tls_server_name"),
+                skips_verification: details.is_on("tls_skip_verify")? || details.is_on("insecure_tls")?,
+            },
+            connections_max: usize::try_from(connections).unwrap_or(1),
+            lifetime_s: u64::try_from(lifetime_s).unwrap_or_default(),
+        };
+        dialect.complete(details, &mut system);
+        Ok(Arc::new(system))
+    }
+
+    /// Tries whether a user of the database can log in.
+    ///
+    /// # Errors
+    /// As [`Connection::system`].
+    pub fn trial(&self, account: &Account, revision: u64) -> Result<ExternalChange, Error> {
+        let mut system = Arc::unwrap_or_clone(self.system(revision)?);
+        // The URL still has it.
+        let own = std::mem::replace(&mut system.password, account.password.clone());
+        (system.username, system.next_password) = (account.username.clone(), Zeroizing::default());
+        Ok(ExternalChange { is_trial: true, secrets: vec![own], ..ExternalChange::login(Arc::new(system)) })
+    }
+
+    /// As operators are shown it: without its secrets.
+    fn shown(&self) -> Value {
+        let mut details = self.details.0.clone();
+        details.retain(|name, _| !SECRET.contains(&name.as_str()));
+        if let Some(Value::String(url)) = details.get_mut("connection_url") {
+            *url = ConnectionUrl::parse(url).without_passwords();
+        }
+        let mut shown = json!({
+            "allowed_roles": self.allowed_roles,
+            "connection_details": details,
+            "password_policy": self.password_policy,
+            "plugin_name": self.plugin,
+            "plugin_version": "",
+            "root_credentials_rotate_statements": self.root_rotation_statements,
+        });
+        if self.skips_import_rotation {
+            shown["skip_static_role_import_rotation"] = json!(true);
+        }
+        shown
+    }
+}
+
+/// The database with this name.
+///
+/// # Errors
+/// [`Error::Corrupt`], [`Error::View`].
+pub fn load(ctx: &Context<'_>, mount_uuid: &str, name: &str) -> Result<Option<Stored<Connection>>, Error> {
+    stored::load(ctx.view, ctx.barrier, &record_key(ctx.barrier, mount_uuid, AREA, name), 0)
+}
+
+/// The database that a lease names: under its name, or where it was kept when it was deleted.
+///
+/// # Errors
+/// [`Error::Invalid`]: there is none.
+pub fn of_lease(
+    ctx: &Context<'_>,
+    mount_uuid: &str,
+    name: &str,
+    id: &str,
+) -> Result<Stored<Connection>, Error> {
+    if let Some(found) = load(ctx, mount_uuid, name)?.filter(|found| found.value.id == id) {
+        return Ok(found);
+    }
+    let retired = stored::load(ctx.view, ctx.barrier, &record_key(ctx.barrier, mount_uuid, RETIRED, id), 0)?;
+    retired.ok_or_else(|| Error::invalid(format!("the configuration of database {name:?} is gone")))
+}
+
+/// The database of a role.
+///
+/// # Errors
+/// [`Error::Invalid`]: there is no such database. [`Error::Refused`]: it does not allow the role.
+pub fn for_role(ctx: &Context<'_>, mount: &Mount, name: &str, role: &str) -> Result<Connection, Error> {
+    let found = load(ctx, mount.uuid(), name)?.ok_or_else(|| unknown(name))?;
+    if found.value.allows(role) { Ok(found.value) } else { Err(not_allowed(role)) }
+}
+
+pub fn not_allowed(role: &str) -> Error {
+    Error::refused(format!("{role:?} is not an allowed role"))
+}
+
+pub fn list(ctx: &Context<'_>, mount: &Mount, query: &Query) -> Result<Plan, Error> {
+    named::list(ctx, mount, AREA, query)
+}
+
+pub fn read(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
+    let found = load(ctx, mount.uuid(), name)?.ok_or(Error::NotFound)?;
+    Ok(Reply::json(&found.value.shown()).into())
+}
+
+/// Stores the settings, once it is proven that one can log in with them, unless that is not wanted.
+pub fn write(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    name: &str,
+    request: &Request<'_>,
+) -> Result<PlanOutcome, Error> {
+    named::check_name(name)?;
+    let before = load(ctx, mount.uuid(), name)?;
+    let revision = before.as_ref().map_or(0, |before| before.revision);
+    let before = before.map(|before| before.value);
+    let connection = configured(ctx, name, before, request.body)?;
+    // Its connections are not those of the present settings: the next revision is not known yet, and greater.
+    let system = connection.system(revision + 1)?;
+    check_key_file(&connection.details, &system)?;
+    username::check(ctx, &connection.username_template()?)?;
+    if fields::boolean(request.body, "verify_connection")?.unwrap_or(true) {
+        match request.changed {
+            None => {
+                return Ok(PlanOutcome::Intended(Txn::default(), Box::new(ExternalChange::login(system))));
+            }
+            Some(Changed { result: Err(message), .. }) => {
+                return Err(Error::invalid(format!(
+                    "error creating database object: error verifying connection: {message}"
+                )));
+            }
+            Some(_) => {}
+        }
+    }
+    let mut txn = mount.guarded_txn(ctx);
+    let key = record_key(ctx.barrier, mount.uuid(), AREA, name);
+    txn.require(key.clone(), revision);
+    stored::put(ctx, &mut txn, &key, name, &connection, 0)?;
+    let mut reply = Reply::no_content();
+    if ConnectionUrl::parse(&connection.details.text("connection_url")).has_password() {
+        reply.status = 200;
+        reply.warnings.push(
+            "Password found in connection_url, use a templated url to enable root rotation and prevent read access \
+             to password information."
+                .to_owned(),
+        );
+    }
+    Ok(Plan { txn, reply }.into())
+}
+
+/// The settings that `body` tells; what it leaves out stays as it was `before`.
+fn configured(
+    ctx: &mut Context<'_>,
+    name: &str,
+    before: Option<Connection>,
+    body: &Map<String, Value>,
+) -> Result<Connection, Error> {
+    let plugin = fields::text(body, "plugin_name")?.unwrap_or_default();
+    let mut connection = match before {
+        Some(before) if plugin.is_empty() || plugin == before.plugin => before,
+        Some(_) => {
+            return Err(Error::invalid("plugin_name cannot be changed: configure it under another name"));
+        }
+        None if plugin.is_empty() => return Err(Error::invalid("empty plugin name")),
+        None => Connection {
+            id: base62::random(ID_CHARACTERS, ctx.rng),
+            name: name.to_owned(),
+            plugin,
+            allowed_roles: Vec::new(),
+            root_rotation_statements: Vec::new(),
+            password_policy: String::new(),
+            skips_import_rotation: false,
+            details: Details::default(),
+            next_password: String::new(),
+        },
+    };
+    let dialect = connection.dialect()?;
+    if let Some(allowed) = fields::texts(body, "allowed_roles")? {
+        connection.allowed_roles = allowed;
+    }
+    // As it is read, and as it is written.
+    for field in ["root_credentials_rotate_statements", "root_rotation_statements"] {
+        if let Some(given) = statements(body, field)? {
+            connection.root_rotation_statements = given;
+        }
+    }
+    if let Some(skips) = fields::boolean(body, "skip_static_role_import_rotation")? {
+        connection.skips_import_rotation = skips;
+    }
+    if let Some(policy) = fields::text(body, "password_policy")? {
+        connection.password_policy = policy;
+    }
+    let has_no_schedule = fields::boolean(body, "disable_automated_rotation")?.unwrap_or(false);
+    for (field, value) in given_details(body) {
+        let is_schedule = ROOT_SCHEDULE.contains(&field.as_str());
+        if is_schedule && !has_no_schedule && !is_unset(value) {
+            return Err(Error::invalid(format!(
+                "{field} is not supported: have a timer write to rotate-root/{name}"
+            )));
+        }
+        if is_schedule || (OTHER_LOGINS.contains(&field.as_str()) && is_unset(value)) {
+            continue;
+        }
+        if !DETAILS.contains(&field.as_str()) && !dialect.details().contains(&field.as_str()) {
+            return Err(Error::invalid(format!("{} has no setting {field:?}", dialect.plugins()[0])));
+        }
+        if field == "password" {
+            connection.next_password = String::new();
+        }
+        connection.details.0.insert(field.clone(), value.clone());
+    }
+    if Value::Object(connection.details.0.clone()).to_string().len() > DETAILS_BYTES_MAX {
+        return Err(Error::invalid(format!("the settings have at most {DETAILS_BYTES_MAX} bytes")));
+    }
+    match connection.details.text("password_authentication").as_str() {
+        "" | "password" | "scram-sha-256" => Ok(connection),
+        _ => Err(Error::invalid("password_authentication must be password or scram-sha-256")),
+    }
+}
+
+/// Whether a request has the leader log in with a private key from its files, which need not be the caller's to use.
+pub fn names_key_file(body: &Map<String, Value>) -> bool {
+    let mut urls = given_details(body).filter(|(field, _)| *field == "connection_url");
+    urls.any(|(_, url)| ConnectionUrl::parse(url.as_str().unwrap_or_default()).names_key_file())
+}
+
+/// Sees to it that only `connection_url` says which key is shown to which server, and no setting that is filled in there.
+fn check_key_file(details: &Details, system: &ExternalSystem) -> Result<(), Error> {
+    let is_named = ConnectionUrl::parse(&system.url).names_key_file();
+    let url = details.text("connection_url");
+    let url = ConnectionUrl::parse(&url);
+    let is_filled_in = |written: &str| written.contains("{{");
+    let has_fixed_file = url.names_key_file()
+        && url
+            .parameters
+            .iter()
+            .all(|one| !is_filled_in(one.written) || one.is_one_of(&["user", "password"]));
+    if is_named && (!has_fixed_file || details.is_on("disable_escaping")?) {
+        return Err(Error::invalid(
+            "a key file must be named by connection_url itself, without disable_escaping: or give the key as a setting",
+        ));
+    }
+    Ok(())
+}
+
+/// Whether a request has settings that releases before storage format 7 refuse to connect with, or overlook.
+pub fn has_newer_settings(body: &Map<String, Value>) -> bool {
+    let is_newer = |(field, value): (&String, &Value)| match field.as_str() {
+        "tls_server_name" | "write_concern" => !is_unset(value),
+        "max_open_connections" => fields::integer_of(value).is_some_and(|count| count < 0),
+        "connection_url" => {
+            postgresql::has_newer_parameters(value.as_str().unwrap_or_default())
+                || redis::is_url(value.as_str().unwrap_or_default())
+        }
+        _ => false,
+    };
+    given_details(body).any(is_newer)
+}
+
+/// The details in a request: beside the other fields, or in `connection_details`, as they are read.
+fn given_details(body: &Map<String, Value>) -> impl Iterator<Item = (&String, &Value)> {
+    const NESTED: &str = "connection_details";
+    let nested = body.get(NESTED).and_then(Value::as_object);
+    let beside = body.iter().filter(move |(field, _)| nested.is_none() || *field != NESTED);
+    nested.into_iter().flatten().chain(beside).filter(|(field, _)| !GENERAL.contains(&field.as_str()))
+}
+
+fn is_unset(value: &Value) -> bool {
+    match value {
+        Value::Null | Value::Bool(false) => true,
+        Value::String(text) => ["", "0", "0s", "false"].contains(&text.as_str()),
+        other => other.as_u64() == Some(0),
+    }
+}
+
+/// Deletes the settings. As long as it has users with leases, they are kept aside: without them nobody could revoke those.
+pub fn delete(ctx: &mut Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
+    let mut txn = mount.guarded_txn(ctx);
+    if let Some(found) = load(ctx, mount.uuid(), name)? {
+        let key = record_key(ctx.barrier, mount.uuid(), AREA, name);
+        txn.require(key.clone(), found.revision);
+        txn.delete(key);
+        let id = found.value.id.as_str();
+        if secret::has_any(ctx.view, ctx.barrier, mount.uuid(), Some(id))? {
+            let key = record_key(ctx.barrier, mount.uuid(), RETIRED, id);
+            stored::put(ctx, &mut txn, &key, id, &found.value, 0)?;
+        }
+    }
+    Ok(Plan { txn, reply: Reply::no_content() })
+}
+
+/// Takes over the passwords that were replaced since the backup.
+pub fn carry_over(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    earlier: Earlier<'_>,
+    mount_uuid: &str,
+) -> Result<(), Error> {
+    let below = ctx.barrier.key(conclave_kernel::crypto::Kind::EngineRecord, [mount_uuid, AREA]);
+    for name in stored::names_below(ctx.view, ctx.barrier, &below, 0)? {
+        let key = record_key(ctx.barrier, mount_uuid, AREA, &name);
+        let Some(found) = load(ctx, mount_uuid, &name)?.filter(|found| found.revision < earlier.restored_at)
+        else {
+            continue;
+        };
+        let before = earlier.load::<Connection>(ctx.barrier, &key)?;
+        let mut connection = found.value;
+        let same =
+            |before: &Connection| before.id == connection.id && before.username() == connection.username();
+        let Some(before) = before.filter(same) else { continue };
+        if let Some(password) = before.details.0.get("password") {
+            connection.details.0.insert("password".to_owned(), password.clone());
+        }
+        connection.next_password = before.next_password;
+        txn.require(key.clone(), found.revision);
+        stored::put(ctx, txn, &key, &name, &connection, 0)?;
+    }
+    Ok(())
+}
+
+/// Keeps aside, for a lease, what the earlier state knew of its database.
+pub fn carry_over_retired(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    earlier: Earlier<'_>,
+    mount_uuid: &str,
+    name: &str,
+    id: &str,
+) -> Result<(), Error> {
+    if of_lease(ctx, mount_uuid, name, id).is_ok() {
+        return Ok(());
+    }
+    let retired = record_key(ctx.barrier, mount_uuid, RETIRED, id);
+    if txn.writes.iter().any(|write| write.key == retired) {
+        return Ok(());
+    }
+    for key in [record_key(ctx.barrier, mount_uuid, AREA, name), retired.clone()] {
+        let before = earlier.load::<Connection>(ctx.barrier, &key)?;
+        if let Some(before) = before.filter(|before| before.id == id) {
+            return stored::put(ctx, txn, &retired, id, &before, ctx.now_ms + CARRIED_MS_MAX);
+        }
+    }
+    Ok(())
+}
+
+/// Deletes one of those that were kept aside, once it has no users any more.
+pub fn clear_retired(ctx: &mut Context<'_>, mount: &Mount) -> Result<Option<Txn>, Error> {
+    let below = ctx.barrier.key(conclave_kernel::crypto::Kind::EngineRecord, [mount.uuid(), RETIRED]);
+    for id in stored::names_below(ctx.view, ctx.barrier, &below, 0)? {
+        if !secret::has_any(ctx.view, ctx.barrier, mount.uuid(), Some(&id))? {
+            let mut txn = mount.guarded_txn(ctx);
+            txn.delete(record_key(ctx.barrier, mount.uuid(), RETIRED, &id));
+            return Ok(Some(txn));
+        }
+    }
+    Ok(None)
+}
+
+/// Begins anew with its connections: each change of the settings does so, as this one that changes nothing.
+pub fn reset(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    name: &str,
+    request: &Request<'_>,
+) -> Result<PlanOutcome, Error> {
+    let found = load(ctx, mount.uuid(), name)?.ok_or_else(|| unknown(name))?;
+    let system = found.value.system(found.revision + 1)?;
+    match request.changed {
+        None => Ok(PlanOutcome::Intended(Txn::default(), Box::new(ExternalChange::login(system)))),
+        Some(Changed { result: Err(message), .. }) => Err(Error::Upstream(message.clone())),
+        Some(_) => {
+            let (key, mut txn) = (record_key(ctx.barrier, mount.uuid(), AREA, name), mount.guarded_txn(ctx));
+            txn.require(key.clone(), found.revision);
+            stored::put(ctx, &mut txn, &key, name, &found.value, 0)?;
+            Ok(Plan { txn, reply: Reply::no_content() }.into())
+        }
+    }
+}
+
+/// # Errors
+/// The message for a name that no database has.
+pub fn unknown(name: &str) -> Error {
+    Error::invalid(format!("there is no database {name:?}: configure it at config/{name}"))
+}

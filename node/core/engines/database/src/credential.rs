@@ -1,0 +1,421 @@
+//! What the users of a role log in with: a password, an RSA key, or a certificate of an operator's authority.
+
+use std::collections::BTreeMap;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+use zeroize::Zeroizing;
+use conclave_kernel::error::Error;
+use conclave_kernel::{fields, stored};
+use conclave_keys::hash::HashAlgorithm;
+use conclave_keys::key_type::KeyType;
+use conclave_keys::material::Material;
+use conclave_keys::x509::{self, Authority, ForClient};
+use conclave_keys::{pem, rsa};
+use conclave_kernel::context::Context;
+use conclave_kernel::scram::ScramPassword;
+
+use crate::connection::Connection;
+use crate::statement::decoded;
+
+/// So much earlier a certificate begins, for clocks that are behind.
+const EARLIER_MS: i64 = 30_000;
+
+/// A role's `credential_type`, with its `credential_config`.
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(tag = "type", rename_all = "snake_case")]
+pub enum Credential {
+    Password {
+        /// The policy; empty: the connection's.
+        #[serde(default, skip_serializing_if = "String::is_empty")]
+        policy: String,
+    },
+    RsaPrivateKey {
+        bits: u32,
+    },
+    ClientCertificate(Box<Issuer>),
+}
+
+impl Default for Credential {
+    fn default() -> Self {
+        Self::Password { policy: String::new() }
+    }
+}
+
+/// Who issues certificates, and for which keys.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub struct Issuer {
+    /// For the name of the certificate, which is that of the user.
+    pub common_name_template: String,
+    ca_cert: String,
+    ca_private_key: Zeroizing<String>,
+    key_type: String,
+    key_bits: u32,
+    signature_bits: u32,
+}
+
+/// What a database is told of a user's secret; empty: nothing.
+#[derive(Default)]
+pub struct Told {
+    pub password: Zeroizing<String>,
+    /// Of whose hash `password` is the beginning: what is told is hashed first.
+    pub unhashed: Option<ScramPassword>,
+    /// `SubjectPublicKeyInfo` in Base64.
+    pub public_key: String,
+}
+
+/// New credentials of a user.
+pub struct Made {
+    /// What the caller is given beside the name.
+    pub given: BTreeMap<String, Zeroizing<String>>,
+    pub told: Told,
+}
+
+impl Credential {
+    /// Takes the settings from a request; what it leaves out stays, unless it names another type.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`].
+    pub fn configure(&mut self, body: &Map<String, Value>) -> Result<(), Error> {
+        let asked = fields::text(body, "credential_type")?.filter(|asked| !asked.is_empty());
+        if let Some(asked) = asked.filter(|asked| *asked != self.name()) {
+            *self = match asked.as_str() {
+                "password" => Self::default(),
+                "rsa_private_key" => Self::RsaPrivateKey { bits: 2_048 },
+                "client_certificate" => Self::ClientCertificate(Box::default()),
+                _ => {
+                    return Err(Error::invalid(
+                        "credential_type must be password, rsa_private_key or client_certificate",
+                    ));
+                }
+            };
+        }
+        let given = fields::pairs(body, "credential_config")?;
+        let is_given = given.is_some();
+        let mut given = given.unwrap_or_default();
+        match self {
+            Self::Password { policy } => {
+                if is_given {
+                    *policy = given.remove("password_policy").unwrap_or_default();
+                }
+            }
+            Self::RsaPrivateKey { bits } => {
+                let format = given.remove("format").unwrap_or_default().to_lowercase();
+                if !matches!(format.as_str(), "" | "pkcs8") {
+                    return Err(Error::invalid("credential_config: format must be pkcs8"));
+                }
+                *bits = number(&mut given, "key_bits", &[2_048, 3_072, 4_096])?.unwrap_or(*bits);
+            }
+            Self::ClientCertificate(issuer) => issuer.configure(&mut given)?,
+        }
+        match given.keys().next() {
+            Some(unknown) => Err(Error::invalid(format!("credential_config has no field {unknown:?}"))),
+            None => Ok(()),
+        }
+    }
+
+    /// As requests name it, and answers the secret.
+    pub fn name(&self) -> &'static str {
+        match self {
+            Self::Password { .. } => "password",
+            Self::RsaPrivateKey { .. } => "rsa_private_key",
+            Self::ClientCertificate(_) => "client_certificate",
+        }
+    }
+
+    /// As operators are shown it: without the authority's key.
+    pub fn tell(&self, told: &mut Map<String, Value>) {
+        told.insert("credential_type".to_owned(), json!(self.name()));
+        let config = match self {
+            Self::Password { policy } if policy.is_empty() => return,
+            Self::Password { policy } => json!({ "password_policy": policy }),
+            Self::RsaPrivateKey { bits } => json!({ "format": "pkcs8", "key_bits": bits }),
+            Self::ClientCertificate(issuer) => json!({
+                "common_name_template": issuer.common_name_template,
+                "ca_cert": issuer.ca_cert,
+                "key_type": issuer.key_type,
+                "key_bits": issuer.key_bits,
+                "signature_bits": issuer.signature_bits,
+            }),
+        };
+        told.insert("credential_config".to_owned(), config);
+    }
+
+    /// Whether the statements of a role tell the database what it needs of these credentials.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`]: a user would be made whom nobody can log in as, or anybody.
+    pub fn check_statements(&self, name: &str, statements: &[String]) -> Result<(), Error> {
+        let statements = decoded(statements);
+        let names = |wanted: &str| statements.iter().any(|statement| statement.contains(wanted));
+        match self {
+            Self::Password { .. } => Ok(()),
+            _ if names("{{password}}") => {
+                let kind = self.name();
+                Err(Error::invalid(format!(
+                    "{name} must not name {{{{password}}}}: there is none with {kind}"
+                )))
+            }
+            Self::RsaPrivateKey { .. } if !names("{{public_key}}") => {
+                Err(Error::invalid(format!("{name} must tell the database the {{{{public_key}}}}")))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// The template for the names of a role's users; `None`: the connection's.
+    pub fn username_template(&self) -> Option<&str> {
+        match self {
+            Self::ClientCertificate(issuer) => Some(&issuer.common_name_template),
+            _ => None,
+        }
+    }
+
+    /// Makes credentials for a user. `until_ms`: when a certificate ends, in Unix milliseconds of other systems' clocks.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`]: the settings do not allow it. [`Error::View`]: to be made apart from the threads that answer.
+    pub fn make(
+        &self,
+        ctx: &mut Context<'_>,
+        connection: &Connection,
+        username: &str,
+        until_ms: i64,
+    ) -> Result<Made, Error> {
+        if let Self::ClientCertificate(issuer) = self {
+            return Ok(Made { given: issuer.issue(ctx, username, until_ms)?, told: Told::default() });
+        }
+        let secret = self.make_secret(ctx, connection)?;
+        let told = self.tell_database(ctx, connection, &secret)?;
+        Ok(Made { given: BTreeMap::from([(self.name().to_owned(), secret)]), told })
+    }
+
+    /// A new password, or a private key as PEM.
+    ///
+    /// # Errors
+    /// As [`Credential::make`].
+    pub fn make_secret(
+        &self,
+        ctx: &mut Context<'_>,
+        connection: &Connection,
+    ) -> Result<Zeroizing<String>, Error> {
+        match self {
+            Self::Password { policy } => connection.make_password(ctx, policy),
+            Self::RsaPrivateKey { bits } => {
+                let key_type = rsa_type(*bits);
+                let key = Material::generate(ctx, key_type, 0)?;
+                Ok(Zeroizing::new(pem::write("PRIVATE KEY", &key.secret_der(key_type)?)))
+            }
+            Self::ClientCertificate(_) => Err(stored::unknown()),
+        }
+    }
+
+    /// What the database is told of such a secret.
+    ///
+    /// # Errors
+    /// As [`Credential::make`].
+    pub fn tell_database(
+        &self,
+        ctx: &mut Context<'_>,
+        connection: &Connection,
+        secret: &str,
+    ) -> Result<Told, Error> {
+        let Self::RsaPrivateKey { .. } = self else {
+            return connection.tell_password(ctx, secret);
+        };
+        let private = pem::private_key(secret).ok_or_else(stored::unknown)?;
+        let public = rsa::public_der(rsa::private(&private)?.as_public_key())?;
+        Ok(Told { public_key: BASE64.encode(public), ..Told::default() })
+    }
+}
+
+impl Issuer {
+    fn configure(&mut self, given: &mut BTreeMap<String, String>) -> Result<(), Error> {
+        for (field, kept) in [
+            ("common_name_template", &mut self.common_name_template),
+            ("ca_cert", &mut self.ca_cert),
+            ("ca_private_key", &mut *self.ca_private_key),
+            ("key_type", &mut self.key_type),
+        ] {
+            if let Some(given) = given.remove(field) {
+                *kept = given;
+            }
+            if kept.is_empty() {
+                return Err(Error::invalid(format!("credential_config needs {field}")));
+            }
+        }
+        let (default, sizes): (_, &[u32]) = match self.key_type.as_str() {
+            "rsa" => (2_048, &[2_048, 3_072, 4_096]),
+            "ec" => (256, &[256, 384, 521]),
+            "ed25519" => (0, &[]),
+            _ => return Err(Error::invalid("credential_config: key_type must be rsa, ec or ed25519")),
+        };
+        let bits = number(given, "key_bits", sizes)?.unwrap_or(self.key_bits);
+        self.key_bits = if sizes.contains(&bits) { bits } else { default };
+        let bits = number(given, "signature_bits", &[256, 384, 512])?;
+        self.signature_bits = bits.unwrap_or(self.signature_bits);
+        Authority::parse(&self.ca_cert, &self.ca_private_key).map(drop)
+    }
+
+    fn key_type(&self) -> KeyType {
+        match (self.key_type.as_str(), self.key_bits) {
+            ("rsa", bits) => rsa_type(bits),
+            ("ec", 384) => KeyType::EcdsaP384,
+            ("ec", 521) => KeyType::EcdsaP521,
+            ("ec", _) => KeyType::EcdsaP256,
+            _ => KeyType::Ed25519,
+        }
+    }
+
+    fn issue(
+        &self,
+        ctx: &mut Context<'_>,
+        username: &str,
+        until_ms: i64,
+    ) -> Result<BTreeMap<String, Zeroizing<String>>, Error> {
+        let key_type = self.key_type();
+        let key = Material::generate(ctx, key_type, 0)?;
+        let client = ForClient {
+            common_name: username,
+            public_key: &key.public_der(key_type)?,
+            not_before_ms: i64::try_from(ctx.agreed_ms).unwrap_or_default() - EARLIER_MS,
+            not_after_ms: until_ms,
+            hash: match self.signature_bits {
+                256 => Some(HashAlgorithm::Sha2_256),
+                384 => Some(HashAlgorithm::Sha2_384),
+                512 => Some(HashAlgorithm::Sha2_512),
+                _ => None,
+            },
+        };
+        let issued = Authority::parse(&self.ca_cert, &self.ca_private_key)?.issue(ctx, &client)?;
+        let (private, kind) = x509::private_pem(key_type, &key)?;
+        let given = [
+            ("client_certificate", Zeroizing::new(pem::write("CERTIFICATE", &issued))),
+            ("private_key", private),
+            ("private_key_type", Zeroizing::new(kind.to_owned())),
+        ];
+        Ok(given.map(|(field, text)| (field.to_owned(), text)).into())
+    }
+}
+
+fn rsa_type(bits: u32) -> KeyType {
+    match bits {
+        3_072 => KeyType::Rsa3072,
+        4_096 => KeyType::Rsa4096,
+        _ => KeyType::Rsa2048,
+    }
+}
+
+/// One of a few numbers; 0 and nothing: none was given.
+fn number(given: &mut BTreeMap<String, String>, field: &str, allowed: &[u32]) -> Result<Option<u32>, Error> {
+    let Some(text) = given.remove(field).filter(|text| !matches!(text.as_str(), "" | "0")) else {
+        return Ok(None);
+    };
+    let number = text.parse().ok().filter(|number| allowed.is_empty() || allowed.contains(number));
+    number.map(Some).ok_or_else(|| {
+        let allowed: Vec<String> = allowed.iter().map(u32::to_string).collect();
+        Error::invalid(format!("credential_config: {field} must be one of {}", allowed.join(", ")))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair};
+    use serde_json::{Value, json};
+    use base64::Engine as _;
+    use conclave_core::testing::engines::{Answer, Harness};
+    use conclave_kernel::external_change::{Changed, ExternalChange};
+    use conclave_kernel::plan::Requester;
+
+    use super::super::tests::harness;
+    use super::{BASE64, pem, rsa};
+
+    /// A role, and the statement by which the database is told of its first user.
+    fn first_user(harness: &mut Harness, role: &Value) -> (Answer, String) {
+        let written = harness.send(&format!("POST db/roles/app-k {role}"));
+        assert_eq!(written.status, 204, "{}", written.error);
+        ask(harness, "GET db/creds/app-k")
+    }
+
+    fn ask(harness: &mut Harness, line: &str) -> (Answer, String) {
+        let mut told = String::new();
+        let answer = harness.send_with(line, Requester::default(), |change: &ExternalChange| {
+            told = change.statements[0].to_string();
+            Changed::of(change, Ok(()))
+        });
+        (answer, told)
+    }
+
+    fn public_half(private: &Value) -> String {
+        let der = pem::private_key(private.as_str().unwrap()).unwrap();
+        BASE64.encode(rsa::public_der(rsa::private(&der).unwrap().as_public_key()).unwrap())
+    }
+
+    #[test]
+    fn a_database_is_told_the_public_half_of_a_key() {
+        let mut harness = harness();
+        let role = json!({"db_name": "main", "credential_type": "rsa_private_key", "creation_statements": "KEY '{{public_key}}'"});
+        let (answer, told) = first_user(&mut harness, &role);
+        assert_eq!(told, format!("KEY '{}'", public_half(&answer.data["rsa_private_key"])));
+        assert_eq!(answer.data.as_object().unwrap().len(), 2, "there is no password");
+        let read = harness.send("GET db/roles/app-k").data;
+        assert_eq!(read["credential_config"], json!({"format": "pkcs8", "key_bits": 2048}));
+
+        let rotated = json!({"db_name": "main", "username": "u", "rotation_period": 60, "credential_type": "rsa_private_key", "rotation_statements": "SET '{{public_key}}'"});
+        let (answer, first) = ask(&mut harness, &format!("POST db/static-roles/app-s {rotated}"));
+        assert_eq!(answer.status, 204, "{}", answer.error);
+        let (_, second) = ask(&mut harness, "POST db/rotate-role/app-s {}");
+        let key = harness.send("GET db/static-creds/app-s").data["rsa_private_key"].take();
+        assert!(first != second && second == format!("SET '{}'", public_half(&key)));
+    }
+
+    #[test]
+    fn a_certificate_names_its_user_and_ends_with_the_lease() {
+        let mut harness = harness();
+        let key = KeyPair::generate().unwrap();
+        let mut params = CertificateParams::new(Vec::new()).unwrap();
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        let (certificate, key) = (params.self_signed(&key).unwrap().pem(), key.serialize_pem());
+        let config = json!({"common_name_template": "c-{{ .RoleName }}-{{ random 20 }}", "ca_cert": certificate, "ca_private_key": key, "key_type": "ec"});
+        let role = json!({"db_name": "main", "credential_type": "client_certificate", "credential_config": config,
+            "creation_statements": "CREATE ROLE {{name}}", "default_ttl": "1h", "max_ttl": "2h"});
+        let (answer, told) = first_user(&mut harness, &role);
+        let username = answer.data["username"].as_str().unwrap_or_else(|| panic!("{}", answer.error));
+        assert!(username.starts_with("c-app-k-") && told == format!("CREATE ROLE {username}"));
+        let issued = pem::certificates(answer.data["client_certificate"].as_str().unwrap()).remove(0);
+        let (_, issued) = x509_parser::parse_x509_certificate(&issued).unwrap();
+        assert_eq!(issued.subject().to_string(), format!("CN={username}"));
+        let lasts_s =
+            issued.validity().not_after.timestamp() - i64::try_from(harness.now_ms / 1_000).unwrap();
+        assert!((3_600..3_610).contains(&lasts_s), "{lasts_s}");
+        assert!(answer.data["private_key"].as_str().unwrap().starts_with("-----BEGIN EC PRIVATE KEY"));
+        let read = harness.send("GET db/roles/app-k").data.to_string();
+        assert!(read.contains("BEGIN CERTIFICATE") && !read.contains("PRIVATE KEY"), "{read}");
+
+        // What an update leaves out stays, the authority's key above all.
+        assert_eq!(
+            harness.send(r#"POST db/roles/app-k {"credential_config": {"key_type": "ed25519"}}"#).status,
+            204
+        );
+        assert_eq!(ask(&mut harness, "GET db/creds/app-k").0.data["private_key_type"], "ed25519");
+        for (change, message) in [
+            (r#"{"credential_config": {"key_type": "dsa"}}"#, "rsa, ec or ed25519"),
+            (r#"{"credential_config": {"key_type": "ec", "key_bits": "224"}}"#, "256, 384, 521"),
+            (r#"{"credential_config": {"ca_private_key": "x"}}"#, "ca_private_key must be"),
+            (r#"{"credential_config": {"common_name_template": "{{"}}"#, "common_name_template"),
+            (r#"{"credential_config": {"color": "red"}}"#, "color"),
+            (r#"{"creation_statements": "CREATE ROLE {{name}} PASSWORD '{{password}}'"}"#, "there is none"),
+        ] {
+            let refused = harness.send(&format!("POST db/roles/app-k {change}"));
+            assert!(refused.status == 400 && refused.error.contains(message), "{change}: {}", refused.error);
+        }
+        let redis = r#"POST db/config/main2 {"plugin_name": "redis-database-plugin", "host": "h", "allowed_roles": "*", "verify_connection": false}"#;
+        assert_eq!(
+            [redis, r#"POST db/roles/app-k {"db_name": "main2"}"#].map(|line| harness.send(line).status),
+            [204, 204]
+        );
+        assert!(harness.send("GET db/creds/app-k").error.contains("takes passwords only"));
+    }
+}

@@ -1,0 +1,197 @@
+//! `creds/ROLE`: a user for one caller, made at once and revoked with its lease.
+
+use conclave_proto::log::Txn;
+use conclave_kernel::restore::Earlier;
+use conclave_credentials::dynamic_user::{self, NewUser};
+use conclave_kernel::mount::Mount;
+use conclave_credentials::username;
+use conclave_kernel::error::Error;
+use conclave_kernel::external_change::{ExternalChange, RevokedUser};
+use conclave_kernel::lease::secret::{self, NewSecret, SecretLease};
+use conclave_kernel::context::Context;
+use conclave_kernel::plan::PlanOutcome;
+use conclave_kernel::backend::Request;
+use conclave_kernel::stored::{self, Stored};
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use crate::connection::{self, Connection};
+use crate::credential::Credential;
+use crate::statement::decoded;
+use crate::{NAME, dialect, record_key, role};
+
+/// So much longer than its lease a user can log in, so that clocks may differ.
+const GRACE_MS: u64 = 5_000;
+
+/// What a lease keeps of the user.
+#[derive(Serialize, Deserialize)]
+pub struct User {
+    pub username: String,
+    pub role: String,
+    pub db_name: String,
+    /// Those of the role when the user was made: it may be gone when they are needed.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub revocation_statements: Vec<String>,
+    /// The hosts or databases at which the user was made; empty: there are no such, or they are not known.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub places: Vec<String>,
+}
+
+pub fn create(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    name: &str,
+    request: &Request<'_>,
+) -> Result<PlanOutcome, Error> {
+    match request.changed {
+        None => intend(ctx, mount, name, request),
+        Some(changed) => dynamic_user::hand_out(ctx, request, changed, "database"),
+    }
+}
+
+/// Records the user, and has them made.
+fn intend(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    name: &str,
+    request: &Request<'_>,
+) -> Result<PlanOutcome, Error> {
+    let role = role::load(ctx, mount.uuid(), name)?;
+    let Stored { value: role, revision, .. } =
+        role.ok_or_else(|| Error::invalid(format!("unknown role: {name}")))?;
+    let mut txn = mount.guarded_txn(ctx);
+    txn.require(record_key(ctx.barrier, mount.uuid(), role::AREA, name), revision);
+    let found = connection::load(ctx, mount.uuid(), &role.db_name)?;
+    let Stored { value: connection, revision, .. } =
+        found.ok_or_else(|| connection::unknown(&role.db_name))?;
+    txn.require(record_key(ctx.barrier, mount.uuid(), connection::AREA, &role.db_name), revision);
+    if !connection.allows(name) {
+        return Err(connection::not_allowed(name));
+    }
+    let dialect = connection.dialect()?;
+    connection.check_takes(&role.credential)?;
+    let caller = request.requester.display_name;
+    let username = match role.credential.username_template() {
+        Some(template) => username::generate(ctx, template, caller, name)?,
+        None => connection.make_username(ctx, caller, name)?,
+    };
+    let creation = decoded(&role.creation_statements);
+    let user = User {
+        username: username.clone(),
+        role: name.to_owned(),
+        db_name: role.db_name,
+        revocation_statements: match role.revocation_statements {
+            own if own.is_empty() => dialect.revocation_of(&creation),
+            own => own,
+        },
+        places: distinct(dialect.places(&creation)),
+    };
+    let (mut ttl_s, mut max_ttl_s) = (role.default_ttl_s, role.max_ttl_s);
+    if let Credential::ClientCertificate(_) = role.credential {
+        // A certificate cannot be made to last longer.
+        ttl_s = if ttl_s > 0 { ttl_s } else { mount.effective_default_lease_s() };
+        max_ttl_s = ttl_s;
+    }
+    let new = NewSecret {
+        engine: NAME,
+        path: format!("{}creds/{name}", mount.path()),
+        group: &connection.id,
+        ttl_s,
+        max_ttl_s,
+        data: json!(user),
+    };
+    let found = secret::intend(ctx, &mut txn, mount, &request.requester, new)?;
+    let ends = ends(ctx, found.lease.expires_ms)?;
+    let made = role.credential.make(ctx, &connection, &username, ends.as_millisecond())?;
+    let user = dialect::User {
+        name: &username,
+        password: &made.told.password,
+        public_key: &made.told.public_key,
+        expiration: &text_of(ends),
+    };
+    let statements = dialect.create(user, &creation)?;
+    let new = NewUser { lease: found.id, username, given: made.given };
+    let change = new.made_by(connection.system(revision)?, statements);
+    let change = ExternalChange { unhashed: made.told.unhashed, ..change };
+    Ok(PlanOutcome::Intended(txn, Box::new(change)))
+}
+
+fn of(ctx: &Context<'_>, lease: &SecretLease) -> Result<(User, Stored<Connection>), Error> {
+    let user: User = serde_json::from_value(lease.data.clone()).map_err(|_| stored::unknown())?;
+    let connection = connection::of_lease(ctx, &lease.mount_uuid, &user.db_name, &lease.group)?;
+    Ok((user, connection))
+}
+
+fn distinct(mut places: Vec<String>) -> Vec<String> {
+    places.sort();
+    places.dedup();
+    places
+}
+
+/// Ends the access of the user of a lease, and drops them.
+pub fn revocation(ctx: &Context<'_>, lease: &SecretLease) -> Result<ExternalChange, Error> {
+    let (user, Stored { value: connection, revision, .. }) = of(ctx, lease)?;
+    let role = role::load(ctx, &lease.mount_uuid, &user.role)?.map(|role| role.value).unwrap_or_default();
+    let (kept, todays) = (decoded(&user.revocation_statements), decoded(&role.revocation_statements));
+    let dialect = connection.dialect()?;
+    let are_places_certain = !user.places.is_empty();
+    let mut places = user.places;
+    if !are_places_certain {
+        let hints = [&decoded(&role.creation_statements), &kept, &todays];
+        places = distinct(hints.into_iter().flat_map(|statements| dialect.places(statements)).collect());
+    }
+    // Those of today, if the role is still there: an operator may have mended them.
+    let given = if todays.is_empty() { kept } else { todays };
+    let dropped = dialect::User { name: &user.username, ..dialect::User::default() };
+    Ok(ExternalChange {
+        statements: dialect.drop_user(dropped, &given)?,
+        revokes: vec![RevokedUser { name: user.username, places, are_places_certain }],
+        // One that has failed would hold up the others again.
+        shares_transactions: lease.failure.is_none() && dialect.drops_together(&given),
+        ..ExternalChange::login(connection.system(revision)?)
+    })
+}
+
+/// Has the database known that a lease of the earlier state is for.
+pub fn carry_over_connection(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    earlier: Earlier<'_>,
+    lease: &SecretLease,
+) -> Result<(), Error> {
+    let user: User = serde_json::from_value(lease.data.clone()).map_err(|_| stored::unknown())?;
+    connection::carry_over_retired(ctx, txn, earlier, &lease.mount_uuid, &user.db_name, &lease.group)
+}
+
+/// Lets the user of a lease log in for longer.
+pub fn renewal(
+    ctx: &Context<'_>,
+    lease: &SecretLease,
+    expires_ms: u64,
+) -> Result<Option<ExternalChange>, Error> {
+    let (user, Stored { value: connection, revision, .. }) = of(ctx, lease)?;
+    let role = role::load(ctx, &lease.mount_uuid, &user.role)?;
+    let role =
+        role.ok_or_else(|| Error::invalid(format!("the role {:?} of this lease is gone", user.role)))?;
+    let expiration = text_of(ends(ctx, expires_ms)?);
+    let renewed = dialect::User { name: &user.username, expiration: &expiration, ..dialect::User::default() };
+    let statements = connection.dialect()?.set_expiration(renewed, &decoded(&role.value.renew_statements))?;
+    if statements.is_empty() {
+        return Ok(None);
+    }
+    Ok(Some(ExternalChange { statements, ..ExternalChange::login(connection.system(revision)?) }))
+}
+
+/// The end of a lease by databases' own clocks, which the cluster's time may be ahead of.
+fn ends(ctx: &Context<'_>, expires_ms: u64) -> Result<Timestamp, Error> {
+    let lasts_ms = expires_ms.saturating_sub(ctx.now_ms).saturating_add(GRACE_MS);
+    let at = i64::try_from(ctx.agreed_ms.saturating_add(lasts_ms)).ok();
+    let at = at.and_then(|at| Timestamp::from_millisecond(at).ok());
+    at.ok_or_else(|| Error::invalid("the lease is too long"))
+}
+
+/// As databases read times.
+fn text_of(at: Timestamp) -> String {
+    at.strftime("%Y-%m-%d %H:%M:%S+0000").to_string()
+}

@@ -1,0 +1,151 @@
+//! What watchers are told of connections, roles and passwords, in Vault's words.
+
+use conclave_proto::log::Txn;
+use conclave_kernel::backend::{Engine as _, Request};
+use conclave_kernel::mount::Mount;
+use conclave_kernel::error::Error;
+use conclave_kernel::event::Announcement;
+use conclave_kernel::operation::Operation::{Delete, Read, Write};
+use conclave_kernel::context::Context;
+use conclave_kernel::plan::PlanOutcome;
+
+use crate::static_role::{self, StaticRole};
+use crate::{Database, NAME};
+
+/// Adds the event of a request to its plan, once the request has done something.
+///
+/// # Errors
+/// [`Error::Corrupt`], [`Error::View`].
+pub fn announced(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+    mut outcome: PlanOutcome,
+) -> Result<PlanOutcome, Error> {
+    let PlanOutcome::Ready(plan) = &mut outcome else { return Ok(outcome) };
+    let has_acted = !plan.txn.is_empty() || request.changed.is_some();
+    let Some((area, name)) = request.path.split_once('/').filter(|_| has_acted && plan.reply.status < 300)
+    else {
+        return Ok(outcome);
+    };
+    // The second is where callers must be allowed to read to be told. That is never `creds`: a watcher that reads what has changed
+    // would make another user each time.
+    let (operation, read_at) = match (area, request.operation) {
+        ("config", Write) => ("config-write", "config"),
+        ("config", Delete) => ("config-delete", "config"),
+        ("reset", Write) => ("reset", "config"),
+        ("rotate-root", Write) => ("rotate-root", "config"),
+        ("roles", Write) if Database.creates(ctx, mount, request.path)? => ("role-create", "roles"),
+        ("roles", Write) => ("role-update", "roles"),
+        ("roles", Delete) => ("role-delete", "roles"),
+        ("creds", Read) => ("creds-create", "roles"),
+        (static_role::AREA, Write) if stored(ctx, mount.uuid(), name)?.is_some() => {
+            ("static-role-update", area)
+        }
+        (static_role::AREA, Delete) => ("static-role-delete", area),
+        _ => return Ok(outcome),
+    };
+    announcement(operation, area, read_at, name).put(ctx, &mut plan.txn, mount.uuid())?;
+    Ok(outcome)
+}
+
+/// Announces what becomes of a static role's password by storing `role`, for a request or on schedule.
+///
+/// # Errors
+/// [`Error::Corrupt`], [`Error::View`].
+pub fn announce_rotation(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    mount_uuid: &str,
+    name: &str,
+    role: &StaticRole,
+) -> Result<(), Error> {
+    let failures = |role: &StaticRole| role.rotation.failure.as_ref().map_or(0, |failure| failure.times);
+    let (operation, area, read_at) = match stored(ctx, mount_uuid, name)? {
+        None if role.current.is_some() => ("static-role-create", static_role::AREA, static_role::AREA),
+        Some(before) if before.version() != role.version() => ("rotate", "rotate-role", "static-creds"),
+        Some(before) if failures(&before) < failures(role) => {
+            ("rotate-fail", "rotate-role", static_role::AREA)
+        }
+        _ => return Ok(()),
+    };
+    announcement(operation, area, read_at, name).put(ctx, txn, mount_uuid)
+}
+
+/// The static role as it is now; `None`: there is none, or it is still being created.
+fn stored(ctx: &Context<'_>, mount_uuid: &str, name: &str) -> Result<Option<StaticRole>, Error> {
+    let role = static_role::load(ctx, mount_uuid, name)?.map(|found| found.value);
+    Ok(role.filter(|role| role.current.is_some()))
+}
+
+fn announcement(operation: &str, area: &str, read_at: &str, name: &str) -> Announcement {
+    Announcement {
+        event_type: format!("{NAME}/{operation}"),
+        path: format!("{area}/{name}"),
+        data_path: format!("{read_at}/{name}"),
+        versions: None,
+        name: Some(name.to_owned()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use conclave_kernel::crypto::Kind;
+    use conclave_core::testing::engines::Harness;
+
+    use super::static_role::tests::{send, settle, with_role};
+    use super::*;
+
+    /// What was announced since the last call, after which so much time passes that it expires.
+    fn announcements(harness: &mut Harness) -> Vec<String> {
+        let (ctx, mut told) = (harness.context(), Vec::new());
+        conclave_kernel::stored::each(ctx.view, ctx.barrier, Kind::EngineMoment, ctx.now_ms, |one: Announcement| {
+            told.push(format!("{} {}", one.event_type.trim_start_matches("database/"), one.data_path));
+            Ok(())
+        })
+        .unwrap();
+        harness.now_ms += 60_000;
+        told.sort();
+        told
+    }
+
+    #[test]
+    fn changes_of_roles_and_passwords_are_announced_once() {
+        let (mut harness, mut fake) = with_role(r#""rotation_period": "1h""#);
+        let first =
+            ["config-write config/main", "role-create roles/app", "static-role-create static-roles/app-s"];
+        assert_eq!(announcements(&mut harness), first);
+        for (line, expected) in [
+            ("GET db/static-creds/app-s", None),
+            (
+                r#"POST db/static-roles/app-s {"rotation_period": "2h"}"#,
+                Some("static-role-update static-roles/app-s"),
+            ),
+            ("POST db/rotate-role/app-s {}", Some("rotate static-creds/app-s")),
+            (r#"POST db/roles/app {"default_ttl": "5m"}"#, Some("role-update roles/app")),
+            ("DELETE db/roles/app", Some("role-delete roles/app")),
+            ("DELETE db/roles/app", None),
+        ] {
+            assert!(send(&mut harness, &mut fake, line).status < 300, "{line}");
+            assert_eq!(announcements(&mut harness), Vec::from_iter(expected), "{line}");
+        }
+        harness.now_ms += 2 * 3_600_000;
+        settle(&mut harness, &mut fake);
+        assert_eq!(announcements(&mut harness), ["rotate static-creds/app-s"], "on schedule");
+        let refused = |change: &_| conclave_kernel::external_change::Changed::of(change, Err("it is down".to_owned()));
+        harness.send_with("POST db/rotate-role/app-s {}", conclave_kernel::plan::Requester::default(), refused);
+        assert_eq!(announcements(&mut harness), ["rotate-fail static-roles/app-s"]);
+    }
+
+    #[test]
+    fn a_new_user_is_not_announced_where_reading_makes_another() {
+        let mut harness = super::super::tests::harness();
+        announcements(&mut harness);
+        let made = |change: &_| conclave_kernel::external_change::Changed::of(change, Ok(()));
+        assert_eq!(
+            harness.send_with("GET db/creds/app", conclave_kernel::plan::Requester::default(), made).status,
+            200
+        );
+        assert_eq!(announcements(&mut harness), ["creds-create roles/app"]);
+    }
+}

@@ -1,0 +1,115 @@
+//! MongoDB. Each statement is a command and its database, in JSON.
+
+use serde_json::{Map, Value, json};
+use zeroize::Zeroizing;
+use conclave_kernel::error::Error;
+use conclave_kernel::external_change::Protocol;
+use conclave_kernel::external_change::connection_url::ConnectionUrl;
+
+use crate::connection::Details;
+use crate::dialect::{Dialect, Statements, User, no_creation};
+use crate::statement;
+
+pub struct MongoDb;
+
+/// Where users are, if a role does not say.
+const DATABASE: &str = "admin";
+
+/// `write_concern` as the parameters of a URL. Its fields are those of Go's structure, in any case.
+fn write_concern(given: &str) -> Option<Vec<String>> {
+    let given: Map<String, Value> = serde_json::from_str(&statement::from_base64(given)).ok()?;
+    let field =
+        |name: &str| given.iter().find(|(field, _)| field.eq_ignore_ascii_case(name)).map(|(_, value)| value);
+    let number = |name| field(name).and_then(Value::as_u64).filter(|number| *number > 0);
+    let is_word = |mode: &&str| {
+        !mode.is_empty() && mode.chars().all(|one| one.is_ascii_alphanumeric() || "_-".contains(one))
+    };
+    let mode = ["w", "wmode"].into_iter().find_map(|name| field(name)?.as_str()).filter(is_word);
+    let nodes = number("w").map_or_else(|| mode.unwrap_or("majority").to_owned(), |count| count.to_string());
+    let mut parameters = vec![format!("w={nodes}")];
+    parameters.extend(number("wtimeout").map(|limit_ms| format!("wtimeoutMS={limit_ms}")));
+    if ["j", "fsync"].into_iter().any(|name| field(name) == Some(&Value::Bool(true))) {
+        parameters.push("journal=true".to_owned());
+    }
+    Some(parameters)
+}
+
+/// A role as the server takes it: one without a database is a name, and of the user's own database.
+fn role(given: &Value) -> Value {
+    let has_database = given["db"].as_str().is_some_and(|database| !database.is_empty());
+    if given["role"].is_string() && !has_database { given["role"].clone() } else { given.clone() }
+}
+
+/// The database that a role's statement names, and its roles there.
+fn read(given: &[String]) -> Result<(String, Value), Error> {
+    let wrong = || {
+        let example = r#"{"db": "admin", "roles": [{"role": "read", "db": "app"}]}"#;
+        Error::invalid(format!("a statement for MongoDB must be one object, such as {example}"))
+    };
+    let [statement] = given else { return Err(wrong()) };
+    let statement: Value = serde_json::from_str(statement).map_err(|_| wrong())?;
+    let database = match &statement["db"] {
+        Value::Null => DATABASE.to_owned(),
+        Value::String(database) if database.is_empty() => DATABASE.to_owned(),
+        Value::String(database) => database.clone(),
+        _ => return Err(wrong()),
+    };
+    Ok((database, statement["roles"].clone()))
+}
+
+impl Dialect for MongoDb {
+    fn plugins(&self) -> &'static [&'static str] {
+        &["mongodb-database-plugin"]
+    }
+
+    fn protocol(&self) -> Protocol {
+        Protocol::MongoDb
+    }
+
+    fn username_template(&self) -> &'static str {
+        r#"{{ printf "v-%s-%s-%s-%s" (.DisplayName | truncate 15) (.RoleName | truncate 15) (random 20) (unix_time) | replace "." "-" | truncate 100 }}"#
+    }
+
+    fn details(&self) -> &'static [&'static str] {
+        &["tls_ca", "tls_certificate_key", "write_concern"]
+    }
+
+    fn url(&self, details: &Details) -> Result<Zeroizing<String>, Error> {
+        let (url, given) = (details.connection_url()?, details.json("write_concern"));
+        if given.is_empty() {
+            return Ok(url);
+        }
+        let added = write_concern(&given).ok_or_else(|| {
+            Error::invalid(
+                r#"write_concern must be an object, such as {"wmode": "majority", "wtimeout": 5000}"#,
+            )
+        })?;
+        let url = ConnectionUrl::parse(&url);
+        let kept = url.parameters.iter().filter(|one| !one.is_one_of(&["w", "wtimeoutMS", "journal"]));
+        let parameters: Vec<&str> =
+            kept.map(|one| one.written).chain(added.iter().map(String::as_str)).collect();
+        Ok(url.with(&parameters))
+    }
+
+    fn create(&self, user: User<'_>, given: &[String]) -> Result<Statements, Error> {
+        if given.is_empty() {
+            return Err(no_creation());
+        }
+        let (database, roles) = read(given)?;
+        let roles: Vec<Value> = roles.as_array().into_iter().flatten().map(role).collect();
+        if roles.is_empty() {
+            return Err(Error::invalid("a MongoDB user needs roles"));
+        }
+        let command = json!({ "createUser": user.name, "pwd": user.password, "roles": roles });
+        Ok(vec![Zeroizing::new(json!({ "db": database, "command": command }).to_string())])
+    }
+
+    /// The database that the user is in.
+    fn revocation_of(&self, creation: &[String]) -> Vec<String> {
+        read(creation).map(|(database, _)| json!({ "db": database }).to_string()).into_iter().collect()
+    }
+
+    fn places(&self, given: &[String]) -> Vec<String> {
+        read(given).map(|(database, _)| database).into_iter().collect()
+    }
+}

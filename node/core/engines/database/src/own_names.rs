@@ -1,0 +1,184 @@
+//! Tells the users that the cluster has made from all others, by their names.
+//!
+//! The template for names is run with marks in the place of what nobody knows any more:
+//!
+//! ```text
+//! v-{{ .DisplayName | truncate 8 }}-{{ .RoleName }}-{{ random 20 }}-{{ unix_time }}
+//! v-????????-reader-********************-##########       ? any   * drawn   # a digit of a time
+//! ```
+//!
+//! A name that fits is the cluster's own if a role of today is in it and enough of it is drawn: nobody thinks up such a name.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use conclave_credentials::username::{self, Drawn, NAME_BYTES_MAX, RANDOM_MAX, UNKNOWN, harmless, is_harmless};
+use conclave_kernel::error::Error;
+use conclave_kernel::view::View;
+
+const DRAWN: char = '\u{1}';
+const DIGIT: char = '\u{2}';
+/// Drawn characters that make a name the cluster's.
+const DRAWN_MIN: usize = 8;
+/// The effort to run a template, in records that could be read meanwhile.
+const STEPS: usize = 15;
+/// Digits of a time in seconds, until the year 2286.
+const TIME_DIGITS: usize = 10;
+
+/// Whose a user is, by the name.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Origin {
+    Own,
+    /// The template can make the name, but others might have it too.
+    Unknown,
+    Other,
+}
+
+/// The names that a template can make, with marks, by their length.
+type Shapes = BTreeMap<usize, BTreeSet<String>>;
+
+pub struct OwnNames {
+    of_roles: Shapes,
+    of_any_role: Shapes,
+}
+
+impl OwnNames {
+    /// `roles`: each with its own template, if it has one.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`]: the template is wrong. [`Error::View`]: to be made apart from the threads that answer.
+    pub fn new(view: &dyn View, template: &str, roles: &[(String, String)]) -> Result<Self, Error> {
+        let (mut of_roles, mut of_any_role) = (Shapes::new(), Shapes::new());
+        for (role, own_template) in roles {
+            let template = if own_template.is_empty() { template } else { own_template };
+            add(view, &mut of_roles, template, &harmless(role))?;
+        }
+        for length in 0..=NAME_BYTES_MAX {
+            let role = UNKNOWN.to_string().repeat(length);
+            if !add(view, &mut of_any_role, template, &role)? {
+                break;
+            }
+        }
+        Ok(Self { of_roles, of_any_role })
+    }
+
+    pub fn origin(&self, name: &str) -> Origin {
+        let shapes = |shapes: &'_ Shapes, fits: &dyn Fn(&str) -> bool| {
+            shapes.get(&name.len()).is_some_and(|shapes| shapes.iter().any(|shape| fits(shape)))
+        };
+        if shapes(&self.of_roles, &|shape| fits(shape, name) && is_drawn(shape, name)) {
+            Origin::Own
+        } else if shapes(&self.of_any_role, &|shape| fits(shape, name)) {
+            Origin::Unknown
+        } else {
+            Origin::Other
+        }
+    }
+}
+
+/// Adds the names for callers with names of all lengths that make a difference. Returns whether there are new ones.
+fn add(view: &dyn View, shapes: &mut Shapes, template: &str, role: &str) -> Result<bool, Error> {
+    let (mut before, mut is_news) = (None, false);
+    for length in 0..=NAME_BYTES_MAX {
+        view.spend(STEPS)?;
+        let drawn = |text: &str| text.replace('*', &DRAWN.to_string());
+        let marks = Drawn {
+            uuid: drawn("********-****-****-****-************"),
+            characters: drawn(&"*".repeat(RANDOM_MAX)),
+            seconds: DIGIT.to_string().repeat(TIME_DIGITS),
+            millis: DIGIT.to_string().repeat(TIME_DIGITS + 3),
+        };
+        let shape = username::run(template, &UNKNOWN.to_string().repeat(length), role, marks)?;
+        if before.as_ref() == Some(&shape) || shape.len() > NAME_BYTES_MAX {
+            break;
+        }
+        is_news |= shapes.entry(shape.len()).or_default().insert(shape.clone());
+        before = Some(shape);
+    }
+    Ok(is_news)
+}
+
+/// Databases may have changed the case of names.
+fn fits(shape: &str, name: &str) -> bool {
+    shape.chars().zip(name.chars()).all(|(mark, character)| match mark {
+        DRAWN => character.is_ascii_alphanumeric(),
+        DIGIT => character.is_ascii_digit(),
+        UNKNOWN => is_harmless(character),
+        known => known.eq_ignore_ascii_case(&character),
+    })
+}
+
+/// Whether so much of the name is drawn, and so mixed, that it is no word.
+fn is_drawn(shape: &str, name: &str) -> bool {
+    let at = |wanted: &'static [char]| {
+        shape
+            .chars()
+            .zip(name.chars())
+            .filter(move |(mark, _)| wanted.contains(mark))
+            .map(|(_, character)| character)
+    };
+    let kinds =
+        [char::is_ascii_lowercase, char::is_ascii_uppercase, char::is_ascii_digit as fn(&char) -> bool];
+    let kinds = kinds.iter().filter(|is| at(&[DRAWN, DIGIT]).any(|character| is(&character))).count();
+    at(&[DRAWN]).count() >= DRAWN_MIN && kinds > 1
+}
+
+#[cfg(test)]
+mod tests {
+    use conclave_core::testing::engines::Harness;
+
+    use super::super::dialect;
+    use super::*;
+
+    fn named(role: &str) -> (String, String) {
+        (role.to_owned(), String::new())
+    }
+
+    fn origins(template: &str, roles: &[&str], names: &[&str]) -> Vec<Origin> {
+        let harness = Harness::new();
+        let roles: Vec<_> = roles.iter().copied().map(named).collect();
+        let own = OwnNames::new(&harness.view, template, &roles).unwrap();
+        names.iter().map(|name| own.origin(name)).collect()
+    }
+
+    #[test]
+    fn names_of_all_dialects_are_known_again_for_all_callers() {
+        let mut harness = Harness::new();
+        let plugins = [
+            "postgresql-database-plugin",
+            "mysql-database-plugin",
+            "mysql-legacy-database-plugin",
+            "redis-database-plugin",
+            "mongodb-database-plugin",
+        ];
+        for plugin in plugins {
+            let template = dialect::of(plugin).unwrap().username_template();
+            let of =
+                |roles: &[(String, String)]| OwnNames::new(&Harness::new().view, template, roles).unwrap();
+            let (with_role, without) = (of(&["other", "read.only-role"].map(named)), of(&[]));
+            for caller in ["", "root", "userpass-ann", "a.b@example.org", &"x".repeat(200)] {
+                let name =
+                    username::generate(&mut harness.context(), template, caller, "read.only-role").unwrap();
+                assert_eq!(with_role.origin(&name), Origin::Own, "{plugin}: {name}");
+                assert_eq!(without.origin(&name), Origin::Unknown, "{plugin}: {name}, whose role is gone");
+            }
+        }
+    }
+
+    #[test]
+    fn names_that_people_think_up_are_never_the_clusters() {
+        let template = dialect::of("mysql-database-plugin").unwrap().username_template();
+        let names = ["root", "v-app", "v-root-app-replicationaccountab-", "v-root-app-AAAAAAAAAAAAAAAAAAAA"];
+        use Origin::{Other, Unknown};
+        assert_eq!(origins(template, &["app"], &names), [Other, Other, Unknown, Other]);
+        // Nothing in these names is drawn.
+        assert_eq!(
+            origins("{{ .DisplayName }}-{{ .RoleName }}", &["app"], &["ann-app", "ann"]),
+            [Unknown, Other]
+        );
+        let short = "{{ .RoleName }}_{{ random 4 }}";
+        assert_eq!(origins(short, &["app"], &["app_x7Zq", "app-x7Zq"]), [Unknown, Other]);
+        // What a hash stands for is not known any more.
+        let hashed = "{{ .DisplayName | sha256 | truncate 8 }}-{{ random 12 }}";
+        assert_eq!(origins(hashed, &["app"], &["0123abcd-aB3dE6gH9jK2"]), [Origin::Own]);
+    }
+}

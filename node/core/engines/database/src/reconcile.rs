@@ -1,0 +1,254 @@
+//! `reconcile/NAME`: users of a database that the cluster has made, and that no lease knows. There are some after the backup of
+//! another cluster was restored, or after leases were forgotten by force.
+//!
+//! ```text
+//! ask the database for its users -> compare -> tell them
+//!                                           -> record each as about to be made -> drop them -> forget them, and tell
+//! ```
+//!
+//! What is recorded and never completed is revoked in any case (`lease/secret.rs`): so none is forgotten halfway.
+
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
+
+use conclave_proto::log::Txn;
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::mount::{Mount, MountTable};
+use conclave_kernel::error::Error;
+use conclave_kernel::external_change::{Changed, ExternalChange, ExternalUser};
+use conclave_kernel::fields;
+use conclave_kernel::hold::Hold;
+use conclave_kernel::lease::secret::{self, NewSecret};
+use conclave_kernel::context::Context;
+use conclave_kernel::plan::{Plan, PlanOutcome, Reply, Requester};
+use conclave_kernel::backend::Request;
+use conclave_kernel::scan::scan;
+use conclave_kernel::stored::{self, Stored};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use zeroize::Zeroizing;
+
+use crate::connection::{self, Connection};
+use crate::credentials::{self, User};
+use crate::own_names::{Origin, OwnNames};
+use crate::role::{self, Role};
+use crate::static_role::{self, StaticRole};
+use crate::{NAME, record_key};
+
+/// Users that one request drops, and names of each kind that it tells.
+const DROPPED_MAX: usize = 100;
+const TOLD_MAX: usize = 1_000;
+
+/// What the database has answered.
+#[derive(Deserialize)]
+#[serde(untagged)]
+enum Answered {
+    Users(Vec<ExternalUser>),
+    Dropped(Dropped),
+}
+
+/// Users that were to be dropped.
+#[derive(Serialize, Deserialize)]
+struct Dropped {
+    leases: Vec<String>,
+    told: Value,
+}
+
+/// The users of a database that no record of the cluster's knows.
+#[derive(Default)]
+struct Strangers {
+    orphans: Vec<ExternalUser>,
+    /// The cluster may have made them, and others may have.
+    unknown: Vec<ExternalUser>,
+}
+
+pub fn reconcile(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    name: &str,
+    request: &Request<'_>,
+) -> Result<PlanOutcome, Error> {
+    let revokes = fields::boolean(request.body, "revoke")?.unwrap_or(false);
+    let found = connection::load(ctx, mount.uuid(), name)?.ok_or_else(|| connection::unknown(name))?;
+    let is_held = Hold::load(ctx.view, ctx.barrier)?.is_some_and(|hold| hold.covers(mount.uuid()));
+    if revokes && is_held && request.changed.is_none() {
+        return Err(Error::invalid(
+            "this mount is held, so users without a lease here may be those of another cluster: drop them only \
+             when that is gone, after 'conclave operator activate'",
+        ));
+    }
+    let Some(changed) = request.changed else {
+        let question = ExternalChange::list_users(found.value.system(found.revision)?);
+        return Ok(PlanOutcome::Intended(Txn::default(), Box::new(question)));
+    };
+    if changed.memo.is_empty() {
+        let message = changed.result.as_ref().err().map_or("it has not answered", String::as_str);
+        return Err(Error::Upstream(format!("the database does not tell its users: {message}")));
+    }
+    match serde_json::from_slice::<Answered>(&changed.memo).map_err(|_| stored::unknown())? {
+        Answered::Dropped(dropped) => finish(ctx, &dropped, changed),
+        Answered::Users(users) => {
+            let mut strangers = compare(ctx, mount, &found.value, users)?;
+            if is_held {
+                strangers.unknown.append(&mut strangers.orphans);
+            }
+            let names = |users: &[ExternalUser]| -> Vec<String> {
+                users.iter().take(TOLD_MAX).map(|user| user.name.clone()).collect()
+            };
+            let told = json!({
+                "orphans": names(&strangers.orphans),
+                "orphan_count": strangers.orphans.len(),
+                "unknown": names(&strangers.unknown),
+                "unknown_count": strangers.unknown.len(),
+                "revoked": [],
+                "pending": [],
+            });
+            if !revokes || strangers.orphans.is_empty() {
+                return Ok(Plan::from(Reply::json(&told)).into());
+            }
+            begin(ctx, mount, &found, strangers.orphans, told)
+        }
+    }
+}
+
+/// Records the users as if they were being made, and has them dropped.
+fn begin(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    found: &Stored<Connection>,
+    mut orphans: Vec<ExternalUser>,
+    mut told: Value,
+) -> Result<PlanOutcome, Error> {
+    let connection = &found.value;
+    let mut txn = mount.guarded_txn(ctx);
+    txn.require(record_key(ctx.barrier, mount.uuid(), connection::AREA, &connection.name), found.revision);
+    orphans.truncate(DROPPED_MAX);
+    let (mut leases, mut revokes) = (Vec::new(), Vec::new());
+    for orphan in &orphans {
+        let user = User {
+            username: orphan.name.clone(),
+            role: String::new(),
+            db_name: connection.name.clone(),
+            revocation_statements: Vec::new(),
+            places: vec![orphan.place.clone()],
+        };
+        let new = NewSecret {
+            engine: NAME,
+            path: format!("{}reconcile/{}", mount.path(), connection.name),
+            group: &connection.id,
+            ttl_s: 0,
+            max_ttl_s: 0,
+            data: json!(user),
+        };
+        let recorded = secret::intend(ctx, &mut txn, mount, &Requester::default(), new)?;
+        revokes.extend(credentials::revocation(ctx, &recorded.lease)?.revokes);
+        leases.push(recorded.id);
+    }
+    told["revoked"] = orphans.iter().map(|orphan| orphan.name.as_str()).collect();
+    let memo = serde_json::to_vec(&Dropped { leases, told }).expect("texts always become JSON");
+    let change = ExternalChange {
+        revokes,
+        memo: Zeroizing::new(memo),
+        ..ExternalChange::login(connection.system(found.revision)?)
+    };
+    Ok(PlanOutcome::Intended(txn, Box::new(change)))
+}
+
+/// Forgets the users that are gone. If there is one that the database did not drop, the leader tries again, with each alone.
+fn finish(ctx: &mut Context<'_>, dropped: &Dropped, changed: &Changed) -> Result<PlanOutcome, Error> {
+    let mut txn = Txn::default();
+    for id in &dropped.leases {
+        match secret::find(ctx.view, ctx.barrier, id)? {
+            Some(found) if changed.result.is_ok() => {
+                secret::finish_ending(ctx, &mut txn, found, &changed.result)?;
+            }
+            Some(_) => secret::abandon(ctx, &mut txn, id)?,
+            None => {}
+        }
+    }
+    let mut reply = Reply::json(&dropped.told);
+    if let Err(message) = &changed.result {
+        let mut told = dropped.told.clone();
+        told["pending"] = told["revoked"].take();
+        told["revoked"] = json!([]);
+        reply = Reply::json(&told);
+        reply.warnings.push(format!(
+            "The database did not drop all users at once: each is tried again, and sys/leases?type=irrevocable will name \
+             those that stay: {message}"
+        ));
+    }
+    Ok(Plan { txn, reply }.into())
+}
+
+fn compare(
+    ctx: &Context<'_>,
+    mount: &Mount,
+    connection: &Connection,
+    users: Vec<ExternalUser>,
+) -> Result<Strangers, Error> {
+    let mut roles = Vec::new();
+    each(ctx, mount.uuid(), role::AREA, |name, role: Role| {
+        if role.db_name == connection.name {
+            let own_template = role.credential.username_template().unwrap_or_default();
+            roles.push((name, own_template.to_owned()));
+        }
+    })?;
+    let names = OwnNames::new(ctx.view, &connection.username_template()?, &roles)?;
+    let mut strangers = Strangers::default();
+    for user in users {
+        // A place that no statement can name is none where the cluster makes users.
+        let has_usual_place = !user.place.contains(['\'', '"', '\\', '`']);
+        match names.origin(&user.name) {
+            Origin::Own if has_usual_place => strangers.orphans.push(user),
+            Origin::Own | Origin::Unknown => strangers.unknown.push(user),
+            Origin::Other => {}
+        }
+    }
+    if !strangers.orphans.is_empty() || !strangers.unknown.is_empty() {
+        let known = known(ctx)?;
+        let is_strange = |user: &ExternalUser| !known.contains(&user.name.to_ascii_lowercase());
+        strangers.orphans.retain(is_strange);
+        strangers.unknown.retain(is_strange);
+    }
+    Ok(strangers)
+}
+
+/// The names of all users that any database mount knows, as several may be for one server. In lower case, since databases may have
+/// changed it.
+fn known(ctx: &Context<'_>) -> Result<BTreeSet<String>, Error> {
+    let mut known = BTreeSet::new();
+    let table = MountTable::load(ctx.view, ctx.barrier)?;
+    for mount in table.iter().filter(|mount| mount.engine_type() == NAME) {
+        let mut add = |name: &str| known.insert(name.to_ascii_lowercase());
+        each(ctx, mount.uuid(), connection::AREA, |_, connection: Connection| {
+            add(&connection.username());
+        })?;
+        each(ctx, mount.uuid(), static_role::AREA, |_, role: StaticRole| {
+            add(&role.username);
+            add(&role.alternate_username);
+        })?;
+        secret::each_of(ctx.view, ctx.barrier, mount.uuid(), |found| {
+            let user: User = serde_json::from_value(found.lease.data).map_err(|_| stored::unknown())?;
+            add(&user.username);
+            Ok(())
+        })?;
+    }
+    Ok(known)
+}
+
+/// Calls `visit` with all records of one area of a mount, and their names.
+fn each<T: DeserializeOwned>(
+    ctx: &Context<'_>,
+    mount_uuid: &str,
+    area: &str,
+    mut visit: impl FnMut(String, T),
+) -> Result<(), Error> {
+    let below = ctx.barrier.key(Kind::EngineRecord, [mount_uuid, area]);
+    scan(ctx.view, &below, None, |key, record| {
+        let opened = ctx.barrier.open(key, &record.sealed)?;
+        visit(opened.path, serde_json::from_slice(&opened.payload).map_err(|_| stored::unknown())?);
+        Ok(ControlFlow::Continue(()))
+    })?;
+    Ok(())
+}

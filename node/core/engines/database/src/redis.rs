@@ -1,0 +1,95 @@
+//! Redis and Valkey, from version 6 on: users are rules of their access control lists. Each statement is a command, as a list of
+//! its words in JSON.
+
+use serde_json::json;
+use url::Url;
+use zeroize::Zeroizing;
+use conclave_kernel::error::Error;
+use conclave_kernel::external_change::connection_url::ConnectionUrl;
+use conclave_kernel::external_change::{ExternalSystem, Protocol};
+
+use crate::connection::Details;
+use crate::dialect::{Dialect, Statements, User};
+
+pub struct Redis;
+
+/// What a user may do if its role does not say.
+const RULES: [&str; 2] = ["~*", "+@read"];
+const PORT: u16 = 6_379;
+const SCHEMES: [&str; 2] = ["valkey", "redis"];
+const TLS_SCHEMES: [&str; 2] = ["valkeys", "rediss"];
+
+/// `connection_url`, which counts only if there is no `host`.
+fn whole_url(details: &Details) -> Option<Zeroizing<String>> {
+    details.connection_url().ok().filter(|_| details.text("host").is_empty())
+}
+
+impl Dialect for Redis {
+    fn plugins(&self) -> &'static [&'static str] {
+        &["redis-database-plugin", "valkey-database-plugin"]
+    }
+
+    fn protocol(&self) -> Protocol {
+        Protocol::Redis
+    }
+
+    fn username_template(&self) -> &'static str {
+        r#"{{ printf "V_%s_%s_%s_%s" (.DisplayName | uppercase | truncate 64) (.RoleName | uppercase | truncate 64) (random 20 | uppercase) (unix_time) | truncate 128 }}"#
+    }
+
+    fn details(&self) -> &'static [&'static str] {
+        &["host", "port", "tls", "insecure_tls", "ca_cert"]
+    }
+
+    fn url(&self, details: &Details) -> Result<Zeroizing<String>, Error> {
+        if let Some(url) = whole_url(details) {
+            let url = Url::parse(&url).ok().filter(|_| is_url(&url));
+            let address =
+                url.and_then(|url| Some(format!("{}:{}", url.host_str()?, url.port().unwrap_or(PORT))));
+            return address.map(Zeroizing::new).ok_or_else(|| {
+                Error::invalid("connection_url must be like valkeys://{{username}}:{{password}}@HOST:6379")
+            });
+        }
+        let host = details.text("host");
+        if host.is_empty() {
+            return Err(Error::invalid("host cannot be empty"));
+        }
+        let port = details.number("port")?.unwrap_or(PORT.into());
+        let host = if host.contains(':') { format!("[{host}]") } else { host };
+        Ok(Zeroizing::new(format!("{host}:{port}")))
+    }
+
+    fn complete(&self, details: &Details, system: &mut ExternalSystem) {
+        let Some(url) = whole_url(details) else { return };
+        system.tls.is_on |= url.split_once("://").is_some_and(|(scheme, _)| TLS_SCHEMES.contains(&scheme));
+        if system.password.is_empty() {
+            (system.username, system.password) = ConnectionUrl::parse(&url).credentials();
+        }
+    }
+
+    fn create(&self, user: User<'_>, given: &[String]) -> Result<Statements, Error> {
+        let rules: Vec<String> = match given {
+            [] => RULES.map(str::to_owned).to_vec(),
+            // A list that is whole was decoded.
+            [list] if list.trim_start().starts_with('[') => {
+                return Err(Error::invalid(
+                    "creation_statements must be rules, such as [\"~app:*\", \"+@read\"]",
+                ));
+            }
+            rules => rules.to_vec(),
+        };
+        if rules.iter().any(|rule| rule.starts_with(['>', '<', '#', '!']) || rule == "nopass") {
+            return Err(Error::invalid("creation_statements must not set passwords"));
+        }
+        let password = Zeroizing::new(format!(">{}", user.password));
+        let mut words = vec!["ACL", "SETUSER", user.name, "ON", &password];
+        words.extend(rules.iter().map(String::as_str));
+        Ok(vec![Zeroizing::new(json!(words).to_string())])
+    }
+}
+
+/// Whether a `connection_url` is one of these servers'.
+pub fn is_url(url: &str) -> bool {
+    url.split_once("://")
+        .is_some_and(|(scheme, _)| SCHEMES.contains(&scheme) || TLS_SCHEMES.contains(&scheme))
+}

@@ -1,0 +1,149 @@
+//! `roles/NAME`: which users can be made, and how.
+
+use conclave_proto::log::Txn;
+use conclave_kernel::mount::Mount;
+use conclave_credentials::{named, username};
+use conclave_kernel::error::Error;
+use conclave_kernel::fields;
+use conclave_kernel::context::Context;
+use conclave_kernel::plan::{Plan, Reply};
+use conclave_kernel::query::Query;
+use conclave_kernel::stored::{self, Stored};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+
+use crate::credential::Credential;
+use crate::statement::{STATEMENTS_BYTES_MAX, decoded};
+use crate::{record_key, static_role};
+
+pub const AREA: &str = "roles";
+/// The message for a role and a static role with the same name.
+pub const NAME_IS_TAKEN: &str = "Role and Static Role names must be unique";
+
+/// A role, as it was written.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub struct Role {
+    pub db_name: String,
+    pub creation_statements: Vec<String>,
+    pub revocation_statements: Vec<String>,
+    pub rollback_statements: Vec<String>,
+    pub renew_statements: Vec<String>,
+    pub default_ttl_s: u64,
+    pub max_ttl_s: u64,
+    /// What its users log in with.
+    #[serde(default)]
+    pub credential: Credential,
+}
+
+/// # Errors
+/// [`Error::Corrupt`], [`Error::View`].
+pub fn load(ctx: &Context<'_>, mount_uuid: &str, name: &str) -> Result<Option<Stored<Role>>, Error> {
+    stored::load(ctx.view, ctx.barrier, &record_key(ctx.barrier, mount_uuid, AREA, name), 0)
+}
+
+pub fn list(ctx: &Context<'_>, mount: &Mount, query: &Query) -> Result<Plan, Error> {
+    named::list(ctx, mount, AREA, query)
+}
+
+pub fn read(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
+    let role = load(ctx, mount.uuid(), name)?.ok_or(Error::NotFound)?.value;
+    let fields = [
+        ("db_name", json!(role.db_name)),
+        ("creation_statements", json!(role.creation_statements)),
+        ("revocation_statements", json!(role.revocation_statements)),
+        ("rollback_statements", json!(role.rollback_statements)),
+        ("renew_statements", json!(role.renew_statements)),
+        ("default_ttl", json!(role.default_ttl_s)),
+        ("max_ttl", json!(role.max_ttl_s)),
+    ];
+    let mut told = Map::from_iter(fields.map(|(field, value)| (field.to_owned(), value)));
+    role.credential.tell(&mut told);
+    Ok(Reply::json(&Value::Object(told)).into())
+}
+
+pub fn write(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    name: &str,
+    body: &Map<String, Value>,
+) -> Result<Plan, Error> {
+    named::check_name(name)?;
+    if static_role::load(ctx, mount.uuid(), name)?.is_some() {
+        return Err(Error::invalid(NAME_IS_TAKEN));
+    }
+    let before = load(ctx, mount.uuid(), name)?;
+    let revision = before.as_ref().map_or(0, |before| before.revision);
+    let mut role = before.map(|before| before.value).unwrap_or_default();
+    if let Some(db_name) = fields::text(body, "db_name")? {
+        role.db_name = db_name;
+    }
+    if role.db_name.is_empty() {
+        return Err(Error::invalid("database name is required"));
+    }
+    for (name, kept) in [
+        ("creation_statements", &mut role.creation_statements),
+        ("revocation_statements", &mut role.revocation_statements),
+        ("rollback_statements", &mut role.rollback_statements),
+        ("renew_statements", &mut role.renew_statements),
+    ] {
+        if let Some(given) = statements(body, name)? {
+            *kept = given;
+        }
+    }
+    for (name, kept) in [("default_ttl", &mut role.default_ttl_s), ("max_ttl", &mut role.max_ttl_s)] {
+        if let Some(given) = fields::seconds(body, name)? {
+            *kept = given;
+        }
+    }
+    if role.max_ttl_s > 0 && role.default_ttl_s > role.max_ttl_s {
+        return Err(Error::invalid("default_ttl must not be longer than max_ttl"));
+    }
+    role.credential.configure(body)?;
+    role.credential.check_statements("creation_statements", &role.creation_statements)?;
+    if let Some(template) = role.credential.username_template() {
+        let made = username::generate(ctx, template, "", name);
+        made.map_err(|error| Error::invalid(format!("common_name_template: {error}")))?;
+    }
+    let key = record_key(ctx.barrier, mount.uuid(), AREA, name);
+    let mut txn = mount.guarded_txn(ctx);
+    txn.require(key.clone(), revision);
+    txn.require(static_role::key(ctx, mount.uuid(), name), 0);
+    stored::put(ctx, &mut txn, &key, name, &role, 0)?;
+    Ok(Plan { txn, reply: Reply::no_content() })
+}
+
+/// The users that it has made stay until their leases end: these have all that it takes to revoke them.
+pub fn delete(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
+    let mut txn = Txn::default();
+    if let Some(role) = load(ctx, mount.uuid(), name)? {
+        let key = record_key(ctx.barrier, mount.uuid(), AREA, name);
+        txn.require(key.clone(), role.revision);
+        txn.delete(key);
+    }
+    Ok(Plan { txn, reply: Reply::no_content() })
+}
+
+/// Statements as a list, or as one text, as they were written (`statement::decoded`). Unlike other lists, it is not split at commas.
+pub fn statements(body: &Map<String, Value>, name: &str) -> Result<Option<Vec<String>>, Error> {
+    let given = match body.get(name) {
+        None => return Ok(None),
+        Some(Value::String(text)) => vec![text.clone()],
+        Some(Value::Null) => Vec::new(),
+        Some(_) => fields::texts(body, name)?.unwrap_or_default(),
+    };
+    let given: Vec<String> = given.into_iter().filter(|statement| !statement.trim().is_empty()).collect();
+    if given.iter().map(String::len).sum::<usize>() > STATEMENTS_BYTES_MAX {
+        return Err(Error::invalid(format!("{name} have at most {STATEMENTS_BYTES_MAX} bytes")));
+    }
+    Ok(Some(given))
+}
+
+/// Whether a request has statements that releases before storage format 7 would send without decoding them. A list of rules for
+/// Redis is none of these: a rule has no placeholder.
+pub fn has_encoded_statements(body: &Map<String, Value>) -> bool {
+    let names = body.keys().filter(|name| name.ends_with("_statements"));
+    names.filter_map(|name| statements(body, name).ok().flatten()).any(|written| {
+        let meant = decoded(&written);
+        meant != written && meant.iter().any(|statement| statement.contains('{'))
+    })
+}

@@ -1,0 +1,94 @@
+//! `rotate-root/NAME`: replaces the password that the cluster itself logs in with.
+//!
+//! ```text
+//! the new password is stored beside the old one -> set in the database -> logs in -> the old one is forgotten
+//! ```
+//!
+//! Whichever holds after a failure, one of the two does, and both are tried.
+
+use conclave_proto::log::Txn;
+use conclave_kernel::mount::Mount;
+use conclave_kernel::error::Error;
+use conclave_kernel::external_change::{Changed, ExternalChange};
+use conclave_kernel::context::Context;
+use conclave_kernel::plan::{Plan, PlanOutcome, Reply};
+use conclave_kernel::stored::{self, Stored};
+use serde::{Deserialize, Serialize};
+use zeroize::Zeroizing;
+
+use crate::connection::{self, Connection};
+use crate::record_key;
+
+/// What the next decision must know of the last.
+#[derive(Serialize, Deserialize)]
+struct Memo {
+    password: Zeroizing<String>,
+    is_login: bool,
+}
+
+impl Memo {
+    fn kept_with(self, change: ExternalChange) -> Box<ExternalChange> {
+        let memo = Zeroizing::new(serde_json::to_vec(&self).expect("texts always become JSON"));
+        Box::new(ExternalChange { memo, secrets: vec![self.password], ..change })
+    }
+}
+
+pub fn rotate(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    name: &str,
+    changed: Option<&Changed>,
+) -> Result<PlanOutcome, Error> {
+    let found = connection::load(ctx, mount.uuid(), name)?.ok_or_else(|| connection::unknown(name))?;
+    let Stored { value: mut connection, revision, .. } = found;
+    let (key, mut txn) =
+        (record_key(ctx.barrier, mount.uuid(), connection::AREA, name), mount.guarded_txn(ctx));
+    txn.require(key.clone(), revision);
+    let Some(changed) = changed else {
+        let change = begin(ctx, &mut connection, revision)?;
+        stored::put(ctx, &mut txn, &key, name, &connection, 0)?;
+        return Ok(PlanOutcome::Intended(txn, change));
+    };
+    let memo: Memo = serde_json::from_slice(&changed.memo).map_err(|_| stored::unknown())?;
+    if let Err(message) = &changed.result {
+        let what = match memo.is_login {
+            true => "the new password does not log in, so the old one is kept",
+            false => "failed to update user",
+        };
+        return Err(Error::Upstream(format!("{what}: {message}")));
+    }
+    if connection.password() == memo.password {
+        // Another request was quicker.
+        return Ok(Plan::from(Reply::no_content()).into());
+    }
+    if connection.next_password != *memo.password {
+        return Err(Error::invalid(format!(
+            "the password at config/{name} was changed meanwhile: check that it holds"
+        )));
+    }
+    connection.take_next_password();
+    if !memo.is_login {
+        let login = ExternalChange::login(connection.system(revision + 1)?);
+        return Ok(PlanOutcome::Intended(Txn::default(), Memo { is_login: true, ..memo }.kept_with(login)));
+    }
+    stored::put(ctx, &mut txn, &key, name, &connection, 0)?;
+    Ok(Plan { txn, reply: Reply::no_content() }.into())
+}
+
+fn begin(
+    ctx: &mut Context<'_>,
+    connection: &mut Connection,
+    revision: u64,
+) -> Result<Box<ExternalChange>, Error> {
+    connection.check_can_rotate()?;
+    // One that was interrupted may have taken effect: then its password must not be forgotten.
+    let password = match connection.next_password.as_str() {
+        "" => connection.make_password(ctx, "")?,
+        next => Zeroizing::new(next.to_owned()),
+    };
+    let told = connection.tell_password(ctx, &password)?;
+    let statements = &connection.root_rotation_statements;
+    let change = connection.set_password(revision, &connection.username(), told, statements)?;
+    connection.next_password = password.to_string();
+    Ok(Memo { password, is_login: false }.kept_with(change))
+}

@@ -1,0 +1,512 @@
+//! Replaces the password of a static role, and loses none on the way.
+//!
+//! ```text
+//! one user:   the new password is stored -> set in the database -> tried -> told to callers
+//! two users:  the new password of the one that is not in use is stored -> set -> tried -> told; the other one's ends after
+//!             the grace period
+//! ```
+//!
+//! Each step can be repeated, by the next leader as well: it sets the same password again. Another one is only begun when no
+//! earlier attempt can still take effect.
+
+use conclave_proto::log::Txn;
+use conclave_credentials::{followers, password};
+use conclave_kernel::crypto::Barrier;
+use conclave_kernel::due::{Entry, Item, Step};
+use conclave_credentials::consumers::{Consumers, Report};
+use conclave_kernel::mount::Mount;
+use conclave_kernel::error::Error;
+use conclave_kernel::external_change::{CHANGE_MS_MAX, Changed, ExternalChange};
+use conclave_kernel::failing::{self, Failure};
+use conclave_kernel::context::Context;
+use conclave_kernel::plan::{Plan, PlanOutcome, Reply};
+use conclave_kernel::backend::Request;
+use conclave_kernel::stored::{self, Stored};
+use serde::{Deserialize, Serialize};
+use zeroize::Zeroizing;
+
+use crate::connection::{self, Connection};
+use crate::static_role::{self, Account, StaticRole};
+use crate::{NAME, verification};
+
+/// Longest pause before a rotation is tried again that has failed.
+const PAUSE_MS_MAX: u64 = 60_000;
+/// When the leader goes on by itself with a rotation that a request has begun: setting the same password twice does no harm.
+const REQUEST_MS: u64 = 2_000;
+/// How long what is left to do counts as part of its request.
+const REQUESTED_MS_MAX: u64 = 10 * 60 * 1_000;
+
+/// How far a rotation is.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub struct State {
+    /// When the next one begins.
+    pub planned_ms: u64,
+    /// The user with a new password, which may hold already.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    next: Option<Account>,
+    /// The user who is no longer told to callers, and until when they can log in.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    previous: Option<Previous>,
+    /// Attempts that may still take effect, and when the last one began.
+    #[serde(default)]
+    attempts: u32,
+    #[serde(default)]
+    attempted_ms: u64,
+    /// When a request has asked for what is to be done next; 0: none has.
+    #[serde(default)]
+    requested_ms: u64,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failure: Option<Failure>,
+    #[serde(default, skip_serializing_if = "Consumers::is_empty")]
+    pub consumers: Consumers,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+struct Previous {
+    username: String,
+    ends_ms: u64,
+}
+
+/// What is done in the database.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Work {
+    Set,
+    Try,
+    /// The new password was refused, for a user who has never logged in from here. If the old one is refused too, it is the cluster that
+    /// the database keeps out: then the new one counts as in earlier releases, since callers would else be left with one that has ended.
+    TryOld,
+    /// The password of now is tried (`verification.rs`).
+    Verify,
+    /// The user who is no longer in use gets a password that nobody knows.
+    Retire,
+}
+
+/// What the next decision must know of the last.
+#[derive(Serialize, Deserialize)]
+struct Memo {
+    work: Work,
+    account: Account,
+}
+
+pub fn item(mount_uuid: &str, name: &str) -> Item {
+    Item::Record { engine: NAME.to_owned(), mount_uuid: mount_uuid.to_owned(), name: name.to_owned() }
+}
+
+/// When a role must be looked at next.
+pub fn next_due_ms(role: &StaticRole) -> u64 {
+    if role.rotation.next.is_some() {
+        return role.due_ms;
+    }
+    let ends_ms = role.rotation.previous.as_ref().map_or(u64::MAX, |previous| previous.ends_ms);
+    role.rotation.planned_ms.min(ends_ms).min(verification::next_ms(role))
+}
+
+impl State {
+    /// Whether a new password was begun.
+    pub fn is_under_way(&self) -> bool {
+        self.next.is_some()
+    }
+
+    /// Whether no earlier attempt can take effect any more.
+    fn is_settled(&self, now_ms: u64) -> bool {
+        self.attempts == 0 || now_ms >= self.attempted_ms.saturating_add(CHANGE_MS_MAX)
+    }
+
+    fn begin_attempt(&mut self, now_ms: u64) {
+        self.attempts = if self.is_settled(now_ms) { 1 } else { self.attempts + 1 };
+        self.attempted_ms = now_ms;
+    }
+
+    /// Of several, it is not known which one has ended.
+    fn end_attempt(&mut self) {
+        if self.attempts == 1 {
+            self.attempts = 0;
+        }
+    }
+
+    /// Notes a failure, and returns the pause until it is tried again.
+    fn note_failure(&mut self, now_ms: u64, message: &str) -> u64 {
+        Failure::note(&mut self.failure, now_ms, message.to_owned(), PAUSE_MS_MAX)
+    }
+
+    /// Lists the role, if its rotation has failed for a while.
+    ///
+    /// # Errors
+    /// The active key has sealed too much.
+    pub fn list_failure(
+        &self,
+        ctx: &mut Context<'_>,
+        txn: &mut Txn,
+        mount_uuid: &str,
+        name: &str,
+    ) -> Result<(), Error> {
+        let Some(failure) = &self.failure else { return Ok(()) };
+        failing::list(ctx, txn, failing::Work::Rotation, &format!("{mount_uuid}/{name}"), failure)
+    }
+
+    /// Forgets that it has failed.
+    pub fn clear_failure(&mut self, barrier: &Barrier, txn: &mut Txn, mount_uuid: &str, name: &str) {
+        if let Some(failure) = self.failure.take() {
+            let name = format!("{mount_uuid}/{name}");
+            failing::unlist(barrier, txn, failing::Work::Rotation, &name, &failure);
+        }
+    }
+}
+
+/// The change for one piece of work on the database's users.
+fn change(
+    ctx: &mut Context<'_>,
+    found: &Stored<Connection>,
+    role: &StaticRole,
+    work: Work,
+    account: Account,
+) -> Result<Box<ExternalChange>, Error> {
+    let connection = &found.value;
+    let mut change = match work {
+        Work::Try => connection.trial(&account, found.revision)?,
+        Work::TryOld | Work::Verify => {
+            connection.trial(role.current.as_ref().unwrap_or(&account), found.revision)?
+        }
+        Work::Set | Work::Retire => {
+            let told = role.credential.tell_database(ctx, connection, &account.password)?;
+            connection.set_password(found.revision, &account.username, told, &role.rotation_statements)?
+        }
+    };
+    change.secrets.push(account.password.clone());
+    change.memo =
+        Zeroizing::new(serde_json::to_vec(&Memo { work, account }).expect("texts always become JSON"));
+    Ok(Box::new(change))
+}
+
+/// Begins a new password, or goes on with the one that was begun.
+fn begin(
+    ctx: &mut Context<'_>,
+    mount_uuid: &str,
+    role: &mut StaticRole,
+) -> Result<Box<ExternalChange>, Error> {
+    let found = connection::load(ctx, mount_uuid, &role.db_name)?;
+    let found = found.ok_or_else(|| connection::unknown(&role.db_name))?;
+    let account = match &role.rotation.next {
+        Some(next) => next.clone(),
+        None => {
+            let in_use = role.current.as_ref().map(|current| current.username.as_str());
+            let takes_turns = !role.alternate_username.is_empty() && in_use == Some(role.username.as_str());
+            let username = if takes_turns { &role.alternate_username } else { &role.username };
+            Account { username: username.clone(), password: role.credential.make_secret(ctx, &found.value)? }
+        }
+    };
+    let change = change(ctx, &found, role, Work::Set, account.clone())?;
+    role.rotation.next = Some(account);
+    role.rotation.begin_attempt(ctx.now_ms);
+    Ok(change)
+}
+
+/// `rotate-role/NAME`.
+pub fn rotate(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    name: &str,
+    changed: Option<&Changed>,
+) -> Result<PlanOutcome, Error> {
+    if let Some(changed) = changed {
+        return finish(ctx, mount, name, changed);
+    }
+    let found = static_role::load(ctx, mount.uuid(), name)?;
+    let found = found.ok_or_else(|| Error::invalid("no static role found for role name"))?;
+    if found.value.rotation.next.is_none() && !found.value.rotation.is_settled(ctx.now_ms) {
+        let seconds = CHANGE_MS_MAX / 1_000;
+        return Err(Error::invalid(format!(
+            "the last rotation may not be over: try again in {seconds} seconds"
+        )));
+    }
+    let txn = mount.guarded_txn(ctx);
+    begin_for_request(ctx, mount, name, found, txn)
+}
+
+/// Begins a rotation that a request waits for. If it is not completed in time, the leader goes on with it.
+pub fn begin_for_request(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    name: &str,
+    mut found: Stored<StaticRole>,
+    mut txn: Txn,
+) -> Result<PlanOutcome, Error> {
+    let change = begin(ctx, mount.uuid(), &mut found.value)?;
+    found.value.rotation.requested_ms = ctx.now_ms;
+    let due_ms = ctx.now_ms + REQUEST_MS;
+    static_role::put(ctx, &mut txn, mount.uuid(), name, found, due_ms)?;
+    Ok(PlanOutcome::Intended(txn, change))
+}
+
+/// Answers a request with the result of its rotation.
+pub fn finish(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    name: &str,
+    changed: &Changed,
+) -> Result<PlanOutcome, Error> {
+    let found = static_role::load(ctx, mount.uuid(), name)?;
+    let found =
+        found.ok_or_else(|| Error::invalid(format!("the static role {name} was deleted meanwhile")))?;
+    let is_new = found.value.current.is_none();
+    let (step, result) = advance(ctx, mount.uuid(), name, found, changed)?;
+    Ok(match (step, result) {
+        (Step::Change(change), _) => PlanOutcome::Intended(Txn::default(), change),
+        (Step::Commit(_), Err(message)) if is_new => {
+            // As if it had not been asked for.
+            let message = format!("the password of the static role could not be set: {message}");
+            PlanOutcome::Denied(static_role::delete(ctx, mount, name)?.txn, Error::Upstream(message))
+        }
+        (Step::Commit(txn), Err(message)) => {
+            let message = format!(
+                "unable to finish rotating credentials; retries will continue in the background: {message}"
+            );
+            PlanOutcome::Denied(txn, Error::Upstream(message))
+        }
+        (Step::Commit(txn), Ok(())) => Plan { txn, reply: Reply::no_content() }.into(),
+        (Step::Settled | Step::Intend(..) | Step::Ask(..), _) => {
+            Plan { txn: Txn::default(), reply: Reply::no_content() }.into()
+        }
+    })
+}
+
+/// The work that follows this answer of the database's, if any does.
+fn next_work(role: &StaticRole, work: Work, changed: &Changed) -> Option<Work> {
+    let has_one_user = role.alternate_username.is_empty();
+    match work {
+        Work::Set if changed.result.is_ok() && verification::is_on(role) => Some(Work::Try),
+        Work::Try if changed.is_login_refused && has_one_user && !role.verification.is_required => {
+            Some(Work::TryOld)
+        }
+        _ => None,
+    }
+}
+
+/// What the rotation has come to with the last piece of its work.
+fn outcome(work: Work, changed: &Changed) -> Result<(), String> {
+    match (work, &changed.result) {
+        (Work::Try, Err(message)) if changed.is_login_refused => Err(format!(
+            "the database has accepted the new password, but the user cannot log in with it: {message}. If the user may not log \
+             in from the cluster's nodes, set verify_password=false"
+        )),
+        (Work::TryOld, Ok(())) => {
+            Err("the new password does not log in, and the old one still does".to_owned())
+        }
+        (Work::TryOld, _) if changed.is_login_refused => Ok(()),
+        (_, result) => result.clone(),
+    }
+}
+
+/// Takes in what the last piece of work has come to, and tells what that means for the rotation.
+fn advance(
+    ctx: &mut Context<'_>,
+    mount_uuid: &str,
+    name: &str,
+    mut found: Stored<StaticRole>,
+    changed: &Changed,
+) -> Result<(Step, Result<(), String>), Error> {
+    let Memo { work, account } = serde_json::from_slice(&changed.memo).map_err(|_| stored::unknown())?;
+    let role = &mut found.value;
+    let is_same = |other: &&Account| *other.password == *account.password;
+    let concerned = match work {
+        Work::Retire => role.rotation.previous.as_ref().map(|previous| &previous.username),
+        Work::Set | Work::Try | Work::TryOld => {
+            role.rotation.next.as_ref().filter(is_same).map(|next| &next.username)
+        }
+        Work::Verify => role.current.as_ref().filter(is_same).map(|current| &current.username),
+    };
+    if concerned != Some(&account.username) {
+        // Another attempt was quicker.
+        return Ok((Step::Settled, Ok(())));
+    }
+    if let Some(next) = next_work(role, work, changed) {
+        let found_connection = connection::load(ctx, mount_uuid, &role.db_name)?;
+        let connection = found_connection.ok_or_else(|| connection::unknown(&role.db_name))?;
+        return Ok((Step::Change(change(ctx, &connection, role, next, account)?), Ok(())));
+    }
+    let (mut txn, result) = (Txn::default(), outcome(work, changed));
+    // A database that cannot be reached says nothing of a password.
+    match &changed.result {
+        Ok(()) if work != Work::Retire => {
+            role.verification.is_required |= work != Work::Set;
+            role.verification.clear_failure(ctx.barrier, &mut txn, mount_uuid, name);
+        }
+        Err(message) if changed.is_login_refused && matches!(work, Work::TryOld | Work::Verify) => {
+            role.verification.note_refusal(ctx.now_ms, message);
+        }
+        _ => {}
+    }
+    if work == Work::Verify {
+        verification::put(ctx, &mut txn, mount_uuid, name, found)?;
+        return Ok((Step::Commit(txn), result));
+    }
+    role.rotation.end_attempt();
+    let due_ms = match &result {
+        Err(message) => ctx.now_ms + role.rotation.note_failure(ctx.now_ms, message),
+        Ok(()) => {
+            role.rotation.clear_failure(ctx.barrier, &mut txn, mount_uuid, name);
+            role.rotation.requested_ms = 0;
+            if work == Work::Retire {
+                role.rotation.previous = None;
+            } else {
+                complete(ctx, role, account)?;
+                followers::wake(ctx, &mut txn, mount_uuid, name)?;
+            }
+            next_due_ms(role)
+        }
+    };
+    static_role::put(ctx, &mut txn, mount_uuid, name, found, due_ms)?;
+    Ok((Step::Commit(txn), result))
+}
+
+/// From now on, callers are told the new password.
+fn complete(ctx: &Context<'_>, role: &mut StaticRole, account: Account) -> Result<(), Error> {
+    let before = role.current.replace(account);
+    role.rotation.next = None;
+    role.note_rotation(ctx.now_ms);
+    role.verification.plan(ctx.now_ms);
+    role.rotation.planned_ms = role.schedule.next_ms(ctx, ctx.now_ms)?;
+    let before =
+        before.filter(|before| role.current.as_ref().is_some_and(|now| now.username != before.username));
+    role.rotation.previous = before.map(|before| Previous {
+        username: before.username,
+        ends_ms: match role.grace_period_s {
+            0 => u64::MAX,
+            grace_s => ctx.now_ms.saturating_add(grace_s.saturating_mul(1_000)),
+        },
+    });
+    Ok(())
+}
+
+/// Whether a role is due only to complete what a request has begun a short while ago: not one that a backup knows of.
+///
+/// # Errors
+/// [`Error::Corrupt`], [`Error::View`].
+pub fn is_requested(ctx: &Context<'_>, mount_uuid: &str, name: &str) -> Result<bool, Error> {
+    let requested_ms =
+        static_role::load(ctx, mount_uuid, name)?.map_or(0, |found| found.value.rotation.requested_ms);
+    Ok(requested_ms > 0 && ctx.now_ms < requested_ms.saturating_add(REQUESTED_MS_MAX))
+}
+
+/// Decides about a static role that has fallen due.
+pub fn fall_due(
+    ctx: &mut Context<'_>,
+    entry: &Entry,
+    mount_uuid: &str,
+    name: &str,
+    changed: Option<&Changed>,
+) -> Result<Step, Error> {
+    let mut txn = Txn::default();
+    let found = static_role::load(ctx, mount_uuid, name)?;
+    let Some(mut found) = found.filter(|found| found.value.due_ms == entry.due_ms) else {
+        txn.delete(entry.key.clone());
+        return Ok(Step::Commit(txn));
+    };
+    if let Some(changed) = changed {
+        return advance(ctx, mount_uuid, name, found, changed).map(|(step, _)| step);
+    }
+    let (role, now_ms) = (&mut found.value, ctx.now_ms);
+    let ended = role.rotation.previous.as_ref().filter(|previous| previous.ends_ms <= now_ms).cloned();
+    let result = if role.rotation.next.is_some() {
+        begin(ctx, mount_uuid, role).map(Some)
+    } else if !role.rotation.is_settled(now_ms) {
+        let due_ms = role.rotation.attempted_ms + CHANGE_MS_MAX;
+        static_role::put(ctx, &mut txn, mount_uuid, name, found, due_ms)?;
+        return Ok(Step::Commit(txn));
+    } else if let Some(previous) = ended {
+        retire(ctx, mount_uuid, role, previous.username).map(Some)
+    } else if role.rotation.planned_ms > now_ms && verification::next_ms(role) <= now_ms {
+        return verify(ctx, mount_uuid, name, found);
+    } else if role.rotation.planned_ms > now_ms {
+        Ok(None)
+    } else if role.schedule.is_open(role.rotation.planned_ms, now_ms) {
+        begin(ctx, mount_uuid, role).map(Some)
+    } else {
+        role.rotation.planned_ms = role.schedule.next_ms(ctx, now_ms)?;
+        Ok(None)
+    };
+    let due_ms = match &result {
+        Ok(Some(_)) => entry.due_ms,
+        Ok(None) => next_due_ms(role),
+        Err(error) => now_ms + role.rotation.note_failure(now_ms, &error.to_string()),
+    };
+    static_role::put(ctx, &mut txn, mount_uuid, name, found, due_ms)?;
+    Ok(match result {
+        Ok(Some(change)) => Step::Intend(txn, change),
+        _ => Step::Commit(txn),
+    })
+}
+
+/// Tries the password of now.
+fn verify(
+    ctx: &mut Context<'_>,
+    mount_uuid: &str,
+    name: &str,
+    found: Stored<StaticRole>,
+) -> Result<Step, Error> {
+    let role = &found.value;
+    if let Some((connection, current)) =
+        connection::load(ctx, mount_uuid, &role.db_name)?.zip(role.current.clone())
+    {
+        return change(ctx, &connection, role, Work::Verify, current).map(Step::Change);
+    }
+    // Without its database, the role tells nobody a password.
+    let mut txn = Txn::default();
+    verification::put(ctx, &mut txn, mount_uuid, name, found)?;
+    Ok(Step::Commit(txn))
+}
+
+/// Ends the credentials of the user who is no longer in use.
+fn retire(
+    ctx: &mut Context<'_>,
+    mount_uuid: &str,
+    role: &mut StaticRole,
+    username: String,
+) -> Result<Box<ExternalChange>, Error> {
+    let found = connection::load(ctx, mount_uuid, &role.db_name)?;
+    let found = found.ok_or_else(|| connection::unknown(&role.db_name))?;
+    let nobodys = Account { username, password: password::generate(ctx, "")? };
+    role.rotation.begin_attempt(ctx.now_ms);
+    change(ctx, &found, role, Work::Retire, nobodys)
+}
+
+/// `consumers/NAME`: confirms the rotation once all consumers that report have the new password.
+pub fn report(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    name: &str,
+    request: &Request<'_>,
+) -> Result<Plan, Error> {
+    let report = Report::parse(request.body)?;
+    let found = static_role::load(ctx, mount.uuid(), name)?;
+    let mut found = found.filter(|found| found.value.confirmed_by_consumers).ok_or(Error::NotFound)?;
+    let role = &mut found.value;
+    if !role.rotation.consumers.note(report, ctx.now_ms)? {
+        return Ok(Reply::no_content().into());
+    }
+    let mut due_ms = role.due_ms;
+    if role.rotation.consumers.all_have(role.version())
+        && let Some(previous) =
+            role.rotation.previous.as_mut().filter(|previous| previous.ends_ms > ctx.now_ms)
+    {
+        previous.ends_ms = ctx.now_ms;
+        due_ms = next_due_ms(role);
+    }
+    let mut txn = mount.guarded_txn(ctx);
+    static_role::put(ctx, &mut txn, mount.uuid(), name, found, due_ms)?;
+    Ok(Plan { txn, reply: Reply::no_content() })
+}
+
+/// `confirm-rotation/NAME`: all consumers have the new password, so the earlier one ends now.
+pub fn confirm(ctx: &mut Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
+    let found = static_role::load(ctx, mount.uuid(), name)?;
+    let mut found = found.ok_or_else(|| Error::invalid("no static role found for role name"))?;
+    let Some(previous) = &mut found.value.rotation.previous else { return Ok(Reply::no_content().into()) };
+    previous.ends_ms = ctx.now_ms.min(previous.ends_ms);
+    found.value.rotation.requested_ms = ctx.now_ms;
+    let mut txn = mount.guarded_txn(ctx);
+    let due_ms = next_due_ms(&found.value);
+    static_role::put(ctx, &mut txn, mount.uuid(), name, found, due_ms)?;
+    Ok(Plan { txn, reply: Reply::no_content() })
+}

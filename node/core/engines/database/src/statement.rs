@@ -1,0 +1,219 @@
+//! Statements with `{{name}}` and the like filled in. A value is written so that it cannot end the text that it stands in.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use zeroize::Zeroizing;
+use conclave_kernel::error::Error;
+
+/// Statements of one purpose, all together, in bytes.
+pub const STATEMENTS_BYTES_MAX: usize = 64 * 1024;
+
+/// Statements as they are meant. Vault takes each also as a list in JSON, and either in Base64. They are stored and shown as they
+/// were written, since clients compare that with what they wrote.
+pub fn decoded(written: &[String]) -> Vec<String> {
+    let list = |text: String| serde_json::from_str::<Vec<String>>(&text).unwrap_or_else(|_| vec![text]);
+    let all = written.iter().flat_map(|text| list(from_base64(text)));
+    all.filter(|statement| !statement.trim().is_empty()).collect()
+}
+
+/// The text that this is the Base64 of, or else itself; without the mark that some editors begin a file with.
+pub fn from_base64(written: &str) -> String {
+    const MARK: char = '\u{feff}';
+    let written = written.trim_start_matches(MARK);
+    let bytes = STANDARD.decode(written.trim().replace(['\r', '\n'], "")).ok();
+    let text = bytes.and_then(|bytes| String::from_utf8(bytes).ok());
+    let text = text.filter(|text| text.chars().all(|one| one.is_whitespace() || !one.is_control()));
+    text.as_deref().unwrap_or(written).trim_start_matches(MARK).to_owned()
+}
+
+/// Fills `values` in for their names in double braces. Other names stay as they stand.
+///
+/// # Errors
+/// [`Error::Invalid`]: a value has characters that would mean something where it stands.
+pub fn filled(statement: &str, values: &[(&str, &str)]) -> Result<Zeroizing<String>, Error> {
+    fill(statement, values, false)
+}
+
+/// `is_code`: the statement stands in another, as the code of a `DO` does.
+fn fill(statement: &str, values: &[(&str, &str)], is_code: bool) -> Result<Zeroizing<String>, Error> {
+    let mut text = Zeroizing::new(String::with_capacity(statement.len() + 256));
+    let mut quote = None;
+    let mut rest = statement;
+    while let Some(first) = rest.chars().next() {
+        let named = values.iter().find(|(name, _)| {
+            let named = rest.strip_prefix("{{").and_then(|rest| rest.strip_prefix(name));
+            named.is_some_and(|rest| rest.starts_with("}}"))
+        });
+        if let Some((name, value)) = named {
+            write_value(&mut text, quote, name, value)?;
+            rest = &rest[name.len() + 4..];
+            continue;
+        }
+        if quote.is_none() {
+            if let Some((comment, next)) = split_comment(rest) {
+                text.push_str(&filled_comment(comment, values));
+                rest = next;
+                continue;
+            }
+            let is_in_name = text.ends_with(|before: char| before.is_alphanumeric() || before == '_');
+            if let Some((tag, inside, next)) = split_code(rest).filter(|_| !is_code && !is_in_name) {
+                write_code(&mut text, tag, &fill(inside, values, true)?)?;
+                rest = next;
+                continue;
+            }
+        }
+        match quote {
+            None if matches!(first, '\'' | '"' | '`') => quote = Some(first),
+            Some(open) if open == first => quote = None,
+            _ => {}
+        }
+        text.push(first);
+        rest = &rest[first.len_utf8()..];
+    }
+    Ok(text)
+}
+
+/// Whether a value can stand anywhere.
+fn is_plain(value: &str) -> bool {
+    value.chars().all(|character| character.is_ascii_alphanumeric() || "-_.@+:".contains(character))
+}
+
+fn write_value(text: &mut String, quote: Option<char>, name: &str, value: &str) -> Result<(), Error> {
+    if is_plain(value) {
+        text.push_str(value);
+        return Ok(());
+    }
+    let Some(quote) = quote else {
+        return Err(Error::invalid(format!(
+            "{{{{{name}}}}} has characters that need quotes: write quotes around it in the statement"
+        )));
+    };
+    // A backslash before a quote would take its meaning away in some databases, and in others not.
+    if value.contains(['\\', '\0']) {
+        return Err(Error::invalid(format!("{name} must not have a backslash")));
+    }
+    for character in value.chars() {
+        if character == quote {
+            text.push(quote);
+        }
+        text.push(character);
+    }
+    Ok(())
+}
+
+/// The comment that begins here, and what follows. Quotes in it mean nothing.
+fn split_comment(text: &str) -> Option<(&str, &str)> {
+    if text.starts_with("--") {
+        return Some(text.split_at(text.find('\n').unwrap_or(text.len())));
+    }
+    // MySQL and MariaDB carry out what stands in these.
+    let inside =
+        text.strip_prefix("/*").filter(|inside| !inside.starts_with('!') && !inside.starts_with("M!"))?;
+    Some(text.split_at(inside.find("*/").map_or(text.len(), |end| end + 4)))
+}
+
+/// Values that could end a comment are not filled in.
+fn filled_comment(comment: &str, values: &[(&str, &str)]) -> Zeroizing<String> {
+    let plain = values.iter().filter(|(_, value)| is_plain(value));
+    plain.fold(Zeroizing::new(comment.to_owned()), |text, (name, value)| {
+        Zeroizing::new(text.replace(&format!("{{{{{name}}}}}"), value))
+    })
+}
+
+/// What begins here between PostgreSQL's other quotes, `$$` or `$name$`, mostly code: the quote, what is inside, and what follows.
+fn split_code(text: &str) -> Option<(&str, &str, &str)> {
+    let name = &text.strip_prefix('$')?[..text[1..].find('$')?];
+    let is_name = name.chars().all(|character| character.is_alphanumeric() || character == '_');
+    if !is_name || name.starts_with(|first: char| first.is_ascii_digit()) {
+        return None;
+    }
+    let (tag, inside) = text.split_at(name.len() + 2);
+    inside.split_once(tag).map(|(inside, next)| (tag, inside, next))
+}
+
+fn write_code(text: &mut String, tag: &str, code: &str) -> Result<(), Error> {
+    text.push_str(tag);
+    let begin = text.len();
+    text.push_str(code);
+    text.push_str(tag);
+    if text[begin..].find(tag) != Some(code.len()) {
+        return Err(Error::invalid(format!(
+            "a value has a $ that ends the text between {tag} and {tag}: write another name between the dollars, such as $conclave$"
+        )));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    #[test]
+    fn values_are_filled_in_and_cannot_end_the_text_around_them() {
+        let values = [("name", "o'brien"), ("password", "a\"b"), ("expiration", "2026-12-24 10:00:00+0000")];
+        for (statement, expect) in [
+            ("CREATE ROLE \"{{name}}\" PASSWORD '{{password}}'", "CREATE ROLE \"o'brien\" PASSWORD 'a\"b'"),
+            ("DROP USER '{{name}}'@'%'", "DROP USER 'o''brien'@'%'"),
+            ("SELECT \"{{password}}\", {{other}}, {{ name }}", "SELECT \"a\"\"b\", {{other}}, {{ name }}"),
+            ("VALID UNTIL '{{expiration}}'", "VALID UNTIL '2026-12-24 10:00:00+0000'"),
+        ] {
+            assert_eq!(filled(statement, &values).unwrap().as_str(), expect);
+        }
+        assert!(filled("DROP ROLE {{name}}", &values).is_err());
+        assert_eq!(filled("DROP ROLE {{name}}", &[("name", "v-a-b")]).unwrap().as_str(), "DROP ROLE v-a-b");
+        assert!(filled("'{{name}}'", &[("name", "a\\")]).is_err());
+    }
+
+    #[test]
+    fn statements_may_be_a_list_in_json_and_in_base64() {
+        let (one, list) = ("DROP ROLE \"{{name}}\";\n", r#" ["SELECT 1", "", "ROLLBACK"]"#);
+        let mut wrapped = STANDARD.encode(one) + "\r\n";
+        wrapped.insert(8, '\n');
+        for (written, expect) in [
+            (wrapped, vec![one]),
+            (format!("\u{feff}{one}"), vec![one]),
+            (list.to_owned(), vec!["SELECT 1", "ROLLBACK"]),
+            (STANDARD.encode(list), vec!["SELECT 1", "ROLLBACK"]),
+            ("[]".to_owned(), vec![]),
+            ("ROLLBACK".to_owned(), vec!["ROLLBACK"]),
+            ("+get".to_owned(), vec!["+get"]),
+        ] {
+            assert_eq!(decoded(&[written]), expect);
+        }
+    }
+
+    #[test]
+    fn quotes_count_only_where_the_database_counts_them() {
+        let values = [("name", "v-a"), ("password", "a'b\"")];
+        for (statement, expect) in [
+            ("-- don't {{name}} {{password}}\n'{{password}}'", "-- don't v-a {{password}}\n'a''b\"'"),
+            ("/* 5\" */ '{{password}}'", "/* 5\" */ 'a''b\"'"),
+            ("/*!50700 x '{{password}}' */", "/*!50700 x 'a''b\"' */"),
+            ("'--' || '{{password}}'", "'--' || 'a''b\"'"),
+            ("$$ don't $$ '{{password}}'", "$$ don't $$ 'a''b\"'"),
+            ("DO $x$ -- it's $x$; '{{password}}'", "DO $x$ -- it's $x$; 'a''b\"'"),
+            ("a$b$ '{{password}}' $1$", "a$b$ 'a''b\"' $1$"),
+            ("DO $$ '{{password}}' $$", "DO $$ 'a''b\"' $$"),
+        ] {
+            assert_eq!(filled(statement, &values).unwrap().as_str(), expect);
+        }
+        let dollars =
+            |statement| filled(statement, &[("password", "a$$b$")]).ok().map(|text| text.to_string());
+        assert_eq!(dollars("DO $$ '{{password}}' $$"), None);
+        assert_eq!(dollars("$x$ '{{password}}x$' $x$"), None);
+        assert_eq!(dollars("$x$ isn't {{password}}$x$").as_deref(), Some("$x$ isn't a$$b$$x$"));
+        assert_eq!(dollars("'{{password}}'").as_deref(), Some("'a$$b$'"));
+    }
+
+    proptest! {
+        #[test]
+        fn no_value_ends_a_text(value in "[a-z'\"` ;$-]{0,12}") {
+            if let Ok(text) = filled("'{{x}}'", &[("x", &value)]) {
+                let inside = text[1..text.len() - 1].replace("''", "");
+                prop_assert!(!inside.contains('\''), "{}", text.as_str());
+            }
+        }
+    }
+}

@@ -1,0 +1,397 @@
+//! `static-roles/NAME`: users that exist already, whose passwords the cluster replaces on schedule.
+//!
+//! `static-creds/NAME` tells the password of now. How one is replaced: `rotation.rs`.
+
+use conclave_proto::log::Txn;
+use conclave_credentials::{followers, named};
+use conclave_kernel::restore::Earlier;
+use conclave_kernel::{due, fields};
+use conclave_kernel::mount::Mount;
+use conclave_credentials::schedule::Schedule;
+use conclave_kernel::time::agreed_time_text;
+use conclave_kernel::error::Error;
+use conclave_kernel::context::Context;
+use conclave_kernel::plan::{Plan, PlanOutcome, Reply};
+use conclave_kernel::query::Query;
+use conclave_kernel::backend::Request;
+use conclave_kernel::stored::{self, Stored};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+use zeroize::Zeroizing;
+
+use crate::credential::Credential;
+use crate::role::{self, statements};
+use crate::verification::{self, Verification};
+use crate::{connection, record_key, rotation};
+
+pub const AREA: &str = "static-roles";
+/// Shortest time between two passwords, in seconds.
+const PERIOD_S_MIN: u64 = 5;
+const MS_PER_S: u64 = 1_000;
+/// Earlier rotations that are told.
+const HISTORY: usize = 10;
+/// Longest password that a user may bring.
+const PASSWORD_BYTES_MAX: usize = 1_024;
+
+/// A user with a password, or with a private key in its place.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Account {
+    pub username: String,
+    pub password: Zeroizing<String>,
+}
+
+/// A role as it was written, and how far its rotation is.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub struct StaticRole {
+    pub db_name: String,
+    pub username: String,
+    /// Another user with the same rights: the two take turns, so that the earlier password holds for a while. Empty: there is none.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub alternate_username: String,
+    /// How long the earlier of two users can still log in; 0: until the next rotation.
+    #[serde(default)]
+    pub grace_period_s: u64,
+    /// The earlier user's password ends as soon as all consumers that report have the new one.
+    #[serde(default)]
+    pub confirmed_by_consumers: bool,
+    pub rotation_statements: Vec<String>,
+    #[serde(default)]
+    pub credential: Credential,
+    pub schedule: Schedule,
+    /// What callers are given. `None`: the role is being created. Without a password: the user has one that the cluster was not told.
+    pub current: Option<Account>,
+    /// It was created without a rotation.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub skips_import_rotation: bool,
+    #[serde(default)]
+    pub rotation: rotation::State,
+    #[serde(default)]
+    pub verification: Verification,
+    /// Unix milliseconds of the cluster's time, newest last.
+    #[serde(default)]
+    pub rotated_ms: Vec<u64>,
+    /// When its entry in the index is due.
+    pub due_ms: u64,
+}
+
+impl StaticRole {
+    /// Names the present password for consumers: a number that grows with each.
+    pub fn version(&self) -> u64 {
+        self.rotated_ms.last().copied().unwrap_or_default()
+    }
+
+    /// The user and password that callers are given.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`]: there are none yet.
+    pub fn account(&self, name: &str) -> Result<&Account, Error> {
+        match &self.current {
+            None => Err(Error::invalid(format!("unknown role: {name}"))),
+            Some(current) if current.password.is_empty() => Err(Error::invalid(format!(
+                "the password of {name} is not known before its first rotation: write it to {AREA}/{name}, or use rotate-role/{name}"
+            ))),
+            Some(current) => Ok(current),
+        }
+    }
+
+    /// Whether the user still has the password from before the role.
+    fn lacks_first_rotation(&self) -> bool {
+        self.skips_import_rotation && self.rotated_ms.len() <= 1 && !self.rotation.is_under_way()
+    }
+
+    /// Notes a new password, and forgets how old the oldest is.
+    pub fn note_rotation(&mut self, now_ms: u64) {
+        self.rotated_ms.push(now_ms);
+        let surplus = self.rotated_ms.len().saturating_sub(HISTORY);
+        self.rotated_ms.drain(..surplus);
+    }
+
+    fn tell_schedule(&self, ctx: &Context<'_>, told: &mut Map<String, Value>) {
+        self.schedule.tell(told);
+        if let Some(at_ms) = self.rotated_ms.last() {
+            told.insert("last_vault_rotation".to_owned(), json!(agreed_time_text(ctx, *at_ms)));
+        }
+        if self.confirmed_by_consumers {
+            told.insert("version".to_owned(), json!(self.version()));
+        }
+    }
+}
+
+pub fn key(ctx: &Context<'_>, mount_uuid: &str, name: &str) -> Vec<u8> {
+    record_key(ctx.barrier, mount_uuid, AREA, name)
+}
+
+/// # Errors
+/// [`Error::Corrupt`], [`Error::View`].
+pub fn load(ctx: &Context<'_>, mount_uuid: &str, name: &str) -> Result<Option<Stored<StaticRole>>, Error> {
+    stored::load(ctx.view, ctx.barrier, &key(ctx, mount_uuid, name), 0)
+}
+
+pub fn list(ctx: &Context<'_>, mount: &Mount, query: &Query) -> Result<Plan, Error> {
+    named::list(ctx, mount, AREA, query)
+}
+
+pub fn read(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
+    let role = load(ctx, mount.uuid(), name)?.ok_or(Error::NotFound)?.value;
+    let mut told = Map::new();
+    for (field, value) in [
+        ("db_name", json!(role.db_name)),
+        ("username", json!(role.username)),
+        ("rotation_statements", json!(role.rotation_statements)),
+        ("next_rotation", json!(agreed_time_text(ctx, role.rotation.planned_ms))),
+        ("rotations", role.rotated_ms.iter().map(|at_ms| agreed_time_text(ctx, *at_ms)).collect()),
+    ] {
+        told.insert(field.to_owned(), value);
+    }
+    role.tell_schedule(ctx, &mut told);
+    role.credential.tell(&mut told);
+    role.verification.tell(&mut told);
+    if !role.alternate_username.is_empty() {
+        told.insert("alternate_username".to_owned(), json!(role.alternate_username));
+        told.insert("grace_period".to_owned(), json!(role.grace_period_s));
+    }
+    if role.skips_import_rotation {
+        told.insert("skip_import_rotation".to_owned(), json!(true));
+    }
+    if role.confirmed_by_consumers {
+        told.insert("confirmed_by_consumers".to_owned(), json!(true));
+        told.insert("consumers".to_owned(), role.rotation.consumers.tell());
+    }
+    if let Some(failure) = &role.rotation.failure {
+        told.insert("failure".to_owned(), json!(failure.message));
+        told.insert("failures".to_owned(), json!(failure.times));
+    }
+    Ok(Reply::json(&Value::Object(told)).into())
+}
+
+/// The username and password of now.
+pub fn read_credentials(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
+    let unknown = || Error::invalid(format!("unknown role: {name}"));
+    let role = load(ctx, mount.uuid(), name)?.ok_or_else(unknown)?.value;
+    let current = role.account(name)?;
+    connection::for_role(ctx, mount, &role.db_name, name)?;
+    let mut told = Map::new();
+    role.tell_schedule(ctx, &mut told);
+    told.insert("username".to_owned(), json!(current.username));
+    told.insert(role.credential.name().to_owned(), json!(current.password.as_str()));
+    let left_ms = role.rotation.planned_ms.saturating_sub(ctx.now_ms);
+    told.insert("ttl".to_owned(), json!(left_ms.div_ceil(MS_PER_S)));
+    Ok(Reply::json(&Value::Object(told)).into())
+}
+
+/// Creates a role, and gives its user a first password of the cluster's unless that is to be skipped; or changes the settings of one.
+pub fn write(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    name: &str,
+    request: &Request<'_>,
+) -> Result<PlanOutcome, Error> {
+    if let Some(changed) = request.changed {
+        return rotation::finish(ctx, mount, name, changed);
+    }
+    named::check_name(name)?;
+    if role::load(ctx, mount.uuid(), name)?.is_some() {
+        return Err(Error::invalid(role::NAME_IS_TAKEN));
+    }
+    let before = load(ctx, mount.uuid(), name)?;
+    let revision = before.as_ref().map_or(0, |before| before.revision);
+    let mut role = before.map(|before| before.value).unwrap_or_default();
+    configure(&mut role, request.body)?;
+    let last_ms = role.rotated_ms.last().copied().unwrap_or(ctx.now_ms);
+    role.rotation.planned_ms = role.schedule.next_ms(ctx, last_ms)?.max(ctx.now_ms);
+    let connection = connection::for_role(ctx, mount, &role.db_name, name)?;
+    connection.check_takes(&role.credential)?;
+    let own = connection.username();
+    if [&role.username, &role.alternate_username].into_iter().any(|user| !user.is_empty() && *user == own) {
+        return Err(Error::invalid(format!(
+            "the cluster itself logs in as {own:?}: replace that password with rotate-root/{}",
+            role.db_name
+        )));
+    }
+    let mut txn = mount.guarded_txn(ctx);
+    txn.require(record_key(ctx.barrier, mount.uuid(), role::AREA, name), 0);
+    if !verification::is_on(&role) {
+        role.verification.clear_failure(ctx.barrier, &mut txn, mount.uuid(), name);
+    }
+    role.verification.plan(ctx.now_ms);
+    if revision == 0 {
+        role.verification.is_required = true;
+        let skips = fields::boolean(request.body, "skip_import_rotation")?;
+        role.skips_import_rotation = skips.unwrap_or(connection.skips_import_rotation);
+    }
+    if role.current.is_none() && !role.skips_import_rotation {
+        let stored = Stored { revision, expires_at_ms: 0, value: role };
+        return rotation::begin_for_request(ctx, mount, name, stored, txn);
+    }
+    let mut reply = Reply::no_content();
+    let password = Zeroizing::new(fields::bounded_text(request.body, "password", PASSWORD_BYTES_MAX)?);
+    let is_news = role.current.as_ref().is_none_or(|now| !password.is_empty() && now.password != password);
+    if is_news && role.lacks_first_rotation() {
+        if !password.is_empty() && !matches!(role.credential, Credential::Password { .. }) {
+            return Err(Error::invalid("password is for credential_type=password"));
+        }
+        role.current = Some(Account { username: role.username.clone(), password });
+        role.rotated_ms = vec![ctx.now_ms];
+        role.verification.clear_failure(ctx.barrier, &mut txn, mount.uuid(), name);
+        followers::wake(ctx, &mut txn, mount.uuid(), name)?;
+    } else if is_news {
+        // The request that created the role may be sent again at any time.
+        reply.status = 200;
+        reply.warnings.push("password is ignored: the cluster has replaced it since.".to_owned());
+    }
+    let due_ms = rotation::next_due_ms(&role);
+    put(ctx, &mut txn, mount.uuid(), name, Stored { revision, expires_at_ms: 0, value: role }, due_ms)?;
+    Ok(Plan { txn, reply }.into())
+}
+
+/// Takes the settings from a request; what it leaves out stays.
+fn configure(role: &mut StaticRole, body: &Map<String, Value>) -> Result<(), Error> {
+    let is_new = role.username.is_empty();
+    if let Some(db_name) = fields::text(body, "db_name")? {
+        if !is_new && db_name != role.db_name {
+            return Err(Error::invalid("cannot update the database of a static account"));
+        }
+        role.db_name = db_name;
+    }
+    if role.db_name.is_empty() {
+        return Err(Error::invalid("database name is a required field"));
+    }
+    for (field, kept) in
+        [("username", &mut role.username), ("alternate_username", &mut role.alternate_username)]
+    {
+        match fields::text(body, field)? {
+            Some(given) if !is_new && given != *kept => {
+                return Err(Error::invalid(format!("cannot update static account {field}")));
+            }
+            Some(given) => *kept = given,
+            None => {}
+        }
+    }
+    if role.username.is_empty() {
+        return Err(Error::invalid("username is a required field to create a static account"));
+    }
+    if role.username == role.alternate_username {
+        return Err(Error::invalid("alternate_username must be another user"));
+    }
+    role.schedule.configure(body, is_new)?;
+    if let Schedule::Period { seconds } = role.schedule
+        && seconds < PERIOD_S_MIN
+    {
+        return Err(Error::invalid(format!("rotation_period must be {PERIOD_S_MIN} seconds or more")));
+    }
+    if let Some(given) = statements(body, "rotation_statements")? {
+        role.rotation_statements = given;
+    }
+    if let Some(grace_s) = fields::seconds(body, "grace_period")? {
+        role.grace_period_s = grace_s;
+    }
+    if let Some(confirmed) = fields::boolean(body, "confirmed_by_consumers")? {
+        role.confirmed_by_consumers = confirmed;
+    }
+    if role.confirmed_by_consumers && role.alternate_username.is_empty() {
+        return Err(Error::invalid(
+            "confirmed_by_consumers needs an alternate_username: one user has one password",
+        ));
+    }
+    role.verification.configure(body)?;
+    let before = role.credential.name();
+    role.credential.configure(body)?;
+    if !is_new && role.credential.name() != before {
+        return Err(Error::invalid("credential_type cannot be changed: make another static role"));
+    }
+    match role.credential {
+        Credential::ClientCertificate(_) => {
+            Err(Error::invalid("credential_type must be password or rsa_private_key"))
+        }
+        Credential::RsaPrivateKey { .. } if !role.alternate_username.is_empty() => {
+            Err(Error::invalid("alternate_username is for passwords"))
+        }
+        _ => role.credential.check_statements("rotation_statements", &role.rotation_statements),
+    }
+}
+
+/// The user stays in the database, with the last password.
+pub fn delete(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
+    let mut txn = Txn::default();
+    if let Some(mut found) = load(ctx, mount.uuid(), name)? {
+        let key = key(ctx, mount.uuid(), name);
+        txn.require(key.clone(), found.revision);
+        txn.delete(key);
+        found.value.rotation.clear_failure(ctx.barrier, &mut txn, mount.uuid(), name);
+        found.value.verification.clear_failure(ctx.barrier, &mut txn, mount.uuid(), name);
+        txn.delete(due::key(ctx.barrier, found.value.due_ms, &rotation::item(mount.uuid(), name)));
+    }
+    Ok(Plan { txn, reply: Reply::no_content() })
+}
+
+/// Takes over the password that was set since the backup.
+pub fn carry_over(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    earlier: Earlier<'_>,
+    mount_uuid: &str,
+    name: &str,
+) -> Result<(), Error> {
+    // The password of the backup is overdue to be tried, and may have been by now.
+    let changed_at = |found: &Stored<StaticRole>| match found.value.verification.revision_before {
+        0 => found.revision,
+        revision => revision,
+    };
+    let found = load(ctx, mount_uuid, name)?.filter(|found| changed_at(found) < earlier.restored_at);
+    let Some(mut found) = found else { return Ok(()) };
+    let before = earlier.load::<StaticRole>(ctx.barrier, &key(ctx, mount_uuid, name))?;
+    let role = &mut found.value;
+    let same = |before: &StaticRole| {
+        (&before.db_name, &before.username, &before.alternate_username)
+            == (&role.db_name, &role.username, &role.alternate_username)
+    };
+    let Some(before) = before.filter(same) else { return Ok(()) };
+    (role.current, role.rotation, role.rotated_ms) = (before.current, before.rotation, before.rotated_ms);
+    role.verification.clear_failure(ctx.barrier, txn, mount_uuid, name);
+    followers::wake(ctx, txn, mount_uuid, name)?;
+    put(ctx, txn, mount_uuid, name, found, before.due_ms)
+}
+
+/// Writes a role that is next looked at when it is due.
+///
+/// # Errors
+/// The active key has sealed too much.
+pub fn put(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    mount_uuid: &str,
+    name: &str,
+    mut found: Stored<StaticRole>,
+    due_ms: u64,
+) -> Result<(), Error> {
+    found.value.verification.revision_before = 0;
+    store(ctx, txn, mount_uuid, name, found, due_ms)
+}
+
+/// As [`put`], whether more has changed than what is known of its logins, or not.
+///
+/// # Errors
+/// As [`put`].
+pub fn store(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    mount_uuid: &str,
+    name: &str,
+    Stored { revision, value: mut role, .. }: Stored<StaticRole>,
+    due_ms: u64,
+) -> Result<(), Error> {
+    let (key, item) = (key(ctx, mount_uuid, name), rotation::item(mount_uuid, name));
+    txn.require(key.clone(), revision);
+    if revision != 0 && role.due_ms != due_ms {
+        txn.delete(due::key(ctx.barrier, role.due_ms, &item));
+    }
+    role.due_ms = due_ms;
+    role.rotation.list_failure(ctx, txn, mount_uuid, name)?;
+    role.verification.list_failure(ctx, txn, mount_uuid, name)?;
+    crate::event::announce_rotation(ctx, txn, mount_uuid, name, &role)?;
+    stored::put(ctx, txn, &key, name, &role, 0)?;
+    due::put(ctx, txn, due_ms, &item)
+}
+
+#[cfg(test)]
+pub mod tests;

@@ -1,0 +1,701 @@
+use std::collections::BTreeSet;
+
+use conclave_proto::log::Txn;
+use conclave_kernel::restore::Earlier;
+use conclave_core::carry_over::{Progress, next_piece};
+use conclave_kernel::crypto::{Kind, plain_key};
+use conclave_kernel::due;
+use conclave_core::testing::engines::{Answer, Harness, settle_with};
+use conclave_kernel::backend::Engine as _;
+use conclave_credentials::username;
+use conclave_kernel::error::Error;
+use conclave_kernel::external_change::{CHANGE_MS_MAX, Changed, ExternalChange, ExternalUser, INTENT_MS};
+use conclave_kernel::failing::{self, Overview, Work};
+use conclave_core::lease::{self, revoke};
+use conclave_kernel::plan::{PlanOutcome, Requester};
+use conclave_kernel::query::Query;
+use conclave_kernel::view::View as _;
+use serde_json::{Map, Value, json};
+
+use super::Database;
+use super::dialect::{self, User};
+
+const CREATE: &str = r#"CREATE ROLE \"{{name}}\" LOGIN PASSWORD '{{password}}' VALID UNTIL '{{expiration}}'"#;
+
+/// A database that knows its users, and can refuse everything.
+#[derive(Default)]
+struct Fake {
+    users: BTreeSet<String>,
+    refuses: bool,
+}
+
+impl Fake {
+    fn make(&mut self, change: &ExternalChange) -> Changed {
+        let result = if self.refuses { Err("it is down".to_owned()) } else { Ok(()) };
+        if change.lists_users {
+            let user = |name: &String| ExternalUser { name: name.clone(), place: String::new() };
+            return Changed::of_users(result.map(|()| self.users.iter().map(user).collect()));
+        }
+        for statement in change.statements.iter().filter(|_| !self.refuses) {
+            let name = |quote| statement.split(quote).nth(1).unwrap_or_default().to_owned();
+            if statement.starts_with("CREATE ROLE") {
+                self.users.insert(name('"'));
+            }
+        }
+        for user in change.revokes.iter().filter(|_| !self.refuses) {
+            self.users.remove(&user.name);
+        }
+        Changed::of(change, result)
+    }
+}
+
+pub fn harness() -> Harness {
+    let mut harness = Harness::new();
+    harness.check(
+        r#"
+        POST sys/mounts/db {"type": "database"}
+        -> 204
+        POST db/config/main {"plugin_name": "postgresql-database-plugin", "allowed_roles": "app*", "verify_connection": false, "connection_url": "postgresql://{{username}}:{{password}}@h:5432/d", "username": "root", "password": "p/w"}
+        -> 204
+        "#,
+    );
+    let role = format!(
+        "POST db/roles/app {{\"db_name\": \"main\", \"creation_statements\": [\"{CREATE}\"], \"default_ttl\": \"1h\", \"max_ttl\": \"2h\"}}"
+    );
+    assert_eq!(harness.send(&role).status, 204);
+    harness
+}
+
+fn settle(harness: &mut Harness, fake: &mut Fake) {
+    settle_with(harness, |change| fake.make(change));
+}
+
+fn irrevocable(harness: &mut Harness) -> Vec<(String, String)> {
+    let ctx = harness.context();
+    let leases = lease::revoke::irrevocable(ctx.view, ctx.barrier).unwrap();
+    leases.into_iter().map(|lease| (lease.id, lease.error)).collect()
+}
+
+/// What the leader tells of work that keeps failing.
+pub fn failing(harness: &mut Harness, work: Work) -> Overview {
+    let ctx = harness.context();
+    failing::overview(ctx.view, ctx.barrier, work, ctx.now_ms).unwrap()
+}
+
+/// The answer of `sys/failing`.
+pub fn told_failing(harness: &mut Harness, limit: &str) -> Value {
+    let table = harness.table();
+    let query = Query([("limit", limit)].map(|(name, value)| (name.to_owned(), value.to_owned())).into());
+    let query = if limit.is_empty() { Query::default() } else { query };
+    let reply = failing::api::read(&harness.context(), &table, &query).unwrap().reply;
+    serde_json::from_slice(&reply.data.unwrap()).unwrap()
+}
+
+fn create(harness: &mut Harness, fake: &mut Fake) -> Answer {
+    harness.send_with("GET db/creds/app", Requester::default(), |change| fake.make(change))
+}
+
+#[test]
+fn only_leases_that_have_ended_are_revoked_in_bulk() {
+    let (mut harness, mut fake) = (harness(), Fake::default());
+    let ended: BTreeSet<_> = (0..200).map(|_| create(&mut harness, &mut fake).lease.id).collect();
+    harness.now_ms += 3_600_001;
+    create(&mut harness, &mut fake);
+    let first = due::next(&harness.context(), None).unwrap().unwrap();
+    let mount = harness.table().resolve("db/creds").unwrap().0.uuid().to_owned();
+    let of_mount = due::Entry { item: due::Item::Owner(mount), ..first.clone() };
+    // The first lease that is due has its own turn.
+    for (entry, count) in [(of_mount, 200), (first, 199)] {
+        let first = lease::bulk::page(&mut harness.context(), &entry, None).unwrap();
+        let last = lease::bulk::page(&mut harness.context(), &entry, first.next.as_deref()).unwrap();
+        assert!(last.next.is_none());
+        let ids: BTreeSet<_> =
+            first.revocations.into_iter().chain(last.revocations).map(|(id, _)| id).collect();
+        assert!(ids.is_subset(&ended));
+        assert_eq!(ids.len(), count);
+    }
+}
+
+#[test]
+fn a_user_is_made_with_a_lease_and_dropped_when_that_ends() {
+    let (mut harness, mut fake) = (harness(), Fake::default());
+    let answer = create(&mut harness, &mut fake);
+    assert_eq!(
+        (answer.status, answer.lease.duration_s, answer.lease.renewable),
+        (200, 3_600, true),
+        "{}",
+        answer.error
+    );
+    let username = answer.data["username"].as_str().unwrap();
+    assert!(
+        answer.lease.id.starts_with("db/creds/app/") && answer.data["password"].as_str().unwrap().len() == 20
+    );
+    assert!(fake.users.contains(username));
+    settle(&mut harness, &mut fake);
+    assert_eq!(fake.users.len(), 1, "nothing is due yet");
+    harness.now_ms += 3_600_001;
+    settle(&mut harness, &mut fake);
+    assert!(fake.users.is_empty());
+    let ctx = harness.context();
+    assert!(lease::secret::find(ctx.view, ctx.barrier, &answer.lease.id).unwrap().is_none());
+}
+
+#[test]
+fn users_are_named_as_vault_names_them() {
+    let (mut harness, template) = (Harness::new(), super::postgresql::USERNAME_TEMPLATE);
+    let name = username::generate(&mut harness.context(), template, "token-o'brien \"x\"; DROP", "read-only")
+        .unwrap();
+    assert!(name.starts_with("v-token-o--read-onl-") && name.len() <= 63, "{name}");
+}
+
+#[test]
+fn an_intent_that_nobody_completes_leaves_no_user() {
+    let (mut harness, mut fake) = (harness(), Fake::default());
+    let records = harness.view.len();
+    // The leader is lost after the user was made.
+    let (txn, change) = harness.intent("GET db/creds/app", Requester::default());
+    assert!(harness.view.apply(&txn).is_ok());
+    fake.make(&change);
+    settle(&mut harness, &mut fake);
+    assert_eq!(fake.users.len(), 1, "it may still be completed");
+    const { assert!(INTENT_MS > 2 * CHANGE_MS_MAX) };
+    harness.now_ms += INTENT_MS;
+    settle(&mut harness, &mut fake);
+    assert!(fake.users.is_empty());
+    assert_eq!(harness.view.len(), records);
+}
+
+#[test]
+fn a_lease_outlasts_a_database_that_is_down_and_is_shown() {
+    let (mut harness, mut fake) = (harness(), Fake::default());
+    let id = create(&mut harness, &mut fake).lease.id;
+    fake.refuses = true;
+    harness.now_ms += 3_600_001;
+    for _ in 0..10 {
+        settle(&mut harness, &mut fake);
+        harness.now_ms += 600_000;
+    }
+    assert_eq!(irrevocable(&mut harness), [(id.clone(), "it is down".to_owned())]);
+    let told = told_failing(&mut harness, "");
+    assert_eq!((&told["revocations"], &told["rotations"]), (&json!(1), &json!(0)));
+    assert_eq!(
+        (&told["failing"][0]["work"], &told["failing"][0]["path"]),
+        (&json!("revocation"), &json!(id))
+    );
+    let seen = failing(&mut harness, Work::Revocation);
+    assert_eq!((seen.count, harness.now_ms - seen.oldest_ms.unwrap()), (1, 10 * 600_000));
+    assert_eq!(due::late_ms(&harness.view, harness.now_ms).unwrap(), 0, "it is tried again later");
+    fake.refuses = false;
+    settle(&mut harness, &mut fake);
+    assert!(fake.users.is_empty());
+    assert!(irrevocable(&mut harness).is_empty());
+    assert_eq!(failing(&mut harness, Work::Revocation), Overview::default());
+}
+
+#[test]
+fn a_client_that_waits_is_told_when_all_users_below_a_path_are_dropped_or_which_is_not() {
+    let (mut harness, mut fake) = (harness(), Fake::default());
+    let begin = |harness: &mut Harness| {
+        let plan = revoke::plan_below(&mut harness.context(), "db/creds", true, false).unwrap();
+        assert!(harness.view.apply(&plan.txn).is_ok());
+        assert!(plan.reply.status == 202 && !plan.reply.has_more_steps);
+    };
+    let progress = |harness: &mut Harness| {
+        let ctx = harness.context();
+        revoke::progress(ctx.view, ctx.barrier, ctx.now_ms, "db/creds/").unwrap()
+    };
+    // More than one transaction ends.
+    let ids: BTreeSet<String> = (0..300).map(|_| create(&mut harness, &mut fake).lease.id).collect();
+    fake.refuses = true;
+    for _ in 0..2 {
+        begin(&mut harness);
+        assert!(
+            matches!(progress(&mut harness), revoke::Progress::GoingOn),
+            "one that has failed is tried again now"
+        );
+        settle(&mut harness, &mut fake);
+        let revoke::Progress::Failed(failed) = progress(&mut harness) else {
+            panic!("a failure is not told")
+        };
+        assert!(ids.contains(&failed.id) && failed.error == "it is down");
+    }
+    fake.refuses = false;
+    begin(&mut harness);
+    while let Some(txn) = revoke::next_batch(&mut harness.context()).unwrap() {
+        assert!(harness.view.apply(&txn).is_ok());
+    }
+    assert!(matches!(progress(&mut harness), revoke::Progress::GoingOn));
+    // The pauses of others that had failed are over.
+    settle(&mut harness, &mut fake);
+    let later = create(&mut harness, &mut fake);
+    assert!(matches!(progress(&mut harness), revoke::Progress::Done), "{} is another's", later.lease.id);
+    assert_eq!(fake.users.len(), 1);
+}
+
+#[test]
+fn a_user_who_was_not_made_is_answered_for_and_cleared_away() {
+    let (mut harness, mut fake) = (harness(), Fake { refuses: true, ..Fake::default() });
+    let records = harness.view.len();
+    let answer = create(&mut harness, &mut fake);
+    assert!(answer.error.contains("it is down"), "{}", answer.error);
+    fake.refuses = false;
+    settle(&mut harness, &mut fake);
+    assert_eq!(harness.view.len(), records);
+}
+
+#[test]
+fn no_revocation_overtakes_a_creation_that_the_database_has_not_answered() {
+    let (mut harness, mut fake) = (harness(), Fake::default());
+    let mut creation = None;
+    let answer = harness.send_with("GET db/creds/app", Requester::default(), |change| {
+        creation = Some(change.clone());
+        Changed { is_unanswered: true, ..Changed::of(change, Err("the connection was lost".to_owned())) }
+    });
+    assert!(answer.error.contains("was lost"), "{}", answer.error);
+    let creation = creation.unwrap();
+    let id = serde_json::from_slice::<Value>(&creation.memo).unwrap()["lease"].as_str().unwrap().to_owned();
+    for waits in [false, false, true] {
+        settle(&mut harness, &mut fake);
+        let (table, body) = (harness.table(), Map::from_iter([("sync".to_owned(), json!(waits))]));
+        let (request, query) = (lease::LeaseRequest::Revoke, Query::default());
+        let outcome = lease::handle(&mut harness.context(), request, &id, &table, &query, &body, None);
+        let Ok(PlanOutcome::Ready(plan)) = outcome else { panic!("it is revoked at once") };
+        assert!(plan.reply.status == 202 && harness.view.apply(&plan.txn).is_ok());
+    }
+    settle(&mut harness, &mut fake);
+    fake.make(&creation);
+    harness.now_ms += INTENT_MS;
+    settle(&mut harness, &mut fake);
+    assert!(fake.users.is_empty());
+}
+
+#[test]
+fn a_mount_goes_after_its_users_and_a_database_is_kept_for_them() {
+    let (mut harness, mut fake) = (harness(), Fake::default());
+    for _ in 0..300 {
+        create(&mut harness, &mut fake);
+    }
+    assert_eq!(harness.send("DELETE db/config/main").status, 204);
+    assert_eq!(harness.send("GET db/config/main").status, 404);
+    let before = harness.view.len();
+    assert_eq!(harness.send("DELETE sys/mounts/db").status, 204);
+    assert_eq!(harness.housekeep(), 0, "its users come first");
+    assert!(harness.view.len() >= before);
+    settle(&mut harness, &mut fake);
+    assert!(fake.users.is_empty());
+    assert!(harness.housekeep() > 0);
+    assert_eq!(harness.view.len(), 1, "the table of mounts");
+}
+
+#[test]
+fn a_database_without_users_is_not_kept() {
+    let (mut harness, mut fake) = (harness(), Fake::default());
+    let id = create(&mut harness, &mut fake).lease.id;
+    assert_eq!(harness.send("DELETE db/config/main").status, 204);
+    assert_eq!(harness.housekeep(), 0, "it is needed to drop {id}");
+    harness.now_ms += 3_600_001;
+    settle(&mut harness, &mut fake);
+    assert!(fake.users.is_empty());
+    assert_eq!(harness.housekeep(), 1);
+}
+
+#[test]
+fn settings_are_shown_without_their_secrets_and_mistakes_are_named() {
+    let mut harness = harness();
+    let told = harness.send("GET db/config/main").data;
+    let expect = json!({
+        "allowed_roles": ["app*"],
+        "connection_details": {"connection_url": "postgresql://{{username}}:{{password}}@h:5432/d", "username": "root"},
+        "password_policy": "",
+        "plugin_name": "postgresql-database-plugin",
+        "plugin_version": "",
+        "root_credentials_rotate_statements": [],
+    });
+    assert_eq!(told, expect);
+    for (line, message) in [
+        (r#"POST db/config/x {"plugin_name": "oracle"}"#, "postgresql-database-plugin"),
+        (r#"POST db/config/x {"plugin_name": "postgresql-database-plugin"}"#, "connection_url"),
+        (r#"POST db/config/main {"conection_url": "x"}"#, "conection_url"),
+        (r#"POST db/config/main {"username_template": "{{"}"#, "username_template"),
+        (r#"POST db/config/main {"password_authentication": "md5"}"#, "scram-sha-256"),
+        (r#"POST db/roles/x {}"#, "database name is required"),
+        (r#"POST db/roles/x {"db_name": "main", "default_ttl": "2h", "max_ttl": "1h"}"#, "max_ttl"),
+        (r#"POST db/roles/x {"db_name": "main", "credential_type": "rsa_private_key"}"#, "public_key"),
+        (r#"POST db/roles/x {"db_name": "main", "credential_type": "key"}"#, "rsa_private_key or"),
+        (r#"GET db/creds/nobody"#, "unknown role: nobody"),
+    ] {
+        let answer = harness.send(line);
+        assert!(
+            answer.status >= 400 && answer.error.contains(message),
+            "{line}: {} {}",
+            answer.status,
+            answer.error
+        );
+    }
+    harness.send(r#"POST db/roles/other {"db_name": "main", "creation_statements": "x"}"#);
+    assert!(harness.send("GET db/creds/other").error.contains("not an allowed role"));
+}
+
+#[test]
+fn the_password_that_the_cluster_uses_is_replaced_and_never_lost() {
+    let mut harness = harness();
+    let (mut passwords, mut tried) = (Vec::new(), String::new());
+    let mut rotate = |harness: &mut Harness, is_set: bool, logs_in: bool| {
+        harness.send_with("POST db/rotate-root/main {}", Requester::default(), |change| {
+            let works = if let Some(statement) = change.statements.first() {
+                passwords.push((change.system.password.to_string(), statement.to_string()));
+                is_set
+            } else {
+                assert!(change.system.next_password.is_empty(), "no other password may stand in for it");
+                tried = change.system.url.to_string();
+                logs_in
+            };
+            Changed::of(change, if works { Ok(()) } else { Err("lost".to_owned()) })
+        })
+    };
+    assert!(rotate(&mut harness, false, true).error.contains("lost"));
+    assert!(rotate(&mut harness, true, false).error.contains("the old one is kept"));
+    assert_eq!(rotate(&mut harness, true, true).status, 204);
+    assert_eq!(rotate(&mut harness, true, true).status, 204);
+    assert!(
+        passwords[0] == passwords[1] && passwords[1] == passwords[2],
+        "the password that may hold already is set again"
+    );
+    assert!(passwords[2].1.contains(&passwords[3].0), "the next change logs in with it");
+    assert!(passwords[2].1 != passwords[3].1 && tried.contains(passwords[3].1.split('\'').nth(1).unwrap()));
+    let fixed =
+        r#"POST db/config/main {"connection_url": "postgresql://root:p@h/d", "verify_connection": false}"#;
+    assert_eq!(harness.send(fixed).status, 200);
+    assert!(harness.send("POST db/rotate-root/main {}").error.contains("must have {{password}}"));
+    assert_eq!(harness.send("GET db/config/main").data["connection_details"]["password"], Value::Null);
+}
+
+#[test]
+fn a_database_is_told_the_hash_of_a_password() {
+    let mut harness = harness();
+    let config =
+        r#"POST db/config/main {"password_authentication": "scram-sha-256", "verify_connection": false}"#;
+    assert_eq!(harness.send(config).status, 204);
+    let mut change = None;
+    let answer = harness.send_with("GET db/creds/app", Requester::default(), |asked| {
+        change = Some(asked.clone().hashed());
+        Changed::of(asked, Ok(()))
+    });
+    let (change, password) = (change.unwrap(), answer.data["password"].as_str().unwrap());
+    let told = change.statements[0].split('\'').nth(1).unwrap();
+    assert!(told.starts_with("SCRAM-SHA-256$4096:") && told.len() > 100, "{told}");
+    let error = format!("{told} is not {password}");
+    assert_eq!(change.without_secrets(&error), "[password] is not [password]");
+}
+
+#[test]
+fn each_kind_of_database_is_asked_in_its_own_words() {
+    let expiration = "2026-12-24 10:00:00+0000";
+    let user = User { name: "v-x", password: "p-1", expiration, ..User::default() };
+    let all = |plugin: &str, creation: &[&str]| {
+        let dialect = dialect::of(plugin).unwrap();
+        let creation: Vec<String> = creation.iter().map(|text| (*text).to_owned()).collect();
+        let creation = super::statement::decoded(&creation);
+        let kept = dialect.revocation_of(&creation);
+        let parts = [
+            dialect.create(user, &creation),
+            dialect.set_password(user, &[]),
+            dialect.set_expiration(user, &[]),
+            dialect.drop_user(user, &kept),
+        ];
+        let text = |part: Result<dialect::Statements, Error>| {
+            part.map(|statements| {
+                statements.iter().map(|statement| statement.to_string()).collect::<Vec<_>>().join(";")
+            })
+        };
+        parts.map(|part| text(part).unwrap())
+    };
+    let together = |plugin, given: &[&str]| {
+        let given: Vec<String> = given.iter().map(|text| (*text).to_owned()).collect();
+        dialect::of(plugin).unwrap().drops_together(&given)
+    };
+    let postgresql = "postgresql-database-plugin";
+    assert!(together(postgresql, &[]));
+    assert!(together(
+        postgresql,
+        &["DROP OWNED BY \"{{name}}\"; drop role \"{{name}}\";", "REVOKE ALL ON t FROM x"]
+    ));
+    for alone in ["DROP ROLE a; COMMIT", "drop role a;/*;*/ROLLBACK", "DROPS", "SET ROLE b; DROP ROLE a"] {
+        assert!(!together(postgresql, &["DROP ROLE a", alone]), "{alone}");
+    }
+    assert!(!together("mysql-database-plugin", &[]));
+    let [create, password, expiration, drop] = all("postgresql-database-plugin", &["CREATE ROLE {{name}}"]);
+    assert_eq!(create, "CREATE ROLE v-x");
+    assert!(
+        password.contains("PASSWORD 'p-1'") && expiration.contains("VALID UNTIL '2026-12-24 10:00:00+0000'")
+    );
+    assert_eq!(drop, "", "the driver does it");
+    assert_eq!(
+        all("mysql-database-plugin", &["CREATE USER '{{name}}'@'%' IDENTIFIED BY '{{password}}'"]),
+        ["CREATE USER 'v-x'@'%' IDENTIFIED BY 'p-1'", "", "", ""]
+    );
+    assert_eq!(
+        all("redis-database-plugin", &[r#"["~app:*", "+get"]"#]),
+        [r#"["ACL","SETUSER","v-x","ON",">p-1","~app:*","+get"]"#, "", "", ""]
+    );
+    let roles = r#"{"db": "app", "roles": ["readWrite", {"role": "read"}, {"role": "read", "db": "b"}]}"#;
+    assert_eq!(
+        all("mongodb-database-plugin", &[roles])[0],
+        r#"{"command":{"createUser":"v-x","pwd":"p-1","roles":["readWrite","read",{"db":"b","role":"read"}]},"db":"app"}"#
+    );
+    for (plugin, creation) in [
+        ("redis-database-plugin", "nopass"),
+        ("redis-database-plugin", r#"["~*", ">own"]"#),
+        ("redis-database-plugin", "[1"),
+        ("mongodb-database-plugin", "{}"),
+        ("mongodb-database-plugin", "read"),
+    ] {
+        assert!(dialect::of(plugin).unwrap().create(user, &[creation.to_owned()]).is_err(), "{creation}");
+    }
+}
+
+#[test]
+fn users_that_no_lease_knows_are_found_and_dropped_and_no_others() {
+    let (mut harness, mut fake) = (harness(), Fake::default());
+    let name = |answer: &Answer| answer.data["username"].as_str().unwrap().to_owned();
+    let kept = name(&create(&mut harness, &mut fake));
+    // Leases that an operator has forgotten.
+    let lost = create(&mut harness, &mut fake);
+    let ctx = harness.context();
+    let found = lease::secret::find(ctx.view, ctx.barrier, &lost.lease.id).unwrap().unwrap();
+    let mut txn = Txn::default();
+    lease::secret::forget(&ctx, &mut txn, &found);
+    assert!(harness.view.apply(&txn).is_ok());
+    // One that is being made.
+    let (txn, change) = harness.intent("GET db/creds/app", Requester::default());
+    assert!(harness.view.apply(&txn).is_ok());
+    fake.make(&change);
+    let others = ["root", "v-mine", &name(&lost).replace("-app-", "-old-")].map(str::to_owned);
+    fake.users.extend(others.clone());
+
+    let ask = |harness: &mut Harness, fake: &mut Fake, body: &str| {
+        let line = format!("POST db/reconcile/main {body}");
+        harness.send_with(&line, Requester::default(), |change| fake.make(change))
+    };
+    let all = fake.users.clone();
+    let told = ask(&mut harness, &mut fake, "{}").data;
+    let expect = json!({
+        "orphans": [name(&lost)], "orphan_count": 1, "unknown": [others[2]], "unknown_count": 1, "revoked": [], "pending": [],
+    });
+    assert_eq!((told, &fake.users), (expect, &all));
+
+    fake.refuses = true;
+    let refused = ask(&mut harness, &mut fake, "{}");
+    assert!(refused.error.contains("does not tell its users: it is down"), "{}", refused.error);
+    fake.refuses = false;
+    let records = harness.view.len();
+    let told = ask(&mut harness, &mut fake, r#"{"revoke": true}"#).data;
+    assert_eq!(told["revoked"], json!([name(&lost)]));
+    assert_eq!(harness.view.len(), records, "nothing is kept of it");
+    let left: BTreeSet<_> = all.into_iter().filter(|user| *user != name(&lost)).collect();
+    assert!(fake.users == left && left.contains(&kept));
+    assert_eq!(ask(&mut harness, &mut fake, r#"{"revoke": true}"#).data["revoked"], json!([]));
+    assert_eq!(fake.users, left);
+
+    // The database answers the question, and then goes down: what was recorded is done later.
+    fake.users.insert(name(&lost));
+    let mut questions = 0;
+    let answer =
+        harness.send_with(r#"POST db/reconcile/main {"revoke": true}"#, Requester::default(), |change| {
+            questions += 1;
+            fake.refuses = questions > 1;
+            fake.make(change)
+        });
+    assert!(answer.warnings[0].contains("it is down"), "{}", answer.error);
+    assert_eq!((&answer.data["revoked"], &answer.data["pending"]), (&json!([]), &json!([name(&lost)])));
+    assert!(fake.users.contains(&name(&lost)));
+    fake.refuses = false;
+    settle(&mut harness, &mut fake);
+    assert_eq!(fake.users, left);
+}
+
+#[test]
+fn a_restore_forgets_no_user_and_no_password() {
+    let (mut before, mut fake) = (harness(), Fake::default());
+    create(&mut before, &mut fake);
+    let mut restored = before.fork();
+    // Since the backup: another user, one in a new database, and another password of the cluster's.
+    create(&mut before, &mut fake);
+    let new = r#"POST db/config/new {"plugin_name": "postgresql-database-plugin", "allowed_roles": "*", "verify_connection": false, "connection_url": "postgresql://h/d"}"#;
+    let role =
+        format!("POST db/roles/app-new {{\"db_name\": \"new\", \"creation_statements\": [\"{CREATE}\"]}}");
+    assert_eq!([new, role.as_str()].map(|line| before.send(line).status), [204, 204]);
+    before.send_with("GET db/creds/app-new", Requester::default(), |change| fake.make(change));
+    before.send_with("POST db/rotate-root/main {}", Requester::default(), |change| fake.make(change));
+    assert_eq!(fake.users.len(), 3);
+
+    // What a restore has left that was given up is no state from before one.
+    let (mut progress, remains) =
+        (Progress::default(), Earlier { view: &before.view, restored_at: 0, is_foreign: false });
+    while progress != Progress::Done {
+        let (txn, next) = next_piece(&mut restored.context(), remains, &progress).unwrap();
+        assert!(txn.is_empty());
+        progress = next;
+    }
+    restored.carry_over(&before);
+    let mut passwords = BTreeSet::new();
+    settle_with(&mut restored, |change| {
+        passwords.insert(change.system.password.to_string());
+        fake.make(change)
+    });
+    assert_eq!(fake.users.len(), 1, "the one that the backup knows has a lease");
+    assert!(!passwords.contains("p/w"), "the cluster logs in with its newest password");
+    restored.now_ms += 3_600_001;
+    settle(&mut restored, &mut fake);
+    assert!(fake.users.is_empty());
+}
+
+#[test]
+fn a_user_who_is_made_during_a_restore_is_dropped_afterwards() {
+    let (mut before, mut fake) = (harness(), Fake::default());
+    let mut restored = before.fork();
+    let (intent, creation) = before.intent("GET db/creds/app", Requester::default());
+    assert!(before.view.apply(&intent).is_ok());
+    restored.carry_over(&before);
+    settle(&mut restored, &mut fake);
+    fake.make(&creation);
+    assert_eq!(fake.users.len(), 1);
+    restored.now_ms += INTENT_MS + 1;
+    settle(&mut restored, &mut fake);
+    assert!(fake.users.is_empty());
+}
+
+#[test]
+fn a_user_who_is_recorded_in_the_log_entry_of_a_restore_is_dropped_afterwards() {
+    let (mut before, mut fake) = (harness(), Fake::default());
+    let mut restored = before.fork();
+    let (intent, creation) = before.intent("GET db/creds/app", Requester::default());
+    assert!(before.view.apply(&intent).is_ok());
+    let restored_at = before.view.stamp(&intent.writes[0].key).unwrap().unwrap().revision;
+    fake.make(&creation);
+    restored.carry_over_from(Earlier { view: &before.view, restored_at, is_foreign: false });
+    restored.now_ms += INTENT_MS + 1;
+    settle(&mut restored, &mut fake);
+    assert!(fake.users.is_empty());
+}
+
+#[test]
+fn a_restore_brings_back_no_lease_whose_user_is_being_dropped() {
+    let (mut before, mut fake) = (harness(), Fake::default());
+    let id = create(&mut before, &mut fake).lease.id;
+    let mut restored = before.fork();
+    let (mut ctx, mut txn) = (before.context(), Txn::default());
+    let found = lease::secret::find(ctx.view, ctx.barrier, &id).unwrap().unwrap();
+    lease::secret::end(&mut ctx, &mut txn, found).unwrap();
+    assert!(before.view.apply(&txn).is_ok());
+    restored.carry_over(&before);
+    settle(&mut restored, &mut fake);
+    assert!(fake.users.is_empty());
+}
+
+#[test]
+fn a_lease_in_another_clusters_backup_is_kept_also_after_the_hold_has_ended() {
+    let (before, mut fake) = (harness(), Fake::default());
+    let mut restored = before.fork();
+    create(&mut restored, &mut fake);
+    restored.carry_over_from(Earlier { view: &before.view, restored_at: u64::MAX, is_foreign: true });
+    settle(&mut restored, &mut fake);
+    assert_eq!(fake.users.len(), 1);
+}
+
+#[test]
+fn a_restore_brings_back_no_lease_that_has_ended_since() {
+    let (mut before, mut fake) = (harness(), Fake::default());
+    create(&mut before, &mut fake);
+    let backup = before.fork();
+    before.now_ms += 3_600_001;
+    settle(&mut before, &mut fake);
+    let mut ended = |before: &Harness| {
+        let (mut restored, mut count) = (backup.fork(), 0);
+        restored.carry_over(before);
+        settle_with(&mut restored, |change| {
+            count += 1;
+            fake.make(change)
+        });
+        count
+    };
+    assert_eq!(ended(&before), 1);
+    // The earlier state is deleted in the end. Nothing follows from what is gone by then.
+    let mut deletion = Txn::default();
+    deletion.delete(plain_key(Kind::Mounts));
+    assert!(before.view.apply(&deletion).is_ok());
+    assert_eq!(ended(&before), 0);
+}
+
+#[test]
+fn a_connection_is_taken_as_vault_shows_it() {
+    let mut harness = harness();
+    let mut shown = json!({
+        "allowed_roles": ["*"], "disable_automated_rotation": false, "password_policy": "", "plugin_version": "",
+        "connection_details": {"connection_url": "postgresql://{{username}}:{{password}}@h/x", "username": "u", "max_open_connections": -1, "self_managed": false},
+        "plugin_name": "postgresql-database-plugin", "root_credentials_rotate_statements": ["SET"], "rotation_period": 0,
+        "rotation_policy": "", "rotation_schedule": "", "rotation_window": 0, "skip_static_role_import_rotation": false, "verify_connection": false,
+    });
+    let written = harness.send(&format!("POST db/config/new {shown}"));
+    assert_eq!(written.status, 204, "{}", written.error);
+    let read = harness.send("GET db/config/new").data;
+    assert_eq!(read["connection_details"]["username"], "u");
+    assert_eq!(read["root_credentials_rotate_statements"], json!(["SET"]));
+    shown["rotation_period"] = json!(3_600);
+    assert!(harness.send(&format!("POST db/config/new {shown}")).error.contains("rotate-root/new"));
+}
+
+#[test]
+fn a_revocation_knows_where_its_user_was_made_or_else_where_the_role_makes_them() {
+    let mut harness = harness();
+    let config = r#"POST db/config/my {"plugin_name": "mysql-database-plugin", "connection_url": "tcp(h)/", "allowed_roles": "*", "verify_connection": false}"#;
+    let role = |host: &str| {
+        let creation = format!("CREATE USER '{{{{name}}}}'@'{host}'");
+        format!("POST db/roles/my {}", json!({"db_name": "my", "creation_statements": creation}))
+    };
+    assert_eq!([config, &role("localhost")].map(|line| harness.send(line).status), [204, 204]);
+    let made =
+        harness.send_with("GET db/creds/my", Requester::default(), |change| Changed::of(change, Ok(())));
+    assert_eq!(harness.send(&role("10.%")).status, 204);
+    let ctx = harness.context();
+    let mut lease = lease::secret::find(ctx.view, ctx.barrier, &made.lease.id).unwrap().unwrap().lease;
+    let user = super::credentials::revocation(&ctx, &lease).unwrap().revokes.remove(0);
+    assert_eq!((user.places, user.are_places_certain), (vec!["localhost".to_owned()], true));
+    // As earlier releases have stored it.
+    lease.data.as_object_mut().unwrap().remove("places").unwrap();
+    let user = super::credentials::revocation(&ctx, &lease).unwrap().revokes.remove(0);
+    assert_eq!((user.places, user.are_places_certain), (vec!["10.%".to_owned()], false));
+}
+
+#[test]
+fn only_what_earlier_releases_would_misread_waits_for_their_upgrade() {
+    let since = |path: &str, body: Value| Database.since_format_for(path, body.as_object().unwrap());
+    for (path, body) in [
+        ("config/a", json!({"connection_url": "postgresql://h/d?sslrootcert=ca.pem"})),
+        ("config/a", json!({"connection_details": {"max_open_connections": -1}})),
+        ("roles/a", json!({"revocation_statements": r#"["DROP ROLE {{name}}"]"#})),
+        ("static-roles/a", json!({"skip_import_rotation": true})),
+    ] {
+        assert_eq!(since(path, body.clone()), Some(7), "{body}");
+    }
+    for (path, body) in [
+        ("config/a", json!({"connection_url": "host=h sslmode=verify-full target_session_attrs=read-write"})),
+        ("config/a", json!({"connection_url": "u:p@tcp(h)/?tls=true"})),
+        (
+            "roles/a",
+            json!({"creation_statements": r#"["~*", "+@read"]"#, "revocation_statements": ["DROP ROLE {{name}}"]}),
+        ),
+    ] {
+        assert_eq!(since(path, body.clone()), None, "{body}");
+    }
+}
+
+#[test]
+fn no_other_setting_smuggles_a_key_file_into_the_url() {
+    let smuggled = json!({"connection_url": "host=h user={{username}}", "username": "u sslkey=key.pem", "disable_escaping": true, "verify_connection": false});
+    assert_eq!(Database.needs_sudo_for("config/main", smuggled.as_object().unwrap()), None);
+    assert!(harness().send(&format!("POST db/config/main {smuggled}")).error.contains("key file"));
+    let nested =
+        json!({"connection_details": {"connection_url": "mongodb://h/?TLSCertificateKeyFile=key.pem"}});
+    assert!(Database.needs_sudo_for("config/main", nested.as_object().unwrap()).is_some());
+}

@@ -1,0 +1,199 @@
+//! Logs in with the password of a static role now and then: somebody else may have changed it, such as a restored copy of this
+//! cluster. One that the database refuses is listed (`failing.rs`) until it logs in again, or is replaced.
+//!
+//! ```text
+//! EngineRecord [mount, "verification", "planned"]   how far the roles of earlier releases were given a time for that
+//! ```
+
+use std::ops::ControlFlow;
+
+use conclave_proto::log::Txn;
+use conclave_kernel::crypto::{Barrier, Kind};
+use conclave_kernel::mount::Mount;
+use conclave_kernel::error::Error;
+use conclave_kernel::failing::{self, Failure, Work};
+use conclave_kernel::fields;
+use conclave_kernel::context::Context;
+use conclave_kernel::scan::scan;
+use conclave_kernel::stored::{self, Stored};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+
+use crate::credential::Credential;
+use crate::static_role::{self, StaticRole};
+use crate::{record_key, rotation};
+
+/// Between two logins, in seconds: unless a role says otherwise, and at least.
+const PERIOD_S_DEFAULT: u64 = 300;
+const PERIOD_S_MIN: u64 = 5;
+const MS_PER_S: u64 = 1_000;
+/// Roles of earlier releases that one transaction gives a time.
+const PIECE_ROLES: usize = 32;
+const AREA: &str = "verification";
+const PLANNED: &str = "planned";
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Verification {
+    /// The user cannot log in from the cluster's nodes: the database's word must do.
+    is_off: bool,
+    /// 0: the default.
+    period_s: u64,
+    /// The user is known to be able to log in from there, or was created with that promise. Earlier releases did not ask for it.
+    pub is_required: bool,
+    /// When the next login is; 0: none is planned.
+    next_ms: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    failure: Option<Failure>,
+    /// The revision of the role before those that only tell of logins; 0: the last one tells of more.
+    pub revision_before: u64,
+}
+
+impl Verification {
+    /// Takes the settings from a request; what it leaves out stays.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`].
+    pub fn configure(&mut self, body: &Map<String, Value>) -> Result<(), Error> {
+        if let Some(verifies) = fields::boolean(body, "verify_password")? {
+            self.is_off = !verifies;
+        }
+        match fields::seconds(body, "verification_period")? {
+            Some(1..PERIOD_S_MIN) => {
+                return Err(Error::invalid(format!(
+                    "verification_period must be {PERIOD_S_MIN} seconds or more"
+                )));
+            }
+            Some(period_s) => self.period_s = period_s,
+            None => {}
+        }
+        Ok(())
+    }
+
+    /// Adds to an answer what is not as usual.
+    pub fn tell(&self, told: &mut Map<String, Value>) {
+        if self.is_off {
+            told.insert("verify_password".to_owned(), json!(false));
+        }
+        if self.period_s > 0 {
+            told.insert("verification_period".to_owned(), json!(self.period_s));
+        }
+        if let Some(failure) = &self.failure {
+            told.insert("password_failure".to_owned(), json!(failure.message));
+        }
+    }
+
+    /// Plans the next login, unless one is planned for an earlier time to come.
+    pub fn plan(&mut self, now_ms: u64) {
+        // What is listed is forgotten unless it is tried again soon.
+        let period_s = match self.period_s {
+            0 => PERIOD_S_DEFAULT,
+            period_s if self.failure.is_some() => period_s.min(PERIOD_S_DEFAULT),
+            period_s => period_s,
+        };
+        let next_ms = now_ms.saturating_add(period_s.saturating_mul(MS_PER_S));
+        self.next_ms = if self.next_ms > now_ms { self.next_ms.min(next_ms) } else { next_ms };
+    }
+
+    pub fn note_refusal(&mut self, now_ms: u64, message: &str) {
+        self.failure = Some(Failure::after(self.failure.take(), now_ms, message.to_owned()));
+    }
+
+    /// Lists the role, if its password was refused.
+    ///
+    /// # Errors
+    /// The active key has sealed too much.
+    pub fn list_failure(
+        &self,
+        ctx: &mut Context<'_>,
+        txn: &mut Txn,
+        mount_uuid: &str,
+        name: &str,
+    ) -> Result<(), Error> {
+        let Some(failure) = &self.failure else { return Ok(()) };
+        failing::list(ctx, txn, Work::Password, &format!("{mount_uuid}/{name}"), failure)
+    }
+
+    /// Forgets that it was.
+    pub fn clear_failure(&mut self, barrier: &Barrier, txn: &mut Txn, mount_uuid: &str, name: &str) {
+        if let Some(failure) = self.failure.take() {
+            failing::unlist(barrier, txn, Work::Password, &format!("{mount_uuid}/{name}"), &failure);
+        }
+    }
+}
+
+/// Whether the cluster logs in with the passwords of a role.
+pub fn is_on(role: &StaticRole) -> bool {
+    !role.verification.is_off && matches!(role.credential, Credential::Password { .. })
+}
+
+/// When the present password of a role is tried next.
+pub fn next_ms(role: &StaticRole) -> u64 {
+    let is_known = role.current.as_ref().is_some_and(|current| !current.password.is_empty());
+    if is_on(role) && is_known && role.verification.next_ms > 0 {
+        role.verification.next_ms
+    } else {
+        u64::MAX
+    }
+}
+
+/// Writes a role of which nothing has changed but what is known of its logins.
+///
+/// # Errors
+/// The active key has sealed too much.
+pub fn put(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    mount_uuid: &str,
+    name: &str,
+    mut found: Stored<StaticRole>,
+) -> Result<(), Error> {
+    let verification = &mut found.value.verification;
+    verification.plan(ctx.now_ms);
+    if verification.revision_before == 0 {
+        verification.revision_before = found.revision;
+    }
+    let due_ms = rotation::next_due_ms(&found.value);
+    static_role::store(ctx, txn, mount_uuid, name, found, due_ms)
+}
+
+/// Plans logins for the next of the roles that an earlier release has stored, and that fall due only when they are rotated.
+///
+/// # Errors
+/// [`Error::Corrupt`], [`Error::View`].
+pub fn plan_for_earlier(ctx: &mut Context<'_>, mount: &Mount) -> Result<Option<Txn>, Error> {
+    let progress_key = record_key(ctx.barrier, mount.uuid(), AREA, PLANNED);
+    // The key to go on from, if there is any left.
+    let progress = stored::load::<Option<String>>(ctx.view, ctx.barrier, &progress_key, 0)?;
+    let (revision, from) = match progress {
+        None => (0, None),
+        Some(Stored { value: None, .. }) => return Ok(None),
+        Some(Stored { value: Some(from), revision, .. }) => {
+            (revision, Some(hex::decode(from).map_err(|_| stored::unknown())?))
+        }
+    };
+    let (mut names, mut count) = (Vec::new(), 0);
+    let below = ctx.barrier.key(Kind::EngineRecord, [mount.uuid(), static_role::AREA]);
+    let next = scan(ctx.view, &below, from.as_deref(), |key, record| {
+        if count == PIECE_ROLES {
+            return Ok(ControlFlow::Break(()));
+        }
+        count += 1;
+        // One that is damaged holds up no other work of the mounts.
+        names.extend(ctx.barrier.open(key, &record.sealed).map(|opened| opened.path));
+        Ok(ControlFlow::Continue(()))
+    })?;
+    if count == 0 && revision == 0 {
+        return Ok(None);
+    }
+    let mut txn = mount.guarded_txn(ctx);
+    txn.require(progress_key.clone(), revision);
+    for name in names {
+        let found = static_role::load(ctx, mount.uuid(), &name)?;
+        if let Some(found) = found.filter(|found| found.value.verification.next_ms == 0) {
+            put(ctx, &mut txn, mount.uuid(), &name, found)?;
+        }
+    }
+    stored::put(ctx, &mut txn, &progress_key, PLANNED, &next.map(hex::encode), 0)?;
+    Ok(Some(txn))
+}

@@ -1,0 +1,286 @@
+//! `kv`: secrets as maps, without versions ([`v1`]) or with them ([`v2`]). The option `version` of
+//! a mount says which.
+
+mod upgrade;
+mod v1;
+mod v2;
+
+use std::collections::BTreeMap;
+
+use conclave_proto::log::Txn;
+use conclave_proto::path::SecretPath;
+use conclave_kernel::mount::{Mount, MountTable};
+use conclave_kernel::json_text::JsonText;
+use conclave_kernel::backend::{Engine, NEWEST_FORMAT, PathRule, Endpoint, Request};
+use conclave_kernel::restore::Earlier;
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::due::{Entry, Step};
+use conclave_kernel::error::Error;
+use conclave_kernel::event::{ChangedRecord, Told};
+use conclave_kernel::external_call::Outcome;
+use conclave_kernel::external_change::Changed;
+use conclave_kernel::context::Context;
+use conclave_kernel::operation::Operation;
+use conclave_kernel::plan::{Plan, PlanOutcome, Reply};
+use serde_json::{Map, Value};
+
+#[cfg(test)]
+pub use self::upgrade::BATCH_RECORDS_MAX;
+pub use self::v2::{CUSTOM_METADATA_KEYS_MAX, VERSIONS_DEFAULT, VERSIONS_MAX};
+use crate::records::Address;
+
+/// The type of both versions, as it is kept and shown.
+pub const TYPE: &str = "kv";
+/// Of version 1, as clients of old call it. It is shown by this name, so that Terraform finds what
+/// it has asked for.
+pub const GENERIC: &str = "generic";
+/// The option of a mount that says its version.
+pub const VERSION: &str = "version";
+
+/// Every release knows it.
+const FIRST_FORMAT: u32 = 3;
+
+/// Without versions.
+pub struct V1;
+/// With versions.
+pub struct V2;
+
+impl Engine for V1 {
+    fn name(&self) -> &'static str {
+        "kv-v1"
+    }
+
+    fn since_format(&self) -> u32 {
+        FIRST_FORMAT
+    }
+
+    fn endpoints(&self) -> &'static [Endpoint] {
+        v1::ENDPOINTS
+    }
+
+    fn hands_out(&self, _path: &str) -> bool {
+        true
+    }
+
+    fn types(&self) -> &'static [&'static str] {
+        &[TYPE, "kv-v1", GENERIC]
+    }
+
+    fn configure(
+        &self,
+        engine_type: &str,
+        options: &mut BTreeMap<String, String>,
+    ) -> Result<&'static str, Error> {
+        let version = options.get(VERSION).map(String::as_str);
+        match (engine_type, version) {
+            (GENERIC, Some("2")) => {
+                return Err(Error::invalid("a generic mount keeps no versions: enable kv-v2 instead"));
+            }
+            ("kv-v1", _) => drop(options.insert(VERSION.to_owned(), "1".to_owned())),
+            (_, None | Some("" | "1" | "2")) => {}
+            (_, Some(_)) => return Err(Error::invalid("the version of a kv mount must be \"1\" or \"2\"")),
+        }
+        Ok(if engine_type == GENERIC { GENERIC } else { TYPE })
+    }
+
+    fn serves(&self, mount: &Mount) -> bool {
+        matches!(mount.engine_type(), TYPE | GENERIC) && !mount.is_versioned()
+    }
+
+    fn creates(&self, ctx: &Context<'_>, mount: &Mount, path: &str) -> Result<bool, Error> {
+        // An invalid path is refused when it is handled.
+        let Ok(path) = SecretPath::parse(path) else { return Ok(false) };
+        let key = Address::of(ctx.barrier, Kind::KvV1, mount.uuid(), &path).key;
+        Ok(ctx.view.stamp(&key)?.is_none())
+    }
+
+    fn handle(
+        &self,
+        ctx: &mut Context<'_>,
+        mount: &Mount,
+        request: &Request<'_>,
+    ) -> Result<PlanOutcome, Error> {
+        v1::handle(ctx, mount, request).map(Into::into)
+    }
+
+    fn tells(&self, _mount: &Mount, record: &ChangedRecord<'_>) -> Result<Option<Told>, Error> {
+        let event_type = if record.after.is_some() { "kv-v1/write" } else { "kv-v1/delete" };
+        let path = record.path.to_owned();
+        let told = Told { event_type, path: path.clone(), data_path: path, versions: None };
+        Ok((record.kind == Kind::KvV1).then_some(told))
+    }
+}
+
+impl Engine for V2 {
+    fn name(&self) -> &'static str {
+        "kv-v2"
+    }
+
+    fn since_format(&self) -> u32 {
+        FIRST_FORMAT
+    }
+
+    fn endpoints(&self) -> &'static [Endpoint] {
+        v2::ENDPOINTS
+    }
+
+    fn hands_out(&self, path: &str) -> bool {
+        path.starts_with("data/")
+    }
+
+    fn types(&self) -> &'static [&'static str] {
+        &["kv-v2"]
+    }
+
+    fn configure(&self, _: &str, options: &mut BTreeMap<String, String>) -> Result<&'static str, Error> {
+        options.insert(VERSION.to_owned(), "2".to_owned());
+        Ok(TYPE)
+    }
+
+    fn serves(&self, mount: &Mount) -> bool {
+        mount.is_versioned()
+    }
+
+    fn rule_warnings(&self, mount: &str, below: &str, rule: &PathRule<'_>) -> Vec<String> {
+        v2::rule_warnings::of(mount, below, rule)
+    }
+
+    /// `data/x`, `metadata/x` and `undelete/x` are about one secret.
+    fn record_of<'p>(&self, path: &'p str) -> &'p str {
+        path.split_once('/').map_or(path, |(_, secret)| secret)
+    }
+
+    fn creates(&self, ctx: &Context<'_>, mount: &Mount, path: &str) -> Result<bool, Error> {
+        if v2::rotation::is_about(path) {
+            return Ok(!v2::rotation::is_there(ctx, mount, path)?);
+        }
+        let path = path.strip_prefix("data/").or_else(|| path.strip_prefix("metadata/"));
+        let Some(path) = path.and_then(|path| SecretPath::parse(path).ok()) else { return Ok(false) };
+        let is_there = |kind| {
+            let key = Address::of(ctx.barrier, kind, mount.uuid(), &path).key;
+            ctx.view.stamp(&key).map(|stamp| stamp.is_some())
+        };
+        // A secret is there as long as its metadata is, whatever became of its versions.
+        Ok(!(is_there(Kind::KvMeta)? || (mount.is_upgrading() && is_there(Kind::KvV1)?)))
+    }
+
+    fn handle(
+        &self,
+        ctx: &mut Context<'_>,
+        mount: &Mount,
+        request: &Request<'_>,
+    ) -> Result<PlanOutcome, Error> {
+        v2::handle(ctx, mount, request).map(Into::into)
+    }
+
+    fn tells(&self, mount: &Mount, record: &ChangedRecord<'_>) -> Result<Option<Told>, Error> {
+        if record.kind == Kind::KvMeta { v2::event::told(mount, record) } else { Ok(None) }
+    }
+
+    /// One request replaces a secret with all of its versions, or has its values sent to a URL, whatever rules say of its data.
+    fn needs_sudo(&self, operation: Operation, path: &str) -> bool {
+        path.starts_with("import/") || (operation == Operation::Write && v2::rotation::is_about(path))
+    }
+
+    fn source_of(&self, path: &str, body: &Map<String, Value>) -> Result<Option<String>, Error> {
+        if v2::rotation::is_about(path) { v2::rotation::source_path(body) } else { Ok(None) }
+    }
+
+    fn since_format_of(&self, path: &str) -> Option<u32> {
+        v2::rotation::is_about(path).then_some(NEWEST_FORMAT)
+    }
+
+    fn fall_due(
+        &self,
+        ctx: &mut Context<'_>,
+        entry: &Entry,
+        mount_uuid: &str,
+        name: &str,
+        _changed: Option<&Changed>,
+    ) -> Result<Step, Error> {
+        v2::rotation::fall_due(ctx, entry, mount_uuid, name)
+    }
+
+    fn is_requested(&self, ctx: &Context<'_>, mount_uuid: &str, name: &str) -> Result<bool, Error> {
+        v2::rotation::is_requested(ctx, mount_uuid, name)
+    }
+
+    fn rotation_path(&self, ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<String, Error> {
+        v2::rotation::path_of(ctx, mount, name)
+    }
+
+    fn answered(
+        &self,
+        ctx: &mut Context<'_>,
+        mount_uuid: &str,
+        name: &str,
+        id: &str,
+        outcome: &Outcome,
+    ) -> Result<Step, Error> {
+        v2::rotation::answered(ctx, mount_uuid, name, id, outcome)
+    }
+
+    fn carry_over_record(
+        &self,
+        ctx: &mut Context<'_>,
+        txn: &mut Txn,
+        earlier: Earlier<'_>,
+        mount_uuid: &str,
+        name: &str,
+    ) -> Result<(), Error> {
+        v2::rotation::carry_over(ctx, txn, earlier, mount_uuid, name)
+    }
+
+    fn api_path(&self, operation: Operation, typed: &str) -> Option<String> {
+        let first = typed.split('/').next().unwrap_or_default();
+        let lists = matches!(operation, Operation::List | Operation::Scan);
+        if v2::VERSIONED_FOLDERS.contains(&first) || (typed.is_empty() && !lists) {
+            return None;
+        }
+        Some(format!("{}/{typed}", if lists { "metadata" } else { "data" }))
+    }
+
+    fn next_piece(
+        &self,
+        ctx: &mut Context<'_>,
+        table: &MountTable,
+        mount: &Mount,
+    ) -> Result<Option<Txn>, Error> {
+        if mount.is_upgrading() { upgrade::next_batch(ctx, table, mount).map(Some) } else { Ok(None) }
+    }
+}
+
+/// The path of a secret that is to be read: where none can be stored, none is found.
+fn path_to_read(path: &str) -> Result<SecretPath, Error> {
+    if path.is_empty() || path.ends_with('/') { Err(Error::NotFound) } else { path_to_change(path) }
+}
+
+fn path_to_change(path: &str) -> Result<SecretPath, Error> {
+    SecretPath::parse(path).map_err(|error| Error::invalid(error.to_string()))
+}
+
+fn prefix_to_list(path: &str) -> Result<Option<SecretPath>, Error> {
+    SecretPath::parse_prefix(path).map_err(|error| Error::invalid(error.to_string()))
+}
+
+/// An empty list is 404, an empty scan is 200 with an empty object: so OpenBao answers, and clients know it.
+fn nothing_listed(scan: bool) -> Result<Plan, Error> {
+    if scan { Ok(JsonText::of(&Map::new()).reply(200).into()) } else { Err(Error::NotFound) }
+}
+
+/// The answer to a path that the engine does not have: 404 with a warning that says how to mend it.
+fn not_found_with(warning: String) -> Plan {
+    Reply { warnings: vec![warning], ..Reply::empty(404) }.into()
+}
+
+/// Says of a record that is too large that it is the secret.
+fn of_secret(error: Error) -> Error {
+    match error {
+        Error::TooLarge(_) => Error::TooLarge(format!(
+            "the secret is too large: its fields as JSON and its path must fit into {} MiB. Split it into several \
+             secrets",
+            conclave_proto::wire::RECORD_BYTES_MAX >> 20
+        )),
+        other => other,
+    }
+}

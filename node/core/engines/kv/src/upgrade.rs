@@ -1,0 +1,62 @@
+//! Converts the records of an upgraded KV v1 mount to KV v2, in bounded batches for the leader's background
+//! job.
+
+use conclave_proto::log::Txn;
+use conclave_proto::path::SecretPath;
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::mount::{Mount, MountTable};
+use conclave_kernel::error::Error;
+use conclave_kernel::context::Context;
+use conclave_kernel::scan::right_after;
+
+use crate::v1::Secret;
+use crate::v2::Meta;
+use crate::records::{self, Address};
+
+/// Most writes of one batch.
+pub const BATCH_RECORDS_MAX: usize = 512;
+/// A batch ends when it reaches this many bytes; its last record may exceed them.
+pub const BATCH_BYTES_MAX: usize = 1024 * 1024;
+
+/// Converts some records of an upgrading mount, which keeps serving requests (`v2::Slot`).
+///
+/// No late KV v1 write can be lost: each requires the revision of the mount table, which the start of the
+/// upgrade has changed.
+pub fn next_batch(context: &mut Context<'_>, table: &MountTable, mount: &Mount) -> Result<Txn, Error> {
+    let prefix = context.barrier.key(Kind::KvV1, [mount.uuid()]);
+    let mut txn = records::txn_guarded_by(context, mount);
+    let mut from = prefix.clone();
+    let mut bytes = 0;
+    while bytes < BATCH_BYTES_MAX && txn.writes.len() < BATCH_RECORDS_MAX {
+        let found = context.view.cursor().seek(&from)?;
+        let Some((key, record)) = found.filter(|(key, _)| key.starts_with(&prefix)) else { break };
+        bytes += record.sealed.len();
+        txn.require(key.clone(), record.revision);
+        let opened = context.barrier.open(&key, &record.sealed)?;
+        let path = opened.path.split_once('/').and_then(|(_, path)| SecretPath::parse(path).ok());
+        let path = path.ok_or_else(|| Error::Corrupt("a KV v1 record's path is malformed".to_owned()))?;
+        upgrade_one(context, &mut txn, mount, &path, &Secret::decode(opened.payload)?)?;
+        from = right_after(&key);
+        txn.delete(key);
+    }
+    if !txn.is_empty() {
+        return Ok(txn);
+    }
+    let mut table = table.clone();
+    table.change(mount.uuid(), Mount::end_upgrade)?;
+    table.into_txn(context)
+}
+
+fn upgrade_one(
+    context: &mut Context<'_>,
+    txn: &mut Txn,
+    mount: &Mount,
+    path: &SecretPath,
+    secret: &Secret,
+) -> Result<(), Error> {
+    let meta = Meta::of_one(mount.upgraded_ms());
+    let meta_address = Address::of(context.barrier, Kind::KvMeta, mount.uuid(), path);
+    records::put(context, txn, &meta_address, &meta.to_payload())?;
+    let data_address = Address::of_version(context.barrier, mount.uuid(), path, Meta::FIRST);
+    records::put(context, txn, &data_address, secret.json_text())
+}

@@ -1,0 +1,146 @@
+//! KV v1: one unversioned map per path. Numbers are returned exactly as they were written.
+//!
+//! ```text
+//! payload = [format: 1][lease in seconds: 8, big endian][JSON text of the map]
+//! ```
+
+use conclave_proto::path::SecretPath;
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::backend::{Endpoint, Request};
+use conclave_kernel::listing::{Listing, keys_reply};
+use conclave_kernel::mount::Mount;
+use conclave_kernel::json_text::JsonText;
+use conclave_kernel::error::Error;
+use conclave_kernel::paging::Page;
+use conclave_kernel::operation::Operation::{Delete, List, Read, Scan, Write, self};
+use conclave_kernel::context::Context;
+use conclave_kernel::plan::{Plan, Reply, ReplyLease};
+use conclave_proto::duration;
+use conclave_kernel::fields;
+use serde_json::{Map, Value};
+use zeroize::Zeroizing;
+
+use crate::records::{self, Address};
+
+const FORMAT: u8 = 1;
+const LEASE_BYTES: usize = 8;
+/// Stored in place of a lease to mean the mount's default; no duration is this long.
+const LEASE_OF_MOUNT: u64 = u64::MAX;
+
+pub(crate) const ENDPOINTS: &[Endpoint] =
+    &[Endpoint::new(&[Read, Write, Delete, List, Scan], "{path}", "Read, write, delete or list secrets.")];
+
+pub(crate) fn handle(context: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+    match request.operation {
+        Operation::Read => read(context, mount, request),
+        Operation::Write => write(context, mount, request),
+        Operation::Delete => delete(context, mount, request),
+        Operation::List | Operation::Scan => list(context, mount, request),
+        Operation::Patch => Err(Error::Unsupported),
+    }
+}
+
+/// A secret as it is stored.
+pub(crate) struct Secret {
+    payload: Zeroizing<Vec<u8>>,
+    lease_s: Option<u64>,
+}
+
+impl Secret {
+    pub(crate) fn decode(payload: Zeroizing<Vec<u8>>) -> Result<Self, Error> {
+        let lease_s = payload
+            .split_first()
+            .filter(|(format, _)| **format == FORMAT)
+            .and_then(|(_, rest)| rest.first_chunk::<LEASE_BYTES>())
+            .map(|bytes| u64::from_be_bytes(*bytes))
+            .ok_or_else(|| Error::Corrupt("a KV v1 record has an unknown format".to_owned()))?;
+        Ok(Self { payload, lease_s: Some(lease_s).filter(|&lease_s| lease_s != LEASE_OF_MOUNT) })
+    }
+
+    fn encode(body: &Map<String, Value>) -> Zeroizing<Vec<u8>> {
+        let mut text = JsonText::with_capacity(64);
+        text.push(&[FORMAT]);
+        text.push(&lease_s(body).unwrap_or(LEASE_OF_MOUNT).to_be_bytes());
+        text.push_json(body);
+        text.into_bytes()
+    }
+
+    pub(crate) fn json_text(&self) -> &[u8] {
+        &self.payload[1 + LEASE_BYTES..]
+    }
+
+    fn into_reply(self, mount: &Mount) -> Reply {
+        let mut data = self.payload;
+        // In the same buffer, so that no copy stays behind.
+        data.drain(..1 + LEASE_BYTES);
+        Reply {
+            data: Some(data),
+            lease: ReplyLease::lasting_s(self.lease_s.unwrap_or_else(|| mount.effective_default_lease_s())),
+            ..Reply::empty(200)
+        }
+    }
+}
+
+/// The lease of a secret, from its own field `ttl` or `lease`, as in Vault. Malformed values are ignored.
+fn lease_s(body: &Map<String, Value>) -> Option<u64> {
+    let value = body.get("ttl").or_else(|| body.get("lease"))?;
+    let seconds = if value.is_null() { Ok(0) } else { duration::from_json_s(value) };
+    seconds.ok().map(|seconds| u64::try_from(seconds).unwrap_or(0))
+}
+
+fn read(context: &Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+    let address = address(context, mount, crate::path_to_read(request.path)?);
+    let stored = records::read(context, &address.key)?.ok_or(Error::NotFound)?;
+    let mut reply = Secret::decode(stored.payload)?.into_reply(mount);
+    reply.warnings = fields::unknown_warning(request.query.names(), &[]);
+    Ok(reply.into())
+}
+
+fn write(context: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+    if request.path.is_empty() {
+        return Err(Error::invalid("missing path"));
+    }
+    let path = crate::path_to_change(request.path)?;
+    if request.body.is_empty() {
+        return Err(Error::invalid("missing data fields"));
+    }
+    let address = address(context, mount, path);
+    let mut txn = records::txn_guarded_by(context, mount);
+    records::put(context, &mut txn, &address, &Secret::encode(request.body)).map_err(crate::of_secret)?;
+    Ok(Plan { txn, reply: Reply::no_content() })
+}
+
+fn delete(context: &Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+    let address = address(context, mount, crate::path_to_change(request.path)?);
+    let Some(record) = context.view.get(&address.key)? else { return Ok(Reply::no_content().into()) };
+    let mut txn = records::txn_guarded_by(context, mount);
+    txn.require(address.key.clone(), record.revision);
+    txn.delete(address.key);
+    Ok(Plan { txn, reply: Reply::no_content() })
+}
+
+fn list(context: &Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+    let listing = Listing {
+        kind: Kind::KvV1,
+        root: &[mount.uuid()],
+        prefix: crate::prefix_to_list(request.path)?,
+        page: Page::of(request.query)?,
+        with_payloads: false,
+    };
+    let scan = request.operation == Operation::Scan;
+    let names = if scan { listing.descendants(context)? } else { listing.children(context)? };
+    if names.is_empty() {
+        return crate::nothing_listed(scan);
+    }
+    let mut reply = keys_reply(&names);
+    reply.warnings = fields::unknown_warning(request.query.names(), &Page::PARAMETERS);
+    Ok(reply.into())
+}
+
+fn address(context: &Context<'_>, mount: &Mount, path: SecretPath) -> Address {
+    Address::of(context.barrier, Kind::KvV1, mount.uuid(), &path)
+}
+
+#[cfg(test)]
+#[path = "v1_tests.rs"]
+mod tests;

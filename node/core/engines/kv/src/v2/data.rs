@@ -1,0 +1,148 @@
+//! `data/`: reading a version and writing the next one. The hottest paths of the whole server.
+
+use conclave_proto::path::SecretPath;
+use conclave_kernel::mount::Mount;
+use conclave_kernel::json_text::JsonText;
+use conclave_kernel::error::Error;
+use conclave_kernel::fields;
+use conclave_kernel::context::Context;
+use conclave_kernel::plan::Plan;
+use conclave_kernel::backend::Request;
+use serde_json::{Map, Value};
+use zeroize::Zeroizing;
+
+use super::Slot;
+use super::meta::{Meta, VersionJson};
+use crate::records;
+
+/// The parameters that all methods of `data/` know: Vault describes the fields of a path once for
+/// all of them.
+pub(super) const KNOWN_PARAMETERS: [&str; 4] = ["data", "options", "path", "version"];
+/// Approximate size of a read's answer without the secret, in bytes: custom metadata has no fixed
+/// size.
+const READ_FRAME_BYTES: usize = 256;
+
+pub(super) fn read(
+    context: &Context<'_>,
+    mount: &Mount,
+    path: &SecretPath,
+    request: &Request<'_>,
+) -> Result<Plan, Error> {
+    let asked = asked_number(request)?;
+    let slot = Slot::load(context, mount, path)?;
+    let meta = slot.meta.as_ref().ok_or(Error::NotFound)?;
+    let version = version_asked(meta, asked)?;
+    let readable = version.is_readable(context.now_ms);
+    let stored = if readable { Some(read_version(context, &slot, version.number)?) } else { None };
+    let data: &[u8] = stored.as_ref().map_or(b"null", |stored| &stored.payload);
+    let mut text = JsonText::with_capacity(data.len() + READ_FRAME_BYTES);
+    text.push(b"{\"data\":");
+    text.push(data);
+    text.push(b",\"metadata\":");
+    text.push_json(&VersionJson { meta, version });
+    text.push(b"}");
+    let mut reply = text.reply(if readable { 200 } else { 404 });
+    reply.warnings = fields::unknown_warning(request.query.names(), &KNOWN_PARAMETERS);
+    Ok(reply.into())
+}
+
+/// The version in the query; 0, a negative number or none at all means the current one.
+pub(super) fn asked_number(request: &Request<'_>) -> Result<Option<u64>, Error> {
+    let asked = fields::query_integer(request.query, "version")?;
+    Ok(asked.and_then(|asked| u64::try_from(asked).ok()).filter(|&asked| asked > 0))
+}
+
+/// The version with this number, else the current one.
+pub(super) fn version_asked(meta: &Meta, asked: Option<u64>) -> Result<super::meta::Version, Error> {
+    meta.version(asked.unwrap_or(meta.current_version)).ok_or(Error::NotFound)
+}
+
+/// The JSON text of a version that exists according to the metadata.
+pub(super) fn read_version(
+    context: &Context<'_>,
+    slot: &Slot<'_>,
+    number: u64,
+) -> Result<records::Stored, Error> {
+    if let Some(unversioned) = &slot.unversioned {
+        let payload = Zeroizing::new(unversioned.secret.json_text().to_vec());
+        return Ok(records::Stored { revision: unversioned.revision, payload });
+    }
+    records::read(context, &slot.version_address(context, number).key)?
+        .ok_or_else(|| Error::Corrupt("a version that the metadata lists has no record".to_owned()))
+}
+
+pub(super) fn write(
+    context: &mut Context<'_>,
+    mount: &Mount,
+    path: &SecretPath,
+    request: &Request<'_>,
+) -> Result<Plan, Error> {
+    let data = data_of(request.body)?;
+    let cas = cas_of(request.body)?;
+    let slot = Slot::load(context, mount, path)?;
+    let current_version = slot.meta.as_ref().map_or(0, |meta| meta.current_version);
+    Meta::check_cas(current_version, cas_is_required(mount, slot.meta.as_ref()), cas)?;
+    let mut plan = put_version(context, slot, &JsonText::of(data).into_bytes())?;
+    plan.reply.warnings = body_warnings(request);
+    Ok(plan)
+}
+
+/// The field `data`: an object, or `null`, which is kept as it is.
+pub(super) fn data_of(body: &Map<String, Value>) -> Result<&Value, Error> {
+    match body.get("data") {
+        None => Err(Error::invalid("no data provided")),
+        Some(data @ (Value::Object(_) | Value::Null)) => Ok(data),
+        Some(_) => Err(Error::invalid("error converting input for field \"data\": expected an object")),
+    }
+}
+
+/// The version that the caller believes to be the current one.
+pub(super) fn cas_of(body: &Map<String, Value>) -> Result<Option<i64>, Error> {
+    let Some(cas) = fields::object(body, "options")?.and_then(|options| options.get("cas")) else {
+        return Ok(None);
+    };
+    let cas =
+        fields::integer_of(cas).ok_or_else(|| Error::invalid("error parsing check-and-set parameter"))?;
+    Ok(Some(cas))
+}
+
+pub(super) fn cas_is_required(mount: &Mount, meta: Option<&Meta>) -> bool {
+    mount.kv_config().cas_required || meta.is_some_and(|meta| meta.cas_required)
+}
+
+pub(super) fn body_warnings(request: &Request<'_>) -> Vec<String> {
+    fields::unknown_warning(request.body.keys().map(String::as_str), &KNOWN_PARAMETERS)
+}
+
+/// Adds `json_text` as the next version and drops the oldest beyond the limit.
+pub(super) fn put_version(
+    context: &mut Context<'_>,
+    slot: Slot<'_>,
+    json_text: &[u8],
+) -> Result<Plan, Error> {
+    next_version(context, slot, json_text).map(|(plan, _)| plan)
+}
+
+/// As [`put_version`], with the secret's new metadata.
+pub(super) fn next_version(
+    context: &mut Context<'_>,
+    mut slot: Slot<'_>,
+    json_text: &[u8],
+) -> Result<(Plan, Meta), Error> {
+    let mut meta = slot.meta.take().unwrap_or_else(|| Meta::new(context.now_ms));
+    let config = slot.mount.kv_config();
+    let deletion_ms = meta.deletion_of_version_made(context.now_ms, config);
+    let number = meta.push_version(context.now_ms, deletion_ms);
+    let dropped = meta.prune(meta.versions_to_keep(config));
+
+    let mut txn = slot.txn(context)?;
+    slot.put_meta(context, &mut txn, &meta)?;
+    let address = slot.version_address(context, number);
+    records::put(context, &mut txn, &address, json_text).map_err(crate::of_secret)?;
+    for version in dropped {
+        slot.delete_version(context, &mut txn, version);
+    }
+    let version = meta.version(number).expect("it was pushed just now, and pruning keeps at least one");
+    let reply = JsonText::of(&VersionJson { meta: &meta, version }).reply(200);
+    Ok((Plan { txn, reply }, meta))
+}

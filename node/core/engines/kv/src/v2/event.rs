@@ -1,0 +1,80 @@
+//! What a change of a secret's metadata is called for those who watch it, in Vault's words.
+//!
+//! The metadata's record changes with everything that happens to a secret, and says what did. A patch is told as a write, which
+//! it is for all who wait for new versions, and then announced as a patch.
+
+use conclave_proto::log::Txn;
+use conclave_proto::path::SecretPath;
+use conclave_kernel::mount::Mount;
+use conclave_kernel::error::Error;
+use conclave_kernel::event::{Announcement, ChangedRecord, Told};
+use conclave_kernel::context::Context;
+
+use super::meta::{Meta, Version};
+
+/// Announces a patch of the secret's `data` or `metadata`, after which it has these versions: the current and the oldest.
+pub(super) fn announce_patch(
+    context: &mut Context<'_>,
+    txn: &mut Txn,
+    mount: &Mount,
+    (folder, path): (&str, &SecretPath),
+    versions: (u64, u64),
+) -> Result<(), Error> {
+    let announcement = Announcement {
+        event_type: format!("kv-v2/{folder}-patch"),
+        path: format!("{folder}/{}", path.as_str()),
+        data_path: format!("data/{}", path.as_str()),
+        versions: Some(versions),
+        name: None,
+    };
+    announcement.put(context, txn, mount.uuid())
+}
+
+/// Announces a change of the mount's settings.
+pub(super) fn announce_config(context: &mut Context<'_>, txn: &mut Txn, mount: &Mount) -> Result<(), Error> {
+    let (path, data_path) = ("config".to_owned(), "config".to_owned());
+    let told = Told { event_type: "kv-v2/config-write", path, data_path, versions: None };
+    Announcement::from(told).put(context, txn, mount.uuid())
+}
+
+pub fn told(mount: &Mount, record: &ChangedRecord<'_>) -> Result<Option<Told>, Error> {
+    let meta = |payload: Option<&[u8]>| payload.map(Meta::from_payload).transpose();
+    let (before, after) = (meta(record.before)?, meta(record.after)?);
+    let is_converted = |after: &Meta| {
+        before.is_none() && after.current_version == Meta::FIRST && after.created_ms == mount.upgraded_ms()
+    };
+    if after.as_ref().is_some_and(|after| mount.is_upgrading() && is_converted(after)) {
+        // A secret of KV v1 became its own first version: nothing has changed for its readers.
+        return Ok(None);
+    }
+    let (event_type, folder) = match &after {
+        None => ("kv-v2/metadata-delete", "metadata"),
+        Some(after) => change(before.as_ref(), after),
+    };
+    Ok(Some(Told {
+        event_type,
+        path: format!("{folder}/{}", record.path),
+        data_path: format!("data/{}", record.path),
+        versions: after.or(before).map(|meta| (meta.current_version, meta.oldest_version)),
+    }))
+}
+
+/// The type of the event, and the folder of the request that makes such a change.
+fn change(before: Option<&Meta>, after: &Meta) -> (&'static str, &'static str) {
+    let known = |number| before.and_then(|before| before.version(number));
+    if after.current_version > before.map_or(0, |before| before.current_version) {
+        return ("kv-v2/data-write", "data");
+    }
+    let changed: Vec<(Version, Version)> = after
+        .versions()
+        .filter_map(|now| Some((known(now.number)?, now)))
+        .filter(|(was, now)| was != now)
+        .collect();
+    match &changed[..] {
+        [] => ("kv-v2/metadata-write", "metadata"),
+        [(was, now), ..] if now.destroyed && !was.destroyed => ("kv-v2/destroy", "destroy"),
+        [(_, now), ..] if now.deletion_ms.is_none() => ("kv-v2/undelete", "undelete"),
+        [(_, now)] if now.number == after.current_version => ("kv-v2/data-delete", "data"),
+        _ => ("kv-v2/delete", "delete"),
+    }
+}

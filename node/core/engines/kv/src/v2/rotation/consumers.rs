@@ -1,0 +1,39 @@
+//! `consumers/PATH`: takes the reports of those who have a rotated secret.
+
+use conclave_proto::path::SecretPath;
+use conclave_credentials::consumers::Report;
+use conclave_kernel::mount::Mount;
+use conclave_kernel::error::Error;
+use conclave_kernel::context::Context;
+use conclave_kernel::plan::{Plan, Reply};
+use conclave_kernel::backend::Request;
+
+use super::{load, name_of, put};
+
+/// # Errors
+/// [`Error::NotFound`]: nobody waits for reports about this secret.
+pub fn report(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    path: &SecretPath,
+    request: &Request<'_>,
+) -> Result<Plan, Error> {
+    let report = Report::parse(request.body)?;
+    let record = name_of(path);
+    let mut found = load(ctx, mount.uuid(), &record)?
+        .filter(|found| found.value.settings.confirmed_by_consumers)
+        .ok_or(Error::NotFound)?;
+    let rotation = &mut found.value;
+    if !rotation.consumers.note(report, ctx.now_ms)? {
+        return Ok(Reply::no_content().into());
+    }
+    if let Some((_, newest)) = &rotation.completed
+        && rotation.consumers.all_have(*newest)
+        && let Some(retiring) = &mut rotation.retiring
+    {
+        retiring.ends_ms = ctx.now_ms.min(retiring.ends_ms);
+    }
+    let mut txn = mount.guarded_txn(ctx);
+    put(ctx, &mut txn, mount.uuid(), &record, found)?;
+    Ok(Plan { txn, reply: Reply::no_content() })
+}

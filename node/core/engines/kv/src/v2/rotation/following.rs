@@ -1,0 +1,235 @@
+//! `rotator=database`: a secret gets the username and password of a static role, whenever these change.
+//!
+//! The static role is what rotates them. The transaction that takes new ones into use has the secrets fall due that follow the role
+//! (`engine/database/followers.rs`); then the leader writes the next version of each.
+
+use conclave_proto::log::Txn;
+use conclave_proto::path::SecretPath;
+use conclave_kernel::due::{self, Entry};
+use conclave_credentials::followers::{self, Credentials};
+use conclave_kernel::mount::{Mount, MountTable};
+use conclave_kernel::time::agreed_time_text;
+use conclave_kernel::error::Error;
+use conclave_kernel::fields;
+use conclave_kernel::context::Context;
+use conclave_kernel::plan::{Plan, Reply};
+use conclave_kernel::backend::Request;
+use conclave_kernel::stored::Stored;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+
+use super::steps::Place;
+use super::{NOT_THERE, Rotation, item, load, name_of, put, webhook};
+use crate::v2::patch::WipedValue;
+use crate::v2::{Slot, data};
+
+/// The rotator's name.
+const DATABASE: &str = "database";
+const KNOWN_PARAMETERS: [&str; 6] =
+    ["mount", "password_field", "path", "rotator", "static_role", "username_field"];
+const USERNAME_FIELD: &str = "username";
+const PASSWORD_FIELD: &str = "password";
+
+/// The static role that a secret follows.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Source {
+    mount_uuid: String,
+    static_role: String,
+    /// The fields of the secret that get the username and the password, or the private key in its place.
+    username_field: String,
+    password_field: String,
+    /// When the credentials were made that the secret has; 0: it has none yet.
+    #[serde(default)]
+    given_ms: u64,
+}
+
+/// What a request asks a secret to follow.
+struct Asked {
+    mount: String,
+    static_role: String,
+}
+
+impl Asked {
+    /// `None`: the request is about another rotator.
+    fn of(body: &Map<String, Value>) -> Result<Option<Self>, Error> {
+        if fields::text(body, "rotator")?.is_none_or(|rotator| rotator != DATABASE) {
+            return Ok(None);
+        }
+        let required = |field, told: &str| {
+            let given = fields::text(body, field)?.filter(|given| !given.is_empty());
+            given.ok_or_else(|| Error::invalid(format!("{field} is missing: {told}")))
+        };
+        let mount = required("mount", "the path of the database mount")?;
+        let static_role = required("static_role", "the name of a static role of that mount")?;
+        Ok(Some(Self { mount: mount.trim_end_matches('/').to_owned(), static_role }))
+    }
+}
+
+/// The path that a caller must be allowed to read who has its credentials written to a secret.
+///
+/// # Errors
+/// [`Error::Invalid`]: the request does not say what to follow.
+pub fn source_path(body: &Map<String, Value>) -> Result<Option<String>, Error> {
+    let asked = Asked::of(body)?;
+    Ok(asked.map(|Asked { mount, static_role }| format!("{mount}/static-creds/{static_role}")))
+}
+
+/// Has a secret that is there follow a static role, and gives it the credentials of now. `None`: the request asks for another rotator.
+///
+/// # Errors
+/// [`Error::Invalid`]: there is no such role, or a webhook rotates the secret.
+pub fn write(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    path: &SecretPath,
+    request: &Request<'_>,
+) -> Result<Option<Plan>, Error> {
+    let name = name_of(path);
+    let found = load(ctx, mount.uuid(), &name)?;
+    let follows = found.as_ref().map(|found| found.value.follows.is_some());
+    let Some(asked) = Asked::of(request.body)? else {
+        if follows == Some(true) {
+            return Err(Error::invalid(
+                "this secret follows a static role: give rotator=database with mount and static_role, or delete rotation/PATH first",
+            ));
+        }
+        return Ok(None);
+    };
+    if follows == Some(false) {
+        return Err(Error::invalid("a webhook rotates this secret: delete rotation/PATH first"));
+    }
+    if Slot::load(ctx, mount, path)?.meta.is_none() {
+        return Err(Error::invalid(NOT_THERE));
+    }
+    let field = |name: &str, default: &str| {
+        let given = fields::bounded_text(request.body, name, super::settings::FIELD_BYTES_MAX)?;
+        Ok::<_, Error>(if given.is_empty() { default.to_owned() } else { given })
+    };
+    let username_field = field("username_field", USERNAME_FIELD)?;
+    let password_field = field("password_field", PASSWORD_FIELD)?;
+    if username_field == password_field {
+        return Err(Error::invalid("username_field and password_field must differ"));
+    }
+    let table = MountTable::load(ctx.view, ctx.barrier)?;
+    let database = table.find(&asked.mount).filter(|mount| mount.engine_type() == DATABASE);
+    let database = database.ok_or_else(|| Error::invalid("mount must be the path of a database mount"))?;
+    let (revision, mut rotation) =
+        found.map_or((0, Rotation::never()), |found| (found.revision, found.value));
+    rotation.follows = Some(Source {
+        mount_uuid: database.uuid().to_owned(),
+        static_role: asked.static_role.clone(),
+        username_field,
+        password_field,
+        given_ms: 0,
+    });
+    let mut txn = mount.guarded_txn(ctx);
+    rotation.follow(ctx, &mut txn, &Place::new(mount, &name))?;
+    rotation.settle();
+    followers::add(ctx, &mut txn, database.uuid(), &asked.static_role, &item(mount.uuid(), &name))?;
+    put(ctx, &mut txn, mount.uuid(), &name, Stored { revision, expires_at_ms: 0, value: rotation })?;
+    let mut reply = Reply::no_content();
+    reply.warnings = fields::unknown_warning(request.body.keys().map(String::as_str), &KNOWN_PARAMETERS);
+    if !reply.warnings.is_empty() {
+        reply.status = 200;
+    }
+    Ok(Some(Plan { txn, reply }))
+}
+
+/// Decides about a secret whose static role has new credentials, or that could not be given them.
+pub fn fall_due(
+    ctx: &mut Context<'_>,
+    entry: &Entry,
+    place: &Place<'_>,
+    mut found: Stored<Rotation>,
+) -> Result<due::Step, Error> {
+    let (mut txn, rotation) = (place.mount.guarded_txn(ctx), &mut found.value);
+    if entry.due_ms != rotation.due_ms {
+        txn.delete(entry.key.clone());
+    }
+    match rotation.follow(ctx, &mut txn, place) {
+        Ok(()) => rotation.settle(),
+        Err(error @ (Error::Corrupt(_) | Error::View(_))) => return Err(error),
+        Err(error) => rotation.begins_ms = ctx.now_ms + rotation.note_failure(ctx.now_ms, error.to_string()),
+    }
+    put(ctx, &mut txn, place.mount.uuid(), place.name, found)?;
+    Ok(due::Step::Commit(txn))
+}
+
+impl Source {
+    /// The credentials of now, and the path of their mount.
+    fn credentials(&self, ctx: &Context<'_>) -> Result<(Credentials, String), Error> {
+        let table = MountTable::load(ctx.view, ctx.barrier)?;
+        let mount = table.iter().find(|mount| mount.uuid() == self.mount_uuid);
+        let mount = mount.ok_or_else(|| {
+            Error::invalid(
+                "the database mount was disabled: have the secret follow another, or delete rotation/PATH",
+            )
+        })?;
+        Ok((followers::credentials(ctx, mount, &self.static_role)?, mount.path().to_owned()))
+    }
+
+    /// # Errors
+    /// [`Error::Corrupt`], [`Error::View`].
+    pub fn tell(&self, ctx: &Context<'_>, told: &mut Map<String, Value>) -> Result<(), Error> {
+        let (mount, next) = match self.credentials(ctx) {
+            Ok((credentials, mount)) => (mount, json!(agreed_time_text(ctx, credentials.next_ms))),
+            Err(error @ (Error::Corrupt(_) | Error::View(_))) => return Err(error),
+            Err(error) => {
+                told.insert("failure".to_owned(), json!(error.to_string()));
+                (String::new(), Value::Null)
+            }
+        };
+        for (field, value) in [
+            ("rotator", json!(DATABASE)),
+            ("mount", json!(mount)),
+            ("static_role", json!(self.static_role)),
+            ("username_field", json!(self.username_field)),
+            ("password_field", json!(self.password_field)),
+            ("next_rotation", next),
+        ] {
+            told.insert(field.to_owned(), value);
+        }
+        Ok(())
+    }
+}
+
+impl Rotation {
+    /// The secret has what it follows: there is nothing to do until that changes.
+    fn settle(&mut self) {
+        self.recover();
+        self.begins_ms = u64::MAX;
+    }
+
+    /// Writes the credentials of now as the secret's next version, if it was not given them yet. All other fields stay.
+    fn follow(&mut self, ctx: &mut Context<'_>, txn: &mut Txn, place: &Place<'_>) -> Result<(), Error> {
+        let (Some(source), Some(path)) = (&mut self.follows, &place.path) else { return Ok(()) };
+        let (credentials, _) = source.credentials(ctx)?;
+        // The credentials must still be in use when the version is written.
+        txn.require(credentials.key, credentials.revision);
+        if credentials.made_ms == source.given_ms {
+            return Ok(());
+        }
+        let present = place.present(ctx)?;
+        let present = present.ok_or_else(|| {
+            Error::invalid("the secret's current version is deleted: write a new one, or undelete it")
+        })?;
+        let given = WipedValue(json!({
+            source.username_field.as_str(): credentials.username,
+            source.password_field.as_str(): credentials.password.as_str(),
+        }));
+        source.given_ms = credentials.made_ms;
+        if holds(&WipedValue::parse(&present.text)?.0, &given.0) {
+            return Ok(());
+        }
+        let fields = webhook::merged(&present.text, &given.0).map_err(Error::Invalid)?;
+        let slot = Slot::load(ctx, place.mount, path)?;
+        txn.append(data::put_version(ctx, slot, &fields)?.txn);
+        self.note(ctx.now_ms, Some(present.version + 1), None);
+        Ok(())
+    }
+}
+
+/// Whether a secret has these fields already.
+fn holds(secret: &Value, given: &Value) -> bool {
+    given.as_object().is_some_and(|given| given.iter().all(|(name, value)| secret.get(name) == Some(value)))
+}

@@ -1,0 +1,464 @@
+//! `rotation/PATH`: gives a secret a new value on schedule, by steps that a webhook carries out at the service that the value is for.
+//!
+//! ```text
+//! createSecret -> the new value is stored -> setSecret -> testSecret -> it becomes the next version -> finishSecret
+//!     -> the earlier value holds until that is confirmed, or the grace period is over -> revokeSecret
+//! ```
+//!
+//! A secret can follow a static role of a database instead, which has steps of its own (`following.rs`).
+//!
+//! The leader works it off (`steps.rs`, `due.rs`). Each step is asked for until it is answered, with the same values, by the next
+//! leader as well. A value that was made and is not taken into use is revoked, too.
+//!
+//! ```text
+//! EngineRecord [mount, "rotation", path...]  how a secret is rotated, and how far that is
+//!              [mount, "ended", id]          of a secret that is no longer rotated, until its last value is revoked
+//! ```
+
+mod carried;
+mod consumers;
+mod following;
+mod settings;
+mod steps;
+mod webhook;
+
+use conclave_proto::log::Txn;
+use conclave_proto::path::SecretPath;
+use conclave_kernel::crypto::{Barrier, Kind};
+use conclave_kernel::due::{self, Item};
+use conclave_kernel::backend::{Engine as _, Request};
+use conclave_credentials::consumers::Consumers;
+use conclave_kernel::listing::{Listing, keys_reply};
+use conclave_kernel::mount::Mount;
+use conclave_kernel::context::{new_uuid, Context};
+use conclave_credentials::named;
+use conclave_kernel::time::agreed_time_text;
+use conclave_kernel::error::Error;
+use conclave_kernel::failing::{self, Failure, Work};
+use conclave_kernel::fields;
+use conclave_kernel::paging::Page;
+use conclave_kernel::plan::{Plan, Reply};
+use conclave_kernel::stored::{self, Stored};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+use zeroize::Zeroizing;
+
+pub(crate) use self::carried::carry_over;
+pub(crate) use self::following::source_path;
+pub(crate) use self::steps::{answered, fall_due};
+pub(super) use self::consumers::report;
+use self::following::Source;
+use self::settings::{KNOWN_PARAMETERS, Settings};
+use self::webhook::Step;
+use super::Slot;
+use crate::{V2, nothing_listed, prefix_to_list};
+
+pub(crate) const AREA: &str = "rotation";
+const ENDED: &str = "ended";
+/// Earlier rotations that are told.
+const HISTORY: usize = 10;
+/// How long a record is left alone at most that nothing is planned for: then its entry in the index is checked.
+const LOOK_MS: u64 = 30 * 24 * 60 * 60 * 1_000;
+const NOT_THERE: &str = "there is no such secret: write its first version before it is rotated";
+const NOT_CONFIGURED: &str = "this secret is not rotated: configure that at rotation/PATH first";
+const FOLLOWS: &str = "this secret follows a static role: rotate and confirm that, with rotate-role/NAME and confirm-rotation/NAME of the database mount";
+
+/// JSON text of a secret's fields.
+type Fields = Zeroizing<String>;
+
+/// How a secret is rotated, and how far that is. All times are Unix milliseconds of the cluster's time.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub struct Rotation {
+    settings: Settings,
+    /// The secret is not rotated itself: it gets what a static role has.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    follows: Option<Source>,
+    /// When the next one is planned; `u64::MAX`: never.
+    planned_ms: u64,
+    /// When it begins: later than planned once it has failed.
+    begins_ms: u64,
+    /// The one that is under way.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    run: Option<Run>,
+    /// The value that is no longer in use, and still holds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    retiring: Option<Retiring>,
+    /// The present step is not asked for again before this.
+    #[serde(default)]
+    retry_ms: u64,
+    /// It was asked for, and the answer is not there yet.
+    #[serde(default)]
+    is_asked: bool,
+    /// A request has started the present work, and not the schedule.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_requested: bool,
+    /// Since the last rotation that was completed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    failure: Option<Failure>,
+    /// One that is over, until that is recorded.
+    #[serde(skip)]
+    ended_failure: Option<Failure>,
+    /// Newest last.
+    #[serde(default)]
+    history: Vec<Past>,
+    /// The last one that was completed, and the version that it made.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    completed: Option<(String, u64)>,
+    #[serde(default, skip_serializing_if = "Consumers::is_empty")]
+    consumers: Consumers,
+    /// When its entry in the index is due.
+    due_ms: u64,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+struct Run {
+    /// Names it in all of its requests.
+    token: String,
+    /// The secret's full path when it began.
+    secret_id: String,
+    /// The version that is replaced.
+    version: u64,
+    step: Step,
+    /// The new value. `None`: it is being made.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pending: Option<Fields>,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+struct Retiring {
+    token: String,
+    secret_id: String,
+    fields: Fields,
+    /// `u64::MAX`: when the next rotation begins.
+    ends_ms: u64,
+}
+
+/// A rotation that is over.
+#[derive(Clone, Serialize, Deserialize)]
+struct Past {
+    at_ms: u64,
+    /// The version that it made.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    version: Option<u64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    error: Option<String>,
+}
+
+impl Rotation {
+    /// One that does not begin by itself.
+    fn never() -> Self {
+        Self { planned_ms: u64::MAX, begins_ms: u64::MAX, ..Self::default() }
+    }
+
+    fn plan_next(&mut self, ctx: &Context<'_>) {
+        self.planned_ms = self.settings.next_ms(ctx);
+        self.begins_ms = self.planned_ms;
+    }
+
+    fn end_of(&self, retiring: &Retiring) -> u64 {
+        if retiring.ends_ms == u64::MAX { self.begins_ms } else { retiring.ends_ms }
+    }
+
+    /// When there is something to do next, whether or not that has just failed.
+    fn work_ms(&self) -> u64 {
+        match (&self.run, &self.retiring) {
+            (Some(_), _) => 0,
+            (None, Some(retiring)) => self.end_of(retiring),
+            (None, None) => self.begins_ms,
+        }
+    }
+
+    /// When the record must be looked at next.
+    fn next_ms(&self) -> u64 {
+        self.work_ms().max(self.retry_ms)
+    }
+
+    /// The step that it is at; `None`: there is nothing to do.
+    fn step(&self, now_ms: u64) -> Option<Step> {
+        match (&self.run, &self.retiring) {
+            (Some(run), _) => Some(run.step),
+            _ if self.work_ms() > now_ms => None,
+            (None, Some(_)) => Some(Step::Revoke),
+            (None, None) => Some(Step::Create),
+        }
+    }
+
+    /// Ends the rotation that is under way. A value that was made for it, and is not in use, is revoked at once.
+    fn give_up(&mut self, now_ms: u64) {
+        if let Some(Run { token, secret_id, step, pending: Some(fields), .. }) = self.run.take()
+            && step != Step::Finish
+        {
+            self.retiring = Some(Retiring { token, secret_id, fields, ends_ms: now_ms });
+        }
+    }
+
+    fn note(&mut self, at_ms: u64, version: Option<u64>, error: Option<String>) {
+        self.history.push(Past { at_ms, version, error });
+        let surplus = self.history.len().saturating_sub(HISTORY);
+        self.history.drain(..surplus);
+    }
+}
+
+/// `name`: [`AREA`] with the secret's path behind it, or [`ENDED`] with an id.
+fn record_key(barrier: &Barrier, mount_uuid: &str, name: &str) -> Vec<u8> {
+    named::path_key(barrier, mount_uuid, name)
+}
+
+fn name_of(path: &SecretPath) -> String {
+    format!("{AREA}/{}", path.as_str())
+}
+
+/// The path of a rotation below its mount. That of a secret that is no longer rotated is where it was.
+pub(crate) fn path_of(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<String, Error> {
+    if is_about(name) {
+        return Ok(name.to_owned());
+    }
+    let found = load(ctx, mount.uuid(), name)?.map(|found| found.value);
+    let secret_id = found.and_then(|ended| {
+        let retiring = ended.retiring.map(|retiring| retiring.secret_id);
+        retiring.or_else(|| ended.run.map(|run| run.secret_id))
+    });
+    let path = secret_id.as_deref().and_then(|id| id.strip_prefix(mount.path()));
+    Ok(path.map_or_else(|| name.to_owned(), |path| format!("{AREA}/{path}")))
+}
+
+fn item(mount_uuid: &str, name: &str) -> Item {
+    Item::Record { engine: V2.name().to_owned(), mount_uuid: mount_uuid.to_owned(), name: name.to_owned() }
+}
+
+fn load(ctx: &Context<'_>, mount_uuid: &str, name: &str) -> Result<Option<Stored<Rotation>>, Error> {
+    stored::load(ctx.view, ctx.barrier, &record_key(ctx.barrier, mount_uuid, name), 0)
+}
+
+/// Writes a record that is next looked at when it is due.
+fn put(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    mount_uuid: &str,
+    name: &str,
+    Stored { revision, value: mut rotation, .. }: Stored<Rotation>,
+) -> Result<(), Error> {
+    let (key, item) = (record_key(ctx.barrier, mount_uuid, name), item(mount_uuid, name));
+    // Storage has an entry for each: one that is never due would outlast its mount.
+    let due_ms = rotation.next_ms().clamp(ctx.now_ms, ctx.now_ms + LOOK_MS);
+    txn.require(key.clone(), revision);
+    if revision != 0 && rotation.due_ms != due_ms {
+        txn.delete(due::key(ctx.barrier, rotation.due_ms, &item));
+    }
+    rotation.due_ms = due_ms;
+    rotation.is_requested &= rotation.step(ctx.now_ms).is_some();
+    let full_name = format!("{mount_uuid}/{name}");
+    if let Some(ended) = rotation.ended_failure.take() {
+        failing::unlist(ctx.barrier, txn, Work::Rotation, &full_name, &ended);
+    }
+    if let Some(failure) = &rotation.failure {
+        failing::list(ctx, txn, Work::Rotation, &full_name, failure)?;
+    }
+    stored::put(ctx, txn, &key, &full_name, &rotation, 0)?;
+    due::put(ctx, txn, due_ms, &item)
+}
+
+fn delete_record(ctx: &Context<'_>, txn: &mut Txn, mount_uuid: &str, name: &str, found: &Stored<Rotation>) {
+    let key = record_key(ctx.barrier, mount_uuid, name);
+    txn.require(key.clone(), found.revision);
+    txn.delete(key);
+    txn.delete(due::key(ctx.barrier, found.value.due_ms, &item(mount_uuid, name)));
+    if let Some(failure) = &found.value.failure {
+        failing::unlist(ctx.barrier, txn, Work::Rotation, &format!("{mount_uuid}/{name}"), failure);
+    }
+}
+
+/// Whether the due work of a rotation was asked for. A secret that follows a static role only copies what that has.
+pub(crate) fn is_requested(ctx: &Context<'_>, mount_uuid: &str, name: &str) -> Result<bool, Error> {
+    let found = load(ctx, mount_uuid, name)?;
+    Ok(found.is_some_and(|found| found.value.is_requested || found.value.follows.is_some()))
+}
+
+/// Whether a path below a mount is that of a secret's rotation.
+pub(crate) fn is_about(path: &str) -> bool {
+    path.strip_prefix(AREA).is_some_and(|rest| rest.starts_with('/'))
+}
+
+/// Whether a secret's rotation is configured, for policies that distinguish `create`.
+pub(crate) fn is_there(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<bool, Error> {
+    Ok(ctx.view.stamp(&record_key(ctx.barrier, mount.uuid(), name))?.is_some())
+}
+
+pub(super) fn list(
+    ctx: &Context<'_>,
+    mount: &Mount,
+    path: &str,
+    request: &Request<'_>,
+) -> Result<Plan, Error> {
+    let page = Page::of(request.query)?;
+    let root = &[mount.uuid(), AREA];
+    let prefix = prefix_to_list(path)?;
+    let names =
+        Listing { kind: Kind::EngineRecord, root, prefix, page, with_payloads: false }.children(ctx)?;
+    if names.is_empty() { nothing_listed(false) } else { Ok(keys_reply(&names).into()) }
+}
+
+pub(super) fn read(ctx: &Context<'_>, mount: &Mount, path: &SecretPath) -> Result<Plan, Error> {
+    let rotation = load(ctx, mount.uuid(), &name_of(path))?.ok_or(Error::NotFound)?.value;
+    let time = |at_ms: u64| (at_ms != u64::MAX).then(|| agreed_time_text(ctx, at_ms));
+    let mut told = Map::new();
+    let past = rotation.history.iter().map(|past| {
+        let mut told = json!({ "time": time(past.at_ms) });
+        if let Some(version) = past.version {
+            told["version"] = json!(version);
+        }
+        if let Some(error) = &past.error {
+            told["error"] = json!(error);
+        }
+        told
+    });
+    told.insert("rotations".to_owned(), past.collect());
+    if let Some(source) = &rotation.follows {
+        source.tell(ctx, &mut told)?;
+    } else {
+        rotation.settings.tell(&mut told);
+        told.insert("next_rotation".to_owned(), json!(time(rotation.begins_ms)));
+        told.insert("step".to_owned(), json!(rotation.step(ctx.now_ms).map(Step::name)));
+    }
+    if rotation.settings.confirmed_by_consumers {
+        told.insert("consumers".to_owned(), rotation.consumers.tell());
+    }
+    if let Some(retiring) = &rotation.retiring {
+        told.insert("previous_ends".to_owned(), json!(time(rotation.end_of(retiring))));
+    }
+    if let Some(failure) = &rotation.failure {
+        told.insert("failure".to_owned(), json!(failure.message));
+        told.insert("failures".to_owned(), json!(failure.times));
+    }
+    Ok(Reply::json(&Value::Object(told)).into())
+}
+
+/// Configures the rotation of a secret that is there.
+pub(super) fn write(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    path: &SecretPath,
+    request: &Request<'_>,
+) -> Result<Plan, Error> {
+    if let Some(plan) = following::write(ctx, mount, path, request)? {
+        return Ok(plan);
+    }
+    let slot = Slot::load(ctx, mount, path)?;
+    if slot.meta.is_none() {
+        return Err(Error::invalid(NOT_THERE));
+    }
+    let name = name_of(path);
+    let found = load(ctx, mount.uuid(), &name)?;
+    let is_new = found.is_none();
+    let mut found =
+        found.unwrap_or_else(|| Stored { revision: 0, expires_at_ms: 0, value: Rotation::default() });
+    let rotation = &mut found.value;
+    let schedule = rotation.settings.schedule.clone();
+    let made_key = rotation.settings.configure(ctx, request.body, is_new)?;
+    if is_new || rotation.settings.schedule != schedule {
+        rotation.plan_next(ctx);
+    }
+    let mut txn = mount.guarded_txn(ctx);
+    // It must not be deleted meanwhile.
+    txn.require(slot.address.key.clone(), slot.revision);
+    put(ctx, &mut txn, mount.uuid(), &name, found)?;
+    let mut reply = match made_key {
+        Some(key) => Reply::json(&json!({ "secret_key": key.as_str() })),
+        None => Reply::no_content(),
+    };
+    reply.warnings = fields::unknown_warning(request.body.keys().map(String::as_str), &KNOWN_PARAMETERS);
+    if !reply.warnings.is_empty() {
+        reply.status = 200;
+    }
+    Ok(Plan { txn, reply })
+}
+
+pub(super) fn delete(ctx: &mut Context<'_>, mount: &Mount, path: &SecretPath) -> Result<Plan, Error> {
+    let mut txn = mount.guarded_txn(ctx);
+    end(ctx, &mut txn, mount, path)?;
+    Ok(Plan { txn, reply: Reply::no_content() })
+}
+
+/// Ends the rotation of a secret, if it has one. What was made for it and is not in use is still revoked.
+pub(super) fn end(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    mount: &Mount,
+    path: &SecretPath,
+) -> Result<(), Error> {
+    let name = name_of(path);
+    let Some(found) = load(ctx, mount.uuid(), &name)? else { return Ok(()) };
+    delete_record(ctx, txn, mount.uuid(), &name, &found);
+    let mut rotation = found.value;
+    // The webhook may have made a value that nobody knows yet: it is asked for that again.
+    if rotation.run.as_ref().is_some_and(|run| run.step != Step::Create) {
+        rotation.give_up(ctx.now_ms);
+    }
+    if rotation.run.is_none() && rotation.retiring.is_none() {
+        return Ok(());
+    }
+    if let Some(retiring) = &mut rotation.retiring {
+        retiring.ends_ms = ctx.now_ms;
+    }
+    if !rotation.is_asked {
+        rotation.retry_ms = 0;
+    }
+    let name = format!("{ENDED}/{}", new_uuid(ctx));
+    let ended = Stored { revision: 0, expires_at_ms: 0, value: rotation };
+    put(ctx, txn, mount.uuid(), &name, ended)
+}
+
+/// `rotate/PATH`: begins a rotation now. One that is under way, and waits, goes on now.
+pub(super) fn rotate(ctx: &mut Context<'_>, mount: &Mount, path: &SecretPath) -> Result<Plan, Error> {
+    change_now(ctx, mount, path, |ctx, rotation| {
+        let now_ms = ctx.now_ms;
+        if rotation.run.is_some() {
+            return Ok(());
+        }
+        if let Some(retiring) = rotation.retiring.as_ref().filter(|retiring| retiring.ends_ms != u64::MAX)
+            && retiring.ends_ms > now_ms
+        {
+            return Err(Error::invalid(format!(
+                "the earlier value holds until {}: end it with confirm-rotation/PATH first",
+                agreed_time_text(ctx, retiring.ends_ms)
+            )));
+        }
+        (rotation.planned_ms, rotation.begins_ms) = (now_ms, now_ms);
+        Ok(())
+    })
+}
+
+/// `confirm-rotation/PATH`: all consumers have the new value, so the earlier one ends now.
+pub(super) fn confirm(ctx: &mut Context<'_>, mount: &Mount, path: &SecretPath) -> Result<Plan, Error> {
+    change_now(ctx, mount, path, |ctx, rotation| {
+        if let Some(retiring) = &mut rotation.retiring {
+            retiring.ends_ms = ctx.now_ms.min(retiring.ends_ms);
+        }
+        Ok(())
+    })
+}
+
+/// Changes a rotation, and has the leader look at it without a pause.
+fn change_now(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    path: &SecretPath,
+    change: impl FnOnce(&Context<'_>, &mut Rotation) -> Result<(), Error>,
+) -> Result<Plan, Error> {
+    let name = name_of(path);
+    let mut found = load(ctx, mount.uuid(), &name)?.ok_or_else(|| Error::invalid(NOT_CONFIGURED))?;
+    if found.value.follows.is_some() {
+        return Err(Error::invalid(FOLLOWS));
+    }
+    change(ctx, &mut found.value)?;
+    found.value.is_requested = true;
+    let mut txn = mount.guarded_txn(ctx);
+    if !found.value.is_asked {
+        found.value.retry_ms = 0;
+    }
+    put(ctx, &mut txn, mount.uuid(), &name, found)?;
+    Ok(Plan { txn, reply: Reply::no_content() })
+}
+
+#[cfg(test)]
+mod tests;

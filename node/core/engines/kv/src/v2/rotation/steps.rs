@@ -1,0 +1,341 @@
+//! The steps of a rotation, as the leader takes them.
+
+use conclave_proto::log::Txn;
+use conclave_proto::path::SecretPath;
+use conclave_proto::wire::RECORD_BYTES_MAX;
+use conclave_kernel::due::{self, Ask, Entry};
+use conclave_kernel::mount::{Mount, MountTable};
+use conclave_kernel::context::{new_uuid, Context};
+use conclave_credentials::password;
+use conclave_kernel::error::Error;
+use conclave_kernel::external_call::{ExternalRequest, Outcome};
+use conclave_kernel::failing::Failure;
+use conclave_kernel::stored::{self, Stored};
+use zeroize::Zeroizing;
+
+use super::settings::Settings;
+use super::webhook::{self, Message, Step, Verdict};
+use super::{AREA, Fields, Retiring, Rotation, Run, delete_record, following, item, load, put};
+use crate::v2::{Slot, data};
+
+/// When a step is asked for again whose answer nobody has taken in, in milliseconds: longer than a request can take.
+pub const REPEAT_MS: u64 = due::ANSWER_MS_MAX + 3_000;
+/// Longest pause before a step is asked for again, or a rotation begins again, that has failed.
+const PAUSE_MS_MAX: u64 = 10 * 60 * 1_000;
+/// Longest JSON text of the fields of a secret that is rotated, in bytes. A rotation keeps two of them in one record, as texts in which
+/// every sign may have to be escaped.
+const FIELDS_BYTES_MAX: usize = 128 * 1024;
+const _: () = assert!(4 * FIELDS_BYTES_MAX < RECORD_BYTES_MAX);
+
+/// A rotation with its place.
+pub struct Place<'a> {
+    pub mount: &'a Mount,
+    pub name: &'a str,
+    /// `None`: the secret is no longer rotated, or gone.
+    pub path: Option<SecretPath>,
+}
+
+/// The present version of a secret.
+pub struct Present {
+    pub version: u64,
+    pub text: Zeroizing<Vec<u8>>,
+}
+
+impl<'a> Place<'a> {
+    pub fn new(mount: &'a Mount, name: &'a str) -> Self {
+        let path = name.strip_prefix(AREA).and_then(|path| path.strip_prefix('/'));
+        Self { mount, name, path: path.and_then(|path| SecretPath::parse(path).ok()) }
+    }
+
+    /// `None`: it is deleted, or was never written.
+    pub fn present(&self, ctx: &Context<'_>) -> Result<Option<Present>, Error> {
+        let Some(path) = &self.path else { return Ok(None) };
+        let slot = Slot::load(ctx, self.mount, path)?;
+        let version = slot.meta.as_ref().and_then(|meta| meta.version(meta.current_version));
+        let Some(version) = version.filter(|version| version.is_readable(ctx.now_ms)) else {
+            return Ok(None);
+        };
+        let text = data::read_version(ctx, &slot, version.number)?.payload;
+        Ok(Some(Present { version: version.number, text }))
+    }
+}
+
+/// Decides about a rotation that has fallen due.
+pub fn fall_due(
+    ctx: &mut Context<'_>,
+    entry: &Entry,
+    mount_uuid: &str,
+    name: &str,
+) -> Result<due::Step, Error> {
+    // What a secret follows has it fall due in between.
+    let is_meant =
+        |found: &Stored<Rotation>| found.value.due_ms == entry.due_ms || found.value.follows.is_some();
+    let found = load(ctx, mount_uuid, name)?.filter(is_meant);
+    let table = MountTable::load(ctx.view, ctx.barrier)?;
+    let mount = table.iter().find(|mount| mount.uuid() == mount_uuid);
+    let (Some(found), Some(mount)) = (found, mount) else {
+        let mut txn = Txn::default();
+        txn.delete(entry.key.clone());
+        return Ok(due::Step::Commit(txn));
+    };
+    let place = Place::new(mount, name);
+    if found.value.follows.is_some() {
+        return following::fall_due(ctx, entry, &place, found);
+    }
+    let txn = mount.guarded_txn(ctx);
+    go_on(ctx, txn, &place, found)
+}
+
+/// Decides about the answer to the request with this id.
+pub fn answered(
+    ctx: &mut Context<'_>,
+    mount_uuid: &str,
+    name: &str,
+    id: &str,
+    outcome: &Outcome,
+) -> Result<due::Step, Error> {
+    let table = MountTable::load(ctx.view, ctx.barrier)?;
+    let mount = table.iter().find(|mount| mount.uuid() == mount_uuid);
+    let (Some(mut found), Some(mount)) = (load(ctx, mount_uuid, name)?, mount) else {
+        return Ok(due::Step::Settled);
+    };
+    let (place, rotation) = (Place::new(mount, name), &mut found.value);
+    let present = place.present(ctx)?;
+    let Some(message) = message(rotation, present.as_ref()).filter(|message| message.id() == id) else {
+        // It is at another step by now.
+        return Ok(due::Step::Settled);
+    };
+    let (step, verdict) = (message.step, message.verdict(outcome));
+    drop(message);
+    let mut txn = mount.guarded_txn(ctx);
+    (rotation.is_asked, rotation.retry_ms) = (false, 0);
+    match verdict {
+        Verdict::Done(answer) => rotation.complete(ctx, &mut txn, &place, present, step, &answer)?,
+        Verdict::Refused(reason) => rotation.refuse(ctx.now_ms, step, reason),
+        Verdict::Failed(reason) => rotation.retry_ms = ctx.now_ms + rotation.note_failure(ctx.now_ms, reason),
+    }
+    go_on(ctx, txn, &place, found)
+}
+
+/// Stores how far a rotation is, together with the next request if it is time for one.
+fn go_on(
+    ctx: &mut Context<'_>,
+    mut txn: Txn,
+    place: &Place<'_>,
+    mut found: Stored<Rotation>,
+) -> Result<due::Step, Error> {
+    let (uuid, rotation) = (place.mount.uuid(), &mut found.value);
+    if place.path.is_none() && rotation.run.is_none() && rotation.retiring.is_none() {
+        delete_record(ctx, &mut txn, uuid, place.name, &found);
+        return Ok(due::Step::Commit(txn));
+    }
+    let mut asked = None;
+    while asked.is_none() && rotation.next_ms() <= ctx.now_ms {
+        asked = rotation.next_request(ctx, place)?;
+    }
+    if asked.is_some() {
+        (rotation.is_asked, rotation.retry_ms) = (true, ctx.now_ms + REPEAT_MS);
+    }
+    put(ctx, &mut txn, uuid, place.name, found)?;
+    Ok(match asked {
+        Some((id, request)) => {
+            due::Step::Ask(txn, Box::new(Ask { item: item(uuid, place.name), id, request }))
+        }
+        None => due::Step::Commit(txn),
+    })
+}
+
+/// The request of the present step; `None`: there is nothing to do.
+fn message<'r>(rotation: &'r Rotation, present: Option<&Present>) -> Option<Message<'r>> {
+    let bytes = |fields: &str| Zeroizing::new(fields.as_bytes().to_vec());
+    let present = present.map_or_else(|| bytes("null"), |present| present.text.clone());
+    let Some(run) = &rotation.run else {
+        let Retiring { token, secret_id, fields, .. } = rotation.retiring.as_ref()?;
+        let values = vec![("Current", present), ("Previous", bytes(fields))];
+        return Some(Message { step: Step::Revoke, token, secret_id, values });
+    };
+    // The last of the four steps has the same values as the others, although the new one is current by then.
+    let replaced = rotation.retiring.as_ref().map_or(present, |replaced| bytes(&replaced.fields));
+    let pending = run.pending.as_ref().map(|pending| ("Pending", bytes(pending)));
+    let values = [("Current", replaced)].into_iter().chain(pending).collect();
+    Some(Message { step: run.step, token: &run.token, secret_id: &run.secret_id, values })
+}
+
+impl Rotation {
+    /// The next request with its id. If there is none, something has changed that it was to be about.
+    fn next_request(
+        &mut self,
+        ctx: &mut Context<'_>,
+        place: &Place<'_>,
+    ) -> Result<Option<(String, ExternalRequest)>, Error> {
+        let present = place.present(ctx)?;
+        if self.run.is_none() && self.retiring.is_none() {
+            self.begin(ctx, place, present.as_ref());
+        }
+        let version = present.as_ref().map(|present| present.version);
+        // Not while the value is being made: whatever comes of that must be known to be revoked.
+        let can_lose = |run: &Run| matches!(run.step, Step::Set | Step::Test) && version != Some(run.version);
+        if self.run.as_ref().is_some_and(can_lose) {
+            self.lose_to(ctx, version);
+            return Ok(None);
+        }
+        let Some(message) = message(self, present.as_ref()) else { return Ok(None) };
+        Ok(Some((message.id(), message.request(ctx, &self.settings)?)))
+    }
+
+    fn begin(&mut self, ctx: &mut Context<'_>, place: &Place<'_>, present: Option<&Present>) {
+        if !self.settings.schedule.is_open(self.planned_ms, ctx.now_ms) {
+            return self.plan_next(ctx);
+        }
+        let usable = match (present, &place.path) {
+            (Some(present), Some(path)) if present.text.len() <= FIELDS_BYTES_MAX => Ok((present, path)),
+            (Some(_), _) => Err(format!("the secret has more than {FIELDS_BYTES_MAX} bytes")),
+            (None, _) => Err("the secret's current version is deleted: write a new one".to_owned()),
+        };
+        match usable {
+            Ok((present, path)) => {
+                self.run = Some(Run {
+                    token: new_uuid(ctx),
+                    secret_id: format!("{}{}", place.mount.path(), path.as_str()),
+                    version: present.version,
+                    step: Step::Create,
+                    pending: None,
+                });
+            }
+            Err(message) => self.begins_ms = ctx.now_ms + self.note_failure(ctx.now_ms, message),
+        }
+    }
+
+    /// Somebody has written or deleted the secret meanwhile: that stays.
+    fn lose_to(&mut self, ctx: &Context<'_>, version: Option<u64>) {
+        self.give_up(ctx.now_ms);
+        let reason = match version {
+            Some(version) => format!("version {version} was written meanwhile: it stays"),
+            None => "the version that was to be replaced was deleted meanwhile".to_owned(),
+        };
+        self.note(ctx.now_ms, None, Some(reason));
+        self.recover();
+        self.plan_next(ctx);
+    }
+
+    /// Takes in that a step is done.
+    fn complete(
+        &mut self,
+        ctx: &mut Context<'_>,
+        txn: &mut Txn,
+        place: &Place<'_>,
+        present: Option<Present>,
+        step: Step,
+        answer: &[u8],
+    ) -> Result<(), Error> {
+        match (step, self.run.as_mut()) {
+            (Step::Create, Some(run)) => match new_fields(ctx, &self.settings, present.as_ref(), answer) {
+                Ok(fields) => (run.pending, run.step) = (Some(fields), Step::Set),
+                Err(reason) => self.refuse(ctx.now_ms, step, reason),
+            },
+            (Step::Set, Some(run)) => run.step = Step::Test,
+            (Step::Test, Some(_)) => self.publish(ctx, txn, place, present)?,
+            (Step::Finish, Some(run)) => {
+                let version = run.version;
+                self.run = None;
+                self.recover();
+                self.note(ctx.now_ms, Some(version), None);
+            }
+            _ => {
+                self.retiring = None;
+                if self.begins_ms == self.planned_ms {
+                    self.recover();
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Makes the new value the secret's next version, unless somebody else has written one.
+    fn publish(
+        &mut self,
+        ctx: &mut Context<'_>,
+        txn: &mut Txn,
+        place: &Place<'_>,
+        present: Option<Present>,
+    ) -> Result<(), Error> {
+        let (Some(run), Some(path), Some(present)) = (&mut self.run, &place.path, present) else {
+            return Ok(());
+        };
+        let Some(pending) = run.pending.as_ref().filter(|_| present.version == run.version) else {
+            return Ok(());
+        };
+        let slot = Slot::load(ctx, place.mount, path)?;
+        txn.append(data::put_version(ctx, slot, pending.as_bytes())?.txn);
+        (run.version, run.step) = (run.version + 1, Step::Finish);
+        self.completed = Some((run.token.clone(), run.version));
+        self.retiring = Some(Retiring {
+            token: run.token.clone(),
+            secret_id: run.secret_id.clone(),
+            fields: text_of(present.text)?,
+            ends_ms: match self.settings.grace_period_s {
+                0 => u64::MAX,
+                grace_s => ctx.now_ms.saturating_add(grace_s.saturating_mul(1_000)),
+            },
+        });
+        self.plan_next(ctx);
+        Ok(())
+    }
+
+    /// Takes in that a step cannot be done.
+    fn refuse(&mut self, now_ms: u64, step: Step, reason: String) {
+        let version = self.run.as_ref().map(|run| run.version);
+        match step {
+            Step::Create | Step::Set | Step::Test => {
+                self.give_up(now_ms);
+                self.note(now_ms, None, Some(reason.clone()));
+                self.begins_ms = now_ms + self.note_failure(now_ms, reason);
+            }
+            // The new value is in use already.
+            Step::Finish => {
+                self.run = None;
+                self.recover();
+                self.note(now_ms, version, Some(reason));
+            }
+            Step::Revoke => {
+                self.retiring = None;
+                self.note(now_ms, None, Some(reason));
+            }
+        }
+    }
+
+    /// Returns the pause until the next attempt.
+    pub fn note_failure(&mut self, now_ms: u64, message: String) -> u64 {
+        Failure::note(&mut self.failure, now_ms, message, PAUSE_MS_MAX)
+    }
+
+    pub fn recover(&mut self) {
+        self.ended_failure = self.failure.take().or(self.ended_failure.take());
+    }
+}
+
+/// The secret's fields with the new value: from the webhook, or made here.
+fn new_fields(
+    ctx: &mut Context<'_>,
+    settings: &Settings,
+    present: Option<&Present>,
+    answer: &[u8],
+) -> Result<Fields, String> {
+    let current = present.map_or(b"null".as_slice(), |present| &present.text);
+    let fields = match webhook::new_fields(current, answer)? {
+        Some(fields) => fields,
+        None => {
+            let made =
+                password::generate(ctx, &settings.password_policy).map_err(|error| error.to_string())?;
+            webhook::with_field(current, &settings.field, &made)?
+        }
+    };
+    if fields.len() > FIELDS_BYTES_MAX {
+        return Err(format!("the new value has more than {FIELDS_BYTES_MAX} bytes"));
+    }
+    text_of(fields).map_err(|error| error.to_string())
+}
+
+fn text_of(json: Zeroizing<Vec<u8>>) -> Result<Fields, Error> {
+    std::str::from_utf8(&json).map(|text| Zeroizing::new(text.to_owned())).map_err(|_| stored::unknown())
+}

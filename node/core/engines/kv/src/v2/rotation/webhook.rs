@@ -1,0 +1,192 @@
+//! What a webhook is asked, and what it answers. The body is that of AWS's rotation functions, the headers are those of Standard
+//! Webhooks, so that receivers can take a library for either.
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+use zeroize::Zeroizing;
+use conclave_kernel::json_text::JsonText;
+use conclave_kernel::error::Error;
+use conclave_kernel::external_call::{ExternalRequest, Outcome};
+use conclave_kernel::context::Context;
+use conclave_kernel::webhook::Receiver;
+
+use super::settings::Settings;
+use crate::v2::patch::{WipedValue, merge};
+
+/// Longest reason of a receiver that is kept, in characters.
+const REASON_CHARACTERS_MAX: usize = 300;
+/// Shorter texts are no secrets: cutting them out would only make a reason unreadable.
+const SECRET_BYTES_MIN: usize = 4;
+/// Statuses that say "not now" although they are of those that blame the request.
+const NOT_NOW: [u16; 3] = [408, 425, 429];
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Step {
+    Create,
+    Set,
+    Test,
+    Finish,
+    Revoke,
+}
+
+impl Step {
+    /// As AWS's functions know it; they have no last one.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Create => "createSecret",
+            Self::Set => "setSecret",
+            Self::Test => "testSecret",
+            Self::Finish => "finishSecret",
+            Self::Revoke => "revokeSecret",
+        }
+    }
+}
+
+/// One request, but for its time.
+pub struct Message<'a> {
+    pub step: Step,
+    pub token: &'a str,
+    pub secret_id: &'a str,
+    /// JSON texts of the secret's fields, by the names that the request has them under.
+    pub values: Vec<(&'static str, Zeroizing<Vec<u8>>)>,
+}
+
+/// What an answer means.
+pub enum Verdict {
+    Done(Zeroizing<Vec<u8>>),
+    /// The step cannot be done.
+    Refused(String),
+    /// Nobody knows, or it cannot be done now.
+    Failed(String),
+}
+
+impl Message<'_> {
+    /// Names the step of this rotation: a repeat has the same.
+    pub fn id(&self) -> String {
+        format!("{}-{}", self.token, self.step.name())
+    }
+
+    /// # Errors
+    /// [`Error::Invalid`]: the key is none.
+    pub fn request(&self, ctx: &Context<'_>, settings: &Settings) -> Result<ExternalRequest, Error> {
+        let mut body =
+            JsonText::with_capacity(self.values.iter().map(|(_, text)| text.len()).sum::<usize>() + 512);
+        for (before, text) in [
+            ("{\"Step\":", self.step.name()),
+            (",\"SecretId\":", self.secret_id),
+            (",\"ClientRequestToken\":", self.token),
+        ] {
+            body.push(before.as_bytes());
+            body.push_json(&text);
+        }
+        for (name, text) in &self.values {
+            body.push(format!(",\"{name}\":").as_bytes());
+            body.push(text);
+        }
+        body.push(b"}");
+        let body = body.into_bytes();
+        let receiver = Receiver {
+            url: &settings.url,
+            authorities: &settings.authorities,
+            secret_key: &settings.secret_key,
+        };
+        receiver.request(&self.id(), ctx.agreed_ms / 1_000, body)
+    }
+
+    /// What the answer to this means.
+    pub fn verdict(&self, outcome: &Outcome) -> Verdict {
+        let response = match outcome {
+            Ok(response) if response.is_success() => return Verdict::Done(response.body.clone()),
+            Ok(response) => response,
+            Err(message) => return Verdict::Failed(message.clone()),
+        };
+        let (step, status) = (self.step.name(), response.status);
+        if (300..400).contains(&status) {
+            return Verdict::Failed(format!(
+                "the webhook answered {step} with a redirect, which is not followed: configure the url that it leads to"
+            ));
+        }
+        let reason = shortened(&self.without_secrets(&reason(&response.body)));
+        let told = format!("the webhook answered {step} with status {status}: {reason}");
+        if (400..500).contains(&status) && !NOT_NOW.contains(&status) {
+            Verdict::Refused(told)
+        } else {
+            Verdict::Failed(told)
+        }
+    }
+
+    /// The message of a receiver without the values that it may quote.
+    fn without_secrets(&self, message: &str) -> String {
+        let mut told = message.to_owned();
+        for value in self.values.iter().filter_map(|(_, text)| WipedValue::parse(text).ok()) {
+            cut_out(&value.0, &mut told);
+        }
+        told
+    }
+}
+
+fn cut_out(value: &Value, message: &mut String) {
+    match value {
+        Value::String(secret) if secret.len() >= SECRET_BYTES_MIN => {
+            *message = message.replace(secret.as_str(), "[secret]");
+        }
+        Value::Array(items) => items.iter().for_each(|item| cut_out(item, message)),
+        Value::Object(fields) => fields.values().for_each(|field| cut_out(field, message)),
+        _ => {}
+    }
+}
+
+/// Why a receiver refuses: the message of an error object, or its text.
+fn reason(body: &[u8]) -> String {
+    let object: Map<String, Value> = serde_json::from_slice(body).unwrap_or_default();
+    let named = ["error", "errorMessage", "message"].into_iter().find_map(|name| object.get(name)?.as_str());
+    let text = named.map_or_else(|| String::from_utf8_lossy(body).into_owned(), str::to_owned);
+    match text.trim() {
+        "" => "it gives no reason".to_owned(),
+        text => text.to_owned(),
+    }
+}
+
+/// A reason on one line, and not too long.
+fn shortened(text: &str) -> String {
+    let plain = text.chars().map(|sign| if sign.is_control() { ' ' } else { sign });
+    plain.take(REASON_CHARACTERS_MAX).collect()
+}
+
+/// The secret's new fields as JSON text, if the webhook has made any: those that it leaves out stay, and `null` removes one.
+///
+/// # Errors
+/// An error message: the answer to `createSecret` is not understood.
+pub fn new_fields(current: &[u8], answer: &[u8]) -> Result<Option<Zeroizing<Vec<u8>>>, String> {
+    if answer.trim_ascii().is_empty() {
+        return Ok(None);
+    }
+    let refuse = || {
+        "the webhook answered createSecret with something else than {\"data\": {...}}: an empty answer has a value made here".to_owned()
+    };
+    let answer = WipedValue::parse(answer).map_err(|_| refuse())?;
+    let data = match &answer.0 {
+        Value::Null => return Ok(None),
+        Value::Object(object) if object.is_empty() => return Ok(None),
+        Value::Object(object) => object.get("data").filter(|data| data.is_object()).ok_or_else(refuse)?,
+        _ => return Err(refuse()),
+    };
+    merged(current, data).map(Some)
+}
+
+/// The secret's fields with another value of one.
+///
+/// # Errors
+/// An error message: the secret is damaged.
+pub fn with_field(current: &[u8], field: &str, value: &str) -> Result<Zeroizing<Vec<u8>>, String> {
+    merged(current, &WipedValue(json!({ field: value })).0)
+}
+
+/// # Errors
+/// An error message: the secret is damaged.
+pub fn merged(current: &[u8], data: &Value) -> Result<Zeroizing<Vec<u8>>, String> {
+    let mut merged = WipedValue::parse(current).map_err(|error| error.to_string())?;
+    merge(&mut merged.0, data);
+    Ok(JsonText::of(&merged.0).into_bytes())
+}

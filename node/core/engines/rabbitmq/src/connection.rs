@@ -1,0 +1,205 @@
+//! `config/connection`: the broker, and how the cluster logs in there.
+
+use std::sync::Arc;
+
+use conclave_proto::log::Txn;
+use conclave_kernel::restore::{CARRIED_MS_MAX, Earlier};
+use conclave_kernel::mount::Mount;
+use conclave_credentials::username;
+use conclave_kernel::error::Error;
+use conclave_kernel::external_change::{Changed, ExternalChange, ExternalSystem, Protocol, TlsSettings};
+use conclave_kernel::context::Context;
+use conclave_kernel::plan::{Plan, PlanOutcome, Reply};
+use conclave_kernel::backend::Request;
+use conclave_access::policy::password_api;
+use conclave_kernel::stored::{self, Stored};
+use conclave_kernel::{base62, fields};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+use url::Url;
+use zeroize::Zeroizing;
+
+use crate::{CONFIG, record_key};
+
+pub const NAME: &str = "connection";
+const RETIRED: &str = "retired";
+/// Requests to the broker at a time.
+const CONNECTIONS_MAX: usize = 4;
+/// Longest value of a setting, in bytes.
+const SETTING_BYTES_MAX: usize = 64 * 1024;
+/// As Vault has it, but never longer than a name can be.
+const USERNAME_TEMPLATE: &str = r#"{{ printf "%s-%s" (.DisplayName | truncate 90) (uuid) }}"#;
+/// Characters of a password without a policy.
+const PASSWORD_CHARACTERS: usize = 36;
+
+/// The broker, as it was configured.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Connection {
+    /// Without a slash at its end.
+    uri: String,
+    username: String,
+    password: Zeroizing<String>,
+    password_policy: String,
+    username_template: String,
+    /// The authorities that may sign the broker's certificate, as PEM; empty: those of the node's system.
+    tls_ca: String,
+}
+
+impl Connection {
+    fn parse(body: &Map<String, Value>) -> Result<Self, Error> {
+        let text = |name| fields::bounded_text(body, name, SETTING_BYTES_MAX);
+        let needed = |name| match text(name)? {
+            missing if missing.is_empty() => Err(Error::invalid(format!("missing {name}"))),
+            given => Ok(given),
+        };
+        Ok(Self {
+            uri: base_of(&needed("connection_uri")?)?,
+            username: needed("username")?,
+            password: Zeroizing::new(needed("password")?),
+            password_policy: text("password_policy")?,
+            username_template: text("username_template")?,
+            tls_ca: text("tls_ca")?,
+        })
+    }
+
+    /// The broker as a system to be changed. `mount_uuid`: whose connection it is.
+    pub fn system(&self, mount_uuid: &str, revision: u64) -> Arc<ExternalSystem> {
+        Arc::new(ExternalSystem {
+            id: mount_uuid.to_owned(),
+            revision,
+            protocol: Protocol::RabbitMq,
+            url: Zeroizing::new(self.uri.clone()),
+            username: self.username.clone(),
+            password: self.password.clone(),
+            next_password: Zeroizing::default(),
+            tls: TlsSettings { authorities: self.tls_ca.clone(), ..TlsSettings::default() },
+            connections_max: CONNECTIONS_MAX,
+            lifetime_s: 0,
+        })
+    }
+
+    fn username_template(&self) -> &str {
+        if self.username_template.is_empty() { USERNAME_TEMPLATE } else { &self.username_template }
+    }
+
+    /// # Errors
+    /// As [`username::generate`].
+    pub fn make_username(
+        &self,
+        ctx: &mut Context<'_>,
+        display_name: &str,
+        role: &str,
+    ) -> Result<String, Error> {
+        username::generate(ctx, self.username_template(), display_name, role)
+    }
+
+    /// # Errors
+    /// [`Error::Invalid`]: there is no such policy.
+    pub fn make_password(&self, ctx: &mut Context<'_>) -> Result<Zeroizing<String>, Error> {
+        if self.password_policy.is_empty() {
+            return Ok(Zeroizing::new(base62::random(PASSWORD_CHARACTERS, ctx.rng)));
+        }
+        password_api::generate(ctx, &self.password_policy)
+    }
+}
+
+/// The address that paths are appended to. Credentials in it are left out: those of the other settings count.
+fn base_of(uri: &str) -> Result<String, Error> {
+    let parsed = Url::parse(uri).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
+    let mut url = parsed.ok_or_else(|| {
+        Error::invalid(
+            "connection_uri must be the address of the management API, such as https://broker.example:15671",
+        )
+    })?;
+    let _has_host = url.set_username("").and_then(|()| url.set_password(None));
+    url.set_query(None);
+    url.set_fragment(None);
+    Ok(url.as_str().trim_end_matches('/').to_owned())
+}
+
+/// # Errors
+/// [`Error::Corrupt`], [`Error::View`].
+pub fn load(ctx: &Context<'_>, mount_uuid: &str) -> Result<Option<Stored<Connection>>, Error> {
+    stored::load(ctx.view, ctx.barrier, &record_key(ctx.barrier, mount_uuid, CONFIG, NAME), 0)
+}
+
+/// The broker that has the users of a mount, which may be gone.
+///
+/// # Errors
+/// [`Error::Invalid`]: there is none.
+pub fn of_lease(ctx: &Context<'_>, mount_uuid: &str) -> Result<Stored<Connection>, Error> {
+    if let Some(found) = load(ctx, mount_uuid)? {
+        return Ok(found);
+    }
+    let retired = stored::load(ctx.view, ctx.barrier, &retired_key(ctx, mount_uuid), 0)?;
+    retired.ok_or_else(|| Error::invalid("the configuration of the broker is gone"))
+}
+
+fn retired_key(ctx: &Context<'_>, mount_uuid: &str) -> Vec<u8> {
+    record_key(ctx.barrier, mount_uuid, RETIRED, NAME)
+}
+
+/// Stores the settings, once it is proven that one can log in with them, unless that is not wanted.
+pub fn write(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<PlanOutcome, Error> {
+    let connection = Connection::parse(request.body)?;
+    username::check(ctx, connection.username_template())?;
+    let revision = load(ctx, mount.uuid())?.map_or(0, |before| before.revision);
+    if fields::boolean(request.body, "verify_connection")?.unwrap_or(true) {
+        match request.changed {
+            None => {
+                // Its connections are not those of the present settings: the next revision is not known yet, and greater.
+                let login = ExternalChange::login(connection.system(mount.uuid(), revision + 1));
+                return Ok(PlanOutcome::Intended(Txn::default(), Box::new(login)));
+            }
+            Some(Changed { result: Err(message), .. }) => {
+                return Err(Error::invalid(format!("failed to validate the connection: {message}")));
+            }
+            Some(_) => {}
+        }
+    }
+    let mut txn = mount.guarded_txn(ctx);
+    let key = record_key(ctx.barrier, mount.uuid(), CONFIG, NAME);
+    txn.require(key.clone(), revision);
+    stored::put(ctx, &mut txn, &key, NAME, &connection, 0)?;
+    Ok(Plan { txn, reply: Reply::no_content() }.into())
+}
+
+/// Takes over the password that was configured since the backup for the same user.
+pub fn carry_over(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    earlier: Earlier<'_>,
+    mount_uuid: &str,
+) -> Result<(), Error> {
+    let key = record_key(ctx.barrier, mount_uuid, CONFIG, NAME);
+    let found = load(ctx, mount_uuid)?.filter(|found| found.revision < earlier.restored_at);
+    let (Some(found), Some(before)) = (found, earlier.load::<Connection>(ctx.barrier, &key)?) else {
+        return Ok(());
+    };
+    let mut connection = found.value;
+    if (&before.uri, &before.username) != (&connection.uri, &connection.username) {
+        return Ok(());
+    }
+    connection.password = before.password;
+    txn.require(key.clone(), found.revision);
+    stored::put(ctx, txn, &key, NAME, &connection, 0)
+}
+
+/// Keeps the settings of the earlier state for its leases, if the present one has none.
+pub fn carry_over_retired(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    earlier: Earlier<'_>,
+    mount_uuid: &str,
+) -> Result<(), Error> {
+    let retired = retired_key(ctx, mount_uuid);
+    if of_lease(ctx, mount_uuid).is_ok() || txn.writes.iter().any(|write| write.key == retired) {
+        return Ok(());
+    }
+    for key in [record_key(ctx.barrier, mount_uuid, CONFIG, NAME), retired.clone()] {
+        if let Some(before) = earlier.load::<Connection>(ctx.barrier, &key)? {
+            return stored::put(ctx, txn, &retired, NAME, &before, ctx.now_ms + CARRIED_MS_MAX);
+        }
+    }
+    Ok(())
+}

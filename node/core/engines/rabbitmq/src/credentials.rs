@@ -1,0 +1,83 @@
+//! `creds/ROLE`: a user for one caller, made at once and deleted with their lease.
+
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use conclave_credentials::dynamic_user::{self, NewUser};
+use conclave_kernel::mount::Mount;
+use conclave_kernel::error::Error;
+use conclave_kernel::external_change::ExternalChange;
+use conclave_kernel::lease::secret::{self, NewSecret, SecretLease};
+use conclave_kernel::context::Context;
+use conclave_kernel::plan::PlanOutcome;
+use conclave_kernel::backend::Request;
+use conclave_kernel::stored::{self, Stored};
+
+use crate::{CONFIG, NAME, connection, lifetime, management, record_key, role};
+
+pub const AREA: &str = "creds";
+
+/// What a lease keeps of the user.
+#[derive(Serialize, Deserialize)]
+struct User {
+    username: String,
+}
+
+pub fn create(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    name: &str,
+    request: &Request<'_>,
+) -> Result<PlanOutcome, Error> {
+    match request.changed {
+        None => intend(ctx, mount, name, request),
+        Some(changed) => dynamic_user::hand_out(ctx, request, changed, "broker"),
+    }
+}
+
+/// Records the user, and has them made.
+fn intend(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    name: &str,
+    request: &Request<'_>,
+) -> Result<PlanOutcome, Error> {
+    let role = role::load(ctx, mount.uuid(), name)?;
+    let role = role.ok_or_else(|| Error::invalid(format!("unknown role: {name}")))?;
+    let found = connection::load(ctx, mount.uuid())?;
+    let Stored { value: connection, revision, .. } =
+        found.ok_or_else(|| Error::invalid("there is no broker: configure it at config/connection"))?;
+    let lifetime = lifetime::load(ctx, mount.uuid())?;
+    let mut txn = mount.guarded_txn(ctx);
+    let lifetime_revision = lifetime.as_ref().map_or(0, |found| found.revision);
+    for (area, name, revision) in [
+        (role::AREA, name, role.revision),
+        (CONFIG, connection::NAME, revision),
+        (CONFIG, lifetime::NAME, lifetime_revision),
+    ] {
+        txn.require(record_key(ctx.barrier, mount.uuid(), area, name), revision);
+    }
+    let lifetime = lifetime.map(|found| found.value).unwrap_or_default();
+    let password = connection.make_password(ctx)?;
+    let username = connection.make_username(ctx, request.requester.display_name, name)?;
+    let new = NewSecret {
+        engine: NAME,
+        path: format!("{}{AREA}/{name}", mount.path()),
+        group: connection::NAME,
+        ttl_s: lifetime.ttl,
+        max_ttl_s: lifetime.max_ttl,
+        data: json!(User { username: username.clone() }),
+    };
+    let found = secret::intend(ctx, &mut txn, mount, &request.requester, new)?;
+    let requests = management::create(&username, &password, &role.value);
+    let new = NewUser::with_password(found.id, username, password);
+    let change = new.made_by(connection.system(mount.uuid(), revision), requests);
+    Ok(PlanOutcome::Intended(txn, Box::new(change)))
+}
+
+/// Deletes the user of a lease.
+pub fn revocation(ctx: &Context<'_>, lease: &SecretLease) -> Result<ExternalChange, Error> {
+    let user: User = serde_json::from_value(lease.data.clone()).map_err(|_| stored::unknown())?;
+    let Stored { value: connection, revision, .. } = connection::of_lease(ctx, &lease.mount_uuid)?;
+    let login = ExternalChange::login(connection.system(&lease.mount_uuid, revision));
+    Ok(ExternalChange { statements: management::delete(&user.username), ..login })
+}

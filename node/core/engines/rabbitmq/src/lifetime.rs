@@ -1,0 +1,42 @@
+//! `config/lease`: how long users last.
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+use conclave_kernel::mount::Mount;
+use conclave_kernel::error::Error;
+use conclave_kernel::fields;
+use conclave_kernel::context::Context;
+use conclave_kernel::plan::{Plan, Reply};
+use conclave_kernel::stored::{self, Stored};
+
+use crate::{CONFIG, record_key};
+
+pub const NAME: &str = "lease";
+
+/// In seconds; 0: as the mount says.
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+pub struct Lifetime {
+    pub ttl: u64,
+    pub max_ttl: u64,
+}
+
+/// # Errors
+/// [`Error::Corrupt`], [`Error::View`].
+pub fn load(ctx: &Context<'_>, mount_uuid: &str) -> Result<Option<Stored<Lifetime>>, Error> {
+    stored::load(ctx.view, ctx.barrier, &record_key(ctx.barrier, mount_uuid, CONFIG, NAME), 0)
+}
+
+pub fn read(ctx: &Context<'_>, mount: &Mount) -> Result<Plan, Error> {
+    let found = load(ctx, mount.uuid())?.ok_or(Error::NotFound)?;
+    Ok(Reply::json(&found.value).into())
+}
+
+/// Sets both: what is left out becomes 0.
+pub fn write(ctx: &mut Context<'_>, mount: &Mount, body: &Map<String, Value>) -> Result<Plan, Error> {
+    let seconds = |name| Ok::<_, Error>(fields::seconds(body, name)?.unwrap_or_default());
+    let lifetime = Lifetime { ttl: seconds("ttl")?, max_ttl: seconds("max_ttl")? };
+    let mut txn = mount.guarded_txn(ctx);
+    let key = record_key(ctx.barrier, mount.uuid(), CONFIG, NAME);
+    stored::put(ctx, &mut txn, &key, NAME, &lifetime, 0)?;
+    Ok(Plan { txn, reply: Reply::no_content() })
+}

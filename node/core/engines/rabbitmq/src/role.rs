@@ -1,0 +1,123 @@
+//! `roles/NAME`: what users may do.
+
+use std::collections::BTreeMap;
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+use conclave_kernel::mount::Mount;
+use conclave_credentials::named;
+use conclave_kernel::error::Error;
+use conclave_kernel::fields;
+use conclave_kernel::context::Context;
+use conclave_kernel::plan::{Plan, Reply};
+use conclave_kernel::query::Query;
+use conclave_kernel::stored::{self, Stored};
+
+use crate::record_key;
+
+pub const AREA: &str = "roles";
+/// Permissions of one role at most: the broker is asked for each when a user is made.
+const PERMISSIONS_MAX: usize = 200;
+
+/// A role, as it was written.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub struct Role {
+    /// Separated by commas, as the broker takes them.
+    pub tags: String,
+    /// By virtual host.
+    pub vhosts: BTreeMap<String, Permissions>,
+    /// By virtual host and exchange.
+    pub vhost_topics: BTreeMap<String, BTreeMap<String, TopicPermissions>>,
+}
+
+/// Regular expressions for names of queues and exchanges. Empty ones match nothing.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Permissions {
+    configure: String,
+    write: String,
+    read: String,
+}
+
+/// Regular expressions for routing keys.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct TopicPermissions {
+    pub write: String,
+    pub read: String,
+}
+
+/// # Errors
+/// [`Error::Corrupt`], [`Error::View`].
+pub fn load(ctx: &Context<'_>, mount_uuid: &str, name: &str) -> Result<Option<Stored<Role>>, Error> {
+    stored::load(ctx.view, ctx.barrier, &record_key(ctx.barrier, mount_uuid, AREA, name), 0)
+}
+
+pub fn list(ctx: &Context<'_>, mount: &Mount, query: &Query) -> Result<Plan, Error> {
+    named::list(ctx, mount, AREA, query)
+}
+
+pub fn read(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
+    let role = load(ctx, mount.uuid(), name)?.ok_or(Error::NotFound)?;
+    Ok(Reply::json(&role.value).into())
+}
+
+/// Replaces the role as a whole.
+pub fn write(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    name: &str,
+    body: &Map<String, Value>,
+) -> Result<Plan, Error> {
+    named::check_name(name)?;
+    let tags = fields::text(body, "tags")?.unwrap_or_default();
+    if tags.is_empty() && fields::text(body, "vhosts")?.unwrap_or_default().is_empty() {
+        return Err(Error::invalid("both tags and vhosts not specified"));
+    }
+    let role = Role {
+        tags,
+        vhosts: by_vhost(body, "vhosts", &json!({ "configure": ".*", "write": ".*", "read": ".*" }))?,
+        vhost_topics: by_vhost(
+            body,
+            "vhost_topics",
+            &json!({ "amq.topic": { "write": ".*", "read": ".*" } }),
+        )?,
+    };
+    if role.vhosts.len() + role.vhost_topics.values().map(BTreeMap::len).sum::<usize>() > PERMISSIONS_MAX {
+        return Err(Error::invalid(format!("a role has at most {PERMISSIONS_MAX} permissions")));
+    }
+    let mut txn = mount.guarded_txn(ctx);
+    stored::put(ctx, &mut txn, &record_key(ctx.barrier, mount.uuid(), AREA, name), name, &role, 0)?;
+    Ok(Plan { txn, reply: Reply::no_content() })
+}
+
+/// What is allowed in each virtual host, from the JSON in a field's text.
+fn by_vhost<T: DeserializeOwned>(
+    body: &Map<String, Value>,
+    name: &str,
+    example: &Value,
+) -> Result<BTreeMap<String, T>, Error> {
+    let given = fields::text(body, name)?.unwrap_or_default();
+    if given.is_empty() {
+        return Ok(BTreeMap::new());
+    }
+    let wrong = |_| {
+        let example = json!({ "/": example });
+        Error::invalid(format!("failed to unmarshal {name}: it must be JSON such as {example}"))
+    };
+    let found = serde_json::from_str::<Option<BTreeMap<String, T>>>(&given).map_err(wrong)?;
+    let found = found.unwrap_or_default();
+    // In a URL, these mean another path.
+    if let Some(vhost) = found.keys().find(|vhost| matches!(vhost.as_str(), "" | "." | "..")) {
+        return Err(Error::invalid(format!("{name} cannot be set for a virtual host named {vhost:?}")));
+    }
+    Ok(found)
+}
+
+/// The users that it has made stay until their leases end.
+pub fn delete(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
+    let mut txn = mount.guarded_txn(ctx);
+    txn.delete(record_key(ctx.barrier, mount.uuid(), AREA, name));
+    Ok(Plan { txn, reply: Reply::no_content() })
+}

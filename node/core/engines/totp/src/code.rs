@@ -1,0 +1,113 @@
+//! `code/`: generates the current code, and validates codes. A code is valid only once, whichever nodes it is
+//! sent to.
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::mount::Mount;
+use conclave_kernel::error::Error;
+use conclave_kernel::context::Context;
+use conclave_kernel::plan::{Plan, Reply};
+use conclave_keys::totp::{STEPS_AHEAD_MAX, Verdict};
+use conclave_proto::duration;
+use conclave_kernel::{fields, stored};
+
+use crate::key;
+
+const MS_PER_S: u64 = 1_000;
+/// Wrong codes of a key that are checked within a period: with unlimited attempts the right one could be
+/// guessed.
+const WRONG_MAX: u32 = 5;
+
+/// The state of a key's codes, kept until they would be too old by any clock.
+#[derive(Default, Serialize, Deserialize)]
+struct Remembered {
+    /// The step of the last accepted code: neither it nor an earlier one is accepted again.
+    used_step: u64,
+    wrong: u32,
+    /// When the count starts at zero again, in the cluster's time.
+    wrong_until_ms: u64,
+}
+
+pub fn record_key(ctx: &Context<'_>, mount: &Mount, name: &str) -> Vec<u8> {
+    ctx.barrier.key(Kind::EngineMoment, [mount.uuid(), name])
+}
+
+/// `GET code/NAME`.
+///
+/// # Errors
+/// [`Error::Invalid`]: there is no such key.
+pub fn make(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
+    let key = expect(ctx, mount, name)?.value;
+    let (now_s, period_s) = (ctx.agreed_ms / MS_PER_S, key.scheme.period_s);
+    let step = key.scheme.step_at(ctx.agreed_ms);
+    let told = json!({
+        "code": key.scheme.text(&key.secret()?, step),
+        "generated": now_s,
+        "expire_time": (step + 1) * period_s,
+        "period": duration::format_s(i64::try_from(period_s).unwrap_or(i64::MAX)),
+    });
+    Ok(Reply::json(&told).into())
+}
+
+/// `POST code/NAME`.
+///
+/// # Errors
+/// [`Error::Invalid`]: there is no such key, the code was taken before, or too many were wrong.
+pub fn check(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    name: &str,
+    body: &Map<String, Value>,
+) -> Result<Plan, Error> {
+    let key = expect(ctx, mount, name)?;
+    let code = fields::text(body, "code")?.unwrap_or_default();
+    // Apps show codes in groups, and people copy them with spaces.
+    let code: String = code.chars().filter(|one| *one != ' ').collect();
+    if code.is_empty() {
+        return Err(Error::invalid("the code value is required"));
+    }
+    let scheme = key.value.scheme;
+    if code.len() != scheme.digits as usize {
+        return Err(Error::invalid("invalid number of digits for the code"));
+    }
+    let at = record_key(ctx, mount, name);
+    // An expired record may still exist, so that a transaction must require its revision.
+    let revision = ctx.view.stamp(&at)?.map_or(0, |stamp| stamp.revision);
+    let found = stored::load::<Remembered>(ctx.view, ctx.barrier, &at, ctx.now_ms)?;
+    let mut remembered = found.map_or_else(Remembered::default, |found| found.value);
+    if remembered.wrong_until_ms <= ctx.now_ms {
+        remembered.wrong = 0;
+    }
+    if remembered.wrong >= WRONG_MAX {
+        let seconds = (remembered.wrong_until_ms - ctx.now_ms).div_ceil(MS_PER_S);
+        return Err(Error::invalid(format!(
+            "too many wrong codes for this key ({WRONG_MAX}): try again in {seconds} seconds"
+        )));
+    }
+    let period_ms = scheme.period_s * MS_PER_S;
+    let valid = match scheme.judge(&key.value.secret()?, ctx.agreed_ms, remembered.used_step, &code) {
+        Verdict::Used => return Err(Error::invalid("code already used; wait until the next time period")),
+        Verdict::Taken(step) => {
+            remembered = Remembered { used_step: step, ..Remembered::default() };
+            true
+        }
+        Verdict::Wrong => {
+            if remembered.wrong == 0 {
+                remembered.wrong_until_ms = ctx.now_ms + period_ms;
+            }
+            remembered.wrong += 1;
+            false
+        }
+    };
+    let mut txn = mount.guarded_txn(ctx);
+    txn.require(key::record_key(ctx, mount, name), key.revision);
+    txn.require(at.clone(), revision);
+    let expires_at_ms = ctx.now_ms + period_ms * (STEPS_AHEAD_MAX + 2);
+    stored::put(ctx, &mut txn, &at, &format!("{}/{name}", mount.uuid()), &remembered, expires_at_ms)?;
+    Ok(Plan { txn, reply: Reply::json(&json!({ "valid": valid })) })
+}
+
+fn expect(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<stored::Stored<key::Key>, Error> {
+    key::load(ctx, mount, name)?.ok_or_else(|| Error::invalid("unknown key"))
+}

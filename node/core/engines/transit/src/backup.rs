@@ -1,0 +1,366 @@
+//! `backup/` and `restore`: a key with all of its versions as one string, in the format of OpenBao and Vault.
+//!
+//! It is the JSON that Go makes of its structures: field names, numbers for types, and the large integers of
+//! keys as decimal numbers.
+
+use std::str::FromStr as _;
+
+use ::rsa::BoxedUint;
+use ::rsa::traits::{PrivateKeyParts as _, PublicKeyParts as _};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use serde_json::{Map, Number, Value, json};
+use zeroize::Zeroizing;
+use conclave_kernel::mount::Mount;
+use conclave_kernel::time::time_text;
+use conclave_kernel::error::Error;
+use conclave_kernel::fields;
+use conclave_keys::key_type::{Family, KeyType};
+use conclave_keys::material::Material;
+use conclave_keys::{ec, rsa};
+use conclave_kernel::context::Context;
+use conclave_kernel::plan::{Plan, Reply};
+use conclave_kernel::query::Query;
+
+use crate::key::{self, Key, Mark, Version};
+use crate::{import, text};
+
+/// Derivation by HKDF, the only method for keys of the last ten years.
+const HKDF: u64 = 1;
+/// The version of the method by which convergent encryption derives its nonces.
+const CONVERGENT_VERSION: u64 = 3;
+const NS_PER_S: u64 = 1_000_000_000;
+/// Vault's number for HMAC keys. OpenBao has another for them, and this one for XChaCha20, which Vault lacks.
+const VAULT_HMAC: u64 = 11;
+/// Go's zero time.
+const NO_TIME: &str = "0001-01-01T00:00:00Z";
+
+/// `backup/NAME`, and with `?format=vault` for the one type that Vault numbers otherwise.
+///
+/// # Errors
+/// [`Error::Invalid`]: there is no such key, or it must not be exported.
+pub fn backup(ctx: &mut Context<'_>, mount: &Mount, name: &str, query: &Query) -> Result<Plan, Error> {
+    let found =
+        key::load(ctx, mount, name)?.ok_or_else(|| Error::invalid(format!("key {name:?} not found")))?;
+    let mut key = found.key.clone();
+    key.expect_usable()?;
+    if !key.exportable {
+        return Err(Error::invalid(
+            "exporting is disallowed on the policy: set exportable at the key's config",
+        ));
+    }
+    if !key.allow_plaintext_backup {
+        return Err(Error::invalid(
+            "plaintext backup is disallowed on the policy: set allow_plaintext_backup at the key's config",
+        ));
+    }
+    key.backed_up = Some(Mark { at_ms: ctx.now_ms, version: key.latest_version });
+    let (number, warning) = type_number(key.key_type, query.first("format").unwrap_or_default())?;
+    let text = Zeroizing::new(written(&key, number)?.to_string());
+    let txn = key::put(ctx, mount, found.revision, &key)?;
+    let mut reply = Reply::json(&json!({ "backup": text::encode(text.as_bytes()).as_str() }));
+    reply.warnings.extend(warning.map(str::to_owned));
+    Ok(Plan { txn, reply })
+}
+
+/// The number of a type for the reader that `format` names, and a warning if none is named and it matters.
+fn type_number(key_type: KeyType, format: &str) -> Result<(u64, Option<&'static str>), Error> {
+    const NOT_IN_VAULT: &str =
+        "Vault has no keys of type xchacha20-poly1305: it would take this backup for an HMAC key";
+    const ASK_FOR_VAULT: &str =
+        "Vault numbers HMAC keys otherwise: to restore this key there, read the backup with format=vault";
+    match (format, key_type) {
+        ("vault", KeyType::Hmac) => Ok((VAULT_HMAC, None)),
+        ("vault", KeyType::XChaCha20Poly1305) => Err(Error::invalid(NOT_IN_VAULT)),
+        ("", KeyType::Hmac) => Ok((key_type.number(), Some(ASK_FOR_VAULT))),
+        ("", KeyType::XChaCha20Poly1305) => Ok((key_type.number(), Some(NOT_IN_VAULT))),
+        ("" | "vault" | "openbao", _) => Ok((key_type.number(), None)),
+        _ => Err(Error::invalid("format must be openbao or vault")),
+    }
+}
+
+/// The type of a key from either system. Only HMAC keys have a size.
+fn type_in(policy: &Value) -> Result<KeyType, Error> {
+    let number = policy["type"].as_u64();
+    if number == Some(VAULT_HMAC) && policy["key_size"].as_u64().is_some_and(|size| size > 0) {
+        return Ok(KeyType::Hmac);
+    }
+    let key_type = KeyType::ALL.into_iter().find(|key_type| Some(key_type.number()) == number);
+    key_type.ok_or_else(|| malformed("its key type is not supported"))
+}
+
+/// `restore` and `restore/NAME`.
+///
+/// # Errors
+/// [`Error::Invalid`]: the input is not a backup, or there is a key of this name.
+pub fn restore(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    name: &str,
+    body: &Map<String, Value>,
+) -> Result<Plan, Error> {
+    let given = text::bytes(body, "backup")?;
+    if given.is_empty() {
+        return Err(Error::invalid("'backup' must be supplied"));
+    }
+    let told: Value = serde_json::from_slice(&given).map_err(|_| malformed("it is not a backup of a key"))?;
+    let mut key = read(ctx, &told)?;
+    if !name.is_empty() {
+        name.clone_into(&mut key.name);
+    }
+    key::check_name(&key.name)?;
+    key.restored = Some(Mark { at_ms: ctx.now_ms, version: key.latest_version });
+    let present = key::load(ctx, mount, &key.name)?;
+    if present.is_some() && !fields::boolean(body, "force")?.unwrap_or(false) {
+        return Err(Error::invalid(format!("key {:?} already exists", key.name)));
+    }
+    let revision = present.map_or(0, |present| present.revision);
+    Ok(Plan { txn: key::put(ctx, mount, revision, &key)?, reply: Reply::no_content() })
+}
+
+fn malformed(why: &str) -> Error {
+    Error::invalid(format!("the backup cannot be restored: {why}"))
+}
+
+/// A large integer as a JSON number.
+fn number(bytes: &[u8]) -> Result<Value, Error> {
+    let digits = BoxedUint::from_be_slice_vartime(bytes).to_string_radix_vartime(10);
+    let number = Number::from_str(&digits);
+    number.map(Value::Number).map_err(|_| Error::Corrupt("a key of transit is malformed".to_owned()))
+}
+
+fn written(key: &Key, type_number: u64) -> Result<Value, Error> {
+    let mark = |mark: Option<Mark>| {
+        mark.map(|mark| json!({ "time": time_text(mark.at_ms), "version": mark.version }))
+    };
+    let mut keys = Map::new();
+    let mut archived = Vec::new();
+    for at in key.min_available_version..=key.latest_version {
+        let entry = key.versions.get(&at).map(|version| entry(key, version)).transpose()?;
+        if let Some(entry) = entry.clone().filter(|_| at >= key.min_decryption_version) {
+            keys.insert(at.to_string(), entry);
+        }
+        // Versions begin with 1, and places with 0.
+        archived.push(entry.unwrap_or_else(no_entry));
+    }
+    Ok(json!({
+        "policy": {
+            "name": key.name,
+            "type": type_number,
+            "keys": keys,
+            "derived": key.derived,
+            "kdf": if key.derived { HKDF } else { 0 },
+            "convergent_encryption": key.convergent,
+            "convergent_version": if key.convergent { -1 } else { 0 },
+            "exportable": key.exportable,
+            "min_decryption_version": key.min_decryption_version,
+            "min_encryption_version": key.min_encryption_version,
+            "latest_version": key.latest_version,
+            "archive_version": key.latest_version,
+            "archive_min_version": key.min_available_version,
+            "min_available_version": key.min_available_version,
+            "deletion_allowed": key.deletion_allowed,
+            "backup_info": mark(key.backed_up),
+            "restore_info": mark(key.restored),
+            "allow_plaintext_backup": key.allow_plaintext_backup,
+            "version_template": "",
+            "storage_prefix": "",
+            "auto_rotate_period": key.auto_rotate_period_s.saturating_mul(NS_PER_S),
+            "Imported": key.imported,
+            "AllowImportedKeyRotation": key.allow_rotation,
+            "soft_deleted": key.soft_deleted,
+            "key_size": if key.key_type == KeyType::Hmac { key.key_size } else { 0 },
+        },
+        "archived_keys": { "keys": archived },
+    }))
+}
+
+fn no_entry() -> Value {
+    json!({
+        "key": null, "hmac_key": null, "time": NO_TIME, "ec_x": null, "ec_y": null, "ec_d": null, "rsa_key": null,
+        "rsa_public_key": null, "public_key": "", "convergent_version": 0, "creation_time": 0, "certificate_chain": null,
+        "external_key_ref": "",
+    })
+}
+
+fn entry(key: &Key, version: &Version) -> Result<Value, Error> {
+    let mut told = no_entry();
+    let (material, key_type) = (&version.material, key.key_type);
+    told["hmac_key"] = text::encode(&version.hmac).as_str().into();
+    told["time"] = time_text(version.created_ms).into();
+    told["creation_time"] = (version.created_ms / 1_000).into();
+    if key.convergent {
+        told["convergent_version"] = CONVERGENT_VERSION.into();
+    }
+    if !version.certificates.is_empty() {
+        told["certificate_chain"] = version.certificates.iter().map(|der| BASE64.encode(der)).collect();
+    }
+    match key_type.family() {
+        Family::Aead | Family::Hmac => told["key"] = text::encode(material.secret()).as_str().into(),
+        Family::Ed25519 => {
+            told["public_key"] = material.public_text(key_type)?.into();
+            if material.has_secret() {
+                let pair = Zeroizing::new([material.secret(), material.public()].concat());
+                told["key"] = text::encode(&pair).as_str().into();
+            }
+        }
+        Family::Ec => {
+            told["public_key"] = material.public_text(key_type)?.into();
+            // An uncompressed point: one byte, and two halves.
+            let (x, y) = material.public()[1..].split_at(material.public().len() / 2);
+            (told["ec_x"], told["ec_y"]) = (number(x)?, number(y)?);
+            if material.has_secret() {
+                told["ec_d"] = number(material.secret())?;
+            }
+        }
+        Family::Rsa => {
+            let public = rsa::public(material.public())?;
+            let (n, e) = (number(&public.n_bytes())?, number(&public.e_bytes())?);
+            told["rsa_public_key"] = json!({ "N": n, "E": e });
+            if material.has_secret() {
+                let secret = rsa::private(material.secret())?;
+                let primes = secret.primes().iter().map(|prime| number(&prime.to_be_bytes()));
+                let primes = primes.collect::<Result<Vec<Value>, Error>>()?;
+                told["rsa_key"] =
+                    json!({ "N": n, "E": e, "D": number(&secret.d().to_be_bytes())?, "Primes": primes });
+            }
+        }
+    }
+    Ok(told)
+}
+
+/// Reads a backup from Conclave, OpenBao or Vault.
+fn read(ctx: &Context<'_>, told: &Value) -> Result<Key, Error> {
+    let policy = &told["policy"];
+    let name = policy["name"].as_str().ok_or_else(|| malformed("it is not a backup of a key"))?;
+    let key_type = type_in(policy)?;
+    let flag = |name: &str| policy[name].as_bool().unwrap_or(false);
+    let version = |name: &str| {
+        let number = policy[name].as_u64().unwrap_or_default();
+        u32::try_from(number).map_err(|_| malformed("a version is too large"))
+    };
+    if !matches!(policy["version_template"].as_str(), None | Some("")) {
+        return Err(malformed("a custom version_template is not supported"));
+    }
+    let mut key = Key::new(name, key_type);
+    key.derived = flag("derived");
+    key.convergent = flag("convergent_encryption");
+    if key.derived && policy["kdf"].as_u64() != Some(HKDF) {
+        return Err(malformed("its key derivation is obsolete and not supported"));
+    }
+    key.exportable = flag("exportable");
+    key.allow_plaintext_backup = flag("allow_plaintext_backup");
+    key.deletion_allowed = flag("deletion_allowed");
+    key.soft_deleted = flag("soft_deleted");
+    key.imported = flag("Imported");
+    key.allow_rotation = flag("AllowImportedKeyRotation");
+    key.auto_rotate_period_s = policy["auto_rotate_period"].as_u64().unwrap_or_default() / NS_PER_S;
+    key.min_decryption_version = version("min_decryption_version")?.max(1);
+    key.min_encryption_version = version("min_encryption_version")?;
+    key.min_available_version = version("min_available_version")?;
+    key.latest_version = version("latest_version")?;
+    key.key_size =
+        policy["key_size"].as_u64().and_then(|size| usize::try_from(size).ok()).unwrap_or_default();
+    key.backed_up = mark(&policy["backup_info"]);
+    key.check()?;
+    let archived = told["archived_keys"]["keys"].as_array();
+    for at in key.min_available_version.max(1)..=key.latest_version {
+        let place = usize::try_from(at - key.min_available_version).unwrap_or(usize::MAX);
+        let current = policy["keys"].get(at.to_string());
+        let entry = current.or_else(|| archived.and_then(|entries| entries.get(place)));
+        let entry = entry.ok_or_else(|| malformed("a version of the key is missing"))?;
+        ctx.view.spend(key_type.steps())?;
+        let version = read_entry(&key, entry)?;
+        key.versions.insert(at, version);
+    }
+    if key.versions.is_empty() || key.min_decryption_version > key.latest_version {
+        return Err(malformed("it has no usable version"));
+    }
+    Ok(key)
+}
+
+/// When something was done with the key; `None`: never.
+fn mark(told: &Value) -> Option<Mark> {
+    let version = u32::try_from(told["version"].as_u64()?).ok()?;
+    Some(Mark { at_ms: moment_ms(&told["time"])?, version })
+}
+
+fn moment_ms(told: &Value) -> Option<u64> {
+    let moment: jiff::Timestamp = told.as_str()?.parse().ok()?;
+    u64::try_from(moment.as_millisecond()).ok()
+}
+
+fn read_entry(key: &Key, entry: &Value) -> Result<Version, Error> {
+    let key_type = key.key_type;
+    let bytes = |name: &str| text::decode(entry[name].as_str().unwrap_or_default(), name);
+    let refused = || malformed("a version of the key is damaged");
+    if key.convergent && entry["convergent_version"].as_u64() != Some(CONVERGENT_VERSION) {
+        return Err(malformed("its version of convergent encryption is obsolete and not supported"));
+    }
+    let material = match key_type.family() {
+        Family::Aead | Family::Hmac => {
+            Material::imported(key_type, &bytes("key")?).ok_or_else(|| import::refused(key_type))?
+        }
+        Family::Ed25519 => match bytes("key")?.get(..32) {
+            Some(seed) => Material::of_secret(key_type, Zeroizing::new(seed.to_vec()))?,
+            None => Material::Pair { secret: Zeroizing::default(), public: bytes("public_key")? },
+        },
+        Family::Ec => read_ec(key_type, entry).ok_or_else(refused)?,
+        Family::Rsa => read_rsa(key_type, entry).ok_or_else(refused)?,
+    };
+    let hmac = if key_type == KeyType::Hmac { material.secret().to_vec().into() } else { bytes("hmac_key")? };
+    let chain = entry["certificate_chain"].as_array().into_iter().flatten();
+    let certificates =
+        chain.map(|der| BASE64.decode(der.as_str().unwrap_or_default()).map_err(|_| refused()));
+    Ok(Version {
+        created_ms: moment_ms(&entry["time"]).unwrap_or_default(),
+        material,
+        hmac,
+        certificates: certificates.collect::<Result<_, _>>()?,
+    })
+}
+
+/// The bytes of a large integer, padded to `length`.
+fn bytes_of(value: &Value, length: usize) -> Option<Zeroizing<Vec<u8>>> {
+    let Value::Number(number) = value else { return None };
+    let number = BoxedUint::from_str_radix_vartime(&number.to_string(), 10).ok()?;
+    let bytes = Zeroizing::new(number.to_be_bytes_trimmed_vartime().to_vec());
+    let missing = length.checked_sub(bytes.len())?;
+    Some(Zeroizing::new([&vec![0; missing][..], &bytes].concat()))
+}
+
+fn read_ec(key_type: KeyType, entry: &Value) -> Option<Material> {
+    let length = match key_type {
+        KeyType::EcdsaP384 => 48,
+        KeyType::EcdsaP521 => 66,
+        _ => 32,
+    };
+    if !entry["ec_d"].is_null() {
+        return Material::of_secret(key_type, bytes_of(&entry["ec_d"], length)?).ok();
+    }
+    let (x, y) = (bytes_of(&entry["ec_x"], length)?, bytes_of(&entry["ec_y"], length)?);
+    let public = [&[0x04][..], &x, &y].concat();
+    // Checks that the point is on the curve.
+    ec::public_der(key_type, &public).ok()?;
+    Some(Material::Pair { secret: Zeroizing::default(), public: public.into() })
+}
+
+fn read_rsa(key_type: KeyType, entry: &Value) -> Option<Material> {
+    let number = |value: &Value| match value {
+        Value::Number(number) => BoxedUint::from_str_radix_vartime(&number.to_string(), 10).ok(),
+        _ => None,
+    };
+    let secret = &entry["rsa_key"];
+    if secret.is_null() {
+        let public = &entry["rsa_public_key"];
+        let public = ::rsa::PublicKey::new(number(&public["N"])?, number(&public["E"])?).ok()?;
+        let der = rsa::public_der(&public).ok()?;
+        rsa::public_in(key_type, &der)?;
+        return Some(Material::Pair { secret: Zeroizing::default(), public: der.into() });
+    }
+    let primes = secret["Primes"].as_array()?.iter().map(number).collect::<Option<Vec<_>>>()?;
+    let key = ::rsa::PrivateKey::from_primes(primes, number(&secret["E"])?).ok()?;
+    let der = rsa::secret_der(&key).ok()?;
+    rsa::private_in(key_type, &der)?;
+    Material::of_secret(key_type, der).ok()
+}

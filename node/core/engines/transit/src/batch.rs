@@ -1,0 +1,92 @@
+//! Batches of items in one request: each item has its own result, in the same order.
+
+use serde::Serialize;
+use serde_json::{Map, Value};
+use conclave_kernel::error::Error;
+use conclave_kernel::fields;
+use conclave_kernel::context::Context;
+use conclave_kernel::plan::Reply;
+
+/// Items of one request at most.
+pub const ITEMS_MAX: usize = 10_000;
+
+const INPUT: &str = "batch_input";
+/// The status that a client wants if only some items fail.
+const PARTIAL: &str = "partial_failure_response_code";
+
+/// The result of one item.
+#[derive(Serialize)]
+pub struct Item<'r, T> {
+    #[serde(flatten)]
+    result: Option<T>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    error: Option<String>,
+    reference: &'r str,
+}
+
+#[derive(Serialize)]
+struct Results<'r, T> {
+    batch_results: Vec<Item<'r, T>>,
+}
+
+/// Answers a request for one item, whose fields are those of the body, or for the items of its `batch_input`.
+/// `answer` gets the fields of one item. `fails`: whether a refused item gives the whole answer status 400.
+///
+/// # Errors
+/// The errors of `answer` for a single item. [`Error::Invalid`]: `batch_input` is not a list of
+/// objects, or is too long. Errors of the state or of this node are errors of the whole request.
+pub fn answer<T: Serialize>(
+    ctx: &mut Context<'_>,
+    body: &Map<String, Value>,
+    fails: bool,
+    mut answer: impl FnMut(&mut Context<'_>, &Map<String, Value>) -> Result<T, Error>,
+) -> Result<Reply, Error> {
+    let Some(input) = body.get(INPUT).filter(|input| !input.is_null()) else {
+        return Ok(Reply::json(&answer(ctx, body)?));
+    };
+    let items = input.as_array().ok_or_else(|| Error::invalid("batch_input must be a list of objects"))?;
+    if items.is_empty() {
+        return Err(Error::invalid("missing batch input to process"));
+    }
+    if items.len() > ITEMS_MAX {
+        return Err(Error::TooLarge(format!("batch_input has at most {ITEMS_MAX} items")));
+    }
+    check_contexts(items)?;
+    let mut batch_results = Vec::with_capacity(items.len());
+    let mut failed = 0;
+    for item in items {
+        let fields =
+            item.as_object().ok_or_else(|| Error::invalid("batch_input must be a list of objects"))?;
+        let reference = fields.get("reference").and_then(Value::as_str).unwrap_or_default();
+        let (result, error) = match answer(ctx, fields) {
+            Ok(result) => (Some(result), None),
+            Err(error @ (Error::Corrupt(_) | Error::View(_))) => return Err(error),
+            Err(error) => (None, Some(error.to_string())),
+        };
+        failed += usize::from(error.is_some());
+        batch_results.push(Item { result, error, reference });
+    }
+    let mut reply = Reply::json(&Results { batch_results });
+    if fails && failed > 0 {
+        reply.status = 400;
+        if failed < items.len()
+            && let Some(wanted) = fields::integer(body, PARTIAL)?
+        {
+            match u16::try_from(wanted) {
+                Ok(status @ 200..=599) => reply.status = status,
+                _ => reply.warnings.push(format!("{PARTIAL} is not a status from 200 to 599: using 400")),
+            }
+        }
+    }
+    Ok(reply)
+}
+
+/// Checks that either all items have a context, or none.
+fn check_contexts(items: &[Value]) -> Result<(), Error> {
+    let has_context = |item: &Value| item["context"].as_str().is_some_and(|context| !context.is_empty());
+    let first = items.first().is_some_and(has_context);
+    if items.iter().all(|item| has_context(item) == first) {
+        return Ok(());
+    }
+    Err(Error::invalid("context should be set either in all the request blocks or in none"))
+}

@@ -1,0 +1,129 @@
+//! `keys/NAME/csr` and `keys/NAME/set-certificate`: certificates for keys that never leave the cluster.
+
+use serde_json::{Map, Value, json};
+use x509_cert::der::asn1::{BitString, SetOfVec};
+use x509_cert::der::{Decode as _, Encode as _};
+use x509_cert::name::Name;
+use x509_cert::request::{CertReq, CertReqInfo, Version};
+use x509_cert::spki::SubjectPublicKeyInfoOwned;
+use x509_parser::prelude::{FromDer as _, X509Certificate};
+use conclave_kernel::mount::Mount;
+use conclave_kernel::error::Error;
+use conclave_kernel::fields;
+use conclave_keys::{pem, x509};
+use conclave_kernel::context::Context;
+use conclave_kernel::plan::{Plan, Reply};
+
+use crate::key::{self, Key, Loaded};
+use crate::text;
+
+/// Certificates of one chain at most.
+const CHAIN_MAX: usize = 32;
+
+/// The key that signs, and the version that a request names.
+fn signer(
+    ctx: &Context<'_>,
+    mount: &Mount,
+    name: &str,
+    body: &Map<String, Value>,
+) -> Result<(std::sync::Arc<Loaded>, u32), Error> {
+    let loaded = key::load(ctx, mount, name)?;
+    let loaded =
+        loaded.ok_or_else(|| Error::invalid(format!("key with provided name '{name}' not found")))?;
+    loaded.key.expect_usable()?;
+    if !loaded.key.key_type.signs() {
+        return Err(Error::invalid(format!(
+            "key type '{}' does not support signing",
+            loaded.key.key_type.name()
+        )));
+    }
+    if loaded.key.derived {
+        return Err(Error::invalid("operation not supported for keys with derivation enabled"));
+    }
+    let version = match text::version(body, "version")? {
+        0 => loaded.key.latest_version,
+        number => number,
+    };
+    Ok((loaded, version))
+}
+
+/// A certificate signing request, signed by the key. Subject and extensions are taken from `csr`, if given.
+///
+/// # Errors
+/// [`Error::Invalid`]: there is no such key, or `csr` is not a certificate request.
+pub fn request(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    name: &str,
+    body: &Map<String, Value>,
+) -> Result<Plan, Error> {
+    let (loaded, number) = signer(ctx, mount, name, body)?;
+    let key = &loaded.key;
+    let malformed = || Error::invalid("csr must be a PEM-encoded certificate request");
+    let template = fields::text(body, "csr")?.filter(|text| !text.trim().is_empty());
+    let (subject, attributes) = match template {
+        None => (Name::default(), SetOfVec::new()),
+        Some(text) => {
+            let der = pem::request(&text).ok_or_else(malformed)?;
+            let given = CertReq::from_der(&der).map_err(|_| malformed())?;
+            (given.info.subject, given.info.attributes)
+        }
+    };
+    let version = key.version(number)?;
+    let public = version.material.public_der(key.key_type)?;
+    let public_key = SubjectPublicKeyInfoOwned::from_der(&public).map_err(|_| malformed())?;
+    let info = CertReqInfo { version: Version::V1, subject, public_key, attributes };
+    let to_sign = info.to_der().map_err(|_| malformed())?;
+    ctx.view.spend(key.key_type.steps())?;
+    let ready = loaded.ready(number)?;
+    let (algorithm, hash) = x509::algorithm(key.key_type, None);
+    let signature = x509::sign(&version.material, ready, hash, &to_sign, ctx.rng)?;
+    let signature = BitString::from_bytes(&signature).map_err(|_| malformed())?;
+    let request = CertReq { info, algorithm, signature }.to_der().map_err(|_| malformed())?;
+    let csr = pem::write("CERTIFICATE REQUEST", &request);
+    Ok(Reply::json(&json!({ "name": key.name, "type": key.key_type.name(), "csr": csr })).into())
+}
+
+/// Stores the certificate chain of a version, the leaf certificate first.
+///
+/// # Errors
+/// [`Error::Invalid`]: the chain is not valid, or not of this key.
+pub fn set(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    name: &str,
+    body: &Map<String, Value>,
+) -> Result<Plan, Error> {
+    let (loaded, number) = signer(ctx, mount, name, body)?;
+    let mut key: Key = loaded.key.clone();
+    let given = fields::text(body, "certificate_chain")?.unwrap_or_default();
+    let chain = pem::certificates(&given);
+    if chain.is_empty() || chain.len() > CHAIN_MAX {
+        return Err(Error::invalid(format!(
+            "certificate_chain must have from 1 to {CHAIN_MAX} PEM-encoded certificates, the key's own first"
+        )));
+    }
+    let key_type = key.key_type;
+    let version = key.versions.get_mut(&number).ok_or_else(|| Error::invalid("no such key version"))?;
+    let public = version.material.public_der(key_type)?;
+    for (at, der) in chain.iter().enumerate() {
+        let (_, certificate) = X509Certificate::from_der(der)
+            .map_err(|_| Error::invalid("could not parse a certificate in the certificate chain"))?;
+        let is_authority = certificate.is_ca();
+        if at == 0 && is_authority {
+            return Err(Error::invalid("certificate in the first element is not a valid leaf certificate"));
+        }
+        if at > 0 && !is_authority {
+            return Err(Error::invalid("all certificates behind the first must be of authorities"));
+        }
+        if at == 0 && certificate.public_key().raw != public {
+            return Err(Error::invalid(
+                "leaf certificate public key does not match the selected key version",
+            ));
+        }
+    }
+    version.certificates = chain;
+    let txn = key::put(ctx, mount, loaded.revision, &key)?;
+    let told = json!({ "name": key.name, "type": key_type.name(), "certificate_chain": given });
+    Ok(Plan { txn, reply: Reply::json(&told) })
+}

@@ -1,0 +1,76 @@
+//! `config/keys` and `cache-config`: settings for all keys of a mount.
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::mount::Mount;
+use conclave_kernel::error::Error;
+use conclave_kernel::{fields, stored};
+use conclave_kernel::context::Context;
+use conclave_kernel::plan::{Plan, Reply};
+
+const CONFIG: &str = "config";
+const CACHE: &str = "cache";
+/// The smallest cache that Vault takes, besides 0 for one without a limit.
+const CACHE_SIZE_MIN: i64 = 10;
+
+#[derive(Default, Serialize, Deserialize)]
+pub struct Config {
+    /// Encryptions do not create missing keys.
+    #[serde(default)]
+    pub disable_upsert: bool,
+}
+
+/// # Errors
+/// [`Error::Corrupt`], [`Error::View`].
+pub fn load(ctx: &Context<'_>, mount: &Mount) -> Result<Config, Error> {
+    let at = ctx.barrier.key(Kind::EngineRecord, [mount.uuid(), CONFIG]);
+    Ok(stored::load(ctx.view, ctx.barrier, &at, 0)?.map(|found| found.value).unwrap_or_default())
+}
+
+pub fn read(ctx: &Context<'_>, mount: &Mount) -> Result<Plan, Error> {
+    Ok(Reply::json(&load(ctx, mount)?).into())
+}
+
+pub fn write(ctx: &mut Context<'_>, mount: &Mount, body: &Map<String, Value>) -> Result<Plan, Error> {
+    let mut config = load(ctx, mount)?;
+    if let Some(disable) = fields::boolean(body, "disable_upsert")? {
+        config.disable_upsert = disable;
+    }
+    let mut txn = mount.guarded_txn(ctx);
+    let at = ctx.barrier.key(Kind::EngineRecord, [mount.uuid(), CONFIG]);
+    stored::put(ctx, &mut txn, &at, CONFIG, &config, 0)?;
+    Ok(Plan { txn, reply: Reply::json(&config) })
+}
+
+/// Kept for tools that set it and read it back, such as Terraform. A record of its own, which older releases leave alone.
+#[derive(Default, Serialize, Deserialize)]
+struct Cache {
+    size: i64,
+}
+
+pub fn read_cache(ctx: &Context<'_>, mount: &Mount) -> Result<Plan, Error> {
+    let at = ctx.barrier.key(Kind::EngineRecord, [mount.uuid(), CACHE]);
+    let cache = stored::load::<Cache>(ctx.view, ctx.barrier, &at, 0)?;
+    Ok(Reply::json(&cache.map(|found| found.value).unwrap_or_default()).into())
+}
+
+pub fn write_cache(ctx: &mut Context<'_>, mount: &Mount, body: &Map<String, Value>) -> Result<Plan, Error> {
+    let cache = Cache { size: fields::integer(body, "size")?.unwrap_or_default() };
+    if cache.size != 0 && cache.size < CACHE_SIZE_MIN {
+        return Err(Error::invalid(format!(
+            "size must be 0 or a value greater or equal to {CACHE_SIZE_MIN}"
+        )));
+    }
+    let mut txn = mount.guarded_txn(ctx);
+    let at = ctx.barrier.key(Kind::EngineRecord, [mount.uuid(), CACHE]);
+    stored::put(ctx, &mut txn, &at, CACHE, &cache, 0)?;
+    let mut reply = Reply::json(&cache);
+    if cache.size != 0 {
+        reply.warnings.push(
+            "size is stored, but has no effect: each node has one cache of a fixed size for all mounts"
+                .to_owned(),
+        );
+    }
+    Ok(Plan { txn, reply })
+}

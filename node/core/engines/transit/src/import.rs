@@ -1,0 +1,290 @@
+//! Imported keys: secret ones are wrapped for this mount as in PKCS#11 (`CKM_RSA_AES_KEY_WRAP`), public ones
+//! are in clear.
+
+use std::sync::Arc;
+
+use aes_gcm::aes::Aes256;
+use aes_kw::{AesKwp, KeyInit as _};
+use serde_json::{Map, Value, json};
+use zeroize::Zeroizing;
+use conclave_proto::log::Txn;
+use conclave_kernel::mount::Mount;
+use conclave_kernel::error::Error;
+use conclave_kernel::fields;
+use conclave_keys::hash::HashAlgorithm;
+use conclave_keys::key_type::{Family, KeyType};
+use conclave_keys::material::{Material, Ready};
+use conclave_keys::{ec, pem, rsa};
+use conclave_kernel::context::Context;
+use conclave_kernel::plan::{Plan, Reply};
+
+use crate::key::{self, Key, Loaded, Version};
+use crate::{manage, text};
+
+/// No key of a client can have this name.
+const WRAPPING_KEY: &str = "/wrapping";
+const WRAPPED_KEY_BYTES: usize = 512;
+const AES_KEY_BYTES: usize = 32;
+
+/// `wrapping_key`: the public key that wraps keys for import. It is generated at the first request.
+///
+/// # Errors
+/// [`Error::Corrupt`], [`Error::View`].
+pub fn read_wrapping_key(ctx: &mut Context<'_>, mount: &Mount) -> Result<Plan, Error> {
+    let (loaded, txn) = wrapping_key(ctx, mount)?;
+    let material = &loaded.key.version(loaded.key.latest_version)?.material;
+    let told = json!({ "public_key": material.public_text(loaded.key.key_type)? });
+    Ok(Plan { txn, reply: Reply::json(&told) })
+}
+
+fn wrapping_key(ctx: &mut Context<'_>, mount: &Mount) -> Result<(Arc<Loaded>, Txn), Error> {
+    if let Some(found) = key::load(ctx, mount, WRAPPING_KEY)? {
+        return Ok((found, Txn::default()));
+    }
+    let mut made = Key::new(WRAPPING_KEY, KeyType::Rsa4096);
+    made.rotate(ctx)?;
+    let txn = key::put(ctx, mount, 0, &made)?;
+    Ok((Arc::new(Loaded::new(made, 0)), txn))
+}
+
+/// # Errors
+/// [`Error::Invalid`]: there is none of this name.
+pub fn hash_function(name: &str) -> Result<HashAlgorithm, Error> {
+    match name.to_ascii_uppercase().as_str() {
+        "SHA1" => Ok(HashAlgorithm::Sha1),
+        "SHA224" => Ok(HashAlgorithm::Sha2_224),
+        "" | "SHA256" => Ok(HashAlgorithm::Sha2_256),
+        "SHA384" => Ok(HashAlgorithm::Sha2_384),
+        "SHA512" => Ok(HashAlgorithm::Sha2_512),
+        _ => Err(Error::invalid("unknown hash function: must be SHA1, SHA224, SHA256, SHA384 or SHA512")),
+    }
+}
+
+/// Wraps a key for import into another cluster.
+///
+/// # Errors
+/// [`Error::Invalid`]: it cannot be wrapped by this one.
+pub fn wrap(
+    ctx: &mut Context<'_>,
+    wrapping: &::rsa::PublicKey,
+    hash: HashAlgorithm,
+    secret: &[u8],
+) -> Result<Vec<u8>, Error> {
+    let refused = || Error::invalid("the destination key is too short to wrap with this hash");
+    let once = key::random(ctx);
+    let mut wrapped = rsa::wrap_key(wrapping, hash, &once, ctx.rng).ok_or_else(refused)?;
+    let mut room = vec![0; secret.len().div_ceil(8) * 8 + 8];
+    let cipher = AesKwp::<Aes256>::new_from_slice(&once).map_err(|_| refused())?;
+    wrapped.extend_from_slice(cipher.wrap_key(secret, &mut room).map_err(|_| refused())?);
+    Ok(wrapped)
+}
+
+fn unwrap(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    body: &Map<String, Value>,
+) -> Result<Zeroizing<Vec<u8>>, Error> {
+    let refused = || {
+        Error::invalid(
+            "the ciphertext was not made for this mount's wrapping_key and this hash_function, or was \
+             changed",
+        )
+    };
+    let hash = hash_function(&fields::text(body, "hash_function")?.unwrap_or_default())?;
+    let sealed = text::bytes(body, "ciphertext")?;
+    let (once, rest) = sealed.split_at_checked(WRAPPED_KEY_BYTES).ok_or_else(refused)?;
+    let loaded = key::load(ctx, mount, WRAPPING_KEY)?.ok_or_else(refused)?;
+    let Ready::Rsa(Some(secret), _) = loaded.ready(loaded.key.latest_version)? else { return Err(refused()) };
+    ctx.view.spend(loaded.key.key_type.steps())?;
+    let once = rsa::unwrap_key(secret, hash, once, ctx.rng).filter(|key| key.len() == AES_KEY_BYTES);
+    let cipher = AesKwp::<Aes256>::new_from_slice(&once.ok_or_else(refused)?).map_err(|_| refused())?;
+    let mut room = Zeroizing::new(vec![0; rest.len()]);
+    let length = cipher.unwrap_key(rest, &mut room).map_err(|_| refused())?.len();
+    room.truncate(length);
+    Ok(room)
+}
+
+/// The key in a body: a wrapped one, or a public one.
+fn imported_material(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    key: &Key,
+    body: &Map<String, Value>,
+) -> Result<Material, Error> {
+    let has = |name: &str| body.get(name).is_some_and(|value| !value.is_null());
+    match (has("ciphertext"), has("public_key")) {
+        (true, true) => {
+            Err(Error::invalid("only one of the following fields, ciphertext and public_key, can be set"))
+        }
+        (false, false) => Err(Error::invalid("missing ciphertext or public_key")),
+        (true, false) => {
+            let secret = unwrap(ctx, mount, body)?;
+            Material::imported(key.key_type, &secret).ok_or_else(|| refused(key.key_type))
+        }
+        (false, true) => {
+            let pem = fields::text(body, "public_key")?.unwrap_or_default();
+            of_public(
+                key,
+                &pem::public_key(&pem).ok_or_else(|| {
+                    Error::invalid("public_key must be PEM that begins with -----BEGIN PUBLIC KEY-----")
+                })?,
+            )
+        }
+    }
+}
+
+pub fn refused(key_type: KeyType) -> Error {
+    Error::invalid(format!("the imported key is not a valid key of type {}, or is weak", key_type.name()))
+}
+
+fn of_public(key: &Key, der: &[u8]) -> Result<Material, Error> {
+    let key_type = key.key_type;
+    let refused = || Error::invalid(format!("public_key is not a key of type {}", key_type.name()));
+    if !key_type.signs() {
+        return Err(Error::invalid("provided type does not support public_key import"));
+    }
+    if key.derived {
+        return Err(Error::invalid("a key with derivation enabled needs its private key"));
+    }
+    let public = match key_type.family() {
+        Family::Ed25519 => {
+            let header = Material::Pair { secret: Zeroizing::default(), public: vec![0; 32].into() }
+                .public_der(key_type)?;
+            let bytes = der.strip_prefix(&header[..header.len() - 32]).filter(|bytes| bytes.len() == 32);
+            bytes.ok_or_else(refused)?.to_vec()
+        }
+        Family::Ec => ec::public_in(key_type, der).ok_or_else(refused)?,
+        _ => rsa::public_der(&rsa::public_in(key_type, der).ok_or_else(refused)?)?,
+    };
+    Ok(Material::Pair { secret: Zeroizing::default(), public: public.into() })
+}
+
+fn version(ctx: &mut Context<'_>, key: &Key, material: Material) -> Version {
+    let hmac =
+        if key.key_type == KeyType::Hmac { material.secret().to_vec().into() } else { key::random(ctx) };
+    Version { created_ms: ctx.now_ms, material, hmac, certificates: Vec::new() }
+}
+
+/// `keys/NAME/import`.
+///
+/// # Errors
+/// [`Error::Invalid`]: there is one of this name, or the import is not a valid key.
+pub fn import(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    name: &str,
+    body: &Map<String, Value>,
+) -> Result<Plan, Error> {
+    key::check_name(name)?;
+    if body.contains_key("convergent_encryption") {
+        return Err(Error::invalid("import cannot be used on keys with convergent encryption enabled"));
+    }
+    let mut made = manage::wanted(name, body)?;
+    made.imported = true;
+    made.allow_rotation = fields::boolean(body, "allow_rotation")?.unwrap_or(false);
+    if made.auto_rotate_period_s > 0 && !made.allow_rotation {
+        return Err(Error::invalid("allow_rotation must be set to true if auto-rotation is enabled"));
+    }
+    if key::load(ctx, mount, name)?.is_some() {
+        return Err(Error::invalid(
+            "the import path cannot be used with an existing key; use import_version to rotate an existing \
+             imported key",
+        ));
+    }
+    let material = imported_material(ctx, mount, &made, body)?;
+    made.key_size = if made.key_type == KeyType::Hmac { material.secret().len() } else { 0 };
+    let version = version(ctx, &made, material);
+    made.push(version);
+    Ok(Plan { txn: key::put(ctx, mount, 0, &made)?, reply: Reply::no_content() })
+}
+
+/// `keys/NAME/import_version`: imports another version of an imported key, or the private key for a version
+/// of which only the public key was imported.
+///
+/// # Errors
+/// As [`import`].
+pub fn import_version(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    name: &str,
+    body: &Map<String, Value>,
+) -> Result<Plan, Error> {
+    let found = key::load(ctx, mount, name)?.ok_or_else(|| {
+        Error::invalid(format!(
+            "no key found with name {name}; to import a new key, use the import/ endpoint"
+        ))
+    })?;
+    let mut key = found.key.clone();
+    key.expect_usable()?;
+    if !key.imported {
+        return Err(Error::invalid("the import_version endpoint can only be used with an imported key"));
+    }
+    let material = imported_material(ctx, mount, &key, body)?;
+    let asked = text::version(body, "version")?;
+    let number = if asked == 0 { key.latest_version } else { asked };
+    let completes = key.versions.get(&number).is_some_and(|present| {
+        !present.material.has_secret()
+            && material.has_secret()
+            && present.material.public() == material.public()
+    });
+    if completes {
+        if let Some(present) = key.versions.get_mut(&number) {
+            present.material = material;
+        }
+    } else if asked == 0 {
+        let version = version(ctx, &key, material);
+        key.push(version);
+    } else {
+        return Err(Error::invalid(
+            "an existing version only accepts its missing private key, which must match its public key",
+        ));
+    }
+    Ok(Plan { txn: key::put(ctx, mount, found.revision, &key)?, reply: Reply::no_content() })
+}
+
+/// `derive-key/NAME`: a new key from this side's private key and the peer's public key (ECDH).
+///
+/// # Errors
+/// As [`import`].
+pub fn derive_key(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    name: &str,
+    body: &Map<String, Value>,
+) -> Result<Plan, Error> {
+    key::check_name(name)?;
+    let named = |name| Ok::<_, Error>(fields::text(body, name)?.unwrap_or_default());
+    if !matches!(named("key_derivation_algorithm")?.as_str(), "" | "ecdh") {
+        return Err(Error::invalid("key derivation algorithm not supported: must be ecdh"));
+    }
+    let key_type = match named("derived_key_type")?.to_ascii_lowercase().as_str() {
+        "" => KeyType::Aes256Gcm,
+        name => KeyType::named(name)?,
+    };
+    if key_type.family() != Family::Aead {
+        return Err(Error::invalid("derived_key_type must be a symmetric encryption type"));
+    }
+    let base = key::load(ctx, mount, &named("base_key_name")?)?;
+    let base = base.ok_or_else(|| Error::invalid("specified base key not found"))?;
+    base.key.expect_usable()?;
+    if base.key.key_type.family() != Family::Ec {
+        let name = base.key.key_type.name();
+        return Err(Error::invalid(format!("base key type {name} does not support key agreement")));
+    }
+    if key::load(ctx, mount, name)?.is_some() {
+        return Err(Error::invalid(format!("key {name} already exists")));
+    }
+    let version_asked =
+        crate::encryption::usable_version(&base.key, text::version(body, "base_key_version")?)?;
+    let material = &base.key.version(version_asked)?.material;
+    ctx.view.spend(base.key.key_type.steps())?;
+    let common = ec::agree(base.key.key_type, material.secret(), &named("peer_public_key")?)?;
+    let mut secret = Zeroizing::new(vec![0; key_type.key_bytes()]);
+    let expanded = hkdf::Hkdf::<sha2::Sha256>::new(None, &common).expand(&[], &mut secret);
+    expanded.map_err(|_| Error::Corrupt("a transit key cannot be used for derivation".to_owned()))?;
+    let mut made = Key::new(name, key_type);
+    made.imported = true;
+    let version = version(ctx, &made, Material::Shared { secret });
+    made.push(version);
+    Ok(Plan { txn: key::put(ctx, mount, 0, &made)?, reply: Reply::no_content() })
+}

@@ -1,0 +1,284 @@
+//! A named key with all of its versions, as it is stored, and as it is ready for use.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
+
+use conclave_faults::{Bug, planted};
+use conclave_proto::log::Txn;
+use conclave_kernel::crypto::{Barrier, Kind};
+use conclave_kernel::mount::Mount;
+use conclave_kernel::error::Error;
+use conclave_kernel::{fields, stored};
+use conclave_keys::{encoded, pem};
+use conclave_keys::key_type::{Family, KeyType};
+use conclave_keys::material::{Material, Ready};
+use conclave_kernel::context::Context;
+use serde::{Deserialize, Serialize};
+use zeroize::Zeroizing;
+
+use crate::schedule;
+
+/// Version of the record's form: every field that came later has a default.
+const FORMAT: u32 = 1;
+/// Longest name, in bytes.
+const NAME_BYTES_MAX: usize = 256;
+const KEYS: &str = "keys";
+/// For the mount's own keys, whose names begin with a slash.
+const OWN: &str = "own";
+
+/// The stored form of a key.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Key {
+    format: u32,
+    pub name: String,
+    pub key_type: KeyType,
+    /// Each context has a key of its own.
+    pub derived: bool,
+    /// Equal plaintexts have equal ciphertexts.
+    pub convergent: bool,
+    pub exportable: bool,
+    pub allow_plaintext_backup: bool,
+    pub deletion_allowed: bool,
+    pub soft_deleted: bool,
+    /// Imported, and not generated here.
+    pub imported: bool,
+    pub allow_rotation: bool,
+    /// 0: it is only rotated manually.
+    pub auto_rotate_period_s: u64,
+    pub min_decryption_version: u32,
+    /// 0: the latest version encrypts, unless the request names another.
+    pub min_encryption_version: u32,
+    /// Older versions were permanently deleted.
+    pub min_available_version: u32,
+    pub latest_version: u32,
+    /// Bytes of an HMAC key.
+    pub key_size: usize,
+    pub backed_up: Option<Mark>,
+    pub restored: Option<Mark>,
+    pub versions: BTreeMap<u32, Version>,
+}
+
+/// The time of an operation on a key, and the latest version at that time.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub struct Mark {
+    pub at_ms: u64,
+    pub version: u32,
+}
+
+/// One version.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Version {
+    pub created_ms: u64,
+    pub material: Material,
+    /// For HMACs, whatever the key's type is.
+    #[serde(with = "encoded")]
+    pub hmac: Zeroizing<Vec<u8>>,
+    /// Of its public key, the holder's own first, in DER.
+    #[serde(default, skip_serializing_if = "Vec::is_empty", with = "encoded::list")]
+    pub certificates: Vec<Vec<u8>>,
+}
+
+impl Version {
+    /// Its certificates as PEM; empty: it has none.
+    pub fn certificate_chain(&self) -> String {
+        let chain = self.certificates.iter().map(|der| pem::write("CERTIFICATE", der));
+        chain.collect::<String>().trim_end().to_owned()
+    }
+}
+
+/// A key whose versions are ready for use: made once for each revision of its record.
+pub struct Loaded {
+    pub key: Key,
+    pub revision: u64,
+    ready: BTreeMap<u32, OnceLock<Ready>>,
+}
+
+impl Key {
+    pub fn new(name: &str, key_type: KeyType) -> Self {
+        Self {
+            format: FORMAT,
+            name: name.to_owned(),
+            key_type,
+            derived: false,
+            convergent: false,
+            exportable: false,
+            allow_plaintext_backup: false,
+            deletion_allowed: false,
+            soft_deleted: false,
+            imported: false,
+            allow_rotation: false,
+            auto_rotate_period_s: 0,
+            min_decryption_version: 1,
+            min_encryption_version: 0,
+            min_available_version: 0,
+            latest_version: 0,
+            key_size: 0,
+            backed_up: None,
+            restored: None,
+            versions: BTreeMap::new(),
+        }
+    }
+
+    /// Refuses what its type cannot do.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`].
+    pub fn check(&self) -> Result<(), Error> {
+        let name = self.key_type.name();
+        if self.convergent && !self.derived {
+            return Err(Error::invalid("convergent encryption requires derivation to be enabled"));
+        }
+        if self.derived && !self.key_type.derives() {
+            return Err(Error::invalid(format!("key derivation is not supported for keys of type {name}")));
+        }
+        if self.convergent && self.key_type.family() != Family::Aead {
+            return Err(Error::invalid(format!(
+                "convergent encryption is not supported for keys of type {name}"
+            )));
+        }
+        Ok(())
+    }
+
+    /// Adds a version, which becomes the latest.
+    pub fn push(&mut self, version: Version) {
+        if planted::is(Bug::OldVersionForgotten) {
+            self.versions.pop_first();
+        }
+        self.latest_version += 1;
+        self.versions.insert(self.latest_version, version);
+    }
+
+    /// Adds a version that is generated here.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`]: it was imported without `allow_rotation`. [`Error::View`]: generating it
+    /// takes too long.
+    pub fn rotate(&mut self, ctx: &mut Context<'_>) -> Result<(), Error> {
+        self.expect_usable()?;
+        if self.imported && !self.allow_rotation {
+            return Err(Error::invalid(format!("imported key {} does not allow rotation", self.name)));
+        }
+        let material = Material::generate(ctx, self.key_type, self.key_size)?;
+        let hmac = match &material {
+            Material::Shared { secret } if self.key_type == KeyType::Hmac => secret.clone(),
+            _ => random(ctx),
+        };
+        self.imported = false;
+        self.push(Version { created_ms: ctx.now_ms, material, hmac, certificates: Vec::new() });
+        Ok(())
+    }
+
+    /// When it is to be rotated automatically.
+    pub fn due_ms(&self) -> Option<u64> {
+        let latest = self.versions.get(&self.latest_version)?;
+        let rotates =
+            self.auto_rotate_period_s > 0 && !self.soft_deleted && (!self.imported || self.allow_rotation);
+        rotates.then(|| latest.created_ms.saturating_add(self.auto_rotate_period_s.saturating_mul(1_000)))
+    }
+
+    /// # Errors
+    /// [`Error::Invalid`]: it was soft-deleted.
+    pub fn expect_usable(&self) -> Result<(), Error> {
+        if self.soft_deleted { Err(Error::invalid("refusing to use soft-deleted key")) } else { Ok(()) }
+    }
+
+    /// # Errors
+    /// [`Error::Invalid`]: there is no such version, or not any more.
+    pub fn version(&self, number: u32) -> Result<&Version, Error> {
+        self.versions.get(&number).ok_or_else(|| Error::invalid("no such key version"))
+    }
+}
+
+impl Loaded {
+    pub fn new(key: Key, revision: u64) -> Self {
+        let ready = key.versions.keys().map(|number| (*number, OnceLock::new())).collect();
+        Self { key, revision, ready }
+    }
+
+    /// What an operation with the version's key needs.
+    ///
+    /// # Errors
+    /// As [`Key::version`]. [`Error::Corrupt`].
+    pub fn ready(&self, number: u32) -> Result<&Ready, Error> {
+        let version = self.key.version(number)?;
+        let cell = self.ready.get(&number).ok_or_else(stored::unknown)?;
+        if let Some(ready) = cell.get() {
+            return Ok(ready);
+        }
+        let ready = Ready::of(self.key.key_type, &version.material)?;
+        Ok(cell.get_or_init(|| ready))
+    }
+}
+
+/// 32 random bytes.
+pub fn random(ctx: &mut Context<'_>) -> Zeroizing<Vec<u8>> {
+    let mut bytes = Zeroizing::new(vec![0; 32]);
+    ctx.rng.fill_bytes(&mut bytes);
+    bytes
+}
+
+/// # Errors
+/// [`Error::Invalid`]: no key can have this name.
+pub fn check_name(name: &str) -> Result<(), Error> {
+    if name.len() <= NAME_BYTES_MAX && fields::is_name(name) {
+        return Ok(());
+    }
+    Err(Error::invalid(format!(
+        "a key's name must consist of letters, digits, '_', '-' and '.', begin and end with one of the \
+         first three, and have at most {NAME_BYTES_MAX} bytes"
+    )))
+}
+
+pub fn prefix(barrier: &Barrier, mount: &Mount) -> Vec<u8> {
+    barrier.key(Kind::EngineRecord, [mount.uuid(), KEYS])
+}
+
+pub fn record_key(barrier: &Barrier, mount: &Mount, name: &str) -> Vec<u8> {
+    let place = if name.starts_with('/') { OWN } else { KEYS };
+    barrier.key(Kind::EngineRecord, [mount.uuid(), place, name])
+}
+
+/// The key of this name, if there is one.
+///
+/// # Errors
+/// [`Error::Corrupt`], [`Error::View`].
+pub fn load(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Option<Arc<Loaded>>, Error> {
+    let at = record_key(ctx.barrier, mount, name);
+    let found = ctx.view.opened(&at, &mut || {
+        let found = stored::load::<Key>(ctx.view, ctx.barrier, &at, 0)?;
+        let Some(found) = found else { return Ok(None) };
+        if found.value.format != FORMAT {
+            return Err(stored::unknown());
+        }
+        Ok(Some((found.revision, Arc::new(Loaded::new(found.value, found.revision)) as _)))
+    })?;
+    found.map(|(_, value)| value.downcast::<Loaded>().map_err(|_| stored::unknown())).transpose()
+}
+
+/// As [`load`], for operations that use the key.
+///
+/// # Errors
+/// [`Error::Invalid`]: there is none, or it was soft-deleted.
+pub fn expect(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Arc<Loaded>, Error> {
+    let loaded = load(ctx, mount, name)?.ok_or_else(|| Error::invalid("encryption key not found"))?;
+    loaded.key.expect_usable()?;
+    Ok(loaded)
+}
+
+/// Writes a key whose record has this `revision` (0: the key is new).
+///
+/// # Errors
+/// [`Error::TooLarge`]: it has too many versions.
+pub fn put(ctx: &mut Context<'_>, mount: &Mount, revision: u64, key: &Key) -> Result<Txn, Error> {
+    let mut txn = mount.guarded_txn(ctx);
+    let at = record_key(ctx.barrier, mount, &key.name);
+    stored::put(ctx, &mut txn, &at, &format!("{}/{}", mount.uuid(), key.name), key, 0).map_err(|error| {
+        match error {
+            Error::TooLarge(_) => Error::TooLarge("the key has too many versions: trim it".to_owned()),
+            error => error,
+        }
+    })?;
+    txn.require(at, revision);
+    schedule::note(ctx, &mut txn, mount, &key.name, key.due_ms())?;
+    Ok(txn)
+}

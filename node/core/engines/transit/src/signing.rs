@@ -1,0 +1,259 @@
+//! `sign`, `verify` and `hmac`.
+
+use serde::Serialize;
+use serde_json::{Map, Value};
+use subtle::ConstantTimeEq as _;
+use conclave_kernel::mount::Mount;
+use conclave_kernel::error::Error;
+use conclave_kernel::fields;
+use conclave_keys::ec::Marshaling;
+use conclave_keys::ed25519::KeyPair;
+use conclave_keys::hash::HashAlgorithm;
+use conclave_keys::key_type::KeyType;
+use conclave_keys::material::Ready;
+use conclave_keys::rsa::{Padding, Salt};
+use conclave_keys::signature::Scheme;
+use conclave_kernel::context::Context;
+use conclave_kernel::plan::Plan;
+
+use crate::encryption::{BYTES_PER_STEP, derive, usable_version};
+use crate::key::{self, Loaded};
+use crate::{batch, text};
+
+const SEED_BYTES: usize = 32;
+
+#[derive(Serialize)]
+struct Signed {
+    signature: String,
+    key_version: u32,
+    /// The public key that is derived for the context.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    public_key: Option<String>,
+}
+
+#[derive(Serialize)]
+struct Verified {
+    valid: bool,
+}
+
+#[derive(Serialize)]
+struct Authenticated {
+    hmac: String,
+}
+
+/// The signature settings of a request.
+fn scheme(key_type: KeyType, in_path: &str, body: &Map<String, Value>) -> Result<Scheme, Error> {
+    let named = |name| Ok::<_, Error>(fields::text(body, name)?.unwrap_or_default().to_ascii_lowercase());
+    let hash = HashAlgorithm::of(in_path, body, &["hash_algorithm", "algorithm"])?;
+    let marshaling = match named("marshaling_algorithm")?.as_str() {
+        "" | "asn1" => Marshaling::Asn1,
+        "jws" => Marshaling::Jws,
+        _ => return Err(Error::invalid("invalid marshaling type: must be asn1 or jws")),
+    };
+    let salt = match named("salt_length")?.as_str() {
+        "" | "auto" => Salt::Auto,
+        "hash" => Salt::AsHash,
+        // Go's numbers for these two, which programs in Go pass on.
+        number => match number.parse::<isize>() {
+            Ok(0) => Salt::Auto,
+            Ok(-1) => Salt::AsHash,
+            Ok(bytes @ 1..) => Salt::Bytes(bytes.unsigned_abs()),
+            _ => {
+                return Err(Error::invalid(
+                    "salt_length must be \"auto\" (0), \"hash\" (-1) or a number of bytes",
+                ));
+            }
+        },
+    };
+    let padding = match named("signature_algorithm")?.as_str() {
+        "" | "pss" => Padding::Pss(salt),
+        "pkcs1v15" => Padding::Pkcs1v15,
+        _ => return Err(Error::invalid("unsupported signature_algorithm: must be pss or pkcs1v15")),
+    };
+    let prehashed = fields::boolean(body, "prehashed")?.unwrap_or(false);
+    if hash == HashAlgorithm::None && !(prehashed && padding == Padding::Pkcs1v15) {
+        return Err(Error::invalid(
+            "hash_algorithm=none requires both prehashed=true and signature_algorithm=pkcs1v15",
+        ));
+    }
+    if !key_type.signs() {
+        return Err(Error::invalid(format!("key type {} does not support signing", key_type.name())));
+    }
+    Ok(Scheme { hash, prehashed, padding, marshaling })
+}
+
+/// `sign/NAME` and `sign/NAME/HASH`.
+///
+/// # Errors
+/// [`Error::Invalid`]: there is no such key, or the input is wrong.
+pub fn sign(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    (name, in_path): (&str, &str),
+    body: &Map<String, Value>,
+) -> Result<Plan, Error> {
+    let loaded = key::expect(ctx, mount, name)?;
+    let scheme = scheme(loaded.key.key_type, in_path, body)?;
+    let version = usable_version(&loaded.key, text::version(body, "key_version")?)?;
+    let reply = batch::answer(ctx, body, false, |ctx, item| {
+        let input = text::bytes(item, "input")?;
+        sign_one(ctx, &loaded, version, scheme, item, &input)
+    })?;
+    Ok(reply.into())
+}
+
+fn sign_one(
+    ctx: &mut Context<'_>,
+    loaded: &Loaded,
+    version: u32,
+    scheme: Scheme,
+    item: &Map<String, Value>,
+    input: &[u8],
+) -> Result<Signed, Error> {
+    if !loaded.key.version(version)?.material.has_secret() {
+        return Err(Error::invalid("requested version for signing does not contain a private part"));
+    }
+    ctx.view.spend(loaded.key.key_type.steps() + input.len() / BYTES_PER_STEP)?;
+    let mut public_key = None;
+    let signature = if loaded.key.derived {
+        let pair = derived_pair(loaded, version, item)?;
+        public_key = Some(text::encode(&pair.public_key()).to_string());
+        pair.sign(input).to_vec()
+    } else {
+        loaded.ready(version)?.sign(scheme, input, ctx.rng)?
+    };
+    let signature = match scheme.marshaling {
+        Marshaling::Asn1 => text::marked(version, &signature),
+        Marshaling::Jws => text::marked_for_urls(version, &signature),
+    };
+    Ok(Signed { signature, key_version: version, public_key })
+}
+
+/// The key pair of one context.
+fn derived_pair(loaded: &Loaded, version: u32, item: &Map<String, Value>) -> Result<KeyPair, Error> {
+    pair_of_context(loaded, version, &text::bytes(item, "context")?)
+}
+
+/// The key pair that is derived for a context.
+///
+/// # Errors
+/// [`Error::Invalid`]: there is no context.
+pub fn pair_of_context(loaded: &Loaded, version: u32, context: &[u8]) -> Result<KeyPair, Error> {
+    let seed = derive(&loaded.key, version, context, SEED_BYTES)?;
+    KeyPair::from_seed(&seed)
+}
+
+/// `verify/NAME` and `verify/NAME/HASH`, of signatures or of HMACs.
+///
+/// # Errors
+/// As [`sign`].
+pub fn verify(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    (name, in_path): (&str, &str),
+    body: &Map<String, Value>,
+) -> Result<Plan, Error> {
+    let loaded = key::expect(ctx, mount, name)?;
+    let reply = match what_is_verified(body)? {
+        "hmac" => {
+            let hash = HashAlgorithm::of(in_path, body, &["hash_algorithm", "algorithm"])?;
+            batch::answer(ctx, body, false, |ctx, item| verify_hmac(ctx, &loaded, hash, item))?
+        }
+        _ => {
+            let scheme = scheme(loaded.key.key_type, in_path, body)?;
+            batch::answer(ctx, body, false, |ctx, item| verify_one(ctx, &loaded, scheme, item))?
+        }
+    };
+    Ok(reply.into())
+}
+
+/// `signature` or `hmac`, the same for all items.
+fn what_is_verified(body: &Map<String, Value>) -> Result<&'static str, Error> {
+    let items: Vec<&Value> = match body.get("batch_input") {
+        Some(Value::Array(items)) => items.iter().collect(),
+        _ => Vec::new(),
+    };
+    let has = |name: &str| match items.len() {
+        0 => usize::from(body.get(name).is_some_and(|value| !value.is_null())),
+        _ => items.iter().filter(|item| !item[name].is_null()).count(),
+    };
+    let (signatures, hmacs, all) = (has("signature"), has("hmac"), items.len().max(1));
+    match (signatures, hmacs) {
+        (0, 0) => Err(Error::invalid("neither a 'signature' nor an 'hmac' were given to verify")),
+        (found, 0) if found == all => Ok("signature"),
+        (0, found) if found == all => Ok("hmac"),
+        _ => Err(Error::invalid("provide one of 'signature' or 'hmac', and the same for all of batch_input")),
+    }
+}
+
+fn verify_one(
+    ctx: &mut Context<'_>,
+    loaded: &Loaded,
+    scheme: Scheme,
+    item: &Map<String, Value>,
+) -> Result<Verified, Error> {
+    let key_type = loaded.key.key_type;
+    let given = fields::text(item, "signature")?.unwrap_or_default();
+    let (version, rest) = text::unmark(&loaded.key, &given, "signature")?;
+    let signature = match scheme.marshaling {
+        Marshaling::Asn1 => text::decode(rest, "signature")?.to_vec(),
+        Marshaling::Jws => text::decode_for_urls(rest)?,
+    };
+    let input = text::bytes(item, "input")?;
+    ctx.view.spend(key_type.public_steps() + input.len() / BYTES_PER_STEP)?;
+    let valid = if loaded.key.derived {
+        let public = derived_pair(loaded, version, item)?.public_key();
+        Ready::of_public(key_type, &public)?.verify(scheme, &input, &signature)?
+    } else {
+        loaded.ready(version)?.verify(scheme, &input, &signature)?
+    };
+    Ok(Verified { valid: valid.ok_or_else(|| Error::invalid("supplied signature is invalid"))? })
+}
+
+/// `hmac/NAME` and `hmac/NAME/HASH`.
+///
+/// # Errors
+/// As [`sign`].
+pub fn hmac(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    (name, in_path): (&str, &str),
+    body: &Map<String, Value>,
+) -> Result<Plan, Error> {
+    let loaded = key::expect(ctx, mount, name)?;
+    let hash = HashAlgorithm::of(in_path, body, &["algorithm", "hash_algorithm"])?;
+    let version = usable_version(&loaded.key, text::version(body, "key_version")?)?;
+    let secret = &loaded.key.version(version)?.hmac;
+    let reply = batch::answer(ctx, body, false, |ctx, item| {
+        if !item.contains_key("input") {
+            return Err(Error::invalid("missing input for HMAC"));
+        }
+        let mac = hmac_of(ctx, hash, secret, item)?;
+        Ok(Authenticated { hmac: text::marked(version, &mac) })
+    })?;
+    Ok(reply.into())
+}
+
+fn hmac_of(
+    ctx: &Context<'_>,
+    hash: HashAlgorithm,
+    secret: &[u8],
+    item: &Map<String, Value>,
+) -> Result<Vec<u8>, Error> {
+    let input = text::bytes(item, "input")?;
+    ctx.view.spend(1 + input.len() / BYTES_PER_STEP)?;
+    hash.hmac(secret, &input)
+}
+
+fn verify_hmac(
+    ctx: &Context<'_>,
+    loaded: &Loaded,
+    hash: HashAlgorithm,
+    item: &Map<String, Value>,
+) -> Result<Verified, Error> {
+    let given = fields::text(item, "hmac")?.unwrap_or_default();
+    let (version, rest) = text::unmark(&loaded.key, &given, "HMAC")?;
+    let given = text::decode(rest, "hmac")?;
+    let mac = hmac_of(ctx, hash, &loaded.key.version(version)?.hmac, item)?;
+    Ok(Verified { valid: mac.ct_eq(&given).into() })
+}

@@ -1,0 +1,103 @@
+//! Encodes and decodes plaintexts, ciphertexts and signatures.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
+use serde_json::{Map, Value};
+use zeroize::Zeroizing;
+use conclave_kernel::error::Error;
+use conclave_kernel::fields;
+
+use crate::key::Key;
+
+/// The prefix of the version, as in Vault and OpenBao.
+const PREFIX: &str = "vault:v";
+/// With the version and its colon.
+const MARK_BYTES_MAX: usize = "vault:v4294967295:".len();
+
+/// Decodes base64. Line breaks are ignored, since programs that encode files add them.
+///
+/// # Errors
+/// [`Error::Invalid`]: `text` is not base64. The message calls it `what`.
+pub fn decode(text: &str, what: &str) -> Result<Zeroizing<Vec<u8>>, Error> {
+    let joined;
+    let mut encoded = text.as_bytes();
+    if encoded.contains(&b'\n') || encoded.contains(&b'\r') {
+        joined = Zeroizing::new(text.replace(['\r', '\n'], ""));
+        encoded = joined.as_bytes();
+    }
+    STANDARD
+        .decode(encoded)
+        .map(Zeroizing::new)
+        .map_err(|_| Error::invalid(format!("{what} must be base64-encoded")))
+}
+
+/// As [`decode`], of a field; empty if it is not given.
+///
+/// # Errors
+/// [`Error::Invalid`].
+pub fn bytes(body: &Map<String, Value>, name: &str) -> Result<Zeroizing<Vec<u8>>, Error> {
+    match body.get(name) {
+        None | Some(Value::Null) => Ok(Zeroizing::default()),
+        Some(Value::String(text)) => decode(text, name),
+        Some(_) => Err(Error::invalid(format!("{name} must be a base64-encoded string"))),
+    }
+}
+
+/// The version that a request names; 0: the latest.
+///
+/// # Errors
+/// [`Error::Invalid`]: it is negative.
+pub fn version(body: &Map<String, Value>, name: &str) -> Result<u32, Error> {
+    let number = fields::integer(body, name)?.unwrap_or_default();
+    u32::try_from(number)
+        .map_err(|_| Error::invalid(format!("{name} must be a version, or 0 for the latest")))
+}
+
+/// Encodes bytes as base64.
+pub fn encode(bytes: &[u8]) -> Zeroizing<String> {
+    Zeroizing::new(STANDARD.encode(bytes))
+}
+
+/// The same, with the prefix and the version of the key.
+pub fn marked(version: u32, bytes: &[u8]) -> String {
+    let mut text = String::with_capacity(MARK_BYTES_MAX + bytes.len().div_ceil(3) * 4);
+    text.extend([PREFIX, itoa::Buffer::new().format(version), ":"]);
+    STANDARD.encode_string(bytes, &mut text);
+    text
+}
+
+/// The same in the base64 of URLs, as JWS has it.
+pub fn marked_for_urls(version: u32, bytes: &[u8]) -> String {
+    format!("{PREFIX}{version}:{}", URL_SAFE_NO_PAD.encode(bytes))
+}
+
+/// Splits a ciphertext, a signature or an HMAC into its version and the rest.
+///
+/// # Errors
+/// [`Error::Invalid`]: it is malformed, or the key does not have the version, or no longer allows it.
+pub fn unmark<'t>(key: &Key, text: &'t str, what: &str) -> Result<(u32, &'t str), Error> {
+    let text = text.trim();
+    let rest =
+        text.strip_prefix(PREFIX).ok_or_else(|| Error::invalid(format!("invalid {what}: no prefix")))?;
+    let fields = rest.split_once(':');
+    let (version, rest) =
+        fields.ok_or_else(|| Error::invalid(format!("invalid {what}: wrong number of fields")))?;
+    let number = version.parse::<u32>();
+    let number = number
+        .map_err(|_| Error::invalid(format!("invalid {what}: version number could not be decoded")))?
+        // The first releases of Vault counted from 0.
+        .max(1);
+    if number > key.latest_version {
+        return Err(Error::invalid(format!("invalid {what}: version is too new")));
+    }
+    if number < key.min_decryption_version {
+        return Err(Error::invalid("ciphertext or signature version is disallowed by policy (too old)"));
+    }
+    Ok((number, rest))
+}
+
+/// # Errors
+/// [`Error::Invalid`]: `text` is not URL-safe base64.
+pub fn decode_for_urls(text: &str) -> Result<Vec<u8>, Error> {
+    URL_SAFE_NO_PAD.decode(text).map_err(|_| Error::invalid("invalid base64 signature value"))
+}

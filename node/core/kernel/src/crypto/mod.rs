@@ -1,0 +1,45 @@
+//! How Conclave keeps records secret: values and paths alike are sealed before they reach the Raft log (I1).
+//!
+//! ```text
+//! seal (shares, static key) -> root key -> keyring -> term keys  -> records   (AES-256-GCM)
+//!                                                  -> sub-keys   -> path hashes, token hashes, batch tokens,
+//!                                                                   audit, snapshots, handovers
+//! ```
+//!
+//! Only the proposer seals: never `apply`, which must give the same bytes on every replica. Nothing
+//! here reads a clock or asks the operating system for randomness, and no key leaves this module
+//! except through a type that cannot be printed.
+
+mod aead;
+mod barrier;
+mod carried;
+mod derive;
+mod handover;
+mod keyring;
+mod kind;
+mod layout;
+mod lifecycle;
+mod snapshot_mac;
+#[cfg(test)]
+pub mod testing;
+
+pub use barrier::{
+    Barrier, Opened, SEALED_OVERHEAD_BYTES, SEALS_PER_TERM_LIMIT, SEALS_PER_TERM_MAX, TOKEN_MAC_BYTES,
+};
+pub use carried::{CARRIED_OVERHEAD_BYTES, Carried};
+pub use handover::{RECIPIENT_BYTES, Recipient};
+pub use keyring::{Keyring, RootKey, TERMS_MAX};
+pub use kind::{Kind, plain_key};
+pub use layout::{SEGMENT_BYTES, after_prefix, child_hash, child_key, key_len_of, parent_key};
+pub use lifecycle::{Backup, Lifecycle, Owner};
+pub use snapshot_mac::{SNAPSHOT_MAC_BYTES, SnapshotMac};
+
+pub use aead::{NONCE_BYTES, TAG_BYTES, cipher, decrypt_in_place, encrypt_in_place};
+pub use derive::derive_key;
+pub use keyring::random_key;
+
+/// Bytes of every symmetric key.
+pub const KEY_BYTES: usize = 32;
+
+/// Names a cluster for ever; part of what every sealed record is bound to.
+pub type ClusterId = [u8; 16];

@@ -1,0 +1,355 @@
+//! Reads a request's fields as leniently as Vault does, and as strictly: numbers may come as text,
+//! but anything that is neither is refused. Error messages name fields, which are known words,
+//! never values.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use ipnet::IpNet;
+use serde_json::{Map, Value};
+use zeroize::Zeroizing;
+use conclave_proto::duration;
+
+use crate::error::Error;
+use crate::query::Query;
+pub use crate::fields::unknown_warning;
+
+/// Networks of one field at most.
+const NETWORKS_MAX: usize = 64;
+
+/// A whole number; `null` and empty text count as 0, as for Vault.
+pub fn integer(body: &Map<String, Value>, name: &str) -> Result<Option<i64>, Error> {
+    let refuse = || Error::invalid(format!("error converting input for field {name:?}: expected an integer"));
+    body.get(name).map(|value| integer_of(value).ok_or_else(refuse)).transpose()
+}
+
+pub fn integer_of(value: &Value) -> Option<i64> {
+    match value {
+        Value::Null => Some(0),
+        Value::Number(number) => number.as_i64(),
+        Value::String(text) => integer_in(text),
+        _ => None,
+    }
+}
+
+fn integer_in(text: &str) -> Option<i64> {
+    if text.is_empty() {
+        return Some(0);
+    }
+    let digits = text.strip_prefix('-').unwrap_or(text);
+    // Vault reads a number with a leading zero as octal: either reading would surprise some
+    // clients.
+    let ambiguous = digits.len() > 1 && digits.starts_with('0');
+    if ambiguous || !digits.bytes().all(|byte| byte.is_ascii_digit()) { None } else { text.parse().ok() }
+}
+
+/// A whole number from the query; empty counts as absent.
+pub fn query_integer(query: &Query, name: &str) -> Result<Option<i64>, Error> {
+    let refuse = |expected: &str| {
+        Error::invalid(format!("error converting input for field {name:?}: expected {expected}"))
+    };
+    let mut given = query.0.iter().filter(|(key, _)| key == name).map(|(_, value)| value.as_str());
+    let first = given.next().filter(|text| !text.is_empty());
+    if given.next().is_some() {
+        return Err(refuse("one integer"));
+    }
+    first.map(|text| integer_in(text).ok_or_else(|| refuse("an integer"))).transpose()
+}
+
+/// `true` or `false`, also as text or as 1 or 0; `null` counts as `false`.
+pub fn boolean(body: &Map<String, Value>, name: &str) -> Result<Option<bool>, Error> {
+    let refuse =
+        || Error::invalid(format!("error converting input for field {name:?}: expected true or false"));
+    body.get(name).map(|value| boolean_of(value).ok_or_else(refuse)).transpose()
+}
+
+pub fn boolean_of(value: &Value) -> Option<bool> {
+    match value {
+        Value::Null => Some(false),
+        Value::Bool(value) => Some(*value),
+        Value::Number(number) => match number.as_i64()? {
+            0 => Some(false),
+            1 => Some(true),
+            _ => None,
+        },
+        Value::String(text) => match text.as_str() {
+            "1" | "t" | "T" | "true" | "TRUE" | "True" => Some(true),
+            "" | "0" | "f" | "F" | "false" | "FALSE" | "False" => Some(false),
+            _ => None,
+        },
+        _ => None,
+    }
+}
+
+/// Whole seconds; `null` counts as absent.
+pub fn duration_s(body: &Map<String, Value>, name: &str) -> Result<Option<i64>, Error> {
+    body.get(name)
+        .filter(|value| !value.is_null())
+        .map(duration::from_json_s)
+        .transpose()
+        .map_err(|error| Error::invalid(format!("error converting input for field {name:?}: {error}")))
+}
+
+/// As [`duration_s`], and not negative.
+pub fn seconds(body: &Map<String, Value>, name: &str) -> Result<Option<u64>, Error> {
+    duration_s(body, name)?.map(|given| not_negative(name, given)).transpose()
+}
+
+/// # Errors
+/// [`Error::Invalid`]: the number of this field is below 0.
+pub fn not_negative(name: &str, given: i64) -> Result<u64, Error> {
+    u64::try_from(given).map_err(|_| Error::invalid(format!("{name} must not be negative")))
+}
+
+/// A moment in Unix milliseconds; `null` counts as absent.
+pub fn moment_ms(body: &Map<String, Value>, name: &str) -> Result<Option<u64>, Error> {
+    let refuse = || {
+        let example = "expected a time such as 2030-01-02T15:04:05Z";
+        Error::invalid(format!("error converting input for field {name:?}: {example}"))
+    };
+    let given = body.get(name).filter(|value| !value.is_null());
+    given.map(|value| moment_ms_of(value).ok_or_else(refuse)).transpose()
+}
+
+/// RFC 3339, or whole seconds since 1970, also as text.
+pub fn moment_ms_of(value: &Value) -> Option<u64> {
+    let moment = match value {
+        Value::Number(number) => jiff::Timestamp::from_second(number.as_i64()?).ok(),
+        Value::String(text) => match text.parse() {
+            Ok(seconds) => jiff::Timestamp::from_second(seconds).ok(),
+            Err(_) => text.parse().ok(),
+        },
+        _ => None,
+    };
+    u64::try_from(moment?.as_millisecond()).ok()
+}
+
+/// Whether a name has only letters, digits and `_`, and between them also `-` and `.`.
+pub fn is_name(name: &str) -> bool {
+    let is_word = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_';
+    let bytes = name.as_bytes();
+    let ends = bytes.first().zip(bytes.last());
+    ends.is_some_and(|(first, last)| is_word(*first) && is_word(*last))
+        && bytes.iter().all(|byte| is_word(*byte) || matches!(byte, b'-' | b'.'))
+}
+
+/// Text; a number counts as its digits and `null` as empty.
+pub fn text(body: &Map<String, Value>, name: &str) -> Result<Option<String>, Error> {
+    let refuse = || Error::invalid(format!("error converting input for field {name:?}: expected a string"));
+    body.get(name).map(|value| text_of(value).ok_or_else(refuse)).transpose()
+}
+
+/// A token of another issuer, without the white space that a file may have added around it.
+pub fn jwt(body: &Map<String, Value>, name: &str) -> Result<Option<Zeroizing<String>>, Error> {
+    let token = text(body, name)?.map(Zeroizing::new);
+    Ok(token.map(|token| Zeroizing::new(token.trim().to_owned())).filter(|token| !token.is_empty()))
+}
+
+/// A string of at most `bytes_max` bytes; empty if there is none.
+pub fn bounded_text(body: &Map<String, Value>, name: &str, bytes_max: usize) -> Result<String, Error> {
+    let text = text(body, name)?.unwrap_or_default();
+    if text.len() > bytes_max {
+        return Err(Error::invalid(format!("{name} has at most {bytes_max} bytes")));
+    }
+    Ok(text)
+}
+
+pub fn text_of(value: &Value) -> Option<String> {
+    match value {
+        Value::Null => Some(String::new()),
+        Value::String(text) => Some(text.clone()),
+        Value::Number(number) => Some(number.to_string()),
+        Value::Bool(value) => Some(if *value { "1" } else { "0" }.to_owned()),
+        _ => None,
+    }
+}
+
+/// A list of strings, or one string with commas; `null` counts as empty.
+pub fn texts(body: &Map<String, Value>, name: &str) -> Result<Option<Vec<String>>, Error> {
+    let refuse =
+        || Error::invalid(format!("error converting input for field {name:?}: expected a list of strings"));
+    let list = |value: &Value| match value {
+        Value::Null => Some(Vec::new()),
+        Value::Array(items) => items.iter().map(|item| item.as_str().map(str::to_owned)).collect(),
+        Value::String(text) => {
+            Some(text.split(',').map(str::trim).filter(|item| !item.is_empty()).map(str::to_owned).collect())
+        }
+        _ => None,
+    };
+    body.get(name).map(|value| list(value).ok_or_else(refuse)).transpose()
+}
+
+/// Keys as PEM, without blanks around them.
+pub fn pems(body: &Map<String, Value>, name: &str) -> Result<Vec<String>, Error> {
+    let given = texts(body, name)?.unwrap_or_default();
+    Ok(given.iter().map(|pem| pem.trim().to_owned()).collect())
+}
+
+/// An object; `null` counts as absent.
+pub fn object<'a>(
+    body: &'a Map<String, Value>,
+    name: &str,
+) -> Result<Option<&'a Map<String, Value>>, Error> {
+    match body.get(name) {
+        None | Some(Value::Null) => Ok(None),
+        Some(Value::Object(object)) => Ok(Some(object)),
+        Some(_) => {
+            Err(Error::invalid(format!("error converting input for field {name:?}: expected an object")))
+        }
+    }
+}
+
+/// An object of strings, or a list of strings `name=value`; `null` counts as absent.
+pub fn pairs(
+    body: &Map<String, Value>,
+    name: &str,
+) -> Result<Option<BTreeMap<String, String>>, Error> {
+    let refuse = || {
+        let message = format!("error converting input for field {name:?}: expected an object of strings");
+        Error::invalid(message)
+    };
+    match body.get(name) {
+        None | Some(Value::Null) => Ok(None),
+        Some(Value::Object(object)) => {
+            let pair = |(key, value): (&String, &Value)| Some((key.clone(), text_of(value)?));
+            object.iter().map(pair).collect::<Option<_>>().map(Some).ok_or_else(refuse)
+        }
+        Some(_) => {
+            let split = |pair: String| {
+                pair.split_once('=').map(|(key, value)| (key.trim().to_owned(), value.trim().to_owned()))
+            };
+            let listed = texts(body, name).map_err(|_| refuse())?.unwrap_or_default();
+            listed.into_iter().map(split).collect::<Option<_>>().map(Some).ok_or_else(refuse)
+        }
+    }
+}
+
+/// Networks, as `10.0.0.0/8`, or single addresses.
+pub fn networks(body: &Map<String, Value>, name: &str) -> Result<Option<Vec<IpNet>>, Error> {
+    let refuse = || {
+        Error::invalid(format!("error converting input for field {name:?}: expected addresses or networks"))
+    };
+    let network =
+        |text: &str| text.parse::<IpNet>().ok().or_else(|| text.parse::<IpAddr>().ok().map(IpNet::from));
+    let Some(listed) = texts(body, name)? else { return Ok(None) };
+    if listed.len() > NETWORKS_MAX {
+        return Err(Error::invalid(format!("{name} has at most {NETWORKS_MAX} networks")));
+    }
+    listed.iter().map(|text| network(text.trim())).collect::<Option<_>>().map(Some).ok_or_else(refuse)
+}
+
+/// As Vault prints a network: a single address without its length.
+pub fn network_text(network: &IpNet) -> String {
+    if network.prefix_len() == network.max_prefix_len() {
+        network.addr().to_string()
+    } else {
+        network.to_string()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn body(value: &Value) -> Map<String, Value> {
+        Map::from_iter([("field".to_owned(), value.clone())])
+    }
+
+    #[test]
+    fn integers_come_as_numbers_or_text_and_never_as_anything_else() {
+        for (value, expect) in [
+            (json!(3), Some(3)),
+            (json!(-3), Some(-3)),
+            (json!("3"), Some(3)),
+            (json!(""), Some(0)),
+            (json!(null), Some(0)),
+            (json!("x"), None),
+            (json!("+3"), None),
+            (json!("010"), None),
+            (json!("0x2"), None),
+            (json!(" 3"), None),
+            (json!(1.0), None),
+            (json!(true), None),
+            (json!([3]), None),
+            (json!("18446744073709551616"), None),
+        ] {
+            assert_eq!(integer(&body(&value), "field").ok().flatten(), expect, "{value}");
+        }
+        assert_eq!(integer(&Map::new(), "field"), Ok(None));
+    }
+
+    #[test]
+    fn booleans_are_read_as_go_reads_them() {
+        for (value, expect) in [
+            (json!(true), Some(true)),
+            (json!("True"), Some(true)),
+            (json!("1"), Some(true)),
+            (json!(0), Some(false)),
+            (json!("f"), Some(false)),
+            (json!("yes"), None),
+            (json!(2), None),
+            (json!({}), None),
+        ] {
+            assert_eq!(boolean(&body(&value), "field").ok().flatten(), expect, "{value}");
+        }
+    }
+
+    #[test]
+    fn lists_of_texts_come_as_lists_or_with_commas() {
+        assert_eq!(texts(&body(&json!("a, b,,c")), "field").unwrap().unwrap(), ["a", "b", "c"]);
+        assert_eq!(texts(&body(&json!(["a", "b"])), "field").unwrap().unwrap(), ["a", "b"]);
+        assert!(texts(&body(&json!([1])), "field").is_err());
+    }
+
+    #[test]
+    fn names_with_texts_come_as_an_object_or_as_a_list() {
+        let expected = BTreeMap::from([("a".to_owned(), "1".to_owned()), ("b".to_owned(), "x=y".to_owned())]);
+        for value in [json!({"a": 1, "b": "x=y"}), json!(["a=1", "b=x=y"]), json!("a=1,b=x=y")] {
+            assert_eq!(pairs(&body(&value), "field").unwrap().unwrap(), expected, "{value}");
+        }
+        assert_eq!(pairs(&body(&json!(null)), "field"), Ok(None));
+        assert_eq!(pairs(&body(&json!({})), "field"), Ok(Some(BTreeMap::new())));
+        for wrong in [json!("canary"), json!(["canary"]), json!({"a": {"canary": 1}}), json!([1]), json!(3)] {
+            let error = pairs(&body(&wrong), "field").unwrap_err().to_string();
+            assert!(error.contains("field") && !error.contains("canary"), "{error}");
+        }
+    }
+
+    #[test]
+    fn networks_are_shown_as_they_were_given() {
+        let given = json!(["10.0.0.1", "127.0.0.1/8", "::1", "fd00::/8"]);
+        let found = networks(&body(&given), "field").unwrap().unwrap();
+        assert_eq!(json!(found.iter().map(network_text).collect::<Vec<_>>()), given);
+        for wrong in ["10.0.0.0/33", "host", "10.0.0", "/8"] {
+            assert!(networks(&body(&json!(wrong)), "field").is_err(), "{wrong}");
+        }
+        let many = vec!["10.0.0.1"; NETWORKS_MAX + 1];
+        assert!(networks(&body(&json!(many)), "field").is_err());
+    }
+
+    #[test]
+    fn refusals_never_repeat_a_value() {
+        let secret = json!("hunter2-canary");
+        let body = body(&secret);
+        for error in [
+            integer(&body, "field").unwrap_err(),
+            boolean(&body, "field").unwrap_err(),
+            duration_s(&body, "field").unwrap_err(),
+            object(&body, "field").unwrap_err(),
+        ] {
+            assert!(!error.to_string().contains("canary"), "{error}");
+        }
+    }
+
+    #[test]
+    fn a_query_gives_a_number_once() {
+        let query = |text: &[&str]| Query(text.iter().map(|v| ("n".to_owned(), (*v).to_owned())).collect());
+        assert_eq!(query_integer(&query(&["2"]), "n"), Ok(Some(2)));
+        assert_eq!(query_integer(&query(&[""]), "n"), Ok(None));
+        assert_eq!(query_integer(&query(&[]), "n"), Ok(None));
+        assert!(query_integer(&query(&["1", "2"]), "n").is_err());
+        assert!(query_integer(&query(&["1.0"]), "n").is_err());
+    }
+}

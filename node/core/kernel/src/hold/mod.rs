@@ -1,0 +1,197 @@
+//! A hold makes due work wait, because another cluster may still be doing the same work in the same systems.
+//!
+//! A cluster that has restored another cluster's backup has that cluster's leases and rotation schedules. If it acted on them, a
+//! rehearsal would drop the users of production and change its passwords. The same holds for a mount that was imported from a
+//! server that still runs. Only an operator knows when the other one has stopped.
+//!
+//! What a request asks for is done all the same, and so is the revocation of leases that this cluster has issued itself.
+
+pub mod api;
+
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
+
+use conclave_proto::log::Txn;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::crypto::{Barrier, Kind, plain_key};
+use crate::due::{self, Entry, Item};
+use crate::error::Error;
+use crate::lease::secret::{self, Found, State};
+use crate::context::Context;
+use crate::view::View;
+use crate::backend::engine;
+use crate::stored;
+
+/// The first storage format whose releases respect a hold.
+pub const SINCE_FORMAT: u32 = 7;
+/// Entries of the index that one call looks at.
+const LOOKS_MAX: usize = 10_000;
+/// The path that the record is sealed with.
+const PATH: &str = "hold";
+
+/// The due work that waits.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Scope {
+    /// All that came with another cluster's backup, and scheduled backups.
+    Cluster,
+    /// The rotations of the mounts with these uuids.
+    Mounts(BTreeSet<String>),
+}
+
+impl Scope {
+    pub fn name(&self) -> &'static str {
+        match self {
+            Self::Cluster => "cluster",
+            Self::Mounts(_) => "mounts",
+        }
+    }
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Hold {
+    pub scope: Scope,
+    /// Unix milliseconds of the cluster's time.
+    pub since_ms: u64,
+    /// For operators.
+    pub reason: String,
+    /// Of its record. Records with a lower revision are as the backup had them.
+    #[serde(skip)]
+    pub revision: u64,
+}
+
+/// The work that is due by now.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Backlog {
+    /// What waits for the end of the hold.
+    pub revocations: u64,
+    pub rotations: u64,
+    /// There may be more than these.
+    pub is_partial: bool,
+    /// How long the oldest work has been due that does not wait, in milliseconds.
+    pub late_ms: u64,
+}
+
+impl Hold {
+    /// `None`: nothing is held.
+    ///
+    /// # Errors
+    /// [`Error::Corrupt`], [`Error::View`].
+    pub fn load(view: &dyn View, barrier: &Barrier) -> Result<Option<Self>, Error> {
+        let found = stored::load::<Self>(view, barrier, &plain_key(Kind::Hold), 0)?;
+        Ok(found.map(|found| Self { revision: found.revision, ..found.value }))
+    }
+
+    /// Holds the whole cluster, in the transaction with which another cluster's backup takes effect.
+    ///
+    /// # Errors
+    /// The active key has sealed too much.
+    pub fn plan_after_restore(ctx: &mut Context<'_>, txn: &mut Txn) -> Result<(), Error> {
+        let reason = "a backup of another cluster was restored".to_owned();
+        Self { scope: Scope::Cluster, since_ms: ctx.now_ms, reason, revision: 0 }.put(ctx, txn)
+    }
+
+    /// What a node tells everybody: no path, and no text of an operator's.
+    pub fn status(&self) -> Value {
+        json!({ "scope": self.scope.name(), "since": engine::time_text(self.since_ms) })
+    }
+
+    fn put(&self, ctx: &mut Context<'_>, txn: &mut Txn) -> Result<(), Error> {
+        stored::put(ctx, txn, &plain_key(Kind::Hold), PATH, self, 0)
+    }
+
+    /// Whether an entry of the index of due work must wait.
+    ///
+    /// # Errors
+    /// [`Error::Corrupt`], [`Error::View`].
+    pub fn applies_to(&self, ctx: &Context<'_>, entry: &Entry) -> Result<bool, Error> {
+        match (&entry.item, &self.scope) {
+            (Item::Record { mount_uuid, .. }, _) if !self.covers(mount_uuid) => Ok(false),
+            (Item::Record { engine, mount_uuid, name }, _) => {
+                let Some(engine) = engine::named(engine) else { return Ok(true) };
+                // A request that the backup has caught halfway was made to the other cluster.
+                let is_restored = self.scope == Scope::Cluster && entry.revision < self.revision;
+                Ok(is_restored || !engine.is_requested(ctx, mount_uuid, name)?)
+            }
+            // An import brings no leases.
+            (_, Scope::Mounts(_)) => Ok(false),
+            (Item::Lease(id), Scope::Cluster) => {
+                Ok(secret::find(ctx.view, ctx.barrier, id)?.is_some_and(|found| self.keeps(&found)))
+            }
+            // The end of a token or of a mount would take the other cluster's users with it.
+            (Item::Owner(owner), Scope::Cluster) => {
+                let mut keeps_any = false;
+                secret::each_of(ctx.view, ctx.barrier, owner, |found| {
+                    keeps_any |= self.keeps(&found);
+                    Ok(())
+                })?;
+                Ok(keeps_any)
+            }
+        }
+    }
+
+    /// Whether a lease is the other cluster's, and no request to this one has revoked it.
+    pub fn keeps(&self, Found { revision, lease, .. }: &Found) -> bool {
+        let is_untouched = *revision < self.revision;
+        let is_older = lease.issued_ms <= self.since_ms && lease.state != State::Ending;
+        self.scope == Scope::Cluster && (is_untouched || is_older)
+    }
+
+    /// Whether another cluster may still use the systems of a mount.
+    pub fn covers(&self, mount_uuid: &str) -> bool {
+        match &self.scope {
+            Scope::Cluster => true,
+            Scope::Mounts(held) => held.contains(mount_uuid),
+        }
+    }
+
+    /// Calls `visit` with the due entries behind `after`, and with whether each must wait. Returns whether it has stopped
+    /// before their end.
+    ///
+    /// # Errors
+    /// [`Error::Corrupt`], [`Error::View`].
+    pub fn scan(
+        &self,
+        ctx: &Context<'_>,
+        after: Option<&[u8]>,
+        mut visit: impl FnMut(Entry, bool) -> ControlFlow<()>,
+    ) -> Result<bool, Error> {
+        let entries = due::entries(ctx, after, LOOKS_MAX)?;
+        let is_partial = entries.len() == LOOKS_MAX;
+        for entry in entries {
+            let waits = self.applies_to(ctx, &entry)?;
+            if visit(entry, waits).is_break() {
+                return Ok(true);
+            }
+        }
+        Ok(is_partial)
+    }
+
+    /// # Errors
+    /// [`Error::Corrupt`], [`Error::View`].
+    pub fn backlog(&self, ctx: &Context<'_>) -> Result<Backlog, Error> {
+        let mut backlog = Backlog::default();
+        backlog.is_partial = self.scan(ctx, None, |entry, waits| {
+            match entry.item {
+                _ if !waits => backlog.late_ms = backlog.late_ms.max(ctx.now_ms - entry.due_ms),
+                Item::Record { .. } => backlog.rotations += 1,
+                Item::Lease(_) | Item::Owner(_) => backlog.revocations += 1,
+            }
+            ControlFlow::Continue(())
+        })?;
+        Ok(backlog)
+    }
+}
+
+/// Whether the whole cluster is held.
+///
+/// # Errors
+/// [`Error::Corrupt`], [`Error::View`].
+pub fn is_cluster_held(view: &dyn View, barrier: &Barrier) -> Result<bool, Error> {
+    Ok(Hold::load(view, barrier)?.is_some_and(|hold| hold.scope == Scope::Cluster))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,97 @@
+//! A durable work queue: a change writes a job, and the leader processes the jobs in pieces, even if nodes
+//! fail in between. A job is deleted with its last piece.
+
+use conclave_proto::log::Txn;
+use serde::de::DeserializeOwned;
+
+use crate::crypto::{Kind, plain_key};
+use crate::error::Error;
+use crate::context::Context;
+use crate::scan::right_after;
+use crate::stored::{self, Stored};
+
+/// Jobs that are looked at for one piece.
+const LOOKED_AT_MAX: usize = 64;
+
+/// The next piece of work for jobs of this kind. `piece` is given a job and its key; its
+/// transaction requires that the job has not changed. A job that cannot be worked off, or not yet
+/// (`false`), stays and does not block the others.
+///
+/// # Errors
+/// [`Error::View`]. The error of the first job that cannot be worked off, if there is none that
+/// can.
+pub fn next_piece<N: DeserializeOwned>(
+    ctx: &mut Context<'_>,
+    kind: Kind,
+    mut piece: impl FnMut(&mut Context<'_>, &mut Txn, &[u8], N) -> Result<bool, Error>,
+) -> Result<Option<Txn>, Error> {
+    let jobs = plain_key(kind);
+    let mut from = jobs.clone();
+    let mut failed = None;
+    for _ in 0..LOOKED_AT_MAX {
+        let found = ctx.view.cursor().seek(&from)?.filter(|(key, _)| key.starts_with(&jobs));
+        let Some((key, _)) = found else { break };
+        let mut txn = Txn::default();
+        let planned = stored::load(ctx.view, ctx.barrier, &key, 0).and_then(|note| match note {
+            Some(Stored { revision, value, .. }) => {
+                txn.require(key.clone(), revision);
+                piece(ctx, &mut txn, &key, value)
+            }
+            None => Ok(false),
+        });
+        match planned {
+            Ok(true) => return Ok(Some(txn)),
+            Ok(false) => {}
+            Err(error) => failed = failed.or(Some(error)),
+        }
+        from = right_after(&key);
+    }
+    failed.map_or(Ok(None), Err)
+}
+
+#[cfg(test)]
+mod tests {
+    use conclave_core::testing::engines::Harness;
+
+    use super::*;
+
+    const KIND: Kind = Kind::GroupClearing;
+
+    fn note(harness: &mut Harness, name: &str, value: &impl serde::Serialize) {
+        let mut txn = Txn::default();
+        let key = harness.context().barrier.key(KIND, [name]);
+        stored::put(&mut harness.context(), &mut txn, &key, name, value, 0).unwrap();
+        harness.view.apply(&txn).unwrap();
+    }
+
+    /// Works off numbers above 0, and nothing else.
+    fn next(harness: &mut Harness) -> Result<Option<u32>, Error> {
+        let mut done = None;
+        let txn = next_piece(&mut harness.context(), KIND, |_, txn, key, number: u32| {
+            if number > 0 {
+                done = Some(number);
+                txn.delete(key.to_vec());
+            }
+            Ok(number > 0)
+        })?;
+        if let Some(txn) = txn {
+            harness.view.apply(&txn).unwrap();
+        }
+        Ok(done)
+    }
+
+    #[test]
+    fn a_note_that_cannot_be_worked_off_stays_and_holds_up_no_other() {
+        let mut harness = Harness::new();
+        for name in ["a", "b", "c", "d"] {
+            note(&mut harness, &format!("unreadable {name}"), &"text");
+            note(&mut harness, &format!("not yet {name}"), &0);
+            note(&mut harness, name, &7);
+        }
+        for _ in 0..4 {
+            assert_eq!(next(&mut harness), Ok(Some(7)));
+        }
+        assert!(matches!(next(&mut harness), Err(Error::Corrupt(_))), "it is told that some are left");
+        assert_eq!(harness.view.len(), 8);
+    }
+}

@@ -1,0 +1,188 @@
+//! Lease-count quotas: the maximum number of leases below a path, or from the logins of a role.
+//!
+//! The rules are one sealed record. How many leases there are is counted by the state itself, as
+//! records come and go ([`conclave_proto::counted`]); a new lease requires that the count is below
+//! the limit when it is applied. So a check costs one read, and concurrent requests at any nodes
+//! never exceed the limit.
+
+use std::cmp::Reverse;
+
+use conclave_faults::{Bug, planted};
+use conclave_proto::counted;
+use conclave_proto::log::Txn;
+use conclave_access::token::TokenEntry;
+use serde::{Deserialize, Serialize};
+
+use crate::crypto::{Barrier, Kind, plain_key};
+use crate::error::Error;
+use crate::lease::record;
+use crate::context::Context;
+use crate::stored;
+use crate::view::View;
+
+/// Rules of a cluster at most: each new lease is checked against them.
+const RULES_MAX: usize = 1_000;
+
+/// A lease-count quota.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LeaseRule {
+    pub name: String,
+    /// Empty: all leases. Else those at or below this path, which ends in a slash if it is a mount's.
+    pub path: String,
+    /// Only leases from logins with this role at the mount; empty: all.
+    pub role: String,
+    pub max_leases: u64,
+}
+
+/// All rules, the most specific first: only the first one that fits counts.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LeaseQuotas {
+    pub rules: Vec<LeaseRule>,
+}
+
+impl LeaseRule {
+    fn fits(&self, entry: &TokenEntry) -> bool {
+        self.is_above(&entry.path) && (self.role.is_empty() || self.is_for_role_of(entry))
+    }
+
+    fn is_above(&self, path: &str) -> bool {
+        let mut path = record::segments(path);
+        record::segments(&self.path).all(|segment| path.next() == Some(segment))
+    }
+
+    fn is_for_role_of(&self, entry: &TokenEntry) -> bool {
+        entry.login.as_ref().is_some_and(|origin| origin.subject == self.role)
+    }
+
+    pub fn precedence(&self) -> (bool, Reverse<usize>) {
+        (self.role.is_empty(), Reverse(record::segments(&self.path).count()))
+    }
+
+    /// The key of the counter for the leases that it limits. `mount_uuid`: that of the mount at
+    /// `path`, if there is a role.
+    fn count_key(&self, barrier: &Barrier, mount_uuid: &str) -> Option<Vec<u8>> {
+        counted::count_key(&match self.role.as_str() {
+            "" => record::key(barrier, &self.path),
+            role => barrier.key(Kind::LeaseOfRole, [mount_uuid, role]),
+        })
+    }
+
+    /// The current number of leases.
+    ///
+    /// # Errors
+    /// [`Error::View`].
+    pub fn count(&self, view: &dyn View, barrier: &Barrier, mount_uuid: &str) -> Result<u64, Error> {
+        let key = self.count_key(barrier, mount_uuid);
+        key.map_or(Ok(0), |key| record::number_at(view, &key))
+    }
+}
+
+impl LeaseQuotas {
+    /// All rules, with the revision of their record; 0: there never was a rule.
+    ///
+    /// # Errors
+    /// [`Error::Corrupt`], [`Error::View`].
+    pub fn load(view: &dyn View, barrier: &Barrier) -> Result<(Self, u64), Error> {
+        let stored = stored::load(view, barrier, &record_key(), 0)?;
+        Ok(stored.map_or_else(Default::default, |stored| (stored.value, stored.revision)))
+    }
+
+    /// In the order of their precedence.
+    pub fn rules(&self) -> &[LeaseRule] {
+        &self.rules
+    }
+
+    pub fn named(&self, name: &str) -> Option<&LeaseRule> {
+        self.rules.iter().find(|rule| rule.name == name)
+    }
+
+    pub fn insert(&mut self, rule: LeaseRule) -> Result<(), Error> {
+        self.rules.retain(|other| other.name != rule.name);
+        let is_twin = |other: &&LeaseRule| other.path == rule.path && other.role == rule.role;
+        if let Some(twin) = self.rules.iter().find(is_twin) {
+            let name = &twin.name;
+            let message = format!("quota rule with similar properties exists under the name {name:?}");
+            return Err(Error::invalid(message));
+        }
+        if self.rules.len() >= RULES_MAX {
+            return Err(Error::invalid(format!("a cluster has at most {RULES_MAX} lease-count quotas")));
+        }
+        self.rules.push(rule);
+        self.rules.sort_by_key(LeaseRule::precedence);
+        Ok(())
+    }
+
+    pub fn plan_save(&self, ctx: &mut Context<'_>, before: u64) -> Result<Txn, Error> {
+        let (key, mut txn) = (record_key(), Txn::default());
+        txn.require(key.clone(), before);
+        stored::put(ctx, &mut txn, &key, "lease quotas", self, 0)?;
+        Ok(txn)
+    }
+}
+
+pub fn record_key() -> Vec<u8> {
+    plain_key(Kind::LeaseQuotas)
+}
+
+/// Requires that the quota allows one more lease, for a new token.
+///
+/// # Errors
+/// [`Error::LeaseQuota`]: it does not. [`Error::Corrupt`], [`Error::View`].
+pub fn admit(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    hash: &str,
+    entry: &TokenEntry,
+    expires_at_ms: u64,
+) -> Result<(), Error> {
+    if !entry.has_lease() {
+        return Ok(());
+    }
+    let quotas = required(ctx, txn)?;
+    if let Some(key) = record::role_key(ctx.barrier, hash, entry)
+        && quotas.rules.iter().any(|rule| !rule.role.is_empty() && rule.fits(entry))
+    {
+        record::put_for_role(ctx, txn, &key, expires_at_ms)?;
+    }
+    let Some(rule) = quotas.rules.iter().find(|rule| rule.fits(entry)) else { return Ok(()) };
+    let mount_uuid = entry.login.as_ref().map(|origin| origin.mount_uuid.as_str()).unwrap_or_default();
+    limit(ctx, txn, rule, mount_uuid, &entry.path)
+}
+
+/// The same for the lease of a secret that is made on demand, at `path`.
+///
+/// # Errors
+/// As [`admit`].
+pub fn admit_at(ctx: &mut Context<'_>, txn: &mut Txn, path: &str) -> Result<(), Error> {
+    let quotas = required(ctx, txn)?;
+    let rule = quotas.rules.iter().find(|rule| rule.role.is_empty() && rule.is_above(path));
+    rule.map_or(Ok(()), |rule| limit(ctx, txn, rule, "", path))
+}
+
+/// All rules. One that is made in between holds for a new lease too.
+fn required(ctx: &Context<'_>, txn: &mut Txn) -> Result<LeaseQuotas, Error> {
+    let (quotas, revision) = match ctx.view.stamp(&record_key())? {
+        None => (LeaseQuotas::default(), 0),
+        Some(_) => LeaseQuotas::load(ctx.view, ctx.barrier)?,
+    };
+    txn.require(record_key(), revision);
+    Ok(quotas)
+}
+
+fn limit(
+    ctx: &Context<'_>,
+    txn: &mut Txn,
+    rule: &LeaseRule,
+    mount_uuid: &str,
+    path: &str,
+) -> Result<(), Error> {
+    let Some(count_key) = rule.count_key(ctx.barrier, mount_uuid) else { return Ok(()) };
+    if record::number_at(ctx.view, &count_key)? >= rule.max_leases {
+        let path: Vec<&str> = record::segments(path).collect();
+        return Err(Error::LeaseQuota { quota: rule.name.clone(), path: path.join("/") });
+    }
+    if !planted::is(Bug::LeaseLimitUnguarded) {
+        txn.limit(count_key, rule.max_leases);
+    }
+    Ok(())
+}

@@ -1,0 +1,583 @@
+//! Leases of secrets that an engine has made on demand in another system, such as users of a database.
+//!
+//! ```text
+//! Lease       [path segments, id]      the lease, with all that is needed to end it
+//! LeaseOwner  [token, id]              so that it ends with the token that asked for it
+//!             [mount, group, id]       and before the mount, and what the engine needs to end it
+//! Due         time, id                 when to look at it next (due.rs)
+//! ```
+//!
+//! Such a lease never expires in storage: the leader first revokes what was made, and then deletes the lease. While the other
+//! system cannot be reached, it tries again, with ever longer pauses.
+
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
+
+use conclave_faults::{Bug, planted};
+use conclave_proto::log::Txn;
+use conclave_access::token;
+use conclave_core::quota;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use super::record;
+use crate::restore::Earlier;
+use crate::crypto::{Barrier, Kind};
+use crate::due::{self, Entry, Item, Step};
+use crate::mount::Mount;
+use crate::error::Error;
+use crate::external_change::{ExternalChange, INTENT_MS};
+use crate::failing::{self, Failure, Work};
+use crate::context::Context;
+use crate::plan::{ReplyLease, Requester};
+use crate::scan::scan;
+use crate::stored::{self, Stored};
+use crate::view::View;
+use crate::base62;
+use crate::backend::engine;
+
+/// Characters of the random part of an id.
+const ID_CHARACTERS: usize = 24;
+/// Leases of one owner that are ended at a time.
+pub const BATCH: usize = 128;
+/// Longest pause before a revocation is tried again that has failed.
+const PAUSE_MS_MAX: u64 = 10 * 60 * 1_000;
+const MS_PER_S: u64 = 1_000;
+
+/// The lease of a secret that was made on demand.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct SecretLease {
+    /// The engine that has made the secret, and can revoke it.
+    pub engine: String,
+    pub mount_uuid: String,
+    /// What the engine needs to revoke it, such as a database connection: that must outlast the lease.
+    pub group: String,
+    /// The keyed hash of the token that ends it; empty: none does.
+    pub owner: String,
+    /// Unix milliseconds of the cluster's time, as all times here.
+    pub issued_ms: u64,
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub renewed_ms: u64,
+    pub expires_ms: u64,
+    /// Its lifetime when it is renewed without saying for how long.
+    pub ttl_s: u64,
+    /// However often it is renewed, it ends so long after it was issued.
+    pub max_ttl_s: u64,
+    pub renewable: bool,
+    pub state: State,
+    /// When its entry in the index is due.
+    pub due_ms: u64,
+    /// How often its revocation has failed, and why it did the last time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failure: Option<Failure>,
+    /// What the engine has to know of the secret. Never the secret itself.
+    pub data: Value,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum State {
+    /// The secret is being made: nobody has it yet.
+    Intended,
+    Active,
+    /// It has ended, and the secret is being revoked.
+    Ending,
+}
+
+impl SecretLease {
+    /// Whether nobody has told yet that the secret was made, or was not: the lease is still due when its intent is. Until then, a
+    /// revocation could overtake the creation.
+    pub fn is_being_made(&self) -> bool {
+        self.state != State::Active && self.failure.is_none() && self.due_ms == self.issued_ms + INTENT_MS
+    }
+
+    /// When the secret can be revoked at the earliest.
+    fn revocable_ms(&self, now_ms: u64) -> u64 {
+        if self.is_being_made() { self.due_ms } else { now_ms }
+    }
+}
+
+fn is_zero(number: &u64) -> bool {
+    *number == 0
+}
+
+/// A secret that is about to be made.
+pub struct NewSecret<'a> {
+    pub engine: &'a str,
+    /// The API path that it was asked for at.
+    pub path: String,
+    pub group: &'a str,
+    /// As the role says; 0: as the mount does.
+    pub ttl_s: u64,
+    pub max_ttl_s: u64,
+    pub data: Value,
+}
+
+/// A lease that was found, with its id.
+pub struct Found {
+    pub id: String,
+    pub revision: u64,
+    pub lease: SecretLease,
+}
+
+impl Found {
+    fn item(&self) -> Item {
+        Item::Lease(self.id.clone())
+    }
+
+    /// The terms that clients are told.
+    pub fn terms(&self, now_ms: u64) -> ReplyLease {
+        let left_ms = self.lease.expires_ms.saturating_sub(now_ms);
+        ReplyLease {
+            id: self.id.clone(),
+            duration_s: left_ms.div_ceil(MS_PER_S),
+            renewable: self.lease.renewable,
+        }
+    }
+}
+
+/// The record of the index of leases, with the lease of a secret in it.
+#[derive(Serialize, Deserialize)]
+struct Record {
+    /// Absent: it is the lease of a token.
+    #[serde(default)]
+    of: Option<Of>,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Of {
+    Secret(SecretLease),
+}
+
+/// The lease with this id, if there is one of a secret.
+///
+/// # Errors
+/// [`Error::Corrupt`], [`Error::View`].
+pub fn find(view: &dyn View, barrier: &Barrier, id: &str) -> Result<Option<Found>, Error> {
+    if record::hash_in(id).is_some() {
+        return Ok(None);
+    }
+    let key = record::key(barrier, id);
+    let found = stored::load_named::<Record>(view, barrier, &key, 0)?;
+    Ok(found.filter(|(path, _)| path == id).and_then(|(id, Stored { revision, value, .. })| {
+        let Of::Secret(lease) = value.of?;
+        Some(Found { id, revision, lease })
+    }))
+}
+
+/// Records that a secret is about to be made, and returns its lease. If it is not activated in time, whatever was made is
+/// revoked.
+///
+/// # Errors
+/// [`Error::LeaseQuota`]: there are too many leases. [`Error::Corrupt`], [`Error::View`].
+pub fn intend(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    mount: &Mount,
+    requester: &Requester<'_>,
+    new: NewSecret<'_>,
+) -> Result<Found, Error> {
+    let mount_max_s = mount.effective_max_lease_s();
+    let max_ttl_s = if new.max_ttl_s > 0 { new.max_ttl_s.min(mount_max_s) } else { mount_max_s };
+    let ttl_s = if new.ttl_s > 0 { new.ttl_s } else { mount.effective_default_lease_s() }.min(max_ttl_s);
+    let mut expires_ms = ctx.now_ms.saturating_add(ttl_s * MS_PER_S);
+    if requester.is_batch && requester.expires_at_ms > 0 {
+        // Nothing is stored of a batch token that could end it.
+        expires_ms = expires_ms.min(requester.expires_at_ms);
+    }
+    let id = format!("{}/{}", new.path, base62::random(ID_CHARACTERS, ctx.rng));
+    quota::leases::admit_at(ctx, txn, &new.path)?;
+    let found = Found {
+        id,
+        revision: 0,
+        lease: SecretLease {
+            engine: new.engine.to_owned(),
+            mount_uuid: mount.uuid().to_owned(),
+            group: new.group.to_owned(),
+            owner: requester.owner.to_owned(),
+            issued_ms: ctx.now_ms,
+            renewed_ms: 0,
+            expires_ms,
+            ttl_s,
+            max_ttl_s,
+            renewable: !requester.is_batch,
+            state: State::Intended,
+            due_ms: ctx.now_ms + INTENT_MS,
+            failure: None,
+            data: new.data,
+        },
+    };
+    txn.require(record::key(ctx.barrier, &found.id), 0);
+    for key in owner_keys(ctx.barrier, &found) {
+        stored::put(ctx, txn, &key, &found.id, &(), 0)?;
+    }
+    write(ctx, txn, &found)?;
+    Ok(found)
+}
+
+/// Hands the secret out: from now on it lasts as its lease says.
+///
+/// # Errors
+/// [`Error::Denied`]: the lease has ended meanwhile, as with the token that asked for it.
+pub fn activate(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    requester: &Requester<'_>,
+    id: &str,
+) -> Result<ReplyLease, Error> {
+    let found = find(ctx.view, ctx.barrier, id)?.filter(|found| found.lease.state == State::Intended);
+    let mut found = found.ok_or(Error::Denied)?;
+    let due_ms = match requester.expires_at_ms {
+        0 => found.lease.expires_ms,
+        ends_ms => ends_ms.min(found.lease.expires_ms),
+    };
+    found.lease.state = State::Active;
+    change_due(ctx, txn, &mut found, due_ms)?;
+    Ok(found.terms(ctx.now_ms))
+}
+
+/// Writes the lease with another time at which it is looked at next.
+fn change_due(ctx: &mut Context<'_>, txn: &mut Txn, found: &mut Found, due_ms: u64) -> Result<(), Error> {
+    txn.require(record::key(ctx.barrier, &found.id), found.revision);
+    txn.delete(due::key(ctx.barrier, found.lease.due_ms, &found.item()));
+    found.lease.due_ms = due_ms;
+    write(ctx, txn, found)
+}
+
+fn write(ctx: &mut Context<'_>, txn: &mut Txn, found: &Found) -> Result<(), Error> {
+    let key = record::key(ctx.barrier, &found.id);
+    stored::put(ctx, txn, &key, &found.id, &Record { of: Some(Of::Secret(found.lease.clone())) }, 0)?;
+    if found.lease.state == State::Intended && planted::is(Bug::IntentForgotten) {
+        return Ok(());
+    }
+    due::put(ctx, txn, found.lease.due_ms, &found.item())
+}
+
+/// Where a lease is listed for those that it must not outlast.
+fn owner_keys(barrier: &Barrier, Found { id, lease, .. }: &Found) -> Vec<Vec<u8>> {
+    let mut keys = vec![barrier.key(Kind::LeaseOwner, [lease.mount_uuid.as_str(), &lease.group, id])];
+    if !lease.owner.is_empty() {
+        keys.push(barrier.key(Kind::LeaseOwner, [lease.owner.as_str(), id]));
+    }
+    keys
+}
+
+/// Deletes a lease whose secret is no more.
+fn delete(ctx: &Context<'_>, txn: &mut Txn, found: &Found) {
+    let key = record::key(ctx.barrier, &found.id);
+    txn.require(key.clone(), found.revision);
+    txn.delete(key);
+    txn.delete(due::key(ctx.barrier, found.lease.due_ms, &found.item()));
+    owner_keys(ctx.barrier, found).into_iter().for_each(|key| txn.delete(key));
+    if let Some(failure) = &found.lease.failure {
+        failing::unlist(ctx.barrier, txn, Work::Revocation, &found.id, failure);
+    }
+}
+
+/// Until when a lease goes on that has fallen due: its token may have been renewed. `None`: it ends now.
+pub fn goes_on_until(ctx: &Context<'_>, lease: &SecretLease) -> Result<Option<u64>, Error> {
+    if lease.state != State::Active || lease.expires_ms <= ctx.now_ms {
+        return Ok(None);
+    }
+    if lease.owner.is_empty() {
+        return Ok(Some(lease.expires_ms));
+    }
+    let owner = token::find(ctx.view, ctx.barrier, &lease.owner, ctx.now_ms)?;
+    Ok(owner.map(|owner| match owner.expires_at_ms {
+        0 => lease.expires_ms,
+        ends_ms => ends_ms.min(lease.expires_ms),
+    }))
+}
+
+/// Decides about a lease that has fallen due. `result`: that of its revocation, if it was tried.
+///
+/// # Errors
+/// [`Error::Corrupt`], [`Error::View`].
+pub fn fall_due(
+    ctx: &mut Context<'_>,
+    entry: &Entry,
+    id: &str,
+    result: Option<Result<(), String>>,
+) -> Result<Step, Error> {
+    let mut txn = Txn::default();
+    let found = find(ctx.view, ctx.barrier, id)?;
+    let Some(mut found) = found.filter(|found| found.lease.due_ms == entry.due_ms) else {
+        txn.delete(entry.key.clone());
+        return Ok(Step::Commit(txn));
+    };
+    let result = match result {
+        Some(result) => result,
+        None => {
+            if let Some(until_ms) = goes_on_until(ctx, &found.lease)? {
+                change_due(ctx, &mut txn, &mut found, until_ms)?;
+                return Ok(Step::Commit(txn));
+            }
+            match revocation(ctx, &found.lease) {
+                Ok(Some(change)) => return Ok(Step::Change(Box::new(change))),
+                Ok(None) => Ok(()),
+                Err(error @ Error::View(_)) => return Err(error),
+                Err(error) => Err(error.to_string()),
+            }
+        }
+    };
+    finish_ending(ctx, &mut txn, found, &result)?;
+    Ok(Step::Commit(txn))
+}
+
+/// What must be done elsewhere to revoke the secret; `None`: nothing.
+pub fn revocation(
+    ctx: &mut Context<'_>,
+    lease: &SecretLease,
+) -> Result<Option<ExternalChange>, Error> {
+    let engine = engine::named(&lease.engine).ok_or_else(stored::unknown)?;
+    engine.revocation(ctx, lease)
+}
+
+/// Has the revocation tried again after a pause.
+fn note_failure(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    found: &mut Found,
+    message: String,
+) -> Result<(), Error> {
+    let failure = Failure::after(found.lease.failure.take(), ctx.now_ms, message);
+    failing::list(ctx, txn, Work::Revocation, &found.id, &failure)?;
+    let due_ms = ctx.now_ms + failure.pause_ms(PAUSE_MS_MAX);
+    found.lease.state = State::Ending;
+    found.lease.failure = Some(failure);
+    change_due(ctx, txn, found, due_ms)
+}
+
+/// Ends a lease now: the leader revokes the secret at once. One that is still being made is revoked when that is over.
+///
+/// # Errors
+/// The active key has sealed too much.
+pub fn end(ctx: &mut Context<'_>, txn: &mut Txn, mut found: Found) -> Result<(), Error> {
+    let due_ms = found.lease.revocable_ms(ctx.now_ms);
+    found.lease.state = State::Ending;
+    change_due(ctx, txn, &mut found, due_ms)
+}
+
+/// Gives a secret up that was being made, and may have been: nobody has it.
+///
+/// # Errors
+/// [`Error::Corrupt`], [`Error::View`].
+pub fn abandon(ctx: &mut Context<'_>, txn: &mut Txn, id: &str) -> Result<(), Error> {
+    let found = find(ctx.view, ctx.barrier, id)?.filter(|found| found.lease.state != State::Active);
+    let Some(mut found) = found else { return Ok(()) };
+    found.lease.state = State::Ending;
+    let now_ms = ctx.now_ms;
+    change_due(ctx, txn, &mut found, now_ms)
+}
+
+/// Ends a lease for a request that waits for the secret's revocation: if that is not completed in time, the leader does it.
+///
+/// # Errors
+/// The active key has sealed too much.
+pub fn begin_ending(ctx: &mut Context<'_>, txn: &mut Txn, found: &mut Found) -> Result<(), Error> {
+    found.lease.state = State::Ending;
+    let due_ms = ctx.now_ms + INTENT_MS;
+    change_due(ctx, txn, found, due_ms)
+}
+
+/// Notes the result of a revocation: the lease is gone, or it is tried again.
+///
+/// # Errors
+/// The active key has sealed too much.
+pub fn finish_ending(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    mut found: Found,
+    result: &Result<(), String>,
+) -> Result<(), Error> {
+    match result {
+        Err(message) if !planted::is(Bug::LeaseDroppedFirst) => {
+            note_failure(ctx, txn, &mut found, message.clone())
+        }
+        _ => {
+            delete(ctx, txn, &found);
+            Ok(())
+        }
+    }
+}
+
+/// Has a secret revoked that was made since a backup which is restored now: nobody has a lease of it any more.
+///
+/// # Errors
+/// [`Error::Corrupt`], [`Error::View`].
+pub fn carry_over(ctx: &mut Context<'_>, txn: &mut Txn, earlier: Earlier<'_>, id: &str) -> Result<(), Error> {
+    if find(ctx.view, ctx.barrier, id)?.is_some() {
+        return Ok(());
+    }
+    let Some(mut found) = find(earlier.view, ctx.barrier, id)? else { return Ok(()) };
+    if let Some(engine) = engine::named(&found.lease.engine) {
+        engine.carry_over_for(ctx, txn, earlier, &found.lease)?;
+    }
+    found.lease.due_ms = found.lease.revocable_ms(ctx.now_ms);
+    (found.revision, found.lease.failure, found.lease.state) = (0, None, State::Ending);
+    txn.require(record::key(ctx.barrier, id), 0);
+    for key in owner_keys(ctx.barrier, &found) {
+        stored::put(ctx, txn, &key, id, &(), 0)?;
+    }
+    write(ctx, txn, &found)
+}
+
+/// Ends a lease that a backup has brought back although it was revoked since.
+///
+/// # Errors
+/// [`Error::Corrupt`], [`Error::View`].
+pub fn end_if_revoked(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    earlier: Earlier<'_>,
+    id: &str,
+) -> Result<(), Error> {
+    let is_meant = |found: &Found| found.revision < earlier.restored_at && found.lease.state == State::Active;
+    let Some(found) = find(ctx.view, ctx.barrier, id)?.filter(is_meant) else { return Ok(()) };
+    // The record of a lease that has ended outlasts its secret for a moment.
+    let before = Context { view: earlier.view, rng: &mut *ctx.rng, ..*ctx };
+    match find(earlier.view, before.barrier, id)? {
+        Some(known) if goes_on_until(&before, &known.lease)?.is_some() => Ok(()),
+        _ => end(ctx, txn, found),
+    }
+}
+
+/// Deletes a lease without revoking its secret: for operators who know that it is no more.
+pub fn forget(ctx: &Context<'_>, txn: &mut Txn, found: &Found) {
+    delete(ctx, txn, found);
+}
+
+/// Makes a lease last until `expires_ms`.
+///
+/// # Errors
+/// The active key has sealed too much.
+pub fn prolong(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    found: &mut Found,
+    expires_ms: u64,
+) -> Result<(), Error> {
+    found.lease.renewed_ms = ctx.now_ms;
+    found.lease.expires_ms = expires_ms;
+    // Its token may end earlier: then it is looked at when it was to be.
+    let due_ms = goes_on_until(ctx, &found.lease)?.ok_or(Error::Denied)?;
+    change_due(ctx, txn, found, due_ms)
+}
+
+/// Whether there are leases of a mount, or of one of its groups.
+///
+/// # Errors
+/// [`Error::View`].
+pub fn has_any(
+    view: &dyn View,
+    barrier: &Barrier,
+    mount_uuid: &str,
+    group: Option<&str>,
+) -> Result<bool, Error> {
+    let prefix = barrier.key(Kind::LeaseOwner, std::iter::once(mount_uuid).chain(group));
+    Ok(scan(view, &prefix, None, |_, _| Ok(ControlFlow::Break(())))?.is_some())
+}
+
+/// Calls `visit` with all leases of a token or of a mount.
+///
+/// # Errors
+/// [`Error::Corrupt`], [`Error::View`], and what `visit` says.
+pub fn each_of(
+    view: &dyn View,
+    barrier: &Barrier,
+    owner: &str,
+    mut visit: impl FnMut(Found) -> Result<(), Error>,
+) -> Result<(), Error> {
+    scan(view, &barrier.key(Kind::LeaseOwner, [owner]), None, |key, record| {
+        if let Some(found) = find(view, barrier, &barrier.open(key, &record.sealed)?.path)? {
+            visit(found)?;
+        }
+        Ok(ControlFlow::Continue(()))
+    })?;
+    Ok(())
+}
+
+/// Has all leases of a token or of a mount end, if there are any. The token or mount must be gone for new ones.
+///
+/// # Errors
+/// [`Error::View`], or the active key has sealed too much.
+pub fn end_all_of(ctx: &mut Context<'_>, txn: &mut Txn, owner: &str) -> Result<(), Error> {
+    if has_any(ctx.view, ctx.barrier, owner, None)? {
+        let now_ms = ctx.now_ms;
+        due::put(ctx, txn, now_ms, &Item::Owner(owner.to_owned()))?;
+    }
+    Ok(())
+}
+
+/// Ends the next leases of an owner. Those that are ending stay listed: so it goes on behind them, from a key that stands in
+/// the entry's next version. Those in `revoked` have no secret any more, and are deleted.
+///
+/// # Errors
+/// [`Error::Corrupt`], [`Error::View`].
+pub fn end_some_of(
+    ctx: &mut Context<'_>,
+    entry: &Entry,
+    owner: &str,
+    revoked: &BTreeSet<String>,
+) -> Result<Txn, Error> {
+    let mut txn = Txn::default();
+    let progress_key = ctx.barrier.key(Kind::LeaseOwner, [PROGRESS, owner]);
+    let progress = stored::load::<String>(ctx.view, ctx.barrier, &progress_key, 0)?;
+    let from = progress.as_ref().map(|progress| hex::decode(&progress.value)).transpose();
+    let from = from.map_err(|_| stored::unknown())?;
+    txn.require(progress_key.clone(), progress.map_or(0, |progress| progress.revision));
+    let (ids, next) = some_of(ctx, owner, from.as_deref())?;
+    for id in ids {
+        let Some(found) = find(ctx.view, ctx.barrier, &id)? else { continue };
+        // A mount that has moved may have issued others since.
+        let is_meant = found.lease.state != State::Ending && found.lease.issued_ms <= entry.due_ms;
+        if revoked.contains(&id) {
+            delete(ctx, &mut txn, &found);
+        } else if is_meant {
+            end(ctx, &mut txn, found)?;
+        }
+    }
+    if let Some(next) = next {
+        stored::put(ctx, &mut txn, &progress_key, owner, &hex::encode(next), 0)?;
+    } else {
+        txn.delete(progress_key);
+        txn.delete(entry.key.clone());
+    }
+    Ok(txn)
+}
+
+/// The ids of an owner's next leases from the key `from` on, and the key to go on from if there are more.
+pub fn some_of(
+    ctx: &Context<'_>,
+    owner: &str,
+    from: Option<&[u8]>,
+) -> Result<(Vec<String>, Option<Vec<u8>>), Error> {
+    let mut ids = Vec::new();
+    let next = scan(ctx.view, &ctx.barrier.key(Kind::LeaseOwner, [owner]), from, |key, record| {
+        if ids.len() == BATCH {
+            return Ok(ControlFlow::Break(()));
+        }
+        ids.push(ctx.barrier.open(key, &record.sealed)?.path);
+        Ok(ControlFlow::Continue(()))
+    })?;
+    Ok((ids, next))
+}
+
+/// In the place of an owner: how far its leases have been ended.
+const PROGRESS: &str = "progress";
+
+/// Calls `visit` with the leases whose secrets could not be revoked.
+///
+/// # Errors
+/// [`Error::Corrupt`], [`Error::View`], and what `visit` says.
+pub fn each_irrevocable(
+    view: &dyn View,
+    barrier: &Barrier,
+    mut visit: impl FnMut(Found) -> Result<(), Error>,
+) -> Result<(), Error> {
+    failing::each(view, barrier, Work::Revocation, |id| match find(view, barrier, id)? {
+        Some(found) => visit(found),
+        None => Ok(()),
+    })
+}

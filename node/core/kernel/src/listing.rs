@@ -1,0 +1,209 @@
+//! Listing by skip-scan: record keys consist of keyed hashes, so the name of a child is read from a record
+//! at or below it.
+//!
+//! ```text
+//! seek -> a/b/c   name the child (a/), then seek past the whole subtree of a
+//! seek -> d       name the child (d),  then look right behind it: something below d makes d/ as well
+//! ```
+//!
+//! The order of the hashes is not that of the names, so every child is visited and the names are sorted.
+//! Work and memory are bounded; the page size bounds the names that are kept, not the records visited.
+
+use std::collections::BTreeMap;
+
+use conclave_proto::path::SecretPath;
+use zeroize::Zeroizing;
+
+use crate::json_text::JsonText;
+use crate::crypto::{Kind, after_prefix, child_key};
+use crate::error::Error;
+use crate::paging::Page;
+use crate::context::Context;
+use crate::plan::Reply;
+use crate::scan::right_after;
+use crate::stored::has_expired;
+use crate::view::{Folder, Record};
+
+/// Most records that one list or scan visits.
+pub const LIST_RECORDS_MAX: usize = 1_000_000;
+/// Most bytes of names and payloads that one list or scan keeps for its answer.
+pub const LIST_BYTES_MAX: usize = 64 * 1024 * 1024;
+
+/// The names that were found, in order, each with its record's payload if that was asked for.
+pub type Names = BTreeMap<String, Option<Zeroizing<Vec<u8>>>>;
+
+/// The list that is requested.
+pub struct Listing<'a> {
+    pub kind: Kind,
+    /// The segments before all paths, as a mount's uuid stands before those of its secrets.
+    pub root: &'a [&'a str],
+    /// `None`: the top.
+    pub prefix: Option<SecretPath>,
+    pub page: Page,
+    pub with_payloads: bool,
+}
+
+impl Listing<'_> {
+    /// The names right below the prefix: `name` for a record, `name/` if there is something below it.
+    pub fn children(self, context: &Context<'_>) -> Result<Names, Error> {
+        if self.page.limit.is_none() || self.with_payloads {
+            return Ok(self.read(context)?.0.names);
+        }
+        // The next page will be asked for: it is cut from the same names.
+        let parent = self.parent_key(context);
+        let whole = Self { page: Page::default(), prefix: self.prefix.clone(), ..self };
+        let read = &mut || {
+            let (found, expires) = whole.read(context)?;
+            Ok(Folder { names: found.names.into_keys().collect(), expires })
+        };
+        match context.view.folder(&parent, read) {
+            Ok(folder) => {
+                Ok(self.page.of_names(&folder.names).iter().map(|name| (name.clone(), None)).collect())
+            }
+            // The whole list is too large for one answer; a page is not.
+            Err(Error::TooLarge(_)) => Ok(self.read(context)?.0.names),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Visits all children. Also returns whether any of them expires.
+    fn read(&self, context: &Context<'_>) -> Result<(Collector<'_>, bool), Error> {
+        let parent = self.parent_key(context);
+        let depth = self.depth();
+        let mut expires = false;
+        let mut collector = Collector::new(&self.page, self.with_payloads);
+        let mut cursor = context.view.cursor();
+        let mut found = cursor.seek(&right_after(&parent))?;
+        while let Some((key, record)) = found.take() {
+            let Some(child) = child_key(&parent, &key).map(<[u8]>::to_vec) else { break };
+            collector.count_visit()?;
+            expires |= record.expires_at_ms != 0;
+            if has_expired(record.expires_at_ms, context.now_ms) {
+                found = cursor.seek(&right_after(&key))?;
+                continue;
+            }
+            let (mut segments, payload) = open(context, &key, &record, depth)?;
+            segments.truncate(segments.find('/').unwrap_or(segments.len()));
+            let name = segments;
+
+            let mut has_children = key.len() > child.len();
+            if !has_children {
+                found = cursor.seek(&right_after(&child))?;
+                has_children = found.as_ref().is_some_and(|(next, _)| next.starts_with(&child));
+                collector.add(name.clone(), payload)?;
+            }
+            if has_children {
+                collector.add(name + "/", Zeroizing::default())?;
+                found = match after_prefix(&child) {
+                    Some(beyond) => cursor.seek(&beyond)?,
+                    None => None,
+                };
+            }
+        }
+        Ok((collector, expires))
+    }
+
+    /// The names of all records below the prefix, at any depth.
+    pub fn descendants(self, context: &Context<'_>) -> Result<Names, Error> {
+        let parent = self.parent_key(context);
+        let depth = self.depth();
+        let mut collector = Collector::new(&self.page, self.with_payloads);
+        let mut cursor = context.view.cursor();
+        let mut from = right_after(&parent);
+        while let Some((key, record)) = cursor.seek(&from)? {
+            if !key.starts_with(&parent) {
+                break;
+            }
+            collector.count_visit()?;
+            let (name, payload) = open(context, &key, &record, depth)?;
+            collector.add(name, payload)?;
+            from = right_after(&key);
+        }
+        Ok(collector.names)
+    }
+
+    fn parent_key(&self, context: &Context<'_>) -> Vec<u8> {
+        let below = self.prefix.iter().flat_map(SecretPath::segments);
+        context.barrier.key(self.kind, self.root.iter().copied().chain(below))
+    }
+
+    /// Segments of the parent's own path inside a sealed record: the root and the prefix.
+    fn depth(&self) -> usize {
+        self.root.len() + self.prefix.as_ref().map_or(0, |prefix| prefix.segments().count())
+    }
+}
+
+/// The answer of a LIST or SCAN without details: `{"keys": [...]}`.
+pub fn keys_reply(names: &Names) -> Reply {
+    let mut text = JsonText::with_capacity(names.keys().map(|name| name.len() + 4).sum::<usize>() + 16);
+    text.push(b"{\"keys\":");
+    text.push_json(&names.keys().collect::<Vec<_>>());
+    text.push(b"}");
+    text.reply(200)
+}
+
+/// The path below the first `depth` segments, and the payload.
+fn open(
+    context: &Context<'_>,
+    key: &[u8],
+    record: &Record,
+    depth: usize,
+) -> Result<(String, Zeroizing<Vec<u8>>), Error> {
+    let opened = context.barrier.open(key, &record.sealed)?;
+    let below = opened.path.splitn(depth + 1, '/').nth(depth);
+    let below =
+        below.ok_or_else(|| Error::Corrupt("its path is shorter than its key".to_owned()))?.to_owned();
+    Ok((below, opened.payload))
+}
+
+struct Collector<'a> {
+    names: Names,
+    page: &'a Page,
+    with_payloads: bool,
+    visited: usize,
+    kept_bytes: usize,
+}
+
+impl<'a> Collector<'a> {
+    fn new(page: &'a Page, with_payloads: bool) -> Self {
+        Self { names: Names::new(), page, with_payloads, visited: 0, kept_bytes: 0 }
+    }
+
+    fn count_visit(&mut self) -> Result<(), Error> {
+        self.visited += 1;
+        if self.visited > LIST_RECORDS_MAX {
+            return Err(Error::TooLarge(format!(
+                "there are more than {LIST_RECORDS_MAX} entries below this path: list its folders one by one"
+            )));
+        }
+        Ok(())
+    }
+
+    fn add(&mut self, name: String, payload: Zeroizing<Vec<u8>>) -> Result<(), Error> {
+        if self.page.after.as_deref().is_some_and(|after| name.as_str() <= after) {
+            return Ok(());
+        }
+        let payload = if self.with_payloads && !name.ends_with('/') { Some(payload) } else { None };
+        self.kept_bytes += size(&name, payload.as_ref());
+        self.names.insert(name, payload);
+        if self.page.limit.is_some_and(|limit| self.names.len() > limit)
+            && let Some((name, payload)) = self.names.pop_last()
+        {
+            self.kept_bytes -= size(&name, payload.as_ref());
+        }
+        if self.kept_bytes > LIST_BYTES_MAX {
+            return Err(Error::TooLarge(format!(
+                "the answer would be larger than {LIST_BYTES_MAX} bytes: use 'limit' and 'after'"
+            )));
+        }
+        Ok(())
+    }
+}
+
+fn size(name: &str, payload: Option<&Zeroizing<Vec<u8>>>) -> usize {
+    name.len() + payload.map_or(0, |payload| payload.len())
+}
+
+#[cfg(test)]
+#[path = "listing_tests.rs"]
+mod tests;

@@ -1,0 +1,111 @@
+//! Pages of complete lists: `after` is the last name that the client has, and `limit` the size of the page.
+
+use serde_json::Value;
+
+use crate::error::Error;
+use crate::fields;
+use crate::query::{LIMIT, Query};
+use crate::plan::Reply;
+
+/// A page: the names after a given one, and their maximum number.
+#[derive(Default)]
+pub struct Page {
+    pub after: Option<String>,
+    pub limit: Option<usize>,
+}
+
+impl Page {
+    /// Query parameters that a page is made from.
+    pub const PARAMETERS: [&'static str; 2] = ["after", LIMIT];
+
+    /// `limit` of 0 or less means no limit, as for OpenBao.
+    pub fn of(query: &Query) -> Result<Self, Error> {
+        let limit = fields::query_integer(query, LIMIT)?
+            .and_then(|limit| usize::try_from(limit).ok())
+            .filter(|&limit| limit > 0);
+        Ok(Self { after: query.first("after").filter(|after| !after.is_empty()).map(str::to_owned), limit })
+    }
+
+    /// The page's part of `names`, which are in order.
+    pub fn of_names<'n>(&self, names: &'n [String]) -> &'n [String] {
+        let after = self.after.as_deref().unwrap_or_default();
+        let names = &names[names.partition_point(|name| name.as_str() <= after)..];
+        &names[..self.limit.unwrap_or(usize::MAX).min(names.len())]
+    }
+
+    /// The same, for a list that the caller gives away.
+    ///
+    /// # Errors
+    /// [`Error::NotFound`]: there are none.
+    fn cut(self, mut names: Vec<String>) -> Result<Vec<String>, Error> {
+        names.retain(|name| self.after.as_deref().is_none_or(|after| name.as_str() > after));
+        names.truncate(self.limit.unwrap_or(usize::MAX));
+        if names.is_empty() { Err(Error::NotFound) } else { Ok(names) }
+    }
+}
+
+/// The requested page of `names`, which are in order.
+///
+/// # Errors
+/// [`Error::Invalid`]: `limit` is not a number. [`Error::NotFound`]: there are none.
+pub fn page(names: Vec<String>, query: &Query) -> Result<Vec<String>, Error> {
+    Page::of(query)?.cut(names)
+}
+
+/// The requested page of a complete answer: `keys`, and their entries in `key_info`.
+///
+/// # Errors
+/// [`Error::Invalid`]: `limit` is not a number. [`Error::NotFound`]: there are none.
+pub fn page_of(reply: Reply, query: &Query) -> Result<Reply, Error> {
+    if Page::PARAMETERS.iter().all(|name| query.first(name).is_none()) {
+        return Ok(reply);
+    }
+    let told = reply.data.as_ref().and_then(|data| serde_json::from_slice::<Value>(data).ok());
+    let Some(Value::Object(mut told)) = told else { return Ok(reply) };
+    let Some(keys) = told.get("keys").and_then(Value::as_array).cloned() else { return Ok(reply) };
+    let mut names: Vec<String> = keys.iter().filter_map(|key| key.as_str().map(str::to_owned)).collect();
+    names.sort_unstable();
+    let names = page(names, query)?;
+    if let Some(Value::Object(info)) = told.get_mut("key_info") {
+        info.retain(|name, _| names.binary_search(name).is_ok());
+    }
+    // Some answers repeat the list under an older name.
+    for same in told.values_mut().filter(|value| value.as_array() == Some(&keys)) {
+        *same = names.clone().into();
+    }
+    Ok(Reply { data: Reply::json(&told).data, ..reply })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn asked(given: &[(&str, &str)]) -> Query {
+        Query(given.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect())
+    }
+
+    fn told(given: &[(&str, &str)]) -> Result<Value, Error> {
+        let keys = ["c", "a", "b"];
+        let whole = json!({ "keys": keys, "old": keys, "key_info": { "a": 1, "b": 2, "c": 3 } });
+        let reply = page_of(Reply::json(&whole), &asked(given))?;
+        Ok(serde_json::from_slice(&reply.data.unwrap()).unwrap())
+    }
+
+    #[test]
+    fn a_page_has_the_next_names_and_what_is_told_of_them() {
+        let first = json!({ "keys": ["a", "b"], "old": ["a", "b"], "key_info": { "a": 1, "b": 2 } });
+        assert_eq!(told(&[("limit", "2")]), Ok(first));
+        let rest = json!({ "keys": ["c"], "old": ["c"], "key_info": { "c": 3 } });
+        assert_eq!(told(&[("after", "b"), ("limit", "2")]), Ok(rest));
+        assert_eq!(told(&[("after", "c")]), Err(Error::NotFound));
+        assert!(matches!(told(&[("limit", "many")]), Err(Error::Invalid(_))));
+    }
+
+    #[test]
+    fn who_asks_for_no_page_gets_all() {
+        assert_eq!(told(&[]).unwrap()["keys"].as_array().map(Vec::len), Some(3));
+        assert_eq!(told(&[("limit", "0")]).unwrap()["keys"].as_array().map(Vec::len), Some(3));
+    }
+}

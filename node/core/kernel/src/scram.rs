@@ -1,0 +1,86 @@
+//! The form in which PostgreSQL stores passwords (SCRAM-SHA-256, RFC 5802 and 7677). Made here, the password itself never
+//! travels to the server, and stands in none of its logs.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use hmac::{Hmac, KeyInit as _, Mac as _};
+use pbkdf2::pbkdf2;
+use sha2::{Digest as _, Sha256};
+use zeroize::Zeroizing;
+
+use crate::error::Error;
+use crate::context::Context;
+
+/// As PostgreSQL itself does it. Its JDBC driver refuses fewer, which would do for random passwords.
+const ITERATIONS: u32 = 4_096;
+const SALT_BYTES: usize = 16;
+const KEY_BYTES: usize = 32;
+
+/// A password whose hash is made only when the database is told it: however often a decision is repeated, once.
+#[derive(Clone)]
+pub struct ScramPassword {
+    password: Zeroizing<String>,
+    salt: [u8; SALT_BYTES],
+}
+
+impl ScramPassword {
+    /// Of ASCII characters, which need no preparation (SASLprep).
+    ///
+    /// # Errors
+    /// [`Error::Invalid`]: it has other characters.
+    pub fn new(ctx: &mut Context<'_>, password: &str) -> Result<Self, Error> {
+        if !password.bytes().all(|byte| (0x20..0x7f).contains(&byte)) {
+            return Err(Error::invalid(
+                "with password_authentication=scram-sha-256, passwords have ASCII characters",
+            ));
+        }
+        let mut salt = [0; SALT_BYTES];
+        ctx.rng.fill_bytes(&mut salt);
+        Ok(Self { password: Zeroizing::new(password.to_owned()), salt })
+    }
+
+    /// How the hash begins: it stands for the whole in statements until that is made.
+    pub fn beginning(&self) -> Zeroizing<String> {
+        Zeroizing::new(format!("SCRAM-SHA-256${ITERATIONS}:{}$", STANDARD.encode(self.salt)))
+    }
+
+    /// The whole hash. Takes up to a few milliseconds of computing, as the processor has instructions for SHA-256 or not.
+    pub fn hash(&self) -> Zeroizing<String> {
+        let mut salted = Zeroizing::new([0; KEY_BYTES]);
+        // In three quarters of the time that ring's takes.
+        pbkdf2::<Hmac<Sha256>>(self.password.as_bytes(), &self.salt, ITERATIONS, &mut *salted)
+            .expect("a key of any length is valid");
+        let stored = Sha256::digest(hmac(&*salted).chain_update(b"Client Key").finalize().into_bytes());
+        let server = hmac(&*salted).chain_update(b"Server Key").finalize().into_bytes();
+        let [stored, server] = [stored, server].map(|key| STANDARD.encode(key));
+        Zeroizing::new(format!("{}{stored}:{server}", self.beginning().as_str()))
+    }
+}
+
+fn hmac(key: &[u8]) -> Hmac<Sha256> {
+    Hmac::new_from_slice(key).expect("a key of any length is valid")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The user, password, salt and proofs of RFC 7677, section 3.
+    #[test]
+    fn the_example_of_the_rfc_is_verified() {
+        let salt = STANDARD.decode("W22ZaJ0SNY7soEsUEjb6gQ==").unwrap().try_into().unwrap();
+        let password = ScramPassword { password: Zeroizing::new("pencil".to_owned()), salt };
+        let hash = password.hash();
+        let keys = hash.strip_prefix(password.beginning().as_str());
+        let (stored, server) = keys.unwrap().split_once(':').unwrap();
+        let message = b"n=user,r=rOprNGfwEbeRWgbNEkqO,r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,\
+            s=W22ZaJ0SNY7soEsUEjb6gQ==,i=4096,c=biws,r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0";
+        let signed =
+            |key: &str| hmac(&STANDARD.decode(key).unwrap()).chain_update(message).finalize().into_bytes();
+        assert_eq!(STANDARD.encode(signed(server)), "6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4=");
+        let proof = STANDARD.decode("dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ=").unwrap();
+        let client_key: Vec<u8> =
+            proof.iter().zip(&signed(stored)).map(|(proof, signed)| proof ^ signed).collect();
+        assert_eq!(STANDARD.encode(Sha256::digest(&client_key)), stored);
+    }
+}

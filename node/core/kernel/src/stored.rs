@@ -1,0 +1,200 @@
+//! Reads and writes records that hold one value as JSON.
+
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use conclave_proto::log::Txn;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use zeroize::Zeroizing;
+
+use crate::crypto::{Barrier, Kind, plain_key};
+use crate::error::Error;
+use crate::context::Context;
+use crate::scan::scan;
+use crate::view::{Record, View};
+
+/// Largest record whose value [`load_cached`] keeps, in bytes: the cache counts values, not their memory.
+const CACHED_BYTES_MAX: usize = 2 * 1024;
+
+/// A record that was read.
+#[derive(Debug, Clone)]
+pub struct Stored<T> {
+    /// The revision that a transaction must require if it was decided from this record.
+    pub revision: u64,
+    /// When the record expires, in Unix milliseconds of the cluster's time; 0: never.
+    pub expires_at_ms: u64,
+    pub value: T,
+}
+
+/// Reads the record at `key`, if there is one and it has not expired at `now_ms`.
+///
+/// # Errors
+/// [`Error::Corrupt`], [`Error::View`]: it cannot be read.
+pub fn load<T: DeserializeOwned>(
+    view: &dyn View,
+    barrier: &Barrier,
+    key: &[u8],
+    now_ms: u64,
+) -> Result<Option<Stored<T>>, Error> {
+    Ok(load_named(view, barrier, key, now_ms)?.map(|(_, found)| found))
+}
+
+/// As [`load`], with the path that the record was sealed with.
+///
+/// # Errors
+/// As [`load`].
+pub fn load_named<T: DeserializeOwned>(
+    view: &dyn View,
+    barrier: &Barrier,
+    key: &[u8],
+    now_ms: u64,
+) -> Result<Option<(String, Stored<T>)>, Error> {
+    live_record(view, key, now_ms)?.map(|record| decode(barrier, key, &record)).transpose()
+}
+
+/// As [`load`], for records that many requests read: a small one is decrypted and parsed once for each revision.
+///
+/// # Errors
+/// As [`load`].
+pub fn load_cached<T: DeserializeOwned + Clone + Send + Sync + 'static>(
+    view: &dyn View,
+    barrier: &Barrier,
+    key: &[u8],
+    now_ms: u64,
+) -> Result<Option<Stored<T>>, Error> {
+    let mut too_large = None;
+    let cached = view.opened(key, &mut || {
+        let Some(record) = live_record(view, key, now_ms)? else { return Ok(None) };
+        let (_, found) = decode::<T>(barrier, key, &record)?;
+        if record.sealed.len() > CACHED_BYTES_MAX {
+            too_large = Some(found);
+            return Ok(None);
+        }
+        Ok(Some((record.revision, Arc::new(found) as _)))
+    })?;
+    let Some((_, cached)) = cached else { return Ok(too_large) };
+    let found: &Stored<T> = cached.downcast_ref().ok_or_else(unknown)?;
+    Ok((!has_expired(found.expires_at_ms, now_ms)).then(|| found.clone()))
+}
+
+fn live_record(view: &dyn View, key: &[u8], now_ms: u64) -> Result<Option<Record>, Error> {
+    Ok(view.get(key)?.filter(|record| !has_expired(record.expires_at_ms, now_ms)))
+}
+
+fn decode<T: DeserializeOwned>(
+    barrier: &Barrier,
+    key: &[u8],
+    record: &Record,
+) -> Result<(String, Stored<T>), Error> {
+    let opened = barrier.open(key, &record.sealed)?;
+    let value = serde_json::from_slice(&opened.payload).map_err(|_| unknown())?;
+    Ok((opened.path, Stored { revision: record.revision, expires_at_ms: record.expires_at_ms, value }))
+}
+
+/// Writes the record at `key`, which expires at `expires_at_ms` (0: never). `path` is sealed with it.
+///
+/// # Errors
+/// [`Error::TooLarge`]. [`Error::Invalid`]: the keyring must be rotated first.
+pub fn put<T: Serialize>(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    key: &[u8],
+    path: &str,
+    value: &T,
+    expires_at_ms: u64,
+) -> Result<(), Error> {
+    let payload = Zeroizing::new(serde_json::to_vec(value).expect("text and numbers always become JSON"));
+    let sealed = ctx.barrier.seal(key, path, &payload, ctx.rng)?;
+    txn.put_until(key.to_vec(), sealed, expires_at_ms);
+    Ok(())
+}
+
+/// Storage drops expired records in its own time; until then they must not be seen.
+pub fn has_expired(expires_at_ms: u64, now_ms: u64) -> bool {
+    expires_at_ms != 0 && expires_at_ms <= now_ms
+}
+
+/// Calls `visit` with all records of a kind that have not expired, in key order, which is
+/// arbitrary: keys are hashes.
+///
+/// # Errors
+/// [`Error::Corrupt`], [`Error::View`], and the errors of `visit`.
+pub fn each<T: DeserializeOwned>(
+    view: &dyn View,
+    barrier: &Barrier,
+    kind: Kind,
+    now_ms: u64,
+    mut visit: impl FnMut(T) -> Result<(), Error>,
+) -> Result<(), Error> {
+    each_named(view, barrier, kind, now_ms, |_, value| visit(value))
+}
+
+/// As [`each`], with the paths that the records were sealed with.
+///
+/// # Errors
+/// As [`each`].
+pub fn each_named<T: DeserializeOwned>(
+    view: &dyn View,
+    barrier: &Barrier,
+    kind: Kind,
+    now_ms: u64,
+    mut visit: impl FnMut(&str, T) -> Result<(), Error>,
+) -> Result<(), Error> {
+    scan(view, &plain_key(kind), None, |key, record| {
+        if !has_expired(record.expires_at_ms, now_ms) {
+            let opened = barrier.open(key, &record.sealed)?;
+            visit(&opened.path, serde_json::from_slice(&opened.payload).map_err(|_| unknown())?)?;
+        }
+        Ok(ControlFlow::Continue(()))
+    })?;
+    Ok(())
+}
+
+/// The last segments of the paths that the records below a key are sealed with, in order.
+///
+/// # Errors
+/// [`Error::TooLarge`]: there are more than one answer can name. [`Error::Corrupt`], [`Error::View`].
+pub fn names_below(
+    view: &dyn View,
+    barrier: &Barrier,
+    prefix: &[u8],
+    now_ms: u64,
+) -> Result<Vec<String>, Error> {
+    let names = first_names_below(view, barrier, prefix, now_ms, NAMES_MAX + 1)?;
+    if names.len() > NAMES_MAX {
+        return Err(Error::TooLarge(format!("there are more than {NAMES_MAX} names")));
+    }
+    Ok(names)
+}
+
+/// As [`names_below`], but at most so many, in an arbitrary choice.
+///
+/// # Errors
+/// [`Error::Corrupt`], [`Error::View`].
+pub fn first_names_below(
+    view: &dyn View,
+    barrier: &Barrier,
+    prefix: &[u8],
+    now_ms: u64,
+    max: usize,
+) -> Result<Vec<String>, Error> {
+    let mut names = Vec::new();
+    scan(view, prefix, None, |key, record| {
+        if !has_expired(record.expires_at_ms, now_ms) {
+            let path = barrier.open(key, &record.sealed)?.path;
+            names.push(path.rsplit('/').next().unwrap_or_default().to_owned());
+        }
+        Ok(if names.len() >= max { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+    })?;
+    names.sort_unstable();
+    Ok(names)
+}
+
+/// Names of one answer at most.
+const NAMES_MAX: usize = 100_000;
+
+/// A record of a later program.
+pub fn unknown() -> Error {
+    Error::Corrupt("a record is not of a kind that this program knows".to_owned())
+}

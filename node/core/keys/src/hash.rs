@@ -1,0 +1,135 @@
+//! The hashes that signatures, HMACs and the key wrapping of imports are made with.
+
+use hmac::{KeyInit as _, Mac as _, SimpleHmac};
+use serde_json::{Map, Value};
+use sha1::Sha1;
+use sha2::{Digest, Sha224, Sha256, Sha384, Sha512};
+use sha3::{Sha3_224, Sha3_256, Sha3_384, Sha3_512};
+use conclave_kernel::error::Error;
+use conclave_kernel::fields;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum HashAlgorithm {
+    /// The input is signed without hashing: only for PKCS#1 v1.5.
+    None,
+    Sha1,
+    Sha2_224,
+    Sha2_256,
+    Sha2_384,
+    Sha2_512,
+    Sha3_224,
+    Sha3_256,
+    Sha3_384,
+    Sha3_512,
+}
+
+const NAMES: [(&str, HashAlgorithm); 10] = [
+    ("none", HashAlgorithm::None),
+    ("sha1", HashAlgorithm::Sha1),
+    ("sha2-224", HashAlgorithm::Sha2_224),
+    ("sha2-256", HashAlgorithm::Sha2_256),
+    ("sha2-384", HashAlgorithm::Sha2_384),
+    ("sha2-512", HashAlgorithm::Sha2_512),
+    ("sha3-224", HashAlgorithm::Sha3_224),
+    ("sha3-256", HashAlgorithm::Sha3_256),
+    ("sha3-384", HashAlgorithm::Sha3_384),
+    ("sha3-512", HashAlgorithm::Sha3_512),
+];
+
+/// Runs an expression with the type `$digest` of a hash algorithm.
+macro_rules! with_digest {
+    ($algorithm:expr, $digest:ident => $run:expr, none => $none:expr) => {
+        match $algorithm {
+            HashAlgorithm::None => $none,
+            HashAlgorithm::Sha1 => {
+                type $digest = sha1::Sha1;
+                $run
+            }
+            HashAlgorithm::Sha2_224 => {
+                type $digest = sha2::Sha224;
+                $run
+            }
+            HashAlgorithm::Sha2_256 => {
+                type $digest = sha2::Sha256;
+                $run
+            }
+            HashAlgorithm::Sha2_384 => {
+                type $digest = sha2::Sha384;
+                $run
+            }
+            HashAlgorithm::Sha2_512 => {
+                type $digest = sha2::Sha512;
+                $run
+            }
+            HashAlgorithm::Sha3_224 => {
+                type $digest = sha3::Sha3_224;
+                $run
+            }
+            HashAlgorithm::Sha3_256 => {
+                type $digest = sha3::Sha3_256;
+                $run
+            }
+            HashAlgorithm::Sha3_384 => {
+                type $digest = sha3::Sha3_384;
+                $run
+            }
+            HashAlgorithm::Sha3_512 => {
+                type $digest = sha3::Sha3_512;
+                $run
+            }
+        }
+    };
+}
+pub(crate) use with_digest;
+
+impl HashAlgorithm {
+    /// The hash algorithm of a request: from the path after the key's name, or else from a field in `names`.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`]: there is none of this name.
+    pub fn of(in_path: &str, body: &Map<String, Value>, names: &[&str]) -> Result<Self, Error> {
+        let mut named = in_path.to_owned();
+        for name in names {
+            if named.is_empty() {
+                named = fields::text(body, name)?.unwrap_or_default();
+            }
+        }
+        if named.is_empty() {
+            return Ok(Self::Sha2_256);
+        }
+        let found = NAMES.iter().find(|(name, _)| *name == named);
+        found.map(|(_, algorithm)| *algorithm).ok_or_else(|| {
+            let names: Vec<&str> = NAMES.iter().map(|(name, _)| *name).collect();
+            Error::invalid(format!("invalid hash algorithm: there are {}", names.join(", ")))
+        })
+    }
+
+    pub fn digest(self, input: &[u8]) -> Vec<u8> {
+        with_digest!(self, D => D::digest(input).to_vec(), none => input.to_vec())
+    }
+
+    /// # Errors
+    /// [`Error::Invalid`]: the algorithm is `none`.
+    pub fn hmac(self, key: &[u8], input: &[u8]) -> Result<Vec<u8>, Error> {
+        macro_rules! mac {
+            ($digest:ty) => {{
+                let mut mac =
+                    SimpleHmac::<$digest>::new_from_slice(key).expect("an HMAC takes keys of any length");
+                mac.update(input);
+                Ok(mac.finalize().into_bytes().to_vec())
+            }};
+        }
+        match self {
+            Self::None => Err(Error::invalid("an HMAC needs a hash algorithm")),
+            Self::Sha1 => mac!(Sha1),
+            Self::Sha2_224 => mac!(Sha224),
+            Self::Sha2_256 => mac!(Sha256),
+            Self::Sha2_384 => mac!(Sha384),
+            Self::Sha2_512 => mac!(Sha512),
+            Self::Sha3_224 => mac!(Sha3_224),
+            Self::Sha3_256 => mac!(Sha3_256),
+            Self::Sha3_384 => mac!(Sha3_384),
+            Self::Sha3_512 => mac!(Sha3_512),
+        }
+    }
+}

@@ -1,0 +1,23 @@
+//! Cryptographic keys that Conclave keeps for its users: types, encodings and operations. The `transit`
+//! engine and the signers of identity tokens share this; they manage the keys and the access to them.
+
+pub mod aead;
+pub mod ec;
+pub mod ed25519;
+pub mod encoded;
+pub mod hash;
+pub mod key_type;
+pub mod material;
+pub mod pem;
+pub mod pgp;
+pub mod rsa;
+pub mod signature;
+#[cfg(target_arch = "x86_64")]
+mod tuned_ec;
+pub mod x509;
+
+use conclave_kernel::error::Error;
+
+fn malformed() -> Error {
+    Error::Corrupt("a key is malformed".to_owned())
+}

@@ -1,0 +1,107 @@
+//! An encrypted message in the form that every OpenPGP program reads: a session key for one recipient (version 3), and data
+//! with a modification detection code (version 1), under AES-256 (RFC 9580, sections 5.1, 5.13 and 11.5).
+
+use aes_gcm::aes::cipher::{BlockCipherEncrypt as _, KeyInit as _};
+use aes_gcm::aes::{Aes128, Aes192, Aes256, Block};
+use aes_kw::AesKw;
+use rand::CryptoRng;
+use zeroize::Zeroizing;
+
+use super::packet::{self, write_integer};
+use super::public_key::{Algorithm, ECDH, Ecdh, NATIVE_POINT, Point, PublicKey, RSA};
+use crate::hash::HashAlgorithm;
+use crate::rsa::{self, EncryptionPadding};
+use crate::{ec, pem};
+
+// Types of packets.
+const SESSION_KEY: u8 = 1;
+const LITERAL_DATA: u8 = 11;
+const PROTECTED_DATA: u8 = 18;
+
+const AES_256: u8 = 9;
+const BLOCK_BYTES: usize = 16;
+/// Binary data without a file name or a date.
+const LITERAL_HEADER: [u8; 6] = [b'b', 0, 0, 0, 0, 0];
+/// The header of the packet with the SHA-1 hash that ends the data.
+const DETECTION_HEADER: [u8; 2] = [0xd3, 0x14];
+
+/// `None`: the key does not encrypt.
+pub fn encrypt(key: &PublicKey<'_>, text: &[u8], rng: &mut dyn CryptoRng) -> Option<Vec<u8>> {
+    let mut session_key = Zeroizing::new([0; 32]);
+    rng.fill_bytes(&mut *session_key);
+    let checksum: u16 = session_key.iter().copied().map(u16::from).sum();
+    let named = Zeroizing::new([&[AES_256][..], &*session_key, &checksum.to_be_bytes()].concat());
+    let (algorithm, encrypted) = match &key.algorithm {
+        Algorithm::Rsa(public) => {
+            (RSA, write_integer(&rsa::encrypt(public, EncryptionPadding::Pkcs1v15, &named, rng).ok()?)?)
+        }
+        Algorithm::Ecdh(ecdh) => (ECDH, wrap(ecdh, &key.fingerprint(), &named, rng)?),
+        Algorithm::Signing(..) | Algorithm::Unsupported => return None,
+    };
+    let for_recipient =
+        packet::write(SESSION_KEY, &[&[3][..], &key.id(), &[algorithm], &encrypted].concat())?;
+    let data = packet::write(PROTECTED_DATA, &[&[1][..], &protect(&session_key, text, rng)?].concat())?;
+    Some([for_recipient, data].concat())
+}
+
+/// A public key that is used once, and the session key, wrapped by the secret that it shares with the recipient's.
+fn wrap(ecdh: &Ecdh<'_>, fingerprint: &[u8], session_key: &[u8], rng: &mut dyn CryptoRng) -> Option<Vec<u8>> {
+    let (public, shared) = match ecdh.point {
+        Point::Curve25519(point) => {
+            let mut secret = Zeroizing::new([0; 32]);
+            rng.fill_bytes(&mut *secret);
+            let public = x25519_dalek::x25519(*secret, x25519_dalek::X25519_BASEPOINT_BYTES);
+            (
+                [&[NATIVE_POINT][..], &public].concat(),
+                Zeroizing::new(x25519_dalek::x25519(*secret, point).to_vec()),
+            )
+        }
+        Point::Nist(key_type, point) => {
+            let secret = ec::generate(key_type, rng);
+            let peer = pem::write("PUBLIC KEY", &ec::public_der(key_type, point).ok()?);
+            (ec::public(key_type, &secret).ok()?, ec::agree(key_type, &secret, &peer).ok()?)
+        }
+    };
+    let curve_id = [&[u8::try_from(ecdh.curve_id.len()).ok()?][..], ecdh.curve_id].concat();
+    let parts = [
+        &[0, 0, 0, 1][..],
+        &shared,
+        &curve_id,
+        &[ECDH],
+        ecdh.derivation,
+        b"Anonymous Sender    ",
+        fingerprint,
+    ];
+    let derived = Zeroizing::new(ecdh.hash.digest(&Zeroizing::new(parts.concat())));
+    let key = derived.get(..ecdh.wrapping_key_bytes)?;
+    // Its 35 bytes are padded to 40, as in PKCS#5; wrapping adds 8.
+    let padded = Zeroizing::new([session_key, &[5; 5]].concat());
+    let mut wrapped = [0; 48];
+    match key.len() {
+        16 => AesKw::<Aes128>::new_from_slice(key).ok()?.wrap_key(&padded, &mut wrapped).ok()?,
+        24 => AesKw::<Aes192>::new_from_slice(key).ok()?.wrap_key(&padded, &mut wrapped).ok()?,
+        _ => AesKw::<Aes256>::new_from_slice(key).ok()?.wrap_key(&padded, &mut wrapped).ok()?,
+    };
+    Some([&write_integer(&public)?[..], &[48], &wrapped].concat())
+}
+
+fn protect(session_key: &[u8; 32], text: &[u8], rng: &mut dyn CryptoRng) -> Option<Vec<u8>> {
+    // It does the work of an initialization vector; its last two bytes are repeated.
+    let mut random = [0; BLOCK_BYTES];
+    rng.fill_bytes(&mut random);
+    let literal =
+        Zeroizing::new(packet::write(LITERAL_DATA, &Zeroizing::new([&LITERAL_HEADER[..], text].concat()))?);
+    let hashed =
+        Zeroizing::new([&random[..], &random[BLOCK_BYTES - 2..], &literal, &DETECTION_HEADER].concat());
+    let mut data = [&hashed[..], &HashAlgorithm::Sha1.digest(&hashed)].concat();
+    // Cipher feedback, from a block of zeros.
+    let (cipher, mut feedback) = (Aes256::new(session_key.into()), Block::default());
+    for block in data.chunks_mut(BLOCK_BYTES) {
+        cipher.encrypt_block(&mut feedback);
+        for (byte, stream) in block.iter_mut().zip(feedback.iter_mut()) {
+            *byte ^= *stream;
+            *stream = *byte;
+        }
+    }
+    Some(data)
+}

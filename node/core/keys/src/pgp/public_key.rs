@@ -1,0 +1,152 @@
+//! One key or subkey of version 4 (RFC 9580, section 5.5).
+
+use ::rsa::BoxedUint;
+use ::rsa::traits::PublicKeyParts as _;
+
+use super::packet::{Reader, padded};
+use crate::ec::{self, Marshaling};
+use crate::hash::HashAlgorithm;
+use crate::key_type::KeyType;
+use crate::material::Ready;
+use crate::signature::Scheme;
+
+pub const VERSION: u8 = 4;
+pub const RSA: u8 = 1;
+pub const ECDH: u8 = 18;
+const ECDSA: u8 = 19;
+const EDDSA: u8 = 22;
+/// Smaller RSA keys do not protect a key share.
+const RSA_BYTES_MIN: usize = 256;
+
+const CURVE25519: &[u8] = &[0x2b, 0x06, 0x01, 0x04, 0x01, 0x97, 0x55, 0x01, 0x05, 0x01];
+const ED25519: &[u8] = &[0x2b, 0x06, 0x01, 0x04, 0x01, 0xda, 0x47, 0x0f, 0x01];
+const NIST_CURVES: [(&[u8], KeyType); 3] = [
+    (&[0x2a, 0x86, 0x48, 0xce, 0x3d, 0x03, 0x01, 0x07], KeyType::EcdsaP256),
+    (&[0x2b, 0x81, 0x04, 0x00, 0x22], KeyType::EcdsaP384),
+    (&[0x2b, 0x81, 0x04, 0x00, 0x23], KeyType::EcdsaP521),
+];
+/// Stands before the 32 bytes of a point on Curve25519.
+pub const NATIVE_POINT: u8 = 0x40;
+
+pub struct PublicKey<'a> {
+    pub packet: &'a [u8],
+    pub created_s: u64,
+    pub algorithm: Algorithm<'a>,
+}
+
+pub enum Algorithm<'a> {
+    Rsa(::rsa::PublicKey),
+    /// ECDSA or Ed25519, with the length of each half of a signature.
+    Signing(Ready, usize),
+    Ecdh(Ecdh<'a>),
+    Unsupported,
+}
+
+pub struct Ecdh<'a> {
+    pub curve_id: &'a [u8],
+    pub point: Point<'a>,
+    /// How the shared secret becomes a key: as the packet has it, and what that means.
+    pub derivation: &'a [u8],
+    pub hash: HashAlgorithm,
+    pub wrapping_key_bytes: usize,
+}
+
+pub enum Point<'a> {
+    Curve25519([u8; 32]),
+    Nist(KeyType, &'a [u8]),
+}
+
+impl<'a> PublicKey<'a> {
+    /// `None`: it is cut short, or of another version.
+    pub fn read(packet: &'a [u8]) -> Option<Self> {
+        let mut reader = Reader(packet);
+        reader.byte().filter(|version| *version == VERSION && u16::try_from(packet.len()).is_ok())?;
+        let created_s = reader.number(4)? as u64;
+        let algorithm = Algorithm::read(reader.byte()?, &mut reader).unwrap_or(Algorithm::Unsupported);
+        Some(Self { packet, created_s, algorithm })
+    }
+
+    /// As fingerprints and signatures hash it.
+    pub fn framed(&self) -> Vec<u8> {
+        let length = u16::try_from(self.packet.len()).expect("checked when it was read");
+        [&[0x99][..], &length.to_be_bytes(), self.packet].concat()
+    }
+
+    pub fn fingerprint(&self) -> Vec<u8> {
+        HashAlgorithm::Sha1.digest(&self.framed())
+    }
+
+    /// The end of the fingerprint.
+    pub fn id(&self) -> Vec<u8> {
+        self.fingerprint().split_off(12)
+    }
+
+    pub fn encrypts(&self) -> bool {
+        matches!(self.algorithm, Algorithm::Rsa(_) | Algorithm::Ecdh(_))
+    }
+
+    /// Whether this key made the signature that `integers` has, of a text with this hash.
+    pub fn has_signed(&self, hash: HashAlgorithm, digest: &[u8], integers: &[u8]) -> bool {
+        let scheme = Scheme { prehashed: true, ..Scheme::of_message(hash, Marshaling::Jws) };
+        let mut integers = Reader(integers);
+        let mut next = |bytes| padded(integers.integer()?, bytes);
+        match &self.algorithm {
+            Algorithm::Rsa(key) => next(key.size()).is_some_and(|signature| {
+                matches!(crate::rsa::verify(key, scheme, digest, &signature), Ok(true))
+            }),
+            Algorithm::Signing(key, half) => next(*half)
+                .zip(next(*half))
+                .is_some_and(|(r, s)| matches!(key.verify(scheme, digest, &[r, s].concat()), Ok(Some(true)))),
+            Algorithm::Ecdh(_) | Algorithm::Unsupported => false,
+        }
+    }
+}
+
+impl<'a> Algorithm<'a> {
+    fn read(number: u8, reader: &mut Reader<'a>) -> Option<Self> {
+        if number == RSA {
+            let mut integer =
+                || reader.integer().filter(|bytes| !bytes.is_empty()).map(BoxedUint::from_be_slice_vartime);
+            let key = ::rsa::PublicKey::new(integer()?, integer()?).ok()?;
+            return (key.size() >= RSA_BYTES_MIN).then_some(Self::Rsa(key));
+        }
+        let (curve_id, point) = (reader.counted(1)?, reader.integer()?);
+        let native = || <[u8; 32]>::try_from(point.strip_prefix(&[NATIVE_POINT])?).ok();
+        let nist = || {
+            let (_, key_type) = NIST_CURVES.into_iter().find(|(id, _)| *id == curve_id)?;
+            ec::public_der(key_type, point).ok().map(|_| key_type)
+        };
+        match (number, curve_id) {
+            (EDDSA, ED25519) => Some(Self::Signing(Ready::of_public(KeyType::Ed25519, &native()?).ok()?, 32)),
+            (ECDSA, _) => Some(Self::Signing(Ready::of_public(nist()?, point).ok()?, point.len() / 2)),
+            (ECDH, CURVE25519) => {
+                // A point of small order gives everybody the same secret.
+                let point = native().filter(|point| x25519_dalek::x25519([1; 32], *point) != [0; 32])?;
+                Ecdh::read(curve_id, Point::Curve25519(point), reader).map(Self::Ecdh)
+            }
+            (ECDH, _) => Ecdh::read(curve_id, Point::Nist(nist()?, point), reader).map(Self::Ecdh),
+            _ => None,
+        }
+    }
+}
+
+impl<'a> Ecdh<'a> {
+    fn read(curve_id: &'a [u8], point: Point<'a>, reader: &mut Reader<'a>) -> Option<Self> {
+        let derivation = reader.take(4)?;
+        // SHA-256 to SHA-512, and AES-128 to AES-256.
+        let &[3, 1, hash @ 8..=10, cipher @ 7..=9] = derivation else { return None };
+        let wrapping_key_bytes = 16 + 8 * usize::from(cipher - 7);
+        Some(Self { curve_id, point, derivation, hash: hash_numbered(hash)?, wrapping_key_bytes })
+    }
+}
+
+pub fn hash_numbered(number: u8) -> Option<HashAlgorithm> {
+    match number {
+        2 => Some(HashAlgorithm::Sha1),
+        8 => Some(HashAlgorithm::Sha2_256),
+        9 => Some(HashAlgorithm::Sha2_384),
+        10 => Some(HashAlgorithm::Sha2_512),
+        11 => Some(HashAlgorithm::Sha2_224),
+        _ => None,
+    }
+}

@@ -1,0 +1,212 @@
+//! `sys/tools`: random bytes and hashes for programs that have no good source of their own. Nothing
+//! is stored.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use serde_json::{Map, Value, json};
+use sha2::{Digest, Sha224, Sha256, Sha384, Sha512};
+use sha3::{Sha3_224, Sha3_256, Sha3_384, Sha3_512};
+use conclave_kernel::error::Error;
+use conclave_kernel::fields;
+use conclave_kernel::context::Context;
+use conclave_kernel::plan::{Plan, Reply};
+
+/// There must be fewer random bytes than this.
+const RANDOM_BYTES_END: i64 = 128 * 1024;
+const RANDOM_BYTES_DEFAULT: i64 = 32;
+const SOURCES: [&str; 3] = ["platform", "seal", "all"];
+const ONE_SOURCE: &str = "no seal/entropy augmentation available, using platform entropy source";
+const ALGORITHM_DEFAULT: &str = "sha2-256";
+
+/// The requests to `sys/tools`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum ToolRequest {
+    Random,
+    Hash,
+}
+
+/// Plans the request. `captured`: the path after the tool's name, which takes precedence over the body.
+///
+/// # Errors
+/// [`Error::Invalid`].
+pub fn handle(
+    ctx: &mut Context<'_>,
+    request: ToolRequest,
+    captured: &str,
+    body: &Map<String, Value>,
+) -> Result<Plan, Error> {
+    match request {
+        ToolRequest::Random => random(ctx, captured, body),
+        ToolRequest::Hash => hash(captured, body),
+    }
+}
+
+/// `random`, `random/BYTES`, `random/SOURCE` and `random/SOURCE/BYTES`.
+fn random(ctx: &mut Context<'_>, captured: &str, body: &Map<String, Value>) -> Result<Plan, Error> {
+    let (source, number) = match captured.split_once('/') {
+        Some((source, number)) => (source, number),
+        None if SOURCES.contains(&captured) => (captured, ""),
+        None => ("", captured),
+    };
+    if !source.is_empty() && !SOURCES.contains(&source) {
+        return Err(Error::invalid(
+            "unsupported entropy source; must be \"platform\" or \"seal\", or \"all\"",
+        ));
+    }
+    let length = match number {
+        "" => fields::integer(body, "bytes")?.unwrap_or(RANDOM_BYTES_DEFAULT),
+        number => {
+            number.parse().map_err(|_| Error::invalid("error parsing url-set byte count: it is no number"))?
+        }
+    };
+    if length < 1 {
+        return Err(Error::invalid("'bytes' cannot be less than 1"));
+    }
+    if length >= RANDOM_BYTES_END {
+        return Err(Error::invalid(format!("'bytes' should be less than {RANDOM_BYTES_END}")));
+    }
+    let format = Format::of(body, Format::Base64)?;
+    let mut bytes = vec![0; usize::try_from(length).unwrap_or_default()];
+    ctx.rng.fill_bytes(&mut bytes);
+    let warnings = if source == "seal" { vec![ONE_SOURCE.to_owned()] } else { Vec::new() };
+    Ok(Reply { warnings, ..Reply::json(&json!({ "random_bytes": format.print(&bytes) })) }.into())
+}
+
+/// `hash` and `hash/ALGORITHM`, of what the body has in base64.
+fn hash(captured: &str, body: &Map<String, Value>) -> Result<Plan, Error> {
+    let named = fields::text(body, "algorithm")?.filter(|name| !name.is_empty());
+    let named = named.unwrap_or_else(|| ALGORITHM_DEFAULT.to_owned());
+    let algorithm = if captured.is_empty() { &named } else { captured };
+    let input = fields::text(body, "input")?.unwrap_or_default();
+    let input = BASE64
+        .decode(input)
+        .map_err(|error| Error::invalid(format!("unable to decode input as base64: {}", place(&error))))?;
+    let format = Format::of(body, Format::Hex)?;
+    let sum = match algorithm {
+        "sha2-224" => Sha224::digest(&input).to_vec(),
+        "sha2-256" => Sha256::digest(&input).to_vec(),
+        "sha2-384" => Sha384::digest(&input).to_vec(),
+        "sha2-512" => Sha512::digest(&input).to_vec(),
+        "sha3-224" => Sha3_224::digest(&input).to_vec(),
+        "sha3-256" => Sha3_256::digest(&input).to_vec(),
+        "sha3-384" => Sha3_384::digest(&input).to_vec(),
+        "sha3-512" => Sha3_512::digest(&input).to_vec(),
+        _ => {
+            return Err(Error::invalid(
+                "unsupported algorithm: there are sha2-224, sha2-256, sha2-384, sha2-512 and the same of \
+                 sha3",
+            ));
+        }
+    };
+    Ok(Reply::json(&json!({ "sum": format.print(&sum) })).into())
+}
+
+/// Where a text stops being base64; the message does not repeat the text.
+fn place(error: &base64::DecodeError) -> String {
+    match error {
+        base64::DecodeError::InvalidByte(at, _) | base64::DecodeError::InvalidLastSymbol(at, _) => {
+            format!("illegal base64 data at input byte {at}")
+        }
+        base64::DecodeError::InvalidLength(_) | base64::DecodeError::InvalidPadding => {
+            "it ends too early".to_owned()
+        }
+    }
+}
+
+/// How bytes become text.
+#[derive(Clone, Copy)]
+enum Format {
+    Hex,
+    Base64,
+}
+
+impl Format {
+    fn of(body: &Map<String, Value>, default: Self) -> Result<Self, Error> {
+        match fields::text(body, "format")?.as_deref() {
+            None | Some("") => Ok(default),
+            Some("hex") => Ok(Self::Hex),
+            Some("base64") => Ok(Self::Base64),
+            Some(_) => Err(Error::invalid("unsupported encoding format; must be \"hex\" or \"base64\"")),
+        }
+    }
+
+    fn print(self, bytes: &[u8]) -> String {
+        match self {
+            Self::Base64 => BASE64.encode(bytes),
+            Self::Hex => hex::encode(bytes),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use conclave_core::testing::engines::Harness;
+
+    use super::*;
+
+    fn ask(request: ToolRequest, captured: &str, body: Value) -> Result<(Value, usize), Error> {
+        let mut harness = Harness::new();
+        let reply = handle(&mut harness.context(), request, captured, body.as_object().unwrap())?.reply;
+        Ok((serde_json::from_slice(&reply.data.unwrap()).unwrap(), reply.warnings.len()))
+    }
+
+    #[test]
+    fn random_bytes_are_as_many_as_were_asked_for() {
+        let length = |captured: &str, body: Value| {
+            let (told, _) = ask(ToolRequest::Random, captured, body)?;
+            Ok::<_, Error>(BASE64.decode(told["random_bytes"].as_str().unwrap()).unwrap().len())
+        };
+        for (captured, body, expected) in [
+            ("", json!({}), 32),
+            ("", json!({ "bytes": 10 }), 10),
+            ("16", json!({ "bytes": 10 }), 16),
+            ("platform", json!({ "bytes": "10" }), 10),
+            ("all/131071", json!({}), 131_071),
+        ] {
+            assert_eq!(length(captured, body).unwrap(), expected, "{captured}");
+        }
+        for (captured, body) in [
+            ("", json!({ "bytes": 0 })),
+            ("-1", json!({})),
+            ("131072", json!({})),
+            ("x", json!({})),
+            ("x/5", json!({})),
+            ("platform/5/5", json!({})),
+            ("", json!({ "format": "x" })),
+        ] {
+            assert!(length(captured, body).is_err(), "{captured}");
+        }
+        let (told, warnings) = ask(ToolRequest::Random, "seal/4", json!({ "format": "hex" })).unwrap();
+        assert_eq!((told["random_bytes"].as_str().unwrap().len(), warnings), (8, 1));
+        let other = ask(ToolRequest::Random, "seal/4", json!({ "format": "hex" })).unwrap().0;
+        assert_eq!(told, other, "the randomness is an argument");
+    }
+
+    /// "abc", from FIPS 180-4 and FIPS 202.
+    #[test]
+    fn hashes_are_those_of_the_standards() {
+        let sum = |captured: &str, body: Value| {
+            ask(ToolRequest::Hash, captured, body).map(|(told, _)| told["sum"].as_str().unwrap().to_owned())
+        };
+        let abc = json!({ "input": "YWJj" });
+        for (algorithm, begins) in [
+            ("", "ba7816bf8f01cfea"),
+            ("sha2-224", "23097d223405d822"),
+            ("sha2-256", "ba7816bf8f01cfea"),
+            ("sha2-384", "cb00753f45a35e8b"),
+            ("sha2-512", "ddaf35a193617aba"),
+            ("sha3-224", "e642824c3f8cf24a"),
+            ("sha3-256", "3a985da74fe225b2"),
+            ("sha3-384", "ec01498288516fc9"),
+            ("sha3-512", "b751850b1a57168a"),
+        ] {
+            assert!(sum(algorithm, abc.clone()).unwrap().starts_with(begins), "{algorithm}");
+        }
+        let named = json!({ "input": "YWJj", "algorithm": "sha2-512", "format": "base64" });
+        assert!(sum("", named.clone()).unwrap().starts_with("3a81oZNherrM"));
+        assert!(sum("sha2-256", named).unwrap().starts_with("ungWv48Bz+pB"), "the path counts more");
+        for bad in [json!({ "input": "%canary" }), json!({ "input": "YWJj", "algorithm": "canary" })] {
+            assert!(!sum("", bad).unwrap_err().to_string().contains("canary"));
+        }
+    }
+}

@@ -1,0 +1,274 @@
+//! Certificates (RFC 5280): signatures as they have them, and an operator's authority that issues certificates for clients.
+
+use jiff::Timestamp;
+use jiff::tz::TimeZone;
+use rand::CryptoRng;
+use x509_cert::der::Encode as _;
+use x509_cert::spki::{AlgorithmIdentifierOwned, ObjectIdentifier};
+use x509_parser::parse_x509_certificate;
+use zeroize::Zeroizing;
+use conclave_kernel::error::Error;
+use conclave_kernel::context::Context;
+
+use crate::ec::{self, Marshaling};
+use crate::hash::HashAlgorithm;
+use crate::key_type::{Family, KeyType};
+use crate::material::{Material, Ready};
+use crate::signature::Scheme;
+use crate::{pem, rsa};
+
+const SEQUENCE: u8 = 0x30;
+const SET: u8 = 0x31;
+const UTF8: u8 = 0x0c;
+const UTC_TIME: u8 = 0x17;
+const LONG_TIME: u8 = 0x18;
+const BITS: u8 = 0x03;
+/// Version 3, as an explicit field.
+const VERSION: &[u8] = &[0xa0, 0x03, 0x02, 0x01, 0x02];
+/// The object identifier of a common name.
+const COMMON_NAME: &[u8] = &[0x06, 0x03, 0x55, 0x04, 0x03];
+/// The extensions of a client's certificate: its key signs (critical), and authenticates clients.
+const FOR_CLIENTS: &[u8] = &[
+    0xa3, 0x27, 0x30, 0x25, //
+    0x30, 0x0e, 0x06, 0x03, 0x55, 0x1d, 0x0f, 0x01, 0x01, 0xff, 0x04, 0x04, 0x03, 0x02, 0x07, 0x80, //
+    0x30, 0x13, 0x06, 0x03, 0x55, 0x1d, 0x25, 0x04, 0x0c, 0x30, 0x0a, 0x06, 0x08, 0x2b, 0x06, 0x01, 0x05,
+    0x05, 0x07, 0x03, 0x02,
+];
+const SERIAL_BYTES: usize = 16;
+/// The last year whose times are written in the short form.
+const SHORT_YEAR_MAX: i16 = 2049;
+
+/// The name of a signature, and the hash for it. `hash`: another than fits the key.
+pub fn algorithm(
+    key_type: KeyType,
+    hash: Option<HashAlgorithm>,
+) -> (AlgorithmIdentifierOwned, HashAlgorithm) {
+    let hash = hash.unwrap_or(match key_type {
+        KeyType::EcdsaP384 => HashAlgorithm::Sha2_384,
+        KeyType::EcdsaP521 => HashAlgorithm::Sha2_512,
+        _ => HashAlgorithm::Sha2_256,
+    });
+    let (oid, hash) = match (key_type.family(), hash) {
+        (Family::Ed25519, _) => ("1.3.101.112", HashAlgorithm::None),
+        (Family::Ec, HashAlgorithm::Sha2_384) => ("1.2.840.10045.4.3.3", hash),
+        (Family::Ec, HashAlgorithm::Sha2_512) => ("1.2.840.10045.4.3.4", hash),
+        (Family::Ec, _) => ("1.2.840.10045.4.3.2", HashAlgorithm::Sha2_256),
+        (_, HashAlgorithm::Sha2_384) => ("1.2.840.113549.1.1.12", hash),
+        (_, HashAlgorithm::Sha2_512) => ("1.2.840.113549.1.1.13", hash),
+        _ => ("1.2.840.113549.1.1.11", HashAlgorithm::Sha2_256),
+    };
+    // With RSA the parameters are NULL, elsewhere there are none (RFC 8017, 5758 and 8410).
+    let parameters = (key_type.family() == Family::Rsa).then(x509_cert::der::Any::null);
+    (AlgorithmIdentifierOwned { oid: ObjectIdentifier::new_unwrap(oid), parameters }, hash)
+}
+
+/// Signs with the hash that [`algorithm`] has named.
+///
+/// # Errors
+/// [`Error::Invalid`]: the private key is not there. [`Error::Corrupt`].
+pub fn sign(
+    material: &Material,
+    ready: &Ready,
+    hash: HashAlgorithm,
+    input: &[u8],
+    rng: &mut dyn CryptoRng,
+) -> Result<Vec<u8>, Error> {
+    if !material.has_secret() {
+        return Err(Error::invalid("private key not imported for key version selected"));
+    }
+    ready.sign(Scheme::of_message(hash, Marshaling::Asn1), input, rng)
+}
+
+/// An authority whose key an operator has given.
+pub struct Authority {
+    key_type: KeyType,
+    material: Material,
+    /// Its name, in DER.
+    subject: Vec<u8>,
+    /// Unix milliseconds.
+    not_after_ms: i64,
+}
+
+/// What a certificate for a client says.
+pub struct ForClient<'a> {
+    pub common_name: &'a str,
+    /// `SubjectPublicKeyInfo`.
+    pub public_key: &'a [u8],
+    /// Unix milliseconds, by other systems' clocks.
+    pub not_before_ms: i64,
+    pub not_after_ms: i64,
+    /// Another hash than fits the authority's key.
+    pub hash: Option<HashAlgorithm>,
+}
+
+impl Authority {
+    /// Reads the certificate and the private key of an authority, both in PEM.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`]: they are of no authority, or not of the same.
+    pub fn parse(certificate: &str, key: &str) -> Result<Self, Error> {
+        let malformed = || Error::invalid("ca_cert must be a certificate as PEM");
+        let der = pem::certificates(certificate).into_iter().next().ok_or_else(malformed)?;
+        let (_, parsed) = parse_x509_certificate(&der).map_err(|_| malformed())?;
+        if !parsed.is_ca() {
+            return Err(Error::invalid("ca_cert is no certificate of an authority"));
+        }
+        let secret = pem::private_key(key)
+            .ok_or_else(|| Error::invalid("ca_private_key must be a private key as PEM"))?;
+        let fits = |key_type: KeyType| {
+            let material = Material::imported(key_type, &secret)?;
+            (material.public_der(key_type).ok()? == parsed.public_key().raw).then_some((key_type, material))
+        };
+        let found = KeyType::ALL.into_iter().filter(|key_type| key_type.signs()).find_map(fits);
+        let (key_type, material) = found.ok_or_else(|| {
+            Error::invalid("ca_private_key is not the key of ca_cert, or of a type that is not supported")
+        })?;
+        Ok(Self {
+            key_type,
+            material,
+            subject: parsed.subject().as_raw().to_vec(),
+            not_after_ms: parsed.validity().not_after.timestamp().saturating_mul(1_000),
+        })
+    }
+
+    /// Issues a certificate for a client, in DER.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`]: the authority ends before it. [`Error::View`]: to be made apart from the threads that answer.
+    pub fn issue(&self, ctx: &mut Context<'_>, client: &ForClient<'_>) -> Result<Vec<u8>, Error> {
+        if self.not_after_ms < client.not_after_ms {
+            return Err(Error::invalid("ca_cert ends before the new certificate would: renew it"));
+        }
+        ctx.view.spend(self.key_type.steps())?;
+        let ready = Ready::of(self.key_type, &self.material)?;
+        let (algorithm, hash) = algorithm(self.key_type, client.hash);
+        let algorithm = algorithm.to_der().map_err(|_| Error::Corrupt("an algorithm".to_owned()))?;
+        let mut serial = [0; SERIAL_BYTES];
+        ctx.rng.fill_bytes(&mut serial);
+        // Positive, and without a leading zero.
+        serial[0] = serial[0] & 0x7f | 0x40;
+        let name = tlv(SEQUENCE, &[COMMON_NAME, &tlv(UTF8, &[client.common_name.as_bytes()])]);
+        let content = tlv(
+            SEQUENCE,
+            &[
+                VERSION,
+                &tlv(0x02, &[&serial]),
+                &algorithm,
+                &self.subject,
+                &tlv(SEQUENCE, &[&time(client.not_before_ms)?, &time(client.not_after_ms)?]),
+                &tlv(SEQUENCE, &[&tlv(SET, &[&name])]),
+                client.public_key,
+                FOR_CLIENTS,
+            ],
+        );
+        let signature = sign(&self.material, &ready, hash, &content, ctx.rng)?;
+        Ok(tlv(SEQUENCE, &[&content, &algorithm, &tlv(BITS, &[&[0], &signature])]))
+    }
+}
+
+fn time(at_ms: i64) -> Result<Vec<u8>, Error> {
+    let refuse = |_| Error::invalid("the certificate would last too long");
+    let at = Timestamp::from_millisecond(at_ms).map_err(refuse)?.to_zoned_datetime(TimeZone::UTC);
+    let (tag, format) =
+        if at.year() <= SHORT_YEAR_MAX { (UTC_TIME, "%y%m%d%H%M%SZ") } else { (LONG_TIME, "%Y%m%d%H%M%SZ") };
+    Ok(tlv(tag, &[at.strftime(format).to_string().as_bytes()]))
+}
+
+/// A tag, the length, and the parts of the content.
+fn tlv(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
+    let length = parts.iter().map(|part| part.len()).sum::<usize>();
+    let bytes = length.to_be_bytes();
+    let bytes = &bytes[bytes.iter().take_while(|byte| **byte == 0).count()..];
+    let mut text = vec![tag];
+    if length < 0x80 {
+        text.push(length as u8);
+    } else {
+        text.push(0x80 | bytes.len() as u8);
+        text.extend_from_slice(bytes);
+    }
+    parts.iter().for_each(|part| text.extend_from_slice(part));
+    text
+}
+
+/// The private key as programs read it, and what kind it is: `rsa`, `ec` or `ed25519`.
+///
+/// # Errors
+/// [`Error::Corrupt`].
+pub fn private_pem(
+    key_type: KeyType,
+    material: &Material,
+) -> Result<(Zeroizing<String>, &'static str), Error> {
+    let (label, der, name) = match key_type.family() {
+        Family::Rsa => ("RSA PRIVATE KEY", rsa::pkcs1_der(&rsa::private(material.secret())?)?, "rsa"),
+        Family::Ec => ("EC PRIVATE KEY", ec::secret_der(key_type, material.secret(), true)?, "ec"),
+        _ => ("PRIVATE KEY", material.secret_der(key_type)?, "ed25519"),
+    };
+    Ok((Zeroizing::new(pem::write(label, &der)), name))
+}
+
+#[cfg(test)]
+mod tests {
+    use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair};
+    use conclave_core::testing::engines::Harness;
+    use conclave_kernel::testing::START_MS;
+
+    use super::*;
+
+    const DAY_MS: i64 = 24 * 3_600 * 1_000;
+
+    fn authority(algorithm: &'static rcgen::SignatureAlgorithm, is_ca: bool) -> (String, String) {
+        let key = KeyPair::generate_for(algorithm).unwrap();
+        let mut params = CertificateParams::new(Vec::new()).unwrap();
+        params.is_ca = if is_ca { IsCa::Ca(BasicConstraints::Unconstrained) } else { IsCa::NoCa };
+        (params.self_signed(&key).unwrap().pem(), key.serialize_pem())
+    }
+
+    #[test]
+    fn certificates_are_verified_by_those_of_the_authority() {
+        let mut harness = Harness::new();
+        for algorithm in
+            [&rcgen::PKCS_ECDSA_P256_SHA256, &rcgen::PKCS_ECDSA_P384_SHA384, &rcgen::PKCS_ED25519]
+        {
+            let (certificate, key) = authority(algorithm, true);
+            let issuer = Authority::parse(&certificate, &key).unwrap();
+            let own = Material::generate(&mut harness.context(), KeyType::EcdsaP256, 0).unwrap();
+            let public_key = own.public_der(KeyType::EcdsaP256).unwrap();
+            for (years, common_name) in [(0, "v-app"), (40, &"n".repeat(128) as &str)] {
+                let not_before_ms = START_MS as i64;
+                let client = ForClient {
+                    common_name,
+                    public_key: &public_key,
+                    not_before_ms,
+                    not_after_ms: not_before_ms + DAY_MS + years * 365 * DAY_MS,
+                    hash: None,
+                };
+                let der = issuer.issue(&mut harness.context(), &client).unwrap();
+                let (rest, issued) = parse_x509_certificate(&der).unwrap();
+                assert!(rest.is_empty());
+                let by = pem::certificates(&certificate).remove(0);
+                let (_, by) = parse_x509_certificate(&by).unwrap();
+                issued.verify_signature(Some(by.public_key())).unwrap();
+                assert_eq!((issued.issuer(), issued.is_ca()), (by.subject(), false));
+                assert_eq!(issued.subject().iter_common_name().next().unwrap().as_str(), Ok(common_name));
+                assert_eq!(issued.validity().not_after.timestamp() * 1_000, client.not_after_ms);
+                assert!(issued.extended_key_usage().unwrap().unwrap().value.client_auth);
+                assert!(issued.key_usage().unwrap().unwrap().value.digital_signature());
+            }
+        }
+    }
+
+    #[test]
+    fn what_is_no_authority_is_refused() {
+        let (certificate, key) = authority(&rcgen::PKCS_ECDSA_P256_SHA256, true);
+        let (leaf, leaf_key) = authority(&rcgen::PKCS_ECDSA_P256_SHA256, false);
+        for (certificate, key, message) in [
+            ("x", key.as_str(), "ca_cert must be"),
+            (&leaf, &leaf_key, "no certificate of an authority"),
+            (&certificate, "x", "ca_private_key must be"),
+            (&certificate, &leaf_key, "not the key of ca_cert"),
+        ] {
+            let refused = Authority::parse(certificate, key).err().unwrap().to_string();
+            assert!(refused.contains(message), "{refused}");
+        }
+    }
+}

@@ -1,0 +1,45 @@
+//! Deletes the secret IDs of deleted roles. They are already invalid and only take up space.
+//! Deleting a role queues a job; the leader processes the jobs in batches.
+
+use conclave_proto::log::Txn;
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::error::Error;
+use conclave_kernel::context::Context;
+use conclave_kernel::{job_queue, scan, stored};
+use serde::{Deserialize, Serialize};
+
+/// Records that one batch deletes.
+const BATCH: usize = 256;
+
+#[derive(Serialize, Deserialize)]
+struct Job {
+    mount_uuid: String,
+    role_uid: String,
+}
+
+/// Queues a job.
+///
+/// # Errors
+/// The active key has sealed too much.
+pub fn put(ctx: &mut Context<'_>, txn: &mut Txn, mount_uuid: &str, role_uid: &str) -> Result<(), Error> {
+    let key = ctx.barrier.key(Kind::AppRoleClearing, [mount_uuid, role_uid]);
+    let job = Job { mount_uuid: mount_uuid.to_owned(), role_uid: role_uid.to_owned() };
+    stored::put(ctx, txn, &key, role_uid, &job, 0)
+}
+
+/// The next batch of work, if there is any.
+///
+/// # Errors
+/// [`Error::Corrupt`], [`Error::View`].
+pub fn next_batch(ctx: &mut Context<'_>) -> Result<Option<Txn>, Error> {
+    job_queue::next_piece(ctx, Kind::AppRoleClearing, clear)
+}
+
+fn clear(ctx: &mut Context<'_>, txn: &mut Txn, job_key: &[u8], job: Job) -> Result<bool, Error> {
+    let ids = [job.mount_uuid.as_str(), &job.role_uid];
+    let below = [Kind::SecretId, Kind::SecretIdAccessor].map(|kind| ctx.barrier.key(kind, ids));
+    if scan::delete_below(ctx.view, txn, below, BATCH)? {
+        txn.delete(job_key.to_vec());
+    }
+    Ok(true)
+}

@@ -1,0 +1,234 @@
+//! Roles: the conditions for logins, and the settings of their tokens.
+
+use conclave_proto::log::Txn;
+use conclave_access::old_names::OldNames;
+use conclave_access::params::{TokenParams, lifetime_s};
+use conclave_kernel::crypto::{Barrier, Kind};
+use conclave_kernel::mount::Mount;
+use conclave_kernel::error::Error;
+use conclave_kernel::fields;
+use conclave_kernel::context::Context;
+use conclave_kernel::plan::{Plan, Reply};
+use conclave_kernel::stored::{self, Stored};
+use ipnet::IpNet;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+
+use super::clear;
+use crate::named::{self, Named};
+
+/// Longest role ID, in bytes.
+const ROLE_ID_BYTES_MAX: usize = 4_096;
+/// Networks of a role at most.
+const CIDRS_MAX: usize = 256;
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Role {
+    version: u32,
+    /// Part of the keys of its secret IDs. A role that is deleted and created again gets another
+    /// one, so the old secret IDs are not valid for it.
+    pub uid: String,
+    pub role_id: String,
+    pub bind_secret_id: bool,
+    /// Networks that logins may come from; empty: any.
+    #[serde(default)]
+    pub secret_id_bound_cidrs: Vec<IpNet>,
+    /// 0: unlimited.
+    #[serde(default)]
+    pub secret_id_num_uses: u64,
+    /// 0: secret IDs do not expire.
+    #[serde(default)]
+    pub secret_id_ttl_s: u64,
+    pub params: TokenParams,
+    /// The deprecated field names that a client used; responses have them too.
+    #[serde(default)]
+    pub old_names: OldNames,
+}
+
+impl Named for Role {
+    const KIND: Kind = Kind::AppRole;
+    const VERSION: u32 = 1;
+
+    fn version(&self) -> u32 {
+        self.version
+    }
+}
+
+/// Maps a role ID to the role's name.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct ById {
+    pub name: String,
+}
+
+pub fn id_key(barrier: &Barrier, mount_uuid: &str, role_id: &str) -> Vec<u8> {
+    barrier.key(Kind::AppRoleId, [mount_uuid, role_id])
+}
+
+/// # Errors
+/// [`Error::NotFound`]: there is no such role.
+pub fn expect(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Stored<Role>, Error> {
+    named::load::<Role>(ctx, mount.uuid(), name)?.ok_or(Error::NotFound)
+}
+
+impl Role {
+    fn new(ctx: &mut Context<'_>) -> Self {
+        Self {
+            version: Role::VERSION,
+            uid: uuid(ctx),
+            role_id: uuid(ctx),
+            bind_secret_id: true,
+            secret_id_bound_cidrs: Vec::new(),
+            secret_id_num_uses: 0,
+            secret_id_ttl_s: 0,
+            params: TokenParams::default(),
+            old_names: OldNames::default(),
+        }
+    }
+
+    /// The settings without the role ID, as Vault returns them.
+    pub fn show(&self) -> Map<String, Value> {
+        let mut shown = Map::new();
+        self.params.show(&mut shown);
+        shown.insert("bind_secret_id".to_owned(), self.bind_secret_id.into());
+        shown.insert("local_secret_ids".to_owned(), false.into());
+        shown.insert("secret_id_bound_cidrs".to_owned(), cidr_value(&self.secret_id_bound_cidrs));
+        shown.insert("secret_id_num_uses".to_owned(), self.secret_id_num_uses.into());
+        shown.insert("secret_id_ttl".to_owned(), self.secret_id_ttl_s.into());
+        self.old_names.show(&mut shown);
+        shown
+    }
+
+    /// Sets the fields that `body` has.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`], naming the field.
+    pub fn apply(&mut self, body: &Map<String, Value>) -> Result<(), Error> {
+        if let Some(bind) = fields::boolean(body, "bind_secret_id")? {
+            self.bind_secret_id = bind;
+        }
+        for name in ["bound_cidr_list", "secret_id_bound_cidrs"] {
+            if let Some(cidrs) = fields::texts(body, name)? {
+                self.secret_id_bound_cidrs = cidr_blocks(&cidrs, name)?;
+            }
+        }
+        if let Some(uses) = fields::integer(body, "secret_id_num_uses")? {
+            self.secret_id_num_uses =
+                u64::try_from(uses).map_err(|_| Error::invalid("secret_id_num_uses cannot be negative"))?;
+        }
+        if let Some(ttl_s) = fields::duration_s(body, "secret_id_ttl")? {
+            self.secret_id_ttl_s = lifetime_s(ttl_s, "secret_id_ttl")?;
+        }
+        self.old_names.apply(&mut self.params, body, &["policies", "period"])?;
+        if !self.bind_secret_id && self.secret_id_bound_cidrs.is_empty() && self.params.bound_cidrs.is_empty()
+        {
+            return Err(Error::invalid("at least one constraint should be enabled on the role"));
+        }
+        Ok(())
+    }
+}
+
+/// Creates or updates a role.
+pub fn write(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    name: &str,
+    body: &Map<String, Value>,
+) -> Result<Plan, Error> {
+    let found = named::load::<Role>(ctx, mount.uuid(), name)?;
+    if let Some(local) = fields::boolean(body, "local_secret_ids")? {
+        if found.is_some() {
+            return Err(Error::invalid("local_secret_ids can only be modified during role creation"));
+        }
+        if local {
+            return Err(Error::invalid("local_secret_ids is not supported: there is one cluster"));
+        }
+    }
+    let (revision, old_id, mut role) = match found {
+        Some(found) => (found.revision, Some(found.value.role_id.clone()), found.value),
+        None => (0, None, Role::new(ctx)),
+    };
+    if let Some(role_id) = fields::text(body, "role_id")?.filter(|role_id| !role_id.is_empty()) {
+        role.role_id = role_id;
+    }
+    role.apply(body)?;
+    let warnings = role.params.warnings(mount);
+    let txn = put(ctx, mount, name, revision, old_id.as_deref(), &role)?;
+    let status = if warnings.is_empty() { 204 } else { 200 };
+    Ok(Plan { txn, reply: Reply { warnings, ..Reply::empty(status) } })
+}
+
+/// Deletes a role, which invalidates its secret IDs. It is no error if there is no such role.
+pub fn delete(ctx: &mut Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
+    let Some(found) = named::load::<Role>(ctx, mount.uuid(), name)? else {
+        return Ok(Reply::no_content().into());
+    };
+    let mut txn = mount.guarded_txn(ctx);
+    let key = named::key::<Role>(ctx, mount.uuid(), name);
+    txn.require(key.clone(), found.revision);
+    txn.delete(key);
+    txn.delete(id_key(ctx.barrier, mount.uuid(), &found.value.role_id));
+    clear::put(ctx, &mut txn, mount.uuid(), &found.value.uid)?;
+    Ok(Plan { txn, reply: Reply::no_content() })
+}
+
+/// Writes a role whose record was at `revision`, and the record that maps its role ID to it.
+///
+/// # Errors
+/// [`Error::Invalid`]: the role ID is too long, or another role has it.
+pub fn put(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    name: &str,
+    revision: u64,
+    old_id: Option<&str>,
+    role: &Role,
+) -> Result<Txn, Error> {
+    let mut txn = mount.guarded_txn(ctx);
+    let key = named::key::<Role>(ctx, mount.uuid(), name);
+    txn.require(key.clone(), revision);
+    let path = format!("{}/{name}", mount.uuid());
+    stored::put(ctx, &mut txn, &key, &path, role, 0)?;
+    if old_id == Some(&role.role_id) {
+        return Ok(txn);
+    }
+    if role.role_id.len() > ROLE_ID_BYTES_MAX {
+        return Err(Error::invalid(format!("a role_id has at most {ROLE_ID_BYTES_MAX} bytes")));
+    }
+    let new_key = id_key(ctx.barrier, mount.uuid(), &role.role_id);
+    if ctx.view.stamp(&new_key)?.is_some() {
+        return Err(Error::invalid("role_id already in use"));
+    }
+    txn.require(new_key.clone(), 0);
+    stored::put(ctx, &mut txn, &new_key, &path, &ById { name: name.to_owned() }, 0)?;
+    if let Some(old_id) = old_id {
+        txn.delete(id_key(ctx.barrier, mount.uuid(), old_id));
+    }
+    Ok(txn)
+}
+
+/// A random UUID (version 4): 122 random bits.
+pub fn uuid(ctx: &mut Context<'_>) -> String {
+    let mut bytes = [0; 16];
+    ctx.rng.fill_bytes(&mut bytes);
+    uuid::Builder::from_random_bytes(bytes).into_uuid().to_string()
+}
+
+/// # Errors
+/// [`Error::Invalid`]: there are too many, or one is not a CIDR block.
+pub fn cidr_blocks(given: &[String], field: &str) -> Result<Vec<IpNet>, Error> {
+    if given.len() > CIDRS_MAX {
+        return Err(Error::invalid(format!("{field} has at most {CIDRS_MAX} entries")));
+    }
+    let blocks: Result<Vec<IpNet>, _> = given.iter().map(|text| text.trim().parse()).collect();
+    blocks.map_err(|_| {
+        Error::invalid(format!("failed to validate CIDR blocks: each entry of {field} must be a CIDR block"))
+    })
+}
+
+/// An empty list is `null`, as in Vault.
+pub fn cidr_value(blocks: &[IpNet]) -> Value {
+    if blocks.is_empty() {
+        return Value::Null;
+    }
+    json!(blocks.iter().map(ToString::to_string).collect::<Vec<_>>())
+}

@@ -1,0 +1,185 @@
+//! The principals that a role is bound to.
+//!
+//! ```text
+//! arn:aws:iam::123456789012:user/ann           by name, or by the unique ID when the role was written
+//! arn:aws:iam::123456789012:role/services/*    all ARNs with this prefix, including their path
+//! ```
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+use conclave_kernel::error::Error;
+use conclave_kernel::external_call::EXTERNAL_CALLS_MAX;
+use conclave_kernel::effect::Halt;
+use conclave_kernel::fields;
+
+use super::arn::{self, Principal};
+use super::iam::Entry;
+
+/// Maximum number of principals of a role.
+const PRINCIPALS_MAX: usize = 256;
+const NAME: &str = "bound_iam_principal_arn";
+/// Matches any text at the end of an ARN.
+const ANY: char = '*';
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct Bound {
+    #[serde(rename = "bound_iam_principal_arns")]
+    pub arns: Vec<String>,
+    /// ARNs without a star are resolved to unique IDs, so that a new principal of the same name
+    /// does not match.
+    #[serde(default)]
+    pub resolves: bool,
+    #[serde(default)]
+    pub ids: Vec<String>,
+}
+
+/// The principal that logs in, as far as AWS has described it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Holder {
+    pub canonical: String,
+    pub unique_id: String,
+    /// The ARN with its path; `None`: IAM was not asked.
+    pub full_arn: Option<String>,
+}
+
+impl Holder {
+    /// Parses the text of [`Holder::kept`].
+    pub fn of(text: &str) -> Self {
+        let mut parts = text.split(' ').map(str::to_owned);
+        let mut next = || parts.next();
+        let canonical = next().unwrap_or_default();
+        Self { canonical, unique_id: next().unwrap_or_default(), full_arn: next() }
+    }
+
+    /// Formats the principal for the token's record, where renewals need it. No part contains a
+    /// space.
+    pub fn kept(&self) -> String {
+        let parts = [Some(&self.canonical), Some(&self.unique_id), self.full_arn.as_ref()];
+        parts.into_iter().flatten().map(String::as_str).collect::<Vec<_>>().join(" ")
+    }
+}
+
+impl Bound {
+    /// Sets the fields that `body` has; `look_up` asks IAM.
+    ///
+    /// # Errors
+    /// [`Halt::Blocked`]: IAM must be asked first. [`Error::Invalid`]: the role would match no
+    /// principal, or a principal does not exist.
+    pub fn apply(
+        &mut self,
+        body: &Map<String, Value>,
+        is_new: bool,
+        look_up: impl Fn(&Principal) -> Result<Entry, Halt>,
+    ) -> Result<(), Halt> {
+        let resolved = self.resolves;
+        match fields::boolean(body, "resolve_aws_unique_ids")? {
+            Some(false) if resolved => {
+                let message = "changing resolve_aws_unique_ids from true to false is not allowed";
+                return Err(Error::invalid(message).into());
+            }
+            Some(resolves) => self.resolves = resolves,
+            None if is_new => self.resolves = true,
+            None => {}
+        }
+        let given = fields::texts(body, NAME)?;
+        let is_changed = given.is_some() || self.resolves != resolved;
+        if let Some(arns) = given {
+            self.arns = arns;
+        }
+        if self.arns.is_empty() {
+            let message = "at least one bound parameter should be specified on the role";
+            return Err(Error::invalid(message).into());
+        }
+        if is_changed {
+            self.check()?;
+            self.ids = if self.resolves { self.resolve(look_up)? } else { Vec::new() };
+        }
+        Ok(())
+    }
+
+    /// Checks that each ARN can match a principal: otherwise logins would fail for no visible
+    /// reason.
+    fn check(&self) -> Result<(), Error> {
+        if self.arns.len() > PRINCIPALS_MAX {
+            return Err(Error::invalid(format!("{NAME} has at most {PRINCIPALS_MAX} entries")));
+        }
+        let is_usable = |arn: &String| match (arn.strip_suffix(ANY), Principal::parse(arn)) {
+            (Some(start), _) => arn::is_start(start),
+            (None, Ok(principal)) if self.resolves => principal.session.is_none(),
+            (None, Ok(principal)) => principal.canonical() == *arn,
+            (None, Err(_)) => false,
+        };
+        if self.arns.iter().all(is_usable) {
+            return Ok(());
+        }
+        Err(Error::invalid(format!(
+            "each entry of {NAME} must be arn:aws:iam::123456789012:role/NAME or .../user/NAME, with a path \
+             only if resolve_aws_unique_ids is true, or the beginning of such an ARN and a star: \
+             .../role/PATH/*"
+        )))
+    }
+
+    /// The unique IDs of the principals whose ARNs have no star.
+    fn resolve(&self, look_up: impl Fn(&Principal) -> Result<Entry, Halt>) -> Result<Vec<String>, Halt> {
+        let named: Vec<&String> = self.arns.iter().filter(|arn| !arn.ends_with(ANY)).collect();
+        if named.len() > EXTERNAL_CALLS_MAX {
+            return Err(Error::invalid(format!(
+                "at most {EXTERNAL_CALLS_MAX} users and roles can be looked up in IAM for one role: use \
+                 several roles, or a star"
+            ))
+            .into());
+        }
+        let resolve = |arn: &String| -> Result<String, Halt> {
+            let principal =
+                Principal::parse(arn).map_err(|_| Error::invalid("it is neither a user nor a role"))?;
+            let found = look_up(&principal)?;
+            // Names are unique in an account, whatever their path. But a path in the request must
+            // be right.
+            if found.arn != *arn && principal.canonical() != *arn {
+                return Err(Error::invalid("the user or role of this name has another path").into());
+            }
+            Ok(found.unique_id)
+        };
+        let numbered = (1..).zip(named);
+        numbered
+            .map(|(number, arn)| {
+                resolve(arn).map_err(|halt| match halt {
+                    Halt::Refused(Error::Invalid(why)) => Error::Invalid(format!(
+                        "unable to resolve ARN {number} of {NAME} to a unique ID: {why}"
+                    ))
+                    .into(),
+                    halt => halt,
+                })
+            })
+            .collect()
+    }
+
+    /// Whether the principal may log in; `None`: that depends on its path, which is unknown.
+    pub fn has(&self, holder: &Holder) -> Option<bool> {
+        let is_named = if self.resolves {
+            self.ids.contains(&holder.unique_id)
+        } else {
+            self.arns.contains(&holder.canonical)
+        };
+        if is_named {
+            return Some(true);
+        }
+        let starts = self.arns.iter().filter_map(|arn| arn.strip_suffix(ANY));
+        let all: Vec<Option<bool>> = starts.map(|start| begins(start, holder)).collect();
+        let is_open = !all.contains(&Some(true)) && all.contains(&None);
+        if is_open { None } else { Some(all.contains(&Some(true))) }
+    }
+}
+
+/// Whether the principal's ARN begins with `start`; `None`: that depends on its path.
+fn begins(start: &str, holder: &Holder) -> Option<bool> {
+    // Up to the kind (`user/`, `role/`), the canonical ARN is the same as the one with the path.
+    let kind_end = start.find('/').map_or(start.len(), |slash| slash + 1);
+    if !holder.canonical.starts_with(&start[..kind_end]) {
+        return Some(false);
+    }
+    if kind_end == start.len() {
+        return Some(true);
+    }
+    holder.full_arn.as_ref().map(|arn| arn.starts_with(start))
+}

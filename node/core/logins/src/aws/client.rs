@@ -1,0 +1,343 @@
+//! `config/client`: the endpoints of STS and IAM, the access key for IAM, and requirements for
+//! signed requests.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+use url::Url;
+use zeroize::Zeroizing;
+use conclave_proto::aws_signature::Key;
+use conclave_kernel::crypto::{Barrier, Kind};
+use conclave_kernel::mount::Mount;
+use conclave_kernel::error::Error;
+use conclave_kernel::external_call::{ExternalRequest, Task, is_secret};
+use conclave_kernel::fields;
+use conclave_kernel::context::Context;
+use conclave_kernel::plan::{Plan, Reply};
+use conclave_kernel::stored::{self, Stored};
+
+use super::signed::Signed;
+
+/// Version of the record's form: every field that came later has a default.
+const VERSION: u32 = 1;
+/// The header with the server that the request is meant for, which must be signed.
+pub const SERVER_ID: &str = "X-Vault-AWS-IAM-Server-ID";
+/// The global endpoint of STS, for the partition `aws`.
+const GLOBAL_HOST: &str = "sts.amazonaws.com";
+/// Longest value of a setting, in bytes.
+const TEXT_BYTES_MAX: usize = 1_024;
+/// Maximum number of additional headers.
+const HEADERS_MAX: usize = 32;
+/// In Vault: the default of the AWS library. No other value is accepted here.
+const RETRIES_DEFAULT: i64 = -1;
+/// Unsupported settings, for requests to AWS that this server never makes.
+const NOT_USED: [&str; 8] = [
+    "endpoint",
+    "role_arn",
+    "identity_token_audience",
+    "identity_token_ttl",
+    "rotation_schedule",
+    "rotation_window",
+    "rotation_period",
+    "disable_automated_rotation",
+];
+
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ClientConfig {
+    pub(super) version: u32,
+    /// The access key that signs requests to IAM; empty: IAM cannot be asked.
+    pub(super) access_key: String,
+    pub(super) secret_key: String,
+    /// Empty: the endpoint of the partition.
+    pub(super) iam_endpoint: String,
+    /// Empty: the global endpoint.
+    pub sts_endpoint: String,
+    /// The region that requests must be signed for; empty: any.
+    pub sts_region: String,
+    /// Each request is sent to the STS endpoint of the region that it was signed for.
+    pub use_sts_region_from_client: bool,
+    pub iam_server_id_header_value: String,
+    /// In Go's canonical form: `X-Amz-Own`.
+    pub allowed_sts_header_values: Vec<String>,
+}
+
+impl fmt::Debug for ClientConfig {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("ClientConfig")
+    }
+}
+
+/// The endpoint of IAM.
+pub struct Iam {
+    pub url: String,
+    /// With the port, unless it is the default one.
+    pub host: String,
+    /// The region that requests are signed for.
+    pub region: &'static str,
+}
+
+pub fn key(barrier: &Barrier, mount_uuid: &str) -> Vec<u8> {
+    barrier.key(Kind::AwsClient, [mount_uuid])
+}
+
+pub fn load(ctx: &Context<'_>, mount: &Mount) -> Result<Option<Stored<ClientConfig>>, Error> {
+    match stored::load::<ClientConfig>(ctx.view, ctx.barrier, &key(ctx.barrier, mount.uuid()), ctx.now_ms)? {
+        Some(found) if found.value.version != VERSION => Err(stored::unknown()),
+        found => Ok(found),
+    }
+}
+
+pub fn read(ctx: &Context<'_>, mount: &Mount) -> Result<Plan, Error> {
+    let config = load(ctx, mount)?.ok_or(Error::NotFound)?.value;
+    let headers = Some(&config.allowed_sts_header_values).filter(|headers| !headers.is_empty());
+    Ok(Reply::json(&json!({
+        "access_key": config.access_key,
+        "allowed_sts_header_values": headers,
+        "endpoint": "",
+        "iam_endpoint": config.iam_endpoint,
+        "iam_server_id_header_value": config.iam_server_id_header_value,
+        "max_retries": RETRIES_DEFAULT,
+        "role_arn": "",
+        "sts_endpoint": config.sts_endpoint,
+        "sts_region": config.sts_region,
+        "use_sts_region_from_client": config.use_sts_region_from_client,
+    }))
+    .into())
+}
+
+pub fn write(ctx: &mut Context<'_>, mount: &Mount, body: &Map<String, Value>) -> Result<Plan, Error> {
+    let found = load(ctx, mount)?;
+    let revision = found.as_ref().map_or(0, |found| found.revision);
+    let mut config = found.map(|found| found.value).unwrap_or_default();
+    config.version = VERSION;
+    config.apply(body)?;
+    let mut txn = mount.guarded_txn(ctx);
+    let key = key(ctx.barrier, mount.uuid());
+    txn.require(key.clone(), revision);
+    stored::put(ctx, &mut txn, &key, mount.uuid(), &config, 0)?;
+    Ok(Plan { txn, reply: Reply::no_content() })
+}
+
+/// Deletes the settings. It is no error if there are none.
+pub fn delete(ctx: &mut Context<'_>, mount: &Mount) -> Result<Plan, Error> {
+    let Some(found) = load(ctx, mount)? else { return Ok(Reply::no_content().into()) };
+    let mut txn = mount.guarded_txn(ctx);
+    let key = key(ctx.barrier, mount.uuid());
+    txn.require(key.clone(), found.revision);
+    txn.delete(key);
+    Ok(Plan { txn, reply: Reply::no_content() })
+}
+
+impl ClientConfig {
+    /// Sets the fields that `body` has.
+    fn apply(&mut self, body: &Map<String, Value>) -> Result<(), Error> {
+        refuse_unless_default(
+            body,
+            &NOT_USED,
+            "only STS and IAM are called, with the configured access key",
+        )?;
+        if fields::integer(body, "max_retries")?.is_some_and(|retries| retries != RETRIES_DEFAULT) {
+            return Err(Error::invalid("max_retries is not supported: the client can retry the login"));
+        }
+        for (name, place) in [
+            ("access_key", &mut self.access_key),
+            ("secret_key", &mut self.secret_key),
+            ("iam_endpoint", &mut self.iam_endpoint),
+            ("sts_endpoint", &mut self.sts_endpoint),
+            ("sts_region", &mut self.sts_region),
+            ("iam_server_id_header_value", &mut self.iam_server_id_header_value),
+        ] {
+            if let Some(text) = fields::text(body, name)? {
+                if text.len() > TEXT_BYTES_MAX || text.trim() != text || text.chars().any(char::is_control) {
+                    return Err(Error::invalid(format!(
+                        "{name} has at most {TEXT_BYTES_MAX} bytes, no control characters, and no leading or \
+                         trailing spaces"
+                    )));
+                }
+                *place = text;
+            }
+        }
+        if let Some(from_client) = fields::boolean(body, "use_sts_region_from_client")? {
+            self.use_sts_region_from_client = from_client;
+        }
+        if let Some(headers) = fields::texts(body, "allowed_sts_header_values")? {
+            if headers.len() > HEADERS_MAX || headers.iter().any(|name| name.len() > TEXT_BYTES_MAX) {
+                return Err(Error::invalid(format!(
+                    "allowed_sts_header_values has at most {HEADERS_MAX} headers"
+                )));
+            }
+            self.allowed_sts_header_values = headers.iter().map(|name| spelled(name.trim())).collect();
+        }
+        for (name, endpoint) in [("sts_endpoint", &self.sts_endpoint), ("iam_endpoint", &self.iam_endpoint)] {
+            if !endpoint.is_empty() {
+                endpoint_of(name, endpoint)?;
+            }
+        }
+        if !self.sts_region.is_empty()
+            && (self.sts_endpoint.is_empty() || host_of_region(&self.sts_region).is_none())
+        {
+            return Err(Error::invalid(
+                "sts_region must be the region of sts_endpoint, which must be set too",
+            ));
+        }
+        Ok(())
+    }
+
+    /// Whether an additional `X-Amz-` header may be forwarded. `name` is in lower case.
+    pub fn allows_header(&self, name: &str) -> bool {
+        self.allowed_sts_header_values.iter().any(|allowed| allowed.eq_ignore_ascii_case(name))
+    }
+
+    /// The access key for requests to IAM.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`]: there is none.
+    pub fn key(&self) -> Result<Key<'_>, Error> {
+        if self.access_key.is_empty() || self.secret_key.is_empty() {
+            return Err(Error::invalid(
+                "IAM must be asked, and config/client has no access_key and secret_key: set them, or bind \
+                 the role to ARNs without a path and set resolve_aws_unique_ids to false",
+            ));
+        }
+        Ok(Key { id: &self.access_key, secret: &self.secret_key })
+    }
+
+    /// The configured endpoint of IAM, or else that of a partition.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`]: IAM cannot be reached for this partition.
+    pub fn iam(&self, partition: &str) -> Result<Iam, Error> {
+        let (endpoint, region) = match partition {
+            "aws" => ("https://iam.amazonaws.com", "us-east-1"),
+            "aws-cn" => ("https://iam.cn-north-1.amazonaws.com.cn", "cn-north-1"),
+            "aws-eusc" => ("https://iam.eusc-de-east-1.amazonaws.eu", "eusc-de-east-1"),
+            "aws-us-gov" => ("https://iam.us-gov.amazonaws.com", "us-gov-west-1"),
+            _ => return Err(Error::invalid("users and roles of this partition cannot be looked up in IAM")),
+        };
+        let endpoint = if self.iam_endpoint.is_empty() { endpoint } else { &self.iam_endpoint };
+        let url = endpoint_of("iam_endpoint", endpoint)?;
+        Ok(Iam { host: authority(&url), url: url.into(), region })
+    }
+
+    /// The request to STS. It is sent to the configured endpoint, whatever server the client's
+    /// request names.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`]: the request was signed for another region, or for no STS.
+    pub fn external(&self, signed: Signed) -> Result<ExternalRequest, Error> {
+        let region_host = host_of_region(&signed.region)
+            .ok_or_else(|| Error::invalid("invalid Authorization header: it names no region"))?;
+        let endpoint = if self.use_sts_region_from_client {
+            format!("https://{region_host}/")
+        } else {
+            if !self.sts_region.is_empty() && signed.region != self.sts_region {
+                return Err(Error::invalid(
+                    "the request must be signed for the region that sts_region names",
+                ));
+            }
+            match self.sts_endpoint.as_str() {
+                "" => format!("https://{GLOBAL_HOST}/"),
+                endpoint => endpoint.to_owned(),
+            }
+        };
+        let url = endpoint_of("sts_endpoint", &endpoint)?;
+        // The `Host` header may select the service that answers, so only names of STS are
+        // forwarded.
+        if signed.host != authority(&url) && !is_sts(&signed.host) {
+            return Err(Error::invalid("iam_request_url must name AWS's STS, or the server of sts_endpoint"));
+        }
+        let mut headers = signed.headers;
+        headers.push(("host".to_owned(), signed.host));
+        Ok(ExternalRequest {
+            url: url.into(),
+            authorities: String::new(),
+            headers: headers.into_iter().map(|(name, value)| (name, Zeroizing::new(value))).collect(),
+            task: Task::Post(Zeroizing::new(signed.body.into_bytes())),
+        })
+    }
+}
+
+/// Parses the URL of an AWS service. It must use TLS, or be a loopback address, so that nobody on
+/// the network path can answer in its place.
+fn endpoint_of(name: &str, text: &str) -> Result<Url, Error> {
+    let invalid = || {
+        Error::invalid(format!(
+            "{name} must be https://HOST[:PORT] without a path; http is allowed only for loopback addresses"
+        ))
+    };
+    let url = Url::parse(text).map_err(|_| invalid())?;
+    let is_bare = url.username().is_empty()
+        && url.password().is_none()
+        && url.path() == "/"
+        && url.query().is_none()
+        && url.fragment().is_none();
+    if is_secret(&url) && is_bare && url.host_str().is_some_and(|host| !host.is_empty()) {
+        Ok(url)
+    } else {
+        Err(invalid())
+    }
+}
+
+fn authority(url: &Url) -> String {
+    let host = url.host_str().unwrap_or_default();
+    url.port().map_or_else(|| host.to_owned(), |port| format!("{host}:{port}"))
+}
+
+/// The host of STS in a region such as `eu-central-1`; `None`: it is not a region of a public
+/// partition.
+fn host_of_region(region: &str) -> Option<String> {
+    let words: Vec<&str> = region.split('-').collect();
+    let (number, words) = words.split_last()?;
+    let is_number = (1..=2).contains(&number.len()) && number.bytes().all(|byte| byte.is_ascii_digit());
+    let is_word =
+        |word: &&str| (2..=12).contains(&word.len()) && word.bytes().all(|byte| byte.is_ascii_lowercase());
+    if !is_number || !(2..=3).contains(&words.len()) || !words.iter().all(is_word) {
+        return None;
+    }
+    let domain = match words[0] {
+        "cn" => "amazonaws.com.cn",
+        "eusc" => "amazonaws.eu",
+        _ => "amazonaws.com",
+    };
+    Some(format!("sts.{region}.{domain}"))
+}
+
+/// Whether this is a host name of AWS STS.
+fn is_sts(host: &str) -> bool {
+    let rest = host.strip_prefix("sts.").or_else(|| host.strip_prefix("sts-fips."));
+    let regional = rest.and_then(|rest| rest.split('.').next()).and_then(host_of_region);
+    host == GLOBAL_HOST || regional.is_some_and(|regional| regional.strip_prefix("sts.") == rest)
+}
+
+/// A header's name in Go's canonical form: each word is capitalized.
+fn spelled(name: &str) -> String {
+    let word = |word: &str| {
+        let (first, rest) = word.split_at(word.chars().next().map_or(0, char::len_utf8));
+        format!("{}{}", first.to_ascii_uppercase(), rest.to_ascii_lowercase())
+    };
+    name.split('-').map(word).collect::<Vec<_>>().join("-")
+}
+
+/// Checks unsupported parameters: they may only have their default values.
+///
+/// # Errors
+/// [`Error::Invalid`], naming the field.
+pub fn refuse_unless_default(body: &Map<String, Value>, names: &[&str], why: &str) -> Result<(), Error> {
+    let is_default = |value: &Value| match value {
+        Value::Null | Value::Bool(false) => true,
+        Value::String(text) => text.is_empty(),
+        Value::Number(number) => number.as_i64() == Some(0),
+        Value::Array(items) => items.is_empty(),
+        _ => false,
+    };
+    match names.iter().find(|name| body.get(**name).is_some_and(|value| !is_default(value))) {
+        Some(name) => Err(Error::invalid(format!("{name} is not supported: {why}"))),
+        None => Ok(()),
+    }
+}
+
+#[cfg(test)]
+#[path = "client_tests.rs"]
+mod tests;

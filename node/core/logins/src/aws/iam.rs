@@ -1,0 +1,114 @@
+//! Looks up users and roles in IAM: their unique ID, which AWS never reuses, and the path before
+//! their name, which STS leaves out for assumed roles.
+
+use url::form_urlencoded::Serializer;
+use zeroize::Zeroizing;
+use conclave_proto::aws_signature::{self as signature, Scope};
+use conclave_kernel::error::Error;
+use conclave_kernel::external_call::{ExternalRequest, ExternalResponses, Outcome, Task};
+use conclave_kernel::effect::Halt;
+
+use super::arn::Principal;
+use super::client::ClientConfig;
+use super::refusal::Refusal;
+use super::sts::STATUS_OK;
+use super::xml::{self, Form};
+
+/// The only version of IAM's API.
+const VERSION: &str = "2010-05-08";
+pub(super) const NAMESPACE: &str = "https://iam.amazonaws.com/doc/2010-05-08/";
+const SERVICE: &str = "iam";
+/// Longest accepted answer, in bytes, and maximum number of its XML nodes: a role comes with its
+/// policy and tags.
+const ANSWER_BYTES_MAX: usize = 128 * 1024;
+const NODES_MAX: u32 = 2_048;
+const STATUS_UNKNOWN: u16 = 404;
+const NEEDED: &str = "the access key of config/client must be allowed iam:GetUser and iam:GetRole";
+/// Requests are signed with a time that changes in steps of this length, in milliseconds. So all
+/// decisions of one login make the same request, which is sent once. AWS accepts times that are off
+/// by up to five minutes.
+const TIME_STEP_MS: u64 = 60_000;
+
+/// A user or role in IAM.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Entry {
+    /// With the path.
+    pub arn: String,
+    pub unique_id: String,
+}
+
+impl Entry {
+    /// Looks up a user or role.
+    ///
+    /// # Errors
+    /// [`Halt::Blocked`]: IAM must be asked first. [`Error::Invalid`]: it does not exist, or the
+    /// settings for IAM are incomplete. [`Error::Upstream`]: IAM fails.
+    pub fn look_up(
+        principal: &Principal,
+        config: &ClientConfig,
+        responses: &ExternalResponses,
+        now_ms: u64,
+    ) -> Result<Self, Halt> {
+        let now_ms = now_ms - now_ms % TIME_STEP_MS;
+        // Use the answer to an earlier decision's request, which was signed with the previous time
+        // step.
+        let before = question(principal, config, now_ms.saturating_sub(TIME_STEP_MS))?;
+        let outcome = match responses.outcome(before) {
+            Ok(outcome) => outcome,
+            Err(_) => responses.outcome(question(principal, config, now_ms)?)?,
+        };
+        Ok(Self::read(outcome, principal)?)
+    }
+
+    fn read(outcome: &Outcome, principal: &Principal) -> Result<Self, Error> {
+        let response =
+            outcome.as_ref().map_err(|what| Error::Upstream(format!("the request to IAM failed: {what}")))?;
+        match response.status {
+            STATUS_OK => {}
+            STATUS_UNKNOWN => return Err(Error::invalid("IAM has no such user or role")),
+            status => {
+                let cause = match Refusal::read(response, NAMESPACE) {
+                    Refusal::Temporary(code) => format!(" ({code}): try again in a moment"),
+                    Refusal::Cause(cause) => format!(": {cause}; {NEEDED}"),
+                    Refusal::Unknown => format!(": {NEEDED}"),
+                };
+                return Err(Error::Upstream(format!("IAM returned status {status}{cause}")));
+            }
+        }
+        let [root, result, kind, id] = if principal.is_user() {
+            ["GetUserResponse", "GetUserResult", "User", "UserId"]
+        } else {
+            ["GetRoleResponse", "GetRoleResult", "Role", "RoleId"]
+        };
+        let form = Form { namespace: NAMESPACE, root, bytes_max: ANSWER_BYTES_MAX, nodes_max: NODES_MAX };
+        let found = form.read(response, |root| {
+            let entry = xml::only(xml::only(root, result)?, kind)?;
+            Some(Self { arn: xml::text(entry, "Arn")?, unique_id: xml::text(entry, id)? })
+        });
+        let found = found.ok_or_else(|| Error::Upstream("IAM returned an unexpected answer".to_owned()))?;
+        // IAM looks in the account of the credentials that sign the request, where another
+        // principal may have the same name (CVE-2025-11621).
+        let is_meant =
+            Principal::parse(&found.arn).is_ok_and(|other| other.canonical() == principal.canonical());
+        if is_meant {
+            Ok(found)
+        } else {
+            Err(Error::invalid(
+                "the user or role belongs to another account than the access key of config/client",
+            ))
+        }
+    }
+}
+
+fn question(principal: &Principal, config: &ClientConfig, now_ms: u64) -> Result<ExternalRequest, Error> {
+    let (action, field) = if principal.is_user() { ("GetUser", "UserName") } else { ("GetRole", "RoleName") };
+    let mut form = Serializer::new(String::new());
+    form.append_pair("Action", action).append_pair("Version", VERSION).append_pair(field, &principal.name);
+    let form = form.finish();
+    let place = config.iam(&principal.partition)?;
+    let scope = Scope { service: SERVICE, region: place.region, host: &place.host };
+    let headers = signature::headers(&config.key()?, scope, &form, now_ms);
+    let headers = headers.ok_or_else(|| Error::invalid("a request cannot be signed for this time"))?;
+    let task = Task::Post(Zeroizing::new(form.into_bytes()));
+    Ok(ExternalRequest { url: place.url, authorities: String::new(), headers, task })
+}

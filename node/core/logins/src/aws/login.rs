@@ -1,0 +1,150 @@
+//! A login with a signed request: checks that it is `GetCallerIdentity`, asks STS who signed it,
+//! and checks that the role allows that principal.
+
+use serde_json::{Map, Value};
+use conclave_access::login::{Accepted, AcceptedLogin, plan_login};
+use conclave_access::method::{self, Method};
+use conclave_kernel::backend::Request;
+use conclave_access::token::LoginOrigin;
+use conclave_kernel::mount::Mount;
+use conclave_kernel::error::Error;
+use conclave_kernel::effect::Halt;
+use conclave_kernel::fields::{self, unknown_warning};
+use conclave_kernel::context::Context;
+
+use super::arn::Principal;
+use super::bound::Holder;
+use super::client::{self, ClientConfig};
+use super::iam::Entry;
+use super::identity_config::{self, IamAlias};
+use super::role::{self, IAM};
+use super::signed::Signed;
+use super::sts::CallerIdentity;
+use crate::named;
+
+const SIGNED: [&str; 4] =
+    ["iam_http_request_method", "iam_request_url", "iam_request_body", "iam_request_headers"];
+/// Fields of logins of the type `ec2`.
+const EC2: [&str; 5] = ["pkcs7", "identity", "signature", "nonce", "ec2_login"];
+/// The metadata key for the ID of the token's role.
+pub const ROLE_ID: &str = "role_id";
+
+/// Plans the login. The first decision asks for STS's answer.
+///
+/// # Errors
+/// [`Error::Invalid`]: it is another request, STS refuses it, or the role does not allow the
+/// principal. [`Error::Upstream`]: STS fails. [`Error::Denied`]: the client's address is not
+/// allowed.
+pub fn login(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &MethodRequest<'_>,
+) -> Result<AcceptedLogin, Halt> {
+    check_type(request.body)?;
+    let Proven { caller, principal, config, config_revision } = proven(ctx, mount, request)?;
+
+    let unknown = || Error::invalid("entry for the role not found");
+    let name = fields::text(request.body, "role")?.filter(|name| !name.is_empty());
+    let name = method::subject(name.as_deref().unwrap_or(&principal.name)).map_err(|_| unknown())?;
+    let found = named::load::<role::Role>(ctx, mount.uuid(), &name)?.ok_or_else(unknown)?;
+    let role = &found.value;
+    let mut holder =
+        Holder { canonical: principal.canonical(), unique_id: caller.unique_id.clone(), full_arn: None };
+    if role.bound.has(&holder).is_none() {
+        let found = Entry::look_up(&principal, &config, request.responses, ctx.agreed_ms)?;
+        // With another unique ID, this is a new principal of the same name, and the caller's was
+        // deleted.
+        holder.full_arn = Some(found.arn).filter(|_| found.unique_id == caller.unique_id);
+    }
+    if role.bound.has(&holder) != Some(true) {
+        return Err(Error::invalid("the IAM principal does not belong to the role").into());
+    }
+
+    let identity = identity_config::load(ctx, mount)?;
+    let (identity_revision, identity) =
+        identity.map_or_else(Default::default, |found| (found.revision, found.value));
+    let alias = match identity.iam_alias {
+        IamAlias::RoleId => &role.role_id,
+        IamAlias::UniqueId => &caller.unique_id,
+        IamAlias::CanonicalArn => &holder.canonical,
+        IamAlias::FullArn => &caller.arn,
+    };
+    let alias_meta = identity.metadata([
+        ("account_id", principal.account.as_str()),
+        ("auth_type", IAM),
+        ("canonical_arn", &holder.canonical),
+        ("client_arn", &caller.arn),
+        ("client_user_id", &caller.unique_id),
+    ]);
+    let mut meta = alias_meta.clone();
+    meta.insert(ROLE_ID.to_owned(), role.role_id.clone());
+    let shown = match &principal.session {
+        Some(session) => format!("{}/{session}", principal.name),
+        None => principal.name.clone(),
+    };
+    let known: Vec<&str> = SIGNED.into_iter().chain(["role"]).collect();
+    let accepted = Accepted {
+        origin: LoginOrigin {
+            method: Method::Aws,
+            mount_uuid: mount.uuid().to_owned(),
+            mount_accessor: mount.accessor().to_owned(),
+            alias: alias.clone(),
+            subject: name.clone(),
+            principal: holder.kept(),
+        },
+        display_name: &shown,
+        meta,
+        alias_meta,
+        groups: None,
+        params: &role.params,
+        bound_cidrs: &[],
+        path: request.full_path,
+        from: request.from,
+        warnings: unknown_warning(request.body.keys().map(String::as_str), &known),
+    };
+    let mut plan = plan_login(ctx, mount, accepted)?;
+    plan.txn.require(named::key::<role::Role>(ctx, mount.uuid(), &name), found.revision);
+    plan.txn.require(client::key(ctx.barrier, mount.uuid()), config_revision);
+    plan.txn.require(identity_config::key(ctx.barrier, mount.uuid()), identity_revision);
+    Ok(plan)
+}
+
+/// The principal that signed the request, according to STS, and the settings for asking STS.
+struct Proven {
+    caller: CallerIdentity,
+    principal: Principal,
+    config: ClientConfig,
+    config_revision: u64,
+}
+
+fn proven(ctx: &Context<'_>, mount: &Mount, request: &MethodRequest<'_>) -> Result<Proven, Halt> {
+    let config = client::load(ctx, mount)?;
+    let (config_revision, config) =
+        config.map_or_else(Default::default, |found| (found.revision, found.value));
+    // Only an answer to this request under the current settings counts: they may have changed
+    // meanwhile.
+    let external = config.external(Signed::read(request.body, &config)?)?;
+    let caller = CallerIdentity::read(request.responses.outcome(external)?)?;
+    let principal =
+        Principal::parse(&caller.arn).ok().filter(|principal| principal.account == caller.account);
+    let principal =
+        principal.ok_or_else(|| Error::invalid("error parsing arn: it is neither a user nor a role"))?;
+    Ok(Proven { caller, principal, config, config_revision })
+}
+
+/// The role of a login that names none, once STS has named the principal: the role with the
+/// principal's name.
+pub fn role_of(ctx: &Context<'_>, mount: &Mount, request: &MethodRequest<'_>) -> Option<String> {
+    proven(ctx, mount, request).ok().map(|proven| proven.principal.name)
+}
+
+/// Checks that it is a login by a signed request.
+fn check_type(body: &Map<String, Value>) -> Result<(), Error> {
+    if EC2.iter().any(|name| body.contains_key(*name)) {
+        return Err(Error::invalid("logins of the type ec2 are not supported: sign a request for STS"));
+    }
+    if !SIGNED.iter().any(|name| body.contains_key(*name)) {
+        return Err(Error::invalid("didn't supply required authentication values"));
+    }
+    Ok(())
+}

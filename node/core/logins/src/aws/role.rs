@@ -1,0 +1,159 @@
+//! `role/NAME`: which IAM principals can log in, and the settings of their tokens.
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+use conclave_kernel::context::{new_uuid, Context};
+use conclave_access::method::{self, Method};
+use conclave_kernel::backend::Request;
+use conclave_access::old_names::OldNames;
+use conclave_access::params::TokenParams;
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::mount::{Mount, MountTable};
+use conclave_kernel::error::Error;
+use conclave_kernel::effect::Halt;
+use conclave_kernel::fields::{required_id, self};
+use conclave_kernel::plan::{Plan, Reply};
+use conclave_kernel::stored;
+
+use super::bound::Bound;
+use super::client::{self, refuse_unless_default};
+use super::iam::Entry;
+use crate::named::{self, Named};
+
+/// The only supported type of logins: with a signed request.
+pub const IAM: &str = "iam";
+/// Restrictions of Vault's `ec2` type, which would need lookups in EC2.
+const EC2_LISTS: [&str; 8] = [
+    "bound_account_id",
+    "bound_ami_id",
+    "bound_ec2_instance_id",
+    "bound_iam_instance_profile_arn",
+    "bound_iam_role_arn",
+    "bound_region",
+    "bound_subnet_id",
+    "bound_vpc_id",
+];
+const EC2_OTHERS: [&str; 5] = [
+    "allow_instance_migration",
+    "disallow_reauthentication",
+    "inferred_aws_region",
+    "inferred_entity_type",
+    "role_tag",
+];
+const OLD_NAMES: [&str; 4] = ["policies", "period", "ttl", "max_ttl"];
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Role {
+    version: u32,
+    /// A role that is deleted and created again gets another one.
+    pub role_id: String,
+    #[serde(flatten)]
+    pub bound: Bound,
+    pub params: TokenParams,
+    #[serde(default)]
+    old_names: OldNames,
+}
+
+impl Named for Role {
+    const KIND: Kind = Kind::AwsRole;
+    const VERSION: u32 = 1;
+
+    fn version(&self) -> u32 {
+        self.version
+    }
+}
+
+pub fn read(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
+    let role = named::load::<Role>(ctx, mount.uuid(), name)?.ok_or(Error::NotFound)?;
+    Ok(Reply::json(&role.value.show()).into())
+}
+
+/// Creates or updates a role.
+pub fn write(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    name: &str,
+    request: &MethodRequest<'_>,
+) -> Result<Plan, Halt> {
+    let (body, found) = (request.body, named::load::<Role>(ctx, mount.uuid(), name)?);
+    if fields::text(body, "auth_type")?.is_some_and(|kind| kind != IAM) {
+        return Err(Error::invalid("auth_type must be \"iam\": other types are not supported").into());
+    }
+    refuse_unless_default(body, &EC2_LISTS, "it restricts logins of the type ec2")?;
+    refuse_unless_default(body, &EC2_OTHERS, "it is for logins of the type ec2")?;
+    let (is_new, revision) = (found.is_none(), found.as_ref().map_or(0, |found| found.revision));
+    let mut role = match found {
+        Some(found) => found.value,
+        None => Role {
+            version: Role::VERSION,
+            role_id: uuid(ctx),
+            bound: Bound::default(),
+            params: TokenParams::default(),
+            old_names: OldNames::default(),
+        },
+    };
+    let config = client::load(ctx, mount)?;
+    let (config_revision, config) =
+        config.map_or_else(Default::default, |found| (found.revision, found.value));
+    let now_ms = ctx.agreed_ms;
+    role.bound
+        .apply(body, is_new, |principal| Entry::look_up(principal, &config, request.responses, now_ms))?;
+    role.old_names.apply(&mut role.params, body, &OLD_NAMES)?;
+    let warnings = role.params.warnings(mount);
+    let mut txn = named::put(ctx, mount, name, revision, &role)?;
+    txn.require(client::key(ctx.barrier, mount.uuid()), config_revision);
+    let status = if warnings.is_empty() { 204 } else { 200 };
+    Ok(Plan { txn, reply: Reply { warnings, ..Reply::empty(status) } })
+}
+
+/// `POST sys/import/role-id/PATH`: gives the role at this path the ID that it had on another server. The ID is the name
+/// of the alias of its logins, and so decides their entity: the route needs `sudo`.
+///
+/// # Errors
+/// [`Error::Invalid`]: there is no such role, or a role has this ID.
+pub fn import_role_id(
+    ctx: &mut Context<'_>,
+    table: &MountTable,
+    path: &str,
+    body: &Map<String, Value>,
+) -> Result<Plan, Error> {
+    let unknown = || Error::invalid("there is no role of an aws mount at this path");
+    let (mount, below) = table
+        .resolve(path)
+        .filter(|(mount, _)| Method::of(mount) == Some(Method::Aws))
+        .ok_or_else(unknown)?;
+    let name = method::subject(below.strip_prefix("role/").ok_or_else(unknown)?)?;
+    let found = named::load::<Role>(ctx, mount.uuid(), &name)?.ok_or_else(unknown)?;
+    let role_id = required_id(body, "role_id")?;
+    stored::each::<Role>(ctx.view, ctx.barrier, Kind::AwsRole, 0, |role| {
+        if role.role_id == role_id { Err(Error::invalid("role_id is already in use")) } else { Ok(()) }
+    })?;
+    let txn = named::put(ctx, mount, &name, found.revision, &Role { role_id, ..found.value })?;
+    Ok(Plan { txn, reply: Reply::no_content() })
+}
+
+impl Role {
+    fn show(&self) -> Map<String, Value> {
+        let mut shown = Map::new();
+        self.params.show(&mut shown);
+        self.old_names.show(&mut shown);
+        for name in EC2_LISTS {
+            shown.insert(name.to_owned(), json!([]));
+        }
+        for (name, value) in [
+            ("allow_instance_migration", json!(false)),
+            ("auth_type", json!(IAM)),
+            ("bound_iam_principal_arn", json!(self.bound.arns)),
+            ("bound_iam_principal_id", json!(self.bound.ids)),
+            ("disallow_reauthentication", json!(false)),
+            ("inferred_aws_region", json!("")),
+            ("inferred_entity_type", json!("")),
+            ("resolve_aws_unique_ids", json!(self.bound.resolves)),
+            ("role_id", json!(self.role_id)),
+            ("role_tag", json!("")),
+        ] {
+            shown.insert(name.to_owned(), value);
+        }
+        shown
+    }
+}

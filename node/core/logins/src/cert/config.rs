@@ -1,0 +1,98 @@
+//! `config`: the settings of a mount, and the names of its CRLs. Writing a CRL changes this record,
+//! and each login requires its revision. So a login that was planned before a certificate was
+//! revoked cannot be committed afterwards.
+
+use std::ops::RangeInclusive;
+
+use conclave_proto::log::{Precondition, Txn};
+use conclave_kernel::crypto::{Barrier, Kind};
+use conclave_kernel::mount::Mount;
+use conclave_kernel::error::Error;
+use conclave_kernel::{fields, stored};
+use conclave_kernel::context::Context;
+use conclave_kernel::plan::{Plan, Reply};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+
+/// Version of the record's form: every field that came later has a default.
+const VERSION: u32 = 1;
+/// The cache sizes that OpenBao accepts.
+const CACHE_SIZES: RangeInclusive<i64> = 2..=100_000;
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub struct Settings {
+    version: u32,
+    /// Tokens can be renewed without the key of their login.
+    #[serde(default)]
+    pub disable_binding: bool,
+    /// Only stored, to be read back: a node has one cache for all mounts.
+    #[serde(default)]
+    ocsp_cache_size: i64,
+    /// The names of the CRLs, sorted.
+    #[serde(default)]
+    pub crls: Vec<String>,
+    /// The record's revision when it was read; 0: there is none.
+    #[serde(skip)]
+    revision: u64,
+}
+
+fn key(barrier: &Barrier, mount_uuid: &str) -> Vec<u8> {
+    barrier.key(Kind::CertConfig, [mount_uuid])
+}
+
+pub fn load(ctx: &Context<'_>, mount_uuid: &str) -> Result<Settings, Error> {
+    match stored::load::<Settings>(ctx.view, ctx.barrier, &key(ctx.barrier, mount_uuid), 0)? {
+        Some(found) if found.value.version != VERSION => Err(stored::unknown()),
+        Some(found) => Ok(Settings { revision: found.revision, ..found.value }),
+        None => Ok(Settings { version: VERSION, ..Settings::default() }),
+    }
+}
+
+impl Settings {
+    /// Requires that the settings are unchanged.
+    pub fn precondition(&self, ctx: &Context<'_>, mount_uuid: &str) -> Precondition {
+        Precondition { key: key(ctx.barrier, mount_uuid).into(), revision: self.revision }
+    }
+
+    pub fn require(&self, ctx: &Context<'_>, txn: &mut Txn, mount_uuid: &str) {
+        txn.preconditions.push(self.precondition(ctx, mount_uuid));
+    }
+
+    pub fn put(&self, ctx: &mut Context<'_>, txn: &mut Txn, mount_uuid: &str) -> Result<(), Error> {
+        self.require(ctx, txn, mount_uuid);
+        let key = key(ctx.barrier, mount_uuid);
+        stored::put(ctx, txn, &key, mount_uuid, self, 0)
+    }
+}
+
+pub fn read(ctx: &Context<'_>, mount: &Mount) -> Result<Plan, Error> {
+    let settings = load(ctx, mount.uuid())?;
+    Ok(Reply::json(&json!({
+        "disable_binding": settings.disable_binding,
+        "enable_identity_alias_metadata": false,
+        "ocsp_cache_size": settings.ocsp_cache_size,
+    }))
+    .into())
+}
+
+/// # Errors
+/// [`Error::Invalid`].
+pub fn write(ctx: &mut Context<'_>, mount: &Mount, body: &Map<String, Value>) -> Result<Plan, Error> {
+    let mut settings = load(ctx, mount.uuid())?;
+    if fields::boolean(body, "enable_identity_alias_metadata")?.unwrap_or(false) {
+        return Err(Error::invalid("enable_identity_alias_metadata is not supported"));
+    }
+    if let Some(size) = fields::integer(body, "ocsp_cache_size")? {
+        if !CACHE_SIZES.contains(&size) {
+            let (least, most) = (CACHE_SIZES.start(), CACHE_SIZES.end());
+            return Err(Error::invalid(format!("invalid cache size, must be >= {least} and <= {most}")));
+        }
+        settings.ocsp_cache_size = size;
+    }
+    if let Some(disable_binding) = fields::boolean(body, "disable_binding")? {
+        settings.disable_binding = disable_binding;
+    }
+    let mut txn = mount.guarded_txn(ctx);
+    settings.put(ctx, &mut txn, mount.uuid())?;
+    Ok(Plan { txn, reply: Reply::no_content() })
+}

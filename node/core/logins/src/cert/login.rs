@@ -1,0 +1,97 @@
+//! A login with the client's certificate of the TLS handshake.
+
+use std::collections::BTreeMap;
+
+use conclave_access::login::{Accepted, AcceptedLogin, plan_login};
+use conclave_access::method::{self, Method};
+use conclave_kernel::backend::Request;
+use conclave_access::token::LoginOrigin;
+use conclave_kernel::mount::Mount;
+use conclave_kernel::error::Error;
+use conclave_kernel::effect::Halt;
+use conclave_kernel::fields::{self, unknown_warning};
+use conclave_kernel::context::Context;
+
+use super::{config, trial};
+use super::parsed::Certificate;
+use super::role::{self, Role};
+use super::trust::Shown;
+use crate::named;
+
+/// Fields of a login.
+const FIELDS: [&str; 1] = ["name"];
+
+/// Plans the login.
+///
+/// # Errors
+/// [`Error::Invalid`]: there is no client certificate, or no role accepts it. [`Error::Denied`]:
+/// the client's address is not allowed. [`Halt::Blocked`]: it only remains to ask whether the
+/// certificate was revoked.
+pub fn login(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &MethodRequest<'_>,
+) -> Result<AcceptedLogin, Halt> {
+    let settings = config::load(ctx, mount.uuid())?;
+    let shown = Shown::read(request.certificates, ctx.agreed_ms)?;
+    let name = fields::text(request.body, "name")?.filter(|name| !name.is_empty());
+    // With an invalid role name, the login finds no role.
+    let name = name.map(|name| method::subject(&name).unwrap_or_default());
+    let taken = trial::role(ctx, mount.uuid(), &shown, &settings, name.as_deref(), request.responses)?;
+    let (leaf, role) = (&shown.leaf, &taken.role);
+    if leaf.common_name.is_empty() {
+        return Err(Error::invalid("missing name in alias: the certificate has no common name").into());
+    }
+    let mut warnings = unknown_warning(request.body.keys().map(String::as_str), &FIELDS);
+    warnings.extend(taken.warning());
+    let accepted = Accepted {
+        origin: LoginOrigin {
+            method: Method::Cert,
+            mount_uuid: mount.uuid().to_owned(),
+            mount_accessor: mount.accessor().to_owned(),
+            alias: leaf.common_name.clone(),
+            subject: role.value.name.clone(),
+            principal: String::new(),
+        },
+        display_name: &role.value.display_name,
+        meta: metadata(leaf, &role.value),
+        alias_meta: BTreeMap::new(),
+        groups: None,
+        params: &role.value.params,
+        bound_cidrs: &[],
+        path: request.full_path,
+        from: request.from,
+        warnings,
+    };
+    let mut plan = plan_login(ctx, mount, accepted)?;
+    plan.token.entry.certificate_key.clone_from(&leaf.key_fingerprint);
+    plan.txn.require(named::key::<role::Role>(ctx, mount.uuid(), &role.value.name), role.revision);
+    settings.require(ctx, &mut plan.txn, mount.uuid());
+    taken.settled()?;
+    Ok(plan)
+}
+
+/// The role of a login that names none, found in the same way as by the login itself.
+pub fn role_of(ctx: &Context<'_>, mount: &Mount, request: &MethodRequest<'_>) -> Option<String> {
+    let settings = config::load(ctx, mount.uuid()).ok()?;
+    let shown = Shown::read(request.certificates, ctx.agreed_ms).ok()?;
+    let taken = trial::role(ctx, mount.uuid(), &shown, &settings, None, request.responses).ok()?;
+    Some(taken.role.value.name)
+}
+
+fn metadata(leaf: &Certificate, role: &Role) -> BTreeMap<String, String> {
+    let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().join(":");
+    let mut metadata = BTreeMap::from([
+        ("cert_name".to_owned(), role.name.clone()),
+        ("common_name".to_owned(), leaf.common_name.clone()),
+        ("serial_number".to_owned(), leaf.serial.clone()),
+        ("subject_key_id".to_owned(), hex(&leaf.subject_key_id)),
+        ("authority_key_id".to_owned(), hex(&leaf.authority_key_id)),
+    ]);
+    for oid in &role.metadata_extensions {
+        if let Some(text) = leaf.extensions.get(oid) {
+            metadata.insert(oid.replace('.', "-"), text.clone());
+        }
+    }
+    metadata
+}

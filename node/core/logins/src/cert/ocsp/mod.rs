@@ -1,0 +1,134 @@
+//! OCSP (RFC 6960): asks a responder whether a certificate was revoked, for roles with
+//! `ocsp_enabled`.
+//!
+//! A responder is asked only about a certificate that the role accepts otherwise: a client that
+//! cannot log in causes no requests.
+
+mod request;
+mod response;
+mod settings;
+
+use std::sync::Arc;
+
+use rustls_pki_types::CertificateDer;
+use zeroize::Zeroizing;
+use conclave_kernel::external_call::{Check, ExternalRequest, ExternalResponses, Task, is_url};
+use conclave_kernel::effect::Halt;
+
+use self::request::CertId;
+use self::response::{Answer, Signers, Status};
+use super::parsed::Certificate;
+pub use self::settings::Settings;
+
+/// Maximum number of responders that are asked about one certificate.
+const SERVERS_MAX: usize = 4;
+
+/// The revocation status of a certificate, as far as it is known.
+pub enum Standing {
+    Good,
+    /// It was revoked, or is unknown to the responder.
+    Bad,
+    /// No responder gave a valid response; the reason.
+    Untold(&'static str),
+}
+
+/// The revocation status of `leaf`.
+///
+/// # Errors
+/// [`Halt::Blocked`]: a responder must be asked first.
+pub fn standing(
+    settings: &Settings,
+    leaf: &Certificate,
+    issuer: Option<&CertificateDer<'_>>,
+    responses: &ExternalResponses,
+    now_ms: u64,
+) -> Result<Standing, Halt> {
+    let Some((issuer, id)) = issuer.and_then(|issuer| Some((issuer, CertId::of(&leaf.der, issuer)?))) else {
+        return Ok(Standing::Untold("its issuer's certificate is needed: add it to ocsp_ca_certificates"));
+    };
+    let given = if settings.servers.is_empty() { &leaf.responders } else { &settings.servers };
+    let servers: Vec<&String> = given.iter().filter(|server| is_url(server)).collect();
+    if servers.is_empty() || servers.len() > SERVERS_MAX {
+        return Ok(Standing::Untold("it names no OCSP responder, or too many: set ocsp_servers_override"));
+    }
+    let (request, mut untold) = (id.to_request(), None);
+    let issuer = issuer.clone().into_owned();
+    let inquiry = Arc::new(Inquiry { id, issuer, named: settings.certificates()?, now_ms });
+    for server in servers {
+        let question = |anew| question(server, settings, &request, anew, &inquiry);
+        match told(question, responses, &inquiry)? {
+            Ok(Status::Good) if settings.queries_all => {}
+            Ok(Status::Good) => return Ok(Standing::Good),
+            Ok(Status::Revoked | Status::Unknown) => return Ok(Standing::Bad),
+            Err(why) => untold = Some(why),
+        }
+    }
+    Ok(untold.map_or(Standing::Good, Standing::Untold))
+}
+
+/// The certificate in question, and the authorities that may sign responses about it.
+struct Inquiry {
+    id: CertId,
+    issuer: CertificateDer<'static>,
+    named: Vec<Certificate>,
+    now_ms: u64,
+}
+
+impl Inquiry {
+    fn read(&self, body: &[u8]) -> Result<Answer, &'static str> {
+        let signers = Signers { issuer: &self.issuer, named: &self.named, now_ms: self.now_ms };
+        Answer::read(body, &self.id, &signers)
+    }
+}
+
+fn question(
+    server: &str,
+    settings: &Settings,
+    request: &[u8],
+    anew: bool,
+    inquiry: &Arc<Inquiry>,
+) -> ExternalRequest {
+    let inquiry = Arc::clone(inquiry);
+    let check = Check::new(move |body| inquiry.read(body).is_ok());
+    let header =
+        |name: &str, kind: &str| (name.to_owned(), Zeroizing::new(format!("application/ocsp-{kind}")));
+    ExternalRequest {
+        url: server.to_owned(),
+        authorities: if server.starts_with("https:") {
+            settings.ca_certificates.clone()
+        } else {
+            String::new()
+        },
+        headers: vec![header("content-type", "request"), header("accept", "response")],
+        task: Task::Question { body: request.to_vec(), anew, check },
+    }
+}
+
+/// One responder's status for the certificate. A cached response is used if there is one; if it is
+/// out of date, or the status may have changed since, the responder is asked again.
+fn told(
+    question: impl Fn(bool) -> ExternalRequest,
+    responses: &ExternalResponses,
+    inquiry: &Inquiry,
+) -> Result<Result<Status, &'static str>, Halt> {
+    let mut why = "";
+    for anew in [false, true] {
+        let brought = match responses.outcome(question(anew))? {
+            Ok(brought) if brought.is_success() => brought,
+            Ok(_) => return Ok(Err("its OCSP responder returned an error")),
+            Err(_) => return Ok(Err("its OCSP responder does not answer")),
+        };
+        match inquiry.read(&brought.body) {
+            Ok(answer) if !anew && answer.status == Status::Unknown => {}
+            Ok(answer) if answer.holds(inquiry.now_ms, !anew) => return Ok(Ok(answer.status)),
+            // The responder has no newer response, and a revoked certificate stays revoked.
+            Ok(answer) if anew && answer.status == Status::Revoked => return Ok(Ok(answer.status)),
+            Ok(_) => why = "its OCSP responder's answer is out of date",
+            Err(unread) => why = unread,
+        }
+    }
+    Ok(Err(why))
+}
+
+#[cfg(test)]
+mod tests;

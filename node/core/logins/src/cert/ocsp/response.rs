@@ -1,0 +1,241 @@
+//! Reads a responder's answer (RFC 6960, 4.2): accepted if it is about the certificate in question,
+//! and signed by its issuer or by a responder that the issuer or the role has authorized
+//! (CVE-2024-2660).
+
+use std::time::Duration;
+
+use rustls_pki_types::{CertificateDer, UnixTime};
+use webpki::{EndEntityCert, KeyUsage, anchor_from_trusted_cert};
+use x509_parser::asn1_rs::{Any, BitString, Enumerated, FromDer, GeneralizedTime, Oid, Tag, oid};
+use x509_parser::extensions::X509Extension;
+use x509_parser::oid_registry::OID_HASH_SHA1;
+
+use super::request::CertId;
+use crate::cert::parsed::Certificate;
+
+/// `id-pkix-ocsp-basic`.
+const BASIC: Oid<'static> = oid!(1.3.6.1.5.5.7.48.1.1);
+/// `id-kp-OCSPSigning`: the extended key usage that the certificate of an authorized responder must
+/// have.
+const OCSP_SIGNING: KeyUsage = KeyUsage::required(&oid!(raw 1.3.6.1.5.5.7.3.9));
+/// The response status `successful`.
+const SUCCESSFUL: u32 = 0;
+/// Maximum number of certificates in a response that are tried.
+const CERTIFICATES_MAX: usize = 4;
+/// Maximum difference between the clocks of a responder and of this cluster.
+const SKEW_MS: i64 = 5 * 60 * 1_000;
+/// How long a response without `nextUpdate` is valid.
+const MOMENT_MS: i64 = 10 * 1_000;
+const MS_PER_S: i64 = 1_000;
+
+const UNREADABLE: &str = "its OCSP responder's answer cannot be read";
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Status {
+    Good,
+    Revoked,
+    /// The responder does not know the certificate.
+    Unknown,
+}
+
+/// A response with a valid signature.
+pub struct Answer {
+    pub status: Status,
+    this_update_ms: i64,
+    holds_until_ms: i64,
+}
+
+/// The authorities that may sign responses about a certificate.
+pub struct Signers<'a> {
+    pub issuer: &'a CertificateDer<'a>,
+    /// Further ones, which the role trusts.
+    pub named: &'a [Certificate],
+    pub now_ms: u64,
+}
+
+impl Answer {
+    /// # Errors
+    /// An error message: why the response is refused.
+    pub fn read(body: &[u8], asked: &CertId, signers: &Signers<'_>) -> Result<Self, &'static str> {
+        let mut all = Parts(body);
+        let mut response = all.sequence().filter(|_| all.0.is_empty()).ok_or(UNREADABLE)?;
+        let Enumerated(status) = response.next().ok_or(UNREADABLE)?;
+        if status != SUCCESSFUL {
+            return Err("its OCSP responder cannot answer");
+        }
+        let basic = response.tagged(0).and_then(|mut bytes| basic(&mut bytes)).ok_or(UNREADABLE)?;
+        let signed = Signed::read(basic).ok_or(UNREADABLE)?;
+        if !signed.is_by_one_of(signers) {
+            return Err("its OCSP responder's answer is not signed by its issuer or an authorized responder");
+        }
+        let answers = answers(signed.data, asked).ok_or(UNREADABLE)?;
+        match <[Self; 1]>::try_from(answers) {
+            Ok([answer]) => Ok(answer),
+            Err(_) => Err("its OCSP responder's answer does not have exactly one status for it"),
+        }
+    }
+
+    /// Whether the response is valid at `now_ms`. `exactly`: an expired response is refused without
+    /// tolerance for clock differences, since a newer one can still be requested.
+    pub fn holds(&self, now_ms: u64, exactly: bool) -> bool {
+        let now_ms = i64::try_from(now_ms).unwrap_or(i64::MAX);
+        let skew_ms = if exactly { 0 } else { SKEW_MS };
+        self.this_update_ms <= now_ms.saturating_add(SKEW_MS)
+            && now_ms <= self.holds_until_ms.saturating_add(skew_ms)
+    }
+}
+
+/// Reads the elements of a DER structure one after another.
+#[derive(Clone, Copy)]
+struct Parts<'a>(&'a [u8]);
+
+impl<'a> Parts<'a> {
+    fn next<T: FromDer<'a>>(&mut self) -> Option<T> {
+        let (rest, part) = T::from_der(self.0).ok()?;
+        self.0 = rest;
+        Some(part)
+    }
+
+    fn sequence(&mut self) -> Option<Self> {
+        let part: Any<'_> = self.next()?;
+        (part.header.is_universal() && part.tag() == Tag::Sequence).then_some(Self(part.data))
+    }
+
+    /// The content of the next element, if that is an optional one with this context-specific tag.
+    fn tagged(&mut self, number: u32) -> Option<Self> {
+        let mut after = *self;
+        let part: Any<'_> = after.next()?;
+        if !part.header.is_contextspecific() || part.tag() != Tag(number) {
+            return None;
+        }
+        *self = after;
+        Some(Self(part.data))
+    }
+
+    fn time_ms(&mut self) -> Option<i64> {
+        let time = self.next::<GeneralizedTime>()?.utc_datetime().ok()?;
+        time.unix_timestamp().checked_mul(MS_PER_S)
+    }
+
+    /// Whether the structure ends here, after optional extensions. None of them may be critical.
+    fn ends(mut self) -> bool {
+        if let Some(mut extensions) = self.tagged(1) {
+            let Some(mut list) = extensions.sequence() else { return false };
+            while !list.0.is_empty() {
+                match X509Extension::from_der(list.0) {
+                    Ok((rest, extension)) if !extension.critical => list.0 = rest,
+                    _ => return false,
+                }
+            }
+        }
+        self.0.is_empty()
+    }
+}
+
+/// The content of a basic OCSP response, the only supported type.
+fn basic<'a>(bytes: &mut Parts<'a>) -> Option<&'a [u8]> {
+    let mut bytes = bytes.sequence()?;
+    (bytes.next::<Oid<'_>>()? == BASIC).then_some(())?;
+    bytes.next()
+}
+
+/// Signed data, and its signature.
+struct Signed<'a> {
+    data: &'a [u8],
+    /// The content of the algorithm's identifier.
+    algorithm: &'a [u8],
+    signature: BitString<'a>,
+    certificates: Vec<CertificateDer<'a>>,
+}
+
+impl<'a> Signed<'a> {
+    fn read(basic: &'a [u8]) -> Option<Self> {
+        let mut parts = Parts(basic).sequence()?;
+        let all = parts.0;
+        parts.sequence()?;
+        let data = &all[..all.len() - parts.0.len()];
+        let algorithm = parts.sequence()?.0;
+        let signature = parts.next()?;
+        let mut certificates = Vec::new();
+        if let Some(mut list) = parts.tagged(0) {
+            let mut list = list.sequence()?;
+            while !list.0.is_empty() && certificates.len() < CERTIFICATES_MAX {
+                let before = list.0;
+                list.sequence()?;
+                certificates.push(CertificateDer::from(&before[..before.len() - list.0.len()]));
+            }
+        }
+        Some(Self { data, algorithm, signature, certificates })
+    }
+
+    fn is_by_one_of(&self, signers: &Signers<'_>) -> bool {
+        let named = signers.named.iter().filter(|one| one.is_valid_at(signers.now_ms));
+        self.is_by(signers.issuer)
+            || named.into_iter().any(|one| self.is_by(&CertificateDer::from(one.der.as_slice())))
+            || self.certificates.iter().any(|one| signers.have_authorized(one) && self.is_by(one))
+    }
+
+    fn is_by(&self, signer: &CertificateDer<'_>) -> bool {
+        let Ok(signer) = EndEntityCert::try_from(signer) else { return false };
+        let mut algorithms = webpki::ALL_VERIFICATION_ALGS.iter();
+        self.signature.unused_bits == 0
+            && algorithms.any(|algorithm| {
+                algorithm.signature_alg_id().as_ref() == self.algorithm
+                    && signer.verify_signature(*algorithm, self.data, self.signature.as_ref()).is_ok()
+            })
+    }
+}
+
+impl Signers<'_> {
+    /// Whether the issuer has signed this certificate to authorize an OCSP responder.
+    fn have_authorized(&self, delegate: &CertificateDer<'_>) -> bool {
+        let Ok(delegate) = EndEntityCert::try_from(delegate) else { return false };
+        let Ok(issuer) = anchor_from_trusted_cert(self.issuer) else { return false };
+        let now = UnixTime::since_unix_epoch(Duration::from_millis(self.now_ms));
+        let algorithms = webpki::ALL_VERIFICATION_ALGS;
+        delegate.verify_for_usage(algorithms, &[issuer], &[], now, OCSP_SIGNING, None, None).is_ok()
+    }
+}
+
+/// All responses about the certificate in question.
+fn answers(data: &[u8], asked: &CertId) -> Option<Vec<Answer>> {
+    let mut data = Parts(data).sequence()?;
+    // There is only one version, which some responders write explicitly.
+    let _version = data.tagged(0);
+    let _responder: Any<'_> = data.next()?;
+    let produced_at_ms = data.time_ms()?;
+    let mut responses = data.sequence()?;
+    let mut found = Vec::new();
+    while !responses.0.is_empty() {
+        let mut response = responses.sequence()?;
+        let is_asked = cert_id(response.sequence()?).is_some_and(|id| id == *asked);
+        let status: Any<'_> = response.next()?;
+        let status = match (status.header.is_contextspecific(), status.tag()) {
+            (true, Tag(0)) => Status::Good,
+            (true, Tag(1)) => Status::Revoked,
+            (true, Tag(2)) => Status::Unknown,
+            _ => return None,
+        };
+        let this_update_ms = response.time_ms()?;
+        let next_update_ms = match response.tagged(0) {
+            Some(mut next) => Some(next.time_ms()?),
+            None => None,
+        };
+        let holds_until_ms = next_update_ms.unwrap_or(produced_at_ms.saturating_add(MOMENT_MS));
+        if !response.ends() {
+            return None;
+        }
+        found.extend(is_asked.then_some(Answer { status, this_update_ms, holds_until_ms }));
+    }
+    data.ends().then_some(found)
+}
+
+/// `None`: it is not based on SHA-1, so it is no answer to a request from here.
+fn cert_id(mut parts: Parts<'_>) -> Option<CertId> {
+    (parts.sequence()?.next::<Oid<'_>>()? == OID_HASH_SHA1).then_some(())?;
+    Some(CertId {
+        issuer_name_hash: parts.next::<&[u8]>()?.to_vec(),
+        issuer_key_hash: parts.next::<&[u8]>()?.to_vec(),
+        serial: parts.next::<Any<'_>>().filter(|serial| serial.tag() == Tag::Integer)?.data.to_vec(),
+    })
+}

@@ -1,0 +1,41 @@
+//! Renews a token of a certificate login: the client must prove again that it has the key of the
+//! login, and the token's role must still accept the certificate (CVE-2026-39388: any other
+//! certificate of the authority was accepted).
+
+use bytes::Bytes;
+use conclave_proto::log::Precondition;
+use conclave_access::token::{LoginOrigin, TokenEntry};
+use conclave_kernel::error::Error;
+use conclave_kernel::external_call::ExternalResponses;
+use conclave_kernel::effect::Halt;
+use conclave_kernel::context::Context;
+
+use super::{config, trial};
+use super::trust::Shown;
+
+/// Checks that the client may renew the token.
+///
+/// # Errors
+/// [`Error::Invalid`]: the token cannot be renewed with these certificates. [`Halt::Blocked`]: as
+/// with a login.
+pub fn may_renew(
+    ctx: &Context<'_>,
+    origin: &LoginOrigin,
+    entry: &TokenEntry,
+    certificates: Option<&[Bytes]>,
+    responses: &ExternalResponses,
+) -> Result<Precondition, Halt> {
+    let settings = config::load(ctx, &origin.mount_uuid)?;
+    if !settings.disable_binding {
+        let shown = Shown::read(certificates, ctx.agreed_ms)?;
+        let name = Some(origin.subject.as_str());
+        let taken = trial::role(ctx, &origin.mount_uuid, &shown, &settings, name, responses)?;
+        let leaf = &shown.leaf;
+        if leaf.key_fingerprint != entry.certificate_key || leaf.common_name != origin.alias {
+            let message = "client identity during renewal not matching client identity used during login";
+            return Err(Error::invalid(message).into());
+        }
+        taken.settled()?;
+    }
+    Ok(settings.precondition(ctx, &origin.mount_uuid))
+}

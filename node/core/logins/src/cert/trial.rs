@@ -1,0 +1,192 @@
+//! Finds the role that accepts a certificate: one that trusts its authority, or the certificate
+//! itself. Clients without a token can cause this search, so its cost is bounded, and the most
+//! expensive checks are made last and only once.
+
+use std::collections::BTreeMap;
+
+use rustls_pki_types::CertificateDer;
+use conclave_kernel::error::Error;
+use conclave_kernel::external_call::{ExternalRequest, ExternalResponses};
+use conclave_kernel::effect::Halt;
+use conclave_kernel::context::Context;
+use conclave_kernel::stored::{self, Stored};
+
+use super::config::Settings;
+use super::crl::Revoked;
+use super::ocsp::{self, Standing};
+use super::role::{self, Role};
+use super::trust::{Shown, untrusted};
+use crate::named;
+
+/// Maximum number of roles that are tried for a login that names none.
+const ROLES_TRIED_MAX: usize = 256;
+/// Maximum number of sets of authorities for which one login searches a certificate chain.
+const CHAINS_SOUGHT_MAX: usize = 8;
+
+const UNSUITABLE: &str = "no chain matching all constraints could be found for this login certificate";
+const UNTOLD: &str = "its revocation status is unknown";
+
+/// The search for a role, for one login.
+struct Trial<'t, 'c> {
+    ctx: &'t Context<'c>,
+    mount_uuid: &'t str,
+    shown: &'t Shown,
+    settings: &'t Settings,
+    /// Loaded for the first role that could accept the certificate.
+    revoked: Option<Revoked>,
+    /// The certificate's issuer, if there is a chain to a role's authorities. By the authorities,
+    /// since many roles have the same.
+    issuers: BTreeMap<String, Option<CertificateDer<'static>>>,
+}
+
+/// A role that accepts the client's certificate.
+pub struct Taken {
+    pub role: Stored<Role>,
+    doubt: Option<Doubt>,
+}
+
+/// An open question about a certificate that a role accepts.
+enum Doubt {
+    /// A responder must be asked whether the certificate was revoked.
+    Unasked(ExternalRequest),
+    /// The revocation status is unknown, and the role accepts the certificate anyway; the reason.
+    Untold(&'static str),
+}
+
+impl Taken {
+    /// # Errors
+    /// [`Halt::Blocked`]: a responder must be asked first.
+    pub fn settled(self) -> Result<(), Halt> {
+        match self.doubt {
+            Some(Doubt::Unasked(external)) => Err(Halt::Blocked(external)),
+            _ => Ok(()),
+        }
+    }
+
+    pub fn warning(&self) -> Option<String> {
+        match self.doubt {
+            Some(Doubt::Untold(why)) => {
+                Some(format!("{UNTOLD}: {why}. The login is accepted because the role has ocsp_fail_open"))
+            }
+            _ => None,
+        }
+    }
+}
+
+/// The role of this name, or else the first one in the order of names that accepts the certificate.
+/// An OCSP request that is still needed is returned separately ([`Taken::settled`]), so that it is
+/// sent only after all other checks have succeeded.
+///
+/// # Errors
+/// [`Error::Invalid`]: no role accepts the certificate.
+pub fn role(
+    ctx: &Context<'_>,
+    mount_uuid: &str,
+    shown: &Shown,
+    settings: &Settings,
+    name: Option<&str>,
+    responses: &ExternalResponses,
+) -> Result<Taken, Error> {
+    let names = match name {
+        Some(name) => vec![name.to_owned()],
+        None => {
+            let prefix = named::prefix::<role::Role>(ctx, mount_uuid);
+            stored::first_names_below(ctx.view, ctx.barrier, &prefix, ctx.now_ms, ROLES_TRIED_MAX + 1)?
+        }
+    };
+    if names.len() > ROLES_TRIED_MAX {
+        let message =
+            format!("there are more than {ROLES_TRIED_MAX} roles: log in with 'name' set to one of them");
+        return Err(Error::invalid(message));
+    }
+    let mut trial = Trial { ctx, mount_uuid, shown, settings, revoked: None, issuers: BTreeMap::new() };
+    let (mut is_known, mut untold) = (false, None);
+    for name in names {
+        let Some(role) = named::load::<role::Role>(ctx, mount_uuid, &name)? else { continue };
+        if !trial.is_known_to(&role.value)? {
+            continue;
+        }
+        is_known = true;
+        if !shown.satisfies(&role.value) || trial.revoked()?.has(&shown.leaf) {
+            continue;
+        }
+        let doubt = match trial.standing(&role.value, responses) {
+            Ok(Standing::Good) => None,
+            Ok(Standing::Untold(why)) if role.value.ocsp.fail_open => Some(Doubt::Untold(why)),
+            Err(Halt::Blocked(external)) if responses.has_room() => Some(Doubt::Unasked(external)),
+            Ok(Standing::Bad) => continue,
+            Ok(Standing::Untold(why)) => {
+                untold = Some(why);
+                continue;
+            }
+            Err(Halt::Blocked(_)) => {
+                return Err(Error::invalid(
+                    "too many OCSP responders to ask: log in with 'name' set to a role",
+                ));
+            }
+            Err(Halt::Refused(error)) => return Err(error),
+        };
+        return Ok(Taken { role, doubt });
+    }
+    Err(match untold {
+        Some(why) => Error::invalid(format!("{UNSUITABLE}; {UNTOLD}: {why}")),
+        None if is_known => Error::invalid(UNSUITABLE),
+        None => untrusted(),
+    })
+}
+
+impl Trial<'_, '_> {
+    /// Whether the role trusts the certificate's authority, or the certificate itself. The role's
+    /// restrictions on names are not checked.
+    fn is_known_to(&mut self, role: &Role) -> Result<bool, Error> {
+        let certificates = role.certificates()?;
+        match certificates.first() {
+            Some(first) if !first.is_ca => return Ok(self.shown.is(first)),
+            // Self-signed certificates are often marked as authorities, as `openssl req -x509`
+            // does.
+            _ if certificates.iter().any(|one| self.shown.is(one)) => return Ok(true),
+            Some(_) if self.shown.names_one_of(&certificates) => {}
+            _ => return Ok(false),
+        }
+        if let Some(known) = self.issuers.get(&role.certificate) {
+            return Ok(known.is_some());
+        }
+        if self.issuers.len() >= CHAINS_SOUGHT_MAX {
+            let message = "too many roles trust an authority of this certificate: log in with 'name' set \
+                           to one of them";
+            return Err(Error::invalid(message));
+        }
+        let shown = self.shown;
+        let issuer = shown.issuer(&certificates, self.revoked()?);
+        let is_issued = issuer.is_some();
+        self.issuers.insert(role.certificate.clone(), issuer);
+        Ok(is_issued)
+    }
+
+    /// The revocation status of the certificate, if the role has OCSP enabled.
+    fn standing(&mut self, role: &Role, responses: &ExternalResponses) -> Result<Standing, Halt> {
+        let settings = &role.ocsp;
+        if !settings.is_enabled {
+            return Ok(Standing::Good);
+        }
+        let issuer = match self.issuers.get(&role.certificate) {
+            Some(issuer) => issuer.clone(),
+            // The role trusts the certificate itself, so the issuer must be among the configured
+            // certificates.
+            None => {
+                let shown = self.shown;
+                let named: Vec<_> =
+                    role.certificates()?.into_iter().chain(settings.certificates()?).collect();
+                shown.issuer(&named, self.revoked()?)
+            }
+        };
+        ocsp::standing(settings, &self.shown.leaf, issuer.as_ref(), responses, self.ctx.agreed_ms)
+    }
+
+    fn revoked(&mut self) -> Result<&Revoked, Error> {
+        if self.revoked.is_none() {
+            self.revoked = Some(Revoked::load(self.ctx, self.mount_uuid, self.settings)?);
+        }
+        self.revoked.as_ref().ok_or_else(stored::unknown)
+    }
+}

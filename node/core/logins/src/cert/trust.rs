@@ -1,0 +1,111 @@
+//! Checks the certificates of a handshake against the authorities and the conditions of a role.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use rustls_pki_types::{CertificateDer, TrustAnchor, UnixTime};
+use subtle::ConstantTimeEq as _;
+use webpki::{EndEntityCert, KeyUsage, anchor_from_trusted_cert};
+use conclave_access::token::matches_glob;
+use conclave_kernel::error::Error;
+
+use super::crl::Revoked;
+use super::parsed::Certificate;
+use super::role::Role;
+
+/// Maximum number of certificates that a client can present.
+const SHOWN_MAX: usize = 8;
+
+/// The certificates that a client presented. It has proven that it has the key of the first.
+pub struct Shown {
+    pub leaf: Certificate,
+    others: Vec<Certificate>,
+    now_ms: u64,
+}
+
+impl Shown {
+    /// # Errors
+    /// [`Error::Invalid`]: there is no usable certificate.
+    pub fn read(certificates: Option<&[Bytes]>, now_ms: u64) -> Result<Self, Error> {
+        let shown = certificates.ok_or_else(|| Error::invalid("tls connection required"))?;
+        let (leaf, others) =
+            shown.split_first().ok_or_else(|| Error::invalid("client certificate must be supplied"))?;
+        if shown.len() > SHOWN_MAX {
+            return Err(Error::invalid(format!("a client can present at most {SHOWN_MAX} certificates")));
+        }
+        let leaf = Certificate::parse(leaf).ok_or_else(untrusted)?;
+        if !leaf.is_valid_at(now_ms) {
+            return Err(Error::invalid(
+                "failed to verify client's certificate: it has expired or is not yet valid",
+            ));
+        }
+        Ok(Self { leaf, others: others.iter().filter_map(|der| Certificate::parse(der)).collect(), now_ms })
+    }
+
+    /// Whether one of these authorities is the named issuer of a presented certificate. If not, no
+    /// signature needs to be checked.
+    pub fn names_one_of(&self, authorities: &[Certificate]) -> bool {
+        let mut shown = std::iter::once(&self.leaf).chain(&self.others);
+        shown.any(|one| authorities.iter().any(|authority| authority.subject == one.issuer))
+    }
+
+    /// The issuer of the client's certificate, if there is a valid chain from it to one of
+    /// `authorities`.
+    pub fn issuer(&self, authorities: &[Certificate], revoked: &Revoked) -> Option<CertificateDer<'static>> {
+        fn der(certificate: &Certificate) -> CertificateDer<'_> {
+            CertificateDer::from(certificate.der.as_slice())
+        }
+        let trusted = |one: &&Certificate| one.is_ca && one.is_valid_at(self.now_ms) && !revoked.has(one);
+        let ders: Vec<_> = authorities.iter().filter(trusted).map(der).collect();
+        let anchors: Vec<TrustAnchor<'_>> =
+            ders.iter().filter_map(|der| anchor_from_trusted_cert(der).ok()).collect();
+        let between: Vec<_> = self.others.iter().filter(|one| !revoked.has(one)).map(der).collect();
+        let leaf = der(&self.leaf);
+        let leaf = EndEntityCert::try_from(&leaf).ok()?;
+        let now = UnixTime::since_unix_epoch(Duration::from_millis(self.now_ms));
+        let usage = KeyUsage::client_auth();
+        let path = leaf
+            .verify_for_usage(webpki::ALL_VERIFICATION_ALGS, &anchors, &between, now, usage, None, None)
+            .ok()?;
+        if let Some(issuer) = path.intermediate_certificates().next() {
+            return Some(issuer.der().into_owned());
+        }
+        let is_anchor =
+            |der: &&CertificateDer<'_>| anchor_from_trusted_cert(der).is_ok_and(|one| one == *path.anchor());
+        ders.iter().find(is_anchor).map(|der| der.clone().into_owned())
+    }
+
+    /// Whether the client's certificate is identical to this one, and not another one with the same
+    /// names or serial number (CVE-2024-2048).
+    pub fn is(&self, pinned: &Certificate) -> bool {
+        self.leaf.is_for_clients && bool::from(self.leaf.der.ct_eq(&pinned.der))
+    }
+
+    /// Whether the certificate satisfies the role's restrictions on names and extensions.
+    pub fn satisfies(&self, role: &Role) -> bool {
+        let leaf = &self.leaf;
+        let names = || [&leaf.common_name].into_iter();
+        let any_name = names().chain(&leaf.dns_names).chain(&leaf.emails);
+        allows(&role.allowed_names, any_name)
+            && allows(&role.common_names, names())
+            && allows(&role.dns_names, leaf.dns_names.iter())
+            && allows(&role.emails, leaf.emails.iter())
+            && allows(&role.uris, leaf.uris.iter())
+            && allows(&role.units, leaf.units.iter())
+            && role.required_extensions.iter().all(|required| {
+                let (oid, pattern) = required.split_once(':').unwrap_or((required, ""));
+                leaf.extensions.get(oid).is_some_and(|text| matches_glob(pattern, text))
+            })
+    }
+}
+
+/// Whether one of the names matches one of the patterns. An empty list of patterns allows all
+/// names.
+fn allows<'n>(patterns: &[String], mut names: impl Iterator<Item = &'n String>) -> bool {
+    patterns.is_empty() || names.any(|name| patterns.iter().any(|pattern| matches_glob(pattern, name)))
+}
+
+/// The error for a certificate that no role trusts.
+pub fn untrusted() -> Error {
+    Error::invalid("invalid certificate or no client certificate supplied")
+}

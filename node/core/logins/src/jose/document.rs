@@ -1,0 +1,82 @@
+//! Documents that an issuer publishes. The server fetches and caches them for all logins.
+
+use serde_json::{Map, Value};
+use conclave_kernel::error::Error;
+use conclave_kernel::external_call::{ExternalRequest, ExternalResponses, Outcome};
+use conclave_kernel::effect::Halt;
+use conclave_kernel::strict_json as json;
+
+use crate::jose::KeySet;
+
+/// The path of the discovery document (OpenID Connect Discovery 1.0).
+pub const WELL_KNOWN: &str = ".well-known/openid-configuration";
+
+/// Why a document cannot be used. The error message never repeats its content, except the issuer.
+pub enum Unread {
+    Halt(Halt),
+    Bad(String),
+}
+
+impl From<Halt> for Unread {
+    fn from(halt: Halt) -> Self {
+        Self::Halt(halt)
+    }
+}
+
+impl Unread {
+    /// The error for a refused request: the message, with `before` in front of it.
+    pub fn refuse(self, before: &str) -> Halt {
+        match self {
+            Self::Halt(halt) => halt,
+            Self::Bad(message) => Error::invalid(format!("{before}{message}")).into(),
+        }
+    }
+}
+
+/// The settings for fetching documents.
+#[derive(Clone, Copy)]
+pub struct Library<'a> {
+    pub responses: &'a ExternalResponses,
+    /// Trusted certificate authorities in PEM.
+    pub authorities: &'a str,
+    /// The bearer token for the requests; empty: the documents are public.
+    pub bearer: &'a str,
+    /// Do not use cached documents.
+    pub anew: bool,
+}
+
+impl Library<'_> {
+    fn read(&self, url: &str) -> Result<&[u8], Unread> {
+        let external = ExternalRequest::document(url, self.authorities, self.anew).bearing(self.bearer);
+        body(self.responses.outcome(external)?)
+    }
+
+    /// Fetches and parses a document. If it cannot be parsed, it is fetched once more: the server
+    /// may have returned another page for a while, such as a maintenance notice.
+    fn parsed<T>(&self, url: &str, parse: impl Fn(&[u8]) -> Result<T, String>) -> Result<T, Unread> {
+        match parse(self.read(url)?) {
+            Err(_) if !self.anew => {
+                let again = Self { anew: true, ..*self };
+                parse(again.read(url)?).map_err(Unread::Bad)
+            }
+            parsed => parsed.map_err(Unread::Bad),
+        }
+    }
+
+    pub fn object(&self, url: &str) -> Result<Map<String, Value>, Unread> {
+        self.parsed(url, |body| json::object(body).ok_or_else(|| "the answer is malformed".to_owned()))
+    }
+
+    pub fn keys(&self, url: &str) -> Result<KeySet, Unread> {
+        self.parsed(url, |body| KeySet::published(body).map_err(str::to_owned))
+    }
+}
+
+/// The body of a successful response.
+pub fn body(outcome: &Outcome) -> Result<&[u8], Unread> {
+    match outcome {
+        Ok(response) if response.is_success() => Ok(&response.body),
+        Ok(response) => Err(Unread::Bad(format!("the server answered with status {}", response.status))),
+        Err(message) => Err(Unread::Bad(message.clone())),
+    }
+}

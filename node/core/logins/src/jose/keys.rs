@@ -1,0 +1,127 @@
+//! Verifies tokens with the keys of one issuer: configured keys, or a published JSON Web Key Set
+//! (RFC 7517).
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use serde_json::{Map, Value};
+use conclave_kernel::strict_json as json;
+
+use super::algorithm::Algorithm;
+use super::compact::Compact;
+use super::key::{Key, UNCOMPRESSED};
+
+/// Maximum number of keys in a set: each one that could match is tried.
+pub const KEYS_MAX: usize = 64;
+
+/// Why a token could not be verified.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Unverified {
+    /// It is malformed or not supported; the error message.
+    Malformed(&'static str),
+    /// Its key ID is not in the set, which may be out of date.
+    UnknownKey,
+    /// None of the matching keys verifies the signature.
+    Signature,
+}
+
+/// The algorithm and the claims of a verified token.
+pub type Verified = (Algorithm, Map<String, Value>);
+
+/// Verifies a token with keys that may be out of date. If the token's key ID is not in the set,
+/// `keys` is called once more, with `true`, for a newer set.
+///
+/// # Errors
+/// The errors of `keys`.
+pub fn verify_by<E>(
+    token: &str,
+    keys: impl Fn(bool) -> Result<KeySet, E>,
+) -> Result<Result<Verified, Unverified>, E> {
+    match keys(false)?.verify(token) {
+        Err(Unverified::UnknownKey) => Ok(keys(true)?.verify(token)),
+        verified => Ok(verified),
+    }
+}
+
+pub struct KeySet {
+    keys: Vec<Named>,
+    /// The keys have IDs, to which tokens refer.
+    has_ids: bool,
+}
+
+struct Named {
+    id: Option<String>,
+    /// The only algorithm that the key may be used with; `None`: any that fits its type.
+    algorithm: Option<Algorithm>,
+    key: Key,
+}
+
+impl KeySet {
+    /// A set of configured keys.
+    pub fn given(keys: Vec<Key>) -> Self {
+        let keys = keys.into_iter().map(|key| Named { id: None, algorithm: None, key }).collect();
+        Self { keys, has_ids: false }
+    }
+
+    /// Parses a JSON Web Key Set. Skips keys that are not for signatures, or of an unsupported
+    /// type.
+    ///
+    /// # Errors
+    /// An error message: it is not a valid key set.
+    pub fn published(bytes: &[u8]) -> Result<Self, &'static str> {
+        let set = json::object(bytes).ok_or("the set of keys is malformed")?;
+        let Some(Value::Array(listed)) = set.get("keys") else { return Err("the set of keys is malformed") };
+        if listed.len() > KEYS_MAX {
+            return Err("the set has too many keys");
+        }
+        let keys = listed.iter().filter_map(Value::as_object).filter_map(Named::published).collect();
+        Ok(Self { keys, has_ids: true })
+    }
+
+    /// Verifies a token with the keys of the set, and returns its claims.
+    ///
+    /// # Errors
+    /// [`Unverified`].
+    pub fn verify(&self, token: &str) -> Result<Verified, Unverified> {
+        let compact = Compact::parse(token).map_err(Unverified::Malformed)?;
+        let by_id = compact.key_id.clone().filter(|_| self.has_ids);
+        let is_meant = |key: &&Named| by_id.is_none() || key.id == by_id;
+        let mut is_known = false;
+        for Named { algorithm, key, .. } in self.keys.iter().filter(is_meant) {
+            is_known = true;
+            let fits = algorithm.is_none_or(|algorithm| algorithm == compact.algorithm);
+            if fits && key.verifies(compact.algorithm, compact.signed, &compact.signature) {
+                return Ok((compact.algorithm, compact.unproven_claims()));
+            }
+        }
+        Err(if by_id.is_some() && !is_known { Unverified::UnknownKey } else { Unverified::Signature })
+    }
+}
+
+impl Named {
+    fn published(jwk: &Map<String, Value>) -> Option<Self> {
+        let text = |name: &str| jwk.get(name).and_then(Value::as_str);
+        let number = |name: &str| URL_SAFE_NO_PAD.decode(text(name)?).ok();
+        let is_for_signatures = jwk.get("use").is_none_or(|purpose| purpose == "sig")
+            && jwk.get("key_ops").is_none_or(|named| {
+                named.as_array().is_some_and(|named| named.iter().any(|operation| operation == "verify"))
+            });
+        if !is_for_signatures {
+            return None;
+        }
+        let key = match (text("kty")?, text("crv")) {
+            ("RSA", _) => Key::rsa(&number("n")?, &number("e")?).ok()?,
+            ("EC", Some(curve)) => {
+                let key = Key::point(&[&[UNCOMPRESSED][..], &number("x")?[..], &number("y")?[..]].concat())?;
+                let is_named = matches!((&key, curve), (Key::P256(_), "P-256") | (Key::P384(_), "P-384"));
+                is_named.then_some(key)?
+            }
+            ("OKP", Some("Ed25519")) => Key::ed25519(&number("x")?)?,
+            _ => return None,
+        };
+        let algorithm = match jwk.get("alg") {
+            None => None,
+            Some(named) => Some(Algorithm::named(named.as_str()?)?),
+        };
+        Some(Self { id: text("kid").map(str::to_owned), algorithm, key })
+    }
+}

@@ -1,0 +1,178 @@
+//! Exchanges an authorization code at the provider for an ID token, and collects the user's claims
+//! from the token and the UserInfo endpoint.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::{Map, Value};
+use url::form_urlencoded::{Serializer, byte_serialize};
+use zeroize::Zeroizing;
+use conclave_kernel::backend::Request;
+use conclave_kernel::error::Error;
+use conclave_kernel::external_call::{ExternalRequest, Task};
+use conclave_kernel::effect::Halt;
+use conclave_kernel::context::Context;
+use conclave_kernel::strict_json as json;
+
+use super::config::Config;
+use crate::jose::document::{Unread, body};
+use super::login::now_s;
+use super::oidc::{Flow, Sent, failed};
+use super::provider::Provider;
+use super::role::Role;
+use crate::jose::{Expected, Unverified, audiences, verify_by};
+
+/// Begins the error message for a token that is refused; user interfaces look for it.
+const UNVERIFIED: &str = "Token verification failed. ";
+/// Maximum clock difference when `max_age` is checked, in seconds.
+const AUTH_TIME_SKEW_S: u64 = 60;
+
+/// The provider's claims about the user who came back with `code`.
+///
+/// # Errors
+/// [`Halt::Blocked`]: the provider must be asked first. [`Error::Invalid`]: the exchange fails, or
+/// the ID token is not valid for this login.
+pub fn claims(
+    ctx: &Context<'_>,
+    flow: &Flow<'_>,
+    config: &Config,
+    role: &Role,
+    request: &MethodRequest<'_>,
+    sent: &Sent,
+    code: &str,
+) -> Result<Value, Halt> {
+    let refuse = |unread: Unread| match unread {
+        Unread::Halt(halt) => halt,
+        Unread::Bad(message) => failed(&format!("Error exchanging oidc code: {message:?}.")).into(),
+    };
+    let provider = Provider::discover(&flow.library(request, false), flow.issuer).map_err(refuse)?;
+    let url = provider.token_url.clone();
+    let url = url.ok_or_else(|| refuse(Unread::Bad("the provider has no token_endpoint".to_owned())))?;
+    let outcome = request.responses.outcome(exchange(flow, &provider, url, sent, code))?;
+    let answer = body(outcome)
+        .and_then(|body| json::object(body).ok_or_else(|| Unread::Bad("the answer is malformed".to_owned())));
+    let answer = answer.map_err(refuse)?;
+    let text = |name: &str| answer.get(name).and_then(Value::as_str);
+    let token = text("id_token").ok_or_else(|| unverified("No id_token found in response."))?;
+    let mut claims = verify(ctx, flow, config, role, request, &provider, token)?;
+    check(ctx, flow, role, sent, &claims)?;
+    if let (Some(url), Some(access)) = (provider.user_url, text("access_token")) {
+        complete(&mut claims, request.responses.outcome(about_user(flow, url, access))?);
+    }
+    claims.remove("nonce");
+    Ok(Value::Object(claims))
+}
+
+fn unverified(message: &str) -> Error {
+    Error::invalid(format!("{UNVERIFIED}{message}"))
+}
+
+fn exchange(flow: &Flow<'_>, provider: &Provider, url: String, sent: &Sent, code: &str) -> ExternalRequest {
+    let mut form = Serializer::new(String::new());
+    form.append_pair("grant_type", "authorization_code")
+        .append_pair("code", code)
+        .append_pair("redirect_uri", &sent.redirect_uri)
+        .append_pair("code_verifier", &sent.verifier);
+    let mut headers = vec![
+        header("content-type", "application/x-www-form-urlencoded"),
+        header("accept", "application/json"),
+    ];
+    let client = flow.client;
+    if provider.secret_in_body {
+        form.append_pair("client_id", &client.id).append_pair("client_secret", &client.secret);
+    } else {
+        let escaped = |text: &str| byte_serialize(text.as_bytes()).collect::<String>();
+        let pair = Zeroizing::new(format!("{}:{}", escaped(&client.id), escaped(&client.secret)));
+        headers.push(header("authorization", &format!("Basic {}", STANDARD.encode(pair.as_bytes()))));
+    }
+    let form = Zeroizing::new(form.finish().into_bytes());
+    ExternalRequest { url, authorities: flow.authorities.to_owned(), headers, task: Task::Post(form) }
+}
+
+fn about_user(flow: &Flow<'_>, url: String, access: &str) -> ExternalRequest {
+    let headers =
+        vec![header("authorization", &format!("Bearer {access}")), header("accept", "application/json")];
+    ExternalRequest { url, authorities: flow.authorities.to_owned(), headers, task: Task::Get }
+}
+
+fn header(name: &str, value: &str) -> (String, Zeroizing<String>) {
+    (name.to_owned(), Zeroizing::new(value.to_owned()))
+}
+
+/// Verifies the ID token and returns its claims. If its key is unknown, the provider's keys are
+/// fetched once more.
+fn verify(
+    ctx: &Context<'_>,
+    flow: &Flow<'_>,
+    config: &Config,
+    role: &Role,
+    request: &MethodRequest<'_>,
+    provider: &Provider,
+    token: &str,
+) -> Result<Map<String, Value>, Halt> {
+    let keys = |anew| {
+        let keys = flow.library(request, anew).keys(&provider.keys_url);
+        keys.map_err(|unread| unread.refuse(&format!("{UNVERIFIED}fetching keys: ")))
+    };
+    let (algorithm, claims) = verify_by(token, keys)?.map_err(|error| match error {
+        Unverified::Malformed(message) => unverified(message),
+        Unverified::UnknownKey | Unverified::Signature => unverified("failed to verify id token signature"),
+    })?;
+    let expected = Expected {
+        algorithms: &config.algorithms,
+        issuer: &provider.issuer,
+        subject: "",
+        audiences: std::slice::from_ref(&flow.client.id),
+        leeways: role.leeways,
+        needs_time: true,
+        now_s: now_s(ctx),
+    };
+    expected.check(algorithm, &claims).map_err(unverified)?;
+    Ok(claims)
+}
+
+/// Checks that the ID token belongs to this flow and client, and that the role allows its user
+/// (OpenID Connect Core 1.0, 3.1.3.7).
+fn check(
+    ctx: &Context<'_>,
+    flow: &Flow<'_>,
+    role: &Role,
+    sent: &Sent,
+    claims: &Map<String, Value>,
+) -> Result<(), Error> {
+    let text = |name: &str| claims.get(name).and_then(Value::as_str);
+    if text("nonce") != Some(sent.nonce.as_str()) {
+        return Err(failed("invalid ID token nonce."));
+    }
+    let named = audiences(claims).unwrap_or_default();
+    if (named.len() > 1 || claims.contains_key("azp")) && text("azp") != Some(flow.client.id.as_str()) {
+        return Err(unverified("the token was issued for another client (azp)"));
+    }
+    let bound = role.bound_audiences.as_deref().unwrap_or_default();
+    if !bound.is_empty() && !bound.iter().any(|one| named.contains(&one.as_str())) {
+        return Err(unverified("invalid id_token audiences"));
+    }
+    if !role.bound_subject.is_empty() && text("sub") != Some(role.bound_subject.as_str()) {
+        return Err(failed("sub claim does not match bound subject"));
+    }
+    if role.max_age_s > 0 {
+        let at_s = claims.get("auth_time").and_then(Value::as_u64);
+        let now_s = u64::try_from(now_s(ctx)).unwrap_or_default();
+        if at_s.is_none_or(|at_s| now_s.saturating_sub(at_s) > role.max_age_s + AUTH_TIME_SKEW_S) {
+            return Err(unverified("the user logged in too long ago (auth_time)"));
+        }
+    }
+    Ok(())
+}
+
+/// Adds claims from the UserInfo endpoint that the token does not have, if they are about the same
+/// user. It is no error if there are none.
+fn complete(claims: &mut Map<String, Value>, outcome: &conclave_kernel::external_call::Outcome) {
+    let said = body(outcome).ok().and_then(json::object);
+    let Some(said) = said.filter(|said| said.get("sub").is_some() && said.get("sub") == claims.get("sub"))
+    else {
+        return;
+    };
+    for (name, value) in said {
+        claims.entry(name).or_insert(value);
+    }
+}

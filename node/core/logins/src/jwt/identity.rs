@@ -1,0 +1,109 @@
+//! Reads the user from the claims that a role names, and accepts the login.
+
+use std::collections::BTreeMap;
+
+use serde_json::Value;
+use conclave_access::login::{Accepted, AcceptedLogin, plan_login};
+use conclave_access::method::Method;
+use conclave_kernel::backend::Request;
+use conclave_access::token::LoginOrigin;
+use conclave_kernel::mount::Mount;
+use conclave_kernel::error::Error;
+use conclave_kernel::context::Context;
+
+use super::claims::{check_bound, find, listed, metadata};
+use super::role::Role;
+
+/// The hint for a token from which the provider has left the groups out.
+const ELSEWHERE: &str = "is not in the token, because the user is in too many groups (Entra ID: 200): \
+                         have the provider send only the groups that are assigned to this application, \
+                         or its app roles";
+
+/// The user that the claims are about.
+pub struct Known {
+    name: String,
+    metadata: BTreeMap<String, String>,
+    groups: Vec<String>,
+}
+
+/// Reads the user from the claims. Error messages name claims, as the role spells them, and never
+/// their values.
+pub fn known(role: &Role, role_name: &str, claims: &Value) -> Result<Known, String> {
+    let named = &role.user_claim;
+    let found = if role.user_claim_is_pointer { find(claims, named) } else { claims.get(named).cloned() };
+    let name = match found {
+        None | Some(Value::Null) => return Err(format!("claim {named:?} not found in token")),
+        Some(Value::String(name)) => name,
+        Some(_) => return Err(format!("claim {named:?} could not be converted to string")),
+    };
+    let nothing = BTreeMap::new();
+    let mut metadata = metadata(role.claim_mappings.as_ref().unwrap_or(&nothing), claims)?;
+    metadata.insert("role".to_owned(), role_name.to_owned());
+    let groups = groups(&role.groups_claim, claims)?;
+    if let Some(bound) = &role.bound_claims {
+        check_bound(role.comparison, bound, claims)
+            .map_err(|error| format!("error validating claims: {error}"))?;
+    }
+    Ok(Known { name, metadata, groups })
+}
+
+/// Whether the token says that the provider left a claim out because it would be too long (OpenID
+/// Connect Core 1.0, 5.6.2).
+fn is_elsewhere(claim: &str, claims: &Value) -> bool {
+    claims.get("_claim_names").is_some_and(|names| names.get(claim).is_some())
+        || (claim == "groups" && claims.get("hasgroups") == Some(&Value::Bool(true)))
+}
+
+fn groups(claim: &str, claims: &Value) -> Result<Vec<String>, String> {
+    if claim.is_empty() {
+        return Ok(Vec::new());
+    }
+    let found = find(claims, claim).ok_or_else(|| {
+        let cause = if is_elsewhere(claim, claims) { ELSEWHERE } else { "claim not found in token" };
+        format!("failed to fetch groups: {claim:?} {cause}")
+    })?;
+    let list = listed(&found);
+    let list = list.ok_or_else(|| format!("{claim:?} claim could not be converted to string list"))?;
+    let mut groups = Vec::with_capacity(list.len());
+    for group in list {
+        let group = group.as_str().ok_or("a value in groups claim could not be parsed as string")?;
+        if !group.is_empty() {
+            groups.push(group.to_owned());
+        }
+    }
+    Ok(groups)
+}
+
+/// Accepts the login of a user.
+pub fn plan(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    method: Method,
+    request: &MethodRequest<'_>,
+    role: (&str, &Role),
+    known: Known,
+    warnings: Vec<String>,
+) -> Result<AcceptedLogin, Error> {
+    let (role_name, role) = role;
+    let accepted = Accepted {
+        origin: LoginOrigin {
+            method,
+            mount_uuid: mount.uuid().to_owned(),
+            mount_accessor: mount.accessor().to_owned(),
+            alias: known.name.clone(),
+            subject: role_name.to_owned(),
+            principal: String::new(),
+        },
+        display_name: &known.name,
+        meta: known.metadata.clone(),
+        alias_meta: known.metadata,
+        // An empty list means that the user is in none of the groups that this mount reports.
+        groups: Some(known.groups),
+        params: &role.params,
+        bound_cidrs: &[],
+        path: request.full_path,
+        from: request.from,
+        warnings,
+    };
+    plan_login(ctx, mount, accepted)
+}

@@ -1,0 +1,121 @@
+//! A login with a token of a trusted issuer.
+
+use conclave_faults::{Bug, planted};
+use conclave_access::login::AcceptedLogin;
+use conclave_access::method::{self, Method};
+use conclave_kernel::backend::Request;
+use conclave_access::params::is_within;
+use conclave_kernel::mount::Mount;
+use conclave_kernel::error::Error;
+use conclave_kernel::external_call::ExternalResponses;
+use conclave_kernel::effect::Halt;
+use conclave_kernel::fields::{self, unknown_warning};
+use conclave_kernel::context::Context;
+use conclave_kernel::stored::Stored;
+use serde_json::Value;
+
+use super::config::{self, Config, Signer};
+use crate::jose::document::Unread;
+use super::role::{self, Role, RoleType};
+use super::{identity, provider};
+use crate::jose::{Expected, Unverified, Verified, audiences, verify_by};
+use crate::named;
+
+const FIELDS: [&str; 2] = ["role", "jwt"];
+const MS_PER_S: u64 = 1_000;
+/// Begins the error message for a token that is refused.
+const INVALID: &str = "error validating token: ";
+const UNVERIFIED: &str = "error verifying token signature: ";
+
+/// Plans the login.
+///
+/// # Errors
+/// [`Halt::Blocked`]: the issuer's keys must be fetched first. [`Error::Invalid`],
+/// [`Error::Denied`]: the login is refused.
+pub fn login(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    method: Method,
+    request: &MethodRequest<'_>,
+) -> Result<AcceptedLogin, Halt> {
+    let config = config::load(ctx, mount)?.ok_or_else(|| Error::invalid("could not load configuration"))?;
+    let (name, role) = role_of(ctx, mount, &config.value, request)?;
+    if role.value.role_type == RoleType::Oidc {
+        return Err(Error::invalid("role with oidc role_type is not allowed").into());
+    }
+    let token = fields::jwt(request.body, "jwt")?;
+    let token = token.ok_or_else(|| Error::invalid("missing token"))?;
+    expect_from(&role.value, request)?;
+    let (algorithm, claims) = verify(&config.value, request.responses, &token)?;
+    let audiences_bound = role.value.bound_audiences.as_deref().unwrap_or_default();
+    let expected = Expected {
+        algorithms: &config.value.algorithms,
+        issuer: &config.value.bound_issuer,
+        subject: &role.value.bound_subject,
+        audiences: audiences_bound,
+        leeways: role.value.leeways,
+        needs_time: true,
+        now_s: now_s(ctx),
+    };
+    expected.check(algorithm, &claims).map_err(|message| Error::invalid(format!("{INVALID}{message}")))?;
+    if audiences_bound.is_empty() && audiences(&claims).is_none_or(|named| !named.is_empty()) {
+        let message = "audience claim found in JWT but no audiences bound to the role";
+        return Err(Error::invalid(message).into());
+    }
+    let claims = Value::Object(claims);
+    let known = identity::known(&role.value, &name, &claims).map_err(Error::Invalid)?;
+    let warnings = unknown_warning(request.body.keys().map(String::as_str), &FIELDS);
+    let mut plan = identity::plan(ctx, mount, method, request, (&name, &role.value), known, warnings)?;
+    if !planted::is(Bug::SignerUnguarded) {
+        plan.txn.require(config::key(ctx.barrier, mount.uuid()), config.revision);
+    }
+    plan.txn.require(named::key::<role::Role>(ctx, mount.uuid(), &name), role.revision);
+    Ok(plan)
+}
+
+/// The role that the request names, or else the mount's default role.
+pub fn role_of(
+    ctx: &Context<'_>,
+    mount: &Mount,
+    config: &Config,
+    request: &MethodRequest<'_>,
+) -> Result<(String, Stored<Role>), Error> {
+    let named = fields::text(request.body, "role")?.filter(|name| !name.is_empty());
+    let named = named.unwrap_or_else(|| config.default_role.clone());
+    if named.is_empty() {
+        return Err(Error::invalid("missing role"));
+    }
+    let name = method::subject(&named).map_err(|_| Error::invalid("no role has such a name"))?;
+    match named::load::<role::Role>(ctx, mount.uuid(), &name)? {
+        Some(role) => Ok((name, role)),
+        None => Err(Error::invalid(format!("role {name:?} could not be found"))),
+    }
+}
+
+/// Checks that the role allows the caller's address, before any other server is asked.
+pub fn expect_from(role: &Role, request: &MethodRequest<'_>) -> Result<(), Error> {
+    let bound = &role.params.bound_cidrs;
+    if bound.is_empty() || is_within(bound, request.from) { Ok(()) } else { Err(Error::Denied) }
+}
+
+pub fn now_s(ctx: &Context<'_>) -> i64 {
+    i64::try_from(ctx.agreed_ms / MS_PER_S).unwrap_or(i64::MAX)
+}
+
+/// Verifies a token with the keys of the mount's issuer.
+fn verify(config: &Config, responses: &ExternalResponses, token: &str) -> Result<Verified, Halt> {
+    let before = format!("{INVALID}{UNVERIFIED}");
+    let refuse = |unread: Unread| unread.refuse(&format!("{before}fetching keys: "));
+    let wrong_signature = match &config.signer {
+        Signer::Given { .. } => "no known key successfully validated the token signature",
+        _ => "failed to verify id token signature",
+    };
+    let refused = |unverified| {
+        let message = match unverified {
+            Unverified::Malformed(message) => message,
+            Unverified::UnknownKey | Unverified::Signature => wrong_signature,
+        };
+        Halt::Refused(Error::invalid(format!("{before}{message}")))
+    };
+    verify_by(token, |anew| provider::keys(config, responses, anew).map_err(refuse))?.map_err(refused)
+}

@@ -1,0 +1,355 @@
+//! The authorization code flow of OpenID Connect.
+//!
+//! ```text
+//! oidc/auth_url  -> the provider's URL, with an encrypted state that is not stored
+//! oidc/callback  -> checks that state, exchanges the code for an ID token (PKCE), logs the user in
+//! ```
+//!
+//! The two requests can be answered by different nodes.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use sha2::{Digest as _, Sha256};
+use subtle::ConstantTimeEq as _;
+use url::Url;
+use zeroize::Zeroizing;
+use conclave_access::login::AcceptedLogin;
+use conclave_access::method::{LoginOutcome, Method};
+use conclave_kernel::backend::Request;
+use conclave_kernel::crypto::{Carried, Kind};
+use conclave_kernel::mount::Mount;
+use conclave_kernel::error::Error;
+use conclave_kernel::effect::Halt;
+use conclave_kernel::external_call::URL_BYTES_MAX;
+use conclave_kernel::fields;
+use conclave_kernel::context::Context;
+use conclave_kernel::plan::{Plan, Reply};
+use conclave_kernel::query::Query;
+use conclave_kernel::stored::{self, Stored};
+
+use super::config::{self, Client, Config, Signer};
+use crate::jose::document::{Library, Unread};
+use super::login::{expect_from, role_of};
+use super::provider::Provider;
+use super::role::{self, Role};
+use super::{exchange, identity};
+use crate::named;
+
+/// Version of the record's form.
+const VERSION: u32 = 1;
+/// How long a user may take to log in at the provider, in milliseconds.
+const STATE_MS: u64 = 10 * 60 * 1_000;
+/// Random bytes of a state, a nonce or a verifier.
+const RANDOM_BYTES: usize = 32;
+/// Longest nonce of a client, in bytes.
+const CLIENT_NONCE_BYTES_MAX: usize = 256;
+/// Longest code of a provider, in bytes.
+const CODE_BYTES_MAX: usize = 4_096;
+/// Longest accepted `state`, in bytes.
+const STATE_BYTES_MAX: usize = 8 * 1024;
+/// Begins the error message for a login that failed.
+const FAILED: &str = "login failed: ";
+
+/// Error codes that a provider may return (RFC 6749, 4.1.2.1).
+const REFUSALS: [&str; 7] = [
+    "invalid_request",
+    "unauthorized_client",
+    "access_denied",
+    "unsupported_response_type",
+    "invalid_scope",
+    "server_error",
+    "temporarily_unavailable",
+];
+
+/// A login that was started with `oidc/auth_url`. Its encrypted form is the `state` parameter, so
+/// that clients without a token store nothing in the cluster.
+#[derive(Serialize, Deserialize)]
+pub struct Sent {
+    version: u32,
+    mount_uuid: String,
+    /// When it expires, in Unix milliseconds of the cluster's time.
+    until_ms: u64,
+    role: String,
+    pub redirect_uri: String,
+    pub nonce: String,
+    pub verifier: String,
+    client_nonce: String,
+}
+
+/// The provider of a mount, and the client that the mount is registered as.
+pub struct Flow<'a> {
+    pub client: &'a Client,
+    pub issuer: &'a str,
+    pub authorities: &'a str,
+}
+
+impl<'a> Flow<'a> {
+    fn of(config: &'a Config) -> Result<Self, Error> {
+        match (&config.client, &config.signer) {
+            (Some(client), Signer::Discovered { url, ca_pem }) => {
+                Ok(Self { client, issuer: url, authorities: ca_pem })
+            }
+            _ => Err(Error::invalid("OIDC login is not configured for this mount")),
+        }
+    }
+
+    pub fn library<'l>(&'l self, request: &MethodRequest<'l>, anew: bool) -> Library<'l> {
+        Library { responses: request.responses, authorities: self.authorities, bearer: "", anew }
+    }
+}
+
+impl Sent {
+    fn seal(&self, ctx: &mut Context<'_>) -> String {
+        let payload = Zeroizing::new(serde_json::to_vec(self).expect("text and numbers always become JSON"));
+        URL_SAFE_NO_PAD.encode(ctx.barrier.seal_carried(Carried::OidcState, &payload, ctx.rng))
+    }
+
+    /// Decrypts a state of this mount, unless it has expired.
+    fn open(ctx: &Context<'_>, mount: &Mount, state: &str) -> Option<Self> {
+        let sealed = URL_SAFE_NO_PAD.decode(state).ok()?;
+        let payload = ctx.barrier.open_carried(Carried::OidcState, &sealed)?;
+        let sent: Self = serde_json::from_slice(&payload).ok()?;
+        let holds = sent.version == VERSION && sent.mount_uuid == mount.uuid() && ctx.now_ms < sent.until_ms;
+        holds.then_some(sent)
+    }
+
+    /// The key of the record that marks this state as used.
+    fn key(&self, ctx: &Context<'_>) -> Vec<u8> {
+        ctx.barrier.key(Kind::OidcState, [self.mount_uuid.as_str(), &self.nonce])
+    }
+}
+
+/// Marks a state as used.
+#[derive(Serialize, Deserialize)]
+struct UsedState {}
+
+/// Returns the URL for the user's login at the provider. If `redirect_uri` is not allowed, the URL
+/// is empty, and the response does not reveal why, since clients need no token.
+pub fn auth_url(ctx: &mut Context<'_>, mount: &Mount, request: &MethodRequest<'_>) -> Result<Plan, Halt> {
+    let config = config::load(ctx, mount)?.ok_or_else(|| Error::invalid("could not load configuration"))?;
+    let flow = Flow::of(&config.value)?;
+    let (role_name, role) = role_of(ctx, mount, &config.value, request)?;
+    let client_nonce = fields::bounded_text(request.body, "client_nonce", CLIENT_NONCE_BYTES_MAX)?;
+    let redirect_uri = fields::bounded_text(request.body, "redirect_uri", URL_BYTES_MAX)?;
+    if redirect_uri.is_empty() {
+        return Err(Error::invalid("missing redirect_uri").into());
+    }
+    let nowhere = || -> Plan { Reply::json(&json!({ "auth_url": "" })).into() };
+    if !is_allowed(&redirect_uri, role.value.redirect_uris.as_deref().unwrap_or_default()) {
+        return Ok(nowhere());
+    }
+    let provider = match Provider::discover(&flow.library(request, false), flow.issuer) {
+        Ok(provider) => provider,
+        Err(Unread::Halt(halt)) => return Err(halt),
+        // The cause is not secret, and the user has no other way to learn it.
+        Err(Unread::Bad(cause)) => {
+            let mut answer = nowhere();
+            answer.reply.warnings.push(format!("the provider cannot be used: {cause}"));
+            return Ok(answer);
+        }
+    };
+    let Some(mut url) = provider.authorization_url.and_then(|url| Url::parse(&url).ok()) else {
+        return Ok(nowhere());
+    };
+    let sent = Sent {
+        version: VERSION,
+        mount_uuid: mount.uuid().to_owned(),
+        until_ms: ctx.now_ms.saturating_add(STATE_MS),
+        role: role_name,
+        redirect_uri,
+        nonce: random(ctx),
+        verifier: random(ctx),
+        client_nonce,
+    };
+    let state = sent.seal(ctx);
+    complete(&mut url, &flow, &role.value, &state, &sent);
+    if config.value.is_form_post() {
+        url.query_pairs_mut().append_pair("response_mode", config::FORM_POST);
+    }
+    Ok(Reply::json(&json!({ "auth_url": url.as_str() })).into())
+}
+
+fn complete(url: &mut Url, flow: &Flow<'_>, role: &Role, state: &str, sent: &Sent) {
+    let scopes = role.scopes.iter().flatten().map(String::as_str).filter(|scope| *scope != "openid");
+    let scopes: Vec<&str> = std::iter::once("openid").chain(scopes).collect();
+    let challenge = URL_SAFE_NO_PAD.encode(Sha256::digest(sent.verifier.as_bytes()));
+    let mut query = url.query_pairs_mut();
+    query
+        .append_pair("client_id", &flow.client.id)
+        .append_pair("code_challenge", &challenge)
+        .append_pair("code_challenge_method", "S256");
+    if role.max_age_s > 0 {
+        query.append_pair("max_age", &role.max_age_s.to_string());
+    }
+    query
+        .append_pair("nonce", &sent.nonce)
+        .append_pair("redirect_uri", &sent.redirect_uri)
+        .append_pair("response_type", "code")
+        .append_pair("scope", &scopes.join(" "))
+        .append_pair("state", state);
+}
+
+fn random(ctx: &mut Context<'_>) -> String {
+    let mut bytes = [0; RANDOM_BYTES];
+    ctx.rng.fill_bytes(&mut bytes);
+    URL_SAFE_NO_PAD.encode(bytes)
+}
+
+/// Whether the provider may redirect users to `uri`. For loopback addresses any port is allowed
+/// (RFC 8252, 7.3).
+fn is_allowed(uri: &str, allowed: &[String]) -> bool {
+    let without_port = |text: &str| {
+        let mut url = Url::parse(text).ok()?;
+        url.set_port(None).ok()?;
+        Some(url)
+    };
+    let Ok(url) = Url::parse(uri) else { return false };
+    if !matches!(url.host_str(), Some("localhost" | "127.0.0.1" | "[::1]")) {
+        return allowed.iter().any(|one| one == uri);
+    }
+    without_port(uri).is_some_and(|url| allowed.iter().any(|one| without_port(one).as_ref() == Some(&url)))
+}
+
+/// Completes a login after the provider has redirected the user. An accepted login marks the state
+/// as used, whether or not a second factor is then proven. A refused one stores nothing, since any
+/// client can cause it.
+///
+/// # Errors
+/// [`Error::Invalid`]: the state is unknown, expired or used; or the login is refused.
+pub fn callback(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    method: Method,
+    request: &MethodRequest<'_>,
+) -> Result<LoginOutcome, Error> {
+    let config = config::load(ctx, mount)?.ok_or_else(|| failed("Could not load configuration"))?;
+    let sent = sent(ctx, mount, request.query).ok_or_else(|| failed("Expired or missing OAuth state."))?;
+    let key = sent.key(ctx);
+    if stored::load::<UsedState>(ctx.view, ctx.barrier, &key, ctx.now_ms)?.is_some() {
+        return Err(failed("Expired or missing OAuth state."));
+    }
+    match finish(ctx, mount, method, request, &config, &sent) {
+        Ok(mut login) => {
+            let spent = &mut login.token.spent;
+            spent.require(key.clone(), 0);
+            stored::put(ctx, spent, &key, mount.uuid(), &UsedState {}, sent.until_ms)?;
+            Ok(LoginOutcome::Accepted(login))
+        }
+        halted => LoginOutcome::of(halted),
+    }
+}
+
+/// Receives the form of the response mode `form_post`, and returns its code and state for the `GET` that
+/// completes the login. Clients send both requests, so the state is not used up here.
+///
+/// The code is not stored: the caller who began a login could otherwise collect the token of a user whom they have
+/// sent to the provider (CVE-2026-33757).
+///
+/// # Errors
+/// [`Error::Unsupported`]: the mount has another response mode. [`Error::Invalid`]: the state is unknown or
+/// expired, or the form has an error instead of a code.
+pub fn posted(ctx: &Context<'_>, mount: &Mount, request: &MethodRequest<'_>) -> Result<Plan, Error> {
+    let config = config::load(ctx, mount)?.ok_or_else(|| failed("Could not load configuration"))?;
+    if !config.value.is_form_post() {
+        return Err(Error::Unsupported);
+    }
+    let state = fields::bounded_text(request.body, "state", STATE_BYTES_MAX)?;
+    Sent::open(ctx, mount, &state).ok_or_else(|| failed("Expired or missing OAuth state."))?;
+    expect_no_refusal(&fields::text(request.body, "error")?.unwrap_or_default())?;
+    let code = fields::bounded_text(request.body, "code", CODE_BYTES_MAX)?;
+    if code.is_empty() {
+        return Err(failed("No code or id_token received."));
+    }
+    let warning = "the login is not complete yet: send code and state to this path with GET".to_owned();
+    Ok(Reply { warnings: vec![warning], ..Reply::json(&json!({ "code": code, "state": state })) }.into())
+}
+
+/// Fails if the provider has sent an error code. Only known codes are repeated.
+fn expect_no_refusal(error: &str) -> Result<(), Error> {
+    let refusal = error.trim().to_ascii_lowercase();
+    if refusal.is_empty() {
+        return Ok(());
+    }
+    let known = REFUSALS.iter().find(|known| **known == refusal);
+    let unknown = "An unknown error occurred during OIDC authentication. Check server logs for details";
+    Err(failed(known.copied().unwrap_or(unknown)))
+}
+
+/// The started login in the request's `state`.
+fn sent(ctx: &Context<'_>, mount: &Mount, query: &Query) -> Option<Sent> {
+    let state = query.first("state").filter(|state| state.len() <= STATE_BYTES_MAX)?;
+    Sent::open(ctx, mount, state)
+}
+
+/// The role in the request's `state`.
+pub fn role_in_state(ctx: &Context<'_>, mount: &Mount, query: &Query) -> Option<String> {
+    sent(ctx, mount, query).map(|sent| sent.role)
+}
+
+fn finish(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    method: Method,
+    request: &MethodRequest<'_>,
+    config: &Stored<Config>,
+    sent: &Sent,
+) -> Result<AcceptedLogin, Halt> {
+    let flow = Flow::of(&config.value)?;
+    let role = named::load::<role::Role>(ctx, mount.uuid(), &sent.role)?
+        .ok_or_else(|| failed("Role could not be found"))?;
+    let given = |name: &str| request.query.first(name).unwrap_or_default();
+    expect_no_refusal(given("error"))?;
+    let is_same = sent.client_nonce.as_bytes().ct_eq(given("client_nonce").as_bytes());
+    if !sent.client_nonce.is_empty() && !bool::from(is_same) {
+        return Err(Error::invalid("invalid client_nonce").into());
+    }
+    expect_from(&role.value, request)?;
+    let code = given("code");
+    if code.is_empty() || code.len() > CODE_BYTES_MAX {
+        return Err(failed("No code or id_token received.").into());
+    }
+    let claims = exchange::claims(ctx, &flow, &config.value, &role.value, request, sent, code)?;
+    let known = identity::known(&role.value, &sent.role, &claims).map_err(|message| failed(&message))?;
+    let role_named = (sent.role.as_str(), &role.value);
+    let mut plan = identity::plan(ctx, mount, method, request, role_named, known, Vec::new())?;
+    plan.txn.require(config::key(ctx.barrier, mount.uuid()), config.revision);
+    plan.txn.require(named::key::<role::Role>(ctx, mount.uuid(), &sent.role), role.revision);
+    Ok(plan)
+}
+
+pub fn failed(message: &str) -> Error {
+    Error::invalid(format!("{FAILED}{message}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn people_are_sent_back_to_where_a_role_allows_and_nowhere_else() {
+        let allowed = ["https://ui.example/cb".to_owned(), "http://localhost:8250/oidc/callback".to_owned()];
+        for (uri, is_taken) in [
+            ("https://ui.example/cb", true),
+            ("https://ui.example/cb/", false),
+            ("https://ui.example/cb?x=1", false),
+            ("https://ui.example:8443/cb", false),
+            ("http://ui.example/cb", false),
+            ("https://ui.example.evil.example/cb", false),
+            ("https://ui.example@evil.example/cb", false),
+            ("http://localhost:8250/oidc/callback", true),
+            ("http://localhost:9999/oidc/callback", true),
+            ("http://localhost/oidc/callback", true),
+            ("http://127.0.0.1:8250/oidc/callback", false),
+            ("https://localhost:8250/oidc/callback", false),
+            ("http://localhost:8250/oidc/callback/x", false),
+            ("http://localhost:8250@evil.example/oidc/callback", false),
+            ("http://localhost.evil.example/oidc/callback", false),
+            ("", false),
+            ("cb", false),
+        ] {
+            assert_eq!(is_allowed(uri, &allowed), is_taken, "{uri}");
+        }
+    }
+}

@@ -1,0 +1,86 @@
+//! OpenID Connect providers and other trusted issuers: their discovery documents and keys.
+
+use serde_json::Value;
+use conclave_kernel::external_call::{ExternalResponses, is_url};
+
+use super::config::{Config, Signer};
+use crate::jose::document::{Library, Unread, WELL_KNOWN};
+use crate::jose::{Key, KeySet};
+
+/// The contents of a provider's discovery document.
+pub struct Provider {
+    pub issuer: String,
+    pub keys_url: String,
+    pub authorization_url: Option<String>,
+    pub token_url: Option<String>,
+    pub user_url: Option<String>,
+    /// The provider accepts the client secret only in the body (`client_secret_post`).
+    pub secret_in_body: bool,
+}
+
+impl Provider {
+    /// Fetches the discovery document of `issuer`, which must have the same issuer (OpenID Connect
+    /// Discovery 1.0, 4.3).
+    pub fn discover(library: &Library<'_>, issuer: &str) -> Result<Self, Unread> {
+        let document = library.object(&format!("{}/{WELL_KNOWN}", issuer.trim_end_matches('/')))?;
+        let text = |name: &str| document.get(name).and_then(Value::as_str);
+        match text("issuer") {
+            Some(named) if named == issuer => {}
+            // Often the difference is a trailing slash, so the operator needs to see both.
+            Some(named) if is_url(named) => {
+                return Err(Unread::Bad(format!(
+                    "the issuer must be spelled as the provider spells it: it calls itself {named:?}, \
+                     not {issuer:?}"
+                )));
+            }
+            _ => return Err(Unread::Bad("the provider's document names no issuer".to_owned())),
+        }
+        let url = |name: &str| match text(name) {
+            None | Some("") => Ok(None),
+            // A provider with an https URL must not refer to http URLs.
+            Some(url) if is_url(url) && (url.starts_with("https:") || issuer.starts_with("http:")) => {
+                Ok(Some(url.to_owned()))
+            }
+            Some(_) => Err(Unread::Bad(format!("the provider's {name} cannot be used"))),
+        };
+        let keys_url =
+            url("jwks_uri")?.ok_or_else(|| Unread::Bad("the provider has no jwks_uri".to_owned()))?;
+        let methods = document.get("token_endpoint_auth_methods_supported").and_then(Value::as_array);
+        let takes = |method: &str| methods.is_some_and(|methods| methods.iter().any(|one| one == method));
+        Ok(Self {
+            issuer: issuer.to_owned(),
+            keys_url,
+            authorization_url: url("authorization_endpoint")?,
+            token_url: url("token_endpoint")?,
+            user_url: url("userinfo_endpoint")?,
+            secret_in_body: takes("client_secret_post") && !takes("client_secret_basic"),
+        })
+    }
+}
+
+/// The keys of the issuer that a mount trusts.
+pub fn keys(config: &Config, responses: &ExternalResponses, anew: bool) -> Result<KeySet, Unread> {
+    let library = |authorities| Library { responses, authorities, bearer: "", anew };
+    match &config.signer {
+        Signer::Given { pems } => {
+            let keys: Result<Vec<Key>, &str> = pems.iter().map(|pem| Key::of_pem(pem)).collect();
+            keys.map(KeySet::given).map_err(|message| Unread::Bad(message.to_owned()))
+        }
+        Signer::Published { url, ca_pem } => library(ca_pem).keys(url),
+        Signer::Discovered { url, ca_pem } => {
+            // The URL of the keys changes less often than the keys do.
+            let provider = Provider::discover(&Library { anew: false, ..library(ca_pem) }, url)?;
+            library(ca_pem).keys(&provider.keys_url)
+        }
+    }
+}
+
+/// Checks that the issuer's documents can be fetched now, and are well formed.
+pub fn check(config: &Config, responses: &ExternalResponses) -> Result<(), Unread> {
+    let library = |authorities| Library { responses, authorities, bearer: "", anew: true };
+    match &config.signer {
+        Signer::Given { .. } => Ok(()),
+        Signer::Published { url, ca_pem } => library(ca_pem).keys(url).map(drop),
+        Signer::Discovered { url, ca_pem } => Provider::discover(&library(ca_pem), url).map(drop),
+    }
+}

@@ -1,0 +1,73 @@
+//! How to reach a mount's Kubernetes cluster: the certificate authorities of its API server, and
+//! the token for requests to it. Missing settings are taken from the pod that the node runs in.
+
+use rustls_pki_types::CertificateDer;
+use rustls_pki_types::pem::PemObject as _;
+use zeroize::Zeroizing;
+use conclave_kernel::error::Error;
+use conclave_kernel::external_call::{ExternalRequest, ExternalResponses, PodFile, holds_authorities};
+use conclave_kernel::effect::Halt;
+
+use super::config::Config;
+
+pub struct Access {
+    /// As PEM; never empty.
+    pub authorities: String,
+    /// The token for requests to the API server; empty: there is none.
+    pub reviewer: Zeroizing<String>,
+}
+
+impl Access {
+    /// # Errors
+    /// [`Halt::Blocked`]: a file of the pod must be read first. [`Error::Invalid`]: there are no
+    /// certificate authorities for the cluster.
+    pub fn of(config: &Config, responses: &ExternalResponses) -> Result<Self, Halt> {
+        let reviewer = Zeroizing::new(config.reviewer_token.clone());
+        let is_complete = !config.ca_cert.is_empty() && !reviewer.is_empty();
+        if is_complete || config.disable_local_ca_jwt {
+            return Ok(Self { authorities: config.ca_cert.clone(), reviewer });
+        }
+        let own = read(responses, PodFile::Authorities)?;
+        // An empty text would mean the system's certificate authorities.
+        let own = own.and_then(|own| {
+            let is_usable = !own.is_empty() && holds_authorities(&own);
+            is_usable
+                .then_some(own)
+                .ok_or_else(|| "ca.crt of its service account holds no certificates".to_owned())
+        });
+        let authorities = match (config.ca_cert.as_str(), &own) {
+            ("", Ok(own)) => own.as_str().to_owned(),
+            ("", Err(why)) => {
+                let message =
+                    format!("kubernetes_ca_cert must be set, since the node has none from a pod: {why}");
+                return Err(Error::Invalid(message).into());
+            }
+            (given, _) => given.to_owned(),
+        };
+        // The pod's token must be sent only to the API server of the pod's own cluster, and to no
+        // other server that a mount may name.
+        let is_own =
+            config.api_server().starts_with("https://") && own.is_ok_and(|own| is_among(&authorities, &own));
+        if !reviewer.is_empty() || !is_own {
+            return Ok(Self { authorities, reviewer });
+        }
+        // Without a reviewer's token, each service account's token is reviewed with itself.
+        let reviewer = read(responses, PodFile::Token)?.unwrap_or_default();
+        Ok(Self { authorities, reviewer })
+    }
+}
+
+/// The trimmed content of a file, or the reason why it cannot be read.
+fn read(responses: &ExternalResponses, file: PodFile) -> Result<Result<Zeroizing<String>, String>, Halt> {
+    let content = responses.outcome(ExternalRequest::pod_file(file))?.as_ref();
+    Ok(content.map_err(Clone::clone).map(|response| {
+        let text = std::str::from_utf8(&response.body).unwrap_or_default();
+        Zeroizing::new(text.trim().to_owned())
+    }))
+}
+
+/// Whether each certificate of `some` is one of `all`.
+fn is_among(some: &str, all: &str) -> bool {
+    let all: Vec<_> = CertificateDer::pem_slice_iter(all.as_bytes()).filter_map(Result::ok).collect();
+    CertificateDer::pem_slice_iter(some.as_bytes()).all(|one| one.is_ok_and(|one| all.contains(&one)))
+}

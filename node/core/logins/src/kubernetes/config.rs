@@ -1,0 +1,189 @@
+//! The settings of a mount: how to reach its Kubernetes cluster, and how to verify tokens.
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+use url::Url;
+use conclave_kernel::backend::Request;
+use conclave_kernel::crypto::{Barrier, Kind};
+use conclave_kernel::mount::Mount;
+use conclave_kernel::error::Error;
+use conclave_kernel::effect::Halt;
+use conclave_kernel::external_call::{holds_authorities, is_secret, is_url};
+use conclave_kernel::fields;
+use conclave_kernel::context::Context;
+use conclave_kernel::plan::{Plan, Reply};
+use conclave_kernel::stored::{self, Stored};
+
+use super::access::Access;
+use super::keys;
+use crate::jose::Key;
+
+/// Version of the record's form: every field that came later has a default.
+const VERSION: u32 = 1;
+/// Maximum number of configured keys.
+const KEYS_MAX: usize = 32;
+/// Longest text in PEM and longest token, in bytes.
+const PEM_BYTES_MAX: usize = 64 * 1024;
+/// Longest other text, in bytes.
+const TEXT_BYTES_MAX: usize = 2_048;
+
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Config {
+    version: u32,
+    /// A URL.
+    pub host: String,
+    pub ca_cert: String,
+    /// The token for review requests; empty: that of the pod, or else the token under review.
+    pub reviewer_token: String,
+    /// If this and `jwks_url` are empty, only the cluster verifies signatures.
+    pub pem_keys: Vec<String>,
+    /// Where the cluster publishes its keys.
+    #[serde(default)]
+    pub jwks_url: String,
+    /// A token with a valid signature is accepted until it expires, without a review by the
+    /// cluster.
+    #[serde(default)]
+    pub disable_token_review: bool,
+    pub issuer: String,
+    pub checks_issuer: bool,
+    /// Do not take missing settings from the pod that the node runs in.
+    pub disable_local_ca_jwt: bool,
+}
+
+pub fn key(barrier: &Barrier, mount_uuid: &str) -> Vec<u8> {
+    barrier.key(Kind::KubernetesConfig, [mount_uuid])
+}
+
+pub fn load(ctx: &Context<'_>, mount: &Mount) -> Result<Option<Stored<Config>>, Error> {
+    let key = key(ctx.barrier, mount.uuid());
+    match stored::load::<Config>(ctx.view, ctx.barrier, &key, ctx.now_ms)? {
+        Some(config) if config.value.version != VERSION => Err(stored::unknown()),
+        config => Ok(config),
+    }
+}
+
+/// The settings, without the token.
+pub fn read(ctx: &Context<'_>, mount: &Mount) -> Result<Plan, Error> {
+    let config = load(ctx, mount)?.ok_or(Error::NotFound)?.value;
+    let mut shown = json!({
+        "disable_iss_validation": !config.checks_issuer,
+        "disable_local_ca_jwt": config.disable_local_ca_jwt,
+        "issuer": config.issuer,
+        "kubernetes_ca_cert": config.ca_cert,
+        "kubernetes_host": config.host,
+        "pem_keys": config.pem_keys,
+        "token_reviewer_jwt_set": !config.reviewer_token.is_empty(),
+    });
+    if config.disable_token_review || !config.jwks_url.is_empty() {
+        shown["disable_token_review"] = config.disable_token_review.into();
+        shown["jwks_url"] = config.jwks_url.into();
+    }
+    Ok(Reply::json(&shown).into())
+}
+
+/// Replaces the settings. Missing ones must be available from the pod that this node runs in.
+pub fn write(ctx: &mut Context<'_>, mount: &Mount, request: &MethodRequest<'_>) -> Result<Plan, Halt> {
+    let revision = load(ctx, mount)?.map_or(0, |found| found.revision);
+    let config = Config::of(request.body)?;
+    if !config.disable_token_review || keys::is_at_cluster(&config) {
+        Access::of(&config, request.responses)?;
+    }
+    let mut txn = mount.guarded_txn(ctx);
+    let key = key(ctx.barrier, mount.uuid());
+    txn.require(key.clone(), revision);
+    stored::put(ctx, &mut txn, &key, mount.uuid(), &config, 0)?;
+    Ok(Plan { txn, reply: Reply::no_content() })
+}
+
+/// The URL of `host`, which may have a port, and need not have a scheme.
+fn url_of(host: &str) -> String {
+    let scheme = if host.contains("://") { "" } else { "https://" };
+    format!("{scheme}{}", host.trim_end_matches('/'))
+}
+
+/// Checks that there is at most one source of keys, and one where tokens are not reviewed.
+fn check_keys(pem_keys: &[String], jwks_url: &str, disable_token_review: bool) -> Result<(), Error> {
+    match (pem_keys.is_empty(), jwks_url.is_empty()) {
+        (false, false) => Err(Error::invalid("only one of pem_keys and jwks_url can be set")),
+        (true, true) if disable_token_review => Err(Error::invalid(
+            "disable_token_review needs the cluster's keys: set pem_keys, or jwks_url, which is \
+             /openid/v1/jwks at the API server",
+        )),
+        _ => Ok(()),
+    }
+}
+
+impl Config {
+    /// Whether this server verifies the signatures of tokens.
+    pub fn has_keys(&self) -> bool {
+        !self.pem_keys.is_empty() || !self.jwks_url.is_empty()
+    }
+
+    /// The URL of the API server, without a slash at its end.
+    pub fn api_server(&self) -> String {
+        url_of(&self.host)
+    }
+
+    fn of(body: &Map<String, Value>) -> Result<Self, Error> {
+        let host = fields::bounded_text(body, "kubernetes_host", TEXT_BYTES_MAX)?;
+        if host.is_empty() {
+            return Err(Error::invalid("no host provided"));
+        }
+        let ca_cert = fields::bounded_text(body, "kubernetes_ca_cert", PEM_BYTES_MAX)?;
+        let disable_local_ca_jwt = fields::boolean(body, "disable_local_ca_jwt")?.unwrap_or(false);
+        if disable_local_ca_jwt && ca_cert.is_empty() {
+            return Err(Error::invalid("kubernetes_ca_cert must be given when disable_local_ca_jwt is true"));
+        }
+        let pem_keys = fields::pems(body, "pem_keys")?;
+        if pem_keys.len() > KEYS_MAX || pem_keys.iter().any(|pem| pem.len() > PEM_BYTES_MAX) {
+            return Err(Error::invalid(format!(
+                "pem_keys has at most {KEYS_MAX} keys of {PEM_BYTES_MAX} bytes"
+            )));
+        }
+        for pem in &pem_keys {
+            Key::of_pem(pem).map_err(Error::invalid)?;
+        }
+        let jwks_url = fields::bounded_text(body, "jwks_url", TEXT_BYTES_MAX)?;
+        if !jwks_url.is_empty() && (!is_url(&jwks_url) || Url::parse(&jwks_url).is_err()) {
+            return Err(Error::invalid("jwks_url must be a URL"));
+        }
+        let disable_token_review =
+            fields::boolean(body, "disable_token_review")?.unwrap_or(!jwks_url.is_empty());
+        check_keys(&pem_keys, &jwks_url, disable_token_review)?;
+        if disable_token_review && Url::parse(&jwks_url).is_ok_and(|url| !is_secret(&url)) {
+            return Err(Error::invalid(
+                "jwks_url must be https when the cluster does not review tokens: a forged key would allow \
+                 logins as any service account",
+            ));
+        }
+        let issuer = fields::bounded_text(body, "issuer", TEXT_BYTES_MAX)?;
+        let disable_iss_validation =
+            fields::boolean(body, "disable_iss_validation")?.unwrap_or(!disable_token_review);
+        if disable_token_review && !disable_iss_validation && issuer.is_empty() {
+            return Err(Error::invalid(
+                "issuer must be set when the cluster does not review tokens: it is the issuer in the \
+                 cluster's /.well-known/openid-configuration",
+            ));
+        }
+        if !is_url(&url_of(&host)) || host.contains(['?', '#']) {
+            return Err(Error::invalid("kubernetes_host must be a host, host:port or a URL"));
+        }
+        if !holds_authorities(&ca_cert) {
+            return Err(Error::invalid("kubernetes_ca_cert holds no certificates"));
+        }
+        Ok(Self {
+            version: VERSION,
+            host,
+            ca_cert,
+            reviewer_token: fields::bounded_text(body, "token_reviewer_jwt", PEM_BYTES_MAX)?
+                .trim()
+                .to_owned(),
+            pem_keys,
+            jwks_url,
+            disable_token_review,
+            issuer,
+            checks_issuer: !disable_iss_validation,
+            disable_local_ca_jwt,
+        })
+    }
+}

@@ -1,0 +1,39 @@
+//! The public keys that verify a cluster's tokens: configured, or published by the cluster.
+
+use conclave_kernel::error::Error;
+use conclave_kernel::external_call::ExternalResponses;
+use conclave_kernel::effect::Halt;
+
+use super::access::Access;
+use super::config::Config;
+use crate::jose::{Key, KeySet};
+use crate::jose::document::{Library, Unread};
+
+/// The keys of the mount's cluster. `anew`: cached ones are not enough.
+///
+/// # Errors
+/// [`Halt::Blocked`]: they must be fetched first. [`Error::Upstream`]: they cannot be fetched.
+pub fn keys(config: &Config, responses: &ExternalResponses, anew: bool) -> Result<KeySet, Halt> {
+    if config.jwks_url.is_empty() {
+        let keys: Result<Vec<Key>, &str> = config.pem_keys.iter().map(|pem| Key::of_pem(pem)).collect();
+        return Ok(KeySet::given(keys.map_err(Error::invalid)?));
+    }
+    let access = if is_at_cluster(config) { Some(Access::of(config, responses)?) } else { None };
+    // At any other URL the keys are public, as with clusters that publish their issuer on the
+    // Internet.
+    let (authorities, bearer) =
+        access.as_ref().map_or(("", ""), |access| (access.authorities.as_str(), access.reviewer.as_str()));
+    let library = Library { responses, authorities, bearer, anew };
+    library.keys(&config.jwks_url).map_err(|unread| match unread {
+        Unread::Halt(halt) => halt,
+        Unread::Bad(message) => {
+            Error::Upstream(format!("the keys at jwks_url cannot be read: {message}")).into()
+        }
+    })
+}
+
+/// Whether `jwks_url` is the API server's own key endpoint. No other URL is requested with the
+/// node's own token, which may have more rights than the operator who configures the mount.
+pub fn is_at_cluster(config: &Config) -> bool {
+    config.jwks_url.strip_prefix(&config.api_server()) == Some("/openid/v1/jwks")
+}

@@ -1,0 +1,185 @@
+//! A login with a service account's token.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Map, Value};
+use zeroize::Zeroizing;
+use conclave_kernel::fields::{glob, self, unknown_warning};
+use conclave_access::login::{Accepted, AcceptedLogin, plan_login};
+use conclave_access::method::{self, Method};
+use conclave_kernel::backend::Request;
+use conclave_access::params::is_within;
+use conclave_access::token::LoginOrigin;
+use conclave_kernel::mount::Mount;
+use conclave_kernel::error::Error;
+use conclave_kernel::external_call::ExternalResponses;
+use conclave_kernel::effect::Halt;
+use conclave_kernel::context::Context;
+
+use super::access::Access;
+use super::account::Account;
+use super::config::{self, Config};
+use super::keys::keys;
+use super::review;
+use super::role::{self, AliasSource, Role};
+use crate::jose::{Algorithm, Compact, Expected, Leeways, Verified, verify_by};
+use crate::named;
+
+const FIELDS: [&str; 2] = ["role", "jwt"];
+const MS_PER_S: u64 = 1_000;
+/// The signature algorithms of Kubernetes clusters.
+const ALGORITHMS: [Algorithm; 5] =
+    [Algorithm::Rs256, Algorithm::Rs384, Algorithm::Rs512, Algorithm::Es256, Algorithm::Es384];
+
+/// Plans the login. The cluster is asked only when the role exists and allows the caller's address.
+///
+/// # Errors
+/// [`Halt::Blocked`]: the cluster must be asked first. [`Error::Invalid`], [`Error::Refused`],
+/// [`Error::Denied`]: the login is refused.
+pub fn login(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &MethodRequest<'_>,
+) -> Result<AcceptedLogin, Halt> {
+    let named = field(request.body, "role")?;
+    let token = fields::jwt(request.body, "jwt")?.ok_or_else(|| Error::invalid("missing jwt"))?;
+    let name = method::subject(&named).map_err(|_| Error::invalid("no role has such a name"))?;
+    let role = named::load::<role::Role>(ctx, mount.uuid(), &name)?;
+    let role = role.ok_or_else(|| Error::invalid(format!("invalid role name {:?}", named.as_str())))?;
+    let bound = &role.value.params.bound_cidrs;
+    if !bound.is_empty() && !is_within(bound, request.from) {
+        return Err(Error::Denied.into());
+    }
+    let config = config::load(ctx, mount)?;
+    let config = config.ok_or_else(|| Error::invalid("could not load backend configuration"))?;
+    let account = account(ctx, &config.value, &role.value, request.responses, &token)?;
+    if !config.value.disable_token_review {
+        review(&config.value, &role.value, request.responses, &token, &account)?;
+    }
+    let mut plan = accept(ctx, mount, request, (&name, &role.value), &account)?;
+    plan.txn.require(config::key(ctx.barrier, mount.uuid()), config.revision);
+    plan.txn.require(named::key::<role::Role>(ctx, mount.uuid(), &name), role.revision);
+    Ok(plan)
+}
+
+fn field(body: &Map<String, Value>, name: &str) -> Result<Zeroizing<String>, Error> {
+    let given = fields::text(body, name)?.map(Zeroizing::new).filter(|text| !text.is_empty());
+    given.ok_or_else(|| Error::invalid(format!("missing {name}")))
+}
+
+/// Checks that the cluster confirms the token.
+fn review(
+    config: &Config,
+    role: &Role,
+    responses: &ExternalResponses,
+    token: &str,
+    account: &Account,
+) -> Result<(), Halt> {
+    let wanted = match role.audience.as_str() {
+        "" => account.audiences.clone(),
+        audience => vec![audience.to_owned()],
+    };
+    let access = Access::of(config, responses)?;
+    let outcome = responses.outcome(review::question(config, &access, token, &wanted))?;
+    if review::confirms(outcome, account, &wanted) { Ok(()) } else { Err(Error::Denied.into()) }
+}
+
+/// The service account that the token names, if the role allows it.
+fn account(
+    ctx: &Context<'_>,
+    config: &Config,
+    role: &Role,
+    responses: &ExternalResponses,
+    token: &str,
+) -> Result<Account, Halt> {
+    let is_final = config.disable_token_review;
+    if is_final && role.audience.is_empty() {
+        // Otherwise any service that receives a token could log in with it.
+        let message =
+            "the role must name an audience: tokens of this mount are not reviewed by their cluster";
+        return Err(Error::refused(message).into());
+    }
+    let (algorithm, claims) = claims(config, responses, token)?;
+    let expected = Expected {
+        algorithms: &ALGORITHMS,
+        issuer: if config.checks_issuer { &config.issuer } else { "" },
+        subject: "",
+        audiences: if role.audience.is_empty() { &[] } else { std::slice::from_ref(&role.audience) },
+        leeways: Leeways::default(),
+        needs_time: is_final,
+        now_s: i64::try_from(ctx.agreed_ms / MS_PER_S).unwrap_or(i64::MAX),
+    };
+    expected.check(algorithm, &claims).map_err(Error::refused)?;
+    let account = Account::of(&claims).ok_or(Error::Denied)?;
+    let is_one = |list: &[String], name: &str| list.iter().any(|one| glob(one, name));
+    if !is_one(&role.names, &account.name) {
+        return Err(Error::refused("service account name not authorized").into());
+    }
+    if !is_one(&role.namespaces, &account.namespace) {
+        return Err(Error::refused("namespace not authorized").into());
+    }
+    if account.uid.is_empty() || account.name.is_empty() || account.namespace.is_empty() {
+        return Err(Error::refused("could not parse UID from claims").into());
+    }
+    if is_final && account.user().is_none_or(|user| claims.get("sub").is_none_or(|subject| *subject != user))
+    {
+        return Err(Error::refused("invalid subject (sub) claim").into());
+    }
+    Ok(account)
+}
+
+/// The token's claims. They are verified if the mount has keys; else only the cluster's review
+/// proves them.
+fn claims(config: &Config, responses: &ExternalResponses, token: &str) -> Result<Verified, Halt> {
+    if !config.has_keys() {
+        let compact = Compact::parse(token).map_err(|_| Error::Denied)?;
+        return Ok((compact.algorithm, compact.unproven_claims()));
+    }
+    let verified = verify_by(token, |anew| keys(config, responses, anew))?;
+    Ok(verified.map_err(|_| Error::Denied)?)
+}
+
+fn accept(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &MethodRequest<'_>,
+    role: (&str, &Role),
+    account: &Account,
+) -> Result<AcceptedLogin, Error> {
+    let (role_name, role) = role;
+    let alias = match role.alias_source {
+        AliasSource::Uid => account.uid.clone(),
+        AliasSource::Name => format!("{}/{}", account.namespace, account.name),
+    };
+    let alias_meta = BTreeMap::from(
+        [
+            ("service_account_uid", &account.uid),
+            ("service_account_name", &account.name),
+            ("service_account_namespace", &account.namespace),
+            ("service_account_secret_name", &account.secret_name),
+        ]
+        .map(|(name, value)| (name.to_owned(), value.clone())),
+    );
+    let mut meta = alias_meta.clone();
+    meta.insert("role".to_owned(), role_name.to_owned());
+    let accepted = Accepted {
+        origin: LoginOrigin {
+            method: Method::Kubernetes,
+            mount_uuid: mount.uuid().to_owned(),
+            mount_accessor: mount.accessor().to_owned(),
+            alias,
+            subject: role_name.to_owned(),
+            principal: String::new(),
+        },
+        display_name: &format!("{}-{}", account.namespace, account.name),
+        meta,
+        alias_meta,
+        groups: None,
+        params: &role.params,
+        bound_cidrs: &[],
+        path: request.full_path,
+        from: request.from,
+        warnings: unknown_warning(request.body.keys().map(String::as_str), &FIELDS),
+    };
+    plan_login(ctx, mount, accepted)
+}

@@ -1,0 +1,47 @@
+//! Asks a Kubernetes cluster whether one of its tokens is still valid, and for which account
+//! (TokenReview of `authentication.k8s.io/v1`).
+
+use serde_json::{Value, json};
+use zeroize::Zeroizing;
+use conclave_kernel::external_call::{ExternalRequest, Outcome, Task};
+use conclave_kernel::strict_json::object;
+
+use super::access::Access;
+use super::account::Account;
+use super::config::Config;
+
+const PATH: &str = "/apis/authentication.k8s.io/v1/tokenreviews";
+
+/// The TokenReview request.
+pub fn question(config: &Config, access: &Access, token: &str, audiences: &[String]) -> ExternalRequest {
+    let review = json!({
+        "apiVersion": "authentication.k8s.io/v1",
+        "kind": "TokenReview",
+        "spec": { "token": token, "audiences": audiences },
+    });
+    let header = |name: &str| (name.to_owned(), Zeroizing::new("application/json".to_owned()));
+    let external = ExternalRequest {
+        url: format!("{}{PATH}", config.api_server()),
+        authorities: access.authorities.clone(),
+        headers: vec![header("content-type"), header("accept")],
+        task: Task::Post(Zeroizing::new(review.to_string().into_bytes())),
+    };
+    external.bearing(if access.reviewer.is_empty() { token } else { &access.reviewer })
+}
+
+/// Whether the cluster confirms that the token is valid for one of these audiences, and belongs to
+/// this account.
+pub fn confirms(outcome: &Outcome, account: &Account, audiences: &[String]) -> bool {
+    let Some(review) = outcome.as_ref().ok().filter(|brought| brought.is_success()) else { return false };
+    let Some(review) = object(&review.body).map(Value::Object) else { return false };
+    let status = &review["status"];
+    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+    let is_for = |audience: &String| {
+        status["audiences"].as_array().is_some_and(|list| list.iter().any(|one| one == audience.as_str()))
+    };
+    status["authenticated"] == true
+        && text(&status["error"]).is_empty()
+        && (audiences.is_empty() || audiences.iter().any(is_for))
+        && account.user().is_some_and(|user| status["user"]["username"] == user)
+        && text(&status["user"]["uid"]) == account.uid
+}

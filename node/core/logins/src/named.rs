@@ -1,0 +1,108 @@
+//! Named records of login methods: roles and users. All methods store, list and delete them here.
+
+use conclave_proto::log::{Precondition, Txn};
+use conclave_access::token::LoginOrigin;
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::mount::Mount;
+use conclave_kernel::error::Error;
+use conclave_kernel::paging;
+use conclave_kernel::context::Context;
+use conclave_kernel::plan::{Plan, Reply};
+use conclave_kernel::query::Query;
+use conclave_kernel::stored::{self, Stored};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::json;
+
+/// A role or a user.
+pub(crate) trait Named: Serialize + DeserializeOwned + Clone + Send + Sync + 'static {
+    const KIND: Kind;
+    /// Version of the record's form: every field that came later has a default.
+    const VERSION: u32;
+
+    /// The version of the form that this record was stored in.
+    fn version(&self) -> u32;
+}
+
+/// The prefix of the keys of all such records of a mount.
+pub(crate) fn prefix<T: Named>(ctx: &Context<'_>, mount_uuid: &str) -> Vec<u8> {
+    ctx.barrier.key(T::KIND, [mount_uuid])
+}
+
+pub(crate) fn key<T: Named>(ctx: &Context<'_>, mount_uuid: &str, name: &str) -> Vec<u8> {
+    ctx.barrier.key(T::KIND, [mount_uuid, name])
+}
+
+/// # Errors
+/// [`Error::View`].
+pub(crate) fn exists<T: Named>(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<bool, Error> {
+    Ok(ctx.view.stamp(&key::<T>(ctx, mount.uuid(), name))?.is_some())
+}
+
+/// # Errors
+/// [`Error::Corrupt`]: a later release has stored it. [`Error::View`].
+pub(crate) fn load<T: Named>(
+    ctx: &Context<'_>,
+    mount_uuid: &str,
+    name: &str,
+) -> Result<Option<Stored<T>>, Error> {
+    let key = key::<T>(ctx, mount_uuid, name);
+    match stored::load_cached::<T>(ctx.view, ctx.barrier, &key, ctx.now_ms)? {
+        Some(found) if found.value.version() != T::VERSION => Err(stored::unknown()),
+        found => Ok(found),
+    }
+}
+
+/// The user or role of a login, and the precondition that it is unchanged; `None`: it no longer
+/// exists.
+///
+/// # Errors
+/// As [`load`].
+pub(crate) fn of_login<T: Named>(
+    ctx: &Context<'_>,
+    origin: &LoginOrigin,
+) -> Result<Option<(T, Precondition)>, Error> {
+    let found = load::<T>(ctx, &origin.mount_uuid, &origin.subject)?;
+    let key = key::<T>(ctx, &origin.mount_uuid, &origin.subject).into();
+    Ok(found.map(|Stored { value, revision, .. }| (value, Precondition { key, revision })))
+}
+
+/// Writes the record that stood at `revision` (0: it is new).
+///
+/// # Errors
+/// As [`stored::put`].
+pub(crate) fn put<T: Named>(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    name: &str,
+    revision: u64,
+    value: &T,
+) -> Result<Txn, Error> {
+    let mut txn = mount.guarded_txn(ctx);
+    let key = key::<T>(ctx, mount.uuid(), name);
+    stored::put(ctx, &mut txn, &key, &format!("{}/{name}", mount.uuid()), value, 0)?;
+    txn.require(key, revision);
+    Ok(txn)
+}
+
+/// Deletes the record. It is no error if there is none.
+///
+/// # Errors
+/// As [`load`].
+pub(crate) fn delete<T: Named>(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
+    let Some(found) = load::<T>(ctx, mount.uuid(), name)? else { return Ok(Reply::no_content().into()) };
+    let mut txn = mount.guarded_txn(ctx);
+    let key = key::<T>(ctx, mount.uuid(), name);
+    txn.require(key.clone(), found.revision);
+    txn.delete(key);
+    Ok(Plan { txn, reply: Reply::no_content() })
+}
+
+/// The names of all, or a page of them.
+///
+/// # Errors
+/// [`Error::NotFound`]: there are none. As [`stored::names_below`].
+pub(crate) fn list<T: Named>(ctx: &Context<'_>, mount: &Mount, query: &Query) -> Result<Plan, Error> {
+    let names = stored::names_below(ctx.view, ctx.barrier, &prefix::<T>(ctx, mount.uuid()), ctx.now_ms)?;
+    Ok(Reply::json(&json!({ "keys": paging::page(names, query)? })).into())
+}

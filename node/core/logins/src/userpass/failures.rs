@@ -1,0 +1,94 @@
+//! Counts wrong passwords in the replicated state, so that the count is the same at every node and
+//! survives a change of leader.
+//!
+//! A name is locked out while its record says so; the record expires. Names without a user are
+//! counted like those of users: otherwise a client could learn which names exist.
+
+use conclave_faults::{Bug, planted};
+use conclave_proto::log::Txn;
+use conclave_kernel::crypto::{Barrier, Kind};
+use conclave_kernel::mount::Mount;
+use conclave_kernel::error::Error;
+use conclave_kernel::context::Context;
+use conclave_kernel::stored;
+use serde::{Deserialize, Serialize};
+
+/// Wrong passwords in a row that lock a name out, unless the mount says otherwise.
+const THRESHOLD: u64 = 5;
+/// How long a name is locked out, and how long a wrong password counts, unless the mount says
+/// otherwise.
+const DURATION_S: u64 = 15 * 60;
+const MS_PER_S: u64 = 1_000;
+
+#[derive(Serialize, Deserialize)]
+struct Failures {
+    count: u64,
+}
+
+/// The wrong passwords that are counted for a name.
+pub struct Counted {
+    /// The record's revision, which transactions that depend on the count must require; 0: there is
+    /// no record.
+    pub revision: u64,
+    count: u64,
+    pub is_locked: bool,
+}
+
+pub fn key(barrier: &Barrier, mount_uuid: &str, name: &str) -> Vec<u8> {
+    barrier.key(Kind::UserpassFailures, [mount_uuid, name])
+}
+
+pub fn prefix(barrier: &Barrier, mount_uuid: &str) -> Vec<u8> {
+    barrier.key(Kind::UserpassFailures, [mount_uuid])
+}
+
+/// The wrong passwords that are counted for `name` now.
+pub fn load(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Counted, Error> {
+    let key = key(ctx.barrier, mount.uuid(), name);
+    // An expired record may still be stored, so the transaction must require its revision too.
+    let revision = ctx.view.stamp(&key)?.map_or(0, |stamp| stamp.revision);
+    let found = stored::load::<Failures>(ctx.view, ctx.barrier, &key, ctx.now_ms)?;
+    let count = found.map_or(0, |found| found.value.count);
+    let is_locked = !mount.lockout().disabled && count >= threshold(mount);
+    Ok(Counted { revision, count, is_locked })
+}
+
+/// Counts one more wrong password.
+pub fn add(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    name: &str,
+    counted: &Counted,
+    txn: &mut Txn,
+) -> Result<(), Error> {
+    if mount.lockout().disabled {
+        return Ok(());
+    }
+    let count = counted.count + 1;
+    let lockout = mount.lockout();
+    let lasts_s = if count >= threshold(mount) { lockout.duration_s } else { lockout.counter_reset_s };
+    let lasts_s = if lasts_s == 0 { DURATION_S } else { lasts_s };
+    let key = key(ctx.barrier, mount.uuid(), name);
+    if !planted::is(Bug::GuessUnguarded) {
+        txn.require(key.clone(), counted.revision);
+    }
+    let expires_at_ms = ctx.now_ms.saturating_add(lasts_s * MS_PER_S);
+    stored::put(ctx, txn, &key, &format!("{}/{name}", mount.uuid()), &Failures { count }, expires_at_ms)
+}
+
+/// Resets the count, as after a right password.
+pub fn forget(ctx: &Context<'_>, mount: &Mount, name: &str, counted: &Counted, txn: &mut Txn) {
+    let key = key(ctx.barrier, mount.uuid(), name);
+    // The transaction conflicts if the name has been locked out meanwhile.
+    txn.require(key.clone(), counted.revision);
+    if counted.revision > 0 {
+        txn.delete(key);
+    }
+}
+
+fn threshold(mount: &Mount) -> u64 {
+    match mount.lockout().threshold {
+        0 => THRESHOLD,
+        threshold => threshold,
+    }
+}

@@ -1,0 +1,81 @@
+//! A login with a username and a password.
+
+use std::collections::BTreeMap;
+
+use zeroize::Zeroizing;
+use conclave_access::login::{Accepted, plan_login};
+use conclave_access::method::{self, LoginOutcome, Method};
+use conclave_kernel::backend::Request;
+use conclave_access::token::LoginOrigin;
+use conclave_kernel::mount::Mount;
+use conclave_kernel::error::Error;
+use conclave_kernel::fields::{self, unknown_warning};
+use conclave_kernel::password_hash::{PasswordDone, PasswordWork};
+use conclave_kernel::context::Context;
+use conclave_kernel::plan::PlanOutcome;
+
+use super::{failures, user};
+use crate::named;
+
+/// Fields of a login. `username` is part of the path; clients may send it in the body too.
+const FIELDS: [&str; 2] = ["username", "password"];
+
+/// Plans the login. The first decision asks for the password to be checked; for a locked-out name
+/// no password is hashed.
+///
+/// # Errors
+/// [`Error::Denied`]: the name is locked out, or the client's address is not allowed.
+/// [`Error::Invalid`]: a field is missing.
+pub fn login(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &MethodRequest<'_>,
+) -> Result<LoginOutcome, Error> {
+    let name = method::subject(request.path.strip_prefix("login/").unwrap_or_default())?;
+    let password = fields::text(request.body, "password")?.map(Zeroizing::new);
+    let password = password.filter(|password| !password.is_empty());
+    let password = password.ok_or_else(|| Error::invalid("missing password"))?;
+    let counted = failures::load(ctx, mount, &name)?;
+    if counted.is_locked {
+        return Err(Error::Denied);
+    }
+    let found = named::load::<user::User>(ctx, mount.uuid(), &name)?;
+    let hash = found.as_ref().map(|found| &found.value.hash);
+    let matches = match request.password {
+        // The result counts only for the current hash: the password may have been changed
+        // meanwhile.
+        Some(PasswordDone::Verified { against, matches }) if against.as_ref() == hash => *matches,
+        _ => return Ok(PlanOutcome::Blocked(PasswordWork::verify(password, hash.cloned()).into()).into()),
+    };
+    let Some(user) = found.filter(|_| matches) else {
+        let mut txn = mount.guarded_txn(ctx);
+        failures::add(ctx, mount, &name, &counted, &mut txn)?;
+        return Ok(PlanOutcome::Denied(txn, Error::invalid("invalid username or password")).into());
+    };
+    // The path has the stored spelling of the name, so that revoking or counting leases below it
+    // covers all of the user's tokens.
+    let path = format!("{}login/{name}", mount.path());
+    let accepted = Accepted {
+        origin: LoginOrigin {
+            method: Method::Userpass,
+            mount_uuid: mount.uuid().to_owned(),
+            mount_accessor: mount.accessor().to_owned(),
+            alias: name.clone(),
+            subject: name.clone(),
+            principal: String::new(),
+        },
+        display_name: &name,
+        meta: BTreeMap::from([("username".to_owned(), name.clone())]),
+        alias_meta: BTreeMap::new(),
+        groups: None,
+        params: &user.value.params,
+        bound_cidrs: &[],
+        path: &path,
+        from: request.from,
+        warnings: unknown_warning(request.body.keys().map(String::as_str), &FIELDS),
+    };
+    let mut plan = plan_login(ctx, mount, accepted)?;
+    plan.txn.require(named::key::<user::User>(ctx, mount.uuid(), &name), user.revision);
+    failures::forget(ctx, mount, &name, &counted, &mut plan.txn);
+    Ok(LoginOutcome::Accepted(plan))
+}

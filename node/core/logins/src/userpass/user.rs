@@ -1,0 +1,183 @@
+//! Users: their passwords and the settings of their tokens.
+
+use conclave_proto::log::Txn;
+use conclave_kernel::backend::Request;
+use conclave_access::old_names::OldNames;
+use conclave_access::params::TokenParams;
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::mount::Mount;
+use conclave_kernel::error::Error;
+use conclave_kernel::fields;
+use conclave_kernel::password_hash::{PasswordDone, PasswordWork, StoredHash};
+use conclave_kernel::context::Context;
+use conclave_kernel::plan::{Plan, PlanOutcome, Reply};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+use zeroize::Zeroizing;
+
+use super::failures;
+use crate::named::{self, Named};
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct User {
+    version: u32,
+    pub hash: StoredHash,
+    pub params: TokenParams,
+    /// The deprecated field names that a client used; responses have them too.
+    #[serde(default)]
+    old_names: OldNames,
+}
+
+impl Named for User {
+    const KIND: Kind = Kind::UserpassUser;
+    const VERSION: u32 = 1;
+
+    fn version(&self) -> u32 {
+        self.version
+    }
+}
+
+impl User {
+    /// Without the password.
+    pub fn show(&self) -> Map<String, Value> {
+        let mut shown = Map::new();
+        self.params.show(&mut shown);
+        self.old_names.show(&mut shown);
+        shown
+    }
+
+    /// Sets the fields that `body` has, also under their deprecated names.
+    fn apply(&mut self, body: &Map<String, Value>) -> Result<(), Error> {
+        self.old_names.apply(&mut self.params, body, &["policies", "bound_cidrs", "ttl", "max_ttl"])
+    }
+}
+
+/// The password in a body.
+enum Given {
+    Nothing,
+    Hash(StoredHash),
+    /// Not hashed yet.
+    Work(PasswordWork),
+}
+
+fn password_in(request: &MethodRequest<'_>) -> Result<Given, Error> {
+    let text = |name| {
+        let text = fields::text(request.body, name)?.map(Zeroizing::new);
+        Ok::<_, Error>(text.filter(|text| !text.is_empty()))
+    };
+    match (text("password")?, text("password_hash")?) {
+        (Some(_), Some(_)) => Err(Error::invalid("only one of password or password_hash may be provided")),
+        (None, Some(hash)) => StoredHash::bcrypt(&hash).map(Given::Hash),
+        (Some(password), None) => Ok(match request.password {
+            Some(PasswordDone::Hashed(hash)) => Given::Hash(hash.clone()),
+            _ => Given::Work(PasswordWork::hash(password)),
+        }),
+        (None, None) => Ok(Given::Nothing),
+    }
+}
+
+fn no_password() -> Error {
+    Error::invalid("must provide either password or password_hash")
+}
+
+fn no_user() -> Error {
+    Error::invalid("username does not exist")
+}
+
+/// Creates or updates a user. A new password resets the count of wrong ones.
+pub fn write(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    name: &str,
+    request: &MethodRequest<'_>,
+) -> Result<PlanOutcome, Error> {
+    let found = named::load::<User>(ctx, mount.uuid(), name)?;
+    let given = password_in(request)?;
+    let old = match (&found, &given) {
+        (Some(found), _) => found.value.clone(),
+        (None, Given::Nothing) => return Err(no_password()),
+        (None, Given::Hash(hash)) => User {
+            version: User::VERSION,
+            hash: hash.clone(),
+            params: TokenParams::default(),
+            old_names: OldNames::default(),
+        },
+        // Other errors are reported before anything is hashed.
+        (None, Given::Work(work)) => {
+            TokenParams::default().apply(request.body)?;
+            return Ok(PlanOutcome::Blocked(work.clone().into()));
+        }
+    };
+    let mut user = old;
+    user.apply(request.body)?;
+    let has_new = match given {
+        Given::Work(work) => return Ok(PlanOutcome::Blocked(work.into())),
+        Given::Hash(hash) => {
+            user.hash = hash;
+            true
+        }
+        Given::Nothing => false,
+    };
+    let mut txn = put(ctx, mount, name, found.map_or(0, |found| found.revision), &user)?;
+    if has_new {
+        txn.delete(failures::key(ctx.barrier, mount.uuid(), name));
+    }
+    Ok(done(txn, user.params.warnings(mount)))
+}
+
+/// Changes a user's password, and resets the count of wrong ones.
+pub fn write_password(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    name: &str,
+    request: &MethodRequest<'_>,
+) -> Result<PlanOutcome, Error> {
+    let found = named::load::<User>(ctx, mount.uuid(), name)?.ok_or_else(no_user)?;
+    let hash = match password_in(request)? {
+        Given::Nothing => return Err(no_password()),
+        Given::Work(work) => return Ok(PlanOutcome::Blocked(work.into())),
+        Given::Hash(hash) => hash,
+    };
+    let user = User { hash, ..found.value };
+    let mut txn = put(ctx, mount, name, found.revision, &user)?;
+    txn.delete(failures::key(ctx.barrier, mount.uuid(), name));
+    Ok(done(txn, Vec::new()))
+}
+
+/// Changes a user's policies.
+pub fn write_policies(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    name: &str,
+    request: &MethodRequest<'_>,
+) -> Result<Plan, Error> {
+    let found = named::load::<User>(ctx, mount.uuid(), name)?.ok_or_else(no_user)?;
+    let mut user = found.value;
+    let named = |field: &String| matches!(field.as_str(), "policies" | "token_policies");
+    let body = request.body.iter().filter(|(field, _)| named(field));
+    user.apply(&body.map(|(field, value)| (field.clone(), value.clone())).collect())?;
+    let txn = put(ctx, mount, name, found.revision, &user)?;
+    Ok(Plan { txn, reply: Reply::no_content() })
+}
+
+/// Deletes a user, and the count of wrong passwords. It is no error if there is no such user.
+pub fn delete(ctx: &mut Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
+    let Some(found) = named::load::<User>(ctx, mount.uuid(), name)? else {
+        return Ok(Reply::no_content().into());
+    };
+    let mut txn = mount.guarded_txn(ctx);
+    let key = named::key::<User>(ctx, mount.uuid(), name);
+    txn.require(key.clone(), found.revision);
+    txn.delete(key);
+    txn.delete(failures::key(ctx.barrier, mount.uuid(), name));
+    Ok(Plan { txn, reply: Reply::no_content() })
+}
+
+fn put(ctx: &mut Context<'_>, mount: &Mount, name: &str, revision: u64, user: &User) -> Result<Txn, Error> {
+    named::put(ctx, mount, name, revision, user)
+}
+
+fn done(txn: Txn, warnings: Vec<String>) -> PlanOutcome {
+    let status = if warnings.is_empty() { 204 } else { 200 };
+    PlanOutcome::Ready(Plan { txn, reply: Reply { warnings, ..Reply::empty(status) } })
+}

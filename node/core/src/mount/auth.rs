@@ -1,0 +1,243 @@
+//! Auth mounts: the entries of the mount table below `auth/`. They are stored, tuned and cleaned up like
+//! those of engines; login methods answer the requests below them.
+
+use conclave_proto::log::Txn;
+use conclave_kernel::mount::json::mount_json;
+use conclave_kernel::mount::record::{LockoutConfig, MountRecord};
+use conclave_kernel::mount::{Mount, MountTable, system, with_slash, token_accessor};
+use conclave_access::token::{TokenKind, mount_root};
+use conclave_access::params::AskedKind;
+use conclave_access::method::Method;
+use conclave_kernel::crypto::Barrier;
+use conclave_kernel::json_text::JsonText;
+use conclave_kernel::error::Error;
+use conclave_kernel::fields;
+use conclave_kernel::context::Context;
+use conclave_kernel::operation::Operation;
+use conclave_kernel::plan::{Plan, Reply};
+use conclave_access::policy::Permit;
+use serde_json::{Map, Value};
+
+use super::change::{describe, drop_mount, expect_operation, mount_path, new_uuid, plan_insert};
+use super::settings;
+
+/// Where all auth mounts are.
+pub const AUTH_PREFIX: &str = "auth/";
+/// The built-in method.
+pub(super) const TOKEN_PATH: &str = "auth/token/";
+pub(super) const TOKEN_TYPE: &str = "token";
+/// The type of the tokens from a mount's logins unless it is configured otherwise.
+const TOKEN_TYPE_DEFAULT: &str = "default-service";
+/// Longest time that a user may be locked out or counted against, in seconds: a year.
+const LOCKOUT_S_MAX: i64 = 366 * 24 * 3_600;
+/// Wrong passwords that a mount can allow at most.
+const LOCKOUT_THRESHOLD_MAX: i64 = 1_000;
+
+/// `auth/token/` with the settings that are stored. What it is follows from the cluster, as
+/// [`conclave_kernel::mount::system`] has it for `sys/`.
+pub(super) fn token_mount(barrier: &Barrier, stored: Option<MountRecord>, table_revision: u64) -> Mount {
+    let own = system::record(barrier, TOKEN_PATH, TOKEN_TYPE);
+    let settings = stored.unwrap_or_else(|| MountRecord {
+        description: "token based credentials".to_owned(),
+        ..MountRecord::default()
+    });
+    let record = MountRecord {
+        path: own.path,
+        uuid: own.uuid,
+        accessor: token_accessor(barrier),
+        engine_type: own.engine_type,
+        ..settings
+    };
+    Mount { record, table_revision }
+}
+
+impl Mount {
+    pub fn is_auth(&self) -> bool {
+        is_below(self.path())
+    }
+
+    /// As lists of mounts of its class name it: an auth mount without `auth/`.
+    pub fn own_path(&self) -> &str {
+        self.path().strip_prefix(AUTH_PREFIX).unwrap_or(self.path())
+    }
+
+    /// The id of the root of its login tokens.
+    pub fn token_root_id(&self) -> &str {
+        if self.record.token_root_id.is_empty() { self.uuid() } else { &self.record.token_root_id }
+    }
+
+    pub(super) fn token_type(&self) -> &str {
+        match self.record.token_type.as_str() {
+            "" => TOKEN_TYPE_DEFAULT,
+            kind => kind,
+        }
+    }
+
+    /// The kind of token that a login gives, if its user or role asks for `asked`. The mount may
+    /// leave it to them or not.
+    pub fn kind_for(&self, asked: AskedKind) -> TokenKind {
+        match (self.token_type(), asked) {
+            ("batch", _) | ("default-batch", AskedKind::Default) => TokenKind::Batch,
+            ("service", _) | (_, AskedKind::Default | AskedKind::Service) => TokenKind::Service,
+            (_, AskedKind::Batch) => TokenKind::Batch,
+        }
+    }
+}
+
+/// `POST sys/auth/PATH`.
+///
+/// # Errors
+/// [`Error::Invalid`]: bad fields, or the path is in use. [`Error::TooLarge`]: the table is full.
+pub fn enable_auth(
+    context: &mut Context<'_>,
+    permit: &Permit,
+    table: &MountTable,
+    path: &str,
+    body: &Map<String, Value>,
+) -> Result<Plan, Error> {
+    expect_operation(permit, Operation::Write)?;
+    plan_method(context, table, path, body, String::new())
+}
+
+/// Mounts a login method. If `accessor` is empty, one is generated.
+pub(super) fn plan_method(
+    context: &mut Context<'_>,
+    table: &MountTable,
+    path: &str,
+    body: &Map<String, Value>,
+    accessor: String,
+) -> Result<Plan, Error> {
+    let path = mount_path(&format!("{AUTH_PREFIX}{path}"))?;
+    let mut mount =
+        MountRecord { path: path.clone(), accessor, created_ms: context.now_ms, ..MountRecord::default() };
+    let method = match fields::text(body, "type")?.unwrap_or_default().as_str() {
+        "" => return Err(Error::invalid("backend type must be specified as a string")),
+        TOKEN_TYPE => return Err(Error::invalid("token credential backend cannot be instantiated")),
+        name => Method::named(name),
+    };
+    let method = method.ok_or_else(|| {
+        Error::invalid(format!(
+            "plugin not found in the catalog: the type must be one of {}",
+            Method::names().join(", ")
+        ))
+    })?;
+    mount.engine_type = method.name().to_owned();
+    mount.options = settings::options(body)?;
+    describe(&mut mount, body)?;
+    if let Some(config) = fields::object(body, "config")? {
+        if config.contains_key("user_lockout_config") {
+            return Err(Error::invalid(
+                "user_lockout_config cannot be set here: tune the mount after it is enabled",
+            ));
+        }
+        settings::apply_to_new(&mut mount, config)?;
+    }
+    let conflict = if path.starts_with(TOKEN_PATH) { Some(&table.token) } else { table.conflict(&path) };
+    if let Some(conflict) = conflict {
+        return Err(Error::invalid(format!("path is already in use at {}", conflict.own_path())));
+    }
+    let (mut txn, uuid) = plan_insert(context, table, mount, &format!("auth_{}", method.name()))?;
+    mount_root::put(context, &mut txn, &uuid)?;
+    Ok(Plan { txn, reply: Reply::no_content() })
+}
+
+/// `DELETE sys/auth/PATH`: revokes all tokens of its logins at once. It is no error if there is no mount.
+///
+/// # Errors
+/// [`Error::Invalid`]: it is `token/`, or too much of disabled mounts is not deleted yet.
+pub fn disable_auth(
+    context: &mut Context<'_>,
+    permit: &Permit,
+    table: &MountTable,
+    path: &str,
+) -> Result<Plan, Error> {
+    let path = mount_path(&format!("{AUTH_PREFIX}{path}"))?;
+    if path == TOKEN_PATH {
+        return Err(Error::invalid("token credential backend cannot be disabled"));
+    }
+    drop_mount(context, permit, table, &path)
+}
+
+/// Where an auth mount cannot be moved from or to, whatever is mounted.
+///
+/// # Errors
+/// [`Error::Invalid`]: it cannot.
+pub(super) fn check_move(table: &MountTable, from: &str, to: &str) -> Result<(), Error> {
+    Err(Error::invalid(if !is_below(to) {
+        format!("cannot remount auth mount to non-auth mount \"{to}\"")
+    } else if from.starts_with(TOKEN_PATH) {
+        format!("cannot remount \"{from}\"")
+    } else if to.starts_with(TOKEN_PATH) {
+        format!("cannot remount to destination \"{to}\"")
+    } else if to == AUTH_PREFIX && table.find(from).is_some() {
+        format!("path already in use at \"{TOKEN_PATH}\"")
+    } else {
+        return Ok(());
+    }))
+}
+
+/// Revokes all tokens of a mount's logins by giving the mount a new root for its tokens. With the old root,
+/// revoked tokens that are not deleted yet would become valid again.
+pub(super) fn end_tokens(context: &mut Context<'_>, txn: &mut Txn, mount: &mut Mount) -> Result<(), Error> {
+    mount_root::delete(context, txn, mount.token_root_id(), mount.path())?;
+    mount.record.token_root_id = new_uuid(context);
+    mount_root::put(context, txn, mount.token_root_id())
+}
+
+/// Auth mounts by their own paths, those that the caller may see; also the `auth` part of
+/// `sys/internal/ui/mounts`.
+pub fn list_auth(table: &MountTable, visible: impl Fn(&Mount) -> bool) -> Map<String, Value> {
+    table
+        .iter()
+        .filter(|mount| mount.is_auth())
+        .chain([&table.token])
+        .filter(|mount| visible(mount))
+        .map(|mount| (mount.own_path().to_owned(), mount_json(mount)))
+        .collect()
+}
+
+/// `GET sys/auth/PATH`.
+///
+/// # Errors
+/// [`Error::Invalid`]: there is no such mount.
+pub fn read_auth(table: &MountTable, path: &str) -> Result<Reply, Error> {
+    let Some(mount) = table.find_shown(&format!("{AUTH_PREFIX}{path}")) else {
+        return Err(Error::invalid(format!("No auth engine at {}", with_slash(path))));
+    };
+    Ok(JsonText::of(&mount_json(mount)).reply(200))
+}
+
+pub(super) fn is_below(path: &str) -> bool {
+    path.starts_with(AUTH_PREFIX)
+}
+
+/// The setting `token_type`.
+pub(super) fn token_type(kind: &str) -> Result<String, Error> {
+    match kind {
+        "" | TOKEN_TYPE_DEFAULT => Ok(String::new()),
+        "service" | "batch" | "default-batch" => Ok(kind.to_owned()),
+        _ => Err(Error::invalid("invalid value for 'token_type'")),
+    }
+}
+
+/// The settings with those that `given` names changed.
+pub(super) fn lockout(mut config: LockoutConfig, given: &Map<String, Value>) -> Result<LockoutConfig, Error> {
+    if let Some(threshold) = fields::integer(given, "lockout_threshold")? {
+        config.threshold = bounded(threshold, LOCKOUT_THRESHOLD_MAX, "lockout_threshold")?;
+    }
+    if let Some(duration_s) = fields::duration_s(given, "lockout_duration")? {
+        config.duration_s = bounded(duration_s, LOCKOUT_S_MAX, "lockout_duration")?;
+    }
+    if let Some(reset_s) = fields::duration_s(given, "lockout_counter_reset_duration")? {
+        config.counter_reset_s = bounded(reset_s, LOCKOUT_S_MAX, "lockout_counter_reset_duration")?;
+    }
+    if let Some(disabled) = fields::boolean(given, "lockout_disable")? {
+        config.disabled = disabled;
+    }
+    Ok(config)
+}
+
+fn bounded(value: i64, max: i64, name: &str) -> Result<u64, Error> {
+    let fits = u64::try_from(value).ok().filter(|_| value <= max);
+    fits.ok_or_else(|| Error::invalid(format!("{name} must be between 0 and {max}")))
+}

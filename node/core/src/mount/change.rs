@@ -1,0 +1,324 @@
+//! Plans that change the mount table: enable, disable, tune and move a mount.
+//!
+//! Error messages name mount paths, as Vault's do: the caller sent them. They never name anything
+//! below a mount.
+
+use conclave_proto::log::Txn;
+use conclave_proto::path::SecretPath;
+use conclave_kernel::mount::record::{KvConfig, MountRecord, MoveRecord};
+use conclave_kernel::mount::{DROPPED_MAX, MOVES_KEPT, Mount, MountTable, system, with_slash};
+use conclave_access::token;
+use conclave_kernel::backend::engine;
+use conclave_kernel::json_text::JsonText;
+use conclave_kernel::error::Error;
+use conclave_kernel::fields::{self, required_id};
+use conclave_kernel::lease::secret;
+use conclave_kernel::context::Context;
+use conclave_kernel::operation::Operation;
+use conclave_kernel::plan::{Plan, Reply};
+use conclave_access::policy::Permit;
+use serde_json::{Map, Value, json};
+use uuid::Builder;
+
+use super::{auth, settings};
+use crate::quota;
+
+/// Paths that belong to the server itself.
+const RESERVED: [&str; 4] = ["auth/", "cubbyhole/", "identity/", "sys/"];
+/// Settings that a refusal names first.
+const TUNABLE: [&str; 4] = ["default_lease_ttl", "max_lease_ttl", "description", "options"];
+const UPGRADE_WARNING: &str =
+    "Upgrading mount from version 1 to version 2: all secrets stay available meanwhile.";
+const MOVE_WARNING: &str = "The mount has been moved: only its path changed, no data was copied.";
+const AUTH_MOVE_WARNING: &str = "The mount has been moved: all tokens from its logins were revoked.";
+
+/// `POST sys/mounts/PATH`.
+///
+/// # Errors
+/// [`Error::Invalid`]: bad fields, or the path is reserved or in use. [`Error::TooLarge`]: the table is full.
+pub fn enable(
+    context: &mut Context<'_>,
+    permit: &Permit,
+    table: &MountTable,
+    path: &str,
+    body: &Map<String, Value>,
+) -> Result<Plan, Error> {
+    expect_operation(permit, Operation::Write)?;
+    plan_engine(context, table, path, body, String::new())
+}
+
+/// `POST sys/import/mounts/PATH`: enables an engine, or below `auth/` a login method, with the `accessor` that it
+/// had on another server. Policies and aliases name auth mounts by their accessors, so the route needs `sudo`.
+///
+/// # Errors
+/// [`Error::Invalid`]: a mount has this accessor; and as [`enable`].
+pub fn import(
+    context: &mut Context<'_>,
+    permit: &Permit,
+    table: &MountTable,
+    path: &str,
+    body: &Map<String, Value>,
+) -> Result<Plan, Error> {
+    expect_operation(permit, Operation::Write)?;
+    let accessor = required_id(body, "accessor")?;
+    if table.iter().chain(&table.built_in).chain([&table.token]).any(|mount| mount.accessor() == accessor) {
+        return Err(Error::invalid("accessor is already in use"));
+    }
+    match path.strip_prefix(auth::AUTH_PREFIX) {
+        Some(path) => auth::plan_method(context, table, path, body, accessor),
+        None => plan_engine(context, table, path, body, accessor),
+    }
+}
+
+/// Mounts an engine. If `accessor` is empty, one is generated.
+fn plan_engine(
+    context: &mut Context<'_>,
+    table: &MountTable,
+    path: &str,
+    body: &Map<String, Value>,
+    accessor: String,
+) -> Result<Plan, Error> {
+    let path = mount_path(path)?;
+    let mut mount =
+        MountRecord { path: path.clone(), accessor, created_ms: context.now_ms, ..MountRecord::default() };
+    mount.options = settings::options(body)?;
+    let engine_type = fields::text(body, "type")?.unwrap_or_default();
+    mount.engine_type = match engine_type.as_str() {
+        "" => return Err(Error::invalid("backend type must be specified as a string")),
+        "cubbyhole" | "identity" | "system" => {
+            return Err(Error::invalid(format!("mount type of \"{engine_type}\" is not mountable")));
+        }
+        _ => engine::of_type(&engine_type)?.configure(&engine_type, &mut mount.options)?.to_owned(),
+    };
+    describe(&mut mount, body)?;
+    if let Some(config) = fields::object(body, "config")? {
+        settings::apply_to_new(&mut mount, config)?;
+    }
+    if is_reserved(&path) {
+        return Err(Error::invalid(format!("cannot mount \"{path}\"")));
+    }
+    if let Some(conflict) = table.conflict(&path) {
+        return Err(Error::invalid(format!("path is already in use at {}", conflict.path())));
+    }
+    let kind = mount.engine_type.clone();
+    Ok(Plan { txn: plan_insert(context, table, mount, &kind)?.0, reply: Reply::no_content() })
+}
+
+/// Applies the settings that every new mount can have.
+pub(super) fn describe(mount: &mut MountRecord, body: &Map<String, Value>) -> Result<(), Error> {
+    mount.description = fields::text(body, "description")?.unwrap_or_default();
+    mount.local = fields::boolean(body, "local")?.unwrap_or(false);
+    mount.seal_wrap = fields::boolean(body, "seal_wrap")?.unwrap_or(false);
+    mount.external_entropy_access = fields::boolean(body, "external_entropy_access")?.unwrap_or(false);
+    mount.kv_config = KvConfig::default();
+    Ok(())
+}
+
+/// Puts a new mount into the table, under a uuid, which is returned, and with a new accessor if it has none.
+pub(super) fn plan_insert(
+    context: &mut Context<'_>,
+    table: &MountTable,
+    mut mount: MountRecord,
+    kind: &str,
+) -> Result<(Txn, String), Error> {
+    mount.uuid = new_uuid(context);
+    if mount.accessor.is_empty() {
+        let mut accessor = [0; 4];
+        context.rng.fill_bytes(&mut accessor);
+        mount.accessor = format!("{kind}_{}", hex::encode(accessor));
+    }
+    let uuid = mount.uuid.clone();
+    let mut table = table.clone();
+    table.mounts.insert(mount.path.clone(), Mount { record: mount, table_revision: table.revision });
+    Ok((table.into_txn(context)?, uuid))
+}
+
+/// `DELETE sys/mounts/PATH`: everything in it is unreachable at once, and deleted later by
+/// [`super::housekeeping`]. It is no error if there is no mount.
+///
+/// # Errors
+/// [`Error::Invalid`]: the path is reserved, or too much of disabled mounts is not deleted yet.
+pub fn disable(
+    context: &mut Context<'_>,
+    permit: &Permit,
+    table: &MountTable,
+    path: &str,
+) -> Result<Plan, Error> {
+    let path = mount_path(path)?;
+    if is_reserved(&path) {
+        return Err(Error::invalid(format!("cannot unmount \"{path}\"")));
+    }
+    drop_mount(context, permit, table, &path)
+}
+
+/// Removes a mount from the table; if it is an auth mount, revokes all tokens of its logins.
+pub(super) fn drop_mount(
+    context: &mut Context<'_>,
+    permit: &Permit,
+    table: &MountTable,
+    path: &str,
+) -> Result<Plan, Error> {
+    expect_operation(permit, Operation::Delete)?;
+    let mut table = table.clone();
+    let Some(mount) = table.mounts.remove(path) else { return Ok(Reply::no_content().into()) };
+    if table.dropped.len() >= DROPPED_MAX {
+        return Err(Error::invalid(format!(
+            "the data of {DROPPED_MAX} disabled mounts is still being deleted: try again later"
+        )));
+    }
+    table.dropped.push(mount.uuid().to_owned());
+    let mut txn = table.into_txn(context)?;
+    if mount.is_auth() {
+        // Tokens from logins at this mount are refused from here on.
+        token::mount_root::delete(context, &mut txn, mount.token_root_id(), path)?;
+    }
+    secret::end_all_of(context, &mut txn, mount.uuid())?;
+    Ok(Plan { txn, reply: Reply::no_content() })
+}
+
+/// `POST sys/mounts/PATH/tune`. Setting option `version` to `2` starts the upgrade of a KV v1 mount.
+///
+/// # Errors
+/// [`Error::Invalid`]: no such mount, or bad fields.
+pub fn tune(
+    context: &mut Context<'_>,
+    permit: &Permit,
+    table: &MountTable,
+    path: &str,
+    body: &Map<String, Value>,
+) -> Result<Plan, Error> {
+    expect_operation(permit, Operation::Write)?;
+    let path = mount_path(path)?;
+    if system::is_built_in(&path) {
+        if body.is_empty() {
+            return Ok(Reply::no_content().into());
+        }
+        return Err(match TUNABLE.iter().find(|name| body.contains_key(**name)) {
+            Some(name) => Error::invalid(format!("cannot tune parameter {name} of {path}")),
+            None => Error::invalid(format!("cannot tune {path}")),
+        });
+    }
+    let mut table = table.clone();
+    let found = if path == auth::TOKEN_PATH { Some(&mut table.token) } else { table.mounts.get_mut(&path) };
+    let Some(mount) = found else {
+        return Err(Error::invalid(format!("tune of path \"{path}\" failed: no mount entry found")));
+    };
+    let before = mount.record.clone();
+    settings::apply_to_tuned(&mut mount.record, body)?;
+    let is_kv = mount.is_kv();
+    for (name, value) in settings::options(body)? {
+        if name == "version" && is_kv {
+            tune_version(mount, &value)?;
+        } else if value.is_empty() {
+            mount.record.options.remove(&name);
+        } else {
+            mount.record.options.insert(name, value);
+        }
+    }
+    if mount.record == before {
+        return Ok(Reply::no_content().into());
+    }
+    let mut reply = Reply::no_content();
+    if mount.record.upgrading && !before.upgrading {
+        mount.record.upgraded_ms = context.now_ms;
+        reply.status = 200;
+        reply.warnings.push(UPGRADE_WARNING.to_owned());
+    }
+    Ok(Plan { txn: table.into_txn(context)?, reply })
+}
+
+fn tune_version(mount: &mut Mount, version: &str) -> Result<(), Error> {
+    let versioned = mount.is_versioned();
+    match (version, versioned) {
+        ("2", true) => {}
+        ("2", false) => mount.record.upgrading = true,
+        ("1", false) => {}
+        ("1", true) => return Err(Error::invalid("cannot downgrade mount from version 2")),
+        _ => {
+            return Err(Error::invalid(
+                "invalid version provided: the version of a kv mount must be \"1\" or \"2\"",
+            ));
+        }
+    }
+    mount.record.options.insert("version".to_owned(), version.to_owned());
+    Ok(())
+}
+
+/// `POST sys/remount` with `from` and `to`. It is done when the plan is applied; the answer still
+/// carries a `migration_id`, because clients ask [`conclave_kernel::mount::remount_status`] for it. All tokens of an
+/// auth mount's logins end, as in Vault: they, and their leases, name a path where nothing is any
+/// more.
+///
+/// # Errors
+/// [`Error::Invalid`]: no such mount, or the new path is reserved, in use, or too long for a quota
+/// that goes with it.
+pub fn remount(
+    context: &mut Context<'_>,
+    permit: &Permit,
+    table: &MountTable,
+    body: &Map<String, Value>,
+) -> Result<Plan, Error> {
+    expect_operation(permit, Operation::Write)?;
+    let path_in = |name| fields::text(body, name).map(|path| path.filter(|path| !path.is_empty()));
+    let (Some(from), Some(to)) = (path_in("from")?, path_in("to")?) else {
+        return Err(Error::invalid("both 'from' and 'to' path must be specified as a string"));
+    };
+    let (from, to) = (mount_path(&from)?, mount_path(&to)?);
+    if auth::is_below(&from) {
+        auth::check_move(table, &from, &to)?;
+    } else if is_reserved(&from) {
+        return Err(Error::invalid(format!("cannot remount \"{from}\"")));
+    } else if is_reserved(&to) {
+        return Err(Error::invalid(format!("cannot remount to destination {to}")));
+    }
+    let mut table = table.clone();
+    let Some(mut mount) = table.mounts.get(&from).cloned() else {
+        return Err(Error::invalid(format!("no matching mount at \"{from}\"")));
+    };
+    if let Some(conflict) = table.conflict(&to) {
+        return Err(Error::invalid(format!("path already in use at \"{}\"", conflict.path())));
+    }
+    let mut more = Txn::default();
+    let warning = if mount.is_auth() {
+        auth::end_tokens(context, &mut more, &mut mount)?;
+        AUTH_MOVE_WARNING
+    } else {
+        secret::end_all_of(context, &mut more, mount.uuid())?;
+        MOVE_WARNING
+    };
+    quota::plan_move(context, &mut more, &from, &to)?;
+    table.mounts.remove(&from);
+    mount.record.path.clone_from(&to);
+    table.mounts.insert(to.clone(), mount);
+    let id = new_uuid(context);
+    let surplus = (table.moves.len() + 1).saturating_sub(MOVES_KEPT);
+    table.moves.drain(..surplus);
+    table.moves.push(MoveRecord { id: id.clone(), source: from, target: to });
+
+    let mut reply = JsonText::of(&json!({ "migration_id": id })).reply(200);
+    reply.warnings.push(warning.to_owned());
+    let mut txn = table.into_txn(context)?;
+    txn.append(more);
+    Ok(Plan { txn, reply })
+}
+
+pub(super) fn expect_operation(permit: &Permit, operation: Operation) -> Result<(), Error> {
+    if permit.operation() == operation { Ok(()) } else { Err(Error::Denied) }
+}
+
+/// A path to mount at, with its last slash.
+pub(super) fn mount_path(path: &str) -> Result<String, Error> {
+    let path = path.strip_suffix('/').unwrap_or(path);
+    SecretPath::parse(path).map_err(|error| Error::invalid(error.to_string()))?;
+    Ok(with_slash(path))
+}
+
+fn is_reserved(path: &str) -> bool {
+    RESERVED.iter().any(|reserved| path.starts_with(reserved))
+}
+
+pub(crate) fn new_uuid(context: &mut Context<'_>) -> String {
+    let mut bytes = [0; 16];
+    context.rng.fill_bytes(&mut bytes);
+    Builder::from_random_bytes(bytes).into_uuid().to_string()
+}

@@ -1,0 +1,340 @@
+//! Shared by the engines' tests: one door through which a test sends requests to a state in memory.
+
+use conclave_proto::log::Txn;
+use conclave_kernel::mount::{self, MountTable};
+use conclave_kernel::restore::Earlier;
+use conclave_kernel::crypto::testing::seeded;
+use conclave_kernel::crypto::{Barrier, Keyring};
+use conclave_kernel::due::{self, Step};
+use conclave_kernel::error::Error;
+use conclave_kernel::external_call::{ExternalRequest, Outcome};
+use conclave_kernel::external_change::{Changed, ExternalChange};
+use conclave_kernel::context::Context;
+use conclave_kernel::operation::Operation;
+use conclave_kernel::plan::{Plan, PlanOutcome, Reply, ReplyLease, Requester};
+use conclave_kernel::query::Query;
+use conclave_kernel::backend::Request;
+use conclave_access::policy::testing::access;
+use conclave_access::policy::{Identity, Permit, authorize};
+use conclave_kernel::view::testing::MemoryView;
+use rand::rngs::StdRng;
+use serde_json::{Map, Value};
+
+use crate::carry_over::{self, Progress};
+
+/// The cluster's time at which tests start, Unix milliseconds: 2023-11-14T22:13:20Z.
+pub const START_MS: u64 = 1_700_000_000_000;
+
+/// A cluster of one, without a log: plans are applied as they are made.
+pub struct Harness {
+    pub view: MemoryView,
+    pub now_ms: u64,
+    barrier: Barrier,
+    rng: StdRng,
+}
+
+/// The result of a request: the status, and the reply if there was one.
+pub struct Answer {
+    pub status: u16,
+    pub data: Value,
+    pub data_text: String,
+    pub warnings: Vec<String>,
+    pub lease: ReplyLease,
+    /// The error message; empty if there was none.
+    pub error: String,
+}
+
+impl Harness {
+    pub fn new() -> Self {
+        let mut rng = seeded(42);
+        let barrier = Barrier::new([7; 16], Keyring::generate(&mut rng, START_MS));
+        Self { view: MemoryView::default(), now_ms: START_MS, barrier, rng }
+    }
+
+    /// With `v1/` and `v2/` mounted.
+    pub fn with_mounts() -> Self {
+        let mut harness = Self::new();
+        for (path, version) in [("v1", "1"), ("v2", "2")] {
+            let body = serde_json::json!({"type": "kv", "options": {"version": version}});
+            assert_eq!(harness.send(&format!("POST sys/mounts/{path} {body}")).status, 204);
+        }
+        harness
+    }
+
+    /// Another with the same keys and the same state, to try what would happen.
+    pub fn fork(&self) -> Self {
+        Self { view: self.view.clone(), now_ms: self.now_ms, ..Self::new() }
+    }
+
+    pub fn table(&self) -> MountTable {
+        MountTable::load(&self.view, &self.barrier).unwrap()
+    }
+
+    pub fn context(&mut self) -> Context<'_> {
+        Context {
+            view: &self.view,
+            barrier: &self.barrier,
+            now_ms: self.now_ms,
+            agreed_ms: self.now_ms,
+            rng: &mut self.rng,
+        }
+    }
+
+    /// Sends `METHOD path?query {body}` and applies what is planned; time moves on by a millisecond.
+    pub fn send(&mut self, line: &str) -> Answer {
+        self.now_ms += 1;
+        match self.plan(line) {
+            Ok(plan) => {
+                if !plan.txn.is_empty() {
+                    assert!(self.view.apply(&plan.txn).is_ok(), "{line}: conflict");
+                }
+                Answer::of_reply(plan.reply)
+            }
+            Err(error) => Answer::of_error(&error),
+        }
+    }
+
+    /// As [`Harness::send`], and gives what was written: keys, and values as they are sealed.
+    pub fn send_telling(&mut self, line: &str) -> Vec<(Vec<u8>, Option<Vec<u8>>)> {
+        self.now_ms += 1;
+        let plan = self.plan(line).unwrap_or_else(|error| panic!("{line}: {error}"));
+        assert!(self.view.apply(&plan.txn).is_ok(), "{line}: conflict");
+        let value = |value: bytes::Bytes| value.to_vec();
+        plan.txn.writes.into_iter().map(|write| (write.key.to_vec(), write.value.map(value))).collect()
+    }
+
+    /// As [`Harness::send`], for a request that has `change` made in another system first.
+    pub fn send_with(
+        &mut self,
+        line: &str,
+        requester: Requester<'_>,
+        mut change: impl FnMut(&ExternalChange) -> Changed,
+    ) -> Answer {
+        self.now_ms += 1;
+        let mut changed = None;
+        loop {
+            match self.decide(line, requester, changed.as_ref()) {
+                Ok(PlanOutcome::Intended(txn, wanted)) => {
+                    assert!(self.view.apply(&txn).is_ok(), "{line}: conflict");
+                    changed = Some(change(&wanted));
+                }
+                Ok(PlanOutcome::Ready(plan)) => {
+                    assert!(self.view.apply(&plan.txn).is_ok(), "{line}: conflict");
+                    return Answer::of_reply(plan.reply);
+                }
+                Ok(PlanOutcome::Denied(txn, error)) => {
+                    assert!(self.view.apply(&txn).is_ok(), "{line}: conflict");
+                    return Answer::of_error(&error);
+                }
+                Ok(PlanOutcome::Blocked(_)) => panic!("{line}: no server needs to be asked"),
+                Err(error) => return Answer::of_error(&error),
+            }
+        }
+    }
+
+    /// The intent of a request, and the change that it wants made.
+    pub fn intent(&mut self, line: &str, requester: Requester<'_>) -> (Txn, ExternalChange) {
+        match self.decide(line, requester, None) {
+            Ok(PlanOutcome::Intended(txn, change)) => (txn, *change),
+            _ => panic!("{line}: nothing is intended"),
+        }
+    }
+
+    /// Has everything settled that is due by now, with `change` and `answer` in the place of other systems.
+    pub fn settle(
+        &mut self,
+        mut change: impl FnMut(&ExternalChange) -> Changed,
+        mut answer: impl FnMut(&ExternalRequest) -> Outcome,
+    ) {
+        while let Some(entry) = due::next(&self.context(), None).unwrap() {
+            let mut step = due::decide(&mut self.context(), &entry, None).unwrap();
+            loop {
+                step = match step {
+                    Step::Settled => break,
+                    Step::Commit(txn) => {
+                        assert!(self.view.apply(&txn).is_ok());
+                        break;
+                    }
+                    Step::Change(wanted) => {
+                        due::decide(&mut self.context(), &entry, Some(&change(&wanted))).unwrap()
+                    }
+                    Step::Intend(txn, wanted) => {
+                        assert!(self.view.apply(&txn).is_ok());
+                        due::decide(&mut self.context(), &entry, Some(&change(&wanted))).unwrap()
+                    }
+                    Step::Ask(txn, ask) => {
+                        assert!(self.view.apply(&txn).is_ok());
+                        let outcome = answer(&ask.request);
+                        due::answered(&mut self.context(), &ask, &outcome).unwrap()
+                    }
+                };
+            }
+        }
+    }
+
+    /// Takes over what other systems have changed, as the leader does it after a restore.
+    pub fn carry_over(&mut self, before: &Self) {
+        self.carry_over_from(Earlier { view: &before.view, restored_at: u64::MAX, is_foreign: false });
+    }
+
+    pub fn carry_over_from(&mut self, earlier: Earlier<'_>) {
+        let mut progress = Progress::default();
+        while progress != Progress::Done {
+            let (txn, next) = carry_over::next_piece(&mut self.context(), earlier, &progress).unwrap();
+            assert!(self.view.apply(&txn).is_ok());
+            progress = next;
+        }
+    }
+
+    /// Plans `METHOD path?query {body}` without applying it.
+    pub fn plan(&mut self, line: &str) -> Result<Plan, Error> {
+        match self.decide(line, Requester::default(), None)? {
+            PlanOutcome::Ready(plan) => Ok(plan),
+            PlanOutcome::Denied(_, error) => Err(error),
+            PlanOutcome::Blocked(_) => panic!("{line}: nothing needs to be done first"),
+            // Nobody is there to make it.
+            PlanOutcome::Intended(txn, _) => Ok(Plan { txn, reply: Reply::no_content() }),
+        }
+    }
+
+    fn decide(
+        &mut self,
+        line: &str,
+        requester: Requester<'_>,
+        changed: Option<&Changed>,
+    ) -> Result<PlanOutcome, Error> {
+        let mut parts = line.splitn(3, ' ');
+        let operation = match parts.next().unwrap() {
+            "GET" => Operation::Read,
+            "POST" | "PUT" => Operation::Write,
+            "PATCH" => Operation::Patch,
+            "DELETE" => Operation::Delete,
+            "LIST" => Operation::List,
+            "SCAN" => Operation::Scan,
+            other => panic!("no method {other}"),
+        };
+        let target = parts.next().expect("a path");
+        let (path, query) = target.split_once('?').unwrap_or((target, ""));
+        let query = Query(
+            query
+                .split('&')
+                .filter(|pair| !pair.is_empty())
+                .map(|pair| pair.split_once('=').unwrap_or((pair, "")))
+                .map(|(name, value)| (name.to_owned(), value.to_owned()))
+                .collect(),
+        );
+        let body: Map<String, Value> =
+            parts.next().map_or_else(Map::new, |body| serde_json::from_str(body).unwrap());
+        let table = self.table();
+        let permit = authorize(&Identity::root(), &access(operation, path)).unwrap();
+        if let Some(path) = path.strip_prefix("sys/") {
+            return self.plan_sys(&table, &permit, operation, path, &body).map(Into::into);
+        }
+        let (mount, rest) = table.resolve(path).ok_or(Error::NotFound)?;
+        let request = Request { operation, path: rest, query: &query, body: &body, requester, changed };
+        conclave_kernel::backend::engine::handle(&mut self.context(), &permit, mount, &request)
+    }
+
+    fn plan_sys(
+        &mut self,
+        table: &MountTable,
+        permit: &Permit,
+        operation: Operation,
+        path: &str,
+        body: &Map<String, Value>,
+    ) -> Result<Plan, Error> {
+        let context = &mut self.context();
+        if path == "mounts" {
+            return Ok(mount::list(table).into());
+        }
+        if path == "remount" {
+            return mount::remount(context, permit, table, body);
+        }
+        if let Some(id) = path.strip_prefix("remount/status/") {
+            return mount::remount_status(table, id).map(Plan::from);
+        }
+        if let Some(path) = path.strip_prefix("internal/ui/mounts/") {
+            return mount::ui_mount(table, path, |_| true).map(Plan::from).ok_or(Error::Denied);
+        }
+        let path = path.strip_prefix("mounts/").expect("a sys path that the harness knows");
+        match (operation, path.strip_suffix("/tune")) {
+            (Operation::Read, Some(path)) => mount::read_tune(table, path).map(Plan::from),
+            (Operation::Read, None) => mount::read(table, path).map(Plan::from),
+            (Operation::Write, Some(path)) => mount::tune(context, permit, table, path, body),
+            (Operation::Write, None) => mount::enable(context, permit, table, path, body),
+            (Operation::Delete, None) => mount::disable(context, permit, table, path),
+            _ => Err(Error::Unsupported),
+        }
+    }
+
+    /// Runs housekeeping to its end and gives the number of batches.
+    pub fn housekeep(&mut self) -> usize {
+        let mut batches = 0;
+        loop {
+            let table = self.table();
+            let Some(txn) = mount::housekeeping::next_batch(&mut self.context(), &table).unwrap() else {
+                return batches;
+            };
+            self.view.apply(&txn).unwrap();
+            batches += 1;
+        }
+    }
+
+    /// Plays a script of `METHOD path body` lines, each followed by `-> STATUS text`. The text, if
+    /// any, must be: the data as JSON (`{...}`), a warning (`! ...`), or the error message.
+    pub fn check(&mut self, script: &str) {
+        let mut lines = script.lines().map(str::trim).filter(|line| !line.is_empty());
+        while let Some(line) = lines.next() {
+            if let Some(seconds) = line.strip_prefix("wait ") {
+                self.now_ms += seconds.parse::<u64>().unwrap() * 1_000;
+                continue;
+            }
+            let answer = self.send(line);
+            let expect = lines.next().and_then(|line| line.strip_prefix("-> ")).expect("an expectation");
+            let (status, text) = expect.split_once(' ').unwrap_or((expect, ""));
+            assert_eq!(answer.status.to_string(), status, "{line}\n{} {}", answer.error, answer.data_text);
+            if let Some(warning) = text.strip_prefix("! ") {
+                assert_eq!(answer.warnings, [warning], "{line}");
+            } else if text.starts_with('{') {
+                let expect: Value = serde_json::from_str(text).unwrap();
+                assert_eq!(answer.data, expect, "{line}");
+                assert!(answer.warnings.is_empty(), "{line}: {:?}", answer.warnings);
+            } else if !text.is_empty() {
+                assert_eq!(answer.error, text, "{line}");
+            }
+        }
+    }
+}
+
+impl Answer {
+    fn of_reply(reply: Reply) -> Self {
+        let data_text = reply.data.map(|text| String::from_utf8(text.to_vec()).unwrap()).unwrap_or_default();
+        let data = if data_text.is_empty() { Value::Null } else { serde_json::from_str(&data_text).unwrap() };
+        let (status, warnings) = (reply.status, reply.warnings);
+        Self { status, data, data_text, warnings, lease: reply.lease, error: String::new() }
+    }
+
+    fn of_error(error: &Error) -> Self {
+        let status = match error {
+            Error::Invalid(_) => 400,
+            Error::Denied => 403,
+            Error::NotFound => 404,
+            Error::Unsupported => 405,
+            Error::TooLarge(_) => 413,
+            _ => 500,
+        };
+        Self {
+            status,
+            data: Value::Null,
+            data_text: String::new(),
+            warnings: Vec::new(),
+            lease: ReplyLease::default(),
+            error: error.to_string(),
+        }
+    }
+}
+
+/// Has everything settled that is due by now.
+pub fn settle_with(harness: &mut Harness, make: impl FnMut(&ExternalChange) -> Changed) {
+    harness.settle(make, |_| panic!("no other server is asked"));
+}
