@@ -13,47 +13,15 @@ use conclave_kernel::lease::secret;
 use conclave_kernel::context::Context;
 use conclave_kernel::scan::right_after;
 use conclave_kernel::view::View;
-use conclave_kernel::backend::engine;
+use conclave_kernel::backend::Engines;
+use conclave_kernel::restore::Earlier;
+use crate::lease::expiry;
 use conclave_kernel::stored;
 use serde::de::DeserializeOwned;
 
-/// How long settings are kept at most for leases that a restore has brought to their end: their mount may be gone.
-pub const CARRIED_MS_MAX: u64 = 30 * 24 * 60 * 60 * 1_000;
 /// Entries that are looked at for one piece, and writes after which it ends.
 const LOOKS_MAX: usize = 1_000;
 const WRITES_MAX: usize = 256;
-
-/// The state before the restore, and when that took effect.
-#[derive(Clone, Copy)]
-pub struct Earlier<'a> {
-    pub view: &'a dyn View,
-    /// Records of the present state with a lower revision are as the backup had them.
-    pub restored_at: u64,
-    /// Another cluster made the backup.
-    pub is_foreign: bool,
-}
-
-impl Earlier<'_> {
-    /// Whether a record of this view is from before the restore: the others are the remains of another backup, whose restore was
-    /// given up. Transactions in the restore's own log entry have its revision, and came before it.
-    fn has(&self, revision: u64) -> bool {
-        revision <= self.restored_at
-    }
-
-    /// # Errors
-    /// [`Error::Corrupt`], [`Error::View`].
-    pub fn load<T: DeserializeOwned>(&self, barrier: &Barrier, key: &[u8]) -> Result<Option<T>, Error> {
-        let found = stored::load::<T>(self.view, barrier, key, 0)?;
-        Ok(found.filter(|found| self.has(found.revision)).map(|found| found.value))
-    }
-
-    /// Whether nothing of it was deleted yet: what is not there was not there before the restore either. It is deleted in the order of
-    /// its keys, of which the table of mounts has the first.
-    fn is_whole(&self) -> Result<bool, Error> {
-        let stamp = self.view.stamp(&plain_key(Kind::Mounts))?;
-        Ok(stamp.is_some_and(|stamp| self.has(stamp.revision)))
-    }
-}
 
 /// How far it has come.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
@@ -73,6 +41,7 @@ pub enum Progress {
 /// [`Error::Corrupt`]: the earlier state has other keys, as after the restore of another cluster's backup. [`Error::View`].
 pub fn next_piece(
     ctx: &mut Context<'_>,
+    engines: Engines,
     earlier: Earlier<'_>,
     progress: &Progress,
 ) -> Result<(Txn, Progress), Error> {
@@ -84,7 +53,7 @@ pub fn next_piece(
             // With other keys it would seem to have no leases, and all restored ones would count as revoked.
             MountTable::load(earlier.view, ctx.barrier)?;
             for mount in MountTable::load(ctx.view, ctx.barrier)?.iter() {
-                if let Ok(engine) = engine::of(mount) {
+                if let Ok(engine) = engines.of(mount) {
                     engine.carry_over_mount(ctx, &mut txn, earlier, mount.uuid())?;
                 }
             }
@@ -113,12 +82,12 @@ pub fn next_piece(
             continue;
         }
         match due::item(ctx.barrier, &key, &record)? {
-            Item::Lease(id) if is_earlier => secret::carry_over(ctx, &mut txn, earlier, &id)?,
-            Item::Lease(id) => secret::end_if_revoked(ctx, &mut txn, earlier, &id)?,
+            Item::Lease(id) if is_earlier => expiry::carry_over(ctx, engines, &mut txn, earlier, &id)?,
+            Item::Lease(id) => expiry::end_if_revoked(ctx, &mut txn, earlier, &id)?,
             _ if !is_earlier => {}
             Item::Record { engine, mount_uuid, name } => {
-                if let Some(engine) = engine::named(&engine) {
-                    engine.carry_over_record(ctx, &mut txn, earlier, &mount_uuid, &name)?;
+                if let Some(engine) = engines.schedule_of(&engine) {
+                    engine.carry_over(ctx, &mut txn, earlier, &mount_uuid, &name)?;
                 }
             }
             Item::Owner(_) => {}

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use conclave_kernel::mount::CUBBYHOLE_PATH;
 use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
 use conclave_access::token::cubbyhole::{self, Kept};
@@ -18,19 +19,9 @@ use conclave_access::policy::Permit;
 use conclave_kernel::json_text::JsonText;
 use serde_json::json;
 
-/// The path of the cubbyhole, with its slash.
-pub const PATH: &str = "cubbyhole/";
-
-/// The endpoints below it.
-pub const ENDPOINTS: &[Endpoint] = &[Endpoint::new(
-    &[Operation::Read, Operation::Write, Operation::Delete, Operation::List],
-    "{path}",
-    "Read, write, delete or list the private secrets of the caller's token.",
-)];
-
 /// The path below the cubbyhole, if `path` leads there.
 pub fn below(path: &str) -> Option<&str> {
-    if path == "cubbyhole" { Some("") } else { path.strip_prefix(PATH) }
+    if path == "cubbyhole" { Some("") } else { path.strip_prefix(CUBBYHOLE_PATH) }
 }
 
 /// Whether a write to `path` would create a secret.

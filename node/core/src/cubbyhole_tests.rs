@@ -1,7 +1,7 @@
 //! Cubbyholes: which token has access, and when they end.
 
 use serde_json::{Map, Value, json};
-use conclave_kernel::backend::engine::*;
+use super::*;
 use conclave_access::token::{self, Creation, Maker, TokenCaches, plan_create, plan_revoke, plan_root_token};
 use conclave_kernel::crypto::Barrier;
 use conclave_kernel::crypto::testing::seeded;

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 use conclave_kernel::failing::{Work, oldest, overview};
 use conclave_kernel::mount::MountTable;
-use conclave_kernel::backend::engine;
+use conclave_kernel::backend::Engines;
 use conclave_kernel::time::time_text;
 use conclave_kernel::error::Error;
 use conclave_kernel::context::Context;
@@ -20,7 +20,7 @@ const SHOWN_MAX: usize = 1_000;
 ///
 /// # Errors
 /// [`Error::Invalid`]: the limit is none. [`Error::Corrupt`], [`Error::View`].
-pub fn read(ctx: &Context<'_>, table: &MountTable, query: &Query) -> Result<Plan, Error> {
+pub fn read(ctx: &Context<'_>, engines: Engines, table: &MountTable, query: &Query) -> Result<Plan, Error> {
     let limit = fields::query_integer(query, "limit")?.map(|limit| usize::try_from(limit).unwrap_or(0));
     if limit == Some(0) {
         return Err(Error::invalid("limit must be a positive integer"));
@@ -42,7 +42,7 @@ pub fn read(ctx: &Context<'_>, table: &MountTable, query: &Query) -> Result<Plan
             let (mount_uuid, name) = name.split_once('/').ok_or_else(stored::unknown)?;
             // What belonged to a mount that is gone is soon forgotten.
             if let Some(mount) = table.iter().find(|mount| mount.uuid() == mount_uuid) {
-                let below = engine::of(mount)?.rotation_path(ctx, mount, name)?;
+                let below = engines.of(mount)?.schedule().ok_or_else(stored::unknown)?.rotation_path(ctx, mount, name)?;
                 tell(work, format!("{}{below}", mount.path()), Some(since_ms));
             }
         }

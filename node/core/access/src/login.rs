@@ -11,7 +11,7 @@ use conclave_kernel::context::Context;
 use conclave_kernel::plan::{Plan, Reply};
 use ipnet::IpNet;
 
-use crate::params::{TokenParams, common, is_within};
+use crate::params::{AskedKind, TokenParams, common, is_within};
 use crate::token::{AuditDetails, AuthBlock, LoginOrigin, TokenEntry, TokenKind, check_rules, mount_root};
 use crate::identity::{self, LoggedIn, LoginAlias, ResolvedEntity};
 use crate::policy::name;
@@ -88,7 +88,7 @@ pub fn plan_login(
     let policies = policies_of(params)?;
     let mut warnings = Vec::new();
     let Lifetimes { ttl_ms, max_ttl_ms, period_ms } = lifetimes(params, mount, &mut warnings);
-    let kind = mount.kind_for(params.kind);
+    let kind = token_kind(mount, params.kind);
     if kind == TokenKind::Batch {
         params.check_batch()?;
     }
@@ -233,3 +233,14 @@ fn short(seconds: u64) -> String {
     let text = text.strip_suffix("m0s").map_or(text.clone(), |rest| format!("{rest}m"));
     text.strip_suffix("h0m").map_or(text.clone(), |rest| format!("{rest}h"))
 }
+
+    /// The kind of token that a login gives, if its user or role asks for `asked`. The mount may
+    /// leave it to them or not.
+    fn token_kind(mount: &Mount, asked: AskedKind) -> TokenKind {
+        match (mount.token_type(), asked) {
+            ("batch", _) | ("default-batch", AskedKind::Default) => TokenKind::Batch,
+            ("service", _) | (_, AskedKind::Default | AskedKind::Service) => TokenKind::Service,
+            (_, AskedKind::Batch) => TokenKind::Batch,
+        }
+    }
+

@@ -13,17 +13,9 @@ use crate::params::{TokenParams, lifetime_s, nets, policies_of};
 #[serde(transparent)]
 pub struct OldNames(Vec<String>);
 
-/// The other name of a setting that has two, in either direction.
-pub(crate) fn other_name(name: &str) -> Option<String> {
-    match name.strip_prefix("token_") {
-        Some(old) => OldNames::ALL.contains(&old).then(|| old.to_owned()),
-        None => OldNames::ALL.contains(&name).then(|| format!("token_{name}")),
-    }
-}
-
 impl OldNames {
     /// All deprecated names; not every method has had each.
-    pub const ALL: [&str; 6] = ["policies", "bound_cidrs", "num_uses", "ttl", "max_ttl", "period"];
+    pub const ALL: [&str; 6] = fields::DEPRECATED_TOKEN_NAMES;
 
     /// Sets the `params` that `body` has, also under the deprecated `names` of the method. The
     /// current names take precedence.

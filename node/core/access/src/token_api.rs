@@ -10,7 +10,7 @@ use conclave_kernel::mount::MountTable;
 use conclave_kernel::time::time_text;
 use conclave_kernel::error::Error;
 use conclave_kernel::external_call::ExternalResponses;
-use conclave_kernel::effect::Halt;
+use conclave_kernel::external_call::Halt;
 use conclave_kernel::fields;
 use conclave_kernel::context::Context;
 use conclave_kernel::plan::{Plan, Reply};
@@ -25,7 +25,8 @@ use crate::token::revoke::{plan_revoke, plan_revoke_orphan};
 use crate::token::role::{self, Role};
 use crate::token::store::{self, Found};
 use crate::token::{role_api, tidy};
-use crate::{login, method};
+use crate::login;
+use crate::method::LoginMethods;
 use crate::identity::ResolvedEntity;
 use crate::policy::store as policies;
 
@@ -66,6 +67,8 @@ pub struct Caller<'a> {
     pub captured: &'a str,
     /// Their settings limit the lifetimes of tokens.
     pub mounts: &'a MountTable,
+    /// They decide about renewals of the tokens of their logins.
+    pub methods: LoginMethods,
     /// The client's certificates from the TLS handshake; `None`: there were none.
     pub certificates: Option<&'a [Bytes]>,
     /// The results of the external requests that earlier decisions of this request asked for.
@@ -209,7 +212,7 @@ fn renew_found(
     body: &Map<String, Value>,
 ) -> Result<Plan, Halt> {
     let mut increment_ms = fields::seconds(body, "increment")?.unwrap_or_default().saturating_mul(MS_PER_S);
-    let (held, params) = method::may_renew(ctx, &found.entry, caller.certificates, caller.responses)?;
+    let (held, params) = caller.methods.may_renew(ctx, &found.entry, caller.certificates, caller.responses)?;
     let mut found = found.clone();
     let entry = Arc::make_mut(&mut found.entry);
     if let Some(params) = params {

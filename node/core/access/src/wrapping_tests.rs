@@ -5,7 +5,7 @@ use conclave_kernel::crypto::testing::seeded;
 use conclave_kernel::testing::{START_MS as NOW_MS, barrier};
 use conclave_kernel::view::testing::MemoryView;
 
-use crate::auth_old::*;
+use super::*;
 use crate::token::{TokenCaches, plan_root_token};
 use crate::token_api::plan_use;
 use crate::policy::{Access, authorize};

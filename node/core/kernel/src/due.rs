@@ -1,23 +1,19 @@
-//! What falls due: an index by time, which the leader works off. Unlike records that expire, nothing in it goes by itself.
+//! The index of due work, by time. Unlike records that expire, its entries stay until the leader has processed them.
 //!
 //! Each entry names an [`Item`]. The writer of one also says, in the item's own record, when it is due: so it can be moved.
 
-use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use conclave_proto::log::Txn;
-use conclave_core::lease;
 
 use crate::crypto::{Barrier, Kind, plain_key};
 use crate::error::Error;
-use crate::external_call::{ExternalRequest, Outcome};
-use crate::external_change::{Changed, ExternalChange};
-use crate::hold::Hold;
+use crate::effect::Effect;
+use crate::external_change::ExternalChange;
 use crate::context::Context;
 use crate::scan::{right_after, scan};
 use crate::stored;
 use crate::view::{Record, View};
-use crate::backend::engine;
 
 const LEASE: &str = "lease";
 const OWNER: &str = "owner";
@@ -75,25 +71,22 @@ pub enum Step {
     /// Nothing: another change has settled it, or it is held.
     Settled,
     Commit(Txn),
-    /// Make this change, and decide again with its result.
-    Change(Box<ExternalChange>),
-    /// Commit this first, and then make the change.
-    Intend(Txn, Box<ExternalChange>),
-    /// Commit this first, and then send the request: [`answered`] decides about its outcome. The item is due again by itself, but not
-    /// before [`ANSWER_MS_MAX`]: so nobody else has to wait for the answer.
-    Ask(Txn, Box<Ask>),
+    /// Commit the intent unless it is empty, run the effect, and decide again with its result.
+    ///
+    /// The intent of an [`Effect::Request`] must make the item due again, later than [`ANSWER_MS_MAX`]: the leader goes on with
+    /// other items while it waits for the response.
+    Blocked(Txn, Effect),
+}
+
+impl Step {
+    /// Asks for a change in another system, once `intent` is committed.
+    pub fn change(intent: Txn, change: Box<ExternalChange>) -> Self {
+        Self::Blocked(intent, Effect::Change(change))
+    }
 }
 
 /// How long a request for an item may take, in milliseconds.
 pub const ANSWER_MS_MAX: u64 = 12_000;
-
-/// A request to another server about an item.
-pub struct Ask {
-    pub item: Item,
-    /// Tells the request from others about the same item.
-    pub id: String,
-    pub request: ExternalRequest,
-}
 
 /// Where the entry of an item lies that is due at this time.
 pub fn key(barrier: &Barrier, due_ms: u64, item: &Item) -> Vec<u8> {
@@ -161,55 +154,3 @@ pub fn item(barrier: &Barrier, key: &[u8], record: &Record) -> Result<Item, Erro
     Item::parse(&barrier.open(key, &record.sealed)?.path)
 }
 
-/// Decides what comes of the answer to a request.
-///
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
-pub fn answered(ctx: &mut Context<'_>, ask: &Ask, outcome: &Outcome) -> Result<Step, Error> {
-    let Item::Record { engine, mount_uuid, name } = &ask.item else { return Err(stored::unknown()) };
-    let engine = engine::named(engine).ok_or_else(stored::unknown)?;
-    engine.answered(ctx, mount_uuid, name, &ask.id, outcome)
-}
-
-/// Decides what to do about an entry. `changed`: the result of the change that the last decision asked for.
-///
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
-pub fn decide(ctx: &mut Context<'_>, entry: &Entry, changed: Option<&Changed>) -> Result<Step, Error> {
-    decide_knowing(ctx, entry, changed, &BTreeSet::new())
-}
-
-/// As [`decide`], when the secrets of the leases in `revoked` are known to be gone ([`lease::bulk`]).
-///
-/// # Errors
-/// As [`decide`].
-pub fn decide_knowing(
-    ctx: &mut Context<'_>,
-    entry: &Entry,
-    changed: Option<&Changed>,
-    revoked: &BTreeSet<String>,
-) -> Result<Step, Error> {
-    let Some(stamp) = ctx.view.stamp(&entry.key)? else { return Ok(Step::Settled) };
-    // A restore may have taken effect since the entry was picked. The result of a change is noted in any case.
-    if changed.is_none()
-        && let Some(hold) = Hold::load(ctx.view, ctx.barrier)?
-        && hold.applies_to(ctx, &Entry { revision: stamp.revision, ..entry.clone() })?
-    {
-        return Ok(Step::Settled);
-    }
-    match &entry.item {
-        Item::Lease(id) => {
-            let result = if revoked.contains(id) {
-                Some(Ok(()))
-            } else {
-                changed.map(|changed| changed.result.clone())
-            };
-            lease::secret::fall_due(ctx, entry, id, result)
-        }
-        Item::Owner(owner) => lease::secret::end_some_of(ctx, entry, owner, revoked).map(Step::Commit),
-        Item::Record { engine, mount_uuid, name } => {
-            let engine = engine::named(engine).ok_or_else(stored::unknown)?;
-            engine.fall_due(ctx, entry, mount_uuid, name, changed)
-        }
-    }
-}

@@ -1,8 +1,6 @@
 //! Errors, by the party that has to act on them. No web type here: the server maps each kind to a
 //! status in one place.
 
-use crate::view::ViewError;
-
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// The caller's input is wrong; the message says how to correct it, and never repeats a value.
@@ -48,3 +46,9 @@ impl Error {
         Self::Refused(message.into())
     }
 }
+
+/// The state could not be read: the disk failed or a checksum did not match. Carries no content.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("the stored state cannot be read: {0}")]
+pub struct ViewError(pub String);
+

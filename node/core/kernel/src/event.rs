@@ -1,30 +1,18 @@
-//! Events: what others are told of a changed secret. They name it and never have its value.
+//! How engines describe changes, for events.
 //!
-//! They are made from the records that a node applies, so every node has the same ones. Their form is that of Vault's event
-//! notifications, which is [CloudEvents](https://cloudevents.io).
-//!
-//! Where the records do not show what happened, as with a patch, the transaction has an `Announcement` as well: a record that
-//! says so, and soon expires.
+//! An engine derives most events from the changed record. Where that does not show what happened, as with a patch, the transaction
+//! also has an [`Announcement`]: a record that says so, and soon expires.
 
-use bytes::Bytes;
-use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
 use conclave_proto::log::Txn;
-use conclave_core::alert::{self, Alert};
+use serde::{Deserialize, Serialize};
 
-use crate::crypto::{Barrier, Kind, Opened};
-use crate::mount::{Mount, MountTable};
-use crate::backend::engine;
-use crate::time::time_text;
-use crate::error::Error;
 use crate::context::Context;
+use crate::crypto::Kind;
+use crate::error::Error;
 use crate::stored;
 
-/// The first bytes of the keys of all records whose changes make events.
-pub const KINDS: &[u8] = &[Kind::KvV1 as u8, Kind::KvMeta as u8, Kind::Alert as u8, Kind::EngineMoment as u8];
-
 /// The path of announcements below their mount. No record of an engine has such a name.
-const ANNOUNCEMENTS: &str = "/events";
+pub const ANNOUNCEMENTS: &str = "/events";
 /// How long an announcement is stored, in milliseconds: it only has to be applied.
 const ANNOUNCEMENT_MS: u64 = 60_000;
 
@@ -81,132 +69,6 @@ impl From<Told> for Announcement {
     }
 }
 
-/// An event, as all nodes of the cluster tell it.
-pub struct Event {
-    pub event_type: String,
-    /// The path at which the secret is read: who may see the event is decided by that.
-    pub data_path: String,
-    /// JSON in one line.
-    pub text: Bytes,
-}
-
-/// A record as the state has it: its key, and what it was and is now, sealed.
-pub struct SealedChange<'s> {
-    pub key: &'s [u8],
-    pub before: Option<&'s [u8]>,
-    pub after: Option<&'s [u8]>,
-    /// The cluster's time, Unix milliseconds.
-    pub time_ms: u64,
-}
-
-impl Event {
-    /// The event that a change makes; `None`: none, or its mount is gone. `id` is the same at every node, and `cluster` its name.
-    ///
-    /// # Errors
-    /// [`Error::Corrupt`].
-    pub fn of(
-        barrier: &Barrier,
-        table: &MountTable,
-        change: &SealedChange<'_>,
-        (cluster, id): (&str, &str),
-    ) -> Result<Option<Self>, Error> {
-        if change.key.first() == Some(&(Kind::Alert as u8)) {
-            return Self::of_alert(barrier, change, cluster, id);
-        }
-        let open = |sealed: Option<&[u8]>| sealed.map(|sealed| barrier.open(change.key, sealed)).transpose();
-        let (before, after) = (open(change.before)?, open(change.after)?);
-        let Some(any) = after.as_ref().or(before.as_ref()) else { return Ok(None) };
-        let Some((uuid, path)) = any.path.split_once('/') else { return Ok(None) };
-        let Some(mount) = table.iter().find(|mount| mount.uuid() == uuid) else { return Ok(None) };
-        if change.key.first() == Some(&(Kind::EngineMoment as u8)) {
-            let Some(after) = after.as_ref().filter(|_| path == ANNOUNCEMENTS) else { return Ok(None) };
-            let told = serde_json::from_slice(&after.payload).map_err(|_| stored::unknown())?;
-            return Ok(Some(Self::new(mount, told, change.time_ms, cluster, id)));
-        }
-        let kind = if change.key.first() == Some(&(Kind::KvV1 as u8)) { Kind::KvV1 } else { Kind::KvMeta };
-        fn payload(opened: &Option<Opened>) -> Option<&[u8]> {
-            opened.as_ref().map(|opened| opened.payload.as_slice())
-        }
-        let record = ChangedRecord { kind, path, before: payload(&before), after: payload(&after) };
-        let told = engine::of(mount)?.tells(mount, &record)?;
-        Ok(told.map(|told| Self::new(mount, told.into(), change.time_ms, cluster, id)))
-    }
-
-    /// A new alert; `None`: one that was told before counts more by now.
-    fn of_alert(
-        barrier: &Barrier,
-        change: &SealedChange<'_>,
-        cluster: &str,
-        id: &str,
-    ) -> Result<Option<Self>, Error> {
-        let open = |sealed: &[u8]| -> Result<Alert, Error> {
-            serde_json::from_slice(&barrier.open(change.key, sealed)?.payload).map_err(|_| stored::unknown())
-        };
-        let Some(alert) = change.after.map(open).transpose()? else { return Ok(None) };
-        let before = change.before.map(open).transpose()?;
-        if before.is_some_and(|before| before.id == alert.id) {
-            return Ok(None);
-        }
-        // All values are texts, as in other events.
-        let text = |value: Value| match value {
-            Value::String(text) => text,
-            Value::Array(items) => items.iter().filter_map(Value::as_str).collect::<Vec<_>>().join(", "),
-            value => value.to_string(),
-        };
-        let described = alert.described().into_iter();
-        let mut metadata: Map<_, _> = described.map(|(name, value)| (name, text(value).into())).collect();
-        for (name, value) in
-            [("path", alert::PATH), ("data_path", alert::PATH), ("operation", "alert"), ("modified", "false")]
-        {
-            metadata.insert(name.to_owned(), value.into());
-        }
-        let data = json!({ "event": { "id": id, "metadata": metadata }, "event_type": alert::EVENT_TYPE });
-        let text = envelope(cluster, id, change.time_ms, data);
-        Ok(Some(Self { event_type: alert::EVENT_TYPE.to_owned(), data_path: alert::PATH.to_owned(), text }))
-    }
-
-    fn new(mount: &Mount, told: Announcement, time_ms: u64, cluster: &str, id: &str) -> Self {
-        let Announcement { event_type, path, data_path, versions, name } = told;
-        let data_path = format!("{}{data_path}", mount.path());
-        let operation = event_type.split_once('/').map_or(event_type.as_str(), |(_, operation)| operation);
-        // All values are texts, as in Vault.
-        let mut metadata = Map::new();
-        metadata.insert("path".to_owned(), format!("{}{path}", mount.path()).into());
-        metadata.insert("data_path".to_owned(), data_path.as_str().into());
-        metadata.insert("operation".to_owned(), operation.into());
-        metadata.insert("modified".to_owned(), "true".into());
-        metadata.extend(name.map(|name| ("name".to_owned(), name.into())));
-        if let Some((current, oldest)) = versions {
-            metadata.insert("current_version".to_owned(), current.to_string().into());
-            metadata.insert("oldest_version".to_owned(), oldest.to_string().into());
-        }
-        let data = json!({
-            "event": {"id": id, "metadata": metadata},
-            "event_type": event_type,
-            "plugin_info": {
-                "mount_class": "secret",
-                "mount_accessor": mount.accessor(),
-                "mount_path": mount.path(),
-                "plugin": mount.engine_type(),
-            },
-        });
-        Self { event_type, data_path, text: envelope(cluster, id, time_ms, data) }
-    }
-}
-
-fn envelope(cluster: &str, id: &str, time_ms: u64, data: Value) -> Bytes {
-    let json = json!({
-        "id": id,
-        "source": format!("vault://{cluster}"),
-        "specversion": "1.0",
-        "type": "*",
-        "datacontenttype": "application/json",
-        "time": time_text(time_ms),
-        "data": data,
-    });
-    json.to_string().into()
-}
-
 /// A pattern of event types: `*` stands for any text, as in `kv*` or `kv-v2/data-*`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TypePattern(String);
@@ -231,124 +93,5 @@ impl TypePattern {
             }
         }
         last.map_or(rest.is_empty(), |last| rest.ends_with(last))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use conclave_core::testing::engines::Harness;
-
-    use super::*;
-    use crate::view::View as _;
-
-    /// The types and paths of the events that requests make, one line each.
-    fn events_of(harness: &mut Harness, lines: &str) -> Vec<String> {
-        let mut told = Vec::new();
-        for line in lines.lines().map(str::trim).filter(|line| !line.is_empty()) {
-            let before = harness.fork();
-            let changes = harness.send_telling(line);
-            let table = harness.table();
-            for (key, after) in changes.iter().filter(|(key, _)| KINDS.contains(&key[0])) {
-                let before = before.view.get(key).unwrap().map(|record| record.sealed.to_vec());
-                let change =
-                    SealedChange { key, before: before.as_deref(), after: after.as_deref(), time_ms: 1 };
-                let event = Event::of(harness.context().barrier, &table, &change, ("c", "1.0")).unwrap();
-                let Some(event) = event else { continue };
-                let json: serde_json::Value = serde_json::from_slice(&event.text).unwrap();
-                let metadata = &json["data"]["event"]["metadata"];
-                assert_eq!(metadata["data_path"], event.data_path);
-                let version = metadata["current_version"].as_str().unwrap_or("-");
-                told.push(format!("{} {} {version}", event.event_type, metadata["path"].as_str().unwrap()));
-            }
-        }
-        told
-    }
-
-    #[test]
-    fn each_request_that_changes_a_secret_has_the_event_that_vault_has_for_it() {
-        let told = events_of(
-            &mut Harness::with_mounts(),
-            r#"
-            POST v2/data/a/b {"data":{"canary":1}}
-            POST v2/data/a/b {"data":{"canary":2}}
-            GET v2/data/a/b
-            DELETE v2/data/a/b
-            POST v2/undelete/a/b {"versions":[2]}
-            POST v2/delete/a/b {"versions":[1]}
-            POST v2/destroy/a/b {"versions":[1]}
-            POST v2/metadata/a/b {"custom_metadata":{"owner":"canary"}}
-            DELETE v2/metadata/a/b
-            POST v1/c {"canary":1}
-            DELETE v1/c
-            "#,
-        );
-        let expected = [
-            "kv-v2/data-write v2/data/a/b 1",
-            "kv-v2/data-write v2/data/a/b 2",
-            "kv-v2/data-delete v2/data/a/b 2",
-            "kv-v2/undelete v2/undelete/a/b 2",
-            "kv-v2/delete v2/delete/a/b 2",
-            "kv-v2/destroy v2/destroy/a/b 2",
-            "kv-v2/metadata-write v2/metadata/a/b 2",
-            "kv-v2/metadata-delete v2/metadata/a/b 2",
-            "kv-v1/write v1/c -",
-            "kv-v1/delete v1/c -",
-        ];
-        assert_eq!(told, expected);
-    }
-
-    #[test]
-    fn a_patch_is_told_as_a_write_and_as_a_patch() {
-        let told = events_of(
-            &mut Harness::with_mounts(),
-            r#"
-            POST v2/data/a {"data":{"k":1}}
-            PATCH v2/data/a {"data":{"k":2}}
-            PATCH v2/data/a {"data":{"k":3}}
-            PATCH v2/metadata/a {"max_versions":5}
-            POST v2/config {"max_versions":7}
-            POST v2/config {"max_versions":7}
-            "#,
-        );
-        let expected = [
-            "kv-v2/data-write v2/data/a 1",
-            "kv-v2/data-write v2/data/a 2",
-            "kv-v2/data-patch v2/data/a 2",
-            "kv-v2/data-write v2/data/a 3",
-            "kv-v2/data-patch v2/data/a 3",
-            "kv-v2/metadata-write v2/metadata/a 3",
-            "kv-v2/metadata-patch v2/metadata/a 3",
-            "kv-v2/config-write v2/config -",
-        ];
-        assert_eq!(told, expected);
-    }
-
-    #[test]
-    fn a_mount_that_begins_to_keep_versions_changes_nothing_for_watchers() {
-        let mut harness = Harness::with_mounts();
-        let told = events_of(
-            &mut harness,
-            r#"
-            POST v1/a {"k":1}
-            POST sys/mounts/v1/tune {"options":{"version":"2"}}
-            POST v1/metadata/a {"custom_metadata":{"k":"v"}}
-            POST v1/data/a {"data":{}}
-            "#,
-        );
-        assert_eq!(told[0], "kv-v1/write v1/a -");
-        assert_eq!(told.last().unwrap(), "kv-v2/data-write v1/data/a 2");
-    }
-
-    #[test]
-    fn a_pattern_matches_whole_types() {
-        let matches = |pattern: &str, event_type: &str| TypePattern::new(pattern).matches(event_type);
-        for pattern in
-            ["*", "kv*", "kv-v2/*", "kv-v2/data-*", "*/data-write", "kv-v2/data-write", "k*2*write"]
-        {
-            assert!(matches(pattern, "kv-v2/data-write"), "{pattern}");
-        }
-        for pattern in ["", "kv", "kv-v1*", "data-write", "*data", "kv-v2/data-write/", "*write*write"] {
-            assert!(!matches(pattern, "kv-v2/data-write"), "{pattern}");
-        }
     }
 }

@@ -16,7 +16,6 @@ use zeroize::Zeroizing;
 
 pub use self::address::{URL_BYTES_MAX, holds_authorities, is_secret, is_url};
 use crate::error::Error;
-use crate::password_hash::PasswordWork;
 
 /// External requests for one request at most.
 pub const EXTERNAL_CALLS_MAX: usize = 8;
@@ -111,26 +110,6 @@ pub type Outcome = Result<ExternalResponse, String>;
 #[derive(Clone, Default)]
 pub struct ExternalResponses(Vec<(Arc<ExternalRequest>, Arc<Outcome>)>);
 
-/// Work outside the pure rules that a decision needs first.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum ExternalCall {
-    /// Hashing a password takes too long for the threads that answer.
-    PasswordHash(PasswordWork),
-    Request(ExternalRequest),
-}
-
-impl From<PasswordWork> for ExternalCall {
-    fn from(work: PasswordWork) -> Self {
-        Self::PasswordHash(work)
-    }
-}
-
-impl From<ExternalRequest> for ExternalCall {
-    fn from(request: ExternalRequest) -> Self {
-        Self::Request(request)
-    }
-}
-
 /// Leaves a rule early, by `?`. It becomes a [`PlanOutcome`](crate::plan::PlanOutcome) before a
 /// decision is handed over.
 #[derive(Debug)]
@@ -147,6 +126,8 @@ impl From<Error> for Halt {
 }
 
 impl ExternalResponses {
+    pub const NONE: Self = Self(Vec::new());
+
     /// The result of this external request.
     ///
     /// # Errors
@@ -154,6 +135,11 @@ impl ExternalResponses {
     pub fn outcome(&self, external: ExternalRequest) -> Result<&Outcome, Halt> {
         let done = self.0.iter().find(|(known, _)| **known == external);
         done.map(|(_, outcome)| &**outcome).ok_or(Halt::Blocked(external))
+    }
+
+    /// The newest request, and its result.
+    pub fn last(&self) -> Option<(&ExternalRequest, &Outcome)> {
+        self.0.last().map(|(request, outcome)| (&**request, &**outcome))
     }
 
     pub fn has_room(&self) -> bool {
@@ -171,6 +157,10 @@ impl ExternalResponses {
 }
 
 impl ExternalRequest {
+    pub fn header(&self, name: &str) -> Option<&str> {
+        self.headers.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str())
+    }
+
     /// It is sent for one request only: its answer may be that request's secret, and it may have an effect.
     pub fn is_private(&self) -> bool {
         matches!(self.task, Task::Get | Task::Post(_))
@@ -187,7 +177,7 @@ impl ExternalRequest {
 
     /// Whether it sends secrets to the other server.
     pub fn tells_secrets(&self) -> bool {
-        self.is_private() || self.headers.iter().any(|(name, _)| name == AUTHORIZATION)
+        self.is_private() || self.header(AUTHORIZATION).is_some()
     }
 
     /// A request for a document that is the same for all callers.

@@ -1,7 +1,7 @@
 //! Changes in other systems, such as a new user of a database: recorded before they are made, or gone (I8).
 //!
 //! ```text
-//! decide -> PlanOutcome::Intended -> the intent is committed -> the leader makes the change -> decide again, with its result
+//! decide -> PlanOutcome::Blocked -> the intent is committed -> the leader makes the change -> decide again, with its result
 //! ```
 //!
 //! If the leader is lost on the way, the intent falls due (`due.rs`), and the next leader undoes whatever was made.

@@ -3,8 +3,6 @@
 //! Whatever fails is tried again after a pause that grows, so it is never long overdue itself. Therefore it is listed as well,
 //! ordered by since when it fails: the first is the oldest, and none must be opened to be counted.
 
-pub mod api;
-
 use std::ops::ControlFlow;
 
 use conclave_proto::log::Txn;

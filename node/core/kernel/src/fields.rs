@@ -11,8 +11,8 @@ use zeroize::Zeroizing;
 use conclave_proto::duration;
 
 use crate::error::Error;
+pub use crate::known_fields::unknown_warning;
 use crate::query::Query;
-pub use crate::fields::unknown_warning;
 
 /// Networks of one field at most.
 const NETWORKS_MAX: usize = 64;
@@ -244,6 +244,44 @@ pub fn network_text(network: &IpNet) -> String {
         network.addr().to_string()
     } else {
         network.to_string()
+    }
+}
+
+/// An ID or an accessor that a caller has chosen. It has no character with a meaning in a path or a template.
+///
+/// # Errors
+/// [`Error::Invalid`]: it is missing, or has other characters.
+pub fn required_id(body: &Map<String, Value>, field: &str) -> Result<String, Error> {
+    const BYTES_MAX: usize = 128;
+    let id = text(body, field)?.unwrap_or_default();
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
+    if (1..=BYTES_MAX).contains(&id.len()) && id.bytes().all(is_plain) {
+        return Ok(id);
+    }
+    Err(Error::invalid(format!("{field} must consist of 1 to {BYTES_MAX} letters, digits, '-' and '_'")))
+}
+
+/// Whether all of `text` matches `pattern`, in which each `*` matches any text.
+pub fn glob(pattern: &str, text: &str) -> bool {
+    let mut parts = pattern.split('*');
+    let Some(mut rest) = text.strip_prefix(parts.next().unwrap_or_default()) else { return false };
+    let Some(last) = parts.next_back() else { return rest.is_empty() };
+    for part in parts {
+        // The first match leaves the most text for the remaining parts.
+        let Some(at) = rest.find(part) else { return false };
+        rest = &rest[at + part.len()..];
+    }
+    rest.ends_with(last)
+}
+
+/// Settings of tokens that also have a name with `token_` in front.
+pub const DEPRECATED_TOKEN_NAMES: [&str; 6] = ["policies", "bound_cidrs", "num_uses", "ttl", "max_ttl", "period"];
+
+/// The other name of a setting that has two, in either direction.
+pub fn other_name(name: &str) -> Option<String> {
+    match name.strip_prefix("token_") {
+        Some(old) => DEPRECATED_TOKEN_NAMES.contains(&old).then(|| old.to_owned()),
+        None => DEPRECATED_TOKEN_NAMES.contains(&name).then(|| format!("token_{name}")),
     }
 }
 

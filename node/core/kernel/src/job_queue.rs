@@ -51,23 +51,23 @@ pub fn next_piece<N: DeserializeOwned>(
 
 #[cfg(test)]
 mod tests {
-    use conclave_core::testing::engines::Harness;
+    use crate::testing::Fixture;
 
     use super::*;
 
     const KIND: Kind = Kind::GroupClearing;
 
-    fn note(harness: &mut Harness, name: &str, value: &impl serde::Serialize) {
+    fn note(fixture: &mut Fixture, name: &str, value: &impl serde::Serialize) {
         let mut txn = Txn::default();
-        let key = harness.context().barrier.key(KIND, [name]);
-        stored::put(&mut harness.context(), &mut txn, &key, name, value, 0).unwrap();
-        harness.view.apply(&txn).unwrap();
+        let key = fixture.context().barrier.key(KIND, [name]);
+        stored::put(&mut fixture.context(), &mut txn, &key, name, value, 0).unwrap();
+        fixture.view.apply(&txn).unwrap();
     }
 
     /// Works off numbers above 0, and nothing else.
-    fn next(harness: &mut Harness) -> Result<Option<u32>, Error> {
+    fn next(fixture: &mut Fixture) -> Result<Option<u32>, Error> {
         let mut done = None;
-        let txn = next_piece(&mut harness.context(), KIND, |_, txn, key, number: u32| {
+        let txn = next_piece(&mut fixture.context(), KIND, |_, txn, key, number: u32| {
             if number > 0 {
                 done = Some(number);
                 txn.delete(key.to_vec());
@@ -75,23 +75,23 @@ mod tests {
             Ok(number > 0)
         })?;
         if let Some(txn) = txn {
-            harness.view.apply(&txn).unwrap();
+            fixture.view.apply(&txn).unwrap();
         }
         Ok(done)
     }
 
     #[test]
     fn a_note_that_cannot_be_worked_off_stays_and_holds_up_no_other() {
-        let mut harness = Harness::new();
+        let mut fixture = Fixture::default();
         for name in ["a", "b", "c", "d"] {
-            note(&mut harness, &format!("unreadable {name}"), &"text");
-            note(&mut harness, &format!("not yet {name}"), &0);
-            note(&mut harness, name, &7);
+            note(&mut fixture, &format!("unreadable {name}"), &"text");
+            note(&mut fixture, &format!("not yet {name}"), &0);
+            note(&mut fixture, name, &7);
         }
         for _ in 0..4 {
-            assert_eq!(next(&mut harness), Ok(Some(7)));
+            assert_eq!(next(&mut fixture), Ok(Some(7)));
         }
-        assert!(matches!(next(&mut harness), Err(Error::Corrupt(_))), "it is told that some are left");
-        assert_eq!(harness.view.len(), 8);
+        assert!(matches!(next(&mut fixture), Err(Error::Corrupt(_))), "it is told that some are left");
+        assert_eq!(fixture.view.len(), 8);
     }
 }

@@ -5,7 +5,6 @@ use std::io;
 use serde::Serialize;
 use zeroize::Zeroizing;
 
-use crate::context::Context;
 use crate::plan::Reply;
 
 /// First capacity of a buffer whose final size is not known, in bytes.
@@ -59,20 +58,6 @@ impl io::Write for &mut JsonText {
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
     }
-}
-
-/// A moment of the cluster's time as Go prints it: RFC 3339 in UTC, as many decimals as it needs.
-pub fn time_text(unix_ms: u64) -> String {
-    i64::try_from(unix_ms)
-        .ok()
-        .and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok())
-        .unwrap_or(jiff::Timestamp::MAX)
-        .to_string()
-}
-
-/// A moment of the cluster's time as it is by the clocks of others.
-pub fn agreed_time_text(ctx: &Context<'_>, unix_ms: u64) -> String {
-    time_text(unix_ms.saturating_add(ctx.agreed_ms).saturating_sub(ctx.now_ms))
 }
 
 #[cfg(test)]

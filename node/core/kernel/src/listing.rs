@@ -203,7 +203,3 @@ impl<'a> Collector<'a> {
 fn size(name: &str, payload: Option<&Zeroizing<Vec<u8>>>) -> usize {
     name.len() + payload.map_or(0, |payload| payload.len())
 }
-
-#[cfg(test)]
-#[path = "listing_tests.rs"]
-mod tests;

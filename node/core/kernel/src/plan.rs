@@ -1,63 +1,15 @@
-//! A request to an engine, and the plan it makes: what to commit and what to answer when that has
-//! been applied.
-
-use std::borrow::Cow;
+//! The result of a decision: what to commit, and what to answer once that is applied.
 
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 
-use crate::crypto::Barrier;
+use crate::effect::Effect;
 use crate::error::Error;
-use crate::effect::{Effect, Halt};
-use crate::external_change::{Changed, ExternalChange};
-use crate::view::View;
+use crate::external_call::Halt;
+use crate::external_change::ExternalChange;
 
-/// The parameter that limits a page of a list.
-pub const LIMIT: &str = "limit";
-
-/// The operation that the caller wants, in Vault's terms.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Operation {
-    Read,
-    /// POST and PUT.
-    Write,
-    Patch,
-    Delete,
-    List,
-    /// Recursive list.
-    Scan,
-}
-
-impl Operation {
-    /// Whether the operation may write. Any node plans it; the leader commits it.
-    pub fn changes(self) -> bool {
-        matches!(self, Self::Write | Self::Patch | Self::Delete)
-    }
-}
-
-/// A request as an engine sees it, below its mount.
-pub struct Request<'a> {
-    pub operation: Operation,
-    /// Below the mount, decoded, without a leading slash; lists may end in one slash.
-    pub path: &'a str,
-    pub query: &'a Query,
-    /// Empty when there is none.
-    pub body: &'a Map<String, Value>,
-    pub requester: Requester<'a>,
-    /// The result of the change that the last decision about this request asked for ([`PlanOutcome::Intended`]).
-    pub changed: Option<&'a Changed>,
-}
-
-impl<'a> Request<'a> {
-    /// A request of a caller of whom nothing is known, such as one that the server makes by itself.
-    pub fn new(operation: Operation, path: &'a str, query: &'a Query, body: &'a Map<String, Value>) -> Self {
-        Self { operation, path, query, body, requester: Requester::default(), changed: None }
-    }
-}
-
-/// The caller, as far as engines may know them.
+/// The caller, as far as engines may know them. The default is a caller without a token.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Requester<'a> {
     /// The keyed hash of the token with which leases end; empty: nothing is stored that could end them.
@@ -66,53 +18,6 @@ pub struct Requester<'a> {
     /// Unix milliseconds of the cluster's time at which the token ends; 0: never.
     pub expires_at_ms: u64,
     pub is_batch: bool,
-}
-
-/// The decoded query parameters, in order.
-#[derive(Debug, Clone, Default)]
-pub struct Query(pub Vec<(String, String)>);
-
-impl Query {
-    pub fn names(&self) -> impl Iterator<Item = &str> {
-        self.0.iter().map(|(key, _)| key.as_str())
-    }
-
-    pub fn first(&self, name: &str) -> Option<&str> {
-        self.0.iter().find(|(key, _)| key == name).map(|(_, value)| value.as_str())
-    }
-
-    /// The query as a body, for requests that have none, such as GET. A repeated parameter becomes a list.
-    pub fn fields(&self) -> Map<String, Value> {
-        let mut fields = Map::new();
-        for (name, value) in &self.0 {
-            match fields.get_mut(name) {
-                None => drop(fields.insert(name.clone(), value.as_str().into())),
-                Some(Value::Array(values)) => values.push(value.as_str().into()),
-                Some(single) => *single = Value::Array(vec![single.take(), value.as_str().into()]),
-            }
-        }
-        fields
-    }
-
-    /// Replaces the requested page size of a list with the one that policies allow.
-    pub fn paged(&self, page: Option<u64>) -> Cow<'_, Self> {
-        let Some(page) = page else { return Cow::Borrowed(self) };
-        let others = self.0.iter().filter(|(key, _)| key != LIMIT).cloned();
-        Cow::Owned(Self(others.chain([(LIMIT.to_owned(), page.to_string())]).collect()))
-    }
-}
-
-/// Everything that a decision may depend on besides the request.
-pub struct Context<'a> {
-    pub view: &'a dyn View,
-    pub barrier: &'a Barrier,
-    /// The cluster's time, Unix milliseconds.
-    pub now_ms: u64,
-    /// The time by most members' wall clocks, Unix milliseconds: for things that others have dated,
-    /// such as codes, tokens and certificates of theirs. The cluster's own time may be ahead of it,
-    /// since it never runs backwards.
-    pub agreed_ms: u64,
-    pub rng: &'a mut dyn rand::CryptoRng,
 }
 
 /// The transaction to commit, and the answer once it is applied. An empty transaction is a read.
@@ -126,14 +31,22 @@ pub enum PlanOutcome {
     Ready(Plan),
     /// The request is denied, and the transaction records the attempt.
     Denied(Txn, Error),
-    /// The decision needs the result of this call first.
-    Blocked(ExternalCall),
-    /// Another system must be changed first. The transaction records the intent: once it is committed, the leader makes the
-    /// change, and the request is decided again with the result.
-    Intended(Txn, Box<ExternalChange>),
+    /// The decision needs the result of an effect. The transaction, which may be empty, records the intent: it is committed first.
+    /// Then the server runs the effect, and the request is decided again with the result.
+    Blocked(Txn, Effect),
 }
 
 impl PlanOutcome {
+    /// Asks for an effect that needs no record of its intent.
+    pub fn needs(effect: impl Into<Effect>) -> Self {
+        Self::Blocked(Txn::default(), effect.into())
+    }
+
+    /// Asks for a change in another system, once `intent` is committed.
+    pub fn change(intent: Txn, change: Box<ExternalChange>) -> Self {
+        Self::Blocked(intent, Effect::Change(change))
+    }
+
     /// The outcome of a decision that may have to ask another server first.
     ///
     /// # Errors
@@ -142,7 +55,7 @@ impl PlanOutcome {
         match planned {
             Ok(plan) => Ok(Self::Ready(plan)),
             Err(Halt::Refused(error)) => Err(error),
-            Err(Halt::Blocked(request)) => Ok(Self::Blocked(request.into())),
+            Err(Halt::Blocked(request)) => Ok(Self::needs(request)),
         }
     }
 }
@@ -172,9 +85,20 @@ impl ReplyLease {
     }
 }
 
-/// An engine's answer; the server puts it into Vault's envelope.
+/// A body that is sent as it is, such as a certificate in DER.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct RawBody {
+    pub content_type: String,
+    pub bytes: Vec<u8>,
+}
+
+/// An answer in the terms of no wire API: each API shapes it for its clients.
 pub struct Reply {
     pub status: u16,
+    /// Takes the place of all JSON fields. It is not wiped and not hashed for audit records, so it must be public.
+    pub raw: Option<Box<RawBody>>,
+    /// Headers for the client, with names in lower case.
+    pub headers: Vec<(String, String)>,
     /// The `data` field as JSON text; absent: `null`, or no body at all with status 204.
     pub data: Option<Zeroizing<Vec<u8>>>,
     /// The `auth` field as JSON text, of an answer that hands out a token.
@@ -201,6 +125,8 @@ impl Reply {
     pub fn empty(status: u16) -> Self {
         Self {
             status,
+            raw: None,
+            headers: Vec::new(),
             data: None,
             auth: None,
             granted: None,
@@ -214,6 +140,24 @@ impl Reply {
     pub fn json(data: &impl serde::Serialize) -> Self {
         let text = serde_json::to_vec(data).expect("replies are built from maps with string keys");
         Self { data: Some(Zeroizing::new(text)), ..Self::empty(200) }
+    }
+
+    pub fn raw(content_type: &str, bytes: Vec<u8>) -> Self {
+        let raw = RawBody { content_type: content_type.to_owned(), bytes };
+        Self { raw: Some(Box::new(raw)), ..Self::empty(200) }
+    }
+
+    #[must_use]
+    pub fn with_header(mut self, name: &str, value: impl Into<String>) -> Self {
+        self.headers.push((name.to_owned(), value.into()));
+        self
+    }
+
+    /// Turns a 204 into a 200 if there are warnings, which need a body.
+    pub fn show_warnings(&mut self) {
+        if self.status == 204 && !self.warnings.is_empty() {
+            self.status = 200;
+        }
     }
 
     /// Drops it faster than `drop` does: `zeroize` wipes the content of a vector byte by byte, and its spare room all at once.

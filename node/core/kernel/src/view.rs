@@ -13,6 +13,7 @@ use bytes::Bytes;
 
 pub use self::values::Values;
 use crate::error::Error;
+pub use crate::error::ViewError;
 
 /// A stored record: still sealed, with the revision that a transaction can require.
 #[derive(Clone, PartialEq, Eq)]
@@ -32,11 +33,6 @@ pub struct Stamp {
     /// When the record expires, in Unix milliseconds of the cluster's time; 0: never.
     pub expires_at_ms: u64,
 }
-
-/// The state could not be read: the disk failed or a checksum did not match. Carries no content.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("the stored state cannot be read: {0}")]
-pub struct ViewError(pub String);
 
 /// A consistent view of all records.
 pub trait View {
@@ -102,5 +98,5 @@ pub trait Cursor {
     fn seek(&mut self, from: &[u8]) -> Result<Option<(Vec<u8>, Record)>, ViewError>;
 }
 
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 pub mod testing;

@@ -35,7 +35,7 @@ impl Receiver<'_> {
     pub fn request(&self, id: &str, unix_s: u64, body: Zeroizing<Vec<u8>>) -> Result<ExternalRequest, Error> {
         let headers = [
             ("content-type", "application/json".to_owned()),
-            ("webhook-id", id.to_owned()),
+            (ID_HEADER, id.to_owned()),
             ("webhook-timestamp", unix_s.to_string()),
             ("webhook-signature", signature(&key_bytes(self.secret_key)?, id, unix_s, &body)),
         ];
@@ -105,6 +105,9 @@ fn signature(key: &[u8], id: &str, unix_s: u64, body: &[u8]) -> String {
     mac.update(body);
     format!("v1,{}", STANDARD.encode(mac.sign()))
 }
+
+/// Has the ID of a message, which is the same when it is sent again.
+pub const ID_HEADER: &str = "webhook-id";
 
 #[cfg(test)]
 mod tests {

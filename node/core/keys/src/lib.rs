@@ -6,12 +6,15 @@ pub mod ec;
 pub mod ed25519;
 pub mod encoded;
 pub mod hash;
+pub mod jose;
 pub mod key_type;
 pub mod material;
 pub mod pem;
 pub mod pgp;
 pub mod rsa;
 pub mod signature;
+pub mod tools;
+pub mod totp;
 #[cfg(target_arch = "x86_64")]
 mod tuned_ec;
 pub mod x509;

@@ -138,15 +138,19 @@ impl Format {
     }
 }
 
+/// The fields of the two requests, as Vault and OpenBao know them.
+pub const HASH_FIELDS: &str = "input algorithm format urlalgorithm";
+pub const RANDOM_FIELDS: &str = "bytes format source drbg urlbytes";
+
 #[cfg(test)]
 mod tests {
-    use conclave_core::testing::engines::Harness;
+    use conclave_kernel::testing::Fixture;
 
     use super::*;
 
     fn ask(request: ToolRequest, captured: &str, body: Value) -> Result<(Value, usize), Error> {
-        let mut harness = Harness::new();
-        let reply = handle(&mut harness.context(), request, captured, body.as_object().unwrap())?.reply;
+        let mut fixture = Fixture::default();
+        let reply = handle(&mut fixture.context(), request, captured, body.as_object().unwrap())?.reply;
         Ok((serde_json::from_slice(&reply.data.unwrap()).unwrap(), reply.warnings.len()))
     }
 

@@ -209,7 +209,7 @@ pub fn private_pem(
 #[cfg(test)]
 mod tests {
     use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair};
-    use conclave_core::testing::engines::Harness;
+    use conclave_kernel::testing::Fixture;
     use conclave_kernel::testing::START_MS;
 
     use super::*;
@@ -225,13 +225,13 @@ mod tests {
 
     #[test]
     fn certificates_are_verified_by_those_of_the_authority() {
-        let mut harness = Harness::new();
+        let mut fixture = Fixture::default();
         for algorithm in
             [&rcgen::PKCS_ECDSA_P256_SHA256, &rcgen::PKCS_ECDSA_P384_SHA384, &rcgen::PKCS_ED25519]
         {
             let (certificate, key) = authority(algorithm, true);
             let issuer = Authority::parse(&certificate, &key).unwrap();
-            let own = Material::generate(&mut harness.context(), KeyType::EcdsaP256, 0).unwrap();
+            let own = Material::generate(&mut fixture.context(), KeyType::EcdsaP256, 0).unwrap();
             let public_key = own.public_der(KeyType::EcdsaP256).unwrap();
             for (years, common_name) in [(0, "v-app"), (40, &"n".repeat(128) as &str)] {
                 let not_before_ms = START_MS as i64;
@@ -242,7 +242,7 @@ mod tests {
                     not_after_ms: not_before_ms + DAY_MS + years * 365 * DAY_MS,
                     hash: None,
                 };
-                let der = issuer.issue(&mut harness.context(), &client).unwrap();
+                let der = issuer.issue(&mut fixture.context(), &client).unwrap();
                 let (rest, issued) = parse_x509_certificate(&der).unwrap();
                 assert!(rest.is_empty());
                 let by = pem::certificates(&certificate).remove(0);

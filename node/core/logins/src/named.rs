@@ -1,5 +1,8 @@
 //! Named records of login methods: roles and users. All methods store, list and delete them here.
 
+use conclave_access::method::subject;
+use conclave_kernel::backend::Request;
+use conclave_kernel::fields;
 use conclave_proto::log::{Precondition, Txn};
 use conclave_access::token::LoginOrigin;
 use conclave_kernel::crypto::Kind;
@@ -106,3 +109,30 @@ pub(crate) fn list<T: Named>(ctx: &Context<'_>, mount: &Mount, query: &Query) ->
     let names = stored::names_below(ctx.view, ctx.barrier, &prefix::<T>(ctx, mount.uuid()), ctx.now_ms)?;
     Ok(Reply::json(&json!({ "keys": paging::page(names, query)? })).into())
 }
+
+/// The fields of all users and roles that say what their tokens are like.
+pub const TOKEN_FIELDS: &str = "token_bound_cidrs token_explicit_max_ttl token_max_ttl token_no_default_policy token_num_uses \
+    token_period token_policies token_strictly_bind_ip token_ttl token_type policies alias_metadata";
+
+/// The user or role that a request's path names, as it is stored.
+pub fn in_path(request: &Request<'_>) -> Result<String, Error> {
+    subject(request.param("name"))
+}
+
+/// The user or role in a field of a login, if there is one.
+pub fn in_field(request: &Request<'_>, field: &str) -> Option<String> {
+    fields::text(request.body, field).ok().flatten().filter(|name| !name.is_empty())
+}
+
+/// Whether a write to `path` would create a user or role in `folder`.
+pub fn creates<T: Named>(ctx: &Context<'_>, mount: &Mount, folder: &str, path: &str) -> Result<bool, Error> {
+    let Some(name) = path.strip_prefix(folder).and_then(|name| subject(name).ok()) else { return Ok(false) };
+    Ok(!exists::<T>(ctx, mount, &name)?)
+}
+
+/// Answers with the user or role that the path names.
+pub fn read<T: Named, S: Serialize>(ctx: &Context<'_>, mount: &Mount, request: &Request<'_>, show: fn(&T) -> S) -> Result<Plan, Error> {
+    let found = load::<T>(ctx, mount.uuid(), &in_path(request)?)?.ok_or(Error::NotFound)?;
+    Ok(Reply::json(&show(&found.value)).into())
+}
+

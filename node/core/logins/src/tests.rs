@@ -1,5 +1,6 @@
 use serde_json::{Value, json};
-use conclave_core::testing::logins::{World, permit, renew};
+use conclave_access::policy::testing::permit;
+use conclave_core::testing::logins::{World, renew};
 use conclave_access::token::{self, clear, tidy};
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::mount;
@@ -10,6 +11,7 @@ use conclave_kernel::operation::Operation;
 use super::jose::testing::Signer;
 
 mod every_method;
+mod mfa;
 mod moves;
 mod rights;
 
@@ -21,7 +23,7 @@ fn bob(world: &mut World, user: Value) -> (String, Value, Vec<String>) {
 
 #[test]
 fn disabling_a_mount_ends_all_tokens_of_its_logins_at_once_and_no_other() {
-    let mut world = World::new();
+    let mut world = World::new(crate::METHODS);
     world.enable("other/up", json!({ "type": "userpass" })).unwrap();
     let (token, ..) = bob(&mut world, json!({ "password": "x" }));
     world.write("other/up/users/bob", json!({ "password": "x" })).unwrap();
@@ -37,7 +39,7 @@ fn disabling_a_mount_ends_all_tokens_of_its_logins_at_once_and_no_other() {
 
 #[test]
 fn what_a_disabled_mount_leaves_is_cleared_away() {
-    let mut world = World::new();
+    let mut world = World::new(crate::METHODS);
     let before = world.state.len();
     world.enable("up", json!({ "type": "userpass" })).unwrap();
     world.enable("ap", json!({ "type": "approle" })).unwrap();
@@ -92,7 +94,7 @@ fn a_login_leaves_two_small_records() {
     let bytes = |world: &World| -> usize {
         world.state.records().map(|(key, record)| key.len() + record.sealed.len()).sum()
     };
-    let mut world = World::new();
+    let mut world = World::new(crate::METHODS);
     machines(&mut world, 1);
     let before = (world.state.len(), bytes(&world));
     machines(&mut world, LOGINS);
@@ -103,7 +105,7 @@ fn a_login_leaves_two_small_records() {
 
 #[test]
 fn what_tokens_have_in_common_outlasts_them() {
-    let mut world = World::new();
+    let mut world = World::new(crate::METHODS);
     for _ in 0..20 {
         machines(&mut world, 1);
         let ends = |kind: Kind| -> Vec<u64> {
@@ -120,7 +122,7 @@ fn what_tokens_have_in_common_outlasts_them() {
 fn to_clear_away_the_logins_of_a_mount_spares_those_of_the_next_at_its_path() {
     /// More than are cleared away at a time.
     const MANY: usize = 300;
-    let mut world = World::new();
+    let mut world = World::new(crate::METHODS);
     machines(&mut world, MANY);
     world.disable("approle").unwrap();
     world.enable("approle", json!({ "type": "approle" })).unwrap();
@@ -136,7 +138,7 @@ fn to_clear_away_the_logins_of_a_mount_spares_those_of_the_next_at_its_path() {
 
 #[test]
 fn tidying_spares_what_the_next_login_of_a_mount_will_hang_on() {
-    let mut world = World::new();
+    let mut world = World::new(crate::METHODS);
     world.commit(tidy::plan_start).unwrap();
     while let Some(txn) = world.plan(tidy::next_batch).unwrap() {
         world.state.apply(&txn).unwrap();
@@ -147,7 +149,7 @@ fn tidying_spares_what_the_next_login_of_a_mount_will_hang_on() {
 
 #[test]
 fn nobody_is_a_token_by_what_tokens_hang_on() {
-    let mut world = World::new();
+    let mut world = World::new(crate::METHODS);
     let uuid = world.table().find("auth/userpass").unwrap().uuid().to_owned();
     let (token, ..) = bob(&mut world, json!({ "password": "x" }));
     assert!(world.holds(&token));
@@ -176,7 +178,7 @@ fn the_tightest_limit_holds() {
         (json!({ "max_lease_ttl": "1h" }), json!({ "token_period": "2h" }), hour, true),
         (json!({}), json!({ "token_period": "2h", "token_explicit_max_ttl": "1m" }), 60, true),
     ] {
-        let mut world = World::new();
+        let mut world = World::new(crate::METHODS);
         world.tune("userpass", mount.clone()).unwrap();
         let mut settings = user.clone();
         settings["password"] = "x".into();
@@ -192,7 +194,7 @@ fn the_tightest_limit_holds() {
 
 #[test]
 fn a_batch_token_of_a_login_is_nowhere_and_ends_with_its_mount() {
-    let mut world = World::new();
+    let mut world = World::new(crate::METHODS);
     bob(&mut world, json!({ "password": "x" }));
     let user = json!({ "password": "x", "token_type": "batch", "token_ttl": "5m", "token_policies": "app" });
     world.write("userpass/users/bob", user).unwrap();
@@ -230,7 +232,7 @@ fn a_mount_says_which_tokens_there_are_or_leaves_it_to_its_users() {
         ("batch", "service", "batch"),
         ("batch", "default", "batch"),
     ] {
-        let mut world = World::new();
+        let mut world = World::new(crate::METHODS);
         world.tune("userpass", json!({ "token_type": mount })).unwrap();
         let (_, auth, _) = bob(&mut world, json!({ "password": "x", "token_type": user }));
         assert_eq!(auth["token_type"], given, "{mount} {user}");
@@ -240,7 +242,7 @@ fn a_mount_says_which_tokens_there_are_or_leaves_it_to_its_users() {
 #[test]
 fn what_cannot_be_counted_or_renewed_is_not_promised() {
     for setting in [json!({ "token_num_uses": 3 }), json!({ "token_period": "1h" })] {
-        let mut world = World::new();
+        let mut world = World::new(crate::METHODS);
         let mut user = setting.clone();
         user["password"] = "x".into();
         user["token_type"] = "batch".into();
@@ -255,7 +257,7 @@ fn what_cannot_be_counted_or_renewed_is_not_promised() {
 /// CVE-2022-40186.
 #[test]
 fn one_name_at_two_methods_is_two_people() {
-    let mut world = World::new();
+    let mut world = World::new(crate::METHODS);
     world.enable("other", json!({ "type": "userpass" })).unwrap();
     let mut entities = Vec::new();
     for mount in ["userpass", "other"] {
@@ -280,7 +282,7 @@ fn aws_login() -> Value {
 #[test]
 fn renewed_is_for_no_longer_than_the_mount_of_the_login_allows_by_then() {
     let hour_ms = 3_600_000;
-    let mut world = World::new();
+    let mut world = World::new(crate::METHODS);
     world.tune("userpass", json!({ "max_lease_ttl": "9000h" })).unwrap();
     for (user, lasts_h) in [
         (json!({ "password": "x", "token_period": "8000h" }), 2),
@@ -299,7 +301,7 @@ fn renewed_is_for_no_longer_than_the_mount_of_the_login_allows_by_then() {
 
 #[test]
 fn a_limit_is_told_as_it_is_written() {
-    let mut world = World::new();
+    let mut world = World::new(crate::METHODS);
     world.tune("userpass", json!({ "max_lease_ttl": "90m" })).unwrap();
     let (_, _, warnings) = bob(&mut world, json!({ "password": "x", "token_ttl": "3h" }));
     let message =
@@ -309,7 +311,7 @@ fn a_limit_is_told_as_it_is_written() {
 
 #[test]
 fn a_token_may_be_bound_to_where_its_login_came_from() {
-    let mut world = World::new();
+    let mut world = World::new(crate::METHODS);
     world.from("10.0.0.1");
     let (token, ..) = bob(&mut world, json!({ "password": "x", "token_strictly_bind_ip": true }));
     assert!(world.holds(&token) && !world.from("10.0.0.2").holds(&token));
@@ -320,7 +322,7 @@ fn a_token_may_be_bound_to_where_its_login_came_from() {
 
 #[test]
 fn auth_mounts_are_no_engines_and_engines_no_auth_mounts() {
-    let mut world = World::new();
+    let mut world = World::new(crate::METHODS);
     for (path, body, message) in [
         ("userpass", json!({ "type": "userpass" }), "path is already in use at userpass/"),
         ("userpass/x", json!({ "type": "userpass" }), "path is already in use at userpass/"),
@@ -350,7 +352,7 @@ fn auth_mounts_are_no_engines_and_engines_no_auth_mounts() {
     assert_eq!(paths(&mount::list_json(&table, |_| true)), ["cubbyhole/", "identity/", "sys/"]);
     for path in ["auth/userpass", "auth/token"] {
         let permit = permit(Operation::Delete);
-        let refusal = world.plan(|ctx| mount::disable(ctx, &permit, &table, path).map(drop)).unwrap_err();
+        let refusal = world.plan(|ctx| conclave_core::mount::disable(ctx, &permit, &table, path).map(drop)).unwrap_err();
         assert_eq!(refusal, Error::invalid(format!("cannot unmount \"{path}/\"")), "it needs no sudo there");
     }
     assert!(world.disable("token").is_err());
@@ -364,7 +366,7 @@ fn auth_mounts_are_no_engines_and_engines_no_auth_mounts() {
 
 #[test]
 fn a_client_is_limited_by_the_role_that_it_logs_in_with() {
-    let mut world = World::new();
+    let mut world = World::new(crate::METHODS);
     let signer = Signer::p256();
     world.write("approle/role/Ci", json!({ "role_id": "r" })).unwrap();
     let config = json!({ "jwt_validation_pubkeys": [signer.pem()], "default_role": "Usual" });
@@ -391,7 +393,7 @@ fn a_client_is_limited_by_the_role_that_it_logs_in_with() {
 
 #[test]
 fn a_login_that_names_no_role_is_known_by_the_one_that_its_proof_leads_to() {
-    let mut world = World::new();
+    let mut world = World::new(crate::METHODS);
     let arn = "arn:aws:iam::123456789012:role/Web";
     world
         .write("aws/role/web", json!({ "bound_iam_principal_arn": arn, "resolve_aws_unique_ids": false }))

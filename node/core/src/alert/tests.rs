@@ -22,7 +22,7 @@ struct Leader {
 
 impl Leader {
     fn new() -> Self {
-        let mut harness = Harness::new();
+        let mut harness = Harness::new(crate::tests::ENGINES);
         let detector = load(&mut harness);
         Self { harness, detector }
     }

@@ -281,7 +281,7 @@ mod tests {
 
     #[test]
     fn what_was_written_is_usual_for_the_next_leader_too() {
-        let mut harness = Harness::new();
+        let mut harness = Harness::new(crate::tests::ENGINES);
         let mut usual = Usual::default();
         assert_eq!(read(&mut harness, &mut usual, "app", "a"), Met::New { known_for_s: 0 });
         assert_eq!(read(&mut harness, &mut usual, "app", "a"), Met::Usual);
@@ -299,7 +299,7 @@ mod tests {
 
     #[test]
     fn what_is_in_use_stays_and_the_rest_is_forgotten() {
-        let mut harness = Harness::new();
+        let mut harness = Harness::new(crate::tests::ENGINES);
         let mut usual = Usual::default();
         for path in ["used", "left"] {
             read(&mut harness, &mut usual, "app", path);
@@ -318,7 +318,7 @@ mod tests {
 
     #[test]
     fn many_small_batches_become_one() {
-        let mut harness = Harness::new();
+        let mut harness = Harness::new(crate::tests::ENGINES);
         let mut usual = Usual::default();
         for number in 0..300 {
             read(&mut harness, &mut usual, "app", &number.to_string());
@@ -333,7 +333,7 @@ mod tests {
 
     #[test]
     fn a_client_that_reads_everything_is_not_judged_by_it() {
-        let mut harness = Harness::new();
+        let mut harness = Harness::new(crate::tests::ENGINES);
         let mut usual = Usual::default();
         for number in 0..THINGS_OF_CLIENT_MAX {
             assert_ne!(read(&mut harness, &mut usual, "backup", &number.to_string()), Met::Unknown);

@@ -138,7 +138,7 @@ mod tests {
 
     #[test]
     fn a_head_is_noted_once_and_the_newest_stay() {
-        let mut harness = Harness::new();
+        let mut harness = Harness::new(crate::tests::ENGINES);
         assert!(!note(&mut harness, &[head("n1", 0)]), "there is no line yet");
         assert!(note(&mut harness, &[head("n1", 1)]));
         assert!(!note(&mut harness, &[head("n1", 1)]), "it has not moved");
@@ -154,7 +154,7 @@ mod tests {
     /// the node.
     #[test]
     fn what_was_noted_before_a_restart_outlasts_all_that_is_noted_after_it() {
-        let mut harness = Harness::new();
+        let mut harness = Harness::new(crate::tests::ENGINES);
         for number in 1..=5 {
             note_of(&mut harness, &[head("n1", number)], 1);
         }
@@ -172,7 +172,7 @@ mod tests {
 
     #[test]
     fn two_nodes_that_note_at_once_do_not_undo_each_other() {
-        let mut harness = Harness::new();
+        let mut harness = Harness::new(crate::tests::ENGINES);
         let one = plan_anchors(&mut harness.context(), &standing(&[head("n1", 1)], 1)).unwrap().unwrap();
         let other = plan_anchors(&mut harness.context(), &standing(&[head("n2", 1)], 1)).unwrap().unwrap();
         assert!(harness.view.apply(&one).is_ok());

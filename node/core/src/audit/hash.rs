@@ -8,6 +8,7 @@
 use std::fmt;
 use std::sync::Arc;
 
+use conclave_kernel::crypto::Barrier;
 use hmac::{Hmac, KeyInit as _, Mac as _};
 use sha2::Sha256;
 
@@ -52,6 +53,10 @@ impl fmt::Debug for Salt {
 pub(super) struct NotRewritten;
 
 impl Salt {
+    pub fn of_device(barrier: &Barrier, name: &str) -> Self {
+        Self::new(&*barrier.audit_key(name))
+    }
+
     pub fn new(key: &[u8]) -> Self {
         let words = Words::new(key);
         let key = Hmac::new_from_slice(key).expect("HMAC takes keys of any length");

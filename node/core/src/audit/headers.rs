@@ -152,7 +152,7 @@ mod tests {
 
     #[test]
     fn a_header_is_told_from_being_named_until_it_is_taken_back() {
-        let mut harness = Harness::new();
+        let mut harness = Harness::new(crate::tests::ENGINES);
         assert_eq!(
             ask(&mut harness, HeaderRequest::List, "", Value::Null).unwrap(),
             json!({ "headers": {} })
@@ -170,7 +170,7 @@ mod tests {
 
     #[test]
     fn nodes_learn_of_a_change_by_the_record_that_they_look_at() {
-        let mut harness = Harness::new();
+        let mut harness = Harness::new(crate::tests::ENGINES);
         let revision = |harness: &mut Harness| {
             let ctx = harness.context();
             devices(ctx.view, ctx.barrier).unwrap().revision
@@ -184,7 +184,7 @@ mod tests {
 
     #[test]
     fn no_secret_is_told_in_clear_and_no_name_that_there_cannot_be() {
-        let mut harness = Harness::new();
+        let mut harness = Harness::new(crate::tests::ENGINES);
         for name in
             ["", "x y", "x:y", "é", "a\n", &"x".repeat(NAME_BYTES_MAX + 1), "X-Vault-Token", "Authorization"]
         {

@@ -167,7 +167,7 @@ mod tests {
 
     #[test]
     fn a_device_is_there_from_being_enabled_until_it_is_disabled() {
-        let mut harness = Harness::new();
+        let mut harness = Harness::new(crate::tests::ENGINES);
         for name in ["a", "b"] {
             let txn = plan_enable(&mut harness.context(), &file(name)).unwrap();
             harness.view.apply(&txn).unwrap();
@@ -182,7 +182,7 @@ mod tests {
 
     #[test]
     fn of_two_changes_at_once_neither_undoes_the_other() {
-        let mut harness = Harness::new();
+        let mut harness = Harness::new(crate::tests::ENGINES);
         let one = plan_enable(&mut harness.context(), &file("a")).unwrap();
         let other = plan_enable(&mut harness.context(), &file("b")).unwrap();
         assert!(harness.view.apply(&one).is_ok());
@@ -207,7 +207,7 @@ mod tests {
 
     #[test]
     fn there_is_room_for_so_many_and_no_more() {
-        let mut harness = Harness::new();
+        let mut harness = Harness::new(crate::tests::ENGINES);
         for number in 0..DEVICES_MAX {
             let txn = plan_enable(&mut harness.context(), &file(&format!("d{number}"))).unwrap();
             harness.view.apply(&txn).unwrap();

@@ -21,7 +21,7 @@ fn send(
 
 #[test]
 fn a_schedule_is_written_read_changed_and_deleted() {
-    let mut harness = Harness::new();
+    let mut harness = Harness::new(crate::tests::ENGINES);
     let mut ask = |request, name, body| send(&mut harness, request, name, body, None);
     use BackupRequest::{Delete, List, Read, Status, Write};
     for request in [Read, Status, List] {
@@ -45,7 +45,7 @@ fn a_schedule_is_written_read_changed_and_deleted() {
 
 #[test]
 fn there_are_so_many_schedules_at_most() {
-    let mut harness = Harness::new();
+    let mut harness = Harness::new(crate::tests::ENGINES);
     let mut write =
         |number: usize| send(&mut harness, BackupRequest::Write, &format!("n{number}"), FOLDER, None);
     assert!((0..SCHEDULES_MAX).all(|number| write(number).is_ok()));
@@ -54,7 +54,7 @@ fn there_are_so_many_schedules_at_most() {
 
 #[test]
 fn the_schedule_of_the_configuration_is_shown_and_changed_there_only() {
-    let mut harness = Harness::new();
+    let mut harness = Harness::new(crate::tests::ENGINES);
     let configured = Schedule::parse(&serde_json::from_str(FOLDER).unwrap(), None).unwrap();
     let mut ask = |request, body, configured| send(&mut harness, request, CONFIGURED, body, configured);
     use BackupRequest::{Delete, List, Read, Status, Write};
@@ -70,7 +70,7 @@ fn the_schedule_of_the_configuration_is_shown_and_changed_there_only() {
 
 #[test]
 fn what_vault_would_warn_of_is_warned_of() {
-    let mut harness = Harness::new();
+    let mut harness = Harness::new(crate::tests::ENGINES);
     let body = r#"{"interval": 60, "storage_type": "local", "path_prefix": "/b", "intervall": 1}"#;
     let body = serde_json::from_str(body).unwrap();
     let plan = handle(&mut harness.context(), BackupRequest::Write, "a", &body, None).unwrap();

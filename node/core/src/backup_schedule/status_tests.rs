@@ -46,7 +46,7 @@ fn status(harness: &mut Harness) -> Status {
 
 #[test]
 fn of_all_nodes_that_want_to_begin_one_does() {
-    let mut harness = Harness::new();
+    let mut harness = Harness::new(crate::tests::ENGINES);
     let plan = |harness: &mut Harness, candidate| {
         plan_claim(&mut harness.context(), NAME, &schedule(), candidate, |_| String::new()).unwrap()
     };
@@ -74,7 +74,7 @@ fn of_all_nodes_that_want_to_begin_one_does() {
 /// Such as one that stands in the configuration of a single node.
 #[test]
 fn a_schedule_that_the_leader_does_not_know_is_kept_by_another_node() {
-    let mut harness = Harness::new();
+    let mut harness = Harness::new(crate::tests::ENGINES);
     assert_eq!(claim(&mut harness, node(2, false)), None);
     harness.now_ms += 2 * PRECEDENCE_MS;
     assert!(claim(&mut harness, node(2, false)).is_some());
@@ -82,7 +82,7 @@ fn a_schedule_that_the_leader_does_not_know_is_kept_by_another_node() {
 
 #[test]
 fn a_node_that_starts_again_does_not_wait_for_itself() {
-    let mut harness = Harness::new();
+    let mut harness = Harness::new(crate::tests::ENGINES);
     claim(&mut harness, node(1, true)).unwrap();
     harness.now_ms += 1;
     assert_eq!(claim(&mut harness, node(2, true)), None);
@@ -91,7 +91,7 @@ fn a_node_that_starts_again_does_not_wait_for_itself() {
 
 #[test]
 fn the_next_one_is_made_an_interval_later_by_the_same_node_or_else_by_another() {
-    let mut harness = Harness::new();
+    let mut harness = Harness::new(crate::tests::ENGINES);
     assert_eq!(claim(&mut harness, node(2, false)), None, "the leader is first");
     let run = claim(&mut harness, node(1, true)).unwrap();
     harness.now_ms += 60_000;
@@ -110,7 +110,7 @@ fn the_next_one_is_made_an_interval_later_by_the_same_node_or_else_by_another() 
 
 #[test]
 fn what_fails_is_told_and_tried_again_sooner_elsewhere_first() {
-    let mut harness = Harness::new();
+    let mut harness = Harness::new(crate::tests::ENGINES);
     let mut pauses = Vec::new();
     for number in 1..=12 {
         let run = claim(&mut harness, node(1, true)).unwrap();
@@ -143,7 +143,7 @@ fn what_fails_is_told_and_tried_again_sooner_elsewhere_first() {
 
 #[test]
 fn no_backup_is_made_of_half_a_restore() {
-    let mut harness = Harness::new();
+    let mut harness = Harness::new(crate::tests::ENGINES);
     let mut mark = Txn::default();
     mark.put(plain_key(Kind::RestoreMarker), Vec::new());
     harness.view.apply(&mark).unwrap();

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use conclave_kernel::backend::Engines;
 use conclave_proto::log::Txn;
 use conclave_kernel::hold::{Hold, Scope};
 use conclave_kernel::crypto::{Kind, plain_key};
@@ -29,6 +30,7 @@ pub enum HoldRequest {
 /// [`Error::Invalid`]: no mount is named, or one that does not exist. [`Error::Corrupt`], [`Error::View`].
 pub fn handle(
     ctx: &mut Context<'_>,
+    engines: Engines,
     request: HoldRequest,
     table: &MountTable,
     body: &Map<String, Value>,
@@ -51,11 +53,11 @@ pub fn handle(
             Ok(Plan { txn, reply: Reply::no_content() })
         }
         (_, None) => Ok(Reply::json(&json!({ "held": false })).into()),
-        (HoldRequest::Read, Some(hold)) => Ok(Reply::json(&describe(ctx, table, &hold)?).into()),
+        (HoldRequest::Read, Some(hold)) => Ok(Reply::json(&describe(ctx, engines, table, &hold)?).into()),
         (HoldRequest::Activate, Some(hold)) => {
             txn.require(key.clone(), hold.revision);
             txn.delete(key);
-            let ended = json!({ "held": false, "ended": describe(ctx, table, &hold)? });
+            let ended = json!({ "held": false, "ended": describe(ctx, engines, table, &hold)? });
             Ok(Plan { txn, reply: Reply::json(&ended) })
         }
     }
@@ -72,8 +74,8 @@ fn named_mounts(table: &MountTable, body: &Map<String, Value>) -> Result<BTreeSe
     paths.iter().map(uuid_of).collect()
 }
 
-fn describe(ctx: &Context<'_>, table: &MountTable, hold: &Hold) -> Result<Value, Error> {
-    let backlog = hold.backlog(ctx)?;
+fn describe(ctx: &Context<'_>, engines: Engines, table: &MountTable, hold: &Hold) -> Result<Value, Error> {
+    let backlog = super::backlog(hold, ctx, engines)?;
     let mut described = json!({
         "held": true,
         "scope": hold.scope.name(),

@@ -13,7 +13,7 @@ const HOUR_MS: u64 = 60 * 60 * 1_000;
 
 /// A cluster with a database, and a secret that a webhook rotates each hour.
 fn harness() -> Harness {
-    let mut harness = Harness::new();
+    let mut harness = Harness::new(crate::tests::ENGINES);
     harness.check(
         r#"
         POST sys/mounts/db {"type": "database"}
@@ -74,7 +74,7 @@ fn acted_on(harness: &mut Harness) -> Vec<String> {
     let entries = due::entries(&harness.context(), None, 100).unwrap();
     let mut names = Vec::new();
     for entry in entries {
-        if !matches!(due::decide(&mut harness.context(), &entry, None::<&Changed>).unwrap(), Step::Settled) {
+        if !matches!(harness.decide_due(&entry, None), Step::Settled) {
             let (Item::Lease(name) | Item::Owner(name) | Item::Record { name, .. }) = entry.item;
             names.push(name);
         }
@@ -108,7 +108,7 @@ fn a_held_cluster_does_what_a_request_names_and_nothing_beside_it() {
     commit(&mut harness, |ctx, txn| {
         let mut found = secret::find(ctx.view, ctx.barrier, &renewed).unwrap().unwrap();
         let expires_ms = ctx.now_ms + HOUR_MS;
-        secret::prolong(ctx, txn, &mut found, expires_ms).unwrap();
+        expiry::prolong(ctx, txn, &mut found, expires_ms).unwrap();
     });
     let mount = harness.table().find("db/").unwrap().uuid().to_owned();
     commit(&mut harness, |ctx, txn| secret::end_all_of(ctx, txn, &mount).unwrap());

@@ -10,17 +10,18 @@ use conclave_kernel::mount::{Mount, MountTable};
 use conclave_kernel::time::time_text;
 use conclave_kernel::error::Error;
 use conclave_kernel::external_change::Changed;
-use conclave_kernel::{fields, failing};
+use conclave_kernel::fields;
 use conclave_kernel::hold::Hold;
 use conclave_kernel::paging::Page;
 use conclave_kernel::context::Context;
 use conclave_kernel::plan::{Plan, PlanOutcome, Reply};
 use conclave_kernel::query::Query;
 use conclave_proto::duration;
-use conclave_kernel::backend::engine;
+use conclave_kernel::backend::{Engines, Request};
 use serde_json::{Map, Value, json};
 
-use super::revoke;
+use super::{expiry, revoke};
+use crate::failing;
 
 const MS_PER_S: u64 = 1_000;
 
@@ -42,27 +43,26 @@ pub enum LeaseRequest {
     Tidy,
 }
 
-/// Plans a request that policies have allowed. `captured`: the lease or the prefix in the path.
+/// Plans a request that policies have allowed. `request.path` is the lease or the prefix in the path.
 ///
 /// # Errors
 /// [`Error`].
 pub fn handle(
     ctx: &mut Context<'_>,
-    request: LeaseRequest,
-    captured: &str,
     table: &MountTable,
-    query: &Query,
-    body: &Map<String, Value>,
-    changed: Option<&Changed>,
+    action: LeaseRequest,
+    request: &Request<'_>,
 ) -> Result<PlanOutcome, Error> {
+    let Request { path: captured, query, body, engines, .. } = *request;
+    let changed = request.changed();
     use LeaseRequest as R;
-    match request {
+    match action {
         R::Lookup => lookup(ctx, body),
         R::List => list(ctx, captured, query),
         R::Renew => {
             let id = named(captured, body)?;
             return match secret::find(ctx.view, ctx.barrier, &id)? {
-                Some(found) => renew(ctx, table, found, body, changed),
+                Some(found) => renew(ctx, engines, table, found, body, changed),
                 None => Err(renewal_refusal(ctx, &id, body)?),
             };
         }
@@ -70,7 +70,7 @@ pub fn handle(
             let id = named(captured, body)?;
             let waits = waits(body)?;
             return match secret::find(ctx.view, ctx.barrier, &id)? {
-                Some(found) => revoke_secret(ctx, found, waits, changed),
+                Some(found) => revoke_secret(ctx, engines, found, waits, changed),
                 None => Ok(revoke(ctx, &id, waits)?.into()),
             };
         }
@@ -81,7 +81,7 @@ pub fn handle(
         R::RevokeForce => revoke_prefix(ctx, captured, true, true),
         R::Count => count(ctx, table, query),
         R::Irrevocable => irrevocable(ctx, table, query),
-        R::Failing => failing::api::read(ctx, table, query),
+        R::Failing => failing::read(ctx, engines, table, query),
         R::Tidy => tidy::plan_start(ctx),
     }
     .map(Into::into)
@@ -98,6 +98,7 @@ pub fn waits(body: &Map<String, Value>) -> Result<bool, Error> {
 /// Makes the lease of a secret last longer: for `increment`, or as long as at first, and never beyond its limit.
 fn renew(
     ctx: &mut Context<'_>,
+    engines: Engines,
     table: &MountTable,
     mut found: secret::Found,
     body: &Map<String, Value>,
@@ -130,16 +131,16 @@ fn renew(
         return Err(Error::invalid("past the max TTL, cannot renew"));
     }
     if changed.is_none()
-        && let Some(engine) = engine::named(&lease.engine)
+        && let Some(engine) = engines.leases_of(&lease.engine)
         && let Some(change) = engine.renewal(ctx, lease, expires_ms)?
     {
-        return Ok(PlanOutcome::Intended(Txn::default(), Box::new(change)));
+        return Ok(PlanOutcome::change(Txn::default(), Box::new(change)));
     }
     if let Some(Changed { result: Err(message), .. }) = changed {
         return Err(Error::Upstream(format!("failed to renew the secret: {message}")));
     }
     let mut txn = mount.guarded_txn(ctx);
-    secret::prolong(ctx, &mut txn, &mut found, expires_ms)?;
+    expiry::prolong(ctx, &mut txn, &mut found, expires_ms)?;
     let mut reply = Reply { lease: found.terms(ctx.now_ms), ..Reply::empty(200) };
     if asked_ms > latest_ms {
         let (asked, left) = (duration::format_s(asked_s as i64), (latest_ms - ctx.now_ms) / MS_PER_S);
@@ -158,6 +159,7 @@ fn not_found() -> Error {
 /// Ends the lease of a secret. A client that waits is answered once the secret is revoked.
 fn revoke_secret(
     ctx: &mut Context<'_>,
+    engines: Engines,
     mut found: secret::Found,
     waits: bool,
     changed: Option<&Changed>,
@@ -173,10 +175,10 @@ fn revoke_secret(
             secret::end(ctx, &mut txn, found)?;
             return Ok(Plan { txn, reply: Reply::empty(202) }.into());
         }
-        None => match secret::revocation(ctx, &found.lease) {
+        None => match expiry::revocation(ctx, engines, &found.lease) {
             Ok(Some(change)) => {
                 secret::begin_ending(ctx, &mut txn, &mut found)?;
-                return Ok(PlanOutcome::Intended(txn, Box::new(change)));
+                return Ok(PlanOutcome::change(txn, Box::new(change)));
             }
             Ok(None) => Ok(()),
             Err(error) => Err(error.to_string()),
@@ -337,5 +339,5 @@ fn named(captured: &str, body: &Map<String, Value>) -> Result<String, Error> {
 fn find(ctx: &Context<'_>, id: &str) -> Result<Option<Found>, Error> {
     let Some(hash) = record::hash_in(id) else { return Ok(None) };
     let found = token::find(ctx.view, ctx.barrier, hash, ctx.now_ms)?;
-    Ok(found.filter(|found| found.entry.has_lease() && record::id_of(&found.entry, hash) == id))
+    Ok(found.filter(|found| found.entry.has_lease() && token::lease::id_of(&found.entry, hash) == id))
 }

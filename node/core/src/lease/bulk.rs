@@ -3,6 +3,8 @@
 //! A database drops users faster than the cluster deletes leases, and access should end first. Nothing is written here: each
 //! lease is still due, and a leader that does not know of its revocation repeats it.
 
+use conclave_kernel::backend::Engines;
+use super::expiry;
 use conclave_kernel::lease::secret::{self, BATCH, SecretLease, State};
 use conclave_kernel::due::{self, Entry, Item};
 use conclave_kernel::error::Error;
@@ -22,7 +24,7 @@ pub struct Page {
 ///
 /// # Errors
 /// [`Error::Corrupt`], [`Error::View`].
-pub fn page(ctx: &mut Context<'_>, entry: &Entry, from: Option<&[u8]>) -> Result<Page, Error> {
+pub fn page(ctx: &mut Context<'_>, engines: Engines, entry: &Entry, from: Option<&[u8]>) -> Result<Page, Error> {
     if hold::is_cluster_held(ctx.view, ctx.barrier)? {
         // Each lease is judged when it has its turn.
         return Ok(Page { revocations: Vec::new(), next: None });
@@ -45,7 +47,7 @@ pub fn page(ctx: &mut Context<'_>, entry: &Entry, from: Option<&[u8]>) -> Result
         if let Some(found) = secret::find(ctx.view, ctx.barrier, &id)?
             && has_ended(ctx, &found.lease)?
             // A failure is noted when the lease has its turn.
-            && let Ok(Some(change)) = secret::revocation(ctx, &found.lease)
+            && let Ok(Some(change)) = expiry::revocation(ctx, engines, &found.lease)
             && change.shares_transactions
         {
             revocations.push((id, change));
@@ -57,7 +59,7 @@ pub fn page(ctx: &mut Context<'_>, entry: &Entry, from: Option<&[u8]>) -> Result
 /// Until a lease is due that is not active, its secret may still be in the making.
 fn has_ended(ctx: &Context<'_>, lease: &SecretLease) -> Result<bool, Error> {
     match lease.state {
-        State::Active => Ok(secret::goes_on_until(ctx, lease)?.is_none()),
+        State::Active => Ok(expiry::goes_on_until(ctx, lease)?.is_none()),
         State::Intended | State::Ending => Ok(lease.due_ms <= ctx.now_ms),
     }
 }

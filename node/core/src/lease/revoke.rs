@@ -303,7 +303,7 @@ fn sweep(
         found = cursor.seek(&next)?;
     }
     if planted::is(Bug::TokensLeftBehind) {
-        tokens.iter().for_each(|(hash, entry)| record::delete(barrier, txn, hash, entry));
+        tokens.iter().for_each(|(hash, entry)| token::lease::delete(barrier, txn, hash, entry));
     } else if !tokens.is_empty() {
         end_all(ctx, txn, tokens.iter().map(|(hash, entry)| (hash.as_str(), entry)))?;
     }

@@ -22,7 +22,7 @@ fn decided(outcome: Result<PlanOutcome, Error>) -> Result<Plan, Error> {
 }
 
 fn world() -> World {
-    let mut world = World::new();
+    let mut world = World::new(conclave_logins::METHODS);
     world
         .write(
             "approle/role/ci",

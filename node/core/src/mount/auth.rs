@@ -1,88 +1,25 @@
-//! Auth mounts: the entries of the mount table below `auth/`. They are stored, tuned and cleaned up like
-//! those of engines; login methods answer the requests below them.
+//! Enables and disables auth mounts, and checks the settings that only they have.
 
-use conclave_proto::log::Txn;
-use conclave_kernel::mount::json::mount_json;
-use conclave_kernel::mount::record::{LockoutConfig, MountRecord};
-use conclave_kernel::mount::{Mount, MountTable, system, with_slash, token_accessor};
-use conclave_access::token::{TokenKind, mount_root};
-use conclave_access::params::AskedKind;
-use conclave_access::method::Method;
-use conclave_kernel::crypto::Barrier;
-use conclave_kernel::json_text::JsonText;
+use conclave_access::policy::Permit;
+use conclave_access::token::{Method, mount_root};
+use conclave_kernel::context::{Context, new_uuid};
 use conclave_kernel::error::Error;
 use conclave_kernel::fields;
-use conclave_kernel::context::Context;
+use conclave_kernel::mount::auth::{AUTH_PREFIX, TOKEN_PATH, TOKEN_TYPE, TOKEN_TYPE_DEFAULT, is_below};
+use conclave_kernel::mount::record::MountRecord;
+use conclave_kernel::mount::{LockoutConfig, Mount, MountTable};
 use conclave_kernel::operation::Operation;
 use conclave_kernel::plan::{Plan, Reply};
-use conclave_access::policy::Permit;
+use conclave_proto::log::Txn;
 use serde_json::{Map, Value};
 
-use super::change::{describe, drop_mount, expect_operation, mount_path, new_uuid, plan_insert};
+use super::change::{describe, drop_mount, expect_operation, mount_path, plan_insert};
 use super::settings;
 
-/// Where all auth mounts are.
-pub const AUTH_PREFIX: &str = "auth/";
-/// The built-in method.
-pub(super) const TOKEN_PATH: &str = "auth/token/";
-pub(super) const TOKEN_TYPE: &str = "token";
-/// The type of the tokens from a mount's logins unless it is configured otherwise.
-const TOKEN_TYPE_DEFAULT: &str = "default-service";
 /// Longest time that a user may be locked out or counted against, in seconds: a year.
 const LOCKOUT_S_MAX: i64 = 366 * 24 * 3_600;
 /// Wrong passwords that a mount can allow at most.
 const LOCKOUT_THRESHOLD_MAX: i64 = 1_000;
-
-/// `auth/token/` with the settings that are stored. What it is follows from the cluster, as
-/// [`conclave_kernel::mount::system`] has it for `sys/`.
-pub(super) fn token_mount(barrier: &Barrier, stored: Option<MountRecord>, table_revision: u64) -> Mount {
-    let own = system::record(barrier, TOKEN_PATH, TOKEN_TYPE);
-    let settings = stored.unwrap_or_else(|| MountRecord {
-        description: "token based credentials".to_owned(),
-        ..MountRecord::default()
-    });
-    let record = MountRecord {
-        path: own.path,
-        uuid: own.uuid,
-        accessor: token_accessor(barrier),
-        engine_type: own.engine_type,
-        ..settings
-    };
-    Mount { record, table_revision }
-}
-
-impl Mount {
-    pub fn is_auth(&self) -> bool {
-        is_below(self.path())
-    }
-
-    /// As lists of mounts of its class name it: an auth mount without `auth/`.
-    pub fn own_path(&self) -> &str {
-        self.path().strip_prefix(AUTH_PREFIX).unwrap_or(self.path())
-    }
-
-    /// The id of the root of its login tokens.
-    pub fn token_root_id(&self) -> &str {
-        if self.record.token_root_id.is_empty() { self.uuid() } else { &self.record.token_root_id }
-    }
-
-    pub(super) fn token_type(&self) -> &str {
-        match self.record.token_type.as_str() {
-            "" => TOKEN_TYPE_DEFAULT,
-            kind => kind,
-        }
-    }
-
-    /// The kind of token that a login gives, if its user or role asks for `asked`. The mount may
-    /// leave it to them or not.
-    pub fn kind_for(&self, asked: AskedKind) -> TokenKind {
-        match (self.token_type(), asked) {
-            ("batch", _) | ("default-batch", AskedKind::Default) => TokenKind::Batch,
-            ("service", _) | (_, AskedKind::Default | AskedKind::Service) => TokenKind::Service,
-            (_, AskedKind::Batch) => TokenKind::Batch,
-        }
-    }
-}
 
 /// `POST sys/auth/PATH`.
 ///
@@ -182,33 +119,6 @@ pub(super) fn end_tokens(context: &mut Context<'_>, txn: &mut Txn, mount: &mut M
     mount_root::delete(context, txn, mount.token_root_id(), mount.path())?;
     mount.record.token_root_id = new_uuid(context);
     mount_root::put(context, txn, mount.token_root_id())
-}
-
-/// Auth mounts by their own paths, those that the caller may see; also the `auth` part of
-/// `sys/internal/ui/mounts`.
-pub fn list_auth(table: &MountTable, visible: impl Fn(&Mount) -> bool) -> Map<String, Value> {
-    table
-        .iter()
-        .filter(|mount| mount.is_auth())
-        .chain([&table.token])
-        .filter(|mount| visible(mount))
-        .map(|mount| (mount.own_path().to_owned(), mount_json(mount)))
-        .collect()
-}
-
-/// `GET sys/auth/PATH`.
-///
-/// # Errors
-/// [`Error::Invalid`]: there is no such mount.
-pub fn read_auth(table: &MountTable, path: &str) -> Result<Reply, Error> {
-    let Some(mount) = table.find_shown(&format!("{AUTH_PREFIX}{path}")) else {
-        return Err(Error::invalid(format!("No auth engine at {}", with_slash(path))));
-    };
-    Ok(JsonText::of(&mount_json(mount)).reply(200))
-}
-
-pub(super) fn is_below(path: &str) -> bool {
-    path.starts_with(AUTH_PREFIX)
 }
 
 /// The setting `token_type`.

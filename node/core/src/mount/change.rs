@@ -3,12 +3,13 @@
 //! Error messages name mount paths, as Vault's do: the caller sent them. They never name anything
 //! below a mount.
 
+use conclave_kernel::mount::auth::{AUTH_PREFIX, TOKEN_PATH, is_below};
+use conclave_kernel::backend::Engines;
 use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
 use conclave_kernel::mount::record::{KvConfig, MountRecord, MoveRecord};
 use conclave_kernel::mount::{DROPPED_MAX, MOVES_KEPT, Mount, MountTable, system, with_slash};
 use conclave_access::token;
-use conclave_kernel::backend::engine;
 use conclave_kernel::json_text::JsonText;
 use conclave_kernel::error::Error;
 use conclave_kernel::fields::{self, required_id};
@@ -18,7 +19,7 @@ use conclave_kernel::operation::Operation;
 use conclave_kernel::plan::{Plan, Reply};
 use conclave_access::policy::Permit;
 use serde_json::{Map, Value, json};
-use uuid::Builder;
+use conclave_kernel::context::new_uuid;
 
 use super::{auth, settings};
 use crate::quota;
@@ -38,13 +39,14 @@ const AUTH_MOVE_WARNING: &str = "The mount has been moved: all tokens from its l
 /// [`Error::Invalid`]: bad fields, or the path is reserved or in use. [`Error::TooLarge`]: the table is full.
 pub fn enable(
     context: &mut Context<'_>,
+    engines: Engines,
     permit: &Permit,
     table: &MountTable,
     path: &str,
     body: &Map<String, Value>,
 ) -> Result<Plan, Error> {
     expect_operation(permit, Operation::Write)?;
-    plan_engine(context, table, path, body, String::new())
+    plan_engine(context, engines, table, path, body, String::new())
 }
 
 /// `POST sys/import/mounts/PATH`: enables an engine, or below `auth/` a login method, with the `accessor` that it
@@ -54,6 +56,7 @@ pub fn enable(
 /// [`Error::Invalid`]: a mount has this accessor; and as [`enable`].
 pub fn import(
     context: &mut Context<'_>,
+    engines: Engines,
     permit: &Permit,
     table: &MountTable,
     path: &str,
@@ -64,15 +67,16 @@ pub fn import(
     if table.iter().chain(&table.built_in).chain([&table.token]).any(|mount| mount.accessor() == accessor) {
         return Err(Error::invalid("accessor is already in use"));
     }
-    match path.strip_prefix(auth::AUTH_PREFIX) {
+    match path.strip_prefix(AUTH_PREFIX) {
         Some(path) => auth::plan_method(context, table, path, body, accessor),
-        None => plan_engine(context, table, path, body, accessor),
+        None => plan_engine(context, engines, table, path, body, accessor),
     }
 }
 
 /// Mounts an engine. If `accessor` is empty, one is generated.
 fn plan_engine(
     context: &mut Context<'_>,
+    engines: Engines,
     table: &MountTable,
     path: &str,
     body: &Map<String, Value>,
@@ -88,7 +92,7 @@ fn plan_engine(
         "cubbyhole" | "identity" | "system" => {
             return Err(Error::invalid(format!("mount type of \"{engine_type}\" is not mountable")));
         }
-        _ => engine::of_type(&engine_type)?.configure(&engine_type, &mut mount.options)?.to_owned(),
+        _ => engines.of_type(&engine_type)?.configure(&engine_type, &mut mount.options)?.to_owned(),
     };
     describe(&mut mount, body)?;
     if let Some(config) = fields::object(body, "config")? {
@@ -199,7 +203,7 @@ pub fn tune(
         });
     }
     let mut table = table.clone();
-    let found = if path == auth::TOKEN_PATH { Some(&mut table.token) } else { table.mounts.get_mut(&path) };
+    let found = if path == TOKEN_PATH { Some(&mut table.token) } else { table.mounts.get_mut(&path) };
     let Some(mount) = found else {
         return Err(Error::invalid(format!("tune of path \"{path}\" failed: no mount entry found")));
     };
@@ -264,7 +268,7 @@ pub fn remount(
         return Err(Error::invalid("both 'from' and 'to' path must be specified as a string"));
     };
     let (from, to) = (mount_path(&from)?, mount_path(&to)?);
-    if auth::is_below(&from) {
+    if is_below(&from) {
         auth::check_move(table, &from, &to)?;
     } else if is_reserved(&from) {
         return Err(Error::invalid(format!("cannot remount \"{from}\"")));
@@ -317,8 +321,3 @@ fn is_reserved(path: &str) -> bool {
     RESERVED.iter().any(|reserved| path.starts_with(reserved))
 }
 
-pub(crate) fn new_uuid(context: &mut Context<'_>) -> String {
-    let mut bytes = [0; 16];
-    context.rng.fill_bytes(&mut bytes);
-    Builder::from_random_bytes(bytes).into_uuid().to_string()
-}

@@ -1,5 +1,5 @@
 //! Background work on mounts, in bounded batches for the leader: deletes the records of disabled mounts, and
-//! runs the engines' own background work (`Engine::next_piece`).
+//! runs the engines' own background work (`Engine::next_batch`).
 //!
 //! ```text
 //! loop: load table at a view -> next_batch -> commit -> again, until it says None
@@ -12,7 +12,7 @@
 use conclave_proto::log::Txn;
 use conclave_kernel::mount::MountTable;
 use conclave_kernel::crypto::{Kind, Owner};
-use conclave_kernel::backend::engine;
+use conclave_kernel::backend::Engines;
 use conclave_kernel::error::Error;
 use conclave_kernel::lease::secret;
 use conclave_kernel::context::Context;
@@ -27,7 +27,7 @@ pub const BATCH_DELETES_MAX: usize = 2_048;
 ///
 /// # Errors
 /// [`Error::Corrupt`], [`Error::View`]: the stored state is damaged or cannot be read.
-pub fn next_batch(context: &mut Context<'_>, table: &MountTable) -> Result<Option<Txn>, Error> {
+pub fn next_batch(context: &mut Context<'_>, engines: Engines, table: &MountTable) -> Result<Option<Txn>, Error> {
     for uuid in &table.dropped {
         // The secrets that it has made are revoked first: that needs its records.
         if !secret::has_any(context.view, context.barrier, uuid, None)? {
@@ -35,7 +35,7 @@ pub fn next_batch(context: &mut Context<'_>, table: &MountTable) -> Result<Optio
         }
     }
     for mount in table.iter().filter(|mount| !mount.is_auth()) {
-        if let Some(piece) = engine::of(mount)?.next_piece(context, table, mount)? {
+        if let Some(piece) = engines.of(mount)?.next_batch(context, table, mount)? {
             return Ok(Some(piece));
         }
     }

@@ -10,7 +10,7 @@ use crate::testing::engines::Harness;
 
 #[test]
 fn mounts_are_enabled_where_nothing_is() {
-    Harness::new().check(
+    Harness::new(crate::tests::ENGINES).check(
         r#"
         POST sys/mounts/a {"type":"kv"}
         -> 204
@@ -60,7 +60,7 @@ fn mounts_are_enabled_where_nothing_is() {
 
 #[test]
 fn a_mount_is_shown_with_what_was_set() {
-    let mut harness = Harness::new();
+    let mut harness = Harness::new(crate::tests::ENGINES);
     harness.check(
         r#"
         POST sys/mounts/b {"type":"kv-v2","description":"d","config":{"default_lease_ttl":"1h","max_lease_ttl":"3h","listing_visibility":"unauth","force_no_cache":true,"audit_non_hmac_request_keys":["a"],"passthrough_request_headers":["X-A"],"allowed_response_headers":"X-B"},"seal_wrap":true}
@@ -111,7 +111,7 @@ fn a_mount_is_shown_with_what_was_set() {
 
 #[test]
 fn the_servers_own_paths_are_shown_and_cannot_be_changed() {
-    let mut harness = Harness::new();
+    let mut harness = Harness::new(crate::tests::ENGINES);
     let all = harness.send("GET sys/mounts").data;
     let shown = &all["sys/"];
     assert_eq!((&shown["type"], &shown["options"]), (&json!("system"), &Value::Null));
@@ -151,7 +151,7 @@ fn the_servers_own_paths_are_shown_and_cannot_be_changed() {
 
 #[test]
 fn the_preflight_of_clients_finds_the_mount_of_any_path() {
-    let mut harness = Harness::new();
+    let mut harness = Harness::new(crate::tests::ENGINES);
     harness.send(r#"POST sys/mounts/x/y {"type":"kv-v2"}"#);
     for path in ["x/y", "x/y/", "x/y/data/foo"] {
         let answer = harness.send(&format!("GET sys/internal/ui/mounts/{path}"));
@@ -165,7 +165,7 @@ fn the_preflight_of_clients_finds_the_mount_of_any_path() {
 
 #[test]
 fn paths_resolve_to_their_mount_and_what_is_below() {
-    let mut harness = Harness::new();
+    let mut harness = Harness::new(crate::tests::ENGINES);
     for path in ["a", "a-b", "b/c", "z"] {
         harness.send(&format!("POST sys/mounts/{path} {{\"type\":\"kv\"}}"));
     }
@@ -186,7 +186,7 @@ fn paths_resolve_to_their_mount_and_what_is_below() {
 
 #[test]
 fn tuning_changes_what_is_given_and_nothing_else() {
-    Harness::with_mounts().check(
+    Harness::with_mounts(crate::tests::ENGINES).check(
         r#"
         POST sys/mounts/v1/tune {"default_lease_ttl":"30m"}
         -> 204
@@ -224,7 +224,7 @@ fn tuning_changes_what_is_given_and_nothing_else() {
 
 #[test]
 fn a_move_keeps_all_data_and_reports_success() {
-    let mut harness = Harness::with_mounts();
+    let mut harness = Harness::with_mounts(crate::tests::ENGINES);
     harness.send(r#"POST v2/data/foo {"data":{"a":1}}"#);
     let answer = harness.send(r#"POST sys/remount {"from":"v2","to":"new/place/"}"#);
     assert_eq!((answer.status, answer.warnings.len()), (200, 1));
@@ -258,7 +258,7 @@ fn a_move_keeps_all_data_and_reports_success() {
 
 #[test]
 fn a_disabled_mount_is_unreachable_at_once_and_its_records_go_later() {
-    let mut harness = Harness::with_mounts();
+    let mut harness = Harness::with_mounts(crate::tests::ENGINES);
     let secrets = BATCH_DELETES_MAX + 10;
     for number in 0..secrets {
         harness.send(&format!("POST v1/dir{}/s{number} {{\"a\":1}}", number % 7));
@@ -292,7 +292,7 @@ fn a_disabled_mount_is_unreachable_at_once_and_its_records_go_later() {
 
 #[test]
 fn a_write_decided_before_a_mount_was_disabled_does_not_land() {
-    let mut harness = Harness::with_mounts();
+    let mut harness = Harness::with_mounts(crate::tests::ENGINES);
     for line in [
         r#"POST v1/foo {"a":1}"#,
         r#"POST v2/data/foo {"data":{"a":1}}"#,
@@ -313,7 +313,7 @@ fn a_write_decided_before_a_mount_was_disabled_does_not_land() {
 
 #[test]
 fn an_upgraded_mount_keeps_every_secret_as_its_first_version() {
-    let mut harness = Harness::with_mounts();
+    let mut harness = Harness::with_mounts(crate::tests::ENGINES);
     let secrets = BATCH_RECORDS_MAX + 5;
     for number in 0..secrets {
         harness.send(&format!("POST v1/dir/s{number} {{\"n\":9007199254740993,\"number\":{number}}}"));
@@ -349,7 +349,7 @@ fn an_upgraded_mount_keeps_every_secret_as_its_first_version() {
 /// so it is afterwards.
 #[test]
 fn an_upgrading_mount_serves_all_secrets_as_if_it_were_done() {
-    let mut harness = Harness::with_mounts();
+    let mut harness = Harness::with_mounts(crate::tests::ENGINES);
     for name in ["read", "written", "deleted", "destroyed", "gone", "kept", "one", "dir/a"] {
         harness.send(&format!("POST v1/{name} {{\"n\":\"{name}\"}}"));
     }
@@ -404,7 +404,7 @@ fn an_upgrading_mount_serves_all_secrets_as_if_it_were_done() {
 
 #[test]
 fn housekeeping_from_an_old_view_conflicts() {
-    let mut harness = Harness::with_mounts();
+    let mut harness = Harness::with_mounts(crate::tests::ENGINES);
     harness.send(r#"POST v1/foo {"a":1}"#);
     harness.send(r#"POST sys/mounts/v1/tune {"options":{"version":"2"}}"#);
     let table = harness.table();
@@ -415,7 +415,7 @@ fn housekeeping_from_an_old_view_conflicts() {
 
 #[test]
 fn nothing_readable_is_stored() {
-    let mut harness = Harness::new();
+    let mut harness = Harness::new(crate::tests::ENGINES);
     harness.send(r#"POST sys/mounts/canary-mount {"type":"kv-v2","description":"canary-description"}"#);
     harness.send(r#"POST canary-mount/data/canary-dir/canary-name {"data":{"canary-key":"canary-value"}}"#);
     harness.send(
@@ -433,7 +433,7 @@ fn nothing_readable_is_stored() {
 
 #[test]
 fn a_secret_named_as_people_type_it_has_one_path_in_the_api() {
-    let mut harness = Harness::new();
+    let mut harness = Harness::new(crate::tests::ENGINES);
     harness.check(
         r#"
         POST sys/mounts/team/kv {"type":"kv","options":{"version":2}}

@@ -1,7 +1,7 @@
 //! Quotas on the number of leases, on logins as the server plans them.
 
 use serde_json::{Value, json};
-use conclave_access::method::Method;
+use conclave_access::token::Method;
 use conclave_kernel::mount::Mount;
 use conclave_kernel::operation::Operation;
 use conclave_kernel::plan::PlanOutcome;
@@ -12,7 +12,7 @@ use crate::testing::logins::World;
 const HOUR_MS: u64 = 3_600_000;
 
 fn world() -> World {
-    let mut world = World::new();
+    let mut world = World::new(conclave_logins::METHODS);
     for role in ["a", "b"] {
         let body = json!({ "role_id": role, "bind_secret_id": false, "secret_id_bound_cidrs": "0.0.0.0/0", "token_ttl": "1h" });
         world.write(&format!("approle/role/{role}"), body).unwrap();

@@ -1,11 +1,11 @@
 //! Shared by the seal's tests: one cluster, its time and its keys.
 
+use conclave_kernel::testing::START_MS as NOW_MS;
 use conclave_kernel::crypto::{Barrier, ClusterId};
 
 use crate::seal::{Initialized, Parameters, StaticKey, initialize};
 
 pub(super) const CLUSTER: ClusterId = [0xc1; 16];
-pub const NOW_MS: u64 = 1_700_000_000_000;
 
 pub(super) fn static_key(byte: u8) -> StaticKey {
     StaticKey::new("key-1", &[byte; 32]).unwrap()
@@ -16,6 +16,3 @@ pub(super) fn shamir(shares: u8, threshold: u8) -> Initialized {
     initialize(&parameters, CLUSTER, NOW_MS, &mut conclave_kernel::crypto::testing::seeded(7)).unwrap()
 }
 
-pub fn barrier() -> Barrier {
-    Barrier::new(CLUSTER, shamir(1, 1).keyring)
-}

@@ -1,5 +1,14 @@
 //! Shared by the engines' tests: one door through which a test sends requests to a state in memory.
 
+use conclave_access::policy::Permit;
+use conclave_access::policy::testing::permit;
+use conclave_kernel::backend::Engines;
+use conclave_kernel::due::Entry;
+use conclave_kernel::effect::{Effect, EffectResult, EffectResults};
+use conclave_kernel::testing::START_MS;
+use crate::dispatch;
+use std::collections::BTreeSet;
+use std::sync::Arc;
 use conclave_proto::log::Txn;
 use conclave_kernel::mount::{self, MountTable};
 use conclave_kernel::restore::Earlier;
@@ -14,16 +23,11 @@ use conclave_kernel::operation::Operation;
 use conclave_kernel::plan::{Plan, PlanOutcome, Reply, ReplyLease, Requester};
 use conclave_kernel::query::Query;
 use conclave_kernel::backend::Request;
-use conclave_access::policy::testing::access;
-use conclave_access::policy::{Identity, Permit, authorize};
 use conclave_kernel::view::testing::MemoryView;
 use rand::rngs::StdRng;
 use serde_json::{Map, Value};
 
 use crate::carry_over::{self, Progress};
-
-/// The cluster's time at which tests start, Unix milliseconds: 2023-11-14T22:13:20Z.
-pub const START_MS: u64 = 1_700_000_000_000;
 
 /// A cluster of one, without a log: plans are applied as they are made.
 pub struct Harness {
@@ -31,6 +35,7 @@ pub struct Harness {
     pub now_ms: u64,
     barrier: Barrier,
     rng: StdRng,
+    engines: Engines,
 }
 
 /// The result of a request: the status, and the reply if there was one.
@@ -45,15 +50,15 @@ pub struct Answer {
 }
 
 impl Harness {
-    pub fn new() -> Self {
+    pub fn new(engines: Engines) -> Self {
         let mut rng = seeded(42);
         let barrier = Barrier::new([7; 16], Keyring::generate(&mut rng, START_MS));
-        Self { view: MemoryView::default(), now_ms: START_MS, barrier, rng }
+        Self { view: MemoryView::default(), now_ms: START_MS, barrier, rng, engines }
     }
 
     /// With `v1/` and `v2/` mounted.
-    pub fn with_mounts() -> Self {
-        let mut harness = Self::new();
+    pub fn with_mounts(engines: Engines) -> Self {
+        let mut harness = Self::new(engines);
         for (path, version) in [("v1", "1"), ("v2", "2")] {
             let body = serde_json::json!({"type": "kv", "options": {"version": version}});
             assert_eq!(harness.send(&format!("POST sys/mounts/{path} {body}")).status, 204);
@@ -63,21 +68,21 @@ impl Harness {
 
     /// Another with the same keys and the same state, to try what would happen.
     pub fn fork(&self) -> Self {
-        Self { view: self.view.clone(), now_ms: self.now_ms, ..Self::new() }
+        Self { view: self.view.clone(), now_ms: self.now_ms, ..Self::new(self.engines) }
+    }
+
+    pub fn context(&mut self) -> Context<'_> {
+        Context { view: &self.view, barrier: &self.barrier, now_ms: self.now_ms, agreed_ms: self.now_ms, rng: &mut self.rng }
+    }
+
+    /// Decides about a due entry, with the result of the last step's effect if there was one.
+    pub fn decide_due(&mut self, entry: &Entry, result: Option<EffectResult>) -> Step {
+        let (engines, results) = (self.engines, result.map(EffectResults::from).unwrap_or_default());
+        crate::due::decide(&mut self.context(), engines, entry, &results, &BTreeSet::new()).unwrap()
     }
 
     pub fn table(&self) -> MountTable {
         MountTable::load(&self.view, &self.barrier).unwrap()
-    }
-
-    pub fn context(&mut self) -> Context<'_> {
-        Context {
-            view: &self.view,
-            barrier: &self.barrier,
-            now_ms: self.now_ms,
-            agreed_ms: self.now_ms,
-            rng: &mut self.rng,
-        }
     }
 
     /// Sends `METHOD path?query {body}` and applies what is planned; time moves on by a millisecond.
@@ -111,12 +116,12 @@ impl Harness {
         mut change: impl FnMut(&ExternalChange) -> Changed,
     ) -> Answer {
         self.now_ms += 1;
-        let mut changed = None;
+        let mut results = EffectResults::default();
         loop {
-            match self.decide(line, requester, changed.as_ref()) {
-                Ok(PlanOutcome::Intended(txn, wanted)) => {
+            match self.decide(line, requester, &results) {
+                Ok(PlanOutcome::Blocked(txn, Effect::Change(wanted))) => {
                     assert!(self.view.apply(&txn).is_ok(), "{line}: conflict");
-                    changed = Some(change(&wanted));
+                    results.add(EffectResult::Change(change(&wanted)));
                 }
                 Ok(PlanOutcome::Ready(plan)) => {
                     assert!(self.view.apply(&plan.txn).is_ok(), "{line}: conflict");
@@ -126,7 +131,7 @@ impl Harness {
                     assert!(self.view.apply(&txn).is_ok(), "{line}: conflict");
                     return Answer::of_error(&error);
                 }
-                Ok(PlanOutcome::Blocked(_)) => panic!("{line}: no server needs to be asked"),
+                Ok(PlanOutcome::Blocked(..)) => panic!("{line}: no server needs to be asked"),
                 Err(error) => return Answer::of_error(&error),
             }
         }
@@ -134,8 +139,8 @@ impl Harness {
 
     /// The intent of a request, and the change that it wants made.
     pub fn intent(&mut self, line: &str, requester: Requester<'_>) -> (Txn, ExternalChange) {
-        match self.decide(line, requester, None) {
-            Ok(PlanOutcome::Intended(txn, change)) => (txn, *change),
+        match self.decide(line, requester, EffectResults::none()) {
+            Ok(PlanOutcome::Blocked(txn, Effect::Change(change))) => (txn, *change),
             _ => panic!("{line}: nothing is intended"),
         }
     }
@@ -147,27 +152,23 @@ impl Harness {
         mut answer: impl FnMut(&ExternalRequest) -> Outcome,
     ) {
         while let Some(entry) = due::next(&self.context(), None).unwrap() {
-            let mut step = due::decide(&mut self.context(), &entry, None).unwrap();
+            let mut result = None;
             loop {
-                step = match step {
+                let (txn, effect) = match self.decide_due(&entry, result.take()) {
                     Step::Settled => break,
-                    Step::Commit(txn) => {
-                        assert!(self.view.apply(&txn).is_ok());
-                        break;
-                    }
-                    Step::Change(wanted) => {
-                        due::decide(&mut self.context(), &entry, Some(&change(&wanted))).unwrap()
-                    }
-                    Step::Intend(txn, wanted) => {
-                        assert!(self.view.apply(&txn).is_ok());
-                        due::decide(&mut self.context(), &entry, Some(&change(&wanted))).unwrap()
-                    }
-                    Step::Ask(txn, ask) => {
-                        assert!(self.view.apply(&txn).is_ok());
-                        let outcome = answer(&ask.request);
-                        due::answered(&mut self.context(), &ask, &outcome).unwrap()
-                    }
+                    Step::Commit(txn) => (txn, None),
+                    Step::Blocked(intent, effect) => (intent, Some(effect)),
                 };
+                assert!(txn.is_empty() || self.view.apply(&txn).is_ok());
+                result = Some(match effect {
+                    None => break,
+                    Some(Effect::Change(wanted)) => EffectResult::Change(change(&wanted)),
+                    Some(Effect::Request(request)) => {
+                        let outcome = Arc::new(answer(&request));
+                        EffectResult::Response(request, outcome)
+                    }
+                    Some(Effect::PasswordHash(_)) => panic!("due work hashes no password"),
+                });
             }
         }
     }
@@ -180,7 +181,8 @@ impl Harness {
     pub fn carry_over_from(&mut self, earlier: Earlier<'_>) {
         let mut progress = Progress::default();
         while progress != Progress::Done {
-            let (txn, next) = carry_over::next_piece(&mut self.context(), earlier, &progress).unwrap();
+            let engines = self.engines;
+let (txn, next) = carry_over::next_piece(&mut self.context(), engines, earlier, &progress).unwrap();
             assert!(self.view.apply(&txn).is_ok());
             progress = next;
         }
@@ -188,12 +190,12 @@ impl Harness {
 
     /// Plans `METHOD path?query {body}` without applying it.
     pub fn plan(&mut self, line: &str) -> Result<Plan, Error> {
-        match self.decide(line, Requester::default(), None)? {
+        match self.decide(line, Requester::default(), EffectResults::none())? {
             PlanOutcome::Ready(plan) => Ok(plan),
             PlanOutcome::Denied(_, error) => Err(error),
-            PlanOutcome::Blocked(_) => panic!("{line}: nothing needs to be done first"),
             // Nobody is there to make it.
-            PlanOutcome::Intended(txn, _) => Ok(Plan { txn, reply: Reply::no_content() }),
+            PlanOutcome::Blocked(txn, Effect::Change(_)) => Ok(Plan { txn, reply: Reply::no_content() }),
+PlanOutcome::Blocked(..) => panic!("{line}: nothing needs to be done first"),
         }
     }
 
@@ -201,7 +203,7 @@ impl Harness {
         &mut self,
         line: &str,
         requester: Requester<'_>,
-        changed: Option<&Changed>,
+        results: &EffectResults,
     ) -> Result<PlanOutcome, Error> {
         let mut parts = line.splitn(3, ' ');
         let operation = match parts.next().unwrap() {
@@ -226,13 +228,13 @@ impl Harness {
         let body: Map<String, Value> =
             parts.next().map_or_else(Map::new, |body| serde_json::from_str(body).unwrap());
         let table = self.table();
-        let permit = authorize(&Identity::root(), &access(operation, path)).unwrap();
+        let permit = permit(operation);
         if let Some(path) = path.strip_prefix("sys/") {
             return self.plan_sys(&table, &permit, operation, path, &body).map(Into::into);
         }
         let (mount, rest) = table.resolve(path).ok_or(Error::NotFound)?;
-        let request = Request { operation, path: rest, query: &query, body: &body, requester, changed };
-        conclave_kernel::backend::engine::handle(&mut self.context(), &permit, mount, &request)
+        let request = Request { full_path: path, requester, results, engines: self.engines, ..Request::new(operation, rest, &query, &body) };
+dispatch::permitted(&mut self.context(), &permit, mount, &request)
     }
 
     fn plan_sys(
@@ -243,12 +245,13 @@ impl Harness {
         path: &str,
         body: &Map<String, Value>,
     ) -> Result<Plan, Error> {
-        let context = &mut self.context();
+        let engines = self.engines;
+let context = &mut self.context();
         if path == "mounts" {
             return Ok(mount::list(table).into());
         }
         if path == "remount" {
-            return mount::remount(context, permit, table, body);
+            return crate::mount::remount(context, permit, table, body);
         }
         if let Some(id) = path.strip_prefix("remount/status/") {
             return mount::remount_status(table, id).map(Plan::from);
@@ -260,9 +263,9 @@ impl Harness {
         match (operation, path.strip_suffix("/tune")) {
             (Operation::Read, Some(path)) => mount::read_tune(table, path).map(Plan::from),
             (Operation::Read, None) => mount::read(table, path).map(Plan::from),
-            (Operation::Write, Some(path)) => mount::tune(context, permit, table, path, body),
-            (Operation::Write, None) => mount::enable(context, permit, table, path, body),
-            (Operation::Delete, None) => mount::disable(context, permit, table, path),
+            (Operation::Write, Some(path)) => crate::mount::tune(context, permit, table, path, body),
+            (Operation::Write, None) => crate::mount::enable(context, engines, permit, table, path, body),
+            (Operation::Delete, None) => crate::mount::disable(context, permit, table, path),
             _ => Err(Error::Unsupported),
         }
     }
@@ -271,8 +274,8 @@ impl Harness {
     pub fn housekeep(&mut self) -> usize {
         let mut batches = 0;
         loop {
-            let table = self.table();
-            let Some(txn) = mount::housekeeping::next_batch(&mut self.context(), &table).unwrap() else {
+            let (table, engines) = (self.table(), self.engines);
+let Some(txn) = crate::mount::housekeeping::next_batch(&mut self.context(), engines, &table).unwrap() else {
                 return batches;
             };
             self.view.apply(&txn).unwrap();

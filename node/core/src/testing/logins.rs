@@ -4,11 +4,14 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use conclave_access::method::{LoginMethod, LoginMethods};
+use conclave_kernel::effect::{EffectResult, EffectResults};
+use conclave_access::policy::testing::permit;
 use bytes::Bytes;
 use serde_json::{Map, Value, json};
 use conclave_kernel::backend::mfa_codes::Codes;
 use conclave_access::token::{self, Found, Identified, Renewed, TokenCaches};
-use conclave_access::method::Method;
+use conclave_access::token::Method;
 use conclave_kernel::backend::Request;
 use conclave_kernel::crypto::Barrier;
 use conclave_kernel::crypto::testing::seeded;
@@ -48,6 +51,7 @@ pub struct World {
     pub codes: Codes,
     /// Shown in the handshake.
     pub certificates: Option<Vec<Bytes>>,
+    methods: LoginMethods,
     caches: TokenCaches,
     seed: u64,
 }
@@ -68,7 +72,7 @@ impl Answer {
 
 impl World {
     /// With one mount of each method, by its name.
-    pub fn new() -> Self {
+    pub fn new(methods: LoginMethods) -> Self {
         let mut world = Self {
             state: MemoryView::default(),
             barrier: barrier(),
@@ -85,6 +89,7 @@ impl World {
             certificates: None,
             caches: TokenCaches::default(),
             seed: 1,
+            methods,
         };
         for method in Method::names() {
             world.enable(method, json!({ "type": method })).unwrap();
@@ -103,18 +108,18 @@ impl World {
 
     pub fn enable(&mut self, path: &str, body: Value) -> Result<Reply, Error> {
         let (table, permit) = (self.table(), permit(Operation::Write));
-        self.commit(|ctx| mount::enable_auth(ctx, &permit, &table, path, body.as_object().unwrap()))
+        self.commit(|ctx| crate::mount::enable_auth(ctx, &permit, &table, path, body.as_object().unwrap()))
     }
 
     pub fn tune(&mut self, path: &str, body: Value) -> Result<Reply, Error> {
         let (table, permit) = (self.table(), permit(Operation::Write));
         let path = format!("auth/{path}");
-        self.commit(|ctx| mount::tune(ctx, &permit, &table, &path, body.as_object().unwrap()))
+        self.commit(|ctx| crate::mount::tune(ctx, &permit, &table, &path, body.as_object().unwrap()))
     }
 
     pub fn disable(&mut self, path: &str) -> Result<Reply, Error> {
         let (table, permit) = (self.table(), permit(Operation::Delete));
-        self.commit(|ctx| mount::disable_auth(ctx, &permit, &table, path))
+        self.commit(|ctx| crate::mount::disable_auth(ctx, &permit, &table, path))
     }
 
     pub fn plan<T>(&mut self, plan: impl FnOnce(&mut Context<'_>) -> T) -> T {
@@ -159,7 +164,7 @@ impl World {
     pub fn role_of(&mut self, path: &str, body: &Value) -> Option<String> {
         let found = self.with_request(Operation::Write, path, body, None, |ctx, method, mount, request| {
             assert!(method.is_login(request.path));
-            method.role_of(ctx, mount, request)
+            method.subject_of(ctx, mount, request)
         });
         found.unwrap()
     }
@@ -170,26 +175,22 @@ impl World {
         path: &str,
         body: &Value,
         password: Option<&PasswordDone>,
-        decide: impl FnOnce(&mut Context<'_>, Method, &Mount, &MethodRequest<'_>) -> Result<T, Error>,
+        decide: impl FnOnce(&mut Context<'_>, &'static dyn LoginMethod, &Mount, &Request<'_>) -> Result<T, Error>,
     ) -> Result<T, Error> {
         let full_path = format!("auth/{path}");
         let (table, from, codes) = (self.table(), self.from, self.codes.clone());
         let certificates = self.certificates.clone();
         let (mount, rest) = table.resolve(&full_path).ok_or(Error::NotFound)?;
-        let method = Method::of(mount).ok_or(Error::NotFound)?;
+        let method = self.methods.of(mount).ok_or(Error::NotFound)?;
         let (query, nothing) = (Query(self.query.clone()), Map::new());
-        let responses = self.responses.clone();
-        let request = MethodRequest {
-            operation,
-            path: rest,
+        let results = EffectResults { responses: self.responses.clone(), password: password.cloned(), change: None };
+        let request = Request {
             full_path: &full_path,
-            query: &query,
-            body: body.as_object().unwrap_or(&nothing),
             from,
-            password,
-            responses: &responses,
+            results: &results,
             codes: &codes,
             certificates: certificates.as_deref(),
+            ..Request::new(operation, rest, &query, body.as_object().unwrap_or(&nothing))
         };
         self.plan(|ctx| decide(ctx, method, mount, &request))
     }
@@ -200,11 +201,11 @@ impl World {
         (self.responses, self.asked) = Default::default();
         loop {
             match self.decide(operation, path, &body, password.as_ref())? {
-                PlanOutcome::Blocked(ExternalCall::Request(external)) => {
+                PlanOutcome::Blocked(_, Effect::Request(external)) => {
                     assert!(self.responses.has_room(), "more external requests than a request may need");
                     self.run(external);
                 }
-                PlanOutcome::Blocked(ExternalCall::PasswordHash(work)) => {
+                PlanOutcome::Blocked(_, Effect::PasswordHash(work)) => {
                     self.hashed += 1;
                     password = Some(work.run([7; SALT_BYTES])?);
                 }
@@ -218,7 +219,7 @@ impl World {
         let (plan, refusal) = match step {
             PlanOutcome::Ready(plan) => (plan, None),
             PlanOutcome::Denied(txn, error) => (Plan { txn, reply: Reply::no_content() }, Some(error)),
-            PlanOutcome::Blocked(_) | PlanOutcome::Intended(..) => {
+            PlanOutcome::Blocked(..) => {
                 panic!("there is nothing to be done first")
             }
         };
@@ -295,7 +296,3 @@ pub fn renew(ctx: &mut Context<'_>, found: &Found, increment_ms: u64) -> Result<
     token::plan_renew(ctx, &table, found, increment_ms)
 }
 
-/// A permit for a request.
-pub fn permit(operation: Operation) -> Permit {
-    authorize(&Identity::root(), &access(operation, "x")).unwrap()
-}

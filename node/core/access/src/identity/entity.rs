@@ -13,7 +13,6 @@ use super::mounts::AuthMounts;
 use super::record::{Entity, EntityRecord};
 use super::resolved_entity::ResolvedEntity;
 use super::{json, member, name, policies, store};
-use crate::mfa;
 
 /// Entities that one request deletes at most.
 pub const BATCH_MAX: usize = 1_000;
@@ -119,17 +118,17 @@ pub fn told(ctx: &Context<'_>, mounts: &AuthMounts, id: &str) -> Result<Option<V
 ///
 /// # Errors
 /// [`Error::Corrupt`], [`Error::View`].
-pub fn delete(ctx: &Context<'_>, which: Which<'_>) -> Result<Plan, Error> {
+pub fn delete(ctx: &Context<'_>, on_delete: OnDelete, which: Which<'_>) -> Result<Plan, Error> {
     let mut txn = Txn::default();
     if let Some(entity) = find(ctx, which)? {
-        add_deletion(ctx, &mut txn, &entity)?;
+        add_deletion(ctx, on_delete, &mut txn, &entity)?;
     }
     Ok(Plan { txn, reply: Reply::no_content() })
 }
 
 /// # Errors
 /// [`Error::Invalid`].
-pub fn delete_all(ctx: &Context<'_>, body: &Map<String, Value>) -> Result<Plan, Error> {
+pub fn delete_all(ctx: &Context<'_>, on_delete: OnDelete, body: &Map<String, Value>) -> Result<Plan, Error> {
     let mut ids = fields::texts(body, "entity_ids")?.unwrap_or_default();
     if ids.is_empty() {
         return Err(Error::invalid("missing entity ids to delete"));
@@ -142,19 +141,19 @@ pub fn delete_all(ctx: &Context<'_>, body: &Map<String, Value>) -> Result<Plan, 
     let mut txn = Txn::default();
     for id in ids {
         if let Some(entity) = store::entity(ctx, &id)? {
-            add_deletion(ctx, &mut txn, &entity)?;
+            add_deletion(ctx, on_delete, &mut txn, &entity)?;
         }
     }
     Ok(Plan { txn, reply: Reply::no_content() })
 }
 
-fn add_deletion(ctx: &Context<'_>, txn: &mut Txn, entity: &Stored<Entity>) -> Result<(), Error> {
+fn add_deletion(ctx: &Context<'_>, on_delete: OnDelete, txn: &mut Txn, entity: &Stored<Entity>) -> Result<(), Error> {
     store::delete_entity(ctx, txn, entity);
     for group in &entity.value.group_ids {
         txn.delete(member::key(ctx.barrier, group, &entity.value.id));
     }
     for id in entity.value.merged_ids.iter().chain([&entity.value.id]) {
-        mfa::forget_entity(ctx, txn, id)?;
+        on_delete(ctx, txn, id)?;
     }
     Ok(())
 }
@@ -210,3 +209,7 @@ pub fn listed(mut keys: Vec<String>, info: Map<String, Value>, by_name: bool) ->
     let data = if by_name { json!({ "keys": keys }) } else { json!({ "key_info": info, "keys": keys }) };
     Ok(Reply::json(&data).into())
 }
+
+/// Deletes what others store about the entity with this ID, in the same transaction: its MFA secrets.
+pub type OnDelete = fn(&Context<'_>, &mut Txn, &str) -> Result<(), Error>;
+

@@ -134,20 +134,6 @@ fn required_name(body: &Map<String, Value>) -> Result<String, Error> {
     name::checked(&fields::text(body, "name")?.unwrap_or_default()).map(str::to_owned)
 }
 
-/// An ID or an accessor that a caller has chosen. It has no character with a meaning in a path or a template.
-///
-/// # Errors
-/// [`Error::Invalid`]: it is missing, or has other characters.
-pub fn required_id(body: &Map<String, Value>, field: &str) -> Result<String, Error> {
-    const BYTES_MAX: usize = 128;
-    let id = fields::text(body, field)?.unwrap_or_default();
-    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
-    if (1..=BYTES_MAX).contains(&id.len()) && id.bytes().all(is_plain) {
-        return Ok(id);
-    }
-    Err(Error::invalid(format!("{field} must consist of 1 to {BYTES_MAX} letters, digits, '-' and '_'")))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

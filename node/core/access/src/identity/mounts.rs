@@ -1,13 +1,12 @@
 //! The properties of login mounts that aliases need.
 
-use conclave_kernel::crypto::{Barrier, Kind};
+use conclave_kernel::mount::token_accessor;
+use conclave_kernel::crypto::Barrier;
 use conclave_kernel::mount::MountTable;
 
 /// The path of the mount of tokens, which every cluster has.
 pub const TOKEN_MOUNT_PATH: &str = "auth/token/";
 const TOKEN_MOUNT_KIND: &str = "token";
-/// Bytes of an accessor's own part.
-const ACCESSOR_BYTES: usize = 4;
 
 /// A mount at which clients log in.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -52,8 +51,3 @@ impl AuthMounts {
     }
 }
 
-/// The accessor of the mount of tokens: in no record, the cluster's own and the same at every node.
-pub fn token_accessor(barrier: &Barrier) -> String {
-    let id = barrier.key(Kind::Mounts, [TOKEN_MOUNT_PATH]);
-    format!("auth_token_{}", hex::encode(&id[id.len() - ACCESSOR_BYTES..]))
-}

@@ -28,7 +28,7 @@ const TO_VALIDATE: &str = "A login request was issued that is subject to MFA val
 pub fn complete_login(
     ctx: &mut Context<'_>,
     mount: &Mount,
-    request: &MethodRequest<'_>,
+    request: &Request<'_>,
     login: AcceptedLogin,
 ) -> Result<PlanOutcome, Error> {
     let AcceptedLogin { txn, reply, token: mut terms } = login;

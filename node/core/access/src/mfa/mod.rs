@@ -1,7 +1,7 @@
 //! Login MFA: a second factor, without which an accepted login gets no token.
 //!
 //! ```text
-//! Method::login -> the method accepts -> enforce::complete_login   finds the matching enforcements (table)
+//! a login -> the method accepts -> enforce::complete_login   finds the matching enforcements (table)
 //!                    none                            issues the token
 //!                    some, and the login has codes   checks them (check): the token, or a counted failure
 //!                    some, and it has no codes       stores a pending login, and returns its ID
@@ -15,7 +15,6 @@ pub mod api;
 mod basis;
 mod check;
 pub mod clear;
-mod codes;
 mod enforce;
 mod enforcement;
 mod method;
@@ -24,10 +23,6 @@ mod secret;
 mod table;
 
 pub use api::{Asked, MfaRequest, handle};
-pub use codes::Codes;
 pub use enforce::complete_login;
 pub use pending_login::validate;
 pub use secret::forget_entity;
-
-#[cfg(test)]
-mod tests;

@@ -1,9 +1,9 @@
 //! Which rule decides, what several say together, and what ends or cannot be: tables, checked
 //! against OpenBao 2.7.2.
 
-use conclave_core::Access;
-use conclave_core::template::testing::alice;
-use conclave_core::testing::{access, acl, named, policy};
+use crate::policy::Access;
+use crate::policy::template::testing::alice;
+use crate::policy::testing::{access, acl, named, policy};
 
 use super::*;
 
@@ -210,7 +210,7 @@ fn deny_wins_over_all_that_others_grant_for_its_pattern() {
         let acl = acl(&texts);
         assert_eq!(acl.capabilities("a/x"), ["deny"]);
         let denial = acl.decide(&access(Operation::Read, "a/x")).unwrap_err();
-        assert_eq!(denial.reason, conclave_core::Reason::Denied);
+        assert_eq!(denial.reason, crate::policy::Reason::Denied);
         assert_eq!(denial.grant.unwrap().sources.len(), 3);
     }
     // A rule that is more specific still decides, in either direction.
@@ -299,7 +299,7 @@ fn a_rule_that_denies_holds_whatever_the_caller_is_called() {
 
 #[test]
 fn root_allows_everything_and_stands_alone() {
-    let root = || conclave_core::builtin::root();
+    let root = || crate::policy::builtin::root();
     let acl = Acl::compile(&[root()], &Subject::default(), 0).unwrap();
     assert!(acl.is_root() && acl.decide(&access(Operation::Delete, "sys/raw/x")).is_ok());
     let mut both = named(&["path \"a\" { policy = \"deny\" }"]);
@@ -309,7 +309,7 @@ fn root_allows_everything_and_stands_alone() {
 
 #[test]
 fn the_policies_of_every_cluster_say_what_they_should() {
-    let default = policy(conclave_core::builtin::DEFAULT_TEXT);
+    let default = policy(crate::policy::builtin::DEFAULT_TEXT);
     let named = Named { name: "default".into(), policy: Arc::new(default), expires_ms: None };
     let acl = Acl::compile(&[named], &alice(), 0).unwrap();
     for (path, expected) in [
@@ -328,7 +328,7 @@ fn the_policies_of_every_cluster_say_what_they_should() {
         assert_eq!(acl.capabilities(path), expected, "{path}");
     }
     let wrapping =
-        Acl::compile(&[conclave_core::builtin::response_wrapping()], &Subject::default(), 0).unwrap();
+        Acl::compile(&[crate::policy::builtin::response_wrapping()], &Subject::default(), 0).unwrap();
     assert_eq!(wrapping.capabilities("cubbyhole/response"), ["create", "read"]);
     assert_eq!(wrapping.capabilities("auth/token/lookup-self"), ["deny"]);
 }

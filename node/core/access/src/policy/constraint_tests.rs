@@ -1,9 +1,9 @@
 //! Parameters, wrapping and pages, decided one by one and after merging.
 
 use serde_json::json;
-use conclave_core::Acl;
-use conclave_core::decide::Access;
-use conclave_core::testing::{access, acl};
+use crate::policy::Acl;
+use crate::policy::decide::Access;
+use crate::policy::testing::{access, acl};
 
 use super::*;
 

@@ -38,8 +38,8 @@ mod report;
 pub mod store;
 pub mod template;
 pub mod terms;
-#[cfg(test)]
-pub(crate) mod testing;
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
 #[cfg(test)]
 mod tests;
 

@@ -1,7 +1,7 @@
 //! Policies as people write them: which are accepted, how they are read, and the error messages for
 //! the others.
 
-use conclave_core::testing::policy;
+use crate::policy::testing::policy;
 
 use super::*;
 

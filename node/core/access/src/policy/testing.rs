@@ -64,3 +64,9 @@ pub fn named(texts: &[&str]) -> Vec<Named> {
 pub fn acl(texts: &[&str]) -> Acl {
     Acl::compile(&named(texts), &Subject::default(), 0).expect("they are within bounds")
 }
+
+/// A permit for a request.
+pub fn permit(operation: Operation) -> super::Permit {
+    super::authorize(&super::Identity::root(), &access(operation, "x")).unwrap()
+}
+

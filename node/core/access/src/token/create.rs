@@ -79,7 +79,7 @@ pub struct Created {
 }
 
 /// Fields of `auth/token/create`.
-pub(super) const FIELDS: [&str; 15] = [
+pub(crate) const FIELDS: [&str; 15] = [
     "id",
     "policies",
     "meta",
@@ -359,7 +359,7 @@ fn lasts_ms(
 }
 
 /// The warning that a token does not last as long as requested.
-pub(super) fn capped(what: &str, asked_ms: u64, longest_ms: u64) -> String {
+pub(crate) fn capped(what: &str, asked_ms: u64, longest_ms: u64) -> String {
     let short = |ms: u64| format_short_s(i64::try_from(ms / MS_PER_S).unwrap_or(i64::MAX));
     format!(
         "{what} of \"{}\" exceeded the effective max_ttl of \"{}\"; {what} value is capped accordingly",
@@ -424,7 +424,7 @@ fn display_name(asked: &str) -> Result<String, Error> {
     Ok(if name.is_empty() { "token".to_owned() } else { format!("token-{name}") })
 }
 
-pub(super) fn milliseconds(field: &str, seconds: Option<i64>) -> Result<u64, Error> {
+pub(crate) fn milliseconds(field: &str, seconds: Option<i64>) -> Result<u64, Error> {
     let seconds = fields::not_negative(field, seconds.unwrap_or_default())?;
     if seconds > DURATION_S_MAX {
         return Err(Error::invalid(format!("{field} must not be longer than {DURATION_S_MAX} s")));

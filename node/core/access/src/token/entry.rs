@@ -7,7 +7,7 @@ use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
 use super::root::ROOT_PATH;
-use crate::method::Method;
+use super::Method;
 use crate::policy::name;
 
 /// Version of the record's form: every field that came later has a default.
@@ -211,3 +211,6 @@ impl TokenEntry {
         (self.explicit_max_ttl_ms > 0).then(|| self.created_ms.saturating_add(self.explicit_max_ttl_ms))
     }
 }
+
+
+

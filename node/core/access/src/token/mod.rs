@@ -10,35 +10,36 @@
 
 mod acl_cache;
 mod ancestry;
-mod api;
 mod batch;
 pub mod clear;
-mod create;
+pub(crate) mod create;
 pub mod cubbyhole;
-mod entry;
+pub(crate) mod entry;
 mod granted;
-mod identify;
-mod lookup;
-pub(crate) mod mount_root;
-mod renew;
+pub(crate) mod identify;
+pub mod lease;
+pub(crate) mod lookup;
+mod method;
+pub mod mount_root;
+pub(crate) mod renew;
 mod replaced;
-mod revoke;
-mod role;
-mod role_api;
+pub(crate) mod revoke;
+pub(crate) mod role;
+pub(crate) mod role_api;
 mod root;
 mod shared;
-pub(crate) mod store;
+pub mod store;
 mod text;
 pub mod tidy;
 mod wrapping;
 
 pub use acl_cache::{acl_of, check_rules};
-pub use api::{Caller, TokenRequest, handle, plan_use};
 pub use batch::BATCH_TOKEN_BYTES_MAX;
 pub use create::{Created, Creation, Maker, plan_create};
 pub use entry::{LoginOrigin, TokenEntry, TokenKind};
 pub use identify::{Identified, TOKEN_BYTES_MAX, TokenCaches, identify};
 pub use lookup::{AuditDetails, AuthBlock, LookupData};
+pub use method::Method;
 pub use renew::{Renewed, plan_renew};
 pub use revoke::{end_all, plan_revoke, plan_revoke_once, plan_revoke_orphan};
 pub use role::matches_glob;
@@ -47,6 +48,3 @@ pub use root::plan_root_token;
 pub use store::{Found, accessor_of, accessors, find, find_by_accessor, find_token, token_key};
 pub use text::{TOKEN_CHARACTERS, one_time_password};
 pub use wrapping::plan_wrapping_token;
-
-#[cfg(test)]
-mod tests;

@@ -77,13 +77,13 @@ pub fn plan_renew(
     txn.preconditions.extend(token.preconditions.iter().cloned());
     store::put_again(ctx, &mut txn, &token.hash, &renewed, ends_ms)?;
     store::put_index(ctx, &mut txn, &token.hash, &renewed, ends_ms)?;
-    lease::prolong_for_role(ctx, &mut txn, &token.hash, &renewed, ends_ms)?;
+    super::lease::prolong_for_role(ctx, &mut txn, &token.hash, &renewed, ends_ms)?;
     cubbyhole::prolong(ctx, &mut txn, &token.hash, ends_ms)?;
     Ok(Renewed { entry: renewed, lasts_ms: ends_ms - ctx.now_ms, warnings, txn })
 }
 
 /// The mount that issued a token: that of its login, or `auth/token/`.
-pub(super) fn issuing_mount<'t>(mounts: &'t MountTable, entry: &TokenEntry) -> &'t Mount {
+pub(crate) fn issuing_mount<'t>(mounts: &'t MountTable, entry: &TokenEntry) -> &'t Mount {
     let login = entry.login.as_ref();
     let mount = login.and_then(|login| mounts.iter().find(|mount| mount.uuid() == login.mount_uuid));
     mount.unwrap_or(mounts.token_mount())

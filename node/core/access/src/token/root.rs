@@ -12,7 +12,7 @@ use super::{store, text};
 use crate::policy::name;
 
 /// The API path of such root tokens, as Vault spells it.
-pub(super) const ROOT_PATH: &str = "auth/token/root";
+pub(crate) const ROOT_PATH: &str = "auth/token/root";
 
 /// Creates a root token: a random one, or a fixed one for development. It never expires.
 ///

@@ -10,7 +10,6 @@ use conclave_kernel::crypto::{Barrier, Kind};
 use conclave_kernel::error::Error;
 use conclave_kernel::lease::record as lease;
 use conclave_kernel::context::Context;
-use conclave_core::quota;
 use conclave_kernel::stored::{self, Stored};
 use conclave_kernel::view::View;
 
@@ -191,7 +190,7 @@ pub fn put_new(
     entry: &TokenEntry,
     expires_at_ms: u64,
 ) -> Result<(), Error> {
-    quota::leases::admit(ctx, txn, hash, entry, expires_at_ms)?;
+    super::lease::admit(ctx, txn, hash, entry, expires_at_ms)?;
     txn.require(token_key(ctx.barrier, hash), 0);
     put_again(ctx, txn, hash, entry, expires_at_ms)?;
     put_index(ctx, txn, hash, entry, expires_at_ms)
@@ -228,7 +227,7 @@ pub fn put_index(
         let key = child_key(ctx.barrier, parent, hash);
         stored::put(ctx, txn, &key, hash, &Child {}, expires_at_ms)?;
     }
-    lease::put(ctx, txn, hash, entry, expires_at_ms)
+    super::lease::put(ctx, txn, hash, entry, expires_at_ms)
 }
 
 /// Deletes a token, its index records and its cubbyhole, but not its children.
@@ -246,7 +245,7 @@ pub fn delete_index(barrier: &Barrier, txn: &mut Txn, hash: &str, entry: &TokenE
     if let Some(parent) = entry.listed_below() {
         txn.delete(child_key(barrier, parent, hash));
     }
-    lease::delete(barrier, txn, hash, entry);
+    super::lease::delete(barrier, txn, hash, entry);
 }
 
 /// The accessors of all service tokens that have not expired, sorted.

@@ -95,9 +95,9 @@ fn check(ctx: &mut Context<'_>, txn: &mut Txn, key: Bytes, hash: &str) -> Result
     if !is_needed {
         txn.require(key.clone(), member.revision);
         store::delete(ctx.barrier, txn, hash, entry);
-    } else if entry.has_lease() && !lease::is_listed(ctx.view, ctx.barrier, hash, entry)? {
+    } else if entry.has_lease() && !super::lease::is_listed(ctx.view, ctx.barrier, hash, entry)? {
         txn.require(key.clone(), member.revision);
-        lease::put(ctx, txn, hash, entry, expires_at_ms)?;
+        super::lease::put(ctx, txn, hash, entry, expires_at_ms)?;
     }
     Ok(())
 }

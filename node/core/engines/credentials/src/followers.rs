@@ -1,4 +1,4 @@
-//! Secrets of KV mounts that follow a static role: each change of its credentials is written to them (`kv/v2/rotation/following.rs`).
+//! Secrets of KV mounts that follow a static role: each change of its credentials is written to them (`v2/rotation/following.rs` of the KV engine).
 //!
 //! The transaction that takes new credentials into use has them fall due. So the change reaches them whichever leader is lost.
 //!
@@ -6,8 +6,8 @@
 //! EngineRecord [mount, "followers", role]   which they are. It outlasts the role, which may be created again
 //! ```
 
+use crate::named::record_key;
 use conclave_proto::log::Txn;
-use conclave_database::{connection, record_key, static_role};
 use conclave_kernel::due::{self, Item};
 use conclave_kernel::mount::Mount;
 use conclave_kernel::error::Error;
@@ -22,44 +22,12 @@ const AREA: &str = "followers";
 /// Secrets that can follow one static role: all of them fall due in one transaction.
 const FOLLOWERS_MAX: usize = 100;
 
-/// The credentials of a static role that are in use, and the record that says so.
-pub struct Credentials {
-    pub key: Vec<u8>,
-    pub revision: u64,
-    pub username: String,
-    /// Or a private key.
-    pub password: Zeroizing<String>,
-    /// Unix milliseconds of the cluster's time. No others of this role were made then.
-    pub made_ms: u64,
-    /// When the next ones are planned.
-    pub next_ms: u64,
-}
-
 /// A record of another engine's.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Follower {
     engine: String,
     mount_uuid: String,
     name: String,
-}
-
-/// # Errors
-/// [`Error::Invalid`], [`Error::Refused`]: there is no such role, or its database does not allow it any more.
-/// [`Error::Corrupt`], [`Error::View`].
-pub fn credentials(ctx: &Context<'_>, mount: &Mount, role: &str) -> Result<Credentials, Error> {
-    let unknown = || Error::invalid(format!("there is no static role {role}"));
-    let found = static_role::load(ctx, mount.uuid(), role)?.ok_or_else(unknown)?;
-    found.value.current.as_ref().ok_or_else(unknown)?;
-    let current = found.value.account(role)?.clone();
-    connection::for_role(ctx, mount, &found.value.db_name, role)?;
-    Ok(Credentials {
-        key: static_role::key(ctx, mount.uuid(), role),
-        revision: found.revision,
-        username: current.username,
-        password: current.password,
-        made_ms: found.value.rotated_ms.last().copied().unwrap_or_default(),
-        next_ms: found.value.rotation.planned_ms,
-    })
 }
 
 /// Has a record fall due whenever the credentials of a role change.
@@ -129,6 +97,3 @@ fn put(
     txn.require(key.clone(), revision);
     stored::put(ctx, txn, &key, role, followers, 0)
 }
-
-#[cfg(test)]
-mod tests;

@@ -222,13 +222,13 @@ fn length_and_text(args: &[Value]) -> Result<(usize, &str), TemplateError> {
 
 #[cfg(test)]
 mod tests {
-    use conclave_core::testing::engines::Harness;
+    use conclave_kernel::testing::Fixture;
 
     use super::*;
 
     fn made(template: &str) -> Result<String, Error> {
-        let mut harness = Harness::new();
-        generate(&mut harness.context(), template, "token-o'brien \"x\"; DROP", "read-only")
+        let mut fixture = Fixture::default();
+        generate(&mut fixture.context(), template, "token-o'brien \"x\"; DROP", "read-only")
     }
 
     #[test]
@@ -261,8 +261,8 @@ mod tests {
 
     #[test]
     fn a_template_must_make_another_name_each_time() {
-        let mut harness = Harness::new();
-        let mut checked = |template| check(&mut harness.context(), template);
+        let mut fixture = Fixture::default();
+        let mut checked = |template| check(&mut fixture.context(), template);
         assert_eq!((checked("v-{{ uuid }}"), checked("v-{{ random 20 }}")), (Ok(()), Ok(())));
         for template in ["v-{{ .RoleName }}", "v-{{ unix_time }}", "{{"] {
             assert!(matches!(checked(template), Err(Error::Invalid(_))), "{template}");

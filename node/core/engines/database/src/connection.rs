@@ -413,9 +413,9 @@ pub fn write(
     check_key_file(&connection.details, &system)?;
     username::check(ctx, &connection.username_template()?)?;
     if fields::boolean(request.body, "verify_connection")?.unwrap_or(true) {
-        match request.changed {
+        match request.changed() {
             None => {
-                return Ok(PlanOutcome::Intended(Txn::default(), Box::new(ExternalChange::login(system))));
+                return Ok(PlanOutcome::change(Txn::default(), Box::new(ExternalChange::login(system))));
             }
             Some(Changed { result: Err(message), .. }) => {
                 return Err(Error::invalid(format!(
@@ -658,8 +658,8 @@ pub fn reset(
 ) -> Result<PlanOutcome, Error> {
     let found = load(ctx, mount.uuid(), name)?.ok_or_else(|| unknown(name))?;
     let system = found.value.system(found.revision + 1)?;
-    match request.changed {
-        None => Ok(PlanOutcome::Intended(Txn::default(), Box::new(ExternalChange::login(system)))),
+    match request.changed() {
+        None => Ok(PlanOutcome::change(Txn::default(), Box::new(ExternalChange::login(system)))),
         Some(Changed { result: Err(message), .. }) => Err(Error::Upstream(message.clone())),
         Some(_) => {
             let (key, mut txn) = (record_key(ctx.barrier, mount.uuid(), AREA, name), mount.guarded_txn(ctx));

@@ -44,7 +44,7 @@ pub fn create(
     name: &str,
     request: &Request<'_>,
 ) -> Result<PlanOutcome, Error> {
-    match request.changed {
+    match request.changed() {
         None => intend(ctx, mount, name, request),
         Some(changed) => dynamic_user::hand_out(ctx, request, changed, "database"),
     }
@@ -114,7 +114,7 @@ fn intend(
     let new = NewUser { lease: found.id, username, given: made.given };
     let change = new.made_by(connection.system(revision)?, statements);
     let change = ExternalChange { unhashed: made.told.unhashed, ..change };
-    Ok(PlanOutcome::Intended(txn, Box::new(change)))
+    Ok(PlanOutcome::change(txn, Box::new(change)))
 }
 
 fn of(ctx: &Context<'_>, lease: &SecretLease) -> Result<(User, Stored<Connection>), Error> {

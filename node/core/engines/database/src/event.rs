@@ -23,7 +23,7 @@ pub fn announced(
     mut outcome: PlanOutcome,
 ) -> Result<PlanOutcome, Error> {
     let PlanOutcome::Ready(plan) = &mut outcome else { return Ok(outcome) };
-    let has_acted = !plan.txn.is_empty() || request.changed.is_some();
+    let has_acted = !plan.txn.is_empty() || request.changed().is_some();
     let Some((area, name)) = request.path.split_once('/').filter(|_| has_acted && plan.reply.status < 300)
     else {
         return Ok(outcome);

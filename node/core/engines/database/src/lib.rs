@@ -16,7 +16,8 @@ mod credential;
 mod credentials;
 mod dialect;
 mod event;
-pub(super) mod followers;
+#[cfg(test)]
+mod followers_tests;
 mod mongodb;
 mod mysql;
 mod own_names;
@@ -32,82 +33,58 @@ mod static_role;
 mod tests;
 mod verification;
 
-use conclave_proto::log::Txn;
-use conclave_kernel::backend::{Engine, Endpoint, Request};
-use conclave_kernel::mount::{Mount, MountTable};
 use conclave_credentials::named::record_key;
-use conclave_kernel::restore::Earlier;
-use conclave_kernel::due::{Entry, Step};
+use conclave_kernel::backend::endpoint::{self, on, with_effects};
+use conclave_kernel::backend::{Endpoint, Engine, Engines, Leases, Request, Schedule, StaticCredentials};
+use conclave_kernel::context::Context;
 use conclave_kernel::error::Error;
+use conclave_kernel::mount::{Mount, MountTable};
+use conclave_kernel::due::{Entry, Step};
 use conclave_kernel::external_change::{Changed, ExternalChange};
 use conclave_kernel::fields;
 use conclave_kernel::lease::secret::SecretLease;
-use conclave_kernel::operation::Operation::{Delete, List, Read, Write, self};
-use conclave_kernel::context::Context;
+use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
 use conclave_kernel::plan::PlanOutcome;
+use conclave_kernel::restore::Earlier;
+use conclave_proto::log::Txn;
 use serde_json::{Map, Value};
 
 pub struct Database;
 
 /// Its name, as leases keep it.
 const NAME: &str = "database";
+const SCHEDULE_FIELDS: &str =
+    "rotation_period rotation_schedule rotation_window rotation_policy disable_automated_rotation";
 
 const ENDPOINTS: &[Endpoint] = &[
-    Endpoint::new(&[List], "config", "List the configured databases."),
-    Endpoint::new(
-        &[Read, Write, Delete],
-        "config/{name}",
-        "Configure a database, and verify its credentials.",
-    ),
-    Endpoint::elsewhere(&[Write], "reset/{name}", "Close all connections to a database."),
-    Endpoint::elsewhere(
-        &[Write],
-        "rotate-root/{name}",
-        "Replace the password that the cluster itself logs in with.",
-    ),
-    Endpoint::elsewhere(
-        &[Write],
-        "reconcile/{name}",
-        "List the users that the cluster has made and no lease knows, and drop them.",
-    ),
-    Endpoint::new(&[List], "roles", "List the roles."),
-    Endpoint::new(
-        &[Read, Write, Delete],
-        "roles/{name}",
-        "Manage a role: how its users are created and revoked.",
-    ),
-    Endpoint::elsewhere(&[Read], "creds/{name}", "Create a database user with a lease."),
-    Endpoint::new(&[List], "static-roles", "List the static roles."),
-    Endpoint::new(
-        &[Read, Write, Delete],
-        "static-roles/{name}",
-        "Manage a static role: an existing user whose password is replaced on schedule.",
-    ),
-    Endpoint::new(&[Read], "static-creds/{name}", "Read the current password of a static role."),
-    Endpoint::elsewhere(&[Write], "rotate-role/{name}", "Replace the password of a static role now."),
-    Endpoint::new(
-        &[Write],
-        "confirm-rotation/{name}",
-        "End the earlier of two credentials: all consumers have the new ones.",
-    ),
-    Endpoint::new(
-        &[Write],
-        "consumers/{name}",
-        "Tell which version of a static role's password a consumer has.",
-    ),
+    Endpoint::new("config", "List the configured databases.", &[on(List, |ctx, mount, request| connection::list(ctx, mount, request.query))]),
+    Endpoint::new("config/{name}", "Configure a database, and verify its credentials.", &[on(Read, |ctx, mount, request| connection::read(ctx, mount, request.param("name"))), with_effects(Write, |ctx, mount, request| connection::write(ctx, mount, request.param("name"), request)), on(Delete, |ctx, mount, request| connection::delete(ctx, mount, request.param("name")))]),
+    Endpoint::new("reset/{name}", "Close all connections to a database.", &[with_effects(Write, |ctx, mount, request| connection::reset(ctx, mount, request.param("name"), request))]).at_leader(),
+    Endpoint::new("rotate-root/{name}", "Replace the password that the cluster itself logs in with.", &[with_effects(Write, |ctx, mount, request| root_rotation::rotate(ctx, mount, request.param("name"), request.changed()))]).at_leader(),
+    // Needs sudo because it reveals all users of a database, and drops some.
+    Endpoint::new("reconcile/{name}", "List the users that the cluster has made and no lease knows, and drop them.", &[with_effects(Write, |ctx, mount, request| reconcile::reconcile(ctx, mount, request.param("name"), request))]).fields(&["revoke"]).at_leader().sudo(&[Write]),
+    Endpoint::new("roles", "List the roles.", &[on(List, |ctx, mount, request| role::list(ctx, mount, request.query))]),
+    Endpoint::new("roles/{name}", "Manage a role: how its users are created and revoked.", &[on(Read, |ctx, mount, request| role::read(ctx, mount, request.param("name"))), on(Write, |ctx, mount, request| role::write(ctx, mount, request.param("name"), request.body)), on(Delete, |ctx, mount, request| role::delete(ctx, mount, request.param("name")))]).fields(&[
+            "name db_name creation_statements revocation_statements rollback_statements renew_statements default_ttl \
+            max_ttl credential_type credential_config",
+        ]),
+    Endpoint::new("creds/{name}", "Create a database user with a lease.", &[with_effects(Read, |ctx, mount, request| credentials::create(ctx, mount, request.param("name"), request))]).at_leader().returns_secret(),
+    Endpoint::new("static-roles", "List the static roles.", &[on(List, |ctx, mount, request| static_role::list(ctx, mount, request.query))]),
+    Endpoint::new("static-roles/{name}", "Manage a static role: an existing user whose password is replaced on schedule.", &[on(Read, |ctx, mount, request| static_role::read(ctx, mount, request.param("name"))), with_effects(Write, |ctx, mount, request| static_role::write(ctx, mount, request.param("name"), request)), on(Delete, |ctx, mount, request| static_role::delete(ctx, mount, request.param("name")))]).fields(&[
+            SCHEDULE_FIELDS,
+            "name db_name username password self_managed_password skip_import_rotation rotation_statements \
+            credential_type credential_config alternate_username grace_period confirmed_by_consumers \
+            verify_password verification_period",
+        ]),
+    Endpoint::new("static-creds/{name}", "Read the current password of a static role.", &[on(Read, |ctx, mount, request| static_role::read_credentials(ctx, mount, request.param("name")))]).returns_secret(),
+    Endpoint::new("rotate-role/{name}", "Replace the password of a static role now.", &[with_effects(Write, |ctx, mount, request| rotation::rotate(ctx, mount, request.param("name"), request.changed()))]).at_leader(),
+    Endpoint::new("confirm-rotation/{name}", "End the earlier of two credentials: all consumers have the new ones.", &[on(Write, |ctx, mount, request| rotation::confirm(ctx, mount, request.param("name")))]),
+    Endpoint::new("consumers/{name}", "Tell which version of a static role's password a consumer has.", &[on(Write, |ctx, mount, request| rotation::report(ctx, mount, request.param("name"), request))]).fields(&["consumer version"]),
 ];
 
 impl Engine for Database {
     fn name(&self) -> &'static str {
         NAME
-    }
-
-    fn hands_out(&self, path: &str) -> bool {
-        path.starts_with("creds/") || path.starts_with("static-creds/")
-    }
-
-    fn types(&self) -> &'static [&'static str] {
-        &[NAME]
     }
 
     fn endpoints(&self) -> &'static [Endpoint] {
@@ -121,17 +98,12 @@ impl Engine for Database {
         Ok(ctx.view.stamp(&record_key(ctx.barrier, mount.uuid(), area, name))?.is_none())
     }
 
-    /// It tells of all users of a database, and drops some.
-    fn needs_sudo(&self, _: Operation, path: &str) -> bool {
-        path.starts_with("reconcile/")
-    }
-
-    fn needs_sudo_for(&self, path: &str, body: &Map<String, Value>) -> Option<&'static str> {
+    fn sudo_reason(&self, path: &str, body: &Map<String, Value>) -> Option<&'static str> {
         (path.starts_with("config/") && connection::names_key_file(body))
             .then_some("a connection_url that names a key file of the server's")
     }
 
-    fn since_format_for(&self, path: &str, body: &Map<String, Value>) -> Option<u32> {
+    fn since_format_of_write(&self, path: &str, body: &Map<String, Value>) -> Option<u32> {
         let is_on = |field| fields::boolean(body, field).ok().flatten();
         let is_newer = role::has_encoded_statements(body)
             || [is_on("skip_import_rotation"), is_on("skip_static_role_import_rotation")]
@@ -141,45 +113,48 @@ impl Engine for Database {
         is_newer.then_some(7)
     }
 
-    fn handle(
+    fn carry_over_mount(
         &self,
         ctx: &mut Context<'_>,
-        mount: &Mount,
-        request: &Request<'_>,
-    ) -> Result<PlanOutcome, Error> {
-        let path = request.path.trim_end_matches('/');
-        let (area, name) = path.split_once('/').unwrap_or((path, ""));
-        let outcome = match (area, name, request.operation) {
-            ("config", "", List) => connection::list(ctx, mount, request.query).map(Into::into),
-            ("roles", "", List) => role::list(ctx, mount, request.query).map(Into::into),
-            (static_role::AREA, "", List) => static_role::list(ctx, mount, request.query).map(Into::into),
-            ("config" | "roles" | static_role::AREA, "", _) => Err(Error::Unsupported),
-            (_, name, _) if name.is_empty() || name.contains('/') => Err(Error::NotFound),
-            ("config", _, Read) => connection::read(ctx, mount, name).map(Into::into),
-            ("config", _, Write) => connection::write(ctx, mount, name, request),
-            ("config", _, Delete) => connection::delete(ctx, mount, name).map(Into::into),
-            ("reset", _, Write) => connection::reset(ctx, mount, name, request),
-            ("rotate-root", _, Write) => root_rotation::rotate(ctx, mount, name, request.changed),
-            ("reconcile", _, Write) => reconcile::reconcile(ctx, mount, name, request),
-            ("roles", _, Read) => role::read(ctx, mount, name).map(Into::into),
-            ("roles", _, Write) => role::write(ctx, mount, name, request.body).map(Into::into),
-            ("roles", _, Delete) => role::delete(ctx, mount, name).map(Into::into),
-            ("creds", _, Read) => credentials::create(ctx, mount, name, request),
-            (static_role::AREA, _, Read) => static_role::read(ctx, mount, name).map(Into::into),
-            (static_role::AREA, _, Write) => static_role::write(ctx, mount, name, request),
-            (static_role::AREA, _, Delete) => static_role::delete(ctx, mount, name).map(Into::into),
-            ("static-creds", _, Read) => static_role::read_credentials(ctx, mount, name).map(Into::into),
-            ("rotate-role", _, Write) => rotation::rotate(ctx, mount, name, request.changed),
-            ("confirm-rotation", _, Write) => rotation::confirm(ctx, mount, name).map(Into::into),
-            ("consumers", _, Write) => rotation::report(ctx, mount, name, request).map(Into::into),
-            _ if ENDPOINTS.iter().any(|known| known.pattern.split('/').next() == Some(area)) => {
-                Err(Error::Unsupported)
-            }
-            _ => Err(Error::NotFound),
-        };
-        event::announced(ctx, mount, request, outcome?)
+        txn: &mut Txn,
+        earlier: Earlier<'_>,
+        mount_uuid: &str,
+    ) -> Result<(), Error> {
+        connection::carry_over(ctx, txn, earlier, mount_uuid)
     }
 
+    /// Deletes databases that were kept for the users that they still had, and has the passwords of earlier releases' roles tried.
+    fn next_batch(
+        &self,
+        ctx: &mut Context<'_>,
+        _table: &MountTable,
+        mount: &Mount,
+    ) -> Result<Option<Txn>, Error> {
+        match connection::clear_retired(ctx, mount)? {
+            None => verification::plan_for_earlier(ctx, mount),
+            piece => Ok(piece),
+        }
+    }
+
+    fn handle(&self, ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<PlanOutcome, Error> {
+        let outcome = endpoint::route(ENDPOINTS, ctx, mount, request)?;
+        event::announced(ctx, mount, request, outcome)
+    }
+
+    fn static_credentials(&self, ctx: &Context<'_>, mount: &Mount, role: &str) -> Result<StaticCredentials, Error> {
+        static_role::current_credentials(ctx, mount, role)
+    }
+
+    fn leases(&self) -> Option<&dyn Leases> {
+        Some(self)
+    }
+
+    fn schedule(&self) -> Option<&dyn Schedule> {
+        Some(self)
+    }
+}
+
+impl Leases for Database {
     fn revocation(
         &self,
         ctx: &mut Context<'_>,
@@ -197,9 +172,22 @@ impl Engine for Database {
         credentials::renewal(ctx, lease, expires_ms)
     }
 
+    fn carry_over(
+        &self,
+        ctx: &mut Context<'_>,
+        txn: &mut Txn,
+        earlier: Earlier<'_>,
+        lease: &SecretLease,
+    ) -> Result<(), Error> {
+        credentials::carry_over_connection(ctx, txn, earlier, lease)
+    }
+}
+
+impl Schedule for Database {
     fn fall_due(
         &self,
         ctx: &mut Context<'_>,
+        _: Engines,
         entry: &Entry,
         mount_uuid: &str,
         name: &str,
@@ -216,17 +204,7 @@ impl Engine for Database {
         Ok(format!("{}/{name}", static_role::AREA))
     }
 
-    fn carry_over_mount(
-        &self,
-        ctx: &mut Context<'_>,
-        txn: &mut Txn,
-        earlier: Earlier<'_>,
-        mount_uuid: &str,
-    ) -> Result<(), Error> {
-        connection::carry_over(ctx, txn, earlier, mount_uuid)
-    }
-
-    fn carry_over_record(
+    fn carry_over(
         &self,
         ctx: &mut Context<'_>,
         txn: &mut Txn,
@@ -236,27 +214,8 @@ impl Engine for Database {
     ) -> Result<(), Error> {
         static_role::carry_over(ctx, txn, earlier, mount_uuid, name)
     }
-
-    fn carry_over_for(
-        &self,
-        ctx: &mut Context<'_>,
-        txn: &mut Txn,
-        earlier: Earlier<'_>,
-        lease: &SecretLease,
-    ) -> Result<(), Error> {
-        credentials::carry_over_connection(ctx, txn, earlier, lease)
-    }
-
-    /// Deletes databases that were kept for the users that they still had, and has the passwords of earlier releases' roles tried.
-    fn next_piece(
-        &self,
-        ctx: &mut Context<'_>,
-        _table: &MountTable,
-        mount: &Mount,
-    ) -> Result<Option<Txn>, Error> {
-        match connection::clear_retired(ctx, mount)? {
-            None => verification::plan_for_earlier(ctx, mount),
-            piece => Ok(piece),
-        }
-    }
 }
+
+/// What the tests of this crate mount.
+#[cfg(test)]
+const ENGINES: conclave_kernel::backend::Engines = conclave_kernel::backend::Engines(&[&Database, &conclave_kv::V1, &conclave_kv::V2]);

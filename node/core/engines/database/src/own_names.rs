@@ -134,7 +134,7 @@ mod tests {
     }
 
     fn origins(template: &str, roles: &[&str], names: &[&str]) -> Vec<Origin> {
-        let harness = Harness::new();
+        let harness = Harness::new(crate::ENGINES);
         let roles: Vec<_> = roles.iter().copied().map(named).collect();
         let own = OwnNames::new(&harness.view, template, &roles).unwrap();
         names.iter().map(|name| own.origin(name)).collect()
@@ -142,7 +142,7 @@ mod tests {
 
     #[test]
     fn names_of_all_dialects_are_known_again_for_all_callers() {
-        let mut harness = Harness::new();
+        let mut harness = Harness::new(crate::ENGINES);
         let plugins = [
             "postgresql-database-plugin",
             "mysql-database-plugin",
@@ -153,7 +153,7 @@ mod tests {
         for plugin in plugins {
             let template = dialect::of(plugin).unwrap().username_template();
             let of =
-                |roles: &[(String, String)]| OwnNames::new(&Harness::new().view, template, roles).unwrap();
+                |roles: &[(String, String)]| OwnNames::new(&Harness::new(crate::ENGINES).view, template, roles).unwrap();
             let (with_role, without) = (of(&["other", "read.only-role"].map(named)), of(&[]));
             for caller in ["", "root", "userpass-ann", "a.b@example.org", &"x".repeat(200)] {
                 let name =

@@ -72,15 +72,15 @@ pub fn reconcile(
     let revokes = fields::boolean(request.body, "revoke")?.unwrap_or(false);
     let found = connection::load(ctx, mount.uuid(), name)?.ok_or_else(|| connection::unknown(name))?;
     let is_held = Hold::load(ctx.view, ctx.barrier)?.is_some_and(|hold| hold.covers(mount.uuid()));
-    if revokes && is_held && request.changed.is_none() {
+    if revokes && is_held && request.changed().is_none() {
         return Err(Error::invalid(
             "this mount is held, so users without a lease here may be those of another cluster: drop them only \
              when that is gone, after 'conclave operator activate'",
         ));
     }
-    let Some(changed) = request.changed else {
+    let Some(changed) = request.changed() else {
         let question = ExternalChange::list_users(found.value.system(found.revision)?);
-        return Ok(PlanOutcome::Intended(Txn::default(), Box::new(question)));
+        return Ok(PlanOutcome::change(Txn::default(), Box::new(question)));
     };
     if changed.memo.is_empty() {
         let message = changed.result.as_ref().err().map_or("it has not answered", String::as_str);
@@ -152,7 +152,7 @@ fn begin(
         memo: Zeroizing::new(memo),
         ..ExternalChange::login(connection.system(found.revision)?)
     };
-    Ok(PlanOutcome::Intended(txn, Box::new(change)))
+    Ok(PlanOutcome::change(txn, Box::new(change)))
 }
 
 /// Forgets the users that are gone. If there is one that the database did not drop, the leader tries again, with each alone.

@@ -47,7 +47,7 @@ pub fn rotate(
     let Some(changed) = changed else {
         let change = begin(ctx, &mut connection, revision)?;
         stored::put(ctx, &mut txn, &key, name, &connection, 0)?;
-        return Ok(PlanOutcome::Intended(txn, change));
+        return Ok(PlanOutcome::change(txn, change));
     };
     let memo: Memo = serde_json::from_slice(&changed.memo).map_err(|_| stored::unknown())?;
     if let Err(message) = &changed.result {
@@ -69,7 +69,7 @@ pub fn rotate(
     connection.take_next_password();
     if !memo.is_login {
         let login = ExternalChange::login(connection.system(revision + 1)?);
-        return Ok(PlanOutcome::Intended(Txn::default(), Memo { is_login: true, ..memo }.kept_with(login)));
+        return Ok(PlanOutcome::change(Txn::default(), Memo { is_login: true, ..memo }.kept_with(login)));
     }
     stored::put(ctx, &mut txn, &key, name, &connection, 0)?;
     Ok(Plan { txn, reply: Reply::no_content() }.into())

@@ -236,7 +236,7 @@ pub fn begin_for_request(
     found.value.rotation.requested_ms = ctx.now_ms;
     let due_ms = ctx.now_ms + REQUEST_MS;
     static_role::put(ctx, &mut txn, mount.uuid(), name, found, due_ms)?;
-    Ok(PlanOutcome::Intended(txn, change))
+    Ok(PlanOutcome::change(txn, change))
 }
 
 /// Answers a request with the result of its rotation.
@@ -252,7 +252,7 @@ pub fn finish(
     let is_new = found.value.current.is_none();
     let (step, result) = advance(ctx, mount.uuid(), name, found, changed)?;
     Ok(match (step, result) {
-        (Step::Change(change), _) => PlanOutcome::Intended(Txn::default(), change),
+        (Step::Blocked(intent, effect), _) => PlanOutcome::Blocked(intent, effect),
         (Step::Commit(_), Err(message)) if is_new => {
             // As if it had not been asked for.
             let message = format!("the password of the static role could not be set: {message}");
@@ -265,7 +265,7 @@ pub fn finish(
             PlanOutcome::Denied(txn, Error::Upstream(message))
         }
         (Step::Commit(txn), Ok(())) => Plan { txn, reply: Reply::no_content() }.into(),
-        (Step::Settled | Step::Intend(..) | Step::Ask(..), _) => {
+        (Step::Settled, _) => {
             Plan { txn: Txn::default(), reply: Reply::no_content() }.into()
         }
     })
@@ -323,7 +323,7 @@ fn advance(
     if let Some(next) = next_work(role, work, changed) {
         let found_connection = connection::load(ctx, mount_uuid, &role.db_name)?;
         let connection = found_connection.ok_or_else(|| connection::unknown(&role.db_name))?;
-        return Ok((Step::Change(change(ctx, &connection, role, next, account)?), Ok(())));
+        return Ok((Step::change(Txn::default(), change(ctx, &connection, role, next, account)?), Ok(())));
     }
     let (mut txn, result) = (Txn::default(), outcome(work, changed));
     // A database that cannot be reached says nothing of a password.
@@ -433,7 +433,7 @@ pub fn fall_due(
     };
     static_role::put(ctx, &mut txn, mount_uuid, name, found, due_ms)?;
     Ok(match result {
-        Ok(Some(change)) => Step::Intend(txn, change),
+        Ok(Some(change)) => Step::change(txn, change),
         _ => Step::Commit(txn),
     })
 }
@@ -449,7 +449,7 @@ fn verify(
     if let Some((connection, current)) =
         connection::load(ctx, mount_uuid, &role.db_name)?.zip(role.current.clone())
     {
-        return change(ctx, &connection, role, Work::Verify, current).map(Step::Change);
+        return change(ctx, &connection, role, Work::Verify, current).map(|change| Step::change(Txn::default(), change));
     }
     // Without its database, the role tells nobody a password.
     let mut txn = Txn::default();

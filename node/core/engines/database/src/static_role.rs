@@ -2,6 +2,7 @@
 //!
 //! `static-creds/NAME` tells the password of now. How one is replaced: `rotation.rs`.
 
+use conclave_kernel::backend::StaticCredentials;
 use conclave_proto::log::Txn;
 use conclave_credentials::{followers, named};
 use conclave_kernel::restore::Earlier;
@@ -186,7 +187,7 @@ pub fn write(
     name: &str,
     request: &Request<'_>,
 ) -> Result<PlanOutcome, Error> {
-    if let Some(changed) = request.changed {
+    if let Some(changed) = request.changed() {
         return rotation::finish(ctx, mount, name, changed);
     }
     named::check_name(name)?;
@@ -391,6 +392,26 @@ pub fn store(
     crate::event::announce_rotation(ctx, txn, mount_uuid, name, &role)?;
     stored::put(ctx, txn, &key, name, &role, 0)?;
     due::put(ctx, txn, due_ms, &item)
+}
+
+/// The credentials that are in use, for a secret that follows the role.
+/// # Errors
+/// [`Error::Invalid`], [`Error::Refused`]: there is no such role, or its database does not allow it any more.
+/// [`Error::Corrupt`], [`Error::View`].
+pub fn current_credentials(ctx: &Context<'_>, mount: &Mount, role: &str) -> Result<StaticCredentials, Error> {
+    let unknown = || Error::invalid(format!("there is no static role {role}"));
+    let found = load(ctx, mount.uuid(), role)?.ok_or_else(unknown)?;
+    found.value.current.as_ref().ok_or_else(unknown)?;
+    let current = found.value.account(role)?.clone();
+    connection::for_role(ctx, mount, &found.value.db_name, role)?;
+    Ok(StaticCredentials {
+        key: key(ctx, mount.uuid(), role),
+        revision: found.revision,
+        username: current.username,
+        password: current.password,
+        made_ms: found.value.rotated_ms.last().copied().unwrap_or_default(),
+        next_ms: found.value.rotation.planned_ms,
+    })
 }
 
 #[cfg(test)]

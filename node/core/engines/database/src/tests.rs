@@ -50,7 +50,7 @@ impl Fake {
 }
 
 pub fn harness() -> Harness {
-    let mut harness = Harness::new();
+    let mut harness = Harness::new(crate::ENGINES);
     harness.check(
         r#"
         POST sys/mounts/db {"type": "database"}
@@ -142,7 +142,7 @@ fn a_user_is_made_with_a_lease_and_dropped_when_that_ends() {
 
 #[test]
 fn users_are_named_as_vault_names_them() {
-    let (mut harness, template) = (Harness::new(), super::postgresql::USERNAME_TEMPLATE);
+    let (mut harness, template) = (Harness::new(crate::ENGINES), super::postgresql::USERNAME_TEMPLATE);
     let name = username::generate(&mut harness.context(), template, "token-o'brien \"x\"; DROP", "read-only")
         .unwrap();
     assert!(name.starts_with("v-token-o--read-onl-") && name.len() <= 63, "{name}");

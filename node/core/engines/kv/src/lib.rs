@@ -1,12 +1,19 @@
 //! `kv`: secrets as maps, without versions ([`v1`]) or with them ([`v2`]). The option `version` of
 //! a mount says which.
 
+#[cfg(test)]
+mod listing_tests;
+mod records;
 mod upgrade;
 mod v1;
 mod v2;
 
 use std::collections::BTreeMap;
 
+use conclave_kernel::backend::{Engines, Schedule, endpoint};
+use conclave_kernel::external_call::ExternalRequest;
+use conclave_kernel::webhook;
+use conclave_kernel::mount::{GENERIC_TYPE, KV_TYPE};
 use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
 use conclave_kernel::mount::{Mount, MountTable};
@@ -29,11 +36,6 @@ pub use self::upgrade::BATCH_RECORDS_MAX;
 pub use self::v2::{CUSTOM_METADATA_KEYS_MAX, VERSIONS_DEFAULT, VERSIONS_MAX};
 use crate::records::Address;
 
-/// The type of both versions, as it is kept and shown.
-pub const TYPE: &str = "kv";
-/// Of version 1, as clients of old call it. It is shown by this name, so that Terraform finds what
-/// it has asked for.
-pub const GENERIC: &str = "generic";
 /// The option of a mount that says its version.
 pub const VERSION: &str = "version";
 
@@ -58,12 +60,8 @@ impl Engine for V1 {
         v1::ENDPOINTS
     }
 
-    fn hands_out(&self, _path: &str) -> bool {
-        true
-    }
-
-    fn types(&self) -> &'static [&'static str] {
-        &[TYPE, "kv-v1", GENERIC]
+    fn types(&self) -> Vec<&'static str> {
+vec![KV_TYPE, "kv-v1", GENERIC_TYPE]
     }
 
     fn configure(
@@ -73,18 +71,18 @@ impl Engine for V1 {
     ) -> Result<&'static str, Error> {
         let version = options.get(VERSION).map(String::as_str);
         match (engine_type, version) {
-            (GENERIC, Some("2")) => {
+            (GENERIC_TYPE, Some("2")) => {
                 return Err(Error::invalid("a generic mount keeps no versions: enable kv-v2 instead"));
             }
             ("kv-v1", _) => drop(options.insert(VERSION.to_owned(), "1".to_owned())),
             (_, None | Some("" | "1" | "2")) => {}
             (_, Some(_)) => return Err(Error::invalid("the version of a kv mount must be \"1\" or \"2\"")),
         }
-        Ok(if engine_type == GENERIC { GENERIC } else { TYPE })
+        Ok(if engine_type == GENERIC_TYPE { GENERIC_TYPE } else { KV_TYPE })
     }
 
     fn serves(&self, mount: &Mount) -> bool {
-        matches!(mount.engine_type(), TYPE | GENERIC) && !mount.is_versioned()
+        matches!(mount.engine_type(), KV_TYPE | GENERIC_TYPE) && !mount.is_versioned()
     }
 
     fn creates(&self, ctx: &Context<'_>, mount: &Mount, path: &str) -> Result<bool, Error> {
@@ -94,16 +92,7 @@ impl Engine for V1 {
         Ok(ctx.view.stamp(&key)?.is_none())
     }
 
-    fn handle(
-        &self,
-        ctx: &mut Context<'_>,
-        mount: &Mount,
-        request: &Request<'_>,
-    ) -> Result<PlanOutcome, Error> {
-        v1::handle(ctx, mount, request).map(Into::into)
-    }
-
-    fn tells(&self, _mount: &Mount, record: &ChangedRecord<'_>) -> Result<Option<Told>, Error> {
+    fn event_for_change(&self, _mount: &Mount, record: &ChangedRecord<'_>) -> Result<Option<Told>, Error> {
         let event_type = if record.after.is_some() { "kv-v1/write" } else { "kv-v1/delete" };
         let path = record.path.to_owned();
         let told = Told { event_type, path: path.clone(), data_path: path, versions: None };
@@ -124,17 +113,10 @@ impl Engine for V2 {
         v2::ENDPOINTS
     }
 
-    fn hands_out(&self, path: &str) -> bool {
-        path.starts_with("data/")
-    }
-
-    fn types(&self) -> &'static [&'static str] {
-        &["kv-v2"]
-    }
 
     fn configure(&self, _: &str, options: &mut BTreeMap<String, String>) -> Result<&'static str, Error> {
         options.insert(VERSION.to_owned(), "2".to_owned());
-        Ok(TYPE)
+        Ok(KV_TYPE)
     }
 
     fn serves(&self, mount: &Mount) -> bool {
@@ -170,65 +152,22 @@ impl Engine for V2 {
         mount: &Mount,
         request: &Request<'_>,
     ) -> Result<PlanOutcome, Error> {
-        v2::handle(ctx, mount, request).map(Into::into)
+        match v2::misdirected(request) {
+Some(warning) => Ok(not_found_with(warning).into()),
+None => endpoint::route(v2::ENDPOINTS, ctx, mount, request),
+}
     }
 
-    fn tells(&self, mount: &Mount, record: &ChangedRecord<'_>) -> Result<Option<Told>, Error> {
+    fn event_for_change(&self, mount: &Mount, record: &ChangedRecord<'_>) -> Result<Option<Told>, Error> {
         if record.kind == Kind::KvMeta { v2::event::told(mount, record) } else { Ok(None) }
-    }
-
-    /// One request replaces a secret with all of its versions, or has its values sent to a URL, whatever rules say of its data.
-    fn needs_sudo(&self, operation: Operation, path: &str) -> bool {
-        path.starts_with("import/") || (operation == Operation::Write && v2::rotation::is_about(path))
     }
 
     fn source_of(&self, path: &str, body: &Map<String, Value>) -> Result<Option<String>, Error> {
         if v2::rotation::is_about(path) { v2::rotation::source_path(body) } else { Ok(None) }
     }
 
-    fn since_format_of(&self, path: &str) -> Option<u32> {
+    fn since_format_of_write(&self, path: &str, _: &Map<String, Value>) -> Option<u32> {
         v2::rotation::is_about(path).then_some(NEWEST_FORMAT)
-    }
-
-    fn fall_due(
-        &self,
-        ctx: &mut Context<'_>,
-        entry: &Entry,
-        mount_uuid: &str,
-        name: &str,
-        _changed: Option<&Changed>,
-    ) -> Result<Step, Error> {
-        v2::rotation::fall_due(ctx, entry, mount_uuid, name)
-    }
-
-    fn is_requested(&self, ctx: &Context<'_>, mount_uuid: &str, name: &str) -> Result<bool, Error> {
-        v2::rotation::is_requested(ctx, mount_uuid, name)
-    }
-
-    fn rotation_path(&self, ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<String, Error> {
-        v2::rotation::path_of(ctx, mount, name)
-    }
-
-    fn answered(
-        &self,
-        ctx: &mut Context<'_>,
-        mount_uuid: &str,
-        name: &str,
-        id: &str,
-        outcome: &Outcome,
-    ) -> Result<Step, Error> {
-        v2::rotation::answered(ctx, mount_uuid, name, id, outcome)
-    }
-
-    fn carry_over_record(
-        &self,
-        ctx: &mut Context<'_>,
-        txn: &mut Txn,
-        earlier: Earlier<'_>,
-        mount_uuid: &str,
-        name: &str,
-    ) -> Result<(), Error> {
-        v2::rotation::carry_over(ctx, txn, earlier, mount_uuid, name)
     }
 
     fn api_path(&self, operation: Operation, typed: &str) -> Option<String> {
@@ -240,13 +179,62 @@ impl Engine for V2 {
         Some(format!("{}/{typed}", if lists { "metadata" } else { "data" }))
     }
 
-    fn next_piece(
+    fn next_batch(
         &self,
         ctx: &mut Context<'_>,
         table: &MountTable,
         mount: &Mount,
     ) -> Result<Option<Txn>, Error> {
         if mount.is_upgrading() { upgrade::next_batch(ctx, table, mount).map(Some) } else { Ok(None) }
+    }
+
+    fn schedule(&self) -> Option<&dyn Schedule> {
+        Some(self)
+    }
+}
+
+impl Schedule for V2 {
+    fn fall_due(
+        &self,
+        ctx: &mut Context<'_>,
+        engines: Engines,
+        entry: &Entry,
+        mount_uuid: &str,
+        name: &str,
+        _changed: Option<&Changed>,
+    ) -> Result<Step, Error> {
+        v2::rotation::fall_due(ctx, engines, entry, mount_uuid, name)
+    }
+
+    fn on_response(
+        &self,
+        ctx: &mut Context<'_>,
+        mount_uuid: &str,
+        name: &str,
+        request: &ExternalRequest,
+        outcome: &Outcome,
+    ) -> Result<Step, Error> {
+        let id = request.header(webhook::ID_HEADER).unwrap_or_default();
+v2::rotation::answered(ctx, mount_uuid, name, id, outcome)
+    }
+
+    fn is_requested(&self, ctx: &Context<'_>, mount_uuid: &str, name: &str) -> Result<bool, Error> {
+        v2::rotation::is_requested(ctx, mount_uuid, name)
+    }
+
+    fn rotation_path(&self, ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<String, Error> {
+        v2::rotation::path_of(ctx, mount, name)
+    }
+
+    fn carry_over(
+        &self,
+        ctx: &mut Context<'_>,
+        txn: &mut Txn,
+        earlier: Earlier<'_>,
+        mount_uuid: &str,
+        name: &str,
+    ) -> Result<(), Error> {
+        v2::rotation::carry_over(ctx, txn, earlier, mount_uuid, name)
     }
 }
 
@@ -284,3 +272,9 @@ fn of_secret(error: Error) -> Error {
         other => other,
     }
 }
+
+
+/// What the tests of this crate mount.
+#[cfg(test)]
+const ENGINES: conclave_kernel::backend::Engines = conclave_kernel::backend::Engines(&[&V1, &V2]);
+

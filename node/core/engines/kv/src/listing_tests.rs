@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 
 use proptest::prelude::*;
 use serde_json::json;
-use conclave_kernel::backend::engine::*;
+use conclave_kernel::listing::*;
 use conclave_core::testing::engines::Harness;
 use conclave_kernel::view::testing::CountedView;
 
 fn bench_with(paths: &BTreeSet<String>) -> Harness {
-    let mut harness = Harness::with_mounts();
+    let mut harness = Harness::with_mounts(crate::ENGINES);
     for path in paths {
         assert_eq!(harness.send(&format!("POST v1/{path} {{\"x\":1}}")).status, 204);
     }

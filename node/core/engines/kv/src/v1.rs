@@ -4,6 +4,7 @@
 //! payload = [format: 1][lease in seconds: 8, big endian][JSON text of the map]
 //! ```
 
+use conclave_kernel::backend::endpoint::on;
 use conclave_proto::path::SecretPath;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::backend::{Endpoint, Request};
@@ -27,18 +28,9 @@ const LEASE_BYTES: usize = 8;
 /// Stored in place of a lease to mean the mount's default; no duration is this long.
 const LEASE_OF_MOUNT: u64 = u64::MAX;
 
-pub(crate) const ENDPOINTS: &[Endpoint] =
-    &[Endpoint::new(&[Read, Write, Delete, List, Scan], "{path}", "Read, write, delete or list secrets.")];
-
-pub(crate) fn handle(context: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
-    match request.operation {
-        Operation::Read => read(context, mount, request),
-        Operation::Write => write(context, mount, request),
-        Operation::Delete => delete(context, mount, request),
-        Operation::List | Operation::Scan => list(context, mount, request),
-        Operation::Patch => Err(Error::Unsupported),
-    }
-}
+pub(crate) const ENDPOINTS: &[Endpoint] = &[
+    Endpoint::new("{path}", "Read, write, delete or list secrets.", &[on(Read, |ctx, mount, request| read(ctx, mount, request)), on(Write, write), on(Delete, |ctx, mount, request| delete(ctx, mount, request)), on(List, |ctx, mount, request| list(ctx, mount, request)), on(Scan, |ctx, mount, request| list(ctx, mount, request))]).returns_secret(),
+];
 
 /// A secret as it is stored.
 pub(crate) struct Secret {

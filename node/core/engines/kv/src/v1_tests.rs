@@ -5,7 +5,7 @@ use conclave_core::testing::engines::Harness;
 
 #[test]
 fn a_secret_is_written_read_overwritten_and_deleted() {
-    Harness::with_mounts().check(
+    Harness::with_mounts(crate::ENGINES).check(
         r#"
         GET v1/foo
         -> 404
@@ -29,7 +29,7 @@ fn a_secret_is_written_read_overwritten_and_deleted() {
 
 #[test]
 fn what_cannot_be_is_refused_as_vault_refuses_it() {
-    Harness::with_mounts().check(
+    Harness::with_mounts(crate::ENGINES).check(
         r#"
         POST v1/foo {}
         -> 400 missing data fields
@@ -55,7 +55,7 @@ fn what_cannot_be_is_refused_as_vault_refuses_it() {
 
 #[test]
 fn every_digit_is_kept() {
-    let mut harness = Harness::with_mounts();
+    let mut harness = Harness::with_mounts(crate::ENGINES);
     let text = r#"{"big":123456789012345678901234567890,"e":1e400,"f":1.50,"n":9007199254740993}"#;
     assert_eq!(harness.send(&format!("POST v1/n {text}")).status, 204);
     assert_eq!(harness.send("GET v1/n").data_text, text.replace("1e400", "1e+400"));
@@ -63,7 +63,7 @@ fn every_digit_is_kept() {
 
 #[test]
 fn the_lease_is_what_the_secret_says_or_the_mount() {
-    let mut harness = Harness::with_mounts();
+    let mut harness = Harness::with_mounts(crate::ENGINES);
     for (body, lease_s) in [
         (r#"{"a":1}"#, 2_764_800),
         (r#"{"ttl":"1h"}"#, 3_600),
@@ -88,7 +88,7 @@ fn the_lease_is_what_the_secret_says_or_the_mount() {
 
 #[test]
 fn names_are_listed_and_scanned() {
-    let mut harness = Harness::with_mounts();
+    let mut harness = Harness::with_mounts(crate::ENGINES);
     for path in ["foo", "ttl", "d", "d/e/f"] {
         assert_eq!(harness.send(&format!("POST v1/{path} {{\"x\":1}}")).status, 204);
     }
@@ -124,7 +124,7 @@ fn names_are_listed_and_scanned() {
 
 #[test]
 fn a_secret_that_is_too_large_is_refused() {
-    let mut harness = Harness::with_mounts();
+    let mut harness = Harness::with_mounts(crate::ENGINES);
     let body = serde_json::json!({"a": "x".repeat(conclave_proto::wire::RECORD_BYTES_MAX)});
     assert_eq!(harness.send(&format!("POST v1/big {body}")).status, 413);
     assert_eq!(harness.send("GET v1/big").status, 404);

@@ -19,7 +19,8 @@ use serde_json::{Map, Value};
 use url::Url;
 use zeroize::Zeroizing;
 
-use crate::{CONFIG, record_key};
+use conclave_credentials::named::record_key;
+use crate::{CONFIG};
 
 pub const NAME: &str = "connection";
 const RETIRED: &str = "retired";
@@ -145,11 +146,11 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
     username::check(ctx, connection.username_template())?;
     let revision = load(ctx, mount.uuid())?.map_or(0, |before| before.revision);
     if fields::boolean(request.body, "verify_connection")?.unwrap_or(true) {
-        match request.changed {
+        match request.changed() {
             None => {
                 // Its connections are not those of the present settings: the next revision is not known yet, and greater.
                 let login = ExternalChange::login(connection.system(mount.uuid(), revision + 1));
-                return Ok(PlanOutcome::Intended(Txn::default(), Box::new(login)));
+                return Ok(PlanOutcome::change(Txn::default(), Box::new(login)));
             }
             Some(Changed { result: Err(message), .. }) => {
                 return Err(Error::invalid(format!("failed to validate the connection: {message}")));

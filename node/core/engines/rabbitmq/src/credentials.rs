@@ -12,7 +12,8 @@ use conclave_kernel::plan::PlanOutcome;
 use conclave_kernel::backend::Request;
 use conclave_kernel::stored::{self, Stored};
 
-use crate::{CONFIG, NAME, connection, lifetime, management, record_key, role};
+use conclave_credentials::named::record_key;
+use crate::{CONFIG, NAME, connection, lifetime, management, role};
 
 pub const AREA: &str = "creds";
 
@@ -28,7 +29,7 @@ pub fn create(
     name: &str,
     request: &Request<'_>,
 ) -> Result<PlanOutcome, Error> {
-    match request.changed {
+    match request.changed() {
         None => intend(ctx, mount, name, request),
         Some(changed) => dynamic_user::hand_out(ctx, request, changed, "broker"),
     }
@@ -71,7 +72,7 @@ fn intend(
     let requests = management::create(&username, &password, &role.value);
     let new = NewUser::with_password(found.id, username, password);
     let change = new.made_by(connection.system(mount.uuid(), revision), requests);
-    Ok(PlanOutcome::Intended(txn, Box::new(change)))
+    Ok(PlanOutcome::change(txn, Box::new(change)))
 }
 
 /// Deletes the user of a lease.

@@ -17,17 +17,15 @@ mod role;
 #[cfg(test)]
 mod tests;
 
-use conclave_proto::log::Txn;
-use conclave_kernel::backend::{Engine, Endpoint, Request};
-use conclave_kernel::mount::Mount;
-use conclave_credentials::named::record_key;
-use conclave_kernel::restore::Earlier;
+use conclave_kernel::backend::endpoint::{on, with_effects};
+use conclave_kernel::backend::{Endpoint, Engine, Leases};
+use conclave_kernel::context::Context;
 use conclave_kernel::error::Error;
 use conclave_kernel::external_change::ExternalChange;
 use conclave_kernel::lease::secret::SecretLease;
 use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
-use conclave_kernel::context::Context;
-use conclave_kernel::plan::PlanOutcome;
+use conclave_kernel::restore::Earlier;
+use conclave_proto::log::Txn;
 
 pub struct RabbitMq;
 
@@ -37,11 +35,11 @@ const NAME: &str = "rabbitmq";
 const CONFIG: &str = "config";
 
 const ENDPOINTS: &[Endpoint] = &[
-    Endpoint::new(&[Write], "config/connection", "Configure the broker, and verify its credentials."),
-    Endpoint::new(&[Read, Write], "config/lease", "Configure how long users last."),
-    Endpoint::new(&[List], "roles", "List the roles."),
-    Endpoint::new(&[Read, Write, Delete], "roles/{name}", "Manage a role: what its users may do."),
-    Endpoint::elsewhere(&[Read], "creds/{name}", "Create a user of the broker with a lease."),
+    Endpoint::new("config/connection", "Configure the broker, and verify its credentials.", &[with_effects(Write, connection::write)]).fields(&["connection_uri username password password_policy username_template verify_connection tls_ca"]),
+    Endpoint::new("config/lease", "Configure how long users last.", &[on(Read, |ctx, mount, _| lifetime::read(ctx, mount)), on(Write, |ctx, mount, request| lifetime::write(ctx, mount, request.body))]).fields(&["ttl max_ttl"]),
+    Endpoint::new("roles", "List the roles.", &[on(List, |ctx, mount, request| role::list(ctx, mount, request.query))]),
+    Endpoint::new("roles/{name}", "Manage a role: what its users may do.", &[on(Read, |ctx, mount, request| role::read(ctx, mount, request.param("name"))), on(Write, |ctx, mount, request| role::write(ctx, mount, request.param("name"), request.body)), on(Delete, |ctx, mount, request| role::delete(ctx, mount, request.param("name")))]).fields(&["name tags vhosts vhost_topics"]),
+    Endpoint::new("creds/{name}", "Create a user of the broker with a lease.", &[with_effects(Read, |ctx, mount, request| credentials::create(ctx, mount, request.param("name"), request))]).at_leader().returns_secret(),
 ];
 
 impl Engine for RabbitMq {
@@ -49,64 +47,8 @@ impl Engine for RabbitMq {
         NAME
     }
 
-    fn hands_out(&self, path: &str) -> bool {
-        path.starts_with("creds/")
-    }
-
-    fn types(&self) -> &'static [&'static str] {
-        &[NAME]
-    }
-
     fn endpoints(&self) -> &'static [Endpoint] {
         ENDPOINTS
-    }
-
-    /// As in OpenBao, which does not distinguish `create` from `update` here.
-    fn creates(&self, _ctx: &Context<'_>, _mount: &Mount, _path: &str) -> Result<bool, Error> {
-        Ok(false)
-    }
-
-    fn handle(
-        &self,
-        ctx: &mut Context<'_>,
-        mount: &Mount,
-        request: &Request<'_>,
-    ) -> Result<PlanOutcome, Error> {
-        let path = request.path.trim_end_matches('/');
-        match (path.split_once('/').unwrap_or((path, "")), request.operation) {
-            ((CONFIG, connection::NAME), Write) => connection::write(ctx, mount, request),
-            ((CONFIG, lifetime::NAME), Read) => lifetime::read(ctx, mount).map(Into::into),
-            ((CONFIG, lifetime::NAME), Write) => lifetime::write(ctx, mount, request.body).map(Into::into),
-            ((role::AREA, ""), List) => role::list(ctx, mount, request.query).map(Into::into),
-            ((CONFIG, connection::NAME | lifetime::NAME) | (role::AREA, ""), _) => Err(Error::Unsupported),
-            ((role::AREA | credentials::AREA, name), _) if name.is_empty() || name.contains('/') => {
-                Err(Error::NotFound)
-            }
-            ((role::AREA, name), Read) => role::read(ctx, mount, name).map(Into::into),
-            ((role::AREA, name), Write) => role::write(ctx, mount, name, request.body).map(Into::into),
-            ((role::AREA, name), Delete) => role::delete(ctx, mount, name).map(Into::into),
-            ((credentials::AREA, name), Read) => credentials::create(ctx, mount, name, request),
-            ((role::AREA | credentials::AREA, _), _) => Err(Error::Unsupported),
-            _ => Err(Error::NotFound),
-        }
-    }
-
-    fn revocation(
-        &self,
-        ctx: &mut Context<'_>,
-        lease: &SecretLease,
-    ) -> Result<Option<ExternalChange>, Error> {
-        credentials::revocation(ctx, lease).map(Some)
-    }
-
-    /// Its users do not end by themselves.
-    fn renewal(
-        &self,
-        _ctx: &mut Context<'_>,
-        _lease: &SecretLease,
-        _expires_ms: u64,
-    ) -> Result<Option<ExternalChange>, Error> {
-        Ok(None)
     }
 
     fn carry_over_mount(
@@ -119,7 +61,21 @@ impl Engine for RabbitMq {
         connection::carry_over(ctx, txn, earlier, mount_uuid)
     }
 
-    fn carry_over_for(
+    fn leases(&self) -> Option<&dyn Leases> {
+        Some(self)
+    }
+}
+
+impl Leases for RabbitMq {
+    fn revocation(
+        &self,
+        ctx: &mut Context<'_>,
+        lease: &SecretLease,
+    ) -> Result<Option<ExternalChange>, Error> {
+        credentials::revocation(ctx, lease).map(Some)
+    }
+
+    fn carry_over(
         &self,
         ctx: &mut Context<'_>,
         txn: &mut Txn,
@@ -129,3 +85,7 @@ impl Engine for RabbitMq {
         connection::carry_over_retired(ctx, txn, earlier, &lease.mount_uuid)
     }
 }
+
+/// What the tests of this crate mount.
+#[cfg(test)]
+const ENGINES: conclave_kernel::backend::Engines = conclave_kernel::backend::Engines(&[&RabbitMq]);

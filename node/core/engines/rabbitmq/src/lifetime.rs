@@ -9,7 +9,8 @@ use conclave_kernel::context::Context;
 use conclave_kernel::plan::{Plan, Reply};
 use conclave_kernel::stored::{self, Stored};
 
-use crate::{CONFIG, record_key};
+use conclave_credentials::named::record_key;
+use crate::{CONFIG};
 
 pub const NAME: &str = "lease";
 

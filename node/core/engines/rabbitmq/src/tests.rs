@@ -39,7 +39,7 @@ impl Fake {
 }
 
 fn harness() -> Harness {
-    let mut harness = Harness::new();
+    let mut harness = Harness::new(crate::ENGINES);
     for line in [
         r#"POST sys/mounts/mq {"type": "rabbitmq"}"#,
         CONNECTION,
@@ -126,7 +126,7 @@ fn no_user_is_left_behind() {
 
 #[test]
 fn a_restore_forgets_no_user_and_logs_in_as_before() {
-    let (mut before, mut fake) = (Harness::new(), Fake::default());
+    let (mut before, mut fake) = (Harness::new(crate::ENGINES), Fake::default());
     assert_eq!(before.send(r#"POST sys/mounts/mq {"type": "rabbitmq"}"#).status, 204);
     let mut bare = before.fork();
     for line in [CONNECTION, r#"POST mq/roles/app {"tags": "management"}"#] {
@@ -218,7 +218,7 @@ fn settings_are_read_as_openbao_reads_them_and_mistakes_are_named() {
 
 #[test]
 fn a_connection_is_stored_once_it_is_proven() {
-    let mut harness = Harness::new();
+    let mut harness = Harness::new(crate::ENGINES);
     assert_eq!(harness.send(r#"POST sys/mounts/mq {"type": "rabbitmq"}"#).status, 204);
     let line = CONNECTION.replace("false", "true");
     let mut fake = Fake { refuses: true, ..Fake::default() };

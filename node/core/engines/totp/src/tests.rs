@@ -6,7 +6,7 @@ const SECRET: &str = "gezd gnbv gy3t qojq gezd gnbv gy3t qojq";
 const PERIOD_MS: u64 = 30_000;
 
 fn harness() -> Harness {
-    let mut harness = Harness::new();
+    let mut harness = Harness::new(crate::ENGINES);
     assert_eq!(harness.send(r#"POST sys/mounts/t {"type": "totp"}"#).status, 204);
     harness
 }

@@ -9,7 +9,7 @@ use conclave_core::testing::engines::{Answer, Harness};
 use conclave_keys::key_type::{Family, KeyType};
 
 fn harness() -> Harness {
-    let mut harness = Harness::new();
+    let mut harness = Harness::new(crate::ENGINES);
     assert_eq!(harness.send(r#"POST sys/mounts/t {"type": "transit"}"#).status, 204);
     harness
 }

@@ -28,6 +28,11 @@ impl fmt::Debug for Codes {
 }
 
 impl Codes {
+    pub fn none() -> &'static Self {
+        static NONE: Codes = Codes(BTreeMap::new());
+        &NONE
+    }
+
     /// Adds one value of `X-Vault-MFA`: `METHOD:CODE`, or only a method's name.
     ///
     /// # Errors

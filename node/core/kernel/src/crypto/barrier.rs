@@ -18,7 +18,6 @@ use rand::CryptoRng;
 use zeroize::Zeroizing;
 use conclave_faults::{Bug, planted};
 use conclave_proto::wire::RECORD_BYTES_MAX;
-use conclave_core::audit::Salt;
 
 use super::carried::{Carried, Carrier};
 use super::layout::{SEGMENT_BYTES, key_len_of};
@@ -246,10 +245,10 @@ impl Barrier {
         self.carrier.open(what, sealed)
     }
 
-    /// The keyed hashes for strings in the audit log of the device `name`: the same at every node,
+    /// The key of the hashes for strings in the audit log of the device `name`: the same at every node,
     /// and after a rotation.
-    pub fn audit_salt(&self, name: &str) -> Salt {
-        Salt::new(blake3::keyed_hash(&self.audit_key, name.as_bytes()).as_bytes())
+    pub fn audit_key(&self, name: &str) -> Zeroizing<[u8; 32]> {
+        Zeroizing::new(*blake3::keyed_hash(&self.audit_key, name.as_bytes()).as_bytes())
     }
 
     /// The authentication code of one snapshot, to be fed with its bytes.

@@ -20,7 +20,7 @@ mod kind;
 mod layout;
 mod lifecycle;
 mod snapshot_mac;
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 pub mod testing;
 
 pub use barrier::{

@@ -10,7 +10,6 @@ use std::cmp::Reverse;
 use conclave_faults::{Bug, planted};
 use conclave_proto::counted;
 use conclave_proto::log::Txn;
-use conclave_access::token::TokenEntry;
 use serde::{Deserialize, Serialize};
 
 use crate::crypto::{Barrier, Kind, plain_key};
@@ -41,17 +40,14 @@ pub struct LeaseQuotas {
 }
 
 impl LeaseRule {
-    fn fits(&self, entry: &TokenEntry) -> bool {
-        self.is_above(&entry.path) && (self.role.is_empty() || self.is_for_role_of(entry))
+    /// Whether it counts a lease at `path`. `role`: that of the login that the lease comes from, if it does.
+    pub fn fits(&self, path: &str, role: Option<&str>) -> bool {
+        self.is_above(path) && (self.role.is_empty() || role == Some(&self.role))
     }
 
     fn is_above(&self, path: &str) -> bool {
         let mut path = record::segments(path);
         record::segments(&self.path).all(|segment| path.next() == Some(segment))
-    }
-
-    fn is_for_role_of(&self, entry: &TokenEntry) -> bool {
-        entry.login.as_ref().is_some_and(|origin| origin.subject == self.role)
     }
 
     pub fn precedence(&self) -> (bool, Reverse<usize>) {
@@ -124,43 +120,15 @@ pub fn record_key() -> Vec<u8> {
     plain_key(Kind::LeaseQuotas)
 }
 
-/// Requires that the quota allows one more lease, for a new token.
-///
-/// # Errors
-/// [`Error::LeaseQuota`]: it does not. [`Error::Corrupt`], [`Error::View`].
-pub fn admit(
-    ctx: &mut Context<'_>,
-    txn: &mut Txn,
-    hash: &str,
-    entry: &TokenEntry,
-    expires_at_ms: u64,
-) -> Result<(), Error> {
-    if !entry.has_lease() {
-        return Ok(());
-    }
-    let quotas = required(ctx, txn)?;
-    if let Some(key) = record::role_key(ctx.barrier, hash, entry)
-        && quotas.rules.iter().any(|rule| !rule.role.is_empty() && rule.fits(entry))
-    {
-        record::put_for_role(ctx, txn, &key, expires_at_ms)?;
-    }
-    let Some(rule) = quotas.rules.iter().find(|rule| rule.fits(entry)) else { return Ok(()) };
-    let mount_uuid = entry.login.as_ref().map(|origin| origin.mount_uuid.as_str()).unwrap_or_default();
-    limit(ctx, txn, rule, mount_uuid, &entry.path)
-}
-
-/// The same for the lease of a secret that is made on demand, at `path`.
-///
-/// # Errors
-/// As [`admit`].
+/// Requires that the quota allows one more lease, for a secret that is made on demand at `path`.
 pub fn admit_at(ctx: &mut Context<'_>, txn: &mut Txn, path: &str) -> Result<(), Error> {
     let quotas = required(ctx, txn)?;
-    let rule = quotas.rules.iter().find(|rule| rule.role.is_empty() && rule.is_above(path));
+    let rule = quotas.rules.iter().find(|rule| rule.fits(path, None));
     rule.map_or(Ok(()), |rule| limit(ctx, txn, rule, "", path))
 }
 
 /// All rules. One that is made in between holds for a new lease too.
-fn required(ctx: &Context<'_>, txn: &mut Txn) -> Result<LeaseQuotas, Error> {
+pub fn required(ctx: &Context<'_>, txn: &mut Txn) -> Result<LeaseQuotas, Error> {
     let (quotas, revision) = match ctx.view.stamp(&record_key())? {
         None => (LeaseQuotas::default(), 0),
         Some(_) => LeaseQuotas::load(ctx.view, ctx.barrier)?,
@@ -169,7 +137,7 @@ fn required(ctx: &Context<'_>, txn: &mut Txn) -> Result<LeaseQuotas, Error> {
     Ok(quotas)
 }
 
-fn limit(
+pub fn limit(
     ctx: &Context<'_>,
     txn: &mut Txn,
     rule: &LeaseRule,

@@ -15,18 +15,15 @@ use std::ops::ControlFlow;
 
 use conclave_faults::{Bug, planted};
 use conclave_proto::log::Txn;
-use conclave_access::token;
-use conclave_core::quota;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::record;
-use crate::restore::Earlier;
+use super::{quota, record};
 use crate::crypto::{Barrier, Kind};
-use crate::due::{self, Entry, Item, Step};
+use crate::due::{self, Entry, Item};
 use crate::mount::Mount;
 use crate::error::Error;
-use crate::external_change::{ExternalChange, INTENT_MS};
+use crate::external_change::INTENT_MS;
 use crate::failing::{self, Failure, Work};
 use crate::context::Context;
 use crate::plan::{ReplyLease, Requester};
@@ -34,7 +31,6 @@ use crate::scan::scan;
 use crate::stored::{self, Stored};
 use crate::view::View;
 use crate::base62;
-use crate::backend::engine;
 
 /// Characters of the random part of an id.
 const ID_CHARACTERS: usize = 24;
@@ -187,7 +183,7 @@ pub fn intend(
         expires_ms = expires_ms.min(requester.expires_at_ms);
     }
     let id = format!("{}/{}", new.path, base62::random(ID_CHARACTERS, ctx.rng));
-    quota::leases::admit_at(ctx, txn, &new.path)?;
+    quota::admit_at(ctx, txn, &new.path)?;
     let found = Found {
         id,
         revision: 0,
@@ -238,7 +234,7 @@ pub fn activate(
 }
 
 /// Writes the lease with another time at which it is looked at next.
-fn change_due(ctx: &mut Context<'_>, txn: &mut Txn, found: &mut Found, due_ms: u64) -> Result<(), Error> {
+pub fn change_due(ctx: &mut Context<'_>, txn: &mut Txn, found: &mut Found, due_ms: u64) -> Result<(), Error> {
     txn.require(record::key(ctx.barrier, &found.id), found.revision);
     txn.delete(due::key(ctx.barrier, found.lease.due_ms, &found.item()));
     found.lease.due_ms = due_ms;
@@ -273,65 +269,6 @@ fn delete(ctx: &Context<'_>, txn: &mut Txn, found: &Found) {
     if let Some(failure) = &found.lease.failure {
         failing::unlist(ctx.barrier, txn, Work::Revocation, &found.id, failure);
     }
-}
-
-/// Until when a lease goes on that has fallen due: its token may have been renewed. `None`: it ends now.
-pub fn goes_on_until(ctx: &Context<'_>, lease: &SecretLease) -> Result<Option<u64>, Error> {
-    if lease.state != State::Active || lease.expires_ms <= ctx.now_ms {
-        return Ok(None);
-    }
-    if lease.owner.is_empty() {
-        return Ok(Some(lease.expires_ms));
-    }
-    let owner = token::find(ctx.view, ctx.barrier, &lease.owner, ctx.now_ms)?;
-    Ok(owner.map(|owner| match owner.expires_at_ms {
-        0 => lease.expires_ms,
-        ends_ms => ends_ms.min(lease.expires_ms),
-    }))
-}
-
-/// Decides about a lease that has fallen due. `result`: that of its revocation, if it was tried.
-///
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
-pub fn fall_due(
-    ctx: &mut Context<'_>,
-    entry: &Entry,
-    id: &str,
-    result: Option<Result<(), String>>,
-) -> Result<Step, Error> {
-    let mut txn = Txn::default();
-    let found = find(ctx.view, ctx.barrier, id)?;
-    let Some(mut found) = found.filter(|found| found.lease.due_ms == entry.due_ms) else {
-        txn.delete(entry.key.clone());
-        return Ok(Step::Commit(txn));
-    };
-    let result = match result {
-        Some(result) => result,
-        None => {
-            if let Some(until_ms) = goes_on_until(ctx, &found.lease)? {
-                change_due(ctx, &mut txn, &mut found, until_ms)?;
-                return Ok(Step::Commit(txn));
-            }
-            match revocation(ctx, &found.lease) {
-                Ok(Some(change)) => return Ok(Step::Change(Box::new(change))),
-                Ok(None) => Ok(()),
-                Err(error @ Error::View(_)) => return Err(error),
-                Err(error) => Err(error.to_string()),
-            }
-        }
-    };
-    finish_ending(ctx, &mut txn, found, &result)?;
-    Ok(Step::Commit(txn))
-}
-
-/// What must be done elsewhere to revoke the secret; `None`: nothing.
-pub fn revocation(
-    ctx: &mut Context<'_>,
-    lease: &SecretLease,
-) -> Result<Option<ExternalChange>, Error> {
-    let engine = engine::named(&lease.engine).ok_or_else(stored::unknown)?;
-    engine.revocation(ctx, lease)
 }
 
 /// Has the revocation tried again after a pause.
@@ -402,67 +339,9 @@ pub fn finish_ending(
     }
 }
 
-/// Has a secret revoked that was made since a backup which is restored now: nobody has a lease of it any more.
-///
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
-pub fn carry_over(ctx: &mut Context<'_>, txn: &mut Txn, earlier: Earlier<'_>, id: &str) -> Result<(), Error> {
-    if find(ctx.view, ctx.barrier, id)?.is_some() {
-        return Ok(());
-    }
-    let Some(mut found) = find(earlier.view, ctx.barrier, id)? else { return Ok(()) };
-    if let Some(engine) = engine::named(&found.lease.engine) {
-        engine.carry_over_for(ctx, txn, earlier, &found.lease)?;
-    }
-    found.lease.due_ms = found.lease.revocable_ms(ctx.now_ms);
-    (found.revision, found.lease.failure, found.lease.state) = (0, None, State::Ending);
-    txn.require(record::key(ctx.barrier, id), 0);
-    for key in owner_keys(ctx.barrier, &found) {
-        stored::put(ctx, txn, &key, id, &(), 0)?;
-    }
-    write(ctx, txn, &found)
-}
-
-/// Ends a lease that a backup has brought back although it was revoked since.
-///
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
-pub fn end_if_revoked(
-    ctx: &mut Context<'_>,
-    txn: &mut Txn,
-    earlier: Earlier<'_>,
-    id: &str,
-) -> Result<(), Error> {
-    let is_meant = |found: &Found| found.revision < earlier.restored_at && found.lease.state == State::Active;
-    let Some(found) = find(ctx.view, ctx.barrier, id)?.filter(is_meant) else { return Ok(()) };
-    // The record of a lease that has ended outlasts its secret for a moment.
-    let before = Context { view: earlier.view, rng: &mut *ctx.rng, ..*ctx };
-    match find(earlier.view, before.barrier, id)? {
-        Some(known) if goes_on_until(&before, &known.lease)?.is_some() => Ok(()),
-        _ => end(ctx, txn, found),
-    }
-}
-
 /// Deletes a lease without revoking its secret: for operators who know that it is no more.
 pub fn forget(ctx: &Context<'_>, txn: &mut Txn, found: &Found) {
     delete(ctx, txn, found);
-}
-
-/// Makes a lease last until `expires_ms`.
-///
-/// # Errors
-/// The active key has sealed too much.
-pub fn prolong(
-    ctx: &mut Context<'_>,
-    txn: &mut Txn,
-    found: &mut Found,
-    expires_ms: u64,
-) -> Result<(), Error> {
-    found.lease.renewed_ms = ctx.now_ms;
-    found.lease.expires_ms = expires_ms;
-    // Its token may end earlier: then it is looked at when it was to be.
-    let due_ms = goes_on_until(ctx, &found.lease)?.ok_or(Error::Denied)?;
-    change_due(ctx, txn, found, due_ms)
 }
 
 /// Whether there are leases of a mount, or of one of its groups.
@@ -581,3 +460,15 @@ pub fn each_irrevocable(
         None => Ok(()),
     })
 }
+
+/// Stores a lease from the state before a restore, as one that has ended.
+pub fn insert_ending(ctx: &mut Context<'_>, txn: &mut Txn, mut found: Found) -> Result<(), Error> {
+    found.lease.due_ms = found.lease.revocable_ms(ctx.now_ms);
+    (found.revision, found.lease.failure, found.lease.state) = (0, None, State::Ending);
+    txn.require(record::key(ctx.barrier, &found.id), 0);
+    for key in owner_keys(ctx.barrier, &found) {
+        stored::put(ctx, txn, &key, &found.id, &(), 0)?;
+    }
+    write(ctx, txn, &found)
+}
+

@@ -1,10 +1,8 @@
 //! The answers of `sys/mounts`, `sys/internal/ui/mounts` and `sys/remount/status`.
 
 use serde_json::{Map, Value, json};
-use conclave_core::mount::auth;
-use conclave_kv;
 
-use super::{LEASE_DEFAULT_S, Mount, MountTable, system};
+use super::{GENERIC_TYPE, auth, LEASE_DEFAULT_S, Mount, MountTable, system};
 use crate::json_text::JsonText;
 use crate::error::Error;
 use crate::plan::Reply;
@@ -106,7 +104,7 @@ pub fn mount_json(mount: &Mount) -> Value {
     });
     // A built-in mount cannot go out of use, and has no options of its own.
     let is_always_there = system::is_built_in(&record.path) || record.engine_type == auth::TOKEN_TYPE;
-    if !is_always_there && record.engine_type != kv::GENERIC {
+    if !is_always_there && record.engine_type != GENERIC_TYPE {
         shown["deprecation_status"] = "supported".into();
     }
     if !is_always_there || !record.options.is_empty() {

@@ -2,28 +2,22 @@
 //!
 //! A mount's records lie under its uuid, never under its path, so that moving it copies nothing and
 //! disabling it makes everything in it unreachable at once; a background task deletes what is left
-//! ([`housekeeping`]). Every plan of an engine requires the table's revision, so a write can never
+//! (`conclave_core::mount::housekeeping`). Every plan of an engine requires the table's revision, so a write can never
 //! land in a mount that has gone or changed.
 
-mod auth;
-mod change;
-pub mod housekeeping;
+pub mod auth;
 mod json;
-mod record;
-mod settings;
-mod system;
+pub mod record;
+pub mod system;
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use conclave_proto::log::Txn;
-use conclave_kv;
 use prost::Message;
 use zeroize::Zeroizing;
-pub use conclave_core::mount::auth::{AUTH_PREFIX, disable_auth, enable_auth, list_auth, read_auth};
-pub use conclave_core::mount::change::{disable, enable, import, remount, tune};
-pub use conclave_core::mount::change::new_uuid;
 
+pub use self::auth::{AUTH_PREFIX, list_auth, read_auth, token_accessor};
 pub use self::json::{RUNNING_VERSION, list, list_json, read, read_tune, remount_status, ui_mount};
 pub use self::record::LockoutConfig;
 pub use self::record::KvConfig;
@@ -38,31 +32,38 @@ pub const LEASE_DEFAULT_S: u64 = 2_764_800;
 /// Most disabled mounts whose data is not deleted yet; more cannot be disabled until some is.
 pub const DROPPED_MAX: usize = 1_024;
 /// How many finished moves are remembered for `sys/remount/status`.
-const MOVES_KEPT: usize = 16;
+pub const MOVES_KEPT: usize = 16;
 /// The path that the table is sealed with; no mount can have it, because mounts have a uuid there.
 const TABLE_PATH: &str = "mounts";
+
+/// The type of KV mounts of both versions, as it is stored and shown.
+pub const KV_TYPE: &str = "kv";
+/// The old name of KV version 1. A mount is shown by it, so that Terraform finds what it has asked for.
+pub const GENERIC_TYPE: &str = "generic";
+/// The path of the cubbyhole, with its slash.
+pub const CUBBYHOLE_PATH: &str = "cubbyhole/";
 
 /// All mounts, as of one revision.
 #[derive(Clone)]
 pub struct MountTable {
     /// By path, which ends in a slash. No path is a prefix of another.
-    mounts: BTreeMap<String, Mount>,
+    pub mounts: BTreeMap<String, Mount>,
     /// Uuids of disabled mounts that may still have records.
-    dropped: Vec<String>,
-    moves: Vec<MoveRecord>,
+    pub dropped: Vec<String>,
+    pub moves: Vec<MoveRecord>,
     /// 0: nothing was ever mounted.
-    revision: u64,
+    pub revision: u64,
     /// Shown but never stored: the server's own paths.
-    built_in: [Mount; 3],
+    pub built_in: [Mount; 3],
     /// The built-in mount `auth/token/`. Only its settings are stored.
-    token: Mount,
+    pub token: Mount,
 }
 
 /// One mount, as of one revision of the table.
 #[derive(Clone)]
 pub struct Mount {
-    record: MountRecord,
-    table_revision: u64,
+    pub record: MountRecord,
+    pub table_revision: u64,
 }
 
 impl MountTable {
@@ -130,7 +131,7 @@ impl MountTable {
     }
 
     /// A mount at, above or below `path` (with its slash), which therefore cannot be mounted on.
-    fn conflict(&self, path: &str) -> Option<&Mount> {
+    pub fn conflict(&self, path: &str) -> Option<&Mount> {
         let below = || {
             self.mounts
                 .range::<str, _>((Bound::Included(path), Bound::Unbounded))
@@ -200,7 +201,7 @@ impl Mount {
 
     /// Whether it keeps secrets as maps, with versions or without.
     pub fn is_kv(&self) -> bool {
-        !self.is_auth() && matches!(self.engine_type(), kv::TYPE | kv::GENERIC)
+        !self.is_auth() && matches!(self.engine_type(), KV_TYPE | GENERIC_TYPE)
     }
 
     /// All of its KV v1 records are KV v2 ones now.
@@ -275,9 +276,6 @@ impl Mount {
     }
 }
 
-fn with_slash(path: &str) -> String {
+pub fn with_slash(path: &str) -> String {
     if path.ends_with('/') { path.to_owned() } else { [path, "/"].concat() }
 }
-
-#[cfg(test)]
-mod tests;

@@ -2,10 +2,9 @@
 //! shows them. They are in no record, so nothing can change, move or disable them; requests below
 //! them never come to a mount's engine.
 
-use conclave_core::cubbyhole;
 
 use super::record::MountRecord;
-use super::{Mount, MountTable};
+use super::{CUBBYHOLE_PATH, Mount, MountTable};
 use crate::crypto::{Barrier, Kind};
 
 const PATH: &str = "sys/";
@@ -22,7 +21,7 @@ pub fn mounts(barrier: &Barrier) -> [Mount; 3] {
     let cubbyhole = MountRecord {
         description: "per-token private secret storage".to_owned(),
         local: true,
-        ..record(barrier, cubbyhole::PATH, "cubbyhole")
+        ..record(barrier, CUBBYHOLE_PATH, "cubbyhole")
     };
     let identity = MountRecord {
         description: "identity store".to_owned(),
@@ -47,7 +46,7 @@ pub fn record(barrier: &Barrier, path: &str, engine_type: &str) -> MountRecord {
 }
 
 pub fn is_built_in(path: &str) -> bool {
-    matches!(path, PATH | IDENTITY_PATH | cubbyhole::PATH)
+    matches!(path, PATH | IDENTITY_PATH | CUBBYHOLE_PATH)
 }
 
 impl MountTable {

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 use conclave_access::login::{Accepted, AcceptedLogin, plan_login};
-use conclave_access::method::Method;
+use conclave_access::token::Method;
 use conclave_kernel::backend::Request;
 use conclave_access::params::is_within;
 use conclave_access::token::LoginOrigin;
@@ -31,7 +31,7 @@ const FIELDS: [&str; 2] = ["role_id", "secret_id"];
 pub fn login(
     ctx: &mut Context<'_>,
     mount: &Mount,
-    request: &MethodRequest<'_>,
+    request: &Request<'_>,
 ) -> Result<AcceptedLogin, Error> {
     let invalid = || Error::invalid("invalid role or secret ID");
     let role_id = field(request.body, "role_id")?;

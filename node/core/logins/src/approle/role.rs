@@ -1,5 +1,6 @@
 //! Roles: the conditions for logins, and the settings of their tokens.
 
+use conclave_kernel::context::new_uuid;
 use conclave_proto::log::Txn;
 use conclave_access::old_names::OldNames;
 use conclave_access::params::{TokenParams, lifetime_s};
@@ -74,8 +75,8 @@ impl Role {
     fn new(ctx: &mut Context<'_>) -> Self {
         Self {
             version: Role::VERSION,
-            uid: uuid(ctx),
-            role_id: uuid(ctx),
+            uid: new_uuid(ctx),
+            role_id: new_uuid(ctx),
             bind_secret_id: true,
             secret_id_bound_cidrs: Vec::new(),
             secret_id_num_uses: 0,
@@ -204,13 +205,6 @@ pub fn put(
         txn.delete(id_key(ctx.barrier, mount.uuid(), old_id));
     }
     Ok(txn)
-}
-
-/// A random UUID (version 4): 122 random bits.
-pub fn uuid(ctx: &mut Context<'_>) -> String {
-    let mut bytes = [0; 16];
-    ctx.rng.fill_bytes(&mut bytes);
-    uuid::Builder::from_random_bytes(bytes).into_uuid().to_string()
 }
 
 /// # Errors

@@ -1,5 +1,6 @@
 //! `role/NAME/FIELD`: one setting of a role.
 
+use conclave_kernel::known_fields;
 use serde_json::{Map, Value};
 use conclave_kernel::backend::Request;
 use conclave_access::params::{TokenParams, net_texts};
@@ -12,6 +13,10 @@ use conclave_kernel::plan::{Plan, Reply};
 
 use super::role::{self, Role, cidr_value};
 use crate::named;
+
+/// The fields of all settings.
+pub const FIELDS: &str = "role_name bind_secret_id bound_cidr_list period token_period policies token_policies role_id \
+    secret_id_bound_cidrs secret_id_num_uses secret_id_ttl token_bound_cidrs token_max_ttl token_num_uses token_ttl";
 
 /// A setting with a path of its own.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -128,13 +133,9 @@ impl RoleField {
 }
 
 /// Handles a request about one setting.
-pub fn handle(
-    ctx: &mut Context<'_>,
-    mount: &Mount,
-    name: &str,
-    field: RoleField,
-    request: &MethodRequest<'_>,
-) -> Result<Plan, Error> {
+pub fn handle(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+    let name = &named::in_path(request)?;
+    let field = RoleField::named(request.param("field")).ok_or(Error::NotFound)?;
     let found = named::load::<role::Role>(ctx, mount.uuid(), name)?;
     match request.operation {
         Operation::Read => Ok(Reply::json(&field.show(&found.ok_or(Error::NotFound)?.value)).into()),
@@ -153,7 +154,11 @@ pub fn handle(
                 return Err(Error::invalid(format!("missing {}", field.names()[0])));
             }
             role.apply(&given)?;
-            change(ctx, mount, name, found.revision, &found.value.role_id, &role)
+            let mut plan = change(ctx, mount, name, found.revision, &found.value.role_id, &role)?;
+            // The endpoint's row has the fields of all settings, but only those of this one were read.
+            let known = [field.names(), &["role_name"]].concat();
+            known_fields::warn_of_others(&mut plan.reply, request.body, &known);
+            Ok(plan)
         }
         Operation::Delete if field.can_be_reset() => {
             let Some(found) = found else { return Ok(Reply::no_content().into()) };

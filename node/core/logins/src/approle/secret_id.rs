@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use conclave_kernel::context::new_uuid;
 use conclave_proto::log::Txn;
 use conclave_kernel::crypto::{Barrier, Kind};
 use conclave_kernel::mount::Mount;
@@ -79,7 +80,7 @@ impl SecretId {
     pub fn new(ctx: &mut Context<'_>, uses: u64, ttl_s: u64) -> Self {
         Self {
             version: VERSION,
-            accessor: role::uuid(ctx),
+            accessor: new_uuid(ctx),
             created_ms: ctx.now_ms,
             updated_ms: ctx.now_ms,
             uses_left: uses,

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use conclave_kernel::context::new_uuid;
 use ipnet::IpNet;
 use serde_json::{Map, Value, json};
 use zeroize::Zeroizing;
@@ -29,80 +30,73 @@ const NO_ACCESSOR: &str = "failed to find accessor entry for secret_id_accessor"
 /// Fields of a request that creates a secret ID.
 const FIELDS: [&str; 6] = ["secret_id", "metadata", "cidr_list", "token_bound_cidrs", "num_uses", "ttl"];
 
-/// Handles requests about the secret IDs of the role `name`.
-pub fn handle(
-    ctx: &mut Context<'_>,
-    mount: &Mount,
-    name: &str,
-    part: &str,
-    request: &MethodRequest<'_>,
-) -> Result<Plan, Error> {
-    use Operation as O;
-    let no_role = || Error::invalid(format!("role {name:?} does not exist"));
-    let found = named::load::<role::Role>(ctx, mount.uuid(), name)?;
-    match (part, request.operation) {
-        ("secret-id", O::Write) => {
-            let role = found.ok_or(Error::NotFound)?;
-            let secret_id = Zeroizing::new(role::uuid(ctx));
+pub fn create(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+let name = &named::in_path(request)?;
+            let role = named::load::<Role>(ctx, mount.uuid(), name)?.ok_or(Error::NotFound)?;
+            let secret_id = Zeroizing::new(new_uuid(ctx));
             make(ctx, mount, name, &role, &secret_id, request.body)
-        }
-        ("custom-secret-id", O::Write) => {
-            let role = found.ok_or(Error::NotFound)?;
+}
+
+pub fn register(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+let name = &named::in_path(request)?;
+            let role = named::load::<Role>(ctx, mount.uuid(), name)?.ok_or(Error::NotFound)?;
             let secret_id = given(request, "secret_id")?;
             if secret_id.len() > SECRET_ID_BYTES_MAX {
                 return Err(Error::invalid(format!("a secret_id has at most {SECRET_ID_BYTES_MAX} bytes")));
             }
             make(ctx, mount, name, &role, &secret_id, request.body)
-        }
-        ("secret-id", O::List) => {
-            let role = found.ok_or_else(no_role)?;
+}
+
+pub fn list(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+let name = &named::in_path(request)?;
+            let role = existing_role(ctx, mount, name)?;
             let accessors = secret_id::accessors(ctx, mount, &role.value)?;
             Ok(Reply::json(&json!({ "keys": paging::page(accessors, request.query)? })).into())
-        }
-        ("secret-id/lookup", O::Write) => {
+}
+
+pub fn look_up(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+let name = &named::in_path(request)?;
             let secret_id = given(request, "secret_id")?;
-            let role = found.ok_or_else(no_role)?;
+            let role = existing_role(ctx, mount, name)?;
             let hash = secret_id::hash(ctx.barrier, &role.value, &secret_id);
             let found = secret_id::load(ctx, mount, &role.value, &hash)?;
             Ok(found.map_or_else(Reply::no_content, |found| shown(&found)).into())
-        }
-        ("secret-id/destroy", O::Write | O::Delete) => {
+}
+
+pub fn destroy_by_id(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+let name = &named::in_path(request)?;
             let secret_id = given(request, "secret_id")?;
-            let role = found.ok_or_else(no_role)?;
+            let role = existing_role(ctx, mount, name)?;
             let hash = secret_id::hash(ctx.barrier, &role.value, &secret_id);
             let found = secret_id::load(ctx, mount, &role.value, &hash)?;
             Ok(destroy(ctx, mount, &role.value, found))
-        }
-        ("secret-id-accessor/lookup", O::Write) => {
+}
+
+pub fn look_up_accessor(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+let name = &named::in_path(request)?;
             let accessor = given(request, "secret_id_accessor")?;
-            let role = found.ok_or_else(no_role)?;
+            let role = existing_role(ctx, mount, name)?;
             Ok(match secret_id::by_accessor(ctx, mount, &role.value, &accessor)? {
                 Some(found) => shown(&found).into(),
                 None => Reply { status: 404, ..Reply::json(&json!({ "error": NO_ACCESSOR })) }.into(),
             })
-        }
-        ("secret-id-accessor/destroy", O::Write | O::Delete) => {
+}
+
+pub fn destroy_by_accessor(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+let name = &named::in_path(request)?;
             let accessor = given(request, "secret_id_accessor")?;
-            let role = found.ok_or_else(no_role)?;
+            let role = existing_role(ctx, mount, name)?;
             let found = secret_id::by_accessor(ctx, mount, &role.value, &accessor)?;
             let found = found.ok_or_else(|| Error::invalid(NO_ACCESSOR))?;
             Ok(destroy(ctx, mount, &role.value, Some(found)))
-        }
-        (
-            "secret-id"
-            | "custom-secret-id"
-            | "secret-id/lookup"
-            | "secret-id/destroy"
-            | "secret-id-accessor/lookup"
-            | "secret-id-accessor/destroy",
-            _,
-        ) => Err(Error::Unsupported),
-        _ => Err(Error::NotFound),
-    }
+}
+
+fn existing_role(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Stored<Role>, Error> {
+named::load(ctx, mount.uuid(), name)?.ok_or_else(|| Error::invalid(format!("role {name:?} does not exist")))
 }
 
 /// A required field, from the body or the query: many clients send no body with a DELETE.
-fn given(request: &MethodRequest<'_>, name: &str) -> Result<Zeroizing<String>, Error> {
+fn given(request: &Request<'_>, name: &str) -> Result<Zeroizing<String>, Error> {
     let in_body = fields::text(request.body, name)?;
     let given = in_body.or_else(|| request.query.first(name).map(str::to_owned)).map(Zeroizing::new);
     given.filter(|text| !text.is_empty()).ok_or_else(|| Error::invalid(format!("missing {name}")))

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use conclave_kernel::error::Error;
 use conclave_kernel::external_call::EXTERNAL_CALLS_MAX;
-use conclave_kernel::effect::Halt;
+use conclave_kernel::external_call::Halt;
 use conclave_kernel::fields;
 
 use super::arn::{self, Principal};

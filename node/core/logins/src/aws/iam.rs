@@ -6,7 +6,7 @@ use zeroize::Zeroizing;
 use conclave_proto::aws_signature::{self as signature, Scope};
 use conclave_kernel::error::Error;
 use conclave_kernel::external_call::{ExternalRequest, ExternalResponses, Outcome, Task};
-use conclave_kernel::effect::Halt;
+use conclave_kernel::external_call::Halt;
 
 use super::arn::Principal;
 use super::client::ClientConfig;

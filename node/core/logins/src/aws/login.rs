@@ -3,12 +3,13 @@
 
 use serde_json::{Map, Value};
 use conclave_access::login::{Accepted, AcceptedLogin, plan_login};
-use conclave_access::method::{self, Method};
+use conclave_access::token::Method;
+use conclave_access::method::{self};
 use conclave_kernel::backend::Request;
 use conclave_access::token::LoginOrigin;
 use conclave_kernel::mount::Mount;
 use conclave_kernel::error::Error;
-use conclave_kernel::effect::Halt;
+use conclave_kernel::external_call::Halt;
 use conclave_kernel::fields::{self, unknown_warning};
 use conclave_kernel::context::Context;
 
@@ -38,7 +39,7 @@ pub const ROLE_ID: &str = "role_id";
 pub fn login(
     ctx: &mut Context<'_>,
     mount: &Mount,
-    request: &MethodRequest<'_>,
+    request: &Request<'_>,
 ) -> Result<AcceptedLogin, Halt> {
     check_type(request.body)?;
     let Proven { caller, principal, config, config_revision } = proven(ctx, mount, request)?;
@@ -51,7 +52,7 @@ pub fn login(
     let mut holder =
         Holder { canonical: principal.canonical(), unique_id: caller.unique_id.clone(), full_arn: None };
     if role.bound.has(&holder).is_none() {
-        let found = Entry::look_up(&principal, &config, request.responses, ctx.agreed_ms)?;
+        let found = Entry::look_up(&principal, &config, request.responses(), ctx.agreed_ms)?;
         // With another unique ID, this is a new principal of the same name, and the caller's was
         // deleted.
         holder.full_arn = Some(found.arn).filter(|_| found.unique_id == caller.unique_id);
@@ -117,14 +118,14 @@ struct Proven {
     config_revision: u64,
 }
 
-fn proven(ctx: &Context<'_>, mount: &Mount, request: &MethodRequest<'_>) -> Result<Proven, Halt> {
+fn proven(ctx: &Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Proven, Halt> {
     let config = client::load(ctx, mount)?;
     let (config_revision, config) =
         config.map_or_else(Default::default, |found| (found.revision, found.value));
     // Only an answer to this request under the current settings counts: they may have changed
     // meanwhile.
     let external = config.external(Signed::read(request.body, &config)?)?;
-    let caller = CallerIdentity::read(request.responses.outcome(external)?)?;
+    let caller = CallerIdentity::read(request.responses().outcome(external)?)?;
     let principal =
         Principal::parse(&caller.arn).ok().filter(|principal| principal.account == caller.account);
     let principal =
@@ -134,7 +135,7 @@ fn proven(ctx: &Context<'_>, mount: &Mount, request: &MethodRequest<'_>) -> Resu
 
 /// The role of a login that names none, once STS has named the principal: the role with the
 /// principal's name.
-pub fn role_of(ctx: &Context<'_>, mount: &Mount, request: &MethodRequest<'_>) -> Option<String> {
+pub fn role_of(ctx: &Context<'_>, mount: &Mount, request: &Request<'_>) -> Option<String> {
     proven(ctx, mount, request).ok().map(|proven| proven.principal.name)
 }
 

@@ -21,93 +21,77 @@ mod role;
 mod signed;
 mod sts;
 mod xml;
+#[cfg(test)]
+pub mod testing;
+#[cfg(test)]
+mod tests;
 
-use conclave_access::method::{self, RenewalTerms};
-use conclave_kernel::backend::{Request, Endpoint};
-use conclave_access::token::{LoginOrigin, TokenEntry};
-use conclave_kernel::mount::Mount;
-use conclave_kernel::error::Error;
-use conclave_kernel::effect::Halt;
-use conclave_kernel::operation::Operation::{Delete, List, Read, Write, self};
+use conclave_access::method::{LoginMethod, RenewalTerms};
+use conclave_access::token::{LoginOrigin, Method, TokenEntry};
+use conclave_kernel::backend::endpoint::{on, with_effects};
+use conclave_kernel::backend::{Endpoint, Request};
 use conclave_kernel::context::Context;
-use conclave_kernel::plan::Plan;
+use conclave_kernel::error::Error;
+use conclave_kernel::mount::Mount;
+use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
+use conclave_kernel::plan::PlanOutcome;
 
 use self::bound::Holder;
-use crate::named;
-pub use self::login::{login, role_of};
 pub use self::role::import_role_id;
+use self::role::Role;
+use crate::named::{self, TOKEN_FIELDS};
+use crate::outcome::LoginOutcome;
+
+pub struct Aws;
 
 const CLIENT_PATH: &str = "config/client";
-const IDENTITY_PATH: &str = "config/identity";
+const SCHEDULE: &str =
+    "rotation_period rotation_schedule rotation_window rotation_policy disable_automated_rotation";
 
-pub const ENDPOINTS: &[Endpoint] = &[
-    Endpoint::login(&[Write], "login", "Log in with a signed request to AWS STS."),
-    Endpoint::new(
-        &[Read, Write, Delete],
-        CLIENT_PATH,
-        "Read, change or delete the settings for requests to AWS.",
-    ),
-    Endpoint::new(
-        &[Read, Write],
-        IDENTITY_PATH,
-        "Read or change which property of a principal identifies its entity.",
-    ),
-    Endpoint::new(&[List], "role", "List roles."),
-    Endpoint::new(&[List], "roles", "List roles."),
-    Endpoint::new(&[Read, Write, Delete], "role/{name}", "Create, read, update or delete a role."),
+const ENDPOINTS: &[Endpoint] = &[
+    Endpoint::new("login", "Log in with a signed request to AWS STS.", &[with_effects(Write, |ctx, mount, request| LoginOutcome::of(login::login(ctx, mount, request))?.complete(ctx, mount, request))]).open(),
+    Endpoint::new(CLIENT_PATH, "Read, change or delete the settings for requests to AWS.", &[on(Read, |ctx, mount, _| client::read(ctx, mount)), on(Write, |ctx, mount, request| client::write(ctx, mount, request.body)), on(Delete, |ctx, mount, _| client::delete(ctx, mount))]).fields(&[
+            SCHEDULE,
+            "access_key secret_key allowed_sts_header_values endpoint iam_endpoint iam_server_id_header_value \
+            identity_token_audience identity_token_ttl max_retries role_arn sts_endpoint sts_region \
+            use_sts_region_from_client",
+        ]),
+    Endpoint::new("config/identity", "Read or change which property of a principal identifies its entity.", &[on(Read, |ctx, mount, _| identity_config::read(ctx, mount)), on(Write, |ctx, mount, request| identity_config::write(ctx, mount, request.body))]).fields(&["ec2_alias ec2_metadata iam_alias iam_metadata"]),
+    Endpoint::new("role", "List roles.", &[on(List, |ctx, mount, request| named::list::<Role>(ctx, mount, request.query))]),
+    Endpoint::new("roles", "List roles.", &[on(List, |ctx, mount, request| named::list::<Role>(ctx, mount, request.query))]),
+    Endpoint::new("role/{name}", "Create, read, update or delete a role.", &[on(Read, |ctx, mount, request| role::read(ctx, mount, &named::in_path(request)?)), with_effects(Write, |ctx, mount, request| PlanOutcome::of(role::write(ctx, mount, &named::in_path(request)?, request))), on(Delete, |ctx, mount, request| named::delete::<Role>(ctx, mount, &named::in_path(request)?))]).fields(&[
+            TOKEN_FIELDS,
+            "role ttl max_ttl period auth_type allow_instance_migration bound_account_id bound_ami_id \
+            bound_ec2_instance_id bound_iam_instance_profile_arn bound_iam_principal_arn bound_iam_role_arn \
+            bound_region bound_subnet_id bound_vpc_id disallow_reauthentication inferred_aws_region \
+            inferred_entity_type resolve_aws_unique_ids role_tag",
+        ]),
 ];
 
-/// Whether a write creates a record, so that policies must allow `create`.
-///
-/// # Errors
-/// [`Error::View`].
-pub fn creates(ctx: &Context<'_>, mount: &Mount, path: &str) -> Result<bool, Error> {
-    if path == CLIENT_PATH {
-        return Ok(ctx.view.stamp(&client::key(ctx.barrier, mount.uuid()))?.is_none());
+impl LoginMethod for Aws {
+    fn kind(&self) -> Method {
+        Method::Aws
     }
-    let name = path.strip_prefix("role/").and_then(|name| method::subject(name).ok());
-    let Some(name) = name else { return Ok(false) };
-    Ok(!named::exists::<role::Role>(ctx, mount, &name)?)
+
+    fn endpoints(&self) -> &'static [Endpoint] {
+        ENDPOINTS
+    }
+
+fn role_of(&self, ctx: &Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Option<String>, Error> {
+Ok(named::in_field(request, "role").or_else(|| login::role_of(ctx, mount, request)))
 }
 
-/// Handles requests about settings and roles.
-///
-/// # Errors
-/// [`Halt::Blocked`]: IAM must be asked first. [`Halt::Refused`]: the request is refused.
-pub fn handle(ctx: &mut Context<'_>, mount: &Mount, request: &MethodRequest<'_>) -> Result<Plan, Halt> {
-    use Operation as O;
-    let path = request.path.strip_suffix('/').unwrap_or(request.path);
-    Ok(match (path, request.operation) {
-        ("role" | "roles", O::List) => named::list::<role::Role>(ctx, mount, request.query)?,
-        (CLIENT_PATH, O::Read) => client::read(ctx, mount)?,
-        (CLIENT_PATH, O::Write) => client::write(ctx, mount, request.body)?,
-        (CLIENT_PATH, O::Delete) => client::delete(ctx, mount)?,
-        (IDENTITY_PATH, O::Read) => identity_config::read(ctx, mount)?,
-        (IDENTITY_PATH, O::Write) => identity_config::write(ctx, mount, request.body)?,
-        ("role" | "roles" | CLIENT_PATH | IDENTITY_PATH, _) => return Err(Error::Unsupported.into()),
-        _ => {
-            let name = method::subject(path.strip_prefix("role/").ok_or(Error::NotFound)?)?;
-            match request.operation {
-                O::Read => role::read(ctx, mount, &name)?,
-                O::Write => role::write(ctx, mount, &name, request)?,
-                O::Delete => named::delete::<role::Role>(ctx, mount, &name)?,
-                _ => return Err(Error::Unsupported.into()),
-            }
-        }
-    })
+fn creates(&self, ctx: &Context<'_>, mount: &Mount, path: &str) -> Result<bool, Error> {
+if path == CLIENT_PATH {
+return Ok(ctx.view.stamp(&client::key(ctx.barrier, mount.uuid()))?.is_none());
+}
+named::creates::<Role>(ctx, mount, "role/", path)
 }
 
 /// The settings of a token's role. It must still be the same role, and be bound to the token's
 /// principal.
-///
-/// # Errors
-/// [`Error::Invalid`]: the role no longer exists, or is no longer bound to the principal.
-pub fn renewal_terms(
-    ctx: &Context<'_>,
-    origin: &LoginOrigin,
-    entry: &TokenEntry,
-) -> Result<RenewalTerms, Error> {
-    let found = named::of_login::<role::Role>(ctx, origin)?;
+fn renewal_terms(&self, ctx: &Context<'_>, origin: &LoginOrigin, entry: &TokenEntry) -> Result<RenewalTerms, Error> {
+    let found = named::of_login::<Role>(ctx, origin)?;
     // The role may have been deleted and created again under the same name.
     let found = found.filter(|(role, _)| entry.meta.get(login::ROLE_ID) == Some(&role.role_id));
     let (role, unchanged) =
@@ -117,8 +101,4 @@ pub fn renewal_terms(
     }
     Ok(RenewalTerms { unchanged, params: role.params })
 }
-
-#[cfg(test)]
-pub mod testing;
-#[cfg(test)]
-mod tests;
+}

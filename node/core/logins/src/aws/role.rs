@@ -1,16 +1,18 @@
 //! `role/NAME`: which IAM principals can log in, and the settings of their tokens.
 
+use conclave_kernel::context::new_uuid;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use conclave_kernel::context::{new_uuid, Context};
-use conclave_access::method::{self, Method};
+use conclave_access::token::Method;
+use conclave_access::method::{self};
 use conclave_kernel::backend::Request;
 use conclave_access::old_names::OldNames;
 use conclave_access::params::TokenParams;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::mount::{Mount, MountTable};
 use conclave_kernel::error::Error;
-use conclave_kernel::effect::Halt;
+use conclave_kernel::external_call::Halt;
 use conclave_kernel::fields::{required_id, self};
 use conclave_kernel::plan::{Plan, Reply};
 use conclave_kernel::stored;
@@ -73,7 +75,7 @@ pub fn write(
     ctx: &mut Context<'_>,
     mount: &Mount,
     name: &str,
-    request: &MethodRequest<'_>,
+    request: &Request<'_>,
 ) -> Result<Plan, Halt> {
     let (body, found) = (request.body, named::load::<Role>(ctx, mount.uuid(), name)?);
     if fields::text(body, "auth_type")?.is_some_and(|kind| kind != IAM) {
@@ -86,7 +88,7 @@ pub fn write(
         Some(found) => found.value,
         None => Role {
             version: Role::VERSION,
-            role_id: uuid(ctx),
+            role_id: new_uuid(ctx),
             bound: Bound::default(),
             params: TokenParams::default(),
             old_names: OldNames::default(),
@@ -97,7 +99,7 @@ pub fn write(
         config.map_or_else(Default::default, |found| (found.revision, found.value));
     let now_ms = ctx.agreed_ms;
     role.bound
-        .apply(body, is_new, |principal| Entry::look_up(principal, &config, request.responses, now_ms))?;
+        .apply(body, is_new, |principal| Entry::look_up(principal, &config, request.responses(), now_ms))?;
     role.old_names.apply(&mut role.params, body, &OLD_NAMES)?;
     let warnings = role.params.warnings(mount);
     let mut txn = named::put(ctx, mount, name, revision, &role)?;

@@ -22,7 +22,7 @@ fn role(arn: &str) -> Value {
 
 /// With a role `web` for [`WEB`], and an STS that says that [`WEB_SESSION`] has signed.
 fn world() -> World {
-    let mut world = World::new();
+    let mut world = World::new(crate::METHODS);
     world.write("aws/role/web", role(WEB)).unwrap();
     world.elsewhere = answer(WEB_SESSION, ACCOUNT, "AROAEXAMPLE:i-1");
     world
@@ -219,7 +219,7 @@ fn metadata_is_what_the_mount_lets_be_told() {
 
 #[test]
 fn settings_are_read_as_they_were_written() {
-    let mut world = World::new();
+    let mut world = World::new(crate::METHODS);
     assert_eq!(world.read("aws/config/client").unwrap_err(), Error::NotFound);
     let identity = json!({
         "iam_alias": "role_id", "iam_metadata": ["account_id", "auth_type"],
@@ -287,7 +287,7 @@ fn roles_are_made_listed_changed_and_deleted() {
 
 #[test]
 fn what_a_role_cannot_be_is_refused() {
-    let mut world = World::new();
+    let mut world = World::new(crate::METHODS);
     for (name, value) in [
         ("auth_type", json!("ec2")),
         // There is no access key to ask IAM with.
@@ -331,7 +331,7 @@ const SECRET: &str = "canary-secret-key";
 /// With an access key for IAM, which knows [`WEB_FULL`], and an STS that says that [`WEB_SESSION`]
 /// has signed.
 fn knowing() -> World {
-    let mut world = World::new();
+    let mut world = World::new(crate::METHODS);
     let keys = json!({ "access_key": "AKIDEXAMPLE", "secret_key": SECRET });
     world.write("aws/config/client", keys).unwrap();
     world.elsewhere = answer(WEB_SESSION, ACCOUNT, "AROAEXAMPLE:i-1");
@@ -464,7 +464,7 @@ fn iam_is_asked_once_also_when_a_minute_ends_meanwhile() {
     let mut world = knowing();
     let body = json!({ "bound_iam_principal_arn": WEB });
     let decide = |world: &mut World| world.decide(Operation::Write, "aws/role/web", &body, None).unwrap();
-    let PlanOutcome::Blocked(ExternalCall::Request(external)) = decide(&mut world) else {
+    let PlanOutcome::Blocked(_, Effect::Request(external)) = decide(&mut world) else {
         panic!("IAM is to be asked")
     };
     world.run(external);
@@ -520,7 +520,7 @@ fn a_token_can_be_renewed_as_long_as_its_role_is_for_its_holder() {
 fn planned(world: &mut World) -> conclave_proto::log::Txn {
     loop {
         match world.decide(Operation::Write, "aws/login", &signed(), None).unwrap() {
-            PlanOutcome::Blocked(ExternalCall::Request(external)) => world.run(external),
+            PlanOutcome::Blocked(_, Effect::Request(external)) => world.run(external),
             PlanOutcome::Ready(plan) => return plan.txn,
             _ => panic!("neither asked nor done"),
         }

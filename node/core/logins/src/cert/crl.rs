@@ -1,6 +1,7 @@
 //! `crls`: certificate revocation lists (CRLs). As in Vault, an operator uploads them, so neither
 //! their signatures nor their age are checked.
 
+use crate::named;
 use rustls_pki_types::CertificateRevocationListDer;
 use rustls_pki_types::pem::PemObject as _;
 use serde::{Deserialize, Serialize};
@@ -73,12 +74,9 @@ pub fn list(ctx: &Context<'_>, mount: &Mount, query: &Query) -> Result<Plan, Err
 
 /// # Errors
 /// As the rules say.
-pub fn handle(
-    ctx: &mut Context<'_>,
-    mount: &Mount,
-    name: &str,
-    request: &MethodRequest<'_>,
-) -> Result<Plan, Error> {
+pub fn handle(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+    let name = named::in_path(request)?;
+    let name = name.as_str();
     let no_such = || Error::invalid(format!("no such CRL {name}"));
     let mut settings = config::load(ctx, mount.uuid())?;
     match request.operation {

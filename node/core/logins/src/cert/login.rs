@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 
 use conclave_access::login::{Accepted, AcceptedLogin, plan_login};
-use conclave_access::method::{self, Method};
+use conclave_access::token::Method;
+use conclave_access::method::{self};
 use conclave_kernel::backend::Request;
 use conclave_access::token::LoginOrigin;
 use conclave_kernel::mount::Mount;
 use conclave_kernel::error::Error;
-use conclave_kernel::effect::Halt;
+use conclave_kernel::external_call::Halt;
 use conclave_kernel::fields::{self, unknown_warning};
 use conclave_kernel::context::Context;
 
@@ -30,14 +31,14 @@ const FIELDS: [&str; 1] = ["name"];
 pub fn login(
     ctx: &mut Context<'_>,
     mount: &Mount,
-    request: &MethodRequest<'_>,
+    request: &Request<'_>,
 ) -> Result<AcceptedLogin, Halt> {
     let settings = config::load(ctx, mount.uuid())?;
     let shown = Shown::read(request.certificates, ctx.agreed_ms)?;
     let name = fields::text(request.body, "name")?.filter(|name| !name.is_empty());
     // With an invalid role name, the login finds no role.
     let name = name.map(|name| method::subject(&name).unwrap_or_default());
-    let taken = trial::role(ctx, mount.uuid(), &shown, &settings, name.as_deref(), request.responses)?;
+    let taken = trial::role(ctx, mount.uuid(), &shown, &settings, name.as_deref(), request.responses())?;
     let (leaf, role) = (&shown.leaf, &taken.role);
     if leaf.common_name.is_empty() {
         return Err(Error::invalid("missing name in alias: the certificate has no common name").into());
@@ -72,10 +73,10 @@ pub fn login(
 }
 
 /// The role of a login that names none, found in the same way as by the login itself.
-pub fn role_of(ctx: &Context<'_>, mount: &Mount, request: &MethodRequest<'_>) -> Option<String> {
+pub fn role_of(ctx: &Context<'_>, mount: &Mount, request: &Request<'_>) -> Option<String> {
     let settings = config::load(ctx, mount.uuid()).ok()?;
     let shown = Shown::read(request.certificates, ctx.agreed_ms).ok()?;
-    let taken = trial::role(ctx, mount.uuid(), &shown, &settings, None, request.responses).ok()?;
+    let taken = trial::role(ctx, mount.uuid(), &shown, &settings, None, request.responses()).ok()?;
     Some(taken.role.value.name)
 }
 

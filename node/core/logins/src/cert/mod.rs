@@ -12,81 +12,66 @@ mod renewal;
 mod role;
 mod trial;
 mod trust;
+#[cfg(test)]
+mod tests;
 
-use conclave_access::login::policies_of;
-use conclave_access::method::{self, RenewalTerms};
-use conclave_kernel::backend::{Request, Endpoint};
-use conclave_access::token::{LoginOrigin, TokenEntry};
-use conclave_kernel::mount::Mount;
-use conclave_kernel::error::Error;
-use conclave_kernel::operation::Operation::{Delete, List, Read, Write, self};
+use conclave_access::method::{LoginMethod, RenewalTerms};
+use conclave_access::token::{LoginOrigin, Method, TokenEntry};
+use conclave_kernel::backend::endpoint::{on, with_effects};
+use conclave_kernel::backend::{Endpoint, Request};
 use conclave_kernel::context::Context;
-use conclave_kernel::plan::{Plan, Reply};
+use conclave_kernel::error::Error;
+use conclave_kernel::mount::Mount;
+use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
+use conclave_kernel::external_call::{ExternalResponses, Halt};
+use bytes::Bytes;
+use conclave_access::login::policies_of;
+use conclave_proto::log::Precondition;
 
-pub use self::login::{login, role_of};
-pub use self::renewal::may_renew;
-use crate::named;
+use self::role::Role;
+use crate::named::{self, TOKEN_FIELDS};
+use crate::outcome::LoginOutcome;
 
-pub const ENDPOINTS: &[Endpoint] = &[
-    Endpoint::login(&[Write], "login", "Log in with the client's TLS certificate."),
-    Endpoint::new(&[Read, Write], "config", "Read or change the settings for all roles."),
-    Endpoint::new(&[List], "certs", "List roles."),
-    Endpoint::new(&[Read, Write, Delete], "certs/{name}", "Create, read, update or delete a role."),
-    Endpoint::new(&[List], "crls", "List certificate revocation lists (CRLs)."),
-    Endpoint::new(&[Read, Write, Delete], "crls/{name}", "Create, read, replace or delete a CRL."),
+pub struct Cert;
+
+const ENDPOINTS: &[Endpoint] = &[
+    Endpoint::new("login", "Log in with the client's TLS certificate.", &[with_effects(Write, |ctx, mount, request| LoginOutcome::of(login::login(ctx, mount, request))?.complete(ctx, mount, request))]).open(),
+    Endpoint::new("config", "Read or change the settings for all roles.", &[on(Read, |ctx, mount, _| config::read(ctx, mount)), on(Write, |ctx, mount, request| config::write(ctx, mount, request.body))]).fields(&[
+            "disable_binding enable_identity_alias_metadata enable_metadata_on_failures ocsp_cache_size role_cache_size",
+        ]),
+    Endpoint::new("certs", "List roles.", &[on(List, |ctx, mount, request| named::list::<Role>(ctx, mount, request.query))]),
+    Endpoint::new("certs/{name}", "Create, read, update or delete a role.", &[on(Read, |ctx, mount, request| named::read(ctx, mount, request, Role::show)), on(Write, |ctx, mount, request| role::write(ctx, mount, &named::in_path(request)?, request.body)), on(Delete, |ctx, mount, request| named::delete::<Role>(ctx, mount, &named::in_path(request)?))]).fields(&[
+            TOKEN_FIELDS,
+            "name ttl max_ttl lease period bound_cidrs certificate display_name allowed_common_names \
+            allowed_dns_sans allowed_email_sans allowed_metadata_extensions allowed_names \
+            allowed_organizational_units allowed_organizations allowed_uri_sans required_extensions \
+            ocsp_ca_certificates ocsp_enabled ocsp_fail_open ocsp_max_retries ocsp_query_all_servers \
+            ocsp_servers_override ocsp_this_update_max_age",
+        ]),
+    Endpoint::new("crls", "List certificate revocation lists (CRLs).", &[on(List, |ctx, mount, request| crl::list(ctx, mount, request.query))]),
+    Endpoint::new("crls/{name}", "Create, read, replace or delete a CRL.", &[on(Read, crl::handle), on(Write, crl::handle), on(Delete, crl::handle)]).fields(&["name crl url"]),
 ];
 
-/// Whether a write creates a record, so that policies must allow `create`: never, for this method.
-///
-/// # Errors
-/// [`Error::View`].
-pub fn creates(_ctx: &Context<'_>, _mount: &Mount, _path: &str) -> Result<bool, Error> {
-    // As in OpenBao, which does not check whether the role exists.
-    Ok(false)
+impl LoginMethod for Cert {
+    fn kind(&self) -> Method {
+        Method::Cert
+    }
+
+    fn endpoints(&self) -> &'static [Endpoint] {
+        ENDPOINTS
+    }
+
+fn role_of(&self, ctx: &Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Option<String>, Error> {
+Ok(named::in_field(request, "name").or_else(|| login::role_of(ctx, mount, request)))
 }
 
-/// Handles requests about roles, CRLs and settings.
-///
-/// # Errors
-/// As the rules say.
-pub fn handle(ctx: &mut Context<'_>, mount: &Mount, request: &MethodRequest<'_>) -> Result<Plan, Error> {
-    use Operation as O;
-    let path = request.path.strip_suffix('/').unwrap_or(request.path);
-    match (path, request.operation) {
-        ("certs", O::List) => {
-            return named::list::<role::Role>(ctx, mount, request.query);
-        }
-        ("crls", O::List) => return crl::list(ctx, mount, request.query),
-        ("config", O::Read) => return config::read(ctx, mount),
-        ("config", O::Write) => return config::write(ctx, mount, request.body),
-        ("certs" | "crls" | "config", _) => return Err(Error::Unsupported),
-        _ => {}
-    }
-    if let Some(name) = path.strip_prefix("crls/") {
-        return crl::handle(ctx, mount, &method::subject(name)?, request);
-    }
-    let name = method::subject(path.strip_prefix("certs/").ok_or(Error::NotFound)?)?;
-    match request.operation {
-        O::Read => {
-            let found = named::load::<role::Role>(ctx, mount.uuid(), &name)?.ok_or(Error::NotFound)?;
-            Ok(Reply::json(&found.value.show()).into())
-        }
-        O::Write => role::write(ctx, mount, &name, request.body),
-        O::Delete => named::delete::<role::Role>(ctx, mount, &name),
-        _ => Err(Error::Unsupported),
-    }
+fn check_renewal(&self, ctx: &Context<'_>, origin: &LoginOrigin, entry: &TokenEntry, certificates: Option<&[Bytes]>, responses: &ExternalResponses) -> Result<Option<Precondition>, Halt> {
+renewal::may_renew(ctx, origin, entry, certificates, responses).map(Some)
 }
 
 /// The settings of a token's role. The role must still exist and have the token's policies.
-///
-/// # Errors
-/// [`Error::Invalid`]: the role was deleted, or has other policies.
-pub fn renewal_terms(
-    ctx: &Context<'_>,
-    origin: &LoginOrigin,
-    entry: &TokenEntry,
-) -> Result<RenewalTerms, Error> {
-    let found = named::of_login::<role::Role>(ctx, origin)?;
+fn renewal_terms(&self, ctx: &Context<'_>, origin: &LoginOrigin, entry: &TokenEntry) -> Result<RenewalTerms, Error> {
+    let found = named::of_login::<Role>(ctx, origin)?;
     let (role, unchanged) =
         found.ok_or_else(|| Error::invalid("the role of this token no longer exists, cannot renew"))?;
     if policies_of(&role.params)? != entry.policies {
@@ -94,6 +79,4 @@ pub fn renewal_terms(
     }
     Ok(RenewalTerms { unchanged, params: role.params })
 }
-
-#[cfg(test)]
-mod tests;
+}

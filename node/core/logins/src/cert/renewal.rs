@@ -7,7 +7,7 @@ use conclave_proto::log::Precondition;
 use conclave_access::token::{LoginOrigin, TokenEntry};
 use conclave_kernel::error::Error;
 use conclave_kernel::external_call::ExternalResponses;
-use conclave_kernel::effect::Halt;
+use conclave_kernel::external_call::Halt;
 use conclave_kernel::context::Context;
 
 use super::{config, trial};

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use rustls_pki_types::CertificateDer;
 use conclave_kernel::error::Error;
 use conclave_kernel::external_call::{ExternalRequest, ExternalResponses};
-use conclave_kernel::effect::Halt;
+use conclave_kernel::external_call::Halt;
 use conclave_kernel::context::Context;
 use conclave_kernel::stored::{self, Stored};
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use conclave_kernel::fields::glob;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -83,19 +84,6 @@ pub fn metadata(
         }
     }
     Ok(metadata)
-}
-
-/// Whether all of `text` matches `pattern`, in which each `*` matches any text.
-pub fn glob(pattern: &str, text: &str) -> bool {
-    let mut parts = pattern.split('*');
-    let Some(mut rest) = text.strip_prefix(parts.next().unwrap_or_default()) else { return false };
-    let Some(last) = parts.next_back() else { return rest.is_empty() };
-    for part in parts {
-        // The first match leaves the most text for the remaining parts.
-        let Some(at) = rest.find(part) else { return false };
-        rest = &rest[at + part.len()..];
-    }
-    rest.ends_with(last)
 }
 
 #[cfg(test)]

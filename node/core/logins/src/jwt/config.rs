@@ -8,16 +8,16 @@ use conclave_kernel::backend::Request;
 use conclave_kernel::crypto::{Barrier, Kind};
 use conclave_kernel::mount::Mount;
 use conclave_kernel::error::Error;
-use conclave_kernel::effect::Halt;
+use conclave_kernel::external_call::Halt;
 use conclave_kernel::external_call::{holds_authorities, is_url};
 use conclave_kernel::fields;
 use conclave_kernel::context::Context;
 use conclave_kernel::plan::{Plan, Reply};
 use conclave_kernel::stored::{self, Stored};
 
-use crate::jose::document::{Library, Unread, WELL_KNOWN};
+use conclave_keys::jose::document::{Library, Unread, WELL_KNOWN};
 use super::provider::{self, Provider};
-use crate::jose::{Algorithm, Key};
+use conclave_keys::jose::{Algorithm, Key};
 
 /// Version of the record's form: every field that came later has a default.
 const VERSION: u32 = 1;
@@ -108,13 +108,13 @@ pub fn load(ctx: &Context<'_>, mount: &Mount) -> Result<Option<Stored<Config>>, 
 
 /// The settings without the client secret, and whether the provider's discovery document can be
 /// read.
-pub fn read(ctx: &Context<'_>, mount: &Mount, request: &MethodRequest<'_>) -> Result<Plan, Halt> {
+pub fn read(ctx: &Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Halt> {
     let config = load(ctx, mount)?.ok_or(Error::NotFound)?.value;
     let mut shown = config.show();
     let checked = match &config.signer {
         Signer::Discovered { url, ca_pem } => {
             let library =
-                Library { responses: request.responses, authorities: ca_pem, bearer: "", anew: false };
+                Library { responses: request.responses(), authorities: ca_pem, bearer: "", anew: false };
             Provider::discover(&library, url).map(drop)
         }
         _ => Ok(()),
@@ -133,12 +133,12 @@ pub fn read(ctx: &Context<'_>, mount: &Mount, request: &MethodRequest<'_>) -> Re
 
 /// Replaces the settings. The issuer's documents must be readable now, unless
 /// `skip_jwks_validation` is true.
-pub fn write(ctx: &mut Context<'_>, mount: &Mount, request: &MethodRequest<'_>) -> Result<Plan, Halt> {
+pub fn write(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Halt> {
     let found = load(ctx, mount)?;
     let mut warnings = Vec::new();
     let config = Config::of(request.body, found.as_ref().map(|found| &found.value), &mut warnings)?;
     let skip = fields::boolean(request.body, "skip_jwks_validation")?.unwrap_or(false);
-    match provider::check(&config, request.responses) {
+    match provider::check(&config, request.responses()) {
         Ok(()) => {}
         Err(Unread::Halt(halt)) => return Err(halt),
         Err(Unread::Bad(cause)) => {

@@ -9,17 +9,17 @@ use zeroize::Zeroizing;
 use conclave_kernel::backend::Request;
 use conclave_kernel::error::Error;
 use conclave_kernel::external_call::{ExternalRequest, Task};
-use conclave_kernel::effect::Halt;
+use conclave_kernel::external_call::Halt;
 use conclave_kernel::context::Context;
 use conclave_kernel::strict_json as json;
 
 use super::config::Config;
-use crate::jose::document::{Unread, body};
+use conclave_keys::jose::document::{Unread, body};
 use super::login::now_s;
 use super::oidc::{Flow, Sent, failed};
 use super::provider::Provider;
 use super::role::Role;
-use crate::jose::{Expected, Unverified, audiences, verify_by};
+use conclave_keys::jose::{Expected, Unverified, audiences, verify_by};
 
 /// Begins the error message for a token that is refused; user interfaces look for it.
 const UNVERIFIED: &str = "Token verification failed. ";
@@ -36,7 +36,7 @@ pub fn claims(
     flow: &Flow<'_>,
     config: &Config,
     role: &Role,
-    request: &MethodRequest<'_>,
+    request: &Request<'_>,
     sent: &Sent,
     code: &str,
 ) -> Result<Value, Halt> {
@@ -47,7 +47,7 @@ pub fn claims(
     let provider = Provider::discover(&flow.library(request, false), flow.issuer).map_err(refuse)?;
     let url = provider.token_url.clone();
     let url = url.ok_or_else(|| refuse(Unread::Bad("the provider has no token_endpoint".to_owned())))?;
-    let outcome = request.responses.outcome(exchange(flow, &provider, url, sent, code))?;
+    let outcome = request.responses().outcome(exchange(flow, &provider, url, sent, code))?;
     let answer = body(outcome)
         .and_then(|body| json::object(body).ok_or_else(|| Unread::Bad("the answer is malformed".to_owned())));
     let answer = answer.map_err(refuse)?;
@@ -56,7 +56,7 @@ pub fn claims(
     let mut claims = verify(ctx, flow, config, role, request, &provider, token)?;
     check(ctx, flow, role, sent, &claims)?;
     if let (Some(url), Some(access)) = (provider.user_url, text("access_token")) {
-        complete(&mut claims, request.responses.outcome(about_user(flow, url, access))?);
+        complete(&mut claims, request.responses().outcome(about_user(flow, url, access))?);
     }
     claims.remove("nonce");
     Ok(Value::Object(claims))
@@ -105,7 +105,7 @@ fn verify(
     flow: &Flow<'_>,
     config: &Config,
     role: &Role,
-    request: &MethodRequest<'_>,
+    request: &Request<'_>,
     provider: &Provider,
     token: &str,
 ) -> Result<Map<String, Value>, Halt> {

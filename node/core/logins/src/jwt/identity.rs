@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 use conclave_access::login::{Accepted, AcceptedLogin, plan_login};
-use conclave_access::method::Method;
+use conclave_access::token::Method;
 use conclave_kernel::backend::Request;
 use conclave_access::token::LoginOrigin;
 use conclave_kernel::mount::Mount;
@@ -79,7 +79,7 @@ pub fn plan(
     ctx: &mut Context<'_>,
     mount: &Mount,
     method: Method,
-    request: &MethodRequest<'_>,
+    request: &Request<'_>,
     role: (&str, &Role),
     known: Known,
     warnings: Vec<String>,

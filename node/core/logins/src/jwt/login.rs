@@ -2,23 +2,24 @@
 
 use conclave_faults::{Bug, planted};
 use conclave_access::login::AcceptedLogin;
-use conclave_access::method::{self, Method};
+use conclave_access::token::Method;
+use conclave_access::method::{self};
 use conclave_kernel::backend::Request;
 use conclave_access::params::is_within;
 use conclave_kernel::mount::Mount;
 use conclave_kernel::error::Error;
 use conclave_kernel::external_call::ExternalResponses;
-use conclave_kernel::effect::Halt;
+use conclave_kernel::external_call::Halt;
 use conclave_kernel::fields::{self, unknown_warning};
 use conclave_kernel::context::Context;
 use conclave_kernel::stored::Stored;
 use serde_json::Value;
 
 use super::config::{self, Config, Signer};
-use crate::jose::document::Unread;
+use conclave_keys::jose::document::Unread;
 use super::role::{self, Role, RoleType};
 use super::{identity, provider};
-use crate::jose::{Expected, Unverified, Verified, audiences, verify_by};
+use conclave_keys::jose::{Expected, Unverified, Verified, audiences, verify_by};
 use crate::named;
 
 const FIELDS: [&str; 2] = ["role", "jwt"];
@@ -36,7 +37,7 @@ pub fn login(
     ctx: &mut Context<'_>,
     mount: &Mount,
     method: Method,
-    request: &MethodRequest<'_>,
+    request: &Request<'_>,
 ) -> Result<AcceptedLogin, Halt> {
     let config = config::load(ctx, mount)?.ok_or_else(|| Error::invalid("could not load configuration"))?;
     let (name, role) = role_of(ctx, mount, &config.value, request)?;
@@ -46,7 +47,7 @@ pub fn login(
     let token = fields::jwt(request.body, "jwt")?;
     let token = token.ok_or_else(|| Error::invalid("missing token"))?;
     expect_from(&role.value, request)?;
-    let (algorithm, claims) = verify(&config.value, request.responses, &token)?;
+    let (algorithm, claims) = verify(&config.value, request.responses(), &token)?;
     let audiences_bound = role.value.bound_audiences.as_deref().unwrap_or_default();
     let expected = Expected {
         algorithms: &config.value.algorithms,
@@ -78,7 +79,7 @@ pub fn role_of(
     ctx: &Context<'_>,
     mount: &Mount,
     config: &Config,
-    request: &MethodRequest<'_>,
+    request: &Request<'_>,
 ) -> Result<(String, Stored<Role>), Error> {
     let named = fields::text(request.body, "role")?.filter(|name| !name.is_empty());
     let named = named.unwrap_or_else(|| config.default_role.clone());
@@ -93,7 +94,7 @@ pub fn role_of(
 }
 
 /// Checks that the role allows the caller's address, before any other server is asked.
-pub fn expect_from(role: &Role, request: &MethodRequest<'_>) -> Result<(), Error> {
+pub fn expect_from(role: &Role, request: &Request<'_>) -> Result<(), Error> {
     let bound = &role.params.bound_cidrs;
     if bound.is_empty() || is_within(bound, request.from) { Ok(()) } else { Err(Error::Denied) }
 }

@@ -3,138 +3,86 @@
 
 mod claims;
 mod config;
-mod document;
 mod exchange;
 mod identity;
 mod login;
 mod oidc;
 mod provider;
 mod role;
+#[cfg(test)]
+mod tests;
 
-use conclave_access::method::{self, LoginOutcome, Method, RenewalTerms};
-use conclave_kernel::backend::{Request, Endpoint};
-use conclave_access::token::LoginOrigin;
-use conclave_kernel::mount::Mount;
-use conclave_kernel::error::Error;
-use conclave_kernel::operation::Operation::{Delete, List, Read, Write, self};
+use conclave_access::method::{LoginMethod, RenewalTerms};
+use conclave_access::token::{LoginOrigin, Method, TokenEntry};
+use conclave_kernel::backend::endpoint::{on, with_effects};
+use conclave_kernel::backend::{Endpoint, Request};
 use conclave_kernel::context::Context;
-use conclave_kernel::plan::{PlanOutcome, Reply};
-use conclave_kernel::query::Query;
+use conclave_kernel::error::Error;
+use conclave_kernel::mount::Mount;
+use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
+use conclave_kernel::plan::PlanOutcome;
 
-pub use self::claims::glob;
 pub use self::config::since_format;
-pub use crate::jose::document::{Library, Unread};
-use crate::named;
+use self::role::Role;
+use crate::named::{self, TOKEN_FIELDS};
+use crate::outcome::LoginOutcome;
 
-const LOGIN: &str = "login";
-const AUTH_URL: &str = "oidc/auth_url";
+/// With the name that it is mounted by.
+pub struct Jwt(pub Method);
+
 const CALLBACK: &str = "oidc/callback";
 
-pub const ENDPOINTS: &[Endpoint] = &[
-    Endpoint::login(&[Write], LOGIN, "Log in with a JWT of a trusted issuer."),
-    Endpoint::login(&[Write], AUTH_URL, "Return the URL for a login at the OpenID Connect provider."),
-    Endpoint::login(&[Read, Write], CALLBACK, "Complete a login after the provider has sent the user back."),
-    Endpoint::new(&[Read, Write], "config", "Read or change the trusted issuer or OpenID Connect provider."),
-    Endpoint::new(&[List], "role", "List roles."),
-    Endpoint::new(&[Read, Write, Delete], "role/{name}", "Create, read, update or delete a role."),
+const ENDPOINTS: &[Endpoint] = &[
+    Endpoint::new("login", "Log in with a JWT of a trusted issuer.", &[with_effects(Write, |ctx, mount, request| LoginOutcome::of(login::login(ctx, mount, kind(mount)?, request))?.complete(ctx, mount, request))]).open(),
+    Endpoint::new("oidc/auth_url", "Return the URL for a login at the OpenID Connect provider.", &[with_effects(Write, |ctx, mount, request| PlanOutcome::of(oidc::auth_url(ctx, mount, request)))]).open(),
+    Endpoint::new(CALLBACK, "Complete a login after the provider has sent the user back.", &[with_effects(Read, |ctx, mount, request| oidc::callback(ctx, mount, kind(mount)?, request)?.complete(ctx, mount, request)), on(Write, |ctx, mount, request| oidc::posted(ctx, mount, request))]).open(),
+    Endpoint::new("config", "Read or change the trusted issuer or OpenID Connect provider.", &[with_effects(Read, |ctx, mount, request| PlanOutcome::of(config::read(ctx, mount, request))), with_effects(Write, |ctx, mount, request| PlanOutcome::of(config::write(ctx, mount, request)))]).fields(&[
+            "bound_issuer default_role jwks_ca_pem jwks_pairs jwks_url jwt_supported_algs jwt_validation_pubkeys \
+            namespace_in_state oidc_client_id oidc_client_secret oidc_discovery_ca_pem oidc_discovery_url \
+            oidc_response_mode oidc_response_types override_allowed_server_names provider_config \
+            skip_jwks_validation unsupported_critical_cert_extensions",
+        ]),
+    Endpoint::new("role", "List roles.", &[on(List, |ctx, mount, request| named::list::<Role>(ctx, mount, request.query))]),
+    Endpoint::new("role/{name}", "Create, read, update or delete a role.", &[on(Read, |ctx, mount, request| named::read(ctx, mount, request, Role::show)), on(Write, |ctx, mount, request| role::write(ctx, mount, &named::in_path(request)?, request.body)), on(Delete, |ctx, mount, request| named::delete::<Role>(ctx, mount, &named::in_path(request)?))]).fields(&[
+            TOKEN_FIELDS,
+            "name ttl max_ttl period num_uses bound_cidrs allowed_redirect_uris bound_audiences bound_claims \
+            bound_claims_type bound_subject callback_mode claim_mappings clock_skew_leeway expiration_leeway \
+            groups_claim max_age not_before_leeway oidc_disable_confirmation oidc_scopes poll_interval role_type \
+            token_policies_template_claims user_claim user_claim_json_pointer verbose_oidc_logging",
+        ]),
 ];
 
-/// Whether a client without a token may call this.
-pub fn is_login(path: &str) -> bool {
-    matches!(path, LOGIN | AUTH_URL | CALLBACK)
+fn kind(mount: &Mount) -> Result<Method, Error> {
+Method::of(mount).ok_or(Error::NotFound)
 }
 
-/// The role of a login whose request names `named`, or no role.
-///
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
-pub fn role_of(
-    ctx: &Context<'_>,
-    mount: &Mount,
-    path: &str,
-    query: &Query,
-    named: Option<String>,
-) -> Result<Option<String>, Error> {
-    match (path, named) {
-        // The role is in the state, whatever the request names.
-        (CALLBACK, _) => Ok(oidc::role_in_state(ctx, mount, query)),
-        (_, None) => Ok(config::load(ctx, mount)?.map(|config| config.value.default_role)),
-        (_, named) => Ok(named),
+impl LoginMethod for Jwt {
+    fn kind(&self) -> Method {
+        self.0
     }
-}
 
-/// Whether a write creates a role.
-///
-/// # Errors
-/// [`Error::View`].
-pub fn creates(ctx: &Context<'_>, mount: &Mount, path: &str) -> Result<bool, Error> {
-    let name = path.strip_prefix("role/").and_then(|name| method::subject(name).ok());
-    let Some(name) = name else { return Ok(false) };
-    Ok(!named::exists::<role::Role>(ctx, mount, &name)?)
-}
-
-/// Handles requests that need no token.
-///
-/// # Errors
-/// As the rules say.
-pub fn login(
-    ctx: &mut Context<'_>,
-    mount: &Mount,
-    method: Method,
-    request: &MethodRequest<'_>,
-) -> Result<LoginOutcome, Error> {
-    match (request.path, request.operation) {
-        (LOGIN, Operation::Write) => LoginOutcome::of(login::login(ctx, mount, method, request)),
-        (AUTH_URL, Operation::Write) => PlanOutcome::of(oidc::auth_url(ctx, mount, request)).map(Into::into),
-        (CALLBACK, Operation::Read) => oidc::callback(ctx, mount, method, request),
-        (CALLBACK, Operation::Write) => Ok(PlanOutcome::Ready(oidc::posted(ctx, mount, request)?).into()),
-        _ => Err(Error::Unsupported),
+    fn endpoints(&self) -> &'static [Endpoint] {
+        ENDPOINTS
     }
+
+fn role_of(&self, ctx: &Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Option<String>, Error> {
+match (request.path, named::in_field(request, "role")) {
+// The role is in the state, whatever the request names.
+(CALLBACK, _) => Ok(oidc::role_in_state(ctx, mount, request.query)),
+(_, None) => Ok(config::load(ctx, mount)?.map(|config| config.value.default_role)),
+(_, named) => Ok(named),
+}
 }
 
-/// Handles requests about the settings and roles.
-///
-/// # Errors
-/// As the rules say.
-pub fn handle(
-    ctx: &mut Context<'_>,
-    mount: &Mount,
-    request: &MethodRequest<'_>,
-) -> Result<PlanOutcome, Error> {
-    use Operation as O;
-    let path = request.path.strip_suffix('/').unwrap_or(request.path);
-    match (path, request.operation) {
-        ("config", O::Read) => return PlanOutcome::of(config::read(ctx, mount, request)),
-        ("config", O::Write) => return PlanOutcome::of(config::write(ctx, mount, request)),
-        ("role", O::List) => {
-            return named::list::<role::Role>(ctx, mount, request.query).map(PlanOutcome::Ready);
-        }
-        ("config" | "role", _) => return Err(Error::Unsupported),
-        _ => {}
-    }
-    let name = method::subject(path.strip_prefix("role/").ok_or(Error::NotFound)?)?;
-    let plan = match request.operation {
-        O::Read => Reply::json(
-            &named::load::<role::Role>(ctx, mount.uuid(), &name)?.ok_or(Error::NotFound)?.value.show(),
-        )
-        .into(),
-        O::Write => role::write(ctx, mount, &name, request.body)?,
-        O::Delete => named::delete::<role::Role>(ctx, mount, &name)?,
-        _ => return Err(Error::Unsupported),
-    };
-    Ok(PlanOutcome::Ready(plan))
+fn creates(&self, ctx: &Context<'_>, mount: &Mount, path: &str) -> Result<bool, Error> {
+named::creates::<Role>(ctx, mount, "role/", path)
 }
 
 /// The settings of a token's role.
-///
-/// # Errors
-/// [`Error::Invalid`]: the role no longer exists.
-pub fn renewal_terms(ctx: &Context<'_>, origin: &LoginOrigin) -> Result<RenewalTerms, Error> {
-    let found = named::of_login::<role::Role>(ctx, origin)?;
+fn renewal_terms(&self, ctx: &Context<'_>, origin: &LoginOrigin, _: &TokenEntry) -> Result<RenewalTerms, Error> {
+    let found = named::of_login::<Role>(ctx, origin)?;
     let (role, unchanged) =
         found.ok_or_else(|| Error::invalid("the role of this token no longer exists, cannot renew"))?;
     Ok(RenewalTerms { unchanged, params: role.params })
 }
-
-#[cfg(test)]
-mod tests;
+}

@@ -16,12 +16,14 @@ use subtle::ConstantTimeEq as _;
 use url::Url;
 use zeroize::Zeroizing;
 use conclave_access::login::AcceptedLogin;
-use conclave_access::method::{LoginOutcome, Method};
+use conclave_access::token::Method;
+use crate::outcome::LoginOutcome;
+use conclave_access::method::{};
 use conclave_kernel::backend::Request;
 use conclave_kernel::crypto::{Carried, Kind};
 use conclave_kernel::mount::Mount;
 use conclave_kernel::error::Error;
-use conclave_kernel::effect::Halt;
+use conclave_kernel::external_call::Halt;
 use conclave_kernel::external_call::URL_BYTES_MAX;
 use conclave_kernel::fields;
 use conclave_kernel::context::Context;
@@ -30,7 +32,7 @@ use conclave_kernel::query::Query;
 use conclave_kernel::stored::{self, Stored};
 
 use super::config::{self, Client, Config, Signer};
-use crate::jose::document::{Library, Unread};
+use conclave_keys::jose::document::{Library, Unread};
 use super::login::{expect_from, role_of};
 use super::provider::Provider;
 use super::role::{self, Role};
@@ -95,8 +97,8 @@ impl<'a> Flow<'a> {
         }
     }
 
-    pub fn library<'l>(&'l self, request: &MethodRequest<'l>, anew: bool) -> Library<'l> {
-        Library { responses: request.responses, authorities: self.authorities, bearer: "", anew }
+    pub fn library<'l>(&'l self, request: &Request<'l>, anew: bool) -> Library<'l> {
+        Library { responses: request.responses(), authorities: self.authorities, bearer: "", anew }
     }
 }
 
@@ -127,7 +129,7 @@ struct UsedState {}
 
 /// Returns the URL for the user's login at the provider. If `redirect_uri` is not allowed, the URL
 /// is empty, and the response does not reveal why, since clients need no token.
-pub fn auth_url(ctx: &mut Context<'_>, mount: &Mount, request: &MethodRequest<'_>) -> Result<Plan, Halt> {
+pub fn auth_url(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Halt> {
     let config = config::load(ctx, mount)?.ok_or_else(|| Error::invalid("could not load configuration"))?;
     let flow = Flow::of(&config.value)?;
     let (role_name, role) = role_of(ctx, mount, &config.value, request)?;
@@ -222,7 +224,7 @@ pub fn callback(
     ctx: &mut Context<'_>,
     mount: &Mount,
     method: Method,
-    request: &MethodRequest<'_>,
+    request: &Request<'_>,
 ) -> Result<LoginOutcome, Error> {
     let config = config::load(ctx, mount)?.ok_or_else(|| failed("Could not load configuration"))?;
     let sent = sent(ctx, mount, request.query).ok_or_else(|| failed("Expired or missing OAuth state."))?;
@@ -250,7 +252,7 @@ pub fn callback(
 /// # Errors
 /// [`Error::Unsupported`]: the mount has another response mode. [`Error::Invalid`]: the state is unknown or
 /// expired, or the form has an error instead of a code.
-pub fn posted(ctx: &Context<'_>, mount: &Mount, request: &MethodRequest<'_>) -> Result<Plan, Error> {
+pub fn posted(ctx: &Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
     let config = config::load(ctx, mount)?.ok_or_else(|| failed("Could not load configuration"))?;
     if !config.value.is_form_post() {
         return Err(Error::Unsupported);
@@ -292,7 +294,7 @@ fn finish(
     ctx: &mut Context<'_>,
     mount: &Mount,
     method: Method,
-    request: &MethodRequest<'_>,
+    request: &Request<'_>,
     config: &Stored<Config>,
     sent: &Sent,
 ) -> Result<AcceptedLogin, Halt> {

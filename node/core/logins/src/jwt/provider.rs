@@ -4,8 +4,8 @@ use serde_json::Value;
 use conclave_kernel::external_call::{ExternalResponses, is_url};
 
 use super::config::{Config, Signer};
-use crate::jose::document::{Library, Unread, WELL_KNOWN};
-use crate::jose::{Key, KeySet};
+use conclave_keys::jose::document::{Library, Unread, WELL_KNOWN};
+use conclave_keys::jose::{Key, KeySet};
 
 /// The contents of a provider's discovery document.
 pub struct Provider {

@@ -15,7 +15,7 @@ use conclave_kernel::context::Context;
 use conclave_kernel::plan::{Plan, Reply};
 
 use super::claims::{Comparison, listed};
-use crate::jose::{CLOCK_SKEW_S_MAX, LEEWAY_S_MAX, Leeways};
+use conclave_keys::jose::{CLOCK_SKEW_S_MAX, LEEWAY_S_MAX, Leeways};
 use crate::named::{self, Named};
 
 /// Maximum number of entries in a list or map.

@@ -6,7 +6,7 @@ use rustls_pki_types::pem::PemObject as _;
 use zeroize::Zeroizing;
 use conclave_kernel::error::Error;
 use conclave_kernel::external_call::{ExternalRequest, ExternalResponses, PodFile, holds_authorities};
-use conclave_kernel::effect::Halt;
+use conclave_kernel::external_call::Halt;
 
 use super::config::Config;
 

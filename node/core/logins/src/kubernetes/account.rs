@@ -3,7 +3,7 @@
 
 use serde_json::{Map, Value};
 
-use crate::jose::audiences;
+use conclave_keys::jose::audiences;
 
 #[derive(Debug, PartialEq, Eq)]
 pub struct Account {

@@ -7,7 +7,7 @@ use conclave_kernel::backend::Request;
 use conclave_kernel::crypto::{Barrier, Kind};
 use conclave_kernel::mount::Mount;
 use conclave_kernel::error::Error;
-use conclave_kernel::effect::Halt;
+use conclave_kernel::external_call::Halt;
 use conclave_kernel::external_call::{holds_authorities, is_secret, is_url};
 use conclave_kernel::fields;
 use conclave_kernel::context::Context;
@@ -16,7 +16,7 @@ use conclave_kernel::stored::{self, Stored};
 
 use super::access::Access;
 use super::keys;
-use crate::jose::Key;
+use conclave_keys::jose::Key;
 
 /// Version of the record's form: every field that came later has a default.
 const VERSION: u32 = 1;
@@ -82,11 +82,11 @@ pub fn read(ctx: &Context<'_>, mount: &Mount) -> Result<Plan, Error> {
 }
 
 /// Replaces the settings. Missing ones must be available from the pod that this node runs in.
-pub fn write(ctx: &mut Context<'_>, mount: &Mount, request: &MethodRequest<'_>) -> Result<Plan, Halt> {
+pub fn write(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Halt> {
     let revision = load(ctx, mount)?.map_or(0, |found| found.revision);
     let config = Config::of(request.body)?;
     if !config.disable_token_review || keys::is_at_cluster(&config) {
-        Access::of(&config, request.responses)?;
+        Access::of(&config, request.responses())?;
     }
     let mut txn = mount.guarded_txn(ctx);
     let key = key(ctx.barrier, mount.uuid());

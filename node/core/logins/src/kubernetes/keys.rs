@@ -2,12 +2,12 @@
 
 use conclave_kernel::error::Error;
 use conclave_kernel::external_call::ExternalResponses;
-use conclave_kernel::effect::Halt;
+use conclave_kernel::external_call::Halt;
 
 use super::access::Access;
 use super::config::Config;
-use crate::jose::{Key, KeySet};
-use crate::jose::document::{Library, Unread};
+use conclave_keys::jose::{Key, KeySet};
+use conclave_keys::jose::document::{Library, Unread};
 
 /// The keys of the mount's cluster. `anew`: cached ones are not enough.
 ///

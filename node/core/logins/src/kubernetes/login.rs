@@ -6,14 +6,15 @@ use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 use conclave_kernel::fields::{glob, self, unknown_warning};
 use conclave_access::login::{Accepted, AcceptedLogin, plan_login};
-use conclave_access::method::{self, Method};
+use conclave_access::token::Method;
+use conclave_access::method::{self};
 use conclave_kernel::backend::Request;
 use conclave_access::params::is_within;
 use conclave_access::token::LoginOrigin;
 use conclave_kernel::mount::Mount;
 use conclave_kernel::error::Error;
 use conclave_kernel::external_call::ExternalResponses;
-use conclave_kernel::effect::Halt;
+use conclave_kernel::external_call::Halt;
 use conclave_kernel::context::Context;
 
 use super::access::Access;
@@ -22,7 +23,7 @@ use super::config::{self, Config};
 use super::keys::keys;
 use super::review;
 use super::role::{self, AliasSource, Role};
-use crate::jose::{Algorithm, Compact, Expected, Leeways, Verified, verify_by};
+use conclave_keys::jose::{Algorithm, Compact, Expected, Leeways, Verified, verify_by};
 use crate::named;
 
 const FIELDS: [&str; 2] = ["role", "jwt"];
@@ -39,7 +40,7 @@ const ALGORITHMS: [Algorithm; 5] =
 pub fn login(
     ctx: &mut Context<'_>,
     mount: &Mount,
-    request: &MethodRequest<'_>,
+    request: &Request<'_>,
 ) -> Result<AcceptedLogin, Halt> {
     let named = field(request.body, "role")?;
     let token = fields::jwt(request.body, "jwt")?.ok_or_else(|| Error::invalid("missing jwt"))?;
@@ -52,9 +53,9 @@ pub fn login(
     }
     let config = config::load(ctx, mount)?;
     let config = config.ok_or_else(|| Error::invalid("could not load backend configuration"))?;
-    let account = account(ctx, &config.value, &role.value, request.responses, &token)?;
+    let account = account(ctx, &config.value, &role.value, request.responses(), &token)?;
     if !config.value.disable_token_review {
-        review(&config.value, &role.value, request.responses, &token, &account)?;
+        review(&config.value, &role.value, request.responses(), &token, &account)?;
     }
     let mut plan = accept(ctx, mount, request, (&name, &role.value), &account)?;
     plan.txn.require(config::key(ctx.barrier, mount.uuid()), config.revision);
@@ -142,7 +143,7 @@ fn claims(config: &Config, responses: &ExternalResponses, token: &str) -> Result
 fn accept(
     ctx: &mut Context<'_>,
     mount: &Mount,
-    request: &MethodRequest<'_>,
+    request: &Request<'_>,
     role: (&str, &Role),
     account: &Account,
 ) -> Result<AcceptedLogin, Error> {

@@ -8,81 +8,61 @@ mod keys;
 mod login;
 mod review;
 mod role;
+#[cfg(test)]
+mod tests;
 
-use conclave_access::method::{self, RenewalTerms};
-use conclave_kernel::backend::{Request, Endpoint};
-use conclave_access::token::LoginOrigin;
-use conclave_kernel::mount::Mount;
-use conclave_kernel::error::Error;
-use conclave_kernel::effect::Halt;
-use conclave_kernel::operation::Operation::{Delete, List, Read, Write, self};
+use conclave_access::method::{LoginMethod, RenewalTerms};
+use conclave_access::token::{LoginOrigin, Method, TokenEntry};
+use conclave_kernel::backend::endpoint::{on, with_effects};
+use conclave_kernel::backend::{Endpoint, Request};
 use conclave_kernel::context::Context;
-use conclave_kernel::plan::{Plan, Reply};
+use conclave_kernel::error::Error;
+use conclave_kernel::mount::Mount;
+use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
+use conclave_kernel::plan::PlanOutcome;
 
-pub use self::login::login;
-use crate::named;
+use self::role::Role;
+use crate::named::{self, TOKEN_FIELDS};
+use crate::outcome::LoginOutcome;
 
-pub const ENDPOINTS: &[Endpoint] = &[
-    Endpoint::login(&[Write], "login", "Log in with a service account's token."),
-    Endpoint::new(
-        &[Read, Write],
-        "config",
-        "Read or change how to reach the Kubernetes cluster, and how tokens are verified.",
-    ),
-    Endpoint::new(&[List], "role", "List roles."),
-    Endpoint::new(&[Read, Write, Delete], "role/{name}", "Create, read, update or delete a role."),
+pub struct Kubernetes;
+
+const ENDPOINTS: &[Endpoint] = &[
+    Endpoint::new("login", "Log in with a service account's token.", &[with_effects(Write, |ctx, mount, request| LoginOutcome::of(login::login(ctx, mount, request))?.complete(ctx, mount, request))]).open(),
+    Endpoint::new("config", "Read or change how to reach the Kubernetes cluster, and how tokens are verified.", &[on(Read, |ctx, mount, _| config::read(ctx, mount)), with_effects(Write, |ctx, mount, request| PlanOutcome::of(config::write(ctx, mount, request)))]).fields(&[
+            "disable_iss_validation disable_local_ca_jwt disable_token_review issuer jwks_url kubernetes_ca_cert \
+            kubernetes_host pem_keys token_reviewer_jwt use_annotations_as_alias_metadata",
+        ]),
+    Endpoint::new("role", "List roles.", &[on(List, |ctx, mount, request| named::list::<Role>(ctx, mount, request.query))]),
+    Endpoint::new("role/{name}", "Create, read, update or delete a role.", &[on(Read, |ctx, mount, request| named::read(ctx, mount, request, Role::show)), on(Write, |ctx, mount, request| role::write(ctx, mount, &named::in_path(request)?, request.body)), on(Delete, |ctx, mount, request| named::delete::<Role>(ctx, mount, &named::in_path(request)?))]).fields(&[
+            TOKEN_FIELDS,
+            "name ttl max_ttl period num_uses bound_cidrs alias_name_source audience bound_service_account_names \
+            bound_service_account_namespace_selector bound_service_account_namespaces",
+        ]),
 ];
 
-/// Whether a write creates a role.
-///
-/// # Errors
-/// [`Error::View`].
-pub fn creates(ctx: &Context<'_>, mount: &Mount, path: &str) -> Result<bool, Error> {
-    let name = path.strip_prefix("role/").and_then(|name| method::subject(name).ok());
-    let Some(name) = name else { return Ok(false) };
-    Ok(!named::exists::<role::Role>(ctx, mount, &name)?)
+impl LoginMethod for Kubernetes {
+    fn kind(&self) -> Method {
+        Method::Kubernetes
+    }
+
+    fn endpoints(&self) -> &'static [Endpoint] {
+        ENDPOINTS
+    }
+
+fn role_of(&self, _: &Context<'_>, _: &Mount, request: &Request<'_>) -> Result<Option<String>, Error> {
+Ok(named::in_field(request, "role"))
 }
 
-/// Handles requests about the settings and roles.
-///
-/// # Errors
-/// [`Halt::Blocked`]: files of the pod must be read first. [`Halt::Refused`]: the request is
-/// refused.
-pub fn handle(ctx: &mut Context<'_>, mount: &Mount, request: &MethodRequest<'_>) -> Result<Plan, Halt> {
-    use Operation as O;
-    let path = request.path.strip_suffix('/').unwrap_or(request.path);
-    match (path, request.operation) {
-        ("config", O::Read) => return Ok(config::read(ctx, mount)?),
-        ("config", O::Write) => return config::write(ctx, mount, request),
-        ("role", O::List) => {
-            return Ok(named::list::<role::Role>(ctx, mount, request.query)?);
-        }
-        ("config" | "role", _) => return Err(Error::Unsupported.into()),
-        _ => {}
-    }
-    let name = method::subject(path.strip_prefix("role/").ok_or(Error::NotFound)?)?;
-    let plan = match request.operation {
-        O::Read => Reply::json(
-            &named::load::<role::Role>(ctx, mount.uuid(), &name)?.ok_or(Error::NotFound)?.value.show(),
-        )
-        .into(),
-        O::Write => role::write(ctx, mount, &name, request.body)?,
-        O::Delete => named::delete::<role::Role>(ctx, mount, &name)?,
-        _ => return Err(Error::Unsupported.into()),
-    };
-    Ok(plan)
+fn creates(&self, ctx: &Context<'_>, mount: &Mount, path: &str) -> Result<bool, Error> {
+named::creates::<Role>(ctx, mount, "role/", path)
 }
 
 /// The settings of a token's role.
-///
-/// # Errors
-/// [`Error::Invalid`]: the role no longer exists.
-pub fn renewal_terms(ctx: &Context<'_>, origin: &LoginOrigin) -> Result<RenewalTerms, Error> {
-    let found = named::of_login::<role::Role>(ctx, origin)?;
+fn renewal_terms(&self, ctx: &Context<'_>, origin: &LoginOrigin, _: &TokenEntry) -> Result<RenewalTerms, Error> {
+    let found = named::of_login::<Role>(ctx, origin)?;
     let (role, unchanged) =
         found.ok_or_else(|| Error::invalid("the role of this token no longer exists, cannot renew"))?;
     Ok(RenewalTerms { unchanged, params: role.params })
 }
-
-#[cfg(test)]
-mod tests;
+}

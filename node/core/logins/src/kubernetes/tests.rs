@@ -3,13 +3,13 @@ use conclave_core::testing::logins::{Answer, World};
 use conclave_kernel::error::Error;
 use conclave_kernel::external_call::{ExternalRequest, Task};
 
-use crate::jose::testing::Signer;
+use conclave_keys::jose::testing::Signer;
 
 const REVIEWS: &str = "https://k8s:6443/apis/authentication.k8s.io/v1/tokenreviews";
-const CERTIFICATE: &str = include_str!("../jose/vectors/certificate.txt");
+const CERTIFICATE: &str = include_str!("../../../keys/src/jose/vectors/certificate.txt");
 
 fn world() -> World {
-    let mut world = World::new();
+    let mut world = World::new(crate::METHODS);
     let settings = json!({ "kubernetes_host": "https://k8s:6443/", "kubernetes_ca_cert": CERTIFICATE });
     world.write("kubernetes/config", settings).unwrap();
     let role = json!({
@@ -390,7 +390,7 @@ fn tokens_of_the_old_kind_are_known_too() {
 
 #[test]
 fn what_a_mount_or_a_role_cannot_be_is_refused() {
-    let mut world = World::new();
+    let mut world = World::new(crate::METHODS);
     for (body, words) in [
         (json!({}), "no host provided"),
         (

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use serde_json::{Value, json};
-use conclave_access::method::Method;
+use conclave_access::token::Method;
 use conclave_core::testing::logins::World;
 use conclave_kernel::error::Error;
 use conclave_access::policy::testing::SPELLINGS_OF_ROOT;
@@ -75,7 +75,7 @@ fn signed(world: &World, signer: &Signer) -> Value {
 #[test]
 fn no_login_gives_root_however_that_is_spelled() {
     for method in Method::ALL {
-        let mut world = World::new();
+        let mut world = World::new(crate::METHODS);
         world.from("10.0.0.1");
         let (login, proof) = way_in(&mut world, method, &json!({ "token_policies": "app" })).unwrap();
         assert!(world.write(&login, proof).is_ok(), "{login}: only the policies are wrong");
@@ -102,7 +102,7 @@ fn no_login_gives_root_however_that_is_spelled() {
 #[test]
 fn a_login_that_is_refused_leaves_nothing_that_lives() {
     for method in Method::ALL {
-        let mut world = World::new();
+        let mut world = World::new(crate::METHODS);
         let near = json!({ "token_policies": "app", "token_bound_cidrs": "10.0.0.1" });
         for tokens in [&json!({ "token_policies": "root" }), &near] {
             let (login, proof) = way_in(&mut world, method, tokens).unwrap();

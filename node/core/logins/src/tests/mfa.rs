@@ -296,7 +296,7 @@ fn a_login_that_was_decided_before_an_enforcement_does_not_come_in_behind_it() {
     let (mut world, phone) = World::with_enforcement();
     world.mfa(R::EnforcementDelete, "all", json!({})).unwrap();
     let body = json!({ "password": PASSWORD });
-    let PlanOutcome::Blocked(ExternalCall::PasswordHash(work)) =
+    let PlanOutcome::Blocked(_, Effect::PasswordHash(work)) =
         world.decide(Operation::Write, "userpass/login/bob", &body, None).unwrap()
     else {
         panic!("the password is hashed first")
@@ -454,7 +454,7 @@ fn what_is_no_more_leaves_nothing_behind() {
 
 #[test]
 fn a_method_says_everything_anew_with_each_write() {
-    let mut world = World::new();
+    let mut world = World::new(crate::METHODS);
     let id =
         world.method(json!({ "issuer": "A", "method_name": "m", "period": "1m", "digits": 8, "qr_size": 0 }));
     let (told, _) = world.mfa(R::TotpRead, &id, json!({})).unwrap();
@@ -489,7 +489,7 @@ fn a_method_says_everything_anew_with_each_write() {
 
 #[test]
 fn an_enforcement_names_what_there_is() {
-    let mut world = World::new();
+    let mut world = World::new(crate::METHODS);
     let id = world.method(json!({ "issuer": "A" }));
     for (body, message) in [
         (json!({}), "missing method ids"),

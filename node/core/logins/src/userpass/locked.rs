@@ -1,7 +1,8 @@
 //! `sys/locked-users`: lists and unlocks locked-out users.
 
 use serde_json::{Value, json};
-use conclave_access::method::{self, Method};
+use conclave_access::token::Method;
+use conclave_access::method::{self};
 use conclave_kernel::mount::{Mount, MountTable};
 use conclave_kernel::error::Error;
 use conclave_kernel::context::Context;

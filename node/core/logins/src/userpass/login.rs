@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use zeroize::Zeroizing;
 use conclave_access::login::{Accepted, plan_login};
-use conclave_access::method::{self, LoginOutcome, Method};
+use conclave_access::token::Method;
+use crate::outcome::LoginOutcome;
+use conclave_access::method::{self};
 use conclave_kernel::backend::Request;
 use conclave_access::token::LoginOrigin;
 use conclave_kernel::mount::Mount;
@@ -29,7 +31,7 @@ const FIELDS: [&str; 2] = ["username", "password"];
 pub fn login(
     ctx: &mut Context<'_>,
     mount: &Mount,
-    request: &MethodRequest<'_>,
+    request: &Request<'_>,
 ) -> Result<LoginOutcome, Error> {
     let name = method::subject(request.path.strip_prefix("login/").unwrap_or_default())?;
     let password = fields::text(request.body, "password")?.map(Zeroizing::new);
@@ -41,11 +43,11 @@ pub fn login(
     }
     let found = named::load::<user::User>(ctx, mount.uuid(), &name)?;
     let hash = found.as_ref().map(|found| &found.value.hash);
-    let matches = match request.password {
+    let matches = match request.password() {
         // The result counts only for the current hash: the password may have been changed
         // meanwhile.
         Some(PasswordDone::Verified { against, matches }) if against.as_ref() == hash => *matches,
-        _ => return Ok(PlanOutcome::Blocked(PasswordWork::verify(password, hash.cloned()).into()).into()),
+        _ => return Ok(PlanOutcome::needs(PasswordWork::verify(password, hash.cloned())).into()),
     };
     let Some(user) = found.filter(|_| matches) else {
         let mut txn = mount.guarded_txn(ctx);

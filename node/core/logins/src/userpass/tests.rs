@@ -12,7 +12,7 @@ use super::locked::{locked_users, unlock_user};
 const MINUTE_MS: u64 = 60_000;
 
 fn with_bob(more: Value) -> World {
-    let mut world = World::new();
+    let mut world = World::new(crate::METHODS);
     let mut user = json!({ "password": "hunter2" });
     user.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
     world.write("userpass/users/bob", user).unwrap();
@@ -140,7 +140,7 @@ fn guess(world: &mut World, checked: Option<&PasswordDone>) -> Result<PlanOutcom
 /// A wrong password that was held against bob's and is not counted yet.
 fn checked_guess(world: &mut World) -> PasswordDone {
     match guess(world, None) {
-        Ok(PlanOutcome::Blocked(ExternalCall::PasswordHash(work))) => work.run([7; SALT_BYTES]).unwrap(),
+        Ok(PlanOutcome::Blocked(_, Effect::PasswordHash(work))) => work.run([7; SALT_BYTES]).unwrap(),
         _ => panic!("it is to be checked"),
     }
 }
@@ -185,7 +185,7 @@ fn a_password_that_was_changed_meanwhile_is_checked_again() {
     let mut world = with_bob(json!({}));
     let body = json!({ "password": "hunter2" });
     let path = "userpass/login/bob";
-    let Ok(PlanOutcome::Blocked(ExternalCall::PasswordHash(work))) =
+    let Ok(PlanOutcome::Blocked(_, Effect::PasswordHash(work))) =
         world.decide(Operation::Write, path, &body, None)
     else {
         panic!()
@@ -198,7 +198,7 @@ fn a_password_that_was_changed_meanwhile_is_checked_again() {
     assert!(world.state.apply(&plan.txn).is_err(), "it was decided from another password");
     assert!(matches!(
         world.decide(Operation::Write, path, &body, Some(&done)),
-        Ok(PlanOutcome::Blocked(ExternalCall::PasswordHash(_)))
+        Ok(PlanOutcome::Blocked(_, Effect::PasswordHash(_)))
     ));
     assert_eq!(login(&mut world, "bob", "hunter2").unwrap_err(), wrong());
     login(&mut world, "bob", "other").unwrap();

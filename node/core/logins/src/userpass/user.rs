@@ -60,7 +60,7 @@ enum Given {
     Work(PasswordWork),
 }
 
-fn password_in(request: &MethodRequest<'_>) -> Result<Given, Error> {
+fn password_in(request: &Request<'_>) -> Result<Given, Error> {
     let text = |name| {
         let text = fields::text(request.body, name)?.map(Zeroizing::new);
         Ok::<_, Error>(text.filter(|text| !text.is_empty()))
@@ -68,7 +68,7 @@ fn password_in(request: &MethodRequest<'_>) -> Result<Given, Error> {
     match (text("password")?, text("password_hash")?) {
         (Some(_), Some(_)) => Err(Error::invalid("only one of password or password_hash may be provided")),
         (None, Some(hash)) => StoredHash::bcrypt(&hash).map(Given::Hash),
-        (Some(password), None) => Ok(match request.password {
+        (Some(password), None) => Ok(match request.password() {
             Some(PasswordDone::Hashed(hash)) => Given::Hash(hash.clone()),
             _ => Given::Work(PasswordWork::hash(password)),
         }),
@@ -89,7 +89,7 @@ pub fn write(
     ctx: &mut Context<'_>,
     mount: &Mount,
     name: &str,
-    request: &MethodRequest<'_>,
+    request: &Request<'_>,
 ) -> Result<PlanOutcome, Error> {
     let found = named::load::<User>(ctx, mount.uuid(), name)?;
     let given = password_in(request)?;
@@ -105,13 +105,13 @@ pub fn write(
         // Other errors are reported before anything is hashed.
         (None, Given::Work(work)) => {
             TokenParams::default().apply(request.body)?;
-            return Ok(PlanOutcome::Blocked(work.clone().into()));
+            return Ok(PlanOutcome::needs(work.clone()));
         }
     };
     let mut user = old;
     user.apply(request.body)?;
     let has_new = match given {
-        Given::Work(work) => return Ok(PlanOutcome::Blocked(work.into())),
+        Given::Work(work) => return Ok(PlanOutcome::needs(work)),
         Given::Hash(hash) => {
             user.hash = hash;
             true
@@ -130,12 +130,12 @@ pub fn write_password(
     ctx: &mut Context<'_>,
     mount: &Mount,
     name: &str,
-    request: &MethodRequest<'_>,
+    request: &Request<'_>,
 ) -> Result<PlanOutcome, Error> {
     let found = named::load::<User>(ctx, mount.uuid(), name)?.ok_or_else(no_user)?;
     let hash = match password_in(request)? {
         Given::Nothing => return Err(no_password()),
-        Given::Work(work) => return Ok(PlanOutcome::Blocked(work.into())),
+        Given::Work(work) => return Ok(PlanOutcome::needs(work)),
         Given::Hash(hash) => hash,
     };
     let user = User { hash, ..found.value };
@@ -149,7 +149,7 @@ pub fn write_policies(
     ctx: &mut Context<'_>,
     mount: &Mount,
     name: &str,
-    request: &MethodRequest<'_>,
+    request: &Request<'_>,
 ) -> Result<Plan, Error> {
     let found = named::load::<User>(ctx, mount.uuid(), name)?.ok_or_else(no_user)?;
     let mut user = found.value;

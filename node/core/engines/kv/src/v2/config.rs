@@ -1,5 +1,6 @@
 //! `config`: the settings of a mount. They are part of the mount table, so that using them costs no read.
 
+use conclave_kernel::query::Query;
 use serde_json::{Map, Value, json};
 use conclave_kernel::mount::{KvConfig, Mount, MountTable};
 use conclave_kernel::json_text::JsonText;
@@ -16,29 +17,19 @@ use super::{event, metadata_fields};
 const KNOWN_PARAMETERS: [&str; 4] =
     ["cas_required", "delete_version_after", "max_versions", "metadata_cas_required"];
 
-pub(super) fn handle(context: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
-    match request.operation {
-        Operation::Read => {
-            let mut reply = read(mount.kv_config());
-            reply.warnings = fields::unknown_warning(request.query.names(), &KNOWN_PARAMETERS);
-            Ok(reply.into())
-        }
-        Operation::Write => write(context, mount, request.body),
-        _ => Err(Error::Unsupported),
-    }
-}
-
-fn read(config: &KvConfig) -> Reply {
+pub(super) fn read(mount: &Mount, query: &Query) -> Reply {
+    let config = mount.kv_config();
     let json = json!({
         "cas_required": config.cas_required,
         "delete_version_after": duration::format_s(config.delete_version_after_s),
         "max_versions": config.max_versions,
         "metadata_cas_required": config.metadata_cas_required,
     });
-    JsonText::of(&json).reply(200)
+    let warnings = fields::unknown_warning(query.names(), &KNOWN_PARAMETERS);
+    Reply { warnings, ..JsonText::of(&json).reply(200) }
 }
 
-fn write(context: &mut Context<'_>, mount: &Mount, body: &Map<String, Value>) -> Result<Plan, Error> {
+pub(super) fn write(context: &mut Context<'_>, mount: &Mount, body: &Map<String, Value>) -> Result<Plan, Error> {
     let mut config = *mount.kv_config();
     config.max_versions = metadata_fields::max_versions(body)?.unwrap_or(config.max_versions);
     config.cas_required = fields::boolean(body, "cas_required")?.unwrap_or(config.cas_required);

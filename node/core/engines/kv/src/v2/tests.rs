@@ -25,7 +25,7 @@ fn version_of(harness: &mut Harness, line: &str) -> (u16, u64, bool, bool) {
 
 #[test]
 fn a_version_is_written_and_read_with_its_metadata() {
-    Harness::with_mounts().check(
+    Harness::with_mounts(crate::ENGINES).check(
         r#"
         GET v2/data/foo
         -> 404
@@ -47,7 +47,7 @@ fn a_version_is_written_and_read_with_its_metadata() {
 
 #[test]
 fn a_version_is_chosen_by_number_and_zero_means_the_current_one() {
-    let mut harness = Harness::with_mounts();
+    let mut harness = Harness::with_mounts(crate::ENGINES);
     for number in 1..=3 {
         harness.send(&format!("POST v2/data/foo {{\"data\":{{\"n\":{number}}}}}"));
     }
@@ -73,7 +73,7 @@ fn a_version_is_chosen_by_number_and_zero_means_the_current_one() {
 
 #[test]
 fn every_digit_is_kept_where_openbao_rounds() {
-    let mut harness = Harness::with_mounts();
+    let mut harness = Harness::with_mounts(crate::ENGINES);
     let text = r#"{"big":123456789012345678901234567890,"f":1.50,"n":9007199254740993}"#;
     harness.send(&format!("POST v2/data/n {{\"data\":{text}}}"));
     let read = harness.send("GET v2/data/n");
@@ -86,7 +86,7 @@ fn every_digit_is_kept_where_openbao_rounds() {
 
 #[test]
 fn check_and_set_compares_with_the_current_version() {
-    Harness::with_mounts().check(
+    Harness::with_mounts(crate::ENGINES).check(
         r#"
         POST v2/data/foo {"data":{"a":1},"options":{"cas":1}}
         -> 400 check-and-set parameter did not match the current version
@@ -132,7 +132,7 @@ fn check_and_set_compares_with_the_current_version() {
 
 #[test]
 fn data_must_be_an_object_or_null() {
-    Harness::with_mounts().check(
+    Harness::with_mounts(crate::ENGINES).check(
         r#"
         POST v2/data/foo {"a":3}
         -> 400 no data provided
@@ -158,7 +158,7 @@ fn data_must_be_an_object_or_null() {
 
 #[test]
 fn deleted_and_destroyed_versions_are_404_with_a_body() {
-    let mut harness = Harness::with_mounts();
+    let mut harness = Harness::with_mounts(crate::ENGINES);
     for _ in 0..3 {
         harness.send(r#"POST v2/data/foo {"data":{"a":1}}"#);
     }
@@ -196,7 +196,7 @@ fn deleted_and_destroyed_versions_are_404_with_a_body() {
 
 #[test]
 fn versions_are_named_by_a_list_a_number_or_text() {
-    Harness::with_mounts().check(
+    Harness::with_mounts(crate::ENGINES).check(
         r#"
         POST v2/delete/foo {"versions":[]}
         -> 400 No version number provided
@@ -228,7 +228,7 @@ fn versions_are_named_by_a_list_a_number_or_text() {
 
 #[test]
 fn a_patch_merges_into_the_current_version() {
-    let mut harness = Harness::with_mounts();
+    let mut harness = Harness::with_mounts(crate::ENGINES);
     harness.check(
         r#"
         PATCH v2/data/pp {"data":{"a":1}}
@@ -255,7 +255,7 @@ fn a_patch_merges_into_the_current_version() {
 
 #[test]
 fn subkeys_show_names_without_values() {
-    let mut harness = Harness::with_mounts();
+    let mut harness = Harness::with_mounts(crate::ENGINES);
     harness.send(r#"POST v2/data/sk {"data":{"a":{"b":{"c":1}},"s":"x"}}"#);
     let subkeys = |harness: &mut Harness, query: &str| {
         let answer = harness.send(&format!("GET v2/subkeys/sk{query}"));
@@ -279,7 +279,7 @@ fn subkeys_show_names_without_values() {
 
 #[test]
 fn names_are_listed_scanned_and_paged() {
-    let mut harness = Harness::with_mounts();
+    let mut harness = Harness::with_mounts(crate::ENGINES);
     for path in ["a", "a/b", "a/b/c", "a-b", "z/y", "m"] {
         harness.send(&format!("POST v2/data/{path} {{\"data\":{{}}}}"));
     }
@@ -340,7 +340,7 @@ fn paths_that_a_versioned_mount_does_not_have_say_what_to_do() {
     let get = "Invalid path for a versioned K/V secrets engine. See the API docs for the appropriate API endpoints to \
                use. If using the Conclave CLI, use 'conclave kv get' for this operation.";
     let root = "Non-listing operations on the root of a K/V v2 mount are not supported.";
-    Harness::with_mounts().check(&format!(
+    Harness::with_mounts(crate::ENGINES).check(&format!(
         r#"
         GET v2/foo
         -> 404 ! {get}
@@ -369,7 +369,7 @@ fn paths_that_a_versioned_mount_does_not_have_say_what_to_do() {
 
 #[test]
 fn a_version_that_is_too_large_is_refused_and_leaves_nothing() {
-    let mut harness = Harness::with_mounts();
+    let mut harness = Harness::with_mounts(crate::ENGINES);
     let body = json!({"data": {"a": "x".repeat(conclave_proto::wire::RECORD_BYTES_MAX)}});
     assert_eq!(harness.send(&format!("POST v2/data/big {body}")).status, 413);
     assert_eq!(harness.send("GET v2/data/big").status, 404);
@@ -377,7 +377,7 @@ fn a_version_that_is_too_large_is_refused_and_leaves_nothing() {
 
 #[test]
 fn of_two_writes_decided_from_one_view_the_second_plans_again() {
-    let mut harness = Harness::with_mounts();
+    let mut harness = Harness::with_mounts(crate::ENGINES);
     harness.send(r#"POST v2/data/foo {"data":{"a":0}}"#);
     let writes = [
         r#"POST v2/data/foo {"data":{"a":1}}"#,
@@ -403,7 +403,7 @@ fn of_two_writes_decided_from_one_view_the_second_plans_again() {
 
 #[test]
 fn a_damaged_or_missing_record_is_never_taken_for_a_missing_secret() {
-    let mut harness = Harness::with_mounts();
+    let mut harness = Harness::with_mounts(crate::ENGINES);
     harness.send(r#"POST v2/data/foo {"data":{"a":1}}"#);
     let keys: Vec<Vec<u8>> = harness.view.records().map(|(key, _)| key.clone()).collect();
     let data_key = keys.iter().find(|key| key[0] == conclave_kernel::crypto::Kind::KvData.byte()).unwrap();
@@ -415,7 +415,7 @@ fn a_damaged_or_missing_record_is_never_taken_for_a_missing_secret() {
 
 #[test]
 fn a_read_costs_two_gets_and_a_write_one_get_and_two_seals() {
-    let mut harness = Harness::with_mounts();
+    let mut harness = Harness::with_mounts(crate::ENGINES);
     for _ in 0..20 {
         harness.send(r#"POST v2/data/a/b/c {"data":{"a":1}}"#);
     }
@@ -439,7 +439,7 @@ fn a_read_costs_two_gets_and_a_write_one_get_and_two_seals() {
 
 #[test]
 fn a_permit_is_good_for_its_own_operation_only() {
-    let mut harness = Harness::with_mounts();
+    let mut harness = Harness::with_mounts(crate::ENGINES);
     let table = harness.table();
     let (mount, _) = table.resolve("v2/data/foo").unwrap();
     let permit = authorize(&Identity::root(), &access(Operation::Read, "v2/x")).unwrap();
@@ -452,7 +452,7 @@ fn a_permit_is_good_for_its_own_operation_only() {
 
 #[test]
 fn a_secret_comes_with_the_history_that_it_has_elsewhere() {
-    let mut harness = Harness::with_mounts();
+    let mut harness = Harness::with_mounts(crate::ENGINES);
     let history = json!({
         "metadata": {
             "created_time": "2020-01-02T03:04:05.678901Z", "updated_time": "2022-01-01T00:00:00Z",
@@ -497,7 +497,7 @@ fn a_secret_comes_with_the_history_that_it_has_elsewhere() {
 
 #[test]
 fn a_history_that_contradicts_itself_is_refused() {
-    let mut harness = Harness::with_mounts();
+    let mut harness = Harness::with_mounts(crate::ENGINES);
     let version = json!({ "created_time": "2020-01-01T00:00:00Z" });
     for (versions, data) in [
         (json!({ "1": version, "3": version }), json!({})),

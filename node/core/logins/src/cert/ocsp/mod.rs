@@ -13,7 +13,7 @@ use std::sync::Arc;
 use rustls_pki_types::CertificateDer;
 use zeroize::Zeroizing;
 use conclave_kernel::external_call::{Check, ExternalRequest, ExternalResponses, Task, is_url};
-use conclave_kernel::effect::Halt;
+use conclave_kernel::external_call::Halt;
 
 use self::request::CertId;
 use self::response::{Answer, Signers, Status};

@@ -9,7 +9,7 @@ use x509_parser::asn1_rs::{Any, BitString, Class, Enumerated, Header, Length, Se
 use conclave_access::method;
 use conclave_core::testing::logins::World;
 use conclave_kernel::external_call::{ExternalResponse, ExternalResponses, Outcome, Task};
-use conclave_kernel::effect::Halt;
+use conclave_kernel::external_call::Halt;
 use conclave_kernel::testing::START_MS as NOW_MS;
 
 use super::super::tests::{Authority, client, pem};
@@ -242,7 +242,7 @@ fn who_does_not_answer_is_as_the_role_says() {
 
 #[test]
 fn nobody_is_asked_about_who_would_be_refused_anyway() {
-    let (mut world, root) = (World::new(), Authority::new("root"));
+    let (mut world, root) = (World::new(crate::METHODS), Authority::new("root"));
     let role = json!({
         "certificate": root.pem(), "ocsp_enabled": true, "ocsp_servers_override": "http://one",
         "allowed_common_names": "a*",
@@ -335,7 +335,7 @@ fn the_role_may_name_who_else_speaks_for_an_issuer() {
 
 #[test]
 fn a_certificate_that_is_named_needs_its_issuer_named() {
-    let (mut world, root) = (World::new(), Authority::new("root"));
+    let (mut world, root) = (World::new(crate::METHODS), Authority::new("root"));
     let leaf = [root.issue(&client("alice"))];
     world.elsewhere = response(Said::by(&root).of(&leaf[0]));
     world.role(

@@ -1,12 +1,13 @@
 //! `rotator=database`: a secret gets the username and password of a static role, whenever these change.
 //!
 //! The static role is what rotates them. The transaction that takes new ones into use has the secrets fall due that follow the role
-//! (`engine/database/followers.rs`); then the leader writes the next version of each.
+//! (`conclave_credentials::followers`); then the leader writes the next version of each.
 
+use conclave_kernel::backend::{Engines, StaticCredentials};
 use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
 use conclave_kernel::due::{self, Entry};
-use conclave_credentials::followers::{self, Credentials};
+use conclave_credentials::followers;
 use conclave_kernel::mount::{Mount, MountTable};
 use conclave_kernel::time::agreed_time_text;
 use conclave_kernel::error::Error;
@@ -123,7 +124,7 @@ pub fn write(
         given_ms: 0,
     });
     let mut txn = mount.guarded_txn(ctx);
-    rotation.follow(ctx, &mut txn, &Place::new(mount, &name))?;
+    rotation.follow(ctx, request.engines, &mut txn, &Place::new(mount, &name))?;
     rotation.settle();
     followers::add(ctx, &mut txn, database.uuid(), &asked.static_role, &item(mount.uuid(), &name))?;
     put(ctx, &mut txn, mount.uuid(), &name, Stored { revision, expires_at_ms: 0, value: rotation })?;
@@ -138,6 +139,7 @@ pub fn write(
 /// Decides about a secret whose static role has new credentials, or that could not be given them.
 pub fn fall_due(
     ctx: &mut Context<'_>,
+    engines: Engines,
     entry: &Entry,
     place: &Place<'_>,
     mut found: Stored<Rotation>,
@@ -146,7 +148,7 @@ pub fn fall_due(
     if entry.due_ms != rotation.due_ms {
         txn.delete(entry.key.clone());
     }
-    match rotation.follow(ctx, &mut txn, place) {
+    match rotation.follow(ctx, engines, &mut txn, place) {
         Ok(()) => rotation.settle(),
         Err(error @ (Error::Corrupt(_) | Error::View(_))) => return Err(error),
         Err(error) => rotation.begins_ms = ctx.now_ms + rotation.note_failure(ctx.now_ms, error.to_string()),
@@ -157,7 +159,7 @@ pub fn fall_due(
 
 impl Source {
     /// The credentials of now, and the path of their mount.
-    fn credentials(&self, ctx: &Context<'_>) -> Result<(Credentials, String), Error> {
+    fn credentials(&self, ctx: &Context<'_>, engines: Engines) -> Result<(StaticCredentials, String), Error> {
         let table = MountTable::load(ctx.view, ctx.barrier)?;
         let mount = table.iter().find(|mount| mount.uuid() == self.mount_uuid);
         let mount = mount.ok_or_else(|| {
@@ -165,13 +167,13 @@ impl Source {
                 "the database mount was disabled: have the secret follow another, or delete rotation/PATH",
             )
         })?;
-        Ok((followers::credentials(ctx, mount, &self.static_role)?, mount.path().to_owned()))
+        Ok((engines.of(mount)?.static_credentials(ctx, mount, &self.static_role)?, mount.path().to_owned()))
     }
 
     /// # Errors
     /// [`Error::Corrupt`], [`Error::View`].
-    pub fn tell(&self, ctx: &Context<'_>, told: &mut Map<String, Value>) -> Result<(), Error> {
-        let (mount, next) = match self.credentials(ctx) {
+    pub fn tell(&self, ctx: &Context<'_>, engines: Engines, told: &mut Map<String, Value>) -> Result<(), Error> {
+        let (mount, next) = match self.credentials(ctx, engines) {
             Ok((credentials, mount)) => (mount, json!(agreed_time_text(ctx, credentials.next_ms))),
             Err(error @ (Error::Corrupt(_) | Error::View(_))) => return Err(error),
             Err(error) => {
@@ -201,9 +203,9 @@ impl Rotation {
     }
 
     /// Writes the credentials of now as the secret's next version, if it was not given them yet. All other fields stay.
-    fn follow(&mut self, ctx: &mut Context<'_>, txn: &mut Txn, place: &Place<'_>) -> Result<(), Error> {
+    fn follow(&mut self, ctx: &mut Context<'_>, engines: Engines, txn: &mut Txn, place: &Place<'_>) -> Result<(), Error> {
         let (Some(source), Some(path)) = (&mut self.follows, &place.path) else { return Ok(()) };
-        let (credentials, _) = source.credentials(ctx)?;
+        let (credentials, _) = source.credentials(ctx, engines)?;
         // The credentials must still be in use when the version is written.
         txn.require(credentials.key, credentials.revision);
         if credentials.made_ms == source.given_ms {

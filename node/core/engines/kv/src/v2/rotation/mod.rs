@@ -22,6 +22,7 @@ mod settings;
 mod steps;
 mod webhook;
 
+use conclave_kernel::backend::Engines;
 use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
 use conclave_kernel::crypto::{Barrier, Kind};
@@ -298,7 +299,7 @@ pub(super) fn list(
     if names.is_empty() { nothing_listed(false) } else { Ok(keys_reply(&names).into()) }
 }
 
-pub(super) fn read(ctx: &Context<'_>, mount: &Mount, path: &SecretPath) -> Result<Plan, Error> {
+pub(super) fn read(ctx: &Context<'_>, engines: Engines, mount: &Mount, path: &SecretPath) -> Result<Plan, Error> {
     let rotation = load(ctx, mount.uuid(), &name_of(path))?.ok_or(Error::NotFound)?.value;
     let time = |at_ms: u64| (at_ms != u64::MAX).then(|| agreed_time_text(ctx, at_ms));
     let mut told = Map::new();
@@ -314,7 +315,7 @@ pub(super) fn read(ctx: &Context<'_>, mount: &Mount, path: &SecretPath) -> Resul
     });
     told.insert("rotations".to_owned(), past.collect());
     if let Some(source) = &rotation.follows {
-        source.tell(ctx, &mut told)?;
+        source.tell(ctx, engines, &mut told)?;
     } else {
         rotation.settings.tell(&mut told);
         told.insert("next_rotation".to_owned(), json!(time(rotation.begins_ms)));

@@ -1,9 +1,10 @@
 //! The steps of a rotation, as the leader takes them.
 
+use conclave_kernel::backend::Engines;
 use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
 use conclave_proto::wire::RECORD_BYTES_MAX;
-use conclave_kernel::due::{self, Ask, Entry};
+use conclave_kernel::due::{self, Entry};
 use conclave_kernel::mount::{Mount, MountTable};
 use conclave_kernel::context::{new_uuid, Context};
 use conclave_credentials::password;
@@ -63,6 +64,7 @@ impl<'a> Place<'a> {
 /// Decides about a rotation that has fallen due.
 pub fn fall_due(
     ctx: &mut Context<'_>,
+    engines: Engines,
     entry: &Entry,
     mount_uuid: &str,
     name: &str,
@@ -80,7 +82,7 @@ pub fn fall_due(
     };
     let place = Place::new(mount, name);
     if found.value.follows.is_some() {
-        return following::fall_due(ctx, entry, &place, found);
+        return following::fall_due(ctx, engines, entry, &place, found);
     }
     let txn = mount.guarded_txn(ctx);
     go_on(ctx, txn, &place, found)
@@ -138,9 +140,7 @@ fn go_on(
     }
     put(ctx, &mut txn, uuid, place.name, found)?;
     Ok(match asked {
-        Some((id, request)) => {
-            due::Step::Ask(txn, Box::new(Ask { item: item(uuid, place.name), id, request }))
-        }
+        Some(request) => due::Step::Blocked(txn, request.into()),
         None => due::Step::Commit(txn),
     })
 }
@@ -162,12 +162,12 @@ fn message<'r>(rotation: &'r Rotation, present: Option<&Present>) -> Option<Mess
 }
 
 impl Rotation {
-    /// The next request with its id. If there is none, something has changed that it was to be about.
+    /// The next request. If there is none, something has changed that it was to be about.
     fn next_request(
         &mut self,
         ctx: &mut Context<'_>,
         place: &Place<'_>,
-    ) -> Result<Option<(String, ExternalRequest)>, Error> {
+    ) -> Result<Option<ExternalRequest>, Error> {
         let present = place.present(ctx)?;
         if self.run.is_none() && self.retiring.is_none() {
             self.begin(ctx, place, present.as_ref());
@@ -180,7 +180,7 @@ impl Rotation {
             return Ok(None);
         }
         let Some(message) = message(self, present.as_ref()) else { return Ok(None) };
-        Ok(Some((message.id(), message.request(ctx, &self.settings)?)))
+        message.request(ctx, &self.settings).map(Some)
     }
 
     fn begin(&mut self, ctx: &mut Context<'_>, place: &Place<'_>, present: Option<&Present>) {

@@ -1,7 +1,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
+use conclave_kernel::effect::{Effect, EffectResult};
+use conclave_kernel::webhook::ID_HEADER;
 use serde_json::{Value, json};
-use conclave_kernel::due::{self, Ask};
+use conclave_kernel::due::{self, Entry};
 use conclave_core::testing::engines::{Answer, Harness};
 use conclave_kernel::external_call::{ExternalRequest, ExternalResponse, Outcome, Task};
 use conclave_kernel::failing::{self, Work};
@@ -81,7 +83,7 @@ fn settle(harness: &mut Harness, service: &mut Service) {
 }
 
 fn rotated() -> (Harness, Service) {
-    let mut harness = Harness::with_mounts();
+    let mut harness = Harness::with_mounts(crate::ENGINES);
     let service = Service { keys: ["key-0".to_owned()].into(), ..Service::default() };
     assert_eq!(harness.send(r#"POST v2/data/app/key {"data": {"key": "key-0", "user": "app"}}"#).status, 200);
     let made = harness.send(CONFIGURE);
@@ -101,15 +103,25 @@ fn rotate(harness: &mut Harness) -> Answer {
     harness.send("POST v2/rotate/app/key {}")
 }
 
+/// A request that is under way, and the entry that it is for.
+struct Ask {
+    entry: Entry,
+    request: ExternalRequest,
+}
+
 /// What is asked next, without an answer: the leader is lost.
-fn lost(harness: &mut Harness) -> Box<Ask> {
+fn lost(harness: &mut Harness) -> Ask {
     let entry = due::next(&harness.context(), None).unwrap().expect("something is due");
-    let due::Step::Ask(txn, ask) = due::decide(&mut harness.context(), &entry, None).unwrap() else {
+    let due::Step::Blocked(txn, Effect::Request(request)) = harness.decide_due(&entry, None) else {
         panic!("nothing is asked")
     };
     assert!(harness.view.apply(&txn).is_ok());
     assert!(due::next(&harness.context(), None).unwrap().is_none(), "it is not asked twice at a time");
-    ask
+    Ask { entry, request }
+}
+
+fn respond(harness: &mut Harness, ask: &Ask, outcome: Outcome) -> due::Step {
+    harness.decide_due(&ask.entry, Some(EffectResult::Response(ask.request.clone(), outcome.into())))
 }
 
 #[test]
@@ -180,10 +192,10 @@ fn each_step_is_repeated_with_the_same_values_when_a_leader_is_lost() {
             let mut before = None;
             for _ in 0..=number {
                 if let Some(ask) = before.take() {
-                    let ask: Box<Ask> = ask;
+                    let ask: Ask = ask;
                     let outcome = service.answer(&ask.request);
-                    let next = due::answered(&mut harness.context(), &ask, &outcome).unwrap();
-                    let (due::Step::Ask(txn, _) | due::Step::Commit(txn)) = next else { panic!("{step}") };
+                    let next = respond(&mut harness, &ask, outcome);
+                    let (due::Step::Blocked(txn, _) | due::Step::Commit(txn)) = next else { panic!("{step}") };
                     assert!(harness.view.apply(&txn).is_ok());
                     assert_eq!(harness.send("POST v2/confirm-rotation/app/key {}").status, 204);
                     harness.now_ms += REPEAT_MS;
@@ -197,7 +209,7 @@ fn each_step_is_repeated_with_the_same_values_when_a_leader_is_lost() {
             }
             harness.now_ms += REPEAT_MS;
             let repeated = lost(&mut harness);
-            assert!(repeated.id == ask.id && body_of(&repeated.request) == body_of(&ask.request), "{step}");
+            assert!(repeated.request.header(ID_HEADER) == ask.request.header(ID_HEADER) && body_of(&repeated.request) == body_of(&ask.request), "{step}");
             harness.now_ms += REPEAT_MS;
             settle(&mut harness, &mut service);
             assert_eq!(harness.send("POST v2/confirm-rotation/app/key {}").status, 204);
@@ -205,7 +217,7 @@ fn each_step_is_repeated_with_the_same_values_when_a_leader_is_lost() {
             assert_eq!(service.keys, [key(&mut harness)].into(), "{step}");
             assert_eq!((key(&mut harness).as_str(), service.tokens.len()), ("key-1", 1), "{step}");
             // An answer that comes too late is of no use any more.
-            let late = due::answered(&mut harness.context(), &ask, &answer(200, "")).unwrap();
+            let late = respond(&mut harness, &ask, answer(200, ""));
             assert!(matches!(late, due::Step::Settled), "{step}");
         }
     }
@@ -288,13 +300,13 @@ fn whoever_writes_a_secret_during_its_rotation_wins() {
             let mut ask = lost(&mut harness);
             for _ in 1..steps {
                 let outcome = service.answer(&ask.request);
-                let due::Step::Ask(txn, next) =
-                    due::answered(&mut harness.context(), &ask, &outcome).unwrap()
+                let due::Step::Blocked(txn, Effect::Request(next)) =
+                    respond(&mut harness, &ask, outcome)
                 else {
                     panic!("nothing is asked")
                 };
                 assert!(harness.view.apply(&txn).is_ok());
-                ask = next;
+                ask.request = next;
             }
             assert!(matches!(harness.send(change).status, 200 | 204));
             service.answer(&ask.request).unwrap();
@@ -313,7 +325,7 @@ fn whoever_writes_a_secret_during_its_rotation_wins() {
 #[test]
 fn nothing_is_left_of_a_rotation_when_its_secret_or_its_settings_are_deleted() {
     for path in ["v2/metadata/app/key", "v2/rotation/app/key"] {
-        let records = Harness::with_mounts().view.len();
+        let records = Harness::with_mounts(crate::ENGINES).view.len();
         // In the middle, and while two values hold.
         for silent in ["createSecret", "testSecret", ""] {
             let (mut rotating, mut service) = rotated();
@@ -454,7 +466,7 @@ fn settings_are_checked_and_kept() {
 
 #[test]
 fn it_takes_sudo_to_have_a_secret_sent_to_a_url() {
-    let table = Harness::with_mounts().table();
+    let table = Harness::with_mounts(crate::ENGINES).table();
     for (operation, path, needs) in [
         (Operation::Write, "v2/rotation/a", true),
         (Operation::Read, "v2/rotation/a", false),

@@ -239,7 +239,7 @@ proptest! {
 
     #[test]
     fn any_requests_come_to_what_the_model_says(steps in steps()) {
-        let mut harness = Harness::with_mounts();
+        let mut harness = Harness::with_mounts(crate::ENGINES);
         let mut model = Model::default();
         for step in &steps {
             if let Step::Wait { seconds } = step {

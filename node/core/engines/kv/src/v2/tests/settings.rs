@@ -7,7 +7,7 @@ use super::version_of;
 
 #[test]
 fn only_so_many_versions_are_kept_as_secret_mount_or_default_say() {
-    let mut harness = Harness::with_mounts();
+    let mut harness = Harness::with_mounts(crate::ENGINES);
     let known = |harness: &mut Harness| {
         let data = harness.send("GET v2/metadata/foo").data;
         let numbers: Vec<String> = data["versions"].as_object().unwrap().keys().cloned().collect();
@@ -35,7 +35,7 @@ fn only_so_many_versions_are_kept_as_secret_mount_or_default_say() {
 
 #[test]
 fn versions_are_deleted_by_themselves_after_the_shorter_time() {
-    let mut harness = Harness::with_mounts();
+    let mut harness = Harness::with_mounts(crate::ENGINES);
     let deletion = |harness: &mut Harness| {
         harness.send(r#"POST v2/data/dv {"data":{"a":1}}"#).data["deletion_time"].as_str().unwrap().to_owned()
     };
@@ -62,7 +62,7 @@ fn versions_are_deleted_by_themselves_after_the_shorter_time() {
 
 #[test]
 fn the_mounts_settings_are_read_and_changed() {
-    Harness::with_mounts().check(
+    Harness::with_mounts(crate::ENGINES).check(
         r#"
         GET v2/config
         -> 200 {"cas_required":false,"delete_version_after":"0s","max_versions":0,"metadata_cas_required":false}
@@ -98,7 +98,7 @@ fn the_mounts_settings_are_read_and_changed() {
 
 #[test]
 fn metadata_is_made_changed_patched_and_deleted() {
-    Harness::with_mounts().check(
+    Harness::with_mounts(crate::ENGINES).check(
         r#"
         GET v2/metadata/m
         -> 404
@@ -146,7 +146,7 @@ fn metadata_is_made_changed_patched_and_deleted() {
 
 #[test]
 fn deleting_metadata_leaves_no_record() {
-    let mut harness = Harness::with_mounts();
+    let mut harness = Harness::with_mounts(crate::ENGINES);
     for _ in 0..5 {
         harness.send(r#"POST v2/data/foo {"data":{"a":1}}"#);
     }
@@ -157,7 +157,7 @@ fn deleting_metadata_leaves_no_record() {
 
 #[test]
 fn custom_metadata_is_limited_and_its_content_is_never_in_a_refusal() {
-    let mut harness = Harness::with_mounts();
+    let mut harness = Harness::with_mounts(crate::ENGINES);
     let keys =
         |count: usize| (0..count).map(|n| (format!("k{n}"), json!("v"))).collect::<serde_json::Map<_, _>>();
     let mut post = |method: &str, custom: serde_json::Value| {
@@ -192,7 +192,7 @@ fn custom_metadata_is_limited_and_its_content_is_never_in_a_refusal() {
 
 #[test]
 fn metadata_has_its_own_check_and_set() {
-    Harness::with_mounts().check(
+    Harness::with_mounts(crate::ENGINES).check(
         r#"
         POST v2/metadata/mc {"metadata_cas":1,"max_versions":2}
         -> 400 metadata_cas must be 0 when creating new metadata

@@ -1,5 +1,5 @@
 use serde_json::{Value, json};
-use conclave_database::static_role::tests::{Fake, send, settle, with_role};
+use crate::static_role::tests::{Fake, send, settle, with_role};
 use conclave_core::testing::engines::Harness;
 use conclave_kernel::failing::Work;
 
@@ -161,7 +161,7 @@ fn a_lost_leader_loses_no_change_and_a_writer_in_between_is_not_overwritten() {
     let (mut harness, mut fake) = following();
     assert_eq!(send(&mut harness, &mut fake, "POST db/rotate-role/app-s {}").status, 204);
     let entry = conclave_kernel::due::next(&harness.context(), None).unwrap().expect("the secret is due");
-    let conclave_kernel::due::Step::Commit(txn) = conclave_kernel::due::decide(&mut harness.context(), &entry, None).unwrap()
+    let conclave_kernel::due::Step::Commit(txn) = harness.decide_due(&entry, None)
     else {
         panic!("something else is asked for")
     };

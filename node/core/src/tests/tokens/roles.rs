@@ -2,20 +2,20 @@
 
 use serde_json::{Value, json};
 use conclave_kernel::external_call::ExternalResponses;
-use conclave_kernel::effect::Halt;
+use conclave_kernel::external_call::Halt;
 
-use super::super::role;
+use conclave_access::token::role;
 use super::*;
-use crate::identity::{IdentityRequest, handle as ask_identity};
-use crate::identity::mounts::AuthMounts;
-use crate::policy::testing::SPELLINGS_OF_ROOT;
+use conclave_access::identity::{IdentityRequest, handle as ask_identity};
+use conclave_access::identity::mounts::AuthMounts;
+use conclave_access::policy::testing::SPELLINGS_OF_ROOT;
 
 impl World {
     fn ask(&mut self, request: TokenRequest, captured: &str, body: Value) -> Result<Value, Error> {
         self.ask_as("root", request, captured, body)
     }
 
-    pub(super) fn ask_as(
+    pub(crate) fn ask_as(
         &mut self,
         token: &str,
         request: TokenRequest,
@@ -60,7 +60,7 @@ impl World {
         Ok(self.ask_as(token, TokenRequest::CreateByRole, role, body)?["auth"].clone())
     }
 
-    pub(super) fn identity(&mut self, request: IdentityRequest, captured: &str, body: Value) -> Value {
+    pub(crate) fn identity(&mut self, request: IdentityRequest, captured: &str, body: Value) -> Value {
         let body = body.as_object().cloned().unwrap_or_default();
         let plan = self.plan(|ctx| {
             let mounts = AuthMounts::new(ctx.barrier, []);

@@ -11,6 +11,7 @@
 mod algorithm;
 mod claims;
 mod compact;
+pub mod document;
 mod key;
 mod keys;
 
@@ -20,7 +21,7 @@ pub use compact::Compact;
 pub use key::Key;
 pub use keys::{KeySet, Unverified, Verified, verify_by};
 
-#[cfg(test)]
-pub(crate) mod testing;
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
 #[cfg(test)]
 mod tests;

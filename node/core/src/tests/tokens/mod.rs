@@ -5,7 +5,7 @@ mod roles;
 use std::net::IpAddr;
 
 use serde_json::json;
-use conclave_core::testing::logins::renew;
+use crate::testing::logins::renew;
 use conclave_kernel::crypto::testing::seeded;
 use conclave_kernel::crypto::{Barrier, Kind};
 use conclave_kernel::mount::{Mount, MountTable};
@@ -15,10 +15,9 @@ use conclave_kernel::testing::{START_MS as NOW_MS, barrier};
 use conclave_kernel::view::View as _;
 use conclave_kernel::view::testing::MemoryView;
 
-use super::*;
-use super::ancestry;
-use crate::policy::{store as policies, Access, authorize};
-use crate::policy::terms::Terms;
+use conclave_access::token::*;
+use conclave_access::policy::{store as policies, Access, authorize};
+use conclave_access::policy::terms::Terms;
 
 const HOUR_MS: u64 = 3_600_000;
 

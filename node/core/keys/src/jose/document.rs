@@ -3,7 +3,7 @@
 use serde_json::{Map, Value};
 use conclave_kernel::error::Error;
 use conclave_kernel::external_call::{ExternalRequest, ExternalResponses, Outcome};
-use conclave_kernel::effect::Halt;
+use conclave_kernel::external_call::Halt;
 use conclave_kernel::strict_json as json;
 
 use crate::jose::KeySet;

@@ -6,8 +6,6 @@
 //!
 //! What a request asks for is done all the same, and so is the revocation of leases that this cluster has issued itself.
 
-pub mod api;
-
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
@@ -21,13 +19,11 @@ use crate::error::Error;
 use crate::lease::secret::{self, Found, State};
 use crate::context::Context;
 use crate::view::View;
-use crate::backend::engine;
+use crate::time::time_text;
 use crate::stored;
 
 /// The first storage format whose releases respect a hold.
 pub const SINCE_FORMAT: u32 = 7;
-/// Entries of the index that one call looks at.
-const LOOKS_MAX: usize = 10_000;
 /// The path that the record is sealed with.
 const PATH: &str = "hold";
 
@@ -62,18 +58,6 @@ pub struct Hold {
     pub revision: u64,
 }
 
-/// The work that is due by now.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub struct Backlog {
-    /// What waits for the end of the hold.
-    pub revocations: u64,
-    pub rotations: u64,
-    /// There may be more than these.
-    pub is_partial: bool,
-    /// How long the oldest work has been due that does not wait, in milliseconds.
-    pub late_ms: u64,
-}
-
 impl Hold {
     /// `None`: nothing is held.
     ///
@@ -95,41 +79,11 @@ impl Hold {
 
     /// What a node tells everybody: no path, and no text of an operator's.
     pub fn status(&self) -> Value {
-        json!({ "scope": self.scope.name(), "since": engine::time_text(self.since_ms) })
+        json!({ "scope": self.scope.name(), "since": time_text(self.since_ms) })
     }
 
-    fn put(&self, ctx: &mut Context<'_>, txn: &mut Txn) -> Result<(), Error> {
+    pub fn put(&self, ctx: &mut Context<'_>, txn: &mut Txn) -> Result<(), Error> {
         stored::put(ctx, txn, &plain_key(Kind::Hold), PATH, self, 0)
-    }
-
-    /// Whether an entry of the index of due work must wait.
-    ///
-    /// # Errors
-    /// [`Error::Corrupt`], [`Error::View`].
-    pub fn applies_to(&self, ctx: &Context<'_>, entry: &Entry) -> Result<bool, Error> {
-        match (&entry.item, &self.scope) {
-            (Item::Record { mount_uuid, .. }, _) if !self.covers(mount_uuid) => Ok(false),
-            (Item::Record { engine, mount_uuid, name }, _) => {
-                let Some(engine) = engine::named(engine) else { return Ok(true) };
-                // A request that the backup has caught halfway was made to the other cluster.
-                let is_restored = self.scope == Scope::Cluster && entry.revision < self.revision;
-                Ok(is_restored || !engine.is_requested(ctx, mount_uuid, name)?)
-            }
-            // An import brings no leases.
-            (_, Scope::Mounts(_)) => Ok(false),
-            (Item::Lease(id), Scope::Cluster) => {
-                Ok(secret::find(ctx.view, ctx.barrier, id)?.is_some_and(|found| self.keeps(&found)))
-            }
-            // The end of a token or of a mount would take the other cluster's users with it.
-            (Item::Owner(owner), Scope::Cluster) => {
-                let mut keeps_any = false;
-                secret::each_of(ctx.view, ctx.barrier, owner, |found| {
-                    keeps_any |= self.keeps(&found);
-                    Ok(())
-                })?;
-                Ok(keeps_any)
-            }
-        }
     }
 
     /// Whether a lease is the other cluster's, and no request to this one has revoked it.
@@ -147,42 +101,6 @@ impl Hold {
         }
     }
 
-    /// Calls `visit` with the due entries behind `after`, and with whether each must wait. Returns whether it has stopped
-    /// before their end.
-    ///
-    /// # Errors
-    /// [`Error::Corrupt`], [`Error::View`].
-    pub fn scan(
-        &self,
-        ctx: &Context<'_>,
-        after: Option<&[u8]>,
-        mut visit: impl FnMut(Entry, bool) -> ControlFlow<()>,
-    ) -> Result<bool, Error> {
-        let entries = due::entries(ctx, after, LOOKS_MAX)?;
-        let is_partial = entries.len() == LOOKS_MAX;
-        for entry in entries {
-            let waits = self.applies_to(ctx, &entry)?;
-            if visit(entry, waits).is_break() {
-                return Ok(true);
-            }
-        }
-        Ok(is_partial)
-    }
-
-    /// # Errors
-    /// [`Error::Corrupt`], [`Error::View`].
-    pub fn backlog(&self, ctx: &Context<'_>) -> Result<Backlog, Error> {
-        let mut backlog = Backlog::default();
-        backlog.is_partial = self.scan(ctx, None, |entry, waits| {
-            match entry.item {
-                _ if !waits => backlog.late_ms = backlog.late_ms.max(ctx.now_ms - entry.due_ms),
-                Item::Record { .. } => backlog.rotations += 1,
-                Item::Lease(_) | Item::Owner(_) => backlog.revocations += 1,
-            }
-            ControlFlow::Continue(())
-        })?;
-        Ok(backlog)
-    }
 }
 
 /// Whether the whole cluster is held.
@@ -192,6 +110,3 @@ impl Hold {
 pub fn is_cluster_held(view: &dyn View, barrier: &Barrier) -> Result<bool, Error> {
     Ok(Hold::load(view, barrier)?.is_some_and(|hold| hold.scope == Scope::Cluster))
 }
-
-#[cfg(test)]
-mod tests;

@@ -1,7 +1,7 @@
 //! How long tokens last by the settings of `auth/token/`.
 
 use serde_json::{Value, json};
-use conclave_core::testing::logins::permit;
+use conclave_access::policy::testing::permit;
 use conclave_kernel::mount;
 use conclave_kernel::operation::Operation;
 
@@ -13,7 +13,7 @@ impl World {
     fn tune(&mut self, body: Value) -> Result<(), Error> {
         let (table, permit) = (self.table(), permit(Operation::Write));
         let body = body.as_object().cloned().unwrap();
-        self.apply(|ctx| mount::tune(ctx, &permit, &table, TOKENS, &body).map(|plan| plan.txn))
+        self.apply(|ctx| crate::mount::tune(ctx, &permit, &table, TOKENS, &body).map(|plan| plan.txn))
     }
 
     fn lasts_h(&mut self, body: Value) -> u64 {

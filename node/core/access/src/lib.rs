@@ -1,0 +1,13 @@
+//! Who a caller is and what they may do: policies, identities, tokens, and the part of a login that all methods share.
+
+pub mod identity;
+pub mod login;
+pub mod method;
+pub mod mfa;
+pub mod old_names;
+pub mod params;
+pub mod policy;
+pub mod rights;
+pub mod token;
+pub mod token_api;
+pub mod wrapping;

@@ -1,0 +1,148 @@
+//! The lease of a token: an entry in the index of leases, which is written, extended and deleted in the token's own transactions.
+//!
+//! It has no state of its own. Its ID names the token (`PATH/h` and the token's keyed hash), and the token's record says whether it
+//! is valid. So nothing has to be kept in memory, and nothing is loaded when leadership changes.
+
+use conclave_kernel::context::Context;
+use conclave_kernel::crypto::{Barrier, Kind};
+use conclave_kernel::error::Error;
+use conclave_kernel::lease::quota;
+use conclave_kernel::lease::record::{HASH_MARK, key, segments};
+use conclave_kernel::stored;
+use conclave_kernel::view::View;
+use conclave_proto::log::Txn;
+use serde::{Deserialize, Serialize};
+
+use super::entry::TokenEntry;
+
+/// The stored part of a lease beside its id. There is one for each login, so the usual values are
+/// left out.
+#[derive(Serialize, Deserialize)]
+struct Lease {
+    #[serde(default, skip_serializing_if = "Of::is_token")]
+    of: Of,
+}
+
+/// The type of a lease.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Of {
+    #[default]
+    Token,
+}
+
+impl Of {
+    fn is_token(&self) -> bool {
+        matches!(self, Self::Token)
+    }
+}
+
+/// The id of a token's lease.
+pub fn id_of(entry: &TokenEntry, hash: &str) -> String {
+    let mut id = String::with_capacity(entry.path.len() + 2 + hash.len());
+    for segment in segments(&entry.path) {
+        id.push_str(segment);
+        id.push('/');
+    }
+    id.push(HASH_MARK);
+    id.push_str(hash);
+    id
+}
+
+/// The key under which the lease of a login is counted for its role; `None`: it is not from a login.
+pub fn role_key(barrier: &Barrier, hash: &str, entry: &TokenEntry) -> Option<Vec<u8>> {
+    let origin = entry.login.as_ref()?;
+    Some(barrier.key(Kind::LeaseOfRole, [&origin.mount_uuid, &origin.subject, hash]))
+}
+
+/// Whether a token's lease is in the index.
+///
+/// # Errors
+/// [`Error::View`].
+pub fn is_listed(view: &dyn View, barrier: &Barrier, hash: &str, entry: &TokenEntry) -> Result<bool, Error> {
+    Ok(view.stamp(&key(barrier, &id_of(entry, hash)))?.is_some())
+}
+
+/// Writes a token's lease.
+///
+/// # Errors
+/// As `stored::put`.
+pub fn put(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    hash: &str,
+    entry: &TokenEntry,
+    expires_at_ms: u64,
+) -> Result<(), Error> {
+    if !entry.has_lease() {
+        return Ok(());
+    }
+    let id = id_of(entry, hash);
+    let key = key(ctx.barrier, &id);
+    stored::put(ctx, txn, &key, &id, &Lease { of: Of::Token }, expires_at_ms)
+}
+
+/// Extends the counting of a token's lease for its role until its new expiry, if it is counted.
+///
+/// # Errors
+/// As `stored::put`.
+pub fn prolong_for_role(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    hash: &str,
+    entry: &TokenEntry,
+    expires_at_ms: u64,
+) -> Result<(), Error> {
+    match role_key(ctx.barrier, hash, entry) {
+        Some(key) if ctx.view.stamp(&key)?.is_some() => put_for_role(ctx, txn, &key, expires_at_ms),
+        _ => Ok(()),
+    }
+}
+
+/// Counts a lease for its role until it expires.
+///
+/// # Errors
+/// As `stored::put`.
+pub fn put_for_role(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    key: &[u8],
+    expires_at_ms: u64,
+) -> Result<(), Error> {
+    stored::put(ctx, txn, key, "", &Lease { of: Of::Token }, expires_at_ms)
+}
+
+pub fn delete(barrier: &Barrier, txn: &mut Txn, hash: &str, entry: &TokenEntry) {
+    if entry.has_lease() {
+        txn.delete(key(barrier, &id_of(entry, hash)));
+        if let Some(key) = role_key(barrier, hash, entry) {
+            txn.delete(key);
+        }
+    }
+}
+
+/// Requires that the quota allows one more lease, for a new token.
+///
+/// # Errors
+/// [`Error::LeaseQuota`]: it does not. [`Error::Corrupt`], [`Error::View`].
+pub fn admit(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    hash: &str,
+    entry: &TokenEntry,
+    expires_at_ms: u64,
+) -> Result<(), Error> {
+    if !entry.has_lease() {
+        return Ok(());
+    }
+    let role = entry.login.as_ref().map(|origin| origin.subject.as_str());
+    let quotas = quota::required(ctx, txn)?;
+    if let Some(key) = role_key(ctx.barrier, hash, entry)
+        && quotas.rules().iter().any(|rule| !rule.role.is_empty() && rule.fits(&entry.path, role))
+    {
+        put_for_role(ctx, txn, &key, expires_at_ms)?;
+    }
+    let Some(rule) = quotas.rules().iter().find(|rule| rule.fits(&entry.path, role)) else { return Ok(()) };
+    let mount_uuid = entry.login.as_ref().map(|origin| origin.mount_uuid.as_str()).unwrap_or_default();
+    quota::limit(ctx, txn, rule, mount_uuid, &entry.path)
+}

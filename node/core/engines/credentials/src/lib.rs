@@ -1,0 +1,9 @@
+//! Shared code for engines that create or rotate credentials.
+
+pub mod consumers;
+pub mod dynamic_user;
+pub mod followers;
+pub mod named;
+pub mod password;
+pub mod schedule;
+pub mod username;

@@ -1,0 +1,22 @@
+//! The contract of all that answers below a mount: secrets engines and login methods.
+//!
+//! ```text
+//! MountTable::resolve(path) -> (mount, rest) -> the Endpoint that matches rest -> policies, unless it is open
+//!     -> its handler(ctx, mount, Request) -> PlanOutcome: a Reply, or an Effect whose result it needs first
+//! ```
+//!
+//! A backend never commits or reads a clock, and its errors never contain a path or a value. A plan names the revisions of all
+//! records that it was decided from, the mount table's included, so that nothing lands in a mount that is gone (I7).
+//!
+//! `node/docs/internals/adding-an-engine.md` adds an engine step by step.
+
+pub mod endpoint;
+mod engine;
+pub mod mfa_codes;
+mod registry;
+mod request;
+
+pub use self::endpoint::Endpoint;
+pub use self::engine::{Engine, Leases, NEWEST_FORMAT, PathRule, Schedule, StaticCredentials};
+pub use self::registry::Engines;
+pub use self::request::Request;

@@ -1,0 +1,84 @@
+//! The engines of a server. The kernel knows none by name: the server hands it this list.
+
+use serde_json::{Map, Value};
+
+use super::{Endpoint, Engine, Leases, PathRule, Schedule, endpoint};
+use crate::error::Error;
+use crate::mount::{Mount, MountTable};
+use crate::operation::Operation;
+
+#[derive(Clone, Copy)]
+pub struct Engines(pub &'static [&'static dyn Engine]);
+
+impl Engines {
+    pub fn iter(self) -> impl Iterator<Item = &'static dyn Engine> {
+        self.0.iter().copied()
+    }
+
+    /// The engine that answers below a mount.
+    pub fn of(self, mount: &Mount) -> Result<&'static dyn Engine, Error> {
+        self.iter().find(|engine| engine.serves(mount)).ok_or_else(|| {
+            let (path, engine_type) = (mount.path(), mount.engine_type());
+            Error::Corrupt(format!("{path} has the type {engine_type}, which this release does not know"))
+        })
+    }
+
+    /// The engine whose mounts are enabled under this type.
+    pub fn of_type(self, engine_type: &str) -> Result<&'static dyn Engine, Error> {
+        self.iter().find(|engine| engine.types().contains(&engine_type)).ok_or_else(|| {
+            let types: Vec<&str> = self.iter().flat_map(Engine::types).collect();
+            Error::invalid(format!("plugin not found in the catalog: the type must be one of {}", types.join(", ")))
+        })
+    }
+
+    pub fn leases_of(self, name: &str) -> Option<&'static dyn Leases> {
+        self.iter().find(|engine| engine.name() == name)?.leases()
+    }
+
+    pub fn schedule_of(self, name: &str) -> Option<&'static dyn Schedule> {
+        self.iter().find(|engine| engine.name() == name)?.schedule()
+    }
+
+    /// The mount that a full path leads to, its engine, and the path below it.
+    pub fn resolve<'t, 'p>(self, table: &'t MountTable, path: &'p str) -> Option<(&'t Mount, &'static dyn Engine, &'p str)> {
+        let (mount, rest) = table.resolve(path)?;
+        Some((mount, self.iter().find(|engine| engine.serves(mount))?, rest))
+    }
+
+    /// The endpoint that answers an operation at a full path.
+    pub fn endpoint(self, table: &MountTable, operation: Operation, path: &str) -> Option<&'static Endpoint> {
+        let (_, engine, rest) = self.resolve(table, path)?;
+        endpoint::find(engine.endpoints(), rest).filter(|endpoint| endpoint.supports(operation))
+    }
+
+    /// Whether policies must grant `sudo` as well.
+    pub fn needs_sudo(self, table: &MountTable, operation: Operation, path: &str) -> bool {
+        self.endpoint(table, operation, path).is_some_and(|endpoint| endpoint.sudo.contains(&operation))
+    }
+
+    /// The API path for a secret's path as people type it, and its mount: at a mount that keeps versions, `secret/a` is
+    /// `secret/data/a`. `None`: it is an API path already, or of nothing.
+    pub fn api_path<'t>(self, table: &'t MountTable, operation: Operation, typed: &str) -> Option<(&'t Mount, String)> {
+        let (mount, engine, rest) = self.resolve(table, typed)?;
+        Some((mount, format!("{}{}", mount.path(), engine.api_path(operation, rest)?)))
+    }
+
+    pub fn since_format_of_write(self, table: &MountTable, path: &str, body: &Map<String, Value>) -> Option<u32> {
+        let (_, engine, rest) = self.resolve(table, path)?;
+        engine.since_format_of_write(rest, body)
+    }
+
+    pub fn rule_warnings(self, table: &MountTable, rule: &PathRule<'_>) -> Vec<String> {
+        let found = table.iter().find_map(|mount| Some((mount, rule.path.strip_prefix(mount.path())?)));
+        let found = found.and_then(|(mount, below)| Some((mount, below, self.of(mount).ok()?)));
+        found.map_or_else(Vec::new, |(mount, below, engine)| engine.rule_warnings(mount.path(), below, rule))
+    }
+
+    /// Names the record that a write to this path changes. The table may be outdated: the name only saves conflicts.
+    pub fn record_of(self, table: &MountTable, path: &str) -> String {
+        match self.resolve(table, path) {
+            Some((mount, engine, rest)) => format!("{}{}", mount.path(), engine.record_of(rest)),
+            None => path.to_owned(),
+        }
+    }
+}

@@ -1,0 +1,85 @@
+//! Effects: work that a pure decision cannot do itself.
+//!
+//! ```text
+//! decide -> (intent, Effect) -> the intent is committed -> the server runs the effect -> decide again, with EffectResults
+//! ```
+//!
+//! Requests ([`crate::plan::PlanOutcome`]) and due work ([`crate::due::Step`]) ask for effects in the same way. A decision may be
+//! repeated after a conflict, but its effects are not: the results stay with the request.
+
+use std::sync::Arc;
+
+use crate::external_call::{ExternalRequest, ExternalResponses, Outcome};
+use crate::external_change::{Changed, ExternalChange};
+use crate::password_hash::{PasswordDone, PasswordWork};
+
+#[derive(Debug, Clone)]
+pub enum Effect {
+    /// Asks another server. Any node does that.
+    Request(ExternalRequest),
+    /// Hashes a password, which takes too long for the threads that answer.
+    PasswordHash(PasswordWork),
+    /// Changes another system. Only the leader does that.
+    Change(Box<ExternalChange>),
+}
+
+impl Effect {
+    /// Whether a secret leaves the cluster. Such an effect must be decided on a linearizable view.
+    pub fn sends_secrets(&self) -> bool {
+        match self {
+            Self::Request(request) => request.tells_secrets(),
+            Self::PasswordHash(_) => false,
+            Self::Change(_) => true,
+        }
+    }
+}
+
+impl From<PasswordWork> for Effect {
+    fn from(work: PasswordWork) -> Self {
+        Self::PasswordHash(work)
+    }
+}
+
+impl From<ExternalRequest> for Effect {
+    fn from(request: ExternalRequest) -> Self {
+        Self::Request(request)
+    }
+}
+
+/// The result of one [`Effect`].
+pub enum EffectResult {
+    Response(ExternalRequest, Arc<Outcome>),
+    PasswordHash(PasswordDone),
+    Change(Changed),
+}
+
+/// The results of the effects of one request or due item so far: all responses, the last hash and the last change.
+#[derive(Clone, Default)]
+pub struct EffectResults {
+    pub responses: ExternalResponses,
+    pub password: Option<PasswordDone>,
+    pub change: Option<Arc<Changed>>,
+}
+
+impl EffectResults {
+    pub fn none() -> &'static Self {
+        static NONE: EffectResults = EffectResults { responses: ExternalResponses::NONE, password: None, change: None };
+        &NONE
+    }
+
+    pub fn add(&mut self, result: EffectResult) {
+        match result {
+            EffectResult::Response(request, outcome) => self.responses.add(request, outcome),
+            EffectResult::PasswordHash(done) => self.password = Some(done),
+            EffectResult::Change(changed) => self.change = Some(Arc::new(changed)),
+        }
+    }
+}
+
+impl From<EffectResult> for EffectResults {
+    fn from(result: EffectResult) -> Self {
+        let mut results = Self::default();
+        results.add(result);
+        results
+    }
+}

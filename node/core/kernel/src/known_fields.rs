@@ -1,0 +1,72 @@
+//! The fields that a write may have: those that are read here, and those that Vault or OpenBao know, which their clients send.
+//! A write with any other field gets a warning.
+
+use serde_json::{Map, Value};
+
+use crate::plan::Reply;
+
+/// How Vault's warning about unknown fields begins.
+const IGNORED: &str = "Endpoint ignored these unrecognized parameters";
+/// Parameters that every endpoint knows, because they choose the operation.
+const KNOWN_EVERYWHERE: [&str; 3] = ["help", "list", "scan"];
+/// Unknown names of one request that are compared with the known ones.
+const COMPARED_MAX: usize = 16;
+/// In a name of this many bytes or fewer, two wrong letters make another word.
+const SHORT_NAME_BYTES: usize = 5;
+
+/// The fields of one path: groups of names, with spaces between the names.
+#[derive(Debug, Clone, Copy)]
+pub struct KnownFields(pub &'static [&'static str]);
+
+impl KnownFields {
+    pub fn names(self) -> impl Iterator<Item = &'static str> {
+        self.0.iter().flat_map(|group| group.split(' '))
+    }
+
+    pub fn has(self, name: &str) -> bool {
+        self.names().any(|known| known == name)
+    }
+}
+
+/// Warns of the fields of `body` that are not known, unless the handler has. An answer without content stays so, as Vault's does,
+/// unless a field is a misspelling of a known one: programs expect its status, and some send fields that no server knows.
+pub fn warn_of_unknown(reply: &mut Reply, body: &Map<String, Value>, known: KnownFields) {
+    if !body.keys().all(|name| known.has(name)) && !reply.warnings.iter().any(|text| text.starts_with(IGNORED)) {
+        warn_of_others(reply, body, &known.names().collect::<Vec<_>>());
+    }
+}
+
+/// As [`warn_of_unknown`], for a handler whose fields depend on the request.
+pub fn warn_of_others(reply: &mut Reply, body: &Map<String, Value>, known: &[&str]) {
+    let warnings = unknown_warning(body.keys().map(String::as_str), known);
+    let has_misspelling = warnings.len() > 1;
+    reply.warnings.extend(warnings);
+    if has_misspelling {
+        reply.show_warnings();
+    }
+}
+
+/// Vault's warning about the names that are not known, sorted, and after it one for each that is a misspelling.
+pub fn unknown_warning<'a>(names: impl Iterator<Item = &'a str>, known: &[&str]) -> Vec<String> {
+    let mut unknown: Vec<&str> =
+        names.filter(|name| !known.contains(name) && !KNOWN_EVERYWHERE.contains(name)).collect();
+    if unknown.is_empty() {
+        return Vec::new();
+    }
+    unknown.sort_unstable();
+    unknown.dedup();
+    let meant = unknown.iter().take(COMPARED_MAX).filter_map(|name| {
+        nearest(name, known).map(|meant| format!("{name:?} was ignored: did you mean {meant:?}?"))
+    });
+    std::iter::once(format!("{IGNORED}: [{}]", unknown.join(" "))).chain(meant).collect()
+}
+
+/// The known name that `name` is a misspelling of.
+fn nearest<'k>(name: &str, known: &[&'k str]) -> Option<&'k str> {
+    let name = name.trim();
+    let edits_max = if name.len() <= SHORT_NAME_BYTES { 1 } else { 2 };
+    let of_its_length = known.iter().filter(|known| known.len().abs_diff(name.len()) <= edits_max);
+    let edits = |known: &str| strsim::osa_distance(&name.to_ascii_lowercase().replace('-', "_"), known);
+    let found = of_its_length.map(|known| (edits(known), *known)).min();
+    found.filter(|(edits, _)| *edits <= edits_max).map(|(_, known)| known)
+}

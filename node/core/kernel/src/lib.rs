@@ -1,0 +1,43 @@
+//! The lowest floor of Conclave's rules: encrypted records, mounts, leases and due work, and the contract ([`backend`]) of all that
+//! answers below a mount.
+//!
+//! The rules are pure. Nothing here or in the crates on top does IO, knows HTTP, Raft or RocksDB, or asks for the time or for
+//! randomness: all of that is an argument. Rules read one [`view::View`] and return a [`plan::Plan`]; the server commits it and then
+//! answers. The one exception: the libraries that make ECDSA and RSA signatures take their randomness from the system.
+
+pub mod backend;
+pub mod base62;
+pub mod context;
+pub mod crypto;
+pub mod due;
+pub mod effect;
+pub mod error;
+pub mod event;
+pub mod external_call;
+pub mod external_change;
+pub mod failing;
+pub mod fields;
+pub mod hold;
+pub mod job_queue;
+pub mod json_text;
+pub mod known_fields;
+pub mod lease;
+pub mod listing;
+pub mod mount;
+pub mod operation;
+pub mod paging;
+pub mod password_hash;
+pub mod plan;
+pub mod query;
+pub mod restore;
+pub mod scan;
+pub mod scram;
+pub mod stored;
+pub mod strict_json;
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
+pub mod time;
+pub mod view;
+pub mod webhook;
+
+pub use error::Error;

@@ -1,0 +1,30 @@
+//! The login methods. Each is a folder that knows no other; `named` and `outcome` are what they share.
+
+mod approle;
+mod aws;
+mod cert;
+mod jwt;
+mod kubernetes;
+mod named;
+mod outcome;
+#[cfg(test)]
+mod tests;
+mod userpass;
+
+use conclave_access::method::LoginMethods;
+use conclave_access::token::Method;
+
+pub use self::approle::clear::next_batch as clear_approles;
+pub use self::aws::import_role_id;
+pub use self::jwt::since_format;
+pub use self::userpass::locked::{locked_users, unlock_user};
+
+pub const METHODS: LoginMethods = LoginMethods(&[
+    &approle::AppRole,
+    &cert::Cert,
+    &userpass::Userpass,
+    &aws::Aws,
+    &jwt::Jwt(Method::Jwt),
+    &jwt::Jwt(Method::Oidc),
+    &kubernetes::Kubernetes,
+]);

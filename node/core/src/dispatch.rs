@@ -1,0 +1,33 @@
+//! The two ways to an engine's handlers: with a [`Permit`], or to an endpoint that is open to all (I3).
+
+use conclave_access::policy::Permit;
+use conclave_kernel::backend::{Request, endpoint};
+use conclave_kernel::context::Context;
+use conclave_kernel::error::Error;
+use conclave_kernel::mount::Mount;
+use conclave_kernel::operation::Operation;
+use conclave_kernel::plan::PlanOutcome;
+
+/// Plans a request that policies have allowed.
+pub fn permitted(ctx: &mut Context<'_>, permit: &Permit, mount: &Mount, request: &Request<'_>) -> Result<PlanOutcome, Error> {
+    if permit.operation() != request.operation {
+        return Err(Error::Denied);
+    }
+    let engine = request.engines.of(mount)?;
+    if !engine.endpoints().iter().any(|endpoint| endpoint.supports(request.operation)) {
+        return Err(Error::Unsupported);
+    }
+    if matches!(request.operation, Operation::Write | Operation::Patch) && request.path.ends_with('/') {
+        return Err(Error::invalid("cannot write to a path ending in '/'"));
+    }
+    engine.handle(ctx, mount, request)
+}
+
+/// Plans a request without a token.
+pub fn open(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<PlanOutcome, Error> {
+    let engine = request.engines.of(mount)?;
+    if !endpoint::find(engine.endpoints(), request.path).is_some_and(|endpoint| endpoint.open) {
+        return Err(Error::Denied);
+    }
+    engine.handle(ctx, mount, request)
+}

@@ -1,0 +1,53 @@
+//! Decides about entries of the index of due work, by asking whatever owns them.
+
+use std::collections::BTreeSet;
+
+use conclave_kernel::backend::Engines;
+use conclave_kernel::context::Context;
+use conclave_kernel::due::{Entry, Item, Step};
+use conclave_kernel::effect::EffectResults;
+use conclave_kernel::error::Error;
+use conclave_kernel::hold::Hold;
+use conclave_kernel::lease::secret;
+use conclave_kernel::stored;
+
+use crate::hold;
+use crate::lease::expiry;
+
+/// The next step for an entry. `results` has the result of the effect that the last step asked for. `revoked` names the leases whose
+/// secrets are known to be gone ([`crate::lease::bulk`]).
+pub fn decide(
+    ctx: &mut Context<'_>,
+    engines: Engines,
+    entry: &Entry,
+    results: &EffectResults,
+    revoked: &BTreeSet<String>,
+) -> Result<Step, Error> {
+    let schedule = |engine: &str| engines.schedule_of(engine).ok_or_else(stored::unknown);
+    // The entry itself is gone by now: the request's intent has moved it to a later time.
+    if let (Some((request, outcome)), Item::Record { engine, mount_uuid, name }) =
+        (results.responses.last(), &entry.item)
+    {
+        return schedule(engine)?.on_response(ctx, mount_uuid, name, request, outcome);
+    }
+    let Some(stamp) = ctx.view.stamp(&entry.key)? else { return Ok(Step::Settled) };
+    let changed = results.change.as_deref();
+    // A restore may have taken effect since the entry was picked. The result of a change is recorded in any case.
+    if changed.is_none()
+        && let Some(hold) = Hold::load(ctx.view, ctx.barrier)?
+        && hold::applies_to(&hold, ctx, engines, &Entry { revision: stamp.revision, ..entry.clone() })?
+    {
+        return Ok(Step::Settled);
+    }
+    match &entry.item {
+        Item::Lease(id) => {
+            let result =
+                if revoked.contains(id) { Some(Ok(())) } else { changed.map(|changed| changed.result.clone()) };
+            expiry::fall_due(ctx, engines, entry, id, result)
+        }
+        Item::Owner(owner) => secret::end_some_of(ctx, entry, owner, revoked).map(Step::Commit),
+        Item::Record { engine, mount_uuid, name } => {
+            schedule(engine)?.fall_due(ctx, engines, entry, mount_uuid, name, changed)
+        }
+    }
+}

@@ -1,0 +1,123 @@
+//! Decides when the lease of a secret ends, which depends on its token too, and has its engine revoke the secret.
+
+use conclave_access::token;
+use conclave_kernel::backend::Engines;
+use conclave_kernel::context::Context;
+use conclave_kernel::due::{Entry, Step};
+use conclave_kernel::error::Error;
+use conclave_kernel::external_change::ExternalChange;
+use conclave_kernel::lease::secret::{self, Found, SecretLease, State, change_due, end, find, finish_ending};
+use conclave_kernel::restore::Earlier;
+use conclave_kernel::stored;
+use conclave_proto::log::Txn;
+
+/// Until when a lease goes on that has fallen due: its token may have been renewed. `None`: it ends now.
+pub fn goes_on_until(ctx: &Context<'_>, lease: &SecretLease) -> Result<Option<u64>, Error> {
+    if lease.state != State::Active || lease.expires_ms <= ctx.now_ms {
+        return Ok(None);
+    }
+    if lease.owner.is_empty() {
+        return Ok(Some(lease.expires_ms));
+    }
+    let owner = token::find(ctx.view, ctx.barrier, &lease.owner, ctx.now_ms)?;
+    Ok(owner.map(|owner| match owner.expires_at_ms {
+        0 => lease.expires_ms,
+        ends_ms => ends_ms.min(lease.expires_ms),
+    }))
+}
+
+/// Decides about a lease that has fallen due. `result`: that of its revocation, if it was tried.
+///
+/// # Errors
+/// [`Error::Corrupt`], [`Error::View`].
+pub fn fall_due(
+    ctx: &mut Context<'_>, engines: Engines,
+    entry: &Entry,
+    id: &str,
+    result: Option<Result<(), String>>,
+) -> Result<Step, Error> {
+    let mut txn = Txn::default();
+    let found = find(ctx.view, ctx.barrier, id)?;
+    let Some(mut found) = found.filter(|found| found.lease.due_ms == entry.due_ms) else {
+        txn.delete(entry.key.clone());
+        return Ok(Step::Commit(txn));
+    };
+    let result = match result {
+        Some(result) => result,
+        None => {
+            if let Some(until_ms) = goes_on_until(ctx, &found.lease)? {
+                change_due(ctx, &mut txn, &mut found, until_ms)?;
+                return Ok(Step::Commit(txn));
+            }
+            match revocation(ctx, engines, &found.lease) {
+                Ok(Some(change)) => return Ok(Step::change(Txn::default(), Box::new(change))),
+                Ok(None) => Ok(()),
+                Err(error @ Error::View(_)) => return Err(error),
+                Err(error) => Err(error.to_string()),
+            }
+        }
+    };
+    finish_ending(ctx, &mut txn, found, &result)?;
+    Ok(Step::Commit(txn))
+}
+
+/// What must be done elsewhere to revoke the secret; `None`: nothing.
+pub fn revocation(
+    ctx: &mut Context<'_>, engines: Engines,
+    lease: &SecretLease,
+) -> Result<Option<ExternalChange>, Error> {
+    let engine = engines.leases_of(&lease.engine).ok_or_else(stored::unknown)?;
+    engine.revocation(ctx, lease)
+}
+
+/// Makes a lease last until `expires_ms`.
+///
+/// # Errors
+/// The active key has sealed too much.
+pub fn prolong(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    found: &mut Found,
+    expires_ms: u64,
+) -> Result<(), Error> {
+    found.lease.renewed_ms = ctx.now_ms;
+    found.lease.expires_ms = expires_ms;
+    // Its token may end earlier: then it is looked at when it was to be.
+    let due_ms = goes_on_until(ctx, &found.lease)?.ok_or(Error::Denied)?;
+    change_due(ctx, txn, found, due_ms)
+}
+
+/// Ends a lease that a backup has brought back although it was revoked since.
+///
+/// # Errors
+/// [`Error::Corrupt`], [`Error::View`].
+pub fn end_if_revoked(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    earlier: Earlier<'_>,
+    id: &str,
+) -> Result<(), Error> {
+    let is_meant = |found: &Found| found.revision < earlier.restored_at && found.lease.state == State::Active;
+    let Some(found) = find(ctx.view, ctx.barrier, id)?.filter(is_meant) else { return Ok(()) };
+    // The record of a lease that has ended outlasts its secret for a moment.
+    let before = Context { view: earlier.view, rng: &mut *ctx.rng, ..*ctx };
+    match find(earlier.view, before.barrier, id)? {
+        Some(known) if goes_on_until(&before, &known.lease)?.is_some() => Ok(()),
+        _ => end(ctx, txn, found),
+    }
+}
+
+/// Has a secret revoked that was made since a backup which is restored now: nobody has a lease of it any more.
+///
+/// # Errors
+/// [`Error::Corrupt`], [`Error::View`].
+pub fn carry_over(ctx: &mut Context<'_>, engines: Engines, txn: &mut Txn, earlier: Earlier<'_>, id: &str) -> Result<(), Error> {
+    if find(ctx.view, ctx.barrier, id)?.is_some() {
+        return Ok(());
+    }
+    let Some(found) = find(earlier.view, ctx.barrier, id)? else { return Ok(()) };
+    if let Some(engine) = engines.leases_of(&found.lease.engine) {
+        engine.carry_over(ctx, txn, earlier, &found.lease)?;
+    }
+    secret::insert_ending(ctx, txn, found)
+}
