@@ -124,7 +124,7 @@ impl Stage<'_> {
     }
 
     fn after(&self) -> String {
-        format!("after {} at {} of {}", self.way.name(), self.name, crate::cluster::name(self.node))
+        format!("after {} at {} of {}", self.way.name(), self.name, crate::node::name(self.node))
     }
 }
 

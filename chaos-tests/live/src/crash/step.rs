@@ -119,7 +119,7 @@ impl Stage<'_> {
         let asked = self.cluster.api(from);
         let answer = asked.call(Method::GET, "sys/storage/raft/configuration", None).await.ok()?;
         let servers = answer["data"]["config"]["servers"].as_array()?;
-        Some(servers.iter().any(|server| server["node_id"] == crate::cluster::name(node).as_str()))
+        Some(servers.iter().any(|server| server["node_id"] == crate::node::name(node).as_str()))
     }
 
     /// One answer's value, if there is one.
