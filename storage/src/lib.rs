@@ -15,6 +15,7 @@
 pub mod apply;
 mod batch;
 mod blocking;
+mod cache_version;
 mod change_feed;
 mod chunk;
 pub mod convert;
@@ -65,8 +66,8 @@ pub use log_store::{LatestVote, LogReader, LogStore};
 pub use pending_proposals::{PendingProposals, ProposalHandle, ProposalOutcome, TxnName};
 pub use reader::{Cursor, Scrubbed, StateHashAt, StateReader, StateView};
 pub use record::{Stamp, StoredRecord};
-pub use snapshot::{SnapshotChunk, SnapshotData};
+pub use snapshot::{Snapshot, SnapshotChunk, SnapshotData};
 pub use snapshot_writer::{SnapshotInbox, SnapshotWriter};
-pub use state_machine::StateMachine;
+pub use state_machine::{Raft, StateMachine};
 pub use store::{Opened, Options, Store};
 pub use watched::Below;

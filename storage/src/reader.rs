@@ -12,6 +12,7 @@ use conclave_proto::counted;
 use rocksdb::ReadOptions;
 use tokio::sync::watch;
 
+use crate::cache_version::CacheVersion;
 use crate::change_feed::ChangeFeed;
 use crate::db::{Db, DbSnapshot, Family, Rows};
 use crate::error::StorageError;
@@ -21,7 +22,6 @@ use crate::log_size::LogSize;
 use crate::log_store::LatestVote;
 use crate::pending_proposals::PendingProposals;
 use crate::record::{EncodedRecord, Stamp, StoredRecord, is_live};
-use crate::record_cache::CacheVersion;
 use crate::rocks;
 use crate::state::{HASH_KEY_PREFIX, Progress, SharedState, StateDb};
 use crate::types::StoredMembership;

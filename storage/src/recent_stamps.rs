@@ -5,8 +5,8 @@
 
 use std::cell::RefCell;
 
+use crate::cache_version::CacheVersion;
 use crate::record::Stamp;
-use crate::record_cache::CacheVersion;
 
 /// Places of a thread's table. A request asks for about eight stamps.
 const PLACES: usize = 128;

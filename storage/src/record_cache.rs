@@ -21,6 +21,7 @@ use conclave_faults::{Bug, planted};
 use quick_cache::sync::{Cache, DefaultLifecycle, GuardResult};
 use quick_cache::{DefaultHashBuilder, OptionsBuilder, Weighter};
 
+use crate::cache_version::CacheVersion;
 use crate::error::StorageError;
 use crate::recent_stamps;
 use crate::record::{EncodedRecord, Stamp};
@@ -65,13 +66,6 @@ pub struct RecordCache {
     /// Halves of the hashes of used keys, at the places that the other halves say. A newer key takes the place of an older.
     used_keys: Box<[AtomicU32]>,
     hasher: DefaultHashBuilder,
-}
-
-/// Identifies the state between two changes.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub struct CacheVersion {
-    cache: u64,
-    changes: u64,
 }
 
 #[derive(Clone)]

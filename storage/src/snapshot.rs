@@ -25,10 +25,13 @@ use crate::error::StorageError;
 use crate::files::{self, Directory};
 use crate::manifest::{Manifest, is_immutable, is_snapshot_file};
 use crate::state::StateDb;
-use crate::types::{LogId, Snapshot, SnapshotMeta, StoredMembership};
+use crate::types::{LogId, SnapshotMeta, StoredMembership, TypeConfig};
 
 const READ_BUFFER_BYTES: usize = 1024 * 1024;
 const DRAFT_SUFFIX: &str = ".tmp";
+
+/// A snapshot with its metadata, as openraft passes it around.
+pub type Snapshot = openraft::alias::SnapshotOf<TypeConfig, SnapshotData>;
 
 /// A complete snapshot. Cheap to clone; the files stay as long as a clone lives.
 #[derive(Clone)]
@@ -95,7 +98,6 @@ impl SnapshotData {
         Chunks { snapshot: self.clone(), chunk_bytes_max, file: 0, offset: 0, open: None, failed: false }
     }
 
-    /// As openraft passes it around.
     pub fn into_snapshot(self) -> Snapshot {
         Snapshot { meta: self.meta().clone(), snapshot: self }
     }

@@ -23,13 +23,16 @@ use crate::chunk::{Chunk, ExpiryFloor};
 use crate::error::StorageError;
 use crate::install::StateFolder;
 use crate::pending_proposals::Own;
-use crate::snapshot::{Draft, SnapshotData, SnapshotStore};
+use crate::snapshot::{Draft, Snapshot, SnapshotData, SnapshotStore};
 use crate::state::{Progress, SharedState, StateDb};
 use crate::synced::OnDisk;
-use crate::types::{LeaderId, LogId, Response, Snapshot, SnapshotMeta, StoredMembership, TypeConfig};
+use crate::types::{LeaderId, LogId, Response, SnapshotMeta, StoredMembership, TypeConfig};
 
 /// How often the node checks whether the checkpoint for another node is still needed.
 const UNUSED_CHECKED_EVERY: Duration = Duration::from_secs(60);
+
+/// A running Raft node on this crate's storage.
+pub type Raft = openraft::Raft<TypeConfig, StateMachine>;
 
 pub struct StateMachine {
     shared: Arc<SharedState>,

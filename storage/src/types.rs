@@ -1,14 +1,16 @@
 //! Defines the type parameters of openraft.
 //!
-//! openraft is pinned to an alpha release, so no other file uses its type parameters: an upgrade
-//! that changes them affects only this file and `convert.rs`. Raft uses the types below in memory.
-//! Disk and network use Conclave's own protobuf messages, never a serialisation of these types.
+//! openraft is pinned to an alpha release, so other files use these aliases: an upgrade that changes
+//! its type parameters affects only this file, `convert.rs`, [`crate::Raft`] and [`crate::Snapshot`].
+//! Raft uses the types below in memory. Disk and network use Conclave's own protobuf messages, never
+//! a serialisation of these types.
 
 use conclave_proto::txn::Outcome;
 use openraft::alias;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser};
 
 pub use crate::batch::Batch;
+pub use crate::{Raft, Snapshot};
 
 openraft::declare_raft_types!(
     /// The types of Conclave's Raft; everything not named here is openraft's default for this version.
@@ -31,10 +33,7 @@ pub type EntryPayload = alias::PayloadOf<TypeConfig>;
 pub type Membership = openraft::Membership<NodeId, Node>;
 pub type StoredMembership = alias::StoredMembershipOf<TypeConfig>;
 pub type SnapshotMeta = alias::SnapshotMetaOf<TypeConfig>;
-pub type Snapshot = alias::SnapshotOf<TypeConfig, crate::snapshot::SnapshotData>;
 
-/// A running Raft node on this crate's storage.
-pub type Raft = openraft::Raft<TypeConfig, crate::state_machine::StateMachine>;
 pub type RaftMetrics = openraft::RaftMetrics<TypeConfig>;
 pub type AppendEntriesRequest = openraft::raft::AppendEntriesRequest<TypeConfig>;
 pub type AppendEntriesResponse = openraft::raft::AppendEntriesResponse<TypeConfig>;

@@ -2,8 +2,7 @@
 
 use std::sync::Arc;
 
-use conclave_storage::StateReader;
-use conclave_storage::types::Raft;
+use conclave_storage::{Raft, StateReader};
 
 use super::clock::ClusterClock;
 use super::fence::Fence;

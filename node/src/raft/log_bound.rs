@@ -7,8 +7,8 @@
 
 use std::time::Duration;
 
-use conclave_storage::types::{LogId, Raft, RaftMetrics};
-use conclave_storage::{LogSize, StateReader};
+use conclave_storage::types::{LogId, RaftMetrics};
+use conclave_storage::{LogSize, Raft, StateReader};
 use openraft::async_runtime::WatchReceiver as _;
 
 /// How often the size is looked at.

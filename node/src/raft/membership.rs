@@ -7,7 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use conclave_storage::types::{ChangeMembers, ClientWriteError, Node, Raft, RaftError};
+use conclave_storage::Raft;
+use conclave_storage::types::{ChangeMembers, ClientWriteError, Node, RaftError};
 use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::errors::ChangeMembershipError;

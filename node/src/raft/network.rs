@@ -12,12 +12,12 @@ use std::time::Duration;
 
 use conclave_proto::peer;
 use conclave_proto::peer::raft_client::RaftClient;
-use conclave_storage::SnapshotData;
 use conclave_storage::types::{
-    AppendEntriesRequest, LeaderId, LogId, NetworkError, Node, ReplicationClosed, RpcError, Snapshot,
-    SnapshotResponse, StreamAppendError, StreamAppendResult, StreamingError, TransferLeaderRequest,
-    TransferLeaderResponse, TypeConfig, Unreachable, Vote, VoteRequest, VoteResponse,
+    AppendEntriesRequest, LeaderId, LogId, NetworkError, Node, ReplicationClosed, RpcError, SnapshotResponse,
+    StreamAppendError, StreamAppendResult, StreamingError, TransferLeaderRequest, TransferLeaderResponse,
+    TypeConfig, Unreachable, Vote, VoteRequest, VoteResponse,
 };
+use conclave_storage::{Snapshot, SnapshotData};
 use futures::stream::BoxStream;
 use futures::{Stream, StreamExt as _};
 use openraft::RPCTypes;

@@ -7,8 +7,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use conclave_storage::types::{Fatal, Raft, RaftMetrics};
-use conclave_storage::{Opened, SnapshotInbox, StateReader};
+use conclave_storage::types::{Fatal, RaftMetrics};
+use conclave_storage::{Opened, Raft, SnapshotInbox, StateReader};
 use openraft::async_runtime::WatchReceiver as _;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;

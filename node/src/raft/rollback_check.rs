@@ -12,8 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use conclave_proto::peer::{RecallRequest, RecallResponse};
-use conclave_storage::Opened;
-use conclave_storage::types::Raft;
+use conclave_storage::{Opened, Raft};
 use futures::future::join_all;
 use openraft::async_runtime::WatchReceiver as _;
 use parking_lot::Mutex;

@@ -17,9 +17,9 @@ use conclave_proto::peer::{
     StatusRequest, StatusResponse, TransferLeaderRequest, TransferLeaderResponse, UnsealRequest,
     UnsealResponse, UpdateAddressRequest, UpdateAddressResponse, VoteRequest, VoteResponse,
 };
-use conclave_storage::SnapshotInbox;
 use conclave_storage::convert::{stored_membership_from_proto, stored_membership_to_proto, vote_to_proto};
-use conclave_storage::types::{Raft, StoredMembership};
+use conclave_storage::types::StoredMembership;
+use conclave_storage::{Raft, SnapshotInbox};
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
 use parking_lot::Mutex;

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use conclave_proto::log;
-use conclave_storage::types::Raft;
+use conclave_storage::Raft;
 use openraft::async_runtime::WatchReceiver as _;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
