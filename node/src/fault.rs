@@ -6,7 +6,7 @@
 //! damaged, by rejoining.
 
 use conclave_storage::StorageError;
-use conclave_storage::error::tells_of_damage;
+use conclave_storage::error::is_damage_message;
 use tokio::sync::watch;
 
 /// The C library's text for EIO, which RocksDB repeats.
@@ -33,7 +33,7 @@ impl Faults {
     /// Reports an error after which a component cannot continue. openraft passes on storage errors only as
     /// text.
     pub fn report(&self, message: String) {
-        let is_damage = tells_of_damage(&message);
+        let is_damage = is_damage_message(&message);
         self.0.send_if_modified(|first| {
             let is_first = first.is_none();
             if is_first {

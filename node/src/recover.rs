@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use conclave_core::engine::time_text;
 use conclave_storage::Options;
-use conclave_storage::recover::Remains;
+use conclave_storage::recover::OfflineStore;
 use conclave_storage::types::Node;
 use serde_json::{Value, json};
 use tokio::runtime::Builder;
@@ -36,7 +36,7 @@ const ATTEMPT_PAUSE: Duration = Duration::from_millis(250);
 /// An error message: the directory is in use, damaged or no member's, or a member that would be left out answers.
 pub fn run(data_dir: &Path, apply: bool) -> Result<Value, String> {
     // First, since it locks the directory.
-    let remains = Remains::open(data_dir, &Options::default()).map_err(|error| error.to_string())?;
+    let remains = OfflineStore::open(data_dir, &Options::default()).map_err(|error| error.to_string())?;
     let remains = remains.ok_or_else(|| no_member(data_dir))?;
     let identity = IdentityStore::open(data_dir).and_then(|store| store.load());
     let identity = identity.map_err(|error| error.to_string())?.ok_or_else(|| no_member(data_dir))?;

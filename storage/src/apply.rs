@@ -51,7 +51,7 @@ pub fn apply<K: Keyspace>(keyspace: &mut K, index: u64, batch: &Batch) -> Result
 fn drop_expired<K: Keyspace>(keyspace: &mut K, counts: &mut Counts, time_ms: u64) -> Result<(), K::Error> {
     for (_, key) in keyspace.due(time_ms, EXPIRED_RECORDS_PER_BATCH_MAX)? {
         if remove(keyspace, key.clone())?.is_some() {
-            counts.note(keyspace, &key, false)?;
+            counts.update(keyspace, &key, false)?;
         }
     }
     Ok(())
@@ -103,7 +103,7 @@ fn apply_write<K: Keyspace>(
     }
     let before = remove(keyspace, key.clone())?;
     if before.is_some() != value.is_some() {
-        counts.note(keyspace, key, value.is_some())?;
+        counts.update(keyspace, key, value.is_some())?;
     }
     keyspace.changed(at, key, before, value.as_deref());
     let Some(sealed) = value else { return Ok(()) };

@@ -13,19 +13,17 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 ///
 /// A wrapper, so that openraft's `Debug` and `Display` of an entry can only ever show counts.
 #[derive(Clone)]
-pub struct Batch(Arc<Both>);
+pub struct Batch(Arc<Inner>);
 
-struct Both {
+struct Inner {
     decoded: log::Batch,
     encoded: Bytes,
 }
 
 impl Batch {
-    /// # Errors
-    /// The bytes are not an encoded batch.
     pub fn decode(encoded: Bytes) -> Result<Self, DecodeError> {
         let decoded = log::Batch::decode(encoded.clone())?;
-        Ok(Self(Arc::new(Both { decoded, encoded })))
+        Ok(Self(Arc::new(Inner { decoded, encoded })))
     }
 
     pub fn encoded(&self) -> &Bytes {
@@ -45,7 +43,7 @@ impl Batch {
 impl From<log::Batch> for Batch {
     fn from(decoded: log::Batch) -> Self {
         let encoded = decoded.encode_to_vec().into();
-        Self(Arc::new(Both { decoded, encoded }))
+        Self(Arc::new(Inner { decoded, encoded }))
     }
 }
 

@@ -10,14 +10,14 @@ use quick_cache::DefaultHashBuilder;
 use rocksdb::ReadOptions;
 
 use crate::apply::apply;
-use crate::change_feed::{ChangeFeed, Gathered, Position};
+use crate::change_feed::{ChangeFeed, PendingChanges, Position};
 use crate::db::Rows;
 use crate::error::StorageError;
 use crate::expiry::{index_key, parse_index_key};
 use crate::hash::HASH_BYTES;
 use crate::keyspace::{Keyspace, Summary};
 use crate::record::EncodedRecord;
-use crate::record_cache::Changed;
+use crate::record_cache::RecordUpdate;
 use crate::state::{MEMBERSHIP_KEY, PROGRESS_KEY, Progress, StateDb, encode_membership, hash_key};
 use crate::types::{Batch, Entry, EntryPayload, LogId, Response, StoredMembership};
 
@@ -46,7 +46,7 @@ pub struct Chunk<'a> {
     begins_stream: bool,
     entries: usize,
     bytes: usize,
-    changes: Option<Gathered<'a>>,
+    changes: Option<PendingChanges<'a>>,
 }
 
 /// A record that this chunk has read or written.
@@ -55,7 +55,7 @@ struct Slot {
     record: Option<EncodedRecord>,
     changed: bool,
     /// Whether the record existed before this chunk.
-    was_there: bool,
+    existed: bool,
 }
 
 /// The result of a chunk, once it is in the database.
@@ -66,13 +66,13 @@ pub struct Applied {
 }
 
 impl<'a> Chunk<'a> {
-    /// Has the changes told to `feed`: [`Chunk::take_changes`].
-    pub fn telling(self, feed: &'a ChangeFeed) -> Self {
-        Self { changes: Some(Gathered::new(feed)), ..self }
+    /// Collects the changes for `feed`; see [`Chunk::take_changes`].
+    pub fn with_change_feed(self, feed: &'a ChangeFeed) -> Self {
+        Self { changes: Some(PendingChanges::new(feed)), ..self }
     }
 
-    /// To be told once the chunk is in the database.
-    pub fn take_changes(&mut self) -> Option<Gathered<'a>> {
+    /// The changes to publish once the chunk is in the database.
+    pub fn take_changes(&mut self) -> Option<PendingChanges<'a>> {
         self.changes.take()
     }
 
@@ -123,13 +123,13 @@ impl<'a> Chunk<'a> {
         let unknown: HashSet<&Bytes, DefaultHashBuilder> =
             written.filter(|key| !self.records.contains_key(*key)).collect();
         self.records.reserve(unknown.len());
-        self.state.each_record(unknown, |key, record| self.loaded(key.clone(), record))
+        self.state.for_each_record(unknown, |key, record| self.loaded(key.clone(), record))
     }
 
     /// Remembers a record as it was before this chunk.
     fn loaded(&mut self, key: Bytes, record: Option<EncodedRecord>) {
         self.bytes += key.len() + record.as_ref().map_or(0, |record| record.as_stored().len());
-        self.records.insert(key, Slot { was_there: record.is_some(), record, changed: false });
+        self.records.insert(key, Slot { existed: record.is_some(), record, changed: false });
     }
 
     /// A stream of entries from Raft has no gaps. Between two streams only a step back is an error, because
@@ -143,12 +143,10 @@ impl<'a> Chunk<'a> {
         Err(StorageError::damaged(format!("entry {index} does not follow the last applied entry {last}")))
     }
 
-    /// How far this chunk goes.
     pub fn progress(&self) -> &Progress {
         &self.progress
     }
 
-    /// The last entry that was applied.
     pub fn last_index(&self) -> u64 {
         self.progress.index()
     }
@@ -162,17 +160,17 @@ impl<'a> Chunk<'a> {
         let state = self.state;
         let mut batch = state.db().changes();
         for (key, slot) in self.records.iter().filter(|(_, slot)| !slot.changed) {
-            state.record_cache().keep(key, &slot.record);
+            state.record_cache().admit(key, &slot.record);
         }
         let changed = self.records.into_iter().filter(|(_, slot)| slot.changed);
         let change =
-            |(key, slot): (Bytes, Slot)| Changed { key, found: slot.record, was_there: slot.was_there };
-        let mut changed: Vec<Changed> = changed.map(change).collect();
-        // Neighbours share their way through RocksDB's skip list.
+            |(key, slot): (Bytes, Slot)| RecordUpdate { key, cached: slot.record, existed: slot.existed };
+        let mut changed: Vec<RecordUpdate> = changed.map(change).collect();
+        // Sorted, because neighbouring keys share most of their search path in RocksDB's skip list.
         changed.sort_unstable_by(|one, other| one.key.cmp(&other.key));
         let (records, expiry) = (state.records(), state.expiry());
-        for Changed { key, found, .. } in &changed {
-            match found {
+        for RecordUpdate { key, cached, .. } in &changed {
+            match cached {
                 Some(record) => batch.put(records, key, record.as_stored()),
                 None => batch.delete(records, key),
             }
@@ -236,7 +234,7 @@ impl Keyspace for Chunk<'_> {
     fn changed(&mut self, at: Position, key: &[u8], before: Option<EncodedRecord>, after: Option<&[u8]>) {
         let time_ms = self.progress.summary.time_ms;
         if let Some(changes) = self.changes.as_mut().filter(|changes| changes.follows(key)) {
-            changes.note(at, time_ms, key, before, after);
+            changes.push(at, time_ms, key, before, after);
         }
     }
 
@@ -273,14 +271,14 @@ impl Keyspace for Chunk<'_> {
 /// The expiry index from the floor on, including the changes of the chunk.
 struct MergedExpiries<'a> {
     stored: Rows<'a>,
-    noted: std::iter::Peekable<std::collections::btree_map::Range<'a, (u64, Bytes), bool>>,
+    pending: std::iter::Peekable<std::collections::btree_map::Range<'a, (u64, Bytes), bool>>,
 }
 
 impl<'a> MergedExpiries<'a> {
     fn from(chunk: &'a Chunk<'_>) -> Result<Self, StorageError> {
         let mut stored = chunk.state.db().iterate(chunk.state.expiry(), ReadOptions::default());
         stored.seek(index_key(chunk.floor.0, &[]));
-        Ok(Self { stored, noted: chunk.expiries.range((chunk.floor.0, Bytes::new())..).peekable() })
+        Ok(Self { stored, pending: chunk.expiries.range((chunk.floor.0, Bytes::new())..).peekable() })
     }
 
     fn next(&mut self) -> Result<Option<(u64, Bytes)>, StorageError> {
@@ -289,23 +287,23 @@ impl<'a> MergedExpiries<'a> {
             if stored.is_none() {
                 self.stored.status()?;
             }
-            let Some((noted, present)) = self.noted.peek().copied() else {
+            let Some((pending, present)) = self.pending.peek().copied() else {
                 if stored.is_some() {
                     self.stored.next();
                 }
                 return Ok(stored);
             };
             match stored {
-                Some(stored) if stored < *noted => {
+                Some(stored) if stored < *pending => {
                     self.stored.next();
                     return Ok(Some(stored));
                 }
-                Some(stored) if stored == *noted => self.stored.next(),
+                Some(stored) if stored == *pending => self.stored.next(),
                 _ => {}
             }
-            self.noted.next();
+            self.pending.next();
             if *present {
-                return Ok(Some(noted.clone()));
+                return Ok(Some(pending.clone()));
             }
         }
     }

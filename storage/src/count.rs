@@ -15,12 +15,12 @@ use crate::record::EncodedRecord;
 pub struct Counts(BTreeMap<Vec<u8>, u64>);
 
 impl Counts {
-    /// Counts that the record at `key` was created (`is_there`) or deleted.
-    pub fn note<K: Keyspace>(
+    /// Counts that the record at `key` was created (`created`) or deleted.
+    pub fn update<K: Keyspace>(
         &mut self,
         keyspace: &mut K,
         key: &[u8],
-        is_there: bool,
+        created: bool,
     ) -> Result<(), K::Error> {
         if !counted::is_counted(key) {
             return Ok(());
@@ -33,7 +33,7 @@ impl Counts {
                     unchanged.insert(number)
                 }
             };
-            *number = if is_there { number.saturating_add(1) } else { number.saturating_sub(1) };
+            *number = if created { number.saturating_add(1) } else { number.saturating_sub(1) };
         }
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! A database instance for the log or the state: RocksDB, or a given implementation
+//! A database instance for the log or the state: RocksDB, or a custom implementation
 //! ([`crate::disk`]). Compared with using RocksDB directly, each call costs one more comparison.
 
 use std::collections::BTreeMap;
@@ -24,56 +24,56 @@ const NEVER_FLUSH: u64 = u64::MAX;
 pub enum Backing {
     /// RocksDB, with this cache for all instances.
     Rocks(Cache),
-    Given(Arc<dyn Disk>),
+    Custom(Arc<dyn Disk>),
 }
 
 impl Backing {
     pub fn open_log(&self, path: &Path, create: bool) -> Result<Db, StorageError> {
         match self {
             Self::Rocks(cache) => rocks::open_log(path, cache, create).map(Db::Rocks),
-            Self::Given(disk) => open_given(&**disk, path, create),
+            Self::Custom(disk) => open_custom(&**disk, path, create),
         }
     }
 
     pub fn open_state(&self, path: &Path, create: bool) -> Result<Db, StorageError> {
         match self {
             Self::Rocks(cache) => rocks::open_state(path, cache, create).map(Db::Rocks),
-            Self::Given(disk) => open_given(&**disk, path, create),
+            Self::Custom(disk) => open_custom(&**disk, path, create),
         }
     }
 }
 
-fn open_given(disk: &dyn Disk, path: &Path, create: bool) -> Result<Db, StorageError> {
-    disk.open(path, create).map(Db::Given).map_err(StorageError::io("open", path))
+fn open_custom(disk: &dyn Disk, path: &Path, create: bool) -> Result<Db, StorageError> {
+    disk.open(path, create).map(Db::Custom).map_err(StorageError::io("open", path))
 }
 
-fn given(source: io::Error) -> StorageError {
+fn disk_error(source: io::Error) -> StorageError {
     StorageError::Io { what: "use the given disk".to_owned(), source }
 }
 
 pub enum Db {
     Rocks(DB),
-    Given(Arc<dyn Instance>),
+    Custom(Arc<dyn Instance>),
 }
 
 /// A family of an open instance.
 #[derive(Clone, Copy)]
 pub enum Family<'a> {
     Rocks(&'a ColumnFamily),
-    Given(&'static str),
+    Custom(&'static str),
 }
 
 impl Family<'_> {
     fn rocks(&self) -> &ColumnFamily {
         match self {
             Self::Rocks(family) => family,
-            Self::Given(_) => unreachable!("a family is used with its own instance"),
+            Self::Custom(_) => unreachable!("a family is used with its own instance"),
         }
     }
 
-    fn given(&self) -> &'static str {
+    fn custom(&self) -> &'static str {
         match self {
-            Self::Given(name) => name,
+            Self::Custom(name) => name,
             Self::Rocks(_) => unreachable!("a family is used with its own instance"),
         }
     }
@@ -82,7 +82,7 @@ impl Family<'_> {
 /// Changes that are written atomically.
 pub enum Changes {
     Rocks(WriteBatch),
-    Given(Vec<Change>),
+    Custom(Vec<Change>),
 }
 
 impl Changes {
@@ -90,23 +90,23 @@ impl Changes {
     pub fn wal_bytes(&self) -> usize {
         match self {
             Self::Rocks(batch) => batch.size_in_bytes(),
-            Self::Given(_) => 0,
+            Self::Custom(_) => 0,
         }
     }
 
     /// Adds data to the write-ahead log only. Other instances than RocksDB ignore it.
-    pub fn note(&mut self, words: &[u8]) {
+    pub fn put_log_data(&mut self, data: &[u8]) {
         if let Self::Rocks(batch) = self {
-            batch.put_log_data(words);
+            batch.put_log_data(data);
         }
     }
 
     pub fn put(&mut self, family: Family<'_>, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) {
         match self {
             Self::Rocks(batch) => batch.put_cf(family.rocks(), key, value),
-            Self::Given(changes) => {
+            Self::Custom(changes) => {
                 let (key, value) = (key.as_ref().to_vec(), value.as_ref().to_vec());
-                changes.push(Change::Put { family: family.given(), key, value });
+                changes.push(Change::Put { family: family.custom(), key, value });
             }
         }
     }
@@ -114,8 +114,8 @@ impl Changes {
     pub fn delete(&mut self, family: Family<'_>, key: impl AsRef<[u8]>) {
         match self {
             Self::Rocks(batch) => batch.delete_cf(family.rocks(), key),
-            Self::Given(changes) => {
-                changes.push(Change::Delete { family: family.given(), key: key.as_ref().to_vec() });
+            Self::Custom(changes) => {
+                changes.push(Change::Delete { family: family.custom(), key: key.as_ref().to_vec() });
             }
         }
     }
@@ -124,18 +124,18 @@ impl Changes {
     pub fn delete_range(&mut self, family: Family<'_>, from: impl AsRef<[u8]>, to: impl AsRef<[u8]>) {
         match self {
             Self::Rocks(batch) => batch.delete_range_cf(family.rocks(), from.as_ref(), to.as_ref()),
-            Self::Given(changes) => {
+            Self::Custom(changes) => {
                 let (from, to) = (from.as_ref().to_vec(), to.as_ref().to_vec());
-                changes.push(Change::DeleteRange { family: family.given(), from, to });
+                changes.push(Change::DeleteRange { family: family.custom(), from, to });
             }
         }
     }
 }
 
-/// A value as it was found.
+/// A value that was read.
 pub enum Value<'a> {
     Rocks(DBPinnableSlice<'a>),
-    Given(Vec<u8>),
+    Custom(Vec<u8>),
 }
 
 impl Deref for Value<'_> {
@@ -144,13 +144,13 @@ impl Deref for Value<'_> {
     fn deref(&self) -> &[u8] {
         match self {
             Self::Rocks(value) => value,
-            Self::Given(value) => value,
+            Self::Custom(value) => value,
         }
     }
 }
 
-/// For reading one record. Nobody needs its neighbours in the file, since most keys are hashes, and the record itself is kept in
-/// `record_cache.rs`: so its block would only take memory.
+/// For reading one record. Its block is not cached: most keys are hashes, so its neighbours are unrelated, and
+/// `record_cache.rs` keeps the record itself.
 fn point_read() -> ReadOptions {
     let mut options = ReadOptions::default();
     options.fill_cache(false);
@@ -168,14 +168,14 @@ impl Db {
                 let family = db.cf_handle(name);
                 Family::Rocks(family.expect("the instance was opened with all of its column families"))
             }
-            Self::Given(_) => Family::Given(name),
+            Self::Custom(_) => Family::Custom(name),
         }
     }
 
     pub fn changes(&self) -> Changes {
         match self {
             Self::Rocks(_) => Changes::Rocks(WriteBatch::default()),
-            Self::Given(_) => Changes::Given(Vec::new()),
+            Self::Custom(_) => Changes::Custom(Vec::new()),
         }
     }
 
@@ -183,7 +183,7 @@ impl Db {
     pub fn write(&self, changes: Changes) -> Result<(), StorageError> {
         match (self, changes) {
             (Self::Rocks(db), Changes::Rocks(batch)) => Ok(db.write(batch)?),
-            (Self::Given(instance), Changes::Given(changes)) => instance.write(changes).map_err(given),
+            (Self::Custom(instance), Changes::Custom(changes)) => instance.write(changes).map_err(disk_error),
             _ => unreachable!("changes are written to the instance they were made for"),
         }
     }
@@ -191,14 +191,14 @@ impl Db {
     pub fn get(&self, family: Family<'_>, key: &[u8]) -> Result<Option<Value<'_>>, StorageError> {
         match self {
             Self::Rocks(db) => Ok(db.get_pinned_cf(family.rocks(), key)?.map(Value::Rocks)),
-            Self::Given(instance) => Ok(found(&instance.content(), family, key).map(Value::Given)),
+            Self::Custom(instance) => Ok(lookup(&instance.content(), family, key).map(Value::Custom)),
         }
     }
 
     pub fn read_owned(&self, family: Family<'_>, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
         match self {
             Self::Rocks(db) => Ok(db.get_cf_opt(family.rocks(), key, &POINT_READ)?),
-            Self::Given(instance) => Ok(found(&instance.content(), family, key)),
+            Self::Custom(instance) => Ok(lookup(&instance.content(), family, key)),
         }
     }
 
@@ -214,14 +214,14 @@ impl Db {
                     db.batched_multi_get_cf_opt(family.rocks(), keys.iter().copied(), false, &POINT_READ);
                 values.into_iter().map(|value| Ok(value?.map(|pinned| pinned.to_vec()))).collect()
             }
-            Self::Given(_) => keys.iter().map(|key| self.read_owned(family, key)).collect(),
+            Self::Custom(_) => keys.iter().map(|key| self.read_owned(family, key)).collect(),
         }
     }
 
     pub fn iterate(&self, family: Family<'_>, options: ReadOptions) -> Rows<'_> {
         match self {
             Self::Rocks(db) => Rows::Rocks(db.raw_iterator_cf_opt(family.rocks(), options)),
-            Self::Given(instance) => Rows::given(&instance.content(), family),
+            Self::Custom(instance) => Rows::custom(&instance.content(), family),
         }
     }
 
@@ -229,24 +229,24 @@ impl Db {
     pub fn snapshot(&self) -> DbSnapshot<'_> {
         match self {
             Self::Rocks(db) => DbSnapshot::Rocks(db.snapshot()),
-            Self::Given(instance) => DbSnapshot::Given(instance.content()),
+            Self::Custom(instance) => DbSnapshot::Custom(instance.content()),
         }
     }
 
-    /// RocksDB's number of the last write; 0 for a given instance.
+    /// RocksDB's number of the last write; 0 for a custom instance.
     pub fn last_sequence(&self) -> u64 {
         match self {
             Self::Rocks(db) => db.latest_sequence_number(),
-            Self::Given(_) => 0,
+            Self::Custom(_) => 0,
         }
     }
 
-    /// Makes all earlier writes durable, by the write-ahead log. For a given instance use its own
+    /// Makes all earlier writes durable, by the write-ahead log. For a custom instance use its own
     /// [`Instance::sync`].
     pub fn sync(&self) -> Result<(), StorageError> {
         match self {
             Self::Rocks(db) => Ok(db.flush_wal(true)?),
-            Self::Given(instance) => instance.flush().map_err(given),
+            Self::Custom(instance) => instance.flush().map_err(disk_error),
         }
     }
 
@@ -257,14 +257,14 @@ impl Db {
                 let families: Vec<&ColumnFamily> = families.iter().map(Family::rocks).collect();
                 Ok(db.flush_cfs_opt(&families, &rocksdb::FlushOptions::default())?)
             }
-            Self::Given(instance) => instance.flush().map_err(given),
+            Self::Custom(instance) => instance.flush().map_err(disk_error),
         }
     }
 
     pub fn checkpoint(&self, folder: &Path) -> Result<(), StorageError> {
         match self {
             Self::Rocks(db) => Ok(Checkpoint::new(db)?.create_checkpoint_with_log_size(folder, NEVER_FLUSH)?),
-            Self::Given(instance) => {
+            Self::Custom(instance) => {
                 instance.checkpoint(folder).map_err(StorageError::io("make a checkpoint in", folder))
             }
         }
@@ -276,33 +276,33 @@ impl Db {
             Self::Rocks(db) => {
                 db.property_int_value_cf(family.rocks(), name).ok().flatten().unwrap_or_default()
             }
-            Self::Given(_) => 0,
+            Self::Custom(_) => 0,
         }
     }
 }
 
-fn found(content: &Content, family: Family<'_>, key: &[u8]) -> Option<Vec<u8>> {
-    content.rows(family.given()).get(key).cloned()
+fn lookup(content: &Content, family: Family<'_>, key: &[u8]) -> Option<Vec<u8>> {
+    content.rows(family.custom()).get(key).cloned()
 }
 
 /// The content of an instance at one moment.
 pub enum DbSnapshot<'a> {
     Rocks(Snapshot<'a>),
-    Given(Content),
+    Custom(Content),
 }
 
 impl DbSnapshot<'_> {
     pub fn read_owned(&self, family: Family<'_>, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
         match self {
             Self::Rocks(snapshot) => Ok(snapshot.get_cf_opt(family.rocks(), key, point_read())?),
-            Self::Given(content) => Ok(found(content, family, key)),
+            Self::Custom(content) => Ok(lookup(content, family, key)),
         }
     }
 
     pub fn iterate(&self, family: Family<'_>, options: ReadOptions) -> Rows<'_> {
         match self {
             Self::Rocks(snapshot) => Rows::Rocks(snapshot.raw_iterator_cf_opt(family.rocks(), options)),
-            Self::Given(content) => Rows::given(content, family),
+            Self::Custom(content) => Rows::custom(content, family),
         }
     }
 }
@@ -310,39 +310,39 @@ impl DbSnapshot<'_> {
 /// Iterates over a family in key order. It must be positioned first.
 pub enum Rows<'a> {
     Rocks(DBRawIterator<'a>),
-    Given { rows: Arc<BTreeMap<Vec<u8>, Vec<u8>>>, at: Option<Vec<u8>> },
+    Custom { rows: Arc<BTreeMap<Vec<u8>, Vec<u8>>>, at: Option<Vec<u8>> },
 }
 
 impl Rows<'_> {
-    fn given(content: &Content, family: Family<'_>) -> Self {
-        Self::Given { rows: content.rows(family.given()), at: None }
+    fn custom(content: &Content, family: Family<'_>) -> Self {
+        Self::Custom { rows: content.rows(family.custom()), at: None }
     }
 
     pub fn seek(&mut self, key: impl AsRef<[u8]>) {
         match self {
             Self::Rocks(rows) => rows.seek(key),
-            Self::Given { rows, at } => *at = first_from(rows, Bound::Included(key.as_ref())),
+            Self::Custom { rows, at } => *at = first_from(rows, Bound::Included(key.as_ref())),
         }
     }
 
     pub fn seek_to_first(&mut self) {
         match self {
             Self::Rocks(rows) => rows.seek_to_first(),
-            Self::Given { rows, at } => *at = rows.keys().next().cloned(),
+            Self::Custom { rows, at } => *at = rows.keys().next().cloned(),
         }
     }
 
     pub fn seek_to_last(&mut self) {
         match self {
             Self::Rocks(rows) => rows.seek_to_last(),
-            Self::Given { rows, at } => *at = rows.keys().next_back().cloned(),
+            Self::Custom { rows, at } => *at = rows.keys().next_back().cloned(),
         }
     }
 
     pub fn next(&mut self) {
         match self {
             Self::Rocks(rows) => rows.next(),
-            Self::Given { rows, at } => {
+            Self::Custom { rows, at } => {
                 *at = at.take().and_then(|key| first_from(rows, Bound::Excluded(&key)));
             }
         }
@@ -351,7 +351,7 @@ impl Rows<'_> {
     pub fn prev(&mut self) {
         match self {
             Self::Rocks(rows) => rows.prev(),
-            Self::Given { rows, at } => {
+            Self::Custom { rows, at } => {
                 let before = |key: Vec<u8>| rows.range(..key).next_back().map(|(key, _)| key.clone());
                 *at = at.take().and_then(before);
             }
@@ -361,28 +361,28 @@ impl Rows<'_> {
     pub fn valid(&self) -> bool {
         match self {
             Self::Rocks(rows) => rows.valid(),
-            Self::Given { at, .. } => at.is_some(),
+            Self::Custom { at, .. } => at.is_some(),
         }
     }
 
     pub fn key(&self) -> Option<&[u8]> {
         match self {
             Self::Rocks(rows) => rows.key(),
-            Self::Given { at, .. } => at.as_deref(),
+            Self::Custom { at, .. } => at.as_deref(),
         }
     }
 
     pub fn value(&self) -> Option<&[u8]> {
         match self {
             Self::Rocks(rows) => rows.value(),
-            Self::Given { rows, at } => rows.get(at.as_deref()?).map(Vec::as_slice),
+            Self::Custom { rows, at } => rows.get(at.as_deref()?).map(Vec::as_slice),
         }
     }
 
     pub fn item(&self) -> Option<(&[u8], &[u8])> {
         match self {
             Self::Rocks(rows) => rows.item(),
-            Self::Given { .. } => self.key().zip(self.value()),
+            Self::Custom { .. } => self.key().zip(self.value()),
         }
     }
 
@@ -390,7 +390,7 @@ impl Rows<'_> {
     pub fn status(&self) -> Result<(), StorageError> {
         match self {
             Self::Rocks(rows) => Ok(rows.status()?),
-            Self::Given { .. } => Ok(()),
+            Self::Custom { .. } => Ok(()),
         }
     }
 }

@@ -27,24 +27,15 @@ pub trait Instance: Send + Sync {
     fn content(&self) -> Content;
 
     /// Writes these changes atomically. A crash may undo them, together with all later ones.
-    ///
-    /// # Errors
-    /// The disk's error.
     fn write(&self, changes: Vec<Change>) -> io::Result<()>;
 
     /// Returns when all writes before this call are durable.
     fn sync(&self) -> BoxFuture<'static, io::Result<()>>;
 
     /// As [`Instance::sync`], but blocking.
-    ///
-    /// # Errors
-    /// The disk's error.
     fn flush(&self) -> io::Result<()>;
 
     /// Writes a copy of the current content to a new folder, in files with the names of RocksDB's.
-    ///
-    /// # Errors
-    /// The disk's error.
     fn checkpoint(&self, folder: &Path) -> io::Result<()>;
 }
 

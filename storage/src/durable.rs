@@ -1,4 +1,4 @@
-//! Small files beside the storage whose content must be whole after a crash: either the old one or the new one.
+//! Small files beside the storage that are replaced atomically: after a crash they have the old or the new content.
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
@@ -6,10 +6,10 @@ use std::path::Path;
 
 use conclave_faults::failpoint::{Point, hit};
 
-/// Replaces `path`. The draft lies beside it, so one writer at a time.
+/// Replaces `path`. The temporary file has a fixed name, so there must be only one writer.
 ///
 /// # Errors
-/// The disk's error; the old content then still stands.
+/// The disk's error; the old content is then unchanged, unless only the last sync failed.
 pub fn write(path: &Path, content: &[u8]) -> io::Result<()> {
     let mut draft = path.as_os_str().to_owned();
     draft.push(".next");
@@ -20,7 +20,7 @@ pub fn write(path: &Path, content: &[u8]) -> io::Result<()> {
     sync_parent(path)
 }
 
-/// Writes a new file whole, to be renamed afterwards.
+/// Writes and syncs a new file, to be renamed afterwards.
 pub(crate) fn write_draft(draft: &Path, content: &[u8]) -> io::Result<()> {
     let mut file = File::create(draft)?;
     file.write_all(content)?;
@@ -28,9 +28,6 @@ pub(crate) fn write_draft(draft: &Path, content: &[u8]) -> io::Result<()> {
 }
 
 /// The content, or `None` when there is no such file.
-///
-/// # Errors
-/// The disk's error.
 pub fn read(path: &Path) -> io::Result<Option<Vec<u8>>> {
     match fs::read(path) {
         Ok(content) => Ok(Some(content)),
@@ -40,9 +37,6 @@ pub fn read(path: &Path) -> io::Result<Option<Vec<u8>>> {
 }
 
 /// Removes `path`, if it is there.
-///
-/// # Errors
-/// The disk's error.
 pub fn remove(path: &Path) -> io::Result<()> {
     match fs::remove_file(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
@@ -51,10 +45,7 @@ pub fn remove(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Makes the creation, renaming or removal of `path` outlast a crash.
-///
-/// # Errors
-/// The disk's error.
+/// Makes the creation, renaming or removal of `path` durable.
 pub fn sync_parent(path: &Path) -> io::Result<()> {
     match path.parent() {
         Some(folder) => File::open(folder)?.sync_all(),

@@ -11,8 +11,8 @@ const DAMAGE: [&str; 2] = ["the stored data is damaged", "Corruption: "];
 
 /// Whether an error message reports damage: [`StorageError::is_damage`] for errors that were
 /// converted to text.
-pub fn tells_of_damage(text: &str) -> bool {
-    DAMAGE.iter().any(|words| text.contains(words))
+pub fn is_damage_message(text: &str) -> bool {
+    DAMAGE.iter().any(|prefix| text.contains(prefix))
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -103,15 +103,15 @@ mod tests {
     #[test]
     fn damage_is_told_from_an_error_of_the_disk() {
         let damaged = StorageError::damaged("a hole");
-        assert!(damaged.is_damage() && tells_of_damage(&damaged.to_string()));
+        assert!(damaged.is_damage() && is_damage_message(&damaged.to_string()));
         let passed_on = StorageError::Io { what: "read".to_owned(), source: damaged.into() };
-        assert!(passed_on.is_damage() && tells_of_damage(&passed_on.to_string()));
+        assert!(passed_on.is_damage() && is_damage_message(&passed_on.to_string()));
         for error in [
             StorageError::io("write", Path::new("x"))(io::ErrorKind::StorageFull.into()),
             StorageError::Stopped("No space left on device".to_owned()),
             StorageError::InUse(PathBuf::from("x")),
         ] {
-            assert!(!error.is_damage() && !tells_of_damage(&error.to_string()), "{error}");
+            assert!(!error.is_damage() && !is_damage_message(&error.to_string()), "{error}");
         }
     }
 }

@@ -17,9 +17,6 @@ pub fn index_key(expires_at_ms: u64, key: &[u8]) -> Vec<u8> {
 }
 
 /// The time in Unix milliseconds, and the record's key.
-///
-/// # Errors
-/// [`StorageError::Damaged`] when there are fewer bytes than a time has.
 pub fn parse_index_key(bytes: &[u8]) -> Result<(u64, Bytes), StorageError> {
     let Some((time, key)) = bytes.split_first_chunk::<TIME_BYTES>() else {
         return Err(StorageError::damaged("an expiry index key is shorter than its time"));

@@ -113,11 +113,7 @@ pub fn rename_durably(from: &Path, to: &Path, folder: &Path) -> Result<(), Stora
 
 /// The content, or `None` when there is no such file.
 pub fn read_if_exists(path: &Path) -> Result<Option<Vec<u8>>, StorageError> {
-    match fs::read(path) {
-        Ok(content) => Ok(Some(content)),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(StorageError::io("read", path)(error)),
-    }
+    durable::read(path).map_err(StorageError::io("read", path))
 }
 
 /// Makes the file `from` available at `to`, by a hard link if possible. Only for files that never change.

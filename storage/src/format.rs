@@ -1,8 +1,8 @@
 //! The format of a data directory, which its file `FORMAT` contains.
 //!
-//! | format | what lies in the directory |
+//! | format | content of the directory |
 //! |---|---|
-//! | 3 | as [`crate::store`] says |
+//! | 3 | as described in [`crate::store`] |
 //! | 4 | the same; every member of the cluster reads 4 |
 //! | 5 | the same, with mounts of `transit` and `totp`, and identity tokens; every member reads 5 |
 //! | 6 | the same, with leases of secrets that are made on demand, and alerts; every member reads 6 |
@@ -27,9 +27,6 @@ pub(crate) const FILE: &str = "FORMAT";
 const PREFIX: &str = "conclave storage ";
 
 /// The directory's format; `None`: its creation was not completed.
-///
-/// # Errors
-/// [`StorageError::LaterFormat`], [`StorageError::Format`], or the disk's error.
 pub fn of(directory: &Path) -> Result<Option<u32>, StorageError> {
     let Some(content) = files::read_if_exists(&directory.join(FILE))? else { return Ok(None) };
     let line = String::from_utf8_lossy(&content);
@@ -53,9 +50,6 @@ pub(crate) fn begin(directory: &Path) -> Result<(), StorageError> {
 
 /// Sets the newest format. To be called once every member of the cluster reads it. Returns whether
 /// the directory had another.
-///
-/// # Errors
-/// As [`of`].
 pub fn adopt_newest(directory: &Path) -> Result<bool, StorageError> {
     let is_older = of(directory)?.is_some_and(|format| format < *READ.end());
     if is_older {

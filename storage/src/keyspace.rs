@@ -19,7 +19,7 @@ pub trait Keyspace {
 
     fn delete(&mut self, key: Bytes);
 
-    /// Called for each write of a transaction, for those who watch the state. It must not change the state.
+    /// Called for each write of a transaction, for the change feed. It must not change the state.
     fn changed(&mut self, _at: Position, _key: &[u8], _before: Option<EncodedRecord>, _after: Option<&[u8]>) {
     }
 

@@ -21,18 +21,18 @@ use tokio::sync::{mpsc, oneshot};
 use crate::db::{Changes, Db};
 use crate::disk::Instance;
 use crate::error::StorageError;
-use crate::synced::Synced;
+use crate::synced::SyncNotifier;
 use crate::torn;
 use crate::types::TypeConfig;
 use crate::wal_padding::WalPadding;
 
-/// Maximum number of queued writes. Further writers wait for a place.
+/// Maximum number of queued writes. Further writers wait.
 const QUEUE_WRITES_MAX: usize = 8192;
 const FSYNC_SECONDS: &str = "conclave_log_fsync_seconds";
 const ENTRIES_PER_FSYNC: &str = "conclave_log_entries_per_fsync";
 
 /// A writer whose writes are in RocksDB but not yet on disk.
-enum Waiting {
+enum Waiter {
     /// `end`: the index after the last entry.
     Append {
         entries: usize,
@@ -45,31 +45,31 @@ enum Waiting {
 }
 
 pub struct LogIo {
-    disk: Arc<Marked>,
+    disk: Arc<MarkedLog>,
     failure: Failure,
-    synced: Synced,
+    synced: SyncNotifier,
     // Both are `None` only in `drop`: closing the queue ends the thread.
     queue: Option<Queue>,
     thread: Option<JoinHandle<()>>,
 }
 
 enum Queue {
-    Thread(SyncSender<Waiting>),
-    /// For a given disk, whose syncs are asynchronous.
-    Task(mpsc::Sender<Waiting>),
+    Thread(SyncSender<Waiter>),
+    /// For a custom disk, whose syncs are asynchronous.
+    Task(mpsc::Sender<Waiter>),
 }
 
 impl LogIo {
     /// `end`: the index after the log's last entry.
     pub fn start(db: Arc<Db>, end: u64) -> Result<Self, StorageError> {
-        let disk = Arc::new(Marked::new(db)?);
+        let disk = Arc::new(MarkedLog::new(db)?);
         let failure = Failure::default();
         let seen = failure.clone();
-        let synced = Synced::new(end);
+        let synced = SyncNotifier::new(end);
         let reached = synced.clone();
-        if let Db::Given(instance) = &*disk.db {
+        if let Db::Custom(instance) = &*disk.db {
             let (queue, waiting) = mpsc::channel(QUEUE_WRITES_MAX);
-            tokio::spawn(run_given(Arc::clone(instance), waiting, seen, reached));
+            tokio::spawn(run_custom(Arc::clone(instance), waiting, seen, reached));
             return Ok(Self { disk, failure, synced, queue: Some(Queue::Task(queue)), thread: None });
         }
         let (queue, waiting) = sync_channel(QUEUE_WRITES_MAX);
@@ -81,7 +81,7 @@ impl LogIo {
         Ok(Self { disk, failure, synced, queue: Some(Queue::Thread(queue)), thread: Some(thread) })
     }
 
-    /// For a write to the log.
+    /// Begins a batch for the log, with its mark.
     pub fn changes(&self) -> Changes {
         self.disk.changes()
     }
@@ -102,7 +102,7 @@ impl LogIo {
     }
 
     /// Up to which entry the log is durable.
-    pub fn synced(&self) -> &Synced {
+    pub fn synced(&self) -> &SyncNotifier {
         &self.synced
     }
 
@@ -112,7 +112,7 @@ impl LogIo {
             self.synced.reached(end);
             return done.io_completed(Ok(()));
         }
-        if let Err(Waiting::Append { done, .. }) = self.send(Waiting::Append { entries, end, done }) {
+        if let Err(Waiter::Append { done, .. }) = self.send(Waiter::Append { entries, end, done }) {
             done.io_completed(Err(stopped()));
         }
     }
@@ -120,13 +120,13 @@ impl LogIo {
     /// Returns when all earlier writes are durable.
     pub async fn sync(&self) -> io::Result<()> {
         let (done, synced) = oneshot::channel();
-        if self.send(Waiting::Write { done }).is_err() {
+        if self.send(Waiter::Write { done }).is_err() {
             return Err(stopped());
         }
         synced.await.map_err(|_| stopped())?
     }
 
-    fn send(&self, waiting: Waiting) -> Result<(), Waiting> {
+    fn send(&self, waiting: Waiter) -> Result<(), Waiter> {
         let queue = self.queue.as_ref().expect("the queue is taken only by drop");
         match queue {
             Queue::Thread(queue) => queue.send(waiting).map_err(|refused| refused.0),
@@ -147,7 +147,7 @@ impl Drop for LogIo {
 
 /// The log's instance, and the last synced sequence number. Each write begins with that number, so
 /// that the next start can distinguish a torn end from damage ([`torn`]).
-struct Marked {
+struct MarkedLog {
     db: Arc<Db>,
     /// RocksDB's sequence number of the last durable write.
     reached: AtomicU64,
@@ -155,11 +155,11 @@ struct Marked {
     padding: Option<WalPadding>,
 }
 
-impl Marked {
+impl MarkedLog {
     fn new(db: Arc<Db>) -> Result<Self, StorageError> {
         let padding = match &*db {
             Db::Rocks(rocks) => Some(WalPadding::new(rocks.path().to_owned())),
-            Db::Given(_) => None,
+            Db::Custom(_) => None,
         };
         // Opening the database has flushed all its data to tables.
         let marked = Self { reached: AtomicU64::new(db.last_sequence()), db, padding };
@@ -173,7 +173,7 @@ impl Marked {
 
     fn changes(&self) -> Changes {
         let mut changes = self.db.changes();
-        changes.note(&torn::mark(self.reached.load(Ordering::Acquire)));
+        changes.put_log_data(&torn::mark(self.reached.load(Ordering::Acquire)));
         changes
     }
 
@@ -197,13 +197,15 @@ impl Marked {
     }
 }
 
-fn run(disk: &Marked, waiting: &Receiver<Waiting>, failure: &Failure, synced: &Synced) {
+fn run(disk: &MarkedLog, waiting: &Receiver<Waiter>, failure: &Failure, synced: &SyncNotifier) {
     let mut next = None;
     while let Some(first) = next.take().or_else(|| waiting.recv().ok()) {
-        let group: Vec<Waiting> = std::iter::once(first).chain(waiting.try_iter()).collect();
+        let group: Vec<Waiter> = std::iter::once(first).chain(waiting.try_iter()).collect();
         let result = sync(disk, &group, failure);
         let is_synced = result.is_ok();
-        tell(group, result, synced);
+        notify(group, result, synced);
+        // If no batch follows whose mark records this sync, write a mark alone. Otherwise the next start
+        // would take damage to the last group for a torn end.
         next = waiting.try_recv().ok();
         if next.is_none()
             && is_synced
@@ -218,11 +220,11 @@ fn run(disk: &Marked, waiting: &Receiver<Waiting>, failure: &Failure, synced: &S
 }
 
 /// As [`run`], for a disk whose syncs are asynchronous.
-async fn run_given(
+async fn run_custom(
     instance: Arc<dyn Instance>,
-    mut waiting: mpsc::Receiver<Waiting>,
+    mut waiting: mpsc::Receiver<Waiter>,
     failure: Failure,
-    synced: Synced,
+    synced: SyncNotifier,
 ) {
     let mut group = Vec::new();
     while waiting.recv_many(&mut group, QUEUE_WRITES_MAX).await > 0 {
@@ -230,31 +232,31 @@ async fn run_given(
             Ok(()) => instance.sync().await.map_err(|error| failure.set(&error)),
             Err(error) => Err(error),
         };
-        tell(std::mem::take(&mut group), result.map_err(|error| error.to_string()), &synced);
+        notify(std::mem::take(&mut group), result.map_err(|error| error.to_string()), &synced);
     }
 }
 
-fn tell(group: Vec<Waiting>, result: Result<(), String>, synced: &Synced) {
-    let end = group.iter().rev().find_map(|member| match member {
-        Waiting::Append { end, .. } => Some(*end),
-        Waiting::Write { .. } => None,
+fn notify(group: Vec<Waiter>, result: Result<(), String>, synced: &SyncNotifier) {
+    let end = group.iter().rev().find_map(|waiter| match waiter {
+        Waiter::Append { end, .. } => Some(*end),
+        Waiter::Write { .. } => None,
     });
     match (&result, end) {
         (Ok(()), Some(end)) => synced.reached(end),
         (Ok(()), None) => {}
         (Err(_), _) => synced.stop(),
     }
-    for member in group {
+    for waiter in group {
         let result = result.as_ref().copied().map_err(|why| io::Error::other(why.clone()));
-        match member {
-            Waiting::Append { done, .. } => done.io_completed(result),
+        match waiter {
+            Waiter::Append { done, .. } => done.io_completed(result),
             // The caller may have stopped waiting.
-            Waiting::Write { done } => drop(done.send(result)),
+            Waiter::Write { done } => drop(done.send(result)),
         }
     }
 }
 
-fn sync(disk: &Marked, group: &[Waiting], failure: &Failure) -> Result<(), String> {
+fn sync(disk: &MarkedLog, group: &[Waiter], failure: &Failure) -> Result<(), String> {
     if planted::is(Bug::SyncErrorIgnored) {
         drop(disk.sync());
         return Ok(());
@@ -267,9 +269,9 @@ fn sync(disk: &Marked, group: &[Waiting], failure: &Failure) -> Result<(), Strin
     metrics::histogram!(FSYNC_SECONDS).record(started.elapsed().as_secs_f64());
     let entries: usize = group
         .iter()
-        .map(|member| match member {
-            Waiting::Append { entries, .. } => *entries,
-            Waiting::Write { .. } => 0,
+        .map(|waiter| match waiter {
+            Waiter::Append { entries, .. } => *entries,
+            Waiter::Write { .. } => 0,
         })
         .sum();
     if entries > 0 {

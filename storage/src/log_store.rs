@@ -32,7 +32,7 @@ use crate::log_io::LogIo;
 use crate::log_size::LogSize;
 use crate::log_tail::Tail;
 use crate::rocks;
-use crate::synced::OnDisk;
+use crate::synced::SyncWaiter;
 use crate::types::{Entry, LeaderId, LogId, TypeConfig, Vote};
 
 const ENTRY_FORMAT: u8 = 1;
@@ -44,7 +44,7 @@ const COMMITTED_KEY: &[u8] = b"committed";
 /// larger entry is read alone.
 pub const READ_BYTES_MAX: usize = 2 * 1024 * 1024;
 
-/// The log of Raft. There is one.
+/// Writes Raft's log. A data directory has one.
 pub struct LogStore {
     log: Arc<Log>,
 }
@@ -59,7 +59,7 @@ struct Log {
     // Dropped before the database: its thread must have ended when the instance is closed.
     io: LogIo,
     db: Arc<Db>,
-    held: Mutex<Held>,
+    memory: Mutex<MemoryState>,
     vote: Mutex<Option<Vote>>,
     latest_vote: Arc<LatestVote>,
     size: Arc<LogSize>,
@@ -90,7 +90,7 @@ impl LatestVote {
 }
 
 /// State in memory that changes together with the database, under one lock.
-struct Held {
+struct MemoryState {
     extent: Extent,
     /// The newest entries, which replication and apply usually need.
     tail: Tail,
@@ -122,17 +122,15 @@ impl Extent {
 }
 
 impl LogStore {
-    /// # Errors
-    /// [`StorageError::Damaged`]: the stored data is inconsistent.
     pub(crate) fn open(db: Arc<Db>, lock: Arc<DirectoryLock>) -> Result<Self, StorageError> {
         let size = Arc::new(LogSize::default());
-        let held = Held { extent: read_extent(&db, &size)?, tail: Tail::default(), committed: None };
+        let memory = MemoryState { extent: read_extent(&db, &size)?, tail: Tail::default(), committed: None };
         let vote = read_meta::<log::Vote>(&db, VOTE_KEY)?.map(|vote| vote_from_proto(&vote));
         let latest_vote = Arc::new(LatestVote::default());
         vote.iter().for_each(|vote| latest_vote.set(vote));
-        let io = LogIo::start(db.clone(), held.extent.end())?;
-        let (held, vote) = (Mutex::new(held), Mutex::new(vote));
-        let log = Log { io, db, held, vote, latest_vote, size, _lock: lock };
+        let io = LogIo::start(db.clone(), memory.extent.end())?;
+        let (memory, vote) = (Mutex::new(memory), Mutex::new(vote));
+        let log = Log { io, db, memory, vote, latest_vote, size, _lock: lock };
         Ok(Self { log: Arc::new(log) })
     }
 
@@ -145,15 +143,15 @@ impl LogStore {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.log.vote.lock().is_none() && self.log.held.lock().extent.last.is_none()
+        self.log.vote.lock().is_none() && self.log.memory.lock().extent.last.is_none()
     }
 
-    pub(crate) fn on_disk(&self) -> OnDisk {
+    pub(crate) fn on_disk(&self) -> SyncWaiter {
         self.log.io.synced().on_disk()
     }
 
     pub(crate) fn purged(&self) -> Option<LogId> {
-        self.log.held.lock().extent.purged
+        self.log.memory.lock().extent.purged
     }
 
     pub(crate) fn read(&self, start: u64, end: u64, bytes_max: usize) -> Result<Vec<Entry>, StorageError> {
@@ -172,7 +170,7 @@ impl LogStore {
 
     /// The last entry, or the last purged one if there is none.
     pub fn last(&self) -> Option<LogId> {
-        self.log.held.lock().extent.last
+        self.log.memory.lock().extent.last
     }
 
     /// The vote on disk.
@@ -183,8 +181,8 @@ impl LogStore {
     /// Returns the number of entries, and the new end of the log.
     fn append_unsynced(&self, entries: impl IntoIterator<Item = Entry>) -> io::Result<(usize, u64)> {
         self.log.io.check()?;
-        let mut held = self.log.held.lock();
-        let mut grown = held.extent.clone();
+        let mut memory = self.log.memory.lock();
+        let mut grown = memory.extent.clone();
         let mut batch = self.log.io.changes();
         let mut appended = Vec::new();
         for entry in entries {
@@ -201,29 +199,29 @@ impl LogStore {
             appended.push((entry, encoded.len()));
         }
         let count = appended.len();
-        if let Some(id) = &held.committed {
+        if let Some(id) = &memory.committed {
             batch.put(self.log.meta(), COMMITTED_KEY, log_id_to_proto(id).encode_to_vec());
         }
         hit(Point::LogAppend);
         self.log.io.write(batch)?;
         hit(Point::LogAppended);
-        if held.committed.take().is_some() {
+        if memory.committed.take().is_some() {
             hit(Point::CommittedWritten);
         }
-        held.extent = grown;
+        memory.extent = grown;
         for (entry, bytes) in &appended {
             self.log.size.append(entry.log_id.index(), *bytes as u64);
         }
-        held.tail.append(appended);
-        let end = held.extent.end();
+        memory.tail.append(appended);
+        let end = memory.extent.end();
         self.log.io.synced().wrote(end);
         Ok((count, end))
     }
 
     fn truncate_unsynced(&self, keep: Option<LogId>) -> io::Result<()> {
         self.log.io.check()?;
-        let mut held = self.log.held.lock();
-        let Held { extent, tail, .. } = &mut *held;
+        let mut memory = self.log.memory.lock();
+        let MemoryState { extent, tail, .. } = &mut *memory;
         let (Some(first), Some(last)) = (extent.first, extent.last) else { return Ok(()) };
         let from = keep.as_ref().map_or(0, |keep| keep.index() + 1).max(first);
         if from > last.index() {
@@ -246,8 +244,8 @@ impl LogStore {
 
     fn purge_unsynced(&self, upto: LogId) -> io::Result<()> {
         self.log.io.check()?;
-        let mut held = self.log.held.lock();
-        let Held { extent, tail, .. } = &mut *held;
+        let mut memory = self.log.memory.lock();
+        let MemoryState { extent, tail, .. } = &mut *memory;
         if extent.purged.as_ref().is_some_and(|purged| purged.index() >= upto.index()) {
             return Ok(());
         }
@@ -284,18 +282,18 @@ impl Log {
     /// Reads entries of `[start, end)`, at least the first, and further ones up to `bytes_max`.
     fn read(&self, start: u64, end: u64, bytes_max: usize) -> Result<Vec<Entry>, StorageError> {
         // The iterator is created under the lock, so that it matches the extent.
-        let held = self.held.lock();
-        let (start, end) = held.extent.intersect((start, end));
+        let memory = self.memory.lock();
+        let (start, end) = memory.extent.intersect((start, end));
         if start >= end {
             return Ok(Vec::new());
         }
-        if let Some(entries) = held.tail.read(start, end, bytes_max) {
+        if let Some(entries) = memory.tail.read(start, end, bytes_max) {
             return Ok(entries);
         }
         let mut options = ReadOptions::default();
         options.set_iterate_upper_bound(end.to_be_bytes());
         let mut stored = self.db.iterate(self.entries(), options);
-        drop(held);
+        drop(memory);
         let mut entries = Vec::new();
         let mut bytes = 0;
         stored.seek(start.to_be_bytes());
@@ -453,7 +451,7 @@ impl RaftLogReader<TypeConfig> for LogReader {
         let log = self.log.clone();
         // The stream must return all entries that the log has now, or an error: if it just ended
         // early, Raft would assume that everything is applied.
-        let (mut next, end) = log.held.lock().extent.intersect(bounds(&range));
+        let (mut next, end) = log.memory.lock().extent.intersect(bounds(&range));
         let pieces = stream::iter(std::iter::from_fn(move || {
             if next >= end {
                 return None;
@@ -483,7 +481,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     type LogReader = LogReader;
 
     async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, io::Error> {
-        let Extent { purged, last, .. } = self.log.held.lock().extent.clone();
+        let Extent { purged, last, .. } = self.log.memory.lock().extent.clone();
         Ok(LogState { last_purged_log_id: purged, last_log_id: last })
     }
 
@@ -519,14 +517,14 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
         self.log.io.check()?;
         hit(Point::CommittedSave);
-        let mut held = self.log.held.lock();
+        let mut memory = self.log.memory.lock();
         // Raft never withdraws a commit, so `None` says nothing new.
-        held.committed = committed.or(held.committed);
+        memory.committed = committed.or(memory.committed);
         Ok(())
     }
 
     async fn read_committed(&mut self) -> Result<Option<LogId>, io::Error> {
-        if let Some(id) = self.log.held.lock().committed {
+        if let Some(id) = self.log.memory.lock().committed {
             return Ok(Some(id));
         }
         Ok(read_meta::<log::LogId>(&self.log.db, COMMITTED_KEY)?.map(|id| log_id_from_proto(&id)))
@@ -546,7 +544,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         self.truncate_unsynced(last_log_id)?;
         self.log.io.sync().await?;
         // All earlier writes are synced by now, and there are no later ones.
-        self.log.io.synced().cut(self.log.held.lock().extent.end());
+        self.log.io.synced().cut(self.log.memory.lock().extent.end());
         hit(Point::TruncateSynced);
         Ok(())
     }

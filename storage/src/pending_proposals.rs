@@ -34,11 +34,11 @@ pub enum ProposalOutcome {
 pub struct PendingProposals {
     /// Identifies this run of this node as the proposer.
     proposer: u64,
-    waiting: Mutex<Waiting>,
+    waiting: Mutex<Waiters>,
 }
 
 #[derive(Default)]
-struct Waiting {
+struct Waiters {
     last_number: u64,
     handles: HashMap<u64, Waiter>,
     /// The leader of the last entry that was applied.
@@ -76,9 +76,9 @@ pub struct ProposalHandle<'a> {
 impl ProposalHandle<'_> {
     /// Waits until `deadline` at most. A transaction that was not claimed by then is withdrawn.
     pub async fn outcome(mut self, deadline: Instant) -> ProposalOutcome {
-        if let Ok(told) = tokio::time::timeout_at(deadline, &mut self.outcome).await {
+        if let Ok(outcome) = tokio::time::timeout_at(deadline, &mut self.outcome).await {
             // The sender is dropped only together with the whole node.
-            return told.unwrap_or(ProposalOutcome::Unknown);
+            return outcome.unwrap_or(ProposalOutcome::Unknown);
         }
         match self.pending.waiting.lock().handles.remove(&self.number) {
             Some(Waiter { claimed: false, .. }) => ProposalOutcome::Discarded,
@@ -96,14 +96,12 @@ impl Drop for ProposalHandle<'_> {
 }
 
 /// The transactions of one entry that this node proposed: their positions in the entry, and their numbers.
-pub(crate) type Own = Vec<(usize, u64)>;
+pub(crate) type OwnTxns = Vec<(usize, u64)>;
 
 impl PendingProposals {
-    /// # Panics
-    /// Never. The proposer's ID comes from the random keys of the standard library's hasher, so
-    /// that it is unique for each run of a node.
     pub(crate) fn new(applied: Option<LeaderId>) -> Self {
-        let waiting = Waiting { applied: applied.map(Rank::from).unwrap_or_default(), ..Waiting::default() };
+        let waiting = Waiters { applied: applied.map(Rank::from).unwrap_or_default(), ..Waiters::default() };
+        // The standard hasher has random keys, so each run of a node gets another ID.
         Self { proposer: RandomState::new().hash_one(0), waiting: Mutex::new(waiting) }
     }
 
@@ -136,29 +134,29 @@ impl PendingProposals {
     }
 
     /// Reports that a transaction was certainly not appended. Has no effect for transactions of other nodes.
-    pub fn refuse(&self, txn: &TxnName) {
+    pub fn refuse(&self, txn: &TxnId) {
         if txn.proposer == self.proposer {
-            self.tell(txn.number, ProposalOutcome::Discarded);
+            self.resolve(txn.number, ProposalOutcome::Discarded);
         }
     }
 
     /// Whether a caller at this node still waits for the outcome of a transaction.
-    pub fn is_awaited(&self, txn: &TxnName) -> bool {
+    pub fn is_awaited(&self, txn: &TxnId) -> bool {
         txn.proposer == self.proposer && self.waiting.lock().handles.contains_key(&txn.number)
     }
 
     /// The transactions of an entry that this node waits for.
-    pub(crate) fn own(&self, entry: &Entry) -> Own {
-        let EntryPayload::Normal(batch) = &entry.payload else { return Own::new() };
+    pub(crate) fn own(&self, entry: &Entry) -> OwnTxns {
+        let EntryPayload::Normal(batch) = &entry.payload else { return OwnTxns::new() };
         let is_own = |(_, txn): &(usize, &Txn)| txn.proposer == self.proposer;
-        batch.txns().iter().enumerate().filter(is_own).map(|(place, txn)| (place, txn.number)).collect()
+        batch.txns().iter().enumerate().filter(is_own).map(|(position, txn)| (position, txn.number)).collect()
     }
 
     /// Reports an applied entry. To be called in the order of the log, once readers can see its effect.
-    pub(crate) fn applied(&self, leader: LeaderId, own: &Own, outcomes: &[Outcome]) {
-        for (place, number) in own {
-            if let Some(outcome) = outcomes.get(*place) {
-                self.tell(*number, ProposalOutcome::Applied(outcome.clone()));
+    pub(crate) fn applied(&self, leader: LeaderId, own: &OwnTxns, outcomes: &[Outcome]) {
+        for (position, number) in own {
+            if let Some(outcome) = outcomes.get(*position) {
+                self.resolve(*number, ProposalOutcome::Applied(outcome.clone()));
             }
         }
         let rank = Rank::from(leader);
@@ -177,7 +175,7 @@ impl PendingProposals {
         waiting.handles.drain().for_each(|(_, waiter)| drop(waiter.sender.send(ProposalOutcome::Unknown)));
     }
 
-    fn tell(&self, number: u64, outcome: ProposalOutcome) {
+    fn resolve(&self, number: u64, outcome: ProposalOutcome) {
         let handle = self.waiting.lock().handles.remove(&number);
         if let Some(Waiter { sender, .. }) = handle {
             let _gone = sender.send(outcome);
@@ -187,12 +185,12 @@ impl PendingProposals {
 
 /// Identifies a transaction in the whole cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct TxnName {
+pub struct TxnId {
     proposer: u64,
     number: u64,
 }
 
-impl From<&Txn> for TxnName {
+impl From<&Txn> for TxnId {
     fn from(txn: &Txn) -> Self {
         Self { proposer: txn.proposer, number: txn.number }
     }
@@ -297,6 +295,6 @@ mod tests {
         assert!(pending.claim(&txn));
         drop(handle);
         assert!(!pending.claim(&txn));
-        pending.refuse(&TxnName::from(&txn));
+        pending.refuse(&TxnId::from(&txn));
     }
 }

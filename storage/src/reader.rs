@@ -25,7 +25,7 @@ use crate::record::{EncodedRecord, Stamp, StoredRecord, is_live};
 use crate::rocks;
 use crate::state::{HASH_KEY_PREFIX, Progress, SharedState, StateDb};
 use crate::types::StoredMembership;
-use crate::watched::Below;
+use crate::watched::PrefixWatch;
 
 /// Reads the replicated state. Cheap to clone.
 #[derive(Clone)]
@@ -42,7 +42,7 @@ pub struct StateHashAt {
 
 /// The counts of a scrub.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Scrubbed {
+pub struct ScrubReport {
     pub applied_index: u64,
     pub records: u64,
     pub expiring: u64,
@@ -69,9 +69,9 @@ impl StateReader {
         let time_ms = self.shared.applied_time_ms();
         let state = self.shared.borrow_state();
         if let Some(version) = state.record_cache().version() {
-            let seen = read(&StateView { state: &state, snapshot: None, since: Some(version), time_ms });
-            if state.record_cache().is_still(version) {
-                return seen;
+            let result = read(&StateView { state: &state, snapshot: None, since: Some(version), time_ms });
+            if state.record_cache().is_current(version) {
+                return result;
             }
         }
         read(&StateView::new(&state, time_ms))
@@ -93,7 +93,6 @@ impl StateReader {
         &self.shared.latest_vote
     }
 
-    /// The size of the log.
     pub fn log_size(&self) -> &LogSize {
         &self.shared.log_size
     }
@@ -108,7 +107,7 @@ impl StateReader {
         &self.shared.pending_proposals
     }
 
-    /// The latest changes of those kinds of records that it was told to follow.
+    /// The latest changes of the kinds of records that the feed follows.
     pub fn changes(&self) -> &ChangeFeed {
         &self.shared.changes
     }
@@ -123,27 +122,17 @@ impl StateReader {
         self.shared.membership()
     }
 
-    /// The state's hash now.
-    ///
-    /// # Errors
-    /// The state cannot be read.
     pub fn state_hash(&self) -> Result<StateHashAt, StorageError> {
         self.view(|view| view.state_hash())
     }
 
     /// The state's hashes at multiples of [`crate::STATE_HASH_INTERVAL_ENTRIES`], oldest first, so
     /// that two nodes with different applied indexes can compare an index that both have passed.
-    ///
-    /// # Errors
-    /// The state cannot be read.
     pub fn state_hashes(&self) -> Result<Vec<StateHashAt>, StorageError> {
         self.view(|view| view.state_hashes())
     }
 
     /// The first expiry time at or after `from_ms`.
-    ///
-    /// # Errors
-    /// The state cannot be read.
     pub fn next_expiry_ms(&self, from_ms: u64) -> Result<Option<u64>, StorageError> {
         self.view(|view| {
             let mut index = view.iterate(view.state.expiry(), ReadOptions::default());
@@ -159,7 +148,7 @@ impl StateReader {
     ///
     /// # Errors
     /// [`StorageError::Damaged`]: something does not match.
-    pub fn scrub(&self) -> Result<Scrubbed, StorageError> {
+    pub fn scrub(&self) -> Result<ScrubReport, StorageError> {
         self.view(|view| view.scrub())
     }
 
@@ -228,16 +217,16 @@ impl<'a> StateView<'a> {
 
     /// Watches all records whose keys begin with `prefix`, starting from this view. `None`: the
     /// state has changed since.
-    pub fn watch(&self, prefix: &[u8]) -> Option<Arc<Below>> {
-        let below = self.state.watched().watch(prefix);
+    pub fn watch(&self, prefix: &[u8]) -> Option<Arc<PrefixWatch>> {
+        let watch = self.state.watched().watch(prefix);
         // Registered first, so that no change is missed.
-        self.since.filter(|since| self.state.record_cache().is_still(*since)).map(|_| below)
+        self.since.filter(|since| self.state.record_cache().is_current(*since)).map(|_| watch)
     }
 
     /// Whether none of the watched records has changed: earlier results are valid for this view, or
     /// for a newer one.
-    pub fn is_same(&self, below: &Arc<Below>) -> bool {
-        self.state.watched().is_same(below)
+    pub fn is_unchanged(&self, watch: &Arc<PrefixWatch>) -> bool {
+        self.state.watched().is_unchanged(watch)
     }
 
     /// The cluster's time of this view, in Unix milliseconds: never later than that of the last
@@ -247,23 +236,16 @@ impl<'a> StateView<'a> {
     }
 
     /// The exact last entry that this view includes.
-    ///
-    /// # Errors
-    /// The state cannot be read.
     pub fn progress(&self) -> Result<Progress, StorageError> {
         self.snapshot.as_ref().map_or_else(|| self.state.progress(), |at| self.state.progress_at(at))
     }
 
-    /// # Errors
-    /// The state cannot be read.
     pub fn state_hash(&self) -> Result<StateHashAt, StorageError> {
         let progress = self.progress()?;
         let hash = progress.summary.hash.digest(progress.summary.time_ms);
         Ok(StateHashAt { index: progress.index(), hash })
     }
 
-    /// # Errors
-    /// The disk fails, or a checksum does not match.
     pub fn get(&self, key: &[u8]) -> Result<Option<StoredRecord>, StorageError> {
         let is_live =
             |record: &EncodedRecord| planted::is(Bug::ExpiredServed) || record.is_live_at(self.time_ms());
@@ -271,9 +253,6 @@ impl<'a> StateView<'a> {
     }
 
     /// As [`StateView::get`], without the content.
-    ///
-    /// # Errors
-    /// The disk fails, or a checksum does not match.
     pub fn stamp(&self, key: &[u8]) -> Result<Option<Stamp>, StorageError> {
         let stamp = match (&self.snapshot, self.since) {
             (None, Some(version)) => {
@@ -301,18 +280,12 @@ impl<'a> StateView<'a> {
     }
 
     /// The first record whose key is `from` or greater. For more than one, take a [`StateView::cursor`].
-    ///
-    /// # Errors
-    /// The disk fails, or a checksum does not match.
     pub fn seek(&self, from: &[u8]) -> Result<Option<(Vec<u8>, StoredRecord)>, StorageError> {
         self.cursor().seek(from)
     }
 
     /// Passes every record to `write` in key order, still encrypted, and returns their number. Does
     /// not fill the block cache.
-    ///
-    /// # Errors
-    /// The state cannot be read, or `write` fails.
     pub fn export<E: From<StorageError>>(
         &self,
         mut write: impl FnMut(&[u8], &StoredRecord) -> Result<(), E>,
@@ -345,17 +318,17 @@ impl<'a> StateView<'a> {
         Ok(hashes)
     }
 
-    fn scrub(&self) -> Result<Scrubbed, StorageError> {
+    fn scrub(&self) -> Result<ScrubReport, StorageError> {
         let mut hash = StateHash::default();
         let progress = self.progress()?;
-        let mut scrubbed = Scrubbed { applied_index: progress.index(), records: 0, expiring: 0 };
+        let mut report = ScrubReport { applied_index: progress.index(), records: 0, expiring: 0 };
         // For each count, the expected number minus the stored one.
         let mut counts: BTreeMap<Vec<u8>, i128> = BTreeMap::new();
         for_each(self.scan(self.state.records()), |key, stored| {
             hash.add(key, stored);
-            scrubbed.records += 1;
+            report.records += 1;
             let record = StoredRecord::decode(stored)?;
-            scrubbed.expiring += u64::from(record.expires_at_ms != 0);
+            report.expiring += u64::from(record.expires_at_ms != 0);
             if counted::is_counted(key) {
                 counted::counts_of(key).for_each(|count| *counts.entry(count).or_default() += 1);
             } else if counted::is_count(key) {
@@ -381,10 +354,10 @@ impl<'a> StateView<'a> {
             indexed += 1;
             Ok(())
         })?;
-        if indexed != scrubbed.expiring {
+        if indexed != report.expiring {
             return Err(StorageError::damaged("records are missing from the expiry index"));
         }
-        Ok(scrubbed)
+        Ok(report)
     }
 
     fn scan(&self, family: Family<'_>) -> Rows<'_> {
@@ -421,18 +394,12 @@ pub struct Cursor<'a> {
 
 impl Cursor<'_> {
     /// The first record whose key is `from` or greater.
-    ///
-    /// # Errors
-    /// The disk fails, or a checksum does not match.
     pub fn seek(&mut self, from: &[u8]) -> Result<Option<(Vec<u8>, StoredRecord)>, StorageError> {
         self.records.seek(from);
         self.first_live()
     }
 
     /// The record after the one returned last; `None` at the end, and before the first seek.
-    ///
-    /// # Errors
-    /// The disk fails, or a checksum does not match.
     pub fn advance(&mut self) -> Result<Option<(Vec<u8>, StoredRecord)>, StorageError> {
         if self.records.valid() {
             self.records.next();

@@ -8,47 +8,47 @@ use std::cell::RefCell;
 use crate::cache_version::CacheVersion;
 use crate::record::Stamp;
 
-/// Places of a thread's table. A request asks for about eight stamps.
-const PLACES: usize = 128;
+/// Size of a thread's table. A request asks for about eight stamps.
+const SLOTS: usize = 128;
 /// Longer keys are those of secrets deep in their folders, which few requests share.
 const KEY_BYTES_MAX: usize = 128;
 
 thread_local! {
-    static TABLE: RefCell<[Place; PLACES]> = const { RefCell::new([Place::EMPTY; PLACES]) };
+    static TABLE: RefCell<[Slot; SLOTS]> = const { RefCell::new([Slot::EMPTY; SLOTS]) };
 }
 
-struct Place {
+struct Slot {
     version: Option<CacheVersion>,
     key: Vec<u8>,
     /// `None`: there is no record at the key.
     stamp: Option<Stamp>,
 }
 
-impl Place {
+impl Slot {
     const EMPTY: Self = Self { version: None, key: Vec::new(), stamp: None };
 }
 
-/// What this thread has kept for `key` at this version of the state.
+/// The stamp that this thread has cached for `key` at this version of the state.
 pub fn get(version: CacheVersion, key: &[u8]) -> Option<Option<Stamp>> {
     TABLE.with_borrow(|table| {
-        let place = &table[place_of(key)];
-        (place.version == Some(version) && place.key == key).then_some(place.stamp)
+        let slot = &table[slot_of(key)];
+        (slot.version == Some(version) && slot.key == key).then_some(slot.stamp)
     })
 }
 
-/// Keeps a stamp in place of an older one.
-pub fn keep(version: CacheVersion, key: &[u8], stamp: Option<Stamp>) {
+/// Caches a stamp, and evicts the one in its slot.
+pub fn insert(version: CacheVersion, key: &[u8], stamp: Option<Stamp>) {
     if key.len() > KEY_BYTES_MAX {
         return;
     }
     TABLE.with_borrow_mut(|table| {
-        let place = &mut table[place_of(key)];
-        (place.version, place.stamp) = (Some(version), stamp);
-        key.clone_into(&mut place.key);
+        let slot = &mut table[slot_of(key)];
+        (slot.version, slot.stamp) = (Some(version), stamp);
+        key.clone_into(&mut slot.key);
     });
 }
 
-/// A key is the byte of its kind alone, or ends in a hash.
-fn place_of(key: &[u8]) -> usize {
-    key.last().map_or(0, |last| usize::from(*last) % PLACES)
+/// A key is a single kind byte or ends in a hash, so its last byte is well distributed.
+fn slot_of(key: &[u8]) -> usize {
+    key.last().map_or(0, |last| usize::from(*last) % SLOTS)
 }

@@ -42,8 +42,6 @@ impl EncodedRecord {
         Self(bytes.into())
     }
 
-    /// # Errors
-    /// [`StorageError::Damaged`]: there are fewer bytes than a header has.
     pub fn from_stored(bytes: impl Into<Bytes>) -> Result<Self, StorageError> {
         let bytes = bytes.into();
         if bytes.len() < HEADER_BYTES {
@@ -85,8 +83,6 @@ pub fn is_live(expires_at_ms: u64, time_ms: u64) -> bool {
 }
 
 impl StoredRecord {
-    /// # Errors
-    /// [`StorageError::Damaged`] when there are fewer bytes than a header has.
     pub fn decode(stored: &[u8]) -> Result<Self, StorageError> {
         EncodedRecord::from_stored(Bytes::copy_from_slice(stored)).map(Self::from)
     }

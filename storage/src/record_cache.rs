@@ -6,8 +6,8 @@
 //! cache, and check afterwards whether a chunk was written meanwhile, like a sequence lock. If so,
 //! they are repeated on a snapshot.
 //!
-//! The cache never contains outdated records. A reader reserves the key's place before it reads
-//! RocksDB. The writer updates the places of changed records after it has written to RocksDB, which
+//! The cache never contains outdated records. A reader reserves the key's slot before it reads
+//! RocksDB. The writer updates the slots of changed records after it has written to RocksDB, which
 //! voids such reservations. A new record is not cached until a reader requests it, and a changed one
 //! only if it changes again soon: most records (versions of secrets, tokens, leases and their index
 //! records) are never read again, or much later, and would evict all others.
@@ -28,7 +28,7 @@ use crate::record::{EncodedRecord, Stamp};
 
 /// Memory for cached records, including their keys and the approximate overhead of the cache.
 const CACHE_BYTES: u64 = 64 * 1024 * 1024;
-/// Overhead of one record: two allocations, and its places in the table and the list.
+/// Overhead of one record: two allocations, and its slots in the table and the list.
 const OVERHEAD_BYTES: usize = 128;
 /// Typical size of a record: key, path and a few short values.
 const RECORD_BYTES_EXPECTED: usize = 512;
@@ -47,33 +47,34 @@ const KEY_BYTES_MAX: usize = 64 * 1024;
 const _: () = assert!(RECORD_BYTES_MAX + KEY_BYTES_MAX + OVERHEAD_BYTES < CACHE_BYTES as usize / SHARDS / 2);
 
 /// `None`: there is no record at the key.
-pub type Found = Option<EncodedRecord>;
+pub type CachedRecord = Option<EncodedRecord>;
 
 /// A changed record, as it is now.
-pub struct Changed {
+pub struct RecordUpdate {
     pub key: Bytes,
-    pub found: Found,
+    pub cached: CachedRecord,
     /// Whether there was one before.
-    pub was_there: bool,
+    pub existed: bool,
 }
 
 pub struct RecordCache {
-    /// No other cache of this process has it.
+    /// Unique among the caches of this process.
     id: u64,
-    records: Cache<Vec<u8>, Found, Bytewise>,
+    records: Cache<Vec<u8>, CachedRecord, ByteWeighter>,
     /// Odd while a chunk is being written.
     changes: AtomicU64,
-    /// Halves of the hashes of used keys, at the places that the other halves say. A newer key takes the place of an older.
+    /// Fingerprints of the keys that the writer has used. One half of a hash selects the slot and the other is stored
+    /// there, over any older one.
     used_keys: Box<[AtomicU32]>,
     hasher: DefaultHashBuilder,
 }
 
 #[derive(Clone)]
-struct Bytewise;
+struct ByteWeighter;
 
-impl Weighter<Vec<u8>, Found> for Bytewise {
-    fn weight(&self, key: &Vec<u8>, found: &Found) -> u64 {
-        (OVERHEAD_BYTES + key.len() + found.as_ref().map_or(0, |record| record.as_stored().len())) as u64
+impl Weighter<Vec<u8>, CachedRecord> for ByteWeighter {
+    fn weight(&self, key: &Vec<u8>, cached: &CachedRecord) -> u64 {
+        (OVERHEAD_BYTES + key.len() + cached.as_ref().map_or(0, |record| record.as_stored().len())) as u64
     }
 }
 
@@ -88,7 +89,7 @@ impl Default for RecordCache {
             .expect("both capacities are given");
         let records = Cache::with_options(
             options,
-            Bytewise,
+            ByteWeighter,
             DefaultHashBuilder::default(),
             DefaultLifecycle::default(),
         );
@@ -110,7 +111,7 @@ impl RecordCache {
     }
 
     /// Whether the state has not changed since `version`, so that all reads since then are consistent.
-    pub fn is_still(&self, version: CacheVersion) -> bool {
+    pub fn is_current(&self, version: CacheVersion) -> bool {
         planted::is(Bug::GlanceNotRepeated) || self.changes.load(Ordering::SeqCst) == version.changes
     }
 
@@ -118,51 +119,51 @@ impl RecordCache {
     pub fn get(
         &self,
         key: &[u8],
-        load: impl FnOnce() -> Result<Found, StorageError>,
-    ) -> Result<Found, StorageError> {
+        load: impl FnOnce() -> Result<CachedRecord, StorageError>,
+    ) -> Result<CachedRecord, StorageError> {
         match self.records.get_value_or_guard(key, Some(Duration::ZERO)) {
-            GuardResult::Value(found) => Ok(found),
-            GuardResult::Guard(place) => {
-                let found = load()?;
-                if fits(key, &found) {
+            GuardResult::Value(cached) => Ok(cached),
+            GuardResult::Guard(reservation) => {
+                let cached = load()?;
+                if fits(key, &cached) {
                     // This fails if the writer has inserted a newer record meanwhile, which the
                     // caller will notice.
-                    let _newer = place.insert(found.clone());
+                    let _newer = reservation.insert(cached.clone());
                 }
-                Ok(found)
+                Ok(cached)
             }
             // Another reader is loading it.
             GuardResult::Timeout => load(),
         }
     }
 
-    /// The stamp of the record at `key`, expired or not. It is that of `version` if the state [`RecordCache::is_still`] at it.
-    /// One that was read during a change is kept under a version that is over, so no reader relies on it.
+    /// The stamp of the record at `key`, expired or not. It is valid only if [`RecordCache::is_current`] holds for `version`
+    /// afterwards. A stamp that was read during a change is cached under an outdated version, so no reader relies on it.
     pub fn stamp(
         &self,
         version: CacheVersion,
         key: &[u8],
-        load: impl FnOnce() -> Result<Found, StorageError>,
+        load: impl FnOnce() -> Result<CachedRecord, StorageError>,
     ) -> Result<Option<Stamp>, StorageError> {
         if let Some(stamp) = recent_stamps::get(version, key) {
             return Ok(stamp);
         }
         let stamp = self.get(key, load)?.map(|record| record.stamp());
-        recent_stamps::keep(version, key, stamp);
+        recent_stamps::insert(version, key, stamp);
         Ok(stamp)
     }
 
     /// The newest record at `key` if it is cached. For the writer, which need not cache a record
     /// that it will change.
-    pub fn peek(&self, key: &[u8]) -> Option<Found> {
+    pub fn peek(&self, key: &[u8]) -> Option<CachedRecord> {
         self.records.get(key)
     }
 
     /// Caches a record that the writer has read and not changed, if it did so lately too: most transactions require the same
     /// few records, which no reader may ask for at this node.
-    pub fn keep(&self, key: &[u8], found: &Found) {
-        if fits(key, found) && !self.records.contains_key(key) && self.was_used_lately(key) {
-            self.records.insert(key.to_vec(), found.clone());
+    pub fn admit(&self, key: &[u8], cached: &CachedRecord) {
+        if fits(key, cached) && !self.records.contains_key(key) && self.mark_used(key) {
+            self.records.insert(key.to_vec(), cached.clone());
         }
     }
 
@@ -170,20 +171,20 @@ impl RecordCache {
     /// snapshots may be read, so no new version begins. There must be only one writer.
     pub fn change(
         &self,
-        write: impl FnOnce(&[Changed]) -> Result<(), StorageError>,
-        changed: Vec<Changed>,
+        write: impl FnOnce(&[RecordUpdate]) -> Result<(), StorageError>,
+        changed: Vec<RecordUpdate>,
     ) -> Result<(), StorageError> {
         self.changes.fetch_add(1, Ordering::SeqCst);
         write(&changed)?;
-        for Changed { key, found, was_there } in changed {
+        for RecordUpdate { key, cached, existed } in changed {
             if planted::is(Bug::CacheNotUpdated) {
                 continue;
             }
             let key = Vec::from(key);
-            if was_there && found.is_some() && fits(&key, &found) && self.was_used_lately(&key) {
-                self.records.insert(key, found);
+            if existed && cached.is_some() && fits(&key, &cached) && self.mark_used(&key) {
+                self.records.insert(key, cached);
             } else {
-                // A reader may have reserved the place, and must not fill it with the old record.
+                // A reader may have reserved the slot, and must not fill it with the old record.
                 self.records.remove(&*key);
             }
         }
@@ -191,41 +192,41 @@ impl RecordCache {
         Ok(())
     }
 
-    /// Whether the writer has used the record before, and remembers that it does now.
-    fn was_used_lately(&self, key: &[u8]) -> bool {
+    /// Remembers that the writer has used the key. Returns whether it had done so recently.
+    fn mark_used(&self, key: &[u8]) -> bool {
         let hash = self.hasher.hash_one(key);
-        let (place, rest) = (hash as usize % USED_KEYS, (hash >> 32) as u32);
-        self.used_keys[place].swap(rest, Ordering::Relaxed) == rest
+        let (slot, fingerprint) = (hash as usize % USED_KEYS, (hash >> 32) as u32);
+        self.used_keys[slot].swap(fingerprint, Ordering::Relaxed) == fingerprint
     }
 }
 
-fn fits(key: &[u8], found: &Found) -> bool {
+fn fits(key: &[u8], cached: &CachedRecord) -> bool {
     key.len() <= KEY_BYTES_MAX
-        && found.as_ref().is_none_or(|record| record.as_stored().len() <= RECORD_BYTES_MAX)
+        && cached.as_ref().is_none_or(|record| record.as_stored().len() <= RECORD_BYTES_MAX)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn record(revision: u64) -> Found {
+    fn record(revision: u64) -> CachedRecord {
         Some(EncodedRecord::new(revision, 0, b"sealed"))
     }
 
-    fn revision(found: &Found) -> u64 {
-        found.as_ref().map_or(0, EncodedRecord::revision)
+    fn revision(cached: &CachedRecord) -> u64 {
+        cached.as_ref().map_or(0, EncodedRecord::revision)
     }
 
-    fn never() -> Result<Found, StorageError> {
+    fn never() -> Result<CachedRecord, StorageError> {
         panic!("it is in memory")
     }
 
-    fn put(cache: &RecordCache, key: &'static str, found: Found) {
-        change(cache, key, found, true);
+    fn put(cache: &RecordCache, key: &'static str, cached: CachedRecord) {
+        change(cache, key, cached, true);
     }
 
-    fn change(cache: &RecordCache, key: &'static str, found: Found, was_there: bool) {
-        cache.change(|_| Ok(()), vec![Changed { key: key.into(), found, was_there }]).unwrap();
+    fn change(cache: &RecordCache, key: &'static str, cached: CachedRecord, existed: bool) {
+        cache.change(|_| Ok(()), vec![RecordUpdate { key: key.into(), cached, existed }]).unwrap();
     }
 
     #[test]
@@ -254,15 +255,15 @@ mod tests {
     #[test]
     fn what_was_loaded_before_a_change_does_not_hide_it() {
         let cache = RecordCache::default();
-        for (newer, was_there) in [(record(2), true), (record(2), false), (None, true), (None, false)] {
+        for (newer, existed) in [(record(2), true), (record(2), false), (None, true), (None, false)] {
             let version = cache.version().unwrap();
             let late = || {
-                change(&cache, "a", newer.clone(), was_there);
+                change(&cache, "a", newer.clone(), existed);
                 Ok(record(1))
             };
             put(&cache, "a", Some(EncodedRecord::new(9, 0, &vec![0; RECORD_BYTES_MAX])));
             assert_eq!(revision(&cache.get(b"a", late).unwrap()), 1);
-            assert!(!cache.is_still(version), "the one who asked knows");
+            assert!(!cache.is_current(version), "the one who asked knows");
             assert_eq!(revision(&cache.get(b"a", || Ok(newer.clone())).unwrap()), revision(&newer));
         }
     }
@@ -286,9 +287,9 @@ mod tests {
     #[test]
     fn a_record_that_transactions_require_again_is_kept_and_follows_changes() {
         let cache = RecordCache::default();
-        cache.keep(b"a", &record(1));
+        cache.admit(b"a", &record(1));
         assert!(cache.peek(b"a").is_none());
-        cache.keep(b"a", &record(1));
+        cache.admit(b"a", &record(1));
         assert_eq!(revision(&cache.get(b"a", never).unwrap()), 1);
         change(&cache, "a", None, true);
         assert!(cache.peek(b"a").is_none());
@@ -298,14 +299,14 @@ mod tests {
     fn no_moment_begins_while_a_chunk_is_written_nor_after_it_failed() {
         let cache = RecordCache::default();
         let version = cache.version().unwrap();
-        let write = |_: &[Changed]| {
+        let write = |_: &[RecordUpdate]| {
             assert!(cache.version().is_none());
-            assert!(!cache.is_still(version));
+            assert!(!cache.is_current(version));
             Ok(())
         };
         cache.change(write, Vec::new()).unwrap();
-        assert!(!cache.is_still(version));
-        assert!(cache.is_still(cache.version().unwrap()));
+        assert!(!cache.is_current(version));
+        assert!(cache.is_current(cache.version().unwrap()));
         cache.change(|_| Err(StorageError::damaged("the disk failed")), Vec::new()).unwrap_err();
         assert!(cache.version().is_none());
     }

@@ -17,12 +17,12 @@ use crate::store::{Opened, Options, Store};
 use crate::types::{Entry, EntryPayload, LeaderId, LogId, Membership, NodeId, StoredMembership, Vote};
 
 /// The data directory of a stopped member, locked until this is dropped.
-pub struct Remains {
+pub struct OfflineStore {
     opened: Opened,
     membership: StoredMembership,
 }
 
-impl Remains {
+impl OfflineStore {
     /// Opens the directory with the same checks as the node itself. `None`: no node has ever used it.
     ///
     /// # Errors

@@ -35,9 +35,9 @@ pub type Snapshot = openraft::alias::SnapshotOf<TypeConfig, SnapshotData>;
 
 /// A complete snapshot. Cheap to clone; the files stay as long as a clone lives.
 #[derive(Clone)]
-pub struct SnapshotData(Arc<Stored>);
+pub struct SnapshotData(Arc<Inner>);
 
-struct Stored {
+struct Inner {
     meta: SnapshotMeta,
     id: String,
     /// Computed on the first request.
@@ -59,13 +59,13 @@ pub struct SnapshotChunk {
 impl SnapshotData {
     pub(crate) fn new(manifest: Manifest, directory: Directory) -> Self {
         let Manifest { meta, id, files } = manifest;
-        Self(Arc::new(Stored { meta, id, files: files.into(), reading: Mutex::default(), directory }))
+        Self(Arc::new(Inner { meta, id, files: files.into(), reading: Mutex::default(), directory }))
     }
 
     /// A snapshot from a checkpoint, without checksums.
     fn of_checkpoint(meta: SnapshotMeta, directory: Directory) -> Self {
         let (id, files) = (snapshot_id(&meta), OnceLock::new());
-        Self(Arc::new(Stored { meta, id, files, reading: Mutex::default(), directory }))
+        Self(Arc::new(Inner { meta, id, files, reading: Mutex::default(), directory }))
     }
 
     pub fn meta(&self) -> &SnapshotMeta {
@@ -78,11 +78,8 @@ impl SnapshotData {
     }
 
     /// The files with their checksums. Blocks on the disk: the first call reads all of them.
-    ///
-    /// # Errors
-    /// The disk's error.
     pub fn files(&self) -> Result<&[SnapshotFile], StorageError> {
-        let _one_reads = self.0.reading.lock();
+        let _guard = self.0.reading.lock();
         if let Some(files) = self.0.files.get() {
             return Ok(files);
         }
@@ -237,7 +234,7 @@ impl SnapshotStore {
         })
     }
 
-    /// `fill` makes the snapshot's folder.
+    /// `fill` creates the snapshot's folder.
     fn begin(
         &self,
         state: Arc<StateDb>,
@@ -284,7 +281,7 @@ impl SnapshotStore {
     /// Releases a checkpoint that is no longer in use. Returns whether one is left.
     pub fn forget_unused(&self) -> bool {
         let mut current = self.current.lock();
-        let is_used = |data: &Arc<Stored>| data.directory.is_kept() || Arc::strong_count(data) > 1;
+        let is_used = |data: &Arc<Inner>| data.directory.is_kept() || Arc::strong_count(data) > 1;
         drop(current.take_if(|current| !is_used(&current.0)));
         current.as_ref().is_some_and(|current| !current.0.directory.is_kept())
     }

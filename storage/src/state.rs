@@ -26,10 +26,10 @@ use crate::log_size::LogSize;
 use crate::log_store::LatestVote;
 use crate::pending_proposals::PendingProposals;
 use crate::record::EncodedRecord;
-use crate::record_cache::{Changed, RecordCache};
+use crate::record_cache::{RecordCache, RecordUpdate};
 use crate::rocks;
 use crate::types::{LeaderId, LogId, StoredMembership};
-use crate::watched::Watched;
+use crate::watched::PrefixWatches;
 
 pub const PROGRESS_KEY: &[u8] = b"progress";
 pub const MEMBERSHIP_KEY: &[u8] = b"membership";
@@ -96,7 +96,7 @@ pub struct StateDb {
     db: Db,
     directory: Directory,
     record_cache: RecordCache,
-    watched: Watched,
+    watched: PrefixWatches,
 }
 
 impl StateDb {
@@ -106,7 +106,7 @@ impl StateDb {
             db,
             directory: Directory::kept(path),
             record_cache: RecordCache::default(),
-            watched: Watched::default(),
+            watched: PrefixWatches::default(),
         })
     }
 
@@ -136,7 +136,7 @@ impl StateDb {
         &self.record_cache
     }
 
-    pub fn watched(&self) -> &Watched {
+    pub fn watched(&self) -> &PrefixWatches {
         &self.watched
     }
 
@@ -146,20 +146,20 @@ impl StateDb {
     }
 
     /// As [`StateDb::record`] for each key, in any order, but faster for records that do not exist.
-    pub fn each_record<'k>(
+    pub fn for_each_record<'k>(
         &self,
         keys: impl IntoIterator<Item = &'k Bytes>,
-        mut found: impl FnMut(&'k Bytes, Option<EncodedRecord>),
+        mut visit: impl FnMut(&'k Bytes, Option<EncodedRecord>),
     ) -> Result<(), StorageError> {
         let mut uncached = Vec::new();
         for key in keys {
             match self.record_cache.peek(key) {
-                Some(record) => found(key, record),
+                Some(record) => visit(key, record),
                 None => uncached.push(key),
             }
         }
         for (key, stored) in uncached.iter().zip(self.db.read_many(self.records(), &uncached)?) {
-            found(key, stored.map(EncodedRecord::from_stored).transpose()?);
+            visit(key, stored.map(EncodedRecord::from_stored).transpose()?);
         }
         Ok(())
     }
@@ -170,8 +170,8 @@ impl StateDb {
     }
 
     /// Writes a batch that changes these records, without waiting for the disk.
-    pub fn change(&self, batch: Changes, changed: Vec<Changed>) -> Result<(), StorageError> {
-        let write = |changed: &[Changed]| {
+    pub fn change(&self, batch: Changes, changed: Vec<RecordUpdate>) -> Result<(), StorageError> {
+        let write = |changed: &[RecordUpdate]| {
             // At this point the cache already reports a change, so a reader that begins to watch
             // now notices it.
             self.watched.change(changed.iter().map(|changed| &changed.key[..]));
@@ -260,7 +260,7 @@ impl SharedState {
         self.state.load_full()
     }
 
-    /// As [`SharedState::state`], for a moment: this writes to no memory that other threads use.
+    /// As [`SharedState::state`], for short use: it avoids the shared reference count.
     pub fn borrow_state(&self) -> arc_swap::Guard<Arc<StateDb>> {
         self.state.load()
     }

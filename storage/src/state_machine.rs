@@ -22,10 +22,10 @@ use openraft::storage::{ApplyResponder, EntryResponder, RaftSnapshotBuilder, Raf
 use crate::chunk::{Chunk, ExpiryFloor};
 use crate::error::StorageError;
 use crate::install::StateFolder;
-use crate::pending_proposals::Own;
+use crate::pending_proposals::OwnTxns;
 use crate::snapshot::{Draft, Snapshot, SnapshotData, SnapshotStore};
 use crate::state::{Progress, SharedState, StateDb};
-use crate::synced::OnDisk;
+use crate::synced::SyncWaiter;
 use crate::types::{LeaderId, LogId, Response, SnapshotMeta, StoredMembership, TypeConfig};
 
 /// How often the node checks whether the checkpoint for another node is still needed.
@@ -40,7 +40,7 @@ pub struct StateMachine {
     snapshots: Arc<SnapshotStore>,
     progress: Progress,
     floor: ExpiryFloor,
-    on_disk: OnDisk,
+    on_disk: SyncWaiter,
     /// The error after which nothing may be applied any more.
     failure: Option<String>,
 }
@@ -51,7 +51,7 @@ impl StateMachine {
         folder: StateFolder,
         snapshots: Arc<SnapshotStore>,
         progress: Progress,
-        on_disk: OnDisk,
+        on_disk: SyncWaiter,
     ) -> Self {
         Self { shared, folder, snapshots, progress, floor: ExpiryFloor::default(), on_disk, failure: None }
     }
@@ -69,10 +69,10 @@ impl StateMachine {
         S: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin,
     {
         let state = self.shared.state();
-        let mut chunk =
-            Chunk::new(&state, self.progress, self.floor, begins_stream).telling(&self.shared.changes);
+        let mut chunk = Chunk::new(&state, self.progress, self.floor, begins_stream)
+            .with_change_feed(&self.shared.changes);
         let mut answers: Vec<(ApplyResponder<TypeConfig>, Response)> = Vec::new();
-        let mut told: Vec<(LeaderId, Own, Vec<Outcome>)> = Vec::new();
+        let mut resolved: Vec<(LeaderId, OwnTxns, Vec<Outcome>)> = Vec::new();
         let mut next = Some(first);
         while let Some((entry, responder)) = next.take() {
             let own = self.shared.pending_proposals.own(&entry);
@@ -81,10 +81,11 @@ impl StateMachine {
             if planted::is(Bug::ConflictToldAsDone) {
                 response.outcomes.fill(Outcome::Applied { revision: response.revision });
             }
+            // The first entry of a new leader also resolves proposals: those for earlier leaders are lost.
             if !own.is_empty()
-                || Some(leader) != told.last().map_or(self.progress.leader(), |last| Some(last.0))
+                || Some(leader) != resolved.last().map_or(self.progress.leader(), |last| Some(last.0))
             {
-                told.push((leader, own, response.outcomes.clone()));
+                resolved.push((leader, own, response.outcomes.clone()));
             }
             answers.extend(responder.map(|responder| (responder, response)));
             if chunk.is_full() {
@@ -108,12 +109,12 @@ impl StateMachine {
             self.shared.publish_membership(membership);
         }
         if let Some(changes) = changes {
-            // Before the writers are answered: a client that knows of a change finds it told.
-            changes.tell(self.progress.index());
+            // Published before the writers are answered, so that a client finds its own change in the feed.
+            changes.publish(self.progress.index());
         }
         self.shared.publish_applied(&self.progress);
         hit(Point::ChunkPublished);
-        for (leader, own, outcomes) in told {
+        for (leader, own, outcomes) in resolved {
             self.shared.pending_proposals.applied(leader, &own, &outcomes);
         }
         for (responder, response) in answers {
@@ -156,9 +157,10 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         while let Some(first) = entries.next().await {
             let first = first.map_err(log_unreadable).map_err(|error| self.fail(error))?;
             if begins_stream && self.shared.pending_proposals.own(&first.0).is_empty() {
-                // Its clients wait at another node, which must first hear from this one.
+                // Its clients wait at another node, so let the tasks that send to that node run first.
                 tokio::task::yield_now().await;
             }
+            // A quorum may commit an entry before this node has synced it, and the state must not pass the log.
             let end = self.on_disk.wait_for(first.0.log_id.index()).await?;
             let done = self.apply_ready(first, &mut entries, end, begins_stream);
             done.map_err(|error| self.fail(error))?;

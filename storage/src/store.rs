@@ -67,9 +67,6 @@ pub struct Opened {
 
 impl Store {
     /// Removes the node's log, state and snapshots. Other files stay.
-    ///
-    /// # Errors
-    /// [`StorageError::InUse`], or the disk's error.
     pub fn erase(directory: &Path) -> Result<(), StorageError> {
         files::create_directory(directory)?;
         let _lock = DirectoryLock::take(directory)?;
@@ -84,9 +81,6 @@ impl Store {
     /// Moves the node's log, state and snapshots to the folder `aside`, for an operator to examine,
     /// so that the directory is as before its first use. After a crash a repeated call completes
     /// it: files in `aside` stay, and files that were created since then are removed.
-    ///
-    /// # Errors
-    /// [`StorageError::InUse`], or the disk's error.
     pub fn set_aside(directory: &Path, aside: &Path) -> Result<(), StorageError> {
         let _lock = DirectoryLock::take(directory)?;
         files::create_directory(aside)?;
@@ -102,20 +96,14 @@ impl Store {
     }
 
     /// Opens the directory, or creates a new one. Blocks on the disk.
-    ///
-    /// # Errors
-    /// [`StorageError::InUse`], [`StorageError::Damaged`], an error of [`format::of`], or the disk's error.
     pub fn open(directory: &Path, options: &Options) -> Result<Opened, StorageError> {
         Self::open_on(Backing::Rocks(Cache::new_lru_cache(options.block_cache_bytes)), directory)
     }
 
     /// As [`Store::open`], but stores the log and the state on `disk`. Only snapshots and folders
     /// are in the file system. Must be called on the runtime that will wait for the disk.
-    ///
-    /// # Errors
-    /// As [`Store::open`].
-    pub fn open_given(directory: &Path, disk: Arc<dyn Disk>) -> Result<Opened, StorageError> {
-        Self::open_on(Backing::Given(disk), directory)
+    pub fn open_with_disk(directory: &Path, disk: Arc<dyn Disk>) -> Result<Opened, StorageError> {
+        Self::open_on(Backing::Custom(disk), directory)
     }
 
     fn open_on(backing: Backing, directory: &Path) -> Result<Opened, StorageError> {
@@ -142,8 +130,8 @@ impl Store {
         snapshots.forget_before(log.purged().as_ref());
         check_agreement(&log, progress.last_applied.as_ref(), &snapshots)?;
 
-        let (on_disk, told) = (log.on_disk(), (log.latest_vote(), log.size()));
-        let shared = Arc::new(SharedState::new(state, &progress, membership, log_db, told, lock));
+        let (on_disk, log_state) = (log.on_disk(), (log.latest_vote(), log.size()));
+        let shared = Arc::new(SharedState::new(state, &progress, membership, log_db, log_state, lock));
         Ok(Opened {
             log,
             state_machine: StateMachine::new(shared.clone(), folder, snapshots.clone(), progress, on_disk),

@@ -1,4 +1,4 @@
-//! Tells the state machine up to which entry the log is durable, because the state must never be
+//! Reports to the state machine up to which entry the log is durable, because the state must never be
 //! ahead of it. Applied changes can reach the disk at any time (by a snapshot, a full memtable or
 //! the system), and a state that is ahead of its log cannot be distinguished from one whose log was
 //! truncated. Other nodes may commit an entry before this one has synced it.
@@ -20,26 +20,27 @@ struct Ends {
 
 /// The log's side: reports which entries are written and synced.
 #[derive(Debug, Clone)]
-pub struct Synced(watch::Sender<Ends>);
+pub struct SyncNotifier(watch::Sender<Ends>);
 
 /// The state machine's side: waits until entries are durable.
 #[derive(Debug)]
-pub struct OnDisk(watch::Receiver<Ends>);
+pub struct SyncWaiter(watch::Receiver<Ends>);
 
-impl Synced {
+impl SyncNotifier {
     /// For a log whose entries end before `end`, and are all durable.
     pub fn new(end: u64) -> Self {
         Self(watch::Sender::new(Ends { written: end, synced: end, stopped: false }))
     }
 
-    pub fn on_disk(&self) -> OnDisk {
-        OnDisk(self.0.subscribe())
+    pub fn on_disk(&self) -> SyncWaiter {
+        SyncWaiter(self.0.subscribe())
     }
 
     /// Reports that entries before `end` are written, but not yet synced.
     pub fn wrote(&self, end: u64) {
         self.0.send_if_modified(|ends| {
             ends.written = end;
+            // Wakes nobody: waiters only wait for syncs.
             false
         });
     }
@@ -62,7 +63,7 @@ impl Synced {
     }
 }
 
-impl OnDisk {
+impl SyncWaiter {
     /// Waits until the entry at `index` is durable, if it is in the log. Returns the first index
     /// that is not durable.
     ///
@@ -86,13 +87,13 @@ mod tests {
 
     use super::*;
 
-    fn now(on_disk: &mut OnDisk, index: u64) -> Option<u64> {
+    fn now(on_disk: &mut SyncWaiter, index: u64) -> Option<u64> {
         on_disk.wait_for(index).now_or_never().map(Result::unwrap)
     }
 
     #[test]
     fn what_is_written_is_waited_for_until_it_is_synced() {
-        let log = Synced::new(3);
+        let log = SyncNotifier::new(3);
         let mut on_disk = log.on_disk();
         assert_eq!(now(&mut on_disk, 2), Some(3));
         log.wrote(6);
@@ -105,7 +106,7 @@ mod tests {
 
     #[test]
     fn what_takes_the_place_of_what_was_cut_off_is_waited_for_again() {
-        let log = Synced::new(9);
+        let log = SyncNotifier::new(9);
         let mut on_disk = log.on_disk();
         log.cut(5);
         log.wrote(7);
@@ -116,13 +117,13 @@ mod tests {
 
     #[test]
     fn nobody_waits_for_a_log_that_has_stopped() {
-        let log = Synced::new(1);
+        let log = SyncNotifier::new(1);
         let mut on_disk = log.on_disk();
         log.wrote(2);
         log.stop();
         assert!(on_disk.wait_for(1).now_or_never().unwrap().is_err());
         assert_eq!(now(&mut on_disk, 0), Some(1));
-        let mut orphan = Synced::new(0).on_disk();
+        let mut orphan = SyncNotifier::new(0).on_disk();
         assert!(orphan.wait_for(0).now_or_never().is_some());
     }
 }

@@ -49,7 +49,7 @@ struct Hole {
     missing: u64,
     /// Whether unreadable bytes are present. Otherwise a file ended early, which also happens if
     /// the next one was flushed completely and removed.
-    seen: bool,
+    is_unreadable: bool,
 }
 
 /// Removes the torn end of `directory`'s write-ahead log after a power cut during a sync, before
@@ -63,22 +63,28 @@ pub fn drop_torn_end(directory: &Path) -> Result<(), StorageError> {
     let mut next = 0;
     for (file, path) in files.iter().enumerate() {
         let bytes = fs::read(path).map_err(StorageError::io("read", path))?;
-        for found in (Records { bytes: &bytes, at: 0 }) {
-            match (found, &hole) {
-                (Found::Batch(batch), None) if next == 0 || batch.sequence <= next || batch.proves(next) => {
+        for item in (Records { bytes: &bytes, at: 0 }) {
+            match (item, &hole) {
+                (WalItem::Batch(batch), None)
+                    if next == 0 || batch.sequence <= next || batch.proves(next) =>
+                {
                     next = batch.sequence + u64::from(batch.count);
                 }
-                (Found::Batch(batch), None) => {
-                    hole = Some(Hole { file, at: batch.at, missing: next, seen: false });
+                (WalItem::Batch(batch), None) => {
+                    hole = Some(Hole { file, at: batch.at, missing: next, is_unreadable: false });
                 }
-                (Found::Batch(batch), Some(hole)) if batch.proves(hole.missing) => {
-                    return if hole.seen { Err(damaged(&files[hole.file], hole.at)) } else { Ok(()) };
+                (WalItem::Batch(batch), Some(hole)) if batch.proves(hole.missing) => {
+                    return if hole.is_unreadable {
+                        Err(damaged(&files[hole.file], hole.at))
+                    } else {
+                        Ok(())
+                    };
                 }
-                (Found::Unreadable { at, torn: true }, None) => {
-                    hole = Some(Hole { file, at, missing: next, seen: true });
+                (WalItem::Unreadable { at, torn: true }, None) => {
+                    hole = Some(Hole { file, at, missing: next, is_unreadable: true });
                 }
-                (Found::Unreadable { at, torn: false }, None) => return Err(damaged(path, at)),
-                (Found::Padding { at }, None) => cut(path, at)?,
+                (WalItem::Unreadable { at, torn: false }, None) => return Err(damaged(path, at)),
+                (WalItem::Padding { at }, None) => cut(path, at)?,
                 (_, Some(_)) => {}
             }
         }
@@ -122,7 +128,7 @@ fn cut(path: &Path, bytes: usize) -> Result<(), StorageError> {
     File::options().write(true).open(path).and_then(cut).map_err(StorageError::io("shorten", path))
 }
 
-enum Found {
+enum WalItem {
     Batch(Batch),
     /// `torn`: it looks like a write that was interrupted by a power cut.
     Unreadable {
@@ -222,20 +228,20 @@ impl<'a> Records<'a> {
             .unwrap_or(self.bytes.len());
     }
 
-    fn unreadable(&mut self, began: usize) -> Found {
+    fn unreadable(&mut self, began: usize) -> WalItem {
         let at = self.at;
         let length =
             self.bytes.get(at + 4..at + 6).map_or(0, |length| u16::from_le_bytes([length[0], length[1]]));
         let torn = self.is_torn(at, at + HEADER_BYTES + usize::from(length));
         self.skip(at);
-        Found::Unreadable { at: began, torn }
+        WalItem::Unreadable { at: began, torn }
     }
 }
 
 impl Iterator for Records<'_> {
-    type Item = Found;
+    type Item = WalItem;
 
-    fn next(&mut self) -> Option<Found> {
+    fn next(&mut self) -> Option<WalItem> {
         let mut batch: Option<(usize, Vec<u8>)> = None;
         loop {
             let left_in_block = BLOCK_BYTES - self.at % BLOCK_BYTES;
@@ -244,17 +250,17 @@ impl Iterator for Records<'_> {
             }
             let began = batch.as_ref().map_or(self.at, |(began, _)| *began);
             if self.at >= self.bytes.len() {
-                return batch.map(|_| Found::Unreadable { at: began, torn: true });
+                return batch.map(|_| WalItem::Unreadable { at: began, torn: true });
             }
             if batch.is_none() && self.bytes[self.at..].iter().all(|byte| *byte == 0) {
-                return Some(Found::Padding { at: std::mem::replace(&mut self.at, self.bytes.len()) });
+                return Some(WalItem::Padding { at: std::mem::replace(&mut self.at, self.bytes.len()) });
             }
             let Some(record) = self.record(self.at) else { return Some(self.unreadable(began)) };
             if record.begins != batch.is_none() {
                 if !record.begins {
                     self.skip(self.at);
                 }
-                return Some(Found::Unreadable { at: began, torn: false });
+                return Some(WalItem::Unreadable { at: began, torn: false });
             }
             let (_, start) = batch.get_or_insert_with(|| (began, Vec::new()));
             let wanted = BATCH_START_BYTES.saturating_sub(start.len()).min(record.content.len());
@@ -262,7 +268,7 @@ impl Iterator for Records<'_> {
             self.at = record.end;
             if record.ends {
                 let parsed = Batch::parse(began, start);
-                return Some(parsed.map_or(Found::Unreadable { at: began, torn: false }, Found::Batch));
+                return Some(parsed.map_or(WalItem::Unreadable { at: began, torn: false }, WalItem::Batch));
             }
         }
     }

@@ -26,7 +26,7 @@ pub struct WalPadding {
 }
 
 impl WalPadding {
-    /// `directory`: that of the log's instance.
+    /// `directory`: the folder of the log's RocksDB instance.
     pub fn new(directory: PathBuf) -> Self {
         Self { directory, used_bytes: AtomicUsize::new(0) }
     }

@@ -5,14 +5,14 @@ mod common;
 use std::path::Path;
 
 use common::{append, apply, batch, get, indexes, log_id, members, open, put, vote};
-use conclave_storage::recover::Remains;
+use conclave_storage::recover::OfflineStore;
 use conclave_storage::types::{EntryPayload, Vote};
 use conclave_storage::{Options, StorageError};
 use openraft::RaftLogReader as _;
 use openraft::storage::RaftLogStorage as _;
 
-fn remains(directory: &Path) -> Result<Remains, StorageError> {
-    Remains::open(directory, &Options::default()).map(|found| found.expect("a node's directory"))
+fn remains(directory: &Path) -> Result<OfflineStore, StorageError> {
+    OfflineStore::open(directory, &Options::default()).map(|found| found.expect("a node's directory"))
 }
 
 #[tokio::test]
@@ -52,7 +52,7 @@ async fn the_survivor_becomes_the_only_member_in_a_term_of_its_own_and_keeps_eve
 #[tokio::test]
 async fn an_empty_directory_a_running_node_and_a_stranger_to_the_log_are_refused() {
     let directory = tempfile::tempdir().unwrap();
-    assert!(Remains::open(directory.path(), &Options::default()).unwrap().is_none());
+    assert!(OfflineStore::open(directory.path(), &Options::default()).unwrap().is_none());
     assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 0, "nothing was made");
     let mut opened = open(directory.path());
     opened.log.save_vote(&vote(1)).await.unwrap();

@@ -143,7 +143,7 @@ impl Host {
         self.now_us.store(now_us, Ordering::Relaxed);
         let opened = {
             let _entered = runtime.enter();
-            Store::open_given(&self.directory, self.disk.handle())
+            Store::open_with_disk(&self.directory, self.disk.handle())
         };
         let opened = match opened {
             Ok(opened) => opened,

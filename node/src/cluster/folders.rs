@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use conclave_core::Error;
 use conclave_core::view::{Folder, ReadFolder};
-use conclave_storage::{Below, StateView};
+use conclave_storage::{PrefixWatch, StateView};
 use parking_lot::Mutex;
 
 /// Folders that are kept at a time, and for how long after they were read last.
@@ -22,7 +22,7 @@ pub struct Folders(Mutex<Vec<Kept>>);
 struct Kept {
     /// Where its records are.
     place: Vec<u8>,
-    below: Arc<Below>,
+    below: Arc<PrefixWatch>,
     folder: Arc<Folder>,
     used: Instant,
 }
@@ -58,7 +58,7 @@ impl Folders {
 
     fn find(&self, view: &StateView<'_>, place: &[u8]) -> Option<Arc<Folder>> {
         let mut kept = self.0.lock();
-        kept.retain(|kept| kept.used.elapsed() < KEPT_FOR && view.is_same(&kept.below));
+        kept.retain(|kept| kept.used.elapsed() < KEPT_FOR && view.is_unchanged(&kept.below));
         let found = kept.iter_mut().find(|kept| kept.place == place)?;
         found.used = Instant::now();
         Some(Arc::clone(&found.folder))

@@ -18,7 +18,7 @@ use conclave_proto::log::{self, Txn};
 use conclave_proto::peer::ProposeRequest;
 use conclave_proto::txn::Outcome;
 use conclave_storage::types::{Batch, ClientWriteError, LeaderId};
-use conclave_storage::{PendingProposals, ProposalOutcome, Raft, StateReader, TxnName};
+use conclave_storage::{PendingProposals, ProposalOutcome, Raft, StateReader, TxnId};
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::async_runtime::instant::Instant as _;
 use openraft::impls::ProgressResponder;
@@ -285,7 +285,7 @@ async fn append_all(appender: Appender, mut batches: mpsc::Receiver<Gathered>) {
 
 impl Appender {
     async fn append(&self, leader: LeaderId, txns: Vec<Txn>, place: OwnedSemaphorePermit) {
-        let names: Vec<TxnName> = txns.iter().map(TxnName::from).collect();
+        let names: Vec<TxnId> = txns.iter().map(TxnId::from).collect();
         metrics::histogram!("conclave_proposed_txns_per_entry").record(names.len() as f64);
         let change = self.grants.begin_change().await;
         let state_ms = self.reader.applied_time_ms();
@@ -325,7 +325,7 @@ async fn carry_all(carrier: Carrier, mut batches: mpsc::Receiver<Gathered>) {
         };
         let Carrier { peers, metrics, reader, clock } = carrier.clone();
         tokio::spawn(async move {
-            let names: Vec<TxnName> = txns.iter().map(TxnName::from).collect();
+            let names: Vec<TxnId> = txns.iter().map(TxnId::from).collect();
             let time_ms = clock.led_ms().unwrap_or_default();
             let request = ProposeRequest { term: leader.term, txns, time_ms };
             let answer = tokio::select! {
@@ -348,7 +348,7 @@ async fn carry_all(carrier: Carrier, mut batches: mpsc::Receiver<Gathered>) {
 
 /// Returns when this node has applied these transactions, or after [`UNDER_WAY_MAX`]. The leader answers before it commits: if
 /// the next batch left at once, entries would have only a few transactions each.
-async fn applied_soon(reader: &StateReader, names: &[TxnName]) {
+async fn applied_soon(reader: &StateReader, names: &[TxnId]) {
     let mut applied = reader.applied();
     let all = async {
         while names.iter().any(|name| reader.pending_proposals().is_awaited(name))
@@ -367,7 +367,7 @@ async fn replaced(mut metrics: ServerMetricsWatch, leader: LeaderId) {
     }
 }
 
-fn refuse_all(pending: &PendingProposals, names: &[TxnName]) {
+fn refuse_all(pending: &PendingProposals, names: &[TxnId]) {
     for name in names {
         pending.refuse(name);
     }

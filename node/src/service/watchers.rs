@@ -96,7 +96,7 @@ impl Watchers {
             tokio::spawn(tell(Arc::downgrade(cluster)));
             feed.end()
         });
-        let Ok((changes, end)) = feed.behind(position, CHANGES_AT_ONCE) else { return Ok(Step::TooOld) };
+        let Ok((changes, end)) = feed.after(position, CHANGES_AT_ONCE) else { return Ok(Step::TooOld) };
         if changes.first().is_some_and(|change| change.at <= told) {
             drop(inner);
             let opened = opened(cluster, &changes)?.into_iter();
@@ -157,7 +157,7 @@ fn tell_some(cluster: &Cluster) -> Option<bool> {
     let Inner { watchers, told, .. } = &mut *inner;
     watchers.retain(|watcher| !watcher.sender.is_closed());
     let end = told.filter(|_| !watchers.is_empty()).and_then(|position| {
-        let (changes, end) = cluster.reader.changes().behind(position, CHANGES_AT_ONCE).ok()?;
+        let (changes, end) = cluster.reader.changes().after(position, CHANGES_AT_ONCE).ok()?;
         let opened = opened(cluster, &changes).ok()?;
         for (at, happened) in opened {
             watchers.retain(|watcher| {

@@ -56,7 +56,7 @@ pub fn subscribe(cluster: &Arc<Cluster>, call: &Call, pattern: &str) -> Result<A
     let index = cluster.reader.applied_index();
     let resumed = call.headers.sent.get(LAST_EVENT_ID).and_then(|id| id.to_str().ok());
     let position = match call.query.first("since").or(resumed) {
-        None => Position::behind(index),
+        None => Position::end_of(index),
         Some(text) => position(text).ok_or_else(|| {
             Failure::invalid("since must be the id of an event, or the index of an answer (X-Conclave-Index)")
         })?,
@@ -81,7 +81,7 @@ pub fn subscribe(cluster: &Arc<Cluster>, call: &Call, pattern: &str) -> Result<A
 /// `1234.5`, the id of an event, or `1234`, an index: behind all of that.
 fn position(text: &str) -> Option<Position> {
     let Some((index, write)) = text.split_once('.') else {
-        return Some(Position::behind(text.parse().ok()?));
+        return Some(Position::end_of(text.parse().ok()?));
     };
     Some(Position { index: index.parse().ok()?, write: write.parse().ok()? })
 }
@@ -137,7 +137,7 @@ impl Subscription {
             };
             match event {
                 Some(event) => self.tell(event).await?,
-                None if self.cluster.reader.changes().behind(self.position, 0).is_err() => {
+                None if self.cluster.reader.changes().after(self.position, 0).is_err() => {
                     return self.list_again("this node has skipped some changes").await;
                 }
                 None => return Err(Ended),
@@ -183,7 +183,7 @@ impl Subscription {
             "data": {"event": {"id": id, "metadata": metadata}, "event_type": LIST_AGAIN},
         });
         // A client that resumes behind this one begins with what is now.
-        let now = Position::behind(self.cluster.reader.applied_index());
+        let now = Position::end_of(self.cluster.reader.applied_index());
         self.send(now, event.to_string().into()).await
     }
 
@@ -195,7 +195,7 @@ impl Subscription {
 
 /// The same at every node.
 pub fn event_id(at: Position) -> String {
-    if at == Position::behind(at.index) { at.index.to_string() } else { format!("{}.{}", at.index, at.write) }
+    if at == Position::end_of(at.index) { at.index.to_string() } else { format!("{}.{}", at.index, at.write) }
 }
 
 #[cfg(test)]
@@ -204,10 +204,10 @@ mod tests {
 
     #[test]
     fn an_id_names_its_position_and_an_index_all_of_it() {
-        for at in [Position { index: 7, write: 0 }, Position { index: 12, write: 31 }, Position::behind(9)] {
+        for at in [Position { index: 7, write: 0 }, Position { index: 12, write: 31 }, Position::end_of(9)] {
             assert_eq!(position(&event_id(at)), Some(at));
         }
-        assert_eq!(position("9"), Some(Position::behind(9)));
+        assert_eq!(position("9"), Some(Position::end_of(9)));
         for text in ["", "x", "1.", ".1", "1.2.3", "-1", "1 "] {
             assert_eq!(position(text), None, "{text}");
         }
