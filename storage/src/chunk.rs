@@ -164,13 +164,13 @@ impl<'a> Chunk<'a> {
         }
         let changed = self.records.into_iter().filter(|(_, slot)| slot.changed);
         let change =
-            |(key, slot): (Bytes, Slot)| RecordUpdate { key, cached: slot.record, existed: slot.existed };
+            |(key, slot): (Bytes, Slot)| RecordUpdate { key, latest: slot.record, existed: slot.existed };
         let mut changed: Vec<RecordUpdate> = changed.map(change).collect();
         // Sorted, because neighbouring keys share most of their search path in RocksDB's skip list.
         changed.sort_unstable_by(|one, other| one.key.cmp(&other.key));
         let (records, expiry) = (state.records(), state.expiry());
-        for RecordUpdate { key, cached, .. } in &changed {
-            match cached {
+        for RecordUpdate { key, latest, .. } in &changed {
+            match latest {
                 Some(record) => batch.put(records, key, record.as_stored()),
                 None => batch.delete(records, key),
             }

@@ -52,7 +52,7 @@ pub type CachedRecord = Option<EncodedRecord>;
 /// A changed record, as it is now.
 pub struct RecordUpdate {
     pub key: Bytes,
-    pub cached: CachedRecord,
+    pub latest: CachedRecord,
     /// Whether there was one before.
     pub existed: bool,
 }
@@ -73,8 +73,8 @@ pub struct RecordCache {
 struct ByteWeighter;
 
 impl Weighter<Vec<u8>, CachedRecord> for ByteWeighter {
-    fn weight(&self, key: &Vec<u8>, cached: &CachedRecord) -> u64 {
-        (OVERHEAD_BYTES + key.len() + cached.as_ref().map_or(0, |record| record.as_stored().len())) as u64
+    fn weight(&self, key: &Vec<u8>, latest: &CachedRecord) -> u64 {
+        (OVERHEAD_BYTES + key.len() + latest.as_ref().map_or(0, |record| record.as_stored().len())) as u64
     }
 }
 
@@ -122,15 +122,15 @@ impl RecordCache {
         load: impl FnOnce() -> Result<CachedRecord, StorageError>,
     ) -> Result<CachedRecord, StorageError> {
         match self.records.get_value_or_guard(key, Some(Duration::ZERO)) {
-            GuardResult::Value(cached) => Ok(cached),
+            GuardResult::Value(latest) => Ok(latest),
             GuardResult::Guard(reservation) => {
-                let cached = load()?;
-                if fits(key, &cached) {
+                let latest = load()?;
+                if fits(key, &latest) {
                     // This fails if the writer has inserted a newer record meanwhile, which the
                     // caller will notice.
-                    let _newer = reservation.insert(cached.clone());
+                    let _newer = reservation.insert(latest.clone());
                 }
-                Ok(cached)
+                Ok(latest)
             }
             // Another reader is loading it.
             GuardResult::Timeout => load(),
@@ -161,9 +161,9 @@ impl RecordCache {
 
     /// Caches a record that the writer has read and not changed, if it did so lately too: most transactions require the same
     /// few records, which no reader may ask for at this node.
-    pub fn admit(&self, key: &[u8], cached: &CachedRecord) {
-        if fits(key, cached) && !self.records.contains_key(key) && self.mark_used(key) {
-            self.records.insert(key.to_vec(), cached.clone());
+    pub fn admit(&self, key: &[u8], latest: &CachedRecord) {
+        if fits(key, latest) && !self.records.contains_key(key) && self.mark_used(key) {
+            self.records.insert(key.to_vec(), latest.clone());
         }
     }
 
@@ -176,13 +176,13 @@ impl RecordCache {
     ) -> Result<(), StorageError> {
         self.changes.fetch_add(1, Ordering::SeqCst);
         write(&changed)?;
-        for RecordUpdate { key, cached, existed } in changed {
+        for RecordUpdate { key, latest, existed } in changed {
             if planted::is(Bug::CacheNotUpdated) {
                 continue;
             }
             let key = Vec::from(key);
-            if existed && cached.is_some() && fits(&key, &cached) && self.mark_used(&key) {
-                self.records.insert(key, cached);
+            if existed && latest.is_some() && fits(&key, &latest) && self.mark_used(&key) {
+                self.records.insert(key, latest);
             } else {
                 // A reader may have reserved the slot, and must not fill it with the old record.
                 self.records.remove(&*key);
@@ -200,9 +200,9 @@ impl RecordCache {
     }
 }
 
-fn fits(key: &[u8], cached: &CachedRecord) -> bool {
+fn fits(key: &[u8], latest: &CachedRecord) -> bool {
     key.len() <= KEY_BYTES_MAX
-        && cached.as_ref().is_none_or(|record| record.as_stored().len() <= RECORD_BYTES_MAX)
+        && latest.as_ref().is_none_or(|record| record.as_stored().len() <= RECORD_BYTES_MAX)
 }
 
 #[cfg(test)]
@@ -213,20 +213,20 @@ mod tests {
         Some(EncodedRecord::new(revision, 0, b"sealed"))
     }
 
-    fn revision(cached: &CachedRecord) -> u64 {
-        cached.as_ref().map_or(0, EncodedRecord::revision)
+    fn revision(latest: &CachedRecord) -> u64 {
+        latest.as_ref().map_or(0, EncodedRecord::revision)
     }
 
     fn never() -> Result<CachedRecord, StorageError> {
         panic!("it is in memory")
     }
 
-    fn put(cache: &RecordCache, key: &'static str, cached: CachedRecord) {
-        change(cache, key, cached, true);
+    fn put(cache: &RecordCache, key: &'static str, latest: CachedRecord) {
+        change(cache, key, latest, true);
     }
 
-    fn change(cache: &RecordCache, key: &'static str, cached: CachedRecord, existed: bool) {
-        cache.change(|_| Ok(()), vec![RecordUpdate { key: key.into(), cached, existed }]).unwrap();
+    fn change(cache: &RecordCache, key: &'static str, latest: CachedRecord, existed: bool) {
+        cache.change(|_| Ok(()), vec![RecordUpdate { key: key.into(), latest, existed }]).unwrap();
     }
 
     #[test]
