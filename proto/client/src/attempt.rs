@@ -33,7 +33,8 @@ pub(crate) struct Attempt<'a> {
 
 impl Attempt<'_> {
     pub async fn run(&self, request: RequestBuilder) -> Result<Answer, Failure> {
-        let response = request.timeout(self.timeout).send().await.map_err(|error| self.unanswered(error))?;
+        let response =
+            request.timeout(self.timeout).send().await.map_err(|error| self.transport_failure(error))?;
         self.read(response).await
     }
 
@@ -50,7 +51,7 @@ impl Attempt<'_> {
             body: Value::Null,
         };
         let mut body = Vec::new();
-        while let Some(chunk) = response.chunk().await.map_err(|error| self.unanswered(error))? {
+        while let Some(chunk) = response.chunk().await.map_err(|error| self.transport_failure(error))? {
             if body.len() + chunk.len() > ANSWER_BYTES_MAX {
                 return Err(self.unusable(status, &format!("it is larger than {ANSWER_BYTES_MAX} bytes")));
             }
@@ -86,7 +87,7 @@ impl Attempt<'_> {
         }
     }
 
-    pub fn unanswered(&self, error: reqwest::Error) -> Failure {
+    pub fn transport_failure(&self, error: reqwest::Error) -> Failure {
         let not_sent = error.is_connect() || error.is_builder();
         let address = self.address.to_owned();
         let reason = reason_of(error);

@@ -214,16 +214,16 @@ impl Builder {
         self
     }
 
-    /// Calls `tell` when a request has waited for a second because nodes cannot serve, and again whenever the
+    /// Calls `callback` when a request has waited for a second because nodes cannot serve, and again whenever the
     /// reason changes. The argument is a message that lists the nodes and what is wrong with each.
     #[must_use]
-    pub fn when_waiting(mut self, tell: impl Fn(&str) + Send + Sync + 'static) -> Self {
-        self.listener = Some(Listener(Arc::new(tell)));
+    pub fn when_waiting(mut self, callback: impl Fn(&str) + Send + Sync + 'static) -> Self {
+        self.listener = Some(Listener(Arc::new(callback)));
         self
     }
 
-    /// Keeps the answers to reads, and gives the last one while no node responds: [`Answer::offline_for`](crate::Answer::offline_for)
-    /// tells when.
+    /// Caches the answers to reads, and returns the last one while no node responds: [`Answer::offline_for`](crate::Answer::offline_for)
+    /// then has its age.
     #[must_use]
     pub fn offline_cache(mut self, cache: OfflineCache) -> Self {
         self.offline_cache = Some(cache);

@@ -18,13 +18,13 @@ use crate::attempt::{Attempt, Failure};
 use crate::error::Error;
 use crate::offline::OfflineCache;
 use crate::request::{Method, Repeat, Request};
-use crate::turns::Turns;
+use crate::round_robin::RoundRobin;
 use crate::waiting::{Listener, report_while};
 
 /// Time limit for one node, if another node can answer the request instead.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a read waits, and then how long a health query does, before the offline cache answers.
-const OFFLINE_PATIENCE: Duration = Duration::from_secs(1);
+const OFFLINE_DELAY: Duration = Duration::from_secs(1);
 
 /// A client of a cluster. Cloning is cheap, and clones share their connections.
 #[derive(Clone)]
@@ -61,7 +61,7 @@ impl Client {
         self.addresses.iter().map(Address::as_str).collect()
     }
 
-    /// This client with the first node only, for requests that concern one node, such as to unseal it.
+    /// A copy of this client with the first node only, for requests that concern one node, such as to unseal it.
     #[must_use]
     pub fn first_node(&self) -> Self {
         Self {
@@ -71,7 +71,7 @@ impl Client {
         }
     }
 
-    /// This client with another token.
+    /// A copy of this client with another token.
     ///
     /// # Errors
     /// [`Error::Configuration`]: the token has characters that no token has.
@@ -79,15 +79,15 @@ impl Client {
         self.with_header(HEADER_TOKEN, token.expose())
     }
 
-    /// This client, which has its answers wrapped for so long, such as `60s`.
+    /// A copy of this client that requests wrapped responses with this lifetime, such as `60s`.
     ///
     /// # Errors
-    /// [`Error::Configuration`]: that is no duration.
+    /// [`Error::Configuration`]: `ttl` has characters that are invalid in a header.
     pub fn with_wrap_ttl(&self, ttl: &str) -> Result<Self, Error> {
         self.with_header(HEADER_WRAP_TTL, ttl)
     }
 
-    /// This client, which keeps the answers to reads for the time when no node responds.
+    /// A copy of this client that caches the answers to reads, and returns them while no node responds.
     #[must_use]
     pub fn with_offline_cache(&self, cache: OfflineCache) -> Self {
         Self { offline_cache: Some(cache), ..self.clone() }
@@ -109,56 +109,58 @@ impl Client {
     /// was changed. [`Error::Unknown`]: a change may or may not have been made.
     pub async fn send(&self, request: Request) -> Result<Answer, Error> {
         let request = self.prepare(request)?;
-        let is_kept = !request.method.changes() && !request.any_status;
-        let Some(cache) = self.offline_cache.as_ref().filter(|_| is_kept).and_then(|cache| self.own(cache))
+        let is_cacheable = !request.method.changes() && !request.any_status;
+        let Some(cache) =
+            self.offline_cache.as_ref().filter(|_| is_cacheable).and_then(|cache| self.own_cache(cache))
         else {
             return self.reporting_waits(self.send_prepared(request)).await;
         };
-        let question = self.question(&request);
+        let cache_key = self.cache_key(&request);
         if self.is_offline {
-            return kept(&cache, &question).ok_or(Error::Unreachable { failures: Vec::new() });
+            return cached_answer(&cache, &cache_key).ok_or(Error::Unreachable { failures: Vec::new() });
         }
+        // Nodes that hang would hold the read for its whole time limit, so ask for their health meanwhile.
         let last = async {
-            tokio::time::sleep(OFFLINE_PATIENCE).await;
-            let is_serving = matches!(timeout(OFFLINE_PATIENCE, self.find_serving_node()).await, Ok(Ok(())));
-            kept(&cache, &question).filter(|_| !is_serving)
+            tokio::time::sleep(OFFLINE_DELAY).await;
+            let is_serving = matches!(timeout(OFFLINE_DELAY, self.find_serving_node()).await, Ok(Ok(())));
+            cached_answer(&cache, &cache_key).filter(|_| !is_serving)
         };
         let answer = tokio::select! {
             answer = self.reporting_waits(self.send_prepared(request)) => answer,
             Some(last) = last => return Ok(last),
         };
         match &answer {
-            // Without it, an outage will be noticed: no reason to fail now.
-            Ok(answer) => drop(cache.keep(&question, answer.body.to_string().as_bytes())),
-            Err(error) if error.is_outage() => return kept(&cache, &question).map_or(answer, Ok),
-            // It was refused or is gone: what was allowed once does not count.
-            Err(_) => cache.forget(&question),
+            // A failure to write the cache only matters in an outage, so it does not fail this read.
+            Ok(answer) => drop(cache.keep(&cache_key, answer.body.to_string().as_bytes())),
+            Err(error) if error.is_outage() => return cached_answer(&cache, &cache_key).map_or(answer, Ok),
+            // The secret or the right to it is gone, so a later outage must not bring the answer back.
+            Err(_) => cache.forget(&cache_key),
         }
         answer
     }
 
-    /// This client, which answers from its offline cache alone and sends nothing.
+    /// A copy of this client that answers only from its offline cache, and sends nothing.
     #[must_use]
     pub fn offline(&self) -> Self {
         Self { is_offline: true, ..self.clone() }
     }
 
-    /// The answers that were kept for this client's token, or its owner.
-    fn own(&self, cache: &OfflineCache) -> Option<OfflineCache> {
-        cache.of(self.headers.get(HEADER_TOKEN).and_then(|token| token.to_str().ok()))
+    /// The part of the cache that belongs to its owner, or else to this client's token.
+    fn own_cache(&self, cache: &OfflineCache) -> Option<OfflineCache> {
+        cache.for_token(self.headers.get(HEADER_TOKEN).and_then(|token| token.to_str().ok()))
     }
 
     /// Removes the answer to this read from the offline cache.
     pub fn forget(&self, request: Request) {
-        if let Some(cache) = self.offline_cache.as_ref().and_then(|cache| self.own(cache))
+        if let Some(cache) = self.offline_cache.as_ref().and_then(|cache| self.own_cache(cache))
             && let Ok(request) = self.prepare(request)
         {
-            cache.forget(&self.question(&request));
+            cache.forget(&self.cache_key(&request));
         }
     }
 
-    /// What identifies a read in the cache. Nodes are those of one cluster, whatever their order.
-    fn question(&self, request: &Prepared) -> Vec<u8> {
+    /// Identifies a read in the cache. The addresses stand for the cluster, in any order.
+    fn cache_key(&self, request: &Prepared) -> Vec<u8> {
         let mut nodes = self.addresses();
         nodes.sort_unstable();
         let wraps = self.headers.contains_key(HEADER_WRAP_TTL) && !request.unwrapped;
@@ -167,25 +169,25 @@ impl Client {
 
     async fn send_prepared(&self, request: Prepared) -> Result<Answer, Error> {
         let repeatable = !request.method.changes() || request.idempotency_key.is_some();
-        self.hedged(repeatable, || self.send_in_turns(&request, repeatable)).await
+        self.hedged(repeatable, || self.send_with_retries(&request, repeatable)).await
     }
 
-    async fn send_in_turns(&self, request: &Prepared, repeatable: bool) -> Result<Answer, Error> {
-        let mut turns = self.turns(repeatable);
+    async fn send_with_retries(&self, request: &Prepared, repeatable: bool) -> Result<Answer, Error> {
+        let mut round_robin = self.round_robin(repeatable);
         loop {
-            let (node, left) = turns.next().await?;
+            let (node, left) = round_robin.next().await?;
             match self.attempt(node, request, repeatable, left).await {
                 Ok(answer) => {
-                    turns.succeeded(node);
+                    round_robin.succeeded(node);
                     return Ok(answer);
                 }
-                Err(failure) => turns.failed(node, failure)?,
+                Err(failure) => round_robin.failed(node, failure)?,
             }
         }
     }
 
-    pub(crate) fn turns(&self, repeatable: bool) -> Turns<'_> {
-        Turns::new(self.addresses.len(), &self.preferred, self.timeout, self.rounds_max, repeatable)
+    pub(crate) fn round_robin(&self, repeatable: bool) -> RoundRobin<'_> {
+        RoundRobin::new(self.addresses.len(), &self.preferred, self.timeout, self.rounds_max, repeatable)
     }
 
     /// Runs `work`, and meanwhile reports to the listener what it waits for.
@@ -259,15 +261,15 @@ impl Client {
     }
 }
 
-/// The last answer, which tells its age; none whose lease has ended.
-fn kept(cache: &OfflineCache, question: &[u8]) -> Option<Answer> {
-    let found = cache.find(question)?;
-    let body: serde_json::Value = serde_json::from_slice(&found.content).ok()?;
+/// The cached answer with its age, unless its lease has ended.
+fn cached_answer(cache: &OfflineCache, cache_key: &[u8]) -> Option<Answer> {
+    let entry = cache.find(cache_key)?;
+    let body: serde_json::Value = serde_json::from_slice(&entry.content).ok()?;
     let has_lease = body["lease_id"].as_str().is_some_and(|id| !id.is_empty());
-    if has_lease && body["lease_duration"].as_u64().is_some_and(|lasts_s| found.age.as_secs() >= lasts_s) {
+    if has_lease && body["lease_duration"].as_u64().is_some_and(|lasts_s| entry.age.as_secs() >= lasts_s) {
         return None;
     }
-    Some(Answer { status: 200, index: None, node: None, stale_for: None, offline_for: Some(found.age), body })
+    Some(Answer { status: 200, index: None, node: None, stale_for: None, offline_for: Some(entry.age), body })
 }
 
 fn content_type(method: Method) -> HeaderValue {

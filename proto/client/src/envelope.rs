@@ -46,8 +46,8 @@ impl Client {
         data: &Map<String, Value>,
     ) -> Result<Map<String, Value>, Error> {
         let key = if key.contains('/') { key.trim_matches('/').to_owned() } else { format!("{MOUNT}/{key}") };
-        let made = self.send(Request::post(path(&key, "datakey/plaintext")?, json!({}))).await?;
-        let text = |field: &str| made.data()[field].as_str().unwrap_or_default();
+        let data_key = self.send(Request::post(path(&key, "datakey/plaintext")?, json!({}))).await?;
+        let text = |field: &str| data_key.data()[field].as_str().unwrap_or_default();
         let cipher = cipher(text("plaintext"))?;
         let mut nonce = [0; NONCE_LEN];
         let failed = |_| {
@@ -59,10 +59,10 @@ impl Client {
         };
         SystemRandom::new().fill(&mut nonce).map_err(failed)?;
         let mut sealed = Zeroizing::new(serde_json::to_vec(data).unwrap_or_default());
-        let bound_to = bound_to(&key, name);
+        let associated_data = associated_data(&key, name);
         let tag = cipher.seal_in_place_separate_tag(
             Nonce::assume_unique_for_key(nonce),
-            Aad::from(bound_to.as_bytes()),
+            Aad::from(associated_data.as_bytes()),
             &mut sealed,
         );
         let ciphertext = [&nonce[..], &sealed, tag.map_err(failed)?.as_ref()].concat();
@@ -97,7 +97,7 @@ impl Client {
         let body = json!({ "ciphertext": text(DATA_KEY) });
         let opened = self.send(Request::post(path(key, "decrypt")?, body)).await?;
         let cipher = cipher(opened.data()["plaintext"].as_str().unwrap_or_default())?;
-        open(&cipher, &bound_to(key, name), text(CIPHERTEXT)).ok_or_else(|| {
+        open(&cipher, &associated_data(key, name), text(CIPHERTEXT)).ok_or_else(|| {
             let message = "the secret cannot be decrypted: it was changed, or copied from another path";
             Error::Configuration(message.to_owned())
         })
@@ -118,7 +118,7 @@ fn path(key: &str, operation: &str) -> Result<String, Error> {
 }
 
 /// The associated data, which binds a ciphertext to its key and path.
-fn bound_to(key: &str, name: &str) -> String {
+fn associated_data(key: &str, name: &str) -> String {
     format!("{VERSION} {VERSION_1}\n{key}\n{}", name.trim_matches('/'))
 }
 
@@ -129,11 +129,11 @@ fn cipher(data_key: &str) -> Result<LessSafeKey, Error> {
     key.map(LessSafeKey::new).ok_or_else(|| Error::Configuration(message.to_owned()))
 }
 
-fn open(cipher: &LessSafeKey, bound_to: &str, ciphertext: &str) -> Option<Map<String, Value>> {
+fn open(cipher: &LessSafeKey, associated_data: &str, ciphertext: &str) -> Option<Map<String, Value>> {
     let mut sealed = Zeroizing::new(BASE64.decode(ciphertext).ok()?);
     let (nonce, sealed) = sealed.split_at_mut_checked(NONCE_LEN)?;
     let nonce = Nonce::try_assume_unique_for_key(nonce).ok()?;
-    let data = cipher.open_in_place(nonce, Aad::from(bound_to.as_bytes()), sealed).ok()?;
+    let data = cipher.open_in_place(nonce, Aad::from(associated_data.as_bytes()), sealed).ok()?;
     serde_json::from_slice(data).ok()
 }
 

@@ -57,7 +57,7 @@ impl Error {
         }
     }
 
-    /// Whether no node could answer, so that nothing was refused: another time it may be different.
+    /// Whether no node could answer, as opposed to a refusal: a later attempt may succeed.
     pub fn is_outage(&self) -> bool {
         match self {
             Self::Unreachable { .. } => true,

@@ -7,7 +7,7 @@ use tokio::task::JoinSet;
 
 use crate::client::Client;
 use crate::error::{Error, NodeFailure};
-use crate::waiting::trouble;
+use crate::waiting::health_problem;
 
 /// How long the node in use may take for a health query before the others are asked too.
 const HEAD_START: Duration = Duration::from_millis(500);
@@ -17,33 +17,35 @@ const PAUSE_MIN: Duration = Duration::from_millis(300);
 const PAUSE_MAX: Duration = Duration::from_secs(3);
 
 impl Client {
-    /// This client, which leaves a node within about a second if that does not answer health queries and another does. Requests
-    /// that can be repeated safely are then sent to the other one too, and watches go on there.
+    /// A copy of this client that fails over within about a second if its node does not answer health queries and another does.
+    /// Requests that can be repeated safely are then sent to the other node too, and watches resume there.
     #[must_use]
     pub fn with_fast_failover(&self) -> Self {
         Self { has_fast_failover: true, ..self.clone() }
     }
 
-    /// Asks nodes for their health, without a token. Requests begin at one that serves from now on.
+    /// Asks nodes for their health, without a token. Later requests begin at a node that serves.
     ///
     /// # Errors
     /// [`Error::Unreachable`]: none serves.
     pub async fn find_serving_node(&self) -> Result<(), Error> {
-        let in_use = self.node_in_use();
-        let mut asked = JoinSet::new();
-        let ask = |asked: &mut JoinSet<_>, node: usize| {
+        let preferred = self.preferred_node();
+        let mut queries = JoinSet::new();
+        let query = |queries: &mut JoinSet<_>, node: usize| {
             let (http, address) = (self.http.clone(), self.addresses[node].clone());
-            asked.spawn(async move { (node, trouble(&http, &address, HEALTH_TIMEOUT).await) });
+            queries.spawn(async move { (node, health_problem(&http, &address, HEALTH_TIMEOUT).await) });
         };
-        ask(&mut asked, in_use);
-        let mut told = tokio::time::timeout(HEAD_START, asked.join_next()).await.ok().flatten();
-        if matches!(told, Some(Ok((_, None)))) {
+        query(&mut queries, preferred);
+        let mut result = tokio::time::timeout(HEAD_START, queries.join_next()).await.ok().flatten();
+        if matches!(result, Some(Ok((_, None)))) {
             return Ok(());
         }
-        (0..self.addresses.len()).filter(|node| *node != in_use).for_each(|node| ask(&mut asked, node));
+        (0..self.addresses.len())
+            .filter(|node| *node != preferred)
+            .for_each(|node| query(&mut queries, node));
         let mut failures = Vec::new();
         loop {
-            match told {
+            match result {
                 Some(Ok((node, None))) => {
                     self.preferred.store(node, Ordering::Relaxed);
                     return Ok(());
@@ -53,18 +55,18 @@ impl Client {
                 }
                 Some(Err(_)) | None => {}
             }
-            told = asked.join_next().await;
-            if told.is_none() {
+            result = queries.join_next().await;
+            if result.is_none() {
                 return Err(Error::Unreachable { failures });
             }
         }
     }
 
-    pub(crate) fn node_in_use(&self) -> usize {
+    pub(crate) fn preferred_node(&self) -> usize {
         self.preferred.load(Ordering::Relaxed)
     }
 
-    /// Resolves once another node than this one is to be used; never without fast failover.
+    /// Resolves once the client prefers another node than `node`. Never resolves without fast failover.
     pub(crate) async fn failed_over(&self, node: usize) {
         if !self.has_fast_failover || self.addresses.len() == 1 {
             return std::future::pending().await;
@@ -72,19 +74,19 @@ impl Client {
         let mut pause = PAUSE_MIN;
         loop {
             tokio::time::sleep(pause).await;
-            if self.find_serving_node().await.is_ok() && self.node_in_use() != node {
+            if self.find_serving_node().await.is_ok() && self.preferred_node() != node {
                 return;
             }
             pause = (pause * 2).min(PAUSE_MAX);
         }
     }
 
-    /// Sends a request, and once more after a failover. The first answer counts: the node that was left may only be slow.
+    /// Sends a request, and once more after a failover. The first answer counts: the first node may only be slow.
     pub(crate) async fn hedged<F: Future>(&self, is_repeatable: bool, send: impl Fn() -> F) -> F::Output {
         if !is_repeatable || !self.has_fast_failover {
             return send().await;
         }
-        let node = self.node_in_use();
+        let node = self.preferred_node();
         let second = async {
             self.failed_over(node).await;
             Box::pin(send()).await
@@ -122,7 +124,7 @@ mod tests {
         let alone = r#"{"serving":false,"reasons":[{"message":"no majority"}]}"#;
         let alone = Server::start([Reply::json(474, alone)]).await;
         let client = Client::builder().address(sealed.address()).address(alone.address()).build().unwrap();
-        let told = client.find_serving_node().await.unwrap_err().to_string();
-        assert!(told.contains("it is sealed") && told.contains("no majority"), "{told}");
+        let result = client.find_serving_node().await.unwrap_err().to_string();
+        assert!(result.contains("it is sealed") && result.contains("no majority"), "{result}");
     }
 }

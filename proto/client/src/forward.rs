@@ -1,4 +1,4 @@
-//! Passes on requests of other clients as they are, to any node.
+//! Forwards requests of other clients unchanged to any node, as a proxy does.
 
 use std::time::Duration;
 
@@ -17,19 +17,19 @@ use crate::retry::Outcome;
 
 /// How long an answer may take once it has begun: it may be a stream of events.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);
-/// Between two parties of a connection alone.
+/// Headers that concern one connection, and which a proxy must not forward.
 const HOP_HEADERS: [HeaderName; 7] =
     [CONNECTION, CONTENT_LENGTH, HOST, TE, TRAILER, TRANSFER_ENCODING, UPGRADE];
 
-/// The body of an answer, which arrives bit by bit.
+/// The streamed body of a response.
 pub type Body = reqwest::Body;
 
 impl Client {
-    /// Sends a request as another client has made it, with its own headers and token alone, and returns the answer as it is: also a
-    /// refusal. The request is retried as [`Client::send`] does it.
+    /// Sends another client's request, with only that client's headers and token, and returns the response unchanged, even a
+    /// refusal. Retries as [`Client::send`] does.
     ///
     /// # Errors
-    /// As [`Client::send`]. [`Error::Refused`]: no node could do it at present (5xx).
+    /// As [`Client::send`]. [`Error::Refused`]: no node could serve it (5xx).
     pub async fn forward(&self, request: http::Request<Bytes>) -> Result<http::Response<Body>, Error> {
         let (head, body) = request.into_parts();
         let changes = !matches!(head.method.as_str(), "GET" | "HEAD" | "LIST" | "SCAN" | "OPTIONS");
@@ -45,9 +45,9 @@ impl Client {
         let target = head.uri.path_and_query().map_or("", |target| target.as_str());
         let (method, headers, key, body) = (&head.method, &headers, key.as_deref(), &body);
         let send = move || async move {
-            let mut turns = self.turns(repeatable);
+            let mut round_robin = self.round_robin(repeatable);
             loop {
-                let (node, left) = turns.next().await?;
+                let (node, left) = round_robin.next().await?;
                 let attempt = Attempt {
                     address: self.addresses[node].as_str(),
                     changes,
@@ -55,19 +55,19 @@ impl Client {
                     idempotency_key: key,
                     timeout: left,
                 };
-                match self.pass_on(node, &attempt, method.clone(), target, headers, body.clone()).await {
+                match self.forward_to(node, &attempt, method.clone(), target, headers, body.clone()).await {
                     Ok(answer) => {
-                        turns.succeeded(node);
+                        round_robin.succeeded(node);
                         return Ok::<_, Error>(answer);
                     }
-                    Err(failure) => turns.failed(node, failure)?,
+                    Err(failure) => round_robin.failed(node, failure)?,
                 }
             }
         };
         self.hedged(repeatable, send).await
     }
 
-    async fn pass_on(
+    async fn forward_to(
         &self,
         node: usize,
         attempt: &Attempt<'_>,
@@ -86,17 +86,17 @@ impl Client {
             request = request.body(body);
         }
         let response = match timeout(attempt.timeout, request.send()).await {
-            Ok(sent) => sent.map_err(|error| attempt.unanswered(error))?,
-            Err(_) => return Err(took_too_long(attempt)),
+            Ok(sent) => sent.map_err(|error| attempt.transport_failure(error))?,
+            Err(_) => return Err(timed_out(attempt)),
         };
         if response.status().is_server_error() {
-            return Err(attempt.read(response).await.err().unwrap_or_else(|| took_too_long(attempt)));
+            return Err(attempt.read(response).await.err().unwrap_or_else(|| timed_out(attempt)));
         }
         Ok(response.into())
     }
 }
 
-fn took_too_long(attempt: &Attempt<'_>) -> Failure {
+fn timed_out(attempt: &Attempt<'_>) -> Failure {
     let (address, reason) = (attempt.address.to_owned(), "the response took too long".to_owned());
     let error = match attempt.changes {
         true => {

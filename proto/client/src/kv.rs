@@ -30,7 +30,7 @@ impl Client {
 }
 
 impl Kv {
-    /// The newest version of a secret; `None`: there is none, or it was deleted. What a client has encrypted is decrypted.
+    /// The newest version of a secret; `None`: there is none, or it was deleted. Client-side encryption is undone.
     ///
     /// # Errors
     /// As [`Client::send`]. [`Error::Answer`]: the secret has other fields than `T`.
@@ -41,7 +41,7 @@ impl Kv {
         };
         let fields = answer.data()["data"].as_object().cloned().unwrap_or_default();
         let fields = self.client.decrypt_data(name, &fields).await?;
-        // The reason may repeat a value.
+        // Serde's message is dropped because it may quote a secret value.
         let data = T::deserialize(Value::Object(fields)).map_err(|_| Error::Answer {
             address: answer.node().unwrap_or("the cluster").to_owned(),
             reason: "the secret does not have the fields that were expected".to_owned(),
@@ -75,26 +75,17 @@ impl Kv {
     }
 
     /// Changes some fields and keeps the others; `null` removes one.
-    ///
-    /// # Errors
-    /// As [`Kv::put`].
     pub async fn patch(&self, name: &str, data: &impl Serialize) -> Result<u64, Error> {
         let body = json!({ "data": fields(data)? });
         Ok(version(self.client.send(Request::patch(self.path("data", name), body)).await?.data()))
     }
 
     /// Deletes the newest version, which can be undeleted.
-    ///
-    /// # Errors
-    /// As [`Client::send`].
     pub async fn delete(&self, name: &str) -> Result<(), Error> {
         self.client.send(Request::delete(self.path("data", name))).await.map(drop)
     }
 
     /// The names in a folder; those of folders end in a slash. Empty: there is nothing.
-    ///
-    /// # Errors
-    /// As [`Client::send`].
     pub async fn list(&self, folder: &str) -> Result<Vec<String>, Error> {
         match self.client.send(Request::list(self.path("metadata", folder))).await {
             Err(error) if error.status() == Some(404) => Ok(Vec::new()),

@@ -20,7 +20,7 @@
 //! # }
 //! ```
 //!
-//! [`Client::kv`] reads and writes secrets as your own types, [`Client::watch`] tells when they change, and [`Client::keep_token`]
+//! [`Client::kv`] reads and writes secrets as your own types, [`Client::watch`] reports their changes, and [`Client::keep_token`]
 //! renews the token meanwhile:
 //!
 //! ```no_run
@@ -46,7 +46,7 @@
 //! # }
 //! ```
 //!
-//! With an [`OfflineCache`], a program goes on with the last secrets while no node responds:
+//! With an [`OfflineCache`], a program keeps working with the last secrets while no node responds:
 //!
 //! ```no_run
 //! # fn example() -> Result<(), conclave_client::Error> {
@@ -76,12 +76,12 @@ mod offline;
 mod renewal;
 mod request;
 mod retry;
+mod round_robin;
 mod sealed_file;
 #[cfg(test)]
 mod testing;
 mod tls;
 mod transfer;
-mod turns;
 mod waiting;
 mod watch;
 

@@ -11,8 +11,8 @@ use crate::sealed_file::SealedFile;
 
 /// Answers to reads, kept encrypted on disk: [`Builder::offline_cache`](crate::Builder::offline_cache).
 ///
-/// An answer is for who asked with the same token, or, with [`OfflineCache::for_owner`], for the owner. What is refused or gone is
-/// forgotten at once. A file tells neither its content nor its path.
+/// An answer can be read only with the token that requested it or, after [`OfflineCache::for_owner`], with the owner's secret. It is
+/// removed as soon as a node refuses the read. The files reveal neither secrets nor their paths.
 #[derive(Clone)]
 pub struct OfflineCache {
     folder: Arc<PathBuf>,
@@ -23,7 +23,7 @@ pub struct OfflineCache {
 /// An answer from the cache.
 pub struct Kept {
     pub content: Vec<u8>,
-    /// Since it was last confirmed.
+    /// The time since it was stored.
     pub age: Duration,
 }
 
@@ -39,61 +39,58 @@ impl OfflineCache {
         Self { owner: Some(secret), ..self.clone() }
     }
 
-    /// The same cache with another limit of age.
+    /// The same cache with another maximum age.
     #[must_use]
     pub fn with_age_max(&self, age_max: Duration) -> Self {
         Self { age_max, ..self.clone() }
     }
 
-    /// Of the token, where nobody owns the cache.
-    pub(crate) fn of(&self, token: Option<&str>) -> Option<Self> {
+    /// This cache if it has an owner, and otherwise the one that `token` owns.
+    pub(crate) fn for_token(&self, token: Option<&str>) -> Option<Self> {
         if self.owner.is_some() {
             return Some(self.clone());
         }
         Some(self.for_owner(Secret::new(token?.to_owned())))
     }
 
-    /// Keeps the answer to a question.
-    ///
-    /// # Errors
-    /// It cannot be written.
-    pub fn keep(&self, question: &[u8], content: &[u8]) -> std::io::Result<()> {
-        let Some(file) = self.file(question) else { return Ok(()) };
+    /// Stores an answer under `cache_key`. Does nothing if the cache has no owner.
+    pub fn keep(&self, cache_key: &[u8], content: &[u8]) -> std::io::Result<()> {
+        let Some(file) = self.file(cache_key) else { return Ok(()) };
         file.write(&[&now_s().to_be_bytes()[..], content].concat())
     }
 
-    /// The last answer to a question, if it may still be used.
-    pub fn find(&self, question: &[u8]) -> Option<Kept> {
-        let found = self.file(question)?.read()?;
-        let (kept_at, content) = found.split_first_chunk()?;
-        let age = Duration::from_secs(now_s().saturating_sub(u64::from_be_bytes(*kept_at)));
+    /// The answer under `cache_key`, unless it is too old.
+    pub fn find(&self, cache_key: &[u8]) -> Option<Kept> {
+        let stored = self.file(cache_key)?.read()?;
+        let (stored_at, content) = stored.split_first_chunk()?;
+        let age = Duration::from_secs(now_s().saturating_sub(u64::from_be_bytes(*stored_at)));
         (age <= self.age_max).then(|| Kept { content: content.to_vec(), age })
     }
 
-    pub fn forget(&self, question: &[u8]) {
-        if let Some(file) = self.file(question) {
+    pub fn forget(&self, cache_key: &[u8]) {
+        if let Some(file) = self.file(cache_key) {
             file.remove();
         }
     }
 
-    /// Forgets all that this owner has asked.
+    /// Removes all answers of this owner.
     pub fn forget_all(&self) {
         if let Some((_, folder)) = self.owner() {
-            // There may be none.
+            // The folder may not exist.
             let _gone = std::fs::remove_dir_all(folder);
         }
     }
 
-    /// What keys and names of the owner's answers follow from, and their folder.
+    /// The root key from which the owner's file names and encryption key are derived, and the owner's folder.
     fn owner(&self) -> Option<(hmac::Key, PathBuf)> {
         let root = hmac::Key::new(hmac::HMAC_SHA256, self.owner.as_ref()?.expose().as_bytes());
         let name = hmac::sign(&root, b"conclave offline cache: owner");
         Some((root, self.folder.join(hex(&name.as_ref()[..16]))))
     }
 
-    fn file(&self, question: &[u8]) -> Option<SealedFile> {
+    fn file(&self, cache_key: &[u8]) -> Option<SealedFile> {
         let (root, folder) = self.owner()?;
-        let name = hmac::sign(&root, &[b"conclave offline cache: question ", question].concat());
+        let name = hmac::sign(&root, &[b"conclave offline cache: question ", cache_key].concat());
         let name = hex(&name.as_ref()[..16]);
         let key = hmac::sign(&root, b"conclave offline cache: answers");
         let key = key.as_ref().try_into().expect("an HMAC has 32 bytes");
@@ -129,7 +126,7 @@ mod tests {
         one.keep(b"b", b"other").unwrap();
         assert_eq!(one.find(b"a").unwrap().content, b"answer");
         assert!(two.find(b"a").is_none() && cache.find(b"a").is_none());
-        let file = |question: &[u8]| one.file(question).unwrap().path().to_owned();
+        let file = |cache_key: &[u8]| one.file(cache_key).unwrap().path().to_owned();
         std::fs::rename(file(b"b"), file(b"a")).unwrap();
         assert!(one.find(b"a").is_none(), "the answer to another question");
         one.keep(b"a", b"answer").unwrap();
@@ -145,8 +142,8 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let cache =
             OfflineCache::new(folder.path(), Duration::from_secs(60)).for_owner(Secret::new("o".into()));
-        let kept_at = now_s() - 30;
-        cache.file(b"a").unwrap().write(&[&kept_at.to_be_bytes()[..], b"x"].concat()).unwrap();
+        let stored_at = now_s() - 30;
+        cache.file(b"a").unwrap().write(&[&stored_at.to_be_bytes()[..], b"x"].concat()).unwrap();
         assert!(cache.find(b"a").unwrap().age >= Duration::from_secs(30));
         assert!(cache.with_age_max(Duration::from_secs(10)).find(b"a").is_none());
     }

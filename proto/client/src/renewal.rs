@@ -13,16 +13,16 @@ const PAUSE_MIN: Duration = Duration::from_millis(250);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 
 impl Client {
-    /// Renews the client's token in time, for as long as that is possible; run it beside the rest. It returns how long the token is
-    /// still valid once it cannot last longer: log in again by then. For a token that never expires it never returns.
+    /// Renews the client's token before it expires; run it concurrently with other work. Once renewals no longer extend the token,
+    /// it returns the remaining lifetime: log in again within that time. For a token that never expires it never returns.
     ///
     /// # Errors
     /// [`Error::Refused`]: the token is not valid any more, or not renewable.
     pub async fn keep_token(&self) -> Result<Duration, Error> {
-        let told = self.send(Request::get("auth/token/lookup-self")).await?;
-        let ttl = seconds(&told.data()["ttl"]);
+        let lookup = self.send(Request::get("auth/token/lookup-self")).await?;
+        let ttl = seconds(&lookup.data()["ttl"]);
         // In its last second, a token has the same TTL as one that never expires.
-        let ttl = if told.data()["expire_time"].is_string() { ttl.max(PAUSE_MIN) } else { ttl };
+        let ttl = if lookup.data()["expire_time"].is_string() { ttl.max(PAUSE_MIN) } else { ttl };
         self.keep(ttl, || Request::post("auth/token/renew-self", json!({})), |body| &body["auth"]).await
     }
 
@@ -63,7 +63,7 @@ impl Client {
             pause = PAUSE_MIN;
             let left = lasts.saturating_sub(since.elapsed());
             (lasts, since) = (seconds(&lease_in(answer.body())["lease_duration"]), Instant::now());
-            // It was hardly given more time than it had.
+            // A renewal that adds at most a second shows that the maximum lifetime is reached.
             if lasts <= left + Duration::from_secs(1) {
                 return Ok(lasts);
             }

@@ -35,7 +35,7 @@ pub(crate) enum Verdict {
 }
 
 /// `repeatable`: a read, or a change with an idempotency key.
-pub(crate) fn judge(outcome: &Outcome, repeatable: bool) -> Verdict {
+pub(crate) fn classify(outcome: &Outcome, repeatable: bool) -> Verdict {
     match outcome {
         Outcome::NotSent => Verdict::Again { after: Duration::ZERO },
         Outcome::Lost if repeatable => Verdict::Again { after: Duration::ZERO },
@@ -73,34 +73,34 @@ mod tests {
 
     #[test]
     fn what_no_node_has_seen_is_always_sent_again() {
-        assert_eq!(judge(&Outcome::NotSent, true), AT_ONCE);
-        assert_eq!(judge(&Outcome::NotSent, false), AT_ONCE);
+        assert_eq!(classify(&Outcome::NotSent, true), AT_ONCE);
+        assert_eq!(classify(&Outcome::NotSent, false), AT_ONCE);
     }
 
     #[test]
     fn a_change_with_unknown_outcome_is_retried_only_with_a_key() {
         for outcome in [Outcome::Lost, status(502, None), status(503, Some(1)), status(504, None)] {
-            assert!(matches!(judge(&outcome, true), Verdict::Again { .. }));
-            assert_eq!(judge(&outcome, false), Verdict::Final);
+            assert!(matches!(classify(&outcome, true), Verdict::Again { .. }));
+            assert_eq!(classify(&outcome, false), Verdict::Final);
         }
     }
 
     #[test]
     fn retry_after_is_followed_within_a_bound() {
-        assert_eq!(judge(&status(503, Some(1)), true), Verdict::Again { after: Duration::from_secs(1) });
-        assert_eq!(judge(&status(503, Some(86_400)), true), Verdict::Again { after: RETRY_AFTER_MAX });
+        assert_eq!(classify(&status(503, Some(1)), true), Verdict::Again { after: Duration::from_secs(1) });
+        assert_eq!(classify(&status(503, Some(86_400)), true), Verdict::Again { after: RETRY_AFTER_MAX });
     }
 
     #[test]
     fn a_sealed_node_sends_the_client_to_the_others() {
-        assert_eq!(judge(&status(503, None), true), Verdict::OtherNodes);
-        assert_eq!(judge(&status(503, None), false), Verdict::Final);
+        assert_eq!(classify(&status(503, None), true), Verdict::OtherNodes);
+        assert_eq!(classify(&status(503, None), false), Verdict::Final);
     }
 
     #[test]
     fn a_refusal_is_final() {
         for code in [307, 400, 403, 404, 405, 412, 429, 500, 501] {
-            assert_eq!(judge(&status(code, Some(1)), true), Verdict::Final, "{code}");
+            assert_eq!(classify(&status(code, Some(1)), true), Verdict::Final, "{code}");
         }
     }
 

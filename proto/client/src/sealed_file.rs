@@ -1,4 +1,4 @@
-//! A file that is of use to nobody but who knows its key:
+//! An encrypted and authenticated file:
 //!
 //! ```text
 //! [format: 1][nonce: 12][AES-256-GCM of the content]
@@ -14,25 +14,26 @@ use tempfile::NamedTempFile;
 
 const FORMAT: u8 = 1;
 
-/// An encrypted file, which is replaced whole and readable by its owner alone.
+/// An encrypted file, which is replaced atomically and readable only by its owner.
 pub struct SealedFile {
     path: PathBuf,
     key: LessSafeKey,
-    /// What the content belongs to: in another place, it does not open.
-    place: Vec<u8>,
+    /// Binds the content to its use: with other associated data it cannot be decrypted.
+    associated_data: Vec<u8>,
 }
 
 impl SealedFile {
-    pub fn new(path: impl Into<PathBuf>, key: &[u8; 32], place: impl Into<Vec<u8>>) -> Self {
+    /// The file can be read only with the `key` and the `associated_data` that it was written with.
+    pub fn new(path: impl Into<PathBuf>, key: &[u8; 32], associated_data: impl Into<Vec<u8>>) -> Self {
         let key = UnboundKey::new(&AES_256_GCM, key).expect("the key has 32 bytes");
-        Self { path: path.into(), key: LessSafeKey::new(key), place: place.into() }
+        Self { path: path.into(), key: LessSafeKey::new(key), associated_data: associated_data.into() }
     }
 
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Writes the content, and the folder if there is none.
+    /// Writes the content, and creates the folder if needed.
     ///
     /// # Errors
     /// It cannot be written; then the earlier content stays.
@@ -42,7 +43,9 @@ impl SealedFile {
         SystemRandom::new().fill(&mut nonce).map_err(failed)?;
         let mut sealed = content.to_vec();
         let nonce_used = Nonce::assume_unique_for_key(nonce);
-        self.key.seal_in_place_append_tag(nonce_used, Aad::from(&self.place), &mut sealed).map_err(failed)?;
+        self.key
+            .seal_in_place_append_tag(nonce_used, Aad::from(&self.associated_data), &mut sealed)
+            .map_err(failed)?;
         let folder = self.path.parent().unwrap_or(Path::new("."));
         fs::create_dir_all(folder)?;
         let mut fresh = NamedTempFile::new_in(folder)?;
@@ -56,11 +59,11 @@ impl SealedFile {
         let mut content = fs::read(&self.path).ok()?;
         let (header, sealed) = content.split_at_mut_checked(1 + NONCE_LEN)?;
         let nonce = Nonce::try_assume_unique_for_key(header.strip_prefix(&[FORMAT])?).ok()?;
-        Some(self.key.open_in_place(nonce, Aad::from(&self.place), sealed).ok()?.to_vec())
+        Some(self.key.open_in_place(nonce, Aad::from(&self.associated_data), sealed).ok()?.to_vec())
     }
 
     pub fn remove(&self) {
-        // There may be none.
+        // The file may not exist.
         let _gone = fs::remove_file(&self.path);
     }
 }
@@ -72,7 +75,9 @@ mod tests {
     #[test]
     fn it_opens_with_its_key_in_its_place_alone() {
         let folder = tempfile::tempdir().unwrap();
-        let file = |key: u8, place: &str| SealedFile::new(folder.path().join("a/b"), &[key; 32], place);
+        let file = |key: u8, associated_data: &str| {
+            SealedFile::new(folder.path().join("a/b"), &[key; 32], associated_data)
+        };
         file(1, "x").write(b"canary").unwrap();
         assert_eq!(file(1, "x").read().as_deref(), Some(&b"canary"[..]));
         assert!(file(2, "x").read().is_none() && file(1, "y").read().is_none());

@@ -25,13 +25,17 @@ impl Client {
         let attempt = self.transfer_attempt(false);
         let url = self.addresses[0].endpoint(&EncodedPath::parse(path)?, &[]);
         let request = self.http.get(url).headers(self.headers.clone()).timeout(attempt.timeout);
-        let mut response =
-            self.reporting_waits(request.send()).await.map_err(|error| attempt.unanswered(error).error)?;
+        let mut response = self
+            .reporting_waits(request.send())
+            .await
+            .map_err(|error| attempt.transport_failure(error).error)?;
         if !response.status().is_success() {
             return Err(refusal(&attempt, response).await);
         }
         let mut length_bytes = 0;
-        while let Some(chunk) = response.chunk().await.map_err(|error| attempt.unanswered(error).error)? {
+        while let Some(chunk) =
+            response.chunk().await.map_err(|error| attempt.transport_failure(error).error)?
+        {
             sink.write_all(&chunk).await?;
             length_bytes += chunk.len() as u64;
         }
@@ -40,9 +44,6 @@ impl Client {
     }
 
     /// Sends a file as the body of a POST, once.
-    ///
-    /// # Errors
-    /// As [`Client::send`].
     pub async fn upload(&self, path: &str, file: File) -> Result<(), Error> {
         let attempt = self.transfer_attempt(true);
         let url = self.addresses[0].endpoint(&EncodedPath::parse(path)?, &[]);
@@ -53,8 +54,10 @@ impl Client {
             .header(CONTENT_TYPE, "application/octet-stream")
             .timeout(attempt.timeout)
             .body(file);
-        let response =
-            self.reporting_waits(request.send()).await.map_err(|error| attempt.unanswered(error).error)?;
+        let response = self
+            .reporting_waits(request.send())
+            .await
+            .map_err(|error| attempt.transport_failure(error).error)?;
         if response.status().is_success() { Ok(()) } else { Err(refusal(&attempt, response).await) }
     }
 

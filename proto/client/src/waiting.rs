@@ -10,11 +10,11 @@ use crate::address::{Address, EncodedPath};
 use crate::attempt::reason_of;
 
 /// Time before the first health query of a waiting request.
-const PATIENCE: Duration = Duration::from_millis(800);
-/// Time limit for a health query: together with `PATIENCE` less than two seconds.
+const FIRST_DELAY: Duration = Duration::from_millis(800);
+/// Time limit for a health query: together with `FIRST_DELAY` less than two seconds.
 const HEALTH_TIMEOUT: Duration = Duration::from_millis(800);
 /// Time between two health queries.
-const PAUSE: Duration = Duration::from_secs(2);
+const INTERVAL: Duration = Duration::from_secs(2);
 const HEALTH: &str = "sys/health";
 
 /// The callback that receives the reason why a request waits.
@@ -34,20 +34,20 @@ pub(crate) async fn report_while<T>(
     addresses: &[Address],
     work: impl Future<Output = T>,
 ) -> T {
-    let Some(Listener(tell)) = listener else { return work.await };
+    let Some(Listener(callback)) = listener else { return work.await };
     tokio::pin!(work);
-    let mut told = String::new();
-    let mut pause = PATIENCE;
+    let mut reported = String::new();
+    let mut pause = FIRST_DELAY;
     loop {
         tokio::select! {
             biased;
             done = &mut work => return done,
-            troubles = async { tokio::time::sleep(pause).await; troubles(http, addresses).await } => {
-                if !troubles.is_empty() && troubles != told {
-                    tell(&troubles);
+            health_problems = async { tokio::time::sleep(pause).await; health_problems(http, addresses).await } => {
+                if !health_problems.is_empty() && health_problems != reported {
+                    callback(&health_problems);
                 }
-                told = troubles;
-                pause = PAUSE;
+                reported = health_problems;
+                pause = INTERVAL;
             }
         }
     }
@@ -55,22 +55,30 @@ pub(crate) async fn report_while<T>(
 
 /// The reasons why nodes cannot serve, in the order of their addresses. Empty: all can, and the
 /// request is only slow.
-async fn troubles(http: &reqwest::Client, addresses: &[Address]) -> String {
-    let mut asked = JoinSet::new();
-    for (place, address) in addresses.iter().enumerate() {
+async fn health_problems(http: &reqwest::Client, addresses: &[Address]) -> String {
+    let mut queries = JoinSet::new();
+    for (node, address) in addresses.iter().enumerate() {
         let (http, address) = (http.clone(), address.clone());
-        asked.spawn(async move {
-            let trouble = trouble(&http, &address, HEALTH_TIMEOUT).await;
-            (place, trouble.map(|why| format!("{}: {why}", address.as_str())))
+        queries.spawn(async move {
+            let health_problem = health_problem(&http, &address, HEALTH_TIMEOUT).await;
+            (node, health_problem.map(|why| format!("{}: {why}", address.as_str())))
         });
     }
-    let mut troubles = asked.join_all().await;
-    troubles.sort_unstable();
-    troubles.into_iter().filter_map(|(_, trouble)| trouble).collect::<Vec<_>>().join("; ")
+    let mut health_problems = queries.join_all().await;
+    health_problems.sort_unstable();
+    health_problems
+        .into_iter()
+        .filter_map(|(_, health_problem)| health_problem)
+        .collect::<Vec<_>>()
+        .join("; ")
 }
 
 /// The reason why a node cannot serve; `None`: it can.
-pub(crate) async fn trouble(http: &reqwest::Client, address: &Address, limit: Duration) -> Option<String> {
+pub(crate) async fn health_problem(
+    http: &reqwest::Client,
+    address: &Address,
+    limit: Duration,
+) -> Option<String> {
     let url = address.endpoint(&EncodedPath::parse(HEALTH).ok()?, &[]);
     let answered = async {
         let response = http.get(url).timeout(limit).send().await?;
@@ -104,15 +112,15 @@ mod tests {
     use crate::testing::{Reply, Server};
 
     /// The messages to the listener while a request waits for a node with this response to health queries.
-    async fn told(health: Reply) -> Vec<String> {
-        let told = Arc::new(Mutex::new(Vec::new()));
-        let hears = Arc::clone(&told);
+    async fn reported(health: Reply) -> Vec<String> {
+        let reported = Arc::new(Mutex::new(Vec::new()));
+        let messages = Arc::clone(&reported);
         let server = Server::start([Reply::Hang, health]).await;
         let client = Client::builder()
             .address(server.address())
             .token("s.canary")
             .timeout(Duration::from_millis(1900))
-            .when_waiting(move |what| hears.lock().unwrap().push(what.to_owned()))
+            .when_waiting(move |what| messages.lock().unwrap().push(what.to_owned()))
             .build()
             .unwrap();
         client.send(Request::get("secret/data/canary").once()).await.unwrap_err();
@@ -120,20 +128,20 @@ mod tests {
         assert_eq!(seen[1].line, "GET /v1/sys/health HTTP/1.1");
         assert!(!seen[1].raw.contains("canary"), "the health query carries the token");
         let address = server.address();
-        told.lock().unwrap().iter().map(|what| what.replace(&address, "n1")).collect()
+        reported.lock().unwrap().iter().map(|what| what.replace(&address, "n1")).collect()
     }
 
     #[tokio::test]
     async fn a_request_that_waits_says_within_two_seconds_what_for() {
         let cut_off = r#"{"serving":false,"reasons":[{"code":"no_majority","message":"no majority"},{"message":"disk full"}]}"#;
-        assert_eq!(told(Reply::json(474, cut_off)).await, ["n1: no majority, disk full"]);
-        assert_eq!(told(Reply::json(503, r#"{"sealed":true}"#)).await, ["n1: it is sealed"]);
-        assert_eq!(told(Reply::Hang).await, ["n1: the response took too long"]);
+        assert_eq!(reported(Reply::json(474, cut_off)).await, ["n1: no majority, disk full"]);
+        assert_eq!(reported(Reply::json(503, r#"{"sealed":true}"#)).await, ["n1: it is sealed"]);
+        assert_eq!(reported(Reply::Hang).await, ["n1: the response took too long"]);
     }
 
     #[tokio::test]
     async fn a_slow_request_to_healthy_nodes_is_not_reported() {
-        assert_eq!(told(Reply::json(429, r#"{"serving":true}"#)).await, Vec::<String>::new());
-        assert_eq!(told(Reply::json(200, "{}")).await, Vec::<String>::new());
+        assert_eq!(reported(Reply::json(429, r#"{"serving":true}"#)).await, Vec::<String>::new());
+        assert_eq!(reported(Reply::json(200, "{}")).await, Vec::<String>::new());
     }
 }

@@ -1,4 +1,4 @@
-//! Watches secrets: a stream of events that goes on at another node when one fails, without a gap.
+//! Watches secrets: a stream of events that resumes at another node when one fails, without a gap.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -14,16 +14,16 @@ use crate::client::Client;
 use crate::error::{Error, NodeFailure};
 use crate::retry::{self, Outcome, Verdict};
 
-/// A node gives a sign of life every 15 seconds: after this long without one it is gone.
+/// A node sends a heartbeat every 15 seconds. After this long without one it counts as failed.
 const SILENCE_MAX: Duration = Duration::from_secs(40);
 /// How long a stream may last; then it is resumed.
 const STREAM_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);
 /// Events are much smaller.
 const LINE_BYTES_MAX: usize = 1024 * 1024;
-/// A stream that ends sooner than this is begun again after a pause, which grows up to it.
+/// A stream that ends sooner than this is reopened after a pause, which grows up to this length.
 const STREAM_MIN: Duration = Duration::from_secs(2);
 const PAUSE_MIN: Duration = Duration::from_millis(20);
-/// How often a stream looks whether its client has left the node.
+/// How often a stream checks whether its client has failed over to another node.
 const FAILOVER_INTERVAL: Duration = Duration::from_secs(1);
 const LIST_AGAIN: &str = "conclave/list-again";
 
@@ -36,13 +36,13 @@ pub enum Event {
     ListAgain,
 }
 
-/// What a stream has brought: [`Watch::progress`].
+/// The result of [`Watch::progress`].
 #[derive(Debug, Clone, PartialEq)]
 pub enum Progress {
     Event(Event),
     /// The node has proven that nothing else has changed until now.
     Quiet,
-    /// The stream has ended. The next call goes on where it has stopped.
+    /// The stream has ended. The next call resumes it.
     Interrupted,
 }
 
@@ -56,7 +56,7 @@ pub struct Changed {
     pub path: String,
     /// The current version, where there are versions.
     pub version: Option<u64>,
-    /// The whole event, as Vault has it.
+    /// The whole event, in Vault's format.
     pub body: Value,
 }
 
@@ -65,11 +65,11 @@ pub struct Watch {
     client: Client,
     pattern: String,
     path: Option<String>,
-    /// Behind it the stream goes on.
-    last: Option<String>,
+    /// The next stream resumes after this event.
+    last_event_id: Option<String>,
     stream: Option<Stream>,
     node: usize,
-    /// Before the next stream.
+    /// The pause before the next stream is opened.
     pause: Duration,
 }
 
@@ -77,7 +77,7 @@ struct Stream {
     response: Response,
     begun: Instant,
     buffer: Vec<u8>,
-    /// Of the event that is being read: waiting for it may be interrupted.
+    /// The fields of the event that is being read. They are kept here because `next` may be cancelled.
     id: String,
     data: String,
 }
@@ -88,7 +88,7 @@ impl Client {
     pub fn watch(&self, path: impl Into<String>) -> Watch {
         let path = Some(path.into()).filter(|path| !path.is_empty());
         let (client, pattern) = (self.clone(), "*".to_owned());
-        Watch { client, pattern, path, last: None, stream: None, node: 0, pause: Duration::ZERO }
+        Watch { client, pattern, path, last_event_id: None, stream: None, node: 0, pause: Duration::ZERO }
     }
 }
 
@@ -99,22 +99,19 @@ impl Watch {
         Self { pattern: pattern.into(), ..self }
     }
 
-    /// Begins behind the answer with this [`index`](crate::Answer::index): then no change since that read is missed.
+    /// Begins after the answer with this [`index`](crate::Answer::index), so that no change since that read is missed.
     #[must_use]
     pub fn since(self, index: u64) -> Self {
-        Self { last: Some(index.to_string()), ..self }
+        Self { last_event_id: Some(index.to_string()), ..self }
     }
 
-    /// Begins now, so that no later change is missed; else the first [`Watch::next`] does.
-    ///
-    /// # Errors
-    /// As [`Watch::next`].
+    /// Opens the stream now, so that no later change is missed. Otherwise the first [`Watch::next`] does.
     pub async fn begin(&mut self) -> Result<(), Error> {
         while self.stream.is_none() {
             tokio::time::sleep(self.pause).await;
             let client = self.client.clone();
             if client.has_fast_failover {
-                self.node = client.node_in_use();
+                self.node = client.preferred_node();
             }
             let node = self.node;
             self.stream = tokio::select! {
@@ -131,8 +128,8 @@ impl Watch {
     /// The next event; waits for as long as it takes.
     ///
     /// # Errors
-    /// [`Error::Refused`]: the token may not watch. [`Error::Unreachable`]: no node can tell at present; the next call tries again,
-    /// and goes on where this one has stopped.
+    /// [`Error::Refused`]: the token may not watch. [`Error::Unreachable`]: no node can serve the stream at present; the next call tries again,
+    /// and resumes after the last event.
     pub async fn next(&mut self) -> Result<Event, Error> {
         loop {
             if let Progress::Event(event) = self.progress().await? {
@@ -141,23 +138,20 @@ impl Watch {
         }
     }
 
-    /// As [`Watch::next`], and also tells when nothing has changed, and when changes are not heard of for the moment.
-    ///
-    /// # Errors
-    /// As [`Watch::next`].
+    /// As [`Watch::next`], but also returns when nothing has changed, and when the stream is interrupted.
     pub async fn progress(&mut self) -> Result<Progress, Error> {
         self.begin().await?;
         let Some(stream) = &mut self.stream else { return Ok(Progress::Interrupted) };
         let (client, node) = (&self.client, self.node);
-        let left = async {
-            while client.node_in_use() == node {
+        let failed_over = async {
+            while client.preferred_node() == node {
                 tokio::time::sleep(FAILOVER_INTERVAL).await;
             }
         };
         let next = tokio::select! {
             biased;
             next = stream.next() => next,
-            () = left, if client.has_fast_failover => None,
+            () = failed_over, if client.has_fast_failover => None,
         };
         let Some((id, text)) = next else {
             let was_short = stream.begun.elapsed() < STREAM_MIN;
@@ -166,11 +160,11 @@ impl Watch {
             self.stream = None;
             return Ok(Progress::Interrupted);
         };
-        self.last = Some(id);
+        self.last_event_id = Some(id);
         Ok(event(&text).map_or(Progress::Quiet, Progress::Event))
     }
 
-    /// Finds a node that tells the events, within the limits of the client.
+    /// Opens a stream at any node, within the limits of the client.
     async fn find_node(&mut self) -> Result<Stream, Error> {
         let path = EncodedPath::parse(&format!("sys/events/subscribe/{}", self.pattern))?;
         let mut failures: Vec<NodeFailure> = Vec::new();
@@ -178,12 +172,12 @@ impl Watch {
         loop {
             let mut pause = Duration::ZERO;
             for _ in 0..self.client.addresses.len() {
-                let (outcome, error) = match self.ask(&path).await {
+                let (outcome, error) = match self.subscribe(&path).await {
                     Ok(stream) => return Ok(stream),
                     Err(failure) => (failure.outcome, failure.error),
                 };
                 self.node = (self.node + 1) % self.client.addresses.len();
-                match retry::judge(&outcome, true) {
+                match retry::classify(&outcome, true) {
                     Verdict::Final => return Err(error),
                     Verdict::Again { after } => pause = pause.max(after),
                     Verdict::OtherNodes => {}
@@ -204,7 +198,7 @@ impl Watch {
         }
     }
 
-    async fn ask(&mut self, path: &EncodedPath) -> Result<Stream, Failure> {
+    async fn subscribe(&mut self, path: &EncodedPath) -> Result<Stream, Failure> {
         let address = &self.client.addresses[self.node];
         let attempt = Attempt {
             address: address.as_str(),
@@ -214,7 +208,8 @@ impl Watch {
             timeout: STREAM_TIMEOUT,
         };
         let named = |name: &str, value: &Option<String>| value.clone().map(|value| (name.to_owned(), value));
-        let query: Vec<_> = named("path", &self.path).into_iter().chain(named("since", &self.last)).collect();
+        let query: Vec<_> =
+            named("path", &self.path).into_iter().chain(named("since", &self.last_event_id)).collect();
         let request =
             self.client.http.get(address.endpoint(path, &query)).headers(self.client.headers.clone());
         let sent = request.header(ACCEPT, "text/event-stream").timeout(attempt.timeout).send();
@@ -223,13 +218,13 @@ impl Watch {
             let failures = vec![NodeFailure { address: attempt.address.to_owned(), reason }];
             return Err(Failure { outcome: Outcome::Lost, error: Error::Unreachable { failures } });
         };
-        let response = response.map_err(|error| attempt.unanswered(error))?;
+        let response = response.map_err(|error| attempt.transport_failure(error))?;
         if !response.status().is_success() {
             return Err(attempt.read(response).await.expect_err("an error status is a failure"));
         }
         let index = response.headers().get(conclave_proto::wire::HEADER_INDEX);
-        // A stream that breaks before its first event begins anew where it had begun.
-        self.last = self.last.take().or_else(|| Some(index?.to_str().ok()?.to_owned()));
+        // A stream that breaks before its first event resumes at the index where it began.
+        self.last_event_id = self.last_event_id.take().or_else(|| Some(index?.to_str().ok()?.to_owned()));
         Ok(Stream {
             response,
             begun: Instant::now(),

@@ -10,7 +10,7 @@ use crate::error::{Error, NodeFailure};
 use crate::retry::{self, Outcome, Verdict};
 
 /// The attempts of one request: all nodes, then a pause, and all again, until the limits are reached.
-pub(crate) struct Turns<'c> {
+pub(crate) struct RoundRobin<'c> {
     /// The node that responded last, which all requests of a client share.
     preferred: &'c AtomicUsize,
     repeatable: bool,
@@ -18,14 +18,14 @@ pub(crate) struct Turns<'c> {
     history: History,
     waits: Box<dyn Iterator<Item = Duration> + Send>,
     sealed: Vec<bool>,
-    /// The node that this round began with, and how many it has passed.
+    /// The node that this round began with, and how many nodes it has visited.
     first: usize,
-    passed: usize,
-    /// The least pause before another round; `None`: no node gave a reason for one.
-    again: Option<Duration>,
+    visited: usize,
+    /// The minimum pause before another round; `None`: no failure of this round allows a retry.
+    retry_after: Option<Duration>,
 }
 
-impl<'c> Turns<'c> {
+impl<'c> RoundRobin<'c> {
     pub fn new(
         nodes: usize,
         preferred: &'c AtomicUsize,
@@ -41,27 +41,27 @@ impl<'c> Turns<'c> {
             waits: Box::new(retry::waits(rounds_max)),
             sealed: vec![false; nodes],
             first: preferred.load(Ordering::Relaxed),
-            passed: 0,
-            again: None,
+            visited: 0,
+            retry_after: None,
         }
     }
 
-    /// The node whose turn it is, and the time that is left for the request.
+    /// The next node to try, and the time that is left for the request.
     ///
     /// # Errors
     /// The limits are reached: the error that results from all attempts.
     pub async fn next(&mut self) -> Result<(usize, Duration), Error> {
         let count = self.sealed.len();
         loop {
-            while self.passed < count {
-                let node = (self.first + self.passed) % count;
-                self.passed += 1;
+            while self.visited < count {
+                let node = (self.first + self.visited) % count;
+                self.visited += 1;
                 let left = self.deadline.saturating_duration_since(Instant::now());
                 if !self.sealed[node] && !left.is_zero() {
                     return Ok((node, left));
                 }
             }
-            let Some((after, backoff)) = self.again.take().zip(self.waits.next()) else {
+            let Some((after, backoff)) = self.retry_after.take().zip(self.waits.next()) else {
                 return Err(std::mem::take(&mut self.history).conclude());
             };
             let wait = after.max(backoff);
@@ -69,7 +69,7 @@ impl<'c> Turns<'c> {
                 return Err(std::mem::take(&mut self.history).conclude());
             }
             tokio::time::sleep(wait).await;
-            self.passed = 0;
+            self.visited = 0;
         }
     }
 
@@ -81,11 +81,11 @@ impl<'c> Turns<'c> {
     /// # Errors
     /// No other attempt can help.
     pub fn failed(&mut self, node: usize, failure: Failure) -> Result<(), Error> {
-        match retry::judge(&failure.outcome, self.repeatable) {
+        match retry::classify(&failure.outcome, self.repeatable) {
             Verdict::Final => return Err(std::mem::take(&mut self.history).conclude_with(failure)),
             Verdict::OtherNodes => self.sealed[node] = true,
             Verdict::Again { after } => {
-                self.again = Some(self.again.map_or(after, |other| other.min(after)));
+                self.retry_after = Some(self.retry_after.map_or(after, |other| other.min(after)));
             }
         }
         self.history.add(failure);
