@@ -38,7 +38,7 @@ pub const CREATE: &str =
 
 /// What can be done to the server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Deed {
+pub enum Control {
     Kill,
     Start,
     /// It hangs, with all of its connections.
@@ -71,7 +71,7 @@ struct Server {
     _process: Child,
 }
 
-impl Deed {
+impl Control {
     const fn name(self) -> &'static str {
         match self {
             Self::Kill => "kill",
@@ -162,7 +162,7 @@ impl Database {
         Ok(())
     }
 
-    pub async fn act(&self, deed: Deed) -> anyhow::Result<()> {
+    pub async fn act(&self, deed: Control) -> anyhow::Result<()> {
         let mut server = self.server.lock().await;
         server.input.write_all(format!("{}\n", deed.name()).as_bytes()).await?;
         server.answer().await.with_context(|| format!("{deed:?}"))?;

@@ -28,11 +28,11 @@ pub struct Gaps {
     /// Milliseconds, by kind of fault.
     pub by_kind: BTreeMap<Kind, Vec<u64>>,
     /// Those that took longer than they should, one by one.
-    pub long: Vec<Long>,
+    pub long: Vec<LongGap>,
 }
 
 #[derive(Debug, Serialize)]
-pub struct Long {
+pub struct LongGap {
     seed: u64,
     episode: u64,
     kind: Kind,
@@ -83,7 +83,7 @@ pub fn gaps(seed: u64, events: &[Event], operations: &[Operation], pressure: &[S
             gaps.by_kind.entry(event.kind).or_default().push(gap_ms);
             if gap_ms > LONG_MS {
                 let waited = pressure::around(pressure, (from, from + gap));
-                gaps.long.push(Long { seed, episode: event.episode, kind: event.kind, gap_ms, waited });
+                gaps.long.push(LongGap { seed, episode: event.episode, kind: event.kind, gap_ms, waited });
             }
         }
     }
@@ -133,7 +133,7 @@ impl Gaps {
             writeln!(text, "```")?;
         }
         writeln!(text)?;
-        for Long { seed, episode, kind, gap_ms, waited } in &self.long {
+        for LongGap { seed, episode, kind, gap_ms, waited } in &self.long {
             write!(
                 text,
                 "- seed {seed}, episode {episode}: {kind:?} of the leader, writes gone for {gap_ms} ms"

@@ -10,7 +10,7 @@ const ALARMS: &[&str] =
 /// Log messages that are right only after a fault has damaged the server's disk.
 const COMPLAINTS: &[&str] = &["is damaged"];
 /// Most lines of one log that are reported.
-const TOLD_MAX: usize = 5;
+const REPORTED_MAX: usize = 5;
 
 /// Lines with such messages, unless the log excuses them at that place.
 pub fn search(log: &Path, excused: &[Range<u64>]) -> anyhow::Result<Vec<String>> {
@@ -24,7 +24,7 @@ pub fn search(log: &Path, excused: &[Range<u64>]) -> anyhow::Result<Vec<String>>
         let excused = excused.iter().any(|range| range.contains(&place));
         let alarming = ALARMS.iter().any(|alarm| text.contains(alarm));
         let complains = !excused && COMPLAINTS.iter().any(|complaint| text.contains(complaint));
-        if (alarming || complains) && found.len() < TOLD_MAX {
+        if (alarming || complains) && found.len() < REPORTED_MAX {
             found.push(format!("{name}: {text}"));
         }
     }

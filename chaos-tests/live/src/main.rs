@@ -40,7 +40,7 @@ use clap::Parser as _;
 
 use crate::agents::Agents;
 use crate::arguments::Arguments;
-use crate::cluster::{Cluster, Needs};
+use crate::cluster::{Cluster, ClusterOptions};
 use crate::database::Database;
 use crate::disk::Disks;
 use crate::invariant::audit_logs;
@@ -168,14 +168,14 @@ async fn broken(
         Some(_) => Disks::plain(net.nodes(), folder)?,
         None => Disks::new(net.run(), net.nodes(), folder).await?,
     };
-    let needs = Needs {
+    let options = ClusterOptions {
         disks,
         environment: arguments.env.clone(),
         bends_clocks: settings.bends_clocks(),
         heal_max: settings.heal_max,
         has_points: !settings.points.is_empty(),
     };
-    let cluster = Cluster::found(net, &arguments.conclave, folder, needs).await?;
+    let cluster = Cluster::bootstrap(net, &arguments.conclave, folder, options).await?;
     client::create_mounts(&cluster.api(0)).await?;
     say("the cluster serves");
     run::run(&cluster, settings, folder, database).await

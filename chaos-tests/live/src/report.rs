@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use conclave_oracle::history::{Action, Freshness, Operation, Outcome};
-use conclave_oracle::place::Place;
+use conclave_oracle::location::Location;
 use serde::Serialize;
 
 use crate::agents::Delivered;
@@ -134,11 +134,11 @@ impl Totals {
                 Outcome::Failed { .. } => totals.failed += 1,
                 Outcome::Unknown => totals.unknown += 1,
             }
-            match operation.action.key().map(Place::of) {
-                Some(Place::Plain { .. }) => totals.plain += 1,
-                Some(Place::Metadata { .. }) => totals.metadata += 1,
-                Some(Place::Fleeting { .. }) => totals.fleeting += 1,
-                Some(Place::Versioned { .. }) | None => {}
+            match operation.action.key().map(Location::of) {
+                Some(Location::Plain { .. }) => totals.plain += 1,
+                Some(Location::Metadata { .. }) => totals.metadata += 1,
+                Some(Location::Fleeting { .. }) => totals.fleeting += 1,
+                Some(Location::Versioned { .. }) | None => {}
             }
             match &operation.action {
                 Action::ReadVersion { .. } => totals.version_reads += 1,

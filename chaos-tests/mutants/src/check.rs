@@ -31,7 +31,7 @@ const SIM_CLEAN_SEEDS: u64 = 20;
 const SIM_MAX: Duration = Duration::from_secs(3600);
 
 /// Paths of the programs under test, and settings.
-pub struct Workshop {
+pub struct Harness {
     pub programs: BTreeMap<String, Program>,
     pub conclave: PathBuf,
     pub chaos: PathBuf,
@@ -83,12 +83,12 @@ struct SimViolation {
 }
 
 /// How a run ended: its first violation, and its number of operations.
-struct Seen {
+struct RunResult {
     wrong: Option<String>,
     operations: Option<u64>,
 }
 
-impl Workshop {
+impl Harness {
     /// # Errors
     /// The way itself does not work: nothing was found out about the bug.
     pub fn try_way(&mut self, row: &PlantedBug, way: Way) -> anyhow::Result<Finding> {
@@ -115,7 +115,7 @@ impl Workshop {
         Ok(Finding { bug: row.name, way: name, caught, said, seconds, operations })
     }
 
-    fn once(&self, bug: Option<&PlantedBug>, way: Way, run: u32) -> anyhow::Result<Seen> {
+    fn once(&self, bug: Option<&PlantedBug>, way: Way, run: u32) -> anyhow::Result<RunResult> {
         let folder = self.out.join(bug.map_or("without", |row| row.name));
         std::fs::create_dir_all(&folder)?;
         match way {
@@ -134,7 +134,7 @@ impl Workshop {
         name: &str,
         folder: &Path,
         run_number: u32,
-    ) -> anyhow::Result<Seen> {
+    ) -> anyhow::Result<RunResult> {
         let found = self.programs.get(program).with_context(|| format!("no test program {program}"))?;
         let mut command = Command::new(&found.path);
         command.args(["--exact", name, "--test-threads", "1"]).current_dir(&found.folder);
@@ -151,7 +151,7 @@ impl Workshop {
             End::Bad => Some(complaint(&text)),
             End::Overdue => Some(format!("it waits for ever (longer than {TEST_MAX:?})")),
         };
-        Ok(Seen { wrong, operations: None })
+        Ok(RunResult { wrong, operations: None })
     }
 
     fn chaos(
@@ -160,7 +160,7 @@ impl Workshop {
         faults: &str,
         clients: u8,
         folder: &Path,
-    ) -> anyhow::Result<Seen> {
+    ) -> anyhow::Result<RunResult> {
         std::fs::create_dir_all(folder)?;
         let mut command = Command::new(&self.chaos);
         command.arg("--conclave").arg(&self.conclave).arg("--out").arg(folder);
@@ -186,14 +186,14 @@ impl Workshop {
             let said = std::fs::read_to_string(folder.join("output.txt"))?;
             let last = said.lines().last().unwrap_or_default().to_owned();
             anyhow::ensure!(end == End::Bad && bug.is_some(), "chaos wrote no report: {last}");
-            return Ok(Seen { wrong: Some(last), operations: None });
+            return Ok(RunResult { wrong: Some(last), operations: None });
         };
         let report: ChaosReport = serde_json::from_slice(&report)?;
         let wrong = report.violations.first().map(|first| one_line(first));
-        Ok(Seen { wrong, operations: Some(report.operations.all) })
+        Ok(RunResult { wrong, operations: Some(report.operations.all) })
     }
 
-    fn simulate(&self, bug: Option<&PlantedBug>, folder: &Path) -> anyhow::Result<Seen> {
+    fn simulate(&self, bug: Option<&PlantedBug>, folder: &Path) -> anyhow::Result<RunResult> {
         std::fs::create_dir_all(folder)?;
         let report = folder.join("report.json");
         let seeds = if bug.is_some() { SIM_SEEDS } else { SIM_CLEAN_SEEDS };
@@ -212,7 +212,7 @@ impl Workshop {
         });
         // A seed whose process broke off is not clean either.
         let wrong = violation.or_else(|| report.failures.first().cloned());
-        Ok(Seen { wrong: wrong.map(|wrong| one_line(&wrong)), operations: Some(report.operations) })
+        Ok(RunResult { wrong: wrong.map(|wrong| one_line(&wrong)), operations: Some(report.operations) })
     }
 }
 

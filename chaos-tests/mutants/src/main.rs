@@ -16,7 +16,7 @@ use anyhow::Context as _;
 use clap::Parser as _;
 use conclave_faults::BUGS;
 
-use crate::check::Workshop;
+use crate::check::Harness;
 use crate::report::Report;
 use crate::ways::Way;
 
@@ -74,7 +74,7 @@ fn mutants(arguments: &Arguments) -> anyhow::Result<bool> {
     }
     std::fs::create_dir_all(&arguments.out)?;
     let version = version(arguments)?;
-    let mut workshop = Workshop {
+    let mut harness = Harness {
         programs: programs::read(&arguments.tests)?,
         conclave: arguments
             .conclave
@@ -100,7 +100,7 @@ fn mutants(arguments: &Arguments) -> anyhow::Result<bool> {
             if arguments.only.is_some_and(|only| only != kind) {
                 continue;
             }
-            match workshop.try_way(row, way) {
+            match harness.try_way(row, way) {
                 Ok(finding) => {
                     let verdict = if finding.caught { "caught" } else { "MISSED" };
                     eprintln!(

@@ -75,7 +75,7 @@ pub struct Verdict {
 
 /// A time in which the application lacks something.
 #[derive(Clone, Copy)]
-struct Lack {
+struct Outage {
     since_us: u64,
     counted_us: u64,
 }
@@ -86,14 +86,14 @@ struct State {
     last: Option<Sample>,
     /// By the last sample that could tell.
     was_alive: bool,
-    unusable: Option<Lack>,
-    missing: Option<Lack>,
+    unusable: Option<Outage>,
+    missing: Option<Outage>,
 }
 
 /// Adds to a lack, which begins now if there is none. Returns its beginning once, when it has outlasted the grace.
-fn prolong(lack: &mut Option<Lack>, now_us: u64, step_us: u64, grace_us: u64) -> Option<u64> {
-    let Some(Lack { since_us, counted_us }) = lack else {
-        *lack = Some(Lack { since_us: now_us, counted_us: 0 });
+fn prolong(lack: &mut Option<Outage>, now_us: u64, step_us: u64, grace_us: u64) -> Option<u64> {
+    let Some(Outage { since_us, counted_us }) = lack else {
+        *lack = Some(Outage { since_us: now_us, counted_us: 0 });
         return None;
     };
     let was_within = *counted_us <= grace_us;

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use crate::history::Operation;
-use crate::place::Place;
+use crate::location::Location;
 use crate::register::{Act, Read, Register};
 use crate::verdict::Verdict;
 
@@ -13,12 +13,12 @@ use crate::verdict::Verdict;
 pub const SLACK_MS: u64 = 2_000;
 const US_PER_MS: u64 = 1_000;
 
-/// Of keys whose [`Place`] is fleeting.
+/// Of keys whose [`Location`] is fleeting.
 #[must_use]
 pub fn check(registers: &BTreeMap<&str, Register<'_>>) -> Verdict {
     let mut verdict = Verdict::new("expiry");
     for register in registers.values() {
-        let Place::Fleeting { after_ms, .. } = Place::of(register.key) else { continue };
+        let Location::Fleeting { after_ms, .. } = Location::of(register.key) else { continue };
         let span = Span { after_us: after_ms * US_PER_MS, slack_us: SLACK_MS * US_PER_MS };
         for read in register.linearizable_reads() {
             verdict.checked += 1;

@@ -6,7 +6,7 @@ use std::fmt;
 use serde::Serialize;
 
 use crate::history::{Operation, Outcome};
-use crate::place::Place;
+use crate::location::Location;
 use crate::register::{Register, registers};
 use crate::verdict::Verdict;
 use crate::{acknowledged, cas, expiry, idempotency, linearizable, list, monotonic, stale, versions};
@@ -42,7 +42,7 @@ pub fn judge(history: &[Operation]) -> Report {
     let keys = all.len();
     // Expiring versions are no register: only their own checker knows the right answers.
     let (fleeting, lasting): (BTreeMap<&str, Register<'_>>, BTreeMap<&str, Register<'_>>) =
-        all.into_iter().partition(|(key, _)| matches!(Place::of(key), Place::Fleeting { .. }));
+        all.into_iter().partition(|(key, _)| matches!(Location::of(key), Location::Fleeting { .. }));
     let count =
         |wanted: fn(&Outcome) -> bool| history.iter().filter(|operation| wanted(&operation.outcome)).count();
     let mut verdicts = vec![evidence(history)];

@@ -1,7 +1,7 @@
 //! Judges a cluster by its clients' observations: could one correct server have given these answers?
 //!
 //! - [`history`]: the recorded requests and answers; [`access`]: those of access control.
-//!   [`register`] sorts the history by key; [`place`] derives a secret's engine and path from its
+//!   [`register`] sorts the history by key; [`location`] derives a secret's engine and path from its
 //!   key.
 //! - The checkers, each a function of a history: [`linearizable`], [`acknowledged`], [`cas`],
 //!   [`idempotency`], [`monotonic`], [`stale`], [`list`], [`versions`], [`expiry`], and for access
@@ -25,10 +25,10 @@ pub mod judge;
 pub mod lease_count;
 pub mod linearizable;
 pub mod list;
+pub mod location;
 pub mod lockout;
 pub mod monotonic;
 pub mod order;
-pub mod place;
 pub mod random;
 pub mod register;
 pub mod revocation;

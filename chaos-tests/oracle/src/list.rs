@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::history::{Action, Operation, Outcome};
-use crate::place::{METADATA, Place};
+use crate::location::{Location, METADATA};
 use crate::register::{Act, Register};
 use crate::verdict::Verdict;
 
@@ -17,8 +17,8 @@ pub fn check(history: &[Operation], registers: &BTreeMap<&str, Register<'_>>) ->
     let mut verdict = Verdict::new("list");
     let mut folders: BTreeMap<&str, BTreeMap<&str, Presence<'_>>> = BTreeMap::new();
     for (key, register) in registers {
-        let secret = match Place::of(key) {
-            Place::Metadata { path } => path,
+        let secret = match Location::of(key) {
+            Location::Metadata { path } => path,
             _ => key,
         };
         if let Some((folder, name)) = secret.rsplit_once('/') {
@@ -78,7 +78,7 @@ impl<'h> Presence<'h> {
             effective_by_us: write.effective_by_us(),
             operation: write.attempts[0],
         }));
-        if matches!(Place::of(key), Place::Plain { .. }) {
+        if matches!(Location::of(key), Location::Plain { .. }) {
             let deletes = register.marks.iter().filter(|mark| mark.act == Act::Delete);
             self.deletes.extend(deletes.map(|mark| Change {
                 invoked_us: mark.invoked_us,

@@ -12,18 +12,18 @@ use crate::register::{Act, Read, Register, Write};
 pub struct Order<'r, 'h> {
     register: &'r Register<'h>,
     /// Known versions, sorted by the time since when each is proven; every entry holds the highest so far.
-    versions: Vec<Known<'h>>,
+    versions: Vec<HighWaterMark<'h>>,
     /// When writes were asked, by the time at which they had taken effect; each with the latest so far.
-    writes: Vec<Known<'h>>,
+    writes: Vec<HighWaterMark<'h>>,
     /// The same for deletes, if nothing can have brought back what they hid.
-    deletes: Vec<Known<'h>>,
+    deletes: Vec<HighWaterMark<'h>>,
     /// Until when deletes, and destructions, can have taken effect, by the time they were asked;
     /// each with the latest so far.
     hidden_until: Vec<(u64, u64)>,
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Known<'h> {
+struct HighWaterMark<'h> {
     since_us: u64,
     /// The greatest of all that are known by then.
     number: u64,
@@ -123,19 +123,19 @@ fn proof<'h>(write: &Write<'h>, since_us: u64) -> &'h Operation {
     }
 }
 
-fn greatest_so_far<'h>(known: impl Iterator<Item = (u64, u64, &'h Operation)>) -> Vec<Known<'h>> {
-    let known = known.map(|(since_us, number, operation)| Known { since_us, number, operation });
-    let mut known: Vec<Known<'h>> = known.collect();
+fn greatest_so_far<'h>(known: impl Iterator<Item = (u64, u64, &'h Operation)>) -> Vec<HighWaterMark<'h>> {
+    let known = known.map(|(since_us, number, operation)| HighWaterMark { since_us, number, operation });
+    let mut known: Vec<HighWaterMark<'h>> = known.collect();
     known.sort_by_key(|known| (known.since_us, known.number));
     for at in 1..known.len() {
         if known[at - 1].number > known[at].number {
-            known[at] = Known { since_us: known[at].since_us, ..known[at - 1] };
+            known[at] = HighWaterMark { since_us: known[at].since_us, ..known[at - 1] };
         }
     }
     known
 }
 
 /// The greatest that was known before `moment_us`.
-fn before<'k, 'h>(known: &'k [Known<'h>], moment_us: u64) -> Option<&'k Known<'h>> {
+fn before<'k, 'h>(known: &'k [HighWaterMark<'h>], moment_us: u64) -> Option<&'k HighWaterMark<'h>> {
     known[..known.partition_point(|known| known.since_us < moment_us)].last()
 }

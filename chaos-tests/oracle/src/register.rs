@@ -35,14 +35,14 @@ pub struct Write<'h> {
     /// When the first acknowledgement was there.
     pub acknowledged_us: Option<u64>,
     pub acknowledged_version: Option<u64>,
-    pub seen: Option<Seen<'h>>,
+    pub seen: Option<FirstRead<'h>>,
     /// Without those that were refused.
     pub attempts: Vec<&'h Operation>,
 }
 
 /// The first linearizable answer that held a write's value.
 #[derive(Debug, Clone, Copy)]
-pub struct Seen<'h> {
+pub struct FirstRead<'h> {
     pub returned_us: u64,
     pub version: Option<u64>,
     pub operation: &'h Operation,
@@ -143,7 +143,7 @@ impl<'h> Register<'h> {
             let returned_us = read.operation.returned_us;
             if seen.is_none_or(|seen| returned_us < seen.returned_us) {
                 let version = read.version.or(seen.and_then(|seen| seen.version));
-                *seen = Some(Seen { returned_us, version, operation: read.operation });
+                *seen = Some(FirstRead { returned_us, version, operation: read.operation });
             } else if let Some(seen) = seen {
                 seen.version = seen.version.or(read.version);
             }

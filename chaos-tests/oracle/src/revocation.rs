@@ -5,7 +5,7 @@
 //! ([`crate::token_life`]).
 
 use crate::history::Operation;
-use crate::tokens::{Ended, Token, Tokens, Treated, Usage};
+use crate::tokens::{Ended, Token, TokenOutcome, Tokens, Usage};
 use crate::verdict::Verdict;
 
 const US_PER_MS: u64 = 1_000;
@@ -20,15 +20,15 @@ pub fn check(history: &[Operation]) -> Verdict {
             continue;
         };
         match (tokens.ended(usage, &line), usage.was) {
-            (Some(_), Treated::Refused) => verdict.checked += 1,
-            (Some(ended), Treated::Honoured) => {
+            (Some(_), TokenOutcome::Refused) => verdict.checked += 1,
+            (Some(ended), TokenOutcome::Honoured) => {
                 verdict.checked += 1;
                 let operations = [line[0].made, ended.by, usage.operation];
                 verdict.violated(usage.token, reason(usage, &ended), operations);
             }
             (None, was) if is_surely_good(&tokens, usage, &line) => {
                 verdict.checked += 1;
-                if was == Treated::Refused {
+                if was == TokenOutcome::Refused {
                     let reason = "is refused, though it was neither revoked nor without its rule";
                     verdict.violated(usage.token, reason, [line[0].made, usage.operation]);
                 }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use crate::access::Access;
 use crate::history::{Action, Operation, Outcome};
-use crate::tokens::{Treated, is_ok, treated};
+use crate::tokens::{TokenOutcome, is_ok, treated};
 use crate::verdict::Verdict;
 
 #[must_use]
@@ -23,8 +23,8 @@ pub fn check(history: &[Operation]) -> Verdict {
         let mut taken: BTreeMap<u64, Vec<&Operation>> = BTreeMap::new();
         for (code, operation) in &shown {
             match treated(operation) {
-                Some(Treated::Honoured) => taken.entry(*code).or_default().push(operation),
-                Some(Treated::Refused) => {
+                Some(TokenOutcome::Honoured) => taken.entry(*code).or_default().push(operation),
+                Some(TokenOutcome::Refused) => {
                     verdict.checked += 1;
                     let is_used = shown.iter().any(|(other, by)| {
                         let may_have_been = is_ok(by) || by.outcome == Outcome::Unknown;

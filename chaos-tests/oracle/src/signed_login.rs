@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use crate::access::Access;
 use crate::history::{Action, Operation, Outcome};
-use crate::tokens::{Treated, surely, treated};
+use crate::tokens::{TokenOutcome, surely, treated};
 use crate::verdict::Verdict;
 
 #[derive(Default)]
@@ -53,11 +53,11 @@ impl<'h> Mount<'h> {
         let is_strange = !same.iter().any(|told| told.invoked_us <= login.returned_us);
         verdict.checked += usize::from(dropped.is_some() || believed.is_some() || is_strange);
         match was {
-            Treated::Honoured if dropped.is_some() || is_strange => {
+            TokenOutcome::Honoured if dropped.is_some() || is_strange => {
                 let reason = format!("accepts a token signed with key {key}, which it must not trust");
                 verdict.violated(name, reason, dropped.into_iter().chain([login]));
             }
-            Treated::Refused if believed.is_some() => {
+            TokenOutcome::Refused if believed.is_some() => {
                 let reason = format!("refuses a token signed with key {key}, which it must trust");
                 verdict.violated(name, reason, believed.into_iter().chain([login]));
             }

@@ -4,7 +4,7 @@
 //! [`SLACK_MS`](crate::tokens::SLACK_MS).
 
 use crate::history::Operation;
-use crate::tokens::{Tokens, Treated};
+use crate::tokens::{TokenOutcome, Tokens};
 use crate::verdict::Verdict;
 
 #[must_use]
@@ -17,7 +17,7 @@ pub fn check(history: &[Operation]) -> Verdict {
         let over = line.iter().find_map(|token| Some((*token, token.surely_over_ms(usage.operation)?)));
         if let Some((token, late_ms)) = over {
             verdict.checked += 1;
-            if usage.was == Treated::Honoured {
+            if usage.was == TokenOutcome::Honoured {
                 let whose = if token.name == usage.token { "it" } else { token.name };
                 let reason = format!("is honoured {late_ms} ms after {whose} should have ended");
                 verdict.violated(usage.token, reason, [token.made, usage.operation]);
@@ -27,7 +27,7 @@ pub fn check(history: &[Operation]) -> Verdict {
         let lasts = line.iter().all(|token| token.surely_lasts(usage.operation));
         if lasts && !tokens.is_touched(usage, &line) && tokens.is_surely_granted(usage, &line) {
             verdict.checked += 1;
-            if usage.was == Treated::Refused {
+            if usage.was == TokenOutcome::Refused {
                 let reason = "is refused within its time, though nobody had revoked anything";
                 verdict.violated(usage.token, reason, [line[0].made, usage.operation]);
             }

@@ -49,13 +49,13 @@ struct Policy<'h> {
 pub struct Usage<'h> {
     pub operation: &'h Operation,
     pub token: &'h str,
-    pub was: Treated,
+    pub was: TokenOutcome,
     /// Whether the request needs the policy's rule.
     pub needs_rule: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Treated {
+pub enum TokenOutcome {
     Honoured,
     /// The server refused the client or the request.
     Refused,
@@ -267,13 +267,13 @@ pub(crate) fn is_ok(operation: &Operation) -> bool {
 }
 
 /// The answer's verdict on the client's rights; `None` if there was no answer, or a server error.
-pub(crate) fn treated(operation: &Operation) -> Option<Treated> {
+pub(crate) fn treated(operation: &Operation) -> Option<TokenOutcome> {
     /// This status says nothing about the client's rights.
     const STATUS_TOO_MANY: u16 = 429;
     match operation.outcome {
-        Outcome::Ok(_) => Some(Treated::Honoured),
+        Outcome::Ok(_) => Some(TokenOutcome::Honoured),
         Outcome::Failed { status: STATUS_TOO_MANY } => None,
-        Outcome::Failed { status: 400..500 } => Some(Treated::Refused),
+        Outcome::Failed { status: 400..500 } => Some(TokenOutcome::Refused),
         _ => None,
     }
 }

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use crate::history::Operation;
-use crate::place::METADATA;
+use crate::location::METADATA;
 use crate::register::{Act, Read, Register, Write};
 use crate::verdict::Verdict;
 

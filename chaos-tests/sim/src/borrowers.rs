@@ -13,7 +13,7 @@ use crate::random::Dice;
 use crate::request;
 
 /// How long an answer is waited for.
-const PATIENCE_US: u64 = 30_000_000;
+const TIMEOUT_US: u64 = 30_000_000;
 /// Between two requests of a client.
 const PAUSE_US: (u64, u64) = (50_000, 1_500_000);
 
@@ -25,9 +25,9 @@ pub struct Borrowers {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Wish {
+enum RequestKind {
     User,
-    Return,
+    Revoke,
     /// The password of one of two users that take turns.
     Password,
 }
@@ -35,14 +35,14 @@ enum Wish {
 struct Borrower {
     dice: Dice,
     free_at_us: u64,
-    asked: Option<(Slot, u64, Wish)>,
+    in_flight: Option<(Slot, u64, RequestKind)>,
     /// The lease that it has, to be given back.
     lease: Option<String>,
 }
 
 impl Borrowers {
     pub fn new(count: usize, database: &Arc<SimDatabase>, dice: &mut Dice) -> Self {
-        let borrower = |_| Borrower { dice: dice.split(), free_at_us: 0, asked: None, lease: None };
+        let borrower = |_| Borrower { dice: dice.split(), free_at_us: 0, in_flight: None, lease: None };
         Self { borrowers: (0..count).map(borrower).collect(), database: Arc::clone(database), received: 0 }
     }
 
@@ -52,28 +52,30 @@ impl Borrowers {
     /// A client has got a user that does not exist, or a password that does not hold.
     pub fn step(&mut self, now_us: u64, hosts: &[Host]) -> Result<()> {
         for borrower in &mut self.borrowers {
-            if let Some((slot, asked_us, wish)) = borrower.asked.take() {
+            if let Some((slot, sent_us, kind)) = borrower.in_flight.take() {
                 let Some(answer) = slot.lock().take() else {
-                    if now_us < asked_us + PATIENCE_US {
-                        borrower.asked = Some((slot, asked_us, wish));
+                    if now_us < sent_us + TIMEOUT_US {
+                        borrower.in_flight = Some((slot, sent_us, kind));
                     }
                     continue;
                 };
                 // An answer that took longer than a password lasts may tell one that was replaced meanwhile.
-                if wish == Wish::Password && answer.status == 200 && now_us < asked_us + TWO_USERS.1 * 500_000
+                if kind == RequestKind::Password
+                    && answer.status == 200
+                    && now_us < sent_us + TWO_USERS.1 * 500_000
                 {
-                    let told = request::json_of(&answer)?;
-                    ensure!(self.database.lets_in_with(&told), "a password does not hold: {told}");
+                    let body = request::json_of(&answer)?;
+                    ensure!(self.database.lets_in_with(&body), "a password does not hold: {body}");
                 }
-                if wish == Wish::User && answer.status == 200 {
-                    let told = request::json_of(&answer)?;
-                    let user = told["data"]["username"].as_str().context("no user")?;
+                if kind == RequestKind::User && answer.status == 200 {
+                    let body = request::json_of(&answer)?;
+                    let user = body["data"]["username"].as_str().context("no user")?;
                     ensure!(
                         self.database.has(user),
                         "the user of a new lease does not exist: {}",
-                        told["lease_id"]
+                        body["lease_id"]
                     );
-                    borrower.lease = told["lease_id"].as_str().map(str::to_owned);
+                    borrower.lease = body["lease_id"].as_str().map(str::to_owned);
                     self.received += 1;
                 }
                 borrower.free_at_us = now_us + borrower.dice.range(PAUSE_US.0, PAUSE_US.1);
@@ -86,15 +88,15 @@ impl Borrowers {
             let host = *borrower.dice.pick(&up);
             let lease = borrower.lease.take().filter(|_| borrower.dice.chance(300));
             let read = |path| request::call(&Method::GET, path, &[], &Value::Null);
-            let (wish, call) = match lease {
+            let (kind, call) = match lease {
                 Some(id) => {
                     let body = json!({ "lease_id": id });
-                    (Wish::Return, request::call(&Method::PUT, "sys/leases/revoke", &[], &body)?)
+                    (RequestKind::Revoke, request::call(&Method::PUT, "sys/leases/revoke", &[], &body)?)
                 }
-                None if borrower.dice.chance(300) => (Wish::Password, read("db/static-creds/two")?),
-                None => (Wish::User, read("db/creds/app")?),
+                None if borrower.dice.chance(300) => (RequestKind::Password, read("db/static-creds/two")?),
+                None => (RequestKind::User, read("db/creds/app")?),
             };
-            borrower.asked = Some((host.ask(call), now_us, wish));
+            borrower.in_flight = Some((host.ask(call), now_us, kind));
         }
         Ok(())
     }

@@ -27,14 +27,14 @@ struct Client {
     number: u32,
     dice: Dice,
     free_at_us: u64,
-    asked: Option<Asked>,
+    in_flight: Option<InFlight>,
     /// A named write whose answer was not certain.
     again: Option<(Action, u32)>,
     /// Versions as last heard, by the key's place.
     versions: Vec<u64>,
 }
 
-struct Asked {
+struct InFlight {
     action: Action,
     node_id: u64,
     life: u64,
@@ -49,7 +49,7 @@ impl Clients {
             number,
             dice: dice.split(),
             free_at_us: 0,
-            asked: None,
+            in_flight: None,
             again: None,
             versions: vec![0; keys],
         };
@@ -62,7 +62,7 @@ impl Clients {
     }
 
     pub fn is_idle(&self) -> bool {
-        self.clients.iter().all(|client| client.asked.is_none())
+        self.clients.iter().all(|client| client.in_flight.is_none())
     }
 
     /// Collects the answers that have arrived, and lets the free clients send requests, if `asking`.
@@ -72,7 +72,7 @@ impl Clients {
     pub fn step(&mut self, now_us: u64, hosts: &[Host], asking: bool) -> Result<()> {
         for at in 0..self.clients.len() {
             self.collect(at, now_us, hosts)?;
-            if asking && self.clients[at].asked.is_none() && self.clients[at].free_at_us <= now_us {
+            if asking && self.clients[at].in_flight.is_none() && self.clients[at].free_at_us <= now_us {
                 self.ask(at, now_us, hosts)?;
             }
         }
@@ -99,33 +99,33 @@ impl Clients {
 
     fn collect(&mut self, at: usize, now_us: u64, hosts: &[Host]) -> Result<()> {
         let client = &mut self.clients[at];
-        let Some(asked) = client.asked.take() else { return Ok(()) };
-        let answer = asked.slot.lock().take();
+        let Some(in_flight) = client.in_flight.take() else { return Ok(()) };
+        let answer = in_flight.slot.lock().take();
         let is_there = hosts
             .iter()
-            .any(|host| host.node_id == asked.node_id && host.lives == asked.life && host.is_up());
+            .any(|host| host.node_id == in_flight.node_id && host.lives == in_flight.life && host.is_up());
         let outcome = match answer {
-            Some(answer) => request::outcome(&asked.action, &answer)?,
-            None if is_there && now_us < asked.invoked_us + PATIENCE_US => {
-                client.asked = Some(asked);
+            Some(answer) => request::outcome(&in_flight.action, &answer)?,
+            None if is_there && now_us < in_flight.invoked_us + PATIENCE_US => {
+                client.in_flight = Some(in_flight);
                 return Ok(());
             }
             None => Outcome::Unknown,
         };
-        client.learn(&self.keys, &asked.action, &outcome);
-        let named = matches!(&asked.action, Action::Write { idempotency_key: Some(_), .. });
+        client.learn(&self.keys, &in_flight.action, &outcome);
+        let named = matches!(&in_flight.action, Action::Write { idempotency_key: Some(_), .. });
         let certain = matches!(outcome, Outcome::Ok(_) | Outcome::Failed { status: 400..500 });
-        let repeats = asked.repeats;
+        let repeats = in_flight.repeats;
         // Sometimes a completed write is repeated too, as if its answer had been lost.
         if named && repeats < REPEATS_MAX && (!certain || client.dice.chance(100)) {
-            client.again = Some((asked.action.clone(), repeats + 1));
+            client.again = Some((in_flight.action.clone(), repeats + 1));
         }
         self.history.push(Operation {
             client: client.number,
-            node: asked.node_id as u32,
-            invoked_us: asked.invoked_us,
+            node: in_flight.node_id as u32,
+            invoked_us: in_flight.invoked_us,
             returned_us: now_us,
-            action: asked.action,
+            action: in_flight.action,
             outcome,
         });
         client.free_at_us = now_us + client.dice.range(PAUSE_US.0, PAUSE_US.1);
@@ -145,7 +145,7 @@ impl Clients {
         };
         let slot = host.ask(request::of_action(&action)?);
         let (node_id, life) = (host.node_id, host.lives);
-        client.asked = Some(Asked { action, node_id, life, invoked_us: now_us, slot, repeats });
+        client.in_flight = Some(InFlight { action, node_id, life, invoked_us: now_us, slot, repeats });
         Ok(())
     }
 }

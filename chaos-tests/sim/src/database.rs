@@ -84,8 +84,8 @@ impl SimDatabase {
     }
 
     /// Whether one can log in with the answer of [`one_users_password`].
-    pub fn lets_in_with(&self, told: &Value) -> bool {
-        let text = |field: &str| told["data"][field].as_str().unwrap_or_default();
+    pub fn lets_in_with(&self, body: &Value) -> bool {
+        let text = |field: &str| body["data"][field].as_str().unwrap_or_default();
         self.lets_in(text("username"), text("password"))
     }
 

@@ -1,7 +1,7 @@
 //! Chooses faults and their times by the seed.
 
 use crate::host::{Host, Settings};
-use crate::net::{Net, Weather};
+use crate::net::{Conditions, Net};
 use crate::random::Dice;
 
 /// Between two faults.
@@ -100,7 +100,7 @@ impl Schedule {
     ) -> anyhow::Result<()> {
         match undo {
             Undo::Heal => net.heal(),
-            Undo::FairWeather => net.set_weather(Weather::FAIR),
+            Undo::FairWeather => net.set_weather(Conditions::FAIR),
             Undo::Start(node_id) => {
                 for host in hosts.iter_mut().filter(|host| host.node_id == node_id && !host.is_up()) {
                     host.start(settings, now_us)?;
@@ -189,7 +189,7 @@ impl Schedule {
 
     fn storm(&mut self, until: u64, net: &Net) {
         let slowest = self.dice.range(2_000, 120_000);
-        net.set_weather(Weather {
+        net.set_weather(Conditions {
             delay_us: (100, slowest),
             lost_in_thousand: self.dice.range(0, 80),
             breaking_in_million: self.dice.range(0, 5_000),

@@ -41,14 +41,14 @@ type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 /// How the network is at the moment.
 #[derive(Debug, Clone, Copy)]
-pub struct Weather {
+pub struct Conditions {
     pub delay_us: (u64, u64),
     pub lost_in_thousand: u64,
     /// Frames that break their connection.
     pub breaking_in_million: u64,
 }
 
-impl Weather {
+impl Conditions {
     pub const FAIR: Self = Self { delay_us: (100, 2_000), lost_in_thousand: 0, breaking_in_million: 0 };
 }
 
@@ -67,7 +67,7 @@ pub struct Net(Mutex<State>);
 struct State {
     now_us: u64,
     dice: Dice,
-    weather: Weather,
+    conditions: Conditions,
     trace: Trace,
     /// Pairs of sender and receiver between which nothing passes.
     blocked: BTreeSet<(u64, u64)>,
@@ -95,7 +95,7 @@ enum Direction {
     Back,
 }
 
-enum Parcel {
+enum Packet {
     Open(Box<request::Parts>),
     Head(Box<response::Parts>),
     Data(Frame<Bytes>),
@@ -122,7 +122,7 @@ struct Call {
 
 #[derive(Default)]
 struct Line {
-    parcels: VecDeque<(u64, Parcel)>,
+    parcels: VecDeque<(u64, Packet)>,
     last_us: u64,
 }
 
@@ -138,7 +138,7 @@ impl Net {
         Arc::new(Self(Mutex::new(State {
             now_us: 0,
             dice,
-            weather: Weather::FAIR,
+            conditions: Conditions::FAIR,
             trace: Trace::default(),
             blocked: BTreeSet::new(),
             frozen: BTreeSet::new(),
@@ -158,8 +158,8 @@ impl Net {
         Arc::new(Transport { net: Arc::clone(self), node_id })
     }
 
-    pub fn set_weather(&self, weather: Weather) {
-        self.0.lock().weather = weather;
+    pub fn set_weather(&self, conditions: Conditions) {
+        self.0.lock().conditions = conditions;
     }
 
     pub fn block(&self, from: u64, to: u64) {
@@ -228,7 +228,7 @@ impl Net {
         let (net, services) = (Arc::clone(self), up.services.clone());
         let task = up.runtime.spawn(async move {
             let (head, body) = services.answer(from, request).await.into_parts();
-            net.send(call, Direction::Back, Parcel::Head(Box::new(head)));
+            net.send(call, Direction::Back, Packet::Head(Box::new(head)));
             net.pump(call, Direction::Back, body).await;
         });
         if let Some(call) = self.0.lock().calls.get_mut(&call) {
@@ -241,25 +241,25 @@ impl Net {
         let mut frames = frames_of(body);
         while let Some(frame) = frames.next().await {
             match frame {
-                Some(frame) => self.send(call, direction, Parcel::Data(frame)),
-                None => return self.send(call, direction, Parcel::Reset),
+                Some(frame) => self.send(call, direction, Packet::Data(frame)),
+                None => return self.send(call, direction, Packet::Reset),
             }
         }
-        self.send(call, direction, Parcel::End);
+        self.send(call, direction, Packet::End);
     }
 
-    fn send(&self, id: u64, direction: Direction, parcel: Parcel) {
+    fn send(&self, id: u64, direction: Direction, packet: Packet) {
         let mut state = self.0.lock();
         let delay_us = state.delay();
-        let State { now_us, calls, due, dice, weather, .. } = &mut *state;
+        let State { now_us, calls, due, dice, conditions, .. } = &mut *state;
         let Some(call) = calls.get_mut(&id) else { return };
-        if dice.range(0, 1_000_000) < weather.breaking_in_million {
+        if dice.range(0, 1_000_000) < conditions.breaking_in_million {
             call.breaks_at.get_or_insert(*now_us + delay_us);
         }
         let line = if direction == Direction::There { &mut call.there } else { &mut call.back };
         let at = (*now_us + delay_us).max(line.last_us + 1);
         line.last_us = at;
-        line.parcels.push_back((at, parcel));
+        line.parcels.push_back((at, packet));
         due.insert((at, id, direction));
     }
 
@@ -293,7 +293,7 @@ impl Net {
             state.calls.insert(id, call);
             id
         };
-        self.send(id, Direction::There, Parcel::Open(Box::new(parts)));
+        self.send(id, Direction::There, Packet::Open(Box::new(parts)));
         (id, told, response)
     }
 
@@ -334,8 +334,8 @@ impl Net {
 
 impl State {
     fn delay(&mut self) -> u64 {
-        let (low, high) = self.weather.delay_us;
-        let lost = self.dice.chance(self.weather.lost_in_thousand);
+        let (low, high) = self.conditions.delay_us;
+        let lost = self.dice.chance(self.conditions.lost_in_thousand);
         self.dice.range(low, high) + if lost { self.dice.range(LOSS_US.0, LOSS_US.1) } else { 0 }
     }
 
@@ -388,13 +388,13 @@ impl State {
         if line.parcels.front().is_none_or(|(at, _)| *at > self.now_us) {
             return;
         }
-        let Some((_, parcel)) = line.parcels.pop_front() else { return };
+        let Some((_, packet)) = line.parcels.pop_front() else { return };
         if let Some((at, _)) = line.parcels.front() {
             self.due.insert((*at, id, direction));
         }
         self.frames += 1;
-        let bytes = match &parcel {
-            Parcel::Data(frame) => frame.data_ref().map_or(0, Bytes::len) as u64,
+        let bytes = match &packet {
+            Packet::Data(frame) => frame.data_ref().map_or(0, Bytes::len) as u64,
             _ => 0,
         };
         // Without the size: that of a certificate's signature is chance from the kernel, and stands
@@ -402,8 +402,8 @@ impl State {
         self.trace.note(&[id, self.now_us, direction as u64]);
         let now_us = self.now_us;
         tracing::trace!(now_us, id, from, to, purpose = call.purpose, ?direction, bytes, "a frame arrives");
-        match (direction, parcel) {
-            (Direction::There, Parcel::Open(parts)) => {
+        match (direction, packet) {
+            (Direction::There, Packet::Open(parts)) => {
                 let Some(up) = up else {
                     call.breaks_at = Some(self.now_us);
                     return;
@@ -412,18 +412,18 @@ impl State {
                 let request = Request::from_parts(*parts, body);
                 acts.push(Act::Spawn { up, from: call.from, call: id, request });
             }
-            (Direction::There, Parcel::Data(frame)) => call.request.push(frame),
-            (Direction::There, Parcel::End) => call.request.finish(),
+            (Direction::There, Packet::Data(frame)) => call.request.push(frame),
+            (Direction::There, Packet::End) => call.request.finish(),
             (Direction::There, _) => {
                 if let Some(call) = self.calls.remove(&id) {
                     acts.push(Act::Drop(call));
                 }
             }
-            (Direction::Back, Parcel::Head(parts)) => {
+            (Direction::Back, Packet::Head(parts)) => {
                 let _gone = call.head.take().map(|head| head.send(Ok(*parts)));
             }
-            (Direction::Back, Parcel::Data(frame)) => call.response.push(frame),
-            (Direction::Back, Parcel::End) => {
+            (Direction::Back, Packet::Data(frame)) => call.response.push(frame),
+            (Direction::Back, Packet::End) => {
                 call.response.finish();
                 self.snapshots += u64::from(call.purpose == Purpose::Snapshot as u8);
                 self.calls.remove(&id);
@@ -507,6 +507,6 @@ struct Caller {
 impl Drop for Caller {
     fn drop(&mut self) {
         self.pump.abort();
-        self.net.send(self.call, Direction::There, Parcel::Reset);
+        self.net.send(self.call, Direction::There, Packet::Reset);
     }
 }

@@ -98,14 +98,14 @@ pub fn outcome(action: &Action, answer: &Answer) -> Result<Outcome> {
     }
     let data = &body["data"];
     let stale_for_ms = answer.stale_for.map(|age| age.as_millis() as u64);
-    let mut told = history::Answer { index: answer.index, stale_for_ms, ..history::Answer::default() };
+    let mut observed = history::Answer { index: answer.index, stale_for_ms, ..history::Answer::default() };
     match action {
         Action::Read { .. } => {
-            told.value = data["data"]["value"].as_u64();
-            told.version = data["metadata"]["version"].as_u64();
+            observed.value = data["data"]["value"].as_u64();
+            observed.version = data["metadata"]["version"].as_u64();
         }
-        Action::Write { .. } => told.version = data["version"].as_u64(),
+        Action::Write { .. } => observed.version = data["version"].as_u64(),
         _ => {}
     }
-    Ok(Outcome::Ok(told))
+    Ok(Outcome::Ok(observed))
 }

@@ -5,7 +5,7 @@
 
 use conclave_oracle::access::{Access, Use};
 use conclave_oracle::history::{Action, Answer, Outcome};
-use conclave_oracle::place::Place;
+use conclave_oracle::location::Location;
 use serde_json::Value;
 
 /// For a request that never reached a server.
@@ -73,13 +73,13 @@ fn read_answer(action: &Action, raw: &Raw) -> Answer {
         ..Answer::default()
     };
     match action {
-        Action::Read { key, .. } => match Place::of(key) {
-            Place::Plain { .. } => answer.value = data["value"].as_u64(),
-            Place::Metadata { .. } => {
+        Action::Read { key, .. } => match Location::of(key) {
+            Location::Plain { .. } => answer.value = data["value"].as_u64(),
+            Location::Metadata { .. } => {
                 let note = data["custom_metadata"]["note"].as_str();
                 answer.value = note.and_then(|note| note.parse().ok());
             }
-            Place::Versioned { .. } | Place::Fleeting { .. } => {
+            Location::Versioned { .. } | Location::Fleeting { .. } => {
                 answer.value = data["data"]["value"].as_u64();
                 answer.version = data["metadata"]["version"].as_u64();
             }

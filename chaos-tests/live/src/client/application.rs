@@ -53,19 +53,19 @@ pub struct Application {
     id: u32,
     connection: Connection,
     agent: Arc<Agent>,
-    known: Known,
+    known: Versions,
 }
 
 /// Versions of the application's secret.
 #[derive(Default)]
-struct Known {
+struct Versions {
     /// The last one that was certainly written.
     written: u64,
     /// The last one that the agent has given.
     read: u64,
 }
 
-impl Known {
+impl Versions {
     /// The violation in this answer, if there is one. `written`: the version that was there for certain when the read began.
     fn judge(&mut self, written: u64, status: Option<u16>, is_stale: bool, body: &Value) -> Option<String> {
         let version = body["data"]["metadata"]["version"].as_u64().unwrap_or_default();
@@ -87,7 +87,7 @@ impl Known {
 impl Application {
     pub fn new(id: u32, shared: Arc<Shared>, agent: Arc<Agent>, seed: u64) -> anyhow::Result<Self> {
         let connection = Connection::new(id, shared, seed, FIRST_APPLICATION + u64::from(id))?;
-        Ok(Self { id, connection, agent, known: Known::default() })
+        Ok(Self { id, connection, agent, known: Versions::default() })
     }
 
     fn secret(&self) -> String {
@@ -129,7 +129,7 @@ impl Witness for Application {
 
     /// It has another secret from now on.
     fn forget(&mut self) {
-        self.known = Known::default();
+        self.known = Versions::default();
     }
 
     async fn act(&mut self) {
@@ -144,7 +144,7 @@ mod tests {
     #[test]
     fn a_failed_read_and_an_old_answer_that_is_not_marked_are_violations() {
         let answer = |version: u64| json!({"data": {"metadata": {"version": version}}});
-        let mut known = Known::default();
+        let mut known = Versions::default();
         assert!(known.judge(0, Some(404), false, &Value::Null).is_none(), "there was none yet");
         assert!(known.judge(3, Some(200), false, &answer(3)).is_none());
         assert!(known.judge(4, Some(200), true, &answer(3)).is_none(), "it is marked");

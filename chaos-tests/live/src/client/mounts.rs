@@ -1,6 +1,6 @@
 //! Creates the secrets engines and login methods that the clients work with.
 
-use conclave_oracle::place::{FLEETING, PLAIN};
+use conclave_oracle::location::{FLEETING, PLAIN};
 use reqwest::Method;
 use serde_json::json;
 

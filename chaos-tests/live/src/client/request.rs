@@ -1,7 +1,7 @@
 //! An action as a request of the HTTP API.
 
 use conclave_oracle::history::{Action, Freshness};
-use conclave_oracle::place::{FLEETING, PLAIN, Place};
+use conclave_oracle::location::{FLEETING, Location, PLAIN};
 use conclave_oracle::versions::KEPT_LEAST;
 use reqwest::{Client, Method, RequestBuilder};
 use serde_json::json;
@@ -22,12 +22,12 @@ pub fn request(http: &Client, node_url: &str, action: &Action) -> RequestBuilder
             }
         }
         Action::Write { key, value, cas, idempotency_key } => {
-            let body = match Place::of(key) {
-                Place::Plain { .. } => json!({ "value": value }),
-                Place::Metadata { .. } => {
+            let body = match Location::of(key) {
+                Location::Plain { .. } => json!({ "value": value }),
+                Location::Metadata { .. } => {
                     json!({"custom_metadata": {"note": value.to_string()}, "max_versions": KEPT_LEAST})
                 }
-                Place::Versioned { .. } | Place::Fleeting { .. } => {
+                Location::Versioned { .. } | Location::Fleeting { .. } => {
                     let options = cas.map_or_else(|| json!({}), |version| json!({ "cas": version }));
                     json!({"data": {"value": value}, "options": options})
                 }
@@ -55,11 +55,11 @@ pub fn request(http: &Client, node_url: &str, action: &Action) -> RequestBuilder
 }
 
 fn data(key: &str) -> String {
-    match Place::of(key) {
-        Place::Versioned { path } => format!("{VERSIONED_MOUNT}/data/{path}"),
-        Place::Plain { path } => format!("{PLAIN}/{path}"),
-        Place::Metadata { path } => format!("{VERSIONED_MOUNT}/metadata/{path}"),
-        Place::Fleeting { after_ms, path } => format!("{FLEETING}{after_ms}/data/{path}"),
+    match Location::of(key) {
+        Location::Versioned { path } => format!("{VERSIONED_MOUNT}/data/{path}"),
+        Location::Plain { path } => format!("{PLAIN}/{path}"),
+        Location::Metadata { path } => format!("{VERSIONED_MOUNT}/metadata/{path}"),
+        Location::Fleeting { after_ms, path } => format!("{FLEETING}{after_ms}/data/{path}"),
     }
 }
 
@@ -69,8 +69,8 @@ fn of_versions(what: &str, key: &str) -> String {
 }
 
 fn names(folder: &str) -> String {
-    match Place::of(folder) {
-        Place::Plain { path } => format!("{PLAIN}/{path}"),
+    match Location::of(folder) {
+        Location::Plain { path } => format!("{PLAIN}/{path}"),
         _ => format!("{VERSIONED_MOUNT}/metadata/{folder}"),
     }
 }

@@ -23,13 +23,13 @@ const LIST_AGAIN: &str = "conclave/list-again";
 pub struct Watcher {
     id: u32,
     connection: Connection,
-    told: Told,
+    told: WatchState,
     stream: Option<Stream>,
 }
 
 /// What the watcher knows of its secret.
 #[derive(Default)]
-struct Told {
+struct WatchState {
     /// The version that the last event was about; 0: any may be the next.
     version: u64,
     /// The last version that was certainly written, and when.
@@ -45,7 +45,7 @@ struct Stream {
     began: Instant,
 }
 
-impl Told {
+impl WatchState {
     /// The violation in this event, if there is one.
     fn judge(&mut self, event: &Value) -> Option<String> {
         if event["data"]["event_type"] == LIST_AGAIN {
@@ -72,7 +72,7 @@ impl Told {
 impl Watcher {
     pub fn new(id: u32, shared: Arc<Shared>, seed: u64) -> anyhow::Result<Self> {
         let connection = Connection::new(id, shared, seed, FIRST_WATCHER + u64::from(id))?;
-        Ok(Self { id, connection, told: Told::default(), stream: None })
+        Ok(Self { id, connection, told: WatchState::default(), stream: None })
     }
 
     fn secret(&self) -> String {
@@ -136,7 +136,7 @@ impl Witness for Watcher {
 
     /// It watches another secret from now on.
     fn forget(&mut self) {
-        (self.told, self.stream) = (Told::default(), None);
+        (self.told, self.stream) = (WatchState::default(), None);
     }
 
     async fn act(&mut self) {
@@ -151,7 +151,7 @@ mod tests {
     #[test]
     fn versions_are_told_once_and_in_order() {
         let event = |version: u64| json!({"data": {"event_type": "t", "event": {"metadata": {"current_version": version.to_string()}}}});
-        let mut told = Told::default();
+        let mut told = WatchState::default();
         for (version, is_wrong) in [(4, false), (5, false), (5, true), (6, false), (8, true), (9, false)] {
             assert_eq!(told.judge(&event(version)).is_some(), is_wrong, "{version}");
         }
@@ -162,7 +162,7 @@ mod tests {
     #[test]
     fn a_version_that_is_never_told_is_noticed() {
         let long_ago = Instant::now().checked_sub(2 * TOLD_WITHIN).unwrap();
-        let mut told = Told { version: 3, written: Some((4, long_ago)), id: None };
+        let mut told = WatchState { version: 3, written: Some((4, long_ago)), id: None };
         assert!(told.judge_silence(Instant::now()).is_none(), "the stream has just begun");
         assert!(told.judge_silence(long_ago).is_some());
         assert!(told.judge_silence(long_ago).is_none(), "it is said once");

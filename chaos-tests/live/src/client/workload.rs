@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::atomic::Ordering;
 
 use conclave_oracle::history::{Action, Freshness};
-use conclave_oracle::place::{FLEETING, METADATA, PLAIN};
+use conclave_oracle::location::{FLEETING, METADATA, PLAIN};
 
 use super::{LASTS_MS, Shared};
 use crate::random::Random;

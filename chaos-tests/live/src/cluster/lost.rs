@@ -11,23 +11,27 @@ use crate::disk::zero_fill;
 const SNAPSHOT_FORCE: &str = "sys/storage/raft/snapshot-force";
 
 /// The keys of a cluster that is gone.
-pub struct Heirs(Keys);
+pub struct RecoveryKeys(Keys);
 
 impl Cluster {
     /// Ends all nodes and removes their data. Returns the keys that can open a backup of it.
-    pub async fn lose(&self) -> anyhow::Result<Heirs> {
+    pub async fn lose(&self) -> anyhow::Result<RecoveryKeys> {
         for node in 0..self.nodes() {
             self.wipe(node).await?;
             let log = self.audit_log(node);
             zero_fill(&log)?;
             std::fs::remove_file(log)?;
         }
-        Ok(Heirs(self.keys.lock().clone()))
+        Ok(RecoveryKeys(self.keys.lock().clone()))
     }
 
     /// Makes another cluster of the nodes, restores the backup there, and unseals it with the keys
     /// of the lost cluster. Returns whether that was possible.
-    pub async fn begin_anew(&self, backup: &[u8], Heirs(keys): Heirs) -> anyhow::Result<bool> {
+    pub async fn restore_into_new_cluster(
+        &self,
+        backup: &[u8],
+        RecoveryKeys(keys): RecoveryKeys,
+    ) -> anyhow::Result<bool> {
         self.begin().await?;
         let restored = self.api(0).restore_at(SNAPSHOT_FORCE, backup).await?;
         *self.keys.lock() = keys;

@@ -1,10 +1,10 @@
 //! Real servers, each in its namespace: made into a cluster, broken, and mended.
 
 mod api;
+mod bootstrap;
 mod condition;
 mod crash;
 mod environment;
-mod found;
 mod lost;
 mod member;
 mod process;
@@ -53,7 +53,7 @@ const SNAPSHOTS: (&str, &str) = ("500", "100");
 const CRASH_SNAPSHOTS: (&str, &str) = ("60", "10");
 
 /// A cluster's settings besides its network.
-pub struct Needs {
+pub struct ClusterOptions {
     pub disks: Disks,
     pub environment: Vec<Variable>,
     pub bends_clocks: bool,

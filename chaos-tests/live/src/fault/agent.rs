@@ -7,7 +7,7 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 
 use super::quorum::NoQuorum;
-use super::{Fault, Kind, Noted, Scene};
+use super::{Fault, Kind, Observations, Scene};
 use crate::agents::Observer;
 
 /// The quorum stays away until the files are back, at most so long: enough for the oracle to decide.
@@ -87,7 +87,7 @@ impl Fault for AgentFault {
         }
     }
 
-    fn noted(&mut self) -> Noted {
+    fn noted(&mut self) -> Observations {
         self.outage.as_mut().map(NoQuorum::noted).unwrap_or_default()
     }
 }

@@ -10,7 +10,7 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use tokio::task::JoinHandle;
 
-use super::{Fault, Kind, Noted, Scene};
+use super::{Fault, Kind, Observations, Scene};
 use crate::clocks::Clocks;
 use crate::cluster::Api;
 use crate::random::Random;
@@ -84,7 +84,7 @@ impl Fault for Clock {
         self.seen_off_ms.map(drop).ok_or_else(|| "the node never told a wrong time".to_owned())
     }
 
-    fn noted(&mut self) -> Noted {
+    fn noted(&mut self) -> Observations {
         let met = self.seen_off_ms.map(|off_ms| {
             let how_far = match off_ms.unsigned_abs() {
                 HOUR_MS.. => "more than an hour",
@@ -95,7 +95,7 @@ impl Fault for Clock {
             let way = if off_ms > 0 { "ahead" } else { "behind" };
             format!("a node's clock was {how_far} {way}")
         });
-        Noted { met: met.into_iter().collect(), ..Noted::default() }
+        Observations { met: met.into_iter().collect(), ..Observations::default() }
     }
 }
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 
-use super::{Fault, Kind, Noted, Scene};
+use super::{Fault, Kind, Observations, Scene};
 use crate::cluster::Health;
 use crate::disk::damage::{PARTS, WAYS, Way, copy, damage, same};
 use crate::random::Random;
@@ -143,10 +143,10 @@ impl Fault for Damage {
         }
     }
 
-    fn noted(&mut self) -> Noted {
+    fn noted(&mut self) -> Observations {
         let hit = self.hit.as_ref().map(|hit| format!(" ({hit})")).unwrap_or_default();
         let met = (self.kind != Kind::Wipe && self.undone.is_none())
             .then(|| format!("a server {}{hit}", self.answer));
-        Noted { met: met.into_iter().collect(), ..Noted::default() }
+        Observations { met: met.into_iter().collect(), ..Observations::default() }
     }
 }

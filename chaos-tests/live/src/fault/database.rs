@@ -4,20 +4,20 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 
 use super::{Fault, Kind, Scene};
-use crate::database::Deed;
+use crate::database::Control;
 
 pub struct DatabaseFault {
-    begins: Deed,
-    ends: Deed,
+    begins: Control,
+    ends: Control,
     met: bool,
 }
 
 impl DatabaseFault {
     pub fn new(kind: Kind) -> Self {
         let (begins, ends) = match kind {
-            Kind::DatabaseHangs => (Deed::Pause, Deed::Resume),
-            Kind::DatabaseFull => (Deed::Fill, Deed::Free),
-            _ => (Deed::Kill, Deed::Start),
+            Kind::DatabaseHangs => (Control::Pause, Control::Resume),
+            Kind::DatabaseFull => (Control::Fill, Control::Free),
+            _ => (Control::Kill, Control::Start),
         };
         Self { begins, ends, met: false }
     }

@@ -164,7 +164,7 @@ impl Scene<'_> {
 
 /// A fault's own observations.
 #[derive(Debug, Default)]
-pub struct Noted {
+pub struct Observations {
     /// What must not be.
     pub violations: Vec<String>,
     /// Notable events, in a few words that are counted.
@@ -183,8 +183,8 @@ pub trait Fault: Send {
     fn exercised(&self) -> Result<(), String>;
 
     /// Called once, after its end.
-    fn noted(&mut self) -> Noted {
-        Noted::default()
+    fn noted(&mut self) -> Observations {
+        Observations::default()
     }
 }
 

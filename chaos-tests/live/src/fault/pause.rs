@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 
-use super::{Aim, Fault, Noted, Scene};
+use super::{Aim, Fault, Observations, Scene};
 
 /// After so long without its leader a cluster has another, on a busy machine too.
 const ELECTION: Duration = Duration::from_secs(3);
@@ -57,8 +57,8 @@ impl Fault for Pause {
         Ok(())
     }
 
-    fn noted(&mut self) -> Noted {
+    fn noted(&mut self) -> Observations {
         let met = self.followed.then(|| "a paused leader woke up and another led".to_owned());
-        Noted { met: met.into_iter().collect(), ..Noted::default() }
+        Observations { met: met.into_iter().collect(), ..Observations::default() }
     }
 }

@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 use reqwest::Method;
 use serde_json::json;
 
-use super::{Fault, Noted, Scene};
+use super::{Fault, Observations, Scene};
 use crate::cluster::Probe;
 use crate::net::Cuts;
 use crate::node::name;
@@ -34,12 +34,12 @@ pub struct NoQuorum {
     way: Way,
     lost: Vec<usize>,
     asked: usize,
-    noted: Noted,
+    noted: Observations,
 }
 
 impl Default for NoQuorum {
     fn default() -> Self {
-        Self { way: Way::Kill, lost: Vec::new(), asked: 0, noted: Noted::default() }
+        Self { way: Way::Kill, lost: Vec::new(), asked: 0, noted: Observations::default() }
     }
 }
 
@@ -137,7 +137,7 @@ impl Fault for NoQuorum {
         if self.asked == 0 { Err("nobody was left to be asked".to_owned()) } else { Ok(()) }
     }
 
-    fn noted(&mut self) -> Noted {
+    fn noted(&mut self) -> Observations {
         self.noted.met.push(format!("the quorum was lost by {:?}", self.way).to_lowercase());
         std::mem::take(&mut self.noted)
     }

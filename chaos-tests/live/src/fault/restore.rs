@@ -17,7 +17,7 @@ use conclave_oracle::history::{Operation, Outcome};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 
-use super::{Fault, Noted, Scene};
+use super::{Fault, Observations, Scene};
 use crate::cluster::SNAPSHOT;
 use crate::invariant::{audit_logs, serves};
 
@@ -31,7 +31,7 @@ pub struct Restore {
     saved: bool,
     restored: bool,
     compared: bool,
-    noted: Noted,
+    noted: Observations,
 }
 
 impl Restore {
@@ -62,7 +62,7 @@ impl Restore {
             let heirs = scene.cluster.lose().await?;
             shared.indexes.begin_cluster();
             shared.gate.open();
-            self.restored = scene.cluster.begin_anew(&snapshot, heirs).await?;
+            self.restored = scene.cluster.restore_into_new_cluster(&snapshot, heirs).await?;
         } else {
             shared.gate.open();
             self.restored = matches!(api.restore(&snapshot).await, Ok(200..300));
@@ -119,7 +119,7 @@ impl Fault for Restore {
         }
     }
 
-    fn noted(&mut self) -> Noted {
+    fn noted(&mut self) -> Observations {
         std::mem::take(&mut self.noted)
     }
 }

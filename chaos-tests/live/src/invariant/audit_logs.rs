@@ -18,7 +18,7 @@ const ANCHORS: &str = "anchors.json";
 const TRIES: u32 = 3;
 const TRY_PAUSE: Duration = Duration::from_secs(2);
 /// Most findings of one audit log that are reported.
-const TOLD_MAX: usize = 5;
+const REPORTED_MAX: usize = 5;
 
 /// The number of verified lines, and the violations.
 #[derive(Debug, Default)]
@@ -73,7 +73,7 @@ impl Verified {
             return;
         }
         let findings = report["findings"].as_array().map_or(&[][..], Vec::as_slice);
-        let told = findings.iter().take(TOLD_MAX);
+        let told = findings.iter().take(REPORTED_MAX);
         let told = told.map(|found| {
             format!("line {}: {}", found["line"], found["sentence"].as_str().unwrap_or_default())
         });

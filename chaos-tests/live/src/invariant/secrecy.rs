@@ -6,7 +6,7 @@ use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
-use conclave_oracle::place::PLAIN;
+use conclave_oracle::location::PLAIN;
 use reqwest::Method;
 use serde_json::json;
 

@@ -24,7 +24,7 @@ mod tests;
 use std::collections::BTreeMap;
 
 use self::problem::Problem;
-use self::search::{Found, search};
+use self::search::{SearchResult, search};
 use crate::history::Operation;
 use crate::register::Register;
 use crate::verdict::Verdict;
@@ -54,12 +54,12 @@ pub fn check_within(registers: &BTreeMap<&str, Register<'_>>, steps_max: u64) ->
         let problem = Problem::of(register);
         verdict.checked += problem.steps.len();
         match search(&problem, steps_max).0 {
-            Found::Order => {}
-            Found::Exhausted => {
+            SearchResult::Order => {}
+            SearchResult::Exhausted => {
                 verdict
                     .undecided(register.key, format!("no order was found or excluded in {steps_max} steps"));
             }
-            Found::NoOrder => {
+            SearchResult::NoOrder => {
                 let (reason, shown) = match verdict.violations.len() {
                     0..SHRUNK_MAX => explanation(register),
                     _ => ("no order explains the answers".to_owned(), Vec::new()),

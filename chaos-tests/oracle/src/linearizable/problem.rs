@@ -42,11 +42,11 @@ pub struct Step {
     pub invoked_us: u64,
     /// `u64::MAX` never occurs here: what has no such end need not be placed.
     pub returned_us: u64,
-    pub what: What,
+    pub what: StepKind,
 }
 
 #[derive(Debug, Clone, Copy)]
-pub enum What {
+pub enum StepKind {
     /// `value`: none if no linearizable read returned it. `before`: the version that must be the current one.
     Write {
         value: Option<u64>,
@@ -102,7 +102,7 @@ pub struct Problem {
     pub destroys: HashMap<u64, u64>,
 }
 
-impl What {
+impl StepKind {
     /// The version beyond which it can no longer be placed.
     pub fn needs(&self) -> u64 {
         match self {
@@ -122,8 +122,10 @@ impl Problem {
         for write in &register.writes {
             if let Some(returned_us) = write.effective_by_us() {
                 let told = write.acknowledged_version.or(write.seen.and_then(|seen| seen.version));
-                let what =
-                    What::Write { value: write.seen.map(|_| write.value), before: required(write.cas, told) };
+                let what = StepKind::Write {
+                    value: write.seen.map(|_| write.value),
+                    before: required(write.cas, told),
+                };
                 problem.steps.push(Step { invoked_us: write.invoked_us, returned_us, what });
             } else if let Some(cas) = write.cas {
                 let earliest = problem.cas_fillers.entry(cas).or_insert(write.invoked_us);
@@ -136,13 +138,17 @@ impl Problem {
             let invoked_us = mark.invoked_us;
             match (mark.acknowledged_us, mark.act) {
                 (Some(returned_us), Act::Delete) => {
-                    problem.steps.push(Step { invoked_us, returned_us, what: What::Delete });
+                    problem.steps.push(Step { invoked_us, returned_us, what: StepKind::Delete });
                 }
                 (Some(returned_us), Act::Undelete { version }) => {
-                    problem.steps.push(Step { invoked_us, returned_us, what: What::Undelete { version } });
+                    problem.steps.push(Step {
+                        invoked_us,
+                        returned_us,
+                        what: StepKind::Undelete { version },
+                    });
                 }
                 (Some(returned_us), Act::Destroy { version }) => {
-                    problem.steps.push(Step { invoked_us, returned_us, what: What::Destroy { version } });
+                    problem.steps.push(Step { invoked_us, returned_us, what: StepKind::Destroy { version } });
                 }
                 (None, Act::Destroy { version }) => {
                     let earliest = problem.destroys.entry(version).or_insert(invoked_us);
@@ -158,7 +164,7 @@ impl Problem {
             problem.steps.push(Step {
                 invoked_us: read.operation.invoked_us,
                 returned_us: read.operation.returned_us,
-                what: What::Read { value: read.value, version: read.version },
+                what: StepKind::Read { value: read.value, version: read.version },
             });
         }
         problem.stop();
@@ -169,8 +175,10 @@ impl Problem {
     fn stop(&mut self) {
         for step in &self.steps {
             match step.what {
-                What::Read { value: None, version: Some(version) } => self.stops.push(version),
-                What::Undelete { version } | What::Destroy { version } => self.stops.extend(around(version)),
+                StepKind::Read { value: None, version: Some(version) } => self.stops.push(version),
+                StepKind::Undelete { version } | StepKind::Destroy { version } => {
+                    self.stops.extend(around(version))
+                }
                 _ => {}
             }
         }
@@ -189,7 +197,7 @@ impl Problem {
         self.needed_from = vec![u64::MAX; self.steps.len() + 1];
         for (at, step) in self.steps.iter().enumerate().rev() {
             self.needed_from[at] = self.needed_from[at + 1].min(step.what.needs());
-            if let What::Read { value: Some(value), .. } = step.what {
+            if let StepKind::Read { value: Some(value), .. } = step.what {
                 let at = u32::try_from(at).expect("a register has fewer operations than 2^32");
                 self.last_read.entry(value).or_insert(at);
             }

@@ -7,11 +7,11 @@
 
 use std::collections::HashMap;
 
-use super::problem::{Problem, What};
+use super::problem::{Problem, StepKind};
 use super::state::{Content, State, Used};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Found {
+pub enum SearchResult {
     Order,
     NoOrder,
     /// The budget was used up before either was certain.
@@ -21,13 +21,13 @@ pub enum Found {
 #[derive(Debug)]
 pub struct Search<'p> {
     problem: &'p Problem,
-    seen: HashMap<(Taken, Content), Vec<Used>>,
+    seen: HashMap<(StepSet, Content), Vec<Used>>,
     steps_left: u64,
 }
 
 /// The steps before `frontier` without `skipped`.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-struct Taken {
+struct StepSet {
     frontier: u32,
     skipped: Vec<u32>,
 }
@@ -42,7 +42,7 @@ struct Next {
 }
 
 /// Whether `problem` has an order, in at most `budget` places; and how many of these are left.
-pub fn search(problem: &Problem, budget: u64) -> (Found, u64) {
+pub fn search(problem: &Problem, budget: u64) -> (SearchResult, u64) {
     assert!(u32::try_from(problem.steps.len()).is_ok(), "a register has fewer operations than 2^32");
     let mut search = Search { problem, seen: HashMap::new(), steps_left: budget };
     let found = search.run();
@@ -50,17 +50,17 @@ pub fn search(problem: &Problem, budget: u64) -> (Found, u64) {
 }
 
 impl Search<'_> {
-    fn run(&mut self) -> Found {
-        let mut open = vec![(Taken { frontier: 0, skipped: Vec::new() }, State::EMPTY)];
+    fn run(&mut self) -> SearchResult {
+        let mut open = vec![(StepSet { frontier: 0, skipped: Vec::new() }, State::EMPTY)];
         let mut after = Vec::new();
         while let Some((mut taken, state)) = open.pop() {
             if self.steps_left == 0 {
-                return Found::Exhausted;
+                return SearchResult::Exhausted;
             }
             self.steps_left -= 1;
             let (next, state) = self.settle(&mut taken, state);
             if taken.skipped.is_empty() && taken.frontier as usize == self.problem.steps.len() {
-                return Found::Order;
+                return SearchResult::Order;
             }
             if state.version() > next.needed || !self.is_new(&taken, state) {
                 continue;
@@ -80,7 +80,7 @@ impl Search<'_> {
             // The last is tried first.
             open[first..].reverse();
         }
-        Found::NoOrder
+        SearchResult::NoOrder
     }
 
     /// A value that is still to be read must not be replaced, since no write writes it again, nor
@@ -97,7 +97,7 @@ impl Search<'_> {
     /// - Without versions, a write that no read returned, if the register holds something that no
     ///   read returns any more. Wherever an order has it later, what follows there replaces it
     ///   unseen; and here it replaces nothing that is missed.
-    fn settle(&self, taken: &mut Taken, mut state: State) -> (Next, State) {
+    fn settle(&self, taken: &mut StepSet, mut state: State) -> (Next, State) {
         if !self.problem.versioned {
             state = state.without_version();
         }
@@ -109,8 +109,8 @@ impl Search<'_> {
             let mut settled = false;
             for &candidate in &next.candidates {
                 let settles = match self.problem.steps[candidate as usize].what {
-                    What::Read { value, version } => state.answers(value, version),
-                    What::Write { value: None, .. } => !self.problem.versioned && state.is_unseen(),
+                    StepKind::Read { value, version } => state.answers(value, version),
+                    StepKind::Write { value: None, .. } => !self.problem.versioned && state.is_unseen(),
                     _ => false,
                 };
                 if settles {
@@ -125,15 +125,15 @@ impl Search<'_> {
     }
 
     /// Whether a step that is not taken yet returns `value`.
-    fn is_still_read(&self, taken: &Taken, value: u64) -> bool {
+    fn is_still_read(&self, taken: &StepSet, value: u64) -> bool {
         let steps = &self.problem.steps;
         self.problem.last_read.get(&value).is_some_and(|&last| last >= taken.frontier)
             || taken.skipped.iter().any(|&at| {
-                matches!(steps[at as usize].what, What::Read { value: Some(read), .. } if read == value)
+                matches!(steps[at as usize].what, StepKind::Read { value: Some(read), .. } if read == value)
             })
     }
 
-    fn next(&self, taken: &Taken) -> Next {
+    fn next(&self, taken: &StepSet) -> Next {
         let steps = &self.problem.steps;
         let mut next = Next { candidates: taken.skipped.clone(), by_us: u64::MAX, needed: u64::MAX };
         for &at in &taken.skipped {
@@ -154,7 +154,7 @@ impl Search<'_> {
         next
     }
 
-    fn is_new(&mut self, taken: &Taken, state: State) -> bool {
+    fn is_new(&mut self, taken: &StepSet, state: State) -> bool {
         let seen = self.seen.entry((taken.clone(), state.register)).or_default();
         if seen.iter().any(|used| used.at_most(&state.used)) {
             return false;
@@ -165,7 +165,7 @@ impl Search<'_> {
     }
 }
 
-impl Taken {
+impl StepSet {
     fn take(&mut self, step: u32) {
         if step < self.frontier {
             self.skipped.retain(|&skipped| skipped != step);

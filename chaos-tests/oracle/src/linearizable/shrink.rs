@@ -6,7 +6,7 @@
 //! each other in the whole history, and the fewer, the easier to see.
 
 use super::problem::Problem;
-use super::search::{Found, search};
+use super::search::{SearchResult, search};
 use crate::history::Operation;
 use crate::register::Register;
 
@@ -86,7 +86,7 @@ impl Shrink<'_, '_> {
         let budget = self.steps_left.min(TRIAL_STEPS_MAX);
         let (found, left) = search(&Problem::of(&weak), budget);
         self.steps_left -= budget - left;
-        found == Found::NoOrder
+        found == SearchResult::NoOrder
     }
 }
 

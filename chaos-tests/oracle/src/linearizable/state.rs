@@ -1,6 +1,6 @@
 //! The register as the rules of KV say it behaves: a version, a value, and whether that version is deleted.
 
-use super::problem::{Problem, Required, What};
+use super::problem::{Problem, Required, StepKind};
 
 /// One secret at one moment, and how many of the unknown operations were used to get here.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -101,38 +101,38 @@ impl State {
 
     /// The states in which `what` can leave the register, with as few unknown operations as possible first.
     /// `by_us`: what was asked later cannot stand here. `needed`: a version that must not be passed.
-    pub fn after(self, what: What, problem: &Problem, by_us: u64, needed: u64, out: &mut Vec<Self>) {
+    pub fn after(self, what: StepKind, problem: &Problem, by_us: u64, needed: u64, out: &mut Vec<Self>) {
         match what {
-            What::Write { before: Required::Contradictory, .. } => {}
-            What::Write { value, before: Required::Exactly(version) } => {
+            StepKind::Write { before: Required::Contradictory, .. } => {}
+            StepKind::Write { value, before: Required::Exactly(version) } => {
                 let filled = version
                     .checked_sub(self.version())
                     .and_then(|missing| self.filled(missing, problem, by_us));
                 out.extend(filled.map(|state| state.written(Newest::of(value))));
             }
-            What::Write { value, before: Required::Any } => {
+            StepKind::Write { value, before: Required::Any } => {
                 self.with_fillers(problem, by_us, needed, out, |state| {
                     Some(state.written(Newest::of(value)))
                 });
             }
-            What::Delete => self.with_fillers(problem, by_us, needed, out, |state| Some(state.deleted())),
-            What::Undelete { version } => {
+            StepKind::Delete => self.with_fillers(problem, by_us, needed, out, |state| Some(state.deleted())),
+            StepKind::Undelete { version } => {
                 out.push(if version == self.version() { self.undeleted() } else { self });
             }
-            What::Destroy { version } => self.with_fillers(problem, by_us, needed, out, |state| {
+            StepKind::Destroy { version } => self.with_fillers(problem, by_us, needed, out, |state| {
                 Some(if version == state.version() { state.destroyed() } else { state })
             }),
-            What::Read { value: Some(value), version } => {
+            StepKind::Read { value: Some(value), version } => {
                 let state = self.aided_by_undelete(problem, by_us);
                 out.extend(state.filter(|state| state.answers(Some(value), version)));
             }
-            What::Read { value: None, version: Some(version) } => {
+            StepKind::Read { value: None, version: Some(version) } => {
                 let missing = version.checked_sub(self.version());
                 let state = missing.and_then(|missing| self.filled(missing, problem, by_us));
                 out.extend(state.and_then(|state| state.aided_by_delete(problem, by_us)));
                 out.extend(state.and_then(|state| state.aided_by_destruction(problem, by_us)));
             }
-            What::Read { value: None, version: None } => {
+            StepKind::Read { value: None, version: None } => {
                 self.with_fillers(problem, by_us, needed, out, |state| state.aided_by_delete(problem, by_us));
                 self.with_fillers(problem, by_us, needed, out, |state| {
                     state.aided_by_destruction(problem, by_us)

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::choice::{LONG_MS, SHORT_MS};
 use super::step::{Step, made_by};
-use super::{Holder, Told};
+use super::{Holder, Response};
 
 /// How often tokens are made by a role that has made some before, in percent.
 const SAME_ROLE_PERCENT: u64 = 65;
@@ -37,7 +37,7 @@ impl Holder {
         let Some(step) = self.making(&role, LONG_MS) else { return Ok(()) };
         let node = self.node();
         let told = self.perform(vec![(node, step)]).await?;
-        let Some(Told { step, outcome: Outcome::Ok(_), .. }) = told.first() else { return Ok(()) };
+        let Some(Response { step, outcome: Outcome::Ok(_), .. }) = told.first() else { return Ok(()) };
         let Access::CreateToken { token, .. } = &step.access else { return Ok(()) };
         let list = Method::from_bytes(b"LIST").expect("LIST is a method");
         let path = format!("sys/leases/lookup/{}", made_by(&role));

@@ -57,7 +57,7 @@ pub struct Holder {
 }
 
 /// A request and its outcome. It has no `Debug`: it holds tokens.
-struct Told {
+struct Response {
     step: Step,
     outcome: Outcome,
     body: Value,
@@ -99,7 +99,7 @@ impl Holder {
     }
 
     /// Performs each step at its node, all at once; no two at one node. Does nothing while the gate is shut.
-    async fn perform(&mut self, steps: Vec<(usize, Step)>) -> anyhow::Result<Vec<Told>> {
+    async fn perform(&mut self, steps: Vec<(usize, Step)>) -> anyhow::Result<Vec<Response>> {
         let shared = self.shared.clone();
         let Some(inside) = shared.gate.enter() else {
             tokio::time::sleep(SHUT_PAUSE).await;
@@ -111,14 +111,14 @@ impl Holder {
             return Ok(Vec::new());
         }
         let asked = steps.into_iter().map(|(node, step)| self.ask(node, step));
-        let told: Vec<Told> = futures::future::try_join_all(asked).await?;
+        let told: Vec<Response> = futures::future::try_join_all(asked).await?;
         told.iter().for_each(|told| self.learn(told));
         drop(inside);
         Ok(told)
     }
 
     /// Sends one request and records it in the history.
-    async fn ask(&self, node: usize, step: Step) -> anyhow::Result<Told> {
+    async fn ask(&self, node: usize, step: Step) -> anyhow::Result<Response> {
         let shared = &self.shared;
         let action = Action::Access(step.access.clone());
         let request = step.request(&self.http, &shared.urls[node]).timeout(self.timeout);
@@ -140,11 +140,11 @@ impl Holder {
                 outcome,
             })?;
         }
-        Ok(Told { step, outcome: told, body })
+        Ok(Response { step, outcome: told, body })
     }
 
     /// Updates the shared pool with the outcome.
-    fn learn(&mut self, told: &Told) {
+    fn learn(&mut self, told: &Response) {
         let pool = &self.shared.rights;
         let done = matches!(told.outcome, Outcome::Ok(_));
         let refused = matches!(told.outcome, Outcome::Failed { status: 400..500 });

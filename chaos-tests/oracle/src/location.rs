@@ -9,7 +9,7 @@ pub const METADATA: &str = "meta";
 pub const FLEETING: &str = "lasts-";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Place<'k> {
+pub enum Location<'k> {
     /// KV v2: a delete hides the newest version, and the name stays.
     Versioned { path: &'k str },
     /// KV v1: a delete takes the secret away, name and all.
@@ -20,7 +20,7 @@ pub enum Place<'k> {
     Fleeting { after_ms: u64, path: &'k str },
 }
 
-impl<'k> Place<'k> {
+impl<'k> Location<'k> {
     /// Of a key, and likewise of a folder.
     #[must_use]
     pub fn of(key: &'k str) -> Self {
@@ -41,11 +41,11 @@ mod tests {
 
     #[test]
     fn the_first_part_of_a_key_says_where_its_secret_lives() {
-        assert_eq!(Place::of("e1/k2"), Place::Versioned { path: "e1/k2" });
-        assert_eq!(Place::of("plain/e1/k2"), Place::Plain { path: "e1/k2" });
-        assert_eq!(Place::of("meta/e1/k2"), Place::Metadata { path: "e1/k2" });
-        assert_eq!(Place::of("lasts-5000/k2"), Place::Fleeting { after_ms: 5000, path: "k2" });
-        assert_eq!(Place::of("lasts-long/k2"), Place::Versioned { path: "lasts-long/k2" });
-        assert_eq!(Place::of("plainly"), Place::Versioned { path: "plainly" });
+        assert_eq!(Location::of("e1/k2"), Location::Versioned { path: "e1/k2" });
+        assert_eq!(Location::of("plain/e1/k2"), Location::Plain { path: "e1/k2" });
+        assert_eq!(Location::of("meta/e1/k2"), Location::Metadata { path: "e1/k2" });
+        assert_eq!(Location::of("lasts-5000/k2"), Location::Fleeting { after_ms: 5000, path: "k2" });
+        assert_eq!(Location::of("lasts-long/k2"), Location::Versioned { path: "lasts-long/k2" });
+        assert_eq!(Location::of("plainly"), Location::Versioned { path: "plainly" });
     }
 }

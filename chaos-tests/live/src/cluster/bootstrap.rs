@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use super::{Clocks, Cluster, Health, Keys, Needs, name};
+use super::{Clocks, Cluster, ClusterOptions, Health, Keys, name};
 use crate::net::Net;
 
 /// How long each step may take on a machine that has much else to do.
@@ -21,9 +21,14 @@ const THRESHOLD: u64 = 2;
 
 impl Cluster {
     /// All nodes serve and vote.
-    pub async fn found(net: Arc<Net>, program: &Path, folder: &Path, needs: Needs) -> anyhow::Result<Self> {
+    pub async fn bootstrap(
+        net: Arc<Net>,
+        program: &Path,
+        folder: &Path,
+        options: ClusterOptions,
+    ) -> anyhow::Result<Self> {
         let nodes = net.nodes();
-        let Needs { disks, environment, bends_clocks, heal_max, has_points } = needs;
+        let ClusterOptions { disks, environment, bends_clocks, heal_max, has_points } = options;
         let clocks = bends_clocks.then(|| Clocks::new(folder, nodes).map(Arc::new)).transpose()?;
         let http = reqwest::Client::builder().no_proxy().connect_timeout(CONNECT_MAX).build()?;
         let cluster = Self {
