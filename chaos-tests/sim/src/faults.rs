@@ -44,7 +44,7 @@ enum Undo {
     Start(u64),
     Resume(u64),
     Heal,
-    FairWeather,
+    FairConditions,
 }
 
 impl Schedule {
@@ -100,7 +100,7 @@ impl Schedule {
     ) -> anyhow::Result<()> {
         match undo {
             Undo::Heal => net.heal(),
-            Undo::FairWeather => net.set_weather(Conditions::FAIR),
+            Undo::FairConditions => net.set_conditions(Conditions::FAIR),
             Undo::Start(node_id) => {
                 for host in hosts.iter_mut().filter(|host| host.node_id == node_id && !host.is_up()) {
                     host.start(settings, now_us)?;
@@ -189,13 +189,13 @@ impl Schedule {
 
     fn storm(&mut self, until: u64, net: &Net) {
         let slowest = self.dice.range(2_000, 120_000);
-        net.set_weather(Conditions {
+        net.set_conditions(Conditions {
             delay_us: (100, slowest),
             lost_in_thousand: self.dice.range(0, 80),
             breaking_in_million: self.dice.range(0, 5_000),
         });
         self.done.storms += 1;
-        self.undo.push((until, Undo::FairWeather));
+        self.undo.push((until, Undo::FairConditions));
     }
 
     fn set_clock(&mut self, hosts: &[Host]) {

@@ -8,13 +8,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, Result, ensure};
-use conclave_node::cluster::{Cluster, StartError};
-use conclave_node::config::{ApiTls, Config, LogFormat, SealSetting};
-use conclave_node::external_system::Changer;
+use conclave_drivers::Changer;
+use conclave_node::cluster::Cluster;
+use conclave_node::config::{ApiTls, Config, ReadProof, SealSetting};
 use conclave_node::identity::{ClusterCa, Identity, NodeKey, PeerIdentity};
-use conclave_node::node::Node;
+use conclave_node::logging::LogFormat;
+use conclave_node::node::{Node, StartError};
 use conclave_node::raft::follower_lease::Thresholds;
-use conclave_node::raft::{RaftError, ReadProof, Surroundings};
+use conclave_node::raft::{RaftError, Surroundings};
 use conclave_node::service::peer::PeerService;
 use conclave_node::service::{Answer, Call, Service};
 use conclave_node::task;
@@ -151,7 +152,8 @@ impl Host {
         };
         let failed = Arc::new(Mutex::new(None));
         let (service, base) = runtime.block_on(async {
-            let node = Node::open_in(self.surroundings(settings), self.config(settings), opened)?;
+            let executor = Arc::clone(&self.database) as Arc<dyn Changer>;
+            let node = Node::open_in(self.surroundings(settings), executor, self.config(settings), opened)?;
             let service = Arc::new(Service::new(Arc::clone(&node)));
             node.serve_peers(Arc::new(PeerService(Arc::clone(&service))));
             if node.tls.identity().peer().is_some() {
@@ -266,7 +268,7 @@ impl Host {
         Surroundings {
             transport: self.net.transport(self.node_id),
             clock: Arc::new(clock),
-            changer: Arc::clone(&self.database) as Arc<dyn Changer>,
+
             entries_kept: settings.entries_kept,
             follower_leases: settings.follower_leases,
         }
@@ -297,7 +299,7 @@ impl Host {
             snapshot_after_entries: Some(settings.snapshot_after_entries),
             entries_kept: Some(settings.entries_kept),
             block_cache_bytes: 0,
-            audit: conclave_node::audit::Settings::default(),
+            audit: conclave_node::config::audit::Settings::default(),
             backup: None,
             log_level: String::new(),
             log_format: LogFormat::Text,

@@ -17,7 +17,7 @@ pub struct Invariants {
     /// By index, the state's hash after some node applied that entry.
     hashes: BTreeMap<u64, [u8; 32]>,
     entries: BTreeMap<u64, Vec<u8>>,
-    nodes: BTreeMap<u64, NodeHistory>,
+    nodes: BTreeMap<u64, LastObserved>,
     pub trace: Trace,
     pub checked: Checked,
 }
@@ -32,7 +32,7 @@ pub struct Checked {
 }
 
 #[derive(Default)]
-struct NodeHistory {
+struct LastObserved {
     life: u64,
     vote: Vote,
     applied: u64,

@@ -158,7 +158,7 @@ impl Net {
         Arc::new(Transport { net: Arc::clone(self), node_id })
     }
 
-    pub fn set_weather(&self, conditions: Conditions) {
+    pub fn set_conditions(&self, conditions: Conditions) {
         self.0.lock().conditions = conditions;
     }
 
