@@ -16,10 +16,20 @@ const EDGES: &[(&str, &[&str], &[&str])] = &[
     ("conclave-storage", &["conclave-proto", "conclave-faults"], &[]),
     ("conclave-core", &["conclave-proto", "conclave-faults"], &[]),
     ("conclave-cli", &["conclave-client", "conclave-proto"], &[]),
+    ("conclave-runtime", &["conclave-faults"], &[]),
+    ("conclave-drivers", &["conclave-core", "conclave-faults", "conclave-runtime"], &[]),
     // The one binary dispatches to the programs, so node names the CLI; only its tests speak as a client.
     (
         "conclave-node",
-        &["conclave-core", "conclave-storage", "conclave-proto", "conclave-faults", "conclave-cli"],
+        &[
+            "conclave-core",
+            "conclave-storage",
+            "conclave-proto",
+            "conclave-faults",
+            "conclave-cli",
+            "conclave-drivers",
+            "conclave-runtime",
+        ],
         &["conclave-client"],
     ),
     ("conclave-bench", &["conclave-proto", "conclave-client", "conclave-storage", "conclave-core"], &[]),
@@ -29,7 +39,14 @@ const EDGES: &[(&str, &[&str], &[&str])] = &[
     // The server itself in other surroundings, judged as from outside.
     (
         "conclave-sim",
-        &["conclave-oracle", "conclave-proto", "conclave-storage", "conclave-core", "conclave-node"],
+        &[
+            "conclave-oracle",
+            "conclave-proto",
+            "conclave-storage",
+            "conclave-core",
+            "conclave-drivers",
+            "conclave-node",
+        ],
         &[],
     ),
     ("conclave-tidy", &[], &[]),
@@ -40,6 +57,9 @@ const EDGES: &[(&str, &[&str], &[&str])] = &[
 /// Libraries with restricted use: only the crates listed may name them.
 const DOORS: &[(&str, &[&str])] = &[
     ("rocksdb", &["conclave-storage"]),
+    ("mongodb", &["conclave-drivers"]),
+    ("mysql_async", &["conclave-drivers"]),
+    ("redis", &["conclave-drivers"]),
     ("openraft", &["conclave-storage", "conclave-node", "conclave-bench"]),
 ];
 

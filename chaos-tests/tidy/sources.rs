@@ -137,7 +137,15 @@ fn the_pure_rules_know_no_web_and_no_tasks() {
 #[test]
 fn servers_log_and_do_not_print() {
     let server = |name: &str| {
-        let rooms = ["node/src/", "node/core/src/", "storage/src/", "proto/src/", "proto/client/src/"];
+        let rooms = [
+            "node/src/",
+            "node/drivers/src/",
+            "node/runtime/src/",
+            "node/core/src/",
+            "storage/src/",
+            "proto/src/",
+            "proto/client/src/",
+        ];
         // The entry says why a node cannot start, before there is a log.
         let entry = matches!(name, "node/src/main.rs" | "node/src/server.rs");
         is_program(name) && !entry && rooms.iter().any(|room| name.starts_with(room))

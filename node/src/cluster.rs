@@ -1,46 +1,52 @@
 //! The running Raft node of a member: its replica, its peers, and how to read, propose and find the leader.
 
-pub mod folders;
-pub mod handover;
-pub mod slot;
+pub mod contacts;
+mod format;
+pub mod long_read;
+pub mod reported;
+pub mod sweep;
+pub mod watchers;
 
 use std::borrow::Cow;
 use std::cell::Cell;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use conclave_core::Error;
 use conclave_core::backup_schedule::Schedule;
 use conclave_core::crypto::{Barrier, Kind};
 use conclave_core::hold::Hold;
 use conclave_core::plan::Context;
+use conclave_core::seal::SealConfig;
 use conclave_core::view::{Cursor, Folder, OpenValue, ReadFolder, Record, Stamp, Value, View, ViewError};
+use conclave_core::{Error, seal};
 use conclave_faults::failpoint::{Point, hit};
 use conclave_proto::log::Txn;
 use conclave_proto::peer::{ProposeRequest, StatusResponse};
 use conclave_proto::txn::Outcome;
 use conclave_storage::types::{Node as Address, RaftMetrics};
-use conclave_storage::{Opened, StateReader, StateView, StorageError, format};
+use conclave_storage::{Opened, StateReader, StateView, StorageError};
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 
+use self::contacts::{Asked, Contacts, SILENCE_MAX};
+use self::long_read::LongReads;
+use self::reported::Reported;
+use self::watchers::{WATCHED_KINDS, Watchers};
+use crate::backup::slot::{self, Mark, Slot};
+use crate::backup::{Draft, DraftError, handover};
 use crate::config::Config;
+use crate::failure::Failure;
 use crate::fault::Faults;
-use crate::health::{Asked, Contacts, SILENCE_MAX};
-use crate::identity::{ClusterId, IdentityError, LiveTls};
-use crate::node::VERSION;
+use crate::identity::{ClusterId, IdentityError, LiveTls, certificate_der};
 use crate::raft::follower_lease::decision_time_ms;
 use crate::raft::{
-    Fence, Member, Membership, PeerBook, PeerError, Peers, ProposeError, Proposer, RaftNode, RaftNodeConfig,
-    RaftOptions, ReadIndexError, ReadIndexService, Role, Surroundings, WallClock, system_clock,
+    Fence, Member, Membership, PeerBook, PeerError, Peers, ProposeError, Proposer, RaftError, RaftNode,
+    RaftNodeConfig, RaftOptions, ReadIndexError, ReadIndexService, Role, Surroundings, WallClock,
+    system_clock,
 };
 use crate::seal::{SealState, Unsealed};
-use crate::service::plan;
-use crate::service::sys::membership::certificate_der;
-use crate::service::watchers::Watchers;
-use crate::service::{Failure, LongReads};
-use crate::task::activity::Reported;
-use slot::{Mark, Slot};
+use crate::version::VERSION;
 
 /// Pause before a transaction is offered to the leader again.
 const PROPOSE_PAUSE: Duration = Duration::from_millis(20);
@@ -49,47 +55,6 @@ const PROPOSE_PAUSE: Duration = Duration::from_millis(20);
 const LAST_LOOK: Duration = Duration::from_millis(200);
 /// If the last proof of leadership is not older than this, there is a leader.
 const FRESH: Duration = Duration::from_secs(1);
-
-#[derive(Debug, thiserror::Error)]
-pub enum StartError {
-    #[error(transparent)]
-    Storage(#[from] StorageError),
-    #[error(transparent)]
-    Identity(#[from] IdentityError),
-    #[error(transparent)]
-    Raft(#[from] crate::raft::RaftError),
-    #[error(transparent)]
-    Metrics(#[from] metrics_exporter_prometheus::BuildError),
-    #[error(transparent)]
-    Http(#[from] crate::http::ServeError),
-    #[error("the API's certificate: {0}")]
-    Certificate(String),
-    #[error(
-        "{0} holds the data of a cluster, but the node's identity (tls/) is missing: restore it, or empty \
-         the directory to start over"
-    )]
-    Orphaned(std::path::PathBuf),
-    #[error("the data of the cluster that this node left could not be removed: {0}")]
-    Leaving(std::io::Error),
-    #[error(
-        "{0}; this node knows no other member that could readmit it: restore the data directory as it was. \
-         If the cluster still exists, empty the directory and join the node again with a token from \
-         'conclave join-token --replace'; if this was the only node, empty it, initialize a new cluster and \
-         restore a snapshot there"
-    )]
-    DamagedAlone(StorageError),
-    /// The data is intact but an older copy: other members know of later writes of this node.
-    #[error("{0}")]
-    RolledBack(String),
-    #[error("the loss of this node's data could not be handled: {0}")]
-    Rejoining(std::io::Error),
-    #[error(transparent)]
-    Audit(#[from] crate::audit::OpenError),
-    #[error("the node stopped: {0}")]
-    Fault(String),
-    #[error("an earlier attempt to start the node's cluster failed: restart the node")]
-    Again,
-}
 
 /// A member's side of its cluster.
 pub struct Cluster {
@@ -130,7 +95,7 @@ impl Cluster {
         storage: Opened,
         surroundings: Option<Surroundings>,
         faults: Faults,
-    ) -> Result<Arc<Self>, StartError> {
+    ) -> Result<Arc<Self>, RaftError> {
         let peer = tls.peer()?;
         let defaults = RaftOptions::default();
         let options = RaftOptions {
@@ -157,7 +122,7 @@ impl Cluster {
             calls: Handle::current(),
             surroundings,
         };
-        storage.reader.changes().follow(plan::WATCHED_KINDS);
+        storage.reader.changes().follow(WATCHED_KINDS);
         let raft = RaftNode::start(raft_config, storage).await?;
         tokio::spawn({
             let (failure, faults) = (raft.failure(), faults.clone());
@@ -285,6 +250,53 @@ impl Cluster {
         }
         hit(Point::RotateCommitted);
         self.view(|view| self.seal.refresh(view))
+    }
+
+    /// How the cluster is sealed; `None` also if that cannot be read.
+    pub fn seal_config(&self) -> Option<SealConfig> {
+        let config = self.view(|view| seal::load_config(view));
+        let config =
+            config.inspect_err(|error| tracing::error!(%error, "the seal's configuration cannot be read"));
+        config.ok()?.map(|(config, _)| config)
+    }
+
+    /// Whether the cluster has its keys: between the start of `init` and its end it has not.
+    pub fn is_initialized(&self) -> bool {
+        self.seal_config().is_some()
+    }
+
+    /// Copies this node's present state into the folder `scratch`, for a backup. Blocks on the disk.
+    pub fn draft_backup(&self, scratch: &Path) -> Result<Draft, DraftError> {
+        let barrier = Arc::clone(&self.seal.unsealed().ok_or(DraftError::Sealed)?.barrier);
+        Draft::take(&self.reader, barrier, self.cluster_id.to_string(), scratch)
+    }
+
+    /// Has keys that wait for it take over the records that the cluster has left to them; then this node is unsealed.
+    ///
+    /// # Errors
+    /// It cannot be committed now, and is tried again; or the backup is not as its cluster made it.
+    pub async fn take_over(&self) -> Result<(), Failure> {
+        while let Some(heir) = self.seal.heir() {
+            let step = self.view_now(|view, now_ms| {
+                self.plan_on(view, now_ms, &heir.barrier, |ctx| handover::next_step(ctx, &heir.root_key))
+            });
+            match step {
+                Ok(Some(txn)) => {
+                    // If two nodes do this at once, one transaction conflicts, and the next round sees the
+                    // result of the other.
+                    self.propose_patiently(txn).await?;
+                }
+                Ok(None) => {
+                    self.view(|view| self.seal.inherit(view, &heir))?;
+                    tracing::info!("unsealed after a restore");
+                }
+                Err(error) => {
+                    self.seal.disinherit(&heir);
+                    return Err(error.into());
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Plans on the current view, at the cluster's time.
@@ -427,7 +439,7 @@ impl Cluster {
             last_log_index: raft.last_log_index.unwrap_or(0),
             wall_clock_ms: (self.wall_clock)(),
             contacts: self.contacts.told(),
-            storage_format: *format::READ.end(),
+            storage_format: *conclave_storage::format::READ.end(),
             reasons: self.contacts.own_reasons(),
         })
     }

@@ -4,6 +4,9 @@
 //! error, so that a misspelt one cannot pass unseen. Nothing here is a secret but `join_token` and the seal key file's
 //! content, which is read where it is used.
 
+pub mod audit;
+mod backup;
+
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -11,12 +14,10 @@ use std::time::Duration;
 use conclave_core::backup_schedule::Schedule;
 use conclave_proto::secret::Secret;
 use ipnet::IpNet;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
-use crate::audit;
-use crate::backup_schedule::BackupSettings;
-use crate::logging;
-use crate::raft::ReadProof;
+use self::backup::BackupSettings;
+use crate::logging::{self, LogFormat};
 
 /// Longest name of a node, in bytes.
 const NODE_NAME_BYTES_MAX: usize = 64;
@@ -103,11 +104,16 @@ pub enum SealSetting {
     },
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, clap::ValueEnum)]
+/// How a leader confirms its leadership before a read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
-pub enum LogFormat {
-    Text,
-    Json,
+pub enum ReadProof {
+    /// By its lease, or by asking a quorum if the lease has expired.
+    #[default]
+    Lease,
+    /// By asking a quorum for each read. Safe even if a hypervisor pauses a virtual machine together with its
+    /// clocks.
+    Quorum,
 }
 
 /// `conclave server`: run one node.

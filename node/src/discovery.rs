@@ -2,7 +2,7 @@
 //!
 //! It tells every member that it reaches where it is, and hears where others are. If some are not where they were, any member
 //! at its new address is enough: the settings name one (`join_addr`). Once there is a leader, each node has its addresses
-//! written into the membership (`replica.rs`), and this task has nothing to do any more.
+//! written into the membership (`task/replica.rs`), and this task has nothing to do any more.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -13,9 +13,10 @@ use serde::Deserialize;
 use tokio::time::Instant;
 
 use crate::cluster::Cluster;
+use crate::config::Config;
+use crate::identity::LiveTls;
 use crate::identity::ca::fingerprint_of_pem;
 use crate::member_api::{self, AskError};
-use crate::node::Node;
 use crate::raft::PeerError;
 use crate::raft::roster::Access;
 
@@ -32,11 +33,11 @@ pub struct Found {
 }
 
 /// Never ends.
-pub async fn run(node: &Node, cluster: &Cluster) -> Infallible {
+pub async fn run(config: &Config, tls: &LiveTls, cluster: &Cluster) -> Infallible {
     let mut told = String::new();
     loop {
-        if !cluster.fence.is_fenced() && is_elsewhere(node, cluster) {
-            let outcome = round(node, cluster).await;
+        if !cluster.fence.is_fenced() && is_elsewhere(config, cluster) {
+            let outcome = round(config, tls, cluster).await;
             let reason = outcome.err().unwrap_or_default();
             if !reason.is_empty() && reason != told {
                 tracing::warn!(
@@ -51,15 +52,15 @@ pub async fn run(node: &Node, cluster: &Cluster) -> Infallible {
 }
 
 /// Whether the membership has another address of this node than it has now.
-fn is_elsewhere(node: &Node, cluster: &Cluster) -> bool {
+fn is_elsewhere(config: &Config, cluster: &Cluster) -> bool {
     let known = cluster.raft().roster().node(cluster.node_id);
-    known.is_some_and(|known| known.cluster_addr != node.config.cluster_addr)
+    known.is_some_and(|known| known.cluster_addr != config.cluster_addr)
 }
 
 /// Exchanges addresses with all others. The error message says why some are not found.
-async fn round(node: &Node, cluster: &Cluster) -> Result<(), String> {
+async fn round(config: &Config, tls: &LiveTls, cluster: &Cluster) -> Result<(), String> {
     let (this_node, roster) = (cluster.node_id, cluster.raft().roster());
-    roster.note_own_address(this_node, &node.config.cluster_addr, cluster.book.starts());
+    roster.note_own_address(this_node, &config.cluster_addr, cluster.book.starts());
     let known = roster.known_addresses();
     let others = known.addresses.iter().map(|address| address.node_id).filter(|other| *other != this_node);
     let asked = others.map(|other| {
@@ -79,12 +80,12 @@ async fn round(node: &Node, cluster: &Cluster) -> Result<(), String> {
     if join_all(asked).await.into_iter().all(|answered| answered) {
         return Ok(());
     }
-    let Some(join) = &node.config.join else {
+    let Some(join) = &config.join else {
         return Err(
             "set join_addr to the API URL of any member at its new address, and restart this node".to_owned()
         );
     };
-    let found = ask(node, &join.addr).await.map_err(|error| format!("{}: {error}", join.addr))?;
+    let found = ask(config, tls, &join.addr).await.map_err(|error| format!("{}: {error}", join.addr))?;
     if found.node_id == this_node {
         return Err(format!(
             "{} is this node itself: the others must find it, or join_addr must name one of them",
@@ -107,8 +108,8 @@ async fn round(node: &Node, cluster: &Cluster) -> Result<(), String> {
 ///
 /// # Errors
 /// `AskError`: no node of this node's cluster answers there.
-pub async fn ask(node: &Node, address: &str) -> Result<Found, AskError> {
-    let pin = fingerprint_of_pem(node.tls.identity().ca_pem())?;
-    let answer = member_api::ask(&node.config, address, "sys/cluster/address", pin, None, TIMEOUT).await?;
+pub async fn ask(config: &Config, tls: &LiveTls, address: &str) -> Result<Found, AskError> {
+    let pin = fingerprint_of_pem(tls.identity().ca_pem())?;
+    let answer = member_api::ask(config, address, "sys/cluster/address", pin, None, TIMEOUT).await?;
     serde_json::from_value(answer).map_err(|error| AskError::Unreachable(error.to_string()))
 }

@@ -1,5 +1,8 @@
 //! Gauges that are read when a client asks for the metrics: of the node itself, which always has them, and of its cluster.
 
+mod backup;
+pub mod failing;
+
 use std::time::UNIX_EPOCH;
 
 use conclave_core::engine::mount::{Mount, MountTable};
@@ -7,9 +10,9 @@ use conclave_core::lease;
 use conclave_core::quota::leases::LeaseQuotas;
 use metrics::gauge;
 
-use super::{LEASES, QUOTA_LEASES, QUOTA_LEASES_MAX, backup};
 use crate::cluster::Cluster;
 use crate::health::{self, Trouble};
+use crate::metrics::{LEASES, QUOTA_LEASES, QUOTA_LEASES_MAX};
 use crate::node::Node;
 
 fn flag(value: bool) -> f64 {

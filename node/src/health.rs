@@ -2,25 +2,15 @@
 //!
 //! This concerns only this node. Another node that is dead, sealed or full is reported as such (`contacts`),
 //! and does not make this one unhealthy while it has a leader. Elections take much less time than
-//! [`SILENCE_MAX`].
+//! [`crate::cluster::contacts::SILENCE_MAX`].
 
-mod contacts;
-mod disk;
-
-use std::time::Duration;
-
+use conclave_proto::peer::Reason;
 use serde_json::{Value, json};
 
-pub use contacts::{Asked, Contact, Contacts};
-pub use disk::Disk;
-
-use crate::cluster::{Cluster, slot};
+use crate::backup::slot;
+use crate::cluster::Cluster;
 use crate::node::Node;
 use crate::raft::Role;
-use crate::service::sys::status::initialized;
-
-/// For how long nothing may be heard of a member, or of a leader, before that counts. Answers come every second or two.
-pub const SILENCE_MAX: Duration = Duration::from_secs(4);
 
 /// Why a node cannot serve.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -96,11 +86,16 @@ impl Trouble {
     pub fn to_json(&self) -> Value {
         json!({ "code": self.code(), "message": self.message() })
     }
+
+    /// As it is reported to the other members.
+    pub fn to_reason(&self) -> Reason {
+        Reason { code: self.code().to_owned(), message: self.message() }
+    }
 }
 
 /// Everything that keeps this node from serving, the worst first; empty: it serves.
 pub fn troubles(node: &Node) -> Vec<Trouble> {
-    let Some(cluster) = node.cluster().filter(|cluster| initialized(cluster)) else {
+    let Some(cluster) = node.cluster().filter(|cluster| cluster.is_initialized()) else {
         return vec![match node.rejoining() {
             Some(reason) => Trouble::Rejoining(reason.to_string()),
             None if node.is_starting() => Trouble::Starting,

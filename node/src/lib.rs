@@ -1,35 +1,44 @@
-//! The Conclave server: everything that does IO.
+//! The Conclave server: everything that does IO. `ARCHITECTURE.md` follows requests through it.
 //!
-//! See `ARCHITECTURE.md` for the map. In short: [`server`] starts and stops a node, [`http`] speaks to clients, [`service`]
-//! takes each request its way, [`cluster`] holds the running Raft node, [`raft`] and [`identity`] connect it to the others,
-//! [`seal`] guards the keys, and [`task`] does the background work. [`fault`] says when a node must stop, [`health`] whether
-//! it can serve, [`rejoin`] brings one back that lost its stored data, and [`recover`] is for the day when the quorum is
-//! gone. [`audit`] keeps the audit log of all requests, [`backup`] makes and reads the files that bring everything back,
-//! [`outbound`] asks servers outside the cluster, and [`names`] finds them all.
+//! A module imports only from its own line and those below it, and no two import each other.
+//!
+//! ```text
+//! server                            starts and stops the process
+//! http                              Vault's wire API
+//! task                              background work
+//! service                           the request pipeline
+//! gauges, health, rejoin            a node's metrics and health; its return after a data loss
+//! node                              settings, identity and, once it is a member, the cluster
+//! backup_schedule, discovery, limit scheduled backups; members that moved; rate limits
+//! cluster                           a member's replica: views, proposals, peers
+//! raft, seal, audit, backup         consensus; keys; the audit log; backup files and slots (`recover` is a tool on `raft`)
+//! config, identity, member_api      settings; certificates and TLS; calls to a member's API
+//! failure, fault, logging, metrics, request_syntax, version
+//! ```
 
 pub mod audit;
 pub mod backup;
 mod backup_schedule;
 pub mod cluster;
 pub mod config;
-pub mod external_system;
+mod discovery;
+pub mod failure;
 pub mod fault;
+mod gauges;
 pub mod health;
 pub mod http;
 pub mod identity;
 mod limit;
-mod logging;
+pub mod logging;
 mod member_api;
 pub mod metrics;
-pub mod names;
 pub mod node;
-pub mod outbound;
-mod per_cpu;
 pub mod raft;
 pub mod recover;
 pub mod rejoin;
+pub mod request_syntax;
 pub mod seal;
 pub mod server;
 pub mod service;
 pub mod task;
-mod yielding;
+pub mod version;

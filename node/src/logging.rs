@@ -8,14 +8,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use serde::Deserialize;
 use tracing::callsite::Identifier;
 use tracing::level_filters::LevelFilter;
 use tracing::{Event, Subscriber};
 use tracing_subscriber::layer::{Context, SubscriberExt as _};
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{EnvFilter, Layer, fmt};
-
-use crate::config::{Config, LogFormat};
 
 /// How often one line of openraft's is written within [`WINDOW`].
 const LINES_MAX: u32 = 2;
@@ -24,6 +23,13 @@ const OPENRAFT: &str = "openraft";
 
 /// Lines that were not written since that was told last.
 static LEFT_OUT: AtomicU64 = AtomicU64::new(0);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, clap::ValueEnum)]
+#[serde(rename_all = "lowercase")]
+pub enum LogFormat {
+    Text,
+    Json,
+}
 
 /// The filter that the setting `log_level` stands for. Vault's names of levels are taken, in any case.
 ///
@@ -64,16 +70,15 @@ pub fn filter_of(setting: &str) -> Result<String, String> {
 ///
 /// # Errors
 /// The filter cannot be read, or there is a log already.
-pub fn start(config: &Config) -> Result<(), Box<dyn std::error::Error>> {
-    let level = &config.log_level;
+pub fn start(level: &str, format: LogFormat) -> Result<(), Box<dyn std::error::Error>> {
     // openraft logs every step of every election at "info". Operators who want that set a level for openraft.
     let names_openraft = level.contains(OPENRAFT);
     // At each shutdown, openraft logs the end of the other nodes' streams as an error. Its core logs real
     // errors.
     let quiet = format!("{OPENRAFT}=warn,{OPENRAFT}::raft::stream_append=off,{level}");
-    let filter = if names_openraft { level.clone() } else { quiet };
+    let filter = if names_openraft { level.to_owned() } else { quiet };
     let is_for_engineers = names_openraft || ["debug", "trace"].iter().any(|more| level.contains(more));
-    let lines = match config.log_format {
+    let lines = match format {
         LogFormat::Text => fmt::layer().with_ansi(false).boxed(),
         LogFormat::Json => fmt::layer().json().boxed(),
     };

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 /// A request makes some fifty small allocations. jemalloc hands out the memory that a thread has freed last, which the
-/// processor still has in its cache. Its settings are in `.cargo/config.toml`.
+/// processor still has in its cache.
 ///
 /// RocksDB keeps the C library's allocator: a preloaded library that allocates when it is asked for the time, as libfaketime
 /// does, would deadlock in a `malloc` that asks for the time.
@@ -12,7 +12,7 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 fn main() -> ExitCode {
     let local = conclave_cli::Local {
-        version: conclave_node::node::VERSION,
+        version: conclave_node::version::VERSION,
         server: conclave_node::server::main,
         recover: conclave_node::recover::run,
         audit_verify: conclave_node::audit::verify::run,

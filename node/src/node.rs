@@ -1,41 +1,38 @@
 //! One node: its settings, its identity, and its cluster once it belongs to one.
 
+mod disk;
+mod error;
+mod loss;
+
 use std::net::TcpListener;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
 use arc_swap::ArcSwapOption;
+use conclave_drivers::{ExternalExecutor, PooledExecutor};
 use conclave_faults::failpoint::{Point, hit};
-use conclave_faults::{failpoint, planted};
 use conclave_proto::peer::RejoinResponse;
-use conclave_storage::{Opened, Options, StorageError, Store};
+use conclave_storage::{Opened, Options, StorageError, Store, durable};
 use metrics_exporter_prometheus::PrometheusHandle;
 use tokio::sync::{Mutex, watch};
 use tokio::time::Instant;
 
+pub use self::disk::Disk;
+pub use self::error::StartError;
+pub use self::loss::Loss;
+use self::loss::{LOSS_FILE, may_rejoin, open_storage};
 use crate::audit::{Activities, AuditLog};
-use crate::cluster::{Cluster, StartError};
+use crate::cluster::Cluster;
 use crate::config::{ApiTls, Config};
-use crate::external_system::{Changer, Connections};
+use crate::discovery;
 use crate::fault::Faults;
-use crate::health::Disk;
-use crate::http::{FileCertificate, ServeError};
-use crate::identity::{Identity, IdentityStore, LiveTls, validity_of};
+use crate::identity::{
+    FileCertificate, Identity, IdentityError, IdentityStore, LiveTls, PeerIdentity, validity_of,
+};
 use crate::raft::fence::FENCE_FILE;
 use crate::raft::peer_book::{PEER_BOOK_FILE, PeerBook};
 use crate::raft::rollback_check::ROLLBACK_CHECK_WAIT;
 use crate::raft::{ClusterHandler, Surroundings};
-use crate::rejoin::{self, LOSS_FILE, Loss};
-use crate::task::moved;
-use conclave_storage::durable;
-
-/// The version. Builds for tests only have a suffix that says so.
-pub const VERSION: &str = match (planted::BUILT_IN, failpoint::BUILT_IN) {
-    (false, false) => env!("CARGO_PKG_VERSION"),
-    (true, false) => concat!(env!("CARGO_PKG_VERSION"), "+planted-bugs"),
-    (false, true) => concat!(env!("CARGO_PKG_VERSION"), "+fail-points"),
-    (true, true) => concat!(env!("CARGO_PKG_VERSION"), "+planted-bugs+fail-points"),
-};
 
 /// How long a node that moved may take to find another member, before it takes part without having asked any.
 const MOVED_PATIENCE: Duration = Duration::from_secs(8);
@@ -54,6 +51,8 @@ pub struct Node {
     pub prometheus: Option<PrometheusHandle>,
     /// If they are not this machine's.
     surroundings: Option<Surroundings>,
+    /// Makes changes in other systems.
+    pub executor: Arc<dyn ExternalExecutor>,
     cluster: ArcSwapOption<Cluster>,
     /// Held by the operation that makes this node a member: init or join, one at a time.
     founding: Mutex<Founding>,
@@ -91,21 +90,22 @@ impl Node {
         let options = Options { block_cache_bytes: config.block_cache_bytes };
         finish_leaving(&config)?;
         // The store locks the directory, so it comes before anything else that writes there.
-        let (storage, loss) = rejoin::open_storage(&config.data_dir, &options)?;
+        let (storage, loss) = open_storage(&config.data_dir, &options)?;
         let cluster_port = bind_cluster_port(&config)?;
         let founding = Founding { storage: Some(storage), cluster_port: Some(cluster_port) };
-        Self::open_with(config, founding, loss, Some(prometheus), None)
+        Self::open_with(config, founding, loss, Some(prometheus), None, Arc::new(PooledExecutor::default()))
     }
 
     /// As [`Node::open`], with other storage and in other surroundings than this machine's: nothing is listened on, and lost
     /// data is not asked for again.
     pub fn open_in(
         surroundings: Surroundings,
+        executor: Arc<dyn ExternalExecutor>,
         config: Config,
         storage: Opened,
     ) -> Result<Arc<Self>, StartError> {
         let founding = Founding { storage: Some(storage), cluster_port: None };
-        Self::open_with(config, founding, None, None, Some(surroundings))
+        Self::open_with(config, founding, None, None, Some(surroundings), executor)
     }
 
     fn open_with(
@@ -114,6 +114,7 @@ impl Node {
         loss: Option<Loss>,
         prometheus: Option<PrometheusHandle>,
         surroundings: Option<Surroundings>,
+        executor: Arc<dyn ExternalExecutor>,
     ) -> Result<Arc<Self>, StartError> {
         let identity = IdentityStore::open(&config.data_dir)?;
         let names = certificate_names(&config);
@@ -132,6 +133,7 @@ impl Node {
             identity,
             prometheus,
             surroundings,
+            executor,
             cluster: ArcSwapOption::empty(),
             founding: Mutex::new(founding),
             joined: watch::Sender::new(false),
@@ -147,14 +149,6 @@ impl Node {
             audit: AuditLog::open(&config.audit, &config.node_name)?,
             config,
         }))
-    }
-
-    /// What changes other systems for this node.
-    pub fn changer(&self) -> Arc<dyn Changer> {
-        match &self.surroundings {
-            Some(given) => Arc::clone(&given.changer),
-            None => Arc::new(Connections::default()),
-        }
     }
 
     pub fn cluster(&self) -> Option<Arc<Cluster>> {
@@ -208,9 +202,9 @@ impl Node {
             ApiTls::Disabled => None,
             ApiTls::Cluster => Some(self.tls.api_server()?),
             ApiTls::Files { certificate, key } => {
-                let loaded = FileCertificate::load(certificate, key)?;
-                let files = Arc::clone(self.api_certificate.get_or_init(|| loaded)).server_config()?;
-                Some(self.tls.beside(&files))
+                let loaded = FileCertificate::load(certificate, key).map_err(StartError::Certificate)?;
+                let files = Arc::clone(self.api_certificate.get_or_init(|| loaded)).server_config();
+                Some(self.tls.beside(&files.map_err(StartError::Certificate)?))
             }
         })
     }
@@ -256,7 +250,7 @@ impl Node {
             biased;
             recalled = cluster.raft().recall(patience) => recalled?,
             // The members to ask may have moved, so they may have to be found first.
-            never = moved::run(self, &cluster) => match never {},
+            never = discovery::run(&self.config, &self.tls, &cluster) => match never {},
         };
         if let Some(reason) = recalled {
             cluster.stop().await;
@@ -366,7 +360,7 @@ impl Node {
         if self.cluster().is_some() {
             return Ok(());
         }
-        self.adopt(rejoin::identity_from(&self.tls.identity(), response)?)?;
+        self.adopt(identity_from(&self.tls.identity(), response)?)?;
         Loss::settle(&self.config.data_dir)?;
         self.start_cluster(&mut founding).await?;
         self.rejoining.store(None);
@@ -378,7 +372,7 @@ impl Node {
         let peer = self.tls.peer()?;
         let loss = Loss::declare(&self.config.data_dir, peer.node_id, reason)?;
         let options = Options { block_cache_bytes: self.config.block_cache_bytes };
-        let (storage, _) = rejoin::open_storage(&self.config.data_dir, &options)?;
+        let (storage, _) = open_storage(&self.config.data_dir, &options)?;
         let cluster_port = bind_cluster_port(&self.config)?;
         *founding = Founding { storage: Some(storage), cluster_port: Some(cluster_port) };
         self.waits_to_rejoin(NOT_ASKED_YET.to_owned());
@@ -392,7 +386,7 @@ impl Node {
     pub fn note_damage(&self, reason: String) -> Result<bool, StartError> {
         let data_dir = &self.config.data_dir;
         let Some(peer) = self.tls.identity().peer() else { return Ok(false) };
-        if !rejoin::may_rejoin(data_dir, peer.node_id)? {
+        if !may_rejoin(data_dir, peer.node_id)? {
             return Ok(false);
         }
         Loss::declare(data_dir, peer.node_id, reason)?;
@@ -400,7 +394,7 @@ impl Node {
     }
 
     /// Makes `identity` this node's, on disk and for all new connections.
-    pub fn adopt(&self, identity: Identity) -> Result<(), crate::identity::IdentityError> {
+    pub fn adopt(&self, identity: Identity) -> Result<(), IdentityError> {
         self.identity.adopt(&identity)?;
         self.tls.replace(identity)
     }
@@ -413,9 +407,19 @@ fn has_moved(config: &Config, own_id: Option<u64>) -> Result<bool, StartError> {
     Ok(members.get(&own_id).is_some_and(|known| known.cluster_addr != config.cluster_addr))
 }
 
-fn bind_cluster_port(config: &Config) -> Result<TcpListener, ServeError> {
+/// The identity under which the node goes on.
+///
+/// # Errors
+/// The parts of the leader's answer do not belong together.
+fn identity_from(own: &Identity, response: RejoinResponse) -> Result<Identity, StartError> {
+    let peer = own.peer().ok_or(IdentityError::NotMember)?;
+    let peer = PeerIdentity { node_id: response.node_id, ..peer };
+    Ok(Identity::member(own.name(), peer, own.key().clone(), response.certificate_pem, response.ca_pem)?)
+}
+
+fn bind_cluster_port(config: &Config) -> Result<TcpListener, StartError> {
     let addr = config.cluster_listen;
-    TcpListener::bind(addr).map_err(|source| ServeError::Bind { port: "cluster", addr, source })
+    TcpListener::bind(addr).map_err(|source| StartError::Bind { port: "cluster", addr, source })
 }
 
 /// Marks, in the data directory, that the node has left its cluster and is to begin anew.

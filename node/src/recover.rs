@@ -9,19 +9,18 @@ use std::path::Path;
 use std::time::Duration;
 
 use conclave_core::engine::time_text;
-use conclave_storage::Options;
+use conclave_runtime::clock::wall_clock_ms;
+use conclave_runtime::dns::Names;
 use conclave_storage::recover::OfflineStore;
 use conclave_storage::types::Node;
+use conclave_storage::{Options, durable};
 use serde_json::{Value, json};
 use tokio::runtime::Builder;
 use tokio::time::Instant;
 
 use crate::identity::{Identity, IdentityStore, Link, LiveTls};
-use crate::names::Names;
-use crate::raft::clock::wall_clock_ms;
 use crate::raft::dial;
 use crate::raft::peer_book::PeerBook;
-use conclave_storage::durable;
 
 /// One line of JSON for each recovery of this directory, the newest last.
 pub const RECOVERIES_FILE: &str = "recoveries.jsonl";

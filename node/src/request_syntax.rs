@@ -1,8 +1,18 @@
-//! HTTP's methods and the operations they ask for, in both directions.
+//! The syntax of a request's method, path, query and headers.
+//!
+//! The HTTP listener parses a client's request with these functions, and the leader parses a forwarded one again with the same.
 
-use conclave_core::plan::Operation;
+use conclave_core::auth::wrapping::WRAP_S_MAX;
+use conclave_core::plan::{Operation, Query};
+use conclave_proto::path::{PathError, SecretPath, decode_percent};
+use conclave_proto::wire;
 
-use crate::service::Failure;
+use crate::failure::Failure;
+
+/// Longest query string, in bytes.
+const QUERY_BYTES_MAX: usize = 8 * 1024;
+/// Longest request id taken from a client.
+const REQUEST_ID_BYTES_MAX: usize = 64;
 
 /// The operation that `method` asks for.
 ///
@@ -32,8 +42,89 @@ pub fn method(operation: Operation) -> &'static str {
     }
 }
 
+/// The path below `/v1/`, decoded and checked. A list's trailing slash stays.
+pub fn canonical_path(raw: &str) -> Result<String, Failure> {
+    let Some(below) = raw.strip_prefix("/v1/") else {
+        return Err(Failure::NoRoute { path: raw.trim_start_matches('/').to_owned() });
+    };
+    let path = decode_percent(below).map_err(bad_path)?;
+    match SecretPath::parse_prefix(&path).map_err(bad_path)? {
+        Some(_) => Ok(path),
+        None => Err(Failure::NoRoute { path: String::new() }),
+    }
+}
+
+fn bad_path(error: PathError) -> Failure {
+    Failure::invalid(error.to_string())
+}
+
+/// The path of a request, unchanged, because policies may name it with or without a trailing slash. Writes to
+/// a path that ends in a slash are refused.
+pub fn target(operation: Operation, path: String) -> Result<String, Failure> {
+    // Mounts and devices are listed with their slash, and deleted as they are listed.
+    let is_as_listed = operation == Operation::Delete && path.starts_with("sys/");
+    if path.ends_with('/') && operation.changes() && !is_as_listed {
+        return Err(Failure::invalid("cannot write to a path ending in '/'"));
+    }
+    Ok(path)
+}
+
+pub fn parse_query(raw: &str) -> Result<Query, Failure> {
+    if raw.len() > QUERY_BYTES_MAX {
+        return Err(Failure::invalid(format!("the query is longer than {QUERY_BYTES_MAX} bytes")));
+    }
+    let mut pairs = Vec::new();
+    for pair in raw.split('&').filter(|pair| !pair.is_empty()) {
+        let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
+        pairs.push((decode_form(name)?, decode_form(value)?));
+    }
+    Ok(Query(pairs))
+}
+
+/// In a query, unlike in a path, `+` is a space and an encoded slash is just a character.
+pub fn decode_form(text: &str) -> Result<String, Failure> {
+    let spaced = text.replace('+', " ");
+    percent_encoding::percent_decode_str(&spaced)
+        .decode_utf8()
+        .map(std::borrow::Cow::into_owned)
+        .map_err(|_| Failure::invalid("a parameter is not valid UTF-8"))
+}
+
+/// Whether a request's id is harmless in a log, in a header and in JSON.
+pub fn is_request_id(id: &str) -> bool {
+    (1..=REQUEST_ID_BYTES_MAX).contains(&id.len())
+        && id.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
+}
+
+/// A key that is not too long to be remembered.
+pub fn idempotency_key(key: &str) -> Result<String, Failure> {
+    let max = wire::IDEMPOTENCY_KEY_BYTES_MAX;
+    if key.is_empty() || key.len() > max {
+        return Err(Failure::invalid(format!("X-Conclave-Idempotency-Key must have 1 to {max} bytes")));
+    }
+    Ok(key.to_owned())
+}
+
+/// Lifetime of the wrapping token; `None`: the response is not wrapped.
+pub fn wrap_ttl_s(text: &str) -> Result<Option<u64>, Failure> {
+    if matches!(text, "" | "0" | "0s") {
+        return Ok(None);
+    }
+    let refuse = |why: &str| Failure::invalid(format!("error parsing X-Vault-Wrap-TTL header: {why}"));
+    let seconds = conclave_core::duration::parse_s(text).map_err(|error| refuse(&error.to_string()))?;
+    match u64::try_from(seconds) {
+        Err(_) => Err(refuse("requested wrap ttl cannot be negative")),
+        // A client that requests a wrapped response must not get an unwrapped one.
+        Ok(0) => Err(refuse("it is less than a second")),
+        Ok(seconds) if seconds > WRAP_S_MAX => Err(refuse(&format!("it is more than {WRAP_S_MAX} s"))),
+        Ok(seconds) => Ok(Some(seconds)),
+    }
+}
+
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+
     use super::*;
 
     #[test]
@@ -43,5 +134,45 @@ mod tests {
             assert_eq!(operation(method(asked)).unwrap(), asked, "{name}");
         }
         assert!(operation("get").is_err() && operation("BREW").is_err());
+    }
+
+    proptest! {
+        #[test]
+        fn any_path_is_taken_as_one_canonical_path_or_refused(raw in "/v1/([a-z./%0-9A-F \\\\\u{0}\u{e9}-]|%2[eEfF]){0,40}") {
+            if let Ok(path) = canonical_path(&raw) {
+                prop_assert!(!path.contains("//") && !path.contains('\0'), "{path}");
+                prop_assert!(path.split('/').all(|segment| segment != "." && segment != ".."), "{path}");
+            }
+        }
+
+        #[test]
+        fn any_query_is_parsed_or_refused(raw in "[a-z=&%+0-9A-F]{0,60}") {
+            if let Ok(query) = parse_query(&raw) {
+                prop_assert!(query.0.len() <= raw.matches('&').count() + 1);
+            }
+        }
+    }
+
+    #[test]
+    fn paths_are_below_v1_and_canonical() {
+        assert_eq!(canonical_path("/v1/secret/data/a%20b").unwrap(), "secret/data/a b");
+        assert_eq!(canonical_path("/v1/secret/metadata/").unwrap(), "secret/metadata/");
+        assert_eq!(canonical_path("/v1/secret%2Fdata/team%2Fapp").unwrap(), "secret/data/team/app");
+        for (raw, status) in [
+            ("/", 404),
+            ("/v1", 404),
+            ("/v1/", 404),
+            ("/v2/x", 404),
+            ("/v1/a//b", 400),
+            ("/v1/a/../b", 400),
+            ("/v1/a/%2e%2e/b", 400),
+            ("/v1/a%2f%2fb", 400),
+            ("/v1/a%2f..%2fb", 400),
+            ("/v1/a%5cb", 400),
+            ("/v1/a%00b", 400),
+            ("/v1/%ff", 400),
+        ] {
+            assert_eq!(canonical_path(raw).unwrap_err().status(), status, "{raw}");
+        }
     }
 }

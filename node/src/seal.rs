@@ -3,6 +3,8 @@
 //! The root key and the keyring live here, in memory, while the node is unsealed, and nowhere else. A node that an
 //! operator sealed stays sealed over restarts until an operator unseals it: peers must not undo that.
 
+mod folders;
+
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,15 +18,15 @@ use conclave_core::seal::{self, Progress, SealConfig, StaticKey, UnsealProgress}
 use conclave_core::view::{Values, View};
 use conclave_faults::failpoint::{Point, hit};
 use conclave_faults::{Bug, planted};
+use conclave_runtime::per_cpu::PerCpu;
+use conclave_storage::durable;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
+use self::folders::Folders;
 use crate::audit::Salts;
-use crate::cluster::folders::Folders;
-use crate::cluster::slot::Mark;
+use crate::backup::slot::Mark;
 use crate::config::SealSetting;
-use crate::per_cpu::PerCpu;
-use conclave_storage::durable;
 
 /// Marks, in the data directory, that an operator sealed this node.
 pub const MARKER: &str = "sealed-by-operator";
@@ -103,7 +105,7 @@ impl KeyStanding {
     }
 }
 
-/// The keys of a backup of another cluster, once an operator has given them ([`crate::cluster::handover`]).
+/// The keys of a backup of another cluster, once an operator has given them ([`crate::backup::handover`]).
 pub struct Heir {
     pub barrier: Arc<Barrier>,
     pub root_key: Arc<RootKey>,

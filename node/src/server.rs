@@ -13,15 +13,15 @@ use rustix::fs::Mode;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
 
-use crate::cluster::StartError;
 use crate::config::{ApiTls, Config, ServerArgs};
 use crate::fault::Fault;
 use crate::http::Listener;
 use crate::metrics;
-use crate::node::{Node, VERSION};
-use crate::rejoin::{self, Loss};
+use crate::node::{Loss, Node, StartError};
+use crate::rejoin;
 use crate::service::peer::PeerService;
 use crate::service::{Service, sys};
+use crate::version::VERSION;
 use crate::{audit, logging, recover, task};
 
 /// Exit code for settings that cannot be used, or a node that cannot start.
@@ -53,7 +53,7 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
         let config = Config::load(args)?;
         let _armed = failpoint::arm()?;
         let planted = planted::active()?;
-        logging::start(&config)?;
+        logging::start(&config.log_level, config.log_format)?;
         if let Some(bug) = planted {
             tracing::warn!(?bug, "this server has a planted bug: it loses and shows secrets");
         }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use conclave_core::external_change::{ExternalChange, ExternalUser};
-use conclave_node::external_system::{ChangeError, Changer};
+use conclave_drivers::{ChangeError, ExternalExecutor};
 use futures::future::BoxFuture;
 use http::Method;
 use parking_lot::Mutex;
@@ -124,7 +124,7 @@ impl SimDatabase {
     }
 }
 
-impl Changer for SimDatabase {
+impl ExternalExecutor for SimDatabase {
     fn change<'a>(
         &'a self,
         change: &'a ExternalChange,

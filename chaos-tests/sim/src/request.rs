@@ -15,7 +15,7 @@ use crate::host::ROOT_TOKEN;
 /// Statuses with which the server reports: outcome unknown, not available, removed from the cluster.
 const STATUS_UNKNOWN: u16 = 504;
 const STATUS_UNAVAILABLE: u16 = 503;
-const STATUS_REMOVED: u16 = conclave_node::service::STATUS_REMOVED;
+const STATUS_REMOVED: u16 = conclave_node::failure::STATUS_REMOVED;
 
 /// # Errors
 /// The server would not take it for a request.

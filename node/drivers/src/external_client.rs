@@ -17,7 +17,6 @@ use tokio::io::AsyncReadExt as _;
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::Instant;
 
-use super::failure::Failure;
 use crate::outbound::{ANSWER_BYTES_MAX, Outbound, OutboundError, Settings, Trust};
 
 /// Requests to other servers that are under way at a time at most, of all, and of one server: one that hangs takes no
@@ -51,6 +50,11 @@ const CLIENTS_MAX: usize = 64;
 const ANSWER_TO_QUESTION_BYTES_MAX: usize = 16 * 1024;
 /// Redirects that are followed for a document. Nothing secret is sent for one.
 const REDIRECTS_MAX: usize = 3;
+
+/// The request was not sent.
+#[derive(Debug, thiserror::Error)]
+#[error("too many requests to other servers are in progress: try again in a moment")]
+pub struct Overloaded;
 
 #[derive(Default)]
 pub struct ExternalClient {
@@ -115,8 +119,12 @@ impl ExternalClient {
     /// Runs an external request. That the other server does not answer is an outcome too.
     ///
     /// # Errors
-    /// [`Failure::Overloaded`]: too many are under way.
-    pub async fn run(&self, external: &ExternalRequest, deadline: Instant) -> Result<Arc<Outcome>, Failure> {
+    /// [`Overloaded`]: too many are under way.
+    pub async fn run(
+        &self,
+        external: &ExternalRequest,
+        deadline: Instant,
+    ) -> Result<Arc<Outcome>, Overloaded> {
         let left = deadline.saturating_duration_since(Instant::now()).saturating_sub(TIME_LEFT);
         match external.task {
             Task::Document { anew } => self.document(external, anew, left, Instant::now()).await,
@@ -148,7 +156,7 @@ impl ExternalClient {
         anew: bool,
         left: Duration,
         now: Instant,
-    ) -> Result<Arc<Outcome>, Failure> {
+    ) -> Result<Arc<Outcome>, Overloaded> {
         let began = Instant::now();
         let document = self.place(external);
         let reader = {
@@ -232,18 +240,13 @@ impl ExternalClient {
         Arc::clone(documents.entry(key).or_default())
     }
 
-    async fn ask(&self, external: &ExternalRequest, limit: Duration) -> Result<Outcome, Failure> {
-        let overloaded = || {
-            Failure::Overloaded(
-                "too many requests to other servers are in progress: try again in a moment".to_owned(),
-            )
-        };
+    async fn ask(&self, external: &ExternalRequest, limit: Duration) -> Result<Outcome, Overloaded> {
         let began = Instant::now();
         let deadline = began + limit;
         // A request that can be made only once is not sent when there is hardly any time left for the
         // response.
         let turn_by = if external.is_private() { began + limit / 2 } else { deadline };
-        let _turn = self.turns.wait(&external.url, turn_by).await.ok_or_else(overloaded)?;
+        let _turn = self.turns.wait(&external.url, turn_by).await.ok_or(Overloaded)?;
         Ok(match tokio::time::timeout_at(deadline, self.send(external)).await {
             Ok(answered) => answered.map_err(|error| error.to_string()),
             Err(_) => Err(UNANSWERED.to_owned()),

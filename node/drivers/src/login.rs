@@ -6,7 +6,8 @@ use conclave_core::external_change::ExternalSystem;
 use futures::future::BoxFuture;
 use tokio::time::Instant;
 
-use super::CONNECT_MAX;
+/// How long a new connection may take.
+pub const CONNECT_MAX: Duration = Duration::from_secs(10);
 
 /// How long a host may take while there are others left to try, unless the URL says.
 const HOST_MAX: Duration = Duration::from_secs(3);

@@ -17,8 +17,11 @@ use serde_json::Value;
 use tokio::time::Instant;
 use zeroize::Zeroizing;
 
-use super::trust::system_authorities;
-use super::{ChangeError, Login, LoginError, Session, Verdict, tls_files};
+use crate::executor::ChangeError;
+use crate::login::{Login, LoginError, Verdict};
+use crate::session::Session;
+use crate::tls_files;
+use crate::trust::system_authorities;
 
 /// How long a server is looked for.
 const SELECTION: Duration = Duration::from_secs(5);

@@ -13,9 +13,11 @@ use mysql_async::{ClientIdentity, Conn, DriverError, Error, OptsBuilder, ServerE
 use tokio::time::Instant;
 use zeroize::Zeroizing;
 
-use super::server_clock::ServerClock;
-use super::trust::system_authorities;
-use super::{ChangeError, Login, LoginError, Session, Verdict, at_first};
+use crate::executor::ChangeError;
+use crate::login::{Login, LoginError, Verdict, at_first};
+use crate::server_clock::ServerClock;
+use crate::session::Session;
+use crate::trust::system_authorities;
 
 const PORT: u16 = 3_306;
 /// Codes of logins that are refused: for the password, the host, a password that has expired, or an account that is locked.

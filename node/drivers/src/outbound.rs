@@ -4,17 +4,18 @@
 //! the answer.
 
 use std::io;
+use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use conclave_runtime::dns;
+use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 use reqwest::header::{CONTENT_LENGTH, HeaderMap};
 use reqwest::redirect::{Attempt, Policy};
 use reqwest::{Client, Method};
 use rustls::{CertificateError, ClientConfig, RootCertStore};
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject as _;
-
-use crate::names;
 
 /// Bytes of an answer at most, unless the caller takes less.
 pub const ANSWER_BYTES_MAX: usize = 1024 * 1024;
@@ -90,7 +91,7 @@ impl Outbound {
             .use_preconfigured_tls(tls(settings.trust)?)
             .timeout(settings.limit)
             .connect_timeout(settings.limit)
-            .dns_resolver(Arc::new(names::OTHERS.clone()))
+            .dns_resolver(Arc::new(Resolver))
             .redirect(Policy::custom(move |attempt| follow(attempt, redirects_max)))
             .no_proxy();
         Ok(Self(client.build().map_err(|error| OutboundError::Setup(reason_of(error)))?))
@@ -182,6 +183,19 @@ fn system() -> Result<&'static RootCertStore, OutboundError> {
         return Err(OutboundError::Setup("this system has no trusted certificate authorities".to_owned()));
     }
     Ok(ROOTS.get_or_init(|| roots))
+}
+
+/// Falls back on a host's last known address while no name server answers.
+struct Resolver;
+
+impl Resolve for Resolver {
+    fn resolve(&self, name: Name) -> Resolving {
+        Box::pin(async move {
+            let addresses = dns::OTHERS.addresses(name.as_str()).await?;
+            let addresses: Addrs = Box::new(addresses.into_iter().map(|address| SocketAddr::new(address, 0)));
+            Ok(addresses)
+        })
+    }
 }
 
 fn follow(attempt: Attempt<'_>, redirects_max: usize) -> reqwest::redirect::Action {

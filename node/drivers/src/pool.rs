@@ -1,20 +1,8 @@
-//! Makes changes in other systems, such as new users of a database, on pooled connections.
+//! The real [`ExternalExecutor`]: makes changes on pooled sessions.
 //!
-//! Each system has a pool of its own: one that hangs holds up nobody who needs another. A change has a time limit, and nothing
-//! of it may take effect after that: by then the cluster revokes whatever it was about.
+//! Each system has a pool of its own, so that one that hangs delays no change in another.
 
-mod bounded;
-mod channel;
-mod login;
-mod mongodb;
-mod mysql;
-mod postgresql;
-mod rabbitmq;
-mod redis;
-mod server_clock;
-mod tls_files;
-mod together;
-mod trust;
+mod batch;
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -22,124 +10,27 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use conclave_core::external_change::{
-    CHANGE_MS_MAX, Changed, ExternalChange, ExternalSystem, ExternalUser, NewPassword, Protocol, RevokedUser,
+    ExternalChange, ExternalSystem, ExternalUser, NewPassword, Protocol, RevokedUser,
 };
 use conclave_faults::failpoint::{Point, hit};
+use conclave_runtime::blocking::{run_blocking, spare_processors};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use zeroize::Zeroizing;
 
-use self::login::{Login, LoginError, Verdict, at_first};
-use self::together::Together;
-use crate::service::{apart, spare_processors};
+use self::batch::Together;
+use crate::executor::{CHANGE_MAX, ChangeError, ExternalExecutor};
+use crate::login::{CONNECT_MAX, Login, LoginError, Verdict, at_first};
+use crate::session::Session;
+use crate::{mongodb, mysql, postgresql, rabbitmq, redis};
 
 /// How long an unused connection stays open.
 const IDLE_MAX: Duration = Duration::from_secs(60);
-/// How long a new connection may take.
-const CONNECT_MAX: Duration = Duration::from_secs(10);
 /// Pause before a system is asked again that could not be reached. Until then, changes fail at once: those that wait for a system
 /// that hangs would hold up the others.
 const DOWN_PAUSE: Duration = Duration::from_secs(1);
-/// How long one change may take.
-const CHANGE_MAX: Duration = Duration::from_millis(CHANGE_MS_MAX);
-
-/// Why a change has failed.
-#[derive(Debug)]
-pub struct ChangeError {
-    pub message: String,
-    /// The change may have reached the system, which may still be making it.
-    pub is_unanswered: bool,
-    /// It has answered, and does not let the user in.
-    pub is_login_refused: bool,
-}
-
-impl ChangeError {
-    pub fn new(message: impl ToString, is_unanswered: bool) -> Self {
-        Self { message: message.to_string(), is_unanswered, is_login_refused: false }
-    }
-}
-
-/// The system has refused the change, or was not told of it.
-impl<T: Into<String>> From<T> for ChangeError {
-    fn from(message: T) -> Self {
-        Self { message: message.into(), is_unanswered: false, is_login_refused: false }
-    }
-}
-
-/// The failure of a revocation that has ended the access of its user all the same.
-fn not_dropped(reason: &str) -> ChangeError {
-    format!("the user can no longer log in, but is not dropped yet: {reason}").into()
-}
-
-/// Makes a change, and returns what the next decision has to know of it.
-pub async fn make(changer: &dyn Changer, change: &ExternalChange, deadline: Instant) -> Changed {
-    if change.lists_users {
-        return Changed::of_users(changer.users(change, deadline).await);
-    }
-    let result = changer.change(change, deadline).await;
-    let is_unanswered = result.as_ref().is_err_and(|error| error.is_unanswered);
-    let is_login_refused = result.as_ref().is_err_and(|error| error.is_login_refused);
-    Changed { is_unanswered, is_login_refused, ..Changed::of(change, result.map_err(|error| error.message)) }
-}
-
-/// Whatever makes changes: the network, or a simulation.
-pub trait Changer: Send + Sync {
-    /// Makes the change, or answers why that has failed. After `deadline` nothing of it takes effect.
-    fn change<'a>(
-        &'a self,
-        change: &'a ExternalChange,
-        deadline: Instant,
-    ) -> BoxFuture<'a, Result<(), ChangeError>>;
-
-    /// The users that the system of a question has, one more than `USERS_MAX` at most.
-    fn users<'a>(
-        &'a self,
-        question: &'a ExternalChange,
-        deadline: Instant,
-    ) -> BoxFuture<'a, Result<Vec<ExternalUser>, String>>;
-
-    /// Closes connections: those that are not used, or all.
-    fn release(&self, all: bool);
-}
-
-/// One connection, logged in.
-trait Session: Send {
-    /// Whether it is still there, as far as is known.
-    fn is_open(&self) -> bool;
-
-    /// Carries the statements out: all or none, where the system has transactions.
-    fn run<'a>(
-        &'a mut self,
-        statements: &'a [Zeroizing<String>],
-        deadline: Instant,
-    ) -> BoxFuture<'a, Result<(), ChangeError>>;
-
-    /// See [`ExternalChange::revokes`].
-    fn revoke<'a>(
-        &'a mut self,
-        _users: &'a [RevokedUser],
-        statements: &'a [Zeroizing<String>],
-        deadline: Instant,
-    ) -> BoxFuture<'a, Result<(), ChangeError>> {
-        self.run(statements, deadline)
-    }
-
-    /// That there is no such user is an error.
-    fn set_password<'a>(
-        &'a mut self,
-        _new: &'a NewPassword,
-        _deadline: Instant,
-    ) -> BoxFuture<'a, Result<(), ChangeError>> {
-        Box::pin(async { Err("it needs statements to set a password".into()) })
-    }
-
-    /// All users that there are, one more than `USERS_MAX` at most.
-    fn users(&mut self) -> BoxFuture<'_, Result<Vec<ExternalUser>, String>> {
-        Box::pin(async { Err("it does not tell its users".to_owned()) })
-    }
-}
 
 /// What a session is asked to do.
 #[derive(Clone, Copy)]
@@ -161,7 +52,7 @@ impl<'a> Task<'a> {
     }
 }
 
-pub struct Connections {
+pub struct PooledExecutor {
     /// By the ids of their systems.
     pools: Mutex<BTreeMap<String, Arc<Pool>>>,
     /// The turns of changes whose passwords are hashed here.
@@ -188,13 +79,13 @@ struct Idle {
     used: Instant,
 }
 
-impl Default for Connections {
+impl Default for PooledExecutor {
     fn default() -> Self {
         Self { pools: Mutex::default(), hashing: Semaphore::new(spare_processors()) }
     }
 }
 
-impl Changer for Connections {
+impl ExternalExecutor for PooledExecutor {
     fn change<'a>(
         &'a self,
         change: &'a ExternalChange,
@@ -238,14 +129,14 @@ impl Changer for Connections {
     }
 }
 
-impl Connections {
+impl PooledExecutor {
     /// The change as the system is told it.
     async fn hashed<'a>(&self, change: &'a ExternalChange) -> Cow<'a, ExternalChange> {
         if change.unhashed.is_none() {
             return Cow::Borrowed(change);
         }
         let _turn = self.hashing.acquire().await;
-        Cow::Owned(apart(|| change.clone().hashed()))
+        Cow::Owned(run_blocking(|| change.clone().hashed()))
     }
 
     /// The pool of a system as it is configured now: one with earlier settings is closed as soon as nobody uses it. A trial

@@ -1,5 +1,6 @@
 //! A session with a PostgreSQL server.
 
+mod channel;
 mod revocation;
 mod settings;
 
@@ -16,12 +17,14 @@ use tokio_postgres::{Client, Config, Error, SimpleQueryMessage};
 use tokio_util::task::AbortOnDropHandle;
 use zeroize::Zeroizing;
 
+use self::channel::Channels;
 use self::settings::Settings;
-use super::bounded::{Allowance, Bounded};
-use super::channel::Channels;
-use super::server_clock::ServerClock;
-use super::trust::client_config;
-use super::{ChangeError, Login, LoginError, Session, Verdict, at_first};
+use crate::bounded::{Allowance, Bounded};
+use crate::executor::ChangeError;
+use crate::login::{Login, LoginError, Verdict, at_first};
+use crate::server_clock::ServerClock;
+use crate::session::Session;
+use crate::trust::client_config;
 
 const PORT: u16 = 5_432;
 /// Pause before a transaction is repeated, in milliseconds: by chance, so that those that were in each other's way are not again.

@@ -11,8 +11,10 @@ use serde_json::Value;
 use tokio::time::Instant;
 use zeroize::Zeroizing;
 
-use super::{CHANGE_MAX, ChangeError, LoginError, Session, Verdict};
+use crate::executor::{CHANGE_MAX, ChangeError};
+use crate::login::{LoginError, Verdict};
 use crate::outbound::{Answered, Outbound, Settings, Trust};
+use crate::session::Session;
 
 /// Bytes of an answer at most. None that is asked for is long.
 const ANSWER_BYTES_MAX: usize = 64 * 1024;

@@ -17,9 +17,11 @@ use tokio_rustls::TlsConnector;
 use tokio_util::task::AbortOnDropHandle;
 use zeroize::Zeroizing;
 
-use super::bounded::{Allowance, Bounded};
-use super::trust::{Check, client_config};
-use super::{ChangeError, LoginError, Session, Verdict};
+use crate::bounded::{Allowance, Bounded};
+use crate::executor::ChangeError;
+use crate::login::{LoginError, Verdict};
+use crate::session::Session;
+use crate::trust::{Check, client_config};
 
 /// How long one answer may take. The library's own limit is too short for a server that writes its users to a disk.
 const ANSWER_MAX: Duration = Duration::from_secs(3);

@@ -8,11 +8,10 @@ use std::io::Read as _;
 use std::path::Path;
 
 use conclave_core::external_change::TlsSettings;
+use conclave_runtime::blocking::run_blocking;
 use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use zeroize::Zeroizing;
-
-use crate::service::apart;
 
 /// Bundles of all public authorities have a quarter of it.
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
@@ -52,7 +51,7 @@ pub fn completed(
 
 /// The files, one after the other.
 fn read(paths: &[&Path]) -> Option<Zeroizing<String>> {
-    apart(|| {
+    run_blocking(|| {
         let mut text = Zeroizing::new(String::new());
         for path in paths {
             // Pipes, devices and the files of the kernel have no size, and may never end.

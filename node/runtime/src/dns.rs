@@ -16,7 +16,6 @@ use futures::future::{BoxFuture, Shared};
 use futures::stream::{self, BoxStream, FuturesUnordered};
 use futures::{FutureExt as _, Stream, StreamExt as _};
 use parking_lot::Mutex;
-use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 use tokio::net::TcpStream;
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
@@ -150,6 +149,11 @@ impl Names {
         found.addresses.first().map(|address| (*address, port).into()).ok_or_else(nowhere)
     }
 
+    /// All addresses of `host`, for callers that connect by themselves.
+    pub async fn addresses(&self, host: &str) -> io::Result<Vec<IpAddr>> {
+        Ok(self.find(host).await?.addresses)
+    }
+
     /// Where `host` is, by the newest answer; by an older one if that is not there in a moment.
     async fn find(&self, host: &str) -> io::Result<Found> {
         if let Ok(address) = host.parse() {
@@ -247,18 +251,6 @@ impl Host {
         let reached = self.reached.filter(is_current);
         let others = self.addresses.iter().copied().filter(|address| Some(*address) != reached);
         reached.into_iter().chain(others).collect()
-    }
-}
-
-impl Resolve for Names {
-    fn resolve(&self, name: Name) -> Resolving {
-        let names = self.clone();
-        Box::pin(async move {
-            let found = names.find(name.as_str()).await?;
-            let addresses: Addrs =
-                Box::new(found.addresses.into_iter().map(|address| SocketAddr::new(address, 0)));
-            Ok(addresses)
-        })
     }
 }
 

@@ -19,12 +19,12 @@ use super::heads::HeadFile;
 use super::http::HttpSink;
 use super::queue::Queue;
 use super::records::Records;
-use super::settings::{DeviceSettings, Settings, Target};
 use super::sink::Sink;
 use super::socket::SocketSink;
 use super::syslog::SyslogSink;
 use super::timers::Timers;
 use super::writer::{State, Writer};
+use crate::config::audit::{DeviceSettings, Settings, Target};
 
 pub struct Device {
     name: Arc<str>,
@@ -235,8 +235,8 @@ mod tests {
 
     use super::*;
     use crate::audit::queue::QUEUE_JOBS;
-    use crate::audit::settings::Endpoint;
     use crate::audit::tests::{PATIENCE, unsynced_file_device};
+    use crate::config::audit::Endpoint;
 
     /// Takes nothing until it is let go.
     struct Hanging(Receiver<()>);

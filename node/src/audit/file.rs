@@ -14,9 +14,8 @@ use conclave_core::audit::{Head, newest};
 use rustix::fs::{Advice, OFlags, fadvise};
 
 use super::sink::Sink;
+use crate::config::audit::FILE_MODE;
 
-pub const FILE_MODE: u32 = 0o600;
-pub const GROUP_MODE: u32 = 0o640;
 const FOLDER_MODE: u32 = 0o700;
 /// No name in the audit folder may lead out of it.
 pub const NO_LINKS: i32 = OFlags::NOFOLLOW.bits() as i32;

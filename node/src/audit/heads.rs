@@ -11,6 +11,8 @@ use conclave_core::audit::Head;
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 
+use crate::config::audit::FILE_MODE;
+
 /// Length of the file: a head with room to grow, overwritten in place.
 const HEAD_BYTES: usize = 512;
 
@@ -44,7 +46,7 @@ impl HeadFile {
             .write(true)
             .create(true)
             .truncate(false)
-            .mode(super::file::FILE_MODE)
+            .mode(FILE_MODE)
             .custom_flags(super::file::NO_LINKS)
             .open(path)?;
         lock(&file)?;

@@ -4,14 +4,13 @@
 use std::io;
 use std::time::Duration;
 
+use conclave_drivers::outbound::{ANSWER_BYTES_MAX, Outbound, Settings, Trust};
 use reqwest::Method;
 use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderValue};
 use tokio::runtime::{Builder, Runtime};
 
-use super::device_headers::DeviceHeaders;
-use super::settings::Authorities;
 use super::sink::Sink;
-use crate::outbound::{ANSWER_BYTES_MAX, Outbound, Settings, Trust};
+use crate::config::audit::{Authorities, DeviceHeaders};
 
 /// "Bad request", "content too large", "unprocessable content": the same lines would be refused again.
 const REFUSALS: [u16; 3] = [400, 413, 422];

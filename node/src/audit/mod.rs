@@ -9,7 +9,6 @@
 
 mod activity;
 mod device;
-mod device_headers;
 mod file;
 mod headers;
 mod heads;
@@ -18,7 +17,6 @@ mod idle;
 mod options;
 mod queue;
 mod records;
-mod settings;
 mod sink;
 mod socket;
 mod syslog;
@@ -30,7 +28,6 @@ mod writer;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use arc_swap::ArcSwapOption;
 use conclave_core::audit::{Asked, DeviceTable, Enabled, Salt, Standing, ToldHeaders, operation_name};
@@ -42,10 +39,12 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 pub use activity::{Activities, Deed, Deeds, Observed, Reads, Sender};
+use conclave_runtime::clock::wall_clock_ns;
 use device::Device;
+
+use crate::config::audit::{DeviceSettings, Settings, SettingsError, check_device};
 pub use idle::before_sleep;
 pub use records::Records;
-pub use settings::{DeviceSettings, Settings, SettingsError, Written};
 
 /// Why the audit log cannot be opened.
 #[derive(Debug, thiserror::Error)]
@@ -156,7 +155,7 @@ impl AuditLog {
             let mut before = audit_log.settings.devices.clone();
             before.extend(table.devices.iter().filter_map(|other| audit_log.settings_of(other).ok()));
             let settings = audit_log.settings_of(&enabled).map_err(|error| error.to_string())?;
-            settings::check(&settings, &before).map_err(|error| error.to_string())?;
+            check_device(&settings, &before).map_err(|error| error.to_string())?;
             audit_log.open_device(&settings).map_err(|error| error.to_string())
         };
         let opened = tokio::task::spawn_blocking(open).await.unwrap_or_else(|error| Err(error.to_string()));
@@ -196,7 +195,7 @@ impl AuditLog {
             let required = settings.as_ref().map_or(true, |settings| settings.required);
             let device = settings.map_err(|error| error.to_string()).and_then(|settings| {
                 // Each node's configuration may differ.
-                settings::check(&settings, &self.settings.devices).map_err(|error| error.to_string())?;
+                check_device(&settings, &self.settings.devices).map_err(|error| error.to_string())?;
                 self.open_device(&settings).map_err(|error| error.to_string())
             });
             match device {
@@ -362,12 +361,6 @@ pub fn probe(request_id: &str) -> Records {
         ..Asked::default()
     };
     Records::of(|out| asked.write(None).request(wall_clock_ns(), None, out))
-}
-
-/// This machine's clock, in Unix nanoseconds: records have the node's own time.
-pub fn wall_clock_ns() -> i128 {
-    let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    i128::try_from(since_epoch.as_nanos()).unwrap_or(i128::MAX)
 }
 
 #[cfg(test)]

@@ -7,11 +7,10 @@ use std::str::FromStr;
 
 use conclave_core::audit::Enabled;
 use conclave_core::duration;
+use conclave_drivers::outbound::{self, Trust};
 use reqwest::Url;
 
-use super::device_headers::DeviceHeaders;
-use super::settings::{DeviceSettings, SettingsError, Type, Written, fault};
-use crate::outbound::{self, Trust};
+use crate::config::audit::{DeviceHeaders, DeviceSettings, SettingsError, Type, Written, fault};
 
 /// The option whose values are secrets.
 const HEADERS: &str = "headers";

@@ -7,10 +7,9 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread;
 use std::time::Duration;
 
-use super::device_headers::DeviceHeaders;
-use super::settings::{Endpoint, Target};
 use super::tests::{PATIENCE, open, record_one, whole};
 use super::*;
+use crate::config::audit::{DeviceHeaders, Endpoint, Target};
 
 /// Longer than a connection that was closed takes to be noticed.
 const MOMENT: Duration = Duration::from_millis(200);

@@ -3,9 +3,9 @@
 use std::io;
 use std::time::Duration;
 
-use super::settings::Endpoint;
 use super::sink::{Sink, each};
 use super::wire::{Connection, Framed};
+use crate::config::audit::Endpoint;
 
 pub struct SocketSink {
     connection: Connection,

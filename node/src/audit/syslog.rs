@@ -7,66 +7,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use conclave_core::engine::time_text;
+use conclave_runtime::clock::wall_clock_ms;
 
-use super::settings::{Endpoint, LOCAL_SYSLOG};
 use super::sink::{Sink, each};
 use super::wire::{Connection, Framed};
-use crate::raft::clock::wall_clock_ms;
-
-/// Severity "informational".
-const SEVERITY: u8 = 6;
-/// Longest tag, in bytes (RFC 5424).
-const TAG_BYTES_MAX: usize = 48;
-/// Facilities by their numbers, as Vault names them; those without a name are not for programs.
-const FACILITIES: [&str; 24] = [
-    "kern", "user", "mail", "daemon", "auth", "syslog", "lpr", "news", "uucp", "cron", "authpriv", "ftp", "",
-    "", "", "", "local0", "local1", "local2", "local3", "local4", "local5", "local6", "local7",
-];
-
-/// The device's facility and tag, as syslog names a sender.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Sender {
-    facility: u8,
-    tag: String,
-}
-
-impl Default for Sender {
-    fn default() -> Self {
-        Self { facility: 4, tag: "conclave".to_owned() }
-    }
-}
-
-impl Sender {
-    /// # Errors
-    /// An error message with the valid facilities, or with the format of a tag.
-    pub fn new(facility: Option<&str>, tag: Option<String>) -> Result<Self, String> {
-        let mut sender = Self::default();
-        if let Some(named) = facility {
-            let found =
-                FACILITIES.iter().position(|known| !known.is_empty() && known.eq_ignore_ascii_case(named));
-            sender.facility = found.and_then(|at| u8::try_from(at).ok()).ok_or_else(|| {
-                let known: Vec<_> = FACILITIES.into_iter().filter(|known| !known.is_empty()).collect();
-                format!("facility must be one of {}", known.join(", "))
-            })?;
-        }
-        if let Some(tag) = tag {
-            // For the daemon, the tag ends at one of these.
-            let is_plain = |byte: u8| byte.is_ascii_graphic() && !b"[]:".contains(&byte);
-            if !(1..=TAG_BYTES_MAX).contains(&tag.len()) || !tag.bytes().all(is_plain) {
-                return Err(format!(
-                    "tag must be 1 to {TAG_BYTES_MAX} letters, digits or punctuation characters, but not \
-                     \":\", \"[\" or \"]\""
-                ));
-            }
-            sender.tag = tag;
-        }
-        Ok(sender)
-    }
-
-    fn priority(&self) -> u8 {
-        self.facility * 8 + SEVERITY
-    }
-}
+use crate::config::audit::{Endpoint, LOCAL_SYSLOG, Sender};
 
 pub struct SyslogSink {
     connection: Connection,
@@ -141,24 +86,5 @@ impl Sink for SyslogSink {
     fn reopen(&mut self) -> io::Result<()> {
         self.connection.close();
         Ok(())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_sender_has_a_facility_and_a_tag_that_daemons_know() {
-        let sender = Sender::new(Some("LOCAL7"), Some("vault".to_owned())).unwrap();
-        assert_eq!((sender.priority(), sender.tag.as_str()), (23 * 8 + 6, "vault"));
-        assert_eq!(Sender::new(Some("auth"), None).unwrap(), Sender::default());
-        for facility in ["", "local8", "12"] {
-            let message = Sender::new(Some(facility), None).unwrap_err();
-            assert!(message.contains("authpriv, ftp, local0"), "{message}");
-        }
-        for tag in ["", "a b", "a:", "a[1]", "a\n", "é", &"x".repeat(TAG_BYTES_MAX + 1)] {
-            assert!(Sender::new(None, Some(tag.to_owned())).is_err(), "{tag:?}");
-        }
     }
 }

@@ -9,11 +9,8 @@ use std::time::{Duration, Instant};
 use conclave_core::audit::Head;
 use serde_json::Value;
 
-use super::device_headers::DeviceHeaders;
-use super::file::FILE_MODE;
-use super::settings::{Endpoint, Target};
-use super::syslog::Sender;
 use super::*;
+use crate::config::audit::{DeviceHeaders, Endpoint, FILE_MODE, Sender, Target};
 
 /// For events that must come in time on a busy machine.
 pub(super) const PATIENCE: Duration = Duration::from_secs(30);

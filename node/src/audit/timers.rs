@@ -4,10 +4,9 @@
 use std::pin::Pin;
 use std::time::Duration;
 
+use conclave_runtime::per_cpu::PerCpu;
 use parking_lot::Mutex;
 use tokio::time::{Instant, Sleep, sleep_until};
-
-use crate::per_cpu::PerCpu;
 
 /// Timers that are kept for each processor at most.
 const SPARE_MAX: usize = 64;

@@ -11,10 +11,8 @@ use conclave_core::audit::Head;
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
 use rustls_pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
 
-use super::device_headers::DeviceHeaders;
-use super::settings::{Authorities, Endpoint, Target};
-use super::syslog::Sender;
 use super::*;
+use crate::config::audit::{Authorities, DeviceHeaders, Endpoint, Sender, Target};
 
 const PATIENCE: Duration = Duration::from_secs(30);
 

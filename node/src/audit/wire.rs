@@ -12,12 +12,12 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use conclave_drivers::outbound::{self, Trust};
+use conclave_runtime::dns;
 use rustls::{ClientConnection, StreamOwned};
 use rustls_pki_types::ServerName;
 
-use super::settings::Endpoint;
-use crate::names;
-use crate::outbound::{self, Trust};
+use crate::config::audit::Endpoint;
 
 /// If the other side had closed the connection before the last write, its reset would have arrived within
 /// this time.
@@ -314,7 +314,7 @@ fn connect(endpoint: &Endpoint, limit: Duration) -> io::Result<Wire> {
     Ok(match endpoint {
         Endpoint::Unix(path) => unix(path, limit)?,
         Endpoint::Udp(authority) => {
-            let to = waiting(names::OTHERS.first(authority))?;
+            let to = waiting(dns::OTHERS.first(authority))?;
             let any = if to.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" };
             let socket = UdpSocket::bind(any)?;
             socket.connect(to)?;
@@ -325,7 +325,7 @@ fn connect(endpoint: &Endpoint, limit: Duration) -> io::Result<Wire> {
         Endpoint::Tls { authority, authorities } => {
             let stream = tcp(authority, limit)?;
             let host = authority.rsplit_once(':').map_or(authority.as_str(), |(host, _)| host);
-            let name = ServerName::try_from(names::without_brackets(host).to_owned());
+            let name = ServerName::try_from(dns::without_brackets(host).to_owned());
             let name = name.map_err(io::Error::other)?;
             let pem = authorities.read()?;
             let config = outbound::tls(pem.as_deref().map_or(Trust::System, Trust::Authorities))?;
@@ -358,7 +358,7 @@ fn unix(path: &Path, limit: Duration) -> io::Result<Wire> {
 }
 
 fn tcp(authority: &str, limit: Duration) -> io::Result<TcpStream> {
-    let connected = names::OTHERS.connect(authority, limit, |stream| std::future::ready(stream.into_std()));
+    let connected = dns::OTHERS.connect(authority, limit, |stream| std::future::ready(stream.into_std()));
     let stream = waiting(connected)?;
     stream.set_nonblocking(false)?;
     stream.set_write_timeout(Some(limit))?;

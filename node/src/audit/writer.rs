@@ -7,6 +7,7 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use conclave_core::audit::{Chain, Head};
+use conclave_runtime::yielding::yield_now;
 use metrics::{Counter, Histogram, counter, histogram};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::runtime::Handle;
@@ -118,7 +119,7 @@ fn lock_watching<'w>(writer: &'w Mutex<Writer>, runtime: &Handle) -> MutexGuard<
         if let Some(writer) = writer.try_lock_for(WATCH) {
             return writer;
         }
-        runtime.spawn(async { crate::yielding::wake_all() });
+        runtime.spawn(async { conclave_runtime::yielding::wake_all() });
     }
 }
 
@@ -133,7 +134,7 @@ async fn serve(writer: Weak<Mutex<Writer>>, queue: Arc<Queue>, mut outcomes: mps
             },
             () = queue.wanted_in_place() => {
                 // Requests that are ready to run leave their records first.
-                crate::yielding::yield_now().await;
+                yield_now().await;
                 let Some(writer) = writer.upgrade() else { continue };
                 let written = writer.try_lock().map(|mut writer| writer.write_in_place());
                 match written {

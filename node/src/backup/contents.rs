@@ -9,7 +9,7 @@ use conclave_core::crypto::{Backup, Barrier, Kind, Recipient};
 use conclave_core::seal::SealConfig;
 
 use super::file::{self, FormatError, Meta, Signed};
-use crate::cluster::slot::Slot;
+use super::slot::Slot;
 
 /// How a backup treats the record at `key`. `None`: not at all, as for counts, which are computed from the
 /// counted records.

@@ -6,14 +6,13 @@ use std::path::Path;
 use std::sync::Arc;
 
 use conclave_core::crypto::{Backup, Barrier, Kind, plain_key};
-use conclave_storage::StorageError;
+use conclave_storage::{StateReader, StorageError};
 use sha2::{Digest as _, Sha256};
 
 use super::contents::part_of;
 use super::file::{self, Meta};
 use super::room;
-use crate::cluster::Cluster;
-use crate::cluster::slot::Slot;
+use super::slot::Slot;
 
 /// The disk must have room for the copy, and for as much again.
 const COPIES: u64 = 2;
@@ -45,12 +44,16 @@ impl Draft {
     ///
     /// # Errors
     /// [`DraftError`].
-    pub fn take(cluster: &Cluster, scratch: &Path) -> Result<Self, DraftError> {
-        let barrier = Arc::clone(&cluster.seal.unsealed().ok_or(DraftError::Sealed)?.barrier);
-        room::check(cluster, scratch, COPIES)?;
+    pub fn take(
+        reader: &StateReader,
+        barrier: Arc<Barrier>,
+        cluster_id: String,
+        scratch: &Path,
+    ) -> Result<Self, DraftError> {
+        room::check(reader, scratch, COPIES)?;
         let mut out =
             Counted { inner: BufWriter::new(tempfile::tempfile_in(scratch)?), hash: Sha256::new(), bytes: 0 };
-        let (index, time_ms, records) = cluster.reader.view(|view| {
+        let (index, time_ms, records) = reader.view(|view| {
             let mark = view.get(&plain_key(Kind::RestoreMarker))?;
             if mark.as_ref().is_some_and(|mark| mark.sealed.is_empty()) {
                 return Err(DraftError::Restoring);
@@ -70,7 +73,7 @@ impl Draft {
         })?;
         let mut state = out.inner.into_inner().map_err(|error| error.into_error())?;
         state.rewind()?;
-        let mut meta = Meta::new(cluster.cluster_id.to_string(), index, time_ms, records, out.bytes);
+        let mut meta = Meta::new(cluster_id, index, time_ms, records, out.bytes);
         meta.recipient = barrier.recipient().to_string();
         Ok(Self { meta, state, state_sha256: out.hash.finalize().into(), barrier })
     }

@@ -10,7 +10,7 @@ use flate2::write::GzEncoder;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-use crate::node::VERSION as PROGRAM_VERSION;
+use crate::version::VERSION as PROGRAM_VERSION;
 
 const META: &str = "meta.json";
 const STATE: &str = "state.bin";

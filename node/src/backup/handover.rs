@@ -16,10 +16,9 @@ use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
-use super::Cluster;
+use super::contents::part_of;
+use super::file::{self, Signed};
 use super::slot::{Mark, State};
-use crate::backup::{self, Signed, part_of};
-use crate::service::Failure;
 
 /// Records that one transaction deletes.
 const PIECE_DELETES: usize = 1000;
@@ -74,7 +73,7 @@ impl Handover {
         let mut text = Zeroizing::new(Vec::with_capacity(bytes));
         for (kind, record) in opened {
             let name = [&[kind.byte()], record.path.as_bytes()].concat();
-            backup::write_record(&mut *text, &name, 0, &record.payload)
+            file::write_record(&mut *text, &name, 0, &record.payload)
                 .map_err(|error| Error::Corrupt(error.to_string()))?;
         }
         let records = recipient.seal(&seal.cluster_id, &text, ctx.rng)?;
@@ -88,7 +87,7 @@ impl Handover {
         kinds(Backup::Own).for_each(|kind| txn.delete(plain_key(kind)));
         let text = ctx.barrier.open_handed_over(&self.from, &self.records)?;
         let mut text = text.as_slice();
-        while let Some(record) = backup::read_record(&mut text).map_err(|_| malformed())? {
+        while let Some(record) = file::read_record(&mut text).map_err(|_| malformed())? {
             let payload = Zeroizing::new(record.sealed);
             let (kind, path) = record.key.split_first().ok_or_else(malformed)?;
             let path = str::from_utf8(path).map_err(|_| malformed())?;
@@ -113,7 +112,7 @@ impl Handover {
 }
 
 /// The transaction to commit next before these keys serve; `None`: nothing.
-fn next_step(ctx: &mut Context<'_>, root_key: &RootKey) -> Result<Option<Txn>, Error> {
+pub fn next_step(ctx: &mut Context<'_>, root_key: &RootKey) -> Result<Option<Txn>, Error> {
     let mark = Mark::load(ctx.view)?;
     let State::HandedOver(handover) = &mark.state else { return Ok(None) };
     let mut txn = Txn::default();
@@ -149,34 +148,4 @@ fn next_step(ctx: &mut Context<'_>, root_key: &RootKey) -> Result<Option<Txn>, E
         txn.put(key, Mark::content(mark.slot, None));
     }
     Ok(Some(txn))
-}
-
-impl Cluster {
-    /// Has keys that wait for it take over the records that the cluster has left to them; then this node is unsealed.
-    ///
-    /// # Errors
-    /// It cannot be committed now, and is tried again; or the backup is not as its cluster made it.
-    pub async fn take_over(&self) -> Result<(), Failure> {
-        while let Some(heir) = self.seal.heir() {
-            let step = self.view_now(|view, now_ms| {
-                self.plan_on(view, now_ms, &heir.barrier, |ctx| next_step(ctx, &heir.root_key))
-            });
-            match step {
-                Ok(Some(txn)) => {
-                    // If two nodes do this at once, one transaction conflicts, and the next round sees the
-                    // result of the other.
-                    self.propose_patiently(txn).await?;
-                }
-                Ok(None) => {
-                    self.view(|view| self.seal.inherit(view, &heir))?;
-                    tracing::info!("unsealed after a restore");
-                }
-                Err(error) => {
-                    self.seal.disinherit(&heir);
-                    return Err(error.into());
-                }
-            }
-        }
-        Ok(())
-    }
 }

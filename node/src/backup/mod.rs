@@ -4,6 +4,8 @@
 //! says whether a file is whole, and its contents, with no keys and no server. All code that makes, reads or checks a
 //! backup uses these.
 //!
+//! A restore fills the spare [`slot`] and then switches to it; that of another cluster's backup needs a [`handover`].
+//!
 //! The file is a gzipped tar, laid out so that Vault's own clients accept it: `meta.json`, `state.bin`, `SHA256SUMS`, and
 //! last `SHA256SUMS.sealed`, a MAC under a key of the cluster. `state.bin` holds sealed records and, since a backup may be
 //! all that is left, the keyring and the seal that open them: it is worth nothing without the cluster's key shares or
@@ -12,8 +14,10 @@
 mod contents;
 mod draft;
 mod file;
+pub mod handover;
 mod report;
 pub mod room;
+pub mod slot;
 
 pub use contents::{Contents, part_of, verify};
 pub use draft::{Draft, DraftError};

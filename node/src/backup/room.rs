@@ -3,15 +3,15 @@
 use std::io;
 use std::path::Path;
 
-use crate::cluster::Cluster;
+use conclave_storage::StateReader;
 
 /// # Errors
 /// There is no room for so many in `folder`, or the free space is unknown.
-pub fn check(cluster: &Cluster, folder: &Path, copies: u64) -> io::Result<()> {
+pub fn check(reader: &StateReader, folder: &Path, copies: u64) -> io::Result<()> {
     let disk = rustix::fs::statvfs(folder)?;
     let free = disk.f_bavail.saturating_mul(disk.f_frsize);
     let of_state = |name: &str| matches!(name, "state_files_bytes" | "state_memtables_bytes");
-    let properties = cluster.reader.rocksdb_properties();
+    let properties = reader.rocksdb_properties();
     let state: u64 = properties.iter().filter(|(name, _)| of_state(name)).map(|(_, bytes)| bytes).sum();
     if free / copies < state {
         return Err(io::Error::other(format!(

@@ -19,8 +19,8 @@ use conclave_core::view::{View, ViewError};
 use conclave_proto::counted::{self, SECOND_SLOT};
 use conclave_proto::log::Txn;
 
+use super::contents::part_of;
 use super::handover::Handover;
-use crate::backup::part_of;
 
 const KIND_BYTES: usize = 1;
 /// Where a record's key goes on behind the mark of the second slot.

@@ -14,7 +14,7 @@ use tokio::runtime::Handle;
 use super::folder::Folder;
 use super::s3::Objects;
 use super::store::Store;
-use crate::backup::{Draft, Meta, room, verify};
+use crate::backup::{Meta, room, verify};
 use crate::cluster::Cluster;
 
 /// Of the state: the first copy, the backup, and as much again.
@@ -88,9 +88,9 @@ impl Job {
     fn make(&self) -> Result<Outcome, Box<dyn std::error::Error>> {
         let mut store = self.store()?;
         if self.shares_disk() {
-            room::check(&self.cluster, &self.scratch, COPIES_ON_ONE_DISK)?;
+            room::check(&self.cluster.reader, &self.scratch, COPIES_ON_ONE_DISK)?;
         }
-        let draft = Draft::take(&self.cluster, &self.scratch)?;
+        let draft = self.cluster.draft_backup(&self.scratch)?;
         let (meta, name) = (draft.meta().clone(), self.series.name_at(self.began_ms));
         let mut draft = Some(draft);
         let bytes = store.write(&name, &mut |out| {

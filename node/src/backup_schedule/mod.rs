@@ -1,7 +1,6 @@
 //! Scheduled backups.
 //!
 //! ```text
-//! settings: the section [backup] of the configuration, which is a schedule as the API takes it
 //! job:      one backup: written, read back, verified, and only then may older ones go
 //! store:    what a job asks of the place for its files
 //! folder:   a folder of this node, or one that it shares
@@ -14,8 +13,6 @@ mod folder;
 mod job;
 mod request;
 mod s3;
-mod settings;
 mod store;
 
 pub use job::{Job, Stop};
-pub use settings::BackupSettings;

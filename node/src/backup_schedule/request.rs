@@ -6,13 +6,12 @@ use std::time::Duration;
 
 use conclave_core::aws_signature::{self, Header, Key, Scope, Unsigned, encode};
 use conclave_core::backup_schedule::{Keys, S3};
+use conclave_drivers::outbound::{ANSWER_BYTES_MAX, Answered, Outbound, OutboundError, Settings, Trust};
+use conclave_runtime::clock::wall_clock_ms;
 use reqwest::Method;
 use reqwest::header::{HeaderMap, HeaderName, HeaderValue};
 use tokio::runtime::Handle;
 use url::Url;
-
-use crate::outbound::{ANSWER_BYTES_MAX, Answered, Outbound, OutboundError, Settings, Trust};
-use crate::raft::clock::wall_clock_ms;
 
 const SERVICE: &str = "s3";
 /// How long one request may take, which sends or fetches a part at most.

@@ -12,7 +12,8 @@ use conclave_proto::peer::{MemberContact, Reason, StatusResponse};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::{SILENCE_MAX, Trouble};
+/// For how long nothing may be heard of a member, or of a leader, before that counts. Answers come every second or two.
+pub const SILENCE_MAX: Duration = Duration::from_secs(4);
 
 /// Answers that took longer are too inaccurate for comparing clocks.
 const CLOCK_ROUND_TRIP_MAX: Duration = Duration::from_millis(500);
@@ -141,11 +142,9 @@ impl Contacts {
             .collect()
     }
 
-    /// Notes why this node cannot serve.
-    pub fn set_own_troubles(&self, troubles: &[Trouble]) {
-        let reason =
-            |trouble: &Trouble| Reason { code: trouble.code().to_owned(), message: trouble.message() };
-        *self.own_reasons.lock() = troubles.iter().map(reason).collect();
+    /// Records why this node cannot serve, for its answers to the other members.
+    pub fn set_own_reasons(&self, reasons: Vec<Reason>) {
+        *self.own_reasons.lock() = reasons;
     }
 
     pub fn own_reasons(&self) -> Vec<Reason> {

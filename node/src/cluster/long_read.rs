@@ -10,11 +10,11 @@ use std::time::Duration;
 
 use conclave_core::Error;
 use conclave_core::view::{Cursor, Folder, OpenValue, ReadFolder, Record, Stamp, Value, View, ViewError};
-use tokio::runtime::{Handle, RuntimeFlavor};
+use conclave_runtime::blocking::{processors, run_blocking, spare_processors};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-use super::failure::Failure;
+use crate::failure::Failure;
 
 /// Steps of a decision that hold up no request noticeably: about a millisecond.
 pub const STEPS_MAX: usize = 500;
@@ -59,24 +59,7 @@ impl LongReads {
         };
         let busy = |_| Failure::Overloaded(format!("too many {what} at once: try again in a moment"));
         let _turn = timeout(PATIENCE, turns.acquire()).await.map_err(busy)?;
-        apart(read)
-    }
-}
-
-fn processors() -> usize {
-    std::thread::available_parallelism().map_or(1, usize::from)
-}
-
-/// Processors that long reads and hashes of passwords may use: half of them.
-pub fn spare_processors() -> usize {
-    (processors() / 2).max(1)
-}
-
-/// Runs a step that may take long, while others take over the other work of its thread.
-pub fn apart<T>(run: impl FnOnce() -> T) -> T {
-    match Handle::current().runtime_flavor() {
-        RuntimeFlavor::MultiThread => tokio::task::block_in_place(run),
-        _ => run(),
+        run_blocking(read)
     }
 }
 

@@ -1,4 +1,4 @@
-//! Deletes the records in the slot that is not in use ([`crate::cluster::slot`]): the records from before a
+//! Deletes the records in the slot that is not in use ([`crate::backup::slot`]): the records from before a
 //! restore, or those that an abandoned one has left. Before that, the state takes over from them what other systems still have.
 
 use conclave_core::Error;
@@ -6,12 +6,13 @@ use conclave_core::carry_over::{self, Earlier, Progress};
 use conclave_core::crypto::{Kind, plain_key};
 use conclave_proto::log::Txn;
 use conclave_proto::txn::Outcome;
+use conclave_runtime::blocking::run_blocking;
 
-use crate::cluster::Cluster;
-use crate::cluster::slot::{self, Mark};
+use super::Cluster;
+use crate::backup::slot::{self, Mark};
+use crate::failure::Failure;
 use crate::metrics;
 use crate::seal::Unsealed;
-use crate::service::{Failure, apart};
 
 /// Records that one transaction deletes.
 const PIECE_DELETES: usize = 1000;
@@ -44,7 +45,7 @@ pub async fn finish_carry_over(cluster: &Cluster) -> Result<(), Failure> {
         }
         let unsealed = cluster.seal.unsealed().ok_or(Failure::Sealed)?;
         let before = sweep.carried.clone();
-        let Some(piece) = apart(|| sweep.carry_over(cluster, &unsealed, &mark))? else { continue };
+        let Some(piece) = run_blocking(|| sweep.carry_over(cluster, &unsealed, &mark))? else { continue };
         if let Outcome::Conflict { .. } = cluster.propose_places(piece).await? {
             (sweep.carried, conflicts) = (before, conflicts + 1);
         }

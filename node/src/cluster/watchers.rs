@@ -8,14 +8,26 @@
 
 use std::sync::{Arc, Weak};
 
-use conclave_core::event::{Event, TypePattern};
+use conclave_core::crypto::Kind;
+use conclave_core::event::{self, Event, TypePattern};
+use conclave_runtime::yielding::yield_now;
 use conclave_storage::{Change, Position};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
-use super::failure::Failure;
-use super::plan;
-use crate::cluster::Cluster;
+use super::Cluster;
+use crate::failure::Failure;
+
+/// The kinds of records whose changes watchers are told of. The marker changes when a restored state takes over.
+pub const WATCHED_KINDS: &[u8] = &{
+    let mut kinds = [Kind::RestoreMarker as u8; event::KINDS.len() + 1];
+    let mut at = 0;
+    while at < event::KINDS.len() {
+        kinds[at] = event::KINDS[at];
+        at += 1;
+    }
+    kinds
+};
 
 /// Most watchers at one node.
 pub const WATCHERS_MAX: usize = 10_000;
@@ -52,6 +64,9 @@ pub enum Happened {
 
 pub type Message = (Position, Arc<Happened>);
 
+/// Decrypts a change into the event that it stands for; `None`: it concerns no watcher.
+pub type Decode = fn(&Cluster, &Change) -> Result<Option<Happened>, Failure>;
+
 struct Watcher {
     filter: Filter,
     /// It has the earlier events already.
@@ -86,20 +101,25 @@ pub enum Step {
 impl Watchers {
     /// # Errors
     /// The node is sealed, or its state cannot be read.
-    pub fn join(cluster: &Arc<Cluster>, filter: &Filter, position: Position) -> Result<Step, Failure> {
+    pub fn join(
+        cluster: &Arc<Cluster>,
+        filter: &Filter,
+        position: Position,
+        decode: Decode,
+    ) -> Result<Step, Failure> {
         let feed = cluster.reader.changes();
         let mut inner = cluster.watchers.0.lock();
         if inner.is_closed {
             return Ok(Step::Refused);
         }
         let told = *inner.told.get_or_insert_with(|| {
-            tokio::spawn(tell(Arc::downgrade(cluster)));
+            tokio::spawn(tell(Arc::downgrade(cluster), decode));
             feed.end()
         });
         let Ok((changes, end)) = feed.after(position, CHANGES_AT_ONCE) else { return Ok(Step::TooOld) };
         if changes.first().is_some_and(|change| change.at <= told) {
             drop(inner);
-            let opened = opened(cluster, &changes)?.into_iter();
+            let opened = opened(cluster, &changes, decode)?.into_iter();
             return Ok(Step::CatchUp(opened.filter(|(_, happened)| filter.wants(happened)).collect(), end));
         }
         if inner.watchers.len() >= WATCHERS_MAX {
@@ -128,10 +148,10 @@ impl Watchers {
     }
 }
 
-fn opened(cluster: &Cluster, changes: &[Arc<Change>]) -> Result<Vec<Message>, Failure> {
+fn opened(cluster: &Cluster, changes: &[Arc<Change>], decode: Decode) -> Result<Vec<Message>, Failure> {
     let mut opened = Vec::new();
     for change in changes {
-        if let Some(happened) = plan::happened(cluster, change)? {
+        if let Some(happened) = decode(cluster, change)? {
             opened.push((change.at, Arc::new(happened)));
         }
     }
@@ -139,12 +159,14 @@ fn opened(cluster: &Cluster, changes: &[Arc<Change>]) -> Result<Vec<Message>, Fa
 }
 
 /// Tells all watchers of new changes, until there are none.
-async fn tell(cluster: Weak<Cluster>) {
+async fn tell(cluster: Weak<Cluster>, decode: Decode) {
     let Some(mut added) = cluster.upgrade().map(|cluster| cluster.reader.changes().added()) else { return };
     loop {
-        let Some(has_more) = cluster.upgrade().and_then(|cluster| tell_some(&cluster)) else { return };
+        let Some(has_more) = cluster.upgrade().and_then(|cluster| tell_some(&cluster, decode)) else {
+            return;
+        };
         if has_more {
-            crate::yielding::yield_now().await;
+            yield_now().await;
         } else if added.changed().await.is_err() {
             return;
         }
@@ -152,13 +174,13 @@ async fn tell(cluster: Weak<Cluster>) {
 }
 
 /// Tells of the next changes, and returns whether there may be more. `None`: nobody watches any longer.
-fn tell_some(cluster: &Cluster) -> Option<bool> {
+fn tell_some(cluster: &Cluster, decode: Decode) -> Option<bool> {
     let mut inner = cluster.watchers.0.lock();
     let Inner { watchers, told, .. } = &mut *inner;
     watchers.retain(|watcher| !watcher.sender.is_closed());
     let end = told.filter(|_| !watchers.is_empty()).and_then(|position| {
         let (changes, end) = cluster.reader.changes().after(position, CHANGES_AT_ONCE).ok()?;
-        let opened = opened(cluster, &changes).ok()?;
+        let opened = opened(cluster, &changes, decode).ok()?;
         for (at, happened) in opened {
             watchers.retain(|watcher| {
                 let is_told = at > watcher.behind && watcher.filter.wants(&happened);

@@ -1,4 +1,8 @@
-//! The audit devices of the configuration file. `options` reads those that were enabled through the API.
+//! The settings of audit devices, and their form in the configuration file. `audit/options.rs` reads those of
+//! devices that were enabled through the API.
+
+mod headers;
+mod syslog;
 
 use std::net::Ipv6Addr;
 use std::path::{Path, PathBuf};
@@ -7,9 +11,8 @@ use std::{fs, io};
 
 use serde::Deserialize;
 
-use super::device_headers::DeviceHeaders;
-use super::file::{FILE_MODE, GROUP_MODE};
-use super::syslog::Sender;
+pub use self::headers::DeviceHeaders;
+pub use self::syslog::Sender;
 
 /// How long a request waits for a device, by default and at most, in milliseconds.
 const LIMIT_MS: u64 = 2_000;
@@ -22,8 +25,12 @@ const DEVICES_MAX: usize = 16;
 const FILE_DEVICE: &str = "file";
 /// The folder of the audit logs in the data directory, unless another one is named.
 const FOLDER: &str = "audit";
+/// Permissions of an audit file: for its owner alone, or readable by its group too.
+pub const FILE_MODE: u32 = 0o600;
+pub const GROUP_MODE: u32 = 0o640;
+
 /// Where this system's syslog daemon listens.
-pub(super) const LOCAL_SYSLOG: &str = "/dev/log";
+pub(crate) const LOCAL_SYSLOG: &str = "/dev/log";
 /// Default for the longest message to a syslog daemon, in bytes: rsyslog's default limit (`maxMessageSize`).
 /// syslog-ng accepts 64 KiB (`log-msg-size`). Daemons truncate longer messages.
 const MESSAGE_MAX_BYTES: usize = 8 * 1024;
@@ -150,37 +157,37 @@ impl Authorities {
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Written {
-    pub(super) r#type: Type,
+    pub(crate) r#type: Type,
     /// By default the name of the type.
-    pub(super) name: Option<String>,
+    pub(crate) name: Option<String>,
     /// A file's name in the audit folder.
-    pub(super) path: Option<String>,
+    pub(crate) path: Option<String>,
     /// `0600`, or `0640` to let the server's group read it.
-    pub(super) mode: Option<String>,
+    pub(crate) mode: Option<String>,
     /// `unix:/path`, `udp:host:port`, `tcp:host:port`, `tls:host:port`, or a URL for `http`. The default for
     /// `syslog` is this system's daemon. For `socket`, `host:port` means TCP.
-    pub(super) address: Option<String>,
+    pub(crate) address: Option<String>,
     /// For TLS: a file on the node with the authorities to trust (PEM); by default those of its operating
     /// system.
-    pub(super) ca_file: Option<PathBuf>,
+    pub(crate) ca_file: Option<PathBuf>,
     /// The same authorities as text, which the API accepts instead of a file.
     #[serde(skip)]
-    pub(super) ca_pem: Option<String>,
-    pub(super) required: Option<bool>,
-    pub(super) limit_ms: Option<u64>,
-    pub(super) sync: Option<bool>,
+    pub(crate) ca_pem: Option<String>,
+    pub(crate) required: Option<bool>,
+    pub(crate) limit_ms: Option<u64>,
+    pub(crate) sync: Option<bool>,
     /// The sender's name in `syslog`, by default `conclave`.
-    pub(super) tag: Option<String>,
-    pub(super) facility: Option<String>,
+    pub(crate) tag: Option<String>,
+    pub(crate) facility: Option<String>,
     /// The longest message that the syslog daemon takes: a longer record is written without its long parts.
-    pub(super) message_max_bytes: Option<usize>,
+    pub(crate) message_max_bytes: Option<usize>,
     /// Sent by `http` with each record.
-    pub(super) headers: Option<DeviceHeaders>,
+    pub(crate) headers: Option<DeviceHeaders>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(super) enum Type {
+pub(crate) enum Type {
     File,
     Syslog,
     Socket,
@@ -210,7 +217,7 @@ impl Settings {
             return Err(SettingsError(format!("there can be at most {DEVICES_MAX} devices")));
         }
         for (index, device) in devices.iter().enumerate() {
-            check(device, &devices[..index])?;
+            check_device(device, &devices[..index])?;
         }
         Ok(Self {
             folder: folder.unwrap_or_else(|| data_dir.join(FOLDER)),
@@ -221,7 +228,7 @@ impl Settings {
 }
 
 impl Type {
-    pub(super) fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Self::File => FILE_DEVICE,
             Self::Syslog => "syslog",
@@ -233,7 +240,7 @@ impl Type {
 
 impl Written {
     /// A device with defaults for all other settings.
-    pub(super) fn new(r#type: Type, name: &str) -> Self {
+    pub(crate) fn new(r#type: Type, name: &str) -> Self {
         Self {
             r#type,
             name: Some(name.to_owned()),
@@ -252,7 +259,7 @@ impl Written {
         }
     }
 
-    pub(super) fn complete(self) -> Result<DeviceSettings, SettingsError> {
+    pub(crate) fn complete(self) -> Result<DeviceSettings, SettingsError> {
         let name = self.name.clone().unwrap_or_else(|| self.r#type.name().to_owned());
         let limit_ms = self.limit_ms.unwrap_or(LIMIT_MS);
         if !(1..=LIMIT_MS_MAX).contains(&limit_ms) {
@@ -373,7 +380,7 @@ fn endpoint(name: &str, address: &str, named: Option<Authorities>) -> Result<End
     }
 }
 
-pub(super) fn check(device: &DeviceSettings, before: &[DeviceSettings]) -> Result<(), SettingsError> {
+pub(crate) fn check_device(device: &DeviceSettings, before: &[DeviceSettings]) -> Result<(), SettingsError> {
     let name = device.name.as_str();
     // The name is part of every record, of metrics and of a file's name.
     if !is_plain_name(name) {
@@ -407,7 +414,7 @@ fn is_plain_name(name: &str) -> bool {
         && name.as_bytes()[0].is_ascii_alphanumeric()
 }
 
-pub(super) fn fault(name: &str, message: &str) -> SettingsError {
+pub(crate) fn fault(name: &str, message: &str) -> SettingsError {
     SettingsError(format!("device \"{name}\": {message}"))
 }
 

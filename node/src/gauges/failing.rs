@@ -7,13 +7,9 @@ use conclave_core::{Error, due, lease};
 use metrics::gauge;
 
 use crate::cluster::Cluster;
-
-pub const LEASES_IRREVOCABLE: &str = "conclave_leases_irrevocable";
-pub const ROTATIONS_FAILING: &str = "conclave_rotations_failing";
-pub const PASSWORDS_FAILING: &str = "conclave_passwords_failing";
-pub const FAILING_SECONDS: &str = "conclave_failing_seconds";
-pub const LATE_SECONDS: &str = "conclave_due_late_seconds";
-pub const HELD_WORK: &str = "conclave_held_work";
+use crate::metrics::{
+    FAILING_SECONDS, HELD_WORK, LATE_SECONDS, LEASES_IRREVOCABLE, PASSWORDS_FAILING, ROTATIONS_FAILING,
+};
 
 /// Sets the gauges: at followers those only that every node has. It may read many records.
 pub fn observe(cluster: &Cluster, leads: bool) -> Result<(), Error> {

@@ -11,8 +11,9 @@ use hyper::body::Body as _;
 use hyper::header::CONTENT_TYPE;
 use serde_json::{Map, Value};
 
-use super::request::decode_form;
-use crate::service::{Body, BodyPlace, Budget, Call, Failure, route};
+use crate::failure::Failure;
+use crate::request_syntax::decode_form;
+use crate::service::{Body, BodyPlace, Budget, Call, route};
 
 /// How long a client may take to send a body.
 const BODY_TIMEOUT: Duration = Duration::from_secs(60);

@@ -8,7 +8,8 @@ use hyper::header::{
 };
 use hyper::{Method, Request};
 
-use crate::service::{Failure, Service};
+use crate::failure::Failure;
+use crate::service::Service;
 
 const METHODS: &str = "DELETE,GET,OPTIONS,POST,PUT,PATCH,LIST,SCAN";
 /// How long a browser may keep the answer to a preflight, in seconds.

@@ -1,6 +1,5 @@
 //! Accepts connections, makes TLS, and serves HTTP/1.1 and HTTP/2 on them until the node stops.
 
-use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -18,6 +17,7 @@ use super::connection::{Bounds, Server, stopped};
 use super::cors::CrossOrigin;
 use super::request::Unclear;
 use super::{body, client, events, login_page, request, response};
+use crate::node::StartError;
 use crate::service::{Answer, AnswerBody, RejectedRequest, Service};
 
 /// Most connections at once; more wait in the kernel's queue.
@@ -29,12 +29,6 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// How long requests under way may take to finish when the node stops.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
-#[derive(Debug, thiserror::Error)]
-pub enum ServeError {
-    #[error("cannot listen on the {port} port {addr}: {source}. Is another program using it?")]
-    Bind { port: &'static str, addr: SocketAddr, source: io::Error },
-}
-
 /// A bound API listener.
 pub struct Listener {
     tcp: TcpListener,
@@ -42,9 +36,9 @@ pub struct Listener {
 }
 
 impl Listener {
-    pub async fn bind(addr: SocketAddr, tls: Option<Arc<rustls::ServerConfig>>) -> Result<Self, ServeError> {
+    pub async fn bind(addr: SocketAddr, tls: Option<Arc<rustls::ServerConfig>>) -> Result<Self, StartError> {
         let tcp =
-            TcpListener::bind(addr).await.map_err(|source| ServeError::Bind { port: "API", addr, source })?;
+            TcpListener::bind(addr).await.map_err(|source| StartError::Bind { port: "API", addr, source })?;
         Ok(Self { tcp, tls: tls.map(TlsAcceptor::from) })
     }
 

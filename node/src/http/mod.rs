@@ -10,16 +10,11 @@ mod client;
 mod connection;
 mod cors;
 mod events;
-mod file_certificate;
 mod listener;
 mod login_page;
-pub mod method;
 mod opening;
 mod request;
 mod response;
 
-pub use file_certificate::FileCertificate;
-pub use listener::{Listener, ServeError};
-pub use request::{
-    canonical_path, idempotency_key, is_request_id, parse_head, parse_query, target, wrap_ttl_s,
-};
+pub use listener::Listener;
+pub use request::parse_head;

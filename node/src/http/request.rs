@@ -8,9 +8,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use conclave_core::audit;
 use conclave_core::auth::mfa::Codes;
-use conclave_core::auth::wrapping::WRAP_S_MAX;
 use conclave_core::plan::{Operation, Query};
-use conclave_proto::path::{PathError, SecretPath, decode_percent};
 use conclave_proto::secret::Secret;
 use conclave_proto::wire;
 use hyper::body::Incoming;
@@ -20,8 +18,12 @@ use hyper::{HeaderMap, Method, Request, Uri};
 use ipnet::IpNet;
 use parking_lot::Mutex;
 
-use super::{client, method};
-use crate::service::{Body, Call, CallHeaders, Consistency, Failure, Unread};
+use super::client;
+use crate::failure::Failure;
+use crate::request_syntax::{
+    self, canonical_path, idempotency_key, is_request_id, parse_query, target, wrap_ttl_s,
+};
+use crate::service::{Body, Call, CallHeaders, Consistency, Unread};
 
 const TOKEN: HeaderName = HeaderName::from_static(wire::HEADER_TOKEN);
 const REQUEST_ID: HeaderName = HeaderName::from_static(wire::HEADER_REQUEST_ID);
@@ -39,10 +41,6 @@ const MFA: HeaderName = HeaderName::from_static(wire::HEADER_MFA);
 const HEADERS_MAX: usize = 100;
 /// The path of the API's help, which describes the path behind it.
 const PATH_HELP: &str = "sys/internal/path-help/";
-/// Longest query string, in bytes.
-const QUERY_BYTES_MAX: usize = 8 * 1024;
-/// Longest request id taken from a client.
-const REQUEST_ID_BYTES_MAX: usize = 64;
 
 /// A malformed request: the data for its response and its audit records.
 pub struct Unclear {
@@ -74,7 +72,8 @@ pub fn parse(request: Request<Incoming>, peer: SocketAddr, proxies: &[IpNet]) ->
             id: request_id(&head.headers),
             client,
             head: head.method == Method::HEAD,
-            operation: method::operation(head.method.as_str()).map_or("unknown", audit::operation_name),
+            operation: request_syntax::operation(head.method.as_str())
+                .map_or("unknown", audit::operation_name),
             path: path.strip_prefix("/v1/").unwrap_or(path).to_owned(),
             failure,
         })
@@ -122,12 +121,6 @@ pub fn parse_head(
     })
 }
 
-/// Whether a request's id is harmless in a log, in a header and in JSON.
-pub fn is_request_id(id: &str) -> bool {
-    (1..=REQUEST_ID_BYTES_MAX).contains(&id.len())
-        && id.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
-}
-
 /// The client's id if it is harmless, else a new one.
 pub fn request_id(headers: &HeaderMap) -> String {
     let given = headers.get(REQUEST_ID).and_then(|id| id.to_str().ok());
@@ -137,45 +130,9 @@ pub fn request_id(headers: &HeaderMap) -> String {
     }
 }
 
-/// The path below `/v1/`, decoded and checked. A list's trailing slash stays.
-pub fn canonical_path(raw: &str) -> Result<String, Failure> {
-    let Some(below) = raw.strip_prefix("/v1/") else {
-        return Err(Failure::NoRoute { path: raw.trim_start_matches('/').to_owned() });
-    };
-    let path = decode_percent(below).map_err(bad_path)?;
-    match SecretPath::parse_prefix(&path).map_err(bad_path)? {
-        Some(_) => Ok(path),
-        None => Err(Failure::NoRoute { path: String::new() }),
-    }
-}
-
-/// The path of a request, unchanged, because policies may name it with or without a trailing slash. Writes to
-/// a path that ends in a slash are refused.
-pub fn target(operation: Operation, path: String) -> Result<String, Failure> {
-    // Mounts and devices are listed with their slash, and deleted as they are listed.
-    let is_as_listed = operation == Operation::Delete && path.starts_with("sys/");
-    if path.ends_with('/') && operation.changes() && !is_as_listed {
-        return Err(Failure::invalid("cannot write to a path ending in '/'"));
-    }
-    Ok(path)
-}
-
-/// A key that is not too long to be remembered.
-pub fn idempotency_key(key: &str) -> Result<String, Failure> {
-    let max = wire::IDEMPOTENCY_KEY_BYTES_MAX;
-    if key.is_empty() || key.len() > max {
-        return Err(Failure::invalid(format!("X-Conclave-Idempotency-Key must have 1 to {max} bytes")));
-    }
-    Ok(key.to_owned())
-}
-
-fn bad_path(error: PathError) -> Failure {
-    Failure::invalid(error.to_string())
-}
-
 /// The operation that the method asks for; a GET may ask for a list by its query.
 fn operation(method: &Method, query: &Query) -> Result<Operation, Failure> {
-    match method::operation(method.as_str())? {
+    match request_syntax::operation(method.as_str())? {
         Operation::Read if flag(query, "list")? => Ok(Operation::List),
         Operation::Read if flag(query, "scan")? => Ok(Operation::Scan),
         operation => Ok(operation),
@@ -189,27 +146,6 @@ fn flag(query: &Query, name: &str) -> Result<bool, Failure> {
         Some("1" | "t" | "T" | "true" | "TRUE" | "True") => Ok(true),
         Some(_) => Err(Failure::invalid(format!("the query parameter '{name}' must be true or false"))),
     }
-}
-
-pub fn parse_query(raw: &str) -> Result<Query, Failure> {
-    if raw.len() > QUERY_BYTES_MAX {
-        return Err(Failure::invalid(format!("the query is longer than {QUERY_BYTES_MAX} bytes")));
-    }
-    let mut pairs = Vec::new();
-    for pair in raw.split('&').filter(|pair| !pair.is_empty()) {
-        let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-        pairs.push((decode_form(name)?, decode_form(value)?));
-    }
-    Ok(Query(pairs))
-}
-
-/// In a query, unlike in a path, `+` is a space and an encoded slash is just a character.
-pub(super) fn decode_form(text: &str) -> Result<String, Failure> {
-    let spaced = text.replace('+', " ");
-    percent_encoding::percent_decode_str(&spaced)
-        .decode_utf8()
-        .map(std::borrow::Cow::into_owned)
-        .map_err(|_| Failure::invalid("a parameter is not valid UTF-8"))
 }
 
 fn parse_headers(headers: &HeaderMap) -> Result<CallHeaders, Failure> {
@@ -257,22 +193,6 @@ fn codes(headers: &HeaderMap) -> Result<Codes, Failure> {
     Ok(codes)
 }
 
-/// Lifetime of the wrapping token; `None`: the response is not wrapped.
-pub fn wrap_ttl_s(text: &str) -> Result<Option<u64>, Failure> {
-    if matches!(text, "" | "0" | "0s") {
-        return Ok(None);
-    }
-    let refuse = |why: &str| Failure::invalid(format!("error parsing X-Vault-Wrap-TTL header: {why}"));
-    let seconds = conclave_core::duration::parse_s(text).map_err(|error| refuse(&error.to_string()))?;
-    match u64::try_from(seconds) {
-        Err(_) => Err(refuse("requested wrap ttl cannot be negative")),
-        // A client that requests a wrapped response must not get an unwrapped one.
-        Ok(0) => Err(refuse("it is less than a second")),
-        Ok(seconds) if seconds > WRAP_S_MAX => Err(refuse(&format!("it is more than {WRAP_S_MAX} s"))),
-        Ok(seconds) => Ok(Some(seconds)),
-    }
-}
-
 /// A request for a namespace or another format of wrapping tokens must fail: ignoring the header would do
 /// something else than the client asked for.
 fn refuse_unfinished(namespace: Option<&str>, wrap_format: Option<&str>) -> Result<(), Failure> {
@@ -308,49 +228,7 @@ fn consistency(mode: Option<&str>, bound: Option<&str>) -> Result<Consistency, F
 
 #[cfg(test)]
 mod tests {
-    use proptest::prelude::*;
-
     use super::*;
-
-    proptest! {
-        #[test]
-        fn any_path_is_taken_as_one_canonical_path_or_refused(raw in "/v1/([a-z./%0-9A-F \\\\\u{0}\u{e9}-]|%2[eEfF]){0,40}") {
-            if let Ok(path) = canonical_path(&raw) {
-                prop_assert!(!path.contains("//") && !path.contains('\0'), "{path}");
-                prop_assert!(path.split('/').all(|segment| segment != "." && segment != ".."), "{path}");
-            }
-        }
-
-        #[test]
-        fn any_query_is_parsed_or_refused(raw in "[a-z=&%+0-9A-F]{0,60}") {
-            if let Ok(query) = parse_query(&raw) {
-                prop_assert!(query.0.len() <= raw.matches('&').count() + 1);
-            }
-        }
-    }
-
-    #[test]
-    fn paths_are_below_v1_and_canonical() {
-        assert_eq!(canonical_path("/v1/secret/data/a%20b").unwrap(), "secret/data/a b");
-        assert_eq!(canonical_path("/v1/secret/metadata/").unwrap(), "secret/metadata/");
-        assert_eq!(canonical_path("/v1/secret%2Fdata/team%2Fapp").unwrap(), "secret/data/team/app");
-        for (raw, status) in [
-            ("/", 404),
-            ("/v1", 404),
-            ("/v1/", 404),
-            ("/v2/x", 404),
-            ("/v1/a//b", 400),
-            ("/v1/a/../b", 400),
-            ("/v1/a/%2e%2e/b", 400),
-            ("/v1/a%2f%2fb", 400),
-            ("/v1/a%2f..%2fb", 400),
-            ("/v1/a%5cb", 400),
-            ("/v1/a%00b", 400),
-            ("/v1/%ff", 400),
-        ] {
-            assert_eq!(canonical_path(raw).unwrap_err().status(), status, "{raw}");
-        }
-    }
 
     #[test]
     fn lists_are_asked_for_as_go_spells_booleans() {

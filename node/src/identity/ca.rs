@@ -204,6 +204,11 @@ pub(super) fn first_certificate(pem: &str) -> Result<CertificateDer<'static>, Id
         .map_err(|_| IdentityError::Certificate("there is no certificate in the PEM text".into()))
 }
 
+/// The DER of the first certificate in a PEM text.
+pub fn certificate_der(pem: &str) -> Option<Vec<u8>> {
+    first_certificate(pem).ok().map(|der| der.to_vec())
+}
+
 /// When the first certificate in a PEM text becomes and ceases to be valid.
 ///
 /// # Errors

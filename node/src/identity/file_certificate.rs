@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use conclave_core::engine::time_text;
+use conclave_runtime::clock::wall_clock_ms;
 use parking_lot::Mutex;
 use rustls::ServerConfig;
 use rustls::server::{ClientHello, ResolvesServerCert};
@@ -14,9 +15,7 @@ use rustls::sign::CertifiedKey;
 use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 
-use crate::cluster::StartError;
-use crate::identity::any_client::AnyClient;
-use crate::raft::clock::wall_clock_ms;
+use super::any_client::AnyClient;
 
 /// How often the files are looked at, at most.
 const LOOK_PAUSE: Duration = Duration::from_secs(10);
@@ -46,23 +45,23 @@ struct Loaded {
 }
 
 impl FileCertificate {
-    pub fn load(certificate: &Path, key: &Path) -> Result<Arc<Self>, StartError> {
+    pub fn load(certificate: &Path, key: &Path) -> Result<Arc<Self>, String> {
         let loaded = Loaded {
             // Before they are read: a later write is a change.
             changed: (changed_at(certificate), changed_at(key)),
-            certified: read(certificate, key).map_err(StartError::Certificate)?,
+            certified: read(certificate, key)?,
             looked: Instant::now(),
             refused: None,
         };
         Ok(Arc::new(Self { certificate: certificate.into(), key: key.into(), loaded: Mutex::new(loaded) }))
     }
 
-    pub fn server_config(self: Arc<Self>) -> Result<Arc<ServerConfig>, StartError> {
+    pub fn server_config(self: Arc<Self>) -> Result<Arc<ServerConfig>, String> {
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let clients = AnyClient::new(&provider);
         let mut config = ServerConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&rustls::version::TLS13, &rustls::version::TLS12])
-            .map_err(|error| StartError::Certificate(error.to_string()))?
+            .map_err(|error| error.to_string())?
             .with_client_cert_verifier(clients)
             .with_cert_resolver(self);
         config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];

@@ -2,6 +2,7 @@
 //!
 //! - [`any_client`]: the certificates that clients of the API port show;
 //! - [`ca`]: makes the cluster's authority and issues node certificates;
+//! - [`FileCertificate`]: the operator's own certificate for the API;
 //! - [`peer`]: the name a certificate gives its holder: one cluster, one node;
 //! - [`store`]: the identity on disk, replaced as a whole or not at all;
 //! - [`tls`]: rustls configurations for the cluster port, the API port and joining.
@@ -11,11 +12,13 @@
 
 pub mod any_client;
 pub mod ca;
+mod file_certificate;
 pub mod peer;
 pub mod store;
 pub mod tls;
 
-pub use ca::{CaFingerprint, ClusterCa, public_key_of_request, validity_of};
+pub use ca::{CaFingerprint, ClusterCa, certificate_der, public_key_of_request, validity_of};
+pub use file_certificate::FileCertificate;
 pub use peer::{ClusterId, PeerIdentity};
 pub use store::{Identity, IdentityStore, NodeKey};
 pub use tls::{Link, LiveTls};

@@ -29,6 +29,7 @@ const COUNTERS: &[(&str, &str)] = &[
     ),
     (super::ALERTS, "Alerts about unusual requests, by rule. Counted by the leader."),
     (super::LEASES_REFUSED, "Leases refused by a quota, by the quota's name."),
+    (super::BACKUP_FAILURES, "Failed backups, which are retried, by schedule."),
     ("conclave_audit_records_total", "Audit records written, by device."),
     ("conclave_audit_failures_total", "Audit records that a device did not accept in time, by device."),
     (
@@ -70,31 +71,34 @@ const GAUGES: &[(&str, &str)] = &[
         "How far the cluster's time is ahead of what most members' clocks agree on; negative if behind.",
     ),
     (super::LEASES, "Stored leases."),
-    (super::failing::LEASES_IRREVOCABLE, "Leases that keep failing to be revoked."),
+    (super::LEASES_IRREVOCABLE, "Leases that keep failing to be revoked."),
     (
-        super::failing::ROTATIONS_FAILING,
+        super::ROTATIONS_FAILING,
         "Static roles and KV secrets whose rotation keeps failing. Told by the leader.",
     ),
+    (super::PASSWORDS_FAILING, "Static roles whose password the database refuses. Told by the leader."),
     (
-        super::failing::PASSWORDS_FAILING,
-        "Static roles whose password the database refuses. Told by the leader.",
-    ),
-    (
-        super::failing::FAILING_SECONDS,
+        super::FAILING_SECONDS,
         "How long the oldest of these has been failing, by work: revocation, rotation or password; 0 if none is. Told \
          by the leader.",
     ),
     (
-        super::failing::LATE_SECONDS,
+        super::LATE_SECONDS,
         "How late the leader is with leases that have ended and passwords to be replaced. Told by the leader.",
     ),
     ("conclave_held", "1 while due work waits for 'conclave operator activate'."),
     (
-        super::failing::HELD_WORK,
+        super::HELD_WORK,
         "Work that is due and waits for that, by work: revocation or rotation. Told by the leader.",
     ),
     (super::QUOTA_LEASES, "Leases that count towards a quota, by the quota's name."),
     (super::QUOTA_LEASES_MAX, "Maximum number of leases of a quota, by the quota's name."),
+    (super::BACKUP_SCHEDULES, "Backup schedules of the cluster, and that of this node's configuration."),
+    (
+        super::BACKUP_AGE,
+        "Age of the last successful backup, by schedule; before the first one, age of the schedule.",
+    ),
+    (super::BACKUP_BYTES, "Size of the last successful backup, by schedule."),
     ("conclave_audit_devices", "Audit devices of this node."),
     ("conclave_audit_disk_free_bytes", "Free space on the disk of an audit file, by device."),
     ("conclave_audit_disk_size_bytes", "Size of the disk of an audit file, by device."),
@@ -151,7 +155,6 @@ pub fn install() -> Result<PrometheusHandle, BuildError> {
         .install_recorder()?;
     COUNTERS.iter().for_each(|(name, words)| describe_counter!(*name, *words));
     HISTOGRAMS.iter().for_each(|(name, words)| describe_histogram!(*name, *words));
-    super::backup::describe();
     // A rate needs to have seen them at 0.
     for method in Method::names().into_iter().chain(["mfa"]) {
         counter!(super::LOGINS_FAILED, "method" => method).absolute(0);
@@ -208,7 +211,7 @@ mod tests {
             let words = text.split(|sign: char| !sign.is_ascii_alphanumeric() && sign != '_');
             let names: Vec<_> = words.filter(|word| word.starts_with("conclave_")).collect();
             assert!(names.len() > 10);
-            for name in names.into_iter().filter(|name| !name.starts_with("conclave_backup_")) {
+            for name in names {
                 let name = name.trim_end_matches("_bucket");
                 assert!(described.iter().any(|(known, _)| *known == name), "{name}");
             }

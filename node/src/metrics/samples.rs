@@ -3,11 +3,11 @@
 use std::sync::LazyLock;
 use std::time::Duration;
 
+use conclave_runtime::per_cpu::PerCpu;
 use metrics::{Counter, Histogram, counter, histogram};
 use parking_lot::Mutex;
 
 use super::{BARRIER_SECONDS, OPERATION_LABELS, REQUEST_SECONDS, REQUESTS};
-use crate::per_cpu::PerCpu;
 
 /// Samples that a processor gathers at most.
 const GATHERED_MAX: usize = 256;

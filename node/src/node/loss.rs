@@ -5,13 +5,14 @@
 use std::path::Path;
 
 use conclave_core::engine::time_text;
-use conclave_storage::Store;
+use conclave_runtime::clock::wall_clock_ms;
+use conclave_storage::{Opened, Options, StorageError, Store, durable};
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::StartError;
-use crate::raft::clock::wall_clock_ms;
+use super::StartError;
+use crate::identity::IdentityStore;
 use crate::raft::fence::FENCE_FILE;
-use conclave_storage::durable;
+use crate::raft::{Fence, PeerBook, RaftError};
 
 pub const LOSS_FILE: &str = "rejoin.json";
 const ASIDE_PREFIX: &str = "damaged-";
@@ -106,10 +107,73 @@ impl Loss {
     }
 }
 
+/// Opens the storage, or sets aside storage that cannot be used and opens an empty one. The loss, if there is one, must
+/// be mended before the node takes part.
+///
+/// # Errors
+/// As [`Store::open`]; damage only of a node that cannot rejoin by itself.
+pub fn open_storage(data_dir: &Path, options: &Options) -> Result<(Opened, Option<Loss>), StartError> {
+    let loss = match Loss::pending(data_dir)? {
+        Some(loss) if has_another_id(data_dir, &loss)? => {
+            Loss::settle(data_dir)?;
+            None
+        }
+        Some(loss) => Some(loss),
+        None => match Store::open(data_dir, options) {
+            Ok(opened) if opened.log.last().is_none() && was_member(data_dir)? => {
+                drop(opened);
+                let gone = "this node was a member, and its log is gone";
+                Some(declare(data_dir, StorageError::Damaged(gone.to_owned()))?)
+            }
+            Ok(opened) => return Ok((opened, None)),
+            Err(error) if error.is_damage() => Some(declare(data_dir, error)?),
+            Err(error) => return Err(error.into()),
+        },
+    };
+    if let Some(loss) = &loss {
+        loss.clear_away(data_dir)?;
+        tracing::error!(
+            reason = loss.reason(),
+            kept = loss.aside(),
+            "this node's data cannot be used and is set aside; the node asks its cluster to readmit it \
+             without data"
+        );
+    }
+    Ok((Store::open(data_dir, options)?, loss))
+}
+
+fn has_another_id(data_dir: &Path, loss: &Loss) -> Result<bool, StartError> {
+    let identity = IdentityStore::open(data_dir)?.load()?;
+    Ok(identity.and_then(|identity| identity.peer()).is_some_and(|peer| peer.node_id != loss.node_id()))
+}
+
+/// Notes the loss of a member that others can take back.
+fn declare(data_dir: &Path, error: StorageError) -> Result<Loss, StartError> {
+    let identity = IdentityStore::open(data_dir)?.load()?;
+    let Some(peer) = identity.and_then(|identity| identity.peer()) else { return Err(error.into()) };
+    if !may_rejoin(data_dir, peer.node_id)? {
+        return Err(StartError::DamagedAlone(error));
+    }
+    Loss::declare(data_dir, peer.node_id, error.to_string())
+}
+
+/// Whether the node has taken part before, by its notes beside its storage.
+fn was_member(data_dir: &Path) -> Result<bool, StartError> {
+    let Some(identity) = IdentityStore::open(data_dir)?.load()? else { return Ok(false) };
+    let Some(peer) = identity.peer() else { return Ok(false) };
+    let fence = Fence::open(data_dir, peer.node_id).map_err(RaftError::from)?;
+    Ok(fence.was_member())
+}
+
+/// Whether the cluster has other members, which may readmit this node. A removed node stays removed.
+pub fn may_rejoin(data_dir: &Path, node_id: u64) -> Result<bool, StartError> {
+    let fenced = Fence::open(data_dir, node_id).map_err(RaftError::from)?.is_fenced();
+    let members = PeerBook::members_at(data_dir).map_err(StartError::Rejoining)?;
+    Ok(!fenced && members.keys().any(|member| *member != node_id))
+}
+
 #[cfg(test)]
 mod tests {
-    use conclave_storage::Options;
-
     use super::*;
 
     #[test]

@@ -13,7 +13,6 @@ use super::clock::WallClock;
 use super::dial::Purpose;
 use super::follower_lease::Thresholds;
 use super::server::Services;
-use crate::external_system::Changer;
 
 pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
@@ -38,8 +37,6 @@ pub trait Transport: Send + Sync {
 pub struct Surroundings {
     pub transport: Arc<dyn Transport>,
     pub clock: WallClock,
-    /// What changes other systems for it.
-    pub changer: Arc<dyn Changer>,
     /// Entries kept behind a snapshot: few, where logs are short and a node that was away is to need one.
     pub entries_kept: u64,
     /// Low, where clients are few and leases are to be granted all the same.

@@ -11,8 +11,9 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
+use conclave_runtime::clock::wall_clock_ms;
 use parking_lot::Mutex;
 use rustix::time::{ClockId, clock_gettime};
 use tokio::time::Instant;
@@ -39,12 +40,6 @@ const HEARD_AGE_MAX: Duration = Duration::from_secs(60);
 /// The system's wall clock.
 pub fn system_clock() -> WallClock {
     Arc::new(wall_clock_ms)
-}
-
-/// This machine's clock, Unix milliseconds.
-pub fn wall_clock_ms() -> u64 {
-    let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX)
 }
 
 /// The system's clock that goes on while the machine is suspended; the runtime's does not.

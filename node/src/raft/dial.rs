@@ -9,6 +9,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use conclave_runtime::dns::Names;
 use futures::future::select_ok;
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
@@ -23,7 +24,6 @@ use tonic::transport::Endpoint;
 use super::channel::{PeerChannel, Transport};
 use super::roster::Roster;
 use crate::identity::{Link, LiveTls};
-use crate::names::Names;
 
 /// How long each address of a node has for a TCP connection and its handshake together.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);

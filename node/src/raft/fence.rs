@@ -11,13 +11,13 @@ use std::path::{Path, PathBuf};
 
 use conclave_faults::failpoint::{Point, hit};
 use conclave_faults::{Bug, planted};
+use conclave_storage::durable;
 use conclave_storage::types::StoredMembership;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use super::roster::log_index;
-use conclave_storage::durable;
 
 pub const FENCE_FILE: &str = "fence.json";
 

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use conclave_runtime::dns::Names;
 use conclave_storage::types::{Fatal, RaftMetrics};
 use conclave_storage::{Opened, Raft, SnapshotInbox, StateReader};
 use openraft::async_runtime::WatchReceiver as _;
@@ -39,7 +40,6 @@ use super::server::{self, Services};
 use super::service::PeerService;
 use super::silence::Silence;
 use crate::identity::{IdentityError, LiveTls};
-use crate::names::Names;
 
 /// How often a node makes sure of its cluster: its clock, its age for stale reads, and whether it still belongs.
 const PULSE_INTERVAL: Duration = Duration::from_secs(1);

@@ -11,6 +11,8 @@ use std::time::Duration;
 use openraft::{Config, SnapshotPolicy};
 use serde::{Deserialize, Serialize};
 
+use crate::config::ReadProof;
+
 /// Entries in one replication message at most; the log reader bounds the bytes.
 const REPLICATION_ENTRIES_MAX: u64 = 256;
 /// Entries that one purge removes at least, if so many are kept: each purge is a write, so few and large.
@@ -44,18 +46,6 @@ pub struct RaftOptions {
     pub read_proof: ReadProof,
     /// Threads of Raft's own runtime.
     pub threads: usize,
-}
-
-/// How a leader confirms its leadership before a read.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, clap::ValueEnum)]
-#[serde(rename_all = "lowercase")]
-pub enum ReadProof {
-    /// By its lease, or by asking a quorum if the lease has expired.
-    #[default]
-    Lease,
-    /// By asking a quorum for each read. Safe even if a hypervisor pauses a virtual machine together with its
-    /// clocks.
-    Quorum,
 }
 
 impl Default for RaftOptions {

@@ -15,7 +15,7 @@ use conclave_storage::types::Node;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use crate::names::Names;
+use conclave_runtime::dns::Names;
 use conclave_storage::durable;
 
 pub const PEER_BOOK_FILE: &str = "peers.json";

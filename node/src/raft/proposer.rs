@@ -17,6 +17,7 @@ use conclave_faults::{Bug, planted};
 use conclave_proto::log::{self, Txn};
 use conclave_proto::peer::ProposeRequest;
 use conclave_proto::txn::Outcome;
+use conclave_runtime::yielding::yield_now;
 use conclave_storage::types::{Batch, ClientWriteError, LeaderId};
 use conclave_storage::{PendingProposals, ProposalOutcome, Raft, StateReader, TxnId};
 use openraft::async_runtime::WatchReceiver as _;
@@ -244,7 +245,7 @@ impl Batcher {
             // First the place, then the batch: proposals that arrive while all places are taken go along.
             let place = self.in_flight.clone().acquire_owned().await.expect("the semaphore is never closed");
             for _ in 0..yields {
-                crate::yielding::yield_now().await;
+                yield_now().await;
             }
             let (batch, left_over) = gather(first, &mut queue);
             carried = left_over;

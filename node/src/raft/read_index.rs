@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use conclave_faults::{Bug, planted};
 use conclave_proto::peer::{ReadIndexRequest, ReadIndexResponse};
+use conclave_runtime::yielding::yield_now;
 use conclave_storage::types::{LinearizableReadError, RaftError};
 use openraft::ReadPolicy;
 use openraft::async_runtime::WatchReceiver as _;
@@ -188,7 +189,7 @@ async fn prove_for_all(
             None => {
                 // Readers come in bursts, woken by the proof before: those that are on their way share this one.
                 for _ in 0..GATHERING_YIELDS {
-                    crate::yielding::yield_now().await;
+                    yield_now().await;
                 }
                 for _ in 0..readers.len() {
                     asking.extend(readers.try_recv());

@@ -12,8 +12,8 @@ use conclave_core::policy::{Access, Acl, Identity, Permit, authorize};
 use serde_json::{Map, Value};
 
 use super::call::Call;
-use super::failure::Failure;
 use super::route::{self, Action, Route, Sent};
+use crate::failure::Failure;
 
 /// The state's data on the target of a request.
 #[derive(Default)]

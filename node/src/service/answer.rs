@@ -11,7 +11,7 @@ use serde_json::Value;
 use tokio::sync::mpsc;
 
 use super::call::Call;
-use super::failure::Failure;
+use crate::failure::Failure;
 use crate::limit::Allowance;
 use crate::metrics;
 

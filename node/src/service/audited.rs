@@ -18,6 +18,7 @@ use conclave_core::auth::token::{Identified, TokenEntry};
 use conclave_core::engine::mount::MountTable;
 use conclave_core::identity::ResolvedEntity;
 use conclave_core::plan::Operation;
+use conclave_runtime::clock::wall_clock_ns;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -26,10 +27,10 @@ use super::Service;
 use super::access::{Target, granting};
 use super::answer::Answer;
 use super::call::Call;
-use super::failure::Failure;
 use super::plan;
 use super::route::{Action, Route, Scope};
-use crate::audit::{Devices, Records, Salts, wall_clock_ns};
+use crate::audit::{Devices, Records, Salts};
+use crate::failure::Failure;
 use crate::limit::TooSoon;
 use crate::seal::Unsealed;
 

@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use serde_json::{Map, Value};
 
-use super::failure::Failure;
+use crate::failure::Failure;
 
 /// Memory for all bodies of requests that are not answered yet, in bytes.
 const BUDGET_BYTES: usize = 256 * 1024 * 1024;

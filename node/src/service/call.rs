@@ -17,8 +17,8 @@ use serde_json::{Map, Value};
 
 use super::audited::Trace;
 use super::body::Body;
-use super::failure::Failure;
 use super::unread::Unread;
+use crate::failure::Failure;
 
 /// One request to `/v1/...`.
 pub struct Call {

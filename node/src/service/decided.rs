@@ -12,8 +12,8 @@ use conclave_core::seal::ceremony;
 
 use super::answer::Answer;
 use super::call::Call;
-use super::failure::Failure;
 use super::route::{Action, AuthMountRequest};
+use crate::failure::Failure;
 
 /// A decision: the transaction to commit, and the answer once it is.
 pub struct Decided {

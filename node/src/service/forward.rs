@@ -11,13 +11,15 @@ use tokio::time::Instant;
 use super::answer::{Answer, Body};
 use super::body::{Body as CallBody, Budget};
 use super::call::{Call, CallHeaders};
-use super::failure::Failure;
 use super::route;
 use super::write::{Attempt, overtaken};
 use super::{Service, refusal};
 use crate::cluster::Cluster;
-use crate::http::{canonical_path, idempotency_key, is_request_id, method, parse_query, target, wrap_ttl_s};
+use crate::failure::Failure;
 use crate::raft::peers::PeerError;
+use crate::request_syntax::{
+    self, canonical_path, idempotency_key, is_request_id, parse_query, target, wrap_ttl_s,
+};
 
 /// Retry-After as it travels in a forwarded answer, in seconds.
 const HEADER_RETRY_AFTER: &str = "retry-after";
@@ -83,7 +85,7 @@ pub fn forwarded_call(
 ) -> Result<(&'static route::Route, Call), Failure> {
     let (raw_path, raw_query) = request.uri.split_once('?').unwrap_or((&request.uri, ""));
     let query = parse_query(raw_query)?;
-    let operation = method::operation(&request.method)?;
+    let operation = request_syntax::operation(&request.method)?;
     let path = target(operation, canonical_path(raw_path)?)?;
     let route = route::find(operation, &path)?;
     if !is_request_id(&request.request_id) || request.attempt_id.len() != ATTEMPT_ID_BYTES {
@@ -181,7 +183,7 @@ pub fn to_wire(call: &Call, attempt: &Bytes) -> ForwardRequest {
         headers.extend(shown.iter().map(one));
     }
     ForwardRequest {
-        method: method::method(call.operation).to_owned(),
+        method: request_syntax::method(call.operation).to_owned(),
         uri: call.uri.clone(),
         headers,
         body: call.body.bytes().clone(),

@@ -14,7 +14,7 @@ use sha2::{Digest as _, Sha256};
 use zeroize::Zeroizing;
 
 use super::call::Call;
-use super::failure::Failure;
+use crate::failure::Failure;
 
 /// How long a client's key is remembered.
 const KEY_TTL: Duration = Duration::from_secs(24 * 3600);

@@ -6,11 +6,11 @@ use tokio::time::Instant;
 
 use super::answer::Answer;
 use super::call::Call;
-use super::failure::Failure;
 use super::read::age;
 use super::route::{Action, Route};
 use super::{Service, plan, sys};
 use crate::cluster::Cluster;
+use crate::failure::Failure;
 
 impl Service {
     pub(super) async fn local(

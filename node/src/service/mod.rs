@@ -17,12 +17,10 @@ mod audited;
 mod body;
 mod call;
 mod decided;
-pub(crate) mod external_client;
-mod failure;
 mod forward;
 mod idempotency;
 mod local;
-mod long_read;
+mod metric_label;
 mod passwords;
 pub mod peer;
 pub mod plan;
@@ -32,7 +30,6 @@ mod revocation;
 pub mod route;
 pub mod sys;
 mod unread;
-pub mod watchers;
 mod write;
 mod write_locks;
 
@@ -47,22 +44,21 @@ use conclave_core::engine;
 use conclave_core::engine::mount::MountTable;
 use conclave_core::lease::LeaseRequest;
 use conclave_core::plan::Operation;
+use conclave_drivers::external_client::ExternalClient;
 use conclave_faults::{Bug, planted};
+use conclave_runtime::yielding::yield_now;
 
 pub use answer::{Answer, Body as AnswerBody, Streamed};
 pub use audited::RejectedRequest;
 pub use body::{Body, Budget, Place as BodyPlace, parse_object};
 pub use call::{Call, CallHeaders, Consistency};
-pub use failure::{Failure, STATUS_REMOVED};
 pub use forward::{forwarded_call, to_wire};
-pub use long_read::{LongReads, apart, spare_processors};
 pub use route::{Action, Route, Scope, routes};
 pub use unread::Unread;
 
-use self::external_client::ExternalClient;
 use self::passwords::Passwords;
 use crate::cluster::Cluster;
-use crate::external_system::Changer;
+use crate::failure::Failure;
 use crate::limit::{Allowance, Limits, TooSoon};
 use crate::metrics;
 use crate::node::Node;
@@ -75,7 +71,6 @@ pub struct Service {
     body_budget: Arc<Budget>,
     passwords: Passwords,
     external_client: ExternalClient,
-    changer: Arc<dyn Changer>,
     limits: Limits,
     /// The last client that accepts stale reads has waited in vain for a linearizable one.
     cut_off: AtomicBool,
@@ -103,14 +98,13 @@ fn hint(cluster: &Cluster, call: &Call, ask: fn(&MountTable, Operation, &str) ->
 impl Service {
     pub fn new(node: Arc<Node>) -> Self {
         let external_client = ExternalClient::new(node.config.service_account_dir.clone());
-        let changer = node.changer();
+
         Self {
             node,
             write_locks: write_locks::KeyedLocks::default(),
             body_budget: Arc::default(),
             passwords: Passwords::default(),
             external_client,
-            changer,
             limits: Limits::default(),
             cut_off: AtomicBool::new(false),
         }
@@ -118,11 +112,6 @@ impl Service {
 
     pub fn node(&self) -> &Arc<Node> {
         &self.node
-    }
-
-    /// What changes other systems.
-    pub fn changer(&self) -> &Arc<dyn Changer> {
-        &self.changer
     }
 
     pub fn node_name(&self) -> &str {
@@ -180,8 +169,9 @@ impl Service {
             Err(too_soon) => Box::pin(self.refuse_too_soon(&RejectedRequest::from(&*call), &too_soon)).await,
         };
         let action = found.as_ref().ok().map(|route| route.action);
-        let label = action
-            .map_or(metrics::UNKNOWN_OPERATION, |action| metrics::operation_label(action, call.operation));
+        let label = action.map_or(metrics::UNKNOWN_OPERATION, |action| {
+            metric_label::operation_label(action, call.operation)
+        });
         metrics::request(label, answer.status, began.elapsed());
         if matches!(answer.status, 400 | 403)
             && let Some(method) = self.login_method(action, call)
@@ -268,7 +258,7 @@ impl Service {
         }
         // Requests that have arrived together are all parsed first, and then all decided: the code of each step stays in the
         // processor's cache, which saves a tenth of their time.
-        crate::yielding::yield_now().await;
+        yield_now().await;
         let cluster = self.unsealed_cluster()?;
         if route.scope != Scope::Replicated && !route.open && call.headers.wrap_ttl_s.is_some() {
             // The response does not come from the replicated state, so it cannot be wrapped there.

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use conclave_core::auth::{PasswordDone, PasswordWork};
+use conclave_runtime::blocking::spare_processors;
 use tokio::sync::Semaphore;
 
-use super::failure::Failure;
-use super::long_read::spare_processors;
+use crate::failure::Failure;
 
 /// Passwords that are hashed at a time at most, 19 MiB each; and on no more than half of the processors, so that strangers
 /// that guess do not slow consensus down.

@@ -19,11 +19,10 @@ use tokio::time::Instant;
 use tonic::Status;
 
 use super::Service;
-use super::failure::Failure;
 use super::forward::Unanswered;
-use super::sys::status::seal_config;
 use super::sys::{membership, readmission};
 use crate::cluster::Cluster;
+use crate::failure::Failure;
 use crate::raft::{ClusterHandler, ProposeError};
 
 /// How long proving a membership may take: before a peer is given the root key, and of this node itself.
@@ -80,7 +79,7 @@ impl ClusterHandler for PeerService {
 
     async fn unseal(&self, peer: u64, _request: UnsealRequest) -> Result<UnsealResponse, Status> {
         let cluster = self.cluster()?;
-        let allowed = seal_config(&cluster).is_some_and(|config| config.peer_unseal);
+        let allowed = cluster.seal_config().is_some_and(|config| config.peer_unseal);
         if !allowed || !self.0.node().config.peer_unseal {
             return Err(Status::permission_denied("this node does not unseal its peers"));
         }

@@ -31,19 +31,19 @@ use conclave_faults::{Bug, planted};
 use conclave_proto::log::Txn;
 use serde_json::{Map, Value};
 
-pub use self::watching::{WATCHED_KINDS, happened, may_see, watched_path};
+pub use self::watching::{happened, may_see, watched_path};
 use super::access::{Target, kept, permit, place_of};
 use super::audited::{AuditCaller, AuditContext};
 use super::call::Call;
 use super::decided::{Decided, Shape, envelope};
-use super::failure::Failure;
 use super::idempotency::Name;
-use super::long_read::{self, Brief};
 use super::quotas;
 use super::route::{Action, Route};
 use super::sys;
-use crate::cluster::Cluster;
-use crate::cluster::slot::Mark;
+use crate::backup::slot::Mark;
+use crate::cluster::long_read::Brief;
+use crate::cluster::{Cluster, long_read};
+use crate::failure::Failure;
 use crate::seal::Unsealed;
 
 /// Data that a decision read and that may serve the next one too, once it is certain that its view was of one state.

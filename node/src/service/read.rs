@@ -9,10 +9,10 @@ use tokio::time::Instant;
 
 use super::answer::Answer;
 use super::call::{Call, Consistency};
-use super::failure::Failure;
 use super::route::Route;
 use super::{Service, plan};
 use crate::cluster::Cluster;
+use crate::failure::Failure;
 use crate::metrics;
 use crate::raft::read_index::{ReadIndex, ReadIndexError};
 

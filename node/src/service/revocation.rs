@@ -6,14 +6,15 @@ use std::time::Duration;
 use conclave_core::Error;
 use conclave_core::lease::revoke::{Irrevocable, Progress, progress};
 use conclave_core::lease::waits;
+use conclave_runtime::blocking::run_blocking;
 use tokio::time::Instant;
 
+use super::Service;
 use super::answer::Answer;
 use super::call::Call;
-use super::failure::Failure;
 use super::route::Route;
-use super::{Service, apart};
 use crate::cluster::Cluster;
+use crate::failure::Failure;
 
 /// How long a client waits at most: many give up after a minute.
 const WAIT: Duration = Duration::from_secs(45);
@@ -40,7 +41,7 @@ impl Service {
         while Instant::now() < deadline {
             let Some(unsealed) = cluster.seal.unsealed() else { break };
             let look = || cluster.view_now(|view, now_ms| progress(view, &unsealed.barrier, now_ms, prefix));
-            match apart(look)? {
+            match run_blocking(look)? {
                 Progress::Done => return Ok(Answer { index: answer.index, ..Answer::no_content() }),
                 Progress::Failed(Irrevocable { id, error }) => {
                     let told = format!("failed to revoke {id:?}, which is tried again: {error}");

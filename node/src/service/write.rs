@@ -27,15 +27,13 @@ use tokio::time::Instant;
 use super::answer::Answer;
 use super::call::Call;
 use super::decided::Decided;
-use super::failure::Failure;
 use super::forward::{ATTEMPT_ID_BYTES, Forwarded};
 use super::route::{Action, Route, Scope};
 use super::{Service, hint, known_mounts, plan, sys};
 use crate::cluster::Cluster;
-use crate::external_system;
+use crate::failure::Failure;
 use crate::raft::proposer::ProposeError;
 use crate::raft::read_index::ReadIndexError;
-use crate::task::format::all_know;
 
 /// How often a plan is made anew when another change came in between: at the leader, where it has the shortest way.
 const PLANS_MAX: usize = 32;
@@ -133,7 +131,7 @@ impl Service {
 
     /// Refuses records of a kind that some member does not know: it would misread or lose them.
     async fn expect_all_know(&self, cluster: &Cluster, since: u32) -> Result<(), Failure> {
-        if all_know(&self.node.config.data_dir, cluster, since).await {
+        if cluster.all_know(&self.node.config.data_dir, since).await {
             return Ok(());
         }
         Err(Failure::invalid(
@@ -371,7 +369,7 @@ impl Service {
         // Other systems may be slower than this cluster. But if this node was held up, the intent may fall due soon.
         let change_max = Duration::from_millis(CHANGE_MS_MAX);
         let until = Instant::now().min(decided_at + change_max) + change_max;
-        let changed = external_system::make(&*self.changer, change, until).await;
+        let changed = conclave_drivers::execute(&*self.node.executor, change, until).await;
         call.changed.lock().replace(Arc::new(changed));
         Ok(())
     }
@@ -396,7 +394,8 @@ impl Service {
                 if external.is_private() {
                     self.record_before_effect(call).await?;
                 }
-                let outcome = self.external_client.run(&external, deadline).await?;
+                let outcome = self.external_client.run(&external, deadline).await;
+                let outcome = outcome.map_err(|overloaded| Failure::Overloaded(overloaded.to_string()))?;
                 self.limit_by_answer(cluster, call, || call.responses.lock().add(external, outcome))?;
             }
         }

@@ -11,16 +11,17 @@ use conclave_core::alert::{Client, Rule, Settings};
 use conclave_core::engine;
 use conclave_core::engine::mount::MountTable;
 use conclave_proto::peer::{Act, Activity, ReportActivityRequest};
-use parking_lot::Mutex;
+use conclave_runtime::blocking::run_blocking;
 use prost::Message as _;
 use tokio::time::Instant;
 
 use crate::audit::{Deeds, Reads};
 use crate::cluster::Cluster;
+use crate::cluster::reported::{WAITING_MAX, WHAT};
 use crate::metrics;
 use crate::node::Node;
 use crate::seal::Unsealed;
-use crate::service::{apart, known_mounts};
+use crate::service::known_mounts;
 
 /// Pause between reports.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -29,35 +30,8 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// What was told is not told again for so long.
 const TOLD_FOR: Duration = Duration::from_secs(30);
 const TOLD_MAX: usize = 200_000;
-/// Activities that wait while there is no leader; and at the leader, to be judged.
-const WAITING_MAX: usize = 20_000;
 /// Paths of one message, in bytes, roughly.
 const MESSAGE_BYTES: usize = 1024 * 1024;
-/// Told in logs and metrics.
-const WHAT: &str = "raising alerts";
-
-/// What the nodes have reported to this one, the leader.
-#[derive(Default)]
-pub struct Reported(Mutex<Vec<Activity>>);
-
-impl Reported {
-    pub fn add(&self, activities: Vec<Activity>) {
-        let mut waiting = self.0.lock();
-        let room = WAITING_MAX.saturating_sub(waiting.len());
-        if activities.len() > room {
-            metrics::background_failure(WHAT, "overload");
-        }
-        waiting.extend(activities.into_iter().take(room));
-    }
-
-    pub fn is_empty(&self) -> bool {
-        self.0.lock().is_empty()
-    }
-
-    pub fn take(&self) -> Vec<Activity> {
-        std::mem::take(&mut self.0.lock())
-    }
-}
 
 pub async fn run(node: Arc<Node>, cluster: Arc<Cluster>) {
     let mut reporter = Reporter::default();
@@ -71,7 +45,7 @@ pub async fn run(node: Arc<Node>, cluster: Arc<Cluster>) {
             let mounts = known_mounts(&cluster);
             let now_ms = cluster.optimistic_now(|_, now_ms| now_ms);
             reporter.begin(cluster.leader(), Instant::now());
-            apart(|| reporter.add(deeds, mounts.as_deref(), now_ms));
+            run_blocking(|| reporter.add(deeds, mounts.as_deref(), now_ms));
         }
         reporter.send(&cluster).await;
     }
@@ -223,6 +197,7 @@ mod tests {
     use conclave_core::auth::token::TokenEntry;
 
     use super::*;
+    use crate::cluster::reported::Reported;
 
     fn deeds(accessor: &str, requests: u64) -> Deeds {
         let entry = TokenEntry::new(accessor.to_owned(), Vec::new(), "p", 0);

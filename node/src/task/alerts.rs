@@ -8,21 +8,21 @@ use conclave_core::alert::{Alert, Detector, SINCE_FORMAT, Settings};
 use conclave_core::audit::write_alert;
 use conclave_core::external_call::ExternalRequest;
 use conclave_core::plan::Context;
+use conclave_drivers::external_client::ExternalClient;
 use conclave_proto::peer::Activity;
 use conclave_proto::txn::Outcome;
+use conclave_runtime::blocking::run_blocking;
+use conclave_runtime::clock::wall_clock_ns;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::activity::refresh;
-use super::format::all_know;
-use crate::audit::{Records, wall_clock_ns};
+use crate::audit::Records;
 use crate::cluster::Cluster;
 use crate::metrics;
 use crate::node::Node;
 use crate::seal::Unsealed;
-use crate::service::apart;
-use crate::service::external_client::ExternalClient;
 
 const PAUSE: Duration = Duration::from_millis(500);
 /// How long a new leader may take to have applied all that earlier ones have written.
@@ -53,7 +53,7 @@ pub async fn run(node: Arc<Node>, cluster: Arc<Cluster>) {
         if detector.is_none() && cluster.reported.is_empty() {
             continue;
         }
-        is_known_to_all = is_known_to_all || all_know(&node.config.data_dir, &cluster, SINCE_FORMAT).await;
+        is_known_to_all = is_known_to_all || cluster.all_know(&node.config.data_dir, SINCE_FORMAT).await;
         if !is_known_to_all {
             drop(cluster.reported.take());
             continue;
@@ -66,7 +66,7 @@ pub async fn run(node: Arc<Node>, cluster: Arc<Cluster>) {
         let activities = cluster.reported.take();
         refresh(&cluster, &unsealed, &mut settings);
         if !activities.is_empty() {
-            apart(|| cluster.plan(&unsealed, |ctx| judge(ctx, detector, &settings, &activities)));
+            run_blocking(|| cluster.plan(&unsealed, |ctx| judge(ctx, detector, &settings, &activities)));
         }
         for alert in detector.take_raised() {
             tell(&node, &unsealed, &alert);
@@ -91,7 +91,7 @@ fn judge(ctx: &Context<'_>, detector: &mut Detector, settings: &Settings, activi
 async fn load(cluster: &Cluster, unsealed: &Unsealed) -> Option<Detector> {
     cluster.read_index.catch_up(Instant::now() + CATCH_UP).await.ok()?;
     let load = || cluster.view_now(|view, now_ms| Detector::load(view, &unsealed.barrier, now_ms));
-    apart(load).inspect_err(|error| tracing::error!(%error, "the alerts cannot be read")).ok()
+    run_blocking(load).inspect_err(|error| tracing::error!(%error, "the alerts cannot be read")).ok()
 }
 
 fn tell(node: &Node, unsealed: &Unsealed, alert: &Alert) {

@@ -11,13 +11,13 @@ use conclave_core::plan::Context;
 use conclave_core::{identity, lease};
 use conclave_proto::log::Txn;
 use conclave_proto::txn::Outcome;
+use conclave_runtime::blocking::run_blocking;
 use tokio::time::Instant;
 
+use crate::backup::slot::Mark;
 use crate::cluster::Cluster;
-use crate::cluster::slot::Mark;
 use crate::metrics;
 use crate::seal::Unsealed;
-use crate::service::apart;
 
 /// Pause after a failure. It doubles with each one in a row, up to the longest.
 const PAUSE: Duration = Duration::from_millis(400);
@@ -63,7 +63,7 @@ impl BackgroundJob {
         }
         for _ in 0..PIECES_PER_ROUND_MAX {
             // Some compute for long: a new key of transit takes seconds.
-            let planned = apart(|| cluster.plan(unsealed, |ctx| piece(ctx, self.next)));
+            let planned = run_blocking(|| cluster.plan(unsealed, |ctx| piece(ctx, self.next)));
             let committed = commit(cluster, planned, self.what).await;
             self.note(committed.is_err(), Instant::now());
             if committed != Ok(true) {

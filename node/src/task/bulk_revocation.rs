@@ -7,13 +7,13 @@ use std::time::Duration;
 use conclave_core::due::{Entry, Item};
 use conclave_core::external_change::ExternalChange;
 use conclave_core::lease::bulk::{self, Page};
+use conclave_drivers::ExternalExecutor;
+use conclave_runtime::blocking::run_blocking;
 use futures::future::join_all;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::cluster::Cluster;
-use crate::external_system::Changer;
-use crate::service::apart;
 
 /// How long one pass begins new pages, and how long a page may take. All else that is due waits meanwhile.
 const PASS_MAX: Duration = Duration::from_secs(2);
@@ -45,7 +45,12 @@ impl BulkRevocation {
     }
 
     /// Makes a pass if these entries, which are next, are the beginning of very many leases.
-    pub async fn run_before(&mut self, entries: &[Entry], cluster: &Cluster, changer: &Arc<dyn Changer>) {
+    pub async fn run_before(
+        &mut self,
+        entries: &[Entry],
+        cluster: &Cluster,
+        executor: &Arc<dyn ExternalExecutor>,
+    ) {
         let is_owner = |entry: &Entry| matches!(entry.item, Item::Owner(_));
         let is_new = |entry: &&Entry| match &entry.item {
             Item::Lease(id) => entry.key > self.covered && !self.revoked.contains(id),
@@ -68,7 +73,7 @@ impl BulkRevocation {
             if revocations.is_empty() || !self.finish(&mut under_way).await {
                 break;
             }
-            under_way.spawn(revoke(Arc::clone(changer), revocations));
+            under_way.spawn(revoke(Arc::clone(executor), revocations));
             from = next;
             if from.is_none() || began.elapsed() >= PASS_MAX {
                 break;
@@ -92,15 +97,15 @@ impl BulkRevocation {
 /// `None`: it cannot be read, which the work on each lease reports.
 fn read(cluster: &Cluster, first: &Entry, from: Option<&[u8]>) -> Option<Page> {
     let unsealed = cluster.seal.unsealed()?;
-    apart(|| cluster.plan(&unsealed, |ctx| bulk::page(ctx, first, from))).ok()
+    run_blocking(|| cluster.plan(&unsealed, |ctx| bulk::page(ctx, first, from))).ok()
 }
 
 /// For each revocation the id of its lease, unless it has failed.
 async fn revoke(
-    changer: Arc<dyn Changer>,
+    executor: Arc<dyn ExternalExecutor>,
     revocations: Vec<(String, ExternalChange)>,
 ) -> Vec<Option<String>> {
     let deadline = Instant::now() + PAGE_MAX;
-    let results = join_all(revocations.iter().map(|(_, change)| changer.change(change, deadline))).await;
+    let results = join_all(revocations.iter().map(|(_, change)| executor.change(change, deadline))).await;
     revocations.into_iter().zip(results).map(|((id, _), result)| result.ok().map(|()| id)).collect()
 }

@@ -9,7 +9,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::cluster::Cluster;
-use crate::health::{self, SILENCE_MAX, Trouble};
+use crate::cluster::contacts::SILENCE_MAX;
+use crate::health::{self, Trouble};
 use crate::node::Node;
 use crate::raft::Member;
 
@@ -22,7 +23,7 @@ pub async fn run(node: Arc<Node>, cluster: Arc<Cluster>) {
     let mut told = Told::default();
     let began = Instant::now();
     loop {
-        cluster.contacts.set_own_troubles(&health::troubles(&node));
+        cluster.contacts.set_own_reasons(health::troubles(&node).iter().map(Trouble::to_reason).collect());
         greet_all(&cluster).await;
         // A contact or proof that is missing since the start may just take its time.
         if began.elapsed() > SILENCE_MAX && !cluster.fence.is_fenced() {

@@ -9,18 +9,18 @@ use conclave_core::crypto::{Kind, plain_key};
 use conclave_core::due::{self, ANSWER_MS_MAX, Ask, Entry, Item, Step};
 use conclave_core::external_change::{CHANGE_MS_MAX, ExternalChange};
 use conclave_core::plan::Context;
+use conclave_drivers::ExternalExecutor;
+use conclave_drivers::external_client::ExternalClient;
 use conclave_proto::txn::Outcome;
+use conclave_runtime::blocking::run_blocking;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::bulk_revocation::{BulkRevocation, Revoked};
 use super::due_queue::DueQueue;
+use crate::backup::slot::Mark;
 use crate::cluster::Cluster;
-use crate::cluster::slot::Mark;
-use crate::external_system::{self, Changer};
 use crate::metrics;
-use crate::service::apart;
-use crate::service::external_client::ExternalClient;
 
 /// Pause between looks at the index.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -31,7 +31,7 @@ const AT_ONCE_MAX: usize = 64;
 /// Told in logs and metrics.
 const WHAT: &str = "what falls due";
 
-pub async fn run(cluster: Arc<Cluster>, changer: Arc<dyn Changer>) {
+pub async fn run(cluster: Arc<Cluster>, executor: Arc<dyn ExternalExecutor>) {
     let mut working = JoinSet::new();
     // Answers are waited for apart from that, and by a client of its own: a server that hangs holds up no lease and no login.
     let (mut asking, client) = (JoinSet::new(), Arc::new(ExternalClient::default()));
@@ -59,23 +59,23 @@ pub async fn run(cluster: Arc<Cluster>, changer: Arc<dyn Changer>) {
         if !leads {
             if has_led {
                 // The next leader needs the connections, of which a server has only so many.
-                changer.release(true);
+                executor.release(true);
                 bulk.forget();
             }
             has_led = false;
             continue;
         }
         has_led = true;
-        changer.release(false);
+        executor.release(false);
         match next(&cluster, &mut queue, &items, AT_ONCE_MAX - working.len()) {
             Ok(entries) if entries.is_empty() && working.is_empty() => bulk.forget(),
             Ok(entries) => {
-                bulk.run_before(&entries, &cluster, &changer).await;
+                bulk.run_before(&entries, &cluster, &executor).await;
                 for entry in entries {
                     items.insert(entry.item.clone());
                     working.spawn(work_off(
                         Arc::clone(&cluster),
-                        Arc::clone(&changer),
+                        Arc::clone(&executor),
                         entry,
                         bulk.revoked(),
                     ));
@@ -109,7 +109,7 @@ fn next(
 /// to another server is handed back: the item is not due while that is under way.
 async fn work_off(
     cluster: Arc<Cluster>,
-    changer: Arc<dyn Changer>,
+    executor: Arc<dyn ExternalExecutor>,
     entry: Entry,
     revoked: Revoked,
 ) -> (Item, Option<Box<Ask>>) {
@@ -124,7 +124,7 @@ async fn work_off(
             Next::Ask(ask) => return (entry.item, Some(ask)),
             Next::Change(change) => {
                 let deadline = Instant::now() + Duration::from_millis(CHANGE_MS_MAX);
-                changed = Some(external_system::make(&*changer, &change, deadline).await);
+                changed = Some(conclave_drivers::execute(&*executor, &change, deadline).await);
             }
         }
     }
@@ -170,7 +170,7 @@ async fn settle(
                 Ok::<_, Error>(step)
             })
         };
-        let decided = if is_long { apart(plan) } else { plan() };
+        let decided = if is_long { run_blocking(plan) } else { plan() };
         let (txn, next) = match decided {
             Ok(Step::Settled) => return Next::Nothing,
             Ok(Step::Change(change)) => return Next::Change(change),

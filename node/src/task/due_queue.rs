@@ -7,8 +7,7 @@ use conclave_core::Error;
 use conclave_core::due::{self, Entry, Item};
 use conclave_core::hold::Hold;
 use conclave_core::plan::Context;
-
-use crate::service::apart;
+use conclave_runtime::blocking::run_blocking;
 
 /// No new entry is due earlier than this long ago, as a rule. Milliseconds, as below.
 const SETTLED_MS: u64 = 10_000;
@@ -51,7 +50,7 @@ impl DueQueue {
             }
             ControlFlow::Continue(())
         };
-        apart(|| hold.scan(ctx, after.as_deref(), visit))?;
+        run_blocking(|| hold.scan(ctx, after.as_deref(), visit))?;
         Ok(entries)
     }
 }

@@ -3,9 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use conclave_runtime::blocking::run_blocking;
+
 use crate::cluster::Cluster;
-use crate::metrics;
-use crate::service::apart;
+use crate::gauges;
 
 /// Pause between two looks.
 const PAUSE: Duration = Duration::from_secs(10);
@@ -19,7 +20,7 @@ pub async fn run(cluster: Arc<Cluster>) {
             continue;
         }
         let leads = cluster.leader() == Some(cluster.node_id);
-        if let Err(error) = apart(|| metrics::observe_failing(&cluster, leads)) {
+        if let Err(error) = run_blocking(|| gauges::failing::observe(&cluster, leads)) {
             tracing::warn!(%error, "what keeps failing in other systems cannot be counted");
         }
         tokio::time::sleep(PAUSE).await;

@@ -11,8 +11,8 @@ use conclave_proto::txn::Outcome;
 use tokio::time::Instant;
 
 use super::background_job::{BackgroundJob, commit};
-use super::sweep::Sweep;
 use crate::cluster::Cluster;
+use crate::cluster::sweep::Sweep;
 use crate::seal::Unsealed;
 use crate::service::sys::keys::Rotation;
 

@@ -3,7 +3,7 @@
 //! Each task is a loop of its own that survives every failure, logs each failure, and tries again. None holds state
 //! that matters: all of it can be lost with the process.
 
-pub mod activity;
+mod activity;
 mod alerts;
 mod audit;
 mod background_job;
@@ -15,12 +15,10 @@ mod disk;
 mod due;
 mod due_queue;
 mod failing;
-pub mod format;
+mod format;
 mod leader;
-pub mod moved;
 mod replica;
 mod static_key;
-pub mod sweep;
 mod unseal;
 
 use std::sync::Arc;
@@ -29,6 +27,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use crate::cluster::Cluster;
+use crate::discovery;
 use crate::service::Service;
 
 /// Runs all tasks whenever the node is a member, until `stopping` turns true.
@@ -70,7 +69,7 @@ fn begin(service: &Arc<Service>, cluster: Arc<Cluster>) -> JoinSet<()> {
     tasks.spawn({
         let (node, cluster) = (Arc::clone(&node), Arc::clone(&cluster));
         async move {
-            moved::run(&node, &cluster).await;
+            discovery::run(&node.config, &node.tls, &cluster).await;
         }
     });
     tasks.spawn(replica::run(Arc::clone(&node), Arc::clone(&cluster)));
@@ -79,7 +78,7 @@ fn begin(service: &Arc<Service>, cluster: Arc<Cluster>) -> JoinSet<()> {
     tasks.spawn(contact::run(Arc::clone(&node), Arc::clone(&cluster)));
     tasks.spawn(format::run(Arc::clone(&node), Arc::clone(&cluster)));
     tasks.spawn(audit::run(Arc::clone(service), Arc::clone(&cluster)));
-    tasks.spawn(due::run(Arc::clone(&cluster), Arc::clone(service.changer())));
+    tasks.spawn(due::run(Arc::clone(&cluster), Arc::clone(&node.executor)));
     tasks.spawn(failing::run(Arc::clone(&cluster)));
     tasks.spawn(certificates::run(node, cluster));
     tasks

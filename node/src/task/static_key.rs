@@ -3,8 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use conclave_core::seal;
-
 use crate::cluster::Cluster;
 use crate::node::Node;
 use crate::seal::{KeyStanding, static_key};
@@ -37,13 +35,7 @@ pub async fn run(node: Arc<Node>, cluster: Arc<Cluster>) {
 fn look(node: &Node, cluster: &Cluster) -> KeyStanding {
     // Why the file cannot be read is told where the key is needed: by the task that unseals.
     let key = static_key(&node.config.seal).ok().flatten();
-    let config = match cluster.view(|view| seal::load_config(view)) {
-        Ok(config) => config.map(|(config, _)| config),
-        Err(error) => {
-            tracing::error!(%error, "the seal's configuration cannot be read");
-            None
-        }
-    };
+    let config = cluster.seal_config();
     let standing = match (config.filter(|config| config.static_key_id().is_some()), &key) {
         (None, _) => KeyStanding::NotNeeded,
         (Some(_), None) => KeyStanding::Missing,

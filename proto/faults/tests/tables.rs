@@ -14,7 +14,9 @@ fn root() -> PathBuf {
 /// The server's sources, without their tests.
 fn sources() -> String {
     let mut all = String::new();
-    let mut folders = ["node/src", "node/core/src", "storage/src"].map(|folder| root().join(folder)).to_vec();
+    let mut folders = ["node/src", "node/drivers/src", "node/core/src", "storage/src"]
+        .map(|folder| root().join(folder))
+        .to_vec();
     while let Some(folder) = folders.pop() {
         for entry in fs::read_dir(folder).unwrap() {
             let path = entry.unwrap().path();

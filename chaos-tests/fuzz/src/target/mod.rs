@@ -12,7 +12,8 @@ pub mod seal;
 pub mod snapshot;
 pub mod storage;
 
-use conclave_node::service::{BodyPlace, Failure, parse_object};
+use conclave_node::failure::Failure;
+use conclave_node::service::{BodyPlace, parse_object};
 use serde_json::{Map, Value};
 
 use crate::canary;

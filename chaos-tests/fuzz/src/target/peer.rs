@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use conclave_core::plan::Reply;
-use conclave_node::http::is_request_id;
 use conclave_node::raft::wire;
+use conclave_node::request_syntax::is_request_id;
 use conclave_node::service::{Answer, AnswerBody, forwarded_call, to_wire};
 use conclave_proto::peer;
 use conclave_proto::wire::IDEMPOTENCY_KEY_BYTES_MAX;

@@ -246,7 +246,7 @@ async fn who_finds_a_hanging_servers_places_taken_can_go_on_without_its_answer()
     let outcome = client.run(&question(&server.url, "a", false), deadline()).await.unwrap();
     assert_eq!(outcome.as_ref().as_ref().err().unwrap(), UNANSWERED);
     let document = client.run(&ExternalRequest::document(&server.url, "", false), deadline()).await;
-    assert!(matches!(document, Err(Failure::Overloaded(_))), "what cannot be done without is tried again");
+    assert!(matches!(document, Err(Overloaded)), "what cannot be done without is tried again");
 }
 
 /// Else a client that has this node ask many others could have a revoked certificate taken.
@@ -257,7 +257,7 @@ async fn a_node_that_has_too_much_to_ask_takes_no_server_for_silent() {
     let _taken: Vec<_> = others.map(|url| client.turns.take(&url).unwrap()).collect();
     let deadline = Instant::now() + TIME_LEFT + Duration::from_millis(200);
     let asked = client.run(&question(&server.url, "a", false), deadline).await;
-    assert!(matches!(asked, Err(Failure::Overloaded(_))));
+    assert!(matches!(asked, Err(Overloaded)));
 }
 
 #[tokio::test]

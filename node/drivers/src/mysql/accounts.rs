@@ -13,8 +13,8 @@ use mysql_async::{Error, Row};
 use tokio::time::Instant;
 use zeroize::Zeroizing;
 
-use super::super::{ChangeError, not_dropped};
 use super::{MySql, failed};
+use crate::executor::{ChangeError, not_dropped};
 
 const ANY_HOST: &str = "%";
 /// Codes of failures: there is no such account, as `ALTER USER` and `DROP USER` say it, and as the forms of `REVOKE` do.

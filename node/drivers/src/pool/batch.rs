@@ -6,12 +6,14 @@
 use std::time::Duration;
 
 use conclave_core::external_change::{ExternalChange, RevokedUser};
+use conclave_runtime::yielding::yield_now;
 use parking_lot::Mutex;
 use tokio::sync::oneshot::{self, error::TryRecvError};
 use tokio::time::Instant;
 use zeroize::Zeroizing;
 
-use super::{ChangeError, Pool, Task};
+use super::{Pool, Task};
+use crate::executor::ChangeError;
 
 /// Changes in one transaction: a server has a lock for each user and table that they are about.
 const TOGETHER_MAX: usize = 64;
@@ -58,7 +60,7 @@ impl Pool {
             turn = self.together.turn.lock() => turn,
         };
         // Those that come together go together, also if nothing is under way.
-        crate::yielding::yield_now().await;
+        yield_now().await;
         loop {
             match made.try_recv() {
                 Ok(made) => return made,

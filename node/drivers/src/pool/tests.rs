@@ -26,7 +26,7 @@ pub fn change(url: String) -> ExternalChange {
 async fn many_changes_cost_no_more_time_than_one_if_the_system_hangs() {
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let change = change(format!("postgresql://u:p@{}/d?sslmode=disable", silent.local_addr().unwrap()));
-    let (pools, began) = (Connections::default(), Instant::now());
+    let (pools, began) = (PooledExecutor::default(), Instant::now());
     let deadline = began + CHANGE_MAX;
     let all = futures::future::join_all((0..50).map(|_| pools.change(&change, deadline))).await;
     assert!(all.iter().all(Result::is_err));
@@ -117,7 +117,7 @@ async fn a_server_that_lies_costs_little_and_is_told() {
             (system.protocol, system.password) = (protocol, Zeroizing::new("canary".to_owned()));
             asked.push(async move {
                 let began = Instant::now();
-                let result = Connections::default().change(&change, began + CHANGE_MAX).await;
+                let result = PooledExecutor::default().change(&change, began + CHANGE_MAX).await;
                 let told = result.expect_err("there is no database").message;
                 let what = format!("{protocol:?} {fault:?}: {told}");
                 assert!(!told.is_empty() && told.len() < 1_000 && !told.contains("canary"), "{what}");

@@ -20,7 +20,7 @@ use x509_parser::oid_registry::{
 };
 use x509_parser::parse_x509_certificate;
 
-use super::bounded::Bounded;
+use crate::bounded::Bounded;
 
 /// Makes the TLS sessions of one system.
 pub struct Channels(Arc<ClientConfig>);

@@ -14,8 +14,8 @@ use tokio::time::Instant;
 use tokio_postgres::error::SqlState;
 use zeroize::Zeroizing;
 
-use super::super::{ChangeError, not_dropped};
 use super::{PostgreSql, Refusal, rows};
+use crate::executor::{ChangeError, not_dropped};
 
 /// How long sessions may take to end, and the pause between looks at them.
 const ENDING_MAX: Duration = Duration::from_secs(2);

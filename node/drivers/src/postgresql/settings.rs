@@ -7,9 +7,9 @@ use conclave_core::external_change::{ExternalSystem, TlsSettings};
 use tokio_postgres::Config;
 use tokio_postgres::config::{SslMode, SslNegotiation};
 
-use super::super::tls_files;
-use super::super::trust::Check;
 use super::told;
+use crate::tls_files;
+use crate::trust::Check;
 
 /// Tells the server's operators who it is.
 const APPLICATION: &str = "conclave";

@@ -4,12 +4,12 @@ use conclave_proto::log;
 use conclave_proto::peer::cluster_client::ClusterClient;
 use conclave_proto::peer::raft_client::RaftClient;
 use conclave_proto::peer::{AppendRequest, VoteRequest, append_response};
+use conclave_runtime::dns::Names;
 use conclave_storage::convert::vote_to_proto;
 use tonic::Code;
 
 use super::*;
 use crate::identity::ClusterId;
-use crate::names::Names;
 use crate::raft::channel::PeerChannel;
 use crate::raft::dial::{Dialer, Purpose};
 use crate::raft::fence::Fence;

@@ -2,10 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use conclave_runtime::clock::wall_clock_ms;
 use tokio_util::sync::CancellationToken;
 
 use super::*;
-use crate::raft::{RaftError, ReadIndexError, ReadProof};
+use crate::config::ReadProof;
+use crate::raft::{RaftError, ReadIndexError};
 
 /// How often a leader is killed until its death takes something with it.
 const DEATHS_MAX: usize = 10;
@@ -382,7 +384,7 @@ async fn after_a_stop_of_all_a_leader_whose_clock_is_a_day_ahead_does_not_expire
         for node_id in 1..=3 {
             cluster.kill(node_id).await;
         }
-        cluster.member_mut(wrong).wall = Arc::new(|| crate::raft::clock::wall_clock_ms() + DAY_MS);
+        cluster.member_mut(wrong).wall = Arc::new(|| wall_clock_ms() + DAY_MS);
         cluster.restart(2).await;
         cluster.restart(3).await;
         let after = cluster.leader().await.read_index.catch_up(Instant::now() + PATIENCE).await.unwrap();
@@ -406,7 +408,7 @@ async fn a_leader_that_has_heard_of_no_other_since_its_start_goes_on_from_its_vo
     cluster.kill(3).await;
     cluster.kill(1).await;
     cluster.options = set;
-    cluster.member_mut(3).wall = Arc::new(|| crate::raft::clock::wall_clock_ms() + DAY_MS);
+    cluster.member_mut(3).wall = Arc::new(|| wall_clock_ms() + DAY_MS);
     cluster.restart(3).await;
     let leader = cluster.leader().await;
     assert_eq!(leader.node_id(), 3);

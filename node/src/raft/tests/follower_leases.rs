@@ -4,7 +4,7 @@ use conclave_proto::peer::raft_client::RaftClient;
 
 use super::authorisation::{dial, vote};
 use super::*;
-use crate::raft::ReadProof;
+use crate::config::ReadProof;
 use crate::raft::dial::Purpose;
 
 /// Reads without pause. Returns whether the node had a lease within `patience`.

@@ -1,9 +1,9 @@
 //! The data that an answer's record has, read from the answer itself.
 
 use conclave_core::audit::{self, Answered, Record, Salt};
+use conclave_runtime::clock::wall_clock_ns;
 use serde::Deserialize;
 
-use crate::audit::wall_clock_ns;
 use crate::service::answer::{Answer, Body};
 
 /// The data that an answer's record has.

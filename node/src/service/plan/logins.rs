@@ -7,8 +7,8 @@ use conclave_core::policy::Permit;
 use serde_json::{Map, Value};
 
 use super::super::decided::{Decided, Shape};
-use super::super::failure::Failure;
 use super::{Decision, mounts, not_wrappable};
+use crate::failure::Failure;
 
 impl Decision<'_> {
     /// A login, which is its own proof of identity; `None`: it is none.

@@ -10,8 +10,8 @@ use conclave_core::policy::Permit;
 use serde_json::{Map, Value};
 
 use super::super::access::{self, Target, permit_read};
-use super::super::failure::Failure;
 use super::Decision;
+use crate::failure::Failure;
 
 impl Decision<'_> {
     pub(super) fn secret(

@@ -7,9 +7,9 @@ use conclave_core::warnings;
 use conclave_proto::wire::WARNING_NOTHING_CHANGED;
 use serde_json::{Map, Value};
 
-use super::super::failure::Failure;
 use super::super::route::Action;
 use super::Decision;
+use crate::failure::Failure;
 
 impl Decision<'_> {
     /// Warns of unknown fields. A client that asks for all warnings also learns of policies that do not exist and that its

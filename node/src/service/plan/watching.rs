@@ -2,30 +2,19 @@
 
 use conclave_core::crypto::{Kind, plain_key};
 use conclave_core::engine::{self, mount::MountTable};
-use conclave_core::event::{self, Event, SealedChange};
+use conclave_core::event::{Event, SealedChange};
 use conclave_core::plan::Operation;
 use conclave_core::view::View;
 use conclave_storage::Change;
 
 use super::{Learned, identify_token, mounts, with_fresh_keys};
+use crate::backup::slot::Mark;
 use crate::cluster::Cluster;
-use crate::cluster::slot::Mark;
+use crate::cluster::watchers::Happened;
+use crate::failure::Failure;
 use crate::seal::Unsealed;
 use crate::service::access::permit_read;
-use crate::service::failure::Failure;
 use crate::service::sys::subscribe::{Subscriber, event_id};
-use crate::service::watchers::Happened;
-
-/// The kinds of records whose changes watchers are told of. The marker changes when a restored state takes over.
-pub const WATCHED_KINDS: &[u8] = &{
-    let mut kinds = [Kind::RestoreMarker as u8; event::KINDS.len() + 1];
-    let mut at = 0;
-    while at < event::KINDS.len() {
-        kinds[at] = event::KINDS[at];
-        at += 1;
-    }
-    kinds
-};
 
 /// What a change means for watchers; `None`: nothing.
 ///

@@ -30,7 +30,7 @@ use conclave_core::seal::ceremony::{self, Step};
 use conclave_core::tools::ToolRequest;
 
 use self::table::token;
-use super::failure::Failure;
+use crate::failure::Failure;
 
 pub use self::table::routes;
 

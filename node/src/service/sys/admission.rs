@@ -24,11 +24,11 @@ use super::membership::{change_failed, load_ca};
 use super::registry::{Registry, name_is_taken};
 use crate::cluster::Cluster;
 use crate::config::is_node_name;
+use crate::failure::Failure;
 use crate::identity::public_key_of_request;
 use crate::seal::Unsealed;
 use crate::service::answer::Answer;
 use crate::service::call::Call;
-use crate::service::failure::Failure;
 use crate::service::write::Attempt;
 
 /// Largest request to join, in bytes: strangers send it.

@@ -14,9 +14,9 @@ use serde_json::{Map, Value, json};
 
 use crate::audit::{AuditLog, probe};
 use crate::cluster::Cluster;
+use crate::failure::Failure;
 use crate::service::answer::Answer;
 use crate::service::call::Call;
-use crate::service::failure::Failure;
 use crate::service::write::overtaken;
 use crate::service::{Service, plan};
 

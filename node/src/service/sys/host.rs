@@ -3,13 +3,14 @@
 use std::fs;
 
 use conclave_core::plan::Reply;
+use conclave_runtime::clock::wall_clock_ms;
 use serde_json::{Value, json};
 
 use crate::cluster::Cluster;
+use crate::failure::Failure;
 use crate::service::Service;
 use crate::service::answer::Answer;
 use crate::service::call::Call;
-use crate::service::failure::Failure;
 
 /// `sys/host-info`: Linux's figures under `/proc`, and how far this node's state is.
 pub async fn host_info(service: &Service, call: &Call) -> Result<Answer, Failure> {
@@ -19,7 +20,7 @@ pub async fn host_info(service: &Service, call: &Call) -> Result<Answer, Failure
         let uname = rustix::system::uname();
         let disk = rustix::fs::statvfs(&data_dir).ok();
         json!({
-            "timestamp": conclave_core::engine::time_text(crate::raft::clock::wall_clock_ms()),
+            "timestamp": conclave_core::engine::time_text(wall_clock_ms()),
             "host": {
                 "hostname": uname.nodename().to_string_lossy(),
                 "os": "linux",

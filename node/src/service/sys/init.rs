@@ -15,20 +15,20 @@ use conclave_faults::failpoint::{Point, hit};
 use conclave_proto::log::Txn;
 use conclave_proto::secret::Secret;
 use conclave_proto::txn::Outcome;
+use conclave_runtime::blocking::run_blocking;
+use conclave_runtime::clock::wall_clock_ms;
 use conclave_storage::types::Node as Address;
 use serde_json::{Map, Value, json};
 use tokio::time::Instant;
 
-use super::status::initialized;
 use crate::cluster::Cluster;
+use crate::failure::Failure;
 use crate::identity::{ClusterCa, ClusterId, Identity, NodeKey, PeerIdentity};
 use crate::node::{Node, certificate_names};
-use crate::raft::clock::wall_clock_ms;
+use crate::service::Service;
 use crate::service::answer::Answer;
 use crate::service::call::Call;
-use crate::service::failure::Failure;
 use crate::service::sys::registry::Registry;
-use crate::service::{Service, apart};
 
 /// The founding node's id in the Raft group.
 const FIRST_NODE_ID: u64 = 1;
@@ -37,7 +37,7 @@ const ELECTION_WAIT: Duration = Duration::from_secs(10);
 
 pub fn status(service: &Service) -> Answer {
     let node = service.node();
-    let initialized = node.is_starting() || node.cluster().is_some_and(|cluster| initialized(&cluster));
+    let initialized = node.is_starting() || node.cluster().is_some_and(|cluster| cluster.is_initialized());
     Answer::bare(200, &json!({ "initialized": initialized }))
 }
 
@@ -53,7 +53,7 @@ pub async fn init(service: &Service, call: &Call) -> Result<Answer, Failure> {
         }
     };
     let mut founding = node.found().await;
-    if node.cluster().is_some_and(|cluster| initialized(&cluster)) {
+    if node.cluster().is_some_and(|cluster| cluster.is_initialized()) {
         return Err(Failure::AlreadyInitialized);
     }
     // A node that joined and has not caught up yet is not a new cluster, though it has no keys so far.
@@ -61,7 +61,7 @@ pub async fn init(service: &Service, call: &Call) -> Result<Answer, Failure> {
         return Err(Failure::AlreadyInitialized);
     }
     // Only now, since it takes long and anybody may ask; and before anything is made that a refusal would leave behind.
-    let recipients = apart(|| Recipients::of(body, &parameters, wall_clock_ms()))?;
+    let recipients = run_blocking(|| Recipients::of(body, &parameters, wall_clock_ms()))?;
     // An earlier attempt may have died after the node became a member: then its cluster is finished, not replaced.
     let cluster_id = node.tls.identity().peer().map_or_else(ClusterId::random, |peer| peer.cluster_id);
     let ca = become_first_member(node, cluster_id)?;
@@ -80,7 +80,7 @@ pub async fn init(service: &Service, call: &Call) -> Result<Answer, Failure> {
     let mut keys = seal::initialize(&parameters, *cluster_id.as_bytes(), wall_clock_ms(), &mut rand::rng())?;
     keys.config.peer_unseal = peer_unseal;
     let (root_token, txn) = first_records(node, &cluster, &keys, &ca)?;
-    let answer = apart(|| answer(&keys, &root_token, &recipients, parameters.static_key.is_some()))?;
+    let answer = run_blocking(|| answer(&keys, &root_token, &recipients, parameters.static_key.is_some()))?;
     hit(Point::InitRecords);
     match cluster.propose_patiently(txn).await {
         Ok(Outcome::Applied { .. }) => {}

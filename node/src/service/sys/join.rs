@@ -13,15 +13,14 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::admission::{JoinRequest, JoinResponse};
-use super::membership::certificate_der;
 use crate::cluster::Cluster;
-use crate::identity::{CaFingerprint, Identity, PeerIdentity};
+use crate::failure::Failure;
+use crate::identity::{CaFingerprint, Identity, PeerIdentity, certificate_der};
 use crate::member_api::{self, AskError};
 use crate::node::{Node, certificate_names};
 use crate::service::Service;
 use crate::service::answer::Answer;
 use crate::service::call::Call;
-use crate::service::failure::Failure;
 
 /// How long the member may take to answer.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(30);

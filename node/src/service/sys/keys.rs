@@ -13,8 +13,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use crate::cluster::Cluster;
+use crate::failure::Failure;
 use crate::seal::Unsealed;
-use crate::service::failure::Failure;
 
 /// Shortest interval between automatic rotations, as OpenBao has it.
 const INTERVAL_MIN: Duration = Duration::from_secs(24 * 3600);

@@ -12,8 +12,6 @@ use conclave_core::seal::join_token;
 use conclave_proto::log::Txn;
 use conclave_proto::peer::StatusResponse;
 use conclave_proto::secret::Secret;
-use rustls_pki_types::CertificateDer;
-use rustls_pki_types::pem::PemObject as _;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use tokio::time::Instant;
@@ -21,15 +19,16 @@ use tokio::time::Instant;
 use super::admission;
 use super::registry::Registry;
 use crate::cluster::Cluster;
-use crate::health::{Contact, Trouble};
+use crate::cluster::contacts::Contact;
+use crate::failure::Failure;
+use crate::health::Trouble;
 use crate::identity::ClusterCa;
-use crate::node::VERSION;
 use crate::raft::{Member, MembershipError, Role};
 use crate::service::Service;
 use crate::service::answer::Answer;
 use crate::service::call::Call;
-use crate::service::failure::Failure;
 use crate::service::write::Attempt;
+use crate::version::VERSION;
 
 /// How long a member may take to answer when all are asked how they are.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
@@ -342,11 +341,6 @@ fn server_state(member: &Member, status: Option<&StatusResponse>) -> Value {
         "version": status.map_or("", |status| status.version.as_str()),
         "node_type": if votes { "voter" } else { "non-voter" },
     })
-}
-
-/// The DER of the first certificate in a PEM text.
-pub fn certificate_der(pem: &str) -> Option<Vec<u8>> {
-    CertificateDer::from_pem_slice(pem.as_bytes()).ok().map(|der| der.to_vec())
 }
 
 #[cfg(test)]

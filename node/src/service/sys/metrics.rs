@@ -6,12 +6,12 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 
-use crate::metrics;
+use crate::failure::Failure;
 use crate::service::Service;
 use crate::service::answer::Answer;
 use crate::service::call::Call;
-use crate::service::failure::Failure;
 use crate::service::route::Route;
+use crate::{gauges, metrics};
 
 const PROMETHEUS: &str = "text/plain; version=0.0.4; charset=utf-8";
 
@@ -44,7 +44,7 @@ pub fn all(service: &Service, call: &Call) -> Result<Answer, Failure> {
 /// Prometheus text, or a JSON form of the same for clients that ask for none.
 fn written(service: &Service, call: &Call, told: impl Fn(&str) -> String) -> Result<Answer, Failure> {
     let node = service.node();
-    metrics::observe(node);
+    gauges::observe(node);
     let text = node.prometheus.as_ref().map(metrics::render);
     let text = told(&text.unwrap_or_default());
     match call.query.first("format") {

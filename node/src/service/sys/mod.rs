@@ -25,10 +25,10 @@ use tokio::time::Instant;
 use super::Service;
 use super::answer::Answer;
 use super::call::Call;
-use super::failure::Failure;
 use super::route::{Action, Route};
 use super::write::{Attempt, prove};
 use crate::cluster::Cluster;
+use crate::failure::Failure;
 
 /// The leader's acts on the cluster itself, once it has proven that it leads and that the caller may.
 pub async fn act(

@@ -6,7 +6,7 @@ use conclave_core::plan::{Context, Plan, Reply};
 use conclave_core::policy::{Acl, Permit};
 use serde_json::{Map, Value, json};
 
-use crate::service::failure::Failure;
+use crate::failure::Failure;
 use crate::service::route::AuthMountRequest;
 
 /// For a caller without a token: the mounts that say so themselves, with little about them.

@@ -11,8 +11,8 @@ use conclave_core::engine::{ENGINES, cubbyhole};
 use conclave_core::plan::Operation;
 use serde_json::{Map, Value, json};
 
-use crate::node::VERSION;
 use crate::service::route::routes;
+use crate::version::VERSION;
 
 /// How the token is sent, as operations name it.
 const TOKEN: &str = "token";

@@ -11,7 +11,7 @@ use conclave_core::plan::{Operation, Reply};
 use conclave_core::policy::Acl;
 use serde_json::json;
 
-use crate::service::failure::Failure;
+use crate::failure::Failure;
 use crate::service::route::routes;
 
 /// One path of the API.

@@ -17,9 +17,9 @@ use super::admission::{NAMES_MAX, address_is_bounded, commit};
 use super::membership::load_ca;
 use super::registry::Registry;
 use crate::cluster::Cluster;
+use crate::failure::Failure;
 use crate::raft::{MembershipError, Role};
 use crate::seal::Unsealed;
-use crate::service::failure::Failure;
 use crate::service::write::Attempt;
 
 /// Bytes that name one loss.

@@ -6,7 +6,7 @@ use conclave_core::plan::Context;
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 
-use crate::service::failure::Failure;
+use crate::failure::Failure;
 
 /// Most admissions whose join tokens still live.
 const ADMISSIONS_MAX: usize = 1000;

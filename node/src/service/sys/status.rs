@@ -1,16 +1,17 @@
 //! Health, seal status and leader: open to all, without an envelope, about this node only.
 
-use conclave_core::seal::{self, SealConfig, SealType};
+use conclave_core::seal::{SealConfig, SealType};
+use conclave_runtime::clock::wall_clock_ms;
 use serde_json::{Map, Value, json};
 
 use crate::cluster::Cluster;
 use crate::config::SealSetting;
+use crate::failure::{Failure, STATUS_REMOVED};
 use crate::health::{self, Trouble};
-use crate::node::VERSION;
 use crate::service::Service;
 use crate::service::answer::Answer;
 use crate::service::call::Call;
-use crate::service::failure::{Failure, STATUS_REMOVED};
+use crate::version::VERSION;
 
 /// The version of the OpenBao whose API this one is.
 const API_VERSION: &str = "2.7.2";
@@ -35,7 +36,7 @@ pub fn health(service: &Service, call: &Call) -> Result<Answer, Failure> {
     };
     let standby_ok =
         matches!(call.query.first("standbyok"), Some("" | "1" | "t" | "T" | "true" | "TRUE" | "True"));
-    let cluster = service.node().cluster().filter(|cluster| initialized(cluster));
+    let cluster = service.node().cluster().filter(|cluster| cluster.is_initialized());
     let sealed = cluster.as_ref().is_none_or(|cluster| cluster.seal.is_sealed());
     let leads = cluster.as_ref().is_some_and(|cluster| leads(cluster));
     let fenced = cluster.as_ref().is_some_and(|cluster| cluster.fence.is_fenced());
@@ -64,7 +65,7 @@ pub fn health(service: &Service, call: &Call) -> Result<Answer, Failure> {
         "performance_standby": false,
         "replication_performance_mode": "disabled",
         "replication_dr_mode": "disabled",
-        "server_time_utc": crate::raft::clock::wall_clock_ms() / 1000,
+        "server_time_utc": wall_clock_ms() / 1000,
         "version": version(),
     });
     let fields = body.as_object_mut().expect("built as an object");
@@ -87,7 +88,7 @@ pub fn health(service: &Service, call: &Call) -> Result<Answer, Failure> {
 
 pub fn seal_status(service: &Service) -> Answer {
     let cluster = service.node().cluster();
-    let config = cluster.as_ref().and_then(|cluster| seal_config(cluster));
+    let config = cluster.as_ref().and_then(|cluster| cluster.seal_config());
     let attempt = cluster.as_ref().map(|cluster| cluster.seal.attempt()).unwrap_or_default();
     let sealed = cluster.as_ref().is_none_or(|cluster| cluster.seal.is_sealed());
     // Clients that make a cluster ask for recovery keys then, and not for keys that unseal.
@@ -168,21 +169,6 @@ fn tell_troubles(fields: &mut Map<String, Value>, troubles: &[Trouble]) {
 fn tell_warnings(fields: &mut Map<String, Value>, service: &Service) {
     if let Some(warning) = service.node().api_certificate().and_then(|certificate| certificate.warning()) {
         fields.insert("warnings".to_owned(), json!([warning]));
-    }
-}
-
-/// Whether the cluster has its keys: between the start of `init` and its end it has not.
-pub fn initialized(cluster: &Cluster) -> bool {
-    seal_config(cluster).is_some()
-}
-
-pub fn seal_config(cluster: &Cluster) -> Option<SealConfig> {
-    match cluster.view(|view| seal::load_config(view)) {
-        Ok(config) => config.map(|(config, _)| config),
-        Err(error) => {
-            tracing::error!(%error, "the seal's configuration cannot be read");
-            None
-        }
     }
 }
 

@@ -6,15 +6,17 @@ use std::time::Duration;
 use bytes::Bytes;
 use conclave_core::event::{Event, TypePattern};
 use conclave_proto::secret::Secret;
+use conclave_runtime::yielding::yield_now;
 use conclave_storage::Position;
 use serde_json::json;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use crate::cluster::Cluster;
+use crate::cluster::watchers::{Filter, Happened, Message, Step, WATCHERS_MAX, Watchers};
+use crate::failure::Failure;
 use crate::service::answer::{Body, Streamed};
-use crate::service::watchers::{Filter, Happened, Message, Step, WATCHERS_MAX, Watchers};
-use crate::service::{Answer, Call, Failure, plan};
+use crate::service::{Answer, Call, plan};
 
 /// How often it is checked that the caller may still watch, while nothing happens.
 const RIGHTS_CHECKED_EVERY: Duration = Duration::from_secs(1);
@@ -105,7 +107,7 @@ impl Subscription {
 
     async fn follow(&mut self) -> Result<(), Ended> {
         let mut events = loop {
-            match Watchers::join(&self.cluster, &self.filter, self.position) {
+            match Watchers::join(&self.cluster, &self.filter, self.position, plan::happened) {
                 Ok(Step::TooOld) => return self.list_again("older events are not kept").await,
                 Ok(Step::Refused) | Err(_) => return Err(Ended),
                 Ok(Step::Follow(events)) => break events,
@@ -114,7 +116,7 @@ impl Subscription {
                         self.tell(event).await?;
                     }
                     self.position = end;
-                    crate::yielding::yield_now().await;
+                    yield_now().await;
                 }
             }
         };

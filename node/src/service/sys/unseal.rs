@@ -8,14 +8,14 @@ use conclave_core::seal::{SealType, load_config};
 use serde_json::Value;
 use tokio::time::Instant;
 
-use super::status::{seal_config, seal_status};
+use super::status::seal_status;
+use crate::backup::slot::Mark;
 use crate::cluster::Cluster;
-use crate::cluster::slot::Mark;
+use crate::failure::Failure;
 use crate::seal::AttemptStatus;
 use crate::service::Service;
 use crate::service::answer::Answer;
 use crate::service::call::Call;
-use crate::service::failure::Failure;
 
 /// Shortest share in bytes; a shorter text is a typing mistake, and the error says so.
 const SHARE_BYTES_MIN: usize = 16;
@@ -32,7 +32,7 @@ pub async fn unseal(service: &Service, call: &Call) -> Result<Answer, Failure> {
         ));
     }
     let cluster = service.cluster()?;
-    let config = seal_config(&cluster).ok_or(Failure::NotInitialized)?;
+    let config = cluster.seal_config().ok_or(Failure::NotInitialized)?;
     if !cluster.seal.is_sealed() {
         return if reset { Err(Failure::invalid("vault is unsealed")) } else { Ok(seal_status(service)) };
     }
@@ -61,7 +61,7 @@ pub async fn unseal(service: &Service, call: &Call) -> Result<Answer, Failure> {
 }
 
 fn submit(cluster: &Cluster, share: &str) -> Result<AttemptStatus, Failure> {
-    let config = seal_config(cluster).ok_or(Failure::NotInitialized)?;
+    let config = cluster.seal_config().ok_or(Failure::NotInitialized)?;
     let submitted = cluster.view(|view| cluster.seal.submit(view, &config, share));
     Ok(submitted.or_else(|error| submit_former(cluster, share).ok_or(error)?)?)
 }
@@ -76,7 +76,7 @@ fn submit_former(cluster: &Cluster, share: &str) -> Option<Result<AttemptStatus,
 }
 
 pub fn seal(cluster: &Arc<Cluster>) -> Result<Answer, Failure> {
-    if let Some(config) = seal_config(cluster)
+    if let Some(config) = cluster.seal_config()
         && config.seal_type() == SealType::Static
         && config.shares() == 0
     {

@@ -2,10 +2,10 @@
 //!
 //! The whole file is verified first. Then its records are written through Raft, in pieces, into the slot that
 //! is not in use, and a single write switches slots: before it nothing has changed, and after it every node
-//! has the whole backup. The old records are deleted in the background (`task/sweep.rs`).
+//! has the whole backup. The old records are deleted in the background (`cluster/sweep.rs`).
 //!
 //! A backup of another cluster brings its keys along: from then on every node is sealed by them, and the cluster's own
-//! records wait until an operator gives them ([`crate::cluster::handover`]). It also puts the cluster on hold
+//! records wait until an operator gives them ([`crate::backup::handover`]). It also puts the cluster on hold
 //! ([`conclave_core::hold`]), even if an earlier restore has brought these keys already.
 
 use std::fs::File;
@@ -29,18 +29,17 @@ use tokio::io::{AsyncSeekExt as _, AsyncWriteExt as _};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 
-use crate::backup::{self, Contents, FormatError, Record, part_of, room};
-use crate::cluster::Cluster;
-use crate::cluster::handover::Handover;
-use crate::cluster::slot::{self, Mark, Slot};
+use crate::backup::handover::Handover;
+use crate::backup::slot::{Mark, Slot};
+use crate::backup::{self, Contents, FormatError, Record, part_of, room, slot};
+use crate::cluster::{Cluster, sweep};
+use crate::failure::Failure;
 use crate::seal::Unsealed;
 use crate::service::Service;
 use crate::service::answer::Answer;
 use crate::service::call::Call;
-use crate::service::failure::Failure;
 use crate::service::plan;
 use crate::service::unread::Unread;
-use crate::task::sweep;
 
 /// Largest file that is taken.
 const FILE_BYTES_MAX: u64 = 64 * 1024 * 1024 * 1024;
@@ -93,7 +92,7 @@ pub async fn restore(service: &Service, cluster: &Arc<Cluster>, call: &Call) -> 
         check_way_back(cluster, &contents)?;
     }
     let data_dir = &service.node().config.data_dir;
-    room::check(cluster, data_dir, COPIES).map_err(|error| Failure::invalid(error.to_string()))?;
+    room::check(&cluster.reader, data_dir, COPIES).map_err(|error| Failure::invalid(error.to_string()))?;
     check_members(cluster, data_dir).await?;
     // A task of its own: a restore must not stop halfway because the client or a proxy disconnects.
     let (cluster, request_id) = (Arc::clone(cluster), call.request_id.clone());

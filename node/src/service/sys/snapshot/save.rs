@@ -8,9 +8,9 @@ use tokio::sync::mpsc;
 
 use crate::backup::{Draft, DraftError};
 use crate::cluster::Cluster;
+use crate::failure::Failure;
 use crate::service::Service;
 use crate::service::answer::{Answer, Body};
-use crate::service::failure::Failure;
 
 /// Pieces of the answer that may wait for a slow client.
 const PIECES_WAITING_MAX: usize = 8;
@@ -19,7 +19,7 @@ const PIECE_BYTES: usize = 64 * 1024;
 
 pub async fn save(service: &Service, cluster: &Arc<Cluster>) -> Result<Answer, Failure> {
     let (reader, scratch) = (Arc::clone(cluster), service.node().config.data_dir.clone());
-    let draft = tokio::task::spawn_blocking(move || Draft::take(&reader, &scratch)).await;
+    let draft = tokio::task::spawn_blocking(move || reader.draft_backup(&scratch)).await;
     let draft = draft.map_err(Failure::internal)?.map_err(|error| match error {
         DraftError::Sealed => Failure::Sealed,
         DraftError::Restoring => Failure::Restoring,

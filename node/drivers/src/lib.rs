@@ -1,0 +1,27 @@
+//! Drivers of systems outside the cluster.
+//!
+//! - [`ExternalExecutor`] makes the changes that engines ask for, such as a new user of a database. [`PooledExecutor`] is
+//!   the real one: it keeps a pool of sessions for each system, with one module for each protocol.
+//! - [`external_client`] sends the HTTP requests that a decision depends on, and caches their responses.
+//! - [`outbound`] is the HTTP client and the TLS trust below it, which audit devices and backups use too.
+//!
+//! Nothing here decides anything, or knows the cluster.
+
+mod bounded;
+mod executor;
+pub mod external_client;
+mod login;
+mod mongodb;
+mod mysql;
+pub mod outbound;
+mod pool;
+mod postgresql;
+mod rabbitmq;
+mod redis;
+mod server_clock;
+mod session;
+mod tls_files;
+mod trust;
+
+pub use executor::{ChangeError, ExternalExecutor, execute};
+pub use pool::PooledExecutor;

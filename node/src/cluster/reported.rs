@@ -1,0 +1,35 @@
+//! The leader's queue of client activity that the members have reported, until it is checked for alerts.
+
+use conclave_proto::peer::Activity;
+use parking_lot::Mutex;
+
+use crate::metrics;
+
+/// Activities that wait while there is no leader; and at the leader, to be judged.
+pub const WAITING_MAX: usize = 20_000;
+
+/// Told in logs and metrics.
+pub const WHAT: &str = "raising alerts";
+
+/// What the nodes have reported to this one, the leader.
+#[derive(Default)]
+pub struct Reported(Mutex<Vec<Activity>>);
+
+impl Reported {
+    pub fn add(&self, activities: Vec<Activity>) {
+        let mut waiting = self.0.lock();
+        let room = WAITING_MAX.saturating_sub(waiting.len());
+        if activities.len() > room {
+            metrics::background_failure(WHAT, "overload");
+        }
+        waiting.extend(activities.into_iter().take(room));
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.lock().is_empty()
+    }
+
+    pub fn take(&self) -> Vec<Activity> {
+        std::mem::take(&mut self.0.lock())
+    }
+}

@@ -1,0 +1,49 @@
+//! Why a node cannot start, or cannot go on.
+
+use std::io;
+use std::net::SocketAddr;
+
+use conclave_storage::StorageError;
+
+use crate::identity::IdentityError;
+
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    #[error(transparent)]
+    Storage(#[from] StorageError),
+    #[error(transparent)]
+    Identity(#[from] IdentityError),
+    #[error(transparent)]
+    Raft(#[from] crate::raft::RaftError),
+    #[error(transparent)]
+    Metrics(#[from] metrics_exporter_prometheus::BuildError),
+    #[error("cannot listen on the {port} port {addr}: {source}. Is another program using it?")]
+    Bind { port: &'static str, addr: SocketAddr, source: io::Error },
+    #[error("the API's certificate: {0}")]
+    Certificate(String),
+    #[error(
+        "{0} holds the data of a cluster, but the node's identity (tls/) is missing: restore it, or empty \
+         the directory to start over"
+    )]
+    Orphaned(std::path::PathBuf),
+    #[error("the data of the cluster that this node left could not be removed: {0}")]
+    Leaving(io::Error),
+    #[error(
+        "{0}; this node knows no other member that could readmit it: restore the data directory as it was. \
+         If the cluster still exists, empty the directory and join the node again with a token from \
+         'conclave join-token --replace'; if this was the only node, empty it, initialize a new cluster and \
+         restore a snapshot there"
+    )]
+    DamagedAlone(StorageError),
+    /// The data is intact but an older copy: other members know of later writes of this node.
+    #[error("{0}")]
+    RolledBack(String),
+    #[error("the loss of this node's data could not be handled: {0}")]
+    Rejoining(io::Error),
+    #[error(transparent)]
+    Audit(#[from] crate::audit::OpenError),
+    #[error("the node stopped: {0}")]
+    Fault(String),
+    #[error("an earlier attempt to start the node's cluster failed: restart the node")]
+    Again,
+}

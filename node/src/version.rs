@@ -1,0 +1,11 @@
+//! The program's version.
+
+use conclave_faults::{failpoint, planted};
+
+/// The version. Builds for tests only have a suffix that says so.
+pub const VERSION: &str = match (planted::BUILT_IN, failpoint::BUILT_IN) {
+    (false, false) => env!("CARGO_PKG_VERSION"),
+    (true, false) => concat!(env!("CARGO_PKG_VERSION"), "+planted-bugs"),
+    (false, true) => concat!(env!("CARGO_PKG_VERSION"), "+fail-points"),
+    (true, true) => concat!(env!("CARGO_PKG_VERSION"), "+planted-bugs+fail-points"),
+};
