@@ -9,18 +9,13 @@
 //! Two kinds go to the leader whole, once, and are decided there: acts on the cluster itself, and changes whose plans keep
 //! being overtaken by those of other nodes.
 
+mod commit;
+
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use conclave_core::engine::{self, cubbyhole};
-use conclave_core::external_call::ExternalCall;
-use conclave_core::external_change::{CHANGE_MS_MAX, ExternalChange};
-use conclave_core::identity::oidc::{self, OidcRequest};
-use conclave_core::policy::{self, api::PolicyRequest};
-use conclave_core::seal::ceremony;
-use conclave_core::{alert, cors, hold};
-use conclave_proto::log::Txn;
+use conclave_core::external_change::CHANGE_MS_MAX;
 use conclave_proto::txn::Outcome;
 use tokio::time::Instant;
 
@@ -28,8 +23,8 @@ use super::answer::Answer;
 use super::call::Call;
 use super::decided::Decided;
 use super::forward::{ATTEMPT_ID_BYTES, Forwarded};
-use super::route::{Action, Route, Scope};
-use super::{Service, hint, known_mounts, plan, sys};
+use super::route::{Route, Scope};
+use super::{Service, plan, sys};
 use crate::cluster::Cluster;
 use crate::failure::Failure;
 use crate::raft::proposer::ProposeError;
@@ -43,10 +38,6 @@ const PLANS_ELSEWHERE_MAX: usize = 3;
 const RETRY_PAUSE: Duration = Duration::from_millis(15);
 /// A request with less time left is not tried again: if the time is up while it is on its way, its fate is unknown.
 const TRY_TIME: Duration = Duration::from_millis(100);
-/// A decision that takes longer has computed something.
-const LONG_DECISION: Duration = Duration::from_secs(1);
-/// Least time for committing a change once its password was hashed.
-const TIME_LEFT: Duration = Duration::from_secs(2);
 
 /// Why the leader's own attempt has no answer.
 pub enum Attempt {
@@ -127,17 +118,6 @@ impl Service {
     ) -> Result<Answer, Failure> {
         let deadline = Instant::now() + self.node.config.request_wait;
         self.decide_at_leader(cluster, route, call, deadline, Duration::from_millis(CHANGE_MS_MAX)).await
-    }
-
-    /// Refuses records of a kind that some member does not know: it would misread or lose them.
-    async fn expect_all_know(&self, cluster: &Cluster, since: u32) -> Result<(), Failure> {
-        if cluster.all_know(&self.node.config.data_dir, since).await {
-            return Ok(());
-        }
-        Err(Failure::invalid(
-            "a member of the cluster runs an earlier release, which does not support this, or cannot be \
-             reached: upgrade or start all nodes first",
-        ))
     }
 
     /// Takes a request to the leader, wherever that is now, and brings back its answer: so much later than the deadline, if the
@@ -240,223 +220,6 @@ impl Service {
         }
         Err(overtaken())
     }
-
-    /// Plans on this node's state, as often as that changes meanwhile, and has the plan committed by the present leader.
-    async fn plan_and_commit(
-        &self,
-        cluster: &Cluster,
-        route: &'static Route,
-        call: &Call,
-        mut first: Option<Box<Decided>>,
-        plans_max: usize,
-        mut deadline: Instant,
-    ) -> Result<Answer, Attempt> {
-        let mut secret_turn = None;
-        if let Some(record) = record_of(cluster, route, call) {
-            secret_turn = Some(in_time(self.write_locks.lock(record.as_bytes()), deadline).await?);
-        }
-        // Logins of one mount, or all requests that make tokens, share a path and, as a rule, change no record in common:
-        // they wait only for requests that change the same record, and only once that has come in between.
-        let mut record_turn = None;
-        let mut proven = first.is_some();
-        let mut plans = 0;
-        // Questions that other servers have answered for this request (such as a code that is taken once) are not
-        // asked again at another node.
-        while plans < plans_max || (plans < PLANS_MAX && call.responses.lock().has_private()) {
-            if !proven && needs_proof(cluster, route, call) {
-                prove(cluster, deadline).await?;
-                proven = true;
-            }
-            let began = Instant::now();
-            let decided = match first.take() {
-                Some(first) => Ok(*first),
-                None => plan::decide(cluster, route, call, None).await,
-            };
-            // One that had to compute for long, such as a new key, has as long as others for the rest.
-            if began.elapsed() >= LONG_DECISION {
-                deadline = deadline.max(Instant::now() + TIME_LEFT);
-            }
-            match decided {
-                // The receiver of a secret, and which secret it gets, must be as the cluster has them now.
-                Ok(decided) if !proven && decided.tells_secrets() => {
-                    prove(cluster, deadline).await?;
-                    proven = true;
-                }
-                Ok(Decided { blocked_by: Some(first), .. }) => {
-                    // External requests have a bound of their own: one leads to the next.
-                    plans += usize::from(matches!(first, ExternalCall::PasswordHash(_)));
-                    self.make_external_call(cluster, call, first, deadline).await?;
-                    // A request that has waited for others' passwords has as long as others for the rest.
-                    deadline = deadline.max(Instant::now() + TIME_LEFT);
-                }
-                Ok(Decided { intended: Some(change), plan, .. }) => {
-                    self.change_elsewhere(cluster, call, &change, plan.txn, began, deadline).await?;
-                    // What comes of it is committed, if that is still possible.
-                    deadline = deadline.max(Instant::now() + TIME_LEFT);
-                    (plans, proven) = (plans + 1, false);
-                }
-                // An answer that tells of the state, and does not only change it, is proven to be of now.
-                Ok(decided) if !decided.plan.txn.is_empty() && (proven || decided.only_changes(call)) => {
-                    plans += 1;
-                    // Checked only now, so that unauthorized clients do not learn which releases run here.
-                    if let Some(since) = since_format(cluster, route, call)? {
-                        self.expect_all_know(cluster, since).await?;
-                    }
-                    self.record_before_effect(call).await?;
-                    match cluster.propose_places_until(decided.plan.txn.clone(), deadline).await {
-                        Ok(Outcome::Applied { .. })
-                            if decided.has_more_steps() && Instant::now() < deadline =>
-                        {
-                            (plans, proven) = (0, false);
-                        }
-                        Ok(Outcome::Applied { revision }) => {
-                            let mut answer = decided.into_answer(&call.request_id, None);
-                            answer.index = Some(revision);
-                            return Ok(answer);
-                        }
-                        Ok(Outcome::Conflict { precondition }) if secret_turn.is_none() => {
-                            let key = overtaken_key(&decided.plan.txn, precondition);
-                            if record_turn.as_ref().is_none_or(|(held, _)| *held != key) {
-                                // Two records may share a queue.
-                                drop(record_turn.take());
-                                let turn = in_time(self.write_locks.lock(&key), deadline).await?;
-                                record_turn = Some((key, turn));
-                            }
-                        }
-                        Ok(Outcome::Conflict { .. }) => {}
-                        Err(error) => return Err(error.into()),
-                    }
-                }
-                Ok(decided) if proven && decided.plan.txn.is_empty() => {
-                    let mut answer = decided.into_answer(&call.request_id, None);
-                    answer.index = Some(cluster.reader.applied_index());
-                    return Ok(answer);
-                }
-                Err(failure) if proven => return Err(failure.into()),
-                Ok(_) | Err(_) => {
-                    prove(cluster, deadline).await?;
-                    proven = true;
-                }
-            }
-        }
-        Err(Attempt::Conflicted)
-    }
-
-    /// Commits the intent, and then has another system changed, unless something has changed meanwhile that the intent was
-    /// decided from.
-    async fn change_elsewhere(
-        &self,
-        cluster: &Cluster,
-        call: &Call,
-        change: &ExternalChange,
-        intent: Txn,
-        decided_at: Instant,
-        deadline: Instant,
-    ) -> Result<(), Attempt> {
-        if cluster.leader() != Some(cluster.node_id) {
-            return Err(Attempt::LeaderOnly);
-        }
-        self.record_before_effect(call).await?;
-        if !intent.is_empty() {
-            match cluster.propose_places_until(intent, deadline).await {
-                Ok(Outcome::Applied { .. }) => {}
-                Ok(Outcome::Conflict { .. }) => return Ok(()),
-                // Nobody has got anything: an intent that was committed all the same falls due by itself.
-                Err(ProposeError::Unknown) => return Err(Attempt::NotLeader),
-                Err(error) => return Err(error.into()),
-            }
-        }
-        // Other systems may be slower than this cluster. But if this node was held up, the intent may fall due soon.
-        let change_max = Duration::from_millis(CHANGE_MS_MAX);
-        let until = Instant::now().min(decided_at + change_max) + change_max;
-        let changed = conclave_drivers::execute(&*self.node.executor, change, until).await;
-        call.changed.lock().replace(Arc::new(changed));
-        Ok(())
-    }
-
-    /// Makes the external request, or hashes the password, that a decision needs first.
-    async fn make_external_call(
-        &self,
-        cluster: &Cluster,
-        call: &Call,
-        first: ExternalCall,
-        deadline: Instant,
-    ) -> Result<(), Failure> {
-        match first {
-            ExternalCall::PasswordHash(work) => {
-                let done = self.passwords.run(work).await?;
-                call.password.lock().replace(done);
-            }
-            ExternalCall::Request(external) => {
-                if !call.responses.lock().has_room() {
-                    return Err(Failure::internal("a request needs more external requests than allowed"));
-                }
-                if external.is_private() {
-                    self.record_before_effect(call).await?;
-                }
-                let outcome = self.external_client.run(&external, deadline).await;
-                let outcome = outcome.map_err(|overloaded| Failure::Overloaded(overloaded.to_string()))?;
-                self.limit_by_answer(cluster, call, || call.responses.lock().add(external, outcome))?;
-            }
-        }
-        Ok(())
-    }
-}
-
-/// Whether a plan is of no use unless it was made on a proven state: if it depends on all that lies below a path, or tells a secret
-/// to another system.
-fn needs_proof(cluster: &Cluster, route: &Route, call: &Call) -> bool {
-    route.decides_by_a_range() || hint(cluster, call, engine::is_at_leader)
-}
-
-/// Names the record that a write changes, for which others wait; `None`: they only wait if there was a conflict.
-fn record_of(cluster: &Cluster, route: &Route, call: &Call) -> Option<String> {
-    // All that a token keeps for itself is one record: that is waited for.
-    if route.action != Action::Secret || !call.changes() || cubbyhole::below(&call.path).is_some() {
-        return None;
-    }
-    Some(
-        known_mounts(cluster)
-            .map_or_else(|| call.path.clone(), |mounts| engine::record_of(&mounts, &call.path)),
-    )
-}
-
-/// The storage format since which releases know the records that a request would make; `None`: all do.
-fn since_format(cluster: &Cluster, route: &Route, call: &Call) -> Result<Option<u32>, Failure> {
-    match route.action {
-        Action::EnableMount | Action::ImportMount => {
-            let named = call.json()?.get("type").and_then(|name| name.as_str()).unwrap_or_default();
-            Ok(engine::of_type(named).ok().map(|engine| engine.since_format()))
-        }
-        Action::Oidc(OidcRequest::Named(..) | OidcRequest::ConfigWrite | OidcRequest::KeyRotate) => {
-            Ok(Some(oidc::SINCE_FORMAT))
-        }
-        Action::Oidc(OidcRequest::ClientImport) => Ok(Some(oidc::SINCE_FORMAT)),
-        Action::Auth => Ok(call.json().ok().and_then(conclave_core::auth::since_format)),
-        Action::Alert(_) => Ok(Some(alert::SINCE_FORMAT)),
-        Action::Hold(_) => Ok(Some(hold::SINCE_FORMAT)),
-        Action::Cors(_) => Ok(Some(cors::SINCE_FORMAT)),
-        Action::Ceremony(step, _) => Ok(ceremony::since_format(step, call.json()?)),
-        Action::Policy(PolicyRequest::Write, form) => Ok(policy::api::since_format(form, call.json()?)),
-        Action::Secret => Ok(known_mounts(cluster).and_then(|mounts| {
-            let by_body =
-                call.json().ok().and_then(|body| engine::since_format_for(&mounts, &call.path, body));
-            engine::since_format_of(&mounts, &call.path).max(by_body)
-        })),
-        _ => Ok(None),
-    }
-}
-
-/// Waits for a lock. A request that times out here has changed nothing.
-async fn in_time<T>(turn: impl Future<Output = T>, deadline: Instant) -> Result<T, Attempt> {
-    tokio::time::timeout_at(deadline, turn).await.map_err(|_| Attempt::NotLeader)
-}
-
-/// The record, or the count of records, for whose sake a transaction was not applied.
-fn overtaken_key(txn: &Txn, precondition: usize) -> Bytes {
-    let required = txn.preconditions.iter().map(|required| &required.key);
-    let limited = txn.limits.iter().map(|limit| &limit.count_key);
-    required.chain(limited).nth(precondition).cloned().unwrap_or_default()
 }
 
 /// Makes sure that this node's state is as new as the cluster's.

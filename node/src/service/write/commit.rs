@@ -1,0 +1,316 @@
+//! The loop of one write at one node: decide, do what the decision waits for, propose, and start over after a conflict.
+//!
+//! ```text
+//! decide -> needs a password hash or another server's response -> get it            -> decide again
+//!        -> needs a change in another system -> commit the intent, make the change  -> decide again
+//!        -> has a transaction                -> propose it                          -> answer; after a conflict, decide again
+//!        -> has nothing to commit, or fails  -> final only behind a read barrier    -> answer
+//! ```
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use conclave_core::engine::{self, cubbyhole};
+use conclave_core::external_call::ExternalCall;
+use conclave_core::external_change::{CHANGE_MS_MAX, ExternalChange};
+use conclave_core::identity::oidc::{self, OidcRequest};
+use conclave_core::policy::{self, api::PolicyRequest};
+use conclave_core::seal::ceremony;
+use conclave_core::{alert, cors, hold};
+use conclave_proto::log::Txn;
+use conclave_proto::txn::Outcome;
+use tokio::sync::MutexGuard;
+use tokio::time::Instant;
+
+use super::{Attempt, PLANS_MAX, prove};
+use crate::cluster::Cluster;
+use crate::failure::Failure;
+use crate::raft::ProposeError;
+use crate::service::answer::Answer;
+use crate::service::call::Call;
+use crate::service::decided::Decided;
+use crate::service::route::{Action, Route};
+use crate::service::{Service, hint, known_mounts, plan};
+
+/// A decision that takes longer has computed something, such as a new key.
+const LONG_DECISION: Duration = Duration::from_secs(1);
+/// The least time that is left for committing after a slow step.
+const TIME_LEFT: Duration = Duration::from_secs(2);
+
+impl Service {
+    /// Plans on this node's state, again whenever that changes meanwhile, and has the plan committed by the present leader.
+    ///
+    /// `first`: a decision that was already made behind a read barrier.
+    pub(super) async fn plan_and_commit(
+        &self,
+        cluster: &Cluster,
+        route: &'static Route,
+        call: &Call,
+        mut first: Option<Box<Decided>>,
+        plans_max: usize,
+        deadline: Instant,
+    ) -> Result<Answer, Attempt> {
+        let (is_confirmed, lock) = (first.is_some(), WriteLock::None);
+        let mut write =
+            PendingWrite { service: self, cluster, route, call, deadline, is_confirmed, plans: 0, lock };
+        write.lock_secret().await?;
+        while write.may_plan(plans_max) {
+            if let Some(answer) = write.step(first.take()).await? {
+                return Ok(answer);
+            }
+        }
+        Err(Attempt::Conflicted)
+    }
+}
+
+/// What a write remembers from one decision to the next.
+struct PendingWrite<'a> {
+    service: &'a Service,
+    cluster: &'a Cluster,
+    route: &'static Route,
+    call: &'a Call,
+    deadline: Instant,
+    /// A read barrier has shown that this node's state is current.
+    is_confirmed: bool,
+    /// Plans made so far, which are bounded.
+    plans: usize,
+    lock: WriteLock<'a>,
+}
+
+/// The lock by which a write avoids conflicts with others at this node. It holds one at most.
+enum WriteLock<'a> {
+    None,
+    /// Of its secret, from the beginning.
+    Secret {
+        _guard: MutexGuard<'a, ()>,
+    },
+    /// Of the record that its last conflict was about.
+    Record {
+        key: Bytes,
+        _guard: MutexGuard<'a, ()>,
+    },
+}
+
+impl<'a> PendingWrite<'a> {
+    /// A request that has got a private response from another server (for a code that is accepted once, say) cannot be
+    /// repeated at the leader, so it may plan here as often as the leader would.
+    fn may_plan(&self, plans_max: usize) -> bool {
+        self.plans < plans_max || (self.plans < PLANS_MAX && self.call.responses.lock().has_private())
+    }
+
+    /// Makes one decision and acts on it. `None`: another one is needed.
+    async fn step(&mut self, first: Option<Box<Decided>>) -> Result<Option<Answer>, Attempt> {
+        if !self.is_confirmed && self.needs_current_state() {
+            self.confirm().await?;
+        }
+        let began = Instant::now();
+        let decided = match first {
+            Some(first) => Ok(*first),
+            None => plan::decide(self.cluster, self.route, self.call, None).await,
+        };
+        if began.elapsed() >= LONG_DECISION {
+            self.extend_deadline();
+        }
+        match decided {
+            // A stale state could send a secret to a receiver that has been replaced, or send the wrong one.
+            Ok(decided) if !self.is_confirmed && decided.tells_secrets() => self.confirm().await?,
+            Ok(Decided { blocked_by: Some(external), .. }) => self.make_external_call(external).await?,
+            Ok(Decided { intended: Some(change), plan, .. }) => {
+                self.change_elsewhere(&change, plan.txn, began).await?;
+                self.extend_deadline();
+                (self.plans, self.is_confirmed) = (self.plans + 1, false);
+            }
+            // The transaction's preconditions catch a stale state, but only for an answer that reports nothing else.
+            Ok(decided)
+                if !decided.plan.txn.is_empty() && (self.is_confirmed || decided.only_changes(self.call)) =>
+            {
+                let revision = self.propose(&decided).await?;
+                return Ok(revision.map(|revision| self.answer(decided, revision)));
+            }
+            Ok(decided) if self.is_confirmed && decided.plan.txn.is_empty() => {
+                return Ok(Some(self.answer(decided, self.cluster.reader.applied_index())));
+            }
+            Err(failure) if self.is_confirmed => return Err(failure.into()),
+            Ok(_) | Err(_) => self.confirm().await?,
+        }
+        Ok(None)
+    }
+
+    /// Whether a plan on a stale state is of no use: it depends on all records below a path, which no precondition covers, or
+    /// it will send a secret to another system.
+    fn needs_current_state(&self) -> bool {
+        self.route.decides_by_a_range() || hint(self.cluster, self.call, engine::is_at_leader)
+    }
+
+    async fn confirm(&mut self) -> Result<(), Attempt> {
+        prove(self.cluster, self.deadline).await?;
+        self.is_confirmed = true;
+        Ok(())
+    }
+
+    /// Leaves time to commit after a step that may have used it up.
+    fn extend_deadline(&mut self) {
+        self.deadline = self.deadline.max(Instant::now() + TIME_LEFT);
+    }
+
+    fn answer(&self, decided: Decided, index: u64) -> Answer {
+        Answer { index: Some(index), ..decided.into_answer(&self.call.request_id, None) }
+    }
+
+    /// Proposes the decision's transaction. Returns its revision if that completes the request.
+    async fn propose(&mut self, decided: &Decided) -> Result<Option<u64>, Attempt> {
+        self.plans += 1;
+        // Checked only now, so that unauthorized clients do not learn which releases run here.
+        self.check_format().await?;
+        self.service.record_before_effect(self.call).await?;
+        match self.cluster.propose_places_until(decided.plan.txn.clone(), self.deadline).await? {
+            Outcome::Applied { .. } if decided.has_more_steps() && Instant::now() < self.deadline => {
+                (self.plans, self.is_confirmed) = (0, false);
+            }
+            Outcome::Applied { revision } => return Ok(Some(revision)),
+            Outcome::Conflict { precondition } => {
+                self.lock_record(overtaken_key(&decided.plan.txn, precondition)).await?
+            }
+        }
+        Ok(None)
+    }
+
+    /// Refuses records of a kind that some member does not know: it would misread or lose them.
+    async fn check_format(&self) -> Result<(), Failure> {
+        let Some(since) = since_format(self.cluster, self.route, self.call)? else { return Ok(()) };
+        if self.cluster.all_know(&self.service.node.config.data_dir, since).await {
+            return Ok(());
+        }
+        Err(Failure::invalid(
+            "a member of the cluster runs an earlier release, which does not support this, or cannot be \
+             reached: upgrade or start all nodes first",
+        ))
+    }
+
+    /// Makes the external request, or hashes the password, that a decision waits for.
+    async fn make_external_call(&mut self, external: ExternalCall) -> Result<(), Failure> {
+        let Self { service, cluster, call, deadline, .. } = *self;
+        match external {
+            ExternalCall::PasswordHash(work) => {
+                self.plans += 1;
+                let done = service.passwords.run(work).await?;
+                call.password.lock().replace(done);
+            }
+            // These count as no plan: one leads to the next, and they have a bound of their own.
+            ExternalCall::Request(request) => {
+                if !call.responses.lock().has_room() {
+                    return Err(Failure::internal("a request needs more external requests than allowed"));
+                }
+                if request.is_private() {
+                    service.record_before_effect(call).await?;
+                }
+                let outcome = service.external_client.run(&request, deadline).await;
+                let outcome = outcome.map_err(|overloaded| Failure::Overloaded(overloaded.to_string()))?;
+                service.limit_by_answer(cluster, call, || call.responses.lock().add(request, outcome))?;
+            }
+        }
+        self.extend_deadline();
+        Ok(())
+    }
+
+    /// Commits the intent and then changes the other system (I8), unless the intent conflicts.
+    async fn change_elsewhere(
+        &self,
+        change: &ExternalChange,
+        intent: Txn,
+        decided_at: Instant,
+    ) -> Result<(), Attempt> {
+        if self.cluster.leader() != Some(self.cluster.node_id) {
+            return Err(Attempt::LeaderOnly);
+        }
+        self.service.record_before_effect(self.call).await?;
+        if !intent.is_empty() {
+            match self.cluster.propose_places_until(intent, self.deadline).await {
+                Ok(Outcome::Applied { .. }) => {}
+                Ok(Outcome::Conflict { .. }) => return Ok(()),
+                // Safe to repeat: nothing was handed out, and an intent that was committed after all falls due by itself.
+                Err(ProposeError::Unknown) => return Err(Attempt::NotLeader),
+                Err(error) => return Err(error.into()),
+            }
+        }
+        // Other systems may be slower than this cluster. But if this node was held up, the intent may fall due soon.
+        let change_max = Duration::from_millis(CHANGE_MS_MAX);
+        let until = Instant::now().min(decided_at + change_max) + change_max;
+        let changed = conclave_drivers::execute(&*self.service.node.executor, change, until).await;
+        self.call.changed.lock().replace(Arc::new(changed));
+        Ok(())
+    }
+
+    async fn lock_secret(&mut self) -> Result<(), Attempt> {
+        if let Some(record) = record_of(self.cluster, self.route, self.call) {
+            self.lock = WriteLock::Secret { _guard: self.acquire(record.as_bytes()).await? };
+        }
+        Ok(())
+    }
+
+    /// Logins at one mount, or all requests that make tokens, share a path but as a rule no record. So they take a lock only
+    /// after a conflict, and only that of the record that it was about.
+    async fn lock_record(&mut self, key: Bytes) -> Result<(), Attempt> {
+        match &self.lock {
+            WriteLock::Secret { .. } => return Ok(()),
+            WriteLock::Record { key: held, .. } if *held == key => return Ok(()),
+            _ => {}
+        }
+        // Released first: two records may share a stripe, and this write would wait for itself.
+        self.lock = WriteLock::None;
+        self.lock = WriteLock::Record { _guard: self.acquire(&key).await?, key };
+        Ok(())
+    }
+
+    /// A request that times out here has changed nothing.
+    async fn acquire(&self, subject: &[u8]) -> Result<MutexGuard<'a, ()>, Attempt> {
+        let guard = tokio::time::timeout_at(self.deadline, self.service.write_locks.lock(subject)).await;
+        guard.map_err(|_| Attempt::NotLeader)
+    }
+}
+
+/// Names the record that a write changes, for which others wait; `None`: they only wait if there was a conflict.
+fn record_of(cluster: &Cluster, route: &Route, call: &Call) -> Option<String> {
+    // All that a token keeps for itself is one record: that is waited for.
+    if route.action != Action::Secret || !call.changes() || cubbyhole::below(&call.path).is_some() {
+        return None;
+    }
+    Some(
+        known_mounts(cluster)
+            .map_or_else(|| call.path.clone(), |mounts| engine::record_of(&mounts, &call.path)),
+    )
+}
+
+/// The storage format since which releases know the records that a request would make; `None`: all do.
+fn since_format(cluster: &Cluster, route: &Route, call: &Call) -> Result<Option<u32>, Failure> {
+    match route.action {
+        Action::EnableMount | Action::ImportMount => {
+            let named = call.json()?.get("type").and_then(|name| name.as_str()).unwrap_or_default();
+            Ok(engine::of_type(named).ok().map(|engine| engine.since_format()))
+        }
+        Action::Oidc(OidcRequest::Named(..) | OidcRequest::ConfigWrite | OidcRequest::KeyRotate) => {
+            Ok(Some(oidc::SINCE_FORMAT))
+        }
+        Action::Oidc(OidcRequest::ClientImport) => Ok(Some(oidc::SINCE_FORMAT)),
+        Action::Auth => Ok(call.json().ok().and_then(conclave_core::auth::since_format)),
+        Action::Alert(_) => Ok(Some(alert::SINCE_FORMAT)),
+        Action::Hold(_) => Ok(Some(hold::SINCE_FORMAT)),
+        Action::Cors(_) => Ok(Some(cors::SINCE_FORMAT)),
+        Action::Ceremony(step, _) => Ok(ceremony::since_format(step, call.json()?)),
+        Action::Policy(PolicyRequest::Write, form) => Ok(policy::api::since_format(form, call.json()?)),
+        Action::Secret => Ok(known_mounts(cluster).and_then(|mounts| {
+            let by_body =
+                call.json().ok().and_then(|body| engine::since_format_for(&mounts, &call.path, body));
+            engine::since_format_of(&mounts, &call.path).max(by_body)
+        })),
+        _ => Ok(None),
+    }
+}
+
+/// The record, or the count of records, for whose sake a transaction was not applied.
+fn overtaken_key(txn: &Txn, precondition: usize) -> Bytes {
+    let required = txn.preconditions.iter().map(|required| &required.key);
+    let limited = txn.limits.iter().map(|limit| &limit.count_key);
+    required.chain(limited).nth(precondition).cloned().unwrap_or_default()
+}
