@@ -5,33 +5,31 @@ use std::time::Duration;
 
 use crate::node::Node;
 
-/// Pause between looks.
+/// Pause between checks.
 const PAUSE: Duration = Duration::from_secs(2);
 
-/// The same for the folder of the audit files, which may be on another disk.
-pub async fn run_for_audit_files(node: Arc<Node>) {
-    loop {
-        let looked = Arc::clone(&node);
-        // The folder is made with the first device, and a device that cannot use it says so itself.
-        drop(tokio::task::spawn_blocking(move || looked.audit_disk.look(&looked.config.audit.folder)).await);
-        tokio::time::sleep(PAUSE).await;
-    }
+/// The disks of a node. Each has a task of its own, so that one that hangs does not stop the checks of the other.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Volume {
+    Data,
+    Audit,
 }
 
-pub async fn run(node: Arc<Node>) {
-    let mut failed = false;
+pub async fn run(node: Arc<Node>, volume: Volume) {
+    let mut was_failing = false;
     loop {
-        let looked = Arc::clone(&node);
-        let look = move || looked.disk.look(&looked.config.data_dir);
-        // Of its own thread: a disk that hangs holds up no other task.
-        let error = match tokio::task::spawn_blocking(look).await {
-            Ok(looked) => looked.err(),
-            Err(error) => Some(error.into()),
+        let node = Arc::clone(&node);
+        let look = move || match volume {
+            Volume::Data => node.disk.look(&node.config.data_dir),
+            Volume::Audit => node.audit_disk.look(&node.config.audit.folder),
         };
-        if let Some(error) = error.as_ref().filter(|_| !failed) {
+        // On a thread that may block: a disk that hangs must not hold up other tasks.
+        let error = tokio::task::spawn_blocking(look).await.unwrap_or_else(|error| Err(error.into())).err();
+        // The audit folder exists only once there is a device, and a device that cannot use it reports that itself.
+        if let Some(error) = error.as_ref().filter(|_| !was_failing && volume == Volume::Data) {
             tracing::warn!(%error, "the free disk space cannot be determined");
         }
-        failed = error.is_some();
+        was_failing = error.is_some();
         tokio::time::sleep(PAUSE).await;
     }
 }

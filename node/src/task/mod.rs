@@ -35,8 +35,9 @@ pub async fn run(service: Arc<Service>, mut stopping: watch::Receiver<bool>) {
     let mut always = JoinSet::new();
     if service.node().prometheus.is_some() {
         // A simulated node has another disk.
-        always.spawn(disk::run(Arc::clone(service.node())));
-        always.spawn(disk::run_for_audit_files(Arc::clone(service.node())));
+        for volume in [disk::Volume::Data, disk::Volume::Audit] {
+            always.spawn(disk::run(Arc::clone(service.node()), volume));
+        }
     }
     if let Some(certificate) = service.node().api_certificate() {
         always.spawn(certificate.warn_of_expiry());
