@@ -63,10 +63,6 @@ const DOORS: &[(&str, &[&str])] = &[
     ("openraft", &["conclave-storage", "conclave-node", "conclave-bench"]),
 ];
 
-/// Libraries that the pure rules must not even be able to name: IO, tasks, the web, storage.
-const NEVER_IN_CORE: &[&str] =
-    &["axum", "tonic", "tokio", "hyper", "http", "reqwest", "rocksdb", "openraft", "futures", "tracing"];
-
 /// Libraries that no crate may use, and what to use instead.
 const BANNED: &[(&str, &str)] = &[
     ("sharks", "blahaj: sharks has biased coefficients (RUSTSEC-2024-0398)"),
@@ -151,9 +147,6 @@ fn libraries_are_named_only_where_they_may_be() {
             let door = DOORS.iter().find(|(library, _)| *library == name);
             if door.is_some_and(|(_, crates)| !crates.contains(&package.name.as_str())) {
                 findings.push(format!("{} must not name {name}", package.name));
-            }
-            if package.name == "conclave-core" && NEVER_IN_CORE.contains(&name) {
-                findings.push(format!("the pure rules must not know {name}"));
             }
             if let Some((_, instead)) = BANNED.iter().find(|(library, _)| *library == name) {
                 findings.push(format!("{}: instead of {name} use {instead}", package.name));

@@ -6,9 +6,11 @@
 //! does.
 
 mod advisories;
+mod cycles;
 mod edges;
 mod faults;
 mod packages;
+mod purity;
 mod rules;
 mod scripts;
 mod sources;

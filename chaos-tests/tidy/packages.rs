@@ -1,6 +1,7 @@
 //! The output of `cargo metadata` on the workspace and its dependencies, as far as the rules need it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::process::Command;
 use std::sync::OnceLock;
 
@@ -22,6 +23,15 @@ pub struct Package {
     pub source: Option<String>,
     pub manifest_path: String,
     pub dependencies: Vec<Dependency>,
+    pub targets: Vec<Target>,
+}
+
+#[derive(Deserialize)]
+pub struct Target {
+    pub name: String,
+    pub kind: Vec<String>,
+    pub src_path: PathBuf,
+    pub doctest: bool,
 }
 
 #[derive(Deserialize)]
@@ -59,7 +69,7 @@ impl Metadata {
     }
 }
 
-/// Read once a run: the tests share it. Offline, since the workspace must have been built to run this.
+/// Offline: `deploy/setup` has fetched all packages.
 pub fn metadata() -> &'static Metadata {
     static METADATA: OnceLock<Metadata> = OnceLock::new();
     METADATA.get_or_init(|| {

@@ -2,29 +2,14 @@
 
 use std::path::Path;
 
+use crate::purity::is_pure;
 use crate::{assert_clean, files, read, rules};
-
-/// The clock and the random source: arguments, never calls (I2).
-const CLOCK_AND_CHANCE: &[&str] = &[
-    "SystemTime",
-    "Instant::now",
-    "Timestamp::now",
-    "Zoned::now",
-    "rand::rng",
-    "rand::random",
-    "thread_rng",
-    "OsRng",
-    "SysRng",
-    "getrandom",
-    "new_v4",
-    "now_v7",
-];
 
 const PRINTS: &[&str] = &["println!(", "eprintln!(", "print!(", "eprint!("];
 
 /// Runs `rule` over the files that `holds` picks.
 #[track_caller]
-fn check(holds: fn(&str) -> bool, rule: impl Fn(&str) -> Vec<String>) {
+pub fn check(holds: fn(&str) -> bool, rule: impl Fn(&str) -> Vec<String>) {
     let mut findings = Vec::new();
     let mut checked = 0;
     for path in files() {
@@ -44,7 +29,7 @@ fn is_rust(name: &str) -> bool {
 }
 
 /// Sources of the program, without its tests: by these names they are compiled for tests only.
-fn is_program(name: &str) -> bool {
+pub fn is_program(name: &str) -> bool {
     let tests = ["/tests.rs", "_tests.rs", "/testing.rs"].iter().any(|end| name.ends_with(end));
     is_rust(name) && name.contains("src/") && !tests && !name.contains("/tests/")
 }
@@ -114,24 +99,9 @@ fn nothing_is_named_get() {
 }
 
 #[test]
-fn pure_rules_and_apply_know_neither_clock_nor_chance() {
-    let pure = |name: &str| {
-        is_program(name) && (name.starts_with("node/core/src/") || name.starts_with("storage/src/apply"))
-    };
-    check(pure, |text| rules::banned_words(text, CLOCK_AND_CHANCE, "is an argument here, never a call (I2)"));
-}
-
-#[test]
 fn rocksdb_is_named_only_in_storage() {
     let elsewhere = |name: &str| is_program(name) && !name.starts_with("storage/");
     check(elsewhere, |text| rules::banned_words(text, &["rocksdb::"], "only storage knows RocksDB"));
-}
-
-#[test]
-fn the_pure_rules_know_no_web_and_no_tasks() {
-    let core = |name: &str| is_program(name) && name.starts_with("node/core/src/");
-    let words = ["axum::", "tonic::", "tokio::", "hyper::", "http::", "async fn", ".await"];
-    check(core, |text| rules::banned_words(text, &words, "core is one computation on its arguments"));
 }
 
 #[test]
@@ -141,14 +111,13 @@ fn servers_log_and_do_not_print() {
             "node/src/",
             "node/drivers/src/",
             "node/runtime/src/",
-            "node/core/src/",
             "storage/src/",
             "proto/src/",
             "proto/client/src/",
         ];
         // The entry says why a node cannot start, before there is a log.
         let entry = matches!(name, "node/src/main.rs" | "node/src/server.rs");
-        is_program(name) && !entry && rooms.iter().any(|room| name.starts_with(room))
+        is_program(name) && !entry && (is_pure(name) || rooms.iter().any(|room| name.starts_with(room)))
     };
     check(server, |text| {
         rules::banned_words(text, PRINTS, "use tracing: what is printed is lost and unfiltered")
