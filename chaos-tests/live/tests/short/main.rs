@@ -8,7 +8,7 @@
 mod audit_log;
 
 use std::path::{Path, PathBuf};
-use std::process::{Command, ExitCode};
+use std::process::Command;
 
 /// Its schedule has each of [`FAULTS`] within the first forty seconds, if healing takes a second.
 const SEED: &str = "216019";
@@ -19,28 +19,14 @@ const FAULTS: &str =
 /// Healing takes longer on a machine that does ten other things.
 const HEAL_SECONDS: &str = "300";
 
-/// The name by which the test is selected.
-const NAME: &str = "short_run";
-
-fn main() -> ExitCode {
-    if let Some(wanted) = std::env::args().skip(1).find(|argument| !argument.starts_with("--"))
-        && !NAME.contains(&wanted)
-    {
-        return ExitCode::SUCCESS;
-    }
-    if std::env::args().any(|argument| argument == "--list") {
-        println!("{NAME}: test");
-        return ExitCode::SUCCESS;
-    }
-    run()
-}
-
-fn run() -> ExitCode {
+#[test]
+fn short_run() {
     let chaos = Path::new(env!("CARGO_BIN_EXE_conclave-chaos"));
     // Of the same profile, in the folder that cargo builds all programs into.
     let conclave = chaos.with_file_name("conclave");
     if !conclave.is_file() {
-        return skipped("there is no server beside it: run the tests of the whole workspace");
+        println!("SKIPPED: there is no server beside it: run the tests of the whole workspace");
+        return;
     }
     let out = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join("chaos-short");
     // The results of an earlier run must not be taken for this one's.
@@ -50,28 +36,19 @@ fn run() -> ExitCode {
     command.args(["--nodes", "3", "--clients", "2", "--seed", SEED, "--seconds", SECONDS]);
     command.args(["--heal-seconds", HEAL_SECONDS]);
     command.args(["--faults", FAULTS]);
-    let output = match command.output() {
-        Ok(output) => output,
-        Err(error) => return failed(&format!("the harness did not start: {error}")),
-    };
+    let output = command.output().expect("the harness starts");
     let (said, told) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     // If a run cannot even begin, this message is all that is printed.
     if let Some(reason) = told.lines().find_map(|line| line.strip_prefix("chaos: cannot run here: ")) {
-        return skipped(reason);
+        println!("SKIPPED: {reason}");
+        return;
     }
-    let report = match std::fs::read_to_string(out.join("report.json")) {
-        Ok(report) if output.status.success() => report,
-        _ => return failed(&format!("{told}\n{said}")),
-    };
-    let damaged =
-        || audit_log::damaged_in_all_ways(&conclave, &out).map_err(|error| format!("audit logs: {error}"));
-    match checked(&report).and_then(|summary| Ok((summary, damaged()?))) {
-        Ok((summary, ways)) => {
-            println!("test {NAME} ... ok ({summary}; audit logs damaged in {ways} ways)");
-            ExitCode::SUCCESS
-        }
-        Err(reason) => failed(&format!("{reason}\n{told}\n{said}")),
-    }
+    assert!(output.status.success(), "{told}\n{said}");
+    let report = std::fs::read_to_string(out.join("report.json")).expect("a run leaves its report");
+    let summary = checked(&report).unwrap_or_else(|reason| panic!("{reason}\n{told}\n{said}"));
+    let ways = audit_log::damaged_in_all_ways(&conclave, &out)
+        .unwrap_or_else(|error| panic!("audit logs: {error}\n{told}\n{said}"));
+    println!("{summary}; audit logs damaged in {ways} ways");
 }
 
 /// Checks that the run did something: a good verdict on nothing is worth nothing.
@@ -93,14 +70,4 @@ fn checked(report: &str) -> Result<String, String> {
         return Err(summary);
     }
     Ok(summary)
-}
-
-fn skipped(reason: &str) -> ExitCode {
-    println!("SKIPPED: {NAME}: {reason}");
-    ExitCode::SUCCESS
-}
-
-fn failed(reason: &str) -> ExitCode {
-    println!("test {NAME} ... FAILED\n{reason}");
-    ExitCode::FAILURE
 }
