@@ -3,10 +3,14 @@
 
 TARGET_DIR := $(or $(CARGO_TARGET_DIR),target)
 CONCLAVE   := $(TARGET_DIR)/release/conclave
+TRY        := $(TARGET_DIR)/try
 OPTIMISED  := $(TARGET_DIR)/optimised
 VENV       := $(TARGET_DIR)/venv
 # Servers that are built to be broken stay apart from those that people use.
 UNFIT      := $(TARGET_DIR)/unfit
+# The crates of `make quick`, and a part of the names of its tests.
+P ?=
+T ?=
 # Seconds for each fuzz target, and which: all if none is named.
 FUZZ_SECONDS ?= 30
 FUZZ_TARGETS ?=
@@ -19,16 +23,20 @@ SEEDS ?= 1000
 # The earlier release that is upgraded: any commit of this history. CONCLAVE_FROM names its program, if you have that.
 FROM ?= c6ea901
 
-.PHONY: help setup build-tools build optimised package demo test verify fix bench fuzz chaos chaos-mutants chaos-crashes sim upgrade record audit
+.PHONY: help setup build-tools try build optimised package demo quick verify test test-all fix bench fuzz chaos chaos-mutants chaos-crashes sim upgrade record audit
 
 help: ## list the targets
 	@sed -n 's/^\([a-z-]*\):[^#]*## /\1\t/p' $(MAKEFILE_LIST) | awk -F '\t' '{ printf "  make %-13s %s\n", $$1, $$2 }'
 
-setup: ## install what the build and the tests need, if it is missing
-	@deploy/setup "$(VENV)"
+setup: ## install what the build and `make test` need, if it is missing
+	@deploy/setup "$(VENV)" test
 
 build-tools:
 	@deploy/setup "$(VENV)" build
+
+try: ## the shortest way to a program, not optimised and only to try it: target/try/conclave
+	@deploy/setup "$(VENV)" try
+	ROCKSDB_LIB_DIR="$(CURDIR)/target/rocksdb-try" cargo build --locked --profile try -p conclave-node --bin conclave
 
 build: build-tools ## build the program: target/release/conclave
 	cargo build --locked --release -p conclave-node --bin conclave
@@ -39,29 +47,23 @@ optimised: build-tools ## build it as packages have it, a fifth faster, in half 
 package: optimised ## a Debian package and a plain archive: target/package
 	@deploy/package "$(OPTIMISED)/conclave" "$(TARGET_DIR)/package"
 
-# Whoever has no release build yet need not wait for one: it takes twice as long as the other. Nor for an optimised
-# build of our own crates, which takes two minutes more.
-demo: build-tools ## three nodes, a killed leader, nothing lost: a minute's tour
-	@if [ -x "$(CONCLAVE)" ]; then \
-		cargo build --locked --release -p conclave-node --bin conclave && deploy/demo "$(CONCLAVE)" "$(VENV)"; \
-	else \
-		CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_OPT_LEVEL=0 CARGO_PROFILE_DEV_DEBUG=0 cargo build --locked -p conclave-node --bin conclave \
-			&& deploy/demo "$(TARGET_DIR)/debug/conclave" "$(VENV)"; \
-	fi
+# It uses the release build if there is one, and does not wait for one otherwise.
+demo: $(if $(wildcard $(CONCLAVE)),build,try) ## three nodes, a killed leader, nothing lost: a minute's tour
+	@deploy/setup "$(VENV)" demo
+	deploy/demo "$(if $(filter build,$^),$(CONCLAVE),$(TRY)/conclave)" "$(VENV)"
 
 # Some tests need the features, which do nothing until they are turned on: so one build serves all tests.
-test: verify ## verify, then run every test; those that cannot run here are counted, and fail with CI=true
-	deploy/count-skips cargo test --locked --workspace --no-fail-fast \
-		--features conclave-node/planted-bugs,conclave-node/fail-points -- --show-output
+quick: build-tools ## the unit tests of the crates P, or of those that have changed; T selects tests by name
+	@deploy/quick "$(P)" "$(T)" --features conclave-node/planted-bugs,conclave-node/fail-points
 
-verify: setup ## format, lints, docs and house rules; changes nothing
-	cargo fmt --all --check
-	deploy/lint "$(VENV)"
-	cargo clippy --locked --workspace --all-targets --features conclave-node/planted-bugs,conclave-node/fail-points -- -D warnings
-	cargo clippy --locked -p conclave-faults -- -D warnings
-	RUSTDOCFLAGS="-D warnings" cargo doc --locked --workspace --no-deps --document-private-items \
-		--features conclave-node/planted-bugs,conclave-node/fail-points
-	cargo test --locked --workspace --test tidy --features conclave-node/planted-bugs,conclave-node/fail-points
+verify: ## format, lints and house rules; changes nothing
+	@deploy/test $@ "$(VENV)" --features conclave-node/planted-bugs,conclave-node/fail-points
+
+test: ## verify, and the tests; those that cannot run here are counted, and fail with CI=true
+	@deploy/test $@ "$(VENV)" --features conclave-node/planted-bugs,conclave-node/fail-points
+
+test-all: ## test, and what is slow: the package, Kubernetes, a browser, more databases, rustdoc
+	@deploy/test $@ "$(VENV)" --features conclave-node/planted-bugs,conclave-node/fail-points
 
 fix: setup ## format and apply the lints' own suggestions
 	cargo clippy --locked --workspace --all-targets --fix --allow-dirty --allow-staged \
@@ -80,17 +82,14 @@ chaos: setup build ## HOURS (0.33) of real clusters, broken in every way while c
 	@$(TARGET_DIR)/release/conclave-chaos --conclave "$(CONCLAVE)" --venv "$(VENV)" --out "$(TARGET_DIR)/chaos" \
 		--hours $(HOURS) --seed $(SEED) $(if $(NODES),--nodes $(NODES)) $(CHAOS_ARGS)
 
+# The first command is the build of `make test`, which makes the server, chaos and the simulation too.
 chaos-mutants: setup ## plant one bug after another: a test, chaos or simulation must notice each; needs root
-	cargo test --locked --no-run --message-format=json --target-dir "$(UNFIT)" \
-		-p conclave-storage -p conclave-core -p conclave-node --lib --test cluster \
-		--test durability --test points --test reader --test snapshots \
+	cargo test --locked --workspace --no-run --message-format=json \
 		--features conclave-node/planted-bugs,conclave-node/fail-points > "$(TARGET_DIR)/unfit-tests.jsonl"
-	cargo build --locked --target-dir "$(UNFIT)" -p conclave-sim \
-		--features conclave-node/planted-bugs,conclave-node/fail-points
-	cargo build --locked --bin conclave-chaos --bin conclave-mutants
-	@$(TARGET_DIR)/debug/conclave-mutants --conclave "$(UNFIT)/debug/conclave" --out "$(TARGET_DIR)/mutants" \
+	cargo build --locked --bin conclave-mutants
+	@$(TARGET_DIR)/debug/conclave-mutants --conclave "$(TARGET_DIR)/debug/conclave" --out "$(TARGET_DIR)/mutants" \
 		--tests "$(TARGET_DIR)/unfit-tests.jsonl" --chaos "$(TARGET_DIR)/debug/conclave-chaos" \
-		--sim "$(UNFIT)/debug/conclave-sim" --seed $(SEED) $(MUTANTS_ARGS)
+		--sim "$(TARGET_DIR)/debug/conclave-sim" --seed $(SEED) $(MUTANTS_ARGS)
 
 chaos-crashes: setup ## HOURS (0.33) of nodes that end or lose their power at every durable step; needs root
 	cargo build --locked --target-dir "$(UNFIT)" --bin conclave --features conclave-node/fail-points
@@ -103,12 +102,12 @@ sim: setup ## SEEDS (1000) clusters in simulated time, from SEED on; a seed that
 	@$(TARGET_DIR)/release/conclave-sim many --seeds $(SEEDS) --from $(SEED) --out "$(TARGET_DIR)/sim.json" $(SIM_ARGS)
 
 upgrade: setup ## a cluster of the release FROM (c6ea901) becomes today's, node by node, while clients work
-	cargo test --locked -p conclave-node --test cluster --no-run
+	cargo test --locked --workspace --test cluster --no-run
 	CONCLAVE_FROM=$${CONCLAVE_FROM:-$$(deploy/release "$(FROM)" "$(TARGET_DIR)/releases")} \
-		cargo test --locked -p conclave-node --test cluster upgrade:: -- --ignored --nocapture --test-threads 1
+		cargo test --locked --workspace --test cluster upgrade:: -- --ignored --nocapture --test-threads 1
 
 record: setup ## keep what this release stores and offers: RELEASE names its folder below node/tests/released
-	CONCLAVE_RELEASE="$(RELEASE)" cargo test --locked -p conclave-node --test cluster a_release_is_recorded -- --ignored
+	CONCLAVE_RELEASE="$(RELEASE)" cargo test --locked --workspace --test cluster a_release_is_recorded -- --ignored
 
 audit: setup ## licences, sources, bans and, where its database can be reached, advisories
 	@deploy/audit

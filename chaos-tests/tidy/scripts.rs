@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::process::{Command, Output};
 
+use crate::packages::metadata;
 use crate::{assert_clean, files, read, root};
 
 /// In halves, so that this file neither finds itself nor counts as a skip.
@@ -44,24 +45,52 @@ fn a_test_gets_none_of_the_developers_settings_and_a_program_all() {
 
 #[test]
 fn skips_are_named_in_the_last_lines_and_fail_in_ci() {
-    let run = |said: &str, status: &str, ci: &str| {
+    let run = |tests: &str, ci: &str| {
+        let report = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&report, format!("<testsuites><testsuite>{tests}</testsuite></testsuites>")).unwrap();
         let mut command = Command::new(root().join("deploy/count-skips"));
-        command.args(["sh", "-c", "printf %s \"$0\"; exit $1", said, status]).env("CI", ci);
-        let output = command.output().unwrap();
+        let output = command.arg(report.path()).env("CI", ci).output().unwrap();
         (output.status.code(), printed(&output))
     };
-    let result = "test result: ok. 2 passed; 0 failed; 1 ignored; 0 measured\n";
-    let skipping = format!(
-        "test a ... ok\nsuccesses:\n---- a stdout ----\nchatter\n{SKIPPED}no disk\nsuccesses:\n    a\n{result}\
-         {SKIPPED}no root\n{result}"
-    );
-    let (status, said) = run(&skipping, "0", "");
-    let end = format!("{SKIPPED}a: no disk\n{SKIPPED}no root\n4 passed, 0 failed, 2 skipped");
-    assert!(status == Some(0) && said.contains(&end) && !said.contains("chatter"), "{said}");
-    assert_eq!(run(&skipping, "0", "true").0, Some(1));
-    assert_eq!(run(result, "0", "true").0, Some(0));
-    let (status, said) = run("successes:\nfailures:\n---- b stdout ----\nwhy\n", "101", "");
-    assert!(status == Some(101) && said.contains("why"), "{said}");
+    let test = |name: &str, inner: &str| format!("<testcase classname='p' name='{name}'>{inner}</testcase>");
+    let passing = test("a", "<system-out>chatter</system-out>");
+    let skipping =
+        passing.clone() + &test("b", &format!("<system-out>test b ... {SKIPPED}no disk\nok</system-out>"));
+    let (status, said) = run(&skipping, "");
+    let expected = format!("{SKIPPED}p b: no disk\n1 passed, 0 failed, 1 skipped in whole or in part\n");
+    assert!(status == Some(0) && said == expected, "{said}");
+    assert_eq!(run(&skipping, "true").0, Some(1));
+    assert_eq!(run(&passing, "true").0, Some(0));
+    assert_eq!(run("", "").0, Some(1), "a run without tests shows nothing");
+    let (status, said) = run(&test("c", "<failure/>"), "");
+    assert!(status == Some(1) && said.starts_with("FAILED: p c\n0 passed, 1 failed"), "{said}");
+}
+
+/// `doctest = false` saves a run of rustdoc, and would hide examples from the tests.
+#[test]
+fn no_example_stands_in_a_library_without_doc_tests() {
+    let mut findings = Vec::new();
+    let targets = metadata().members().flat_map(|package| &package.targets);
+    let files = files();
+    for library in targets.filter(|target| target.kind == ["lib"] && !target.doctest) {
+        let folder = library.src_path.parent().expect("a file lies in a folder");
+        let sources = files.iter().filter(|path| root().join(path).starts_with(folder));
+        let examples = sources.filter(|path| has_example(&read(path)));
+        findings.extend(examples.map(|path| format!("{}: remove `doctest = false`", path.display())));
+    }
+    assert_clean(&findings);
+    assert!(has_example("/// ```text\n/// ```\n    /// ```\n/// f();\n/// ```\n"));
+    assert!(!has_example("//! ```text\n//! a -> b\n//! ```\n"));
+}
+
+fn has_example(text: &str) -> bool {
+    let fences = text.lines().filter_map(|line| {
+        ["/// ```", "//! ```"].iter().find_map(|fence| line.trim_start().strip_prefix(fence))
+    });
+    // Every second fence opens a block.
+    fences
+        .step_by(2)
+        .any(|language| ["", "rust", "no_run", "should_panic", "compile_fail"].contains(&language))
 }
 
 /// A skip in other words would not be counted.

@@ -9,6 +9,7 @@ const TOP_LEVEL: &[&str] = &[
     ".cargo",
     ".ci",
     ".clippy.toml",
+    ".config",
     ".deny.toml",
     ".git",
     ".gitignore",

@@ -3,301 +3,287 @@
 //! The scripts are in `wire/`; each names a failed check on its last line. `make setup` installs
 //! both clients, pinned in `wire/requirements.txt`; without them these tests fail, since a skipped
 //! test proves nothing. What it cannot install on every machine is skipped there, and counted.
+//!
+//! The scripts of one test share a cluster. A script has a test of its own if it kills nodes, compares
+//! lists, changes settings of the whole cluster, or takes long.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::{Arc, Mutex, Weak};
 
 #[test]
-fn bao_reads_and_writes_secrets_at_every_node() {
-    run("bao_kv.py");
+fn bao_and_hvac_keep_secrets_and_manage_mounts_at_every_node() {
+    run(&["bao_kv.py", "bao_sys.py", "hvac_kv.py"]);
 }
 
-#[test]
-fn bao_manages_mounts_and_shows_the_cluster() {
-    run("bao_sys.py");
-}
-
-/// On a cluster of its own, like every script that compares lists, or that runs a ceremony of key
-/// shares, of which a cluster has one at a time.
 #[test]
 fn bao_makes_root_tokens_replaces_keys_and_unwraps() {
-    run_on(&DevCluster::start(), "bao_roots.py");
+    run(&["bao_roots.py"]);
 }
 
 #[test]
 fn everything_readable_in_a_running_openbao_is_imported() {
-    run_on(&DevCluster::start(), "moving_in.py");
+    run(&["moving_in.py"]);
 }
 
 #[test]
 fn what_people_do_each_day_takes_few_commands() {
-    run_on(&DevCluster::start(), "everyday.py");
+    run(&["everyday.py"]);
 }
 
 #[test]
 fn bao_agent_writes_files_for_applications_as_documented() {
-    run_on(&DevCluster::start(), "agent.py");
+    run(&["agent.py"]);
 }
 
 /// Where `make setup` cannot install Terraform, this says so and checks nothing.
 #[test]
 fn terraform_keeps_engines_policies_logins_and_identities() {
     if venv().join("terraform/wanted").exists() {
-        run_on(&DevCluster::start(), "terraform.py");
+        run(&["terraform.py"]);
     } else {
         println!("SKIPPED: `make setup` installs Terraform with micromamba, which is not on this machine");
     }
 }
 
 #[test]
-fn hvac_reads_and_writes_secrets_at_every_node() {
-    run("hvac_kv.py");
-}
-
-#[test]
-fn bao_and_hvac_log_in_at_every_node() {
-    run("logins.py");
+fn bao_and_hvac_log_in_by_passwords_signed_tokens_certificates_and_second_factors_at_every_node() {
+    run(&["logins.py", "vouched_logins.py", "proofs.py"]);
 }
 
 #[test]
 fn bao_and_hvac_go_through_policies_leases_wrapping_and_audit_at_every_node() {
-    run_on(&DevCluster::start(), "rounds.py");
+    run(&["rounds.py"]);
 }
 
 #[test]
 fn bao_and_hvac_do_with_tokens_at_every_node_all_that_there_is_to_do() {
-    run_on(&DevCluster::start(), "token_rounds.py");
+    run(&["token_rounds.py"]);
 }
 
 /// Against moto, which creates AWS keys and checks signatures.
 #[test]
 fn backups_go_to_a_bucket_that_checks_signatures_and_come_back() {
-    run_on(&DevCluster::start(), "backups.py");
+    run(&["backups.py"]);
 }
 
 /// Against moto, which creates AWS keys and checks signatures.
 #[test]
 fn bao_hvac_and_conclave_log_in_by_aws_iam_at_every_node() {
-    run_on(&DevCluster::start(), "aws_logins.py");
-}
-
-#[test]
-fn bao_and_hvac_log_in_by_signed_tokens_an_openid_provider_and_a_kubernetes_cluster_at_every_node() {
-    run("vouched_logins.py");
+    run(&["aws_logins.py"]);
 }
 
 #[test]
 fn answers_are_those_of_openbao_but_for_the_listed_differences() {
-    run_on(&DevCluster::start(), "same_answers.py");
+    run(&["same_answers.py"]);
 }
 
 #[test]
 fn token_roles_batch_tokens_and_identity_are_those_of_openbao_but_for_the_listed_differences() {
-    run_on(&DevCluster::start(), "same_identity.py");
+    run(&["same_identity.py"]);
 }
 
 #[test]
 fn tokens_last_as_long_as_in_openbao_by_the_settings_of_their_mount() {
-    run_on(&DevCluster::start(), "same_lifetimes.py");
+    run(&["same_lifetimes.py"]);
 }
 
 #[test]
 fn policies_passwords_and_rights_are_those_of_openbao_but_for_the_listed_differences() {
-    run_on(&DevCluster::start(), "same_policies.py");
+    run(&["same_policies.py"]);
 }
 
 /// Random policies and requests. To run more of them by hand: `RIGHTS_SEED=7 RIGHTS_REQUESTS=20000`.
 #[test]
 fn access_decisions_are_those_of_openbao_but_for_the_listed_reasons() {
-    run_on(&DevCluster::start(), "same_rights.py");
+    run(&["same_rights.py"]);
 }
 
 #[test]
 fn logins_by_tokens_of_others_are_those_of_openbao_but_for_the_listed_differences() {
-    run_on(&DevCluster::start(), "same_jwt.py");
+    run(&["same_jwt.py"]);
 }
 
 #[test]
 fn login_mfa_and_certificate_roles_are_those_of_openbao_but_for_the_listed_differences() {
-    run_on(&DevCluster::start(), "same_mfa.py");
-}
-
-#[test]
-fn bao_and_hvac_prove_a_second_factor_and_log_in_by_certificate() {
-    run("proofs.py");
+    run(&["same_mfa.py"]);
 }
 
 #[test]
 fn leases_are_those_of_openbao_but_for_the_listed_differences_and_bao_works_with_them() {
-    run_on(&DevCluster::start(), "same_leases.py");
+    run(&["same_leases.py"]);
 }
 
 #[test]
 fn audit_logs_are_those_of_openbao_but_for_the_listed_differences() {
-    run_on(&DevCluster::start(), "same_audit.py");
+    run(&["same_audit.py"]);
 }
 
 #[test]
-fn transit_is_that_of_openbao_but_for_the_listed_differences() {
-    run_on(&DevCluster::start(), "same_transit.py");
+fn transit_totp_databases_and_rabbitmq_are_those_of_openbao_but_for_the_listed_differences() {
+    run(&["same_transit.py", "same_totp.py", "same_database.py", "same_rabbitmq.py"]);
 }
 
 #[test]
 fn bao_and_hvac_use_transit_at_every_node_and_keys_move_to_openbao_and_back() {
-    run_on(&DevCluster::start(), "transit.py");
-}
-
-#[test]
-fn totp_is_that_of_openbao() {
-    run_on(&DevCluster::start(), "same_totp.py");
+    run(&["transit.py"]);
 }
 
 #[test]
 fn identity_tokens_and_openid_providers_are_those_of_openbao_but_for_the_listed_differences() {
-    run_on(&DevCluster::start(), "same_oidc.py");
+    run(&["same_oidc.py"]);
 }
 
 #[test]
 fn people_log_in_through_conclave_by_a_client_library_and_by_its_own_logins() {
-    run_on(&DevCluster::start(), "openid_provider.py");
-}
-
-/// Where Chromium is no package of the system's, this says so and checks nothing.
-#[test]
-fn people_log_in_on_the_page_of_an_openid_provider_in_a_browser() {
-    let is_there = |program| {
-        std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default())
-            .any(|folder| folder.join(program).exists())
-    };
-    if is_there("chromium") && is_there("chromedriver") {
-        run_on(&DevCluster::start(), "login_page.py");
-    } else {
-        println!("SKIPPED: chromium and chromedriver are not on this machine");
-    }
+    run(&["openid_provider.py"]);
 }
 
 #[test]
 fn users_of_a_real_database_live_as_long_as_their_leases() {
-    run_on(&DevCluster::start(), "database.py");
-}
-
-#[test]
-fn database_users_are_those_of_openbao_but_for_the_listed_differences() {
-    run("same_database.py");
+    run(&["database.py"]);
 }
 
 #[test]
 fn users_live_as_long_as_their_leases_in_all_kinds_of_databases() {
-    run("database_kinds.py");
+    run(&["database_kinds.py"]);
 }
 
 /// It kills a node.
 #[test]
 fn watchers_miss_nothing_and_see_nothing_that_they_may_not() {
-    run_on(&DevCluster::start(), "watching.py");
+    run(&["watching.py"]);
 }
 
 #[test]
 fn templates_are_rendered_as_by_the_agent_of_openbao() {
-    run_on(&DevCluster::start(), "same_agent.py");
+    run(&["same_agent.py"]);
 }
 
 #[test]
 fn the_agent_replaces_passwords_and_certificates_in_time() {
-    run_on(&DevCluster::start(), "expiring.py");
+    run(&["expiring.py"]);
 }
 
 /// It kills all nodes.
 #[test]
 fn any_client_reads_through_the_agent_also_without_any_node() {
-    run_on(&DevCluster::start(), "proxying.py");
-}
-
-/// It kills all nodes.
-#[test]
-fn pods_of_a_real_kubernetes_get_secrets_also_without_any_node() {
-    run_on(&DevCluster::start(), "in_kubernetes.py");
+    run(&["proxying.py"]);
 }
 
 /// It kills all nodes.
 #[test]
 fn commands_run_with_secrets_as_variables_also_without_any_node() {
-    run_on(&DevCluster::start(), "running.py");
+    run(&["running.py"]);
 }
 
 /// The documentation's webhook is one of those that it calls. It kills the leader.
 #[test]
 fn secrets_are_rotated_through_webhooks_without_a_failed_request() {
-    run_on(&DevCluster::start(), "rotation.py");
+    run(&["rotation.py"]);
 }
 
 #[test]
 fn users_of_a_real_broker_live_as_long_as_their_leases() {
-    run_on(&DevCluster::start(), "rabbitmq.py");
-}
-
-#[test]
-fn users_of_rabbitmq_are_those_of_openbao_but_for_the_listed_differences() {
-    run("same_rabbitmq.py");
+    run(&["rabbitmq.py"]);
 }
 
 #[test]
 fn mounts_of_logins_move_as_those_of_openbao_but_for_the_listed_differences() {
-    run_on(&DevCluster::start(), "same_moves.py");
+    run(&["same_moves.py"]);
 }
 
 #[test]
 fn the_agent_writes_files_and_runs_commands_as_that_of_vault() {
-    run_on(&DevCluster::start(), "agent_files.py");
+    run(&["agent_files.py"]);
 }
 
 #[test]
 fn the_agent_takes_what_the_injector_of_kubernetes_generates() {
-    run_on(&DevCluster::start(), "agent_injected.py");
+    run(&["agent_injected.py"]);
 }
 
 #[test]
 fn the_agent_and_run_come_back_from_revocations_restores_and_outages() {
-    run_on(&DevCluster::start(), "recovering.py");
+    run(&["recovering.py"]);
 }
 
 #[test]
 fn access_to_a_database_ends_with_its_lease_and_passwords_are_tried() {
-    run_on(&DevCluster::start(), "database_access.py");
+    run(&["database_access.py postgresql mariadb redis"]);
 }
 
 #[test]
 fn an_import_keeps_what_policies_and_ids_mean_and_names_what_stays_behind() {
-    run_on(&DevCluster::start(), "import_meanings.py");
+    run(&["import_meanings.py"]);
 }
 
 #[test]
 fn commands_that_change_nothing_say_so() {
-    run_on(&DevCluster::start(), "mistakes.py");
+    run(&["mistakes.py"]);
 }
 
 #[test]
 fn key_shares_and_root_tokens_are_encrypted_to_keys_of_gpg() {
-    run_on(&DevCluster::start(), "pgp.py");
+    run(&["pgp.py"]);
 }
 
 #[test]
 fn a_restored_copy_changes_nothing_outside_until_it_is_activated() {
-    run_on(&DevCluster::start(), "rehearsal.py");
+    run(&["rehearsal.py"]);
+}
+
+/// Only `make test-all` runs these, and installs what they need (`.config/nextest.toml`).
+mod extended {
+    use super::run;
+
+    /// Where Chromium is no package of the system's, this says so and checks nothing.
+    #[test]
+    fn people_log_in_on_the_page_of_an_openid_provider_in_a_browser() {
+        let is_there = |program| {
+            std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default())
+                .any(|folder| folder.join(program).exists())
+        };
+        if is_there("chromium") && is_there("chromedriver") {
+            run(&["login_page.py"]);
+        } else {
+            println!("SKIPPED: chromium and chromedriver are not on this machine");
+        }
+    }
+
+    /// It kills all nodes.
+    #[test]
+    fn pods_of_a_real_kubernetes_get_secrets_also_without_any_node() {
+        run(&["in_kubernetes.py"]);
+    }
+
+    #[test]
+    fn access_to_mysql_and_to_a_replica_set_of_mongodb_ends_with_its_lease() {
+        run(&["database_access.py mysql replicas"]);
+    }
+}
+
+/// Runs the scripts one after another on one new cluster. Words after a script's name are its arguments.
+#[test]
+fn the_references_of_the_manual_are_what_the_program_says() {
+    run(&["../manual/reference.py"]);
 }
 
 #[track_caller]
-fn run(script: &str) {
-    run_on(&DevCluster::shared(), script);
+fn run(scripts: &[&str]) {
+    let cluster = DevCluster::start();
+    for script in scripts {
+        run_on(&cluster, script);
+    }
 }
 
 #[track_caller]
 fn run_on(cluster: &DevCluster, script: &str) {
     let venv = venv();
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/wire").join(script);
+    let mut words = script.split(' ');
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/wire").join(words.next().expect("a name"));
     let output = Command::new(venv.join("bin/python"))
         .arg(&path)
+        .args(words)
         .env("CLUSTER_JSON", cluster.folder.path().join("cluster/cluster.json"))
         .env("BAO", venv.join("bin/bao"))
         .env("TERRAFORM", venv.join("terraform"))
@@ -329,24 +315,12 @@ fn venv() -> PathBuf {
     venv
 }
 
-/// Three nodes of `conclave dev`, shared by the tests that run at the same time.
+/// Three nodes of `conclave dev`.
 struct DevCluster {
     folder: tempfile::TempDir,
 }
 
 impl DevCluster {
-    fn shared() -> Arc<Self> {
-        static RUNNING: Mutex<Weak<DevCluster>> = Mutex::new(Weak::new());
-        // A test that failed has poisoned nothing: the cluster is either there or not.
-        let mut running = RUNNING.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
-        if let Some(cluster) = running.upgrade() {
-            return cluster;
-        }
-        let cluster = Arc::new(Self::start());
-        *running = Arc::downgrade(&cluster);
-        cluster
-    }
-
     fn start() -> Self {
         let folder = tempfile::tempdir().expect("a temporary folder");
         let output = conclave()

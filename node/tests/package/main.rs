@@ -1,5 +1,5 @@
 //! The Debian package: made, installed into a bare system, and a secret kept and read from there.
-//! Needs root and Debian.
+//! Needs root and Debian. Only `make test-all` runs it.
 
 use std::path::Path;
 use std::process::Command;
