@@ -29,11 +29,11 @@ use conclave_storage::{Opened, StateReader, StateView, StorageError};
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 
-use self::contacts::{Asked, Contacts, SILENCE_MAX};
+use self::contacts::{Contacts, Probe, SILENCE_MAX};
 use self::long_read::LongReads;
 use self::reported::Reported;
 use self::watchers::{WATCHED_KINDS, Watchers};
-use crate::backup::slot::{self, Mark, Slot};
+use crate::backup::slot::{self, RestoreMarker, Slot};
 use crate::backup::{Draft, DraftError, handover};
 use crate::config::Config;
 use crate::failure::Failure;
@@ -41,9 +41,8 @@ use crate::fault::Faults;
 use crate::identity::{ClusterId, IdentityError, LiveTls, certificate_der};
 use crate::raft::follower_lease::decision_time_ms;
 use crate::raft::{
-    Fence, Member, Membership, PeerBook, PeerError, Peers, ProposeError, Proposer, RaftError, RaftNode,
-    RaftNodeConfig, RaftOptions, ReadIndexError, ReadIndexService, Role, Surroundings, WallClock,
-    system_clock,
+    Environment, Fence, Member, Membership, PeerBook, PeerError, Peers, ProposeError, Proposer, RaftError,
+    RaftNode, RaftNodeConfig, RaftOptions, ReadIndexError, ReadIndexService, Role, WallClock, system_clock,
 };
 use crate::seal::{SealState, Unsealed};
 use crate::version::VERSION;
@@ -73,9 +72,9 @@ pub struct Cluster {
     pub admitting: tokio::sync::Mutex<()>,
     /// For decisions that read very many records.
     pub long_reads: LongReads,
-    /// Those who watch secrets at this node.
+    /// The subscriptions to events at this node.
     pub watchers: Watchers,
-    /// What clients did at all nodes, as they have reported it to this one, the leader.
+    /// At the leader: client activity that the members have reported.
     pub reported: Reported,
     /// The backups that this node's configuration asks for.
     pub backup: Option<Schedule>,
@@ -88,19 +87,19 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Starts Raft on `storage`; other nodes are answered once [`Cluster::raft`] is told to serve them.
+    /// Starts Raft on `storage`. Other nodes are not answered until [`RaftNode::serve`] is called.
     pub async fn start(
         config: &Config,
         tls: Arc<LiveTls>,
         storage: Opened,
-        surroundings: Option<Surroundings>,
+        environment: Option<Environment>,
         faults: Faults,
     ) -> Result<Arc<Self>, RaftError> {
         let peer = tls.peer()?;
         let defaults = RaftOptions::default();
         let options = RaftOptions {
             snapshot_after_entries: config.snapshot_after_entries.unwrap_or(defaults.snapshot_after_entries),
-            entries_kept: surroundings
+            entries_kept: environment
                 .as_ref()
                 .map(|given| given.entries_kept)
                 .or(config.entries_kept)
@@ -108,7 +107,7 @@ impl Cluster {
             read_proof: config.read_proof,
             ..defaults
         };
-        let wall_clock = surroundings.as_ref().map_or_else(system_clock, |given| given.clock.clone());
+        let wall_clock = environment.as_ref().map_or_else(system_clock, |given| given.clock.clone());
         let options = options.with_timeouts(
             config.heartbeat_ms,
             config.election_timeout_min_ms,
@@ -120,7 +119,7 @@ impl Cluster {
             tls: Arc::clone(&tls),
             clock: wall_clock.clone(),
             calls: Handle::current(),
-            surroundings,
+            environment,
         };
         storage.reader.changes().follow(WATCHED_KINDS);
         let raft = RaftNode::start(raft_config, storage).await?;
@@ -226,11 +225,8 @@ impl Cluster {
     }
 
     /// Which slot is in use, and whether it can be served from.
-    ///
-    /// # Errors
-    /// The state cannot be read.
-    pub fn mark(&self) -> Result<Mark, conclave_core::Error> {
-        self.reader.read_optimistic(|view| Mark::load(&self.replica(view)))
+    pub fn marker(&self) -> Result<RestoreMarker, conclave_core::Error> {
+        self.reader.read_optimistic(|view| RestoreMarker::load(&self.replica(view)))
     }
 
     /// The hold on due work, as this node's state has it, to be shown. `None` also while it is sealed.
@@ -274,24 +270,26 @@ impl Cluster {
     /// Has keys that wait for it take over the records that the cluster has left to them; then this node is unsealed.
     ///
     /// # Errors
-    /// It cannot be committed now, and is tried again; or the backup is not as its cluster made it.
+    /// The takeover cannot be committed now and is retried later, or the backup was modified.
     pub async fn take_over(&self) -> Result<(), Failure> {
-        while let Some(heir) = self.seal.heir() {
+        while let Some(pending_keys) = self.seal.pending_keys() {
             let step = self.view_now(|view, now_ms| {
-                self.plan_on(view, now_ms, &heir.barrier, |ctx| handover::next_step(ctx, &heir.root_key))
+                self.plan_on(view, now_ms, &pending_keys.barrier, |ctx| {
+                    handover::next_step(ctx, &pending_keys.root_key)
+                })
             });
             match step {
                 Ok(Some(txn)) => {
                     // If two nodes do this at once, one transaction conflicts, and the next round sees the
                     // result of the other.
-                    self.propose_patiently(txn).await?;
+                    self.propose_with_retries(txn).await?;
                 }
                 Ok(None) => {
-                    self.view(|view| self.seal.inherit(view, &heir))?;
+                    self.view(|view| self.seal.activate_pending_keys(view, &pending_keys))?;
                     tracing::info!("unsealed after a restore");
                 }
                 Err(error) => {
-                    self.seal.disinherit(&heir);
+                    self.seal.discard_pending_keys(&pending_keys);
                     return Err(error.into());
                 }
             }
@@ -321,18 +319,15 @@ impl Cluster {
     /// # Errors
     /// [`ProposeError`]; an outcome that is not known by the node's bound on waiting stays unknown.
     pub async fn propose(&self, txn: Txn) -> Result<Outcome, ProposeError> {
-        let mark = self.mark().map_err(|error| {
+        let marker = self.marker().map_err(|error| {
             tracing::error!(%error, "a transaction was not proposed");
             ProposeError::NotTaken
         })?;
-        self.propose_places_until(mark.place(txn), Instant::now() + self.request_wait).await
+        self.propose_stored_until(marker.map_txn(txn), Instant::now() + self.request_wait).await
     }
 
-    /// As [`Cluster::propose`], for a transaction that names places and not keys ([`slot`]), with the caller's own bound.
-    ///
-    /// # Errors
-    /// [`ProposeError`].
-    pub async fn propose_places_until(&self, txn: Txn, deadline: Instant) -> Result<Outcome, ProposeError> {
+    /// As [`Cluster::propose`], with a deadline, for a transaction that already has stored keys ([`slot`]).
+    pub async fn propose_stored_until(&self, txn: Txn, deadline: Instant) -> Result<Outcome, ProposeError> {
         self.proposer.propose(txn, deadline).await
     }
 
@@ -345,16 +340,17 @@ impl Cluster {
     }
 
     /// As [`Cluster::propose`], waiting for a leader.
-    pub async fn propose_patiently(&self, txn: Txn) -> Result<Outcome, Failure> {
-        self.propose_places(self.mark()?.place(txn)).await
+    pub async fn propose_with_retries(&self, txn: Txn) -> Result<Outcome, Failure> {
+        self.propose_stored(self.marker()?.map_txn(txn)).await
     }
 
-    /// As [`Cluster::propose_patiently`], for a transaction that names places.
-    pub async fn propose_places(&self, txn: Txn) -> Result<Outcome, Failure> {
+    /// As [`Cluster::propose_with_retries`], for a transaction that already has stored keys.
+    pub async fn propose_stored(&self, txn: Txn) -> Result<Outcome, Failure> {
         let deadline = Instant::now() + self.request_wait;
         while Instant::now() < deadline {
             match self.proposer.propose(txn.clone(), deadline).await {
                 Ok(outcome) => return Ok(outcome),
+                // A retry could apply the transaction twice.
                 Err(ProposeError::Unknown) => return Err(Failure::Unknown),
                 Err(error @ ProposeError::TooLarge) => return Err(Failure::TooLarge(error.to_string())),
                 Err(ProposeError::NotTaken | ProposeError::Overloaded) => {}
@@ -438,17 +434,17 @@ impl Cluster {
             state_hash: hash.map_or_else(Default::default, |hash| hash.hash.to_vec().into()),
             last_log_index: raft.last_log_index.unwrap_or(0),
             wall_clock_ms: (self.wall_clock)(),
-            contacts: self.contacts.told(),
+            contacts: self.contacts.to_report(),
             storage_format: *conclave_storage::format::READ.end(),
             reasons: self.contacts.own_reasons(),
         })
     }
 
     /// Asks another member for its status, and remembers the answer, or that there was none.
-    pub async fn greet(&self, node_id: u64, deadline: Instant) {
-        let asked = Asked { at: Instant::now(), wall_ms: (self.wall_clock)() };
+    pub async fn probe_member(&self, node_id: u64, deadline: Instant) {
+        let probe = Probe { at: Instant::now(), wall_ms: (self.wall_clock)() };
         match self.status_of(node_id, deadline).await {
-            Some(status) => self.contacts.hear(node_id, asked, &status),
+            Some(status) => self.contacts.hear(node_id, probe, &status),
             None => self.contacts.miss(node_id),
         }
     }
@@ -474,11 +470,11 @@ struct Replica<'a> {
 }
 
 impl Replica<'_> {
-    fn place<'k>(&self, key: &'k [u8]) -> Result<Cow<'k, [u8]>, ViewError> {
+    fn stored_key<'k>(&self, key: &'k [u8]) -> Result<Cow<'k, [u8]>, ViewError> {
         if !slot::has_slots(key) {
             return Ok(Cow::Borrowed(key));
         }
-        Ok(self.slot()?.place(key))
+        Ok(self.slot()?.stored_key(key))
     }
 
     fn slot(&self) -> Result<Slot, ViewError> {
@@ -487,8 +483,8 @@ impl Replica<'_> {
         }
         let key = [Kind::RestoreMarker.byte()];
         // Most clusters have none, and a stamp is quicker to look up.
-        let mark = if self.stamp(&key)?.is_some() { self.get(&key)? } else { None };
-        let slot = Slot::in_use(mark.as_ref().map(|mark| &mark.sealed[..]));
+        let marker = if self.stamp(&key)?.is_some() { self.get(&key)? } else { None };
+        let slot = Slot::in_use(marker.as_ref().map(|marker| &marker.sealed[..]));
         self.slot.set(Some(slot));
         Ok(slot)
     }
@@ -496,12 +492,13 @@ impl Replica<'_> {
 
 impl View for Replica<'_> {
     fn get(&self, key: &[u8]) -> Result<Option<Record>, ViewError> {
-        let found = self.view.get(&self.place(key)?).map_err(|error| view_error(self.faults, &error))?;
+        let found = self.view.get(&self.stored_key(key)?).map_err(|error| view_error(self.faults, &error))?;
         Ok(found.map(record))
     }
 
     fn stamp(&self, key: &[u8]) -> Result<Option<Stamp>, ViewError> {
-        let found = self.view.stamp(&self.place(key)?).map_err(|error| view_error(self.faults, &error))?;
+        let found =
+            self.view.stamp(&self.stored_key(key)?).map_err(|error| view_error(self.faults, &error))?;
         Ok(found.map(|found| Stamp { revision: found.revision, expires_at_ms: found.expires_at_ms }))
     }
 
@@ -512,14 +509,16 @@ impl View for Replica<'_> {
     fn opened(&self, key: &[u8], open: &mut OpenValue<'_>) -> Result<Option<Value>, Error> {
         let Some(stamp) = self.stamp(key)? else { return Ok(None) };
         match &*self.seal.borrow_unsealed() {
-            Some(unsealed) => unsealed.caches.values.local().opened(&self.place(key)?, stamp, open),
+            Some(unsealed) => unsealed.caches.values.local().opened(&self.stored_key(key)?, stamp, open),
             None => open(),
         }
     }
 
     fn folder(&self, parent: &[u8], read: &mut ReadFolder<'_>) -> Result<Arc<Folder>, Error> {
         match self.seal.unsealed() {
-            Some(unsealed) => unsealed.caches.folders.read(self.view, self.place(parent)?.into_owned(), read),
+            Some(unsealed) => {
+                unsealed.caches.folders.read(self.view, self.stored_key(parent)?.into_owned(), read)
+            }
             None => read().map(Arc::new),
         }
     }
@@ -533,9 +532,9 @@ struct ReplicaCursor<'a> {
 impl Cursor for ReplicaCursor<'_> {
     fn seek(&mut self, from: &[u8]) -> Result<Option<(Vec<u8>, Record)>, ViewError> {
         let Self { cursor, replica } = self;
-        let found = replica
-            .slot()?
-            .seek(from, |place| cursor.seek(place).map_err(|error| view_error(replica.faults, &error)))?;
+        let found = replica.slot()?.seek(from, |stored_key| {
+            cursor.seek(stored_key).map_err(|error| view_error(replica.faults, &error))
+        })?;
         Ok(found.map(|(key, stored)| (key, record(stored))))
     }
 }

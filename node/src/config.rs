@@ -223,7 +223,7 @@ struct Settings {
     #[arg(long, env = "CONCLAVE_AUDIT_FILE")]
     audit_file: Option<String>,
     #[arg(skip)]
-    audit: Option<Vec<audit::Written>>,
+    audit: Option<Vec<audit::DeviceSection>>,
     #[command(flatten)]
     #[serde(default)]
     backup: BackupSettings,
@@ -393,7 +393,8 @@ fn read_file(path: &Path) -> Result<Settings, ConfigError> {
     let text = std::fs::read_to_string(path).map_err(|error| {
         ConfigError(format!("cannot read the configuration file {}: {error}", path.display()))
     })?;
-    // The parser's message quotes the offending line, which could hold the join token: name only the place.
+    // The parser's full message quotes the offending line, which could hold the join token: give only its
+    // number.
     toml::from_str(&text).map_err(|error| {
         let line = error.span().map_or(0, |span| text[..span.start].matches('\n').count() + 1);
         let is_plain = text.lines().nth(line.saturating_sub(1)).is_none_or(str::is_ascii);

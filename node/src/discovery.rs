@@ -1,8 +1,8 @@
 //! Finding the others again when this node's addresses have changed, and perhaps all of theirs.
 //!
-//! It tells every member that it reaches where it is, and hears where others are. If some are not where they were, any member
-//! at its new address is enough: the settings name one (`join_addr`). Once there is a leader, each node has its addresses
-//! written into the membership (`task/replica.rs`), and this task has nothing to do any more.
+//! The node sends its address to every member that it reaches, and gets theirs. If some have moved too, any
+//! one member at its new address is enough: `join_addr` names it. Once there is a leader, each node has its
+//! addresses written into the membership (`task/replica.rs`), and this task falls idle.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use crate::cluster::Cluster;
 use crate::config::Config;
 use crate::identity::LiveTls;
 use crate::identity::ca::fingerprint_of_pem;
-use crate::member_api::{self, AskError};
+use crate::member_api::{self, MemberApiError};
 use crate::raft::PeerError;
 use crate::raft::roster::Access;
 
@@ -27,32 +27,32 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The answer of `sys/cluster/address`, as far as it is needed.
 #[derive(Deserialize)]
-pub struct Found {
+pub struct MemberAddress {
     pub node_id: u64,
     pub cluster_addr: String,
 }
 
 /// Never ends.
 pub async fn run(config: &Config, tls: &LiveTls, cluster: &Cluster) -> Infallible {
-    let mut told = String::new();
+    let mut last_logged = String::new();
     loop {
-        if !cluster.fence.is_fenced() && is_elsewhere(config, cluster) {
+        if !cluster.fence.is_fenced() && address_has_changed(config, cluster) {
             let outcome = round(config, tls, cluster).await;
             let reason = outcome.err().unwrap_or_default();
-            if !reason.is_empty() && reason != told {
+            if !reason.is_empty() && reason != last_logged {
                 tracing::warn!(
                     reason,
                     "this node's address has changed, and not all other members are found"
                 );
             }
-            told = reason;
+            last_logged = reason;
         }
         tokio::time::sleep(PAUSE).await;
     }
 }
 
 /// Whether the membership has another address of this node than it has now.
-fn is_elsewhere(config: &Config, cluster: &Cluster) -> bool {
+fn address_has_changed(config: &Config, cluster: &Cluster) -> bool {
     let known = cluster.raft().roster().node(cluster.node_id);
     known.is_some_and(|known| known.cluster_addr != config.cluster_addr)
 }
@@ -63,7 +63,7 @@ async fn round(config: &Config, tls: &LiveTls, cluster: &Cluster) -> Result<(), 
     roster.note_own_address(this_node, &config.cluster_addr, cluster.book.starts());
     let known = roster.known_addresses();
     let others = known.addresses.iter().map(|address| address.node_id).filter(|other| *other != this_node);
-    let asked = others.map(|other| {
+    let exchanges = others.map(|other| {
         let (known, deadline) = (known.clone(), Instant::now() + TIMEOUT);
         async move {
             match cluster.peers.exchange_addresses(other, known, deadline).await {
@@ -71,13 +71,13 @@ async fn round(config: &Config, tls: &LiveTls, cluster: &Cluster) -> Result<(), 
                     roster.hear_addresses(theirs, Some(other), this_node);
                     true
                 }
-                // It is where it is dialled, and may be of a version that does not know the question.
+                // It was reached at this address, and may run a release without this call.
                 Err(PeerError::Refused(_)) => true,
                 Err(_) => false,
             }
         }
     });
-    if join_all(asked).await.into_iter().all(|answered| answered) {
+    if join_all(exchanges).await.into_iter().all(|answered| answered) {
         return Ok(());
     }
     let Some(join) = &config.join else {
@@ -107,9 +107,9 @@ async fn round(config: &Config, tls: &LiveTls, cluster: &Cluster) -> Result<(), 
 /// Asks the node whose API is at `address` for its identity, and for the address of its cluster port.
 ///
 /// # Errors
-/// `AskError`: no node of this node's cluster answers there.
-pub async fn ask(config: &Config, tls: &LiveTls, address: &str) -> Result<Found, AskError> {
+/// `MemberApiError`: no node of this node's cluster answers there.
+pub async fn ask(config: &Config, tls: &LiveTls, address: &str) -> Result<MemberAddress, MemberApiError> {
     let pin = fingerprint_of_pem(tls.identity().ca_pem())?;
     let answer = member_api::ask(config, address, "sys/cluster/address", pin, None, TIMEOUT).await?;
-    serde_json::from_value(answer).map_err(|error| AskError::Unreachable(error.to_string()))
+    serde_json::from_value(answer).map_err(|error| MemberApiError::Unreachable(error.to_string()))
 }

@@ -75,7 +75,7 @@ pub enum Failure {
     /// The change may have been made or may still be made.
     Unknown,
     /// A rate limit refuses it.
-    TooSoon {
+    RateLimited {
         path: String,
         retry_after: Duration,
     },
@@ -115,7 +115,7 @@ impl Failure {
             Self::TooSlow { .. } => 408,
             Self::Rule(Error::TooLarge(_)) | Self::TooLarge(_) => 413,
             Self::UnsupportedMediaType(_) => 415,
-            Self::TooSoon { .. } | Self::Rule(Error::LeaseQuota { .. }) => 429,
+            Self::RateLimited { .. } | Self::Rule(Error::LeaseQuota { .. }) => 429,
             Self::Rule(Error::Corrupt(_) | Error::View(_)) | Self::Internal(_) => 500,
             Self::Rule(Error::Upstream(_)) => 502,
             Self::NotInitialized
@@ -175,7 +175,7 @@ impl Failure {
             }
             Self::Rule(error) => error.to_string(),
             Self::Denied => DENIED.to_owned(),
-            Self::TooSoon { path, .. } => format!("request path {path:?}: rate limit quota exceeded"),
+            Self::RateLimited { path, .. } => format!("request path {path:?}: rate limit quota exceeded"),
             Self::NoRoute { path } => format!("no handler for route \"{path}\". route entry not found."),
             Self::NoMountToSee { path } => format!(
                 "preflight capability check returned 403, please ensure client's policies grant access to path \
@@ -292,7 +292,7 @@ impl Failure {
     }
 
     pub fn retry_after(&self) -> Option<Duration> {
-        if let Self::TooSoon { retry_after, .. } = self {
+        if let Self::RateLimited { retry_after, .. } = self {
             // The header has whole seconds, so round up: a client that waits that long must not be refused
             // again.
             return Some(Duration::from_secs(retry_after.as_secs() + 1));
@@ -312,7 +312,7 @@ impl std::fmt::Display for Failure {
             Self::Rule(error @ (Error::NotFound | Error::LeaseQuota { .. })) => write!(f, "{error}"),
             // Paths are secret: the client may see its own, a log may not.
             Self::NotAllowed { .. } => f.write_str(DENIED),
-            Self::NoRoute { .. } | Self::NoMountToSee { .. } | Self::TooSoon { .. } => {
+            Self::NoRoute { .. } | Self::NoMountToSee { .. } | Self::RateLimited { .. } => {
                 f.write_str("no such path")
             }
             failure => f.write_str(&failure.messages().join(": ")),

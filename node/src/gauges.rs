@@ -11,7 +11,7 @@ use conclave_core::quota::leases::LeaseQuotas;
 use metrics::gauge;
 
 use crate::cluster::Cluster;
-use crate::health::{self, Trouble};
+use crate::health::{self, Problem};
 use crate::metrics::{LEASES, QUOTA_LEASES, QUOTA_LEASES_MAX};
 use crate::node::Node;
 
@@ -21,20 +21,20 @@ fn flag(value: bool) -> f64 {
 
 /// Reads all gauges, just before they are written out.
 pub fn observe(node: &Node) {
-    let troubles = health::troubles(node);
-    let has = |codes: &[&str]| troubles.iter().any(|trouble| codes.contains(&trouble.code()));
+    let problems = health::problems(node);
+    let has = |codes: &[&str]| problems.iter().any(|problem| codes.contains(&problem.code()));
     let cluster = node.cluster();
     gauge!("conclave_initialized").set(flag(!has(&["not_initialized"])));
     gauge!("conclave_sealed").set(flag(cluster.as_ref().is_none_or(|cluster| cluster.seal.is_sealed())));
-    gauge!("conclave_serving").set(flag(troubles.is_empty()));
-    for code in Trouble::CODES {
+    gauge!("conclave_serving").set(flag(problems.is_empty()));
+    for code in Problem::CODES {
         gauge!("conclave_not_serving", "reason" => code).set(flag(has(&[code])));
     }
     if let Some((free, size)) = node.disk.bytes() {
         gauge!("conclave_disk_free_bytes").set(free as f64);
         gauge!("conclave_disk_size_bytes").set(size as f64);
     }
-    for (certificate, until) in node.certificate_ends() {
+    for (certificate, until) in node.certificate_expiries() {
         let until = until.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64();
         gauge!("conclave_certificate_expiry_timestamp_seconds", "certificate" => certificate).set(until);
     }

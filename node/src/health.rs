@@ -14,7 +14,7 @@ use crate::raft::Role;
 
 /// Why a node cannot serve.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Trouble {
+pub enum Problem {
     NotInitialized,
     /// It is a member and does not take part yet.
     Starting,
@@ -34,7 +34,7 @@ pub enum Trouble {
     DiskFull,
 }
 
-impl Trouble {
+impl Problem {
     /// All codes that can come together with an unsealed member: labels of metrics.
     pub const CODES: [&'static str; 5] =
         ["no_majority", "no_leader", "restoring", "audit_blocked", "disk_full"];
@@ -54,7 +54,7 @@ impl Trouble {
         }
     }
 
-    /// For people. Anyone may read it, so it contains no names.
+    /// Unauthenticated clients may read the message, so it contains no names.
     pub fn message(&self) -> String {
         match self {
             Self::NotInitialized => "this node does not belong to a cluster yet".to_owned(),
@@ -82,48 +82,46 @@ impl Trouble {
         }
     }
 
-    /// As APIs tell it.
     pub fn to_json(&self) -> Value {
         json!({ "code": self.code(), "message": self.message() })
     }
 
-    /// As it is reported to the other members.
     pub fn to_reason(&self) -> Reason {
         Reason { code: self.code().to_owned(), message: self.message() }
     }
 }
 
 /// Everything that keeps this node from serving, the worst first; empty: it serves.
-pub fn troubles(node: &Node) -> Vec<Trouble> {
+pub fn problems(node: &Node) -> Vec<Problem> {
     let Some(cluster) = node.cluster().filter(|cluster| cluster.is_initialized()) else {
         return vec![match node.rejoining() {
-            Some(reason) => Trouble::Rejoining(reason.to_string()),
-            None if node.is_starting() => Trouble::Starting,
-            None => Trouble::NotInitialized,
+            Some(reason) => Problem::Rejoining(reason.to_string()),
+            None if node.is_starting() => Problem::Starting,
+            None => Problem::NotInitialized,
         }];
     };
     if cluster.fence.is_fenced() {
-        return vec![Trouble::Removed];
+        return vec![Problem::Removed];
     }
-    let mut troubles = Vec::new();
+    let mut problems = Vec::new();
     if cluster.seal.is_sealed() {
-        troubles.push(Trouble::Sealed);
+        problems.push(Problem::Sealed);
     }
-    troubles.extend(without_leader(&cluster));
+    problems.extend(without_leader(&cluster));
     if is_restoring(&cluster) {
-        troubles.push(Trouble::Restoring);
+        problems.push(Problem::Restoring);
     }
     if node.audit().is_blocked() {
-        troubles.push(Trouble::AuditBlocked);
+        problems.push(Problem::AuditBlocked);
     }
     if node.disk.is_full() {
-        troubles.push(Trouble::DiskFull);
+        problems.push(Problem::DiskFull);
     }
-    troubles
+    problems
 }
 
 /// Why this node has no leader that it could read or write by; `None`: it has one.
-pub fn without_leader(cluster: &Cluster) -> Option<Trouble> {
+pub fn without_leader(cluster: &Cluster) -> Option<Problem> {
     if !cluster.is_cut_off() {
         return None;
     }
@@ -141,11 +139,11 @@ pub fn without_leader(cluster: &Cluster) -> Option<Trouble> {
         .iter()
         .all(|set| set.iter().filter(|voter| reaches(voter)).count() > set.len() / 2);
     let reached = voters.iter().filter(|voter| reaches(voter)).count();
-    Some(if has_majority { Trouble::NoLeader } else { Trouble::NoMajority { voters: voters.len(), reached } })
+    Some(if has_majority { Problem::NoLeader } else { Problem::NoMajority { voters: voters.len(), reached } })
 }
 
 fn is_restoring(cluster: &Cluster) -> bool {
-    cluster.mark().is_ok_and(|mark| matches!(mark.state, slot::State::Torn))
+    cluster.marker().is_ok_and(|marker| matches!(marker.state, slot::State::Torn))
 }
 
 #[cfg(test)]
@@ -154,19 +152,19 @@ mod tests {
 
     #[test]
     fn what_is_missing_for_a_majority_is_said_in_numbers() {
-        let message = Trouble::NoMajority { voters: 5, reached: 2 }.message();
+        let message = Problem::NoMajority { voters: 5, reached: 2 }.message();
         assert!(message.contains("2 of 5 voters") && message.contains("3 are needed"), "{message}");
     }
 
     #[test]
     fn each_trouble_of_an_unsealed_member_is_a_label() {
         let all = [
-            Trouble::NoMajority { voters: 3, reached: 1 },
-            Trouble::NoLeader,
-            Trouble::Restoring,
-            Trouble::AuditBlocked,
-            Trouble::DiskFull,
+            Problem::NoMajority { voters: 3, reached: 1 },
+            Problem::NoLeader,
+            Problem::Restoring,
+            Problem::AuditBlocked,
+            Problem::DiskFull,
         ];
-        assert_eq!(all.map(|trouble| trouble.code()), Trouble::CODES);
+        assert_eq!(all.map(|problem| problem.code()), Problem::CODES);
     }
 }

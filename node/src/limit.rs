@@ -32,11 +32,11 @@ pub struct Allowance {
     pub reset: Duration,
 }
 
-/// A request that came too soon.
+/// A request that is over its rate limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct TooSoon {
+pub struct RateLimited {
     pub retry_after: Duration,
-    /// Told if the operator wants that.
+    /// Set only if the operator has enabled the rate limit headers.
     pub allowance: Option<Allowance>,
     /// Whether the refusal is to be recorded.
     pub recorded: bool,
@@ -68,7 +68,7 @@ impl Limits {
     /// Counts a request that `client` made to `path` at the moment `now`. `role_of`: the role that it would log in with.
     ///
     /// # Errors
-    /// [`TooSoon`]: it must not be answered.
+    /// [`RateLimited`]: it must not be answered.
     pub fn admit(
         &self,
         cluster: &Cluster,
@@ -76,11 +76,11 @@ impl Limits {
         role_of: impl Fn() -> Option<String>,
         client: IpAddr,
         now: Instant,
-    ) -> Result<Option<Allowance>, TooSoon> {
+    ) -> Result<Option<Allowance>, RateLimited> {
         self.look_up(cluster, now);
         let rules = self.rules.load();
         match rules.quotas.rule_for(path, role_of) {
-            Some((place, rule)) => rules.count(place, rule, client, now),
+            Some((index, rule)) => rules.count(index, rule, client, now),
             None => Ok(None),
         }
     }
@@ -88,12 +88,18 @@ impl Limits {
     /// Counts a login whose role was not known when it was admitted, if there is a rule for that role.
     ///
     /// # Errors
-    /// [`TooSoon`]: it must not be answered.
-    pub fn admit_role(&self, path: &str, role: &str, client: IpAddr, now: Instant) -> Result<(), TooSoon> {
+    /// [`RateLimited`]: it must not be answered.
+    pub fn admit_role(
+        &self,
+        path: &str,
+        role: &str,
+        client: IpAddr,
+        now: Instant,
+    ) -> Result<(), RateLimited> {
         let rules = self.rules.load();
         let found = rules.quotas.rule_for(path, || Some(role.to_owned()));
         match found.filter(|(_, rule)| !rule.role.is_empty()) {
-            Some((place, rule)) => rules.count(place, rule, client, now).map(drop),
+            Some((index, rule)) => rules.count(index, rule, client, now).map(drop),
             None => Ok(()),
         }
     }
@@ -129,23 +135,23 @@ impl Limits {
 }
 
 impl Rules {
-    /// Counts a request for the rule at this place.
+    /// Counts a request against the rule at `index`.
     fn count(
         &self,
-        place: usize,
+        index: usize,
         rule: &Rule,
         client: IpAddr,
         now: Instant,
-    ) -> Result<Option<Allowance>, TooSoon> {
-        let Some(counter) = self.counters.get(place) else { return Ok(None) };
-        let told = |allowance| Some(allowance).filter(|_| self.quotas.with_headers);
+    ) -> Result<Option<Allowance>, RateLimited> {
+        let Some(counter) = self.counters.get(index) else { return Ok(None) };
+        let disclosed = |allowance| Some(allowance).filter(|_| self.quotas.with_headers);
         match counter.count(network_of(client), now) {
-            Ok(allowance) => Ok(told(allowance)),
+            Ok(allowance) => Ok(disclosed(allowance)),
             Err(retry_after) => {
                 metrics::limited(&rule.name);
                 let limit = rule.burst();
-                let allowance = told(Allowance { limit, remaining: 0, reset: retry_after });
-                Err(TooSoon { retry_after, allowance, recorded: self.quotas.with_audit })
+                let allowance = disclosed(Allowance { limit, remaining: 0, reset: retry_after });
+                Err(RateLimited { retry_after, allowance, recorded: self.quotas.with_audit })
             }
         }
     }

@@ -1,7 +1,8 @@
 //! The log: which events are written, in which form, and how often a line is repeated.
 //!
-//! Without a majority openraft tells of every election that fails, some ten lines a second. An operator is told once
-//! (`task/contact.rs`); so each of openraft's lines is written only now and then, until an operator asks for more.
+//! Without a majority openraft logs every failed election, some ten lines a second, while `task/contact.rs`
+//! already reports the loss once. So repeated lines of openraft are suppressed unless the log level asks for
+//! them.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -21,8 +22,8 @@ const LINES_MAX: u32 = 2;
 const WINDOW: Duration = Duration::from_secs(60);
 const OPENRAFT: &str = "openraft";
 
-/// Lines that were not written since that was told last.
-static LEFT_OUT: AtomicU64 = AtomicU64::new(0);
+/// Lines suppressed since the last report.
+static SUPPRESSED: AtomicU64 = AtomicU64::new(0);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
@@ -34,7 +35,8 @@ pub enum LogFormat {
 /// The filter that the setting `log_level` stands for. Vault's names of levels are taken, in any case.
 ///
 /// # Errors
-/// It is no level and no filter. A filter would take any word for the name of a module, and write nothing else.
+/// The setting is neither a level nor a filter. `EnvFilter` would take any word for a module's name, and log
+/// nothing else.
 pub fn filter_of(setting: &str) -> Result<String, String> {
     let refuse = || {
         format!(
@@ -84,7 +86,7 @@ pub fn start(level: &str, format: LogFormat) -> Result<(), Box<dyn std::error::E
     };
     tracing_subscriber::registry()
         .with(EnvFilter::try_new(filter)?)
-        .with((!is_for_engineers).then(Sparing::default))
+        .with((!is_for_engineers).then(RepeatLimiter::default))
         .with(lines)
         .try_init()?;
     // A panic must reach the log like any other fault, without the arguments that a debug print would add.
@@ -95,11 +97,11 @@ pub fn start(level: &str, format: LogFormat) -> Result<(), Box<dyn std::error::E
     Ok(())
 }
 
-/// Tells from time to time how much was left out.
-pub async fn tell_left_out() {
+/// Logs periodically how many lines were suppressed.
+pub async fn report_suppressed() {
     loop {
         tokio::time::sleep(WINDOW).await;
-        let lines = LEFT_OUT.swap(0, Ordering::Relaxed);
+        let lines = SUPPRESSED.swap(0, Ordering::Relaxed);
         if lines > 0 {
             tracing::info!(
                 lines,
@@ -110,17 +112,17 @@ pub async fn tell_left_out() {
     }
 }
 
-/// Lets each of openraft's lines through a few times a minute, told apart by where they stand in its source.
+/// Limits each of openraft's call sites to a few lines a minute.
 #[derive(Default)]
-struct Sparing(Mutex<HashMap<Identifier, Window>>);
+struct RepeatLimiter(Mutex<HashMap<Identifier, Window>>);
 
 struct Window {
     began: Instant,
     lines: u32,
 }
 
-impl Sparing {
-    fn lets_through(&self, line: Identifier, now: Instant) -> bool {
+impl RepeatLimiter {
+    fn allows(&self, line: Identifier, now: Instant) -> bool {
         let mut windows = self.0.lock();
         let window = windows.entry(line).or_insert(Window { began: now, lines: 0 });
         if now.duration_since(window.began) >= WINDOW {
@@ -131,13 +133,13 @@ impl Sparing {
     }
 }
 
-impl<S: Subscriber> Layer<S> for Sparing {
+impl<S: Subscriber> Layer<S> for RepeatLimiter {
     fn event_enabled(&self, event: &Event<'_>, _context: Context<'_, S>) -> bool {
         let metadata = event.metadata();
-        let is_written = !metadata.target().starts_with(OPENRAFT)
-            || self.lets_through(metadata.callsite(), Instant::now());
+        let is_written =
+            !metadata.target().starts_with(OPENRAFT) || self.allows(metadata.callsite(), Instant::now());
         if !is_written {
-            LEFT_OUT.fetch_add(1, Ordering::Relaxed);
+            SUPPRESSED.fetch_add(1, Ordering::Relaxed);
         }
         is_written
     }
@@ -161,7 +163,8 @@ mod tests {
     #[test]
     fn what_openraft_repeats_is_left_out_and_counted_and_nothing_else_is() {
         let written = Arc::new(Mutex::new(Vec::new()));
-        let log = tracing_subscriber::registry().with(Sparing::default()).with(Counted(Arc::clone(&written)));
+        let log =
+            tracing_subscriber::registry().with(RepeatLimiter::default()).with(Counted(Arc::clone(&written)));
         tracing::subscriber::with_default(log, || {
             for _ in 0..10 {
                 tracing::warn!(target: "openraft::engine", "a vote was not answered");
@@ -172,7 +175,7 @@ mod tests {
         let written = written.lock();
         let of = |target: &str| written.iter().filter(|written| *written == target).count();
         assert_eq!((of("openraft::engine"), of("conclave_node::task")), (LINES_MAX as usize + 1, 10));
-        assert!(LEFT_OUT.load(Ordering::Relaxed) >= 8);
+        assert!(SUPPRESSED.load(Ordering::Relaxed) >= 8);
     }
 
     #[test]
@@ -196,11 +199,11 @@ mod tests {
 
     #[test]
     fn a_line_is_written_again_in_the_next_minute() {
-        let (sparing, now) = (Sparing::default(), Instant::now());
+        let (limiter, now) = (RepeatLimiter::default(), Instant::now());
         let line = tracing::subscriber::with_default(tracing_subscriber::registry(), || {
             tracing::info_span!("any").metadata().expect("spans are enabled").callsite()
         });
-        let through = |after| (0..5).filter(|_| sparing.lets_through(line.clone(), now + after)).count();
+        let through = |after| (0..5).filter(|_| limiter.allows(line.clone(), now + after)).count();
         assert_eq!(
             [through(Duration::ZERO), through(WINDOW / 2), through(WINDOW)],
             [LINES_MAX as usize, 0, LINES_MAX as usize]

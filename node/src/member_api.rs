@@ -18,7 +18,7 @@ const OTHER_PROTOCOL: &str = "NoApplicationProtocol";
 
 /// A member gave no answer that can be used.
 #[derive(Debug, thiserror::Error)]
-pub enum AskError {
+pub enum MemberApiError {
     #[error(transparent)]
     Identity(#[from] IdentityError),
     #[error("{0} must begin with https://: the connection must be encrypted")]
@@ -30,9 +30,6 @@ pub enum AskError {
 }
 
 /// Sends `body`, or asks with a GET if there is none.
-///
-/// # Errors
-/// [`AskError`].
 pub async fn ask(
     config: &Config,
     address: &str,
@@ -40,7 +37,7 @@ pub async fn ask(
     pin: CaFingerprint,
     body: Option<Value>,
     timeout: Duration,
-) -> Result<Value, AskError> {
+) -> Result<Value, MemberApiError> {
     #[derive(Deserialize)]
     struct Refusal {
         errors: Vec<String>,
@@ -48,11 +45,11 @@ pub async fn ask(
     let address = url(address);
     // Plain HTTP is allowed only if this node's own API uses it.
     if !address.starts_with("https://") && !matches!(config.tls, ApiTls::Disabled) {
-        return Err(AskError::Plain(address));
+        return Err(MemberApiError::Plain(address));
     }
     let unreachable = |error: reqwest::Error| {
         let cause = root_cause(&error);
-        AskError::Unreachable(match cause.contains(OTHER_PROTOCOL) {
+        MemberApiError::Unreachable(match cause.contains(OTHER_PROTOCOL) {
             true => "that is the cluster port: use the API port, such as https://node1:8200".to_owned(),
             false => cause,
         })
@@ -74,10 +71,10 @@ pub async fn ask(
     if !status.is_success() {
         let errors = serde_json::from_slice::<Refusal>(&body).map(|refusal| refusal.errors.join("; "));
         let message = errors.unwrap_or_else(|_| status.to_string());
-        return Err(AskError::Refused { status: status.as_u16(), message });
+        return Err(MemberApiError::Refused { status: status.as_u16(), message });
     }
     serde_json::from_slice(&body)
-        .map_err(|_| AskError::Unreachable("its response is not that of a cluster member".to_owned()))
+        .map_err(|_| MemberApiError::Unreachable("its response is not that of a cluster member".to_owned()))
 }
 
 /// Adds `https://` to an address without a scheme.

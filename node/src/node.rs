@@ -32,7 +32,7 @@ use crate::identity::{
 use crate::raft::fence::FENCE_FILE;
 use crate::raft::peer_book::{PEER_BOOK_FILE, PeerBook};
 use crate::raft::rollback_check::ROLLBACK_CHECK_WAIT;
-use crate::raft::{ClusterHandler, Surroundings};
+use crate::raft::{ClusterHandler, Environment};
 
 /// How long a node that moved may take to find another member, before it takes part without having asked any.
 const MOVED_PATIENCE: Duration = Duration::from_secs(8);
@@ -49,13 +49,13 @@ pub struct Node {
     pub tls: Arc<LiveTls>,
     /// `None` in a simulation, which has no metrics.
     pub prometheus: Option<PrometheusHandle>,
-    /// If they are not this machine's.
-    surroundings: Option<Surroundings>,
+    /// Set in a simulation.
+    environment: Option<Environment>,
     /// Makes changes in other systems.
     pub executor: Arc<dyn ExternalExecutor>,
     cluster: ArcSwapOption<Cluster>,
     /// Held by the operation that makes this node a member: init or join, one at a time.
-    founding: Mutex<Founding>,
+    bootstrap: Mutex<Bootstrap>,
     /// Turns true when the node has a cluster.
     joined: watch::Sender<bool>,
     /// The handler that answers other nodes.
@@ -72,14 +72,14 @@ pub struct Node {
     api_certificate: OnceLock<Arc<FileCertificate>>,
     /// Why this node cannot go on.
     pub faults: Faults,
-    /// The disk that its data lies on.
+    /// The disk of the data directory.
     pub disk: Disk,
     /// The disk of its audit files.
     pub audit_disk: Disk,
 }
 
 /// The parts that a node keeps ready until it belongs to a cluster.
-pub struct Founding {
+pub struct Bootstrap {
     storage: Option<Opened>,
     /// Bound at startup, so that a port that is in use is reported immediately.
     cluster_port: Option<TcpListener>,
@@ -92,50 +92,51 @@ impl Node {
         // The store locks the directory, so it comes before anything else that writes there.
         let (storage, loss) = open_storage(&config.data_dir, &options)?;
         let cluster_port = bind_cluster_port(&config)?;
-        let founding = Founding { storage: Some(storage), cluster_port: Some(cluster_port) };
-        Self::open_with(config, founding, loss, Some(prometheus), None, Arc::new(PooledExecutor::default()))
+        let bootstrap = Bootstrap { storage: Some(storage), cluster_port: Some(cluster_port) };
+        Self::open_with(config, bootstrap, loss, Some(prometheus), None, Arc::new(PooledExecutor::default()))
     }
 
-    /// As [`Node::open`], with other storage and in other surroundings than this machine's: nothing is listened on, and lost
-    /// data is not asked for again.
+    /// As [`Node::open`], for a simulation: no port is opened, and a node that lost its data does not rejoin.
     pub fn open_in(
-        surroundings: Surroundings,
+        environment: Environment,
         executor: Arc<dyn ExternalExecutor>,
         config: Config,
         storage: Opened,
     ) -> Result<Arc<Self>, StartError> {
-        let founding = Founding { storage: Some(storage), cluster_port: None };
-        Self::open_with(config, founding, None, None, Some(surroundings), executor)
+        let bootstrap = Bootstrap { storage: Some(storage), cluster_port: None };
+        Self::open_with(config, bootstrap, None, None, Some(environment), executor)
     }
 
     fn open_with(
         config: Config,
-        founding: Founding,
+        bootstrap: Bootstrap,
         loss: Option<Loss>,
         prometheus: Option<PrometheusHandle>,
-        surroundings: Option<Surroundings>,
+        environment: Option<Environment>,
         executor: Arc<dyn ExternalExecutor>,
     ) -> Result<Arc<Self>, StartError> {
         let identity = IdentityStore::open(&config.data_dir)?;
         let names = certificate_names(&config);
         let own = identity.load_or_create_provisional(&config.node_name, &names, SystemTime::now())?;
-        let applied = founding.storage.as_ref().map_or(0, |storage| storage.reader.applied_index());
+        let applied = bootstrap.storage.as_ref().map_or(0, |storage| storage.reader.applied_index());
+        // Data without a member's identity cannot take part in its cluster, and must not become part of a new
+        // one.
         if own.peer().is_none() && applied > 0 {
             return Err(StartError::Orphaned(config.data_dir));
         }
         let own_id = own.peer().map(|peer| peer.node_id);
         let disk = Disk::default();
-        if let Err(error) = disk.look(&config.data_dir) {
+        if let Err(error) = disk.measure(&config.data_dir) {
             tracing::warn!(%error, "the free disk space cannot be determined");
         }
         Ok(Arc::new(Self {
             tls: LiveTls::new(own)?,
             identity,
             prometheus,
-            surroundings,
+            environment,
             executor,
             cluster: ArcSwapOption::empty(),
-            founding: Mutex::new(founding),
+            bootstrap: Mutex::new(bootstrap),
             joined: watch::Sender::new(false),
             peer_service: OnceLock::new(),
             rejoining: ArcSwapOption::from_pointee(loss.as_ref().map(|_| NOT_ASKED_YET.to_owned())),
@@ -161,7 +162,7 @@ impl Node {
     }
 
     /// When this node's certificates end, by their purpose. One that cannot be read is left out.
-    pub fn certificate_ends(&self) -> Vec<(&'static str, SystemTime)> {
+    pub fn certificate_expiries(&self) -> Vec<(&'static str, SystemTime)> {
         let identity = self.tls.identity();
         let api = match &self.config.tls {
             ApiTls::Disabled => None,
@@ -186,7 +187,7 @@ impl Node {
         &self.audit
     }
 
-    /// Tells when the node has become a member.
+    /// Turns true when the node has become a member.
     pub fn joined(&self) -> watch::Receiver<bool> {
         self.joined.subscribe()
     }
@@ -218,29 +219,30 @@ impl Node {
     }
 
     /// Holds off any other attempt to found or join a cluster.
-    pub async fn found(&self) -> tokio::sync::MutexGuard<'_, Founding> {
-        self.founding.lock().await
+    pub async fn lock_bootstrap(&self) -> tokio::sync::MutexGuard<'_, Bootstrap> {
+        self.bootstrap.lock().await
     }
 
     /// Starts Raft under the identity that the node has by now.
     ///
     /// # Errors
-    /// [`StartError::RolledBack`]: the data must be given up ([`Node::give_up_data`]). Others are the node's last word.
+    /// [`StartError::RolledBack`]: the data must be given up ([`Node::give_up_data`]). All other errors are
+    /// fatal.
     pub async fn start_cluster(
         self: &Arc<Self>,
-        founding: &mut Founding,
+        bootstrap: &mut Bootstrap,
     ) -> Result<Arc<Cluster>, StartError> {
         if let Some(cluster) = self.cluster() {
             return Ok(cluster);
         }
-        let storage = founding.storage.take().ok_or(StartError::Again)?;
+        let storage = bootstrap.storage.take().ok_or(StartError::Again)?;
         let peer_service = self.peer_service.get().ok_or(StartError::Again)?;
-        let (surroundings, faults) = (self.surroundings.clone(), self.faults.clone());
+        let (environment, faults) = (self.environment.clone(), self.faults.clone());
         let cluster =
-            Cluster::start(&self.config, Arc::clone(&self.tls), storage, surroundings, faults).await?;
-        match &self.surroundings {
+            Cluster::start(&self.config, Arc::clone(&self.tls), storage, environment, faults).await?;
+        match &self.environment {
             None => {
-                let cluster_port = founding.cluster_port.take().ok_or(StartError::Again)?;
+                let cluster_port = bootstrap.cluster_port.take().ok_or(StartError::Again)?;
                 cluster.raft().serve(cluster_port, Arc::clone(peer_service))?;
             }
             Some(given) => given.transport.serve(cluster.raft().services(Arc::clone(peer_service))),
@@ -284,7 +286,7 @@ impl Node {
     }
 
     /// Unauthenticated clients may read the reason, so it must not contain details: those are in the log.
-    pub fn waits_to_rejoin(&self, reason: String) {
+    pub fn set_rejoin_reason(&self, reason: String) {
         self.rejoining.store(Some(Arc::new(reason)));
     }
 
@@ -294,12 +296,12 @@ impl Node {
     /// [`StartError`]: the node cannot go on.
     pub async fn join_as(
         self: &Arc<Self>,
-        founding: &mut Founding,
+        bootstrap: &mut Bootstrap,
         identity: Identity,
     ) -> Result<Arc<Cluster>, StartError> {
         if let Some(former) = self.cluster.swap(None) {
             self.joined.send_replace(false);
-            if let Err(error) = self.part(founding, former).await {
+            if let Err(error) = self.part(bootstrap, former).await {
                 // The node is now neither the old member nor the new one. After a restart it belongs to no
                 // cluster, and can join one.
                 self.faults.report(format!(
@@ -312,20 +314,20 @@ impl Node {
         self.adopt(identity)?;
         hit(Point::JoinAdopted);
         Loss::settle(&self.config.data_dir)?;
-        let cluster = self.start_cluster(founding).await?;
+        let cluster = self.start_cluster(bootstrap).await?;
         self.rejoining.store(None);
         Ok(cluster)
     }
 
     /// Stops taking part as `former`, sets its data aside and gets ready to be another member.
-    async fn part(&self, founding: &mut Founding, former: Arc<Cluster>) -> Result<(), StartError> {
+    async fn part(&self, bootstrap: &mut Bootstrap, former: Arc<Cluster>) -> Result<(), StartError> {
         let data_dir = &self.config.data_dir;
         // Noted first: from here on nothing of it is opened for Raft again.
         let loss = Loss::declare(data_dir, former.node_id, "it was removed from its cluster".to_owned())?;
         former.stop().await;
         drop(former);
         let deadline = Instant::now() + PARTING_TIMEOUT;
-        while let Err(error) = loss.clear_away(data_dir) {
+        while let Err(error) = loss.set_data_aside(data_dir) {
             // Requests that are still being answered hold it open.
             let passes = matches!(error, StartError::Storage(StorageError::InUse(_)));
             if !passes || Instant::now() >= deadline {
@@ -341,8 +343,8 @@ impl Node {
             "set aside the data of the cluster that this node was removed from"
         );
         let options = Options { block_cache_bytes: self.config.block_cache_bytes };
-        founding.storage = Some(Store::open(data_dir, &options)?);
-        founding.cluster_port = Some(bind_cluster_port(&self.config)?);
+        bootstrap.storage = Some(Store::open(data_dir, &options)?);
+        bootstrap.cluster_port = Some(bind_cluster_port(&self.config)?);
         Ok(())
     }
 
@@ -356,33 +358,30 @@ impl Node {
     /// # Errors
     /// [`StartError`]: the node cannot go on.
     pub async fn rejoined(self: &Arc<Self>, response: RejoinResponse) -> Result<(), StartError> {
-        let mut founding = self.found().await;
+        let mut bootstrap = self.lock_bootstrap().await;
         if self.cluster().is_some() {
             return Ok(());
         }
         self.adopt(identity_from(&self.tls.identity(), response)?)?;
         Loss::settle(&self.config.data_dir)?;
-        self.start_cluster(&mut founding).await?;
+        self.start_cluster(&mut bootstrap).await?;
         self.rejoining.store(None);
         Ok(())
     }
 
     /// Sets aside the data that this member must not act on, and gets ready to be taken back.
-    pub fn give_up_data(&self, founding: &mut Founding, reason: String) -> Result<Loss, StartError> {
+    pub fn give_up_data(&self, bootstrap: &mut Bootstrap, reason: String) -> Result<Loss, StartError> {
         let peer = self.tls.peer()?;
         let loss = Loss::declare(&self.config.data_dir, peer.node_id, reason)?;
         let options = Options { block_cache_bytes: self.config.block_cache_bytes };
         let (storage, _) = open_storage(&self.config.data_dir, &options)?;
         let cluster_port = bind_cluster_port(&self.config)?;
-        *founding = Founding { storage: Some(storage), cluster_port: Some(cluster_port) };
-        self.waits_to_rejoin(NOT_ASKED_YET.to_owned());
+        *bootstrap = Bootstrap { storage: Some(storage), cluster_port: Some(cluster_port) };
+        self.set_rejoin_reason(NOT_ASKED_YET.to_owned());
         Ok(loss)
     }
 
     /// Notes that this member's data is damaged, so that it rejoins when it is started again. Returns whether it can.
-    ///
-    /// # Errors
-    /// The disk's error.
     pub fn note_damage(&self, reason: String) -> Result<bool, StartError> {
         let data_dir = &self.config.data_dir;
         let Some(peer) = self.tls.identity().peer() else { return Ok(false) };
@@ -422,7 +421,7 @@ fn bind_cluster_port(config: &Config) -> Result<TcpListener, StartError> {
     TcpListener::bind(addr).map_err(|source| StartError::Bind { port: "cluster", addr, source })
 }
 
-/// Marks, in the data directory, that the node has left its cluster and is to begin anew.
+/// A file in the data directory: the node has left its cluster, and erases its data at the next start.
 const LEFT_MARKER: &str = "left-cluster";
 
 /// Forgets the cluster that this node has just left; the parts in memory end with the process.
@@ -439,6 +438,7 @@ fn finish_leaving(config: &Config) -> Result<(), StartError> {
     if !marker.exists() {
         return Ok(());
     }
+    // The marker is removed last, so that a crash in between repeats the erasure.
     Store::erase(&config.data_dir)?;
     IdentityStore::open(&config.data_dir)?.wipe()?;
     hit(Point::LeaveErased);

@@ -1,8 +1,8 @@
 //! `conclave operator recover`: a cluster whose quorum is lost for good begins anew with one remaining member.
 //!
-//! It works on a stopped node's directory. First it says what it would do; it does it only when told to, and never while
-//! a member that it would leave out still answers: that one could go on without this node, and there would be two
-//! clusters. The recovery is noted in the directory, and the node tells it at every later start.
+//! It works on a stopped node's directory. By default it only describes what it would do. It refuses while a
+//! member that it would exclude still answers: that one could go on without this node, and there would be two
+//! clusters. The recovery is recorded in the directory, and logged at every later start.
 
 use std::io::Write as _;
 use std::path::Path;
@@ -73,7 +73,7 @@ pub fn run(data_dir: &Path, apply: bool) -> Result<Value, String> {
         "recovered": apply,
     });
     if apply {
-        // Noted before it is done: a recovery that is not told of must not exist.
+        // Recorded first, so that no recovery can go unrecorded.
         note(data_dir, &report).map_err(|error| format!("cannot write {RECOVERIES_FILE}: {error}"))?;
         let forced = remains.make_sole_member(own.node_id).map_err(|error| error.to_string())?;
         report["last_term"] = forced.committed_leader_id().term.into();
@@ -82,8 +82,8 @@ pub fn run(data_dir: &Path, apply: bool) -> Result<Value, String> {
     Ok(report)
 }
 
-/// Tells of recoveries in the node's log, at its start.
-pub fn tell(data_dir: &Path) {
+/// Logs this directory's recoveries, when the node starts.
+pub fn log_recoveries(data_dir: &Path) {
     let Ok(noted) = std::fs::read_to_string(data_dir.join(RECOVERIES_FILE)) else { return };
     for recovery in noted.lines() {
         tracing::warn!(

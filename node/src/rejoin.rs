@@ -30,7 +30,7 @@ const TIMEOUT: Duration = Duration::from_secs(25);
 /// # Errors
 /// The fault of this node itself: asking again would not help.
 pub async fn run(node: Arc<Node>, loss: Loss) -> Result<(), StartError> {
-    let mut told = String::new();
+    let mut last_logged = String::new();
     // An operator may have joined it manually meanwhile.
     while node.cluster().is_none() {
         let reason = match ask_members(&node, &loss).await? {
@@ -41,11 +41,11 @@ pub async fn run(node: Arc<Node>, loss: Loss) -> Result<(), StartError> {
             }
             Err(reason) => reason,
         };
-        if reason != told {
+        if reason != last_logged {
             tracing::warn!(reason, "this node is waiting to be readmitted to its cluster");
-            told.clone_from(&reason);
+            last_logged.clone_from(&reason);
         }
-        node.waits_to_rejoin(reason);
+        node.set_rejoin_reason(reason);
         tokio::time::sleep(PAUSE).await;
     }
     Ok(())
@@ -69,12 +69,13 @@ async fn ask_members(node: &Node, loss: &Loss) -> Result<Result<RejoinResponse, 
         cluster_addr: node.config.cluster_addr.clone(),
     };
     let members = PeerBook::members_at(data_dir).map_err(StartError::Rejoining)?;
+    // The node must not ask its own former id.
     let mut asked = BTreeSet::from([loss.node_id()]);
     let mut waiting: Vec<(u64, Address)> = members.into_iter().collect();
     if let Some(join) = &node.config.join
         && let Ok(found) = discovery::ask(&node.config, &node.tls, &join.addr).await
     {
-        // Asked first, and in place of where that member was before.
+        // Pushed last so that it is asked first; that member's old address is then skipped.
         let address =
             Address { name: join.addr.clone(), cluster_addr: found.cluster_addr, ..Address::default() };
         waiting.push((found.node_id, address));

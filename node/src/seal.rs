@@ -25,7 +25,7 @@ use tokio::sync::watch;
 
 use self::folders::Folders;
 use crate::audit::Salts;
-use crate::backup::slot::Mark;
+use crate::backup::slot::RestoreMarker;
 use crate::config::SealSetting;
 
 /// Marks, in the data directory, that an operator sealed this node.
@@ -71,7 +71,7 @@ pub struct SealState {
     attempt: Mutex<Option<UnsealProgress>>,
     /// The keys of a restored backup of another cluster, until the cluster's own records are encrypted with
     /// them.
-    heir: ArcSwapOption<Heir>,
+    pending_keys: ArcSwapOption<PendingKeys>,
     sealed: watch::Sender<bool>,
     marker: PathBuf,
     /// Held while keys are set or dropped, so that neither a refresh nor a peer can undo an operator's seal.
@@ -80,12 +80,12 @@ pub struct SealState {
     by_operator: AtomicBool,
     /// This node's own, by its settings.
     static_key: ArcSwapOption<StaticKey>,
-    key_standing: Mutex<KeyStanding>,
+    static_key_status: Mutex<StaticKeyStatus>,
 }
 
 /// Whether this node has the static key that the cluster is sealed by.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum KeyStanding {
+pub enum StaticKeyStatus {
     /// The cluster is not sealed by one.
     NotNeeded,
     Present,
@@ -93,7 +93,7 @@ pub enum KeyStanding {
     Wrong,
 }
 
-impl KeyStanding {
+impl StaticKeyStatus {
     /// As the API spells it, if there is anything to say.
     pub fn as_str(self) -> Option<&'static str> {
         match self {
@@ -105,14 +105,14 @@ impl KeyStanding {
     }
 }
 
-/// The keys of a backup of another cluster, once an operator has given them ([`crate::backup::handover`]).
-pub struct Heir {
+/// The keys of another cluster's backup, after an operator has supplied them ([`crate::backup::handover`]).
+pub struct PendingKeys {
     pub barrier: Arc<Barrier>,
     pub root_key: Arc<RootKey>,
 }
 
 /// Why keys are set.
-enum Opener<'a> {
+enum Unsealer<'a> {
     Operator,
     /// The static key or a peer, neither of which may undo an operator's seal.
     Itself,
@@ -132,28 +132,28 @@ impl SealState {
         Self {
             unsealed: ArcSwapOption::empty(),
             attempt: Mutex::new(None),
-            heir: ArcSwapOption::empty(),
+            pending_keys: ArcSwapOption::empty(),
             sealed: watch::Sender::new(true),
             marker: data_dir.join(MARKER),
             gate: Mutex::new(()),
             by_operator: AtomicBool::new(data_dir.join(MARKER).exists()),
             static_key: ArcSwapOption::empty(),
-            key_standing: Mutex::new(KeyStanding::NotNeeded),
+            static_key_status: Mutex::new(StaticKeyStatus::NotNeeded),
         }
     }
 
     /// Notes the static key of this node's settings, and its standing in the cluster.
-    pub fn note_static_key(&self, key: Option<StaticKey>, standing: KeyStanding) {
+    pub fn note_static_key(&self, key: Option<StaticKey>, key_status: StaticKeyStatus) {
         self.static_key.store(key.map(Arc::new));
-        *self.key_standing.lock() = standing;
+        *self.static_key_status.lock() = key_status;
     }
 
     pub fn own_static_key(&self) -> Option<Arc<StaticKey>> {
         self.static_key.load_full()
     }
 
-    pub fn key_standing(&self) -> KeyStanding {
-        *self.key_standing.lock()
+    pub fn static_key_status(&self) -> StaticKeyStatus {
+        *self.static_key_status.lock()
     }
 
     pub fn is_sealed(&self) -> bool {
@@ -169,7 +169,7 @@ impl SealState {
         self.unsealed.load()
     }
 
-    /// Tells when the node is sealed or unsealed.
+    /// True while the node is sealed.
     pub fn watch(&self) -> watch::Receiver<bool> {
         self.sealed.subscribe()
     }
@@ -198,7 +198,7 @@ impl SealState {
 
     fn forget(&self) {
         self.unsealed.store(None);
-        self.heir.store(None);
+        self.pending_keys.store(None);
         *self.attempt.lock() = None;
         self.sealed.send_replace(true);
     }
@@ -219,7 +219,7 @@ impl SealState {
         match outcome? {
             Progress::Waiting { .. } => Ok(status),
             Progress::Unsealed(root_key) => {
-                self.open_for(&Opener::Operator, view, config, Arc::new(root_key))?;
+                self.open_for(&Unsealer::Operator, view, config, Arc::new(root_key))?;
                 Ok(AttemptStatus::default())
             }
         }
@@ -239,31 +239,31 @@ impl SealState {
     /// Unseals by itself, with the root key that a peer or the static key gave; it is checked against the cluster's
     /// commitment. Does nothing if an operator has sealed the node.
     pub fn open(&self, view: &dyn View, config: &SealConfig, root_key: Arc<RootKey>) -> Result<(), Error> {
-        self.open_for(&Opener::Itself, view, config, root_key)
+        self.open_for(&Unsealer::Itself, view, config, root_key)
     }
 
     fn open_for(
         &self,
-        opener: &Opener<'_>,
+        unsealer: &Unsealer<'_>,
         view: &dyn View,
         config: &SealConfig,
         root_key: Arc<RootKey>,
     ) -> Result<(), Error> {
         let barrier = Arc::new(seal::open_barrier(view, config, &root_key)?);
         let keyring_revision = keyring_revision(view)?;
-        let waits = Mark::load(view)?.is_handed_over();
+        let waits = RestoreMarker::load(view)?.is_handed_over();
         let _gate = self.gate.lock();
-        let allowed = match opener {
-            Opener::Operator => {
+        let allowed = match unsealer {
+            Unsealer::Operator => {
                 self.allow_self_unseal();
                 true
             }
-            Opener::Itself => !self.stays_sealed(),
-            Opener::Refresh(old) => self.unsealed().is_some_and(|current| Arc::ptr_eq(&current, old)),
+            Unsealer::Itself => !self.stays_sealed(),
+            Unsealer::Refresh(old) => self.unsealed().is_some_and(|current| Arc::ptr_eq(&current, old)),
         };
         if allowed && waits {
             self.forget();
-            self.heir.store(Some(Arc::new(Heir { barrier, root_key })));
+            self.pending_keys.store(Some(Arc::new(PendingKeys { barrier, root_key })));
         } else if allowed {
             self.unsealed.store(Some(Arc::new(Unsealed {
                 barrier,
@@ -277,19 +277,23 @@ impl SealState {
     }
 
     /// The keys of a restored backup that are not in use yet.
-    pub fn heir(&self) -> Option<Arc<Heir>> {
-        self.heir.load_full()
+    pub fn pending_keys(&self) -> Option<Arc<PendingKeys>> {
+        self.pending_keys.load_full()
     }
 
     /// Unseals the node with these keys, now that the cluster's records are encrypted with them.
-    pub fn inherit(&self, view: &dyn View, heir: &Arc<Heir>) -> Result<(), Error> {
-        self.disinherit(heir);
+    pub fn activate_pending_keys(
+        &self,
+        view: &dyn View,
+        pending_keys: &Arc<PendingKeys>,
+    ) -> Result<(), Error> {
+        self.discard_pending_keys(pending_keys);
         let (config, _) = load_config(view)?;
-        self.open(view, &config, Arc::clone(&heir.root_key))
+        self.open(view, &config, Arc::clone(&pending_keys.root_key))
     }
 
-    pub fn disinherit(&self, heir: &Arc<Heir>) {
-        drop(self.heir.compare_and_swap(Arc::as_ptr(heir), None));
+    pub fn discard_pending_keys(&self, pending_keys: &Arc<PendingKeys>) {
+        drop(self.pending_keys.compare_and_swap(Arc::as_ptr(pending_keys), None));
     }
 
     /// Whether `view` has no newer keyring than this node uses; so it is while the node is sealed.
@@ -316,7 +320,7 @@ impl SealState {
             }
             return Ok(true);
         }
-        self.open_for(&Opener::Refresh(&unsealed), view, &config, Arc::clone(&unsealed.root_key))?;
+        self.open_for(&Unsealer::Refresh(&unsealed), view, &config, Arc::clone(&unsealed.root_key))?;
         Ok(true)
     }
 

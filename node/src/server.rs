@@ -38,7 +38,7 @@ const JOIN_RETRY: Duration = Duration::from_secs(1);
 /// How long a node that was removed while it was stopped may take after its start to learn of that.
 const REMOVAL_HEARD: Duration = Duration::from_secs(10);
 
-/// Runs a node until it is told to stop.
+/// Runs a node until a signal stops it.
 pub fn main(args: Vec<OsString>) -> ExitCode {
     let args = match ServerArgs::try_parse_from(std::iter::once("conclave server".into()).chain(args)) {
         Ok(args) => args,
@@ -57,8 +57,8 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
         if let Some(bug) = planted {
             tracing::warn!(?bug, "this server has a planted bug: it loses and shows secrets");
         }
-        guard_memory();
-        guard_files();
+        protect_memory();
+        restrict_file_modes();
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .thread_name("api")
             .enable_all()
@@ -80,12 +80,12 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
 }
 
 /// The node's files are ciphertext, and still for its own user alone to read or copy: RocksDB knows no modes of its own.
-fn guard_files() {
+fn restrict_file_modes() {
     rustix::process::umask(Mode::RWXG | Mode::RWXO);
 }
 
 /// Keys live in this process's memory: it must not be dumped to disk or read by another process of the same user.
-fn guard_memory() {
+fn protect_memory() {
     use rustix::process::{DumpableBehavior, Resource, Rlimit, getrlimit, set_dumpable_behavior, setrlimit};
     let no_core = Rlimit { current: Some(0), maximum: Some(0) };
     if let Err(error) = setrlimit(Resource::Core, no_core) {
@@ -106,9 +106,9 @@ async fn serve(config: Config) -> Result<(), StartError> {
     drop(rustls::crypto::ring::default_provider().install_default());
     let recorded = metrics::install()?;
     tokio::spawn(metrics::keep_up(recorded.clone()));
-    tokio::spawn(logging::tell_left_out());
+    tokio::spawn(logging::report_suppressed());
     let node = Node::open(config, recorded)?;
-    recover::tell(&node.config.data_dir);
+    recover::log_recoveries(&node.config.data_dir);
     let listener = Listener::bind(node.config.api_listen, node.api_tls()?).await?;
     let service = Arc::new(Service::new(Arc::clone(&node)));
     node.serve_peers(Arc::new(PeerService(Arc::clone(&service))));
@@ -126,9 +126,9 @@ async fn serve(config: Config) -> Result<(), StartError> {
     });
     let mut loss = node.take_loss();
     if loss.is_none() && node.tls.identity().peer().is_some() {
-        let mut founding = node.found().await;
-        match node.start_cluster(&mut founding).await {
-            Err(StartError::RolledBack(reason)) => loss = Some(node.give_up_data(&mut founding, reason)?),
+        let mut bootstrap = node.lock_bootstrap().await;
+        match node.start_cluster(&mut bootstrap).await {
+            Err(StartError::RolledBack(reason)) => loss = Some(node.give_up_data(&mut bootstrap, reason)?),
             started => drop(started?),
         }
     }
@@ -140,13 +140,13 @@ async fn serve(config: Config) -> Result<(), StartError> {
         tls = !matches!(node.config.tls, ApiTls::Disabled),
         "the node is up"
     );
-    tokio::spawn(join_when_told(Arc::clone(&node)));
+    tokio::spawn(join_if_configured(Arc::clone(&node)));
     let hangup = signal(SignalKind::hangup()).expect("the signal handler can be installed");
-    tokio::spawn(reload_when_told(Arc::clone(&node), hangup));
+    tokio::spawn(reload_on_hangup(Arc::clone(&node), hangup));
     open.send_replace(true);
     let tasks = tokio::spawn(task::run(service, stopping));
     notify(State::Ready);
-    let rejoining = take_back(Arc::clone(&node), loss);
+    let rejoining = readmit(Arc::clone(&node), loss);
     let stopped_by = tokio::select! {
         () = wait_for_signal() => Ok(()),
         fault = node.faults.first() => Err(fault),
@@ -183,7 +183,7 @@ async fn wait_for_signal() {
 }
 
 /// SIGHUP: sent by operators who rotate an audit file or renew a certificate. It never ends the node.
-async fn reload_when_told(node: Arc<Node>, mut hangup: Signal) {
+async fn reload_on_hangup(node: Arc<Node>, mut hangup: Signal) {
     while hangup.recv().await.is_some() {
         notify(State::Reloading);
         let node = Arc::clone(&node);
@@ -196,7 +196,7 @@ async fn reload_when_told(node: Arc<Node>, mut hangup: Signal) {
 }
 
 /// If the node lost its data, has the cluster readmit it. Returns only if that is impossible.
-async fn take_back(node: Arc<Node>, loss: Option<Loss>) -> Result<std::convert::Infallible, StartError> {
+async fn readmit(node: Arc<Node>, loss: Option<Loss>) -> Result<std::convert::Infallible, StartError> {
     if let Some(loss) = loss {
         rejoin::run(node, loss).await?;
     }
@@ -236,7 +236,7 @@ async fn hand_over(node: &Node) {
 }
 
 /// Joins the cluster that the settings name, unless the node is a member already.
-async fn join_when_told(node: Arc<Node>) {
+async fn join_if_configured(node: Arc<Node>) {
     let Some(join) = &node.config.join else { return };
     if node.rejoining().is_some() {
         // A member rejoins without a token. The configured one was for its first join.

@@ -8,14 +8,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, Result, ensure};
-use conclave_drivers::Changer;
+use conclave_drivers::ExternalExecutor;
 use conclave_node::cluster::Cluster;
 use conclave_node::config::{ApiTls, Config, ReadProof, SealSetting};
 use conclave_node::identity::{ClusterCa, Identity, NodeKey, PeerIdentity};
 use conclave_node::logging::LogFormat;
 use conclave_node::node::{Node, StartError};
 use conclave_node::raft::follower_lease::Thresholds;
-use conclave_node::raft::{RaftError, Surroundings};
+use conclave_node::raft::{Environment, RaftError};
 use conclave_node::service::peer::PeerService;
 use conclave_node::service::{Answer, Call, Service};
 use conclave_node::task;
@@ -152,15 +152,15 @@ impl Host {
         };
         let failed = Arc::new(Mutex::new(None));
         let (service, base) = runtime.block_on(async {
-            let executor = Arc::clone(&self.database) as Arc<dyn Changer>;
-            let node = Node::open_in(self.surroundings(settings), executor, self.config(settings), opened)?;
+            let executor = Arc::clone(&self.database) as Arc<dyn ExternalExecutor>;
+            let node = Node::open_in(self.environment(settings), executor, self.config(settings), opened)?;
             let service = Arc::new(Service::new(Arc::clone(&node)));
             node.serve_peers(Arc::new(PeerService(Arc::clone(&service))));
             if node.tls.identity().peer().is_some() {
                 let failed = Arc::clone(&failed);
                 tokio::spawn(async move {
-                    let mut founding = node.found().await;
-                    *failed.lock() = node.start_cluster(&mut founding).await.err();
+                    let mut bootstrap = node.lock_bootstrap().await;
+                    *failed.lock() = node.start_cluster(&mut bootstrap).await.err();
                 });
             }
             tokio::spawn(task::run(Arc::clone(&service), stopping));
@@ -233,8 +233,8 @@ impl Host {
         let peer = PeerIdentity { cluster_id: ca.cluster_id(), node_id: self.node_id };
         node.adopt(Identity::member(name(self.node_id), peer, key, pem, ca.certificate_pem())?)?;
         running.runtime.block_on(async {
-            let mut founding = node.found().await;
-            node.start_cluster(&mut founding).await
+            let mut bootstrap = node.lock_bootstrap().await;
+            node.start_cluster(&mut bootstrap).await
         })?;
         Ok(())
     }
@@ -259,16 +259,15 @@ impl Host {
         }
     }
 
-    fn surroundings(&self, settings: &Settings) -> Surroundings {
+    fn environment(&self, settings: &Settings) -> Environment {
         let (now_us, offset_ms) = (Arc::clone(&self.now_us), Arc::clone(&self.wall_offset_ms));
         let clock = move || {
             let true_ms = EPOCH_MS + now_us.load(Ordering::Relaxed) / 1_000;
             true_ms.wrapping_add(offset_ms.load(Ordering::Relaxed))
         };
-        Surroundings {
+        Environment {
             transport: self.net.transport(self.node_id),
             clock: Arc::new(clock),
-
             entries_kept: settings.entries_kept,
             follower_leases: settings.follower_leases,
         }

@@ -13,12 +13,12 @@ use tokio::net::{TcpStream, ToSocketAddrs};
 /// Bytes of the answers to one change at most. A list of all users is the longest.
 const ANSWER_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// What the other side may still send.
+/// The bytes that the other side may still send.
 #[derive(Clone)]
 pub struct Allowance(Arc<AtomicUsize>);
 
 impl Allowance {
-    /// For the next change.
+    /// Resets the allowance, before each change.
     pub fn renew(&self) {
         self.0.store(ANSWER_BYTES_MAX, Ordering::Relaxed);
     }

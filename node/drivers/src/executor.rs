@@ -11,7 +11,7 @@ use tokio::time::Instant;
 /// How long one change may take.
 pub const CHANGE_MAX: Duration = Duration::from_millis(CHANGE_MS_MAX);
 
-/// Whatever makes changes: the network, or a simulation.
+/// Makes changes in other systems: over the network, or in a simulation.
 pub trait ExternalExecutor: Send + Sync {
     /// Makes the change, or answers why that has failed. After `deadline` nothing of it takes effect.
     fn change<'a>(
@@ -48,7 +48,7 @@ pub struct ChangeError {
     pub message: String,
     /// The change may have reached the system, which may still be making it.
     pub is_unanswered: bool,
-    /// It has answered, and does not let the user in.
+    /// The system answered, and refused the user's login.
     pub is_login_refused: bool,
 }
 
@@ -58,7 +58,7 @@ impl ChangeError {
     }
 }
 
-/// The system has refused the change, or was not told of it.
+/// The system refused the change, or never received it.
 impl<T: Into<String>> From<T> for ChangeError {
     fn from(message: T) -> Self {
         Self { message: message.into(), is_unanswered: false, is_login_refused: false }

@@ -19,8 +19,7 @@ use tokio::time::Instant;
 
 use crate::outbound::{ANSWER_BYTES_MAX, Outbound, OutboundError, Settings, Trust};
 
-/// Requests to other servers that are under way at a time at most, of all, and of one server: one that hangs takes no
-/// other's place.
+/// Concurrent requests at most: in all, and to one server, so that one that hangs cannot take all permits.
 const AT_ONCE_MAX: usize = 64;
 const AT_ONCE_OF_ONE_MAX: usize = 16;
 /// Requests that wait until fewer are: machines that start together log in together.
@@ -58,18 +57,18 @@ pub struct Overloaded;
 
 #[derive(Default)]
 pub struct ExternalClient {
-    /// Where the pod's service account lies, if this node runs in one.
+    /// The directory of the pod's service account, if this node runs in a pod.
     pod_dir: PathBuf,
-    turns: Turns,
+    concurrency: ConcurrencyLimit,
     /// By the authorities that they trust, and whether they follow redirects.
     clients: Mutex<BTreeMap<(String, bool), Outbound>>,
-    documents: Mutex<Shelf>,
+    documents: Mutex<Cache>,
     /// To questions, as if each were a document. A client that causes many of them pushes no document out.
-    answers: Mutex<Shelf>,
+    answers: Mutex<Cache>,
 }
 
-/// By the question and the server: see [`name_of`].
-type Shelf = BTreeMap<[u8; 32], Arc<Document>>;
+/// By the question and the server: see [`cache_key`].
+type Cache = BTreeMap<[u8; 32], Arc<Document>>;
 
 #[derive(Default)]
 struct Document {
@@ -158,7 +157,7 @@ impl ExternalClient {
         now: Instant,
     ) -> Result<Arc<Outcome>, Overloaded> {
         let began = Instant::now();
-        let document = self.place(external);
+        let document = self.cache_entry(external);
         let reader = {
             let copies = document.copies.lock();
             if let Some(fresh) = copies.fresh(anew, now) {
@@ -198,11 +197,11 @@ impl ExternalClient {
         let outcome = match (self.ask(external, limit).await, usable.as_ref()) {
             (Ok(outcome), _) => Arc::new(outcome),
             (Err(_), Some(usable)) => return Ok(Arc::clone(usable)),
-            // No answer: another server may give the same, or the caller do without. An overload of this node is no word of
-            // the server's.
+            // This server's permits are all taken, so it counts as not answering: the caller may ask another,
+            // or do without. An overload of this node as a whole must not be blamed on the server.
             (Err(_), None)
                 if matches!(external.task, Task::Question { .. })
-                    && self.turns.are_all_taken_of(&external.url) =>
+                    && self.concurrency.are_all_taken_of(&external.url) =>
             {
                 return Ok(unanswered());
             }
@@ -224,13 +223,13 @@ impl ExternalClient {
         Ok(usable.unwrap_or(outcome))
     }
 
-    fn place(&self, external: &ExternalRequest) -> Arc<Document> {
-        let (shelf, places_max) = match external.task {
+    fn cache_entry(&self, external: &ExternalRequest) -> Arc<Document> {
+        let (cache, entries_max) = match external.task {
             Task::Question { .. } => (&self.answers, ANSWERS_MAX),
             _ => (&self.documents, DOCUMENTS_MAX),
         };
-        let (mut documents, key) = (shelf.lock(), name_of(external));
-        if documents.len() >= places_max && !documents.contains_key(&key) {
+        let (mut documents, key) = (cache.lock(), cache_key(external));
+        if documents.len() >= entries_max && !documents.contains_key(&key) {
             let read_at = |document: &Document| document.copies.lock().kept.as_ref().map(|(at, _)| *at);
             let oldest = documents.iter().min_by_key(|(_, document)| read_at(document));
             if let Some(oldest) = oldest.map(|(key, _)| *key) {
@@ -245,10 +244,10 @@ impl ExternalClient {
         let deadline = began + limit;
         // A request that can be made only once is not sent when there is hardly any time left for the
         // response.
-        let turn_by = if external.is_private() { began + limit / 2 } else { deadline };
-        let _turn = self.turns.wait(&external.url, turn_by).await.ok_or(Overloaded)?;
+        let permit_by = if external.is_private() { began + limit / 2 } else { deadline };
+        let _permit = self.concurrency.wait(&external.url, permit_by).await.ok_or(Overloaded)?;
         Ok(match tokio::time::timeout_at(deadline, self.send(external)).await {
-            Ok(answered) => answered.map_err(|error| error.to_string()),
+            Ok(response) => response.map_err(|error| error.to_string()),
             Err(_) => Err(UNANSWERED.to_owned()),
         })
     }
@@ -268,9 +267,9 @@ impl ExternalClient {
             _ => (Method::GET, Vec::new(), ANSWER_BYTES_MAX),
         };
         let client = self.client(external)?;
-        let answered = client.ask(method, &external.url, headers, body, bytes_max).await?;
-        let content_type = answered.header("content-type").unwrap_or_default().to_owned();
-        Ok(ExternalResponse { status: answered.status, content_type, body: answered.body.into() })
+        let response = client.send(method, &external.url, headers, body, bytes_max).await?;
+        let content_type = response.header("content-type").unwrap_or_default().to_owned();
+        Ok(ExternalResponse { status: response.status, content_type, body: response.body.into() })
     }
 
     fn client(&self, external: &ExternalRequest) -> Result<Outbound, OutboundError> {
@@ -297,8 +296,8 @@ impl ExternalClient {
     }
 }
 
-/// The same for all external requests that the same answer will do for.
-fn name_of(external: &ExternalRequest) -> [u8; 32] {
+/// Equal for all requests that may share a response.
+fn cache_key(external: &ExternalRequest) -> [u8; 32] {
     let question = if let Task::Question { body, .. } = &external.task { body.as_slice() } else { &[] };
     let mut hash = Sha256::new();
     // An answer that is given for a token is only for callers that have that token.
@@ -319,38 +318,38 @@ fn unanswered() -> Arc<Outcome> {
     Arc::new(Err(UNANSWERED.to_owned()))
 }
 
-struct Turns {
+struct ConcurrencyLimit {
     /// How many requests are under way, by server.
     taken: Mutex<BTreeMap<String, usize>>,
     freed: Notify,
-    /// Places for waiting requests.
-    places: Semaphore,
+    /// Bounds the requests that wait for a permit.
+    queue: Semaphore,
 }
 
-impl Default for Turns {
+impl Default for ConcurrencyLimit {
     fn default() -> Self {
-        Self { taken: Mutex::default(), freed: Notify::new(), places: Semaphore::new(WAITING_MAX) }
+        Self { taken: Mutex::default(), freed: Notify::new(), queue: Semaphore::new(WAITING_MAX) }
     }
 }
 
-struct Turn<'t> {
-    turns: &'t Turns,
+struct Permit<'t> {
+    concurrency: &'t ConcurrencyLimit,
     server: String,
 }
 
-impl Turns {
+impl ConcurrencyLimit {
     /// `None`: too many wait already, or it took too long.
-    async fn wait(&self, url: &str, deadline: Instant) -> Option<Turn<'_>> {
-        if let Some(turn) = self.take(url) {
-            return Some(turn);
+    async fn wait(&self, url: &str, deadline: Instant) -> Option<Permit<'_>> {
+        if let Some(permit) = self.take(url) {
+            return Some(permit);
         }
-        let _place = self.places.try_acquire().ok()?;
+        let _queue_slot = self.queue.try_acquire().ok()?;
         loop {
             let mut freed = pin!(self.freed.notified());
-            // From here on, no notification of a free place is missed.
+            // Enabled before the check, so that no release of a permit is missed.
             freed.as_mut().enable();
-            if let Some(turn) = self.take(url) {
-                return Some(turn);
+            if let Some(permit) = self.take(url) {
+                return Some(permit);
             }
             tokio::time::timeout_at(deadline, freed).await.ok()?;
         }
@@ -360,7 +359,7 @@ impl Turns {
         self.taken.lock().get(server_of(url)).is_some_and(|of_one| *of_one >= AT_ONCE_OF_ONE_MAX)
     }
 
-    fn take(&self, url: &str) -> Option<Turn<'_>> {
+    fn take(&self, url: &str) -> Option<Permit<'_>> {
         let server = server_of(url);
         let mut taken = self.taken.lock();
         let of_one = taken.get(server).copied().unwrap_or(0);
@@ -368,19 +367,19 @@ impl Turns {
             return None;
         }
         taken.insert(server.to_owned(), of_one + 1);
-        Some(Turn { turns: self, server: server.to_owned() })
+        Some(Permit { concurrency: self, server: server.to_owned() })
     }
 }
 
-impl Drop for Turn<'_> {
+impl Drop for Permit<'_> {
     fn drop(&mut self) {
-        let mut taken = self.turns.taken.lock();
+        let mut taken = self.concurrency.taken.lock();
         match taken.get_mut(&self.server) {
             Some(of_one) if *of_one > 1 => *of_one -= 1,
             _ => drop(taken.remove(&self.server)),
         }
         drop(taken);
-        self.turns.freed.notify_waiters();
+        self.concurrency.freed.notify_waiters();
     }
 }
 

@@ -17,14 +17,14 @@ const HOST_MAX: Duration = Duration::from_secs(3);
 pub enum Login {
     /// The cluster's own, as it is configured.
     Own,
-    /// The same, with the password that was to replace the configured one.
+    /// The cluster's own, with the password that was to replace the configured one.
     Next,
     /// See [`conclave_core::external_change::ExternalChange::is_trial`].
     Trial,
 }
 
 impl Login {
-    /// The password in the place of the one in the system's URL.
+    /// The password that overrides the one in the system's URL.
     pub fn password(self, system: &ExternalSystem) -> Option<&str> {
         match self {
             Self::Own => None,
@@ -40,7 +40,8 @@ pub enum Verdict {
     Unknown,
     /// The user is not let in with it.
     Refused,
-    /// It is right, and something else stands in the way: the user has no rights on that database, or too many connections.
+    /// The password is right, and something else is wrong: the user has no rights on that database, or too
+    /// many connections.
     Accepted,
 }
 
@@ -57,7 +58,7 @@ impl<T: Into<String>> From<T> for LoginError {
 }
 
 /// Logs in at the first of `hosts` that lets it. One that hangs leaves the others their share of the time; `limit` is the URL's.
-pub async fn at_first<'a, Host: Sync, Session>(
+pub async fn log_in_at_first_host<'a, Host: Sync, Session>(
     system: &ExternalSystem,
     login: Login,
     hosts: &'a [Host],

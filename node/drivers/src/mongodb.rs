@@ -32,7 +32,7 @@ const AUTHENTICATION_FAILED: i32 = 18;
 const USER_NOT_FOUND: i32 = 11;
 const UNAUTHORIZED: i32 = 13;
 const ADMIN: &str = "admin";
-/// In an answer: the primary has made the change, and may lose it in a failover.
+/// A field of a response: the primary has made the change, and may lose it in a failover.
 const NOT_REPLICATED: &str = "writeConcernError";
 
 pub struct MongoDb {
@@ -44,8 +44,7 @@ pub struct MongoDb {
     homes: Vec<String>,
 }
 
-/// What has come of a command about a user.
-enum Written {
+enum WriteOutcome {
     Made,
     NoSuchUser,
     NotAllowed(ChangeError),
@@ -77,21 +76,21 @@ impl MongoDb {
         Ok(Self { client, write_concern, own: (configured.username.unwrap_or_default(), source), homes })
     }
 
-    /// One that hangs would make a change later, when nobody waits for it.
+    /// Sent before a change: a server that hangs would else make the change later, when nobody waits for it.
     async fn ping(&self) -> Result<(), ChangeError> {
         let answer = self.client.database(ADMIN).run_command(doc! { "ping": 1 }).await;
-        answer.map(drop).map_err(|error| told(&error).into())
+        answer.map(drop).map_err(|error| describe(&error).into())
     }
 
     /// Has a user changed, on as many members as the settings ask for.
-    async fn write(&self, database: &str, mut command: Document) -> Result<Written, ChangeError> {
+    async fn write(&self, database: &str, mut command: Document) -> Result<WriteOutcome, ChangeError> {
         command.insert("writeConcern", self.write_concern.clone());
         let not_replicated =
             |why: &str| Err(format!("too few members of the replica set have the change: {why}").into());
         match self.client.database(database).run_command(command).await {
             Ok(answer) => match answer.get_document(NOT_REPLICATED) {
                 Ok(error) => not_replicated(error.get_str("errmsg").unwrap_or_default()),
-                Err(_) => Ok(Written::Made),
+                Err(_) => Ok(WriteOutcome::Made),
             },
             // An earlier attempt may have made it at the primary alone.
             Err(error)
@@ -99,10 +98,10 @@ impl MongoDb {
                     .server_response()
                     .is_some_and(|answer| answer.get_document(NOT_REPLICATED).is_ok()) =>
             {
-                not_replicated(&told(&error))
+                not_replicated(&describe(&error))
             }
-            Err(error) if is_code(&error, USER_NOT_FOUND) => Ok(Written::NoSuchUser),
-            Err(error) if is_code(&error, UNAUTHORIZED) => Ok(Written::NotAllowed(failed(&error))),
+            Err(error) if is_code(&error, USER_NOT_FOUND) => Ok(WriteOutcome::NoSuchUser),
+            Err(error) if is_code(&error, UNAUTHORIZED) => Ok(WriteOutcome::NotAllowed(failed(&error))),
             Err(error) => Err(failed(&error)),
         }
     }
@@ -136,15 +135,16 @@ impl MongoDb {
         }
         let (mut is_dropped, mut refusal) = (false, None);
         for place in &places {
-            // What is running would go on after the drop. Not every administrator may do these two.
+            // Running operations would survive the drop. Failures are ignored, since not every administrator
+            // may send these two.
             let without_roles = doc! { "updateUser": name, "roles": [], "writeConcern": { "w": 1 } };
             let _taken = self.client.database(place).run_command(without_roles).await;
             let sessions = doc! { "killAllSessions": [{ "user": name, "db": place }] };
             let _ended = self.client.database(ADMIN).run_command(sessions).await;
             match self.write(place, doc! { "dropUser": name }).await? {
-                Written::Made => is_dropped = true,
-                Written::NoSuchUser => {}
-                Written::NotAllowed(error) => refusal = Some(error),
+                WriteOutcome::Made => is_dropped = true,
+                WriteOutcome::NoSuchUser => {}
+                WriteOutcome::NotAllowed(error) => refusal = Some(error),
             }
             if self.find(place, doc! { "usersInfo": name }).await.is_ok_and(|left| !left.is_empty()) {
                 return Err(refusal.unwrap_or_else(|| "the user is still there after dropUser".into()));
@@ -165,7 +165,7 @@ async fn log_in(options: ClientOptions) -> Result<Client, LoginError> {
         let is_refused =
             matches!(*error.kind, ErrorKind::Authentication { .. }) || is_code(&error, AUTHENTICATION_FAILED);
         LoginError {
-            message: told(&error),
+            message: describe(&error),
             verdict: if is_refused { Verdict::Refused } else { Verdict::Unknown },
         }
     };
@@ -241,12 +241,12 @@ fn set_tls(options: &mut ClientOptions, settings: &TlsSettings) -> Result<Vec<Ow
 }
 
 /// Without the whole answer in hexadecimal digits, which the driver adds.
-fn told(error: &Error) -> String {
+fn describe(error: &Error) -> String {
     error.kind.to_string()
 }
 
 fn failed(error: &Error) -> ChangeError {
-    ChangeError::new(told(error), !matches!(*error.kind, ErrorKind::Command(_)))
+    ChangeError::new(describe(error), !matches!(*error.kind, ErrorKind::Command(_)))
 }
 
 fn is_code(error: &Error, code: i32) -> bool {
@@ -305,16 +305,16 @@ impl Session for MongoDb {
                     }
                 }
                 match self.write(database, ordered).await? {
-                    Written::Made => {}
-                    Written::NoSuchUser => return Err("there is no such user".into()),
-                    Written::NotAllowed(error) => return Err(error),
+                    WriteOutcome::Made => {}
+                    WriteOutcome::NoSuchUser => return Err("there is no such user".into()),
+                    WriteOutcome::NotAllowed(error) => return Err(error),
                 }
             }
             Ok(())
         })
     }
 
-    /// One who fails holds up no others.
+    /// A user that cannot be revoked does not stop the others.
     fn revoke<'a>(
         &'a mut self,
         users: &'a [RevokedUser],
@@ -346,9 +346,9 @@ impl Session for MongoDb {
                     .write(home, doc! { "updateUser": &new.username, "pwd": new.password.as_str() })
                     .await?
                 {
-                    Written::Made => return Ok(()),
-                    Written::NoSuchUser => {}
-                    Written::NotAllowed(error) => refusal = Some(error),
+                    WriteOutcome::Made => return Ok(()),
+                    WriteOutcome::NoSuchUser => {}
+                    WriteOutcome::NotAllowed(error) => refusal = Some(error),
                 }
             }
             let (name, homes) = (&new.username, homes.join(" or "));
@@ -361,7 +361,9 @@ impl Session for MongoDb {
     /// The server puts them all into one answer, which has 16 MiB at most.
     fn users(&mut self) -> BoxFuture<'_, Result<Vec<ExternalUser>, String>> {
         Box::pin(async move {
-            self.find(ADMIN, doc! { "usersInfo": { "forAllDBs": true } }).await.map_err(|error| told(&error))
+            self.find(ADMIN, doc! { "usersInfo": { "forAllDBs": true } })
+                .await
+                .map_err(|error| describe(&error))
         })
     }
 }

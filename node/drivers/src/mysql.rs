@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use zeroize::Zeroizing;
 
 use crate::executor::ChangeError;
-use crate::login::{Login, LoginError, Verdict, at_first};
+use crate::login::{Login, LoginError, Verdict, log_in_at_first_host};
 use crate::server_clock::ServerClock;
 use crate::session::Session;
 use crate::trust::system_authorities;
@@ -22,7 +22,7 @@ use crate::trust::system_authorities;
 const PORT: u16 = 3_306;
 /// Codes of logins that are refused: for the password, the host, a password that has expired, or an account that is locked.
 const REFUSED: [u16; 7] = [1_045, 1_130, 1_698, 1_862, 3_118, 3_955, 4_151];
-/// And of those that fail only after the password, as the user has too many connections.
+/// Codes of logins that fail only after the password was accepted, because the user has too many connections.
 const AT_LIMIT: [u16; 2] = [1_203, 1_226];
 /// Bytes of a row or a change at most.
 const PACKET_BYTES_MAX: usize = 1024 * 1024;
@@ -77,7 +77,7 @@ impl<'a> Dsn<'a> {
 impl MySql {
     pub async fn open(system: &ExternalSystem, login: Login) -> Result<Self, LoginError> {
         let dsn = &Dsn::parse(&system.url)?;
-        at_first(system, login, &dsn.hosts, None, |host, login| {
+        log_in_at_first_host(system, login, &dsn.hosts, None, |host, login| {
             Box::pin(Self::log_in(system, login, dsn, *host))
         })
         .await
@@ -135,7 +135,7 @@ impl MySql {
         }
     }
 
-    /// One after the other, until one is refused: changes of users are no part of transactions here.
+    /// Executes statements until one is refused: MySQL's changes of users are not transactional.
     async fn execute_all(
         &mut self,
         statements: &[Zeroizing<String>],
@@ -209,7 +209,7 @@ impl Session for MySql {
         })
     }
 
-    /// One who fails holds up no others.
+    /// A user that cannot be revoked does not stop the others.
     fn revoke<'a>(
         &'a mut self,
         users: &'a [RevokedUser],
@@ -245,8 +245,8 @@ impl Session for MySql {
                 }
                 users
             };
-            let told = self.connection.query_fold(question, Vec::new(), add).await;
-            told.map_err(|error| error.to_string())
+            let listed = self.connection.query_fold(question, Vec::new(), add).await;
+            listed.map_err(|error| error.to_string())
         })
     }
 }

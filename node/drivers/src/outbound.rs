@@ -23,9 +23,9 @@ pub const ANSWER_BYTES_MAX: usize = 1024 * 1024;
 /// The authorities that may sign a server's certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Trust<'a> {
-    /// By these (PEM).
+    /// These authorities (PEM).
     Authorities(&'a [u8]),
-    /// By those that this system trusts.
+    /// The authorities that the operating system trusts.
     System,
     /// None: requests go in clear.
     Nobody,
@@ -65,13 +65,13 @@ impl From<OutboundError> for io::Error {
 pub struct Outbound(Client);
 
 /// The answer of a server.
-pub struct Answered {
+pub struct HttpResponse {
     pub status: u16,
     pub headers: HeaderMap,
     pub body: Vec<u8>,
 }
 
-impl Answered {
+impl HttpResponse {
     pub fn is_success(&self) -> bool {
         (200..300).contains(&self.status)
     }
@@ -83,8 +83,6 @@ impl Answered {
 }
 
 impl Outbound {
-    /// # Errors
-    /// [`OutboundError::Authorities`], [`OutboundError::Setup`].
     pub fn new(settings: &Settings<'_>) -> Result<Self, OutboundError> {
         let redirects_max = settings.redirects_max;
         let client = Client::builder()
@@ -98,17 +96,14 @@ impl Outbound {
     }
 
     /// Asks once. An answer of any status is an answer.
-    ///
-    /// # Errors
-    /// [`OutboundError::Unanswered`], [`OutboundError::TooLarge`].
-    pub async fn ask(
+    pub async fn send(
         &self,
         method: Method,
         url: &str,
         mut headers: HeaderMap,
         body: Vec<u8>,
         answer_bytes_max: usize,
-    ) -> Result<Answered, OutboundError> {
+    ) -> Result<HttpResponse, OutboundError> {
         if body.is_empty() && [Method::POST, Method::PUT].contains(&method) {
             // hyper sends no length then, and some servers, Google's among them, answer that with 411.
             headers.insert(CONTENT_LENGTH, 0.into());
@@ -124,15 +119,12 @@ impl Outbound {
             }
             body.extend_from_slice(&chunk);
         }
-        Ok(Answered { status, headers, body })
+        Ok(HttpResponse { status, headers, body })
     }
 
     /// Reads the document at `url`.
-    ///
-    /// # Errors
-    /// As [`Outbound::ask`].
-    pub async fn get(&self, url: &str) -> Result<Answered, OutboundError> {
-        self.ask(Method::GET, url, HeaderMap::new(), Vec::new(), ANSWER_BYTES_MAX).await
+    pub async fn get(&self, url: &str) -> Result<HttpResponse, OutboundError> {
+        self.send(Method::GET, url, HeaderMap::new(), Vec::new(), ANSWER_BYTES_MAX).await
     }
 }
 

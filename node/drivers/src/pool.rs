@@ -20,9 +20,9 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use zeroize::Zeroizing;
 
-use self::batch::Together;
+use self::batch::Batcher;
 use crate::executor::{CHANGE_MAX, ChangeError, ExternalExecutor};
-use crate::login::{CONNECT_MAX, Login, LoginError, Verdict, at_first};
+use crate::login::{CONNECT_MAX, Login, LoginError, Verdict, log_in_at_first_host};
 use crate::session::Session;
 use crate::{mongodb, mysql, postgresql, rabbitmq, redis};
 
@@ -61,10 +61,10 @@ pub struct PooledExecutor {
 
 struct Pool {
     system: Arc<ExternalSystem>,
-    places: Semaphore,
+    permits: Semaphore,
     idle: Mutex<Vec<Idle>>,
     down: Mutex<Option<Down>>,
-    together: Together,
+    batcher: Batcher,
 }
 
 /// A system that could not be reached the last time.
@@ -110,9 +110,10 @@ impl ExternalExecutor for PooledExecutor {
     ) -> BoxFuture<'a, Result<Vec<ExternalUser>, String>> {
         Box::pin(async move {
             let pool = self.pool_of(question);
-            let told = tokio::time::timeout_at(deadline.min(Instant::now() + CHANGE_MAX), pool.users()).await;
-            let told = told.unwrap_or_else(|_| Err("it did not answer in time".to_owned()));
-            told.map_err(|message| question.without_secrets(&message))
+            let listed =
+                tokio::time::timeout_at(deadline.min(Instant::now() + CHANGE_MAX), pool.users()).await;
+            let listed = listed.unwrap_or_else(|_| Err("it did not answer in time".to_owned()));
+            listed.map_err(|message| question.without_secrets(&message))
         })
     }
 
@@ -124,13 +125,15 @@ impl ExternalExecutor for PooledExecutor {
         self.pools.lock().retain(|_, pool| {
             let mut idle = pool.idle.lock();
             idle.retain(|idle| idle.used.elapsed() < IDLE_MAX);
+            // A pool that a change still uses must stay, or a second one would exceed the limit of
+            // connections.
             !idle.is_empty() || Arc::strong_count(pool) > 1
         });
     }
 }
 
 impl PooledExecutor {
-    /// The change as the system is told it.
+    /// The change with its password hashed, where the system is sent a hash.
     async fn hashed<'a>(&self, change: &'a ExternalChange) -> Cow<'a, ExternalChange> {
         if change.unhashed.is_none() {
             return Cow::Borrowed(change);
@@ -139,8 +142,8 @@ impl PooledExecutor {
         Cow::Owned(run_blocking(|| change.clone().hashed()))
     }
 
-    /// The pool of a system as it is configured now: one with earlier settings is closed as soon as nobody uses it. A trial
-    /// only needs a place in whichever there is.
+    /// The pool for a system's current settings; one with earlier settings is closed once nobody uses it. A
+    /// trial login only needs a permit, so any pool of that system will do.
     fn pool_of(&self, change: &ExternalChange) -> Arc<Pool> {
         let (system, mut pools) = (&change.system, self.pools.lock());
         if let Some(pool) = pools.get(&system.id).filter(|pool| change.is_trial || pool.system == *system) {
@@ -148,10 +151,10 @@ impl PooledExecutor {
         }
         let pool = Arc::new(Pool {
             system: Arc::clone(system),
-            places: Semaphore::new(system.connections_max.max(1)),
+            permits: Semaphore::new(system.connections_max.max(1)),
             idle: Mutex::default(),
             down: Mutex::default(),
-            together: Together::default(),
+            batcher: Batcher::default(),
         });
         pools.insert(system.id.clone(), Arc::clone(&pool));
         pool
@@ -163,7 +166,7 @@ impl Pool {
         if change.is_trial {
             self.try_login(&change.system).await
         } else if change.shares_transactions {
-            self.change_together(change, deadline).await
+            self.change_in_batch(change, deadline).await
         } else {
             self.run(Task::of(change), deadline).await
         }
@@ -171,8 +174,8 @@ impl Pool {
 
     /// The connection is closed at once: it is one of those that the user may have.
     async fn try_login(&self, system: &ExternalSystem) -> Result<(), ChangeError> {
-        let _place =
-            self.places.acquire().await.map_err(|_| "its connections are being closed".to_owned())?;
+        let _permit =
+            self.permits.acquire().await.map_err(|_| "its connections are being closed".to_owned())?;
         match self.connect_in_time(system, Login::Trial).await {
             Ok(_) | Err(LoginError { verdict: Verdict::Accepted, .. }) => Ok(()),
             Err(error) => Err(ChangeError {
@@ -183,8 +186,8 @@ impl Pool {
     }
 
     async fn run(&self, task: Task<'_>, deadline: Instant) -> Result<(), ChangeError> {
-        let _place =
-            self.places.acquire().await.map_err(|_| "its connections are being closed".to_owned())?;
+        let _permit =
+            self.permits.acquire().await.map_err(|_| "its connections are being closed".to_owned())?;
         let idle = self.idle.lock().pop();
         let mut idle = match idle.filter(|idle| self.is_usable(idle)) {
             // Only a new login proves anything of the settings.
@@ -205,8 +208,8 @@ impl Pool {
     }
 
     async fn users(&self) -> Result<Vec<ExternalUser>, String> {
-        let _place =
-            self.places.acquire().await.map_err(|_| "its connections are being closed".to_owned())?;
+        let _permit =
+            self.permits.acquire().await.map_err(|_| "its connections are being closed".to_owned())?;
         let idle = self.idle.lock().pop().filter(|idle| self.is_usable(idle));
         let mut idle = match idle {
             Some(idle) => idle,
@@ -254,25 +257,25 @@ impl Pool {
 
 /// Logs in, within [`CONNECT_MAX`].
 async fn open(system: &ExternalSystem, login: Login) -> Result<Box<dyn Session>, LoginError> {
-    /// Of a system that has one address, or whose driver finds the right host by itself.
+    /// For a system that has one address, or whose driver finds the right host by itself.
     const ONE_HOST: &[()] = &[()];
     Ok(match system.protocol {
         Protocol::PostgreSql => Box::new(postgresql::PostgreSql::open(system, login).await?),
         Protocol::MySql => Box::new(mysql::MySql::open(system, login).await?),
         Protocol::Redis => Box::new(
-            at_first(system, login, ONE_HOST, None, |_, login| {
+            log_in_at_first_host(system, login, ONE_HOST, None, |_, login| {
                 Box::pin(redis::Redis::open(system, login.password(system)))
             })
             .await?,
         ),
         Protocol::MongoDb => Box::new(
-            at_first(system, login, ONE_HOST, None, |_, login| {
+            log_in_at_first_host(system, login, ONE_HOST, None, |_, login| {
                 Box::pin(mongodb::MongoDb::open(system, login))
             })
             .await?,
         ),
         Protocol::RabbitMq => Box::new(
-            at_first(system, login, ONE_HOST, None, |_, login| {
+            log_in_at_first_host(system, login, ONE_HOST, None, |_, login| {
                 Box::pin(rabbitmq::RabbitMq::open(system, login.password(system)))
             })
             .await?,
@@ -281,4 +284,4 @@ async fn open(system: &ExternalSystem, login: Login) -> Result<Box<dyn Session>,
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

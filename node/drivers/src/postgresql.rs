@@ -21,7 +21,7 @@ use self::channel::Channels;
 use self::settings::Settings;
 use crate::bounded::{Allowance, Bounded};
 use crate::executor::ChangeError;
-use crate::login::{Login, LoginError, Verdict, at_first};
+use crate::login::{Login, LoginError, Verdict, log_in_at_first_host};
 use crate::server_clock::ServerClock;
 use crate::session::Session;
 use crate::trust::client_config;
@@ -55,13 +55,13 @@ impl PostgreSql {
             tls.alpn_protocols = vec![ALPN.to_vec()];
         }
         let tls = Channels::new(tls);
-        let mut places = places(config)?;
+        let mut endpoints = endpoints(config)?;
         if config.get_load_balance_hosts() == LoadBalanceHosts::Random {
-            places.shuffle(&mut rand::rng());
+            endpoints.shuffle(&mut rand::rng());
         }
         let (limit, settings, tls) = (config.get_connect_timeout().copied(), &settings, &tls);
-        at_first(system, login, &places, limit, |place, login| {
-            Box::pin(Self::log_in(system, login, settings, tls, place))
+        log_in_at_first_host(system, login, &endpoints, limit, |endpoint, login| {
+            Box::pin(Self::log_in(system, login, settings, tls, endpoint))
         })
         .await
     }
@@ -71,7 +71,7 @@ impl PostgreSql {
         login: Login,
         settings: &Settings,
         tls: &Channels,
-        place: &Place,
+        endpoint: &Endpoint,
     ) -> Result<Self, LoginError> {
         let mut config = settings.config.clone();
         if let Some(password) = login.password(system) {
@@ -80,22 +80,23 @@ impl PostgreSql {
         if login == Login::Trial {
             config.user(&system.username);
         }
-        let connected = Bounded::connect((place.address.as_str(), place.port)).await;
+        let connected = Bounded::connect((endpoint.address.as_str(), endpoint.port)).await;
         let (stream, allowance) =
             connected.map_err(|error| format!("error connecting to server: {error}"))?;
-        let tls = tls.to(&place.name).map_err(|error| error.to_string())?;
+        let tls = tls.to(&endpoint.name).map_err(|error| error.to_string())?;
         let connected = config.connect_raw(stream, tls).await;
         let (client, connection) =
-            connected.map_err(|error| LoginError { message: told(&error), verdict: verdict(&error) })?;
+            connected.map_err(|error| LoginError { message: describe(&error), verdict: verdict(&error) })?;
         let connection = tokio::spawn(async move {
             if let Err(error) = connection.await {
-                tracing::debug!(error = %told(&error), "a connection to a database has ended");
+                tracing::debug!(error = %describe(&error), "a connection to a database has ended");
             }
         });
         let connection = AbortOnDropHandle::new(connection);
-        let clock = ServerClock::read(&ask(&client, "SELECT extract(epoch FROM clock_timestamp())").await?)?;
+        let clock =
+            ServerClock::read(&query_value(&client, "SELECT extract(epoch FROM clock_timestamp())").await?)?;
         if let Some(target) = settings.target
-            && ask(&client, target.question).await? != target.answer
+            && query_value(&client, target.question).await? != target.answer
         {
             return Err(target.complaint.into());
         }
@@ -132,11 +133,13 @@ impl PostgreSql {
             let Err(error) = self.client.batch_execute(&self.transaction(statements, deadline)).await else {
                 return Ok(Ok(()));
             };
-            let Some(code) = error.code().cloned() else { return Err(ChangeError::new(told(&error), true)) };
-            self.client.batch_execute("ROLLBACK").await.map_err(|_| told(&error))?;
+            let Some(code) = error.code().cloned() else {
+                return Err(ChangeError::new(describe(&error), true));
+            };
+            self.client.batch_execute("ROLLBACK").await.map_err(|_| describe(&error))?;
             let pause = Duration::from_millis(rand::random_range(CONFLICT_PAUSE_MS));
             if !is_conflict(&error) || Instant::now() + pause >= deadline {
-                return Ok(Err(Refusal { code, message: told(&error) }));
+                return Ok(Err(Refusal { code, message: describe(&error) }));
             }
             tokio::time::sleep(pause).await;
         }
@@ -179,8 +182,8 @@ impl Session for PostgreSql {
 
 /// A server that may be the one.
 #[derive(Debug, PartialEq, Eq)]
-struct Place {
-    /// As it is connected to.
+struct Endpoint {
+    /// The address to connect to.
     address: String,
     port: u16,
     /// As its certificate has it.
@@ -188,14 +191,14 @@ struct Place {
 }
 
 /// The servers that a URL names: by name, by address (`hostaddr`), or by both.
-fn places(config: &Config) -> Result<Vec<Place>, String> {
+fn endpoints(config: &Config) -> Result<Vec<Endpoint>, String> {
     let (hosts, addresses, ports) = (config.get_hosts(), config.get_hostaddrs(), config.get_ports());
     let count = hosts.len().max(addresses.len());
     let fits = |length: usize| length == 0 || length == count;
     if !fits(hosts.len()) || !fits(addresses.len()) || !(ports.len() == 1 || fits(ports.len())) {
         return Err("connection_url must have as many of host, hostaddr and port".to_owned());
     }
-    let place = |index: usize| {
+    let endpoint = |index: usize| {
         let address = addresses.get(index).map(ToString::to_string);
         let name = match hosts.get(index) {
             Some(Host::Tcp(name)) => name.clone(),
@@ -205,14 +208,14 @@ fn places(config: &Config) -> Result<Vec<Place>, String> {
             None => address.clone().unwrap_or_default(),
         };
         let port = ports.get(index).or(ports.first()).copied().unwrap_or(PORT);
-        Ok(Place { address: address.unwrap_or_else(|| name.clone()), port, name })
+        Ok(Endpoint { address: address.unwrap_or_else(|| name.clone()), port, name })
     };
-    (0..count).map(place).collect()
+    (0..count).map(endpoint).collect()
 }
 
 /// The rows of the answer; a null is empty.
 async fn rows(client: &Client, question: &str) -> Result<Vec<Vec<String>>, String> {
-    let answer = client.simple_query(question).await.map_err(|error| told(&error))?;
+    let answer = client.simple_query(question).await.map_err(|error| describe(&error))?;
     let values = |message: &SimpleQueryMessage| match message {
         SimpleQueryMessage::Row(row) => {
             Some((0..row.len()).map(|column| row.get(column).unwrap_or_default().to_owned()).collect())
@@ -223,7 +226,7 @@ async fn rows(client: &Client, question: &str) -> Result<Vec<Vec<String>>, Strin
 }
 
 /// The first value of the answer; empty: there is none.
-async fn ask(client: &Client, question: &str) -> Result<String, String> {
+async fn query_value(client: &Client, question: &str) -> Result<String, String> {
     Ok(rows(client, question).await?.into_iter().flatten().next().unwrap_or_default())
 }
 
@@ -254,19 +257,19 @@ fn verdict(error: &Error) -> Verdict {
     }
 }
 
-/// The error with its cause; of one that the server tells, what that says.
-fn told(error: &Error) -> String {
+/// The error's text with its causes, or the server's own message.
+fn describe(error: &Error) -> String {
     if let Some(error) = error.as_db_error() {
         let detail = error.detail().map(|detail| format!(" ({detail})")).unwrap_or_default();
         return format!("{}: {}{detail}", error.severity(), error.message());
     }
-    let mut told = error.to_string();
+    let mut text = error.to_string();
     let mut cause = std::error::Error::source(error);
     while let Some(inner) = cause {
-        told.push_str(&format!(": {inner}"));
+        text.push_str(&format!(": {inner}"));
         cause = inner.source();
     }
-    told
+    text
 }
 
 #[cfg(test)]
@@ -275,19 +278,19 @@ mod tests {
 
     #[test]
     fn servers_are_named_by_name_or_address() {
-        let found = |url: &str| places(&url.parse().unwrap());
-        let place = |address: &str, port, name: &str| Place {
+        let found = |url: &str| endpoints(&url.parse().unwrap());
+        let endpoint = |address: &str, port, name: &str| Endpoint {
             address: address.to_owned(),
             port,
             name: name.to_owned(),
         };
-        assert_eq!(found("postgresql://u@h/d"), Ok(vec![place("h", 5_432, "h")]));
-        assert_eq!(found("postgresql://u@[::1]:1/d"), Ok(vec![place("::1", 1, "::1")]));
+        assert_eq!(found("postgresql://u@h/d"), Ok(vec![endpoint("h", 5_432, "h")]));
+        assert_eq!(found("postgresql://u@[::1]:1/d"), Ok(vec![endpoint("::1", 1, "::1")]));
         assert_eq!(
             found("host=a,b hostaddr=10.0.0.1,10.0.0.2 port=1,2"),
-            Ok(vec![place("10.0.0.1", 1, "a"), place("10.0.0.2", 2, "b")])
+            Ok(vec![endpoint("10.0.0.1", 1, "a"), endpoint("10.0.0.2", 2, "b")])
         );
-        assert_eq!(found("hostaddr=10.0.0.1 port=7"), Ok(vec![place("10.0.0.1", 7, "10.0.0.1")]));
+        assert_eq!(found("hostaddr=10.0.0.1 port=7"), Ok(vec![endpoint("10.0.0.1", 7, "10.0.0.1")]));
         for wrong in ["host=a,b hostaddr=10.0.0.1", "host=a,b,c port=1,2", "host=/run/postgresql"] {
             assert!(found(wrong).is_err(), "{wrong}");
         }

@@ -13,12 +13,12 @@ use zeroize::Zeroizing;
 
 use crate::executor::{CHANGE_MAX, ChangeError};
 use crate::login::{LoginError, Verdict};
-use crate::outbound::{Answered, Outbound, Settings, Trust};
+use crate::outbound::{HttpResponse, Outbound, Settings, Trust};
 use crate::session::Session;
 
 /// Bytes of an answer at most. None that is asked for is long.
 const ANSWER_BYTES_MAX: usize = 64 * 1024;
-/// What a user needs to create others.
+/// The tag that a user needs to create others.
 const ADMINISTRATOR: &str = "administrator";
 
 pub struct RabbitMq {
@@ -42,13 +42,13 @@ impl RabbitMq {
             headers: headers(&system.username, password.unwrap_or(&system.password)),
             is_open: true,
         };
-        let answered = session.ask(Method::GET, "whoami", "").await?;
-        if !answered.is_success() {
+        let response = session.send(Method::GET, "whoami", "").await?;
+        if !response.is_success() {
             let verdict =
-                if answered.status == StatusCode::UNAUTHORIZED { Verdict::Refused } else { Verdict::Unknown };
-            return Err(LoginError { message: refusal(&answered), verdict });
+                if response.status == StatusCode::UNAUTHORIZED { Verdict::Refused } else { Verdict::Unknown };
+            return Err(LoginError { message: refusal(&response), verdict });
         }
-        let user: Value = serde_json::from_slice(&answered.body)
+        let user: Value = serde_json::from_slice(&response.body)
             .map_err(|_| "connection_uri leads to something else than a management API")?;
         if !is_administrator(&user) {
             return Err(format!("the user must have the tag {ADMINISTRATOR}").into());
@@ -56,26 +56,31 @@ impl RabbitMq {
         Ok(session)
     }
 
-    async fn ask(&self, method: Method, path: &str, body: &str) -> Result<Answered, String> {
+    async fn send(&self, method: Method, path: &str, body: &str) -> Result<HttpResponse, String> {
         let url = format!("{}{path}", self.api);
-        let asked =
-            self.outbound.ask(method, &url, self.headers.clone(), body.as_bytes().to_vec(), ANSWER_BYTES_MAX);
-        asked.await.map_err(|error| error.to_string())
+        let sending = self.outbound.send(
+            method,
+            &url,
+            self.headers.clone(),
+            body.as_bytes().to_vec(),
+            ANSWER_BYTES_MAX,
+        );
+        sending.await.map_err(|error| error.to_string())
     }
 
-    async fn carry_out(&self, statement: &str) -> Result<(), ChangeError> {
+    async fn execute_request(&self, statement: &str) -> Result<(), ChangeError> {
         let (method, rest) = statement.split_once(' ').ok_or("a request has no path")?;
         let (path, body) = rest.split_once(' ').unwrap_or((rest, ""));
         let method = Method::from_bytes(method.as_bytes()).map_err(|error| error.to_string())?;
-        let answered =
-            self.ask(method.clone(), path, body).await.map_err(|message| ChangeError::new(message, true))?;
-        let was_gone = method == Method::DELETE && answered.status == StatusCode::NOT_FOUND;
-        if answered.is_success() || was_gone {
+        let response =
+            self.send(method.clone(), path, body).await.map_err(|message| ChangeError::new(message, true))?;
+        let was_gone = method == Method::DELETE && response.status == StatusCode::NOT_FOUND;
+        if response.is_success() || was_gone {
             return Ok(());
         }
         // A proxy before the broker may have given up.
-        let message = format!("{method} {path}: {}", refusal(&answered));
-        Err(ChangeError::new(message, answered.status >= 500))
+        let message = format!("{method} {path}: {}", refusal(&response));
+        Err(ChangeError::new(message, response.status >= 500))
     }
 }
 
@@ -98,15 +103,15 @@ fn is_administrator(user: &Value) -> bool {
 }
 
 /// Why a request was refused: the broker's own words, if it has any.
-fn refusal(answered: &Answered) -> String {
-    let told: Value = serde_json::from_slice(&answered.body).unwrap_or_default();
+fn refusal(response: &HttpResponse) -> String {
+    let body: Value = serde_json::from_slice(&response.body).unwrap_or_default();
     // Some reasons are Erlang terms, whose first part names them.
-    let reason = told["reason"].as_str().or_else(|| told["reason"][0].as_str());
-    match reason.or_else(|| told["error"].as_str()) {
+    let reason = body["reason"].as_str().or_else(|| body["reason"][0].as_str());
+    match reason.or_else(|| body["error"].as_str()) {
         // Brokers since 4 say no more of a wrong password.
-        Some("Not_Authorized") => format!("Login failed (status {})", answered.status),
-        Some(reason) => format!("{reason} (status {})", answered.status),
-        None => format!("status {}", answered.status),
+        Some("Not_Authorized") => format!("Login failed (status {})", response.status),
+        Some(reason) => format!("{reason} (status {})", response.status),
+        None => format!("status {}", response.status),
     }
 }
 
@@ -125,7 +130,7 @@ impl Session for RabbitMq {
                 if Instant::now() >= deadline {
                     return Err("there was no time left for it".into());
                 }
-                if let Err(error) = self.carry_out(statement).await {
+                if let Err(error) = self.execute_request(statement).await {
                     self.is_open = false;
                     return Err(error);
                 }
@@ -156,8 +161,8 @@ mod tests {
             (r#"{"error":"not_authorized","reason":"Not_Authorized"}"#, "Login failed (status 400)"),
             ("<html>", "status 400"),
         ] {
-            let answered = Answered { status: 400, headers: HeaderMap::new(), body: body.into() };
-            assert_eq!(refusal(&answered), expect);
+            let response = HttpResponse { status: 400, headers: HeaderMap::new(), body: body.into() };
+            assert_eq!(refusal(&response), expect);
         }
     }
 

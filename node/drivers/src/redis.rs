@@ -66,7 +66,8 @@ impl Redis {
         answer
     }
 
-    /// One that hangs would make a change later, when nobody waits for it. A refusal is an answer, too.
+    /// Sent before a change: a server that hangs would else make the change later, when nobody waits for it.
+    /// A refusal counts as an answer.
     async fn ping(&mut self) -> Result<(), ChangeError> {
         match self.send(&["PING"]).await {
             Err(error) if error.code().is_none() => Err(error.to_string().into()),
@@ -202,8 +203,8 @@ impl Session for Redis {
     fn users(&mut self) -> BoxFuture<'_, Result<Vec<ExternalUser>, String>> {
         self.allowance.renew();
         Box::pin(async move {
-            let told = redis::cmd("ACL").arg("USERS").query_async(&mut self.connection).await;
-            let names: Vec<String> = told.map_err(|error| error.to_string())?;
+            let listed = redis::cmd("ACL").arg("USERS").query_async(&mut self.connection).await;
+            let names: Vec<String> = listed.map_err(|error| error.to_string())?;
             let user = |name| ExternalUser { name, place: String::new() };
             Ok(names.into_iter().take(USERS_MAX + 1).map(user).collect())
         })

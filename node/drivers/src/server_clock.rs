@@ -5,20 +5,20 @@ use tokio::time::Instant;
 
 pub struct ServerClock {
     /// Unix seconds.
-    told: f64,
+    unix_s: f64,
     read: Instant,
 }
 
 impl ServerClock {
     /// # Errors
-    /// An error message: the server did not tell its time.
-    pub fn read(told: &str) -> Result<Self, String> {
-        let told = told.parse().map_err(|_| "the server does not tell its time".to_owned())?;
-        Ok(Self { told, read: Instant::now() })
+    /// The server's answer is no number.
+    pub fn read(unix_s: &str) -> Result<Self, String> {
+        let unix_s = unix_s.parse().map_err(|_| "the server does not tell its time".to_owned())?;
+        Ok(Self { unix_s, read: Instant::now() })
     }
 
     /// A later moment by this clock, in Unix seconds.
     pub fn at(&self, moment: Instant) -> f64 {
-        self.told + moment.saturating_duration_since(self.read).as_secs_f64()
+        self.unix_s + moment.saturating_duration_since(self.read).as_secs_f64()
     }
 }

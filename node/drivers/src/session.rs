@@ -29,7 +29,7 @@ pub trait Session: Send {
         self.run(statements, deadline)
     }
 
-    /// That there is no such user is an error.
+    /// Fails if there is no such user.
     fn set_password<'a>(
         &'a mut self,
         _new: &'a NewPassword,

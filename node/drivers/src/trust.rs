@@ -19,7 +19,7 @@ pub enum Check {
     Nothing,
     /// The certificate comes from an authority that is trusted.
     Authority,
-    /// And it is for the name that was connected to.
+    /// As `Authority`, and the certificate is for the name that was connected to.
     Name,
 }
 

@@ -61,9 +61,9 @@ struct Host {
 }
 
 /// Where a host is.
-struct Found {
+struct Resolution {
     addresses: Vec<IpAddr>,
-    /// They are old; this will tell the new ones.
+    /// Set if `addresses` are old: the running lookup.
     newer: Option<Lookup>,
 }
 
@@ -94,7 +94,7 @@ impl Names {
         }
     }
 
-    /// Connects to `authority` ("host:port"), at the first of its addresses where `greet` succeeds. Each address has `limit`
+    /// Connects to `authority` ("host:port"), at the first of its addresses where `handshake` succeeds. Each address has `limit`
     /// for that.
     ///
     /// # Errors
@@ -103,31 +103,31 @@ impl Names {
         &self,
         authority: &str,
         limit: Duration,
-        greet: impl Fn(TcpStream) -> F,
+        handshake: impl Fn(TcpStream) -> F,
     ) -> io::Result<T>
     where
         F: Future<Output = io::Result<T>>,
     {
         let (host, port) = host_and_port(authority)?;
-        let Found { addresses, newer } = self.find(host).await?;
-        let newer = told_beside(addresses.clone(), newer);
-        let greet = &greet;
+        let Resolution { addresses, newer } = self.find(host).await?;
+        let newer = later_addresses(addresses.clone(), newer);
+        let handshake = &handshake;
         let attempt = |address| async move {
-            let greeted = async {
-                let stream = again_while_silent(|| TcpStream::connect((address, port))).await?;
+            let established = async {
+                let stream = retry_while_silent(|| TcpStream::connect((address, port))).await?;
                 stream.set_nodelay(true)?;
-                greet(stream).await
+                handshake(stream).await
             };
-            let greeted = timeout(limit, greeted).await;
+            let established = timeout(limit, established).await;
             let silent =
                 || io::Error::new(io::ErrorKind::TimedOut, format!("no connection within {limit:?}"));
-            Ok((address, greeted.map_err(|_| silent())??))
+            Ok((address, established.map_err(|_| silent())??))
         };
-        let (address, greeted) = side_by_side(stream::iter(addresses).chain(newer), attempt).await?;
+        let (address, established) = race_addresses(stream::iter(addresses).chain(newer), attempt).await?;
         if let Some(state) = self.hosts.lock().get_mut(host) {
             state.reached = Some(address);
         }
-        Ok(greeted)
+        Ok(established)
     }
 
     /// Whether the system where `authority` was reached last says within `limit` that no process listens there. Looks up no name.
@@ -146,7 +146,7 @@ impl Names {
     pub async fn first(&self, authority: &str) -> io::Result<SocketAddr> {
         let (host, port) = host_and_port(authority)?;
         let found = self.find(host).await?;
-        found.addresses.first().map(|address| (*address, port).into()).ok_or_else(nowhere)
+        found.addresses.first().map(|address| (*address, port).into()).ok_or_else(no_address)
     }
 
     /// All addresses of `host`, for callers that connect by themselves.
@@ -155,28 +155,28 @@ impl Names {
     }
 
     /// Where `host` is, by the newest answer; by an older one if that is not there in a moment.
-    async fn find(&self, host: &str) -> io::Result<Found> {
+    async fn find(&self, host: &str) -> io::Result<Resolution> {
         if let Ok(address) = host.parse() {
-            return Ok(Found { addresses: vec![address], newer: None });
+            return Ok(Resolution { addresses: vec![address], newer: None });
         }
         let (known, lookup) = self.look_up(host);
-        let Some(lookup) = lookup else { return Ok(Found { addresses: known, newer: None }) };
+        let Some(lookup) = lookup else { return Ok(Resolution { addresses: known, newer: None }) };
         let patience = if known.is_empty() { LOOKUP_TIMEOUT } else { LOOKUP_PATIENCE };
         match timeout(patience, lookup.clone()).await {
-            Ok(Ok(addresses)) => Ok(Found { addresses, newer: None }),
+            Ok(Ok(addresses)) => Ok(Resolution { addresses, newer: None }),
             Ok(Err(error)) if known.is_empty() => Err(io::Error::new(error.kind(), error)),
-            Ok(Err(_)) => Ok(Found { addresses: known, newer: None }),
+            Ok(Err(_)) => Ok(Resolution { addresses: known, newer: None }),
             Err(_) if known.is_empty() => {
                 let silent =
                     format!("no name server returned the address of {host} within {LOOKUP_TIMEOUT:?}");
                 Err(io::Error::new(io::ErrorKind::TimedOut, silent))
             }
-            Err(_) => Ok(Found { addresses: known, newer: Some(lookup) }),
+            Err(_) => Ok(Resolution { addresses: known, newer: Some(lookup) }),
         }
     }
 
-    /// The known addresses of `host`, and the lookup that will tell more, unless that was told just now. There is one
-    /// lookup of a name at a time, and it goes on when no caller waits for it any more.
+    /// The known addresses of `host`, and a lookup unless they are fresh. There is one lookup of a name at a
+    /// time, and it goes on when no caller waits for it any more.
     fn look_up(&self, host: &str) -> (Vec<IpAddr>, Option<Lookup>) {
         let mut hosts = self.hosts.lock();
         if hosts.len() >= HOSTS_MAX && !hosts.contains_key(host) {
@@ -193,20 +193,21 @@ impl Names {
 
     /// On a thread of its own: nothing ends a lookup before its time, and a runtime would wait for it.
     fn begin(&self, host: &str) -> Lookup {
-        let (tell, told) = oneshot::channel();
+        let (sender, result) = oneshot::channel();
         let (names, name) = (self.clone(), host.to_owned());
         let thread = std::thread::Builder::new().name("names".to_owned()).spawn(move || {
             let answer = (names.resolver)(&name);
-            let answer = answer.and_then(|found| if found.is_empty() { Err(nowhere()) } else { Ok(found) });
+            let answer =
+                answer.and_then(|found| if found.is_empty() { Err(no_address()) } else { Ok(found) });
             // No caller may wait any more.
-            let _given_up = tell.send(names.note(&name, answer));
+            let _given_up = sender.send(names.note(&name, answer));
         });
         let no_thread = thread.err().map(|error| error.to_string());
         let (names, name) = (self.clone(), host.to_owned());
         let lookup = async move {
-            match told.await {
+            match result.await {
                 Ok(answer) => answer,
-                // Noted as well, so that the next one looks it up anew.
+                // Recorded too, so that the next caller starts a new lookup.
                 Err(_) => names.note(&name, Err(io::Error::other(no_thread.unwrap_or_default()))),
             }
         };
@@ -220,7 +221,7 @@ impl Names {
         let was_failing = std::mem::replace(&mut state.failing, answer.is_err());
         match answer {
             Ok(addresses) => {
-                state.addresses = by_turns(&addresses);
+                state.addresses = interleave_families(&addresses);
                 state.answered_at = Some(Instant::now());
                 if was_failing {
                     tracing::info!(host, "the host name can be resolved again");
@@ -254,7 +255,7 @@ impl Host {
     }
 }
 
-fn nowhere() -> io::Error {
+fn no_address() -> io::Error {
     io::Error::new(io::ErrorKind::NotFound, "the name has no address")
 }
 
@@ -271,19 +272,19 @@ pub fn without_brackets(host: &str) -> &str {
 }
 
 /// The addresses that a lookup under way will find beside the `known` ones.
-fn told_beside(known: Vec<IpAddr>, lookup: Option<Lookup>) -> BoxStream<'static, IpAddr> {
+fn later_addresses(known: Vec<IpAddr>, lookup: Option<Lookup>) -> BoxStream<'static, IpAddr> {
     let addresses = async move {
         let Some(lookup) = lookup else { return Vec::new() };
-        let mut told = timeout(LOOKUP_TIMEOUT, lookup).await.ok().and_then(Result::ok).unwrap_or_default();
-        told.retain(|address| !known.contains(address));
-        told
+        let mut result = timeout(LOOKUP_TIMEOUT, lookup).await.ok().and_then(Result::ok).unwrap_or_default();
+        result.retain(|address| !known.contains(address));
+        result
     };
     stream::once(addresses).flat_map(stream::iter).boxed()
 }
 
 /// IPv4 and IPv6 addresses alternate, so that a family without connectivity costs only one attempt (RFC 8305,
 /// 4).
-fn by_turns(addresses: &[IpAddr]) -> Vec<IpAddr> {
+fn interleave_families(addresses: &[IpAddr]) -> Vec<IpAddr> {
     let Some(first) = addresses.first() else { return Vec::new() };
     let (same, other): (Vec<IpAddr>, Vec<IpAddr>) =
         addresses.iter().partition(|address| address.is_ipv4() == first.is_ipv4());
@@ -292,7 +293,7 @@ fn by_turns(addresses: &[IpAddr]) -> Vec<IpAddr> {
 }
 
 /// The result of the first address to succeed. The next one is tried as soon as one failed, or all have been silent for a while.
-async fn side_by_side<T, F>(
+async fn race_addresses<T, F>(
     addresses: impl Stream<Item = IpAddr>,
     attempt: impl Fn(IpAddr) -> F,
 ) -> io::Result<T>
@@ -301,7 +302,7 @@ where
 {
     let mut addresses = pin!(addresses);
     let mut attempts = FuturesUnordered::new();
-    let mut failure = nowhere();
+    let mut failure = no_address();
     let (mut delay, mut all_begun) = (Duration::ZERO, false);
     loop {
         let next = async {
@@ -331,7 +332,7 @@ where
 
 /// The result of the first attempt to be answered. Another is begun whenever all have been silent for a while; a
 /// network that is merely slow answers an earlier one.
-async fn again_while_silent<T, F>(mut attempt: impl FnMut() -> F) -> io::Result<T>
+async fn retry_while_silent<T, F>(mut attempt: impl FnMut() -> F) -> io::Result<T>
 where
     F: Future<Output = io::Result<T>>,
 {

@@ -14,7 +14,7 @@ use conclave_proto::peer::Act;
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use parking_lot::Mutex;
 
-/// Parts that are locked apart, so that threads seldom wait for each other.
+/// Shards with a lock each, so that threads seldom wait for each other.
 const PARTS: usize = 16;
 /// Clients in one part. Those that come after them are not counted.
 const CLIENTS_MAX: usize = 1_024;
@@ -22,14 +22,14 @@ const CLIENTS_MAX: usize = 1_024;
 const PATHS_MAX: usize = 256;
 const PATHS_OF_PART_MAX: usize = 4_096;
 const NETWORKS_MAX: usize = 16;
-/// Refused requests that are told by their paths.
+/// Refused requests whose paths are reported.
 const REFUSED_MAX: usize = 4;
 /// Longer paths are cut: they are examples, and a client can make up any.
 const PATH_BYTES_MAX: usize = 1_024;
 
 /// The kind of a request, as far as alerts are concerned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Deed {
+pub enum RequestKind {
     Read { is_stale: bool },
     Refused,
     AuditChanged,
@@ -43,7 +43,7 @@ pub enum Sender<'a> {
         resolved: Option<&'a Arc<ResolvedEntity>>,
         expires_at_ms: u64,
     },
-    /// By the accessor that its token would have; empty: it has shown none.
+    /// Identified by the accessor that its token would have; empty if it sent no token.
     Unknown {
         accessor: String,
     },
@@ -54,12 +54,12 @@ pub struct Observed<'a> {
     pub from: Option<IpAddr>,
     pub path: &'a str,
     pub request_id: &'a str,
-    pub deed: Deed,
+    pub request_kind: RequestKind,
 }
 
-/// What one client did since the last time that it was asked for.
+/// The requests of one client since the counters were last taken.
 #[derive(Default)]
-pub struct Deeds {
+pub struct ClientActivity {
     /// `None`: it has no valid token.
     pub token: Option<Arc<TokenEntry>>,
     pub resolved: Option<Arc<ResolvedEntity>>,
@@ -91,7 +91,7 @@ pub struct Activities {
 
 #[derive(Default)]
 struct Part {
-    clients: HashMap<u64, Deeds>,
+    clients: HashMap<u64, ClientActivity>,
     paths: usize,
 }
 
@@ -116,25 +116,25 @@ impl Activities {
         if clients.len() >= CLIENTS_MAX && !clients.contains_key(&key) {
             return;
         }
-        let deeds = clients.entry(key).or_insert_with(|| Deeds::of(observed));
-        deeds.requests += 1;
+        let client_activity = clients.entry(key).or_insert_with(|| ClientActivity::of(observed));
+        client_activity.requests += 1;
         if let Some(network) = network
-            && deeds.networks.len() < NETWORKS_MAX
-            && !deeds.networks.contains(&network)
+            && client_activity.networks.len() < NETWORKS_MAX
+            && !client_activity.networks.contains(&network)
         {
-            deeds.networks.push(network);
+            client_activity.networks.push(network);
         }
-        deeds.add(observed, &self.hasher, paths);
+        client_activity.add(observed, &self.hasher, paths);
     }
 
     /// All that was counted since the last time.
-    pub fn take(&self) -> Vec<Deeds> {
+    pub fn take(&self) -> Vec<ClientActivity> {
         let taken = self.parts.iter().map(|part| std::mem::take(&mut *part.lock()));
         taken.flat_map(|part| part.clients.into_values()).collect()
     }
 }
 
-impl Deeds {
+impl ClientActivity {
     fn of(observed: &Observed<'_>) -> Self {
         let request_id = observed.request_id.to_owned();
         match &observed.sender {
@@ -153,9 +153,9 @@ impl Deeds {
     }
 
     fn add(&mut self, observed: &Observed<'_>, hasher: &RandomState, paths: &mut usize) {
-        match observed.deed {
-            Deed::Other => {}
-            Deed::Read { is_stale } => {
+        match observed.request_kind {
+            RequestKind::Other => {}
+            RequestKind::Read { is_stale } => {
                 let hash = hasher.hash_one(observed.path);
                 let reads = match self.reads.get_mut(&hash) {
                     Some(reads) => reads,
@@ -169,13 +169,13 @@ impl Deeds {
                 reads.count += 1;
                 reads.stale += u64::from(is_stale);
             }
-            Deed::Refused => {
+            RequestKind::Refused => {
                 self.refusals += 1;
                 if self.refused.len() < REFUSED_MAX {
                     self.refused.push(observed.act());
                 }
             }
-            Deed::AuditChanged => {
+            RequestKind::AuditChanged => {
                 if self.audit_changes.len() < REFUSED_MAX {
                     self.audit_changes.push(observed.act());
                 }
@@ -204,10 +204,16 @@ fn network_of(address: IpAddr) -> IpNet {
 mod tests {
     use super::*;
 
-    fn count(activities: &Activities, entry: &Arc<TokenEntry>, from: &str, path: &str, deed: Deed) {
+    fn count(
+        activities: &Activities,
+        entry: &Arc<TokenEntry>,
+        from: &str,
+        path: &str,
+        request_kind: RequestKind,
+    ) {
         let sender = Sender::Known { entry, resolved: None, expires_at_ms: 0 };
         let from = Some(from.parse().unwrap());
-        activities.count(&Observed { sender, from, path, request_id: "r", deed });
+        activities.count(&Observed { sender, from, path, request_id: "r", request_kind });
     }
 
     #[test]
@@ -215,9 +221,9 @@ mod tests {
         let activities = Activities::default();
         let entries = ["a", "b"].map(|name| Arc::new(TokenEntry::new(name.to_owned(), Vec::new(), "p", 0)));
         for _ in 0..3 {
-            count(&activities, &entries[0], "10.0.0.1", "s/x", Deed::Read { is_stale: false });
-            count(&activities, &entries[0], "10.0.0.9", "s/y", Deed::Read { is_stale: true });
-            count(&activities, &entries[1], "::ffff:10.0.0.7", "s/x", Deed::Refused);
+            count(&activities, &entries[0], "10.0.0.1", "s/x", RequestKind::Read { is_stale: false });
+            count(&activities, &entries[0], "10.0.0.9", "s/y", RequestKind::Read { is_stale: true });
+            count(&activities, &entries[1], "::ffff:10.0.0.7", "s/x", RequestKind::Refused);
         }
         let mut taken = activities.take();
         taken.sort_by(|one, other| one.accessor.cmp(&other.accessor));
@@ -242,15 +248,21 @@ mod tests {
                 &entry,
                 &format!("10.{}.0.1", number % 250),
                 &path,
-                Deed::Read { is_stale: false },
+                RequestKind::Read { is_stale: false },
             );
-            count(&activities, &entry, "::1", &path, Deed::Refused);
+            count(&activities, &entry, "::1", &path, RequestKind::Refused);
         }
         let taken = activities.take();
-        let deeds = &taken[0];
-        assert_eq!(deeds.reads.values().map(|reads| reads.count).sum::<u64>(), 10 * PATHS_MAX as u64);
-        assert_eq!(deeds.reads.len(), PATHS_MAX + 1);
-        assert!(deeds.reads.values().all(|reads| reads.first.path.len() <= PATH_BYTES_MAX));
-        assert_eq!((deeds.networks.len(), deeds.refused.len()), (NETWORKS_MAX, REFUSED_MAX));
+        let client_activity = &taken[0];
+        assert_eq!(
+            client_activity.reads.values().map(|reads| reads.count).sum::<u64>(),
+            10 * PATHS_MAX as u64
+        );
+        assert_eq!(client_activity.reads.len(), PATHS_MAX + 1);
+        assert!(client_activity.reads.values().all(|reads| reads.first.path.len() <= PATH_BYTES_MAX));
+        assert_eq!(
+            (client_activity.networks.len(), client_activity.refused.len()),
+            (NETWORKS_MAX, REFUSED_MAX)
+        );
     }
 }

@@ -120,9 +120,9 @@ impl Device {
         self.enqueue(records, false)
     }
 
-    /// As [`Device::offer`], for the only required device: if it hangs, no request could be answered anyway. Then a thread that
-    /// answers requests may write in place, if the write only fills the page cache of the disk that the node cannot do without,
-    /// and another thread is left to tell clients of a hang.
+    /// As [`Device::offer`], for the only required device: if that hangs, no request can be answered anyway.
+    /// So a request thread may write in place, provided that the write only fills the page cache of the data
+    /// disk, and that another thread is left to time requests out.
     pub fn offer_as_only(&self, records: Records) -> Option<oneshot::Receiver<bool>> {
         self.enqueue(records, self.may_write_in_place)
     }
@@ -131,7 +131,7 @@ impl Device {
         let size = records.size();
         let records = records.shortened(self.record_bytes_max);
         if records.size() < size && !self.state.has_shortened.swap(true, Ordering::Relaxed) {
-            self.tell_shortened();
+            self.warn_of_shortening();
         }
         let count = records.iter().count() as u64;
         let is_awaited = self.required && !self.queue.is_stuck_for(self.limit);
@@ -144,7 +144,7 @@ impl Device {
         waits.filter(|_| has_room)
     }
 
-    fn tell_shortened(&self) {
+    fn warn_of_shortening(&self) {
         let (device, record_bytes_max) = (&*self.name, self.record_bytes_max);
         tracing::warn!(
             device,

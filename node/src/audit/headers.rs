@@ -7,14 +7,14 @@ use super::Devices;
 
 impl Devices {
     /// The headers that operators have configured. Costs nothing if there are none.
-    pub fn headers_told<'a>(&'a self, sent: &HeaderMap) -> Vec<ToldHeader<'a>> {
-        let of = |(name, telling): (&'a String, _)| {
-            let values = sent.get_all(name).iter();
+    pub fn recorded_headers<'a>(&'a self, request_headers: &HeaderMap) -> Vec<ToldHeader<'a>> {
+        let of = |(name, settings): (&'a String, _)| {
+            let values = request_headers.get_all(name).iter();
             let values: Vec<_> =
                 values.map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned()).collect();
-            (!values.is_empty()).then_some((name, telling, values))
+            (!values.is_empty()).then_some((name, settings, values))
         };
-        let told = self.headers.iter().filter_map(of);
-        told.map(|(name, telling, values)| ToldHeader { name, hmac: telling.hmac, values }).collect()
+        let recorded = self.headers.iter().filter_map(of);
+        recorded.map(|(name, settings, values)| ToldHeader { name, hmac: settings.hmac, values }).collect()
     }
 }

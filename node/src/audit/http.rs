@@ -51,14 +51,14 @@ impl HttpSink {
 impl Sink for HttpSink {
     fn write(&mut self, lines: &[u8]) -> io::Result<()> {
         let headers = self.headers.clone();
-        let asked = self.outbound.ask(Method::POST, &self.url, headers, lines.to_vec(), ANSWER_BYTES_MAX);
-        let answered = self.runtime.block_on(asked)?;
-        if answered.is_success() {
+        let asked = self.outbound.send(Method::POST, &self.url, headers, lines.to_vec(), ANSWER_BYTES_MAX);
+        let response = self.runtime.block_on(asked)?;
+        if response.is_success() {
             return Ok(());
         }
-        let is_refusal = REFUSALS.contains(&answered.status);
+        let is_refusal = REFUSALS.contains(&response.status);
         let kind = if is_refusal { io::ErrorKind::InvalidInput } else { io::ErrorKind::Other };
-        Err(io::Error::new(kind, format!("it answered with status {}", answered.status)))
+        Err(io::Error::new(kind, format!("it answered with status {}", response.status)))
     }
 
     fn may_take_later(&mut self, error: &io::Error) -> bool {

@@ -33,18 +33,18 @@ use arc_swap::ArcSwapOption;
 use conclave_core::audit::{Asked, DeviceTable, Enabled, Salt, Standing, ToldHeaders, operation_name};
 use conclave_core::crypto::Barrier;
 use conclave_core::plan::Operation;
+use conclave_runtime::clock::wall_clock_ns;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-pub use activity::{Activities, Deed, Deeds, Observed, Reads, Sender};
-use conclave_runtime::clock::wall_clock_ns;
+pub use activity::{Activities, ClientActivity, Observed, Reads, RequestKind, Sender};
 use device::Device;
-
-use crate::config::audit::{DeviceSettings, Settings, SettingsError, check_device};
 pub use idle::before_sleep;
 pub use records::Records;
+
+use crate::config::audit::{DeviceSettings, Settings, SettingsError, check_device};
 
 /// Why the audit log cannot be opened.
 #[derive(Debug, thiserror::Error)]
@@ -70,7 +70,7 @@ pub struct AuditLog {
     /// Revision of the device table that they were opened from.
     revision: AtomicU64,
     /// The index of the Raft log up to which the state has no newer table.
-    looked_at: AtomicU64,
+    checked_at: AtomicU64,
     /// `None`: there is no device.
     devices: ArcSwapOption<Devices>,
 }
@@ -112,7 +112,7 @@ impl AuditLog {
             configured,
             enabled: Mutex::default(),
             revision: AtomicU64::new(0),
-            looked_at: AtomicU64::new(0),
+            checked_at: AtomicU64::new(0),
             devices: ArcSwapOption::empty(),
         };
         audit_log.assemble(&[], false, ToldHeaders::new());
@@ -125,12 +125,12 @@ impl AuditLog {
     }
 
     /// Whether the state at this index of the log has no newer table than the one that was adopted.
-    pub fn has_looked_at(&self, index: u64) -> bool {
-        self.looked_at.load(Ordering::Acquire) == index
+    pub fn is_checked_at(&self, index: u64) -> bool {
+        self.checked_at.load(Ordering::Acquire) == index
     }
 
-    pub fn look_at(&self, index: u64) {
-        self.looked_at.store(index, Ordering::Release);
+    pub fn set_checked_at(&self, index: u64) {
+        self.checked_at.store(index, Ordering::Release);
     }
 
     /// The revision of the table that was adopted.
@@ -266,7 +266,7 @@ impl AuditLog {
         self.each(Device::reopen);
     }
 
-    /// The head of each device's audit log: to be noted elsewhere, so that a log that was written anew or cut is found.
+    /// The head of each device's log. Saved elsewhere, they reveal a log that was rewritten or truncated.
     pub fn standings(&self) -> Vec<Standing> {
         let mut standings = Vec::new();
         self.each(|device| standings.push(device.standing()));

@@ -10,7 +10,7 @@ use conclave_core::duration;
 use conclave_drivers::outbound::{self, Trust};
 use reqwest::Url;
 
-use crate::config::audit::{DeviceHeaders, DeviceSettings, SettingsError, Type, Written, fault};
+use crate::config::audit::{DeviceHeaders, DeviceSection, DeviceSettings, SettingsError, Type, fault};
 
 /// The option whose values are secrets.
 const HEADERS: &str = "headers";
@@ -56,13 +56,13 @@ pub fn settings(enabled: &Enabled, folder: &Path) -> Result<DeviceSettings, Sett
         "http" => Type::Http,
         _ => return Err(fault(name, "its type must be file, syslog, socket or http")),
     };
-    let mut written = Written::new(r#type, name);
+    let mut written = DeviceSection::new(r#type, name);
     let mut socket_type = None;
     for (option, value) in &enabled.options {
         match (option.as_str(), r#type) {
             ("file_path" | "path", Type::File) => written.path = Some(within(folder, value)),
             ("mode", Type::File) => written.mode = Some(value.clone()),
-            ("sync", Type::File) => written.sync = Some(truth(name, option, value)?),
+            ("sync", Type::File) => written.sync = Some(boolean(name, option, value)?),
             ("tag", Type::Syslog) => written.tag = Some(value.clone()),
             ("facility", Type::Syslog) => written.facility = Some(value.clone()),
             ("socket_type", Type::Socket) => socket_type = Some(value.as_str()),
@@ -76,7 +76,7 @@ pub fn settings(enabled: &Enabled, folder: &Path) -> Result<DeviceSettings, Sett
             ("ca_pem", Type::Syslog | Type::Socket | Type::Http) => {
                 written.ca_pem = Some(trusted(name, value)?);
             }
-            ("required", _) => written.required = Some(truth(name, option, value)?),
+            ("required", _) => written.required = Some(boolean(name, option, value)?),
             ("message_max_bytes", Type::Syslog) => {
                 written.message_max_bytes = Some(number(name, option, value)?);
             }
@@ -131,7 +131,7 @@ fn trusted(name: &str, pem: &str) -> Result<String, SettingsError> {
     Ok(pem.to_owned())
 }
 
-fn truth(name: &str, option: &str, value: &str) -> Result<bool, SettingsError> {
+fn boolean(name: &str, option: &str, value: &str) -> Result<bool, SettingsError> {
     match value {
         "true" | "1" => Ok(true),
         "false" | "0" => Ok(false),
@@ -169,9 +169,8 @@ fn fixed(name: &str, r#type: Type, option: &str, value: &str) -> Result<(), Sett
 mod tests {
     use std::time::Duration;
 
-    use super::super::settings::{Authorities, Endpoint, Target, check};
-    use super::super::syslog::Sender;
     use super::*;
+    use crate::config::audit::{Authorities, Endpoint, SyslogSender, Target, check_device};
 
     fn enabled(r#type: &str, options: &[(&str, &str)]) -> Enabled {
         let options = options.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
@@ -187,7 +186,7 @@ mod tests {
     fn read(r#type: &str, options: &[(&str, &str)]) -> Result<DeviceSettings, String> {
         let enabled = enabled(r#type, options);
         let settings = settings(&enabled, Path::new("/var/log/audit")).map_err(|error| error.to_string())?;
-        check(&settings, &[]).map_err(|error| error.to_string())?;
+        check_device(&settings, &[]).map_err(|error| error.to_string())?;
         Ok(settings)
     }
 
@@ -211,14 +210,14 @@ mod tests {
     #[test]
     fn devices_are_enabled_as_people_are_used_to() {
         let unix = |path: &str| Endpoint::Unix(path.into());
-        let syslog = |sender: Sender, message_max_bytes: usize| Target::Syslog {
+        let syslog = |sender: SyslogSender, message_max_bytes: usize| Target::Syslog {
             endpoint: unix("/dev/log"),
             sender,
             message_max_bytes,
         };
-        assert_eq!(read("syslog", &[]).unwrap().target, syslog(Sender::default(), 8_192));
+        assert_eq!(read("syslog", &[]).unwrap().target, syslog(SyslogSender::default(), 8_192));
         let options = [("tag", "vault"), ("facility", "AUTHPRIV"), ("message_max_bytes", "65536")];
-        let sender = Sender::new(Some("authpriv"), Some("vault".to_owned())).unwrap();
+        let sender = SyslogSender::new(Some("authpriv"), Some("vault".to_owned())).unwrap();
         assert_eq!(read("syslog", &options).unwrap().target, syslog(sender, 65_536));
 
         let socket = |options: &[(&str, &str)]| match read("socket", options).unwrap() {

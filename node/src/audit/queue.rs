@@ -25,7 +25,8 @@ pub(super) const GROUP_BYTES: usize = 1024 * 1024;
 const SPARE_GROUPS: usize = 2;
 /// How long a device's thread that had something to do goes on looking by itself.
 const DOZE: Duration = Duration::from_millis(1);
-/// The same while records are written in place, and how long such a write may take before it counts as hanging.
+/// [`DOZE`] while records are written in place; also how long such a write may take before it counts as
+/// hanging.
 pub(super) const WATCH: Duration = Duration::from_millis(20);
 
 /// Records that are written at once: the records of some requests, one behind the other. They are copied here, so that a thread
@@ -42,7 +43,7 @@ struct Job {
     bytes: usize,
     /// Where in them the first record ends.
     first_end: usize,
-    /// Of a device that nobody waits for: `None`.
+    /// `None` if no request waits for this device.
     taken: Option<oneshot::Sender<bool>>,
 }
 
@@ -76,7 +77,7 @@ impl Group {
 
 pub(super) struct Queue {
     waiting: Mutex<Waiting>,
-    /// Its thread should look now.
+    /// Wakes the device's thread.
     due: Condvar,
     /// Records wait to be written in place.
     in_place: Notify,
@@ -88,7 +89,7 @@ pub(super) struct Queue {
 #[derive(Default)]
 struct Waiting {
     groups: VecDeque<Group>,
-    /// In all of them.
+    /// The number of jobs in all groups.
     jobs: usize,
     bytes: usize,
     /// Empty ones, whose memory is used again.
@@ -101,14 +102,14 @@ struct Waiting {
     asleep: bool,
     /// Records were left to be written in place since the thread last looked.
     left_in_place: bool,
-    /// That was so when it last looked.
+    /// `left_in_place` was set when the thread last looked.
     is_watching: bool,
 }
 
 /// Work that the thread found to do.
-pub(super) struct Found {
+pub(super) struct Work {
     pub(super) group: Group,
-    /// Before that.
+    /// Reopen the sink before writing the group.
     pub(super) reopen: bool,
 }
 
@@ -187,7 +188,7 @@ impl Queue {
         }
     }
 
-    /// For the thread: waits for something to do, at most for `limit`.
+    /// Called by the device's thread: waits for work, at most for `limit`.
     pub(super) fn wait(&self, limit: Option<Duration>) {
         let mut waiting = self.waiting.lock();
         let doze = if waiting.is_watching { WATCH } else { DOZE };
@@ -202,8 +203,8 @@ impl Queue {
         }
     }
 
-    /// For the thread: its next work, which may be nothing; `None`: there will be nothing more.
-    pub(super) fn take(&self) -> Option<Found> {
+    /// Called by the device's thread: takes its next work, which may be empty. `None`: the device is closed.
+    pub(super) fn take(&self) -> Option<Work> {
         let mut waiting = self.waiting.lock();
         let reopen = std::mem::take(&mut waiting.reopen);
         if waiting.closed && waiting.jobs == 0 && !reopen {
@@ -212,7 +213,7 @@ impl Queue {
         let group = self.begin_group(&mut waiting);
         waiting.is_watching = std::mem::take(&mut waiting.left_in_place);
         waiting.due = waiting.closed || waiting.jobs > 0;
-        Some(Found { group, reopen })
+        Some(Work { group, reopen })
     }
 
     /// The next records to be written in place, if there are any.
@@ -229,7 +230,7 @@ impl Queue {
         group
     }
 
-    /// For the thread: waits before it tries a failed write again. Returns whether it is to go on trying: the device is not
+    /// Called by the device's thread: waits before a failed write is retried. Returns false if the device was
     /// closed.
     pub(super) fn pause(&self, pause: Duration) -> bool {
         let mut waiting = self.waiting.lock();

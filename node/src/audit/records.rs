@@ -2,7 +2,7 @@
 
 use conclave_core::audit::{Memory, shortened};
 
-/// One record, or that of a request and behind it that of its answer.
+/// One record, or a request's record followed by its response's.
 #[derive(Default)]
 pub struct Records {
     bytes: Memory,
@@ -44,7 +44,7 @@ impl Records {
         each_record(&self.bytes, self.first_end)
     }
 
-    /// The same with each of them shortened that is longer than `bytes_max`.
+    /// Shortens each record that is longer than `bytes_max`.
     pub fn shortened(self, bytes_max: usize) -> Self {
         if self.iter().all(|record| record.len() <= bytes_max) {
             return self;

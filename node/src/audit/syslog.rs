@@ -11,11 +11,11 @@ use conclave_runtime::clock::wall_clock_ms;
 
 use super::sink::{Sink, each};
 use super::wire::{Connection, Framed};
-use crate::config::audit::{Endpoint, LOCAL_SYSLOG, Sender};
+use crate::config::audit::{Endpoint, LOCAL_SYSLOG, SyslogSender};
 
 pub struct SyslogSink {
     connection: Connection,
-    sender: Sender,
+    sender: SyslogSender,
     /// The receiver is this system's daemon, which adds the time and the host, and does not parse RFC 5424.
     is_local: bool,
     node: String,
@@ -23,13 +23,13 @@ pub struct SyslogSink {
 }
 
 /// The bytes that carry one line on a stream, and which part of it is a message of its own.
-struct Carrier {
+struct Frame {
     bytes: Vec<u8>,
     message: Range<usize>,
 }
 
 impl SyslogSink {
-    pub fn new(endpoint: Endpoint, sender: Sender, limit: Duration, node: &str) -> Self {
+    pub fn new(endpoint: Endpoint, sender: SyslogSender, limit: Duration, node: &str) -> Self {
         Self {
             is_local: matches!(&endpoint, Endpoint::Unix(path) if path == Path::new(LOCAL_SYSLOG)),
             connection: Connection::new(endpoint, limit),
@@ -39,13 +39,13 @@ impl SyslogSink {
         }
     }
 
-    fn carry(&self, line: &[u8], time: &str) -> Carrier {
+    fn frame_line(&self, line: &[u8], time: &str) -> Frame {
         let line = line.trim_ascii_end();
-        let Sender { tag, .. } = &self.sender;
+        let SyslogSender { tag, .. } = &self.sender;
         let (priority, process) = (self.sender.priority(), self.process);
         if self.is_local {
             let head = format!("<{priority}>{tag}[{process}]: ");
-            return Carrier {
+            return Frame {
                 message: 0..head.len() + line.len(),
                 bytes: [head.as_bytes(), line, b"\n"].concat(),
             };
@@ -53,20 +53,17 @@ impl SyslogSink {
         let head = format!("<{priority}>1 {time} {} {tag} {process} audit - ", self.node);
         let count = format!("{} ", head.len() + line.len());
         let bytes = [count.as_bytes(), head.as_bytes(), line].concat();
-        Carrier { message: count.len()..bytes.len(), bytes }
+        Frame { message: count.len()..bytes.len(), bytes }
     }
 }
 
 impl Sink for SyslogSink {
     fn write(&mut self, lines: &[u8]) -> io::Result<()> {
         let time = time_text(wall_clock_ms());
-        let carriers: Vec<_> = each(lines).map(|line| self.carry(line, &time)).collect();
-        let framed: Vec<_> = carriers
+        let frames: Vec<_> = each(lines).map(|line| self.frame_line(line, &time)).collect();
+        let framed: Vec<_> = frames
             .iter()
-            .map(|carrier| Framed {
-                in_stream: &carrier.bytes,
-                as_message: &carrier.bytes[carrier.message.clone()],
-            })
+            .map(|frame| Framed { in_stream: &frame.bytes, as_message: &frame.bytes[frame.message.clone()] })
             .collect();
         self.connection.send(&framed)
     }

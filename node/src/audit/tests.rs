@@ -10,7 +10,7 @@ use conclave_core::audit::Head;
 use serde_json::Value;
 
 use super::*;
-use crate::config::audit::{DeviceHeaders, Endpoint, FILE_MODE, Sender, Target};
+use crate::config::audit::{DeviceHeaders, Endpoint, FILE_MODE, SyslogSender, Target};
 
 /// For events that must come in time on a busy machine.
 pub(super) const PATIENCE: Duration = Duration::from_secs(30);
@@ -34,7 +34,7 @@ fn socket_device(name: &str, required: bool, limit: Duration, endpoint: Endpoint
 }
 
 fn syslog(endpoint: Endpoint) -> Target {
-    Target::Syslog { endpoint, sender: Sender::default(), message_max_bytes: 8_192 }
+    Target::Syslog { endpoint, sender: SyslogSender::default(), message_max_bytes: 8_192 }
 }
 
 pub(super) fn open(folder: &Path, devices: Vec<DeviceSettings>) -> Arc<AuditLog> {

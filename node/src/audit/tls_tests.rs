@@ -12,7 +12,7 @@ use rustls::{ServerConfig, ServerConnection, StreamOwned};
 use rustls_pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
 
 use super::*;
-use crate::config::audit::{Authorities, DeviceHeaders, Endpoint, Sender, Target};
+use crate::config::audit::{Authorities, DeviceHeaders, Endpoint, SyslogSender, Target};
 
 const PATIENCE: Duration = Duration::from_secs(30);
 
@@ -108,7 +108,7 @@ async fn lines_and_messages_go_over_tls_to_a_peer_that_is_trusted() {
         folder.path(),
         Target::Syslog {
             endpoint: endpoint(&syslog, &syslog.ca_file),
-            sender: Sender::default(),
+            sender: SyslogSender::default(),
             message_max_bytes: 8_192,
         },
     ))

@@ -69,7 +69,7 @@ pub struct Framed<'l> {
 
 /// The state of a stream after it was not used for a while.
 #[derive(Debug, PartialEq, Eq)]
-enum Standing {
+enum StreamState {
     Open,
     /// The other side has read all that was written, and closed it.
     Closed,
@@ -82,7 +82,7 @@ impl Connection {
         Self { endpoint, limit, wire: None, messages: 0, stream: Outgoing::default() }
     }
 
-    /// Begins anew with the next lines.
+    /// Closes the connection; the next lines open a new one.
     pub fn close(&mut self) {
         if self.settle().is_ok() {
             self.stream = Outgoing::default();
@@ -98,21 +98,21 @@ impl Connection {
     /// Finds out whether the other side was still there for the last write, and sends it again if not.
     ///
     /// # Errors
-    /// It could not be sent again.
+    /// The unconfirmed lines could not be sent again.
     pub fn settle(&mut self) -> io::Result<()> {
-        let standing = match &mut self.wire {
-            Some(Wire::Stream(stream)) => stream.standing(self.stream.proven_at()),
+        let state = match &mut self.wire {
+            Some(Wire::Stream(stream)) => stream.state(self.stream.proven_at()),
             Some(_) => return Ok(()),
-            None => Standing::Broken,
+            None => StreamState::Broken,
         };
-        match standing {
-            Standing::Open if self.stream.proven_at() <= Instant::now() => self.stream.prove(),
-            Standing::Open => {}
-            Standing::Closed => {
+        match state {
+            StreamState::Open if self.stream.proven_at() <= Instant::now() => self.stream.prove(),
+            StreamState::Open => {}
+            StreamState::Closed => {
                 self.stream.prove();
                 self.lose();
             }
-            Standing::Broken => self.lose(),
+            StreamState::Broken => self.lose(),
         }
         if self.is_unsettled() { self.write() } else { Ok(()) }
     }
@@ -230,7 +230,7 @@ impl Wire {
 
 impl Stream {
     /// `proven_at`: [`Outgoing::proven_at`].
-    fn standing(&mut self, proven_at: Instant) -> Standing {
+    fn state(&mut self, proven_at: Instant) -> StreamState {
         // The system reports this error only once, and a read that finds the end of the stream would hide it.
         let fault = match self {
             Self::Unix(stream) => stream.take_error(),
@@ -238,27 +238,27 @@ impl Stream {
             Self::Tls(stream) => stream.sock.take_error(),
         };
         if !matches!(fault, Ok(None)) || self.set_nonblocking(true).is_err() {
-            return Standing::Broken;
+            return StreamState::Broken;
         }
         let mut heard = [0; 1024];
         let end = (0..READS_MAX).find_map(|_| match self.read(&mut heard) {
-            Ok(0) => Some(Standing::Closed),
+            Ok(0) => Some(StreamState::Closed),
             Ok(_) => None,
             Err(error) => match error.kind() {
-                io::ErrorKind::WouldBlock => Some(Standing::Open),
+                io::ErrorKind::WouldBlock => Some(StreamState::Open),
                 io::ErrorKind::Interrupted => None,
                 // A TLS connection that was closed without `close_notify`.
-                io::ErrorKind::UnexpectedEof => Some(Standing::Closed),
-                _ => Some(Standing::Broken),
+                io::ErrorKind::UnexpectedEof => Some(StreamState::Closed),
+                _ => Some(StreamState::Broken),
             },
         });
         if self.set_nonblocking(false).is_err() {
-            return Standing::Broken;
+            return StreamState::Broken;
         }
-        match (end.unwrap_or(Standing::Open), self) {
-            (Standing::Closed, Self::Tcp(stream)) => finish_closing(stream, proven_at),
-            (Standing::Closed, Self::Tls(stream)) => finish_closing(&stream.sock, proven_at),
-            (standing, _) => standing,
+        match (end.unwrap_or(StreamState::Open), self) {
+            (StreamState::Closed, Self::Tcp(stream)) => finish_closing(stream, proven_at),
+            (StreamState::Closed, Self::Tls(stream)) => finish_closing(&stream.sock, proven_at),
+            (state, _) => state,
         }
     }
 
@@ -273,13 +273,13 @@ impl Stream {
 
 /// The other side's close may have crossed the last lines on the network. So this side closes too, and waits a round trip:
 /// the other side then acknowledges that and all before it, or resets the connection.
-fn finish_closing(stream: &TcpStream, proven_at: Instant) -> Standing {
+fn finish_closing(stream: &TcpStream, proven_at: Instant) -> StreamState {
     // A connection that has ended has no peer any more, and cannot be shut down.
     let _has_ended = stream.shutdown(Shutdown::Write);
     while stream.peer_addr().is_ok() && Instant::now() < proven_at {
         std::thread::sleep(CLOSING_POLL);
     }
-    if matches!(stream.take_error(), Ok(None)) { Standing::Closed } else { Standing::Broken }
+    if matches!(stream.take_error(), Ok(None)) { StreamState::Closed } else { StreamState::Broken }
 }
 
 impl Read for Stream {

@@ -66,13 +66,13 @@ pub(super) struct Writer {
 
 /// The requests that wait for records that were written together, and whether the device took them.
 #[derive(Default)]
-struct Written {
+struct WriteOutcome {
     waits: Vec<oneshot::Sender<bool>>,
     taken: bool,
 }
 
-impl Written {
-    fn tell(self) {
+impl WriteOutcome {
+    fn notify(self) {
         for wait in self.waits {
             // A request that gave up waiting has been answered already.
             let _gave_up = wait.send(self.taken);
@@ -81,22 +81,22 @@ impl Written {
 }
 
 /// The device's thread.
-fn run(writer: &Mutex<Writer>, queue: &Queue, runtime: &Handle, outcomes: &mpsc::Sender<Written>) {
+fn run(writer: &Mutex<Writer>, queue: &Queue, runtime: &Handle, outcomes: &mpsc::Sender<WriteOutcome>) {
     let mut is_unsettled = false;
     loop {
         queue.wait(is_unsettled.then_some(SETTLE_DELAY));
         let mut writer = lock_watching(writer, runtime);
-        let Some(found) = queue.take() else {
+        let Some(work) = queue.take() else {
             if writer.is_file {
                 // The file may be renamed before the next start.
                 writer.note_head();
             }
             return;
         };
-        if found.reopen {
+        if work.reopen {
             writer.reopen();
         }
-        let mut group = found.group;
+        let mut group = work.group;
         if group.is_empty() && writer.sink.is_unsettled() {
             // Tried again by itself, and by the next lines.
             let _later = writer.sink.settle();
@@ -125,11 +125,11 @@ fn lock_watching<'w>(writer: &'w Mutex<Writer>, runtime: &Handle) -> MutexGuard<
 
 /// The device's task on the runtime of the requests; it ends with the thread. It notifies the requests whose records the thread
 /// has written: if that woke them itself, the first one would take its processor.
-async fn serve(writer: Weak<Mutex<Writer>>, queue: Arc<Queue>, mut outcomes: mpsc::Receiver<Written>) {
+async fn serve(writer: Weak<Mutex<Writer>>, queue: Arc<Queue>, mut outcomes: mpsc::Receiver<WriteOutcome>) {
     loop {
         tokio::select! {
             written = outcomes.recv() => match written {
-                Some(written) => written.tell(),
+                Some(written) => written.notify(),
                 None => return,
             },
             () = queue.wanted_in_place() => {
@@ -138,7 +138,7 @@ async fn serve(writer: Weak<Mutex<Writer>>, queue: Arc<Queue>, mut outcomes: mps
                 let Some(writer) = writer.upgrade() else { continue };
                 let written = writer.try_lock().map(|mut writer| writer.write_in_place());
                 match written {
-                    Some(written) => written.tell(),
+                    Some(written) => written.notify(),
                     None => queue.wake_for_jobs(),
                 }
             }
@@ -157,16 +157,16 @@ impl Writer {
         thread.spawn(move || run(&writer, &queue, &runtime, &written)).map(drop)
     }
 
-    fn write_in_place(&mut self) -> Written {
+    fn write_in_place(&mut self) -> WriteOutcome {
         let mut group = self.queue.take_in_place();
         let written = self.write(&mut group);
         self.queue.done(group);
         written
     }
 
-    fn write(&mut self, group: &mut Group) -> Written {
+    fn write(&mut self, group: &mut Group) -> WriteOutcome {
         if group.is_empty() {
-            return Written::default();
+            return WriteOutcome::default();
         }
         let before = self.chain.clone();
         let mut lines = std::mem::take(&mut self.lines);
@@ -174,7 +174,7 @@ impl Writer {
         let waits = group.clear();
         let count = self.chain.number() - before.number();
         let began = Instant::now();
-        let written = self.write_patiently(&lines, count);
+        let written = self.write_with_retries(&lines, count);
         let state = &self.state;
         state.seconds.record(began.elapsed().as_secs_f64());
         match &written {
@@ -194,12 +194,12 @@ impl Writer {
         lines.clear();
         lines.shrink_to(GROUP_BYTES);
         self.lines = lines;
-        Written { waits, taken: written.is_ok() }
+        WriteOutcome { waits, taken: written.is_ok() }
     }
 
     /// Writes the lines, and retries while the device may accept them later, so that a collector that
     /// restarts misses none. Requests do not wait longer than the device's limit.
-    fn write_patiently(&mut self, lines: &[u8], count: u64) -> io::Result<()> {
+    fn write_with_retries(&mut self, lines: &[u8], count: u64) -> io::Result<()> {
         // The first retry is immediate: the other side may have closed an idle connection.
         let mut pause = Duration::ZERO;
         loop {

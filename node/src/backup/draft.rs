@@ -41,9 +41,6 @@ pub struct Draft {
 
 impl Draft {
     /// Copies this node's present state into the folder `scratch`. Blocks on the disk.
-    ///
-    /// # Errors
-    /// [`DraftError`].
     pub fn take(
         reader: &StateReader,
         barrier: Arc<Barrier>,
@@ -54,15 +51,15 @@ impl Draft {
         let mut out =
             Counted { inner: BufWriter::new(tempfile::tempfile_in(scratch)?), hash: Sha256::new(), bytes: 0 };
         let (index, time_ms, records) = reader.view(|view| {
-            let mark = view.get(&plain_key(Kind::RestoreMarker))?;
-            if mark.as_ref().is_some_and(|mark| mark.sealed.is_empty()) {
+            let marker = view.get(&plain_key(Kind::RestoreMarker))?;
+            if marker.as_ref().is_some_and(|marker| marker.sealed.is_empty()) {
                 return Err(DraftError::Restoring);
             }
-            let slot = Slot::in_use(mark.as_ref().map(|mark| &mark.sealed[..]));
+            let slot = Slot::in_use(marker.as_ref().map(|marker| &marker.sealed[..]));
             let mut kept = 0;
-            view.export(|place, record| {
-                if matches!(part_of(place), Some(Backup::Restored(_) | Backup::Keys))
-                    && let Some(key) = slot.key_at(place)
+            view.export(|stored_key, record| {
+                if matches!(part_of(stored_key), Some(Backup::Restored(_) | Backup::Keys))
+                    && let Some(key) = slot.key_at(stored_key)
                 {
                     kept += 1;
                     file::write_record(&mut out, &key, record.expires_at_ms, &record.sealed)?;

@@ -94,7 +94,7 @@ pub enum FormatError {
     #[error("the file is empty")]
     Empty,
     #[error("the file is not a backup: it is not a gzipped tar file")]
-    NotOurs,
+    NotABackup,
     #[error("this is a backup of HashiCorp Vault or OpenBao, which only they can restore")]
     OfPeers,
     #[error(
@@ -117,7 +117,8 @@ fn malformed(what: &str) -> FormatError {
     FormatError::Malformed(what.to_owned())
 }
 
-/// Of unpacking; [`Input::explain`] knows better if the file itself ended, or could not be read.
+/// An error of gzip or tar. [`Input::explain`] replaces it if the file itself ended early or could not be
+/// read.
 fn unreadable(_: io::Error) -> FormatError {
     malformed(UNREADABLE)
 }
@@ -134,7 +135,6 @@ pub fn write_record(out: &mut impl Write, key: &[u8], expires_at_ms: u64, sealed
     out.write_all(sealed)
 }
 
-/// One record of a state.
 pub struct Record {
     pub key: Vec<u8>,
     pub expires_at_ms: u64,
@@ -242,7 +242,7 @@ fn read_parts(
     let mac = small(next(&mut entries, SUMS_SEALED)?)?;
     if let Some(more) = entries.next() {
         more.map_err(unreadable)?;
-        return Err(malformed(STRANGER));
+        return Err(malformed(UNEXPECTED_PART));
     }
     // Read up to gzip's own checksum at the very end, so that a file truncated there is noticed.
     io::copy(&mut tar.into_inner().take(SMALL_BYTES_MAX), &mut io::sink()).map_err(unreadable)?;
@@ -254,7 +254,7 @@ fn read_parts(
     Ok((meta, Signed { sums, mac }))
 }
 
-const STRANGER: &str = "it contains an unexpected part";
+const UNEXPECTED_PART: &str = "it contains an unexpected part";
 
 /// The next part, which must be the one of this name.
 fn next<'a, R: Read>(
@@ -263,7 +263,7 @@ fn next<'a, R: Read>(
 ) -> Result<tar::Entry<'a, R>, FormatError> {
     let entry = entries.next().ok_or_else(|| malformed("a part is missing"))?.map_err(unreadable)?;
     let is_it = entry.header().entry_type().is_file() && *entry.path_bytes() == *name.as_bytes();
-    if is_it { Ok(entry) } else { Err(malformed(STRANGER)) }
+    if is_it { Ok(entry) } else { Err(malformed(UNEXPECTED_PART)) }
 }
 
 fn small(entry: tar::Entry<'_, impl Read>) -> Result<Vec<u8>, FormatError> {
@@ -310,7 +310,7 @@ impl<R: Read> Read for Hashed<R> {
     }
 }
 
-/// The file as it lies there, and the errors met while it was read.
+/// The compressed file, and the errors met while it was read.
 struct Input<R> {
     file: R,
     head: [u8; 2],
@@ -325,7 +325,7 @@ impl<R> Input<R> {
         match error {
             _ if self.failure.is_some() => self.failure.map_or(error, FormatError::Disk),
             _ if self.bytes == 0 => FormatError::Empty,
-            _ if self.head != GZIP_MAGIC => FormatError::NotOurs,
+            _ if self.head != GZIP_MAGIC => FormatError::NotABackup,
             FormatError::Malformed(what) if what == UNREADABLE && self.ended => FormatError::Cut(self.bytes),
             error => error,
         }
@@ -338,9 +338,9 @@ impl<R: Read> Read for Input<R> {
             Ok(read) => read,
             Err(error) if error.kind() == io::ErrorKind::Interrupted => return Err(error),
             Err(error) => {
-                let told = io::Error::from(error.kind());
+                let copy = io::Error::from(error.kind());
                 self.failure = Some(error);
-                return Err(told);
+                return Err(copy);
             }
         };
         let missing = usize::try_from(2_u64.saturating_sub(self.bytes)).unwrap_or_default();

@@ -18,7 +18,7 @@ use zeroize::Zeroizing;
 
 use super::contents::part_of;
 use super::file::{self, Signed};
-use super::slot::{Mark, State};
+use super::slot::{RestoreMarker, State};
 
 /// Records that one transaction deletes.
 const PIECE_DELETES: usize = 1000;
@@ -31,7 +31,7 @@ pub struct Handover {
     from: [u8; 16],
     #[serde(with = "hex")]
     records: Vec<u8>,
-    /// That the backup is as its cluster made it, which only its keys can tell.
+    /// Proves that the backup is unmodified. Only the backup's keys can verify it.
     signed: Signed,
     /// This cluster has made the backup itself, when it had other keys. Else it is held afterwards.
     #[serde(default)]
@@ -47,7 +47,7 @@ impl Handover {
     /// Seals the cluster's own records to `recipient`, and has `txn` fail if one of them changes meanwhile.
     ///
     /// # Errors
-    /// One of them cannot be read.
+    /// One of the records cannot be read.
     pub fn plan(
         ctx: &mut Context<'_>,
         seal: &SealConfig,
@@ -63,7 +63,7 @@ impl Handover {
             txn.require(key.clone(), found.as_ref().map_or(0, |record| record.revision));
             if let Some(record) = found {
                 opened.push((kind, ctx.barrier.open(&key, &record.sealed)?));
-                // Written anew, so that nothing lands there that was planned from it before.
+                // Rewritten to raise its revision, so that transactions planned from it earlier conflict.
                 txn.put(key, record.sealed);
             }
         }
@@ -113,16 +113,16 @@ impl Handover {
 
 /// The transaction to commit next before these keys serve; `None`: nothing.
 pub fn next_step(ctx: &mut Context<'_>, root_key: &RootKey) -> Result<Option<Txn>, Error> {
-    let mark = Mark::load(ctx.view)?;
-    let State::HandedOver(handover) = &mark.state else { return Ok(None) };
+    let marker = RestoreMarker::load(ctx.view)?;
+    let State::HandedOver(handover) = &marker.state else { return Ok(None) };
     let mut txn = Txn::default();
     let key = plain_key(Kind::RestoreMarker);
-    txn.require(key.clone(), mark.revision);
+    txn.require(key.clone(), marker.revision);
     let current =
         seal::load_config(ctx.view)?.ok_or_else(|| Error::Corrupt("the seal is missing".to_owned()))?;
     if !current.0.is_root_key(root_key) {
         // These are the cluster's previous keys: undo the restore.
-        txn.put(key, Mark::content(mark.slot.other(), None));
+        txn.put(key, RestoreMarker::content(marker.slot.other(), None));
         return Ok(Some(txn));
     }
     if !handover.signed.is_by(ctx.barrier) {
@@ -145,7 +145,7 @@ pub fn next_step(ctx: &mut Context<'_>, root_key: &RootKey) -> Result<Option<Txn
     drop(cursor);
     if txn.is_empty() {
         handover.plan_takeover(ctx, &mut txn)?;
-        txn.put(key, Mark::content(mark.slot, None));
+        txn.put(key, RestoreMarker::content(marker.slot, None));
     }
     Ok(Some(txn))
 }

@@ -30,13 +30,13 @@ fn report(contents: &Contents) -> Value {
         "cluster_id": contents.cluster_id(),
         "index": meta.index,
         "records": records,
-        "seal": seal.as_ref().map(told),
+        "seal": seal.as_ref().map(describe_seal),
         "restores_anywhere": contents.restores_anywhere(),
     })
 }
 
 /// The seal that opens the backup, as far as that is no secret.
-fn told(seal: &SealConfig) -> Value {
+fn describe_seal(seal: &SealConfig) -> Value {
     json!({
         "type": seal.seal_type().as_str(),
         "shares": seal.shares(),

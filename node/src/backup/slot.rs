@@ -1,4 +1,5 @@
-//! Two places for the records of a backup: a restore fills one while the cluster serves from the other.
+//! Two slots for the records that a backup contains: a restore fills one while the cluster serves from the
+//! other. A record's *stored key* is its key in a slot.
 //!
 //! ```text
 //! first   [kind][...]                as it always was
@@ -23,7 +24,7 @@ use super::contents::part_of;
 use super::handover::Handover;
 
 const KIND_BYTES: usize = 1;
-/// Where a record's key goes on behind the mark of the second slot.
+/// Offset of the rest of the key in a stored key of the second slot.
 const REST_AT: usize = KIND_BYTES + SECOND_SLOT.len();
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -42,13 +43,13 @@ impl Slot {
         }
     }
 
-    /// That in use, by the content of the mark.
-    pub fn in_use(mark: Option<&[u8]>) -> Self {
-        if mark.and_then(|content| content.first()) == Some(&SECOND) { Self::Second } else { Self::First }
+    /// The slot in use, given the content of the restore marker.
+    pub fn in_use(marker: Option<&[u8]>) -> Self {
+        if marker.and_then(|content| content.first()) == Some(&SECOND) { Self::Second } else { Self::First }
     }
 
-    /// Where the record with this key lies.
-    pub fn place(self, key: &[u8]) -> Cow<'_, [u8]> {
+    /// The key under which this slot stores the record `key`.
+    pub fn stored_key(self, key: &[u8]) -> Cow<'_, [u8]> {
         match key.split_first() {
             Some((kind, rest)) if self == Self::Second && has_slots(key) => {
                 Cow::Owned([&[*kind], &SECOND_SLOT[..], rest].concat())
@@ -57,21 +58,23 @@ impl Slot {
         }
     }
 
-    /// The key of the record that lies there; `None`: it is in the other slot.
-    pub fn key_at(self, place: &[u8]) -> Option<Cow<'_, [u8]>> {
-        if !has_slots(place) {
-            return Some(Cow::Borrowed(place));
+    /// The inverse of [`Slot::stored_key`]; `None` for a record of the other slot.
+    pub fn key_at(self, stored_key: &[u8]) -> Option<Cow<'_, [u8]>> {
+        if !has_slots(stored_key) {
+            return Some(Cow::Borrowed(stored_key));
         }
-        match (self, is_second(place)) {
-            (Self::First, false) => Some(Cow::Borrowed(place)),
-            (Self::Second, true) => Some(Cow::Owned([&place[..KIND_BYTES], &place[REST_AT..]].concat())),
+        match (self, is_second(stored_key)) {
+            (Self::First, false) => Some(Cow::Borrowed(stored_key)),
+            (Self::Second, true) => {
+                Some(Cow::Owned([&stored_key[..KIND_BYTES], &stored_key[REST_AT..]].concat()))
+            }
             _ => None,
         }
     }
 
-    /// The first place behind this one, which is in the other slot, that may be in this; `None`: there is none.
-    fn skip(self, place: &[u8]) -> Option<Vec<u8>> {
-        let kind = &place[..KIND_BYTES];
+    /// Given a stored key of the other slot, the next one that may belong to this slot, if there is any.
+    fn skip(self, stored_key: &[u8]) -> Option<Vec<u8>> {
+        let kind = &stored_key[..KIND_BYTES];
         match self {
             // The second slot is the end of its kind.
             Self::First => after_prefix(kind),
@@ -79,18 +82,18 @@ impl Slot {
         }
     }
 
-    /// The first record of this slot at `from` or behind it, found by `seek`, which looks at places.
+    /// The first record of this slot at or after `from`. `seek` works on stored keys.
     pub fn seek<R, E>(
         self,
         from: &[u8],
         mut seek: impl FnMut(&[u8]) -> Result<Option<(Vec<u8>, R)>, E>,
     ) -> Result<Option<(Vec<u8>, R)>, E> {
-        let mut from = self.place(from).into_owned();
-        while let Some((place, record)) = seek(&from)? {
-            if let Some(key) = self.key_at(&place) {
+        let mut from = self.stored_key(from).into_owned();
+        while let Some((stored_key, record)) = seek(&from)? {
+            if let Some(key) = self.key_at(&stored_key) {
                 return Ok(Some((key.into_owned(), record)));
             }
-            let Some(next) = self.skip(&place) else { break };
+            let Some(next) = self.skip(&stored_key) else { break };
             from = next;
         }
         Ok(None)
@@ -109,9 +112,6 @@ pub fn note_key() -> Vec<u8> {
 
 /// A transaction that deletes up to `max` records of `slot`, which `view` shows, starting at the key `from`,
 /// which is advanced. It is empty when no record is left.
-///
-/// # Errors
-/// The state cannot be read.
 pub fn deletes(slot: Slot, view: &dyn View, from: &mut Vec<u8>, max: usize) -> Result<Txn, ViewError> {
     let mut txn = Txn::default();
     let mut cursor = view.cursor();
@@ -119,7 +119,7 @@ pub fn deletes(slot: Slot, view: &dyn View, from: &mut Vec<u8>, max: usize) -> R
         let Some((key, _)) = cursor.seek(from)? else { break };
         if has_slots(&key) && !counted::is_count(&key) {
             *from = [&key[..], &[0]].concat();
-            txn.delete(slot.place(&key).into_owned());
+            txn.delete(slot.stored_key(&key).into_owned());
         } else {
             let Some(next) = after_prefix(&key[..KIND_BYTES]) else { break };
             *from = next;
@@ -128,15 +128,15 @@ pub fn deletes(slot: Slot, view: &dyn View, from: &mut Vec<u8>, max: usize) -> R
     Ok(txn)
 }
 
-fn is_second(place: &[u8]) -> bool {
-    place.get(KIND_BYTES..).is_some_and(|rest| rest.starts_with(&SECOND_SLOT))
+fn is_second(stored_key: &[u8]) -> bool {
+    stored_key.get(KIND_BYTES..).is_some_and(|rest| rest.starts_with(&SECOND_SLOT))
 }
 
 /// Which slot is in use, and whether the cluster can serve from it.
 #[derive(Default)]
-pub struct Mark {
+pub struct RestoreMarker {
     pub slot: Slot,
-    /// Of its record; 0: nothing was ever restored.
+    /// The revision of the marker's record; 0 if nothing was ever restored.
     pub revision: u64,
     pub state: State,
 }
@@ -147,9 +147,9 @@ pub enum State {
     Whole,
     /// Whole, and restored from the backup of another cluster that has the same keys.
     Foreign,
-    /// A version before this one is restoring in place, or was interrupted: nothing may be read.
+    /// An earlier release is restoring in place, or was interrupted at that: nothing may be read.
     Torn,
-    /// It came from another cluster, whose keys have not taken over yet.
+    /// Restored from another cluster, whose keys are not in use yet.
     HandedOver(Box<Handover>),
 }
 
@@ -157,11 +157,8 @@ const FIRST: u8 = b'1';
 const SECOND: u8 = b'2';
 const FOREIGN: &[u8] = b"foreign";
 
-impl Mark {
-    /// The mark as it stands in the view, which may be one of places or of keys.
-    ///
-    /// # Errors
-    /// [`Error::Corrupt`], [`Error::View`].
+impl RestoreMarker {
+    /// The marker has the same key in both slots, so `view` may show either.
     pub fn load(view: &dyn View) -> Result<Self, Error> {
         let Some(record) = view.get(&plain_key(Kind::RestoreMarker))? else { return Ok(Self::default()) };
         let revision = record.revision;
@@ -174,14 +171,14 @@ impl Mark {
         Ok(Self { slot, revision, state })
     }
 
-    /// The same mark, to be written.
+    /// Encodes a marker.
     pub fn content(slot: Slot, handover: Option<&Handover>) -> Vec<u8> {
         let mut content = vec![if slot == Slot::First { FIRST } else { SECOND }];
         content.extend(handover.map(Handover::to_bytes).unwrap_or_default());
         content
     }
 
-    /// The mark of [`State::Foreign`], to be written.
+    /// Encodes a marker in [`State::Foreign`].
     pub fn foreign_content(slot: Slot) -> Vec<u8> {
         [&Self::content(slot, None), FOREIGN].concat()
     }
@@ -198,22 +195,22 @@ impl Mark {
         matches!(self.state, State::HandedOver(_))
     }
 
-    /// Turns a transaction's keys into places, and has it fail if the mark is not this one any more.
+    /// Translates a transaction's keys into stored keys, and makes it conflict if the marker has changed.
     #[must_use]
-    pub fn place(&self, mut txn: Txn) -> Txn {
-        let mark = plain_key(Kind::RestoreMarker);
-        let is_guarded = txn.preconditions.iter().any(|known| known.key == mark);
+    pub fn map_txn(&self, mut txn: Txn) -> Txn {
+        let marker = plain_key(Kind::RestoreMarker);
+        let is_guarded = txn.preconditions.iter().any(|known| known.key == marker);
         if !is_guarded && !txn.is_empty() {
-            txn.require(mark, self.revision);
+            txn.require(marker, self.revision);
         }
         if self.slot == Slot::Second {
-            let place = |key: &mut Bytes| {
-                let place = self.slot.place(key).into_owned();
-                *key = place.into();
+            let stored_key = |key: &mut Bytes| {
+                let stored_key = self.slot.stored_key(key).into_owned();
+                *key = stored_key.into();
             };
-            txn.preconditions.iter_mut().for_each(|known| place(&mut known.key));
-            txn.writes.iter_mut().for_each(|write| place(&mut write.key));
-            txn.limits.iter_mut().for_each(|limit| place(&mut limit.count_key));
+            txn.preconditions.iter_mut().for_each(|known| stored_key(&mut known.key));
+            txn.writes.iter_mut().for_each(|write| stored_key(&mut write.key));
+            txn.limits.iter_mut().for_each(|limit| stored_key(&mut limit.count_key));
         }
         txn
     }
@@ -248,7 +245,7 @@ mod tests {
             for key in
                 [plain_key(Kind::Mounts), key(Kind::KvV1, 1), key(Kind::KvV1, 0xfe), key(Kind::Lease, 3)]
             {
-                places.insert(slot.place(&key).into_owned());
+                places.insert(slot.stored_key(&key).into_owned());
             }
         }
         places
@@ -281,11 +278,11 @@ mod tests {
     fn a_key_comes_back_from_its_place_and_from_no_other_slot() {
         for slot in BOTH {
             for key in [plain_key(Kind::Keyring), key(Kind::Token, 7), vec![0x7e], vec![]] {
-                let place = slot.place(&key).into_owned();
-                assert_eq!(slot.key_at(&place).as_deref(), Some(&key[..]));
-                assert_eq!(slot.other().key_at(&place).is_none(), has_slots(&key));
+                let stored_key = slot.stored_key(&key).into_owned();
+                assert_eq!(slot.key_at(&stored_key).as_deref(), Some(&key[..]));
+                assert_eq!(slot.other().key_at(&stored_key).is_none(), has_slots(&key));
             }
-            assert_eq!(*slot.place(&key(Kind::Cubbyhole, 7)), key(Kind::Cubbyhole, 7));
+            assert_eq!(*slot.stored_key(&key(Kind::Cubbyhole, 7)), key(Kind::Cubbyhole, 7));
         }
     }
 
@@ -295,15 +292,15 @@ mod tests {
         txn.require(key(Kind::Token, 1), 5);
         txn.put(key(Kind::KvV1, 1), "x");
         txn.limit(vec![0x7e], 9);
-        let mark = Mark { slot: Slot::Second, revision: 7, state: State::Whole };
-        let placed = mark.place(txn.clone());
-        assert_eq!(placed.preconditions[0].key, Slot::Second.place(&key(Kind::Token, 1)).into_owned());
+        let marker = RestoreMarker { slot: Slot::Second, revision: 7, state: State::Whole };
+        let placed = marker.map_txn(txn.clone());
+        assert_eq!(placed.preconditions[0].key, Slot::Second.stored_key(&key(Kind::Token, 1)).into_owned());
         assert_eq!(placed.preconditions[1].key, plain_key(Kind::RestoreMarker));
         assert_eq!(placed.preconditions[1].revision, 7);
-        assert_eq!(placed.writes[0].key, Slot::Second.place(&key(Kind::KvV1, 1)).into_owned());
-        assert_eq!(placed.limits[0].count_key, Slot::Second.place(&[0x7e]).into_owned());
+        assert_eq!(placed.writes[0].key, Slot::Second.stored_key(&key(Kind::KvV1, 1)).into_owned());
+        assert_eq!(placed.limits[0].count_key, Slot::Second.stored_key(&[0x7e]).into_owned());
         // A transaction that was planned by an older mark keeps it.
         txn.require(plain_key(Kind::RestoreMarker), 3);
-        assert_eq!(mark.place(txn).preconditions.len(), 2);
+        assert_eq!(marker.map_txn(txn).preconditions.len(), 2);
     }
 }

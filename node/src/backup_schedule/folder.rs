@@ -17,9 +17,9 @@ const PART: &str = ".part";
 pub struct Folder {
     path: PathBuf,
     series: Series,
-    /// Of all files with the same prefix together; 0: no limit.
+    /// Limit for all files with the same prefix together; 0: none.
     max_bytes: u64,
-    /// Under which name it is kept. It is removed with this.
+    /// The unfinished file and its final name. Dropping it removes the file.
     part: Option<(NamedTempFile, String)>,
 }
 
@@ -74,7 +74,7 @@ impl Store for Folder {
         let made = DirBuilder::new().recursive(true).mode(0o700).create(&self.path);
         made.map_err(|error| self.explain("make", error))?;
         let used = self.tidy()?;
-        // Its owner alone may read it.
+        // A temporary file is created readable by its owner only.
         let part = tempfile::Builder::new().prefix(&format!(".{name}-")).suffix(PART).tempfile_in(&self.path);
         let part = part.map_err(|error| self.explain("write to", error))?;
         let left = if self.max_bytes == 0 { u64::MAX } else { self.max_bytes.saturating_sub(used) };

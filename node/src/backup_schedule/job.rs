@@ -17,7 +17,7 @@ use super::store::Store;
 use crate::backup::{Meta, room, verify};
 use crate::cluster::Cluster;
 
-/// Of the state: the first copy, the backup, and as much again.
+/// Copies of the state that must fit: the draft, the backup, and one in reserve.
 const COPIES_ON_ONE_DISK: u64 = 3;
 /// Characters of the cluster ID that are part of the file names.
 const CLUSTER_SIGNS: usize = 8;
@@ -59,7 +59,7 @@ impl Job {
         Series::new(&schedule.file_prefix, cluster_id.get(..CLUSTER_SIGNS).unwrap_or(&cluster_id), name)
     }
 
-    /// Where the file `name` of a schedule lies, as people and programs find it.
+    /// The URL of a schedule's file `name`.
     pub fn url(schedule: &Schedule, name: &str) -> String {
         let prefix = schedule.path_prefix.trim_end_matches('/');
         match &schedule.place {

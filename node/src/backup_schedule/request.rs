@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use conclave_core::aws_signature::{self, Header, Key, Scope, Unsigned, encode};
 use conclave_core::backup_schedule::{Keys, S3};
-use conclave_drivers::outbound::{ANSWER_BYTES_MAX, Answered, Outbound, OutboundError, Settings, Trust};
+use conclave_drivers::outbound::{ANSWER_BYTES_MAX, HttpResponse, Outbound, OutboundError, Settings, Trust};
 use conclave_runtime::clock::wall_clock_ms;
 use reqwest::Method;
 use reqwest::header::{HeaderMap, HeaderName, HeaderValue};
@@ -16,7 +16,7 @@ use url::Url;
 const SERVICE: &str = "s3";
 /// How long one request may take, which sends or fetches a part at most.
 const LIMIT: Duration = Duration::from_secs(90);
-/// The same for a request that the store works on for long: joining the parts of a large object takes minutes.
+/// The limit for slow requests: joining the parts of a large object takes minutes.
 const SLOW_LIMIT: Duration = Duration::from_secs(30 * 60);
 /// How often a request is sent, and the pause before it is sent again, which doubles.
 const ATTEMPTS_MAX: u32 = 3;
@@ -32,13 +32,13 @@ pub struct Bucket {
     region: String,
     keys: Keys,
     outbound: Outbound,
-    patient: Outbound,
+    slow_outbound: Outbound,
     runtime: Handle,
 }
 
 /// The parts of a request.
 #[derive(Default)]
-pub struct Ask<'a> {
+pub struct Request<'a> {
     /// Empty: the bucket itself.
     pub key: &'a str,
     pub query: &'a [(&'a str, &'a str)],
@@ -62,7 +62,7 @@ impl Bucket {
             pem => Trust::Authorities(pem.as_bytes()),
         };
         let outbound = Outbound::new(&Settings { trust, limit: LIMIT, redirects_max: 0 })?;
-        let patient = Outbound::new(&Settings { trust, limit: SLOW_LIMIT, redirects_max: 0 })?;
+        let slow_outbound = Outbound::new(&Settings { trust, limit: SLOW_LIMIT, redirects_max: 0 })?;
         let keys = settings.keys.clone().or_else(|| keys_of(|name| std::env::var(name).ok()));
         let keys = keys.ok_or_else(|| {
             io::Error::other(
@@ -70,29 +70,29 @@ impl Bucket {
                  AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY in the environment of each node",
             )
         })?;
-        Ok(Self { url, region: settings.region.clone(), keys, outbound, patient, runtime })
+        Ok(Self { url, region: settings.region.clone(), keys, outbound, slow_outbound, runtime })
     }
 
     /// Sends the request until the store answers with a success.
     ///
     /// # Errors
-    /// It refuses to do `doing`. [`io::ErrorKind::NotConnected`]: it does not answer. [`io::ErrorKind::NotFound`]: it does not
-    /// know the upload.
-    pub fn ask(&self, method: &Method, doing: &str, ask: &Ask<'_>) -> io::Result<Answered> {
+    /// The store refused; `doing` goes into the message. [`io::ErrorKind::NotConnected`]: it does not answer.
+    /// [`io::ErrorKind::NotFound`]: it does not know the upload.
+    pub fn execute(&self, method: &Method, doing: &str, request: &Request<'_>) -> io::Result<HttpResponse> {
         let mut pause = PAUSE;
         for _ in 1..ATTEMPTS_MAX {
-            match self.send(method, ask) {
-                Ok(answered) if answered.is_success() => return Ok(answered),
-                Ok(answered) if !is_busy(answered.status) => return Err(refused(doing, &answered)),
+            match self.send(method, request) {
+                Ok(response) if response.is_success() => return Ok(response),
+                Ok(response) if !is_busy(response.status) => return Err(refused(doing, &response)),
                 Ok(_) | Err(OutboundError::Unanswered(_)) => {}
                 Err(error) => return Err(error.into()),
             }
             std::thread::sleep(pause);
             pause *= 2;
         }
-        match self.send(method, ask) {
-            Ok(answered) if answered.is_success() => Ok(answered),
-            Ok(answered) => Err(refused(doing, &answered)),
+        match self.send(method, request) {
+            Ok(response) if response.is_success() => Ok(response),
+            Ok(response) => Err(refused(doing, &response)),
             Err(error) => {
                 let message = format!("the request to the store to {doing} failed: {error}");
                 Err(io::Error::new(io::ErrorKind::NotConnected, message))
@@ -100,19 +100,19 @@ impl Bucket {
         }
     }
 
-    fn send(&self, method: &Method, ask: &Ask<'_>) -> Result<Answered, OutboundError> {
+    fn send(&self, method: &Method, request: &Request<'_>) -> Result<HttpResponse, OutboundError> {
         let unusable = |what: &str| OutboundError::Setup(format!("{what} cannot be sent"));
         let mut path = self.url.path().trim_end_matches('/').to_owned();
-        for segment in ask.key.split('/').filter(|segment| !segment.is_empty()) {
+        for segment in request.key.split('/').filter(|segment| !segment.is_empty()) {
             path.push('/');
             path.push_str(&encode(segment));
         }
         if path.is_empty() {
             path.push('/');
         }
-        let query = aws_signature::query(ask.query);
-        let body_sha256 = aws_signature::hash(ask.body);
-        let mut headers = ask.headers.to_vec();
+        let query = aws_signature::query(request.query);
+        let body_sha256 = aws_signature::hash(request.body);
+        let mut headers = request.headers.to_vec();
         headers.push(("x-amz-content-sha256", &body_sha256));
         if !self.keys.session_token.is_empty() {
             headers.push(("x-amz-security-token", &self.keys.session_token));
@@ -121,27 +121,27 @@ impl Bucket {
         let host = self.url.port().map_or_else(|| host.to_owned(), |port| format!("{host}:{port}"));
         let key = Key { id: &self.keys.id, secret: &self.keys.secret };
         let scope = Scope { service: SERVICE, region: &self.region, host: &host };
-        let request = Unsigned {
+        let unsigned = Unsigned {
             method: method.as_str(),
             path: &path,
             query: &query,
             headers: &headers,
             body_sha256: &body_sha256,
         };
-        let signed = aws_signature::sign(&key, scope, request, wall_clock_ms());
+        let signed = aws_signature::sign(&key, scope, unsigned, wall_clock_ms());
         let headers = header_map(&signed.ok_or_else(|| unusable("a request of this time"))?);
         let headers = headers.ok_or_else(|| unusable("a header"))?;
         let url =
             format!("{}://{host}{path}{}{query}", self.url.scheme(), if query.is_empty() { "" } else { "?" });
-        let answer_bytes_max = ask.answer_bytes_max.max(ANSWER_BYTES_MAX);
-        let outbound = if ask.is_slow { &self.patient } else { &self.outbound };
-        let asked = outbound.ask(method.clone(), &url, headers, ask.body.to_vec(), answer_bytes_max);
-        let mut answered = self.runtime.block_on(asked)?;
-        if ask.is_slow && answered.is_success() && first_text(&answered.body, "Error").is_some() {
+        let answer_bytes_max = request.answer_bytes_max.max(ANSWER_BYTES_MAX);
+        let outbound = if request.is_slow { &self.slow_outbound } else { &self.outbound };
+        let sending = outbound.send(method.clone(), &url, headers, request.body.to_vec(), answer_bytes_max);
+        let mut response = self.runtime.block_on(sending)?;
+        if request.is_slow && response.is_success() && first_text(&response.body, "Error").is_some() {
             // AWS asks clients to try these again.
-            answered.status = 500;
+            response.status = 500;
         }
-        Ok(answered)
+        Ok(response)
     }
 }
 
@@ -166,11 +166,11 @@ fn is_busy(status: u16) -> bool {
 }
 
 /// Only the error code of the response is shown: the rest may contain the signature or the signed text.
-fn refused(doing: &str, answered: &Answered) -> io::Error {
-    let code = first_text(&answered.body, "Code").unwrap_or_default();
+fn refused(doing: &str, response: &HttpResponse) -> io::Error {
+    let code = first_text(&response.body, "Code").unwrap_or_default();
     let is_code = code.len() <= CODE_BYTES_MAX && code.bytes().all(|byte| byte.is_ascii_alphanumeric());
     let code = if is_code { code.as_str() } else { "" };
-    let hint = match (code, answered.status) {
+    let hint = match (code, response.status) {
         ("NoSuchBucket", _) => "the bucket does not exist: create it, or correct aws_s3_bucket",
         ("InvalidAccessKeyId" | "SignatureDoesNotMatch" | "InvalidToken" | "ExpiredToken", _) => {
             "the access key is wrong or has expired: set another one"
@@ -186,7 +186,7 @@ fn refused(doing: &str, answered: &Answered) -> io::Error {
     };
     let kind = if code == "NoSuchUpload" { io::ErrorKind::NotFound } else { io::ErrorKind::Other };
     let code = if code.is_empty() { String::new() } else { format!(" {code}") };
-    io::Error::new(kind, format!("the store refused to {doing}: {}{code}: {hint}", answered.status))
+    io::Error::new(kind, format!("the store refused to {doing}: {}{code}: {hint}", response.status))
 }
 
 /// The text of the first element of this name.
@@ -226,8 +226,8 @@ mod tests {
     #[test]
     fn a_refusal_says_what_to_do_and_repeats_nothing_secret() {
         let told = |status, body: &str| {
-            let answered = Answered { status, headers: HeaderMap::new(), body: body.as_bytes().to_vec() };
-            refused("write a backup", &answered).to_string()
+            let response = HttpResponse { status, headers: HeaderMap::new(), body: body.as_bytes().to_vec() };
+            refused("write a backup", &response).to_string()
         };
         let body = "<?xml version=\"1.0\"?><Error><Code>SignatureDoesNotMatch</Code><StringToSign>canary</StringToSign></Error>";
         let refusal = told(403, body);

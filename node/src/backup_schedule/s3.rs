@@ -11,7 +11,7 @@ use md5::{Digest as _, Md5};
 use reqwest::Method;
 use tokio::runtime::Handle;
 
-use super::request::{Ask, Bucket, first_text, texts};
+use super::request::{Bucket, Request, first_text, texts};
 use super::store::{Fill, Store};
 
 /// Bytes of a part. A store takes 10,000 of them, of at least 5 MiB: enough for the largest backup.
@@ -27,11 +27,11 @@ pub struct Objects {
     /// The prefix of all keys; empty, or with a slash at its end.
     folder: String,
     series: Series,
-    written: Option<Written>,
+    written: Option<UploadedObject>,
 }
 
 /// The object that was written last.
-struct Written {
+struct UploadedObject {
     key: String,
     bytes: u64,
     /// The store's name for the content that it got.
@@ -39,8 +39,6 @@ struct Written {
 }
 
 impl Objects {
-    /// # Errors
-    /// As [`Bucket::new`].
     pub fn new(settings: &S3, path_prefix: &str, series: Series, runtime: Handle) -> io::Result<Self> {
         let folder = if path_prefix.is_empty() { String::new() } else { format!("{path_prefix}/") };
         let (bucket, encryption) = (Bucket::new(settings, runtime)?, settings.encryption.clone());
@@ -50,9 +48,9 @@ impl Objects {
     /// Aborts unfinished uploads of this schedule: their parts take space that no listing shows.
     fn tidy(&self) -> io::Result<()> {
         let start = format!("{}{}", self.folder, self.series.prefix());
-        let ask = Ask { query: &[("uploads", ""), ("prefix", &start)], ..Ask::default() };
-        let answered = self.bucket.ask(&Method::GET, "list unfinished uploads", &ask)?;
-        let uploads = texts(&answered.body, "Key").into_iter().zip(texts(&answered.body, "UploadId"));
+        let request = Request { query: &[("uploads", ""), ("prefix", &start)], ..Request::default() };
+        let response = self.bucket.execute(&Method::GET, "list unfinished uploads", &request)?;
+        let uploads = texts(&response.body, "Key").into_iter().zip(texts(&response.body, "UploadId"));
         for (key, upload_id) in uploads {
             let is_own =
                 key.strip_prefix(&self.folder).is_some_and(|name| self.series.time_of(name).is_some());
@@ -64,12 +62,14 @@ impl Objects {
     }
 
     fn abort(&self, key: &str, upload_id: &str) -> io::Result<()> {
-        let ask = Ask { key, query: &[("uploadId", upload_id)], ..Ask::default() };
-        self.bucket.ask(&Method::DELETE, "abort an upload", &ask).map(drop)
+        let request = Request { key, query: &[("uploadId", upload_id)], ..Request::default() };
+        self.bucket.execute(&Method::DELETE, "abort an upload", &request).map(drop)
     }
 
     fn delete_key(&self, key: &str) -> io::Result<()> {
-        self.bucket.ask(&Method::DELETE, "delete a backup", &Ask { key, ..Ask::default() }).map(drop)
+        self.bucket
+            .execute(&Method::DELETE, "delete a backup", &Request { key, ..Request::default() })
+            .map(drop)
     }
 }
 
@@ -123,8 +123,8 @@ impl Store for Objects {
             if !next.is_empty() {
                 query.push(("continuation-token", &next));
             }
-            let ask = Ask { query: &query, ..Ask::default() };
-            let body = self.bucket.ask(&Method::GET, "list backups", &ask)?.body;
+            let request = Request { query: &query, ..Request::default() };
+            let body = self.bucket.execute(&Method::GET, "list backups", &request)?.body;
             let found = texts(&body, "Key");
             names.extend(found.iter().filter_map(|key| key.strip_prefix(&self.folder).map(str::to_owned)));
             match first_text(&body, "NextContinuationToken") {
@@ -177,17 +177,19 @@ impl<'o> Upload<'o> {
         // Buckets whose objects are locked demand it.
         let md5 = STANDARD.encode(Md5::digest(&self.part));
         let headers: Vec<_> = headers.iter().copied().chain([("content-md5", md5.as_str())]).collect();
-        let ask = Ask { key: &self.key, query, headers: &headers, body: &self.part, ..Ask::default() };
-        let answered = self.objects.bucket.ask(&Method::PUT, "write a backup", &ask)?;
-        Ok(answered.header("etag").unwrap_or_default().to_owned())
+        let request =
+            Request { key: &self.key, query, headers: &headers, body: &self.part, ..Request::default() };
+        let response = self.objects.bucket.execute(&Method::PUT, "write a backup", &request)?;
+        Ok(response.header("etag").unwrap_or_default().to_owned())
     }
 
     fn send_part(&mut self) -> io::Result<()> {
         if self.id.is_none() {
             let headers = &self.encryption();
-            let ask = Ask { key: &self.key, query: &[("uploads", "")], headers, ..Ask::default() };
-            let answered = self.objects.bucket.ask(&Method::POST, "start a backup", &ask)?;
-            let id = first_text(&answered.body, "UploadId").filter(|id| !id.is_empty());
+            let request =
+                Request { key: &self.key, query: &[("uploads", "")], headers, ..Request::default() };
+            let response = self.objects.bucket.execute(&Method::POST, "start a backup", &request)?;
+            let id = first_text(&response.body, "UploadId").filter(|id| !id.is_empty());
             self.id = Some(id.ok_or_else(|| io::Error::other("the store started an upload without an ID"))?);
         }
         let number = (self.etags.len() + 1).to_string();
@@ -198,10 +200,10 @@ impl<'o> Upload<'o> {
         Ok(())
     }
 
-    fn finish(&mut self) -> io::Result<Written> {
+    fn finish(&mut self) -> io::Result<UploadedObject> {
         if self.id.is_none() {
             let etag = self.put(&[], &self.encryption())?;
-            return Ok(Written { key: self.key.clone(), bytes: self.bytes, etag });
+            return Ok(UploadedObject { key: self.key.clone(), bytes: self.bytes, etag });
         }
         self.send_part()?;
         let mut body =
@@ -212,15 +214,17 @@ impl<'o> Upload<'o> {
         }
         body.push_str("</CompleteMultipartUpload>");
         let query = &[("uploadId", self.id.as_deref().unwrap_or_default())];
-        let ask = Ask { key: &self.key, query, body: body.as_bytes(), is_slow: true, ..Ask::default() };
-        let etag = match self.objects.bucket.ask(&Method::POST, "complete a backup", &ask) {
-            Ok(answered) => first_text(&answered.body, "ETag").unwrap_or_default(),
-            // An attempt whose answer was lost may have completed it. Reading it back tells.
+        let request =
+            Request { key: &self.key, query, body: body.as_bytes(), is_slow: true, ..Request::default() };
+        let etag = match self.objects.bucket.execute(&Method::POST, "complete a backup", &request) {
+            Ok(response) => first_text(&response.body, "ETag").unwrap_or_default(),
+            // An attempt whose response was lost may have completed the upload. Reading the object back
+            // verifies that.
             Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
             Err(error) => return Err(error),
         };
         self.id = None;
-        Ok(Written { key: self.key.clone(), bytes: self.bytes, etag })
+        Ok(UploadedObject { key: self.key.clone(), bytes: self.bytes, etag })
     }
 
     fn give_up(&self) {
@@ -251,7 +255,7 @@ impl Write for Upload<'_> {
 /// Reads an object in parts.
 struct Download<'o> {
     bucket: &'o Bucket,
-    written: &'o Written,
+    written: &'o UploadedObject,
     part: io::Cursor<Vec<u8>>,
     /// Bytes that were fetched.
     read: u64,
@@ -270,9 +274,13 @@ impl Read for Download<'_> {
             // Only this object, and not one that replaced it.
             headers.push(("if-match", &self.written.etag));
         }
-        let ask =
-            Ask { key: &self.written.key, headers: &headers, answer_bytes_max: PART_BYTES, ..Ask::default() };
-        let part = self.bucket.ask(&Method::GET, "read a backup", &ask)?.body;
+        let request = Request {
+            key: &self.written.key,
+            headers: &headers,
+            answer_bytes_max: PART_BYTES,
+            ..Request::default()
+        };
+        let part = self.bucket.execute(&Method::GET, "read a backup", &request)?.body;
         if part.len() as u64 != end - self.read {
             return Err(io::Error::other("the store returned another number of bytes than were written"));
         }

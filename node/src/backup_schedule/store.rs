@@ -10,29 +10,18 @@ pub trait Store {
     /// The store's error, or that of `fill`: then nothing is left of it.
     fn write(&mut self, name: &str, fill: Fill<'_>) -> io::Result<u64>;
 
-    /// The written file, read anew from where it lies.
-    ///
-    /// # Errors
-    /// The store's error.
+    /// Reads the written file back from the store, past any cache.
     fn read_back(&mut self) -> io::Result<Box<dyn Read + '_>>;
 
     /// The written file is a backup from now on.
-    ///
-    /// # Errors
-    /// The store's error.
     fn keep(&mut self) -> io::Result<()>;
 
     /// Removes the written file, which is not a valid backup.
     fn discard(&mut self);
 
     /// Names of files that may be older backups of the same schedule.
-    ///
-    /// # Errors
-    /// The store's error.
     fn names(&mut self) -> io::Result<Vec<String>>;
 
-    /// # Errors
-    /// The store's error.
     fn delete(&mut self, name: &str) -> io::Result<()>;
 }
 

@@ -12,7 +12,7 @@ use conclave_proto::peer::{MemberContact, Reason, StatusResponse};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// For how long nothing may be heard of a member, or of a leader, before that counts. Answers come every second or two.
+/// After this long without an answer, a member or a leader counts as lost. Answers come every second or two.
 pub const SILENCE_MAX: Duration = Duration::from_secs(4);
 
 /// Answers that took longer are too inaccurate for comparing clocks.
@@ -27,7 +27,7 @@ pub struct Contact {
     pub was_heard: bool,
     /// When this node itself did.
     pub here: Option<Instant>,
-    /// It has not answered this node's last question.
+    /// It did not answer this node's last probe.
     pub missed: bool,
     pub sealed: bool,
     /// Why it cannot serve.
@@ -71,14 +71,14 @@ impl Contact {
     }
 }
 
-/// One question to another member: when it was put, and this node's clock at that moment, Unix milliseconds.
+/// When a status request was sent to another member, also by this node's wall clock (Unix milliseconds).
 #[derive(Debug, Clone, Copy)]
-pub struct Asked {
+pub struct Probe {
     pub at: Instant,
     pub wall_ms: u64,
 }
 
-/// One node's knowledge of the others, and what it tells them of itself.
+/// What this node knows of the other members, and its own problems, which it reports to them.
 #[derive(Default)]
 pub struct Contacts {
     others: Mutex<BTreeMap<u64, Contact>>,
@@ -96,17 +96,17 @@ impl Contacts {
     }
 
     /// `node_id` has answered.
-    pub fn hear(&self, node_id: u64, asked: Asked, answer: &StatusResponse) {
-        self.hear_at(Instant::now(), node_id, asked, answer);
+    pub fn hear(&self, node_id: u64, probe: Probe, answer: &StatusResponse) {
+        self.hear_at(Instant::now(), node_id, probe, answer);
     }
 
-    fn hear_at(&self, now: Instant, node_id: u64, asked: Asked, answer: &StatusResponse) {
+    fn hear_at(&self, now: Instant, node_id: u64, probe: Probe, answer: &StatusResponse) {
         let mut known = self.others.lock();
         let Some(contact) = known.get_mut(&node_id) else { return };
-        let took = now.duration_since(asked.at);
-        // An older release does not tell its time.
+        let took = now.duration_since(probe.at);
+        // An older release does not report its time.
         if answer.wall_clock_ms > 0 && took <= CLOCK_ROUND_TRIP_MAX {
-            let own_ms = asked.wall_ms.saturating_add(took.as_millis() as u64 / 2);
+            let own_ms = probe.wall_ms.saturating_add(took.as_millis() as u64 / 2);
             contact.clock_ahead_ms =
                 Some(answer.wall_clock_ms.cast_signed().wrapping_sub(own_ms.cast_signed()));
         }
@@ -114,9 +114,9 @@ impl Contacts {
         contact.sealed = answer.sealed;
         contact.reasons.clone_from(&answer.reasons);
         contact.version.clone_from(&answer.version);
-        for told in &answer.contacts {
-            let Some(other) = known.get_mut(&told.node_id) else { continue };
-            let heard = now.checked_sub(Duration::from_millis(told.silent_ms));
+        for reported in &answer.contacts {
+            let Some(other) = known.get_mut(&reported.node_id) else { continue };
+            let heard = now.checked_sub(Duration::from_millis(reported.silent_ms));
             if let Some(heard) = heard.filter(|heard| !other.was_heard || *heard > other.last) {
                 (other.last, other.was_heard) = (heard, true);
             }
@@ -130,8 +130,8 @@ impl Contacts {
         }
     }
 
-    /// The contacts as this node tells them to others.
-    pub fn told(&self) -> Vec<MemberContact> {
+    /// The contacts as this node reports them to other members.
+    pub fn to_report(&self) -> Vec<MemberContact> {
         let known = self.others.lock();
         let heard = known.iter().filter(|(_, contact)| contact.was_heard);
         heard
@@ -169,12 +169,13 @@ impl Contacts {
     pub fn clock_ahead_ms(&self) -> i64 {
         let known = self.others.lock();
         let others = known.values().filter(|contact| contact.is_reached());
-        distance_from_the_middle(others.filter_map(|contact| contact.clock_ahead_ms).collect())
+        offset_from_median(others.filter_map(|contact| contact.clock_ahead_ms).collect())
     }
 }
 
-/// `others`: how far each is ahead of this one. Of two in the middle the further one counts: either may be right.
-fn distance_from_the_middle(mut others: Vec<i64>) -> i64 {
+/// `others`: how far each clock is ahead of this one. Of two medians the further one counts: either may be
+/// right.
+fn offset_from_median(mut others: Vec<i64>) -> i64 {
     others.push(0);
     others.sort_unstable();
     let middle = [others[(others.len() - 1) / 2], others[others.len() / 2]];
@@ -188,11 +189,11 @@ mod tests {
 
     const NOON_MS: u64 = 1_800_000_000_000;
 
-    fn asked() -> Asked {
-        Asked { at: Instant::now(), wall_ms: NOON_MS }
+    fn probe() -> Probe {
+        Probe { at: Instant::now(), wall_ms: NOON_MS }
     }
 
-    fn told(node_id: u64, silent_ms: u64) -> StatusResponse {
+    fn reported(node_id: u64, silent_ms: u64) -> StatusResponse {
         StatusResponse { contacts: vec![MemberContact { node_id, silent_ms }], ..StatusResponse::default() }
     }
 
@@ -201,7 +202,7 @@ mod tests {
         let contacts = Contacts::default();
         contacts.keep(&[2, 3]);
         let begun = Instant::now();
-        contacts.hear_at(begun, 2, asked(), &StatusResponse::default());
+        contacts.hear_at(begun, 2, probe(), &StatusResponse::default());
         let dead_and_reached = |now| {
             let contact = contacts.of(2).unwrap();
             (contact.is_dead_at(now), contact.is_reached_at(now))
@@ -210,7 +211,7 @@ mod tests {
         let later = begun + SILENCE_MAX + Duration::from_millis(1);
         assert_eq!(dead_and_reached(later), (true, false));
         // Another one hears it: only the way from here is broken.
-        contacts.hear_at(later, 3, asked(), &told(2, 100));
+        contacts.hear_at(later, 3, probe(), &reported(2, 100));
         assert_eq!(dead_and_reached(later), (false, false));
     }
 
@@ -218,7 +219,7 @@ mod tests {
     fn one_lost_answer_is_no_death() {
         let contacts = Contacts::default();
         contacts.keep(&[2]);
-        contacts.hear(2, asked(), &StatusResponse::default());
+        contacts.hear(2, probe(), &StatusResponse::default());
         assert!(contacts.has_answered(2));
         contacts.miss(2);
         assert!(contacts.is_reached(2) && !contacts.has_answered(2));
@@ -229,11 +230,11 @@ mod tests {
         let contacts = Contacts::default();
         contacts.keep(&[2, 3]);
         let now = Instant::now() + Duration::from_secs(7200);
-        contacts.hear_at(now, 2, asked(), &told(3, 3_600_000));
+        contacts.hear_at(now, 2, probe(), &reported(3, 3_600_000));
         let dead = contacts.of(3).unwrap();
         assert!(dead.is_dead_at(now) && dead.was_heard, "{dead:?}");
         assert_eq!(now.duration_since(dead.last), Duration::from_secs(3600));
-        contacts.hear_at(now, 2, asked(), &told(3, 7_000_000));
+        contacts.hear_at(now, 2, probe(), &reported(3, 7_000_000));
         assert_eq!(contacts.of(3).unwrap(), dead, "what is older says nothing new");
         contacts.keep(&[2]);
         assert_eq!(contacts.of(3), None);
@@ -243,24 +244,24 @@ mod tests {
     fn clocks_are_compared_half_way_through_the_question() {
         let contacts = Contacts::default();
         contacts.keep(&[2]);
-        let asked = asked();
-        let answered = asked.at + Duration::from_millis(200);
+        let probe = probe();
+        let answered = probe.at + Duration::from_millis(200);
         let answer = StatusResponse { wall_clock_ms: NOON_MS + 5_100, ..StatusResponse::default() };
-        contacts.hear_at(answered, 2, asked, &answer);
+        contacts.hear_at(answered, 2, probe, &answer);
         assert_eq!(contacts.clock_ahead_ms(), -5_000);
         // An older release says nothing of its clock.
         contacts.keep(&[]);
         contacts.keep(&[2]);
-        contacts.hear_at(answered, 2, asked, &StatusResponse::default());
+        contacts.hear_at(answered, 2, probe, &StatusResponse::default());
         assert_eq!(contacts.clock_ahead_ms(), 0);
     }
 
     #[test]
     fn only_the_clock_that_is_wrong_is_called_so() {
-        assert_eq!(distance_from_the_middle(vec![]), 0);
-        assert_eq!(distance_from_the_middle(vec![60_000]), -60_000, "of two, either may be wrong");
-        assert_eq!(distance_from_the_middle(vec![1, 60_000]), -1);
-        assert_eq!(distance_from_the_middle(vec![-60_000, -60_001]), 60_000);
-        assert_eq!(distance_from_the_middle(vec![0, 1, 60_000]).abs(), 1);
+        assert_eq!(offset_from_median(vec![]), 0);
+        assert_eq!(offset_from_median(vec![60_000]), -60_000, "of two, either may be wrong");
+        assert_eq!(offset_from_median(vec![1, 60_000]), -1);
+        assert_eq!(offset_from_median(vec![-60_000, -60_001]), 60_000);
+        assert_eq!(offset_from_median(vec![0, 1, 60_000]).abs(), 1);
     }
 }

@@ -13,18 +13,19 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Cluster {
     /// Whether all members know what came with the format `since`, as the data directory or they themselves say.
-    pub async fn all_know(&self, directory: &Path, since: u32) -> bool {
+    pub async fn all_support_format(&self, directory: &Path, since: u32) -> bool {
         let directory = directory.to_owned();
         let stored = blocking(move || format::of(&directory)).await;
         let is_known = matches!(stored, Ok(Ok(Some(stored))) if stored >= since);
-        is_known || since == *format::READ.start() || self.all_read_the_newest().await
+        is_known || since == *format::READ.start() || self.all_support_newest_format().await
     }
 
     /// Whether no member runs a release that knows less than this one.
-    pub async fn all_read_the_newest(&self) -> bool {
+    pub async fn all_support_newest_format(&self) -> bool {
         let members = self.members();
         for member in &members {
-            // A member that cannot be asked may run any release; one that does not tell its format reads the first.
+            // A member that does not answer may run any release. One that reports no format reads only the
+            // first.
             let status = self.status_of(member.node_id, Instant::now() + TIMEOUT).await;
             if status.is_none_or(|status| status.storage_format < *format::READ.end()) {
                 return false;

@@ -25,14 +25,14 @@ const PATIENCE: Duration = Duration::from_secs(30);
 /// The turns of one node.
 pub struct LongReads {
     reads: Semaphore,
-    /// One for each processor: to sign may be all that a node is there for. They need little memory, and the system lets the
-    /// threads that answer go first, since those have slept.
+    /// One permit for each processor: signing may be a node's whole job. Computations need little memory, and
+    /// the scheduler prefers the request threads, because those have slept.
     computations: Semaphore,
 }
 
-/// What a decision had too much of.
+/// The kind of work that exceeded a decision's limit of steps.
 #[derive(Clone, Copy)]
-pub enum Excess {
+pub enum Workload {
     Records,
     Computation,
 }
@@ -50,12 +50,12 @@ impl LongReads {
     /// [`Failure::Overloaded`]: too many others came first.
     pub async fn run<T>(
         &self,
-        excess: Excess,
+        excess: Workload,
         read: impl FnOnce() -> Result<T, Failure>,
     ) -> Result<T, Failure> {
         let (turns, what) = match excess {
-            Excess::Records => (&self.reads, "large lists are being read"),
-            Excess::Computation => (&self.computations, "slow operations with keys are asked for"),
+            Workload::Records => (&self.reads, "large lists are being read"),
+            Workload::Computation => (&self.computations, "slow operations with keys are asked for"),
         };
         let busy = |_| Failure::Overloaded(format!("too many {what} at once: try again in a moment"));
         let _turn = timeout(PATIENCE, turns.acquire()).await.map_err(busy)?;
@@ -64,23 +64,23 @@ impl LongReads {
 }
 
 /// A view for so many steps.
-pub struct Brief<'a> {
+pub struct StepLimitedView<'a> {
     view: &'a dyn View,
     steps_left: Cell<usize>,
-    excess: Cell<Option<Excess>>,
+    excess: Cell<Option<Workload>>,
 }
 
-impl<'a> Brief<'a> {
+impl<'a> StepLimitedView<'a> {
     pub fn new(view: &'a dyn View, steps_max: usize) -> Self {
         Self { view, steps_left: Cell::new(steps_max), excess: Cell::new(None) }
     }
 
-    /// By what the limit of steps was exceeded, if it was: then the decision must be discarded.
-    pub fn excess(&self) -> Option<Excess> {
+    /// Set if the limit was exceeded; the decision must then be discarded.
+    pub fn excess(&self) -> Option<Workload> {
         self.excess.get()
     }
 
-    fn take(&self, steps: usize, of: Excess) -> Result<(), ViewError> {
+    fn take(&self, steps: usize, of: Workload) -> Result<(), ViewError> {
         let Some(left) = self.steps_left.get().checked_sub(steps) else {
             self.excess.set(Some(of));
             return Err(ViewError("this read has too many steps to run here".to_owned()));
@@ -90,7 +90,7 @@ impl<'a> Brief<'a> {
     }
 }
 
-impl View for Brief<'_> {
+impl View for StepLimitedView<'_> {
     fn get(&self, key: &[u8]) -> Result<Option<Record>, ViewError> {
         self.view.get(key)
     }
@@ -100,7 +100,7 @@ impl View for Brief<'_> {
     }
 
     fn cursor(&self) -> Box<dyn Cursor + '_> {
-        Box::new(BriefCursor { cursor: self.view.cursor(), brief: self })
+        Box::new(StepLimitedCursor { cursor: self.view.cursor(), limited_view: self })
     }
 
     fn opened(&self, key: &[u8], open: &mut OpenValue<'_>) -> Result<Option<Value>, Error> {
@@ -108,7 +108,7 @@ impl View for Brief<'_> {
     }
 
     fn spend(&self, steps: usize) -> Result<(), ViewError> {
-        self.take(steps, Excess::Computation)
+        self.take(steps, Workload::Computation)
     }
 
     fn folder(&self, parent: &[u8], read: &mut ReadFolder<'_>) -> Result<Arc<Folder>, Error> {
@@ -116,14 +116,14 @@ impl View for Brief<'_> {
     }
 }
 
-struct BriefCursor<'a> {
+struct StepLimitedCursor<'a> {
     cursor: Box<dyn Cursor + 'a>,
-    brief: &'a Brief<'a>,
+    limited_view: &'a StepLimitedView<'a>,
 }
 
-impl Cursor for BriefCursor<'_> {
+impl Cursor for StepLimitedCursor<'_> {
     fn seek(&mut self, from: &[u8]) -> Result<Option<(Vec<u8>, Record)>, ViewError> {
-        self.brief.take(1, Excess::Records)?;
+        self.limited_view.take(1, Workload::Records)?;
         self.cursor.seek(from)
     }
 }

@@ -8,10 +8,9 @@ use crate::metrics;
 /// Activities that wait while there is no leader; and at the leader, to be judged.
 pub const WAITING_MAX: usize = 20_000;
 
-/// Told in logs and metrics.
+/// The name of this work in logs and metrics.
 pub const WHAT: &str = "raising alerts";
 
-/// What the nodes have reported to this one, the leader.
 #[derive(Default)]
 pub struct Reported(Mutex<Vec<Activity>>);
 

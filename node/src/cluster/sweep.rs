@@ -1,5 +1,6 @@
-//! Deletes the records in the slot that is not in use ([`crate::backup::slot`]): the records from before a
-//! restore, or those that an abandoned one has left. Before that, the state takes over from them what other systems still have.
+//! Deletes the records in the spare slot ([`crate::backup::slot`]): those from before a restore, or those
+//! that an abandoned one has left. First it carries over the records of users and passwords that other
+//! systems still have.
 
 use conclave_core::Error;
 use conclave_core::carry_over::{self, Earlier, Progress};
@@ -9,7 +10,7 @@ use conclave_proto::txn::Outcome;
 use conclave_runtime::blocking::run_blocking;
 
 use super::Cluster;
-use crate::backup::slot::{self, Mark};
+use crate::backup::slot::{self, RestoreMarker};
 use crate::failure::Failure;
 use crate::metrics;
 use crate::seal::Unsealed;
@@ -18,13 +19,13 @@ use crate::seal::Unsealed;
 const PIECE_DELETES: usize = 1000;
 /// Pieces of one round: clients' requests go on beside it.
 const PIECES_PER_ROUND_MAX: usize = 4;
-/// How often a restore plans pieces anew, which the leader commits meanwhile too.
+/// How often a restore replans a piece that conflicts with the leader's own sweep.
 const CONFLICTS_MAX: usize = 100;
 
 #[derive(Default)]
 pub struct Sweep {
-    /// The revision of the mark that the other fields are about.
-    mark: u64,
+    /// The revision of the restore marker that the other fields refer to.
+    marker: u64,
     /// How far the state has taken over what it needs from the other slot.
     carried: Progress,
     /// How far the records there are deleted.
@@ -39,14 +40,14 @@ pub struct Sweep {
 pub async fn finish_carry_over(cluster: &Cluster) -> Result<(), Failure> {
     let (mut sweep, mut conflicts) = (Sweep::default(), 0);
     while conflicts < CONFLICTS_MAX {
-        let mark = cluster.mark()?;
-        if !sweep.must_carry_over(&mark) {
+        let marker = cluster.marker()?;
+        if !sweep.must_carry_over(&marker) {
             return Ok(());
         }
         let unsealed = cluster.seal.unsealed().ok_or(Failure::Sealed)?;
         let before = sweep.carried.clone();
-        let Some(piece) = run_blocking(|| sweep.carry_over(cluster, &unsealed, &mark))? else { continue };
-        if let Outcome::Conflict { .. } = cluster.propose_places(piece).await? {
+        let Some(piece) = run_blocking(|| sweep.carry_over(cluster, &unsealed, &marker))? else { continue };
+        if let Outcome::Conflict { .. } = cluster.propose_stored(piece).await? {
             (sweep.carried, conflicts) = (before, conflicts + 1);
         }
     }
@@ -61,7 +62,7 @@ impl Sweep {
         for _ in 0..PIECES_PER_ROUND_MAX {
             let done = match self.next(cluster) {
                 Ok(None) => return,
-                Ok(Some(piece)) => cluster.propose_places(piece).await,
+                Ok(Some(piece)) => cluster.propose_stored(piece).await,
                 Err(error) => Err(error.into()),
             };
             match done {
@@ -70,7 +71,7 @@ impl Sweep {
                 Err(error) => {
                     metrics::background_failure("clearing what a restore replaced", "error");
                     tracing::debug!(%error, "what a restore replaced is not cleared yet");
-                    // Records that were not deleted lie before the place it has come to.
+                    // The cursor has moved past records that were not deleted, so start over.
                     return *self = Self::default();
                 }
             }
@@ -78,38 +79,38 @@ impl Sweep {
     }
 
     fn next(&mut self, cluster: &Cluster) -> Result<Option<Txn>, Error> {
-        let mark = cluster.mark()?;
-        if self.must_carry_over(&mark) {
+        let marker = cluster.marker()?;
+        if self.must_carry_over(&marker) {
             let Some(unsealed) = cluster.seal.unsealed() else { return Ok(None) };
-            return self.carry_over(cluster, &unsealed, &mark);
+            return self.carry_over(cluster, &unsealed, &marker);
         }
         let is_noted = cluster.optimistic_now(|view, _| view.stamp(&slot::note_key()))?.is_some();
-        if is_noted || !mark.is_whole() {
-            // It is being filled, or may be needed once more.
+        if is_noted || !marker.is_whole() {
+            // A restore is filling the spare slot, or may have to be undone with it.
             (self.from, self.is_empty) = (Vec::new(), false);
             return Ok(None);
         }
         if self.is_empty {
             return Ok(None);
         }
-        let spare = mark.slot.other();
+        let spare = marker.slot.other();
         let mut txn =
             cluster.view_of(spare, |view| slot::deletes(spare, view, &mut self.from, PIECE_DELETES))?;
         if txn.is_empty() {
             self.is_empty = true;
             return Ok(None);
         }
-        txn.require(plain_key(Kind::RestoreMarker), mark.revision);
+        txn.require(plain_key(Kind::RestoreMarker), marker.revision);
         txn.require(slot::note_key(), 0);
         Ok(Some(txn))
     }
 
-    /// Whether something may be left to take over. It begins anew after each restore.
-    fn must_carry_over(&mut self, mark: &Mark) -> bool {
-        if self.mark != mark.revision {
-            *self = Self { mark: mark.revision, ..Self::default() };
+    /// Whether anything may be left to carry over. The progress is reset after each restore.
+    fn must_carry_over(&mut self, marker: &RestoreMarker) -> bool {
+        if self.marker != marker.revision {
+            *self = Self { marker: marker.revision, ..Self::default() };
         }
-        mark.revision != 0 && mark.is_whole() && self.carried != Progress::Done
+        marker.revision != 0 && marker.is_whole() && self.carried != Progress::Done
     }
 
     /// The next piece of what the state takes over; `None`: this one has nothing.
@@ -117,14 +118,14 @@ impl Sweep {
         &mut self,
         cluster: &Cluster,
         unsealed: &Unsealed,
-        mark: &Mark,
+        marker: &RestoreMarker,
     ) -> Result<Option<Txn>, Error> {
-        let planned = cluster.view_of(mark.slot.other(), |view| {
-            let earlier = Earlier { view, restored_at: mark.revision, is_foreign: mark.is_foreign() };
+        let planned = cluster.view_of(marker.slot.other(), |view| {
+            let earlier = Earlier { view, restored_at: marker.revision, is_foreign: marker.is_foreign() };
             cluster.plan(unsealed, |ctx| carry_over::next_piece(ctx, earlier, &self.carried))
         });
         let (txn, progress) = match planned {
-            // They have the keys of the cluster that this one was before.
+            // The earlier records are encrypted with the keys that the restore replaced.
             Err(Error::Corrupt(_)) => {
                 tracing::warn!(
                     "the state before the restore does not open with today's keys: if it had users of \
@@ -135,6 +136,6 @@ impl Sweep {
             planned => planned?,
         };
         self.carried = progress;
-        Ok((!txn.is_empty()).then(|| mark.place(txn)))
+        Ok((!txn.is_empty()).then(|| marker.map_txn(txn)))
     }
 }

@@ -1,4 +1,4 @@
-//! Those who watch secrets at this node, and the task that tells them.
+//! The subscriptions to events at this node, and the task that dispatches events to them.
 //!
 //! ```text
 //! applied changes -> one task opens each, once -> the watchers that asked for it -> each judges by the rights of its caller
@@ -18,7 +18,7 @@ use tokio::sync::mpsc;
 use super::Cluster;
 use crate::failure::Failure;
 
-/// The kinds of records whose changes watchers are told of. The marker changes when a restored state takes over.
+/// The kinds of records whose changes become events. The marker changes when a restore switches slots.
 pub const WATCHED_KINDS: &[u8] = &{
     let mut kinds = [Kind::RestoreMarker as u8; event::KINDS.len() + 1];
     let mut at = 0;
@@ -36,7 +36,6 @@ const CHANGES_AT_ONCE: usize = 64;
 /// Events that wait for one watcher. One that is slower has to resume.
 const EVENTS_WAITING: usize = 256;
 
-/// What a watcher has asked for.
 #[derive(Clone)]
 pub struct Filter {
     pub pattern: TypePattern,
@@ -45,8 +44,8 @@ pub struct Filter {
 }
 
 impl Filter {
-    fn wants(&self, happened: &Happened) -> bool {
-        let Happened::Event(event) = happened else { return true };
+    fn wants(&self, notification: &Notification) -> bool {
+        let Notification::Event(event) = notification else { return true };
         let is_at = |path: &String| {
             let rest = event.data_path.strip_prefix(path.as_str());
             rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/') || path.ends_with('/'))
@@ -55,21 +54,20 @@ impl Filter {
     }
 }
 
-/// What a change means for watchers.
-pub enum Happened {
+pub enum Notification {
     Event(Event),
     /// Any secret may have changed: a backup was restored.
     All,
 }
 
-pub type Message = (Position, Arc<Happened>);
+pub type Message = (Position, Arc<Notification>);
 
 /// Decrypts a change into the event that it stands for; `None`: it concerns no watcher.
-pub type Decode = fn(&Cluster, &Change) -> Result<Option<Happened>, Failure>;
+pub type Decode = fn(&Cluster, &Change) -> Result<Option<Notification>, Failure>;
 
 struct Watcher {
     filter: Filter,
-    /// It has the earlier events already.
+    /// The watcher already has the events up to this position.
     behind: Position,
     sender: mpsc::Sender<Message>,
 }
@@ -77,8 +75,8 @@ struct Watcher {
 #[derive(Default)]
 struct Inner {
     watchers: Vec<Watcher>,
-    /// Up to where the task has told; `None`: it does not run.
-    told: Option<Position>,
+    /// The position up to which events were dispatched; `None` while the task does not run.
+    dispatched: Option<Position>,
     /// The node stops.
     is_closed: bool,
 }
@@ -88,9 +86,9 @@ pub struct Watchers(Mutex<Inner>);
 
 /// The next step of a watcher that begins.
 pub enum Step {
-    /// These were told before it came; ask again behind that position.
+    /// Events that were dispatched before the watcher came. Join again from the position.
     CatchUp(Vec<Message>, Position),
-    /// All later ones come here, until this node cannot tell all of them.
+    /// All later events arrive here. The channel closes if this node would have to skip one.
     Follow(mpsc::Receiver<Message>),
     /// Changes behind the position are not kept any more.
     TooOld,
@@ -112,15 +110,18 @@ impl Watchers {
         if inner.is_closed {
             return Ok(Step::Refused);
         }
-        let told = *inner.told.get_or_insert_with(|| {
-            tokio::spawn(tell(Arc::downgrade(cluster), decode));
+        let dispatched = *inner.dispatched.get_or_insert_with(|| {
+            tokio::spawn(dispatch(Arc::downgrade(cluster), decode));
             feed.end()
         });
         let Ok((changes, end)) = feed.after(position, CHANGES_AT_ONCE) else { return Ok(Step::TooOld) };
-        if changes.first().is_some_and(|change| change.at <= told) {
+        if changes.first().is_some_and(|change| change.at <= dispatched) {
             drop(inner);
             let opened = opened(cluster, &changes, decode)?.into_iter();
-            return Ok(Step::CatchUp(opened.filter(|(_, happened)| filter.wants(happened)).collect(), end));
+            return Ok(Step::CatchUp(
+                opened.filter(|(_, notification)| filter.wants(notification)).collect(),
+                end,
+            ));
         }
         if inner.watchers.len() >= WATCHERS_MAX {
             inner.watchers.retain(|watcher| !watcher.sender.is_closed());
@@ -138,9 +139,9 @@ impl Watchers {
         *self.0.lock() = Inner { is_closed: true, ..Inner::default() };
     }
 
-    /// Up to where all watchers have been told; `None`: there are none.
-    pub fn told(&self) -> Option<Position> {
-        self.0.lock().told
+    /// The position up to which events were dispatched; `None` if there are no watchers.
+    pub fn dispatched(&self) -> Option<Position> {
+        self.0.lock().dispatched
     }
 
     pub fn count(&self) -> usize {
@@ -151,18 +152,18 @@ impl Watchers {
 fn opened(cluster: &Cluster, changes: &[Arc<Change>], decode: Decode) -> Result<Vec<Message>, Failure> {
     let mut opened = Vec::new();
     for change in changes {
-        if let Some(happened) = decode(cluster, change)? {
-            opened.push((change.at, Arc::new(happened)));
+        if let Some(notification) = decode(cluster, change)? {
+            opened.push((change.at, Arc::new(notification)));
         }
     }
     Ok(opened)
 }
 
-/// Tells all watchers of new changes, until there are none.
-async fn tell(cluster: Weak<Cluster>, decode: Decode) {
+/// Dispatches new changes until no watcher is left.
+async fn dispatch(cluster: Weak<Cluster>, decode: Decode) {
     let Some(mut added) = cluster.upgrade().map(|cluster| cluster.reader.changes().added()) else { return };
     loop {
-        let Some(has_more) = cluster.upgrade().and_then(|cluster| tell_some(&cluster, decode)) else {
+        let Some(has_more) = cluster.upgrade().and_then(|cluster| dispatch_some(&cluster, decode)) else {
             return;
         };
         if has_more {
@@ -173,23 +174,23 @@ async fn tell(cluster: Weak<Cluster>, decode: Decode) {
     }
 }
 
-/// Tells of the next changes, and returns whether there may be more. `None`: nobody watches any longer.
-fn tell_some(cluster: &Cluster, decode: Decode) -> Option<bool> {
+/// Dispatches one batch of changes, and returns whether there may be more. `None`: no watcher is left.
+fn dispatch_some(cluster: &Cluster, decode: Decode) -> Option<bool> {
     let mut inner = cluster.watchers.0.lock();
-    let Inner { watchers, told, .. } = &mut *inner;
+    let Inner { watchers, dispatched, .. } = &mut *inner;
     watchers.retain(|watcher| !watcher.sender.is_closed());
-    let end = told.filter(|_| !watchers.is_empty()).and_then(|position| {
+    let end = dispatched.filter(|_| !watchers.is_empty()).and_then(|position| {
         let (changes, end) = cluster.reader.changes().after(position, CHANGES_AT_ONCE).ok()?;
         let opened = opened(cluster, &changes, decode).ok()?;
-        for (at, happened) in opened {
+        for (at, notification) in opened {
             watchers.retain(|watcher| {
-                let is_told = at > watcher.behind && watcher.filter.wants(&happened);
-                !is_told || watcher.sender.try_send((at, Arc::clone(&happened))).is_ok()
+                let is_wanted = at > watcher.behind && watcher.filter.wants(&notification);
+                !is_wanted || watcher.sender.try_send((at, Arc::clone(&notification))).is_ok()
             });
         }
         Some((end, !changes.is_empty()))
     });
-    *told = end.map(|(end, _)| end);
+    *dispatched = end.map(|(end, _)| end);
     if end.is_none() {
         // Each finds out by itself whether it can resume here.
         watchers.clear();

@@ -12,7 +12,7 @@ use std::{fs, io};
 use serde::Deserialize;
 
 pub use self::headers::DeviceHeaders;
-pub use self::syslog::Sender;
+pub use self::syslog::SyslogSender;
 
 /// How long a request waits for a device, by default and at most, in milliseconds.
 const LIMIT_MS: u64 = 2_000;
@@ -72,7 +72,7 @@ pub enum Target {
     },
     Syslog {
         endpoint: Endpoint,
-        sender: Sender,
+        sender: SyslogSender,
         message_max_bytes: usize,
     },
     Socket {
@@ -122,9 +122,9 @@ impl Endpoint {
     /// The longest record that fits, in bytes, with room for the sender's header.
     pub fn record_bytes_max(&self) -> usize {
         match self {
-            // Of Linux's default limit for one send on a socket (`net.core.wmem_default`, 212,992).
+            // Below Linux's default limit for one send on a socket (`net.core.wmem_default`, 212,992).
             Self::Unix(_) => 200_000,
-            // Of the 65,507 that fit into a datagram.
+            // Below the 65,507 bytes that fit into a datagram.
             Self::Udp(_) => 64_000,
             Self::Tcp(_) | Self::Tls { .. } => usize::MAX,
         }
@@ -156,7 +156,7 @@ impl Authorities {
 /// One `[[audit]]` section of the configuration file.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Written {
+pub struct DeviceSection {
     pub(crate) r#type: Type,
     /// By default the name of the type.
     pub(crate) name: Option<String>,
@@ -202,7 +202,7 @@ impl Settings {
     pub fn complete(
         folder: Option<PathBuf>,
         file: Option<String>,
-        written: Vec<Written>,
+        written: Vec<DeviceSection>,
         data_dir: &Path,
     ) -> Result<Self, SettingsError> {
         let short = file.map(|name| DeviceSettings {
@@ -211,7 +211,7 @@ impl Settings {
             limit: Duration::from_millis(LIMIT_MS),
             target: Target::File { name, mode: FILE_MODE, sync: true },
         });
-        let devices = short.map(Ok).into_iter().chain(written.into_iter().map(Written::complete));
+        let devices = short.map(Ok).into_iter().chain(written.into_iter().map(DeviceSection::complete));
         let devices: Vec<_> = devices.collect::<Result<_, _>>()?;
         if devices.len() > DEVICES_MAX {
             return Err(SettingsError(format!("there can be at most {DEVICES_MAX} devices")));
@@ -238,7 +238,7 @@ impl Type {
     }
 }
 
-impl Written {
+impl DeviceSection {
     /// A device with defaults for all other settings.
     pub(crate) fn new(r#type: Type, name: &str) -> Self {
         Self {
@@ -313,7 +313,8 @@ impl Written {
             return Ok(Target::File { name: path, mode, sync: self.sync.unwrap_or(true) });
         }
         let named = self.ca_file.map(Authorities::File).or(self.ca_pem.map(Authorities::Text));
-        let sender = Sender::new(self.facility.as_deref(), self.tag).map_err(|error| fault(name, &error))?;
+        let sender =
+            SyslogSender::new(self.facility.as_deref(), self.tag).map_err(|error| fault(name, &error))?;
         let address = match (self.address, self.r#type) {
             (Some(address), Type::Socket) if !has_scheme(&address) => format!("tcp:{address}"),
             (Some(address), _) => address,
@@ -424,7 +425,7 @@ mod tests {
 
     #[derive(Deserialize)]
     struct File {
-        audit: Vec<Written>,
+        audit: Vec<DeviceSection>,
     }
 
     fn settings(text: &str) -> Result<Settings, String> {
@@ -449,7 +450,7 @@ mod tests {
         let text = "[[audit]]\ntype = 'syslog'\ntag = 'vault'\nfacility = 'LOCAL0'\n[[audit]]\ntype = 'http'\n\
                     address = 'https://h/'\nheaders = { Authorization = 'canary-5d1f' }";
         let all = settings(text).unwrap();
-        let sender = Sender::new(Some("local0"), Some("vault".to_owned())).unwrap();
+        let sender = SyslogSender::new(Some("local0"), Some("vault".to_owned())).unwrap();
         let endpoint = Endpoint::Unix("/dev/log".into());
         assert_eq!(all.devices[0].target, Target::Syslog { endpoint, sender, message_max_bytes: 8192 });
         let shown = format!("{all:?}");

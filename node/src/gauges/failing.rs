@@ -1,5 +1,5 @@
-//! What keeps failing in other systems, and how late the leader is with what falls due. It is looked at at intervals, on no thread
-//! that answers.
+//! Gauges of work that keeps failing in other systems, and of how late due work is. A background task sets
+//! them, because they read many records.
 
 use conclave_core::failing::{Work, overview};
 use conclave_core::hold::{Backlog, Hold};

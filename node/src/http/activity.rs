@@ -61,9 +61,9 @@ impl Activity {
 }
 
 /// A request that is being answered, until this is dropped.
-pub struct UnderWay(Arc<Activity>);
+pub struct RunningRequest(Arc<Activity>);
 
-impl UnderWay {
+impl RunningRequest {
     pub fn begin(activity: &Arc<Activity>) -> Self {
         activity.running.fetch_add(1, Ordering::Relaxed);
         activity.is_begun.store(false, Ordering::Relaxed);
@@ -88,7 +88,7 @@ impl UnderWay {
     }
 }
 
-impl Drop for UnderWay {
+impl Drop for RunningRequest {
     fn drop(&mut self) {
         self.0.running.fetch_sub(1, Ordering::Relaxed);
         self.0.step();

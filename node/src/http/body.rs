@@ -13,7 +13,7 @@ use serde_json::{Map, Value};
 
 use crate::failure::Failure;
 use crate::request_syntax::decode_form;
-use crate::service::{Body, BodyPlace, Budget, Call, route};
+use crate::service::{Body, Budget, Call, Reservation, route};
 
 /// How long a client may take to send a body.
 const BODY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -28,7 +28,7 @@ pub async fn receive(call: &mut Call, budget: &Arc<Budget>) -> Result<(), Failur
         return Ok(());
     }
     if let Some(body) = call.take_unread().filter(|body| !body.is_end_stream()) {
-        // Apart, so that requests without a body, which are most, stay small.
+        // Boxed, so that the future stays small for requests without a body, which are most.
         let body = Box::pin(read_within(BODY_TIMEOUT, body, budget)).await?;
         call.body = if is_form(&call.headers.sent, &body) { fields_of_form(&body, budget)? } else { body };
     }
@@ -93,20 +93,20 @@ where
         return Err(too_large());
     }
     let mut whole = BytesMut::new();
-    let mut place = BodyPlace::of(budget);
+    let mut reservation = Reservation::of(budget);
     while let Some(frame) = body.frame().await {
         let frame = frame.map_err(|_| Failure::invalid("the request's body ended early"))?;
         let Ok(chunk) = frame.into_data() else { continue };
         if whole.len() + chunk.len() > wire::BODY_BYTES_MAX {
             return Err(too_large());
         }
-        place.grow(chunk.len())?;
+        reservation.grow(chunk.len())?;
         if whole.is_empty() && body.is_end_stream() {
-            return Ok(Body::new(chunk, place));
+            return Ok(Body::new(chunk, reservation));
         }
         whole.extend_from_slice(&chunk);
     }
-    Ok(Body::new(whole.freeze(), place))
+    Ok(Body::new(whole.freeze(), reservation))
 }
 
 #[cfg(test)]

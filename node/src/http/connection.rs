@@ -18,7 +18,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use super::activity::{Activity, UnderWay};
+use super::activity::{Activity, RunningRequest};
 use super::opening::Opened;
 use super::response::Payload;
 
@@ -37,7 +37,7 @@ pub struct Bounds {
     /// Until its next request, or for taking the next part of an answer; it may answer pings meanwhile. Load balancers keep idle
     /// connections for a minute or more, and send a request on one that is closed here in that moment.
     pub idle: Duration,
-    /// To take leave, once it has been idle for too long.
+    /// For closing the connection, once it has been idle for too long.
     pub close: Duration,
 }
 
@@ -104,11 +104,11 @@ impl Server {
         let activity = Arc::new(Activity::default());
         let opened = opened.map_err(|error| Ended::Broken(error.into()))?;
         let is_http1 = !opened.is_http2();
-        let stream = TokioIo::new(opened.telling(&activity));
+        let stream = TokioIo::new(opened.reporting_to(&activity));
         let service = service_fn({
             let activity = Arc::clone(&activity);
             move |request| {
-                let under_way = UnderWay::begin(&activity);
+                let under_way = RunningRequest::begin(&activity);
                 // An `async` block would have room for the answer's future twice.
                 handler(request).map(|response| Ok::<_, Infallible>(under_way.watch(response)))
             }

@@ -22,7 +22,7 @@ use super::response::Payload;
 use crate::service::Streamed;
 
 /// A sign of life, so that load balancers keep the connection and a client notices if it is gone.
-const SIGN_OF_LIFE_EVERY: Duration = Duration::from_secs(15);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
 /// Clients have nothing to say on a WebSocket but pings and goodbyes.
 const RECEIVED_BYTES_MAX: usize = 4 * 1024;
 /// Each socket has memory for it all the time.
@@ -84,7 +84,7 @@ fn as_body(events: mpsc::Receiver<Streamed>) -> Payload {
                 let data: &[u8] = if text.is_empty() { b"" } else { b"\ndata: " };
                 Bytes::from([b"id: ", id.as_bytes(), data, &text, b"\n\n"].concat())
             }
-            () = tokio::time::sleep(SIGN_OF_LIFE_EVERY) => Bytes::from_static(b":\n\n"),
+            () = tokio::time::sleep(KEEPALIVE_INTERVAL) => Bytes::from_static(b":\n\n"),
         };
         Some((Ok(Frame::data(text)), events))
     });
@@ -98,9 +98,9 @@ async fn serve(
     mut events: mpsc::Receiver<Streamed>,
 ) {
     // Set by a ping, until the client sends anything.
-    let mut is_asked = false;
-    let mut signs_of_life = tokio::time::interval(SIGN_OF_LIFE_EVERY);
-    signs_of_life.reset();
+    let mut awaits_pong = false;
+    let mut keepalive = tokio::time::interval(KEEPALIVE_INTERVAL);
+    keepalive.reset();
     loop {
         tokio::select! {
             event = events.recv() => {
@@ -115,13 +115,13 @@ async fn serve(
             }
             received = socket.next() => match received {
                 Some(Ok(Message::Close(_)) | Err(_)) | None => break,
-                Some(Ok(_)) => is_asked = false,
+                Some(Ok(_)) => awaits_pong = false,
             },
-            _ = signs_of_life.tick() => {
-                if is_asked || socket.send(Message::Ping(Bytes::new())).await.is_err() {
+            _ = keepalive.tick() => {
+                if awaits_pong || socket.send(Message::Ping(Bytes::new())).await.is_err() {
                     return;
                 }
-                is_asked = true;
+                awaits_pong = true;
             }
         }
     }

@@ -15,7 +15,7 @@ use tokio_rustls::TlsAcceptor;
 
 use super::connection::{Bounds, Server, stopped};
 use super::cors::CrossOrigin;
-use super::request::Unclear;
+use super::request::MalformedRequest;
 use super::{body, client, events, login_page, request, response};
 use crate::node::StartError;
 use crate::service::{Answer, AnswerBody, RejectedRequest, Service};
@@ -44,12 +44,12 @@ impl Listener {
 
     /// Serves until `stop` turns true, then lets requests under way finish.
     pub async fn serve(self, service: Arc<Service>, mut stop: watch::Receiver<bool>) {
-        let places = Arc::new(Semaphore::new(CONNECTIONS_MAX as usize));
+        let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX as usize));
         let server = Arc::new(Server::new(Bounds::default()));
         loop {
-            let place = tokio::select! {
+            let permit = tokio::select! {
                 () = stopped(&mut stop) => break,
-                place = Arc::clone(&places).acquire_owned() => place.expect("the semaphore is never closed"),
+                permit = Arc::clone(&permits).acquire_owned() => permit.expect("the semaphore is never closed"),
             };
             let (stream, client) = tokio::select! {
                 () = stopped(&mut stop) => break,
@@ -72,16 +72,16 @@ impl Listener {
                 server: Arc::clone(&server),
                 stop: stop.clone(),
                 client,
-                _place: place,
+                _permit: permit,
             };
             match self.tls.clone() {
                 None => tokio::spawn(connection.serve(stream, None)),
-                Some(tls) => tokio::spawn(connection.shake_hands(stream, tls)),
+                Some(tls) => tokio::spawn(connection.handshake_and_serve(stream, tls)),
             };
         }
         drop(self.tcp);
-        // All places are free when the last connection has ended.
-        if tokio::time::timeout(DRAIN_TIMEOUT, places.acquire_many(CONNECTIONS_MAX)).await.is_err() {
+        // All permits are free when the last connection has ended.
+        if tokio::time::timeout(DRAIN_TIMEOUT, permits.acquire_many(CONNECTIONS_MAX)).await.is_err() {
             tracing::warn!(
                 timeout_s = DRAIN_TIMEOUT.as_secs(),
                 "requests were still under way when the node stopped"
@@ -95,12 +95,12 @@ struct Connection {
     server: Arc<Server>,
     stop: watch::Receiver<bool>,
     client: SocketAddr,
-    _place: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
 }
 
 impl Connection {
     /// Serves in a task of its own: connections last, and this one has memory for the handshake.
-    async fn shake_hands(self, stream: TcpStream, tls: TlsAcceptor) {
+    async fn handshake_and_serve(self, stream: TcpStream, tls: TlsAcceptor) {
         match tokio::time::timeout(HANDSHAKE_TIMEOUT, tls.accept(stream)).await {
             Ok(Ok(stream)) => {
                 let shown = stream.get_ref().1.peer_certificates().unwrap_or_default();
@@ -120,7 +120,7 @@ impl Connection {
         let client = self.client;
         let session = Arc::new(Session { service: self.service, peer: client, shown });
         let handler = move |request: hyper::Request<Incoming>| {
-            if login_page::is_asked(request.method(), request.uri().path()) {
+            if login_page::is_requested(request.method(), request.uri().path()) {
                 Either::Left(Box::pin(login_page::answer(request)))
             } else {
                 Either::Right(handle(Arc::clone(&session), request))
@@ -164,7 +164,7 @@ fn handle(
                 (answer, call.head, &call.request_id)
             }
             // No route takes its method.
-            (Err(unclear), Some(CrossOrigin::Preflight(_))) => (Answer::new(200, ""), true, &unclear.id),
+            (Err(malformed), Some(CrossOrigin::Preflight(_))) => (Answer::new(200, ""), true, &malformed.id),
             (Ok(call), _) => {
                 let answer = match body::receive(call, service.body_budget()).await {
                     Ok(()) => service.answer(call).await,
@@ -172,8 +172,8 @@ fn handle(
                 };
                 (answer, call.head, &call.request_id)
             }
-            (Err(unclear), cross_origin) => {
-                let Unclear { id, client, head, operation, path, failure } = &**unclear;
+            (Err(malformed), cross_origin) => {
+                let MalformedRequest { id, client, head, operation, path, failure } = &**malformed;
                 let failure =
                     if let Some(CrossOrigin::Refused(refusal)) = cross_origin { refusal } else { failure };
                 let rejected = RejectedRequest { id, client: Some(*client), operation, path };

@@ -43,8 +43,8 @@ impl<S: AsyncRead + Unpin> Opened<S> {
         self.first == PREFACE
     }
 
-    /// Tells `activity` whenever bytes come.
-    pub fn telling(self, activity: &Arc<Activity>) -> Self {
+    /// Notifies `activity` whenever bytes arrive.
+    pub fn reporting_to(self, activity: &Arc<Activity>) -> Self {
         Self { activity: Arc::clone(activity), ..self }
     }
 }

@@ -43,7 +43,7 @@ const HEADERS_MAX: usize = 100;
 const PATH_HELP: &str = "sys/internal/path-help/";
 
 /// A malformed request: the data for its response and its audit records.
-pub struct Unclear {
+pub struct MalformedRequest {
     pub id: String,
     pub client: SocketAddr,
     /// HEAD: the answer goes without its body.
@@ -54,7 +54,11 @@ pub struct Unclear {
 }
 
 /// Parses a request that came from `peer`, but for its body: [`super::body`].
-pub fn parse(request: Request<Incoming>, peer: SocketAddr, proxies: &[IpNet]) -> Result<Call, Box<Unclear>> {
+pub fn parse(
+    request: Request<Incoming>,
+    peer: SocketAddr,
+    proxies: &[IpNet],
+) -> Result<Call, Box<MalformedRequest>> {
     let (head, body) = request.into_parts();
     let body = Unread::new(body, &head.headers);
     let address = client::address(peer, &head.headers, proxies);
@@ -68,7 +72,7 @@ pub fn parse(request: Request<Incoming>, peer: SocketAddr, proxies: &[IpNet]) ->
     });
     let mut call = parsed.map_err(|failure| {
         let path = head.uri.path();
-        Box::new(Unclear {
+        Box::new(MalformedRequest {
             id: request_id(&head.headers),
             client,
             head: head.method == Method::HEAD,

@@ -182,9 +182,6 @@ pub fn fingerprint_of_pem(pem: &str) -> Result<CaFingerprint, IdentityError> {
 }
 
 /// The public key (DER) of a certificate request.
-///
-/// # Errors
-/// [`IdentityError::Request`] as [`ClusterCa::issue`].
 pub fn public_key_of_request(csr_pem: &str) -> Result<Vec<u8>, IdentityError> {
     Ok(parse_request(csr_pem)?.public_key.subject_public_key_info())
 }

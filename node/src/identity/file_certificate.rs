@@ -1,5 +1,5 @@
-//! The operator's own API certificate, read again when its files change, so that renewing it needs no restart: at once when the
-//! node is told to reload, and else by itself after a while.
+//! The operator's own API certificate. It is reloaded on SIGHUP, and soon after its files change, so that a
+//! renewal needs no restart.
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -18,14 +18,14 @@ use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use super::any_client::AnyClient;
 
 /// How often the files are looked at, at most.
-const LOOK_PAUSE: Duration = Duration::from_secs(10);
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// How long before its end a certificate is warned of at most, and how often the log repeats that.
 const WARNING_TIME: Duration = Duration::from_secs(14 * 86_400);
 const WARNING_PAUSE: Duration = Duration::from_secs(3_600);
 
 /// When both files were changed last.
-type Changed = (Option<SystemTime>, Option<SystemTime>);
+type ModifiedTimes = (Option<SystemTime>, Option<SystemTime>);
 
 /// A certificate and key in files.
 #[derive(Debug)]
@@ -38,8 +38,8 @@ pub struct FileCertificate {
 #[derive(Debug)]
 struct Loaded {
     certified: Arc<CertifiedKey>,
-    changed: Changed,
-    looked: Instant,
+    changed: ModifiedTimes,
+    checked_at: Instant,
     /// The log's message about files that cannot be used.
     refused: Option<String>,
 }
@@ -47,10 +47,10 @@ struct Loaded {
 impl FileCertificate {
     pub fn load(certificate: &Path, key: &Path) -> Result<Arc<Self>, String> {
         let loaded = Loaded {
-            // Before they are read: a later write is a change.
+            // Taken before the files are read, so that a write in between counts as a change.
             changed: (changed_at(certificate), changed_at(key)),
             certified: read(certificate, key)?,
-            looked: Instant::now(),
+            checked_at: Instant::now(),
             refused: None,
         };
         Ok(Arc::new(Self { certificate: certificate.into(), key: key.into(), loaded: Mutex::new(loaded) }))
@@ -85,21 +85,21 @@ impl FileCertificate {
 
     /// Writes [`FileCertificate::warning`] to the log: when it changes, and every hour.
     pub async fn warn_of_expiry(self: Arc<Self>) {
-        let mut told: Option<(String, Instant)> = None;
+        let mut last_logged: Option<(String, Instant)> = None;
         loop {
             let is_new = |warning: &String| {
-                told.as_ref().is_none_or(|(text, at)| text != warning || at.elapsed() >= WARNING_PAUSE)
+                last_logged.as_ref().is_none_or(|(text, at)| text != warning || at.elapsed() >= WARNING_PAUSE)
             };
             if let Some(warning) = self.warning().filter(is_new) {
                 tracing::warn!("{warning}");
-                told = Some((warning, Instant::now()));
+                last_logged = Some((warning, Instant::now()));
             }
-            tokio::time::sleep(LOOK_PAUSE).await;
+            tokio::time::sleep(CHECK_INTERVAL).await;
         }
     }
 
     fn take_over(&self, loaded: &mut Loaded) {
-        loaded.looked = Instant::now();
+        loaded.checked_at = Instant::now();
         let changed = (changed_at(&self.certificate), changed_at(&self.key));
         match read(&self.certificate, &self.key) {
             Ok(certified) => {
@@ -123,8 +123,8 @@ impl FileCertificate {
 
     fn current(&self) -> Arc<CertifiedKey> {
         let mut loaded = self.loaded.lock();
-        if loaded.looked.elapsed() >= LOOK_PAUSE {
-            loaded.looked = Instant::now();
+        if loaded.checked_at.elapsed() >= CHECK_INTERVAL {
+            loaded.checked_at = Instant::now();
             if (changed_at(&self.certificate), changed_at(&self.key)) != loaded.changed {
                 self.take_over(&mut loaded);
             }
@@ -199,12 +199,16 @@ mod tests {
     #[test]
     fn a_certificate_is_warned_of_near_its_end_and_outside_its_time() {
         const DAY_MS: u64 = 86_400_000;
-        let told = |days: u64, at_day: u64| {
+        let last_logged = |days: u64, at_day: u64| {
             warning(DAY_MS..(1 + days) * DAY_MS, at_day * DAY_MS).unwrap_or_default()
         };
-        assert_eq!([told(90, 76), told(8, 6)], ["", ""]);
-        assert!(told(90, 77).contains("expires at 1970-04-02") && told(8, 7).contains("expires at"));
-        assert!(told(90, 91).contains("expired at") && told(90, 0).contains("not valid before"));
+        assert_eq!([last_logged(90, 76), last_logged(8, 6)], ["", ""]);
+        assert!(
+            last_logged(90, 77).contains("expires at 1970-04-02") && last_logged(8, 7).contains("expires at")
+        );
+        assert!(
+            last_logged(90, 91).contains("expired at") && last_logged(90, 0).contains("not valid before")
+        );
     }
 
     #[test]

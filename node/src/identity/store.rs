@@ -120,9 +120,6 @@ impl Identity {
     }
 
     /// An identity of its own authority, so that TLS is on before the cluster exists.
-    ///
-    /// # Errors
-    /// As [`ClusterCa::issue`].
     pub fn provisional(
         name: impl Into<String>,
         api_names: &[String],
@@ -260,9 +257,6 @@ pub struct IdentityStore {
 
 impl IdentityStore {
     /// Opens `data_dir/tls`, creates it if need be, and removes the files that an interrupted change left behind.
-    ///
-    /// # Errors
-    /// [`IdentityError::Io`].
     pub fn open(data_dir: &Path) -> Result<Self, IdentityError> {
         let dir = data_dir.join(TLS_DIR);
         DirBuilder::new()
@@ -279,7 +273,7 @@ impl IdentityStore {
         Ok(store)
     }
 
-    /// Where the trusted authority lies, for clients of this machine.
+    /// The path of the trusted authority's certificate, for clients on this machine.
     pub fn ca_path(&self) -> PathBuf {
         self.dir.join(CA_FILE)
     }
@@ -314,9 +308,6 @@ impl IdentityStore {
     }
 
     /// The identity on disk, or a new provisional one.
-    ///
-    /// # Errors
-    /// As [`IdentityStore::load`] and [`Identity::provisional`].
     pub fn load_or_create_provisional(
         &self,
         name: &str,
@@ -373,9 +364,6 @@ impl IdentityStore {
     }
 
     /// Forgets the identity: the node is no longer a member.
-    ///
-    /// # Errors
-    /// [`IdentityError::Io`].
     pub fn wipe(&self) -> Result<(), IdentityError> {
         hit(Point::IdentityWipe);
         for name in [CURRENT, CA_FILE, CERTIFICATE_FILE] {

@@ -101,7 +101,7 @@ impl LiveTls {
         self.current.load().identity.clone()
     }
 
-    /// This node's place in its cluster.
+    /// This node's cluster and node id.
     ///
     /// # Errors
     /// [`IdentityError::NotMember`] before init or join.

@@ -22,19 +22,19 @@ use super::Allowance;
 /// wide network, so that a client with many addresses affects only its neighbours.
 const CLIENTS_MAX: usize = 65_536;
 /// Clients and wide networks together.
-const PLACES_MAX: usize = 2 * CLIENTS_MAX;
+const BUCKETS_MAX: usize = 2 * CLIENTS_MAX;
 /// After so many requests, clients that have not asked for long are forgotten.
 const TIDY_INTERVAL: u64 = 4_096;
-/// The address that all clients without a place of their own count as.
+/// The key shared by all clients for which there is no room for a bucket.
 const SHARED: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
 
-type Buckets = RateLimiter<IpAddr, Places, MonotonicClock, StateInformationMiddleware>;
+type Buckets = RateLimiter<IpAddr, BucketStore, MonotonicClock, StateInformationMiddleware>;
 
 /// The state of each bucket, where the clients can be listed.
 #[derive(Clone, Default)]
-struct Places(Arc<HashMapStateStore<IpAddr>>);
+struct BucketStore(Arc<HashMapStateStore<IpAddr>>);
 
-impl StateStore for Places {
+impl StateStore for BucketStore {
     type Key = IpAddr;
 
     fn measure_and_replace<T, F, E>(&self, key: &IpAddr, measure: F) -> Result<T, E>
@@ -45,7 +45,7 @@ impl StateStore for Places {
     }
 }
 
-impl ShrinkableKeyedStateStore<IpAddr> for Places {
+impl ShrinkableKeyedStateStore<IpAddr> for BucketStore {
     fn retain_recent(&self, drop_below: Nanos) {
         self.0.retain_recent(drop_below);
     }
@@ -66,10 +66,10 @@ impl ShrinkableKeyedStateStore<IpAddr> for Places {
 pub struct Counter {
     rule: Rule,
     burst: NonZeroU32,
-    /// After which a client may ask once more.
+    /// The time in which one token is refilled.
     refill: Duration,
     buckets: Buckets,
-    places: Places,
+    store: BucketStore,
     /// Since when a client is refused everything.
     blocked: Mutex<HashMap<IpAddr, Instant>>,
     counted: AtomicU64,
@@ -80,9 +80,9 @@ impl Counter {
         let burst = NonZeroU32::new(rule.burst()).unwrap_or(NonZeroU32::MIN);
         let refill = (Duration::from_secs(rule.interval_s) / burst.get()).max(Duration::from_nanos(1));
         let quota = Quota::with_period(refill).unwrap_or(Quota::per_second(burst)).allow_burst(burst);
-        let places = Places::default();
-        let buckets = Buckets::new(quota, places.clone(), MonotonicClock);
-        Self { rule, burst, refill, buckets, places, blocked: Mutex::default(), counted: AtomicU64::new(0) }
+        let store = BucketStore::default();
+        let buckets = Buckets::new(quota, store.clone(), MonotonicClock);
+        Self { rule, burst, refill, buckets, store, blocked: Mutex::default(), counted: AtomicU64::new(0) }
     }
 
     pub fn rule(&self) -> &Rule {
@@ -92,25 +92,25 @@ impl Counter {
     /// Counts one request.
     ///
     /// # Errors
-    /// It came too soon: after how long it may come again.
+    /// The request is over the limit; the duration is how long to wait.
     pub fn count(&self, client: IpAddr, now: Instant) -> Result<Allowance, Duration> {
         self.tidy(now);
-        let place = self.place(client);
+        let bucket_key = self.bucket_key(client);
         let block = Duration::from_secs(self.rule.block_interval_s);
         if !block.is_zero()
             && let Some(left) = self.blocked_for(client, block, now)
         {
             return Err(left);
         }
-        match self.buckets.check_key(&place) {
+        match self.buckets.check_key(&bucket_key) {
             Ok(state) => {
                 let remaining = state.remaining_burst_capacity();
                 let reset = self.refill * (self.burst.get() - remaining.min(self.burst.get()));
                 Ok(Allowance { limit: self.burst.get(), remaining, reset })
             }
             // Requests of others block no client.
-            Err(too_soon) if block.is_zero() || place != client => {
-                Err(too_soon.wait_time_from(MonotonicClock.now()))
+            Err(limited) if block.is_zero() || bucket_key != client => {
+                Err(limited.wait_time_from(MonotonicClock.now()))
             }
             Err(_) => {
                 self.block(client, now);
@@ -130,13 +130,14 @@ impl Counter {
 
     /// The address under which a client is counted. New clients must neither fill the memory with their
     /// addresses nor displace known clients.
-    fn place(&self, client: IpAddr) -> IpAddr {
-        let known = self.places.0.lock();
-        let has_place = |place: &IpAddr, places_max| known.len() < places_max || known.contains_key(place);
+    fn bucket_key(&self, client: IpAddr) -> IpAddr {
+        let known = self.store.0.lock();
+        let has_room =
+            |bucket_key: &IpAddr, buckets_max| known.len() < buckets_max || known.contains_key(bucket_key);
         let wide = wide_network(client);
-        if has_place(&client, CLIENTS_MAX) {
+        if has_room(&client, CLIENTS_MAX) {
             client
-        } else if has_place(&wide, PLACES_MAX) {
+        } else if has_room(&wide, BUCKETS_MAX) {
             wide
         } else {
             SHARED

@@ -12,7 +12,7 @@ use std::time::Duration;
 use metrics::counter;
 use metrics_exporter_prometheus::PrometheusHandle;
 
-pub use families::{install, told_to_all};
+pub use families::{install, public_only};
 pub use samples::{barrier, request};
 
 const REQUESTS: &str = "conclave_requests_total";

@@ -16,7 +16,7 @@ const STATUS_CLASSES: [&str; 3] = ["2xx", "4xx", "5xx"];
 static GATHERED: LazyLock<PerCpu<Mutex<Vec<Sample>>>> = LazyLock::new(PerCpu::default);
 
 enum Sample {
-    /// With its places in [`OPERATION_LABELS`] and [`STATUS_CLASSES`].
+    /// With indexes into [`OPERATION_LABELS`] and [`STATUS_CLASSES`].
     Request {
         operation: usize,
         class: usize,

@@ -6,25 +6,22 @@ use std::sync::atomic::{AtomicU64, Ordering};
 /// With less free space the node uses up what RocksDB has preallocated, and then stops (I12).
 const FULL_BELOW_BYTES: u64 = 1024 * 1024;
 
-/// As it was when it was looked at last: a disk that hangs must not hold up a request.
+/// The last measurement. Requests never measure, because a disk may hang.
 pub struct Disk {
     free_bytes: AtomicU64,
     size_bytes: AtomicU64,
 }
 
 impl Default for Disk {
-    /// Not looked at yet.
+    /// Not measured yet.
     fn default() -> Self {
         Self { free_bytes: AtomicU64::new(u64::MAX), size_bytes: AtomicU64::new(0) }
     }
 }
 
 impl Disk {
-    /// Looks how it is. Waits for the disk.
-    ///
-    /// # Errors
-    /// The system's error.
-    pub fn look(&self, data_dir: &Path) -> std::io::Result<()> {
+    /// Blocks on the disk.
+    pub fn measure(&self, data_dir: &Path) -> std::io::Result<()> {
         let disk = rustix::fs::statvfs(data_dir)?;
         // Some blocks are kept for root.
         let free = if rustix::process::geteuid().is_root() { disk.f_bfree } else { disk.f_bavail };
@@ -52,11 +49,11 @@ mod tests {
     fn a_disk_is_full_only_once_it_was_seen_so() {
         let disk = Disk::default();
         assert!(!disk.is_full() && disk.bytes().is_none());
-        disk.look(&std::env::temp_dir()).unwrap();
+        disk.measure(&std::env::temp_dir()).unwrap();
         let (free, size) = disk.bytes().unwrap();
         assert!(free <= size && size > 0);
         disk.free_bytes.store(FULL_BELOW_BYTES - 1, Ordering::Relaxed);
         assert!(disk.is_full());
-        assert!(disk.look(Path::new("/nonexistent")).is_err());
+        assert!(disk.measure(Path::new("/nonexistent")).is_err());
     }
 }

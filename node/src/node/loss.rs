@@ -37,7 +37,7 @@ impl Loss {
     /// The loss that this data directory suffered, if the node has no new id since.
     ///
     /// # Errors
-    /// The disk, or a mark that cannot be read: the node must not start then.
+    /// The marker cannot be read: the node must not start then.
     pub fn pending(data_dir: &Path) -> Result<Option<Self>, StartError> {
         let path = data_dir.join(LOSS_FILE);
         let Some(content) = durable::read(&path).map_err(StartError::Rejoining)? else { return Ok(None) };
@@ -46,9 +46,6 @@ impl Loss {
     }
 
     /// Notes durably that the node `node_id` has lost its stored data.
-    ///
-    /// # Errors
-    /// The disk's error.
     pub fn declare(data_dir: &Path, node_id: u64, reason: String) -> Result<Self, StartError> {
         let attempt_id = hex::encode(rand::random::<[u8; ATTEMPT_ID_BYTES]>());
         // Seconds are enough; letters and digits only, for a name that every tool takes.
@@ -64,7 +61,7 @@ impl Loss {
     ///
     /// # Errors
     /// The directory is in use, or the disk's error.
-    pub fn clear_away(&self, data_dir: &Path) -> Result<(), StartError> {
+    pub fn set_data_aside(&self, data_dir: &Path) -> Result<(), StartError> {
         Store::set_aside(data_dir, &data_dir.join(&self.aside))?;
         let mut kept = Vec::new();
         for entry in std::fs::read_dir(data_dir).map_err(StartError::Rejoining)? {
@@ -82,9 +79,6 @@ impl Loss {
     }
 
     /// Ends the recovery: the node has a new ID, and starts as a node that has never been a member.
-    ///
-    /// # Errors
-    /// The disk's error.
     pub fn settle(data_dir: &Path) -> Result<(), StartError> {
         durable::remove(&data_dir.join(FENCE_FILE)).map_err(StartError::Rejoining)?;
         durable::remove(&data_dir.join(LOSS_FILE)).map_err(StartError::Rejoining)
@@ -131,7 +125,7 @@ pub fn open_storage(data_dir: &Path, options: &Options) -> Result<(Opened, Optio
         },
     };
     if let Some(loss) = &loss {
-        loss.clear_away(data_dir)?;
+        loss.set_data_aside(data_dir)?;
         tracing::error!(
             reason = loss.reason(),
             kept = loss.aside(),
@@ -193,7 +187,7 @@ mod tests {
         for _ in 0..2 {
             let loss = Loss::pending(dir.path()).unwrap().unwrap();
             assert_eq!((loss.node_id(), loss.reason()), (4, "a hole"));
-            loss.clear_away(dir.path()).unwrap();
+            loss.set_data_aside(dir.path()).unwrap();
             assert_eq!(std::fs::read(aside.join("log/mark")).unwrap(), b"old");
             let fresh = Store::open(dir.path(), &Options::default()).unwrap();
             assert_eq!(fresh.log.last(), None);

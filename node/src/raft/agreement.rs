@@ -39,7 +39,7 @@ pub fn agreement(mut clocks: Vec<u64>, members: usize) -> Option<Agreement> {
 
 /// Compares the clocks of all voters from time to time.
 pub async fn run(node_id: u64, roster: Arc<Roster>, peers: Peers, clock: Arc<ClusterClock>) {
-    let mut told = Told::default();
+    let mut log = DriftLog::default();
     loop {
         let voters: Vec<u64> = roster.committed().membership().voter_ids().collect();
         let others = voters.iter().filter(|voter| **voter != node_id);
@@ -53,7 +53,7 @@ pub async fn run(node_id: u64, roster: Arc<Roster>, peers: Peers, clock: Arc<Clu
         .await;
         let offsets = clock.compare(node_id, &voters);
         if let Some(offsets) = offsets {
-            told.tell(offsets);
+            log.update(offsets);
         }
         tokio::time::sleep(if offsets.is_some() { PAUSE } else { FIRST_PAUSE }).await;
     }
@@ -61,13 +61,13 @@ pub async fn run(node_id: u64, roster: Arc<Roster>, peers: Peers, clock: Arc<Clu
 
 /// The warnings that are in the log already.
 #[derive(Default)]
-struct Told {
+struct DriftLog {
     wall: bool,
     cluster: bool,
 }
 
-impl Told {
-    fn tell(&mut self, offsets: Offsets) {
+impl DriftLog {
+    fn update(&mut self, offsets: Offsets) {
         let Offsets { wall_ms, cluster_ms } = offsets;
         metrics::gauge!("conclave_cluster_time_ahead_seconds").set(cluster_ms as f64 / 1_000.0);
         if std::mem::replace(&mut self.wall, is_off(wall_ms)) != self.wall {

@@ -21,7 +21,7 @@ pub struct Answers {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Message {
     pub leader: LeaderId,
-    /// Before it left this node.
+    /// Taken before the message left this node.
     pub sent: Instant,
 }
 

@@ -31,10 +31,9 @@ pub trait Transport: Send + Sync {
     fn serve(&self, services: Services);
 }
 
-/// A node's surroundings, where they are not the machine that it runs on. All of it then runs on the runtime that it
-/// is started on.
+/// A simulated node's network and clock. Such a node runs entirely on the runtime that it is started on.
 #[derive(Clone)]
-pub struct Surroundings {
+pub struct Environment {
     pub transport: Arc<dyn Transport>,
     pub clock: WallClock,
     /// Entries kept behind a snapshot: few, where logs are short and a node that was away is to need one.

@@ -1,8 +1,8 @@
 //! The cluster's time: leaders stamp it into entries, and readers compare expiries with it.
 //!
-//! Every node holds the greatest time that a leader has told it, and lets it run on with a clock that no operator sets and
-//! that also counts while the machine is suspended. So a new leader goes on from the old leader's time whatever its own wall
-//! clock says. Time never runs backwards here.
+//! Every node keeps the greatest time that it has received from a leader, and advances it by a clock that no
+//! operator sets and that also counts while the machine is suspended. So a new leader continues from the old
+//! leader's time, whatever its own wall clock says. Time never runs backwards here.
 //!
 //! The right time is the one that the wall clocks of most members agree on ([`Agreement`]). Time that is behind it is set; time
 //! that is ahead of it runs slower until it is not. Until a node knows of an agreement it goes by the earliest clock it has heard
@@ -128,13 +128,14 @@ impl ClusterClock {
         state.anchor.led = true;
     }
 
-    /// Takes note of another member's wall clock, as it was told when asked at `asked`. 0: it does not tell.
+    /// Records another member's wall clock, from the response to a request sent at `asked`. 0: it reported
+    /// none.
     pub fn hear(&self, node_id: u64, wall_ms: u64, asked: Duration) {
         if wall_ms == 0 {
             return;
         }
         let mut state = self.state.lock();
-        // At half of the way, most likely.
+        // The other clock was most likely read halfway through the round trip.
         let at = asked + (self.steady)().saturating_sub(asked) / 2;
         state.heard.insert(node_id, Moment { time_ms: wall_ms, at });
     }
@@ -211,7 +212,7 @@ impl State {
         }
     }
 
-    /// Without a leader's word: the time that most agree on, or else the earliest clock.
+    /// The time before any leader was heard: the one that most members agree on, or else the earliest clock.
     fn guess(&self, now: Duration, wall_ms: u64) -> u64 {
         let earliest = self.heard.values().map(|heard| heard.time_at(now)).chain([wall_ms]).min();
         self.agreed.as_ref().map(|agreed| agreed.from.time_at(now)).or(earliest).unwrap_or(wall_ms)

@@ -89,13 +89,13 @@ pub struct Dialer {
 }
 
 struct Inner {
-    way: Way,
+    connectivity: Connectivity,
     roster: Arc<Roster>,
     channels: Mutex<HashMap<(u64, Purpose), PeerChannel>>,
 }
 
 /// How other nodes are reached.
-enum Way {
+enum Connectivity {
     Tls(Tls),
     Given(Arc<dyn Transport>),
 }
@@ -110,16 +110,16 @@ struct Tls {
 
 impl Dialer {
     pub fn new(tls: Arc<LiveTls>, names: Names, roster: Arc<Roster>, raft: Handle, calls: Handle) -> Self {
-        Self::of(Way::Tls(Tls { live: tls, names, raft, calls }), roster)
+        Self::of(Connectivity::Tls(Tls { live: tls, names, raft, calls }), roster)
     }
 
     /// Reaches other nodes by other means.
     pub fn over(transport: Arc<dyn Transport>, roster: Arc<Roster>) -> Self {
-        Self::of(Way::Given(transport), roster)
+        Self::of(Connectivity::Given(transport), roster)
     }
 
-    fn of(way: Way, roster: Arc<Roster>) -> Self {
-        Self { inner: Arc::new(Inner { way, roster, channels: Mutex::new(HashMap::new()) }) }
+    fn of(connectivity: Connectivity, roster: Arc<Roster>) -> Self {
+        Self { inner: Arc::new(Inner { connectivity, roster, channels: Mutex::new(HashMap::new()) }) }
     }
 
     pub fn roster(&self) -> &Arc<Roster> {
@@ -140,7 +140,7 @@ impl Dialer {
     /// Whether no process listens at any address of the node: its process has ended. One that merely waits for a
     /// processor is answered for by its system. No answer within `REFUSAL_TIMEOUT` is no refusal.
     pub async fn is_refused(&self, node_id: u64) -> bool {
-        let Way::Tls(tls) = &self.inner.way else { return false };
+        let Connectivity::Tls(tls) = &self.inner.connectivity else { return false };
         let addresses = self.inner.roster.addresses(node_id);
         let asked = addresses.iter().map(|address| tls.names.is_refused(address, REFUSAL_TIMEOUT));
         let refused = futures::future::join_all(asked).await;
@@ -148,9 +148,9 @@ impl Dialer {
     }
 
     fn open(&self, node_id: u64, purpose: Purpose) -> PeerChannel {
-        let tls = match &self.inner.way {
-            Way::Tls(tls) => tls,
-            Way::Given(transport) => {
+        let tls = match &self.inner.connectivity {
+            Connectivity::Tls(tls) => tls,
+            Connectivity::Given(transport) => {
                 return PeerChannel::Given { transport: Arc::clone(transport), node_id, purpose };
             }
         };
@@ -160,7 +160,7 @@ impl Dialer {
             let inner = weak.upgrade();
             async move {
                 let connected = match inner.as_deref() {
-                    Some(Inner { way: Way::Tls(tls), roster, .. }) => {
+                    Some(Inner { connectivity: Connectivity::Tls(tls), roster, .. }) => {
                         connect(tls, roster, node_id, purpose.link()).await
                     }
                     _ => Err(io::Error::other("the node is stopping")),
@@ -197,9 +197,6 @@ async fn connect(tls: &Tls, roster: &Roster, node_id: u64, link: Link) -> io::Re
 }
 
 /// Connects to `cluster_addr`, where exactly `node_id` must answer.
-///
-/// # Errors
-/// As [`Names::connect`].
 pub async fn handshake(
     tls: &LiveTls,
     names: &Names,

@@ -67,7 +67,7 @@ impl Drop for Handshake {
     }
 }
 
-/// The network that one stranger is taken to hold: an address, or a network of 64 bits.
+/// The addresses that count as one source: an IPv4 address, or an IPv6 /64.
 fn network_of(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V4(address) => address.into(),

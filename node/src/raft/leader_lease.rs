@@ -47,7 +47,7 @@ pub struct LeaderLease {
     /// From the sending of a message that a quorum answered. `None`: every read asks a quorum.
     length: Option<Duration>,
     reader: StateReader,
-    told: CommitTold,
+    announced: AnnouncedCommit,
     answers: Arc<Answers>,
     /// Leases of terms up to this one were given up.
     given_up: AtomicU64,
@@ -61,12 +61,12 @@ impl LeaderLease {
         metrics: MetricsWatch,
         reader: StateReader,
         length: Option<Duration>,
-        told: CommitTold,
+        announced: AnnouncedCommit,
         answers: Arc<Answers>,
         sleeps: bool,
     ) -> Self {
         let sleep = sleeps.then(|| SleepWatch::new(Clocks::at_start()));
-        Self { metrics, length, reader, told, answers, given_up: AtomicU64::new(0), sleep }
+        Self { metrics, length, reader, announced, answers, given_up: AtomicU64::new(0), sleep }
     }
 
     /// If this node leads at this moment and knows all that earlier leaders acknowledged: for how long that has been
@@ -132,10 +132,11 @@ impl LeaderLease {
 
     /// With the lease proven: the index up to which this node must have applied before it may read.
     ///
-    /// Every entry whose effect a client may have seen counts: followers can have applied what this leader told them
-    /// to be committed before it has done so itself, and views here see an entry before it counts as applied.
+    /// Covers every entry whose effect a client may have seen: a follower can apply an entry that this leader
+    /// announced as committed before the leader does, and views here see an entry before it counts as
+    /// applied.
     pub fn read_index(&self) -> u64 {
-        self.reader.visible_index().max(self.told.index())
+        self.reader.visible_index().max(self.announced.index())
     }
 
     /// Gives up the lease, whatever the term, until [`LeaderLease::resume_after`].
@@ -154,11 +155,11 @@ pub(crate) fn leader_of(raft: &RaftMetrics) -> Option<LeaderId> {
     raft.current_leader.map(|node_id| LeaderId { term: raft.current_term, node_id })
 }
 
-/// How far this node has told any other, as the leader, that the log is committed.
+/// The highest commit index that this node has sent to another, as the leader.
 #[derive(Clone, Default)]
-pub struct CommitTold(Arc<AtomicU64>);
+pub struct AnnouncedCommit(Arc<AtomicU64>);
 
-impl CommitTold {
+impl AnnouncedCommit {
     /// To be called before a message with this commit index leaves the node.
     pub fn note(&self, index: u64) {
         self.0.fetch_max(index, Ordering::AcqRel);

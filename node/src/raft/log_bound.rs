@@ -1,9 +1,9 @@
 //! Keeps the log short by its bytes. openraft counts entries only, and an entry holds one small write or hundreds: the
 //! limits on entries ([`super::options`]) alone let a busy cluster's log grow to many times its state.
 //!
-//! Purged entries are in the state on disk: openraft purges no entry that comes behind the last snapshot it was told
-//! of. How much stays goes by the state: a member that needs more of the log than there is must be sent the state
-//! instead.
+//! Purged entries are in the state on disk: openraft purges no entry after its last snapshot. How much of the
+//! log is kept depends on the state's size, because a member that needs more of the log must be sent the
+//! whole state.
 
 use std::time::Duration;
 

@@ -148,9 +148,6 @@ impl Membership {
     }
 
     /// Adds a node that receives everything and does not vote yet.
-    ///
-    /// # Errors
-    /// [`MembershipError`].
     pub async fn add_learner(&self, node_id: u64, node: Node) -> Result<(), MembershipError> {
         let _one_at_a_time = self.begin().await?;
         match self.node(node_id) {
@@ -225,9 +222,6 @@ impl Membership {
     }
 
     /// Removes a node that lost its log, if it is a member and the others can commit that without it.
-    ///
-    /// # Errors
-    /// [`MembershipError::NoQuorumWithout`], or as [`Membership::remove`].
     pub async fn remove_lost(&self, node_id: u64) -> Result<(), MembershipError> {
         self.lead()?;
         self.can_do_without(node_id)?;
@@ -235,9 +229,6 @@ impl Membership {
     }
 
     /// Whether the other voters that answer can commit without `node_id`.
-    ///
-    /// # Errors
-    /// [`MembershipError::NoQuorumWithout`].
     pub fn can_do_without(&self, node_id: u64) -> Result<(), MembershipError> {
         let answers = |voter: u64| {
             let heard = self.member(voter).and_then(|member| member.last_contact);
@@ -259,9 +250,6 @@ impl Membership {
     }
 
     /// Writes a member's new addresses into the membership.
-    ///
-    /// # Errors
-    /// [`MembershipError`].
     pub async fn update_address(&self, node_id: u64, node: Node) -> Result<(), MembershipError> {
         let _one_at_a_time = self.begin().await?;
         match self.node(node_id) {
@@ -298,7 +286,8 @@ impl Membership {
             Some(member) if member.role == Role::Voter => {}
             _ => return Err(MembershipError::NotMember(node_id)),
         }
-        // Of its own: a caller that goes away half-way must not leave the lease given up for good.
+        // In a task of its own, so that a caller that is cancelled does not leave the lease given up for
+        // good.
         let this = self.clone();
         let handing = tokio::spawn(async move { this.hand_over(node_id).await });
         handing.await.map_err(|error| MembershipError::Unknown(error.to_string()))?

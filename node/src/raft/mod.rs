@@ -43,7 +43,7 @@ mod transfer;
 pub mod whereabouts;
 pub mod wire;
 
-pub use channel::{Surroundings, Transport};
+pub use channel::{Environment, Transport};
 pub use clock::{ClusterClock, WallClock, system_clock};
 pub use fence::Fence;
 pub use handler::ClusterHandler;

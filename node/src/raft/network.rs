@@ -34,7 +34,7 @@ use super::channel::PeerChannel;
 use super::clock::ClusterClock;
 use super::dial::{DialError, Dialer, Purpose};
 use super::fence::Fence;
-use super::leader_lease::CommitTold;
+use super::leader_lease::AnnouncedCommit;
 use super::silence::Silence;
 use super::{refusal, transfer, wire};
 
@@ -51,7 +51,7 @@ pub struct Network {
     node_id: u64,
     dialer: Dialer,
     fence: Arc<Fence>,
-    told: CommitTold,
+    announced: AnnouncedCommit,
     answers: Arc<Answers>,
     clock: Arc<ClusterClock>,
     silence: Arc<Silence>,
@@ -68,13 +68,13 @@ impl Network {
         silence: Arc<Silence>,
         read_lease: Option<Duration>,
     ) -> Self {
-        let (told, answers) = (CommitTold::default(), Arc::default());
-        Self { node_id, dialer, fence, told, answers, clock, silence, read_lease }
+        let (announced, answers) = (AnnouncedCommit::default(), Arc::default());
+        Self { node_id, dialer, fence, announced, answers, clock, silence, read_lease }
     }
 
     /// This node's messages as the leader, and the answers to them.
-    pub fn heard(&self) -> (CommitTold, Arc<Answers>) {
-        (self.told.clone(), self.answers.clone())
+    pub fn heard(&self) -> (AnnouncedCommit, Arc<Answers>) {
+        (self.announced.clone(), self.answers.clone())
     }
 
     fn client(&self, target: u64, node: &Node, purpose: Purpose) -> PeerClient {
@@ -253,11 +253,11 @@ impl NetStreamAppend<TypeConfig> for PeerClient {
         let under_way = Arc::new(Mutex::new(VecDeque::new()));
         let mut counted = {
             let under_way = under_way.clone();
-            let told = self.network.told.clone();
+            let announced = self.network.announced.clone();
             let lease_ms = self.network.read_lease.unwrap_or_default().as_millis() as u32;
             input.map(move |request: AppendEntriesRequest| {
                 under_way.lock().push_back(Message { leader: request.vote.leader_id, sent: Instant::now() });
-                told.note(request.leader_commit.as_ref().map_or(0, LogId::index));
+                announced.note(request.leader_commit.as_ref().map_or(0, LogId::index));
                 peer::AppendRequest { read_lease_ms: Some(lease_ms), ..wire::append_to_proto(request) }
             })
         };

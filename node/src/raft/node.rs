@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::agreement;
-use super::channel::Surroundings;
+use super::channel::Environment;
 use super::clock::{ClusterClock, WallClock, boot_clock, runtime_clock};
 use super::dependencies::Dependencies;
 use super::dial::Dialer;
@@ -33,7 +33,7 @@ use super::peer_book::PeerBook;
 use super::peers::Peers;
 use super::proposer::Proposer;
 use super::read_index::ReadIndexService;
-use super::rollback_check::{self, Admittance};
+use super::rollback_check::{self, StartupGate};
 use super::roster::{Memberships, Roster};
 use super::runtime::RaftRuntime;
 use super::server::{self, Services};
@@ -82,8 +82,8 @@ pub struct RaftNodeConfig {
     pub clock: WallClock,
     /// The runtime of everything that is not Raft: calls between nodes are served there.
     pub calls: Handle,
-    /// If they are not this machine's. `clock` is then not asked.
-    pub surroundings: Option<Surroundings>,
+    /// Set in a simulation, whose clock then replaces `clock`.
+    pub environment: Option<Environment>,
 }
 
 /// A running member.
@@ -106,8 +106,8 @@ pub struct RaftNode {
     pub book: Arc<PeerBook>,
     pub lease: Arc<LeaderLease>,
     /// The state of its storage when it started.
-    own: rollback_check::Own,
-    admittance: Admittance,
+    own: rollback_check::LocalProgress,
+    startup_gate: StartupGate,
     tls: Arc<LiveTls>,
     calls: Handle,
     stop: CancellationToken,
@@ -117,11 +117,8 @@ pub struct RaftNode {
 
 impl RaftNode {
     /// Starts Raft on `storage`. The node takes part as soon as [`RaftNode::serve`] is called as well.
-    ///
-    /// # Errors
-    /// [`StartError`].
     pub async fn start(config: RaftNodeConfig, storage: Opened) -> Result<Self, StartError> {
-        let RaftNodeConfig { data_dir, options, tls, clock, calls, surroundings } = config;
+        let RaftNodeConfig { data_dir, options, tls, clock, calls, environment } = config;
         let peer = tls.peer()?;
         let node_id = peer.node_id;
         let started = Instant::now();
@@ -129,10 +126,11 @@ impl RaftNode {
         let fence = Arc::new(Fence::open(&data_dir, node_id)?);
         let book = Arc::new(PeerBook::open(&data_dir, node_id)?);
         let roster = Roster::new();
-        let is_real = surroundings.is_none();
-        let thresholds = surroundings.as_ref().map(|given| given.follower_leases).unwrap_or_default();
-        let clock = surroundings.as_ref().map_or(clock, |given| given.clock.clone());
-        let (runtime, dialer) = means(surroundings, options.threads, &tls, book.names(), &calls, &roster)?;
+        let is_real = environment.is_none();
+        let thresholds = environment.as_ref().map(|given| given.follower_leases).unwrap_or_default();
+        let clock = environment.as_ref().map_or(clock, |given| given.clock.clone());
+        let (runtime, dialer) =
+            runtime_and_dialer(environment, options.threads, &tls, book.names(), &calls, &roster)?;
         let steady = if is_real { boot_clock() } else { runtime_clock() };
         let clock = Arc::new(ClusterClock::new(clock, steady));
         let silence = Arc::new(Silence::new(options.least_silence()));
@@ -144,8 +142,8 @@ impl RaftNode {
             silence.clone(),
             options.read_lease(),
         );
-        let (told, answers) = network.heard();
-        let own = rollback_check::Own::of(&storage);
+        let (announced, answers) = network.heard();
+        let own = rollback_check::LocalProgress::of(&storage);
         let Opened { log, state_machine, reader, inbox } = storage;
         let raft = runtime
             .spawn(async move { Raft::new(node_id, raft_config, network, log, state_machine).await })
@@ -168,7 +166,7 @@ impl RaftNode {
             raft.metrics(),
             reader.clone(),
             options.read_lease(),
-            told,
+            announced,
             answers,
             is_real,
         ));
@@ -205,7 +203,7 @@ impl RaftNode {
             fence,
             book,
             own,
-            admittance: Admittance::default(),
+            startup_gate: StartupGate::default(),
             tls,
             calls,
             stop: CancellationToken::new(),
@@ -221,7 +219,7 @@ impl RaftNode {
         self.spawn(self.stop.clone().run_until_cancelled_owned(stand(
             self.watched(),
             self.promise,
-            self.admittance.clone(),
+            self.startup_gate.clone(),
             self.silence.clone(),
         )));
         self.spawn(self.stop.clone().run_until_cancelled_owned(pulse(self.read_index.clone())));
@@ -239,7 +237,7 @@ impl RaftNode {
     /// # Errors
     /// [`StartError::Io`] if the start could not be counted.
     pub async fn recall(&self, patience: Duration) -> Result<Option<String>, StartError> {
-        let own = rollback_check::Own { starts: self.book.count_start()?, ..self.own };
+        let own = rollback_check::LocalProgress { starts: self.book.count_start()?, ..self.own };
         if !self.fence.was_member() {
             return Ok(None);
         }
@@ -251,7 +249,7 @@ impl RaftNode {
 
     /// From now on the node votes, acknowledges and answers others.
     pub fn take_part(&self) {
-        self.admittance.open();
+        self.startup_gate.open();
     }
 
     /// Serves the cluster port until the node stops. Only [`RaftNode::take_part`] makes the node a part of its cluster.
@@ -284,7 +282,7 @@ impl RaftNode {
             promise: self.promise,
             grants: self.grants.clone(),
             book: self.book.clone(),
-            admittance: self.admittance.clone(),
+            startup_gate: self.startup_gate.clone(),
             clock: self.clock.clone(),
             silence: self.silence.clone(),
             handler,
@@ -317,11 +315,12 @@ impl RaftNode {
         self.raft.metrics().borrow_watched().clone()
     }
 
-    /// Completes when Raft has ended, with the reason unless it was told to.
+    /// Completes when Raft has ended: with the reason, unless it was stopped on purpose.
     pub fn failure(&self) -> impl Future<Output = Option<String>> + use<> {
         let (mut of_server, metrics) = (self.raft.server_metrics(), self.raft.metrics());
         async move {
-            // They end with Raft, and hardly ever change before. The others do with each entry, and would wake this for nothing.
+            // The server metrics close when Raft ends, and seldom change. The full metrics would wake this
+            // task at each entry.
             while of_server.changed().await.is_ok() {}
             match &metrics.borrow_watched().running_state {
                 Ok(()) | Err(Fatal::Stopped) => None,
@@ -419,15 +418,15 @@ async fn memberships(raft: &Raft) -> Result<Memberships, StartError> {
 }
 
 /// Where Raft runs, and its way to other nodes.
-fn means(
-    surroundings: Option<Surroundings>,
+fn runtime_and_dialer(
+    environment: Option<Environment>,
     threads: usize,
     tls: &Arc<LiveTls>,
     names: &Names,
     calls: &Handle,
     roster: &Arc<Roster>,
 ) -> Result<(RaftRuntime, Dialer), StartError> {
-    if let Some(Surroundings { transport, .. }) = surroundings {
+    if let Some(Environment { transport, .. }) = environment {
         return Ok((RaftRuntime::current(), Dialer::over(transport, roster.clone())));
     }
     let runtime = RaftRuntime::start(threads)?;
@@ -436,7 +435,7 @@ fn means(
     Ok((runtime, dialer))
 }
 
-/// Tells the fence of every membership that is committed, and forgets the connections of nodes that left.
+/// Passes every committed membership to the fence, and drops the connections to nodes that left.
 async fn follow_membership(watched: Watched) {
     let mut metrics = watched.raft.server_metrics();
     let mut applied = watched.reader.applied();
@@ -469,9 +468,9 @@ async fn follow_membership(watched: Watched) {
 }
 
 /// Lets the node stand for election once it is free to.
-async fn stand(watched: Watched, promise: Promise, admittance: Admittance, silence: Arc<Silence>) {
+async fn stand(watched: Watched, promise: Promise, startup_gate: StartupGate, silence: Arc<Silence>) {
     promise.over().await;
-    admittance.opened().await;
+    startup_gate.opened().await;
     watched.raft.runtime_config().elect(true);
     if watched.fence.is_fenced() {
         // Removed while it waited: see `follow_membership`.
@@ -484,7 +483,7 @@ async fn stand(watched: Watched, promise: Promise, admittance: Admittance, silen
 async fn pulse(read_index: ReadIndexService) {
     loop {
         if read_index.age().is_none_or(|age| age >= PULSE_INTERVAL) {
-            // Its effects are the point; a reader hears of an error itself.
+            // Called for its side effects; a reader gets any error itself.
             let _unproven = read_index.catch_up(Instant::now() + PULSE_INTERVAL).await;
         }
         tokio::time::sleep(PULSE_INTERVAL).await;
@@ -494,7 +493,7 @@ async fn pulse(read_index: ReadIndexService) {
 /// When a node calls that this one does not know, asks the members it does know whether they know it.
 async fn inquire(watched: Watched) {
     loop {
-        watched.roster.stranger_called().await;
+        watched.roster.unknown_caller_seen().await;
         let members: Vec<u64> =
             watched.roster.committed().membership().nodes().map(|(node_id, _)| *node_id).collect();
         for node_id in members.into_iter().filter(|node_id| *node_id != watched.node_id) {

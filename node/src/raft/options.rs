@@ -138,8 +138,8 @@ impl RaftOptions {
             enable_leader_restore: Some(false),
             // A leader that lost its quorum lets others try; the least that openraft accepts is twice the lease.
             quorum_loss_probe_interval: Some(self.election_timeout_max_ms.saturating_mul(3)),
-            // A follower that forgot entries that it acknowledged is noticed when it starts (`rollback_check`). One that is
-            // not noticed must not take the leader down as well, which is what openraft does unless it is told this.
+            // A follower that lost acknowledged entries is detected when it starts (`rollback_check`).
+            // Without this setting, one that is not detected would stop the leader too.
             allow_log_reversion: Some(true),
             ..Config::default()
         };

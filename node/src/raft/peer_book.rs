@@ -54,8 +54,8 @@ pub struct PeerBook {
 
 struct State {
     record: Record,
-    /// The start that each peer last told of: its id, and how many starts were known of before.
-    told: BTreeMap<u64, (u64, u64)>,
+    /// For each peer: the id of the last start that it reported, and how many starts were known before that.
+    last_starts: BTreeMap<u64, (u64, u64)>,
     /// Some records of other nodes are not on disk yet.
     unsaved: bool,
 }
@@ -63,9 +63,6 @@ struct State {
 impl PeerBook {
     /// Opens the book of `node_id`. One that cannot be read is begun anew: the node then seems to have started less often
     /// than others heard, and rejoins.
-    ///
-    /// # Errors
-    /// The disk's error.
     pub fn open(data_dir: &Path, node_id: u64) -> io::Result<Self> {
         let mut record = read(data_dir)?;
         if record.node_id != node_id {
@@ -74,7 +71,7 @@ impl PeerBook {
         let names = Names::default();
         names.recall(&record.reached);
         let promise_ms = AtomicU64::new(record.promise_ms);
-        let state = Mutex::new(State { record, told: BTreeMap::new(), unsaved: false });
+        let state = Mutex::new(State { record, last_starts: BTreeMap::new(), unsaved: false });
         Ok(Self { path: data_dir.join(PEER_BOOK_FILE), state, names, promise_ms })
     }
 
@@ -107,9 +104,6 @@ impl PeerBook {
     }
 
     /// As [`PeerBook::names`], of the node in `data_dir`.
-    ///
-    /// # Errors
-    /// The disk's error.
     pub fn names_at(data_dir: &Path) -> io::Result<Names> {
         let names = Names::default();
         names.recall(&read(data_dir)?.reached);
@@ -117,17 +111,11 @@ impl PeerBook {
     }
 
     /// The members as the node in `data_dir` last knew them.
-    ///
-    /// # Errors
-    /// The disk's error.
     pub fn members_at(data_dir: &Path) -> io::Result<BTreeMap<u64, Node>> {
         read(data_dir).map(|record| record.members)
     }
 
     /// Counts this start, durably, and says how many there were with it.
-    ///
-    /// # Errors
-    /// The disk's error.
     pub fn count_start(&self) -> io::Result<u64> {
         let mut state = self.state.lock();
         state.record.starts += 1;
@@ -149,7 +137,7 @@ impl PeerBook {
         }
         // No id is given twice: the records of nodes that left are of no use any more.
         state.record.heard.retain(|node_id, _| members.contains_key(node_id));
-        state.told.retain(|node_id, _| members.contains_key(node_id));
+        state.last_starts.retain(|node_id, _| members.contains_key(node_id));
         state.record.members = members;
         if let Err(error) = self.save(&mut state) {
             tracing::warn!(
@@ -160,8 +148,8 @@ impl PeerBook {
         }
     }
 
-    /// The record of `peer` from before the start that it tells of; that it has started `starts` times is remembered
-    /// first. A repeated question, whose answer was lost, gets the same answer: `start_id` is one start's.
+    /// Saves that `peer` has started `starts` times, and returns its record from before that start. A request
+    /// repeated with the same `start_id` gets the same answer, in case the first was lost.
     ///
     /// # Errors
     /// The disk's error: then nothing may be answered.
@@ -173,10 +161,12 @@ impl PeerBook {
             heard.starts = starts;
             self.save(&mut state)?;
         }
-        match state.told.get(&peer) {
-            Some((told, starts)) if *told == start_id => Ok(Heard { starts: *starts, ..before }),
+        match state.last_starts.get(&peer) {
+            Some((last_starts, starts)) if *last_starts == start_id => {
+                Ok(Heard { starts: *starts, ..before })
+            }
             _ => {
-                state.told.insert(peer, (start_id, before.starts));
+                state.last_starts.insert(peer, (start_id, before.starts));
                 Ok(before)
             }
         }

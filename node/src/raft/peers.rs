@@ -55,9 +55,6 @@ impl Peers {
     }
 
     /// Has a client's request run by the leader.
-    ///
-    /// # Errors
-    /// [`PeerError`], as every call here.
     pub async fn forward(
         &self,
         node_id: u64,
@@ -121,14 +118,14 @@ impl Peers {
         address: &Node,
         deadline: Instant,
     ) -> Result<CheckMembershipResponse, PeerError> {
-        // It may stand in no membership any more.
+        // A removed node is in no membership any more, so its address must be given.
         self.dialer.roster().hint(node_id, address);
         let mut client = self.client(node_id, Purpose::Calls);
         let call = client.check_membership(CheckMembershipRequest {});
         Ok(self.answer(node_id, deadline, call).await?.into_inner())
     }
 
-    /// Tells the leader what clients did at this node.
+    /// Reports this node's client activity to the leader.
     pub async fn report_activity(
         &self,
         node_id: u64,
@@ -139,7 +136,7 @@ impl Peers {
         Ok(self.answer(node_id, deadline, client.report_activity(request)).await?.into_inner())
     }
 
-    /// Tells a node that this one has started, and asks for its record of this one.
+    /// Reports this node's start to a member, and returns that member's record of it.
     pub async fn recall(
         &self,
         node_id: u64,
@@ -150,7 +147,7 @@ impl Peers {
         Ok(self.answer(node_id, deadline, client.recall(request)).await?.into_inner())
     }
 
-    /// Tells a node where members are, and gets the addresses that it knows. One of an earlier version refuses.
+    /// Exchanges the known addresses of members. A node of an earlier release refuses.
     pub async fn exchange_addresses(
         &self,
         node_id: u64,
@@ -198,26 +195,23 @@ impl Peers {
 }
 
 /// Asks the leader for its read index, over a stream that stays open from one question to the next.
-pub struct ReadIndexLine {
+pub struct ReadIndexChannel {
     peers: Peers,
-    open: Option<OpenLine>,
+    open: Option<OpenChannel>,
 }
 
-struct OpenLine {
+struct OpenChannel {
     node_id: u64,
     questions: mpsc::Sender<ReadIndexRequest>,
     answers: Streaming<ReadIndexResponse>,
 }
 
-impl ReadIndexLine {
+impl ReadIndexChannel {
     pub fn new(peers: Peers) -> Self {
         Self { peers, open: None }
     }
 
     /// The read index of `node_id`, which must be the leader.
-    ///
-    /// # Errors
-    /// [`PeerError`].
     pub async fn ask(
         &mut self,
         node_id: u64,
@@ -243,18 +237,18 @@ impl ReadIndexLine {
         &self,
         node_id: u64,
         question: ReadIndexRequest,
-    ) -> Result<(ReadIndexResponse, OpenLine), Status> {
+    ) -> Result<(ReadIndexResponse, OpenChannel), Status> {
         let (questions, outgoing) = mpsc::channel(1);
         // Waiting already, so that it travels with the call.
         questions.try_send(question).ok();
         let mut client = self.peers.client(node_id, Purpose::ReadIndex);
         let answers = client.read_index(ReceiverStream::new(outgoing)).await?.into_inner();
-        let mut line = OpenLine { node_id, questions, answers };
+        let mut line = OpenChannel { node_id, questions, answers };
         Ok((line.next().await?, line))
     }
 }
 
-impl OpenLine {
+impl OpenChannel {
     async fn next(&mut self) -> Result<ReadIndexResponse, Status> {
         self.answers.message().await?.ok_or_else(|| Status::unknown("the stream ended"))
     }

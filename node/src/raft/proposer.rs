@@ -6,9 +6,9 @@
 //!         -> [else]  -> carry -> leader: accept -> append
 //! ```
 //!
-//! The fate of a transaction is told by this node's own state machine ([`PendingProposals`]), so that no answer can be lost with
-//! a leader: it is unknown (I5) only to a caller that does not wait until there is another. For that a transaction names the
-//! leader it is for, and only that one, in that term, appends it.
+//! A transaction's outcome comes from this node's own state machine ([`PendingProposals`]), so it is not lost
+//! with a leader: it is unknown (I5) only to a caller that does not wait for the next one. To make that work,
+//! a transaction names its leader, and only that node appends it, in that term.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -48,10 +48,10 @@ const ENTRIES_IN_FLIGHT_MAX: usize = 3;
 /// How often a batch of this node's clients lets other tasks run before it is made up: clients that were answered together
 /// are back together.
 const GATHERING_YIELDS: usize = 4;
-/// Of [`Bug::AckBeforeQuorum`]: after this a write counts as made.
+/// With [`Bug::AckBeforeQuorum`], a write counts as made after this long.
 const EARLY_ACK: Duration = Duration::from_millis(5);
 /// How long the leader may take to take in another node's proposals.
-const CARRY_TIMEOUT: Duration = Duration::from_secs(2);
+const FORWARD_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a batch that the leader has taken in holds up the next at most, if the leader is far away or this node lags.
 const UNDER_WAY_MAX: Duration = Duration::from_millis(10);
 
@@ -81,10 +81,10 @@ pub struct Proposer {
     reader: StateReader,
     /// This node's own, to be appended by itself.
     append: mpsc::Sender<Pending>,
-    /// Those of other nodes, to be appended by this one.
+    /// Proposals of other nodes, to be appended by this one.
     accepted: mpsc::Sender<Pending>,
     /// To be taken to another.
-    carry: mpsc::Sender<Pending>,
+    forward: mpsc::Sender<Pending>,
     clock: Arc<ClusterClock>,
     /// A leader that no quorum has answered for this long appends nothing, as openraft has it.
     lease_promise: Duration,
@@ -103,11 +103,11 @@ impl Proposer {
         let Dependencies { node_id, raft, reader, peers, clock, grants, .. } = dependencies;
         let (append, to_append) = mpsc::channel(QUEUE_MAX);
         let (accepted, to_accept) = mpsc::channel(QUEUE_MAX);
-        let (carry, to_carry) = mpsc::channel(QUEUE_MAX);
+        let (forward, to_forward) = mpsc::channel(QUEUE_MAX);
         let (metrics, server_metrics) = (raft.metrics(), raft.server_metrics());
         let appender = Appender { node_id, raft, reader: reader.clone(), clock: clock.clone(), grants };
-        let carrier =
-            Carrier { peers, metrics: server_metrics, reader: reader.clone(), clock: clock.clone() };
+        let forwarder =
+            Forwarder { peers, metrics: server_metrics, reader: reader.clone(), clock: clock.clone() };
         // Proposals are gathered on the threads where they arrive: to wake another thread for each would cost more than all
         // else about it, and entries would be small.
         let (appending, batches) = Batcher::new();
@@ -115,19 +115,16 @@ impl Proposer {
         // These come in batches already.
         runtime.spawn(appending.gather_all(to_accept, 0));
         runtime.spawn(append_all(appender, batches));
-        let (carrying, batches) = Batcher::new();
-        tokio::spawn(carrying.gather_all(to_carry, GATHERING_YIELDS));
-        runtime.spawn(carry_all(carrier, batches));
-        Self { node_id, metrics, reader, append, accepted, carry, clock, lease_promise }
+        let (forwarding, batches) = Batcher::new();
+        tokio::spawn(forwarding.gather_all(to_forward, GATHERING_YIELDS));
+        runtime.spawn(forward_all(forwarder, batches));
+        Self { node_id, metrics, reader, append, accepted, forward, clock, lease_promise }
     }
 
     /// Has a transaction committed by the present leader, and waits until this node has applied it, or knows that it
     /// never will.
     ///
     /// Dropping the future takes the transaction back only if it has not been proposed yet.
-    ///
-    /// # Errors
-    /// [`ProposeError`].
     pub async fn propose(&self, mut txn: Txn, deadline: Instant) -> Result<Outcome, ProposeError> {
         let leader = self.leader().ok_or(ProposeError::NotTaken)?;
         let handle =
@@ -139,7 +136,7 @@ impl Proposer {
         if Instant::now() >= deadline {
             return Err(ProposeError::NotTaken);
         }
-        let queue = if leader.node_id == self.node_id { &self.append } else { &self.carry };
+        let queue = if leader.node_id == self.node_id { &self.append } else { &self.forward };
         queue.try_send(Pending { txn, bytes, leader }).map_err(refused)?;
         let early = Instant::now() + EARLY_ACK;
         let deadline = if planted::is(Bug::AckBeforeQuorum) { early } else { deadline };
@@ -163,7 +160,7 @@ impl Proposer {
             .leader()
             .filter(|leader| leader.node_id == self.node_id && leader.term == request.term)
             .ok_or(ProposeError::NotTaken)?;
-        // The caller would wait in vain: it is not told that openraft refused.
+        // openraft would refuse the entry, and the proposing node would not hear of that and wait in vain.
         let acknowledged = self.metrics.borrow_watched().last_quorum_acked;
         if acknowledged.is_some_and(|at| at.elapsed() >= self.lease_promise) {
             return Err(ProposeError::NotTaken);
@@ -171,15 +168,15 @@ impl Proposer {
         if request.txns.iter().any(|txn| txn.size_bytes() > TXN_BYTES_MAX) {
             return Err(ProposeError::TooLarge);
         }
-        let places = self.accepted.try_reserve_many(request.txns.len());
-        let places = places.map_err(|_| ProposeError::Overloaded)?;
+        let permits = self.accepted.try_reserve_many(request.txns.len());
+        let permits = permits.map_err(|_| ProposeError::Overloaded)?;
         // A deletion that was planned at a time must not be committed before it: it would show itself late.
         if request.time_ms > 0 {
             self.clock.observe(request.time_ms);
         }
-        for (place, txn) in places.zip(request.txns) {
+        for (permit, txn) in permits.zip(request.txns) {
             let bytes = txn.size_bytes();
-            place.send(Pending { txn, bytes, leader });
+            permit.send(Pending { txn, bytes, leader });
         }
         Ok(())
     }
@@ -212,13 +209,13 @@ fn gather(first: Pending, queue: &mut mpsc::Receiver<Pending>) -> (Vec<Pending>,
     (batch, None)
 }
 
-/// The transactions of one entry to be, with its place among those under way.
+/// The transactions of a future entry, with its permit to be in flight.
 struct Gathered {
     batch: Vec<Pending>,
-    place: OwnedSemaphorePermit,
+    permit: OwnedSemaphorePermit,
 }
 
-/// Makes batches of proposals. Its clones share the places for entries under way.
+/// Makes batches of proposals. Its clones share the limit on entries in flight.
 #[derive(Clone)]
 struct Batcher {
     in_flight: Arc<Semaphore>,
@@ -242,14 +239,14 @@ impl Batcher {
                     None => return,
                 },
             };
-            // First the place, then the batch: proposals that arrive while all places are taken go along.
-            let place = self.in_flight.clone().acquire_owned().await.expect("the semaphore is never closed");
+            // The permit first, so that proposals that arrive during the wait for it join the batch.
+            let permit = self.in_flight.clone().acquire_owned().await.expect("the semaphore is never closed");
             for _ in 0..yields {
                 yield_now().await;
             }
             let (batch, left_over) = gather(first, &mut queue);
             carried = left_over;
-            if self.gathered.send(Gathered { batch, place }).await.is_err() {
+            if self.gathered.send(Gathered { batch, permit }).await.is_err() {
                 return;
             }
         }
@@ -263,7 +260,7 @@ impl Gathered {
         let leader = self.batch[0].leader;
         let txns = self.batch.into_iter().map(|pending| pending.txn);
         let txns: Vec<Txn> = txns.filter(|txn| pending.claim(txn)).collect();
-        (!txns.is_empty()).then_some((leader, txns, self.place))
+        (!txns.is_empty()).then_some((leader, txns, self.permit))
     }
 }
 
@@ -278,14 +275,14 @@ struct Appender {
 
 async fn append_all(appender: Appender, mut batches: mpsc::Receiver<Gathered>) {
     while let Some(gathered) = batches.recv().await {
-        if let Some((leader, txns, place)) = gathered.claim(appender.reader.pending_proposals()) {
-            appender.append(leader, txns, place).await;
+        if let Some((leader, txns, permit)) = gathered.claim(appender.reader.pending_proposals()) {
+            appender.append(leader, txns, permit).await;
         }
     }
 }
 
 impl Appender {
-    async fn append(&self, leader: LeaderId, txns: Vec<Txn>, place: OwnedSemaphorePermit) {
+    async fn append(&self, leader: LeaderId, txns: Vec<Txn>, permit: OwnedSemaphorePermit) {
         let names: Vec<TxnId> = txns.iter().map(TxnId::from).collect();
         metrics::histogram!("conclave_proposed_txns_per_entry").record(names.len() as f64);
         let change = self.grants.begin_change().await;
@@ -301,36 +298,37 @@ impl Appender {
         }
         let reader = self.reader.clone();
         tokio::spawn(async move {
-            // Only a refusal is certain here. All else is told by the applied entries, also if another leader has made them.
+            // Only a refusal is certain here. Any other outcome shows in the applied entries, even those of
+            // another leader.
             if let Ok(Err(ClientWriteError::ForwardToLeader(_))) = applied.await {
                 refuse_all(reader.pending_proposals(), &names);
             }
-            drop((change, place));
+            drop((change, permit));
         });
     }
 }
 
 /// Takes this node's proposals to the leader they were planned for.
 #[derive(Clone)]
-struct Carrier {
+struct Forwarder {
     peers: Peers,
     metrics: ServerMetricsWatch,
     reader: StateReader,
     clock: Arc<ClusterClock>,
 }
 
-async fn carry_all(carrier: Carrier, mut batches: mpsc::Receiver<Gathered>) {
+async fn forward_all(forwarder: Forwarder, mut batches: mpsc::Receiver<Gathered>) {
     while let Some(gathered) = batches.recv().await {
-        let Some((leader, txns, place)) = gathered.claim(carrier.reader.pending_proposals()) else {
+        let Some((leader, txns, permit)) = gathered.claim(forwarder.reader.pending_proposals()) else {
             continue;
         };
-        let Carrier { peers, metrics, reader, clock } = carrier.clone();
+        let Forwarder { peers, metrics, reader, clock } = forwarder.clone();
         tokio::spawn(async move {
             let names: Vec<TxnId> = txns.iter().map(TxnId::from).collect();
             let time_ms = clock.led_ms().unwrap_or_default();
             let request = ProposeRequest { term: leader.term, txns, time_ms };
             let answer = tokio::select! {
-                answer = peers.propose(leader.node_id, request, Instant::now() + CARRY_TIMEOUT) => answer,
+                answer = peers.propose(leader.node_id, request, Instant::now() + FORWARD_TIMEOUT) => answer,
                 // A leader that hangs must not hold back the transactions for its successor.
                 () = replaced(metrics, leader) => return,
             };
@@ -338,11 +336,11 @@ async fn carry_all(carrier: Carrier, mut batches: mpsc::Receiver<Gathered>) {
                 Err(PeerError::NotSent(_) | PeerError::Refused(_)) => {
                     refuse_all(reader.pending_proposals(), &names)
                 }
-                // If it was taken, or may have been, the applied entries will tell.
+                // If the leader took the batch, or may have, the applied entries show the outcome.
                 Ok(_) => applied_soon(&reader, &names).await,
                 Err(PeerError::Unknown(_)) => {}
             }
-            drop(place);
+            drop(permit);
         });
     }
 }

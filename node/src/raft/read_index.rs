@@ -22,13 +22,13 @@ use tonic::Status;
 
 use super::dependencies::Dependencies;
 use super::follower_lease::{self, FollowerLease, Thresholds};
-use super::peers::{PeerError, ReadIndexLine};
+use super::peers::{PeerError, ReadIndexChannel};
 
 /// Readers that may wait for a proof at one node.
 const READERS_MAX: usize = 65_536;
 /// How often a proof lets other tasks run before it begins; measured.
 const GATHERING_YIELDS: usize = 4;
-/// How long one proof may take before it is begun anew.
+/// How long one proof may take before it is retried.
 const ROUND_TIMEOUT: Duration = Duration::from_secs(1);
 /// Pause before the next try when there is no leader.
 const NO_LEADER_PAUSE: Duration = Duration::from_millis(10);
@@ -119,7 +119,8 @@ impl ReadIndexService {
     /// How old this node's state may be at most: the time since a question whose answer it has applied.
     /// `None`: nothing has been proven since the node started.
     pub fn age(&self) -> Option<Duration> {
-        // A committed entry may not be applied yet, at the leader as anywhere, and another node may have told of it.
+        // Even the leader may not have applied a committed entry whose effect a client has seen at another
+        // node.
         let leased = self.inner.by_leader_lease();
         if let Some(proof) = leased.filter(|proof| self.inner.has_applied(proof)) {
             self.inner.confirm(proof.begun);
@@ -180,10 +181,10 @@ async fn prove_for_all(
     inner: Arc<Inner>,
     mut readers: mpsc::Receiver<oneshot::Sender<Result<Proof, ReadIndexError>>>,
 ) {
-    let mut line = ReadIndexLine::new(inner.dependencies.peers.clone());
+    let mut line = ReadIndexChannel::new(inner.dependencies.peers.clone());
     let mut asking = Vec::new();
     while readers.recv_many(&mut asking, READERS_MAX).await > 0 {
-        // Those that came while the leader was asked need no answer of their own, if that one came with a lease.
+        // Readers that came during the last round need no round of their own if it brought a lease.
         let proof = match inner.by_follower_lease() {
             Some(proof) => Ok(proof),
             None => {
@@ -239,7 +240,7 @@ impl Inner {
         *confirmed = (*confirmed).max(Some(begun));
     }
 
-    async fn prove(&self, line: &mut ReadIndexLine, begun: Instant) -> Result<ReadIndex, ReadIndexError> {
+    async fn prove(&self, line: &mut ReadIndexChannel, begun: Instant) -> Result<ReadIndex, ReadIndexError> {
         if self.dependencies.fence.is_fenced() {
             return Err(ReadIndexError::Fenced);
         }
@@ -273,7 +274,7 @@ impl Inner {
 
     async fn ask(
         &self,
-        line: &mut ReadIndexLine,
+        line: &mut ReadIndexChannel,
         leader: u64,
         begun: Instant,
     ) -> Result<ReadIndex, ReadIndexError> {

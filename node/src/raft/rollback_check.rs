@@ -29,13 +29,13 @@ const ROLLBACK_CHECK_PAUSE: Duration = Duration::from_millis(25);
 
 /// This node's knowledge of itself, from its own disk.
 #[derive(Debug, Clone, Copy)]
-pub struct Own {
+pub struct LocalProgress {
     pub starts: u64,
     pub vote_term: u64,
     pub last_index: u64,
 }
 
-impl Own {
+impl LocalProgress {
     /// `starts` is counted later, when all else that could fail has not.
     pub fn of(storage: &Opened) -> Self {
         let last_index = storage.log.last().map_or(0, |last| last.index());
@@ -47,7 +47,7 @@ impl Own {
         }
     }
 
-    /// Why this node cannot be the one that `theirs` tells of.
+    /// Why a member's record of this node contradicts its local progress, if it does.
     fn contradicted_by(&self, theirs: &RecallResponse) -> Option<String> {
         let Self { starts, vote_term, last_index } = *self;
         if theirs.starts >= starts {
@@ -78,7 +78,7 @@ impl Own {
 
 /// Asks all others at once. Returns why this node must not take part, if anybody knows. `patience`: how long the first answer
 /// may take; the others have [`ROLLBACK_CHECK_WAIT`] from then on.
-pub async fn ask(peers: &Peers, own: Own, others: Vec<u64>, patience: Duration) -> Option<String> {
+pub async fn ask(peers: &Peers, own: LocalProgress, others: Vec<u64>, patience: Duration) -> Option<String> {
     let deadline = Mutex::new(Instant::now() + patience);
     let deadline = &deadline;
     let request = RecallRequest { starts: own.starts, start_id: rand::random() };
@@ -103,10 +103,7 @@ pub async fn ask(peers: &Peers, own: Own, others: Vec<u64>, patience: Duration) 
     Some(format!("this node's data is an older copy: {reason}"))
 }
 
-/// This node's record of `peer`, which has just started. On disk before it is told.
-///
-/// # Errors
-/// The disk's error.
+/// This node's record of `peer`, which has just started. The start is saved before the answer is sent.
 pub fn answer(
     book: &PeerBook,
     raft: &Raft,
@@ -129,18 +126,18 @@ pub fn answer(
 
 /// Whether this node takes part: it votes, acknowledges and answers only once the others were asked.
 #[derive(Clone)]
-pub struct Admittance {
+pub struct StartupGate {
     open: Arc<AtomicBool>,
     changed: watch::Sender<bool>,
 }
 
-impl Default for Admittance {
+impl Default for StartupGate {
     fn default() -> Self {
         Self { open: Arc::default(), changed: watch::Sender::new(false) }
     }
 }
 
-impl Admittance {
+impl StartupGate {
     pub fn open(&self) {
         self.open.store(true, Ordering::Release);
         self.changed.send_replace(true);
@@ -161,7 +158,7 @@ impl Admittance {
 mod tests {
     use super::*;
 
-    const OWN: Own = Own { starts: 5, vote_term: 7, last_index: 100 };
+    const OWN: LocalProgress = LocalProgress { starts: 5, vote_term: 7, last_index: 100 };
     const SAME: RecallResponse =
         RecallResponse { starts: 4, applied_index: 100, term: 7, leader_term: 7, acknowledged_index: 100 };
 

@@ -23,7 +23,7 @@ use parking_lot::RwLock;
 use tokio::sync::Notify;
 
 use super::ServerMetricsWatch;
-use super::whereabouts::Whereabouts;
+use super::whereabouts::ReportedAddresses;
 
 /// Whether a node may call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,18 +44,18 @@ pub struct Roster {
     vouched: RwLock<Option<StoredMembership>>,
     /// Addresses that Raft named before this node's own membership did.
     hints: RwLock<BTreeMap<u64, Node>>,
-    pub(super) whereabouts: Whereabouts,
+    pub(super) whereabouts: ReportedAddresses,
     stranger: Notify,
 }
 
 struct Followed {
     metrics: ServerMetricsWatch,
-    /// The memberships in the storage when the node started: Raft's metrics are empty until it first reports,
-    /// and an empty membership would let strangers in.
+    /// The memberships in storage when the node started. Raft's metrics are empty until it first reports, and
+    /// an empty membership would admit any caller.
     at_start: Memberships,
     /// This node's id, if it has never been a member as far as it remembers.
     newcomer: Option<u64>,
-    /// It has found itself since.
+    /// It has since appeared in a membership.
     arrived: AtomicBool,
 }
 
@@ -68,7 +68,7 @@ impl Roster {
             raft: OnceLock::new(),
             vouched: RwLock::new(None),
             hints: RwLock::new(BTreeMap::new()),
-            whereabouts: Whereabouts::default(),
+            whereabouts: ReportedAddresses::default(),
             stranger: Notify::new(),
         })
     }
@@ -123,7 +123,7 @@ impl Roster {
     }
 
     /// Waits until a node called that this node does not know.
-    pub async fn stranger_called(&self) {
+    pub async fn unknown_caller_seen(&self) {
         self.stranger.notified().await;
     }
 

@@ -89,7 +89,7 @@ pub async fn serve(
         let (raft, calls, slots) = (raft.clone(), calls.clone(), slots.clone());
         tokio::spawn(async move {
             let Some((stream, caller, link)) = admit(&tls, stream, address, handshake).await else { return };
-            // Only now: strangers take no slots of members.
+            // Only after the handshake, so that unauthenticated connections cannot use up the members' slots.
             let Ok(slot) = slots.try_acquire_owned() else {
                 tracing::warn!(%address, "the cluster port has too many connections");
                 return;
@@ -106,7 +106,7 @@ pub async fn serve(
     }
 }
 
-/// Shakes hands, within a bound of time and as long as there is room for strangers.
+/// Completes the TLS handshake, unless it times out or must make room for newer connections.
 async fn admit(
     tls: &LiveTls,
     stream: TcpStream,
@@ -202,7 +202,8 @@ impl Services {
         Self { raft, cluster }
     }
 
-    /// Answers a call of `node_id` without checking that it is from there: for transports that strangers cannot reach.
+    /// Answers a call as one of `node_id`, without authenticating it: only for transports that outsiders
+    /// cannot reach.
     pub async fn answer(self, node_id: u64, mut request: Request<Body>) -> Response<Body> {
         let address = SocketAddr::from(([0, 0, 0, 0], 0));
         request.extensions_mut().insert(Caller { node_id, address });

@@ -32,7 +32,7 @@ use super::follower_lease::Grants;
 use super::handler::ClusterHandler;
 use super::leader_lease::Promise;
 use super::peer_book::PeerBook;
-use super::rollback_check::Admittance;
+use super::rollback_check::StartupGate;
 use super::roster::{Access, Roster};
 use super::server::Caller;
 use super::silence::Silence;
@@ -53,7 +53,7 @@ pub struct PeerService {
     pub promise: Promise,
     pub grants: Arc<Grants>,
     pub book: Arc<PeerBook>,
-    pub admittance: Admittance,
+    pub startup_gate: StartupGate,
     pub clock: Arc<ClusterClock>,
     pub silence: Arc<Silence>,
     pub handler: Arc<dyn ClusterHandler>,
@@ -75,7 +75,7 @@ impl PeerService {
     }
 
     fn takes_part(&self) -> Result<(), Status> {
-        if self.admittance.is_open() {
+        if self.startup_gate.is_open() {
             return Ok(());
         }
         Err(Status::unavailable("this node has just started and is checking its state with other members"))
@@ -155,7 +155,7 @@ impl RaftRpc for PeerService {
     ) -> Result<Response<Self::AppendStream>, Status> {
         let caller = self.raft_caller(&request)?;
         let (roster, silence, book) = (self.roster.clone(), self.silence.clone(), self.book.clone());
-        // Why the input ended, told to the caller after the answers to earlier messages.
+        // Why the input ended. It is sent to the caller after the answers to earlier messages.
         let failure = Arc::new(Mutex::new(None));
         let input = {
             let failure = failure.clone();
@@ -164,7 +164,8 @@ impl RaftRpc for PeerService {
                 let checked = message.and_then(|message| {
                     admit(&roster, caller)?;
                     check_vote(&roster, message.vote.as_ref(), caller)?;
-                    // Before Raft answers it. It will refuse those of leaders that were deposed.
+                    // The promise must be on disk before Raft acknowledges the message. Raft refuses those of
+                    // deposed leaders.
                     if let Some(vote) = message.vote.as_ref().filter(|vote| vote.term >= roster.term()) {
                         let promised = silence.hear(vote, message.read_lease_ms);
                         book.note_promise(promised).map_err(|error| {

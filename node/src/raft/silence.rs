@@ -6,7 +6,7 @@
 //! and the waiting for a processor at both ends. It is never less than the lease, which openraft keeps by itself. It is no
 //! more either if the leader's machine says that no process listens there any more: then its process has ended.
 //!
-//! A leader also tells for how long it may read after a message (`lease`). A node that got it keeps its vote for longer than
+//! A leader's message also carries the length of its read lease. The receiver keeps its vote for longer than
 //! that, whatever its own settings are.
 
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use super::dial::Dialer;
 use super::fence::Fence;
 
-/// So many of its longest pauses a leader may be silent.
+/// A leader may be silent for this many times its longest pause.
 const PAUSES: u32 = 2;
 /// Any leader may be silent for so long, unless its process has ended.
 const SILENCE_MIN: Duration = Duration::from_millis(300);
@@ -30,9 +30,10 @@ const SILENCE_MIN: Duration = Duration::from_millis(300);
 const SILENCE_MAX: Duration = Duration::from_millis(450);
 /// Pauses are remembered for once to twice as long.
 const MEMORY: Duration = Duration::from_secs(120);
-/// After so much silence its machine is asked.
+/// After this much silence, check whether the leader's port still accepts connections.
 const DOUBT: Duration = Duration::from_millis(100);
-/// A timer that is late by more tells that this node itself had no processor: messages that others sent meanwhile come first.
+/// A timer that is later than this shows that this node itself was starved: queued messages are handled
+/// first.
 const LATE: Duration = Duration::from_millis(20);
 /// How long that may take: about a heartbeat.
 const CATCHING_UP: Duration = Duration::from_millis(50);
@@ -40,11 +41,11 @@ const CATCHING_UP: Duration = Duration::from_millis(50);
 const AGREEMENT: Duration = Duration::from_millis(10);
 /// The next in turn stands so much later.
 const TURN: Duration = Duration::from_millis(50);
-/// Before the first in turn asks the nodes again that were not ready to vote.
+/// Pause before the first node in turn asks again for votes that were refused.
 const REPEAT: Duration = Duration::from_millis(25);
 /// How long an election may take.
 const CANDIDACY: Duration = Duration::from_millis(150);
-/// After so many, openraft goes on by itself.
+/// After this many attempts, elections are left to openraft.
 const ATTEMPTS: u32 = 6;
 
 /// The messages that this node has heard of its leader.
@@ -58,7 +59,7 @@ pub struct Silence {
 #[derive(Default)]
 struct Heard {
     last: Option<Message>,
-    /// Of the time that is remembered, its older and its newer part.
+    /// The longest pause in the older and in the newer half of the remembered time.
     longest_pauses: [Duration; 2],
     newer_since: Option<Instant>,
 }
@@ -89,8 +90,8 @@ impl Silence {
         Self { least, heard: Mutex::default(), again: Notify::new() }
     }
 
-    /// A leader's message came, with this vote. `lease_ms`: for how long it may read after that, if it told. Gives how long this
-    /// node keeps its vote for the leader.
+    /// Records a leader's message, and returns how long this node keeps its vote for that leader. `lease_ms`:
+    /// the length of the leader's read lease, if it sent one.
     pub fn hear(&self, vote: &log::Vote, lease_ms: Option<u32>) -> Duration {
         let now = Instant::now();
         let mut heard = self.heard.lock();
@@ -177,9 +178,9 @@ impl Silence {
                     }
                     sleep(REPEAT * (turn + 1)).await;
                     match stands(&raft, node_id).await {
-                        Some(Standing::Candidate) => sleep(CANDIDACY).await,
-                        Some(Standing::Elected) | None => break,
-                        Some(Standing::No) => {}
+                        Some(Candidacy::Candidate) => sleep(CANDIDACY).await,
+                        Some(Candidacy::Elected) | None => break,
+                        Some(Candidacy::No) => {}
                     }
                 }
             }
@@ -190,19 +191,19 @@ impl Silence {
     }
 }
 
-enum Standing {
+enum Candidacy {
     No,
     Candidate,
     Elected,
 }
 
-/// By its vote: Raft's metrics lag behind. `None`: Raft has stopped.
-async fn stands(raft: &Raft, node_id: u64) -> Option<Standing> {
+/// Read from the vote, because Raft's metrics lag behind. `None`: Raft has stopped.
+async fn stands(raft: &Raft, node_id: u64) -> Option<Candidacy> {
     let vote = raft.with_raft_state(|state| *state.vote_ref()).await.ok()?;
     Some(match (vote.leader_id.node_id == node_id, vote.committed) {
-        (false, _) => Standing::No,
-        (true, false) => Standing::Candidate,
-        (true, true) => Standing::Elected,
+        (false, _) => Candidacy::No,
+        (true, false) => Candidacy::Candidate,
+        (true, true) => Candidacy::Elected,
     })
 }
 

@@ -1,9 +1,9 @@
 //! Where members are that have moved, until the membership says so.
 //!
-//! The membership holds the addresses, and without a leader nothing can be written there: after a move of all nodes they
-//! would never meet. So a node that moved tells the others where it is, and each passes on the addresses it was told.
-//! Members are heard, and only about members (I10). None of it is believed: at each address the node that is meant must
-//! show its own certificate, so a wrong address costs an attempt and redirects nothing.
+//! The membership holds the addresses, and cannot be changed without a leader: after a move of all nodes they
+//! would never meet. So a node that moved reports its address to the others, and each passes on what it has
+//! received. Only members are heard, and only about members (I10). No report is trusted: the node at an
+//! address must show its own certificate, so a wrong address costs an attempt and redirects nothing.
 
 use std::collections::BTreeMap;
 
@@ -15,17 +15,17 @@ use super::roster::{Access, Roster};
 /// Longest address that is kept, in bytes.
 const ADDRESS_BYTES_MAX: usize = 512;
 
-/// The addresses that members were told of each other, the latest of each.
+/// The latest address that was reported for each member.
 #[derive(Default)]
-pub struct Whereabouts(RwLock<BTreeMap<u64, KnownAddress>>);
+pub struct ReportedAddresses(RwLock<BTreeMap<u64, KnownAddress>>);
 
-impl Whereabouts {
+impl ReportedAddresses {
     /// An address that a node reports of itself always counts; of those that others report of it, the one from its latest start.
     fn note(&self, address: KnownAddress, from: Option<u64>) {
-        let mut told = self.0.write();
-        let known = told.get(&address.node_id);
+        let mut reported = self.0.write();
+        let known = reported.get(&address.node_id);
         if from == Some(address.node_id) || known.is_none_or(|known| known.starts <= address.starts) {
-            told.insert(address.node_id, address);
+            reported.insert(address.node_id, address);
         }
     }
 
@@ -42,8 +42,8 @@ impl Roster {
     }
 
     /// Notes members' addresses, as the member `from` reports them; `None`: the sender is not proven, and they are worth a try.
-    pub fn hear_addresses(&self, told: KnownAddresses, from: Option<u64>, this_node: u64) {
-        for address in told.addresses {
+    pub fn hear_addresses(&self, reported: KnownAddresses, from: Option<u64>, this_node: u64) {
+        for address in reported.addresses {
             let is_usable = address.node_id != this_node
                 && (1..=ADDRESS_BYTES_MAX).contains(&address.cluster_addr.len())
                 && self.access(address.node_id) == Access::Member;
@@ -66,11 +66,12 @@ impl Roster {
         KnownAddresses { addresses: committed.membership().nodes().map(of_member).collect() }
     }
 
-    /// Where `node_id` may be: as it was told, and as the membership has it. Only its certificate says which is right.
+    /// The addresses to try for `node_id`: the reported one, and that in the membership. Its certificate
+    /// shows which is right.
     pub fn addresses(&self, node_id: u64) -> Vec<String> {
-        let told = self.whereabouts.of(node_id).map(|told| told.cluster_addr);
+        let reported = self.whereabouts.of(node_id).map(|reported| reported.cluster_addr);
         let member = self.node(node_id).map(|node| node.cluster_addr);
-        let mut addresses: Vec<_> = told.into_iter().chain(member).collect();
+        let mut addresses: Vec<_> = reported.into_iter().chain(member).collect();
         addresses.dedup();
         addresses
     }
@@ -86,7 +87,7 @@ mod tests {
 
     #[test]
     fn a_nodes_latest_address_counts_regardless_of_the_node_that_reports_it() {
-        let whereabouts = Whereabouts::default();
+        let whereabouts = ReportedAddresses::default();
         let known = || whereabouts.of(2).unwrap().cluster_addr;
         whereabouts.note(address("guess:1", 0), None);
         whereabouts.note(address("guess:2", 0), Some(3));

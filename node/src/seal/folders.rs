@@ -15,33 +15,30 @@ const KEPT_FOR: Duration = Duration::from_secs(60);
 /// Larger ones are read for each page.
 const NAMES_MAX: usize = 250_000;
 
-/// Those of one node. Gone once it is sealed.
+/// Dropped when the node is sealed.
 #[derive(Default)]
-pub struct Folders(Mutex<Vec<Kept>>);
+pub struct Folders(Mutex<Vec<CachedFolder>>);
 
-struct Kept {
+struct CachedFolder {
     /// Where its records are.
-    place: Vec<u8>,
+    stored_key: Vec<u8>,
     below: Arc<PrefixWatch>,
     folder: Arc<Folder>,
     used: Instant,
 }
 
 impl Folders {
-    /// The folder at `place` as `view` shows it, or as it is since.
-    ///
-    /// # Errors
-    /// As `read`.
+    /// The folder at `stored_key` as `view` shows it, or as it is since.
     pub fn read(
         &self,
         view: &StateView<'_>,
-        place: Vec<u8>,
+        stored_key: Vec<u8>,
         read: &mut ReadFolder<'_>,
     ) -> Result<Arc<Folder>, Error> {
-        if let Some(folder) = self.find(view, &place) {
+        if let Some(folder) = self.find(view, &stored_key) {
             return Ok(folder);
         }
-        let below = view.watch(&place);
+        let below = view.watch(&stored_key);
         let folder = Arc::new(read()?);
         if let Some(below) = below
             && !folder.expires
@@ -51,15 +48,15 @@ impl Folders {
             if kept.len() == KEPT_MAX {
                 kept.remove(0);
             }
-            kept.push(Kept { place, below, folder: Arc::clone(&folder), used: Instant::now() });
+            kept.push(CachedFolder { stored_key, below, folder: Arc::clone(&folder), used: Instant::now() });
         }
         Ok(folder)
     }
 
-    fn find(&self, view: &StateView<'_>, place: &[u8]) -> Option<Arc<Folder>> {
+    fn find(&self, view: &StateView<'_>, stored_key: &[u8]) -> Option<Arc<Folder>> {
         let mut kept = self.0.lock();
         kept.retain(|kept| kept.used.elapsed() < KEPT_FOR && view.is_unchanged(&kept.below));
-        let found = kept.iter_mut().find(|kept| kept.place == place)?;
+        let found = kept.iter_mut().find(|kept| kept.stored_key == stored_key)?;
         found.used = Instant::now();
         Some(Arc::clone(&found.folder))
     }

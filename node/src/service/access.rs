@@ -37,8 +37,8 @@ pub fn kept(operation: Operation, path: &str, mounts: &MountTable) -> Option<Str
         route if route.lower_case => route.capture(path)?,
         _ => return None,
     };
-    let place = path.strip_suffix(names)?;
-    Some(format!("{place}{}", names.to_lowercase())).filter(|kept| kept != path)
+    let prefix = path.strip_suffix(names)?;
+    Some(format!("{prefix}{}", names.to_lowercase())).filter(|kept| kept != path)
 }
 
 /// The properties of a path on which rights depend beside the rules, as far as a caller with the rights of `acl` may know them.
@@ -78,9 +78,6 @@ pub fn permit(identity: &Identity, call: &Call, target: &Target) -> Result<Permi
 }
 
 /// Checks that `identity` may read another path as well, whose content a request hands on.
-///
-/// # Errors
-/// [`Failure::NotAllowed`].
 pub fn permit_read(identity: &Identity, path: String) -> Result<(), Failure> {
     let access = Access {
         operation: Operation::Read,

@@ -25,13 +25,14 @@ pub struct Answer {
     /// Set on a stale answer: how old it may be.
     pub stale_for: Option<Duration>,
     pub retry_after: Option<Duration>,
-    /// The client's remaining allowance, if it is to be told.
+    /// The client's remaining allowance, if the rate limit headers are enabled.
     pub allowance: Option<Allowance>,
     /// A download's file name.
     pub attachment: Option<&'static str>,
-    /// The token that it hands out, as the audit record tells it. Contains the token: for that record only.
+    /// The audit record's description of the token that this answer issues. It contains the token: for that
+    /// record only.
     pub granted: Option<Bytes>,
-    /// Where data lies in the body, if the envelope has nothing else.
+    /// The range of `data` in the body, if the envelope has nothing else.
     pub data_at: Option<Range<usize>>,
 }
 
@@ -45,7 +46,7 @@ pub enum Body {
 
 /// An event on its way to a client.
 pub struct Streamed {
-    /// By which the client can resume behind it.
+    /// The client can resume after this id.
     pub id: String,
     /// JSON in one line. Empty: nothing has happened up to here.
     pub text: Bytes,

@@ -31,7 +31,7 @@ use super::plan;
 use super::route::{Action, Route, Scope};
 use crate::audit::{Devices, Records, Salts};
 use crate::failure::Failure;
-use crate::limit::TooSoon;
+use crate::limit::RateLimited;
 use crate::seal::Unsealed;
 
 /// How long the record of an act may wait for this node to know whether a token that it does not know is valid.
@@ -39,7 +39,7 @@ const LOOK_TIMEOUT: Duration = Duration::from_secs(1);
 /// The error, in clear, in the record of a request that its token does not allow.
 const DENIED: &str = "permission denied";
 
-type Found = Result<&'static Route, Failure>;
+type RouteLookup = Result<&'static Route, Failure>;
 
 /// The data of a request that is refused before anything is decided.
 pub struct RejectedRequest<'a> {
@@ -64,8 +64,8 @@ pub struct AuditContext {
     pub mounts: Option<Arc<MountTable>>,
     /// It would create a record that is not there yet.
     pub creates: bool,
-    /// It needs no token: a login, or key shares. Its proof in place of one is in its body.
-    pub shows_itself: bool,
+    /// The request needs no token, because its body has the proof: a login, or a key share.
+    pub proves_identity_in_body: bool,
 }
 
 /// The holder of the token.
@@ -107,8 +107,8 @@ pub struct Trace {
 
 impl Service {
     /// The data for a request's records, if there is a device for them.
-    pub(super) async fn trace(&self, found: &Found) -> Option<Trace> {
-        if found.as_ref().is_ok_and(|route| !route.recorded) {
+    pub(super) async fn trace(&self, lookup: &RouteLookup) -> Option<Trace> {
+        if lookup.as_ref().is_ok_and(|route| !route.recorded) {
             return None;
         }
         self.adopt_audit_devices().await;
@@ -117,8 +117,8 @@ impl Service {
             salts: self.salts(&devices),
             devices,
             arrived_ns: wall_clock_ns(),
-            open: found.as_ref().is_ok_and(|route| route.open),
-            below_auth: found.as_ref().is_ok_and(|route| route.action == Action::Auth),
+            open: lookup.as_ref().is_ok_and(|route| route.open),
+            below_auth: lookup.as_ref().is_ok_and(|route| route.action == Action::Auth),
             seen: Mutex::default(),
             records: OnceLock::new(),
         })
@@ -130,11 +130,11 @@ impl Service {
         let Some(cluster) = &*self.node.borrow_cluster() else { return };
         // Read this index before the state, which may advance meanwhile.
         let applied = cluster.reader.applied_index();
-        if audit_log.has_looked_at(cluster.reader.visible_index()) {
+        if audit_log.is_checked_at(cluster.reader.visible_index()) {
             return;
         }
         match plan::audit_devices(cluster, Some(audit_log.revision())) {
-            Ok(None) => audit_log.look_at(applied),
+            Ok(None) => audit_log.set_checked_at(applied),
             Err(Failure::Sealed) => {}
             Ok(Some(table)) => Box::pin(audit_log.adopt(table)).await,
             Err(error) => tracing::error!(%error, "the enabled audit devices cannot be read"),
@@ -142,8 +142,8 @@ impl Service {
     }
 
     /// Answers a request, and leaves its records if there is an audit log.
-    pub(super) async fn recorded(self: &Arc<Self>, found: &Found, call: &Call) -> Answer {
-        let acts = found.as_ref().is_ok_and(|route| route.scope != Scope::Replicated);
+    pub(super) async fn recorded(self: &Arc<Self>, lookup: &RouteLookup, call: &Call) -> Answer {
+        let acts = lookup.as_ref().is_ok_and(|route| route.scope != Scope::Replicated);
         let mut watched =
             call.trace.as_ref().map(|trace| AuditGuard { service: self, call, trace, is_answered: false });
         if acts && let Err(failure) = Box::pin(self.record_before_act(call)).await {
@@ -151,7 +151,7 @@ impl Service {
             watched.iter_mut().for_each(|watched| watched.is_answered = true);
             return Answer::failure(&failure);
         }
-        let answer = self.decided(found, call).await;
+        let answer = self.decided(lookup, call).await;
         match watched {
             None => answer,
             Some(watched) => watched.record(answer).await,
@@ -167,7 +167,7 @@ impl Service {
     ) -> impl FnMut(usize) -> Records {
         let earlier = trace.records.get();
         if earlier.is_none() {
-            self.look(call, trace);
+            self.look_up_caller(call, trace);
         }
         let error = trace.error(call);
         let made = earlier.map_or_else(|| trace.records_of(call), |_| Vec::new());
@@ -187,14 +187,11 @@ impl Service {
     }
 
     /// Leaves the record of a request of a client of this node, once, before any step that may have an effect.
-    ///
-    /// # Errors
-    /// [`Failure::Unrecorded`].
     pub(super) async fn record_before_effect(&self, call: &Call) -> Result<(), Failure> {
         let Some(trace) = call.trace.as_ref().filter(|trace| trace.records.get().is_none()) else {
             return Ok(());
         };
-        self.look(call, trace);
+        self.look_up_caller(call, trace);
         let records = trace.records_of(call);
         let error = trace.error(call);
         let request =
@@ -204,12 +201,12 @@ impl Service {
         Ok(())
     }
 
-    /// The same for acts of this node itself, or of the leader: no decision about them is made from the state, so this
-    /// looks up the caller.
+    /// As [`Service::record_before_effect`], for acts of this node or of the leader. No decision has
+    /// identified the caller for these, so this does.
     async fn record_before_act(&self, call: &Call) -> Result<(), Failure> {
         let Some(trace) = &call.trace else { return Ok(()) };
-        self.look(call, trace);
-        if trace.is_puzzled(call) {
+        self.look_up_caller(call, trace);
+        if trace.has_unknown_token(call) {
             self.catch_up().await;
             *trace.seen.lock() = None;
         }
@@ -221,7 +218,7 @@ impl Service {
     pub async fn refuse(&self, rejected: &RejectedRequest<'_>, failure: &Failure) -> Answer {
         match self.limit(rejected.path, rejected.client, |_| None) {
             Ok(allowance) => Answer { allowance, ..self.refused(rejected, failure).await },
-            Err(too_soon) => self.refuse_too_soon(rejected, &too_soon).await,
+            Err(limited) => self.refuse_rate_limited(rejected, &limited).await,
         }
     }
 
@@ -243,13 +240,18 @@ impl Service {
     }
 
     /// Refuses a request that a rate limit does not let through, and records that if an operator wants it.
-    pub(super) async fn refuse_too_soon(&self, rejected: &RejectedRequest<'_>, too_soon: &TooSoon) -> Answer {
-        let failure = Failure::TooSoon { path: rejected.path.to_owned(), retry_after: too_soon.retry_after };
-        let answer = match too_soon.recorded {
+    pub(super) async fn refuse_rate_limited(
+        &self,
+        rejected: &RejectedRequest<'_>,
+        limited: &RateLimited,
+    ) -> Answer {
+        let failure =
+            Failure::RateLimited { path: rejected.path.to_owned(), retry_after: limited.retry_after };
+        let answer = match limited.recorded {
             true => self.refused(rejected, &failure).await,
             false => Answer::failure(&failure),
         };
-        Answer { allowance: too_soon.allowance, ..answer }
+        Answer { allowance: limited.allowance, ..answer }
     }
 
     fn salts(&self, devices: &Arc<Devices>) -> Option<Arc<Salts>> {
@@ -258,12 +260,12 @@ impl Service {
         Some(devices.salts(barrier, caches.audit_salts.local()))
     }
 
-    /// Looks up the caller in this node's own state, unless a decision has told it.
-    fn look(&self, call: &Call, trace: &Trace) {
+    /// Looks up the caller in this node's own state, unless a decision has identified them.
+    fn look_up_caller(&self, call: &Call, trace: &Trace) {
         if trace.salts.is_none() || trace.seen.lock().is_some() {
             return;
         }
-        let seen = self.node.cluster().and_then(|cluster| plan::look(&cluster, call).ok());
+        let seen = self.node.cluster().and_then(|cluster| plan::look_up_caller(&cluster, call).ok());
         *trace.seen.lock() = seen;
     }
 
@@ -282,14 +284,14 @@ impl Trace {
     }
 
     /// Whether the cluster may know the token, though this node does not.
-    fn is_puzzled(&self, call: &Call) -> bool {
+    fn has_unknown_token(&self, call: &Call) -> bool {
         let is_stranger = self.seen.lock().as_ref().is_none_or(|seen| seen.caller.is_none());
         self.salts.is_some() && is_stranger && call.headers.token.is_some()
     }
 
     /// Whether the request itself proves the caller's identity, and the caller is then known by the token that they get.
     fn is_login(&self) -> bool {
-        self.below_auth && self.seen.lock().as_ref().is_some_and(|seen| seen.shows_itself)
+        self.below_auth && self.seen.lock().as_ref().is_some_and(|seen| seen.proves_identity_in_body)
     }
 
     fn salt(&self, device: usize) -> Option<&Salt> {
@@ -306,8 +308,9 @@ impl Trace {
             granted_by: known.granted_by.as_deref(),
         });
         // The bodies of unauthorized clients are not parsed.
-        let reads_body = (caller.is_some() || seen.shows_itself) && call.changes() && call.json().is_ok();
-        let headers = self.devices.headers_told(&call.headers.sent);
+        let reads_body =
+            (caller.is_some() || seen.proves_identity_in_body) && call.changes() && call.json().is_ok();
+        let headers = self.devices.recorded_headers(&call.headers.sent);
         let asked = Asked {
             id: &call.request_id,
             operation: match call.operation {
@@ -319,7 +322,7 @@ impl Trace {
             token: call.headers.token.as_ref().map(|token| token.expose().as_str()),
             mount: seen.mount_point(call),
             caller,
-            shows_itself: seen.shows_itself,
+            shows_itself: seen.proves_identity_in_body,
             body: reads_body.then(|| call.body.bytes().as_ref()),
             query: &call.query.0,
             wrap_ttl_s: call.headers.wrap_ttl_s,
@@ -333,7 +336,7 @@ impl Trace {
         let seen = self.seen.lock();
         let denied = match seen.as_ref().and_then(|seen| seen.caller.as_ref()) {
             Some(known) => known.granted_by.is_none(),
-            None if seen.as_ref().is_some_and(|seen| seen.shows_itself) => false,
+            None if seen.as_ref().is_some_and(|seen| seen.proves_identity_in_body) => false,
             None => self.salts.is_some() && !(self.open && call.headers.token.is_none()),
         };
         denied.then_some(DENIED)
@@ -355,7 +358,7 @@ impl AuditGuard<'_> {
         self.is_answered = true;
         let unrecorded = match self.trace.records.get() {
             Some(_) => Failure::AnswerUnrecorded,
-            // It has had no effect: nothing had to come before that.
+            // The request had no effect, or its record would have been written before that.
             None => Failure::Unrecorded,
         };
         let left = {

@@ -31,13 +31,13 @@ pub struct Budget {
 
 /// A share of the budget, given back when this is dropped.
 #[derive(Default)]
-pub struct Place {
+pub struct Reservation {
     budget: Option<Arc<Budget>>,
     bytes: usize,
 }
 
-impl Place {
-    /// An empty share of `budget`. Without a budget, as [`Place::default`] is, it may grow for ever.
+impl Reservation {
+    /// An empty share of `budget`. Without a budget, as [`Reservation::default`] is, it may grow for ever.
     pub fn of(budget: &Arc<Budget>) -> Self {
         Self { budget: Some(Arc::clone(budget)), bytes: 0 }
     }
@@ -60,7 +60,7 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for Reservation {
     fn drop(&mut self) {
         if let Some(budget) = &self.budget {
             budget.used.fetch_sub(self.bytes, Ordering::Relaxed);
@@ -68,33 +68,30 @@ impl Drop for Place {
     }
 }
 
-/// A body, whole in memory. It keeps its place until the request is answered.
+/// A body, whole in memory. It keeps its reservation until the request is answered.
 #[derive(Default)]
 pub struct Body {
     bytes: Bytes,
-    place: Place,
+    reservation: Reservation,
     parsed: OnceLock<Result<Parsed, Failure>>,
 }
 
 struct Parsed {
     object: Map<String, Value>,
-    _place: Place,
+    _reservation: Reservation,
 }
 
 impl Body {
-    /// `place` has been grown for `bytes`.
-    pub fn new(bytes: Bytes, place: Place) -> Self {
-        Self { bytes, place, parsed: OnceLock::new() }
+    /// `reservation` has been grown for `bytes`.
+    pub fn new(bytes: Bytes, reservation: Reservation) -> Self {
+        Self { bytes, reservation, parsed: OnceLock::new() }
     }
 
     /// A body that has been received already, if there is memory for it as well.
-    ///
-    /// # Errors
-    /// As [`Place::grow`].
     pub fn received(bytes: Bytes, budget: &Arc<Budget>) -> Result<Self, Failure> {
-        let mut place = Place::of(budget);
-        place.grow(bytes.len())?;
-        Ok(Self::new(bytes, place))
+        let mut reservation = Reservation::of(budget);
+        reservation.grow(bytes.len())?;
+        Ok(Self::new(bytes, reservation))
     }
 
     pub fn bytes(&self) -> &Bytes {
@@ -107,9 +104,9 @@ impl Body {
     /// [`Failure`]: it is not a JSON object, is too complex, or there is no memory for it now.
     pub fn json(&self) -> Result<&Map<String, Value>, Failure> {
         let parsed = self.parsed.get_or_init(|| {
-            let mut place = self.place.budget.as_ref().map(Place::of).unwrap_or_default();
-            let object = parse_object(&self.bytes, &mut place)?;
-            Ok(Parsed { object, _place: place })
+            let mut reservation = self.reservation.budget.as_ref().map(Reservation::of).unwrap_or_default();
+            let object = parse_object(&self.bytes, &mut reservation)?;
+            Ok(Parsed { object, _reservation: reservation })
         });
         parsed.as_ref().map(|parsed| &parsed.object).map_err(Clone::clone)
     }
@@ -126,15 +123,13 @@ impl Deref for Body {
 impl From<String> for Body {
     /// A body that this node made itself.
     fn from(text: String) -> Self {
-        Self::new(text.into(), Place::default())
+        Self::new(text.into(), Reservation::default())
     }
 }
 
-/// Parses a body. The error message names the place, never the content: a parser's own message would quote it.
-///
-/// # Errors
-/// As [`Body::json`].
-pub fn parse_object(body: &[u8], memory: &mut Place) -> Result<Map<String, Value>, Failure> {
+/// Parses a body. The error message gives the position, never the content, which the parser's own message
+/// would quote.
+pub fn parse_object(body: &[u8], memory: &mut Reservation) -> Result<Map<String, Value>, Failure> {
     let body = body.trim_ascii();
     if body.is_empty() || body == b"null" {
         return Ok(Map::new());
@@ -193,7 +188,7 @@ fn shape_of(body: &[u8]) -> Shape {
     shape
 }
 
-/// The place behind the quote that ends the string at `at`, or the end of the body.
+/// The offset after the quote that ends the string at `at`, or the end of the body.
 fn string_end(body: &[u8], mut at: usize) -> usize {
     while let Some(found) = body.get(at..).and_then(|rest| memchr::memchr2(b'"', b'\\', rest)) {
         at += found + 1;
@@ -238,7 +233,7 @@ mod tests {
     }
 
     fn parse(text: &[u8]) -> Result<Map<String, Value>, Failure> {
-        parse_object(text, &mut Place::default())
+        parse_object(text, &mut Reservation::default())
     }
 
     fn message(body: &str) -> String {
@@ -348,17 +343,17 @@ mod tests {
     #[test]
     fn large_bodies_leave_room_for_small_ones_and_small_ones_have_an_end_as_well() {
         let budget = Arc::new(Budget::default());
-        let mut large = Place::of(&budget);
+        let mut large = Reservation::of(&budget);
         large.grow(BUDGET_LARGE_BYTES).unwrap();
         assert!(overloaded(large.grow(1)));
-        assert!(overloaded(Place::of(&budget).grow(SMALL_BYTES + 1)));
+        assert!(overloaded(Reservation::of(&budget).grow(SMALL_BYTES + 1)));
         let mut small = Vec::new();
         for _ in 0..(BUDGET_BYTES - BUDGET_LARGE_BYTES) / SMALL_BYTES {
-            let mut place = Place::of(&budget);
-            place.grow(SMALL_BYTES).unwrap();
-            small.push(place);
+            let mut reservation = Reservation::of(&budget);
+            reservation.grow(SMALL_BYTES).unwrap();
+            small.push(reservation);
         }
-        assert!(overloaded(Place::of(&budget).grow(1)));
+        assert!(overloaded(Reservation::of(&budget).grow(1)));
         // A refused body holds no memory.
         drop(small);
         drop(large);

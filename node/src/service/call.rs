@@ -61,11 +61,11 @@ pub struct CallHeaders {
     pub all_warnings: bool,
     /// The answer is to be wrapped for so long, in seconds.
     pub wrap_ttl_s: Option<u64>,
-    /// Of other factors, sent with a login.
+    /// The MFA codes sent with a login.
     pub codes: Codes,
     /// Id and secret of an OAuth client, with a colon between them.
     pub client: Option<Secret<String>>,
-    /// All of them as they were sent to this node, for audit records that tell some.
+    /// All headers as this node received them, for audit records that include some.
     pub sent: HeaderMap,
 }
 

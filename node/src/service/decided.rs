@@ -70,8 +70,8 @@ impl Decided {
         self.blocked_by.is_some() || self.intended.is_some()
     }
 
-    /// Whether the next step tells a secret to another system.
-    pub(super) fn tells_secrets(&self) -> bool {
+    /// Whether the next step sends a secret to another system.
+    pub(super) fn sends_secrets(&self) -> bool {
         let asks =
             matches!(&self.blocked_by, Some(ExternalCall::Request(request)) if request.tells_secrets());
         asks || self.intended.is_some()
@@ -82,7 +82,8 @@ impl Decided {
         self.refusal.is_none() && !self.is_blocked()
     }
 
-    /// Whether its transaction proves all that it was decided from: it tells nothing of the state, and does not refuse.
+    /// Whether the answer reveals nothing of the state and is no refusal, so that the transaction's
+    /// preconditions make it linearizable.
     pub fn only_changes(&self, call: &Call) -> bool {
         call.changes() && self.refusal.is_none() && self.acts
     }
@@ -94,13 +95,13 @@ impl Decided {
 
     pub fn into_answer(self, request_id: &str, stale_for: Option<Duration>) -> Answer {
         let granted = self.plan.reply.granted.as_ref().map(|text| Bytes::copy_from_slice(text));
-        let answer = Answer { granted, ..self.told(request_id, stale_for) };
+        let answer = Answer { granted, ..self.render(request_id, stale_for) };
         self.plan.reply.wipe();
         answer
     }
 
     /// The answer, as the client gets it.
-    fn told(&self, request_id: &str, stale_for: Option<Duration>) -> Answer {
+    fn render(&self, request_id: &str, stale_for: Option<Duration>) -> Answer {
         if let Some(refusal) = &self.refusal {
             return Answer { stale_for, ..Answer::failure(refusal) };
         }

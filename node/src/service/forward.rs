@@ -12,7 +12,7 @@ use super::answer::{Answer, Body};
 use super::body::{Body as CallBody, Budget};
 use super::call::{Call, CallHeaders};
 use super::route;
-use super::write::{Attempt, overtaken};
+use super::write::{AttemptError, too_many_conflicts};
 use super::{Service, refusal};
 use crate::cluster::Cluster;
 use crate::failure::Failure;
@@ -68,10 +68,10 @@ impl Service {
             Err(failure) => Answer::failure(&failure),
             Ok((route, call)) => match self.attempt(&cluster, route, &call, deadline).await {
                 Ok(answer) => answer,
-                Err(Attempt::Failed(failure)) => refusal(&failure),
-                Err(Attempt::Conflicted) => Answer::failure(&overtaken()),
-                Err(Attempt::NotLeader | Attempt::LeaderOnly) => return Err(Unanswered::NotTaken),
-                Err(Attempt::Unknown) => return Err(Unanswered::Unknown),
+                Err(AttemptError::Failed(failure)) => refusal(&failure),
+                Err(AttemptError::Conflicted) => Answer::failure(&too_many_conflicts()),
+                Err(AttemptError::NotLeader | AttemptError::LeaderOnly) => return Err(Unanswered::NotTaken),
+                Err(AttemptError::Unknown) => return Err(Unanswered::Unknown),
             },
         };
         Ok(answer_to_wire(answer))

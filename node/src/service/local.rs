@@ -31,7 +31,7 @@ impl Service {
             Action::Unseal => sys::unseal::unseal(self, call).await,
             Action::JoinCluster => sys::join::join(self, call).await,
             Action::Metrics => {
-                self.authorized_lately(call).await?;
+                self.authorize_allowing_stale(call).await?;
                 sys::metrics::all(self, call)
             }
             action => {
@@ -59,16 +59,16 @@ impl Service {
     }
 
     /// Checks the caller's token as [`Service::authorized`] does; a node that is cut off goes by its own state.
-    async fn authorized_lately(&self, call: &Call) -> Result<(), Failure> {
+    async fn authorize_allowing_stale(&self, call: &Call) -> Result<(), Failure> {
         let cluster = self.unsealed_cluster()?;
         let waited = self.node.config.request_wait;
-        if self.point_within_reach(&cluster).await?.is_some() {
+        if self.try_read_index(&cluster).await?.is_some() {
             return self.admit(&cluster, call, Instant::now() + waited).await;
         }
         age(&cluster, self.node.config.stale_max)?;
         match plan::authorize(&cluster, call)? {
             (None, verdict) => verdict,
-            // It can be used only so often, and no node could count this use.
+            // The token has limited uses, and without a leader this use cannot be counted.
             (Some(_), _) => Err(Failure::NoLeader { waited }),
         }
     }

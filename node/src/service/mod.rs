@@ -1,11 +1,12 @@
 //! The request pipeline. It is the same for every request, on every node.
 //!
 //! ```text
-//! http -> Service::answer -> route -> the audit record before the effect, and that before the answer (audited.rs)
-//!           Here:   this node answers about itself              (local.rs, sys/)
-//!           State:  read  -> read barrier -> view -> plan        (read.rs, plan.rs)
-//!                   write -> view -> plan -> Raft -> answer      (write.rs, plan.rs), at whichever node was asked
-//!           Leader: the leader acts on the cluster               (write.rs, sys/), forwarded once if need be (forward.rs)
+//! Service::answer -> route -> rate limit -> audit records around the rest (audited.rs) -> by the route's scope:
+//!   Node:       this node answers about itself                           (local.rs, sys/)
+//!   Replicated: read:  read barrier -> view -> plan -> answer            (read.rs, plan.rs)
+//!               write: view -> plan -> Raft -> answer, at the same node  (write.rs, write/commit.rs, plan.rs)
+//!               to the leader, if it changes another system or keeps conflicting (forward.rs)
+//!   Leader:     the leader acts on the cluster itself                    (forward.rs, sys/)
 //! ```
 //!
 //! The decision itself is pure and lives in `conclave-core`; this module brings it a view, the time and randomness, and
@@ -50,7 +51,7 @@ use conclave_runtime::yielding::yield_now;
 
 pub use answer::{Answer, Body as AnswerBody, Streamed};
 pub use audited::RejectedRequest;
-pub use body::{Body, Budget, Place as BodyPlace, parse_object};
+pub use body::{Body, Budget, Reservation, parse_object};
 pub use call::{Call, CallHeaders, Consistency};
 pub use forward::{forwarded_call, to_wire};
 pub use route::{Action, Route, Scope, routes};
@@ -59,7 +60,7 @@ pub use unread::Unread;
 use self::passwords::Passwords;
 use crate::cluster::Cluster;
 use crate::failure::Failure;
-use crate::limit::{Allowance, Limits, TooSoon};
+use crate::limit::{Allowance, Limits, RateLimited};
 use crate::metrics;
 use crate::node::Node;
 
@@ -72,11 +73,11 @@ pub struct Service {
     passwords: Passwords,
     external_client: ExternalClient,
     limits: Limits,
-    /// The last client that accepts stale reads has waited in vain for a linearizable one.
+    /// The last read that accepts stale data timed out at the read barrier.
     cut_off: AtomicBool,
 }
 
-/// The answer of the node that has refused a request; that node counts the refusals by quotas.
+/// The answer to a failure, at the node that decided it: that node also counts refusals by lease quotas.
 fn refusal(failure: &Failure) -> Answer {
     if let Failure::Rule(Error::LeaseQuota { quota, .. }) = failure {
         metrics::lease_refused(quota);
@@ -89,7 +90,8 @@ pub fn known_mounts(cluster: &Cluster) -> Option<Arc<MountTable>> {
     cluster.seal.unsealed().and_then(|unsealed| unsealed.caches.mounts.load_full())
 }
 
-/// Asks this node's mount table: a decision that turns out to need another way takes it later.
+/// Asks this node's cached mount table, which may be outdated: a decision that needs another path takes it
+/// later.
 fn hint(cluster: &Cluster, call: &Call, ask: fn(&MountTable, Operation, &str) -> bool) -> bool {
     let Some(unsealed) = &*cluster.seal.borrow_unsealed() else { return false };
     unsealed.caches.mounts.load().as_ref().is_some_and(|mounts| ask(mounts, call.operation, &call.path))
@@ -119,9 +121,6 @@ impl Service {
     }
 
     /// The cluster, if this node takes part in one.
-    ///
-    /// # Errors
-    /// [`Failure::NotInitialized`], [`Failure::Starting`], [`Failure::Rejoining`].
     pub fn cluster(&self) -> Result<Arc<Cluster>, Failure> {
         self.node.cluster().ok_or_else(|| match self.node.rejoining() {
             Some(reason) => Failure::Rejoining(reason.to_string()),
@@ -153,22 +152,24 @@ impl Service {
         if planted::is(Bug::PathInLog) {
             tracing::info!(path = %call.path, "asked");
         }
-        let found = route::find(call.operation, &call.path);
+        let lookup = route::find(call.operation, &call.path);
         let role_of = |cluster: &Cluster| quotas::role_of_login(cluster, call);
         let answer = match self.limit(&call.path, call.client, role_of) {
             Ok(allowance) => {
-                let is_metrics = found.as_ref().is_ok_and(|route| route.action == Action::Metrics);
+                let is_metrics = lookup.as_ref().is_ok_and(|route| route.action == Action::Metrics);
                 let answer = if is_metrics {
-                    Box::pin(sys::metrics::answer(self, &found, call)).await
+                    Box::pin(sys::metrics::answer(self, &lookup, call)).await
                 } else {
-                    call.trace = self.trace(&found).await;
-                    self.recorded(&found, call).await
+                    call.trace = self.trace(&lookup).await;
+                    self.recorded(&lookup, call).await
                 };
                 Answer { allowance, ..answer }
             }
-            Err(too_soon) => Box::pin(self.refuse_too_soon(&RejectedRequest::from(&*call), &too_soon)).await,
+            Err(limited) => {
+                Box::pin(self.refuse_rate_limited(&RejectedRequest::from(&*call), &limited)).await
+            }
         };
-        let action = found.as_ref().ok().map(|route| route.action);
+        let action = lookup.as_ref().ok().map(|route| route.action);
         let label = action.map_or(metrics::UNKNOWN_OPERATION, |action| {
             metric_label::operation_label(action, call.operation)
         });
@@ -195,8 +196,8 @@ impl Service {
         path: &str,
         client: Option<SocketAddr>,
         role_of: impl Fn(&Cluster) -> Option<String>,
-    ) -> Result<Option<Allowance>, TooSoon> {
-        // A request from nowhere was made by this node itself.
+    ) -> Result<Option<Allowance>, RateLimited> {
+        // A request without a client address was made by this node itself.
         match (&*self.node.borrow_cluster(), client) {
             (Some(cluster), Some(client)) => {
                 self.limits.admit(cluster, path, || role_of(cluster), client.ip(), Instant::now())
@@ -222,15 +223,15 @@ impl Service {
         learn();
         let (Some(client), Some(role)) = (call.client, is_open.then(role).flatten()) else { return Ok(()) };
         let admitted = self.limits.admit_role(&call.path, &role, client.ip(), Instant::now());
-        admitted.map_err(|too_soon| Failure::TooSoon {
+        admitted.map_err(|limited| Failure::RateLimited {
             path: call.path.clone(),
-            retry_after: too_soon.retry_after,
+            retry_after: limited.retry_after,
         })
     }
 
     /// The answer, as it is decided and not yet recorded.
-    async fn decided(self: &Arc<Self>, found: &Result<&'static Route, Failure>, call: &Call) -> Answer {
-        let route = match found {
+    async fn decided(self: &Arc<Self>, lookup: &Result<&'static Route, Failure>, call: &Call) -> Answer {
+        let route = match lookup {
             Ok(route) => route,
             Err(failure) => {
                 return Answer::failure(&Box::pin(self.refuse_unknown(call, failure.clone())).await);
@@ -244,7 +245,8 @@ impl Service {
         })
     }
 
-    /// The refusal for a path that does not exist: strangers must not learn which paths do.
+    /// Refuses an unknown path, but checks the token first: unauthorized clients must not learn which paths
+    /// exist.
     async fn refuse_unknown(&self, call: &Call, failure: Failure) -> Failure {
         match self.authorized(call).await {
             Ok(_) => failure,
@@ -253,6 +255,7 @@ impl Service {
     }
 
     async fn dispatch(self: &Arc<Self>, route: &'static Route, call: &Call) -> Result<Answer, Failure> {
+        // Here and below, the rarer paths are boxed, so that the future of a plain read stays small.
         if route.when_sealed {
             return Box::pin(self.local(route, call)).await;
         }
@@ -270,7 +273,7 @@ impl Service {
                 if hint(&cluster, call, engine::is_at_leader)
                     && cluster.leader() != Some(cluster.node_id) =>
             {
-                Box::pin(self.change_elsewhere_at_leader(&cluster, route, call)).await
+                Box::pin(self.forward_external_change(&cluster, route, call)).await
             }
             Scope::Replicated if !call.changes() || hint(&cluster, call, engine::only_reads) => {
                 self.read(&cluster, route, call).await

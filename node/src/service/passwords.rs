@@ -10,8 +10,8 @@ use tokio::sync::Semaphore;
 
 use crate::failure::Failure;
 
-/// Passwords that are hashed at a time at most, 19 MiB each; and on no more than half of the processors, so that strangers
-/// that guess do not slow consensus down.
+/// Concurrent hashes at most, of 19 MiB each. They also take no more than half of the processors, so that
+/// password guessing does not slow consensus down.
 const AT_ONCE_MAX: usize = 4;
 /// Requests that wait for their turn at most, and for how long. When work begins, hundreds log in at once.
 const WAITING_MAX: usize = 1_024;
@@ -39,7 +39,7 @@ impl Passwords {
     /// # Errors
     /// [`Failure::Overloaded`]: too much is waiting. [`Failure::Rule`]: as the work says.
     pub async fn run(&self, work: PasswordWork) -> Result<PasswordDone, Failure> {
-        let _place = self.waiting.try_acquire().map_err(|_| overloaded())?;
+        let _queue_slot = self.waiting.try_acquire().map_err(|_| overloaded())?;
         let turn = tokio::time::timeout(PATIENCE, Arc::clone(&self.hashing).acquire_owned()).await;
         let turn = turn.map_err(|_| overloaded())?.map_err(|_| Failure::Stopping)?;
         let salt = rand::random();

@@ -132,7 +132,7 @@ impl ClusterHandler for PeerService {
         _peer: u64,
         _request: CheckMembershipRequest,
     ) -> Result<CheckMembershipResponse, Status> {
-        // Its effect on the fence is the point. The leader may have to be found first.
+        // Called for its effect on the fence. The leader may have to be found first.
         let _unproven = self.cluster()?.read_index.catch_up(Instant::now() + MEMBERSHIP_PROOF_TIMEOUT).await;
         Ok(CheckMembershipResponse {})
     }
@@ -143,7 +143,7 @@ impl ClusterHandler for PeerService {
         request: ReportActivityRequest,
     ) -> Result<ReportActivityResponse, Status> {
         let cluster = self.leading()?;
-        // It cannot judge them yet, and may not go on leading.
+        // A sealed leader cannot evaluate the reports, and may be about to hand leadership over.
         if cluster.seal.is_sealed() {
             return Err(Status::unavailable("this node is sealed"));
         }
@@ -158,8 +158,8 @@ impl ClusterHandler for PeerService {
         }
         let leader = cluster.leader();
         if leader == Some(cluster.node_id) {
-            // Of its own: a caller that goes away half-way must not leave the change half made.
-            let taking = tokio::spawn(async move { readmission::take_back(&cluster, peer, request).await });
+            // In a task of its own, so that a caller that disconnects does not leave the change half made.
+            let taking = tokio::spawn(async move { readmission::readmit(&cluster, peer, request).await });
             return taking.await.map_err(|error| Status::internal(error.to_string()))?;
         }
         let leader = leader
@@ -168,7 +168,7 @@ impl ClusterHandler for PeerService {
     }
 }
 
-/// A new certificate for member `peer`, by the cluster's authority as it lies in the state.
+/// Issues a new certificate for member `peer`, with the cluster's authority from the state.
 pub fn sign(
     cluster: &Cluster,
     peer: u64,

@@ -31,7 +31,7 @@ use conclave_faults::{Bug, planted};
 use conclave_proto::log::Txn;
 use serde_json::{Map, Value};
 
-pub use self::watching::{happened, may_see, watched_path};
+pub use self::watching::{may_see, notification, watched_path};
 use super::access::{Target, kept, permit, place_of};
 use super::audited::{AuditCaller, AuditContext};
 use super::call::Call;
@@ -40,22 +40,27 @@ use super::idempotency::Name;
 use super::quotas;
 use super::route::{Action, Route};
 use super::sys;
-use crate::backup::slot::Mark;
-use crate::cluster::long_read::Brief;
+use crate::backup::slot::RestoreMarker;
+use crate::cluster::long_read::StepLimitedView;
 use crate::cluster::{Cluster, long_read};
 use crate::failure::Failure;
 use crate::seal::Unsealed;
 
-/// Data that a decision read and that may serve the next one too, once it is certain that its view was of one state.
-type Learned = RefCell<Option<Arc<MountTable>>>;
+/// A mount table that a decision has loaded. It is cached only afterwards, because an optimistic read may be
+/// repeated.
+type LoadedMounts = RefCell<Option<Arc<MountTable>>>;
 
 /// The mount table as it stands in the view.
 ///
 /// # Errors
-/// [`Failure::Restoring`]: a member that runs an earlier version replaces it, and all secrets, in place. The mark of that comes
-/// and goes together with a change of the table, so that a table from the cache vouches for its absence; where there is no
-/// table, the mark is looked up.
-fn mounts(view: &dyn View, unsealed: &Unsealed, learned: &Learned) -> Result<Arc<MountTable>, Failure> {
+/// [`Failure::Restoring`]: a member of an earlier release is restoring in place. Its marker is written and
+/// removed together with a change of the table, so a cached table that is still current proves that there is
+/// none. Otherwise the marker is looked up.
+fn mounts(
+    view: &dyn View,
+    unsealed: &Unsealed,
+    loaded_mounts: &LoadedMounts,
+) -> Result<Arc<MountTable>, Failure> {
     let barrier = &unsealed.barrier;
     let stamp = view.stamp(&MountTable::record_key(barrier))?;
     let cached = unsealed.caches.mounts.load();
@@ -64,11 +69,11 @@ fn mounts(view: &dyn View, unsealed: &Unsealed, learned: &Learned) -> Result<Arc
     {
         return Ok(Arc::clone(table));
     }
-    if !Mark::load(view)?.is_whole() {
+    if !RestoreMarker::load(view)?.is_whole() {
         return Err(Failure::Restoring);
     }
     let table = Arc::new(MountTable::load(view, barrier)?);
-    learned.replace(Some(Arc::clone(&table)));
+    loaded_mounts.replace(Some(Arc::clone(&table)));
     Ok(table)
 }
 
@@ -83,48 +88,51 @@ pub async fn decide(
     // Reading RocksDB never yields by itself: without this, busy readers starve the runtime's timers.
     tokio::task::consume_budget().await;
     if call.changes() || route.action == Action::KeyStatus {
-        // A record that opens with the keys at hand says nothing of newer ones, and a retired key must seal no more.
+        // That records decrypt does not show that the keyring is current, and a retired key must encrypt no
+        // more.
         cluster.refresh_keys()?;
     }
     let excess = OnceLock::new();
     let attempt = |steps_max| {
         with_fresh_keys(cluster, |unsealed| {
-            let learned = Learned::default();
+            let loaded_mounts = LoadedMounts::default();
             let make = |view: &dyn View, now_ms| {
-                learned.take();
-                let view = &Brief::new(view, steps_max);
-                let decision = Decision { cluster, unsealed, route, call, learned: &learned };
+                loaded_mounts.take();
+                let view = &StepLimitedView::new(view, steps_max);
+                let decision = Decision { cluster, unsealed, route, call, loaded_mounts: &loaded_mounts };
                 let decided = cluster.plan_on(view, now_ms, &unsealed.barrier, |ctx| decision.make(ctx));
                 if let Some(found) = view.excess() {
                     excess.get_or_init(|| found);
                 }
                 let mut decided = decided?;
-                decided.plan.txn = placed(view, decided.plan.txn)?;
+                decided.plan.txn = map_to_slot(view, decided.plan.txn)?;
                 Ok(decided)
             };
             let decided = match call.operation {
-                // They read so much that some of it will have changed meanwhile.
+                // A list reads so much that an optimistic read would often have to be repeated.
                 Operation::List | Operation::Scan => cluster.view_at(read_at_ms, make),
                 _ => cluster.optimistic_at(read_at_ms, make),
             };
-            if let Some(table) = learned.take() {
+            if let Some(table) = loaded_mounts.take() {
                 unsealed.caches.mounts.store(Some(table));
             }
             decided
         })
     };
+    // Nearly all decisions are short, so each starts on this thread. One that exceeds its steps is run again
+    // off it.
     let decided = attempt(long_read::STEPS_MAX);
     let Some(&excess) = excess.get() else { return decided };
     drop(decided);
     cluster.long_reads.run(excess, || attempt(usize::MAX)).await
 }
 
-/// Where in the state a change goes that was planned on this view. It fails once that has made room for a restored one.
-fn placed(view: &dyn View, txn: Txn) -> Result<Txn, Failure> {
+/// Maps a transaction to the slot in use in this view. It conflicts if a restore has switched slots.
+fn map_to_slot(view: &dyn View, txn: Txn) -> Result<Txn, Failure> {
     if txn.is_empty() {
         return Ok(txn);
     }
-    Ok(Mark::load(view)?.place(txn))
+    Ok(RestoreMarker::load(view)?.map_txn(txn))
 }
 
 /// Checks the caller's token and the policy only, for acts that are then done outside the state. The transaction, if there
@@ -139,7 +147,7 @@ pub fn authorize(cluster: &Cluster, call: &Call) -> Result<(Option<Txn>, Result<
             let verdict = permit(&identified.identity, call, &Target::default()).map(drop);
             let mut txn = Txn::default();
             cluster.plan_on(view, now_ms, &unsealed.barrier, |ctx| charge(ctx, identified, &mut txn))?;
-            Ok((Some(placed(view, txn)?).filter(|txn| !txn.is_empty()), verdict))
+            Ok((Some(map_to_slot(view, txn)?).filter(|txn| !txn.is_empty()), verdict))
         })
     })
 }
@@ -149,18 +157,18 @@ fn charge(ctx: &mut Context<'_>, by: Identified, txn: &mut Txn) -> Result<(), Fa
     token::plan_use(ctx, &by, txn)?;
     let unguarded = planted::is(Bug::UnwrapUnguarded) && by.entry.uses_left > 0;
     if !txn.is_empty() && !unguarded {
-        // A token that was revoked in between, or lost a policy, must not have its way (I7).
+        // The transaction must conflict if the token was revoked or lost a policy meanwhile (I7).
         txn.preconditions.extend(by.preconditions);
     }
     Ok(())
 }
 
 /// The caller and the mounts, as this node's state stands: for the audit record of a request that is not decided from the state.
-pub fn look(cluster: &Cluster, call: &Call) -> Result<AuditContext, Failure> {
+pub fn look_up_caller(cluster: &Cluster, call: &Call) -> Result<AuditContext, Failure> {
     with_fresh_keys(cluster, |unsealed| {
-        let learned = Learned::default();
+        let loaded_mounts = LoadedMounts::default();
         let seen = cluster.optimistic_now(|view, now_ms| {
-            learned.take();
+            loaded_mounts.take();
             let caller = match identify(view, unsealed, now_ms, call) {
                 Ok(caller) => {
                     let target = Target::default();
@@ -172,11 +180,11 @@ pub fn look(cluster: &Cluster, call: &Call) -> Result<AuditContext, Failure> {
             };
             Ok(AuditContext {
                 caller,
-                mounts: mounts(view, unsealed, &learned).ok(),
+                mounts: mounts(view, unsealed, &loaded_mounts).ok(),
                 ..AuditContext::default()
             })
         });
-        if let Some(table) = learned.take() {
+        if let Some(table) = loaded_mounts.take() {
             unsealed.caches.mounts.store(Some(table));
         }
         seen
@@ -235,7 +243,7 @@ fn identify_token(
     let (barrier, caches) = (&unsealed.barrier, unsealed.caches.tokens.local());
     match token::identify(view, barrier, caches, now_ms, token, from) {
         // A token that is not there may be one that comes back.
-        Err(Error::Denied) if !Mark::load(view)?.is_whole() => Err(Failure::Restoring),
+        Err(Error::Denied) if !RestoreMarker::load(view)?.is_whole() => Err(Failure::Restoring),
         Err(Error::Denied) => Err(Failure::TokenNotValid),
         identified => Ok(identified?),
     }
@@ -246,32 +254,32 @@ struct Decision<'a> {
     unsealed: &'a Unsealed,
     route: &'static Route,
     call: &'a Call,
-    learned: &'a Learned,
+    loaded_mounts: &'a LoadedMounts,
 }
 
 impl Decision<'_> {
     fn make(&self, ctx: &mut Context<'_>) -> Result<Decided, Failure> {
         if self.route.action == Action::VisibleMounts && self.call.headers.token.is_none() {
-            let table = mounts(ctx.view, self.unsealed, self.learned)?;
+            let table = mounts(ctx.view, self.unsealed, self.loaded_mounts)?;
             self.trace(None, &table, &Target::default());
             return Ok(envelope(Reply::json(&sys::mounts::visible_to_all(&table)).into()));
         }
         if let (Action::Ceremony(step, form), None) = (self.route.action, &self.call.headers.token) {
-            return self.asked_by_share(ctx, step, form);
+            return self.authorize_by_key_share(ctx, step, form);
         }
         if self.route.action == Action::Wrapping(WrappingRequest::Lookup) {
             // A caller without a token must not make anything in the state, such as a token for another wrapped answer.
             if self.call.headers.wrap_ttl_s.is_some() {
                 return Err(not_wrappable());
             }
-            self.trace_open(&mounts(ctx.view, self.unsealed, self.learned)?);
+            self.trace_open(&mounts(ctx.view, self.unsealed, self.loaded_mounts)?);
             return Ok(envelope(self.wrapping(ctx, WrappingRequest::Lookup)?));
         }
         if self.route.action == Action::MfaValidate {
             return self.validate(ctx);
         }
         if let (Action::Oidc(request), true) = (self.route.action, self.route.open) {
-            return self.oidc_for_all(ctx, request);
+            return self.open_oidc(ctx, request);
         }
         if self.route.action == Action::Auth
             && let Some(decided) = self.login(ctx)?
@@ -286,13 +294,15 @@ impl Decision<'_> {
                     Action::Wrapping(WrappingRequest::Unwrap | WrappingRequest::Rewrap)
                 ) =>
             {
-                self.trace_stranger(&Failure::TokenNotValid);
+                self.trace_unauthenticated(&Failure::TokenNotValid);
                 return Err(wrapping::not_valid().into());
             }
-            identified => identified.inspect_err(|failure| self.trace_stranger(failure))?,
+            identified => identified.inspect_err(|failure| self.trace_unauthenticated(failure))?,
         };
-        let table = mounts(ctx.view, self.unsealed, self.learned)?;
+        let table = mounts(ctx.view, self.unsealed, self.loaded_mounts)?;
         let mut decided = match self.allowed(ctx, &identified, &table) {
+            // A token with limited uses loses one even if the request is refused, so the refusal must be
+            // committed.
             Err(refusal) if identified.entry.uses_left > 0 && !refusal.is_fault() => {
                 Decided { refusal: Some(refusal), ..envelope(Reply::no_content().into()) }
             }
@@ -305,7 +315,7 @@ impl Decision<'_> {
             self.wrap(ctx, &mut decided)?;
         }
         if decided.has_more_steps() {
-            // One request is one use, in however many parts it is done.
+            // A request uses its token once, however many steps it has: only the last is charged.
             decided.plan.txn.preconditions.extend(identified.preconditions);
         } else {
             charge(ctx, identified, &mut decided.plan.txn)?;
@@ -322,7 +332,8 @@ impl Decision<'_> {
     ) -> Result<Decided, Failure> {
         let acl = caller.identity.acl();
         match self.route.action {
-            // Clients ask these before they ask for anything: a caller that may see nothing is told of nothing.
+            // Clients send these before any other request, so they need no policy. The answer names only what
+            // the caller may see.
             Action::VisibleMounts => {
                 self.trace(Some((caller, true)), table, &Target::default());
                 return Ok(envelope(Reply::json(&sys::mounts::visible(table, acl)).into()));
@@ -335,8 +346,8 @@ impl Decision<'_> {
             Action::PathHelp => {
                 self.trace(Some((caller, true)), table, &Target::default());
                 let path = self.route.capture(&self.call.path).unwrap_or_default();
-                let told = sys::path_help::answer(table, acl, path)?;
-                return Ok(Decided::new(told.into(), Shape::of(self.route.action)));
+                let help = sys::path_help::answer(table, acl, path)?;
+                return Ok(Decided::new(help.into(), Shape::of(self.route.action)));
             }
             _ => {}
         }
@@ -351,12 +362,13 @@ impl Decision<'_> {
         if !self.call.changes() {
             return self.decide(ctx, &permit, caller, table, &self.call.query.fields());
         }
-        // Only now: a stranger's body is not worth reading.
+        // Parsed only now, so that unauthorized clients cannot make the node parse bodies.
         let body = self.call.json()?;
         self.once(ctx, |ctx| self.decide(ctx, &permit, caller, table, body))
     }
 
-    /// The earlier answer to this change, if it has a name and was made; else the decision of `decide`, remembered.
+    /// Makes a change idempotent: returns the stored answer if it was made before, and else stores that of
+    /// `decide`.
     fn once(
         &self,
         ctx: &mut Context<'_>,
@@ -374,8 +386,9 @@ impl Decision<'_> {
         Ok(decided)
     }
 
-    /// For a caller without a token, which shows a key share instead. A repeat has the share of the first time in its body.
-    fn asked_by_share(
+    /// Decides for a caller that sends a key share instead of a token. A repeat proves itself by the same
+    /// share.
+    fn authorize_by_key_share(
         &self,
         ctx: &mut Context<'_>,
         step: Step,
@@ -384,7 +397,7 @@ impl Decision<'_> {
         if !self.call.changes() {
             return Err(Failure::NoToken);
         }
-        match mounts(ctx.view, self.unsealed, self.learned) {
+        match mounts(ctx.view, self.unsealed, self.loaded_mounts) {
             Ok(table) => self.trace_open(&table),
             // An operator without a token needs a new one to end a restore that was interrupted.
             Err(Failure::Restoring) => {}
@@ -399,7 +412,7 @@ impl Decision<'_> {
         })
     }
 
-    /// Lays the answer aside if that was asked for.
+    /// Wraps the response, if the client asked for that.
     fn wrap(&self, ctx: &mut Context<'_>, decided: &mut Decided) -> Result<(), Failure> {
         let Some(ttl_s) = self.call.headers.wrap_ttl_s else { return Ok(()) };
         if matches!(decided.shape, Shape::Bare) {
@@ -417,12 +430,12 @@ impl Decision<'_> {
         Ok(wrapping::handle(ctx, request, own, self.call.headers.wrap_ttl_s.is_some(), body)?)
     }
 
-    /// For requests of services that know no user here, or bring a proof of their own.
-    fn oidc_for_all(&self, ctx: &mut Context<'_>, request: OidcRequest) -> Result<Decided, Failure> {
+    /// Decides the OIDC requests that need no token: they are public, or bring credentials of their own.
+    fn open_oidc(&self, ctx: &mut Context<'_>, request: OidcRequest) -> Result<Decided, Failure> {
         if self.call.headers.wrap_ttl_s.is_some() {
             return Err(not_wrappable());
         }
-        self.trace_open(&mounts(ctx.view, self.unsealed, self.learned)?);
+        self.trace_open(&mounts(ctx.view, self.unsealed, self.loaded_mounts)?);
         let decide = |ctx: &mut Context<'_>, body: &Map<String, Value>| {
             let plan = self.oidc(ctx, request, None, body)?;
             Ok(Decided::new(plan, Shape::of(self.route.action)))
@@ -477,10 +490,10 @@ impl Decision<'_> {
         }
         let caller = caller.map(|(caller, allowed)| AuditCaller::of(caller, self.call, allowed, target));
         let mounts = Some(Arc::clone(table));
-        self.note(AuditContext { caller, mounts, creates: target.creates, shows_itself: false });
+        self.note(AuditContext { caller, mounts, creates: target.creates, proves_identity_in_body: false });
     }
 
-    fn trace_stranger(&self, failure: &Failure) {
+    fn trace_unauthenticated(&self, failure: &Failure) {
         if failure.is_denial() {
             self.note(AuditContext {
                 mounts: self.unsealed.caches.mounts.load_full(),
@@ -489,11 +502,11 @@ impl Decision<'_> {
         }
     }
 
-    /// For requests that need no token: their proof in place of one is in the body.
+    /// Traces a request that needs no token, because its body has the proof.
     fn trace_open(&self, table: &Arc<MountTable>) {
         self.note(AuditContext {
             mounts: Some(Arc::clone(table)),
-            shows_itself: true,
+            proves_identity_in_body: true,
             ..AuditContext::default()
         });
     }
@@ -566,7 +579,7 @@ impl Decision<'_> {
         token::handle(ctx, request, &asked_by, body)
     }
 
-    /// For requests that no engine and no login method answers.
+    /// Decides the requests that no engine and no login method answers.
     fn plan(
         &self,
         ctx: &mut Context<'_>,
@@ -677,7 +690,7 @@ impl Decision<'_> {
     }
 }
 
-/// Said of answers that are not made from the state alone.
+/// The refusal to wrap an answer that is not made from the replicated state alone.
 pub fn not_wrappable() -> Failure {
     Failure::invalid("this response cannot be wrapped: remove the header X-Vault-Wrap-TTL")
 }

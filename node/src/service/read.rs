@@ -19,7 +19,7 @@ use crate::raft::read_index::{ReadIndex, ReadIndexError};
 /// How long a client that accepts stale reads waits for a linearizable one, before this node counts as
 /// disconnected.
 const PATIENCE: Duration = Duration::from_secs(1);
-/// The same after another one has waited in vain.
+/// The wait once an earlier request has timed out.
 const CUT_OFF_PATIENCE: Duration = Duration::from_millis(100);
 
 impl Service {
@@ -33,20 +33,18 @@ impl Service {
             Consistency::Linearizable if planted::is(Bug::ReadWithoutBarrier) => {
                 (cluster.reader.applied_index(), None, None)
             }
-            Consistency::Linearizable if route.tells_of_members() => {
-                match self.point_within_reach(cluster).await? {
-                    Some(point) => (point.index, Some(point.time_ms), None),
-                    None => {
-                        let age = age(cluster, self.node.config.stale_max)?;
-                        (cluster.reader.applied_index(), None, Some(age))
-                    }
+            Consistency::Linearizable if route.lists_members() => match self.try_read_index(cluster).await? {
+                Some(point) => (point.index, Some(point.time_ms), None),
+                None => {
+                    let age = age(cluster, self.node.config.stale_max)?;
+                    (cluster.reader.applied_index(), None, Some(age))
                 }
-            }
+            },
             Consistency::Linearizable => {
                 let point = self.read_index(cluster).await?;
                 (point.index, Some(point.time_ms), None)
             }
-            Consistency::Stale { bound } => match self.point_within_reach(cluster).await? {
+            Consistency::Stale { bound } => match self.try_read_index(cluster).await? {
                 Some(point) => {
                     let age = cluster.read_index.age().unwrap_or_default().min(bound);
                     (point.index, Some(point.time_ms), Some(age))
@@ -58,14 +56,15 @@ impl Service {
             },
         };
         let answer = match plan::decide(cluster, route, call, time_ms).await {
-            // Its token can be used only so often: the use is committed before anything is told. Or another server is to be asked.
+            // The read turns out to need a commit (its token has limited uses) or an external call.
             Ok(decided) if !decided.plan.txn.is_empty() || decided.is_blocked() => {
+                // A decision on a stale state must not be reused as one that was made behind a read barrier.
                 let first = stale_for.is_none().then(|| Box::new(decided));
                 return Box::pin(self.write(cluster, route, call, first)).await;
             }
             Ok(decided) => decided.into_answer(&call.request_id, stale_for),
             Err(failure) if failure.is_fault() => return Err(failure),
-            // That there is nothing was read from the state too, and may be as old.
+            // A "not found" was read from the state too, and is as stale as any other answer.
             Err(failure) => Answer { stale_for, ..Answer::failure(&failure) },
         };
         Ok(Answer { index: Some(index), ..answer })
@@ -74,7 +73,7 @@ impl Service {
     /// The read index for a caller that accepts stale reads; `None`: this node is disconnected, and may serve
     /// its own state. Only then, because stale reads are checked against stale policies: elsewhere, a client
     /// could use them to keep a permission that was revoked.
-    pub(super) async fn point_within_reach(&self, cluster: &Cluster) -> Result<Option<ReadIndex>, Failure> {
+    pub(super) async fn try_read_index(&self, cluster: &Cluster) -> Result<Option<ReadIndex>, Failure> {
         let patience = if self.cut_off.load(Ordering::Relaxed) { CUT_OFF_PATIENCE } else { PATIENCE };
         let point = match cluster.read_index.catch_up(Instant::now() + patience).await {
             Ok(point) => Some(point),

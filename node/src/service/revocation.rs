@@ -44,8 +44,8 @@ impl Service {
             match run_blocking(look)? {
                 Progress::Done => return Ok(Answer { index: answer.index, ..Answer::no_content() }),
                 Progress::Failed(Irrevocable { id, error }) => {
-                    let told = format!("failed to revoke {id:?}, which is tried again: {error}");
-                    return Err(Error::Upstream(told).into());
+                    let message = format!("failed to revoke {id:?}, which is tried again: {error}");
+                    return Err(Error::Upstream(message).into());
                 }
                 Progress::Unreadable => break,
                 Progress::GoingOn => tokio::time::sleep(PAUSE).await,

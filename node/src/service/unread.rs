@@ -24,14 +24,14 @@ const LEFT_TIMEOUT: Duration = Duration::from_secs(10);
 pub struct Unread {
     /// `None`: there is no more.
     body: Option<Incoming>,
-    /// The client sends nothing before it is told to (`Expect: 100-continue`), which happens when the body is first read.
-    awaits_leave: bool,
+    /// The client sends no body before `100 Continue`, which is sent when the body is first read.
+    awaits_continue: bool,
 }
 
 impl Unread {
     /// `headers`: those of the request.
     pub fn new(body: Incoming, headers: &HeaderMap) -> Self {
-        Self { body: Some(body), awaits_leave: headers.contains_key(EXPECT) }
+        Self { body: Some(body), awaits_continue: headers.contains_key(EXPECT) }
     }
 }
 
@@ -45,7 +45,7 @@ impl Body for Unread {
     ) -> Poll<Option<Result<Frame<Bytes>, hyper::Error>>> {
         let Some(body) = &mut self.body else { return Poll::Ready(None) };
         let frame = Pin::new(body).poll_frame(context);
-        self.awaits_leave = false;
+        self.awaits_continue = false;
         if matches!(frame, Poll::Ready(None | Some(Err(_)))) {
             self.body = None;
         }
@@ -63,7 +63,7 @@ impl Body for Unread {
 
 impl Drop for Unread {
     fn drop(&mut self) {
-        if self.is_end_stream() || self.awaits_leave {
+        if self.is_end_stream() || self.awaits_continue {
             return;
         }
         if let (Some(body), Ok(runtime)) = (self.body.take(), Handle::try_current()) {

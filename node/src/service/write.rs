@@ -1,13 +1,12 @@
 //! Writes: planned at the node that was asked, committed by the leader through Raft, answered when this node has applied
 //! them.
 //!
-//! A plan is made without asking the other nodes first: its transaction names the revisions it was made from, so a stale
-//! plan cannot be applied. A decision that commits nothing (an error, a repeat) has no such proof and is made again behind
-//! a read barrier; one by all that lies below a path is made there in the first place. A request that arrives while there
-//! is no leader waits for one.
+//! A plan needs no read barrier: its transaction names the revisions that it was made from, so a stale plan
+//! conflicts. A decision that commits nothing (an error, a repeat) has no such check, and is made again
+//! behind a read barrier. A request that arrives while there is no leader waits for one.
 //!
-//! Two kinds go to the leader whole, once, and are decided there: acts on the cluster itself, and changes whose plans keep
-//! being overtaken by those of other nodes.
+//! Three kinds of requests are forwarded to the leader and decided there: acts on the cluster itself, changes
+//! in other systems, and writes that keep conflicting with those of other nodes.
 
 mod commit;
 
@@ -30,17 +29,17 @@ use crate::failure::Failure;
 use crate::raft::proposer::ProposeError;
 use crate::raft::read_index::ReadIndexError;
 
-/// How often a plan is made anew when another change came in between: at the leader, where it has the shortest way.
+/// Plans for one write at most. The leader has the shortest way to the log, so its plans conflict least.
 const PLANS_MAX: usize = 32;
-/// At another node, before the leader is left to decide.
-const PLANS_ELSEWHERE_MAX: usize = 3;
+/// Plans at a follower at most, before the request is forwarded to the leader.
+const PLANS_AT_FOLLOWER_MAX: usize = 3;
 /// Pause before the leader is asked again that said it is none, or that could not be reached.
 const RETRY_PAUSE: Duration = Duration::from_millis(15);
-/// A request with less time left is not tried again: if the time is up while it is on its way, its fate is unknown.
+/// A request with less time left is not retried: a timeout in flight would leave its outcome unknown.
 const TRY_TIME: Duration = Duration::from_millis(100);
 
 /// Why the leader's own attempt has no answer.
-pub enum Attempt {
+pub enum AttemptError {
     /// The request was refused.
     Failed(Failure),
     /// Nothing was done: this node does not lead, or leads but is sealed. Safe to try elsewhere.
@@ -53,13 +52,13 @@ pub enum Attempt {
     LeaderOnly,
 }
 
-impl From<Failure> for Attempt {
+impl From<Failure> for AttemptError {
     fn from(failure: Failure) -> Self {
         Self::Failed(failure)
     }
 }
 
-impl From<conclave_core::Error> for Attempt {
+impl From<conclave_core::Error> for AttemptError {
     fn from(error: conclave_core::Error) -> Self {
         Self::Failed(error.into())
     }
@@ -80,24 +79,29 @@ impl Service {
             return self.decide_at_leader(cluster, route, call, deadline, Duration::ZERO).await;
         }
         if !cluster.knows_time() {
-            // It has just started, and a transaction planned by its own clock would outlast the correction of that clock.
+            // The node has just started. A transaction planned by its own clock would outlast a correction of
+            // that clock.
             self.read_index(cluster).await?;
         }
         loop {
             let leads = cluster.leader() == Some(cluster.node_id);
-            let plans_max = if leads { PLANS_MAX } else { PLANS_ELSEWHERE_MAX };
+            let plans_max = if leads { PLANS_MAX } else { PLANS_AT_FOLLOWER_MAX };
             match self.plan_and_commit(cluster, route, call, first.take(), plans_max, deadline).await {
                 Ok(answer) => return Ok(answer),
-                Err(Attempt::Failed(failure)) => return Err(failure),
-                Err(Attempt::Unknown) => return Err(Failure::Unknown),
-                Err(Attempt::Conflicted) if call.responses.lock().has_private() => return Err(overtaken()),
-                Err(Attempt::Conflicted) => {
+                Err(AttemptError::Failed(failure)) => return Err(failure),
+                Err(AttemptError::Unknown) => return Err(Failure::Unknown),
+                // The leader could not get the same response again, for a code that is accepted only once,
+                // say.
+                Err(AttemptError::Conflicted) if call.responses.lock().has_private() => {
+                    return Err(too_many_conflicts());
+                }
+                Err(AttemptError::Conflicted) => {
                     return self.decide_at_leader(cluster, route, call, deadline, Duration::ZERO).await;
                 }
-                Err(Attempt::LeaderOnly) => {
-                    return self.change_elsewhere_at_leader(cluster, route, call).await;
+                Err(AttemptError::LeaderOnly) => {
+                    return self.forward_external_change(cluster, route, call).await;
                 }
-                Err(Attempt::NotLeader) => {}
+                Err(AttemptError::NotLeader) => {}
             }
             if cluster.fence.is_fenced() {
                 return Err(Failure::Fenced);
@@ -109,8 +113,8 @@ impl Service {
         }
     }
 
-    /// Has the leader make a change in another system, which may be slower than this cluster.
-    pub(super) async fn change_elsewhere_at_leader(
+    /// Takes a request that changes another system to the leader, with extra time for that system.
+    pub(super) async fn forward_external_change(
         &self,
         cluster: &Arc<Cluster>,
         route: &'static Route,
@@ -120,8 +124,8 @@ impl Service {
         self.decide_at_leader(cluster, route, call, deadline, Duration::from_millis(CHANGE_MS_MAX)).await
     }
 
-    /// Takes a request to the leader, wherever that is now, and brings back its answer: so much later than the deadline, if the
-    /// leader must ask other systems.
+    /// Has the current leader decide a request, and returns its answer. `extra`: how long the answer may take
+    /// beyond `deadline`.
     async fn decide_at_leader(
         &self,
         cluster: &Arc<Cluster>,
@@ -132,24 +136,31 @@ impl Service {
     ) -> Result<Answer, Failure> {
         let waited = self.node.config.request_wait;
         let attempt = Bytes::copy_from_slice(&rand::random::<[u8; ATTEMPT_ID_BYTES]>());
-        let mut fate_unknown = false;
+        let mut may_be_applied = false;
+        // The node that the client asked writes the audit records, and the leader may act as soon as it has
+        // the request (I9).
         self.record_before_effect(call).await?;
         loop {
             if cluster.fence.is_fenced() {
-                return Err(honest(Failure::Fenced, fate_unknown));
+                return Err(unknown_unless_definitive(Failure::Fenced, may_be_applied));
             }
             let outcome = match cluster.leader() {
                 Some(leader) if leader == cluster.node_id => {
                     match self.attempt(cluster, route, call, deadline).await {
                         Ok(answer) => return Ok(answer),
-                        Err(Attempt::Failed(failure)) => return Err(honest(failure, fate_unknown)),
-                        Err(Attempt::NotLeader | Attempt::LeaderOnly) => Forwarded::NotTaken,
-                        Err(Attempt::Conflicted) => return Err(honest(overtaken(), fate_unknown)),
-                        // Without a name that the new leader would know it by, repeating could do it twice.
-                        Err(Attempt::Unknown) if call.headers.idempotency_key.is_none() => {
+                        Err(AttemptError::Failed(failure)) => {
+                            return Err(unknown_unless_definitive(failure, may_be_applied));
+                        }
+                        Err(AttemptError::NotLeader | AttemptError::LeaderOnly) => Forwarded::NotTaken,
+                        Err(AttemptError::Conflicted) => {
+                            return Err(unknown_unless_definitive(too_many_conflicts(), may_be_applied));
+                        }
+                        // Without an idempotency key the next leader would not recognise a repeat, and could
+                        // apply it twice.
+                        Err(AttemptError::Unknown) if call.headers.idempotency_key.is_none() => {
                             return Err(Failure::Unknown);
                         }
-                        Err(Attempt::Unknown) => Forwarded::Unknown,
+                        Err(AttemptError::Unknown) => Forwarded::Unknown,
                     }
                 }
                 Some(leader) => self.forward(cluster, leader, call, &attempt, deadline + extra).await,
@@ -157,21 +168,25 @@ impl Service {
             };
             match outcome {
                 // An overloaded node does not know the outcome of the first attempt either.
-                Forwarded::Answered(answer) if fate_unknown && answer.status >= 500 => {
+                Forwarded::Answered(answer) if may_be_applied && answer.status >= 500 => {
                     return Err(Failure::Unknown);
                 }
                 Forwarded::Answered(answer) => return Ok(*answer),
                 Forwarded::NotTaken => {}
-                // The attempt has a name, so the next leader can tell whether it was made; acts on the cluster itself
-                // are the same when they are repeated.
+                // The attempt has an id, by which the next leader recognises a write that was applied. Acts
+                // on the cluster itself are idempotent.
                 Forwarded::Unknown => {
                     // Should this node lead next, it must know the repeat by the same name.
                     let _already_named = call.attempt.set(attempt.clone());
-                    fate_unknown = true;
+                    may_be_applied = true;
                 }
             }
             if Instant::now() + TRY_TIME >= deadline {
-                return Err(if fate_unknown { Failure::Unknown } else { cluster.out_of_time(waited).await });
+                return Err(if may_be_applied {
+                    Failure::Unknown
+                } else {
+                    cluster.out_of_time(waited).await
+                });
             }
             cluster.leader_change(RETRY_PAUSE).await;
         }
@@ -184,9 +199,9 @@ impl Service {
         route: &'static Route,
         call: &Call,
         deadline: Instant,
-    ) -> Result<Answer, Attempt> {
+    ) -> Result<Answer, AttemptError> {
         if cluster.seal.is_sealed() {
-            return Err(Attempt::NotLeader);
+            return Err(AttemptError::NotLeader);
         }
         if route.scope == Scope::Leader {
             return sys::act(self, cluster, route, call).await;
@@ -206,32 +221,32 @@ impl Service {
             let (used, verdict) = plan::authorize(cluster, call)?;
             let Some(used) = used else { return verdict };
             self.record_before_effect(call).await?;
-            match cluster.propose_places_until(used, deadline).await {
+            match cluster.propose_stored_until(used, deadline).await {
                 Ok(Outcome::Applied { .. }) => return verdict,
                 Ok(Outcome::Conflict { .. }) => {}
                 Err(error) => {
-                    return Err(match Attempt::from(error) {
-                        Attempt::Failed(failure) => failure,
-                        Attempt::Unknown => Failure::Unknown,
+                    return Err(match AttemptError::from(error) {
+                        AttemptError::Failed(failure) => failure,
+                        AttemptError::Unknown => Failure::Unknown,
                         _ => cluster.out_of_time(self.node.config.request_wait).await,
                     });
                 }
             }
         }
-        Err(overtaken())
+        Err(too_many_conflicts())
     }
 }
 
 /// Makes sure that this node's state is as new as the cluster's.
-pub(super) async fn prove(cluster: &Cluster, deadline: Instant) -> Result<(), Attempt> {
+pub(super) async fn read_barrier(cluster: &Cluster, deadline: Instant) -> Result<(), AttemptError> {
     match cluster.read_index.catch_up(deadline).await {
         Ok(_) => Ok(()),
         Err(ReadIndexError::Fenced) => Err(Failure::Fenced.into()),
-        Err(ReadIndexError::NoLeader | ReadIndexError::Timeout) => Err(Attempt::NotLeader),
+        Err(ReadIndexError::NoLeader | ReadIndexError::Timeout) => Err(AttemptError::NotLeader),
     }
 }
 
-impl From<ProposeError> for Attempt {
+impl From<ProposeError> for AttemptError {
     fn from(error: ProposeError) -> Self {
         match error {
             ProposeError::NotTaken => Self::NotLeader,
@@ -245,12 +260,13 @@ impl From<ProposeError> for Attempt {
     }
 }
 
-pub(super) fn overtaken() -> Failure {
+pub(super) fn too_many_conflicts() -> Failure {
     Failure::Overloaded("concurrent changes kept conflicting with this one: try again in a moment".to_owned())
 }
 
-/// The failure to report once an earlier try may have been made: only a decision on the proven state is certain.
-fn honest(failure: Failure, fate_unknown: bool) -> Failure {
+/// After an attempt that may have been applied, only a decision on the current state is definitive. Any other
+/// failure is reported as unknown (I5).
+fn unknown_unless_definitive(failure: Failure, may_be_applied: bool) -> Failure {
     let is_decision = failure.is_denial() || matches!(failure, Failure::Rule(_) | Failure::NoRoute { .. });
-    if fate_unknown && !is_decision { Failure::Unknown } else { failure }
+    if may_be_applied && !is_decision { Failure::Unknown } else { failure }
 }

@@ -1,6 +1,7 @@
 //! Reports to the leader what clients did at this node, so that one node judges all that a client does.
 //!
-//! Reports are small: a secret, a network or a token that a client goes on using is told again only from time to time.
+//! Reports stay small: a secret, a network or a token that a client keeps using is reported again only now
+//! and then.
 
 use std::collections::{HashSet, VecDeque};
 use std::hash::{BuildHasher as _, RandomState};
@@ -15,7 +16,7 @@ use conclave_runtime::blocking::run_blocking;
 use prost::Message as _;
 use tokio::time::Instant;
 
-use crate::audit::{Deeds, Reads};
+use crate::audit::{ClientActivity, Reads};
 use crate::cluster::Cluster;
 use crate::cluster::reported::{WAITING_MAX, WHAT};
 use crate::metrics;
@@ -27,9 +28,9 @@ use crate::service::known_mounts;
 const PAUSE: Duration = Duration::from_secs(1);
 /// How long the leader may take to accept one.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// What was told is not told again for so long.
-const TOLD_FOR: Duration = Duration::from_secs(30);
-const TOLD_MAX: usize = 200_000;
+/// How long a fact is not reported again.
+const REPORT_AGAIN_AFTER: Duration = Duration::from_secs(30);
+const REPORTED_MAX: usize = 200_000;
 /// Paths of one message, in bytes, roughly.
 const MESSAGE_BYTES: usize = 1024 * 1024;
 
@@ -37,15 +38,15 @@ pub async fn run(node: Arc<Node>, cluster: Arc<Cluster>) {
     let mut reporter = Reporter::default();
     loop {
         tokio::time::sleep(PAUSE).await;
-        let deeds = node.activities.take();
+        let client_activity = node.activities.take();
         // Without keys nobody can read a secret here.
         let Some(unsealed) = cluster.seal.unsealed() else { continue };
-        if !deeds.is_empty() {
+        if !client_activity.is_empty() {
             refresh(&cluster, &unsealed, &mut reporter.settings);
             let mounts = known_mounts(&cluster);
             let now_ms = cluster.optimistic_now(|_, now_ms| now_ms);
             reporter.begin(cluster.leader(), Instant::now());
-            run_blocking(|| reporter.add(deeds, mounts.as_deref(), now_ms));
+            run_blocking(|| reporter.add(client_activity, mounts.as_deref(), now_ms));
         }
         reporter.send(&cluster).await;
     }
@@ -70,25 +71,25 @@ struct Reporter {
     settings: Settings,
     waiting: VecDeque<Activity>,
     /// Hashes of what the leader knows already.
-    told: HashSet<u64>,
-    told_since: Option<Instant>,
-    told_to: Option<u64>,
+    reported_hashes: HashSet<u64>,
+    reported_since: Option<Instant>,
+    reported_to: Option<u64>,
     hasher: RandomState,
 }
 
 impl Reporter {
-    /// Forgets what was told, if it was long ago or to another leader.
+    /// Forgets what was reported, if that was long ago or to another leader.
     fn begin(&mut self, leader: Option<u64>, now: Instant) {
-        let is_old = self.told_since.is_none_or(|since| now >= since + TOLD_FOR);
-        if is_old || leader != self.told_to || self.told.len() > TOLD_MAX {
-            self.told.clear();
-            (self.told_since, self.told_to) = (Some(now), leader);
+        let is_old = self.reported_since.is_none_or(|since| now >= since + REPORT_AGAIN_AFTER);
+        if is_old || leader != self.reported_to || self.reported_hashes.len() > REPORTED_MAX {
+            self.reported_hashes.clear();
+            (self.reported_since, self.reported_to) = (Some(now), leader);
         }
     }
 
-    fn add(&mut self, deeds: Vec<Deeds>, mounts: Option<&MountTable>, now_ms: u64) {
-        for deeds in deeds {
-            let activity = self.activity(deeds, mounts, now_ms);
+    fn add(&mut self, client_activity: Vec<ClientActivity>, mounts: Option<&MountTable>, now_ms: u64) {
+        for client_activity in client_activity {
+            let activity = self.activity(client_activity, mounts, now_ms);
             self.waiting.extend(activity);
         }
         let excess = self.waiting.len().saturating_sub(WAITING_MAX);
@@ -99,32 +100,38 @@ impl Reporter {
     }
 
     fn is_news(&mut self, client: &str, sort: &str, name: &str) -> bool {
-        self.told.insert(self.hasher.hash_one((client, sort, name)))
+        self.reported_hashes.insert(self.hasher.hash_one((client, sort, name)))
     }
 
     /// `None`: nothing that the leader does not know.
-    fn activity(&mut self, deeds: Deeds, mounts: Option<&MountTable>, now_ms: u64) -> Option<Activity> {
+    fn activity(
+        &mut self,
+        client_activity: ClientActivity,
+        mounts: Option<&MountTable>,
+        now_ms: u64,
+    ) -> Option<Activity> {
         let mut activity = Activity {
-            accessor: deeds.accessor,
-            token_is_valid: deeds.token.is_some(),
-            requests: deeds.requests,
-            request_id: deeds.request_id,
-            refusals: deeds.refusals,
-            refused: deeds.refused,
-            audit_changes: deeds.audit_changes,
+            accessor: client_activity.accessor,
+            token_is_valid: client_activity.token.is_some(),
+            requests: client_activity.requests,
+            request_id: client_activity.request_id,
+            refusals: client_activity.refusals,
+            refused: client_activity.refused,
+            audit_changes: client_activity.audit_changes,
             ..Activity::default()
         };
-        if let Some(token) = deeds.token {
-            let entity_id = deeds.resolved.map(|resolved| resolved.entity.id.clone());
+        if let Some(token) = client_activity.token {
+            let entity_id = client_activity.resolved.map(|resolved| resolved.entity.id.clone());
             activity.entity_id = entity_id.unwrap_or_else(|| token.entity_id.clone());
             activity.display_name.clone_from(&token.display_name);
             // The use of a token that can be used only so often says nothing once it is gone.
-            activity.token_expires_at_ms = if token.uses_left > 0 { 1 } else { deeds.expires_at_ms };
+            activity.token_expires_at_ms =
+                if token.uses_left > 0 { 1 } else { client_activity.expires_at_ms };
             activity.token_ttl_ms = if token.period_ms > 0 { 0 } else { token.ttl_ms };
             activity.is_root = token.is_root();
         }
-        let networks = deeds.networks.iter().map(ToString::to_string);
-        // Without a token, it is the network that tells clients apart.
+        let networks = client_activity.networks.iter().map(ToString::to_string);
+        // Clients without a token are distinguished by their network.
         let is_known = activity.token_is_valid;
         if !is_known {
             activity.networks = networks.clone().collect();
@@ -136,7 +143,7 @@ impl Reporter {
         }
         let is_silent =
             |settings: &Settings, rule, act: &Act| settings.is_silent(rule, &client, &act.path, now_ms);
-        for Reads { first, count, stale } in deeds.reads.into_values() {
+        for Reads { first, count, stale } in client_activity.reads.into_values() {
             if !mounts.is_some_and(|mounts| engine::hands_out(mounts, &first.path)) {
                 continue;
             }
@@ -199,15 +206,15 @@ mod tests {
     use super::*;
     use crate::cluster::reported::Reported;
 
-    fn deeds(accessor: &str, requests: u64) -> Deeds {
+    fn client_activity(accessor: &str, requests: u64) -> ClientActivity {
         let entry = TokenEntry::new(accessor.to_owned(), Vec::new(), "p", 0);
-        Deeds {
+        ClientActivity {
             token: Some(Arc::new(entry)),
             accessor: accessor.to_owned(),
             networks: vec!["10.0.0.0/24".parse().unwrap()],
             requests,
             reads: HashMap::new(),
-            ..Deeds::default()
+            ..ClientActivity::default()
         }
     }
 
@@ -216,18 +223,18 @@ mod tests {
         let (mut reporter, now) = (Reporter::default(), Instant::now());
         let mut count = |leader, now| {
             reporter.begin(Some(leader), now);
-            reporter.add(vec![deeds("a", 5)], None, 0);
+            reporter.add(vec![client_activity("a", 5)], None, 0);
             reporter.waiting.drain(..).count()
         };
         assert_eq!((count(1, now), count(1, now)), (1, 0));
         assert_eq!((count(2, now), count(2, now)), (1, 0));
-        assert_eq!(count(2, now + TOLD_FOR), 1);
+        assert_eq!(count(2, now + REPORT_AGAIN_AFTER), 1);
     }
 
     #[test]
     fn what_waits_for_a_leader_and_what_it_has_to_judge_is_bounded() {
         let mut reporter = Reporter::default();
-        let all = (0..WAITING_MAX + 9).map(|number| deeds(&number.to_string(), 1)).collect();
+        let all = (0..WAITING_MAX + 9).map(|number| client_activity(&number.to_string(), 1)).collect();
         reporter.add(all, None, 0);
         assert_eq!(reporter.waiting.len(), WAITING_MAX);
         let reported = Reported::default();

@@ -1,5 +1,5 @@
-//! The leader's judgement of what clients do at all nodes: it raises alerts, and tells of each in the audit log, the log, the metrics
-//! and to the webhook. Watchers at every node learn of them from the replicated state.
+//! The leader checks the client activity of all nodes and raises alerts. Each goes to the audit log, the log,
+//! the metrics and the webhook. Watchers at every node learn of them from the replicated state.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,12 +32,12 @@ const MESSAGES_MAX: usize = 64;
 const TRIES: u32 = 4;
 const TRY_PAUSE: Duration = Duration::from_secs(2);
 const TRY_TIMEOUT: Duration = Duration::from_secs(11);
-/// Told in logs and metrics.
+/// The name of this work in logs and metrics.
 const WHAT: &str = "sending alerts";
 
 pub async fn run(node: Arc<Node>, cluster: Arc<Cluster>) {
     let (sender, messages) = mpsc::channel(MESSAGES_MAX);
-    // It ends with this task.
+    // In a set, so that it is aborted together with this task.
     let mut sending = JoinSet::new();
     sending.spawn(send(messages));
     let (mut detector, mut settings, mut is_known_to_all) = (None, Settings::default(), false);
@@ -53,7 +53,8 @@ pub async fn run(node: Arc<Node>, cluster: Arc<Cluster>) {
         if detector.is_none() && cluster.reported.is_empty() {
             continue;
         }
-        is_known_to_all = is_known_to_all || cluster.all_know(&node.config.data_dir, SINCE_FORMAT).await;
+        is_known_to_all =
+            is_known_to_all || cluster.all_support_format(&node.config.data_dir, SINCE_FORMAT).await;
         if !is_known_to_all {
             drop(cluster.reported.take());
             continue;
@@ -66,10 +67,10 @@ pub async fn run(node: Arc<Node>, cluster: Arc<Cluster>) {
         let activities = cluster.reported.take();
         refresh(&cluster, &unsealed, &mut settings);
         if !activities.is_empty() {
-            run_blocking(|| cluster.plan(&unsealed, |ctx| judge(ctx, detector, &settings, &activities)));
+            run_blocking(|| cluster.plan(&unsealed, |ctx| detect(ctx, detector, &settings, &activities)));
         }
         for alert in detector.take_raised() {
-            tell(&node, &unsealed, &alert);
+            publish(&node, &unsealed, &alert);
             let unix_s = u64::try_from(wall_clock_ns() / 1_000_000_000).unwrap_or_default();
             let message = settings.webhook.as_ref().and_then(|webhook| alert.message(webhook, unix_s).ok());
             if message.is_some_and(|message| sender.try_send(message).is_err()) {
@@ -80,7 +81,7 @@ pub async fn run(node: Arc<Node>, cluster: Arc<Cluster>) {
     }
 }
 
-fn judge(ctx: &Context<'_>, detector: &mut Detector, settings: &Settings, activities: &[Activity]) {
+fn detect(ctx: &Context<'_>, detector: &mut Detector, settings: &Settings, activities: &[Activity]) {
     for activity in activities {
         if let Err(error) = detector.observe(ctx, settings, activity) {
             tracing::error!(%error, "what a client did cannot be judged");
@@ -94,7 +95,7 @@ async fn load(cluster: &Cluster, unsealed: &Unsealed) -> Option<Detector> {
     run_blocking(load).inspect_err(|error| tracing::error!(%error, "the alerts cannot be read")).ok()
 }
 
-fn tell(node: &Node, unsealed: &Unsealed, alert: &Alert) {
+fn publish(node: &Node, unsealed: &Unsealed, alert: &Alert) {
     let rule = alert.rule.name();
     tracing::warn!(rule, id = alert.id, "an alert was raised about a client: see sys/alerts");
     metrics::alert(rule);

@@ -14,7 +14,7 @@ use conclave_proto::txn::Outcome;
 use conclave_runtime::blocking::run_blocking;
 use tokio::time::Instant;
 
-use crate::backup::slot::Mark;
+use crate::backup::slot::RestoreMarker;
 use crate::cluster::Cluster;
 use crate::metrics;
 use crate::seal::Unsealed;
@@ -30,10 +30,10 @@ type Next = fn(&mut Context<'_>) -> Result<Option<Txn>, Error>;
 
 /// One kind of work.
 pub struct BackgroundJob {
-    /// Told in logs and metrics.
+    /// Its name in logs and metrics.
     what: &'static str,
     next: Next,
-    /// In a row.
+    /// Consecutive failures.
     failures: u32,
     not_before: Option<Instant>,
 }
@@ -84,14 +84,14 @@ impl BackgroundJob {
 }
 
 fn piece(ctx: &mut Context<'_>, next: Next) -> Result<Option<Txn>, Error> {
-    let mark = Mark::load(ctx.view)?;
-    if !mark.is_whole() {
+    let marker = RestoreMarker::load(ctx.view)?;
+    if !marker.is_whole() {
         return Ok(None);
     }
     let mut piece = next(ctx)?;
     if let Some(txn) = &mut piece {
         // A restore meanwhile may have brought records back that this would delete.
-        txn.require(plain_key(Kind::RestoreMarker), mark.revision);
+        txn.require(plain_key(Kind::RestoreMarker), marker.revision);
     }
     Ok(piece)
 }
@@ -106,7 +106,7 @@ fn next_of_mounts(ctx: &mut Context<'_>) -> Result<Option<Txn>, Error> {
     Ok(batch)
 }
 
-/// It failed, and was told.
+/// The failure has been logged and counted.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Failed;
 

@@ -66,12 +66,13 @@ pub async fn run(node: Arc<Node>, cluster: Arc<Cluster>) {
     }
 }
 
-/// After a start only a leader tells whether a backup is due: this node's own clock may be wrong.
+/// After a start, the time must come from a leader before a backup counts as due: this node's clock may be
+/// wrong.
 async fn knows_time(cluster: &Cluster) -> bool {
     cluster.knows_time() || cluster.read_index.catch_up(Instant::now() + BARRIER_TIMEOUT).await.is_ok()
 }
 
-/// Those of the replicated state, and that of this node's configuration.
+/// The schedules in the replicated state, and that of this node's configuration.
 fn schedules(cluster: &Cluster) -> Result<Vec<(String, Schedule)>, Error> {
     cluster.refresh_keys()?;
     let Some(unsealed) = cluster.seal.unsealed() else { return Ok(Vec::new()) };
@@ -112,7 +113,7 @@ async fn claim(
     let claimed = claimed.await?;
     Ok(match claimed {
         Some((Ok(txn::Outcome::Applied { .. }), run)) => run,
-        // It may have been committed: then the state says so, sooner or later.
+        // The claim may have been committed: a read barrier shows whether it was.
         Some((Err(ProposeError::Unknown), Some(run))) if is_claimed(cluster, name, run.id).await? => {
             Some(run)
         }
@@ -160,13 +161,13 @@ async fn supervise(
     held_until: &mut Instant,
 ) -> Outcome {
     /// However this task ends, the thread does not go on alone.
-    struct Ends(Stop);
-    impl Drop for Ends {
+    struct StopOnDrop(Stop);
+    impl Drop for StopOnDrop {
         fn drop(&mut self) {
             self.0.set();
         }
     }
-    let stop = Ends(Stop::default());
+    let stop = StopOnDrop(Stop::default());
     let job = Job {
         cluster: Arc::clone(cluster),
         scratch: node.config.data_dir.clone(),
@@ -178,7 +179,7 @@ async fn supervise(
     };
     let (sender, mut done) = oneshot::channel();
     let thread = std::thread::Builder::new().name("backup".to_owned()).spawn(move || {
-        // Of this thread alone. Without it a backup is as good, and requests wait a little longer.
+        // Affects this thread only. If it fails, requests merely wait a little longer.
         let _as_before = rustix::process::nice(NICENESS);
         drop(sender.send(job.run()));
     });
@@ -197,7 +198,7 @@ async fn supervise(
             Err(_) => {}
         }
         if began.elapsed() > RUN_MAX {
-            // Its thread may hang in a folder of the network for ever: another node has its turn.
+            // The thread may hang on a network folder for ever. Give up, so that another node can take over.
             stop.0.set();
             return Outcome::Failed(format!("it did not finish within {RUN_MAX:?}"));
         }

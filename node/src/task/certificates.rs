@@ -17,7 +17,7 @@ const RETRY: Duration = Duration::from_secs(1);
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 pub async fn run(node: Arc<Node>, cluster: Arc<Cluster>) {
-    let mut told = String::new();
+    let mut last_logged = String::new();
     loop {
         let mut pause = PAUSE;
         if is_due(&node) {
@@ -25,9 +25,9 @@ pub async fn run(node: Arc<Node>, cluster: Arc<Cluster>) {
                 Ok(()) => tracing::info!("renewed this node's certificate"),
                 Err(error) => {
                     let error = error.to_string();
-                    if error != told {
+                    if error != last_logged {
                         tracing::warn!(error, "this node's certificate could not be renewed yet");
-                        told = error;
+                        last_logged = error;
                     }
                     pause = RETRY;
                 }

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use crate::cluster::Cluster;
 use crate::cluster::contacts::SILENCE_MAX;
-use crate::health::{self, Trouble};
+use crate::health::{self, Problem};
 use crate::node::Node;
 use crate::raft::Member;
 
@@ -20,49 +20,50 @@ const PAUSE: Duration = Duration::from_secs(1);
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 pub async fn run(node: Arc<Node>, cluster: Arc<Cluster>) {
-    let mut told = Told::default();
+    let mut log = ContactLog::default();
     let began = Instant::now();
     loop {
-        cluster.contacts.set_own_reasons(health::troubles(&node).iter().map(Trouble::to_reason).collect());
-        greet_all(&cluster).await;
+        cluster.contacts.set_own_reasons(health::problems(&node).iter().map(Problem::to_reason).collect());
+        probe_members(&cluster).await;
         // A contact or proof that is missing since the start may just take its time.
         if began.elapsed() > SILENCE_MAX && !cluster.fence.is_fenced() {
-            told.tell(&cluster);
+            log.update(&cluster);
         }
         tokio::time::sleep(PAUSE).await;
     }
 }
 
-async fn greet_all(cluster: &Cluster) {
+async fn probe_members(cluster: &Cluster) {
     let members = cluster.members().into_iter().map(|member| member.node_id);
     let others: Vec<u64> = members.filter(|node_id| *node_id != cluster.node_id).collect();
     cluster.contacts.keep(&others);
     let deadline = Instant::now() + TIMEOUT;
     // All at the same time, so that one that hangs does not make the others look dead.
-    futures::future::join_all(others.into_iter().map(|node_id| cluster.greet(node_id, deadline))).await;
+    futures::future::join_all(others.into_iter().map(|node_id| cluster.probe_member(node_id, deadline)))
+        .await;
 }
 
-/// The state that the log was last told, to notice a change.
+/// What was last logged, so that only changes are.
 #[derive(Default)]
-struct Told {
+struct ContactLog {
     /// Names of members that are silent, by id.
     silent: BTreeMap<u64, String>,
     cut_off_since: Option<Instant>,
-    /// It was cut off in the last round, which is not told yet: by the next one it is clearer why.
+    /// The node was cut off in the last round. That is logged one round later, when the reason is clearer.
     suspects: bool,
 }
 
-impl Told {
-    fn tell(&mut self, cluster: &Cluster) {
-        self.tell_of_members(cluster);
-        let trouble = health::without_leader(cluster);
-        let suspected = std::mem::replace(&mut self.suspects, trouble.is_some());
-        match (trouble, self.cut_off_since) {
-            (Some(trouble), None) if suspected => {
+impl ContactLog {
+    fn update(&mut self, cluster: &Cluster) {
+        self.update_members(cluster);
+        let problem = health::without_leader(cluster);
+        let suspected = std::mem::replace(&mut self.suspects, problem.is_some());
+        match (problem, self.cut_off_since) {
+            (Some(problem), None) if suspected => {
                 self.cut_off_since = Some(Instant::now());
                 let (reached, silent) = names(cluster);
-                let what = match trouble {
-                    Trouble::NoMajority { .. } => "the majority is lost",
+                let what = match problem {
+                    Problem::NoMajority { .. } => "the majority is lost",
                     _ => "there is no leader, though enough nodes can be reached",
                 };
                 tracing::error!(
@@ -89,7 +90,7 @@ impl Told {
         }
     }
 
-    fn tell_of_members(&mut self, cluster: &Cluster) {
+    fn update_members(&mut self, cluster: &Cluster) {
         let members = cluster.members();
         // A removed member is not missed.
         self.silent.retain(|node_id, _| members.iter().any(|member| member.node_id == *node_id));
@@ -107,7 +108,7 @@ impl Told {
     }
 }
 
-/// Of the members that this node reaches, itself included, and of the others.
+/// The names of the members that this node reaches, itself included, and those of the others.
 fn names(cluster: &Cluster) -> (String, String) {
     let reaches = |node_id: u64| node_id == cluster.node_id || cluster.contacts.is_reached(node_id);
     let (reached, silent): (Vec<_>, Vec<_>) =

@@ -19,12 +19,13 @@ pub async fn run(node: Arc<Node>, volume: Volume) {
     let mut was_failing = false;
     loop {
         let node = Arc::clone(&node);
-        let look = move || match volume {
-            Volume::Data => node.disk.look(&node.config.data_dir),
-            Volume::Audit => node.audit_disk.look(&node.config.audit.folder),
+        let measure = move || match volume {
+            Volume::Data => node.disk.measure(&node.config.data_dir),
+            Volume::Audit => node.audit_disk.measure(&node.config.audit.folder),
         };
         // On a thread that may block: a disk that hangs must not hold up other tasks.
-        let error = tokio::task::spawn_blocking(look).await.unwrap_or_else(|error| Err(error.into())).err();
+        let error =
+            tokio::task::spawn_blocking(measure).await.unwrap_or_else(|error| Err(error.into())).err();
         // The audit folder exists only once there is a device, and a device that cannot use it reports that itself.
         if let Some(error) = error.as_ref().filter(|_| !was_failing && volume == Volume::Data) {
             tracing::warn!(%error, "the free disk space cannot be determined");

@@ -18,7 +18,7 @@ use tokio::time::Instant;
 
 use super::bulk_revocation::{BulkRevocation, Revoked};
 use super::due_queue::DueQueue;
-use crate::backup::slot::Mark;
+use crate::backup::slot::RestoreMarker;
 use crate::cluster::Cluster;
 use crate::metrics;
 
@@ -28,12 +28,13 @@ const PAUSE: Duration = Duration::from_millis(200);
 const FAILURE_PAUSE: Duration = Duration::from_secs(10);
 /// Items that are worked off at a time. Each system bounds its connections by itself.
 const AT_ONCE_MAX: usize = 64;
-/// Told in logs and metrics.
+/// The name of this work in logs and metrics.
 const WHAT: &str = "what falls due";
 
 pub async fn run(cluster: Arc<Cluster>, executor: Arc<dyn ExternalExecutor>) {
     let mut working = JoinSet::new();
-    // Answers are waited for apart from that, and by a client of its own: a server that hangs holds up no lease and no login.
+    // Requests have their own tasks and their own client, so that a server that hangs delays no lease and no
+    // login.
     let (mut asking, client) = (JoinSet::new(), Arc::new(ExternalClient::default()));
     let mut items = BTreeSet::new();
     let mut bulk = BulkRevocation::default();
@@ -48,6 +49,7 @@ pub async fn run(cluster: Arc<Cluster>, executor: Arc<dyn ExternalExecutor>) {
                         asking.spawn(ask(Arc::clone(&cluster), Arc::clone(&client), next));
                     }
                 }
+                // Refill in batches, instead of reading the index after each item.
                 if working.len() > AT_ONCE_MAX / 2 {
                     continue;
                 }
@@ -73,7 +75,7 @@ pub async fn run(cluster: Arc<Cluster>, executor: Arc<dyn ExternalExecutor>) {
                 bulk.run_before(&entries, &cluster, &executor).await;
                 for entry in entries {
                     items.insert(entry.item.clone());
-                    working.spawn(work_off(
+                    working.spawn(process(
                         Arc::clone(&cluster),
                         Arc::clone(&executor),
                         entry,
@@ -98,7 +100,7 @@ fn next(
 ) -> Result<Vec<Entry>, Error> {
     let Some(unsealed) = cluster.seal.unsealed() else { return Ok(Vec::new()) };
     cluster.plan(&unsealed, |ctx| {
-        if !Mark::load(ctx.view)?.is_whole() {
+        if !RestoreMarker::load(ctx.view)?.is_whole() {
             return Ok(Vec::new());
         }
         queue.next(ctx, items, count)
@@ -107,7 +109,7 @@ fn next(
 
 /// Decides about an item and does what that asks for, until it is settled or fails: then it is still due, and comes again. A request
 /// to another server is handed back: the item is not due while that is under way.
-async fn work_off(
+async fn process(
     cluster: Arc<Cluster>,
     executor: Arc<dyn ExternalExecutor>,
     entry: Entry,
@@ -161,11 +163,11 @@ async fn settle(
         let Some(unsealed) = cluster.seal.unsealed() else { return Next::Nothing };
         let plan = || {
             cluster.plan(&unsealed, |ctx| {
-                let mark = Mark::load(ctx.view)?;
+                let marker = RestoreMarker::load(ctx.view)?;
                 let mut step = decide(ctx)?;
                 if let Step::Commit(txn) | Step::Intend(txn, _) | Step::Ask(txn, _) = &mut step {
                     // A restore meanwhile may have brought back what this would delete.
-                    txn.require(plain_key(Kind::RestoreMarker), mark.revision);
+                    txn.require(plain_key(Kind::RestoreMarker), marker.revision);
                 }
                 Ok::<_, Error>(step)
             })

@@ -10,13 +10,13 @@ use crate::gauges;
 
 /// Pause between two looks.
 const PAUSE: Duration = Duration::from_secs(10);
-/// The same while there is nothing to see: the node is sealed, or has no leader.
-const BLIND_PAUSE: Duration = Duration::from_millis(200);
+/// The pause while the node is sealed or has no leader.
+const UNAVAILABLE_PAUSE: Duration = Duration::from_millis(200);
 
 pub async fn run(cluster: Arc<Cluster>) {
     loop {
         if cluster.is_cut_off() || cluster.seal.unsealed().is_none() {
-            tokio::time::sleep(BLIND_PAUSE).await;
+            tokio::time::sleep(UNAVAILABLE_PAUSE).await;
             continue;
         }
         let leads = cluster.leader() == Some(cluster.node_id);

@@ -15,7 +15,7 @@ const PAUSE: Duration = Duration::from_secs(2);
 
 pub async fn run(node: Arc<Node>, cluster: Arc<Cluster>) {
     loop {
-        if !cluster.fence.is_fenced() && cluster.all_read_the_newest().await {
+        if !cluster.fence.is_fenced() && cluster.all_support_newest_format().await {
             let directory = node.config.data_dir.clone();
             match blocking(move || format::adopt_newest(&directory)).await {
                 Ok(Ok(true)) => {

@@ -49,7 +49,7 @@ pub async fn run(cluster: Arc<Cluster>) {
         }
         sweep.round(&cluster).await;
         if cluster.seal.is_sealed() {
-            // Unsealing makes a barrier that counts anew.
+            // Unsealing makes a new barrier, whose count starts at zero.
             reserved = None;
             step_aside(&cluster).await;
             continue;
@@ -148,5 +148,5 @@ async fn rotate_when_due(cluster: &Cluster, unsealed: &Unsealed) {
         tracing::info!(term = keyring.active_term() + 1, "rotating the keyring, since it is due");
         seal::plan_rotation(ctx.view, &config, &unsealed.root_key, ctx.now_ms, ctx.rng).map(Some)
     });
-    let _told = commit(cluster, planned, "rotating the keyring").await;
+    let _logged = commit(cluster, planned, "rotating the keyring").await;
 }

@@ -1,4 +1,4 @@
-//! The tasks of every member: it tells the leader its address, and compares its state with the others'.
+//! Every member reports a changed address to the leader, and compares its state with the others'.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +18,7 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 const COMPARE_EVERY: u64 = 20;
 
 pub async fn run(node: Arc<Node>, cluster: Arc<Cluster>) {
-    let mut last_untold = String::new();
+    let mut last_logged = String::new();
     for round in 0_u64.. {
         tokio::time::sleep(PAUSE).await;
         if cluster.fence.is_fenced() || cluster.leader().is_none() {
@@ -27,11 +27,11 @@ pub async fn run(node: Arc<Node>, cluster: Arc<Cluster>) {
         if let Err(error) = cluster.refresh_keys() {
             tracing::error!(%error, "the keyring cannot be read");
         }
-        let untold = tell_address(&node, &cluster).await.err().unwrap_or_default();
-        if !untold.is_empty() && untold != last_untold {
-            tracing::warn!(error = untold, "this node's new address is not saved in the cluster yet");
+        let error_text = report_address(&node, &cluster).await.err().unwrap_or_default();
+        if !error_text.is_empty() && error_text != last_logged {
+            tracing::warn!(error = error_text, "this node's new address is not saved in the cluster yet");
         }
-        last_untold = untold;
+        last_logged = error_text;
         if round % COMPARE_EVERY == 0 {
             compare_states(&cluster).await;
         }
@@ -39,7 +39,7 @@ pub async fn run(node: Arc<Node>, cluster: Arc<Cluster>) {
 }
 
 /// A node whose address changed comes back by itself: it reaches the leader, and the leader learns where it is now.
-async fn tell_address(node: &Node, cluster: &Cluster) -> Result<(), String> {
+async fn report_address(node: &Node, cluster: &Cluster) -> Result<(), String> {
     let Some(known) = cluster.node(cluster.node_id) else { return Ok(()) };
     if known.api_addr == node.config.api_addr && known.cluster_addr == node.config.cluster_addr {
         return Ok(());
@@ -49,7 +49,7 @@ async fn tell_address(node: &Node, cluster: &Cluster) -> Result<(), String> {
         api_addr: node.config.api_addr.clone(),
         cluster_addr: node.config.cluster_addr.clone(),
     };
-    let told = if leader == cluster.node_id {
+    let saved = if leader == cluster.node_id {
         let member = conclave_storage::types::Node {
             name: known.name,
             api_addr: request.api_addr,
@@ -65,7 +65,7 @@ async fn tell_address(node: &Node, cluster: &Cluster) -> Result<(), String> {
             .map(drop)
             .map_err(|error| error.to_string())
     };
-    told.inspect(|()| tracing::info!("saved this node's new address in the cluster"))
+    saved.inspect(|()| tracing::info!("saved this node's new address in the cluster"))
 }
 
 /// Replicas that applied the same entries must have equal states (I2). A difference is a bug or a damaged disk.

@@ -20,13 +20,14 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 
 pub async fn run(node: Arc<Node>, cluster: Arc<Cluster>) {
     let mut sealed = cluster.seal.watch();
-    let mut told = String::new();
+    let mut last_logged = String::new();
     loop {
         if sealed.wait_for(|sealed| *sealed).await.is_err() {
             return;
         }
-        if !cluster.seal.stays_sealed() && !cluster.fence.is_fenced() && cluster.seal.heir().is_none() {
-            attempt(&node, &cluster, &mut told).await;
+        if !cluster.seal.stays_sealed() && !cluster.fence.is_fenced() && cluster.seal.pending_keys().is_none()
+        {
+            attempt(&node, &cluster, &mut last_logged).await;
         }
         if let Err(error) = cluster.take_over().await {
             tracing::warn!(%error, "the keys of the restored backup have not taken over yet");
@@ -35,8 +36,8 @@ pub async fn run(node: Arc<Node>, cluster: Arc<Cluster>) {
     }
 }
 
-/// `told`: why the static key did not open it, as it was said last.
-async fn attempt(node: &Node, cluster: &Cluster, told: &mut String) {
+/// `last_logged`: why the static key did not open it, as it was said last.
+async fn attempt(node: &Node, cluster: &Cluster, last_logged: &mut String) {
     let config = match cluster.view(|view| seal::load_config(view)) {
         Ok(Some((config, _))) => config,
         Ok(None) => return,
@@ -47,9 +48,9 @@ async fn attempt(node: &Node, cluster: &Cluster, told: &mut String) {
         Ok(false) => {}
         Err(error) => {
             let error = error.to_string();
-            if error != *told {
+            if error != *last_logged {
                 tracing::warn!(error, "the static key did not unseal this node");
-                *told = error;
+                *last_logged = error;
             }
         }
     }

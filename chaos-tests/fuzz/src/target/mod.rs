@@ -13,7 +13,7 @@ pub mod snapshot;
 pub mod storage;
 
 use conclave_node::failure::Failure;
-use conclave_node::service::{BodyPlace, parse_object};
+use conclave_node::service::{Reservation, parse_object};
 use serde_json::{Map, Value};
 
 use crate::canary;
@@ -35,7 +35,7 @@ fn check_refusal(failure: &Failure) {
 
 /// A body of JSON. Its memory is counted by the target's own bound.
 fn object(body: &[u8]) -> Result<Map<String, Value>, Failure> {
-    parse_object(body, &mut BodyPlace::default())
+    parse_object(body, &mut Reservation::default())
 }
 
 /// The first line, and what follows it.

@@ -188,17 +188,18 @@ async fn a_request_that_lacks_a_document_does_not_delay_one_that_has_it() {
 
 #[test]
 fn a_server_that_hangs_takes_no_other_servers_place() {
-    let turns = Turns::default();
+    let concurrency = ConcurrencyLimit::default();
     let of_one: Vec<_> =
-        (0..AT_ONCE_OF_ONE_MAX).map(|at| turns.take(&format!("https://a/{at}")).unwrap()).collect();
-    assert!(turns.take("https://a?x").is_none());
-    let other = turns.take("https://b").unwrap();
+        (0..AT_ONCE_OF_ONE_MAX).map(|at| concurrency.take(&format!("https://a/{at}")).unwrap()).collect();
+    assert!(concurrency.take("https://a?x").is_none());
+    let other = concurrency.take("https://b").unwrap();
     drop(of_one);
-    assert_eq!(turns.taken.lock().len(), 1);
+    assert_eq!(concurrency.taken.lock().len(), 1);
     drop(other);
-    assert!(turns.taken.lock().is_empty());
-    let all: Vec<_> = (0..AT_ONCE_MAX).map(|at| turns.take(&format!("https://{at}")).unwrap()).collect();
-    assert!(turns.take("https://c").is_none());
+    assert!(concurrency.taken.lock().is_empty());
+    let all: Vec<_> =
+        (0..AT_ONCE_MAX).map(|at| concurrency.take(&format!("https://{at}")).unwrap()).collect();
+    assert!(concurrency.take("https://c").is_none());
     drop(all);
 }
 
@@ -207,7 +208,7 @@ async fn of_too_many_documents_those_go_that_were_read_longest_ago() {
     let (client, server, now) = (ExternalClient::default(), server(), Instant::now());
     assert_eq!(read(&client, &server.url, false, now).await, "200 1");
     for number in 0..2 * DOCUMENTS_MAX {
-        client.place(&ExternalRequest::document(&format!("http://{number}/"), "", false));
+        client.cache_entry(&ExternalRequest::document(&format!("http://{number}/"), "", false));
     }
     assert_eq!(client.documents.lock().len(), DOCUMENTS_MAX);
     assert_eq!(read(&client, &server.url, false, now).await, "200 1", "what was never read goes first");
@@ -241,7 +242,8 @@ async fn what_answers_no_question_takes_no_answers_place() {
 #[tokio::test]
 async fn who_finds_a_hanging_servers_places_taken_can_go_on_without_its_answer() {
     let (client, server) = (ExternalClient::default(), falls_silent());
-    let _taken: Vec<_> = (0..AT_ONCE_OF_ONE_MAX).map(|_| client.turns.take(&server.url).unwrap()).collect();
+    let _taken: Vec<_> =
+        (0..AT_ONCE_OF_ONE_MAX).map(|_| client.concurrency.take(&server.url).unwrap()).collect();
     let deadline = || Instant::now() + TIME_LEFT + Duration::from_millis(200);
     let outcome = client.run(&question(&server.url, "a", false), deadline()).await.unwrap();
     assert_eq!(outcome.as_ref().as_ref().err().unwrap(), UNANSWERED);
@@ -254,7 +256,7 @@ async fn who_finds_a_hanging_servers_places_taken_can_go_on_without_its_answer()
 async fn a_node_that_has_too_much_to_ask_takes_no_server_for_silent() {
     let (client, server) = (ExternalClient::default(), server());
     let others = (0..AT_ONCE_MAX).map(|number| format!("http://{}", number / AT_ONCE_OF_ONE_MAX));
-    let _taken: Vec<_> = others.map(|url| client.turns.take(&url).unwrap()).collect();
+    let _taken: Vec<_> = others.map(|url| client.concurrency.take(&url).unwrap()).collect();
     let deadline = Instant::now() + TIME_LEFT + Duration::from_millis(200);
     let asked = client.run(&question(&server.url, "a", false), deadline).await;
     assert!(matches!(asked, Err(Overloaded)));
@@ -285,7 +287,7 @@ async fn questions_push_no_document_out() {
     let (client, server, now) = (ExternalClient::default(), server(), Instant::now());
     assert_eq!(read(&client, &server.url, false, now).await, "200 1");
     for number in 0..ANSWERS_MAX + 10 {
-        client.place(&question("http://x/", &number.to_string(), false));
+        client.cache_entry(&question("http://x/", &number.to_string(), false));
     }
     assert_eq!((client.answers.lock().len(), client.documents.lock().len()), (ANSWERS_MAX, 1));
 }
@@ -303,16 +305,16 @@ async fn many_who_come_at_once_wait_for_their_turn() {
 
 #[tokio::test]
 async fn those_who_wait_are_bounded_in_number_and_in_time() {
-    let turns = Turns::default();
-    let _hanging: Vec<_> = (0..AT_ONCE_OF_ONE_MAX).map(|_| turns.take("https://a").unwrap()).collect();
+    let concurrency = ConcurrencyLimit::default();
+    let _hanging: Vec<_> = (0..AT_ONCE_OF_ONE_MAX).map(|_| concurrency.take("https://a").unwrap()).collect();
     let soon = Instant::now() + Duration::from_millis(300);
-    let all = (0..WAITING_MAX).map(|_| turns.wait("https://a", soon));
+    let all = (0..WAITING_MAX).map(|_| concurrency.wait("https://a", soon));
     let waiting = futures::future::join_all(all);
     let late = async {
         tokio::task::yield_now().await;
-        assert!(turns.wait("https://a", soon + PATIENCE).await.is_none());
+        assert!(concurrency.wait("https://a", soon + PATIENCE).await.is_none());
         assert!(Instant::now() < soon, "nobody waits who has no place");
-        assert!(turns.wait("https://b", soon).await.is_some(), "another server hangs, not this one");
+        assert!(concurrency.wait("https://b", soon).await.is_some(), "another server hangs, not this one");
     };
     let (waited, ()) = tokio::join!(waiting, late);
     assert!(waited.iter().all(Option::is_none));

@@ -152,13 +152,14 @@ impl MySql {
         Ok(ended)
     }
 
-    /// At all hosts of the user. Of the cluster's own user, only where the cluster may log in: `root@localhost` stays the operators'.
+    /// Sets the password at all hosts of the user. For the cluster's own user, only where the cluster may log
+    /// in: `root@localhost` stays the operators'.
     pub(super) async fn set_passwords(
         &mut self,
         new: &NewPassword,
         deadline: Instant,
     ) -> Result<(), ChangeError> {
-        // It would take the meaning of a quote away in some modes of the server, and in others not.
+        // A backslash escapes a quote in some SQL modes and not in others, so no quoting is safe in all.
         if new.password.contains(['\\', '\0']) {
             return Err("password must not have a backslash".into());
         }

@@ -47,7 +47,7 @@ async fn an_answer_is_not_read_beyond_its_bound() {
     let url = server(|_| answer("200 OK", "", &"x".repeat(1_000)));
     let ask = |bytes_max| {
         let (outbound, url) = (outbound(0), url.clone());
-        async move { outbound.ask(Method::GET, &url, HeaderMap::new(), Vec::new(), bytes_max).await }
+        async move { outbound.send(Method::GET, &url, HeaderMap::new(), Vec::new(), bytes_max).await }
     };
     assert_eq!(ask(999).await.err(), Some(OutboundError::TooLarge(999)));
     assert_eq!(ask(1_000).await.unwrap().body.len(), 1_000);

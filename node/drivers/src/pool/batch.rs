@@ -1,7 +1,7 @@
 //! Changes that share transactions: thousands of users whose leases end at once are dropped in a few of them.
 //!
-//! The one that has the turn makes what all have brought by then. If that fails, each makes its own: so one that cannot be made, or
-//! waits for a lock, holds up no others.
+//! The change that holds the lock runs all that are queued by then. If that transaction fails, each runs
+//! alone, so that one that fails or waits for a lock in the database holds up no others.
 
 use std::time::Duration;
 
@@ -16,14 +16,14 @@ use super::{Pool, Task};
 use crate::executor::ChangeError;
 
 /// Changes in one transaction: a server has a lock for each user and table that they are about.
-const TOGETHER_MAX: usize = 64;
+const BATCH_MAX: usize = 64;
 /// How long it may take, also for a change that came alone: others may come meanwhile. Afterwards there is time left to make them one by
 /// one.
 const TRANSACTION_MAX: Duration = Duration::from_secs(5);
 
 /// The changes that wait to be made together.
 #[derive(Default)]
-pub struct Together {
+pub struct Batcher {
     waiting: Mutex<Vec<Waiting>>,
     /// One at a time: two such transactions would be in each other's way, and the other connections are for new users.
     turn: tokio::sync::Mutex<()>,
@@ -33,53 +33,53 @@ struct Waiting {
     revokes: Vec<RevokedUser>,
     statements: Vec<Zeroizing<String>>,
     deadline: Instant,
-    /// Told whether it was made.
+    /// Receives whether the batch succeeded.
     done: oneshot::Sender<bool>,
 }
 
 impl Pool {
     /// Makes a change together with others of its kind, or else alone.
-    pub async fn change_together(
+    pub async fn change_in_batch(
         &self,
         change: &ExternalChange,
         deadline: Instant,
     ) -> Result<(), ChangeError> {
-        if self.is_made_with_others(change, deadline).await {
+        if self.try_batch(change, deadline).await {
             return Ok(());
         }
         self.run(Task::of(change), deadline).await
     }
 
-    async fn is_made_with_others(&self, change: &ExternalChange, deadline: Instant) -> bool {
+    async fn try_batch(&self, change: &ExternalChange, deadline: Instant) -> bool {
         let (done, mut made) = oneshot::channel();
         let (revokes, statements) = (change.revokes.clone(), change.statements.clone());
-        self.together.waiting.lock().push(Waiting { revokes, statements, deadline, done });
+        self.batcher.waiting.lock().push(Waiting { revokes, statements, deadline, done });
         let _turn = tokio::select! {
             biased;
             made = &mut made => return made.unwrap_or(false),
-            turn = self.together.turn.lock() => turn,
+            turn = self.batcher.turn.lock() => turn,
         };
-        // Those that come together go together, also if nothing is under way.
+        // Lets changes that were started together join this batch, even if no other is running.
         yield_now().await;
         loop {
             match made.try_recv() {
                 Ok(made) => return made,
                 // The one that had it has run out of time.
                 Err(TryRecvError::Closed) => return false,
-                Err(TryRecvError::Empty) => self.make_some().await,
+                Err(TryRecvError::Empty) => self.run_batch().await,
             }
         }
     }
 
     /// Makes those that have waited longest.
-    async fn make_some(&self) {
+    async fn run_batch(&self) {
         let changes: Vec<_> = {
-            let mut waiting = self.together.waiting.lock();
+            let mut waiting = self.batcher.waiting.lock();
             // Nobody waits any more for those that ran out of time.
             waiting.retain(|waiting| !waiting.done.is_closed());
             // Users are dropped by the statements of their roles, or else all by the driver's.
             let kind = waiting.first().map(|first| first.statements.is_empty());
-            waiting.extract_if(.., |one| Some(one.statements.is_empty()) == kind).take(TOGETHER_MAX).collect()
+            waiting.extract_if(.., |one| Some(one.statements.is_empty()) == kind).take(BATCH_MAX).collect()
         };
         // None of them may take effect after its time.
         let last = Instant::now() + TRANSACTION_MAX;

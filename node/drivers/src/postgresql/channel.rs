@@ -37,7 +37,7 @@ impl Channels {
         Self(Arc::new(config))
     }
 
-    /// For a server with this name.
+    /// A handshake with the server `host`.
     ///
     /// # Errors
     /// No certificate can have such a name.

@@ -100,7 +100,7 @@ $conclave$";
 /// A role that the server has.
 struct Role {
     id: String,
-    /// In quotes.
+    /// Quoted as an identifier.
     name: String,
     has_login: bool,
     /// Its `VALID UNTIL` has passed.
@@ -123,7 +123,7 @@ impl PostgreSql {
         let roles = self.roles(users).await?;
         let logins = roles.iter().filter(|role| role.has_login);
         let logins: String = logins.map(|role| format!("ALTER ROLE {} NOLOGIN;", role.name)).collect();
-        // What is refused here shows in the end.
+        // A refusal here shows in the final check.
         let _locked = self.execute_own(&logins, deadline).await?;
         let mut has_sessions = self.end_sessions(&roles, deadline).await?;
         let mut made = Ok(());
@@ -160,7 +160,7 @@ impl PostgreSql {
         }
     }
 
-    /// Those of these users that there are. A name that stood without quotes in its statement is in lower case.
+    /// The roles of those users that exist. A name that was not quoted in its statement is in lower case.
     async fn roles(&self, users: &[RevokedUser]) -> Result<Vec<Role>, ChangeError> {
         let literal = |name: &str| format!("E'{}'", name.replace('\\', r"\\").replace('\'', "''"));
         let names =

@@ -7,13 +7,13 @@ use conclave_core::external_change::{ExternalSystem, TlsSettings};
 use tokio_postgres::Config;
 use tokio_postgres::config::{SslMode, SslNegotiation};
 
-use super::told;
+use super::describe;
 use crate::tls_files;
 use crate::trust::Check;
 
-/// Tells the server's operators who it is.
+/// The `application_name` that the server's operators see.
 const APPLICATION: &str = "conclave";
-/// They tune what other drivers do, and this one does not.
+/// Parameters that tune features which this driver does not have.
 const IGNORED: [&str; 16] = [
     "default_query_exec_mode",
     "statement_cache_capacity",
@@ -32,7 +32,7 @@ const IGNORED: [&str; 16] = [
     "krbsrvname",
     "krbspn",
 ];
-/// They would have more of the node's files read, or have keys stand in the URL.
+/// Parameters that would read more of the node's files, or put keys into the URL.
 const REFUSED: [&str; 6] = ["passfile", "service", "servicefile", "sslcrl", "sslpassword", "sslinline"];
 const IS_READ_ONLY: &str = "SHOW transaction_read_only";
 const IS_STANDBY: &str = "SELECT pg_catalog.pg_is_in_recovery()";
@@ -50,7 +50,7 @@ pub struct Settings {
 pub struct Target {
     pub question: &'static str,
     pub answer: &'static str,
-    /// What is said of one that answers otherwise.
+    /// The error for a server that answers otherwise.
     pub complaint: &'static str,
 }
 
@@ -81,7 +81,7 @@ impl Settings {
             }
         }
         let mut config: Config =
-            url.with(&known).parse().map_err(|error| format!("connection_url: {}", told(&error)))?;
+            url.with(&known).parse().map_err(|error| format!("connection_url: {}", describe(&error)))?;
         if !options.is_empty() {
             config.options(options.join(" "));
         }
@@ -105,7 +105,7 @@ impl Settings {
     }
 }
 
-/// As one word of `options`.
+/// Escapes `text` as one word of `options`.
 fn escaped(text: &str) -> String {
     let escape = |character: char| (character == '\\' || character.is_ascii_whitespace()).then_some('\\');
     text.chars().flat_map(|character| escape(character).into_iter().chain([character])).collect()
@@ -146,8 +146,8 @@ fn target(wanted: &str) -> Result<Option<Target>, String> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::super::tests::change;
     use super::*;
+    use crate::pool::tests::change;
 
     fn of(url: &str) -> Result<Settings, String> {
         Settings::of(&change(url.to_owned()).system)

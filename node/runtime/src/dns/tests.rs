@@ -100,17 +100,17 @@ async fn an_address_that_refuses_or_is_somebody_else_costs_nothing() {
     let port = server(5, 0).await;
     server(6, port).await;
     let names = Names::new(|_| Ok(vec![ip(7), ip(5), ip(6)]));
-    let greet = |stream| async {
+    let handshake = |stream| async {
         match greeting(stream).await? {
             5 => Err(io::Error::other("another certificate")),
             other => Ok(other),
         }
     };
     let began = Instant::now();
-    assert_eq!(names.connect(&format!("a:{port}"), LIMIT, greet).await.unwrap(), 6);
+    assert_eq!(names.connect(&format!("a:{port}"), LIMIT, handshake).await.unwrap(), 6);
     assert!(began.elapsed() < ATTEMPT_DELAY, "{:?}", began.elapsed());
     let nobody = Names::new(|_| Ok(vec![ip(5)]));
-    let error = nobody.connect(&format!("a:{port}"), LIMIT, greet).await.unwrap_err();
+    let error = nobody.connect(&format!("a:{port}"), LIMIT, handshake).await.unwrap_err();
     assert_eq!(error.to_string(), "another certificate");
 }
 
@@ -130,8 +130,8 @@ async fn a_server_that_moved_is_found_however_slow_the_name_server_is() {
 #[test]
 fn families_take_turns() {
     let [a, b, c]: [IpAddr; 3] = ["::1", "::2", "::3"].map(|text| text.parse().unwrap());
-    assert_eq!(by_turns(&[a, b, c, ip(1), ip(2)]), [a, ip(1), b, ip(2), c]);
-    assert_eq!(by_turns(&[ip(1), a, b]), [ip(1), a, b]);
+    assert_eq!(interleave_families(&[a, b, c, ip(1), ip(2)]), [a, ip(1), b, ip(2), c]);
+    assert_eq!(interleave_families(&[ip(1), a, b]), [ip(1), a, b]);
 }
 
 #[test]
@@ -146,7 +146,7 @@ fn an_address_of_version_6_stands_in_brackets() {
 /// Attempts that are numbered from 1; the one of that number is answered when the third begins.
 async fn answered(number: u32) -> u32 {
     let (third, mut attempts) = (Arc::new(Notify::new()), 0);
-    let connected = again_while_silent(|| {
+    let connected = retry_while_silent(|| {
         attempts += 1;
         let (own, third) = (attempts, Arc::clone(&third));
         if own == 3 {
@@ -176,7 +176,7 @@ async fn a_slow_network_answers_the_first_attempt() {
 #[tokio::test]
 async fn a_refusal_is_not_asked_for_twice() {
     let mut attempts = 0;
-    let refused = again_while_silent(|| {
+    let refused = retry_while_silent(|| {
         attempts += 1;
         ready(Err::<(), _>(io::Error::from(io::ErrorKind::ConnectionRefused)))
     });

@@ -12,18 +12,18 @@ const FACILITIES: [&str; 24] = [
 
 /// The device's facility and tag, as syslog names a sender.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Sender {
+pub struct SyslogSender {
     facility: u8,
     pub tag: String,
 }
 
-impl Default for Sender {
+impl Default for SyslogSender {
     fn default() -> Self {
         Self { facility: 4, tag: "conclave".to_owned() }
     }
 }
 
-impl Sender {
+impl SyslogSender {
     /// # Errors
     /// An error message with the valid facilities, or with the format of a tag.
     pub fn new(facility: Option<&str>, tag: Option<String>) -> Result<Self, String> {
@@ -61,15 +61,15 @@ mod tests {
 
     #[test]
     fn a_sender_has_a_facility_and_a_tag_that_daemons_know() {
-        let sender = Sender::new(Some("LOCAL7"), Some("vault".to_owned())).unwrap();
+        let sender = SyslogSender::new(Some("LOCAL7"), Some("vault".to_owned())).unwrap();
         assert_eq!((sender.priority(), sender.tag.as_str()), (23 * 8 + 6, "vault"));
-        assert_eq!(Sender::new(Some("auth"), None).unwrap(), Sender::default());
+        assert_eq!(SyslogSender::new(Some("auth"), None).unwrap(), SyslogSender::default());
         for facility in ["", "local8", "12"] {
-            let message = Sender::new(Some(facility), None).unwrap_err();
+            let message = SyslogSender::new(Some(facility), None).unwrap_err();
             assert!(message.contains("authpriv, ftp, local0"), "{message}");
         }
         for tag in ["", "a b", "a:", "a[1]", "a\n", "é", &"x".repeat(TAG_BYTES_MAX + 1)] {
-            assert!(Sender::new(None, Some(tag.to_owned())).is_err(), "{tag:?}");
+            assert!(SyslogSender::new(None, Some(tag.to_owned())).is_err(), "{tag:?}");
         }
     }
 }

@@ -48,7 +48,7 @@ static PAGE: LazyLock<Page> = LazyLock::new(|| {
 });
 
 /// Whether a request is for the page.
-pub fn is_asked(method: &Method, path: &str) -> bool {
+pub fn is_requested(method: &Method, path: &str) -> bool {
     let name = path.strip_prefix(BEFORE_NAME).and_then(|rest| rest.strip_suffix(BEHIND_NAME));
     name.is_some_and(|name| !name.is_empty() && !name.contains('/'))
         && matches!(*method, Method::GET | Method::POST)
@@ -126,7 +126,7 @@ mod tests {
             text.contains(&format!("<script>{SCRIPT}</script>"))
                 && text.contains(&format!("<style>{STYLE}</style>"))
         );
-        assert!(is_asked(&Method::GET, PATH) && is_asked(&Method::POST, PATH));
+        assert!(is_requested(&Method::GET, PATH) && is_requested(&Method::POST, PATH));
         for (method, path) in [
             (Method::DELETE, PATH),
             (Method::GET, "/ui/vault/identity/oidc/provider//authorize"),
@@ -134,7 +134,7 @@ mod tests {
             (Method::GET, "/ui/"),
             (Method::GET, "/v1/sys/health"),
         ] {
-            assert!(!is_asked(&method, path), "{method} {path}");
+            assert!(!is_requested(&method, path), "{method} {path}");
         }
     }
 

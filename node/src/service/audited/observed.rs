@@ -4,7 +4,7 @@ use conclave_core::auth::token::{self, TOKEN_BYTES_MAX};
 use conclave_core::plan::Operation;
 
 use super::Trace;
-use crate::audit::{Deed, Observed, Sender};
+use crate::audit::{Observed, RequestKind, Sender};
 use crate::node::Node;
 use crate::service::answer::Answer;
 use crate::service::call::Call;
@@ -18,14 +18,14 @@ pub(super) fn count(node: &Node, call: &Call, trace: &Trace, answer: &Answer) {
     let (status, is_login) = (answer.status, trace.is_login());
     let seen = trace.seen.lock();
     let Some(context) = seen.as_ref() else { return };
-    let deed = match (status, call.operation) {
+    let request_kind = match (status, call.operation) {
         // A failed login is a bad request, as in Vault.
-        (403, _) | (400, _) if status == 403 || is_login => Deed::Refused,
+        (403, _) | (400, _) if status == 403 || is_login => RequestKind::Refused,
         (200..300, Operation::Read) if !WITHOUT_SECRETS.iter().any(|area| call.path.starts_with(area)) => {
-            Deed::Read { is_stale: answer.stale_for.is_some() }
+            RequestKind::Read { is_stale: answer.stale_for.is_some() }
         }
-        (200..300, _) if call.changes() && call.path.starts_with(AUDIT_DEVICES) => Deed::AuditChanged,
-        _ => Deed::Other,
+        (200..300, _) if call.changes() && call.path.starts_with(AUDIT_DEVICES) => RequestKind::AuditChanged,
+        _ => RequestKind::Other,
     };
     let sender = match &context.caller {
         Some(known) => Sender::Known {
@@ -33,14 +33,14 @@ pub(super) fn count(node: &Node, call: &Call, trace: &Trace, answer: &Answer) {
             resolved: known.resolved.as_ref(),
             expires_at_ms: known.expires_at_ms,
         },
-        None if deed == Deed::Refused => {
+        None if request_kind == RequestKind::Refused => {
             Sender::Unknown { accessor: accessor(node, call).unwrap_or_default() }
         }
         None => return,
     };
     let from = call.client.map(|client| client.ip());
     let (path, request_id) = (call.path.as_str(), call.request_id.as_str());
-    node.activities.count(&Observed { sender, from, path, request_id, deed });
+    node.activities.count(&Observed { sender, from, path, request_id, request_kind });
 }
 
 /// The accessor that the token would have if it were valid: by that it is found among those that were.

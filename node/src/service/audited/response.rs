@@ -18,13 +18,14 @@ impl<'a> Response<'a> {
     pub(super) fn of(answer: &'a Answer) -> Self {
         let body: &[u8] = match &answer.body {
             Body::Whole(bytes) => bytes,
-            // A backup is as large as the state, and sealed. Events tell of changes that have records of their own.
+            // A backup is as large as the state, and sealed. The changes behind events have records of their
+            // own.
             Body::Stream(_) | Body::Events(_) => &[],
         };
         let refusal = refusal(answer.status, body);
         let contents = match &answer.data_at {
             _ if refusal.is_some() => Contents::default(),
-            Some(place) => Contents { data: body.get(place.clone()), ..Contents::default() },
+            Some(range) => Contents { data: body.get(range.clone()), ..Contents::default() },
             None => Contents::of(body),
         };
         Self { answer, contents, refusal, made_ns: wall_clock_ns() }
@@ -76,7 +77,7 @@ struct Contents<'a> {
     /// The token that it hands out.
     auth: Option<&'a [u8]>,
     lease_id: Option<&'a [u8]>,
-    /// The token that it lies under.
+    /// The wrapping token.
     wrap_info: Option<&'a [u8]>,
     warnings: Vec<String>,
 }

@@ -13,7 +13,7 @@ use crate::failure::Failure;
 impl Decision<'_> {
     /// A login, which is its own proof of identity; `None`: it is none.
     pub(super) fn login(&self, ctx: &mut Context<'_>) -> Result<Option<Decided>, Failure> {
-        let table = mounts(ctx.view, self.unsealed, self.learned)?;
+        let table = mounts(ctx.view, self.unsealed, self.loaded_mounts)?;
         let Some((mount, rest)) = table.resolve(&self.call.path) else { return Ok(None) };
         let Some(method) = Method::of(mount).filter(|method| method.is_login(rest)) else { return Ok(None) };
         self.trace_open(&table);
@@ -46,7 +46,7 @@ impl Decision<'_> {
 
     /// The rest of a login that waits for another factor.
     pub(super) fn validate(&self, ctx: &mut Context<'_>) -> Result<Decided, Failure> {
-        let table = mounts(ctx.view, self.unsealed, self.learned)?;
+        let table = mounts(ctx.view, self.unsealed, self.loaded_mounts)?;
         self.trace_open(&table);
         let body = self.call.json()?;
         let from = self.call.client.map(|client| client.ip());

@@ -1,4 +1,4 @@
-//! What watchers are told, and what they may see, as this node's state stands.
+//! Turns changes into events, and checks who may see them, on this node's current state.
 
 use conclave_core::crypto::{Kind, plain_key};
 use conclave_core::engine::{self, mount::MountTable};
@@ -7,40 +7,40 @@ use conclave_core::plan::Operation;
 use conclave_core::view::View;
 use conclave_storage::Change;
 
-use super::{Learned, identify_token, mounts, with_fresh_keys};
-use crate::backup::slot::Mark;
+use super::{LoadedMounts, identify_token, mounts, with_fresh_keys};
+use crate::backup::slot::RestoreMarker;
 use crate::cluster::Cluster;
-use crate::cluster::watchers::Happened;
+use crate::cluster::watchers::Notification;
 use crate::failure::Failure;
 use crate::seal::Unsealed;
 use crate::service::access::permit_read;
 use crate::service::sys::subscribe::{Subscriber, event_id};
 
-/// What a change means for watchers; `None`: nothing.
+/// Decrypts a change into its notification; `None` if it concerns no watcher.
 ///
 /// # Errors
 /// The node is sealed, or the change cannot be read.
-pub fn happened(cluster: &Cluster, change: &Change) -> Result<Option<Happened>, Failure> {
+pub fn notification(cluster: &Cluster, change: &Change) -> Result<Option<Notification>, Failure> {
     if change.key.first() == Some(&(Kind::RestoreMarker as u8)) {
-        return Ok((change.key == plain_key(Kind::RestoreMarker)).then_some(Happened::All));
+        return Ok((change.key == plain_key(Kind::RestoreMarker)).then_some(Notification::All));
     }
     with_mounts(cluster, |view, unsealed, table| {
-        let Some(key) = Mark::load(view)?.slot.key_at(&change.key) else { return Ok(None) };
+        let Some(key) = RestoreMarker::load(view)?.slot.key_at(&change.key) else { return Ok(None) };
         let sealed = SealedChange {
             key: &key,
             before: change.before.as_deref(),
             after: change.after.as_deref(),
             time_ms: change.time_ms,
         };
-        let told = (&*cluster.name(), &*event_id(change.at));
-        Ok(Event::of(&unsealed.barrier, table, &sealed, told)?.map(Happened::Event))
+        let origin = (&*cluster.name(), &*event_id(change.at));
+        Ok(Event::of(&unsealed.barrier, table, &sealed, origin)?.map(Notification::Event))
     })
 }
 
 /// Whether the subscriber may see this event.
 ///
 /// # Errors
-/// It may not watch at all any more; the node is sealed, or its state cannot be read.
+/// The subscriber has lost the right to watch, the node is sealed, or its state cannot be read.
 pub fn may_see(cluster: &Cluster, subscriber: &Subscriber, event: Option<&Event>) -> Result<bool, Failure> {
     with_fresh_keys(cluster, |unsealed| {
         cluster.optimistic_now(|view, now_ms| {
@@ -69,13 +69,13 @@ fn with_mounts<T>(
     read: impl Fn(&dyn View, &Unsealed, &MountTable) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
     with_fresh_keys(cluster, |unsealed| {
-        let learned = Learned::default();
+        let loaded_mounts = LoadedMounts::default();
         let seen = cluster.optimistic_now(|view, _| {
-            learned.take();
-            let table = mounts(view, unsealed, &learned)?;
+            loaded_mounts.take();
+            let table = mounts(view, unsealed, &loaded_mounts)?;
             read(view, unsealed, &table)
         });
-        if let Some(table) = learned.take() {
+        if let Some(table) = loaded_mounts.take() {
             unsealed.caches.mounts.store(Some(table));
         }
         seen

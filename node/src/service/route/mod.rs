@@ -240,7 +240,7 @@ fn is_below_auth_mount(path: &str) -> bool {
 impl Route {
     /// Whether a write depends on all records below a path. A transaction cannot require that no further
     /// record was added there, so the state on which it is planned is confirmed with a read index first.
-    pub fn decides_by_a_range(&self) -> bool {
+    pub fn depends_on_key_range(&self) -> bool {
         matches!(self.action, Action::Lease(LeaseRequest::RevokePrefix | LeaseRequest::RevokeForce))
     }
 
@@ -251,7 +251,7 @@ impl Route {
 
     /// Whether it lists the members, which operators need when most nodes are lost. A disconnected node
     /// answers it from its own state, marked as stale, even to clients that have not asked for stale reads.
-    pub fn tells_of_members(&self) -> bool {
+    pub fn lists_members(&self) -> bool {
         matches!(self.action, Action::Members | Action::HaStatus | Action::RaftConfiguration)
     }
 

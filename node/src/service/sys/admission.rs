@@ -29,9 +29,9 @@ use crate::identity::public_key_of_request;
 use crate::seal::Unsealed;
 use crate::service::answer::Answer;
 use crate::service::call::Call;
-use crate::service::write::Attempt;
+use crate::service::write::AttemptError;
 
-/// Largest request to join, in bytes: strangers send it.
+/// Largest request to join, in bytes. Its sender is not authenticated yet.
 const REQUEST_BYTES_MAX: usize = 64 * 1024;
 /// Most names of one certificate.
 pub(super) const NAMES_MAX: usize = 16;
@@ -88,7 +88,7 @@ impl JoinRequest {
         Sha256::digest(text).into()
     }
 
-    /// The same for the same node only: for the one that has its key, under its name.
+    /// Identifies the joining node, by its public key and its name.
     ///
     /// # Errors
     /// [`Failure`]: its certificate request cannot be read.
@@ -113,12 +113,12 @@ pub(super) fn address_is_bounded(addr: &str) -> bool {
 }
 
 /// Admits a node that holds a join token: uses the token up, gives it an id and a certificate, and adds it as learner.
-pub async fn admit(cluster: &Arc<Cluster>, data_dir: &Path, call: &Call) -> Result<Answer, Attempt> {
+pub async fn admit(cluster: &Arc<Cluster>, data_dir: &Path, call: &Call) -> Result<Answer, AttemptError> {
     let request = JoinRequest::parse(&call.body)?;
     let token = Shown::parse(&request.token).map_err(|_| Failure::Denied)?;
     check_release(data_dir, &request)?;
     let holder = request.holder()?;
-    let unsealed = cluster.seal.unsealed().ok_or(Attempt::NotLeader)?;
+    let unsealed = cluster.seal.unsealed().ok_or(AttemptError::NotLeader)?;
     forget_excluded(cluster, &unsealed, data_dir).await?;
     let replaced = lost_member(cluster, &unsealed, &token, &request).await?;
     let response = commit(cluster, || plan_admission(cluster, &unsealed, &token, holder, &request)).await?;
@@ -143,7 +143,11 @@ pub async fn admit(cluster: &Arc<Cluster>, data_dir: &Path, call: &Call) -> Resu
 
 /// Frees the names of the members that a recovery has left out. It could not: the register is encrypted. The recovered node is the
 /// only member afterwards, so the next admission is its own.
-async fn forget_excluded(cluster: &Cluster, unsealed: &Unsealed, data_dir: &Path) -> Result<(), Attempt> {
+async fn forget_excluded(
+    cluster: &Cluster,
+    unsealed: &Unsealed,
+    data_dir: &Path,
+) -> Result<(), AttemptError> {
     let mut excluded = crate::recover::excluded_ids(data_dir);
     // A recovery is noted before it is done, and may have failed.
     excluded.retain(|node_id| cluster.node(*node_id).is_none());
@@ -183,7 +187,7 @@ async fn lost_member(
     unsealed: &Unsealed,
     token: &Shown,
     request: &JoinRequest,
-) -> Result<Option<u64>, Attempt> {
+) -> Result<Option<u64>, AttemptError> {
     let replaces = |ctx: &mut Context<'_>| {
         let registry = Registry::load(ctx)?.0;
         Ok::<_, Error>(registry.replaced_by(&token.id()) == Some(request.name.as_str()))
@@ -203,8 +207,8 @@ async fn lost_member(
 }
 
 /// Takes back the admission of `name`, so that neither its join token nor a loss of its data can bring it in again.
-pub async fn revoke(cluster: &Arc<Cluster>, name: &str) -> Result<(), Attempt> {
-    let unsealed = cluster.seal.unsealed().ok_or(Attempt::NotLeader)?;
+pub async fn revoke(cluster: &Arc<Cluster>, name: &str) -> Result<(), AttemptError> {
+    let unsealed = cluster.seal.unsealed().ok_or(AttemptError::NotLeader)?;
     commit(cluster, || {
         cluster.plan(&unsealed, |ctx| {
             let (mut registry, mut txn) = Registry::load(ctx)?;
@@ -218,12 +222,11 @@ pub async fn revoke(cluster: &Arc<Cluster>, name: &str) -> Result<(), Attempt> {
     .await
 }
 
-/// Commits the transaction that `plan` makes, anew as long as other admissions come in between; an empty transaction
-/// is done already.
+/// Commits the transaction that `plan` makes, and plans again after a conflict. An empty one needs no commit.
 pub async fn commit<T>(
     cluster: &Cluster,
     plan: impl Fn() -> Result<(Txn, T), Failure>,
-) -> Result<T, Attempt> {
+) -> Result<T, AttemptError> {
     for _ in 0..PLANS_MAX {
         let (txn, result) = plan()?;
         if txn.is_empty() {

@@ -17,7 +17,7 @@ use crate::cluster::Cluster;
 use crate::failure::Failure;
 use crate::service::answer::Answer;
 use crate::service::call::Call;
-use crate::service::write::overtaken;
+use crate::service::write::too_many_conflicts;
 use crate::service::{Service, plan};
 
 /// Maximum number of plans for one change, when concurrent changes conflict with it.
@@ -84,11 +84,11 @@ async fn change(
     for _ in 0..PLANS_MAX {
         let unsealed = cluster.seal.unsealed().ok_or(Failure::Sealed)?;
         let Some(txn) = cluster.plan(&unsealed, &plan)? else { return Ok(false) };
-        if let Outcome::Applied { .. } = cluster.propose_patiently(txn).await? {
+        if let Outcome::Applied { .. } = cluster.propose_with_retries(txn).await? {
             return Ok(true);
         }
     }
-    Err(overtaken())
+    Err(too_many_conflicts())
 }
 
 async fn adopt(service: &Service, cluster: &Cluster) -> Result<(), Failure> {

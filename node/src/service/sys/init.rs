@@ -52,7 +52,7 @@ pub async fn init(service: &Service, call: &Call) -> Result<Answer, Failure> {
             choice.as_bool().ok_or_else(|| Failure::invalid("'peer_unseal' must be true or false"))?
         }
     };
-    let mut founding = node.found().await;
+    let mut bootstrap = node.lock_bootstrap().await;
     if node.cluster().is_some_and(|cluster| cluster.is_initialized()) {
         return Err(Failure::AlreadyInitialized);
     }
@@ -66,7 +66,7 @@ pub async fn init(service: &Service, call: &Call) -> Result<Answer, Failure> {
     let cluster_id = node.tls.identity().peer().map_or_else(ClusterId::random, |peer| peer.cluster_id);
     let ca = become_first_member(node, cluster_id)?;
     hit(Point::InitIdentity);
-    let cluster = node.start_cluster(&mut founding).await.map_err(Failure::internal)?;
+    let cluster = node.start_cluster(&mut bootstrap).await.map_err(Failure::internal)?;
     hit(Point::InitRaft);
     let address = Address {
         name: node.config.node_name.clone(),
@@ -82,7 +82,7 @@ pub async fn init(service: &Service, call: &Call) -> Result<Answer, Failure> {
     let (root_token, txn) = first_records(node, &cluster, &keys, &ca)?;
     let answer = run_blocking(|| answer(&keys, &root_token, &recipients, parameters.static_key.is_some()))?;
     hit(Point::InitRecords);
-    match cluster.propose_patiently(txn).await {
+    match cluster.propose_with_retries(txn).await {
         Ok(Outcome::Applied { .. }) => {}
         Ok(Outcome::Conflict { .. }) => return Err(Failure::AlreadyInitialized),
         Err(error) => {
@@ -104,7 +104,8 @@ pub struct Recipients {
 }
 
 impl Recipients {
-    /// By the body of `init`. No list of keys is ignored: its shares would leave in clear.
+    /// Reads them from the body of `init`. A list of keys that does not apply is refused, not ignored: the
+    /// shares would be returned in clear.
     pub fn of(body: &Map<String, Value>, parameters: &Parameters, now_ms: u64) -> Result<Self, Failure> {
         let field = match (pgp::is_given(body, "recovery_pgp_keys"), parameters.static_key.is_some()) {
             // Like `secret_shares`, it stands for the recovery keys of a cluster that unseals itself.

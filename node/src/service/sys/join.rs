@@ -16,7 +16,7 @@ use super::admission::{JoinRequest, JoinResponse};
 use crate::cluster::Cluster;
 use crate::failure::Failure;
 use crate::identity::{CaFingerprint, Identity, PeerIdentity, certificate_der};
-use crate::member_api::{self, AskError};
+use crate::member_api::{self, MemberApiError};
 use crate::node::{Node, certificate_names};
 use crate::service::Service;
 use crate::service::answer::Answer;
@@ -37,7 +37,7 @@ pub async fn join(service: &Service, call: &Call) -> Result<Answer, Failure> {
     if let Some(cluster) = node.cluster()
         && is_member_of_its_cluster(node, &cluster, token.as_ref()).await?
     {
-        // A member that is told to join again has joined: clients repeat this call.
+        // Clients repeat this call, so it succeeds for a node that has already joined.
         return Ok(Answer::bare(200, &json!({ "joined": true })));
     }
     let addr = text("leader_api_addr").ok_or_else(|| {
@@ -46,14 +46,14 @@ pub async fn join(service: &Service, call: &Call) -> Result<Answer, Failure> {
     let token = token.ok_or_else(|| {
         Failure::invalid("'token' must be a join token, from 'conclave join-token' on a member")
     })?;
-    // Of its own: a caller that goes away half-way must not leave the node between two clusters.
+    // In a task of its own, so that a caller that disconnects does not leave the node between two clusters.
     let (node, addr) = (Arc::clone(node), addr.to_owned());
     let joining = tokio::spawn(async move { join_at(&node, &addr, &token).await });
     joining.await.map_err(Failure::internal)??;
     Ok(Answer::bare(200, &json!({ "joined": true })))
 }
 
-/// Whether this member still is one, of the cluster that it is told to join. If not, it can join that anew.
+/// Whether this node is still a member of the cluster that the token names. A removed node may join it again.
 async fn is_member_of_its_cluster(
     node: &Node,
     cluster: &Cluster,
@@ -89,7 +89,7 @@ fn check_cluster(node: &Node, token: &JoinToken) -> Result<(), Failure> {
 
 /// Joins through the member at `addr`. Does nothing when the node is a member already.
 pub async fn join_at(node: &Arc<Node>, addr: &str, token: &JoinToken) -> Result<(), Failure> {
-    let mut founding = node.found().await;
+    let mut bootstrap = node.lock_bootstrap().await;
     if node.cluster().is_some_and(|cluster| !cluster.fence.is_fenced()) {
         return Ok(());
     }
@@ -122,14 +122,14 @@ pub async fn join_at(node: &Arc<Node>, addr: &str, token: &JoinToken) -> Result<
     let peer = PeerIdentity { cluster_id, node_id: response.node_id };
     let identity = Identity::member(&node.config.node_name, peer, key, response.certificate, response.ca)
         .map_err(Failure::internal)?;
-    let cluster = node.join_as(&mut founding, identity).await.map_err(Failure::internal)?;
+    let cluster = node.join_as(&mut bootstrap, identity).await.map_err(Failure::internal)?;
     tracing::info!(node_id = response.node_id, "joined the cluster as a learner");
-    drop(founding);
-    hear_leader(node, &cluster).await
+    drop(bootstrap);
+    wait_for_leader(node, &cluster).await
 }
 
 /// Waits until the leader has reached this node: before that it has nothing of the cluster but a name.
-async fn hear_leader(node: &Node, cluster: &Cluster) -> Result<(), Failure> {
+async fn wait_for_leader(node: &Node, cluster: &Cluster) -> Result<(), Failure> {
     let deadline = Instant::now() + CONTACT_TIMEOUT;
     while cluster.leader().is_none() {
         if Instant::now() >= deadline {
@@ -157,7 +157,7 @@ async fn ask(
         Failure::invalid(format!("the request to the member at leader_api_addr failed: {error}"))
     };
     let mut answer = answer.map_err(|error| match error {
-        AskError::Refused { .. } => Failure::invalid(format!(
+        MemberApiError::Refused { .. } => Failure::invalid(format!(
             "the member refused this node {error}. A join token admits one node, and expires soon"
         )),
         error => unreachable(&error),

@@ -21,13 +21,13 @@ use super::registry::Registry;
 use crate::cluster::Cluster;
 use crate::cluster::contacts::Contact;
 use crate::failure::Failure;
-use crate::health::Trouble;
+use crate::health::Problem;
 use crate::identity::ClusterCa;
 use crate::raft::{Member, MembershipError, Role};
 use crate::service::Service;
 use crate::service::answer::Answer;
 use crate::service::call::Call;
-use crate::service::write::Attempt;
+use crate::service::write::AttemptError;
 use crate::version::VERSION;
 
 /// How long a member may take to answer when all are asked how they are.
@@ -95,7 +95,7 @@ pub fn plan_join_token(
 }
 
 /// Removes a member for good: it is refused by the others from then on, and answers no requests.
-pub async fn remove_peer(cluster: &Arc<Cluster>, call: &Call) -> Result<Answer, Attempt> {
+pub async fn remove_peer(cluster: &Arc<Cluster>, call: &Call) -> Result<Answer, AttemptError> {
     let name = call.json()?.get("server_id").and_then(Value::as_str).filter(|name| !name.is_empty());
     let name = name.ok_or_else(|| Failure::invalid("no server id provided"))?;
     let _no_admission_meanwhile = cluster.admitting.lock().await;
@@ -106,9 +106,10 @@ pub async fn remove_peer(cluster: &Arc<Cluster>, call: &Call) -> Result<Answer, 
     // The leader hands over first, and the next leader removes it: no write waits for an election.
     cluster.membership.remove(node_id).await.map_err(change_failed)?;
     tracing::info!(node_id, "removed a node");
-    // It would notice by itself within a second, and answer stale reads until then. One that cannot be reached does.
-    let told = cluster.peers.check_membership(node_id, &member.node, Instant::now() + FENCE_TIMEOUT).await;
-    if let Err(error) = told {
+    // Otherwise the node would serve stale reads until it notices by itself, within a second.
+    let notified =
+        cluster.peers.check_membership(node_id, &member.node, Instant::now() + FENCE_TIMEOUT).await;
+    if let Err(error) = notified {
         tracing::info!(node_id, %error, "the removed node could not be notified");
     }
     Ok(Answer::no_content())
@@ -118,7 +119,7 @@ pub async fn remove_peer(cluster: &Arc<Cluster>, call: &Call) -> Result<Answer, 
 pub async fn leave(service: &Arc<Service>, call: &Call) -> Result<Answer, Failure> {
     let node = service.node();
     let cluster = service.cluster()?;
-    // By the name that the membership has: the settings may say another by now.
+    // Use the name in the membership: the configured one may have changed since.
     let own = cluster.node(cluster.node_id).ok_or(Failure::Fenced)?;
     let mut request = Call {
         operation: conclave_core::plan::Operation::Write,
@@ -148,7 +149,7 @@ pub async fn leave(service: &Arc<Service>, call: &Call) -> Result<Answer, Failur
             "another node has this node's name: remove one of them manually".to_owned(),
         ));
     }
-    // At once: this node need not hear from others of its own request.
+    // Fence at once, without waiting for the other members' refusals.
     cluster.fence.fence();
     crate::node::forget_cluster(node).map_err(Failure::internal)?;
     tracing::warn!("left the cluster: this node no longer serves requests");
@@ -168,7 +169,7 @@ pub fn address(service: &Service) -> Result<Answer, Failure> {
 }
 
 /// Hands leadership to another node.
-pub async fn step_down(cluster: &Arc<Cluster>) -> Result<Answer, Attempt> {
+pub async fn step_down(cluster: &Arc<Cluster>) -> Result<Answer, AttemptError> {
     if cluster.members().len() == 1 {
         return Err(
             Failure::invalid("this is the cluster's only node: no other node can become the leader").into()
@@ -178,14 +179,16 @@ pub async fn step_down(cluster: &Arc<Cluster>) -> Result<Answer, Attempt> {
     Ok(Answer::no_content())
 }
 
-pub fn change_failed(error: MembershipError) -> Attempt {
+pub fn change_failed(error: MembershipError) -> AttemptError {
     match error {
-        MembershipError::NotLeader => Attempt::NotLeader,
-        error => Attempt::Failed(Failure::Internal(format!("the membership could not be changed: {error}"))),
+        MembershipError::NotLeader => AttemptError::NotLeader,
+        error => {
+            AttemptError::Failed(Failure::Internal(format!("the membership could not be changed: {error}")))
+        }
     }
 }
 
-/// The members as far as this node can tell: the node that led before it was cut off may lead no more.
+/// The members, with no leader if this node is cut off: the one that it knew may lead no more.
 fn members_now(cluster: &Cluster) -> Vec<Member> {
     let mut members = cluster.members();
     if cluster.is_cut_off() {
@@ -217,7 +220,7 @@ pub fn ha_status(cluster: &Cluster) -> Value {
     let node = |member: Member| {
         let contact = cluster.contacts.of(member.node_id);
         let heard = contact.as_ref().filter(|contact| contact.was_heard);
-        // In the middle of an upgrade not all are of one.
+        // During an upgrade, the members' versions differ.
         let version = heard.map(|contact| contact.version.as_str()).filter(|version| !version.is_empty());
         let version = version.unwrap_or(VERSION);
         json!({
@@ -250,7 +253,7 @@ pub fn members(cluster: &Cluster) -> Value {
         };
         // Whether it is sealed is known from a later moment.
         let reasons = reasons.map(|mut reasons| {
-            reasons.retain(|why| why.code != Trouble::Sealed.code() || sealed == Some(true));
+            reasons.retain(|why| why.code != Problem::Sealed.code() || sealed == Some(true));
             reasons
         });
         let serving = reasons.as_ref().map(|reasons| reasons.is_empty() && sealed == Some(false));

@@ -18,19 +18,19 @@ const PROMETHEUS: &str = "text/plain; version=0.0.4; charset=utf-8";
 /// Answers a request for the metrics that was let in, with its records if it is to leave any.
 pub async fn answer(
     service: &Arc<Service>,
-    found: &Result<&'static Route, Failure>,
+    lookup: &Result<&'static Route, Failure>,
     call: &mut Call,
 ) -> Answer {
     if service.node().config.unauthenticated_metrics_access {
         return all(service, call).unwrap_or_else(|failure| Answer::failure(&failure));
     }
-    call.trace = service.trace(found).await;
-    let answer = service.recorded(found, call).await;
+    call.trace = service.trace(lookup).await;
+    let answer = service.recorded(lookup, call).await;
     if answer.status < 500 {
         return answer;
     }
-    let told = |text: &str| metrics::told_to_all(text);
-    written(service, call, told).unwrap_or_else(|failure| Answer::failure(&failure))
+    let filter = |text: &str| metrics::public_only(text);
+    render_answer(service, call, filter).unwrap_or_else(|failure| Answer::failure(&failure))
 }
 
 /// All metrics, for clients that may read them.
@@ -38,15 +38,15 @@ pub async fn answer(
 /// # Errors
 /// There is no such format.
 pub fn all(service: &Service, call: &Call) -> Result<Answer, Failure> {
-    written(service, call, str::to_owned)
+    render_answer(service, call, str::to_owned)
 }
 
 /// Prometheus text, or a JSON form of the same for clients that ask for none.
-fn written(service: &Service, call: &Call, told: impl Fn(&str) -> String) -> Result<Answer, Failure> {
+fn render_answer(service: &Service, call: &Call, filter: impl Fn(&str) -> String) -> Result<Answer, Failure> {
     let node = service.node();
     gauges::observe(node);
     let text = node.prometheus.as_ref().map(metrics::render);
-    let text = told(&text.unwrap_or_default());
+    let text = filter(&text.unwrap_or_default());
     match call.query.first("format") {
         Some("prometheus") => Ok(Answer { content_type: PROMETHEUS, ..Answer::new(200, text) }),
         None | Some("") => Ok(Answer::bare(200, &as_json(&text))),
@@ -54,7 +54,7 @@ fn written(service: &Service, call: &Call, told: impl Fn(&str) -> String) -> Res
     }
 }
 
-/// Each sample as `{"Name", "Value", "Labels"}`, in the place where Vault has its gauges.
+/// Each sample as `{"Name", "Value", "Labels"}`, under Vault's key for gauges.
 fn as_json(text: &str) -> Value {
     let gauges: Vec<_> = text
         .lines()

@@ -26,7 +26,7 @@ use super::Service;
 use super::answer::Answer;
 use super::call::Call;
 use super::route::{Action, Route};
-use super::write::{Attempt, prove};
+use super::write::{AttemptError, read_barrier};
 use crate::cluster::Cluster;
 use crate::failure::Failure;
 
@@ -36,9 +36,9 @@ pub async fn act(
     cluster: &Arc<Cluster>,
     route: &'static Route,
     call: &Call,
-) -> Result<Answer, Attempt> {
+) -> Result<Answer, AttemptError> {
     let deadline = Instant::now() + service.node().config.request_wait;
-    prove(cluster, deadline).await?;
+    read_barrier(cluster, deadline).await?;
     if !route.open {
         service.admit(cluster, call, deadline).await?;
     }

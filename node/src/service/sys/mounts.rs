@@ -9,7 +9,7 @@ use serde_json::{Map, Value, json};
 use crate::failure::Failure;
 use crate::service::route::AuthMountRequest;
 
-/// For a caller without a token: the mounts that say so themselves, with little about them.
+/// The mounts that are listed for callers without a token, with few details.
 pub fn visible_to_all(table: &MountTable) -> Value {
     let few = |mount: Value| json!({ "description": mount["description"], "options": mount["options"], "type": mount["type"] });
     let mounts: Map<_, _> = mount::list_json(table, mount::Mount::is_listed_for_all)
@@ -23,7 +23,7 @@ pub fn visible_to_all(table: &MountTable) -> Value {
     json!({ "auth": auth_mounts, "secret": mounts })
 }
 
-/// For a caller with a token: the mounts in which there may be something for them.
+/// The mounts in which the caller's policies reach anything.
 pub fn visible(table: &MountTable, acl: &Acl) -> Value {
     let is_seen = |mount: &mount::Mount| mount.is_listed_for_all() || acl.reaches_below(mount.path());
     json!({ "auth": mount::list_auth(table, is_seen), "secret": mount::list_json(table, is_seen) })
@@ -32,11 +32,11 @@ pub fn visible(table: &MountTable, acl: &Acl) -> Value {
 /// The mount that serves `path`, if there may be something for the caller in it; clients ask this before each secret, to
 /// learn the mount's version.
 pub fn serving(table: &MountTable, acl: &Acl, path: &str) -> Result<Reply, Failure> {
-    let told = mount::ui_mount(table, path, |mount| acl.reaches_below(mount.path()));
-    told.ok_or_else(|| Failure::NoMountToSee { path: path.to_owned() })
+    let reply = mount::ui_mount(table, path, |mount| acl.reaches_below(mount.path()));
+    reply.ok_or_else(|| Failure::NoMountToSee { path: path.to_owned() })
 }
 
-/// Requests about auth mounts. These lie in the same table as those of engines, below `auth/`.
+/// Requests about auth mounts, which are in the same table as engines, below `auth/`.
 ///
 /// # Errors
 /// As the table's rules say.

@@ -1,8 +1,8 @@
 //! The API's description, made from the route table and from those of engines and login methods, so that it lists the
 //! existing paths and no others.
 //!
-//! OpenAPI takes two paths for one if only the names of their variable parts differ. So a path that methods have in
-//! common, such as `auth/MOUNT/login`, is one path here, which tells of each.
+//! OpenAPI takes two paths for one if only the names of their variable parts differ. So a path that methods
+//! have in common, such as `auth/MOUNT/login`, is one path here, whose summary covers them all.
 
 use std::sync::LazyLock;
 
@@ -82,9 +82,9 @@ fn describe(paths: &mut Map<String, Value>, path: &str, operations: &[Operation]
             });
         }
         let described = &mut item[method];
-        let told = described["summary"].as_str().unwrap_or_default();
-        if !told.contains(summary) {
-            described["summary"] = format!("{told} {summary}").into();
+        let earlier = described["summary"].as_str().unwrap_or_default();
+        if !earlier.contains(summary) {
+            described["summary"] = format!("{earlier} {summary}").into();
         }
         if let Some(name) = asked_by {
             ask_by_query(described, name);
@@ -147,13 +147,13 @@ mod tests {
             ("/cubbyhole/{path}", "get", "path", false),
         ] {
             let item = &document["paths"][path];
-            let told: Vec<&str> = item["parameters"]
+            let earlier: Vec<&str> = item["parameters"]
                 .as_array()
                 .unwrap()
                 .iter()
-                .map(|told| told["name"].as_str().unwrap())
+                .map(|earlier| earlier["name"].as_str().unwrap())
                 .collect();
-            assert_eq!(told.join(" "), names, "{path}");
+            assert_eq!(earlier.join(" "), names, "{path}");
             assert_eq!(item[method]["security"] == json!([]), is_open, "{method} {path}");
         }
         let login = document["paths"]["/auth/{mount}/login"]["post"]["summary"].as_str().unwrap();
@@ -174,18 +174,26 @@ mod tests {
             let shape: Vec<&str> =
                 path.split('/').map(|part| if is_variable(&part) { "{}" } else { part }).collect();
             assert!(shapes.insert(shape.join("/")), "{path} is another's under other names");
-            let mut told: Vec<&str> = Vec::new();
+            let mut earlier: Vec<&str> = Vec::new();
             for parameter in item["parameters"].as_array().unwrap() {
                 assert_eq!(
                     (&parameter["in"], &parameter["required"]),
                     (&json!("path"), &json!(true)),
                     "{path}"
                 );
-                told.push(parameter["name"].as_str().unwrap());
+                earlier.push(parameter["name"].as_str().unwrap());
             }
             let needed: Vec<String> = path.split('/').filter(is_variable).map(str::to_owned).collect();
-            assert_eq!(told.iter().map(|name| format!("{{{name}}}")).collect::<Vec<_>>(), needed, "{path}");
-            assert_eq!(told.iter().collect::<BTreeSet<_>>().len(), told.len(), "{path} names one part twice");
+            assert_eq!(
+                earlier.iter().map(|name| format!("{{{name}}}")).collect::<Vec<_>>(),
+                needed,
+                "{path}"
+            );
+            assert_eq!(
+                earlier.iter().collect::<BTreeSet<_>>().len(),
+                earlier.len(),
+                "{path} names one part twice"
+            );
             let methods: Vec<_> =
                 item.as_object().unwrap().iter().filter(|(name, _)| *name != "parameters").collect();
             assert!(!methods.is_empty(), "{path}");

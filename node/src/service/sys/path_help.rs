@@ -14,7 +14,6 @@ use serde_json::json;
 use crate::failure::Failure;
 use crate::service::route::routes;
 
-/// One path of the API.
 struct Row {
     template: String,
     operations: &'static [Operation],
@@ -34,18 +33,19 @@ enum Fit {
 /// # Errors
 /// [`Failure::NoRoute`]: there is nothing, or nothing that the caller may know of.
 pub fn answer(table: &MountTable, acl: &Acl, path: &str) -> Result<Reply, Failure> {
-    let told = match table.resolve(path).filter(|(mount, _)| acl.reaches_below(mount.path())) {
+    let description = match table.resolve(path).filter(|(mount, _)| acl.reaches_below(mount.path())) {
         Some((mount, _)) => {
             let (name, rows) = below(mount)?;
-            tell(&rows, path).map(|text| format!("{} is a mount of the type {name}.\n{text}", mount.path()))
+            describe(&rows, path)
+                .map(|text| format!("{} is a mount of the type {name}.\n{text}", mount.path()))
         }
-        None => tell(&fixed(), path),
+        None => describe(&fixed(), path),
     };
-    let text = told.ok_or_else(|| Failure::NoRoute { path: path.to_owned() })?;
+    let text = description.ok_or_else(|| Failure::NoRoute { path: path.to_owned() })?;
     Ok(Reply::json(&json!({ "help": text, "see_also": null })))
 }
 
-fn tell(rows: &[Row], path: &str) -> Option<String> {
+fn describe(rows: &[Row], path: &str) -> Option<String> {
     let fits: Vec<(Fit, &Row)> =
         rows.iter().filter_map(|row| Some((fit(&row.template, path)?, row))).collect();
     let is_exact = fits.iter().any(|(fit, _)| *fit == Fit::Is);
@@ -109,12 +109,12 @@ mod tests {
 
     #[test]
     fn a_path_is_told_of_itself_or_of_what_lies_below() {
-        let told = |path: &str| tell(&fixed(), path);
-        let own = told("auth/token/lookup-self").unwrap();
+        let description = |path: &str| describe(&fixed(), path);
+        let own = description("auth/token/lookup-self").unwrap();
         assert_eq!(own, "\nauth/token/lookup-self\n    read, update\n    Look up the caller's own token.\n");
-        assert!(told("sys/mounts/a/b/tune").unwrap().contains("sys/mounts/{path}/tune"));
-        assert!(told("sys/").unwrap().contains("\nsys/seal-status\n"));
-        assert!(told("cubbyhole/a/b").unwrap().contains("cubbyhole/{path}"));
-        assert_eq!((told("nothing/here"), told("sys/nothing")), (None, None));
+        assert!(description("sys/mounts/a/b/tune").unwrap().contains("sys/mounts/{path}/tune"));
+        assert!(description("sys/").unwrap().contains("\nsys/seal-status\n"));
+        assert!(description("cubbyhole/a/b").unwrap().contains("cubbyhole/{path}"));
+        assert_eq!((description("nothing/here"), description("sys/nothing")), (None, None));
     }
 }

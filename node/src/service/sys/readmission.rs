@@ -20,7 +20,7 @@ use crate::cluster::Cluster;
 use crate::failure::Failure;
 use crate::raft::{MembershipError, Role};
 use crate::seal::Unsealed;
-use crate::service::write::Attempt;
+use crate::service::write::AttemptError;
 
 /// Bytes that name one loss.
 const ATTEMPT_ID_BYTES: usize = 16;
@@ -33,7 +33,7 @@ const ALIVE_MAX: Duration = Duration::from_secs(2);
 ///
 /// # Errors
 /// `PermissionDenied` for a node that was removed; `Unavailable` and `FailedPrecondition` when asking again may help.
-pub async fn take_back(
+pub async fn readmit(
     cluster: &Arc<Cluster>,
     caller: u64,
     request: RejoinRequest,
@@ -117,16 +117,17 @@ fn is_alive(last_contact: Option<Duration>) -> bool {
     last_contact.is_some_and(|ago| ago < ALIVE_MAX)
 }
 
-fn refusal(attempt: Attempt) -> Status {
+fn refusal(attempt: AttemptError) -> Status {
     match attempt {
-        Attempt::NotLeader | Attempt::LeaderOnly | Attempt::Unknown | Attempt::Conflicted => {
-            Status::unavailable("the new ID could not be assigned in time")
-        }
-        Attempt::Failed(Failure::Denied) => Status::permission_denied(
+        AttemptError::NotLeader
+        | AttemptError::LeaderOnly
+        | AttemptError::Unknown
+        | AttemptError::Conflicted => Status::unavailable("the new ID could not be assigned in time"),
+        AttemptError::Failed(Failure::Denied) => Status::permission_denied(
             "it was removed from its cluster: empty its data directory and join it with a new token",
         ),
-        Attempt::Failed(failure @ Failure::Rule(_)) => Status::invalid_argument(failure.to_string()),
-        Attempt::Failed(failure) => Status::unavailable(failure.to_string()),
+        AttemptError::Failed(failure @ Failure::Rule(_)) => Status::invalid_argument(failure.to_string()),
+        AttemptError::Failed(failure) => Status::unavailable(failure.to_string()),
     }
 }
 

@@ -57,7 +57,7 @@ struct Replacement {
 }
 
 impl Registry {
-    /// Of a cluster whose only node is `first_node_id`.
+    /// The registry of a cluster whose only node is `first_node_id`.
     pub fn new(first_node_id: u64) -> Self {
         Self { next_node_id: first_node_id + 1, ..Self::default() }
     }

@@ -7,7 +7,7 @@ use serde_json::{Map, Value, json};
 use crate::cluster::Cluster;
 use crate::config::SealSetting;
 use crate::failure::{Failure, STATUS_REMOVED};
-use crate::health::{self, Trouble};
+use crate::health::{self, Problem};
 use crate::service::Service;
 use crate::service::answer::Answer;
 use crate::service::call::Call;
@@ -21,7 +21,7 @@ fn version() -> String {
     format!("{API_VERSION}+conclave.{}", VERSION.replace('+', "."))
 }
 
-/// Of an unsealed node that cannot serve; Vault's for a standby without an active node.
+/// The status of an unsealed node that cannot serve; Vault's for a standby without an active node.
 const STATUS_NOT_SERVING: u16 = 474;
 
 /// The node's health as a status code, for load balancers. Each code can be overridden in the query, and none but its own changes
@@ -47,14 +47,14 @@ pub fn health(service: &Service, call: &Call) -> Result<Answer, Failure> {
     let active = code("activecode", 200)?;
     let standby = code("standbycode", 429)?;
     let not_serving = code("haunhealthycode", STATUS_NOT_SERVING)?;
-    let troubles = health::troubles(service.node());
+    let problems = health::problems(service.node());
     let (rejoining, is_starting) = (service.node().rejoining(), service.node().is_starting());
     let status = match &cluster {
         None if rejoining.is_some() || is_starting => sealed_code,
         None => uninitialized,
         Some(_) if fenced => removed,
         Some(_) if sealed => sealed_code,
-        Some(_) if !troubles.is_empty() => not_serving,
+        Some(_) if !problems.is_empty() => not_serving,
         Some(_) if leads || standby_ok => active,
         Some(_) => standby,
     };
@@ -69,8 +69,8 @@ pub fn health(service: &Service, call: &Call) -> Result<Answer, Failure> {
         "version": version(),
     });
     let fields = body.as_object_mut().expect("built as an object");
-    tell_troubles(fields, &troubles);
-    tell_warnings(fields, service);
+    add_problems(fields, &problems);
+    add_warnings(fields, service);
     if let Some(cluster) = cluster.as_ref().filter(|_| !leads && !sealed && !fenced) {
         fields.insert("ha_connection_healthy".to_owned(), json!(!cluster.is_cut_off()));
     }
@@ -81,7 +81,7 @@ pub fn health(service: &Service, call: &Call) -> Result<Answer, Failure> {
         fields.insert("rejoining".to_owned(), json!(*reason));
     }
     if let Some(cluster) = cluster.filter(|_| !sealed) {
-        name_cluster(fields, &cluster);
+        add_cluster_name(fields, &cluster);
     }
     Ok(Answer::bare(status, &body))
 }
@@ -110,16 +110,16 @@ pub fn seal_status(service: &Service) -> Answer {
         "storage_type": "raft",
     });
     let fields = body.as_object_mut().expect("built as an object");
-    if let Some(standing) = cluster.as_ref().and_then(|cluster| cluster.seal.key_standing().as_str()) {
-        fields.insert("static_key".to_owned(), standing.into());
+    if let Some(key_status) = cluster.as_ref().and_then(|cluster| cluster.seal.static_key_status().as_str()) {
+        fields.insert("static_key".to_owned(), key_status.into());
     }
     if let Some(hold) = cluster.as_ref().and_then(|cluster| cluster.hold()) {
         fields.insert("hold".to_owned(), hold.status());
     }
-    tell_warnings(fields, service);
-    tell_troubles(fields, &health::troubles(service.node()));
+    add_warnings(fields, service);
+    add_problems(fields, &health::problems(service.node()));
     if let Some(cluster) = cluster.filter(|_| !sealed) {
-        name_cluster(fields, &cluster);
+        add_cluster_name(fields, &cluster);
     }
     Answer::bare(200, &body)
 }
@@ -144,7 +144,7 @@ pub fn leader(service: &Service) -> Result<Answer, Failure> {
         "raft_applied_index": cluster.reader.applied_index(),
     });
     let fields = body.as_object_mut().expect("built as an object");
-    tell_troubles(fields, &health::troubles(service.node()));
+    add_problems(fields, &health::problems(service.node()));
     if let Some(node) = leader.and_then(|id| cluster.node(id)) {
         fields.insert("leader_address".to_owned(), json!(node.api_addr));
         fields.insert("leader_cluster_address".to_owned(), json!(format!("https://{}", node.cluster_addr)));
@@ -158,21 +158,21 @@ fn leads(cluster: &Cluster) -> bool {
 }
 
 /// Whether the node can serve now, and why not.
-fn tell_troubles(fields: &mut Map<String, Value>, troubles: &[Trouble]) {
-    fields.insert("serving".to_owned(), json!(troubles.is_empty()));
-    if !troubles.is_empty() {
-        fields.insert("reasons".to_owned(), troubles.iter().map(Trouble::to_json).collect());
+fn add_problems(fields: &mut Map<String, Value>, problems: &[Problem]) {
+    fields.insert("serving".to_owned(), json!(problems.is_empty()));
+    if !problems.is_empty() {
+        fields.insert("reasons".to_owned(), problems.iter().map(Problem::to_json).collect());
     }
 }
 
-/// What needs an operator, although the node serves.
-fn tell_warnings(fields: &mut Map<String, Value>, service: &Service) {
+/// Adds what needs an operator's attention, although the node serves.
+fn add_warnings(fields: &mut Map<String, Value>, service: &Service) {
     if let Some(warning) = service.node().api_certificate().and_then(|certificate| certificate.warning()) {
         fields.insert("warnings".to_owned(), json!([warning]));
     }
 }
 
-fn name_cluster(fields: &mut Map<String, Value>, cluster: &Cluster) {
+fn add_cluster_name(fields: &mut Map<String, Value>, cluster: &Cluster) {
     fields.insert("cluster_name".to_owned(), json!(cluster.name()));
     fields.insert("cluster_id".to_owned(), json!(cluster.uuid()));
 }

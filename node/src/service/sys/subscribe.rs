@@ -13,25 +13,25 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use crate::cluster::Cluster;
-use crate::cluster::watchers::{Filter, Happened, Message, Step, WATCHERS_MAX, Watchers};
+use crate::cluster::watchers::{Filter, Message, Notification, Step, WATCHERS_MAX, Watchers};
 use crate::failure::Failure;
 use crate::service::answer::{Body, Streamed};
 use crate::service::{Answer, Call, plan};
 
 /// How often it is checked that the caller may still watch, while nothing happens.
 const RIGHTS_CHECKED_EVERY: Duration = Duration::from_secs(1);
-/// After so many checks, the node proves that it is not cut off, where it would miss changes without noticing; and the client is told
-/// how far it has come, since it would resume too far back after a long time without events.
+/// After this many checks, the node confirms that it is not cut off and missing changes. It also sends the
+/// client its position, which would else be too old to resume from after a long time without events.
 const CHECKS_PER_PROOF: u32 = 10;
 const PROOF_TIMEOUT: Duration = Duration::from_secs(5);
 /// Events that wait for the connection.
 const SENDING: usize = 16;
-/// By this header a browser resumes.
+/// The header with which a browser resumes.
 const LAST_EVENT_ID: &str = "last-event-id";
-/// The type of the event that ends a stream which cannot tell everything.
+/// The type of the event that ends a stream which has missed events.
 const LIST_AGAIN: &str = "conclave/list-again";
 
-/// Who watches: what it takes to judge them again and again.
+/// The credentials of a subscription, kept to check its rights again for each event.
 pub struct Subscriber {
     pub token: Secret<String>,
     pub from: Option<std::net::IpAddr>,
@@ -107,13 +107,13 @@ impl Subscription {
 
     async fn follow(&mut self) -> Result<(), Ended> {
         let mut events = loop {
-            match Watchers::join(&self.cluster, &self.filter, self.position, plan::happened) {
+            match Watchers::join(&self.cluster, &self.filter, self.position, plan::notification) {
                 Ok(Step::TooOld) => return self.list_again("older events are not kept").await,
                 Ok(Step::Refused) | Err(_) => return Err(Ended),
                 Ok(Step::Follow(events)) => break events,
                 Ok(Step::CatchUp(events, end)) => {
                     for event in events {
-                        self.tell(event).await?;
+                        self.deliver(event).await?;
                     }
                     self.position = end;
                     yield_now().await;
@@ -138,7 +138,7 @@ impl Subscription {
                 }
             };
             match event {
-                Some(event) => self.tell(event).await?,
+                Some(event) => self.deliver(event).await?,
                 None if self.cluster.reader.changes().after(self.position, 0).is_err() => {
                     return self.list_again("this node has skipped some changes").await;
                 }
@@ -152,9 +152,9 @@ impl Subscription {
         let proven = self.cluster.read_index.catch_up(Instant::now() + PROOF_TIMEOUT).await;
         proven.map_err(|_| Ended)?;
         // Read before the queue is: all events up to there are in it.
-        let told = self.cluster.watchers.told();
+        let dispatched = self.cluster.watchers.dispatched();
         if events.is_empty() {
-            self.position = told.map_or(self.position, |told| told.max(self.position));
+            self.position = dispatched.map_or(self.position, |dispatched| dispatched.max(self.position));
             self.send(self.position, Bytes::new()).await?;
         }
         Ok(())
@@ -165,8 +165,8 @@ impl Subscription {
         plan::may_see(&self.cluster, &self.subscriber, event).map_err(|_| Ended)
     }
 
-    async fn tell(&mut self, (at, happened): Message) -> Result<(), Ended> {
-        let Happened::Event(event) = &*happened else {
+    async fn deliver(&mut self, (at, notification): Message) -> Result<(), Ended> {
+        let Notification::Event(event) = &*notification else {
             return self.list_again("a backup was restored").await.and(Err(Ended));
         };
         if self.may_see(Some(event))? {
@@ -195,7 +195,7 @@ impl Subscription {
     }
 }
 
-/// The same at every node.
+/// An event has the same id at every node.
 pub fn event_id(at: Position) -> String {
     if at == Position::end_of(at.index) { at.index.to_string() } else { format!("{}.{}", at.index, at.write) }
 }

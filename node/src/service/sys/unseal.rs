@@ -9,7 +9,7 @@ use serde_json::Value;
 use tokio::time::Instant;
 
 use super::status::seal_status;
-use crate::backup::slot::Mark;
+use crate::backup::slot::RestoreMarker;
 use crate::cluster::Cluster;
 use crate::failure::Failure;
 use crate::seal::AttemptStatus;
@@ -68,8 +68,8 @@ fn submit(cluster: &Cluster, share: &str) -> Result<AttemptStatus, Failure> {
 
 /// Takes a share of the cluster's own keys while those of a restored backup were not given yet; `None`: it is none of them.
 fn submit_former(cluster: &Cluster, share: &str) -> Option<Result<AttemptStatus, Error>> {
-    let mark = cluster.mark().ok().filter(Mark::is_handed_over)?;
-    cluster.view_of(mark.slot.other(), |view| {
+    let marker = cluster.marker().ok().filter(RestoreMarker::is_handed_over)?;
+    cluster.view_of(marker.slot.other(), |view| {
         let (config, _) = load_config(view).ok()??;
         Some(cluster.seal.submit(view, &config, share)).filter(Result::is_ok)
     })

@@ -23,7 +23,7 @@ use conclave_proto::txn::Outcome;
 use tokio::sync::MutexGuard;
 use tokio::time::Instant;
 
-use super::{Attempt, PLANS_MAX, prove};
+use super::{AttemptError, PLANS_MAX, read_barrier};
 use crate::cluster::Cluster;
 use crate::failure::Failure;
 use crate::raft::ProposeError;
@@ -50,7 +50,7 @@ impl Service {
         mut first: Option<Box<Decided>>,
         plans_max: usize,
         deadline: Instant,
-    ) -> Result<Answer, Attempt> {
+    ) -> Result<Answer, AttemptError> {
         let (is_confirmed, lock) = (first.is_some(), WriteLock::None);
         let mut write =
             PendingWrite { service: self, cluster, route, call, deadline, is_confirmed, plans: 0, lock };
@@ -60,7 +60,7 @@ impl Service {
                 return Ok(answer);
             }
         }
-        Err(Attempt::Conflicted)
+        Err(AttemptError::Conflicted)
     }
 }
 
@@ -81,11 +81,11 @@ struct PendingWrite<'a> {
 /// The lock by which a write avoids conflicts with others at this node. It holds one at most.
 enum WriteLock<'a> {
     None,
-    /// Of its secret, from the beginning.
+    /// The lock of its secret, taken before the first plan.
     Secret {
         _guard: MutexGuard<'a, ()>,
     },
-    /// Of the record that its last conflict was about.
+    /// The lock of the record that its last conflict was about.
     Record {
         key: Bytes,
         _guard: MutexGuard<'a, ()>,
@@ -100,7 +100,7 @@ impl<'a> PendingWrite<'a> {
     }
 
     /// Makes one decision and acts on it. `None`: another one is needed.
-    async fn step(&mut self, first: Option<Box<Decided>>) -> Result<Option<Answer>, Attempt> {
+    async fn step(&mut self, first: Option<Box<Decided>>) -> Result<Option<Answer>, AttemptError> {
         if !self.is_confirmed && self.needs_current_state() {
             self.confirm().await?;
         }
@@ -114,10 +114,10 @@ impl<'a> PendingWrite<'a> {
         }
         match decided {
             // A stale state could send a secret to a receiver that has been replaced, or send the wrong one.
-            Ok(decided) if !self.is_confirmed && decided.tells_secrets() => self.confirm().await?,
+            Ok(decided) if !self.is_confirmed && decided.sends_secrets() => self.confirm().await?,
             Ok(Decided { blocked_by: Some(external), .. }) => self.make_external_call(external).await?,
             Ok(Decided { intended: Some(change), plan, .. }) => {
-                self.change_elsewhere(&change, plan.txn, began).await?;
+                self.make_external_change(&change, plan.txn, began).await?;
                 self.extend_deadline();
                 (self.plans, self.is_confirmed) = (self.plans + 1, false);
             }
@@ -140,11 +140,11 @@ impl<'a> PendingWrite<'a> {
     /// Whether a plan on a stale state is of no use: it depends on all records below a path, which no precondition covers, or
     /// it will send a secret to another system.
     fn needs_current_state(&self) -> bool {
-        self.route.decides_by_a_range() || hint(self.cluster, self.call, engine::is_at_leader)
+        self.route.depends_on_key_range() || hint(self.cluster, self.call, engine::is_at_leader)
     }
 
-    async fn confirm(&mut self) -> Result<(), Attempt> {
-        prove(self.cluster, self.deadline).await?;
+    async fn confirm(&mut self) -> Result<(), AttemptError> {
+        read_barrier(self.cluster, self.deadline).await?;
         self.is_confirmed = true;
         Ok(())
     }
@@ -159,18 +159,18 @@ impl<'a> PendingWrite<'a> {
     }
 
     /// Proposes the decision's transaction. Returns its revision if that completes the request.
-    async fn propose(&mut self, decided: &Decided) -> Result<Option<u64>, Attempt> {
+    async fn propose(&mut self, decided: &Decided) -> Result<Option<u64>, AttemptError> {
         self.plans += 1;
         // Checked only now, so that unauthorized clients do not learn which releases run here.
         self.check_format().await?;
         self.service.record_before_effect(self.call).await?;
-        match self.cluster.propose_places_until(decided.plan.txn.clone(), self.deadline).await? {
+        match self.cluster.propose_stored_until(decided.plan.txn.clone(), self.deadline).await? {
             Outcome::Applied { .. } if decided.has_more_steps() && Instant::now() < self.deadline => {
                 (self.plans, self.is_confirmed) = (0, false);
             }
             Outcome::Applied { revision } => return Ok(Some(revision)),
             Outcome::Conflict { precondition } => {
-                self.lock_record(overtaken_key(&decided.plan.txn, precondition)).await?
+                self.lock_record(conflicting_key(&decided.plan.txn, precondition)).await?
             }
         }
         Ok(None)
@@ -179,7 +179,7 @@ impl<'a> PendingWrite<'a> {
     /// Refuses records of a kind that some member does not know: it would misread or lose them.
     async fn check_format(&self) -> Result<(), Failure> {
         let Some(since) = since_format(self.cluster, self.route, self.call)? else { return Ok(()) };
-        if self.cluster.all_know(&self.service.node.config.data_dir, since).await {
+        if self.cluster.all_support_format(&self.service.node.config.data_dir, since).await {
             return Ok(());
         }
         Err(Failure::invalid(
@@ -215,22 +215,22 @@ impl<'a> PendingWrite<'a> {
     }
 
     /// Commits the intent and then changes the other system (I8), unless the intent conflicts.
-    async fn change_elsewhere(
+    async fn make_external_change(
         &self,
         change: &ExternalChange,
         intent: Txn,
         decided_at: Instant,
-    ) -> Result<(), Attempt> {
+    ) -> Result<(), AttemptError> {
         if self.cluster.leader() != Some(self.cluster.node_id) {
-            return Err(Attempt::LeaderOnly);
+            return Err(AttemptError::LeaderOnly);
         }
         self.service.record_before_effect(self.call).await?;
         if !intent.is_empty() {
-            match self.cluster.propose_places_until(intent, self.deadline).await {
+            match self.cluster.propose_stored_until(intent, self.deadline).await {
                 Ok(Outcome::Applied { .. }) => {}
                 Ok(Outcome::Conflict { .. }) => return Ok(()),
                 // Safe to repeat: nothing was handed out, and an intent that was committed after all falls due by itself.
-                Err(ProposeError::Unknown) => return Err(Attempt::NotLeader),
+                Err(ProposeError::Unknown) => return Err(AttemptError::NotLeader),
                 Err(error) => return Err(error.into()),
             }
         }
@@ -242,7 +242,7 @@ impl<'a> PendingWrite<'a> {
         Ok(())
     }
 
-    async fn lock_secret(&mut self) -> Result<(), Attempt> {
+    async fn lock_secret(&mut self) -> Result<(), AttemptError> {
         if let Some(record) = record_of(self.cluster, self.route, self.call) {
             self.lock = WriteLock::Secret { _guard: self.acquire(record.as_bytes()).await? };
         }
@@ -251,7 +251,7 @@ impl<'a> PendingWrite<'a> {
 
     /// Logins at one mount, or all requests that make tokens, share a path but as a rule no record. So they take a lock only
     /// after a conflict, and only that of the record that it was about.
-    async fn lock_record(&mut self, key: Bytes) -> Result<(), Attempt> {
+    async fn lock_record(&mut self, key: Bytes) -> Result<(), AttemptError> {
         match &self.lock {
             WriteLock::Secret { .. } => return Ok(()),
             WriteLock::Record { key: held, .. } if *held == key => return Ok(()),
@@ -264,9 +264,9 @@ impl<'a> PendingWrite<'a> {
     }
 
     /// A request that times out here has changed nothing.
-    async fn acquire(&self, subject: &[u8]) -> Result<MutexGuard<'a, ()>, Attempt> {
+    async fn acquire(&self, subject: &[u8]) -> Result<MutexGuard<'a, ()>, AttemptError> {
         let guard = tokio::time::timeout_at(self.deadline, self.service.write_locks.lock(subject)).await;
-        guard.map_err(|_| Attempt::NotLeader)
+        guard.map_err(|_| AttemptError::NotLeader)
     }
 }
 
@@ -309,7 +309,7 @@ fn since_format(cluster: &Cluster, route: &Route, call: &Call) -> Result<Option<
 }
 
 /// The record, or the count of records, for whose sake a transaction was not applied.
-fn overtaken_key(txn: &Txn, precondition: usize) -> Bytes {
+fn conflicting_key(txn: &Txn, precondition: usize) -> Bytes {
     let required = txn.preconditions.iter().map(|required| &required.key);
     let limited = txn.limits.iter().map(|limit| &limit.count_key);
     required.chain(limited).nth(precondition).cloned().unwrap_or_default()

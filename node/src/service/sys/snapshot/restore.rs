@@ -30,7 +30,7 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 
 use crate::backup::handover::Handover;
-use crate::backup::slot::{Mark, Slot};
+use crate::backup::slot::{RestoreMarker, Slot};
 use crate::backup::{self, Contents, FormatError, Record, part_of, room, slot};
 use crate::cluster::{Cluster, sweep};
 use crate::failure::Failure;
@@ -48,7 +48,7 @@ const PIECE_BYTES: usize = 256 * 1024;
 /// Longest pause of an upload, and bytes that are written at a time.
 const UPLOAD_PAUSE_MAX: Duration = Duration::from_secs(60);
 const WRITE_BYTES: usize = 256 * 1024;
-/// Of the state, that there must be room for: the restored records, and the log of them.
+/// Copies of the state that must fit on the disk: the restored records, and their log entries.
 const COPIES: u64 = 2;
 /// Records that one transaction deletes.
 const PIECE_DELETES: usize = 1000;
@@ -62,7 +62,7 @@ const TRIES_MAX: usize = 20;
 const SWITCHES_MAX: usize = 10;
 /// Entries that are made at most to drop records that expired while they were brought in: 256 records each.
 const EXPIRED_PIECES_MAX: usize = 64;
-/// How long a member may take to tell its status.
+/// How long a member may take to report its status.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 /// For how long a member that does not answer is asked again, and the pause before that.
 const MEMBER_PATIENCE: Duration = Duration::from_secs(10);
@@ -71,7 +71,8 @@ const MEMBER_PAUSE: Duration = Duration::from_millis(200);
 pub async fn restore(service: &Service, cluster: &Arc<Cluster>, call: &Call) -> Result<Answer, Failure> {
     let upload =
         call.take_unread().ok_or_else(|| Failure::invalid("the request has no body: send a backup file"))?;
-    let was_allowed = may_still(cluster, call);
+    // Checked again after the upload, unless this very request has used the token up.
+    let was_allowed = is_still_authorized(cluster, call);
     let mut file = receive(service, upload).await?;
     let read = tokio::task::spawn_blocking(move || {
         let contents = backup::verify(BufReader::new(&file))?;
@@ -82,14 +83,14 @@ pub async fn restore(service: &Service, cluster: &Arc<Cluster>, call: &Call) -> 
         read.await.map_err(Failure::internal)?.map_err(|error| Failure::invalid(error.to_string()))?;
     // The upload may have taken hours.
     service.read_index(cluster).await?;
-    if was_allowed && !may_still(cluster, call) {
+    if was_allowed && !is_still_authorized(cluster, call) {
         return Err(Failure::TokenNotValid);
     }
     let unsealed = newest_keys(cluster)?;
     let is_own = is_own(&contents, &unsealed);
     if !is_own {
         check_foreign(&contents, call.path.ends_with("-force"))?;
-        check_way_back(cluster, &contents)?;
+        check_reversible(cluster, &contents)?;
     }
     let data_dir = &service.node().config.data_dir;
     room::check(&cluster.reader, data_dir, COPIES).map_err(|error| Failure::invalid(error.to_string()))?;
@@ -98,7 +99,7 @@ pub async fn restore(service: &Service, cluster: &Arc<Cluster>, call: &Call) -> 
     let (cluster, request_id) = (Arc::clone(cluster), call.request_id.clone());
     let restored = tokio::spawn(async move {
         tracing::warn!(request_id, is_own, "restoring a backup");
-        let restored = bring_in(&cluster, file, &contents, is_own).await;
+        let restored = import_backup(&cluster, file, &contents, is_own).await;
         match &restored {
             Ok(()) => tracing::warn!(request_id, "restored a backup"),
             Err(failure) => {
@@ -111,7 +112,12 @@ pub async fn restore(service: &Service, cluster: &Arc<Cluster>, call: &Call) -> 
     Ok(Answer::no_content())
 }
 
-async fn bring_in(cluster: &Cluster, file: File, contents: &Contents, is_own: bool) -> Result<(), Failure> {
+async fn import_backup(
+    cluster: &Cluster,
+    file: File,
+    contents: &Contents,
+    is_own: bool,
+) -> Result<(), Failure> {
     sweep::finish_carry_over(cluster).await.map_err(nothing_changed)?;
     let mut import = Import::begin(cluster).await.map_err(nothing_changed)?;
     hit(Point::RestoreMarked);
@@ -122,14 +128,14 @@ async fn bring_in(cluster: &Cluster, file: File, contents: &Contents, is_own: bo
     import.switch(contents, is_own).await?;
     import.end().await;
     hit(Point::RestoreFinished);
-    // Before the answer: this node's opened keys are worth nothing any more if the restore has replaced them.
+    // Before the answer, because the restore may have replaced the keys that this node holds.
     cluster.refresh_keys()?;
     Ok(())
 }
 
 /// Whether the caller's token and policies still allow it. A token whose last use was this request is no
 /// longer valid.
-fn may_still(cluster: &Cluster, call: &Call) -> bool {
+fn is_still_authorized(cluster: &Cluster, call: &Call) -> bool {
     plan::authorize(cluster, call).is_ok_and(|(_, verdict)| verdict.is_ok())
 }
 
@@ -205,7 +211,7 @@ fn check_foreign(contents: &Contents, is_forced: bool) -> Result<(), Failure> {
 
 /// Refuses a restore that no operator could undo: with keys that do not open the backup, only key shares of this cluster take
 /// a restore back.
-fn check_way_back(cluster: &Cluster, contents: &Contents) -> Result<(), Failure> {
+fn check_reversible(cluster: &Cluster, contents: &Contents) -> Result<(), Failure> {
     let config = cluster.view(|view| seal::load_config(view))?.map(|(config, _)| config);
     let has_shares = config.is_some_and(|config| config.shares() > 0);
     let own_key = cluster.seal.own_static_key();
@@ -229,7 +235,7 @@ async fn check_members(cluster: &Cluster, data_dir: &Path) -> Result<(), Failure
     }
     for member in cluster.members() {
         let name = &member.node.name;
-        match patient_status(cluster, member.node_id).await {
+        match status_with_retries(cluster, member.node_id).await {
             Some(status) if status.storage_format >= newest => {}
             Some(status) => {
                 let version = status.version;
@@ -249,7 +255,7 @@ async fn check_members(cluster: &Cluster, data_dir: &Path) -> Result<(), Failure
 }
 
 /// A node that has just joined may not answer at once.
-async fn patient_status(cluster: &Cluster, node_id: u64) -> Option<StatusResponse> {
+async fn status_with_retries(cluster: &Cluster, node_id: u64) -> Option<StatusResponse> {
     let until = Instant::now() + MEMBER_PATIENCE;
     loop {
         let status = cluster.status_of(node_id, Instant::now() + STATUS_TIMEOUT).await;
@@ -263,24 +269,25 @@ async fn patient_status(cluster: &Cluster, node_id: u64) -> Option<StatusRespons
 /// A restore under way. It leaves a note, which each piece renews and requires, so that of two at once the later wins.
 struct Import<'a> {
     cluster: &'a Cluster,
-    mark: Mark,
+    marker: RestoreMarker,
     /// The id in the note.
     id: [u8; 16],
-    /// Its revision.
+    /// The note's revision.
     noted: u64,
 }
 
 impl<'a> Import<'a> {
     async fn begin(cluster: &'a Cluster) -> Result<Self, Failure> {
-        // Each piece requires the mark: where it stands otherwise, the records to delete are those that are served.
-        let mut import = Self { cluster, mark: cluster.mark()?, id: rand::random(), noted: 0 };
+        // Each piece requires this marker: if the slots were switched meanwhile, it would delete the records
+        // being served.
+        let mut import = Self { cluster, marker: cluster.marker()?, id: rand::random(), noted: 0 };
         import.noted = cluster.view(|view| view.stamp(&slot::note_key()))?.map_or(0, |note| note.revision);
         import.commit(Txn::default()).await?;
         Ok(import)
     }
 
     fn target(&self) -> Slot {
-        self.mark.slot.other()
+        self.marker.slot.other()
     }
 
     /// Deletes the records that an earlier restore has left there.
@@ -307,8 +314,8 @@ impl<'a> Import<'a> {
                 continue;
             }
             bytes += record.key.len() + record.sealed.len();
-            let place = self.target().place(&record.key).into_owned();
-            piece.put_until(place, record.sealed, record.expires_at_ms);
+            let stored_key = self.target().stored_key(&record.key).into_owned();
+            piece.put_until(stored_key, record.sealed, record.expires_at_ms);
             if bytes >= PIECE_BYTES {
                 self.commit(std::mem::take(&mut piece)).await?;
                 bytes = 0;
@@ -320,7 +327,7 @@ impl<'a> Import<'a> {
         self.commit(piece).await
     }
 
-    /// Puts the restored records into their place. `has_own_keys`: else the backup's keys come with it.
+    /// Switches to the restored slot. Unless `has_own_keys`, the backup's keys replace the cluster's.
     async fn switch(&mut self, contents: &Contents, has_own_keys: bool) -> Result<(), Failure> {
         for _ in 0..SWITCHES_MAX {
             let unsealed = newest_keys(self.cluster)?;
@@ -344,54 +351,55 @@ impl<'a> Import<'a> {
         let (key, mut txn) = (slot::note_key(), Txn::default());
         txn.require(key.clone(), self.noted);
         txn.delete(key);
-        if let Err(error) = self.cluster.propose_places(txn).await {
+        if let Err(error) = self.cluster.propose_stored(txn).await {
             tracing::debug!(%error, "the note of a restore stays for some minutes");
         }
     }
 
-    /// Records that have expired since they were brought in lie where the leader looks no more. Applying any entry drops
-    /// some of them.
+    /// Records that expired during the import are behind the leader's cursor for expiry. Applying any entry
+    /// drops some of them.
     async fn drop_expired(&self) {
         for _ in 0..EXPIRED_PIECES_MAX {
             let now_ms = self.cluster.optimistic_now(|_, now_ms| now_ms);
             let is_due =
                 matches!(self.cluster.reader.next_expiry_ms(0), Ok(Some(due_ms)) if due_ms <= now_ms);
-            if !is_due || self.cluster.propose_places(Txn::default()).await.is_err() {
+            if !is_due || self.cluster.propose_stored(Txn::default()).await.is_err() {
                 return;
             }
         }
     }
 
-    /// Whether this cluster has made the backup. The keys do not tell: a copy has those of its original.
+    /// Whether this cluster made the backup. The keys do not show that: a copy has those of its original.
     fn has_made(&self, contents: &Contents) -> bool {
         contents.meta.cluster_id == self.cluster.cluster_id.to_string()
     }
 
     /// The cluster's keys stay the same.
     fn plan_keeping_keys(&self, ctx: &mut Context<'_>, contents: &Contents) -> Result<Txn, Error> {
-        // The mark outlasts the hold, which an operator may end before the earlier state has been carried over.
-        let mut txn = self.plan_mark(if self.has_made(contents) {
-            Mark::content(self.target(), None)
+        // The marker outlasts the hold, which an operator may end before the earlier state has been carried
+        // over.
+        let mut txn = self.plan_marker(if self.has_made(contents) {
+            RestoreMarker::content(self.target(), None)
         } else {
-            Mark::foreign_content(self.target())
+            RestoreMarker::foreign_content(self.target())
         });
         let is_held = hold::is_cluster_held(ctx.view, ctx.barrier)?;
         if is_held || !self.has_made(contents) {
-            // Written anew even if it is there: all that is restored now must be older than the hold.
+            // Rewritten even if it exists: all that is restored now must be older than the hold.
             Hold::plan_after_restore(ctx, &mut txn)?;
         }
         if is_held {
             // The databases went on without a held cluster, so its state says nothing about them. Without its table of
             // mounts, nothing is carried over from it.
-            txn.delete(self.mark.slot.place(&plain_key(Kind::Mounts)).into_owned());
+            txn.delete(self.marker.slot.stored_key(&plain_key(Kind::Mounts)).into_owned());
         }
         for kind in Kind::ALL.iter().filter(|kind| part_of(&[kind.byte()]) == Some(Backup::Keys)) {
             let key = plain_key(*kind);
             let found = ctx.view.get(&key)?;
             let revision = found.as_ref().map_or(0, |record| record.revision);
-            txn.require(self.mark.slot.place(&key).into_owned(), revision);
+            txn.require(self.marker.slot.stored_key(&key).into_owned(), revision);
             if let Some(record) = found {
-                txn.put(self.target().place(&key).into_owned(), record.sealed);
+                txn.put(self.target().stored_key(&key).into_owned(), record.sealed);
             }
         }
         Ok(txn)
@@ -406,29 +414,29 @@ impl<'a> Import<'a> {
         let mut left = Txn::default();
         let (signed, is_own_backup) = (contents.signed.clone(), self.has_made(contents));
         let handover = Handover::plan(ctx, &config, recipient, signed, is_own_backup, &mut left)?;
-        let mut txn = self.plan_mark(Mark::content(self.target(), Some(&handover)));
+        let mut txn = self.plan_marker(RestoreMarker::content(self.target(), Some(&handover)));
         txn.append(left);
         Ok(txn)
     }
 
-    fn plan_mark(&self, content: Vec<u8>) -> Txn {
+    fn plan_marker(&self, content: Vec<u8>) -> Txn {
         let (key, mut txn) = (plain_key(Kind::RestoreMarker), Txn::default());
-        txn.require(key.clone(), self.mark.revision);
+        txn.require(key.clone(), self.marker.revision);
         txn.put(key, content);
         txn
     }
 
-    /// Commits a piece and renews the note with it. A piece whose fate is not known is offered again: the note tells
-    /// whether it was made.
+    /// Commits a piece and renews the note with it. A piece whose outcome is unknown is proposed again: the
+    /// note's revision shows whether it was applied.
     async fn commit(&mut self, mut txn: Txn) -> Result<(), Failure> {
         let key = slot::note_key();
         txn.require(key.clone(), self.noted);
-        txn.require(plain_key(Kind::RestoreMarker), self.mark.revision);
+        txn.require(plain_key(Kind::RestoreMarker), self.marker.revision);
         let given_up_ms = self.cluster.optimistic_now(|_, now_ms| now_ms) + GIVEN_UP_MS;
         txn.put_until(key, self.id.to_vec(), given_up_ms);
         let mut may_be_made = false;
         for _ in 0..TRIES_MAX {
-            match self.cluster.propose_places(txn.clone()).await {
+            match self.cluster.propose_stored(txn.clone()).await {
                 Ok(Outcome::Applied { revision }) => {
                     self.noted = revision;
                     return Ok(());
