@@ -15,7 +15,6 @@ mod command;
 mod dev;
 mod env_file;
 mod failure;
-mod huge_pages;
 mod import;
 mod input;
 mod output;
@@ -70,10 +69,6 @@ pub fn run(args: impl IntoIterator<Item = OsString>, local: &Local) -> ExitCode 
     // Before clap parses them: the server parses its own flags.
     if args.get(1).is_some_and(|word| word == "server") {
         return (local.server)(args.into_iter().skip(2).collect());
-    }
-    // Before clap, too: its allocations alone would touch several huge pages.
-    if args.get(1).is_some_and(|word| word == "agent") {
-        huge_pages::avoid();
     }
     let parsed = Arguments::command()
         .version(local.version)

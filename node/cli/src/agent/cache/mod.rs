@@ -1,4 +1,4 @@
-//! The one cache behind files, processes, the proxy and `conclave run`. Its rules are in `docs/agent-cache.md`.
+//! The one cache behind files, processes, the proxy and `conclave run`. Its rules are in `docs/guides/agent-cache.md`.
 //!
 //! ```text
 //! get, fresh, last <- store: answers in memory and on disk <- upkeep: asks what is due, watches, renews <- cluster

@@ -9,8 +9,6 @@ use std::time::Duration;
 use rustix::process::{Pid, Signal, WaitOptions, getpgrp, kill_process, kill_process_group, waitpid};
 use tokio::process::{Child, Command};
 
-use crate::huge_pages;
-
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// A process that waits for a broken disk does not even end when it is killed.
 const KILL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -31,7 +29,7 @@ impl Group {
         if is_own {
             command.process_group(0);
         }
-        let child = huge_pages::spawn(command)?;
+        let child = command.spawn()?;
         let leader = child.id().and_then(|id| Pid::from_raw(i32::try_from(id).ok()?));
         let leader = leader.ok_or_else(|| io::Error::other("it has no process id"))?;
         let seen = Process::read(leader).into_iter().collect();
