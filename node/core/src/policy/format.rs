@@ -3,7 +3,6 @@
 
 use super::api::with_line_ends;
 use super::document::DocumentError;
-use super::hcl::Tokens;
 use super::parse::Policy;
 
 const INDENT: &str = "  ";
@@ -45,9 +44,9 @@ struct Piece<'a> {
 
 fn pieces(text: &str) -> Result<Vec<Piece<'_>>, DocumentError> {
     let mut pieces = Vec::new();
-    let mut tokens = Tokens::of(text);
+    let mut tokens = conclave_hcl::policy::lexer(text);
     loop {
-        let token = tokens.next()?;
+        let token = tokens.next_token()?;
         let breaks = comments(tokens.skipped, &mut pieces);
         let Some(token) = token else { return Ok(pieces) };
         pieces.push(Piece { text: token.text, is_comment: false, breaks });

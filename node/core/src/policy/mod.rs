@@ -22,7 +22,6 @@ mod decide;
 mod document;
 pub mod explain;
 mod format;
-mod hcl;
 pub mod lint;
 pub mod name;
 mod parse;

@@ -1,6 +1,5 @@
 //! The agent's configuration: that of Vault Agent, in HCL or JSON. A key that neither agent knows is refused by name.
 
-mod hcl;
 mod kubernetes;
 mod log;
 mod proxy;
@@ -102,7 +101,7 @@ impl Config {
         for path in paths.iter().map(|path| files(path)).collect::<Result<Vec<_>, _>>()?.concat() {
             let fault = |why: String| Failure::usage(format!("{}: {why}", path.display()));
             let text = text_file::read(&path).map_err(fault)?;
-            let fields = hcl::parse(&text).map_err(fault)?;
+            let fields = conclave_hcl::config::parse(&text).map_err(|error| fault(error.to_string()))?;
             warnings.extend(fields.is_empty().then(|| format!("{} is empty", path.display())));
             merge(&mut all, fields);
         }
@@ -192,7 +191,7 @@ fn merge(into: &mut Map<String, Value>, from: Map<String, Value>) {
         if !REPEATED.contains(&name.as_str()) {
             into.remove(&name);
         }
-        hcl::add(into, name, value);
+        conclave_hcl::config::append(into, name, value);
     }
 }
 

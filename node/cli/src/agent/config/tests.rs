@@ -3,7 +3,7 @@
 use super::*;
 
 fn read(text: &str) -> Result<Config, String> {
-    let fields = hcl::parse(text)?;
+    let fields = conclave_hcl::config::parse(text).map_err(|error| error.to_string())?;
     Config::of(fields, &LogFlags::default()).map_err(|failure| failure.to_string())
 }
 

@@ -1,0 +1,23 @@
+//! A parser for version 1 of HCL, in which Vault's policies and configuration files are written. It has no expressions, ignores line
+//! ends, and allows quoted names. The published libraries parse version 2, which is stricter.
+//!
+//! One lexer and one parser serve two dialects:
+//!
+//! | | [`policy`] | [`config`] |
+//! |---|---|---|
+//! | a repeated name | is an error, except for blocks with labels | collects its values in a list |
+//! | heredocs, octal and hexadecimal numbers | no | yes |
+//! | `${...}` in a string | ordinary text | copied unchanged, with any quotes in it |
+//! | JSON form | strict | with comments, repeated keys and trailing commas |
+//! | error messages | never quote the input | may quote a word |
+//!
+//! Policies are stored as text and parsed again by every node, so a text must never change its meaning in that dialect.
+
+pub mod config;
+mod lexer;
+mod parser;
+pub mod policy;
+mod tree;
+
+pub use self::lexer::{Lexer, Token};
+pub use self::tree::{Entry, Error, Node};
