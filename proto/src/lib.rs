@@ -8,6 +8,7 @@
 //! - [`duration`]: durations as Go writes them;
 //! - [`path`]: the validation of names and paths;
 //! - [`secret`]: values that must never be printed;
+//! - [`time_layout`]: times in the layouts of Go;
 //! - [`wire`]: header names and limits that clients and servers share.
 //!
 //! This crate contains no logic of the server, and third parties may link it.
@@ -17,6 +18,7 @@ pub mod counted;
 pub mod duration;
 pub mod path;
 pub mod secret;
+pub mod time_layout;
 pub mod txn;
 pub mod wire;
 

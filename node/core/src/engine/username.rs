@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use conclave_proto::time_layout;
 use gotmpl::{MissingKey, Template, TemplateError, Value};
 use jiff::Timestamp;
 use sha2::{Digest as _, Sha256};
@@ -156,56 +157,14 @@ fn functions(template: Template, drawn: Drawn) -> Template {
         .func("unix_time_millis", move |_| Ok(drawn.millis.as_str().into()))
 }
 
-/// The parts of Go's layouts for times, each before those that it begins with, and what `strftime` has for them in UTC.
-const LAYOUT: [(&str, &str); 31] = [
-    ("January", "%B"),
-    ("Jan", "%b"),
-    ("Monday", "%A"),
-    ("Mon", "%a"),
-    ("MST", "UTC"),
-    ("PM", "%p"),
-    ("pm", "%P"),
-    ("Z07:00", "Z"),
-    ("Z0700", "Z"),
-    ("Z07", "Z"),
-    ("-07:00", "+00:00"),
-    ("-0700", "+0000"),
-    ("-07", "+00"),
-    (".000000000", ".%9f"),
-    (".000000", ".%6f"),
-    (".000", ".%3f"),
-    ("2006", "%Y"),
-    ("002", "%j"),
-    ("01", "%m"),
-    ("02", "%d"),
-    ("03", "%I"),
-    ("04", "%M"),
-    ("05", "%S"),
-    ("06", "%y"),
-    ("15", "%H"),
-    ("1", "%-m"),
-    ("2", "%-d"),
-    ("3", "%-I"),
-    ("4", "%-M"),
-    ("5", "%-S"),
-    ("%", "%%"),
-];
-
 /// A time in Unix milliseconds, in a layout of Go's such as `20060102`. If it is marks, so is the result.
 fn timestamp(millis: &str, layout: &str) -> String {
-    let at = millis.parse().ok().and_then(|millis| Timestamp::from_millisecond(millis).ok());
-    let (mut text, mut rest) = (String::new(), layout);
-    while let Some(first) = rest.chars().next() {
-        let Some((part, format)) = LAYOUT.iter().find(|(part, _)| rest.starts_with(part)) else {
-            text.push(first);
-            rest = &rest[first.len_utf8()..];
-            continue;
-        };
-        let made = at.unwrap_or_default().strftime(format).to_string();
-        text.extend(made.chars().map(|character| if at.is_some() { character } else { UNKNOWN }));
-        rest = &rest[part.len()..];
+    match millis.parse().ok().and_then(|millis| Timestamp::from_millisecond(millis).ok()) {
+        Some(time) => time_layout::format(time, layout),
+        None => time_layout::format_with(Timestamp::UNIX_EPOCH, layout, |element| {
+            UNKNOWN.to_string().repeat(element.len())
+        }),
     }
-    text
 }
 
 fn wrong(message: &str) -> TemplateError {
@@ -256,6 +215,7 @@ mod tests {
         ] {
             assert_eq!(timestamp("1772892489250", layout), expect);
         }
+        assert_eq!(timestamp("\u{3}", "_2006-01").replace(UNKNOWN, "?"), "_????-??");
         assert_eq!(made(r#"u_{{timestamp "20060102"}}_{{random 8}}"#).unwrap().len(), 19);
     }
 
