@@ -16,7 +16,9 @@ const EDGES: &[(&str, &[&str], &[&str])] = &[
     ("conclave-hcl", &[], &[]),
     ("conclave-storage", &["conclave-proto", "conclave-faults"], &[]),
     ("conclave-core", &["conclave-proto", "conclave-faults", "conclave-hcl"], &[]),
-    ("conclave-cli", &["conclave-client", "conclave-proto"], &[]),
+    ("conclave-toolkit", &["conclave-client", "conclave-proto"], &[]),
+    ("conclave-agent", &["conclave-toolkit", "conclave-client", "conclave-proto", "conclave-hcl"], &[]),
+    ("conclave-cli", &["conclave-agent", "conclave-toolkit", "conclave-client", "conclave-proto"], &[]),
     ("conclave-runtime", &["conclave-faults"], &[]),
     ("conclave-drivers", &["conclave-core", "conclave-faults", "conclave-runtime"], &[]),
     // The one binary dispatches to the programs, so node names the CLI; only its tests speak as a client.

@@ -1,50 +1,18 @@
-//! `conclave agent`: logs in for programs, and gives them their secrets: as files, as environment variables, or on request.
-//!
-//! ```text
-//! login -> access -> sinks
-//!            |`----> delivery: secrets (read once, watched) -> templates -> files and their commands, or a process
-//!            `-----> proxy: listeners -> cluster, or the answers of before
-//! ```
-//!
-//! Its configuration is that of Vault Agent.
-
-#[macro_use]
-mod log;
-
-mod access;
-pub mod cache;
-mod certificate;
-mod config;
-mod delivery;
-mod fetch;
-mod file;
-mod kubernetes;
-mod lifetime;
-mod login;
-mod proxy;
-mod reports;
-mod retries;
-mod secrets;
-mod sink;
-mod source;
-mod template;
-mod undelivered;
-mod work;
+//! `conclave agent`: its flags, and its life as a process: log, PID file, service manager and exit code.
 
 use std::convert::Infallible;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use conclave_client::Environment;
+use conclave_toolkit::failure::Failure;
+use conclave_toolkit::service_manager::{self, State};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use self::config::{Config, LogFlags};
-use self::kubernetes::csi::Csi;
-use self::reports::Reports;
-use crate::command::run::child;
-use crate::failure::Failure;
-use crate::output::Report;
-use crate::service_manager::{self, State};
-use crate::session::Session;
+use crate::config::{Config, LogFlags};
+use crate::kubernetes::csi::Csi;
+use crate::usage::Reports;
+use crate::{child, file, kubernetes, log, shutdown, supervisor, template};
 
 #[derive(Args)]
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
@@ -75,14 +43,15 @@ enum Mode {
     KubernetesCsi(Csi),
 }
 
-pub async fn run(args: Agent, session: &Session) -> Result<Report, Failure> {
+/// Runs until a signal stops it, or everything was written if that was asked for. `environment`: how to reach the cluster.
+pub async fn run_agent(args: Agent, environment: Environment) -> Result<(), Failure> {
     let hangups =
         signal(SignalKind::hangup()).map_err(|error| Failure::local(format!("cannot start: {error}")))?;
     let work = async {
         match args.mode {
-            None => deliver(args.delivery, session, false).await,
-            Some(Mode::KubernetesSync(delivery)) => deliver(delivery, session, true).await,
-            Some(Mode::KubernetesCsi(csi)) => kubernetes::csi::run(csi, session).await.map(|()| 0),
+            None => deliver(args.delivery, environment, false).await,
+            Some(Mode::KubernetesSync(delivery)) => deliver(delivery, environment, true).await,
+            Some(Mode::KubernetesCsi(csi)) => kubernetes::csi::run(csi, environment).await.map(|()| 0),
         }
     };
     let ended = tokio::select! {
@@ -93,7 +62,7 @@ pub async fn run(args: Agent, session: &Session) -> Result<Report, Failure> {
     };
     notify(State::Stopping);
     match ended.inspect_err(|failure| log::write_last(&failure.to_string()))? {
-        0 => Ok(Report::text(String::new())),
+        0 => Ok(()),
         code => std::process::exit(code),
     }
 }
@@ -116,13 +85,12 @@ fn notify(state: State) {
 }
 
 /// Returns an exit code.
-async fn deliver(args: Delivery, session: &Session, is_for_kubernetes: bool) -> Result<i32, Failure> {
+async fn deliver(args: Delivery, environment: Environment, is_for_kubernetes: bool) -> Result<i32, Failure> {
     let mut config = Config::read(&args.config, &args.log)?;
     log::open(std::mem::take(&mut config.log));
     for warning in &config.warnings {
         warn!("Warning: {warning}");
     }
-    let environment = session.environment()?;
     if is_for_kubernetes && config.kubernetes.secrets.is_empty() {
         return Err(Failure::usage("the configuration has no kubernetes_secret"));
     }
@@ -141,7 +109,7 @@ async fn deliver(args: Delivery, session: &Session, is_for_kubernetes: bool) -> 
     let pid_file = config.pid_file.clone().filter(|path| !file::is_null(path));
     let reports = Reports::default();
     let ending = async {
-        told_to_end().await;
+        shutdown::requested().await;
         if child::was_started() {
             std::future::pending::<()>().await;
         }
@@ -149,22 +117,10 @@ async fn deliver(args: Delivery, session: &Session, is_for_kubernetes: bool) -> 
     let ended = tokio::select! {
         biased;
         () = ending => Ok(0),
-        ended = work::work(config, environment, &reports, exits) => ended,
+        ended = supervisor::run(config, environment, &reports, exits) => ended,
     };
     reports.withdraw().await;
     // It may have gone.
     let _gone = pid_file.map(std::fs::remove_file);
     ended
-}
-
-async fn told_to_end() {
-    let (Ok(mut term), Ok(mut interrupt)) =
-        (signal(SignalKind::terminate()), signal(SignalKind::interrupt()))
-    else {
-        return std::future::pending().await;
-    };
-    tokio::select! {
-        _ = term.recv() => {}
-        _ = interrupt.recv() => {}
-    }
 }

@@ -4,11 +4,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use conclave_client::{OfflineCache, Secret};
+use conclave_toolkit::failure::Failure;
 use ring::hmac;
 
-pub use super::cache::Access;
-use super::config::Method;
-use crate::failure::Failure;
+use crate::config::Method;
 
 /// The answers that are kept in the agent's folder. They cannot be read on another machine, or without the folder's key.
 pub struct AgentCache {
@@ -27,7 +26,7 @@ impl AgentCache {
                 std::fs::create_dir_all(folder).map_err(fault)?;
                 let key: [u8; 32] = rand::random();
                 // Readable by its owner alone, as temporary files are.
-                super::file::replace(&path, &key, |_| Ok(())).map_err(fault)?;
+                crate::file::replace(&path, &key, |_| Ok(())).map_err(fault)?;
                 key.to_vec()
             }
             Err(error) => return Err(fault(error)),

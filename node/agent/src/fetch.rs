@@ -5,16 +5,15 @@ use std::path::Path;
 use std::time::SystemTime;
 
 use conclave_client::{Client, Request, is_encrypted};
+use conclave_toolkit::mount::{Kind, Location, Version};
 use futures::future::BoxFuture;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 
-use super::cache::{self, Answer, Caller, Cause, Fault};
-use super::certificate::Certificate;
-use super::lifetime::{REFRESH_MIN, Refresh};
-use super::template::{Found, Question, secret};
-use crate::command::mount::{Kind, Location, Version};
+use crate::cache::{self, Answer, Caller, Cause, Fault, REFRESH_MIN, Refresh};
+use crate::certificate::Certificate;
+use crate::template::{Found, Question, secret};
 
 /// Folders below a mount with versions.
 const FOLDERS: [&str; 6] = ["data/", "metadata/", "subkeys/", "delete/", "destroy/", "undelete/"];

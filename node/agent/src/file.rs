@@ -9,11 +9,20 @@ use rustix::fs::{Gid, Uid, fchown, makedev};
 use tempfile::NamedTempFile;
 use tokio::net::UnixListener;
 
-use super::config::Destination;
-
 const MODE_BITS: u32 = 0o7777;
 /// Of a new file.
 const MODE: u32 = 0o644;
+
+/// A file, and how it is written.
+pub struct Destination {
+    pub path: PathBuf,
+    pub makes_folders: bool,
+    /// `None`: that of the present file, or the usual one. So too for the user and the group.
+    pub mode: Option<u32>,
+    pub user: Option<String>,
+    pub group: Option<String>,
+    pub keeps_backup: bool,
+}
 
 /// Puts a file in the place of another, once all of it is on disk. `prepare` sets what belongs to it.
 pub fn replace(path: &Path, content: &[u8], prepare: impl FnOnce(&File) -> io::Result<()>) -> io::Result<()> {

@@ -12,12 +12,12 @@ use serde_json::json;
 
 /// Logs what has gone well. Takes the arguments of `format!`.
 macro_rules! info {
-    ($($argument:tt)*) => { $crate::agent::log::write("info", &format!($($argument)*)) };
+    ($($argument:tt)*) => { $crate::log::write("info", &format!($($argument)*)) };
 }
 
 /// Logs what has failed. Takes the arguments of `format!`.
 macro_rules! warn {
-    ($($argument:tt)*) => { $crate::agent::log::write("warn", &format!($($argument)*)) };
+    ($($argument:tt)*) => { $crate::log::write("warn", &format!($($argument)*)) };
 }
 
 /// Of the file, where a folder is named.

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use conclave_toolkit::failure::Failure;
 use tokio::time::Instant;
 
-use super::undelivered::Undelivered;
-use crate::failure::Failure;
+use crate::undelivered::Undelivered;
 
 /// This and the longest pause before a read are Vault Agent's, so `num_retries` lasts as long.
 const PAUSE_MIN: Duration = Duration::from_millis(250);

@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use conclave_client::{Client, OfflineCache};
+use conclave_toolkit::failure::Failure;
 use gotmpl::Value;
 use tokio::sync::watch;
 
-use super::cache::{Access, Cache, Link, Refresh, Settings};
-use super::fetch::{self, Fetched};
-use super::reports::Reports;
-use super::template::{Known, Question};
-use crate::failure::Failure;
+use crate::cache::{Access, Cache, Link, Refresh, Settings};
+use crate::fetch::{self, Fetched};
+use crate::template::{Known, Question};
+use crate::usage::Reports;
 
 /// How long deliveries wait for the cluster if there are earlier answers.
 pub const PATIENCE: Duration = Duration::from_secs(2);

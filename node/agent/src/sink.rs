@@ -6,6 +6,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use conclave_client::{Client, Request, Secret};
+use conclave_toolkit::failure::Failure;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::agreement::{EphemeralPrivateKey, UnparsedPublicKey, X25519, agree_ephemeral};
 use ring::hkdf::{HKDF_SHA256, Salt};
@@ -14,12 +15,11 @@ use rustix::fs::{Gid, Uid, fchown};
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
-use super::access::Access;
-use super::config::{Recipient, Sink};
-use super::file;
-use super::retries::{Retries, WRITE_PAUSE_MAX};
-use super::undelivered::Undelivered;
-use crate::failure::Failure;
+use crate::cache::Access;
+use crate::config::{Recipient, Sink};
+use crate::file;
+use crate::retries::{Retries, WRITE_PAUSE_MAX};
+use crate::undelivered::Undelivered;
 
 const KEY_BYTES: usize = 32;
 

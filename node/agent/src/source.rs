@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::time::Duration;
 
-use super::config::Content;
-use super::reports::Reports;
-use super::secrets::Secrets;
-use super::template::{self, Product, Rendered};
-use crate::failure::Failure;
+use conclave_toolkit::failure::Failure;
+
+use crate::config::Content;
+use crate::secrets::Secrets;
+use crate::template::{self, Product, Rendered};
+use crate::usage::Reports;
 
 /// Changes that come together are written together.
 const CHANGES_SETTLE: Duration = Duration::from_millis(100);

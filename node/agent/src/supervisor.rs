@@ -3,24 +3,24 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use conclave_client::{Client, Environment};
+use conclave_client::Environment;
+use conclave_toolkit::failure::Failure;
 
-use super::access::AgentCache;
-use super::cache::{CHECK_INTERVAL, Contact, Link, Purpose, Settings, TokenState};
-use super::config::Config;
-use super::login::Login;
-use super::proxy::Caches;
-use super::reports::Reports;
-use super::secrets::Secrets;
-use super::undelivered::Undelivered;
-use super::{delivery, proxy};
-use crate::failure::Failure;
+use crate::cache::{CHECK_INTERVAL, Contact, Link, Purpose, Settings, TokenState, connect};
+use crate::config::Config;
+use crate::disk_cache::AgentCache;
+use crate::login::Login;
+use crate::proxy::Caches;
+use crate::secrets::Secrets;
+use crate::undelivered::Undelivered;
+use crate::usage::Reports;
+use crate::{delivery, proxy};
 
 /// Of answers in memory, where the configuration has no `cache`.
 const OFFLINE_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// Returns an exit code. `environment`: with the flags.
-pub async fn work(
+pub async fn run(
     mut config: Config,
     environment: Environment,
     reports: &Reports,
@@ -32,7 +32,7 @@ pub async fn work(
     }
     let has_login = config.method.is_some() || given.is_some();
     let environment = connected(&config, environment);
-    let client = client(environment.clone())?;
+    let client = connect(environment.clone())?;
     let token = TokenState::new(given);
     let link = Link { client: client.clone(), contact: Contact::open(client), token };
     let mut proxy = std::mem::take(&mut config.proxy);
@@ -112,8 +112,4 @@ fn connected(config: &Config, mut environment: Environment) -> Environment {
     environment.server_name = environment.server_name.or_else(|| connection.server_name.clone());
     environment.skip_verify |= connection.skip_verify;
     environment
-}
-
-pub fn client(environment: Environment) -> Result<Client, Failure> {
-    Ok(Client::builder().environment(environment).build()?.with_fast_failover())
 }

@@ -2,12 +2,11 @@
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
-use std::path::PathBuf;
 use std::sync::LazyLock;
 
-use clap::{ArgAction, Args, CommandFactory as _, Parser, Subcommand};
+use clap::{ArgAction, CommandFactory as _, Parser, Subcommand};
+use conclave_agent::{Agent, Run};
 
-use crate::agent::Agent;
 use crate::command::audit::Audit;
 use crate::command::auth::Auth;
 use crate::command::cluster::{Join, JoinToken};
@@ -18,13 +17,12 @@ use crate::command::login::Login;
 use crate::command::operator::Operator;
 use crate::command::policy::Policy;
 use crate::command::print::Print;
-use crate::command::run::Run;
 use crate::command::secrets::Secrets;
 use crate::command::token::Token;
 use crate::command::watch::Watch;
 use crate::dev::Dev;
 use crate::import::Import;
-use crate::output::Format;
+use crate::session::Global;
 
 /// A distributed, replicated secrets cluster.
 #[derive(Parser)]
@@ -39,64 +37,6 @@ pub struct Arguments {
     pub global: Global,
     #[command(subcommand)]
     pub command: Command,
-}
-
-/// Flags that every command takes.
-#[derive(Args, Clone)]
-pub struct Global {
-    /// Address of a node, or a comma-separated list of addresses to try in turn
-    /// [env: CONCLAVE_ADDR, VAULT_ADDR, BAO_ADDR] [default: https://127.0.0.1:8200]
-    #[arg(long, global = true, hide_short_help = true, value_name = "URL", help_heading = "Connection")]
-    pub address: Vec<String>,
-    /// PEM file with the CA certificates to trust [env: CONCLAVE_CACERT, VAULT_CACERT, BAO_CACERT]
-    #[arg(long, global = true, hide_short_help = true, value_name = "FILE", help_heading = "Connection")]
-    pub ca_cert: Option<PathBuf>,
-    /// Directory of PEM files with the CA certificates to trust
-    /// [env: CONCLAVE_CAPATH, VAULT_CAPATH, BAO_CAPATH]
-    #[arg(long, global = true, hide_short_help = true, value_name = "FOLDER", help_heading = "Connection")]
-    pub ca_path: Option<PathBuf>,
-    /// Name to expect in the server's certificate, if it differs from the host in the address
-    /// [env: CONCLAVE_TLS_SERVER_NAME, VAULT_TLS_SERVER_NAME, BAO_TLS_SERVER_NAME]
-    #[arg(long, global = true, hide_short_help = true, value_name = "NAME", help_heading = "Connection")]
-    pub tls_server_name: Option<String>,
-    /// PEM file with the client certificate for TLS authentication
-    /// [env: CONCLAVE_CLIENT_CERT, VAULT_CLIENT_CERT, BAO_CLIENT_CERT]
-    #[arg(long, global = true, hide_short_help = true, value_name = "FILE", help_heading = "Connection")]
-    pub client_cert: Option<PathBuf>,
-    /// PEM file with the private key of the client certificate
-    /// [env: CONCLAVE_CLIENT_KEY, VAULT_CLIENT_KEY, BAO_CLIENT_KEY]
-    #[arg(long, global = true, hide_short_help = true, value_name = "FILE", help_heading = "Connection")]
-    pub client_key: Option<PathBuf>,
-    /// Do not verify the server's certificate. Insecure: any server that answers receives the token
-    #[arg(long, global = true, hide_short_help = true, help_heading = "Connection")]
-    pub tls_skip_verify: bool,
-    /// Time limit for a request with all its retries, in seconds [default: 60]
-    #[arg(long, global = true, hide_short_help = true, value_name = "SECONDS", help_heading = "Connection")]
-    pub timeout: Option<u64>,
-    /// Allow stale reads: a node may answer from its own state if that is at most AGE old (30s), or
-    /// of "any" age
-    #[arg(long, global = true, hide_short_help = true, value_name = "AGE", help_heading = "Connection")]
-    pub stale: Option<String>,
-    /// Wrap the response for this long (60s), and print the single-use token that unwraps it
-    /// [env: CONCLAVE_WRAP_TTL, VAULT_WRAP_TTL, BAO_WRAP_TTL]
-    #[arg(long, global = true, hide_short_help = true, value_name = "DURATION", help_heading = "Connection")]
-    pub wrap_ttl: Option<String>,
-    /// MFA code to send with each request, after the name or ID of its method; can be repeated
-    /// [env: CONCLAVE_MFA, VAULT_MFA, BAO_MFA]
-    #[arg(
-        long,
-        global = true,
-        hide_short_help = true,
-        value_name = "METHOD:CODE",
-        help_heading = "Connection"
-    )]
-    pub mfa: Vec<String>,
-    /// Output format [env: CONCLAVE_FORMAT, VAULT_FORMAT, BAO_FORMAT] [default: table]
-    #[arg(long, global = true, value_enum, help_heading = "Output")]
-    pub format: Option<Format>,
-    /// Print only this field, without a trailing newline
-    #[arg(long, global = true, hide_short_help = true, value_name = "NAME", help_heading = "Output")]
-    pub field: Option<String>,
 }
 
 #[derive(Subcommand)]

@@ -7,9 +7,8 @@
 use std::collections::BTreeMap;
 use std::io::{BufRead as _, IsTerminal as _, Read};
 
+use conclave_toolkit::failure::Failure;
 use serde_json::{Map, Value};
-
-use crate::failure::Failure;
 
 /// Maximum size of a file or input, in bytes; the server has the same limit for requests.
 const INPUT_BYTES_MAX: u64 = 32 * 1024 * 1024;

@@ -1,4 +1,4 @@
-//! The `conclave` program's commands, all but the server itself.
+//! The `conclave` program's commands. The server is passed in, and `agent` and `run` are those of `conclave-agent`.
 //!
 //! A command sends requests through `conclave-client` and returns a `Report`, which is printed as a
 //! table or as JSON in one place. Commands have Vault's names and flags. Exit codes, which are Vault's:
@@ -9,59 +9,32 @@
 
 #![allow(rustdoc::bare_urls, reason = "the doc comments of arguments are the help texts that users read")]
 
-mod agent;
 mod arguments;
 mod command;
 mod dev;
-mod env_file;
-mod failure;
+mod dispatch;
 mod import;
 mod input;
+mod local;
 mod output;
 pub mod ports;
-pub mod service_manager;
 mod session;
 #[cfg(test)]
 mod tests;
-mod text_file;
 mod token_file;
 
 use std::ffi::OsString;
 use std::io::Write as _;
-use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::{CommandFactory as _, FromArgMatches as _};
-use serde_json::Value;
+use conclave_toolkit::failure::{self, Failure};
+pub use conclave_toolkit::service_manager;
 
-use arguments::{Arguments, Command};
-use failure::Failure;
-use output::{Format, Report};
-use session::Session;
-
-/// The parts of the binary that are not a client: its version, and the commands that work on local files.
-pub struct Local {
-    /// The version of the binary.
-    pub version: &'static str,
-    /// `conclave server ...`: receives the arguments after the word `server`, unparsed.
-    pub server: fn(Vec<OsString>) -> ExitCode,
-    /// `conclave operator recover`: reports the effect of recovering the member in this data directory, and
-    /// applies it if the flag is true. `Err` is an error message.
-    pub recover: Recover,
-    /// `conclave audit verify`: reports the changes of an audit log in these files. Also takes the number of
-    /// the first line, and a file of heads that were recorded elsewhere. `Err` is an error message.
-    pub audit_verify: AuditVerify,
-    /// `conclave operator snapshot verify`: reports the contents of the backup at this path. `Err`
-    /// says why it is invalid or incomplete.
-    pub backup_verify: BackupVerify,
-    /// `conclave policy fmt`: formats the text of a policy. `Err` says why it is invalid.
-    pub policy_format: PolicyFormat,
-}
-
-type Recover = fn(&Path, bool) -> Result<Value, String>;
-type BackupVerify = fn(&Path) -> Result<Value, String>;
-type PolicyFormat = fn(&str) -> Result<String, String>;
-type AuditVerify = fn(&[PathBuf], u64, Option<&Path>) -> Result<Value, String>;
+use self::arguments::{Arguments, Command};
+pub use self::local::Local;
+use self::output::{Format, Report};
+use self::session::Session;
 
 /// Runs the program. `args` begins with the program's name.
 pub fn run(args: impl IntoIterator<Item = OsString>, local: &Local) -> ExitCode {
@@ -86,8 +59,8 @@ pub fn run(args: impl IntoIterator<Item = OsString>, local: &Local) -> ExitCode 
     if let Command::Server { args } = command {
         return (local.server)(args);
     }
-    let outcome = Session::new(global, command::can_be_wrapped(&command)).and_then(|session| {
-        if session.format == Format::Env && !command::has_fields(&command) {
+    let outcome = Session::new(global, dispatch::can_be_wrapped(&command)).and_then(|session| {
+        if session.format == Format::Env && !dispatch::has_fields(&command) {
             return Err(Failure::usage(
                 "the format env requires the fields of a secret: conclave kv get -format=env",
             ));
@@ -114,7 +87,7 @@ fn evaluate(command: Command, session: &Session, local: &Local) -> Result<Report
         .enable_all()
         .build()
         .map_err(|error| Failure::local(format!("cannot start: {error}")))?;
-    runtime.block_on(command::run(command, session, local))
+    runtime.block_on(dispatch::run(command, session, local))
 }
 
 fn print(report: &Report, session: &Session) -> Result<(), Failure> {

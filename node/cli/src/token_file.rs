@@ -6,9 +6,8 @@ use std::io::{ErrorKind, Read as _, Write as _};
 use std::path::{Path, PathBuf};
 
 use conclave_client::Secret;
+use conclave_toolkit::failure::Failure;
 use tempfile::NamedTempFile;
-
-use crate::failure::Failure;
 
 const NAME: &str = ".vault-token";
 /// Maximum number of bytes to read from the file.

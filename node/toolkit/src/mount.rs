@@ -4,7 +4,6 @@
 use conclave_client::{Client, Request};
 use serde_json::Value;
 
-use super::trimmed;
 use crate::failure::Failure;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -128,6 +127,10 @@ impl Location {
         let parts = [self.mount.as_str(), middle, self.key.as_str()];
         parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join("/")
     }
+}
+
+fn trimmed(path: &str) -> &str {
+    path.trim_matches('/')
 }
 
 /// The server does not tell a caller without rights whether a mount exists, so the hint covers both cases.

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
 use super::lease::Lease;
-use crate::agent::lifetime::{Refresh, lifetime};
+use super::lifetime::{Refresh, lifetime};
 
 const FORMAT: u8 = 0;
 /// Longer than anything lasts, and short enough to add to a time.

@@ -1,8 +1,7 @@
 //! Why a request has no answer, in the terms that decide what becomes of the answer before it.
 
 use conclave_client::Error;
-
-use crate::failure::{CODE_LOCAL, Failure};
+use conclave_toolkit::failure::{CODE_LOCAL, Failure};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cause {

@@ -8,21 +8,23 @@
 
 mod answer;
 mod backoff;
-mod contact;
+mod connectivity;
 mod entry;
 mod fault;
 mod lease;
+mod lifetime;
+mod maintenance;
 mod store;
 #[cfg(test)]
 mod tests;
 mod token;
-mod upkeep;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use conclave_client::{Client, OfflineCache, Secret};
+use conclave_client::{Client, Environment, OfflineCache, Secret};
+use conclave_toolkit::failure::Failure;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -31,15 +33,15 @@ use tokio::time::Instant;
 
 pub use self::answer::{Answer, Kind, seconds, until};
 pub use self::backoff::Backoff;
-pub use self::contact::Contact;
+pub use self::connectivity::Contact;
 use self::entry::Entry;
 pub use self::entry::Mark;
 pub use self::fault::{Cause, Fault};
+pub use self::lifetime::{REFRESH_MIN, Refresh};
+pub use self::maintenance::Caller;
 pub use self::store::told;
 use self::store::{PROXY_CHECK_INTERVAL, Store, holder};
 pub use self::token::{Access, CHECK_INTERVAL, TokenState, look_up};
-pub use self::upkeep::Caller;
-pub use super::lifetime::Refresh;
 
 /// What the cluster can be asked, again and again.
 pub trait Question: Clone + Ord + Send + Sync + 'static {
@@ -87,6 +89,11 @@ pub struct Link {
     pub client: Client,
     pub contact: Arc<Contact>,
     pub token: TokenState,
+}
+
+/// A client for [`Link`]. It gives up on a node early, since another node or the cache can answer.
+pub fn connect(environment: Environment) -> Result<Client, Failure> {
+    Ok(Client::builder().environment(environment).build()?.with_fast_failover())
 }
 
 /// An answer from the cache.
@@ -199,7 +206,7 @@ impl<Q: Question> Cache<Q> {
             && entry.is_some_and(|entry| entry.read_at.is_some() && entry.fault.is_none());
         let fault = entry.and_then(|entry| entry.fault.clone());
         if store.token.is_refused() {
-            return Err(fault.unwrap_or_else(upkeep::refusal));
+            return Err(fault.unwrap_or_else(maintenance::refusal));
         }
         if let Some(answer) = answer.filter(|answer| is_confirmed || store.may_serve(answer)) {
             return Ok(Served::of(answer, !is_confirmed));
@@ -297,6 +304,6 @@ impl<Q: Question> Cache<Q> {
     }
 
     pub fn forget_all(&self) {
-        self.store.forget_all(&upkeep::refusal());
+        self.store.forget_all(&maintenance::refusal());
     }
 }

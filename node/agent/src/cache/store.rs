@@ -14,12 +14,12 @@ use tokio::time::Instant;
 
 use super::answer::{Answer, DURATION_MAX, Kind, until};
 use super::backoff::jittered;
-use super::contact::Contact;
+use super::connectivity::Contact;
 use super::entry::{Changes, Entry, Mark, is_about};
 use super::fault::{Cause, Fault};
+use super::lifetime::REFRESH_MIN;
 use super::token::{Access, TokenState};
 use super::{Purpose, Question, Settings};
-use crate::agent::lifetime::REFRESH_MIN;
 
 /// Of one caller of the proxy. The ones that were not used for longest make room.
 const ANSWERS_MAX: usize = 10_000;

@@ -10,7 +10,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep};
 
 use super::backoff::{Backoff, jittered};
-use super::contact::Contact;
+use super::connectivity::Contact;
 use super::fault::{Cause, Fault};
 
 /// How often the agent checks its own token, while no watch vouches for it.

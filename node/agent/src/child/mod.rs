@@ -8,12 +8,12 @@ use std::process::{Command, ExitStatus};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use conclave_toolkit::failure::Failure;
 use futures::FutureExt as _;
 use rustix::process::Signal;
 use tokio::signal::unix::{Signal as Received, SignalKind, signal};
 
 use self::group::Group;
-use crate::failure::Failure;
 
 /// How long it may take to end before it is killed.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);

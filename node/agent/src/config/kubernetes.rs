@@ -2,9 +2,10 @@
 
 use std::path::PathBuf;
 
+use conclave_toolkit::failure::Failure;
+
 use super::Content;
 use super::section::Section;
-use crate::failure::Failure;
 
 const KIND: &str = "Opaque";
 

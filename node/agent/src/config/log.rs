@@ -3,10 +3,10 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use conclave_toolkit::failure::Failure;
 
 use super::section::Section;
-use crate::agent::log::{Rotation, Settings};
-use crate::failure::Failure;
+use crate::log::{Rotation, Settings};
 
 #[derive(Args, Default)]
 pub struct LogFlags {

@@ -12,16 +12,16 @@ mod unused;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use conclave_toolkit::failure::Failure;
+use conclave_toolkit::text_file;
 use serde_json::{Map, Value};
 
 pub use self::kubernetes::{Kubernetes, KubernetesSecret};
 pub use self::log::LogFlags;
 pub use self::proxy::{Aws, Cache, Listener, OwnToken, Proxy, Socket};
 use self::section::Section;
-pub use self::template::{AbsentFields, Content, Destination, Process, Template};
-use super::lifetime::Refresh;
-use crate::failure::Failure;
-use crate::text_file;
+pub use self::template::{AbsentFields, Content, Process, Template};
+use crate::cache::Refresh;
 
 const RETRIES: u32 = 12;
 const BACKOFF_MIN: Duration = Duration::from_secs(1);
@@ -44,7 +44,7 @@ pub struct Config {
     pub process: Option<Process>,
     pub proxy: Proxy,
     pub kubernetes: Kubernetes,
-    pub log: super::log::Settings,
+    pub log: crate::log::Settings,
     /// For the log.
     pub warnings: Vec<String>,
 }
@@ -276,7 +276,7 @@ fn sink(kind: &str, mut section: Section) -> Result<Sink, Failure> {
         section.section("config")?.ok_or_else(|| Failure::usage("auto_auth.sink has no config"))?;
     let user = config.text("owner")?.or(config.text("uid")?);
     let group = config.text("group")?.or(config.text("gid")?);
-    let (uid, gid) = super::file::owner(user.as_deref(), group.as_deref())
+    let (uid, gid) = crate::file::owner(user.as_deref(), group.as_deref())
         .map_err(|error| Failure::usage(format!("the owner or group of auto_auth.sink: {error}")))?;
     let sink = Sink {
         path: config.needed("path")?.into(),

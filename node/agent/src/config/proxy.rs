@@ -3,9 +3,10 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use conclave_toolkit::failure::Failure;
+
 use super::mode;
 use super::section::Section;
-use crate::failure::Failure;
 
 const ADDRESS: &str = "127.0.0.1:8100";
 const OFFLINE_MAX: Duration = Duration::from_secs(24 * 60 * 60);

@@ -7,10 +7,10 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use conclave_proto::duration;
+use conclave_toolkit::failure::Failure;
 use serde_json::{Map, Value};
 
 use super::unused;
-use crate::failure::Failure;
 
 pub struct Section {
     /// As error messages call it: `auto_auth.method`.

@@ -4,11 +4,12 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use conclave_proto::duration;
+use conclave_toolkit::failure::Failure;
 use rustix::process::Signal;
 
 use super::mode;
 use super::section::Section;
-use crate::failure::Failure;
+use crate::file::Destination;
 
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
 const STOP_SIGNALS: [(&str, Signal); 9] = [
@@ -30,17 +31,6 @@ pub struct Template {
     pub command: Option<(Vec<String>, Duration)>,
     /// With `exit_on_retry_failure`, its failure ends the agent.
     pub is_error_fatal: bool,
-}
-
-/// A file, and how it is written.
-pub struct Destination {
-    pub path: PathBuf,
-    pub makes_folders: bool,
-    /// `None`: that of the present file, or the usual one. So too for the user and the group.
-    pub mode: Option<u32>,
-    pub user: Option<String>,
-    pub group: Option<String>,
-    pub keeps_backup: bool,
 }
 
 /// What is rendered.

@@ -4,10 +4,10 @@ use std::io;
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
+use conclave_toolkit::failure::Failure;
 use tokio::process::Command;
 
-use crate::command::run::child::group::Group;
-use crate::failure::Failure;
+use crate::child::group::Group;
 
 /// `name`: of the template. A command whose `limit` is zero may run for ever, so nothing waits for it.
 pub async fn run(name: &str, words: &[String], limit: Duration) -> Result<(), Failure> {

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeSet;
 
+use conclave_toolkit::failure::Failure;
+
 use super::{Delivery, Fault, command};
-use crate::agent::config::{Destination, KubernetesSecret, Template};
-use crate::agent::file;
-use crate::agent::kubernetes::secrets::{Cluster, Data};
-use crate::agent::source::Unrendered;
-use crate::agent::template::{Product, Question};
-use crate::failure::Failure;
+use crate::config::{KubernetesSecret, Template};
+use crate::file::{self, Destination};
+use crate::kubernetes::secrets::{Cluster, Data};
+use crate::source::Unrendered;
+use crate::template::{Product, Question};
 
 /// A template, and how far its file is.
 struct Target<'t> {

@@ -8,19 +8,19 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use conclave_client::Client;
+use conclave_toolkit::failure::Failure;
 use tokio::sync::watch;
 
-use super::access::Access;
-use super::config::{Config, Content};
-use super::kubernetes::secrets::Cluster;
-use super::reports::Reports;
-use super::retries::{READ_PAUSE_MAX, Retries, WRITE_PAUSE_MAX};
-use super::secrets::Secrets;
-use super::sink::Sinks;
-use super::source::{Source, Unrendered};
-use super::template::{Included, Product};
-use super::undelivered::Undelivered;
-use crate::failure::Failure;
+use crate::cache::Access;
+use crate::config::{Config, Content};
+use crate::kubernetes::secrets::Cluster;
+use crate::retries::{READ_PAUSE_MAX, Retries, WRITE_PAUSE_MAX};
+use crate::secrets::Secrets;
+use crate::sink::Sinks;
+use crate::source::{Source, Unrendered};
+use crate::template::{Included, Product};
+use crate::undelivered::Undelivered;
+use crate::usage::Reports;
 
 /// How often the files are looked at that templates include.
 const INCLUDED_INTERVAL: Duration = Duration::from_secs(1);

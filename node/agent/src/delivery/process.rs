@@ -3,11 +3,12 @@
 use std::path::Path;
 use std::process::Command;
 
+use conclave_toolkit::failure::Failure;
+
 use super::{Delivery, Fault};
-use crate::agent::config::{Content, Process};
-use crate::agent::source::Unrendered;
-use crate::command::run::child::{self, Child};
-use crate::failure::Failure;
+use crate::child::{self, Child};
+use crate::config::{Content, Process};
+use crate::source::Unrendered;
 
 type Variables = Vec<(String, String)>;
 

@@ -3,11 +3,11 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use conclave_toolkit::failure::Failure;
 use reqwest::{Certificate, Client, Method, StatusCode};
 use serde_json::Value;
 
-use crate::agent::config::Kubernetes;
-use crate::failure::Failure;
+use crate::config::Kubernetes;
 
 /// Where a pod finds its own token, its namespace and the authority of the API.
 const ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";

@@ -15,6 +15,8 @@ use conclave_proto::csi::csi_driver_provider_server::{CsiDriverProvider, CsiDriv
 use conclave_proto::csi::{
     File, MountRequest, MountResponse, ObjectVersion, VersionRequest, VersionResponse,
 };
+use conclave_toolkit::failure::Failure;
+use conclave_toolkit::login::token_of;
 use hyper::server::conn::http2;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::service::TowerToHyperService;
@@ -26,12 +28,9 @@ use tonic::{Response, Status};
 
 use super::api::Api;
 use super::parameters::{Object, Parameters};
-use crate::agent::access::AgentCache;
-use crate::agent::config::Kubernetes;
-use crate::agent::file;
-use crate::command::login::factor;
-use crate::failure::Failure;
-use crate::session::Session;
+use crate::config::Kubernetes;
+use crate::disk_cache::AgentCache;
+use crate::{file, shutdown};
 
 const OFFLINE_MAX: &str = "24h";
 /// Of a token's time, how long it serves further pods of the same service account.
@@ -67,7 +66,7 @@ pub struct Csi {
 }
 
 struct Provider {
-    settings: Session,
+    environment: Environment,
     kubernetes: Kubernetes,
     cache: Option<AgentCache>,
     /// Versions of files are told as this makes them, so that they say nothing of the content.
@@ -76,7 +75,7 @@ struct Provider {
     sessions: Mutex<HashMap<String, (Client, Instant)>>,
 }
 
-pub async fn run(args: Csi, settings: &Session) -> Result<(), Failure> {
+pub async fn run(args: Csi, environment: Environment) -> Result<(), Failure> {
     let offline_max = conclave_proto::duration::parse(&args.offline_max)
         .map_err(|_| Failure::usage("--offline-max must be a duration, such as 24h, or 0"))?;
     let cache = args.cache.map(|folder| AgentCache::open(&folder, offline_max)).transpose()?;
@@ -90,8 +89,7 @@ pub async fn run(args: Csi, settings: &Session) -> Result<(), Failure> {
         token_path: args.kubernetes_token_path,
         secrets: Vec::new(),
     };
-    let provider =
-        Provider { settings: settings.clone(), kubernetes, cache, key, sessions: Mutex::default() };
+    let provider = Provider { environment, kubernetes, cache, key, sessions: Mutex::default() };
     let path = &args.endpoint;
     let fault =
         |error: std::io::Error| Failure::local(format!("cannot listen on {}: {error}", path.display()));
@@ -110,7 +108,7 @@ pub async fn run(args: Csi, settings: &Session) -> Result<(), Failure> {
     };
     tokio::select! {
         () = serving => {}
-        () = crate::agent::told_to_end() => {}
+        () = shutdown::requested() => {}
     }
     let _gone = std::fs::remove_file(path);
     Ok(())
@@ -218,7 +216,7 @@ impl Provider {
 
     /// A client that is logged in as the pod, or that answers from what its service account has read before.
     async fn log_in(&self, parameters: &Parameters) -> Result<Client, Failure> {
-        let mut client = client(parameters, self.settings.environment()?)?;
+        let mut client = client(parameters, self.environment.clone())?;
         if let Some(cache) = &self.cache {
             client = client.with_offline_cache(cache.part(&format!("csi {}", account(parameters))));
         }
@@ -236,7 +234,7 @@ impl Provider {
             }
             Err(error) => return Err(error.into()),
         };
-        let client = client.with_token(&factor::token_of(&answer)?)?;
+        let client = client.with_token(&token_of(&answer)?)?;
         let lasts = answer.auth().and_then(|auth| auth["lease_duration"].as_u64()).unwrap_or_default();
         let ends_at = Instant::now() + Duration::from_secs(lasts).mul_f64(TOKEN_PART);
         let mut sessions = self.sessions.lock();

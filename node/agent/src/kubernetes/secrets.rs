@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use conclave_toolkit::failure::Failure;
 use reqwest::Method;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::api::Api;
-use crate::agent::config::{Kubernetes, KubernetesSecret};
-use crate::failure::Failure;
+use crate::config::{Kubernetes, KubernetesSecret};
 
 const LABEL: &str = "app.kubernetes.io/managed-by";
 const MANAGER: &str = "conclave";

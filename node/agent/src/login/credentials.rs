@@ -4,13 +4,13 @@ use std::path::Path;
 use std::time::Duration;
 
 use conclave_client::{Client, Environment, Request, Secret};
+use conclave_toolkit::aws_login;
+use conclave_toolkit::failure::Failure;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-use crate::agent::cache::{Cause, Fault};
-use crate::agent::config::Method;
-use crate::command::login::{aws, given::Given};
-use crate::failure::Failure;
+use crate::cache::{Cause, Fault};
+use crate::config::Method;
 
 /// Where Kubernetes puts a pod's own token.
 const POD_TOKEN: &str = "/var/run/secrets/kubernetes.io/serviceaccount/token";
@@ -197,19 +197,17 @@ impl<'c> Credentials<'c> {
         if self.option("type").is_some_and(|kind| kind != "iam") {
             return Err(Failure::usage("auto_auth.method aws: only the type iam is supported"));
         }
-        let names = [
-            ("role", "role"),
-            ("region", "region"),
-            ("header_value", "header_value"),
-            ("access_key", "aws_access_key_id"),
-            ("secret_key", "aws_secret_access_key"),
-            ("session_token", "aws_security_token"),
-        ];
-        let given = names
-            .into_iter()
-            .filter_map(|(ours, theirs)| Some((theirs.to_owned(), self.option(ours)?.into())));
+        let option = |name: &str| self.option(name).map(str::to_owned);
+        let options = aws_login::Options {
+            role: option("role"),
+            header_value: option("header_value"),
+            region: option("region"),
+            access_key_id: option("access_key"),
+            secret_access_key: option("secret_key"),
+            session_token: option("session_token"),
+        };
         let mount = self.method.mount.strip_prefix("auth/").unwrap_or(&self.method.mount);
-        aws::login_with_role(mount, Given::of(given.collect()), |name| std::env::var(name).ok()).await
+        aws_login::request(mount, options, |name| std::env::var(name).ok()).await
     }
 }
 
@@ -259,7 +257,7 @@ async fn unwrapped(client: &Client, token: &str, made_at: &str) -> Result<String
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::agent::config::Config;
+    use crate::config::Config;
 
     fn method(folder: &Path, kind: &str, config: Value) -> Method {
         let path = folder.join("agent.json");

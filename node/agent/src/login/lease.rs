@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use crate::agent::cache::{Backoff, Cause, Fault, Link, seconds, until};
+use crate::cache::{Backoff, Cause, Fault, Link, seconds, until};
 
 const PAUSE_MIN: Duration = Duration::from_millis(250);
 const PAUSE_MAX: Duration = Duration::from_secs(10);

@@ -1,25 +1,25 @@
 //! Logs in by itself, keeps the token alive, and logs in again when it ends or is refused.
 
 mod credentials;
-mod term;
+mod lease;
 
 use std::convert::Infallible;
 use std::time::{Duration, SystemTime};
 
 use conclave_client::{Client, Environment, OfflineCache, Secret};
+use conclave_toolkit::failure::Failure;
+use conclave_toolkit::login::token_of;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use self::credentials::{Credentials, Taken};
-use self::term::Term;
-use super::access::AgentCache;
-use super::cache::{Access, Backoff, CHECK_INTERVAL, Cause, Fault, Link, look_up};
-use super::config::{Method, Sink};
-use super::secrets::PATIENCE;
-use super::{sink, work};
-use crate::command::login::factor;
-use crate::failure::Failure;
+use self::lease::Term;
+use crate::cache::{Access, Backoff, CHECK_INTERVAL, Cause, Fault, Link, connect, look_up};
+use crate::config::{Method, Sink};
+use crate::disk_cache::AgentCache;
+use crate::secrets::PATIENCE;
+use crate::sink;
 
 /// The part of its last term after which a token is replaced, unless the configuration says.
 const THRESHOLD: f64 = 0.7;
@@ -187,7 +187,7 @@ impl<'l> Login<'l> {
         let (reauthenticates, threshold) = (self.method.reauthenticates, self.method.renewal_threshold);
         let replacement = async {
             let replaced = self.credentials.replaced();
-            let renewing = term::renew(&client, link, &term, threshold.unwrap_or(THRESHOLD));
+            let renewing = lease::renew(&client, link, &term, threshold.unwrap_or(THRESHOLD));
             tokio::pin!(renewing, replaced);
             loop {
                 tokio::select! {
@@ -204,7 +204,7 @@ impl<'l> Login<'l> {
         };
         tokio::select! {
             next = replacement => next.map(End::Replaced),
-            () = term::ended(term.subscribe()) => Ok(End::Expired),
+            () = lease::ended(term.subscribe()) => Ok(End::Expired),
             () = link.token.until_refused(&client, &link.contact, CHECK_INTERVAL) => Ok(End::Refused),
         }
     }
@@ -262,7 +262,7 @@ impl<'l> Login<'l> {
             fault
         })?;
         Ok(Token {
-            secret: factor::token_of(&answer)?,
+            secret: token_of(&answer)?,
             term: Term::granted(&answer.body()["auth"], SystemTime::now()),
         })
     }
@@ -275,8 +275,8 @@ impl<'l> Login<'l> {
             return Ok(client);
         }
         // Its files may come later, or be half replaced.
-        let client = work::client(connection.clone())
-            .map_err(|failure| Fault::new(Cause::Other, failure.to_string()))?;
+        let client =
+            connect(connection.clone()).map_err(|failure| Fault::new(Cause::Other, failure.to_string()))?;
         Ok(self.client.insert(client).clone())
     }
 

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use conclave_client::Secret;
+use conclave_toolkit::failure::Failure;
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use hyper::header::HeaderValue;
@@ -15,8 +16,7 @@ use serde_json::{Value, json};
 
 use super::listener::{Bound, Serving, serve};
 use super::{Payload, Proxy, Question, Who, json_answer};
-use crate::agent::config::Aws;
-use crate::failure::Failure;
+use crate::config::Aws;
 
 const HEADERS: [&str; 2] = ["x-aws-parameters-secrets-token", "x-vault-token"];
 const HEADER_FORWARDED: &str = "x-forwarded-for";

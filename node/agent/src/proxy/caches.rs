@@ -9,10 +9,10 @@ use conclave_client::{OfflineCache, Secret};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::question::Question;
-use crate::agent::access::AgentCache;
-use crate::agent::cache::{Answer, Cache, Link, Purpose, Refresh, Settings, TokenState};
-use crate::agent::config;
+use super::query::Question;
+use crate::cache::{Answer, Cache, Link, Purpose, Refresh, Settings, TokenState};
+use crate::config;
+use crate::disk_cache::AgentCache;
 
 /// Tokens whose answers are kept in memory.
 const CALLERS_MAX: usize = 1_000;

@@ -12,9 +12,9 @@ use hyper::header::{AUTHORIZATION, CONTENT_LENGTH, HeaderName, HeaderValue};
 use hyper::{Request, Response, StatusCode};
 
 use super::caches::Answers;
-use super::question::{ANSWER_BYTES_MAX, Question, whole};
+use super::query::{ANSWER_BYTES_MAX, Question, whole};
 use super::{HEADER_CACHE, Payload, Proxy, Who, failed, from_cache, refusal, secret_header, stale};
-use crate::agent::cache::{Access, Cause, Fault, Mark, Served, look_up};
+use crate::cache::{Access, Cause, Fault, Mark, Served, look_up};
 
 /// How long a read waits for the cluster if there is an earlier answer: a change of leaders takes less.
 const PATIENCE: Duration = Duration::from_secs(1);

@@ -9,6 +9,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use conclave_toolkit::failure::Failure;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -23,9 +24,8 @@ use tokio::sync::{Semaphore, watch};
 use tokio_rustls::TlsAcceptor;
 
 use super::{Listener, Payload, Proxy};
-use crate::agent::config::Socket;
-use crate::agent::file;
-use crate::failure::Failure;
+use crate::config::Socket;
+use crate::file;
 
 const CONNECTIONS_MAX: usize = 4_096;
 const HEADER_BYTES_MAX: usize = 64 * 1024;

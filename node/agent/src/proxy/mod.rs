@@ -13,7 +13,7 @@ mod caches;
 mod decide;
 mod listener;
 mod own_api;
-mod question;
+mod query;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -21,6 +21,7 @@ use std::sync::atomic::AtomicU64;
 use bytes::Bytes;
 use conclave_client::{Error, Secret};
 use conclave_proto::wire::{BODY_BYTES_MAX, HEADER_REQUEST, HEADER_TOKEN};
+use conclave_toolkit::failure::Failure;
 use http_body_util::{BodyExt as _, Either, Full, Limited};
 use hyper::body::Incoming;
 use hyper::header::{
@@ -30,11 +31,10 @@ use hyper::{Request, Response, StatusCode};
 use serde_json::{Value, json};
 
 pub use self::caches::Caches;
-use self::question::Question;
-use super::cache::{Link, Served};
-use super::config::{Listener, OwnToken, Proxy as Settings};
-use super::undelivered::Undelivered;
-use crate::failure::Failure;
+use self::query::Question;
+use crate::cache::{Link, Served};
+use crate::config::{Listener, OwnToken, Proxy as Settings};
+use crate::undelivered::Undelivered;
 
 const HEADER_STALE: &str = "x-conclave-stale";
 const HEADER_CACHE: &str = "x-cache";

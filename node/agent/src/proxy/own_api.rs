@@ -11,7 +11,7 @@ use rustix::process::{Signal, getpid, kill_process};
 use serde_json::{Value, json};
 
 use super::{Listener, Payload, Proxy, json_answer, refusal};
-use crate::agent::cache::{Access, Answer};
+use crate::cache::{Access, Answer};
 
 const BODY_BYTES_MAX: usize = 64 * 1024;
 

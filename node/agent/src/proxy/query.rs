@@ -12,7 +12,7 @@ use hyper::{Response, StatusCode};
 use percent_encoding::percent_decode_str;
 
 use super::secret_header;
-use crate::agent::cache::{self, Answer, Caller, Cause, Fault, Question as _, Refresh};
+use crate::cache::{self, Answer, Caller, Cause, Fault, Question as _, Refresh};
 
 /// Larger answers are passed on and not kept.
 pub const ANSWER_BYTES_MAX: usize = 1024 * 1024;

@@ -1,8 +1,8 @@
 //! `conclave run`: runs a command with fields of secrets as environment variables, also while the cluster is unreachable.
 
-pub mod child;
-mod last_values;
+mod values;
 
+use std::convert::Infallible;
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
@@ -10,16 +10,14 @@ use std::process::Command;
 use std::time::Duration;
 
 use clap::Args;
-use conclave_client::Client;
+use conclave_client::{Client, Environment, Secret};
+use conclave_toolkit::env_file::{self, EnvFile};
+use conclave_toolkit::failure::Failure;
 use serde_json::{Map, Value};
 
-use self::child::Child;
-use self::last_values::Values;
-use crate::agent::cache::{Purpose, look_up};
-use crate::env_file::{self, EnvFile};
-use crate::failure::Failure;
-use crate::output::Report;
-use crate::session::Session;
+use self::values::Values;
+use crate::cache::{Purpose, look_up};
+use crate::child::{self, Child};
 
 const STOP_SIGNAL: i32 = 15;
 /// Changes that come together cause one restart.
@@ -49,20 +47,24 @@ pub struct Run {
     command: Vec<OsString>,
 }
 
-pub async fn run(args: Run, session: &Session) -> Result<Report, Failure> {
+/// Returns only if the command cannot be started: otherwise this process exits as the command does. `token`: that of `client`.
+pub async fn run_command(
+    args: Run,
+    client: &Client,
+    token: Option<Secret<String>>,
+) -> Result<Infallible, Failure> {
     let offline_max = conclave_proto::duration::parse(&args.offline_max)
         .map_err(|_| Failure::usage("--offline-max must be a duration, such as 24h, or 0"))?;
     let wanted = args.env_file.as_deref().map(env_file::read).transpose()?;
-    let client = session.client()?;
     let purpose = if args.watch { Purpose::Delivery } else { Purpose::Once };
-    let mut values = Values::open(&client, Session::token()?, &args.path, offline_max, purpose);
+    let mut values = Values::open(client, token, &args.path, offline_max, purpose);
     let (fields, is_from_the_cluster) = values.first().await?;
     let mut given = variables(&fields, wanted.as_ref())?;
     let mut command = Command::new(&args.command[0]);
     command.args(&args.command[1..]);
     if args.without_token {
         TOKEN_VARIABLES.iter().for_each(|name| _ = command.env_remove(name));
-    } else if is_from_the_cluster && Session::has_token_in_environment()? && is_root(&client).await {
+    } else if is_from_the_cluster && Environment::read()?.token.is_some() && is_root(client).await {
         eprintln!(
             "Warning: the command inherits a root token from the environment: -without-token keeps it back"
         );

@@ -7,17 +7,17 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use conclave_client::{Client, OfflineCache, Request, SealedFile, Secret};
+use conclave_toolkit::mount::{Kind, Location, Version};
 use futures::future::BoxFuture;
 use ring::hmac;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use tokio::sync::watch;
 
-use crate::agent::cache::{
+use crate::cache::{
     Answer, Cache, Caller, Cause, Contact, Fault, Link, Purpose, Question, Refresh, Served, Settings,
     TokenState, told,
 };
-use crate::command::mount::{Kind, Location, Version};
 
 /// How long a start waits for the cluster if there are earlier values.
 const PATIENCE: Duration = Duration::from_millis(2_300);

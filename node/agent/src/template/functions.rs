@@ -7,13 +7,14 @@ use gotmpl::{FuncMap, TemplateError, Value};
 use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
 
-use super::super::config::{Content, Destination};
 use super::builtins::BUILTINS;
 use super::nested::Nested;
 use super::plain::{PLAIN, one, text, texts, wrong};
 use super::sprig::{SAME, SPRIG};
 use super::value::{Found, Numbers, Plain};
 use super::{Known, Notes, Question, Written, absent, bytes, included, scratch, yaml};
+use crate::config::Content;
+use crate::file::Destination;
 
 /// Writes a value as text.
 type Form = fn(&Json) -> Result<String, TemplateError>;

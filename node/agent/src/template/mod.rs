@@ -25,12 +25,12 @@ use std::sync::Arc;
 use gotmpl::{MissingKey, TemplateError, Value};
 use parking_lot::Mutex;
 
-use self::nested::Nested;
-use super::config::{AbsentFields, Content, Destination};
-
 pub use self::functions::secret;
 pub use self::included::Included;
+use self::nested::Nested;
 pub use self::value::Found;
+use crate::config::{AbsentFields, Content};
+use crate::file::Destination;
 
 /// Largest output of a template, in bytes.
 const OUTPUT_BYTES_MAX: usize = 16 * 1024 * 1024;

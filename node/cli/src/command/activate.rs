@@ -2,9 +2,9 @@
 
 use clap::Args;
 use conclave_client::{Client, Request};
+use conclave_toolkit::failure::Failure;
 use serde_json::{Map, Value, json};
 
-use crate::failure::Failure;
 use crate::output::Report;
 
 const SCHEDULES: &str = "sys/storage/raft/snapshot-auto/config";

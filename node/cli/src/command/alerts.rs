@@ -1,9 +1,9 @@
 //! `conclave audit alerts`: who did what is unusual for them.
 
 use conclave_client::{Client, Request};
+use conclave_toolkit::failure::Failure;
 use serde_json::Value;
 
-use crate::failure::Failure;
 use crate::output::{Report, table};
 
 pub async fn run(client: &Client) -> Result<Report, Failure> {

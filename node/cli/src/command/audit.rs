@@ -4,13 +4,13 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use conclave_client::{Client, Request};
+use conclave_toolkit::failure::Failure;
 use serde_json::{Value, json};
 
 use super::audit_query::Query;
 use super::trimmed;
-use crate::AuditVerify;
-use crate::failure::Failure;
 use crate::input;
+use crate::local::AuditVerify;
 use crate::output::{Report, table};
 use crate::session::Session;
 

@@ -8,11 +8,11 @@ use std::fs::File;
 use std::io::{BufRead, BufReader, Read};
 
 use clap::Args;
+use conclave_toolkit::failure::Failure;
 use flate2::bufread::MultiGzDecoder;
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
 
-use crate::failure::Failure;
 use crate::output::{Report, table};
 
 /// The path segments between a versioned mount and the path of a secret.

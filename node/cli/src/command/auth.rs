@@ -2,12 +2,12 @@
 
 use clap::{Args, Subcommand};
 use conclave_client::{Client, Request};
+use conclave_toolkit::failure::Failure;
 use serde_json::{Map, Value, json};
 
 use super::secrets::{Settings, detailed_mounts, relocate, short_mounts};
 use super::totp::Totp;
 use super::{change, trimmed};
-use crate::failure::Failure;
 use crate::output::Report;
 
 #[derive(Subcommand)]

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use clap::Args;
 use conclave_client::{Answer, Client, Request};
+use conclave_toolkit::failure::Failure;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use crate::failure::Failure;
 use crate::output::Report;
 
 const API: &str = "sys/storage/raft/snapshot-auto";

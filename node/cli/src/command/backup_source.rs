@@ -7,12 +7,11 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use conclave_proto::aws_signature::{self, Key, Scope, Unsigned};
+use conclave_toolkit::failure::Failure;
 use percent_encoding::percent_decode_str;
 use reqwest::{Certificate, Client, RequestBuilder, Response};
 use tempfile::NamedTempFile;
 use url::Url;
-
-use crate::failure::Failure;
 
 /// How long the store may be silent.
 const SILENCE_MAX: Duration = Duration::from_secs(60);

@@ -2,10 +2,10 @@
 
 use clap::Args;
 use conclave_client::{Client, Method, Request};
+use conclave_toolkit::failure::{Failure, UNKNOWN_AUTHORITY};
 use serde_json::{Value, json};
 
 use super::{ask_node, trimmed};
-use crate::failure::{Failure, UNKNOWN_AUTHORITY};
 use crate::output::{Report, table, value};
 
 #[derive(Args)]

@@ -2,9 +2,9 @@
 
 use clap::Args;
 use conclave_client::{Client, Request};
+use conclave_toolkit::failure::Failure;
 use serde_json::{Map, Value, json};
 
-use crate::failure::Failure;
 use crate::input;
 use crate::output::{Report, table, value};
 

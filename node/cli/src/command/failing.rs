@@ -1,9 +1,9 @@
 //! `conclave lease failing`: what could not be revoked or rotated in other systems, and passwords that do not log in there.
 
 use conclave_client::{Client, Request};
+use conclave_toolkit::failure::Failure;
 use serde_json::Value;
 
-use crate::failure::Failure;
 use crate::output::{Report, table};
 
 /// The lists of a response, and their names for people.

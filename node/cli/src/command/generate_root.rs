@@ -4,10 +4,10 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use clap::Args;
 use conclave_client::{Client, Request};
+use conclave_toolkit::failure::Failure;
 use serde_json::{Value, json};
 
 use super::{pgp_keys, quorum};
-use crate::failure::Failure;
 use crate::input;
 use crate::output::Report;
 

@@ -2,13 +2,13 @@
 
 use clap::{Args, Subcommand};
 use conclave_client::{Answer, Client, Request, is_encrypted};
+use conclave_toolkit::failure::Failure;
+use conclave_toolkit::mount::{Kind, Location, Version};
 use serde_json::{Map, Value, json};
 
 use super::kv_metadata::Metadata;
 use super::kv_patch::{self, Patch};
-use super::mount::{Kind, Location, Version};
 use super::{change, kv_delete, logical};
-use crate::failure::Failure;
 use crate::input;
 use crate::output::{Report, table};
 

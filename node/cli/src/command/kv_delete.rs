@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 
 use conclave_client::{Answer, Client, Error, Request};
+use conclave_toolkit::failure::Failure;
+use conclave_toolkit::mount::{Kind, Location};
 use serde_json::json;
 
 use super::change;
 use super::kv::Place;
-use super::mount::{Kind, Location};
-use crate::failure::Failure;
 use crate::output::Report;
 
 /// Secrets of a folder that are counted for a message.

@@ -2,12 +2,12 @@
 
 use clap::{Args, Subcommand};
 use conclave_client::{Client, Request};
+use conclave_toolkit::failure::Failure;
+use conclave_toolkit::mount::Kind;
 use serde_json::{Map, Value, json};
 
 use super::kv::{Place, object};
-use super::mount::Kind;
 use super::{change, kv_delete};
-use crate::failure::Failure;
 use crate::input;
 use crate::output::{Report, table};
 

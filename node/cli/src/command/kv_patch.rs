@@ -2,11 +2,11 @@
 
 use clap::{Args, ValueEnum};
 use conclave_client::{Client, Request, is_encrypted};
+use conclave_toolkit::failure::Failure;
+use conclave_toolkit::mount::Kind;
 use serde_json::{Map, Value};
 
 use super::kv::{Place, object, versioned_body, written};
-use super::mount::Kind;
-use crate::failure::Failure;
 use crate::input;
 use crate::output::Report;
 

@@ -2,12 +2,12 @@
 
 use clap::{Args, Subcommand};
 use conclave_client::{Client, Request};
+use conclave_toolkit::failure::Failure;
 use serde_json::{Value, json};
 
 use super::kv::object;
 use super::reconcile::{self, Reconcile};
 use super::{change, failing, logical, trimmed};
-use crate::failure::Failure;
 use crate::output::{Report, table};
 
 #[derive(Subcommand)]

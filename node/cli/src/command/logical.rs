@@ -2,11 +2,11 @@
 
 use clap::Args;
 use conclave_client::{Answer, Client, Request, Secret};
+use conclave_toolkit::failure::Failure;
 use serde_json::{Map, Value, json};
 
 use super::kv::object;
 use super::{change, trimmed};
-use crate::failure::Failure;
 use crate::input;
 use crate::output::{Report, table};
 use crate::session::Session;

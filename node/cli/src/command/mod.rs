@@ -19,7 +19,6 @@ mod kv_patch;
 pub mod lease;
 pub mod logical;
 pub mod login;
-pub mod mount;
 pub mod operator;
 mod pgp_keys;
 pub mod policy;
@@ -29,78 +28,17 @@ mod raft;
 mod reconcile;
 mod recover;
 mod rekey;
-pub mod run;
 pub mod secrets;
 mod snapshot;
 mod static_seal;
-mod status;
+pub mod status;
 pub mod token;
 mod totp;
 pub mod watch;
 
 use conclave_client::{Client, Method, Request};
+use conclave_toolkit::failure::Failure;
 use serde_json::Value;
-
-use crate::Local;
-use crate::agent;
-use crate::arguments::Command;
-use crate::dev;
-use crate::failure::Failure;
-use crate::import;
-use crate::output::Report;
-use crate::session::Session;
-
-pub async fn run(command: Command, session: &Session, local: &Local) -> Result<Report, Failure> {
-    if session.wraps() && !can_be_wrapped(&command) {
-        return Err(Failure::usage("the output of this command cannot be wrapped: omit --wrap-ttl"));
-    }
-    match command {
-        Command::Server { .. } => Err(Failure::usage("flags of the server must follow the word \"server\"")),
-        Command::Dev(dev) => dev::run(dev, session.format).await,
-        Command::Kv(kv) => kv::run(kv, &session.client()?).await,
-        Command::Secrets(secrets) => secrets::run(secrets, &session.client()?).await,
-        Command::Auth(auth) => auth::run(auth, &session.client()?).await,
-        Command::Login(login) => login::run(login, session).await,
-        Command::Token(token) => token::run(token, &session.client()?).await,
-        Command::Lease(lease) => lease::run(lease, &session.client()?).await,
-        Command::Policy(policy) => policy::run(policy, session, local.policy_format).await,
-        Command::Operator(operator) => operator::run(operator, session, local).await,
-        Command::Print(print) => print::run(&print),
-        Command::Unwrap(args) => logical::unwrap(args, session).await,
-        Command::Patch(patch) => logical::patch(patch, &session.client()?).await,
-        Command::Version => Ok(Report::text(format!("Conclave v{}\n", local.version))),
-        Command::Audit(audit) => audit::run(audit, session, local.audit_verify).await,
-        Command::Status => status::run(&session.client()?).await,
-        Command::Members => cluster::members(&session.client()?).await,
-        Command::JoinToken(join_token) => cluster::join_token(join_token, &session.client()?).await,
-        Command::Join(join) => cluster::join(join, &session.client_of_new_node()?).await,
-        Command::Leave => cluster::leave(&session.client()?).await,
-        Command::Read(read) => logical::read(read, &session.client()?).await,
-        Command::Write(write) => logical::write(write, &session.client()?).await,
-        Command::Delete(path) => logical::delete(path, &session.client()?).await,
-        Command::List(list) => logical::list(list, &session.client()?).await,
-        Command::Import(import) => import::run(import, session).await,
-        Command::Agent(agent) => agent::run(agent, session).await,
-        Command::Run(run) => run::run(run, session).await,
-        Command::Watch(watch) => watch::run(watch, session).await,
-        Command::PathHelp(path) => logical::path_help(path, &session.client()?).await,
-    }
-}
-
-/// Whether the command can print the wrapping token of a response.
-pub fn can_be_wrapped(command: &Command) -> bool {
-    match command {
-        Command::Read(_) | Command::Write(_) | Command::List(_) | Command::Unwrap(_) => true,
-        Command::Kv(command) => matches!(command, kv::Kv::Get(_)),
-        Command::Token(command) => matches!(command, token::Token::Create(_)),
-        _ => false,
-    }
-}
-
-/// Whether the command shows the fields of one secret.
-pub fn has_fields(command: &Command) -> bool {
-    matches!(command, Command::Kv(kv::Kv::Get(_)))
-}
 
 /// Sends a request that concerns one node to that node only, and never repeats it once the node may have
 /// received it.

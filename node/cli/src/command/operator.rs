@@ -2,6 +2,7 @@
 
 use clap::{Args, Subcommand};
 use conclave_client::{Client, Method, Request};
+use conclave_toolkit::failure::Failure;
 use serde_json::{Value, json};
 
 use super::activate::{self, Activate};
@@ -13,8 +14,7 @@ use super::rekey::{self, Rekey};
 use super::snapshot::{self, Snapshot};
 use super::static_seal::{self, StaticSeal};
 use super::{ask_node, pgp_keys, quorum, status};
-use crate::Local;
-use crate::failure::Failure;
+use crate::local::Local;
 use crate::output::{Report, table};
 use crate::session::Session;
 

@@ -4,9 +4,8 @@ use std::io::Read as _;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use conclave_toolkit::failure::Failure;
 use serde_json::Value;
-
-use crate::failure::Failure;
 
 /// More than the server takes of one key.
 const FILE_BYTES_MAX: u64 = 1024 * 1024;

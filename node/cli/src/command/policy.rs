@@ -4,12 +4,12 @@ use std::io::Read as _;
 
 use clap::Subcommand;
 use conclave_client::Request;
+use conclave_toolkit::failure::Failure;
 use serde_json::json;
 
 use super::explain::{self, Explain};
 use super::{change, trimmed};
-use crate::PolicyFormat;
-use crate::failure::Failure;
+use crate::local::PolicyFormat;
 use crate::output::Report;
 use crate::session::Session;
 

@@ -2,10 +2,9 @@
 
 use std::path::PathBuf;
 
-use clap::{CommandFactory as _, Subcommand};
+use clap::Subcommand;
+use conclave_toolkit::failure::Failure;
 
-use crate::arguments::Arguments;
-use crate::failure::Failure;
 use crate::output::Report;
 use crate::session::Session;
 
@@ -25,7 +24,8 @@ pub enum Print {
     },
 }
 
-pub fn run(print: &Print) -> Result<Report, Failure> {
+/// `program` describes the whole command line.
+pub fn run(print: &Print, program: fn() -> clap::Command) -> Result<Report, Failure> {
     match print {
         Print::Token => match Session::token()? {
             Some(token) => Ok(Report::text(format!("{}\n", token.expose()))),
@@ -33,11 +33,11 @@ pub fn run(print: &Print) -> Result<Report, Failure> {
         },
         Print::Completions { shell } => {
             let mut text = Vec::new();
-            clap_complete::generate(*shell, &mut Arguments::command(), "conclave", &mut text);
+            clap_complete::generate(*shell, &mut program(), "conclave", &mut text);
             Ok(Report::text(String::from_utf8_lossy(&text)))
         }
         Print::Manual { folder } => {
-            clap_mangen::generate_to(Arguments::command(), folder)
+            clap_mangen::generate_to(program(), folder)
                 .map_err(|error| Failure::local(format!("cannot write to {}: {error}", folder.display())))?;
             Ok(Report::silent())
         }

@@ -2,9 +2,9 @@
 
 use std::io::{IsTerminal as _, Write as _};
 
+use conclave_toolkit::failure::Failure;
 use serde_json::{Value, json};
 
-use crate::failure::Failure;
 use crate::input;
 use crate::output::{Report, table, value};
 

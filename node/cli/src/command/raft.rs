@@ -2,11 +2,11 @@
 
 use clap::{Args, Subcommand};
 use conclave_client::Request;
+use conclave_toolkit::failure::Failure;
 use serde_json::{Value, json};
 
 use super::snapshot::{self, Snapshot};
-use crate::BackupVerify;
-use crate::failure::Failure;
+use crate::local::BackupVerify;
 use crate::output::{Report, table};
 use crate::session::Session;
 

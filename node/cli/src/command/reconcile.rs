@@ -2,10 +2,10 @@
 
 use clap::Args;
 use conclave_client::{Client, Request};
+use conclave_toolkit::failure::Failure;
 use serde_json::{Map, Value, json};
 
 use super::trimmed;
-use crate::failure::Failure;
 use crate::output::{Report, table};
 
 #[derive(Args)]

@@ -3,10 +3,10 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use conclave_toolkit::failure::Failure;
 use serde_json::Value;
 
-use crate::Recover;
-use crate::failure::Failure;
+use crate::local::Recover;
 use crate::output::{Report, table};
 
 #[derive(Args)]

@@ -2,10 +2,10 @@
 
 use clap::{Args, ValueEnum};
 use conclave_client::{Client, Request};
+use conclave_toolkit::failure::Failure;
 use serde_json::{Value, json};
 
 use super::{pgp_keys, quorum};
-use crate::failure::Failure;
 use crate::output::Report;
 
 const TITLES: [(&str, &str); 8] = [

@@ -5,12 +5,12 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use conclave_client::{Client, Request};
 use conclave_proto::duration::format_short_s;
+use conclave_toolkit::failure::Failure;
+use conclave_toolkit::mount::{Location, Version};
 use serde_json::{Map, Value, json};
 
 use super::kv::object;
-use super::mount::{Location, Version};
 use super::{change, kv_delete, trimmed};
-use crate::failure::Failure;
 use crate::input;
 use crate::output::{Report, table, value};
 

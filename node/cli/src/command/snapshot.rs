@@ -7,12 +7,12 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use conclave_client::{Client, Request};
+use conclave_toolkit::failure::Failure;
 use serde_json::Value;
 
 use super::backup_now::{self, Backup};
 use super::backup_source::BackupFile;
-use crate::BackupVerify;
-use crate::failure::Failure;
+use crate::local::BackupVerify;
 use crate::output::{Report, table};
 use crate::session::Session;
 

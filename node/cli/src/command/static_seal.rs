@@ -2,10 +2,10 @@
 
 use clap::Args;
 use conclave_client::{Client, Request};
+use conclave_toolkit::failure::Failure;
 use serde_json::{Value, json};
 
 use super::quorum;
-use crate::failure::Failure;
 use crate::output::Report;
 
 const INIT: &str = "sys/static-seal/init";

@@ -1,11 +1,11 @@
 //! `conclave status`: the seal status of a node and the leader that it knows.
 
 use conclave_client::{Client, Request};
+use conclave_toolkit::failure::Failure;
 use serde_json::{Map, Value};
 
 use super::activate::waiting_work;
 use super::kv::object;
-use crate::failure::Failure;
 use crate::output::{Report, table, value};
 
 /// The node is running, but sealed or not initialised.

@@ -2,11 +2,11 @@
 
 use clap::{Args, Subcommand};
 use conclave_client::{Client, Request};
+use conclave_toolkit::failure::Failure;
 use serde_json::{Map, Value, json};
 
 use super::kv::object;
 use super::{change, logical, trimmed};
-use crate::failure::Failure;
 use crate::input;
 use crate::output::{Report, table, value};
 

@@ -2,13 +2,13 @@
 
 use clap::Args;
 use conclave_client::{Client, Request};
+use conclave_toolkit::failure::Failure;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use qrcode::QrCode;
 use qrcode::render::unicode::Dense1x2;
 use serde_json::{Value, json};
 
 use super::trimmed;
-use crate::failure::Failure;
 use crate::output::Report;
 
 const METHODS: &str = "identity/mfa/method/totp";

@@ -4,8 +4,8 @@ use std::io::Write as _;
 
 use clap::Args;
 use conclave_client::{Error, Event};
+use conclave_toolkit::failure::Failure;
 
-use crate::failure::Failure;
 use crate::output::{Format, Report};
 use crate::session::Session;
 

@@ -4,12 +4,12 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use conclave_client::{Client, Error, Request};
+use conclave_toolkit::failure::Failure;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::cluster_file::Node;
 use super::process::Servers;
-use crate::failure::Failure;
 
 /// Time limit for each step of a start.
 const STEP_TIMEOUT: Duration = Duration::from_secs(60);

@@ -4,13 +4,13 @@ use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
 
 use conclave_client::{Client, Request};
+use conclave_toolkit::failure::Failure;
 use serde_json::{Value, json};
 
 use super::api::{self, Health};
 use super::cluster_file::{ClusterFile, Node};
 use super::process::{FirstStart, Servers};
 use super::{Dev, cluster_file};
-use crate::failure::Failure;
 use crate::ports;
 
 const NODES: u16 = 3;

@@ -6,10 +6,10 @@ use std::io::Write as _;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
+use conclave_toolkit::failure::Failure;
 use serde::{Deserialize, Serialize};
 
 use super::process;
-use crate::failure::Failure;
 
 const FILE_NAME: &str = "cluster.json";
 /// Mode of a directory that only its owner may enter.

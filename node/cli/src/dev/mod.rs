@@ -7,8 +7,8 @@
 //! It must never signal a process that it cannot prove to be its own.
 
 mod api;
+mod bootstrap;
 mod cluster_file;
-mod found;
 mod process;
 mod restart;
 mod summary;
@@ -18,9 +18,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
+use conclave_toolkit::failure::Failure;
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::failure::Failure;
 use crate::output::{Format, Report};
 use cluster_file::ClusterFile;
 use process::Servers;
@@ -111,7 +111,7 @@ async fn start(
 ) -> Result<ClusterFile, Failure> {
     let file = match ClusterFile::load(folder.path())? {
         Some(file) => restart::run(dev, folder.path(), file, servers).await?,
-        None => found::run(dev, folder.path(), servers, made).await?,
+        None => bootstrap::run(dev, folder.path(), servers, made).await?,
     };
     file.save(folder.path())?;
     Ok(file)

@@ -10,11 +10,11 @@ use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
+use conclave_toolkit::failure::Failure;
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 use tokio::time::Instant;
 
 use super::cluster_file::{ClusterFile, Node};
-use crate::failure::Failure;
 
 /// Time limit for a server to shut down.
 const STOP_GRACE: Duration = Duration::from_secs(10);

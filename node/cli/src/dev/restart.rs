@@ -2,12 +2,13 @@
 
 use std::path::Path;
 
+use conclave_toolkit::failure::Failure;
+
 use super::Dev;
 use super::api::{self, Health};
+use super::bootstrap::await_members;
 use super::cluster_file::{ClusterFile, Node};
-use super::found::await_members;
 use super::process::{FirstStart, Servers};
-use crate::failure::Failure;
 
 pub async fn run(
     dev: &Dev,

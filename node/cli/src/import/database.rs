@@ -4,12 +4,12 @@
 //! that falls due, and no database is contacted.
 
 use conclave_client::Request;
+use conclave_toolkit::failure::Failure;
 use serde_json::{Value, json};
 
-use super::copy::{Copy, DIFFERS, holds, is_empty, read_item, set_members, text, texts};
+use super::importer::{Copy, DIFFERS, holds, is_empty, read_item, set_members, text, texts};
 use super::mounts::Mount;
 use super::remainder;
-use crate::failure::Failure;
 
 const HOLD: &str = "sys/hold";
 /// Replaces a password that is part of a connection's URL in responses.

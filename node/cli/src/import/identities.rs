@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 
 use conclave_client::Request;
+use conclave_toolkit::failure::Failure;
 use serde_json::{Value, json};
 
-use super::copy::{Copy, DIFFERS, Outcome, Trouble, holds, names, read, text, texts};
 use super::ids::Ids;
+use super::importer::{Copy, DIFFERS, Outcome, Trouble, holds, names, read, text, texts};
 use super::{body, logins};
 use crate::command::kv::object;
-use crate::failure::Failure;
 
 const ENTITY_FIELDS: [&str; 4] = ["name", "metadata", "policies", "disabled"];
 const GROUP_FIELDS: [&str; 4] = ["name", "metadata", "policies", "type"];

@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 use conclave_client::Request;
+use conclave_toolkit::failure::Failure;
 use regex::{Captures, Regex};
 use serde_json::Value;
 
-use super::copy::{Copy, read, text};
+use super::importer::{Copy, read, text};
 use super::mounts::AUTH;
 use crate::command::kv::object;
-use crate::failure::Failure;
 
 /// The paths whose items contain IDs.
 const NEEDED_BY: [&str; 2] = ["sys/policies/acl", "identity"];

@@ -5,11 +5,11 @@ use std::fmt::Write as _;
 use std::time::{Duration, Instant};
 
 use conclave_client::{Client, Error, Refusal, Request};
+use conclave_toolkit::failure::Failure;
 use serde_json::{Map, Value, json};
 
 use super::selection::Selection;
 use crate::command::kv::object;
-use crate::failure::Failure;
 use crate::output::Report;
 
 /// How often the progress is printed.

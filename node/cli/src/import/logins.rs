@@ -4,12 +4,12 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use conclave_client::Request;
+use conclave_toolkit::failure::Failure;
 use serde_json::{Value, json};
 
-use super::copy::{Copy, DIFFERS, Outcome, set_members};
+use super::importer::{Copy, DIFFERS, Outcome, set_members};
 use super::mounts::Mount;
 use super::remainder::{self, Stays};
-use crate::failure::Failure;
 
 /// The paths below an auth mount of one type.
 struct Kept {

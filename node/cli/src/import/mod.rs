@@ -8,10 +8,10 @@
 //!
 //! Roles and users come after policies and identities: nobody can log in before all that restricts them is there.
 
-mod copy;
 mod database;
 mod identities;
 mod ids;
+mod importer;
 mod logins;
 mod mounts;
 mod oidc;
@@ -28,15 +28,15 @@ use std::path::PathBuf;
 
 use clap::Args;
 use conclave_client::{Client, Environment, Request};
+use conclave_toolkit::env_file;
+use conclave_toolkit::failure::Failure;
+use conclave_toolkit::mount::{Kind, Location, Version};
 use serde_json::{Map, Value, json};
 
-use self::copy::Copy;
 use self::ids::Ids;
+use self::importer::Copy;
 use self::selection::Selection;
 use crate::command::kv::{object, versioned_body, written};
-use crate::command::mount::{Kind, Location, Version};
-use crate::env_file;
-use crate::failure::Failure;
 use crate::input;
 use crate::output::{Format, Report};
 use crate::session::Session;

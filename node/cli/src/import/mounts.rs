@@ -1,11 +1,11 @@
 //! Imports the mounts of secrets engines and login methods, with their accessors and settings.
 
 use conclave_client::Request;
+use conclave_toolkit::failure::Failure;
 use serde_json::{Map, Value, json};
 
-use super::copy::{Copy, DIFFERS, holds, is_empty, set_members, text};
+use super::importer::{Copy, DIFFERS, holds, is_empty, set_members, text};
 use crate::command::kv::object;
-use crate::failure::Failure;
 
 /// Mounts that each server has by itself, and whose data is imported or named elsewhere.
 const BUILT_IN: [&str; 4] = ["agent_registry", "cubbyhole", "identity", "system"];

@@ -2,11 +2,11 @@
 //! providers, and clients with their IDs and secrets.
 
 use conclave_client::Request;
+use conclave_toolkit::failure::Failure;
 use serde_json::{Value, json};
 
-use super::copy::{Copy, DIFFERS, Outcome, holds, read, text, texts};
 use super::ids::Ids;
-use crate::failure::Failure;
+use super::importer::{Copy, DIFFERS, Outcome, holds, read, text, texts};
 
 const BASE: &str = "identity/oidc";
 /// Follows the address in an issuer.

@@ -1,12 +1,12 @@
 //! Imports ACL policies and password policies.
 
 use conclave_client::Request;
+use conclave_toolkit::failure::Failure;
 use serde_json::{Value, json};
 
-use super::copy::{Copy, DIFFERS, Trouble, holds, names, set_members, text};
 use super::ids::Ids;
+use super::importer::{Copy, DIFFERS, Trouble, holds, names, set_members, text};
 use super::policy_text::{self, STAND_IN};
-use crate::failure::Failure;
 
 const KIND: &str = "policies";
 const ACL_POLICIES: &str = "sys/policies/acl";

@@ -1,11 +1,11 @@
 //! Imports the roles and the lease settings of a RabbitMQ mount.
 
+use conclave_toolkit::failure::Failure;
 use serde_json::Value;
 
-use super::copy::{Copy, DIFFERS, holds, set_members};
+use super::importer::{Copy, DIFFERS, holds, set_members};
 use super::mounts::Mount;
 use super::remainder;
-use crate::failure::Failure;
 
 pub async fn all(copy: &mut Copy, mount: &Mount) -> Result<(), Failure> {
     let base = mount.path.as_str();

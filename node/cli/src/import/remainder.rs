@@ -1,12 +1,12 @@
 //! Names the data of the other server that no import brings, each kind with the way to bring it.
 
 use conclave_client::Request;
+use conclave_toolkit::failure::Failure;
 use serde_json::Value;
 
-use super::copy::{Copy, is_empty, text, texts};
+use super::importer::{Copy, is_empty, text, texts};
 use super::mounts::Mount;
 use crate::command::kv::object;
-use crate::failure::Failure;
 
 /// Names that one line shows at most.
 const NAMES_MAX: usize = 10;

@@ -6,14 +6,14 @@
 use std::collections::BTreeMap;
 
 use conclave_client::{Client, Request};
+use conclave_toolkit::failure::Failure;
 use futures::stream::{self, StreamExt as _};
 use jiff::Timestamp;
 use serde_json::{Map, Value, json};
 
-use super::copy::{Copy, DIFFERS, Trouble, names, read, set_members};
+use super::importer::{Copy, DIFFERS, Trouble, names, read, set_members};
 use super::mounts::Mount;
 use crate::command::kv::object;
-use crate::failure::Failure;
 
 /// Number of secrets that are copied concurrently.
 const CONCURRENCY: usize = 16;

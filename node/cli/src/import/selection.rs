@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::failure::Failure;
+use conclave_toolkit::failure::Failure;
 
 /// The selected paths, each with whether anything was found there. Without any, everything is selected.
 pub struct Selection(BTreeMap<String, bool>);

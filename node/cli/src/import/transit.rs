@@ -1,11 +1,11 @@
 //! Imports the keys of a transit mount that may be backed up, with all their versions.
 
 use conclave_client::{Client, Request};
+use conclave_toolkit::failure::Failure;
 use serde_json::{Value, json};
 
-use super::copy::{Copy, holds, names, read_item};
+use super::importer::{Copy, holds, names, read_item};
 use super::mounts::Mount;
-use crate::failure::Failure;
 
 /// The members of a key that show whether it has changed.
 const COMPARED: [&str; 4] = ["type", "latest_version", "min_decryption_version", "min_encryption_version"];

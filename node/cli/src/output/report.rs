@@ -1,12 +1,12 @@
 //! The result of a command: as a table, as JSON, and by field.
 
 use conclave_client::Answer;
+use conclave_toolkit::env_file;
+use conclave_toolkit::failure::Failure;
 use serde_json::{Map, Value, json};
 
 use super::envelope::{envelope, pretty};
 use super::{Format, table, value};
-use crate::env_file;
-use crate::failure::Failure;
 
 /// A command's result. It has no `Debug`, since most hold secrets.
 pub struct Report {

@@ -1,7 +1,5 @@
-//! `conclave login -method=aws`: signs a `GetCallerIdentity` request for AWS's STS, and sends it to the
-//! server, which forwards it. The signed request is valid for 15 minutes, and for nothing else.
-//!
-//! The signature is AWS's version 4. It is ten lines here; AWS's library would add ten dependencies.
+//! The login with AWS credentials: a signed `GetCallerIdentity` request for AWS's STS, which the
+//! server forwards. The signed request is valid for 15 minutes, and for nothing else.
 
 mod web_identity;
 
@@ -12,11 +10,8 @@ use conclave_proto::aws_signature::{self, Key, Scope, Unsigned};
 use jiff::Timestamp;
 use serde_json::{Map, Value, json};
 
-use super::given::Given;
 use crate::failure::Failure;
 
-const OPTIONS: [&str; 6] =
-    ["role", "header_value", "region", "aws_access_key_id", "aws_secret_access_key", "aws_security_token"];
 const SERVICE: &str = "sts";
 const FORM: &str = "application/x-www-form-urlencoded; charset=utf-8";
 const BODY: &str = "Action=GetCallerIdentity&Version=2011-06-15";
@@ -27,6 +22,17 @@ const REGION: &str = "us-east-1";
 /// As a value of `region`: take the region from the environment.
 const AUTO: &str = "auto";
 
+/// The settings of a login. It has no `Debug`, since it may hold a key.
+#[derive(Default)]
+pub struct Options {
+    pub role: Option<String>,
+    pub header_value: Option<String>,
+    pub region: Option<String>,
+    pub access_key_id: Option<String>,
+    pub secret_access_key: Option<String>,
+    pub session_token: Option<String>,
+}
+
 /// The credentials that sign the request. It has no `Debug`.
 struct Signer {
     key_id: String,
@@ -36,27 +42,26 @@ struct Signer {
 }
 
 /// The request that logs in. Without a key, it assumes the role that the environment names, as in a pod with IRSA.
-pub async fn login_with_role(
+pub async fn request(
     mount: &str,
-    mut given: Given,
+    mut options: Options,
     variable: impl Fn(&str) -> Option<String>,
 ) -> Result<Request, Failure> {
-    given.only("aws", &OPTIONS)?;
     let variable = |name: &str| variable(name).filter(|value| !value.is_empty());
-    let region = match given.text("region") {
+    let region = match options.region.take() {
         Some(region) if region == AUTO => region_of(&variable),
         region => region,
     };
     let region = checked(region)?;
-    let server = given.text("header_value");
+    let server = options.header_value.take();
     if server.as_ref().is_some_and(|server| !server.bytes().all(|byte| byte.is_ascii_graphic())) {
         return Err(Failure::usage(
             "header_value must consist of printable ASCII characters, without spaces",
         ));
     }
-    let signer = Signer::of(&mut given, &variable).await?;
+    let signer = Signer::of(&mut options, &variable).await?;
     let mut body = signed_request(&signer, &region, server, Timestamp::now());
-    body.insert("role".to_owned(), given.text("role").unwrap_or_default().into());
+    body.insert("role".to_owned(), options.role.take().unwrap_or_default().into());
     Ok(Request::put(format!("auth/{mount}/login"), Value::Object(body)))
 }
 
@@ -74,8 +79,8 @@ fn checked(region: Option<String>) -> Result<String, Failure> {
 }
 
 impl Signer {
-    async fn of(given: &mut Given, variable: &impl Fn(&str) -> Option<String>) -> Result<Self, Failure> {
-        let own = match (given.text("aws_access_key_id"), given.text("aws_secret_access_key")) {
+    async fn of(options: &mut Options, variable: &impl Fn(&str) -> Option<String>) -> Result<Self, Failure> {
+        let own = match (options.access_key_id.take(), options.secret_access_key.take()) {
             (Some(key_id), Some(secret_key)) => Some((key_id, secret_key)),
             (None, None) => None,
             // With one of the two missing, the environment must not supply another identity.
@@ -87,7 +92,7 @@ impl Signer {
                 ));
             }
         };
-        let session = given.text("aws_security_token");
+        let session = options.session_token.take();
         if own.is_none() && session.is_some() {
             return Err(Failure::usage(
                 "aws_security_token requires aws_access_key_id and aws_secret_access_key",
@@ -157,17 +162,23 @@ fn host(region: &str) -> String {
 mod tests {
     use super::*;
 
-    async fn asked(data: &[&str], variables: &[(&str, &str)]) -> Result<Request, Failure> {
-        let data: Vec<String> = data.iter().map(|text| (*text).to_owned()).collect();
-        let find = |asked: &str| variables.iter().find(|(name, _)| *name == asked);
-        login_with_role("aws", Given::read(&data)?, |name| find(name).map(|(_, value)| (*value).to_owned()))
-            .await
+    async fn build(option: &str, variables: &[(&str, &str)]) -> Result<Request, Failure> {
+        let value = |name: &str| Some(option.strip_prefix(name)?.strip_prefix('=')?.to_owned());
+        let options = Options {
+            role: value("role"),
+            header_value: value("header_value"),
+            region: value("region"),
+            access_key_id: value("aws_access_key_id"),
+            ..Options::default()
+        };
+        let find = |wanted: &str| variables.iter().find(|(name, _)| *name == wanted);
+        request("aws", options, |name| find(name).map(|(_, value)| (*value).to_owned())).await
     }
 
     #[tokio::test]
     async fn missing_credentials_and_invalid_options_are_refused() {
         let key = [("AWS_ACCESS_KEY_ID", "AKIA"), ("AWS_SECRET_ACCESS_KEY", "canary")];
-        assert!(asked(&["role=app", "region=auto"], &key).await.is_ok());
+        assert!(build("region=auto", &key).await.is_ok());
         let elsewhere = [key[0], key[1], ("AWS_REGION", "evil.example/")];
         for (data, variables, expect) in [
             ("role=app", &key[..1], "AWS_SECRET_ACCESS_KEY"),
@@ -176,7 +187,7 @@ mod tests {
             ("region=auto", &elsewhere[..], "region"),
             ("header_value=a b", &key[..], "header_value"),
         ] {
-            let failure = asked(&[data], variables).await.err().expect("it is refused");
+            let failure = build(data, variables).await.err().expect("it is refused");
             let message = failure.to_string();
             assert!(failure.code() == 1 && message.contains(expect), "{data}: {message}");
             assert!(!message.contains("canary"), "{message}");

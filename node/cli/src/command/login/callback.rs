@@ -5,12 +5,11 @@
 
 use std::time::Duration;
 
+use conclave_toolkit::failure::Failure;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use url::{Url, form_urlencoded};
-
-use crate::failure::Failure;
 
 /// The path of the redirect URI.
 pub const PATH: &str = "/oidc/callback";

@@ -1,10 +1,10 @@
 //! The MFA step of a login: the server issues the token only after the codes that it requires.
 
-use conclave_client::{Answer, Client, Request, Secret};
+use conclave_client::{Answer, Client, Request};
+use conclave_toolkit::failure::Failure;
 use serde_json::{Map, Value, json};
 
 use super::asked;
-use crate::failure::Failure;
 
 /// The response with the token: `answer` itself, or that to the codes that it requires.
 pub async fn proven(client: &Client, answer: Answer, passcode: Option<String>) -> Result<Answer, Failure> {
@@ -19,15 +19,6 @@ pub async fn proven(client: &Client, answer: Answer, passcode: Option<String>) -
     }
     let body = json!({ "mfa_request_id": id, "mfa_payload": payload });
     Ok(client.send(Request::put("sys/mfa/validate", body)).await?)
-}
-
-/// The token of a completed login. While MFA is pending, the field is empty.
-pub fn token_of(answer: &Answer) -> Result<Secret<String>, Failure> {
-    let token = answer.auth().and_then(|auth| auth.get("client_token")?.as_str());
-    let token = token.filter(|token| !token.is_empty());
-    let token =
-        token.ok_or_else(|| Failure::refused("the server accepted the login, but returned no token"))?;
-    Ok(Secret::new(token.to_owned()))
 }
 
 /// The id of the pending login, and the first accepted method of each MFA constraint, with its name.

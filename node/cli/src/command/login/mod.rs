@@ -1,21 +1,22 @@
 //! `conclave login`: exchanges credentials for a token, which later commands use.
 //!
 //! Each method builds its own login request. The rest is the same for all of them: a second factor if
-//! the server requires one (`factor`), then the token, which is stored and shown.
+//! the server requires one (`mfa`), then the token, which is stored and shown.
 
-pub mod aws;
 mod callback;
-pub mod factor;
-pub mod given;
+mod mfa;
 mod oidc;
+mod options;
 
 use clap::Args;
 use conclave_client::{Request, Secret};
+use conclave_toolkit::aws_login;
+use conclave_toolkit::failure::Failure;
+use conclave_toolkit::login::token_of;
 use serde_json::json;
 
-use self::given::Given;
+use self::options::Given;
 use super::{logical, trimmed};
-use crate::failure::Failure;
 use crate::input;
 use crate::output::Report;
 use crate::session::Session;
@@ -144,9 +145,7 @@ async fn by_method(login: &Login, session: &Session) -> Result<(Secret<String>, 
             given.or_asked("jwt", "JWT (will be hidden): ")?;
             client.send(given.to(mount)).await?
         }
-        "aws" => {
-            client.send(aws::login_with_role(mount, given, |name| std::env::var(name).ok()).await?).await?
-        }
+        "aws" => client.send(by_aws(mount, given).await?).await?,
         "oidc" => oidc::login(mount, given, &client).await?,
         _ => {
             return Err(Failure::usage(
@@ -156,8 +155,8 @@ async fn by_method(login: &Login, session: &Session) -> Result<(Secret<String>, 
             ));
         }
     };
-    let answer = factor::proven(&client, answer, passcode).await?;
-    Ok((factor::token_of(&answer)?, logical::report(&answer)))
+    let answer = mfa::proven(&client, answer, passcode).await?;
+    Ok((token_of(&answer)?, logical::report(&answer)))
 }
 
 fn by_password(mount: &str, mut given: Given) -> Result<Request, Failure> {
@@ -170,6 +169,23 @@ fn by_password(mount: &str, mut given: Given) -> Result<Request, Failure> {
     given.or_asked("password", "Password (will be hidden): ")?;
     let password = given.text("password").unwrap_or_default();
     Ok(Request::put(format!("auth/{mount}/login/{name}"), json!({ "password": password })))
+}
+
+async fn by_aws(mount: &str, mut given: Given) -> Result<Request, Failure> {
+    let names = [
+        "role",
+        "header_value",
+        "region",
+        "aws_access_key_id",
+        "aws_secret_access_key",
+        "aws_security_token",
+    ];
+    given.only("aws", &names)?;
+    let [role, header_value, region, access_key_id, secret_access_key, session_token] =
+        names.map(|name| given.text(name));
+    let settings =
+        aws_login::Options { role, header_value, region, access_key_id, secret_access_key, session_token };
+    aws_login::request(mount, settings, |name| std::env::var(name).ok()).await
 }
 
 fn asked(prompt: &str) -> Result<String, Failure> {

@@ -12,13 +12,13 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use conclave_client::{Answer, Client, Request};
+use conclave_toolkit::failure::Failure;
 use serde_json::json;
 use tokio::process::Command;
 use url::Url;
 
 use super::callback::{CallbackServer, PATH};
-use super::given::Given;
-use crate::failure::Failure;
+use super::options::Given;
 
 const OPTIONS: [&str; 7] =
     ["role", "listenaddress", "port", "callbackmethod", "callbackhost", "callbackport", "skip_browser"];

@@ -1,10 +1,10 @@
 //! The `key=value` arguments of `conclave login -method=...`, some of them secret.
 
 use conclave_client::Request;
+use conclave_toolkit::failure::Failure;
 use serde_json::{Map, Value};
 
 use super::asked;
-use crate::failure::Failure;
 use crate::input;
 
 /// It has no `Debug`, since it may hold a password.
@@ -20,11 +20,6 @@ impl Given {
             }
         }
         Ok(Self(data))
-    }
-
-    /// As they stand in a configuration.
-    pub fn of(values: Map<String, Value>) -> Self {
-        Self(values)
     }
 
     /// Removes and returns a text. An empty one counts as missing.

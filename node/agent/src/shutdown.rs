@@ -1,0 +1,16 @@
+//! The signals that stop the agent.
+
+use tokio::signal::unix::{SignalKind, signal};
+
+/// Resolves on SIGTERM or SIGINT.
+pub async fn requested() {
+    let (Ok(mut term), Ok(mut interrupt)) =
+        (signal(SignalKind::terminate()), signal(SignalKind::interrupt()))
+    else {
+        return std::future::pending().await;
+    };
+    tokio::select! {
+        _ = term.recv() => {}
+        _ = interrupt.recv() => {}
+    }
+}

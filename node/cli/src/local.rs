@@ -1,0 +1,31 @@
+//! What the binary passes in, so that this crate need not depend on the server.
+
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use serde_json::Value;
+
+/// The parts of the binary that are not a client: its version, and the commands that work on local files.
+pub struct Local {
+    /// The version of the binary.
+    pub version: &'static str,
+    /// `conclave server ...`: receives the arguments after the word `server`, unparsed.
+    pub server: fn(Vec<OsString>) -> ExitCode,
+    /// `conclave operator recover`: reports the effect of recovering the member in this data directory, and
+    /// applies it if the flag is true. `Err` is an error message.
+    pub recover: Recover,
+    /// `conclave audit verify`: reports the changes of an audit log in these files. Also takes the number of
+    /// the first line, and a file of heads that were recorded elsewhere. `Err` is an error message.
+    pub audit_verify: AuditVerify,
+    /// `conclave operator snapshot verify`: reports the contents of the backup at this path. `Err`
+    /// says why it is invalid or incomplete.
+    pub backup_verify: BackupVerify,
+    /// `conclave policy fmt`: formats the text of a policy. `Err` says why it is invalid.
+    pub policy_format: PolicyFormat,
+}
+
+pub type Recover = fn(&Path, bool) -> Result<Value, String>;
+pub type BackupVerify = fn(&Path) -> Result<Value, String>;
+pub type PolicyFormat = fn(&str) -> Result<String, String>;
+pub type AuditVerify = fn(&[PathBuf], u64, Option<&Path>) -> Result<Value, String>;

@@ -1,0 +1,12 @@
+//! What the command line and the agent both need above the client library: errors with exit codes, the files that users write, and a
+//! few requests.
+//!
+//! No error message here contains a token or a secret.
+
+pub mod aws_login;
+pub mod env_file;
+pub mod failure;
+pub mod login;
+pub mod mount;
+pub mod service_manager;
+pub mod text_file;
