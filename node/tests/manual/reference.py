@@ -1,0 +1,251 @@
+"""Renders the references of the API, the command line and the configuration from the program, and compares them with the manual.
+
+`CONCLAVE` names the program. `CLUSTER_JSON` names the `cluster.json` of a running `conclave dev`; without it, the script starts a cluster.
+With `--write`, it replaces the pages. The reference of the metrics comes from a unit test beside their table.
+"""
+
+import difflib
+import json
+import os
+import re
+import subprocess
+import sys
+import tempfile
+from collections import defaultdict
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from pathlib import Path
+
+DOCS = Path(__file__).resolve().parents[2] / "docs"
+UPDATE = "CONCLAVE=target/debug/conclave python3 node/tests/manual/reference.py --write"
+GENERATED = "<!-- Generated from the program by node/tests/manual/reference.py. Do not edit. -->"
+# Sections of `--help` that all commands have.
+GLOBAL_SECTIONS = ("Connection", "Output")
+METHODS = ("get", "post", "patch", "delete")
+
+API_INTRODUCTION = """\
+All paths are below `/v1/`. `{mount}` is the path at which an engine or a login method is enabled.
+
+- A request needs a token in `X-Vault-Token`, unless it is marked *no token*.
+- PUT is the same as POST. To list, send LIST, or GET with `?list=true`.
+- Fields and answers are Vault's, with some [differences](../start/coming-from-vault.md). The [guides](../README.md#guides) show them in use.
+- [Headers, warnings and stale reads](requests.md) are the same for all paths.
+
+`conclave path-help PATH` describes one path. `sys/internal/specs/openapi` returns this list as OpenAPI."""
+
+COMMANDS_INTRODUCTION = """\
+Flags take one dash or two: `-format=json` is `--format json`. Every command takes `--help`.
+
+The token comes from `CONCLAVE_TOKEN`, `VAULT_TOKEN` or `BAO_TOKEN`, or else from `~/.vault-token`, where `conclave login` stores it.
+The flags of `conclave server` are in the [configuration reference](configuration.md)."""
+
+CONFIGURATION_INTRODUCTION = """\
+`conclave server --config FILE` (or `CONCLAVE_CONFIG`) reads a TOML file, such as [this sample](../operating/sample-configuration.md).
+Each setting is also a flag and a variable. A flag wins over a variable, and a variable over the file. An unknown key is an error."""
+
+
+@dataclass
+class Help:
+    """The parts of a command's `--help`."""
+
+    about: str
+    usage: list[str] = field(default_factory=list)
+    # By the title of their section: the names of subcommands, arguments or flags, with their descriptions.
+    sections: dict[str, dict[str, str]] = field(default_factory=dict)
+    notes: str = ""
+
+
+def conclave(*arguments: str, code: int = 0, **variables: str) -> str:
+    """Runs the program without the caller's variables, whose values `--help` would show."""
+    done = subprocess.run(
+        ["conclave", *arguments],
+        executable=os.environ["CONCLAVE"],
+        env={"PATH": os.environ["PATH"], **variables},
+        capture_output=True,
+        text=True,
+        timeout=120,
+        check=False,
+    )
+    if done.returncode != code:
+        sys.exit(f"conclave {' '.join(arguments)}: exit code {done.returncode}\n{done.stdout}{done.stderr}")
+    return done.stdout if code == 0 else done.stderr
+
+
+def parse_help(*command: str) -> Help:
+    about, rest = conclave(*command, "--help").split("\nUsage: ", 1)
+    usage, *blocks = re.split(r"\n\n(?=\S)", rest.strip())
+    parsed = Help(" ".join(about.split()), [line.strip() for line in usage.splitlines()])
+    for block in blocks:
+        title, _, body = block.partition(":\n")
+        if title in ("Commands", "Arguments", "Options", *GLOBAL_SECTIONS):
+            parsed.sections[title] = parse_entries(body)
+        else:
+            parsed.notes = f"{parsed.notes}\n\n{block}".strip()
+    return parsed
+
+
+def parse_entries(section: str) -> dict[str, str]:
+    """An entry begins with at most six spaces. Its description follows after two spaces, or on the next lines."""
+    entries = {}
+    for entry in re.split(r"\n(?= {2,6}\S)", section):
+        name, *description = re.split(r"\s{2,}", entry.strip(), maxsplit=1)
+        if name not in ("help", "-h, --help"):
+            # The list of possible values must fit into one line of a table.
+            text = re.sub(r"\n\s*- ([\w-]+)", r" · `\1`", " ".join(description))
+            entries[name] = " ".join(text.split()).replace(": ·", ":")
+    return entries
+
+
+def prose(text: str) -> str:
+    """Escapes what Markdown would interpret outside of code."""
+    parts = text.split("`")
+    parts[::2] = [re.sub(r"([<*])", r"\\\1", part) for part in parts[::2]]
+    return "`".join(parts)
+
+
+def table(head: list[str], rows: list[list[str]]) -> str:
+    lines = ["| " + " | ".join(cell.replace("|", "\\|") for cell in row) + " |" for row in [head, *rows]]
+    return "\n".join([lines[0], "|---" * len(head) + "|", *lines[1:]])
+
+
+def page(title: str, *blocks: str) -> str:
+    return "\n\n".join([f"# {title}", GENERATED, *blocks]) + "\n"
+
+
+def summaries(path: str, summary: str) -> list[tuple[str, str]]:
+    """The sections in which an operation is listed, each with its summary there.
+
+    OpenAPI has one entry for a path that several engines or login methods share. Its summary is `NAME: Text. NAME: Text.`
+    """
+    if "{mount}" not in path:
+        prefix = "auth/token" if path.startswith("auth/") else path.split("/")[0]
+        return [(f"Paths below {prefix}/", summary)]
+    kind = "Login method" if path.startswith("auth/") else "Secrets engine"
+    before, *parts = re.split(r"(?:^|(?<=\.) )([a-z][a-z0-9-]*): ", summary)
+    if before:
+        sys.exit(f"the summary of {path} names no engine or login method: {summary}")
+    return [(f"{kind} {name}", text) for name, text in zip(parts[::2], parts[1::2], strict=True)]
+
+
+def api_page(cluster_json: Path) -> str:
+    cluster = json.loads(cluster_json.read_text(encoding="utf-8"))
+    variables = {"VAULT_ADDR": cluster["nodes"][0]["api_addr"], "VAULT_TOKEN": cluster["root_token"], "VAULT_CACERT": cluster["ca_cert"] or ""}
+    document = json.loads(conclave("read", "-format=json", "sys/internal/specs/openapi", **variables))
+    # By section, then by path and summary: the methods.
+    sections: dict[str, dict[tuple[str, str], list[str]]] = defaultdict(lambda: defaultdict(list))
+    for path, item in sorted(document["paths"].items()):
+        for method in filter(item.__contains__, METHODS):
+            mark = "" if item[method]["security"] else " *No token.*"
+            for section, text in summaries(path[1:], item[method]["summary"]):
+                sections[section][path[1:], prose(text) + mark].append(method.upper())
+    blocks = [API_INTRODUCTION]
+    for section, rows in sorted(sections.items()):
+        cells = [[f"`{path}`", ", ".join(methods), text] for (path, text), methods in rows.items()]
+        blocks += [f"## {section}", table(["path", "methods", "purpose"], cells)]
+    return page("HTTP API", *blocks)
+
+
+def flag_table(entries: dict[str, str]) -> str:
+    return table(["argument", "meaning"], [[f"`{name}`", prose(text)] for name, text in entries.items()])
+
+
+def command_blocks(*command: str) -> Iterator[str]:
+    parsed = parse_help(*command)
+    yield f"{'##' if len(command) == 1 else '###'} conclave {' '.join(command)}"
+    subcommands = parsed.sections.get("Commands", {})
+    usage = [f"`{line.replace(' [OPTIONS]', '')}`" for line in parsed.usage if not (subcommands and "<COMMAND>" in line)]
+    # A command without arguments has its whole usage in the heading.
+    usage = [line for line in usage if line != f"`conclave {' '.join(command)}`"]
+    yield " ".join([prose(parsed.about).rstrip(".") + (":" if usage else "."), *usage])
+    if entries := parsed.sections.get("Arguments", {}) | parsed.sections.get("Options", {}):
+        yield flag_table(entries)
+    if parsed.notes:
+        yield f"```text\n{parsed.notes}\n```"
+    for name in subcommands:
+        yield from command_blocks(*command, name)
+
+
+def command_line_page() -> str:
+    parsed = parse_help()
+    commands = [name for name in parsed.sections["Commands"] if name != "server"]
+    blocks = [" · ".join(f"[{name}](#conclave-{name})" for name in commands), COMMANDS_INTRODUCTION, parsed.notes]
+    blocks += ["## Flags of all commands", flag_table({name: text for title in GLOBAL_SECTIONS for name, text in parsed.sections[title].items()})]
+    for name in commands:
+        blocks += command_blocks(name)
+    return page("Command line", *blocks)
+
+
+def file_keys(section: str) -> list[str]:
+    """The keys of a section of the configuration file. The server lists them when it refuses an unknown one."""
+    with tempfile.NamedTemporaryFile("w", suffix=".toml") as file:
+        print(f"{section}\nunknown = 1", file=file, flush=True)
+        refusal = conclave("server", "--config", file.name, code=2)
+    return re.findall(r"`(\w+)`", refusal.split("expected one of")[1])
+
+
+def settings_table(keys: list[str], flag_prefix: str, flags: dict[str, str]) -> str:
+    """Takes the flags of these keys out of `flags`."""
+    rows = []
+    for key in keys:
+        flag = flag_prefix + key.replace("_", "-")
+        text, variable, rest = re.split(r" \[env: (\w+)=?\]", flags.pop(flag))
+        rows.append([f"`{key}`", f"`{flag}` `{variable}`", prose(text + rest)])
+    return table(["key", "flag and variable", "meaning"], rows)
+
+
+def configuration_page() -> str:
+    flags = {name.split()[0]: text for name, text in parse_help("server").sections["Options"].items()}
+    server = settings_table([key for key in file_keys("") if key not in ("audit", "backup")], "--", flags)
+    backup = settings_table(file_keys("[backup]"), "--backup-", flags)
+    if list(flags) != ["--config"]:
+        sys.exit(f"flags of the server without a key in the file: {list(flags)}")
+    # Audit devices have no flags, and so no `--help`: their keys are described by hand.
+    audit_keys = [f"`{key}`" for key in file_keys("[[audit]]")]
+    described = (DOCS / "operating/audit-log.md").read_text(encoding="utf-8")
+    if missing := [key for key in audit_keys if key not in described]:
+        sys.exit(f"operating/audit-log.md does not describe {', '.join(missing)}")
+    return page(
+        "Configuration of the server",
+        CONFIGURATION_INTRODUCTION,
+        "## Server",
+        server,
+        "## Backup",
+        "The section `[backup]` is a [backup schedule](../operating/backups.md).",
+        backup,
+        "## Audit devices",
+        "Each section `[[audit]]` is an [audit device](../operating/audit-log.md#devices-in-the-configuration-file). It has no flags.\n"
+        f"Its keys are {', '.join(audit_keys)}.",
+    )
+
+
+@contextmanager
+def running_cluster() -> Iterator[Path]:
+    """Yields the path of a running cluster's `cluster.json`."""
+    if given := os.environ.get("CLUSTER_JSON"):
+        yield Path(given)
+        return
+    with tempfile.TemporaryDirectory() as folder:
+        conclave("dev", "--nodes", "1", "--dir", folder, "--base-port", "0", "--detach")
+        try:
+            yield Path(folder, "cluster.json")
+        finally:
+            conclave("dev", "--stop", folder)
+
+
+def main() -> None:
+    with running_cluster() as cluster_json:
+        pages = {"api.md": api_page(cluster_json), "command-line.md": command_line_page(), "configuration.md": configuration_page()}
+    differences: list[str] = []
+    for name, text in pages.items():
+        path = DOCS / "reference" / name
+        if sys.argv[1:] == ["--write"]:
+            path.write_text(text, encoding="utf-8")
+        stored = path.read_text(encoding="utf-8")
+        differences += difflib.unified_diff(stored.splitlines(), text.splitlines(), f"reference/{name}", "the program", n=0, lineterm="")
+    if differences:
+        sys.exit("\n".join([*differences, f"The reference differs from the program. To update it: {UPDATE}"]))
+
+
+if __name__ == "__main__":
+    main()
