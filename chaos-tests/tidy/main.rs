@@ -9,6 +9,7 @@ mod advisories;
 mod cycles;
 mod edges;
 mod faults;
+mod links;
 mod packages;
 mod purity;
 mod rules;

@@ -102,7 +102,7 @@ fn every_page_is_in_the_index_by_its_title() {
     let docs = root().join("node/docs");
     let index = std::fs::read_to_string(docs.join("README.md")).expect("the index");
     for path in files().iter().filter(|path| path.starts_with("node/docs") && !path.ends_with("README.md")) {
-        let name = path.file_name().unwrap_or_default().to_string_lossy();
+        let name = path.strip_prefix("node/docs").expect("a page is below it").display();
         let text = std::fs::read_to_string(root().join(path)).expect("a page");
         let title = text.lines().next().and_then(|line| line.strip_prefix("# ")).expect("a title");
         assert!(index.contains(&format!("- [{title}]({name})\n")), "node/docs/README.md lacks {name}");
