@@ -17,7 +17,7 @@ import types
 from certificates import authority, issued
 from wire import NODES, bao, bao_json, check, equal, eventually, free_port, request
 
-DOCUMENT = os.path.join(os.path.dirname(__file__), "../../docs/rotation.md")
+DOCUMENT = os.path.join(os.path.dirname(__file__), "../../docs/guides/rotation.md")
 FOLDER = os.path.dirname(os.environ["CLUSTER_JSON"])
 CONFIGURED = ["rotator=webhook", "grace_period=10m"]
 # Each change of leaders costs a step some 15 seconds, and a busy machine may have several.

@@ -96,7 +96,7 @@ def without_any_node(revoked):
 
 def as_documented():
     """The examples for systemd and Docker Compose, run as these do it."""
-    with open(os.path.join(os.path.dirname(__file__), "../../docs/running-commands.md"), encoding="utf-8") as page:
+    with open(os.path.join(os.path.dirname(__file__), "../../docs/guides/running-commands.md"), encoding="utf-8") as page:
         text = page.read()
     unit = dict(re.findall(r"^(\w+)=(.*)$", text.split("```ini\n")[1].split("```")[0], re.MULTILINE))
     service = yaml.safe_load(text.split("```yaml\n")[1].split("```")[0])["services"]["shop"]
