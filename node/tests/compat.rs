@@ -268,6 +268,21 @@ fn the_references_of_the_manual_are_what_the_program_says() {
     run(&["../manual/reference.py"]);
 }
 
+/// The script starts a new cluster for each page.
+#[test]
+fn the_commands_of_the_tutorial_and_the_guides_work_as_shown() {
+    let venv = venv();
+    let output = Command::new(venv.join("bin/python"))
+        .arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/manual/guides.py"))
+        .env("BAO", venv.join("bin/bao"))
+        .env("CONCLAVE", env!("CARGO_BIN_EXE_conclave"))
+        .env("PYTHONDONTWRITEBYTECODE", "1")
+        .output()
+        .expect("the virtual environment has a Python");
+    let [stdout, stderr] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
+    assert!(output.status.success(), "{stdout}{stderr}");
+}
+
 #[track_caller]
 fn run(scripts: &[&str]) {
     let cluster = DevCluster::start();
