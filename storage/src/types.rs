@@ -10,7 +10,6 @@ use openraft::alias;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser};
 
 pub use crate::batch::Batch;
-pub use crate::{Raft, Snapshot};
 
 openraft::declare_raft_types!(
     /// The types of Conclave's Raft; everything not named here is openraft's default for this version.

@@ -13,23 +13,24 @@ use crate::ceiling;
 use crate::cluster::{Audit, Cluster, eventually};
 use crate::cores::Cores;
 use crate::http::Api;
-use crate::load::{KEYS, Load, Prepared, VALUE_BYTES, Work};
+use crate::load::{KEYS, Load, Prepared, Rate, VALUE_BYTES, Work};
+use crate::measured::Measured;
 use crate::process::Process;
-use crate::report::Report;
+use crate::report::{AGENT, NONE, Report, thousands};
 use crate::say;
-use crate::throughput::{Measured, TURN_SECONDS, fill};
+use crate::throughput::{TURN_SECONDS, fill};
 
 const TEMPLATES: u32 = 100;
 const SETTLE: Duration = Duration::from_secs(5);
 const IDLE: Duration = Duration::from_secs(20);
 
 /// An agent that only keeps files.
-pub struct Idle {
-    pub templates: u32,
-    pub resident_bytes: u64,
+struct Idle {
+    templates: u32,
+    resident_bytes: u64,
     /// While nothing changes.
-    pub processor_time: Duration,
-    pub during: Duration,
+    processor_time: Duration,
+    during: Duration,
 }
 
 struct Agent {
@@ -86,11 +87,11 @@ pub async fn measure(arguments: &Arguments, cores: Cores, report: &mut Report) -
     for &connections in &arguments.connections {
         let measured = agents.measure(connections, arguments.seconds, cores).await?;
         let ceiling = ceiling::bare_http(sample.clone(), connections, arguments.seconds, cores).await?;
-        report.agent(connections, &measured, &ceiling);
+        add_proxy_row(report, connections, &measured, &ceiling);
     }
     drop(agents);
     theirs.stop();
-    report.idle_agent(&idle(&ours, &arguments.conclave, folder.path()).await?);
+    add_idle_rows(report, &idle(&ours, &arguments.conclave, folder.path()).await?);
     ours.stop();
     Ok(())
 }
@@ -172,4 +173,20 @@ async fn idle(cluster: &Cluster, program: &Path, folder: &Path) -> anyhow::Resul
     let resident_bytes = process.resident_bytes()?;
     process.stop();
     Ok(Idle { templates: TEMPLATES, resident_bytes, processor_time, during: IDLE })
+}
+
+/// Reads through the proxies, beside a server that answers with the same bytes.
+fn add_proxy_row(report: &mut Report, connections: u32, measured: &Measured, ceiling: &Rate) {
+    let most = ceiling.per_second;
+    let share = 100.0 * measured.rate(0).per_second / most;
+    let figure = format!("{connections} connections: {AGENT}, /s");
+    report.rate(&figure, measured, &format!("{share:.0} % of {}", thousands(most)));
+}
+
+fn add_idle_rows(report: &mut Report, idle: &Idle) {
+    let of = format!("an agent with {} templates", idle.templates);
+    let resident = format!("{} MiB", idle.resident_bytes / (1024 * 1024));
+    report.row([&format!("{of}: resident memory"), &resident, NONE, NONE, NONE]);
+    let figure = format!("{of}: processor time in {} s without changes", idle.during.as_secs());
+    report.row([&figure, &format!("{:.1} ms", idle.processor_time.as_secs_f64() * 1000.0), NONE, NONE, NONE]);
 }

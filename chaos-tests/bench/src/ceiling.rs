@@ -13,11 +13,10 @@ use anyhow::Context as _;
 use bytes::Bytes;
 use conclave_proto::log;
 use conclave_storage::types::{
-    AppendEntriesRequest, AppendEntriesResponse, Batch, Node, NodeId, Raft, RpcError, Snapshot,
-    SnapshotResponse, StreamAppendResult, StreamingError, TypeConfig, Unreachable, Vote, VoteRequest,
-    VoteResponse,
+    AppendEntriesRequest, AppendEntriesResponse, Batch, Node, NodeId, RpcError, SnapshotResponse,
+    StreamAppendResult, StreamingError, TypeConfig, Unreachable, Vote, VoteRequest, VoteResponse,
 };
-use conclave_storage::{SnapshotData, Store};
+use conclave_storage::{Raft, Snapshot, SnapshotData, Store};
 use futures::{Stream, StreamExt as _};
 use http::{HeaderMap, Response, header};
 use http_body_util::Full;

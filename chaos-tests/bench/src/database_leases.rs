@@ -13,7 +13,7 @@ use crate::cluster::{Audit, Cluster};
 use crate::database::PostgreSql;
 use crate::failover::{self, Failover};
 use crate::http::Api;
-use crate::report::Report;
+use crate::report::{NONE, Report, mebibytes, thousands, times};
 use crate::say;
 
 /// Requests in flight.
@@ -30,15 +30,15 @@ const PAUSE: Duration = Duration::from_millis(100);
 const CREATE: &str = r#"SET LOCAL password_encryption = 'md5'; CREATE ROLE "{{name}}" LOGIN PASSWORD '{{password}}' VALID UNTIL '{{expiration}}';"#;
 const REVOKE: &str = r#"DROP OWNED BY "{{name}}"; DROP ROLE "{{name}}";"#;
 
-pub struct DatabaseLeases {
-    pub users: u64,
+struct DatabaseLeases {
+    users: u64,
     /// Conclave, and OpenBao.
-    pub systems: [System; 2],
+    systems: [System; 2],
     /// Those that end at once, and how long PostgreSQL takes for the same statements alone.
-    pub ended: u64,
-    pub bare: Duration,
+    ended: u64,
+    bare: Duration,
     /// Of Conclave: without leases, and with all.
-    pub takeover: [Failover; 2],
+    takeover: [Failover; 2],
 }
 
 pub struct System {
@@ -66,7 +66,7 @@ pub async fn measure(arguments: &Arguments, report: &mut Report) -> anyhow::Resu
     let theirs = measure_system(&openbao, &database, users, ended).await?;
     openbao.stop();
     let takeover = [before, after];
-    report.database_leases(&DatabaseLeases { users, systems: [ours, theirs], ended, bare, takeover });
+    add_rows(report, &DatabaseLeases { users, systems: [ours, theirs], ended, bare, takeover });
     Ok(())
 }
 
@@ -143,4 +143,39 @@ async fn revoke_alone(database: &PostgreSql, users: u64) -> anyhow::Result<Durat
         done??;
     }
     Ok(began.elapsed())
+}
+
+/// Leases of database users, in both systems.
+fn add_rows(report: &mut Report, leases: &DatabaseLeases) {
+    let [ours, theirs] = &leases.systems;
+    let of = format!("{} leases of database users", thousands(leases.users as f64));
+    let rate = |made: Duration| thousands(leases.users as f64 / made.as_secs_f64());
+    let ratio = theirs.made.as_secs_f64() / ours.made.as_secs_f64();
+    report.row([&format!("{of}: made, /s"), &rate(ours.made), &rate(theirs.made), &times(ratio), NONE]);
+    #[expect(clippy::cast_precision_loss, reason = "far below 2^52 bytes")]
+    let share = 100.0 * ours.memory_bytes as f64 / theirs.memory_bytes as f64;
+    let [mine, other] = [ours, theirs].map(|system| mebibytes(system.memory_bytes));
+    let share = format!("{share:.0} % of OpenBao's");
+    report.row([&format!("{of}: resident memory they added, leader"), &mine, &other, &share, NONE]);
+    let ended = thousands(leases.ended as f64);
+    let rate = |time: Duration| leases.ended as f64 / time.as_secs_f64();
+    let most = rate(leases.bare);
+    let mut compare = |what: &str, mine: f64, other: f64, share: &str| {
+        let ratio = times(mine / other);
+        report.row([
+            &format!("{ended} of them end at once: {what}"),
+            &thousands(mine),
+            &thousands(other),
+            &ratio,
+            share,
+        ]);
+    };
+    let [mine, other] = [ours, theirs].map(|system| rate(system.revoked));
+    compare("revoked, /s", mine, other, &format!("{:.0} % of {}", 100.0 * mine / most, thousands(most)));
+    let [mine, other] = [ours, theirs].map(|system| format!("{} ms", system.longest_read.as_millis()));
+    let figure = format!("{ended} of them end at once: longest KV read meanwhile");
+    report.row([&figure, &mine, &other, NONE, NONE]);
+    for (of, takeover) in ["0 leases of database users", &of].into_iter().zip(&leases.takeover) {
+        report.takeover(of, takeover);
+    }
 }

@@ -10,7 +10,7 @@ use serde_json::json;
 use crate::arguments::Arguments;
 use crate::cluster::{Audit, Cluster};
 use crate::http::{Answer, Api};
-use crate::report::Report;
+use crate::report::{NONE, Report, thousands};
 use crate::say;
 
 const SIZES: [u64; 2] = [10_000, 100_000];
@@ -31,20 +31,20 @@ const STILL_ENTRIES: u64 = 3;
 const LIST_MAX: Duration = Duration::from_secs(120);
 
 /// Figures of one size.
-pub struct Growth {
-    pub secrets: u64,
-    pub list: Duration,
+struct Growth {
+    secrets: u64,
+    list: Duration,
     /// The longest that a read of another secret took at the same node while [`LISTS`] lists were made.
-    pub longest_wait: Duration,
-    pub pages: Duration,
-    pub policies: u64,
+    longest_wait: Duration,
+    pages: Duration,
+    policies: u64,
     /// Writing one more policy.
-    pub policy: Duration,
+    policy: Duration,
     /// Giving versions to all secrets of a KV v1 mount, and the longest read of one of them meanwhile.
-    pub upgrade: Duration,
-    pub upgrade_wait: Duration,
+    upgrade: Duration,
+    upgrade_wait: Duration,
     /// Deleting the data of a disabled mount.
-    pub clearing: Duration,
+    clearing: Duration,
 }
 
 pub async fn measure(arguments: &Arguments, report: &mut Report) -> anyhow::Result<()> {
@@ -55,7 +55,7 @@ pub async fn measure(arguments: &Arguments, report: &mut Report) -> anyhow::Resu
         figures.push(of_size(&cluster, secrets).await?);
     }
     cluster.stop();
-    report.growth(&figures);
+    add_rows(report, &figures);
     Ok(())
 }
 
@@ -156,4 +156,21 @@ async fn page_through(api: &Api, folder: &str, secrets: u64) -> anyhow::Result<(
         seen += page.len() as u64;
     }
     Ok(())
+}
+
+fn add_rows(report: &mut Report, figures: &[Growth]) {
+    let ms = |time: Duration| format!("{} ms", thousands(time.as_secs_f64() * 1000.0));
+    for figure in figures {
+        let with = |what: &str| format!("a folder of {}: {what}", thousands(figure.secrets as f64));
+        let mut own = |figure: &str, value: Duration| report.row([figure, &ms(value), NONE, NONE, NONE]);
+        own(&with("a LIST"), figure.list);
+        own(&with("longest read of a secret while 16 LISTs are made"), figure.longest_wait);
+        own(&with("all of it in pages of 1,000"), figure.pages);
+        let policies = thousands(figure.policies as f64);
+        own(&format!("writing one policy beside {policies}"), figure.policy);
+        let of = |what: &str| format!("{what} a mount of {}", thousands(figure.secrets as f64));
+        own(&of("giving versions to"), figure.upgrade);
+        own(&of("longest read meanwhile in"), figure.upgrade_wait);
+        own(&of("clearing"), figure.clearing);
+    }
 }

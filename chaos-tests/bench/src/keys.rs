@@ -12,9 +12,10 @@ use crate::cluster::Cluster;
 use crate::cores::Cores;
 use crate::http::Api;
 use crate::load::{Load, script_of_one};
+use crate::measured::Measured;
 use crate::report::Report;
 use crate::say;
-use crate::throughput::{Measured, TURN_SECONDS};
+use crate::throughput::TURN_SECONDS;
 
 const CIPHERS: [&str; 4] = ["aes128-gcm96", "aes256-gcm96", "chacha20-poly1305", "xchacha20-poly1305"];
 const CURVES: [&str; 3] = ["ecdsa-p256", "ecdsa-p384", "ecdsa-p521"];

@@ -12,7 +12,7 @@ use serde_json::json;
 use crate::arguments::Arguments;
 use crate::cluster::{Audit, Cluster};
 use crate::failover::{self, Failover};
-use crate::report::Report;
+use crate::report::{NONE, Report, mebibytes, thousands};
 use crate::say;
 
 /// Logins in flight at each node.
@@ -22,12 +22,12 @@ const KILLS: u32 = 5;
 /// The role that all log in with.
 const ROLE: &str = "bench";
 
-pub struct Leases {
-    pub leases: u64,
-    pub fill: Duration,
+struct Leases {
+    leases: u64,
+    fill: Duration,
     /// Of the follower that uses most memory: without leases, and with all.
-    pub resident_bytes: [u64; 2],
-    pub takeover: [Failover; 2],
+    resident_bytes: [u64; 2],
+    takeover: [Failover; 2],
 }
 
 pub async fn measure(arguments: &Arguments, report: &mut Report) -> anyhow::Result<()> {
@@ -46,7 +46,7 @@ pub async fn measure(arguments: &Arguments, report: &mut Report) -> anyhow::Resu
     let resident_bytes = [resident_before, resident_bytes(&cluster).await?];
     let after = failover::kill_repeatedly(&mut cluster, KILLS).await?;
     cluster.stop();
-    report.leases(&Leases { leases, fill, resident_bytes, takeover: [before, after] });
+    add_rows(report, &Leases { leases, fill, resident_bytes, takeover: [before, after] });
     Ok(())
 }
 
@@ -84,4 +84,19 @@ async fn resident_bytes(cluster: &Cluster) -> anyhow::Result<u64> {
         most = most.max(node.process.resident_bytes()?);
     }
     Ok(most)
+}
+
+fn add_rows(report: &mut Report, leases: &Leases) {
+    let with = [thousands(0.0), thousands(leases.leases as f64)];
+    let mut own = |of: &str, what: &str, value: String| {
+        report.row([&format!("{of} leases of tokens: {what}"), &value, NONE, NONE, NONE]);
+    };
+    let rate = leases.leases as f64 / leases.fill.as_secs_f64();
+    own(&with[1], "AppRole logins, /s, all nodes", thousands(rate));
+    for (of, resident_bytes) in with.iter().zip(leases.resident_bytes) {
+        own(of, "resident memory, largest follower", mebibytes(resident_bytes));
+    }
+    for (of, takeover) in with.iter().zip(&leases.takeover) {
+        report.takeover(&format!("{of} leases of tokens"), takeover);
+    }
 }

@@ -6,16 +6,16 @@ use serde_json::json;
 use crate::arguments::Arguments;
 use crate::cluster::{Audit, Cluster};
 use crate::million::size_bytes;
-use crate::report::Report;
+use crate::report::{NONE, Report, mebibytes, thousands};
 use crate::say;
 
 /// Logins in flight.
 const AT_ONCE: u64 = 64;
 
-pub struct Logins {
-    pub count: u32,
-    pub memory_bytes: u64,
-    pub disk_bytes: u64,
+struct Logins {
+    count: u32,
+    memory_bytes: u64,
+    disk_bytes: u64,
 }
 
 pub async fn measure(arguments: &Arguments, report: &mut Report) -> anyhow::Result<()> {
@@ -23,7 +23,7 @@ pub async fn measure(arguments: &Arguments, report: &mut Report) -> anyhow::Resu
     let ours = measure_cluster(conclave, arguments.logins).await?;
     let openbao = Cluster::openbao(&arguments.bao(), Audit::Off).await?;
     let theirs = measure_cluster(openbao, arguments.logins).await?;
-    report.logins(&ours, &theirs);
+    add_rows(report, &ours, &theirs);
     Ok(())
 }
 
@@ -50,4 +50,16 @@ async fn log_in(cluster: &Cluster, node: usize, body: &serde_json::Value, count:
     let body = body.clone();
     let login = move |_| ("auth/approle/login".to_owned(), body.clone());
     cluster.put_many(node, AT_ONCE, count, login).await.context("cannot log in")
+}
+
+/// Memory and disk space that very many logins use.
+fn add_rows(report: &mut Report, ours: &Logins, theirs: &Logins) {
+    let with = |what: &str| format!("{} logins: {what}", thousands(f64::from(ours.count)));
+    let mut compare = |what: &str, mine: u64, other: u64| {
+        #[expect(clippy::cast_precision_loss, reason = "far below 2^52 bytes")]
+        let share = format!("{:.0} % of OpenBao's", 100.0 * mine as f64 / other as f64);
+        report.row([&with(what), &mebibytes(mine), &mebibytes(other), &share, NONE]);
+    };
+    compare("resident memory they added, leader", ours.memory_bytes, theirs.memory_bytes);
+    compare("disk they added, a node", ours.disk_bytes, theirs.disk_bytes);
 }

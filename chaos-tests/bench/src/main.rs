@@ -22,6 +22,7 @@ mod keys;
 mod leases;
 mod load;
 mod logins;
+mod measured;
 mod million;
 mod process;
 mod report;

@@ -9,7 +9,7 @@ use serde_json::json;
 use crate::arguments::Arguments;
 use crate::cluster::{Audit, Cluster, eventually};
 use crate::failover::{self, Failover};
-use crate::report::Report;
+use crate::report::{NONE, Report, mebibytes, thousands};
 use crate::say;
 
 /// Requests in flight while the secrets are written.
@@ -17,15 +17,15 @@ const AT_ONCE: u64 = 64;
 /// Kills of the leader in the full cluster.
 const KILLS: u32 = 5;
 
-pub struct Million {
-    pub secrets: u64,
-    pub fill: Duration,
+struct Million {
+    secrets: u64,
+    fill: Duration,
     /// Of the node that uses most memory.
-    pub resident_bytes: u64,
-    pub disk_bytes: u64,
+    resident_bytes: u64,
+    disk_bytes: u64,
     /// From starting a killed node to its first linearizable read.
-    pub restart: Duration,
-    pub takeover: Failover,
+    restart: Duration,
+    takeover: Failover,
 }
 
 pub async fn measure(arguments: &Arguments, report: &mut Report) -> anyhow::Result<()> {
@@ -39,14 +39,10 @@ pub async fn measure(arguments: &Arguments, report: &mut Report) -> anyhow::Resu
     let restart = restart_follower(&mut cluster, arguments.secrets).await?;
     let takeover = failover::kill_repeatedly(&mut cluster, KILLS).await?;
     cluster.stop();
-    report.million(&Million {
-        secrets: arguments.secrets,
-        fill,
-        resident_bytes,
-        disk_bytes,
-        restart,
-        takeover,
-    });
+    add_rows(
+        report,
+        &Million { secrets: arguments.secrets, fill, resident_bytes, disk_bytes, restart, takeover },
+    );
     Ok(())
 }
 
@@ -96,6 +92,21 @@ pub fn size_bytes(folder: &Path) -> anyhow::Result<u64> {
         total += if metadata.is_dir() { size_bytes(&entry.path())? } else { metadata.len() };
     }
     Ok(total)
+}
+
+fn add_rows(report: &mut Report, million: &Million) {
+    let of = format!("{} secrets", thousands(million.secrets as f64));
+    let mut own = |what: &str, value: String| {
+        report.row([&format!("{of}: {what}"), &value, NONE, NONE, NONE]);
+    };
+    own("time to write them", format!("{:.0} s", million.fill.as_secs_f64()));
+    own("resident memory, largest node", mebibytes(million.resident_bytes));
+    own("disk a node, with log", mebibytes(million.disk_bytes));
+    own(
+        "killed node started until its first linearizable read",
+        format!("{} ms", million.restart.as_millis()),
+    );
+    report.takeover(&of, &million.takeover);
 }
 
 #[cfg(test)]

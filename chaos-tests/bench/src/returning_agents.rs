@@ -8,7 +8,7 @@ use serde_json::json;
 use crate::agent;
 use crate::arguments::Arguments;
 use crate::cluster::{Audit, Cluster, eventually};
-use crate::report::Report;
+use crate::report::{NONE, Report, thousands};
 use crate::say;
 
 const AGENTS: u32 = 1_000;
@@ -17,13 +17,13 @@ const STARTED_AT_ONCE: u32 = 50;
 const OUTAGE: Duration = Duration::from_secs(20);
 const PATH: &str = "secret/data/bench/0";
 
-pub struct ReturningAgents {
-    pub agents: u32,
-    pub outage: Duration,
+struct ReturningAgents {
+    agents: u32,
+    outage: Duration,
     /// From the first write after the outage until all files have it.
-    pub delay: Duration,
+    delay: Duration,
     /// Of another client meanwhile.
-    pub longest_read: Duration,
+    longest_read: Duration,
 }
 
 pub async fn measure(arguments: &Arguments, report: &mut Report) -> anyhow::Result<()> {
@@ -55,7 +55,7 @@ pub async fn measure(arguments: &Arguments, report: &mut Report) -> anyhow::Resu
     let (delay, longest_read) = api.longest_read(PATH, change).await?;
     drop(agents);
     cluster.stop();
-    report.returning_agents(&ReturningAgents { agents: AGENTS, outage: OUTAGE, delay, longest_read });
+    add_rows(report, &ReturningAgents { agents: AGENTS, outage: OUTAGE, delay, longest_read });
     Ok(())
 }
 
@@ -64,4 +64,18 @@ async fn all_have(files: &[PathBuf], value: &str) -> anyhow::Result<()> {
         eventually("an agent writes its file", async || Ok(std::fs::read_to_string(file)? == value)).await?;
     }
     Ok(())
+}
+
+fn add_rows(report: &mut Report, figures: &ReturningAgents) {
+    let of = format!(
+        "{} agents after {} s without any node",
+        thousands(figures.agents.into()),
+        figures.outage.as_secs()
+    );
+    for (what, time) in [
+        ("from the first write until all files have it", figures.delay),
+        ("longest KV read meanwhile", figures.longest_read),
+    ] {
+        report.row([&format!("{of}: {what}"), &format!("{} ms", time.as_millis()), NONE, NONE, NONE]);
+    }
 }

@@ -9,7 +9,7 @@ use serde_json::json;
 use crate::arguments::Arguments;
 use crate::cluster::{Audit, Cluster};
 use crate::database::PostgreSql;
-use crate::report::Report;
+use crate::report::{NONE, Report, thousands};
 use crate::say;
 
 const PERIOD: Duration = Duration::from_secs(60);
@@ -21,13 +21,13 @@ const AT_ONCE: u64 = 32;
 const ROTATE: &str =
     r#"SET LOCAL password_encryption = 'md5'; ALTER ROLE "{{name}}" PASSWORD '{{password}}';"#;
 
-pub struct StaticRoles {
-    pub roles: u64,
-    pub period: Duration,
-    pub rotations: usize,
+struct StaticRoles {
+    roles: u64,
+    period: Duration,
+    rotations: usize,
     /// How long after its time a password was replaced: the median, and the longest.
-    pub delay: [Duration; 2],
-    pub longest_read: Duration,
+    delay: [Duration; 2],
+    longest_read: Duration,
 }
 
 pub async fn measure(arguments: &Arguments, report: &mut Report) -> anyhow::Result<()> {
@@ -68,6 +68,22 @@ pub async fn measure(arguments: &Arguments, report: &mut Report) -> anyhow::Resu
     delays.sort();
     let delay = [delays[delays.len() / 2], delays[delays.len() - 1]];
     let rotations = delays.len();
-    report.static_roles(&StaticRoles { roles, period: PERIOD, rotations, delay, longest_read });
+    add_rows(report, &StaticRoles { roles, period: PERIOD, rotations, delay, longest_read });
     Ok(())
+}
+
+fn add_rows(report: &mut Report, roles: &StaticRoles) {
+    let of = format!(
+        "{} static roles, each rotated every {} s",
+        thousands(roles.roles as f64),
+        roles.period.as_secs()
+    );
+    let mut own = |what: &str, value: String| {
+        report.row([&format!("{of}: {what}"), &value, NONE, NONE, NONE]);
+    };
+    let ms = |time: Duration| format!("{} ms", thousands(time.as_secs_f64() * 1000.0));
+    own("rotations that were watched", thousands(roles.rotations as f64));
+    own("delay past due, median", ms(roles.delay[0]));
+    own("delay past due, longest", ms(roles.delay[1]));
+    own("longest KV read meanwhile", ms(roles.longest_read));
 }

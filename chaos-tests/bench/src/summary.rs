@@ -4,24 +4,25 @@ use crate::agent::Proxies;
 use crate::arguments::Arguments;
 use crate::cluster::Cluster;
 use crate::cores::Cores;
-use crate::load::Work;
-use crate::report::Report;
+use crate::load::{Rate, Work};
+use crate::measured::Measured;
+use crate::report::{AGENT, AS_DEPLOYED, NONE, Report, failures, thousands, times};
 use crate::say;
-use crate::throughput::{At, Figure, Measured, System, figure, measure_figures};
+use crate::throughput::{Figure, System, Target, against, figure, measure_figures};
 
 /// Each with new clusters.
 const RUNS: usize = 3;
 
 pub const FIGURES: [Figure; 9] = [
-    figure(Work::Read, At::Leader),
-    figure(Work::Read, At::Follower(0)),
-    figure(Work::Mixed, At::Leader),
-    figure(Work::Mixed, At::Follower(0)),
-    figure(Work::Write, At::Leader),
-    figure(Work::Login, At::Leader),
-    figure(Work::Encrypt, At::Leader),
-    figure(Work::Sign("ecdsa-p256"), At::Leader),
-    figure(Work::Sign("rsa-2048"), At::Leader),
+    figure(Work::Read, Target::Leader),
+    figure(Work::Read, Target::Follower(0)),
+    figure(Work::Mixed, Target::Leader),
+    figure(Work::Mixed, Target::Follower(0)),
+    figure(Work::Write, Target::Leader),
+    figure(Work::Login, Target::Leader),
+    figure(Work::Encrypt, Target::Leader),
+    figure(Work::Sign("ecdsa-p256"), Target::Leader),
+    figure(Work::Sign("rsa-2048"), Target::Leader),
 ];
 
 pub struct Run {
@@ -42,7 +43,7 @@ pub async fn measure(arguments: &Arguments, report: &mut Report) -> anyhow::Resu
         }
         runs.push(outcome?);
     }
-    report.summary(arguments.first_connections(), &runs);
+    add_rows(report, arguments.first_connections(), &runs);
     Ok(())
 }
 
@@ -56,4 +57,28 @@ async fn run(arguments: &Arguments) -> anyhow::Result<Run> {
     let agent = Proxies::start(arguments, &ours, &theirs).await?.measure(connections, turns, cores).await?;
     [ours, theirs].into_iter().for_each(Cluster::stop);
     Ok(Run { figures, agent })
+}
+
+/// Each figure from its worst run to its best.
+pub fn add_rows(report: &mut Report, connections: u32, runs: &[Run]) {
+    let mut range = |figure: &str, all: Vec<&Measured>| {
+        let figure = format!("{connections} connections, {AS_DEPLOYED}, {} runs: {figure}, /s", runs.len());
+        let [ours, theirs] = [0, 1].map(|system| {
+            let rates: Vec<Rate> = all.iter().map(|measured| measured.rate(system)).collect();
+            let (least, most) = bounds(rates.iter().map(|rate| rate.per_second));
+            let failed = failures(rates.iter().map(|rate| rate.failed).sum());
+            format!("{} to {}{failed}", thousands(least), thousands(most))
+        });
+        let (least, most) = bounds(all.iter().map(|measured| measured.ratio(0, 1)));
+        report.row([&figure, &ours, &theirs, &format!("{} to {}", times(least), times(most)), NONE]);
+    };
+    for (index, Figure { work, at }) in FIGURES.iter().enumerate() {
+        range(&format!("{work} {at}{}", against(*at)), runs.iter().map(|run| &run.figures[index]).collect());
+    }
+    range(AGENT, runs.iter().map(|run| &run.agent).collect());
+}
+
+/// The least and the most.
+fn bounds(numbers: impl Iterator<Item = f64>) -> (f64, f64) {
+    numbers.fold((f64::INFINITY, 0.0), |(least, most), number| (least.min(number), most.max(number)))
 }

@@ -1,7 +1,5 @@
 //! Requests a second, at the leader and at followers, of both systems; then the ceilings.
 
-use std::time::Duration;
-
 use anyhow::Context as _;
 use serde_json::json;
 use tempfile::TempDir;
@@ -12,64 +10,65 @@ use crate::cluster::{Audit, Cluster};
 use crate::cores::Cores;
 use crate::database::PostgreSql;
 use crate::load::{KEYS, Load, Prepared, Rate, VALUE_BYTES, Work};
-use crate::report::Report;
+use crate::measured::Measured;
+use crate::report::{NONE, Report, rate_cell, thousands};
 use crate::{ceiling, say};
 
 /// A kind of request, and the node that receives it.
 pub struct Figure {
     pub work: Work,
-    pub at: At,
+    pub at: Target,
 }
 
 #[derive(Clone, Copy)]
-pub enum At {
+pub enum Target {
     Leader,
     Follower(usize),
 }
 
-pub const fn figure(work: Work, at: At) -> Figure {
+pub const fn figure(work: Work, at: Target) -> Figure {
     Figure { work, at }
 }
 
 /// Measured without an audit log.
-pub const SECRETS: [Figure; 5] = [
-    figure(Work::Read, At::Leader),
-    figure(Work::Read, At::Follower(0)),
-    figure(Work::Read, At::Follower(1)),
-    figure(Work::Write, At::Leader),
-    figure(Work::Write, At::Follower(0)),
+const SECRETS: [Figure; 5] = [
+    figure(Work::Read, Target::Leader),
+    figure(Work::Read, Target::Follower(0)),
+    figure(Work::Read, Target::Follower(1)),
+    figure(Work::Write, Target::Leader),
+    figure(Work::Write, Target::Follower(0)),
 ];
 
 /// Measured with an audit log.
-pub const AUDITED: [Figure; 8] = [
-    figure(Work::Read, At::Leader),
-    figure(Work::Read, At::Follower(0)),
-    figure(Work::Write, At::Leader),
-    figure(Work::Write, At::Follower(0)),
-    figure(Work::Lookup, At::Leader),
-    figure(Work::Lookup, At::Follower(0)),
-    figure(Work::Login, At::Leader),
-    figure(Work::Login, At::Follower(0)),
+const AUDITED: [Figure; 8] = [
+    figure(Work::Read, Target::Leader),
+    figure(Work::Read, Target::Follower(0)),
+    figure(Work::Write, Target::Leader),
+    figure(Work::Write, Target::Follower(0)),
+    figure(Work::Lookup, Target::Leader),
+    figure(Work::Lookup, Target::Follower(0)),
+    figure(Work::Login, Target::Leader),
+    figure(Work::Login, Target::Follower(0)),
 ];
 
 /// Measured with an audit log, too.
-pub const TRANSIT: [Figure; 8] = [
-    figure(Work::Encrypt, At::Leader),
-    figure(Work::Encrypt, At::Follower(0)),
-    figure(Work::Decrypt, At::Leader),
-    figure(Work::Decrypt, At::Follower(0)),
-    figure(Work::Sign("ed25519"), At::Leader),
-    figure(Work::Sign("ed25519"), At::Follower(0)),
-    figure(Work::EncryptBatch, At::Leader),
-    figure(Work::EncryptBatch, At::Follower(0)),
+const TRANSIT: [Figure; 8] = [
+    figure(Work::Encrypt, Target::Leader),
+    figure(Work::Encrypt, Target::Follower(0)),
+    figure(Work::Decrypt, Target::Leader),
+    figure(Work::Decrypt, Target::Follower(0)),
+    figure(Work::Sign("ed25519"), Target::Leader),
+    figure(Work::Sign("ed25519"), Target::Follower(0)),
+    figure(Work::EncryptBatch, Target::Leader),
+    figure(Work::EncryptBatch, Target::Follower(0)),
 ];
 
 /// Measured with an audit log, too.
-pub const DATABASE: [Figure; 4] = [
-    figure(Work::DatabaseUser, At::Leader),
-    figure(Work::DatabaseUser, At::Follower(0)),
-    figure(Work::HashedDatabaseUser, At::Leader),
-    figure(Work::HashedDatabaseUser, At::Follower(0)),
+const DATABASE: [Figure; 4] = [
+    figure(Work::DatabaseUser, Target::Leader),
+    figure(Work::DatabaseUser, Target::Follower(0)),
+    figure(Work::HashedDatabaseUser, Target::Leader),
+    figure(Work::HashedDatabaseUser, Target::Follower(0)),
 ];
 
 /// How long a system's turn is, in seconds: as short as wrk can do. A machine that is shared may be
@@ -78,50 +77,6 @@ pub const DATABASE: [Figure; 4] = [
 pub const TURN_SECONDS: u64 = 1;
 /// The same for users of a database: the requests that are left at the end of a turn take a good part of a second.
 const DATABASE_TURN_SECONDS: u64 = 3;
-
-/// One figure: the rates of several systems, each measured in turns with the others.
-pub struct Measured {
-    /// For each system, the rates of its turns.
-    pub rates: Vec<Vec<Rate>>,
-}
-
-impl Measured {
-    /// Loads so many systems in turns. `load` gives one turn of a system.
-    pub async fn in_turns(
-        systems: usize,
-        turns: u64,
-        load: impl Fn(usize) -> anyhow::Result<Load>,
-    ) -> anyhow::Result<Self> {
-        let mut rates = vec![Vec::new(); systems];
-        for turn in 0..turns {
-            for number in order(systems, turn) {
-                let load = load(number)?;
-                let in_flight = f64::from(load.connections);
-                let rate = load.run().await?;
-                // The system still works on the requests that wrk has left: not in the next one's turn.
-                tokio::time::sleep(Duration::from_secs_f64((in_flight / rate.per_second).min(1.0))).await;
-                rates[number].push(rate);
-            }
-        }
-        Ok(Self { rates })
-    }
-
-    /// The system's median turn, with the failures of all turns.
-    pub fn rate(&self, system: usize) -> Rate {
-        let mut turns = self.rates[system].clone();
-        turns.sort_by(|one, other| one.per_second.total_cmp(&other.per_second));
-        let failed = turns.iter().map(|turn| turn.failed).sum();
-        Rate { failed, ..turns.swap_remove(turns.len() / 2) }
-    }
-
-    /// The ratio of this system's rate to another's: the median of the turns.
-    pub fn ratio(&self, system: usize, other: usize) -> f64 {
-        let turns = self.rates[system].iter().zip(&self.rates[other]);
-        let mut ratios: Vec<f64> = turns.map(|(one, other)| one.per_second / other.per_second).collect();
-        ratios.sort_by(f64::total_cmp);
-        ratios[ratios.len() / 2]
-    }
-}
 
 pub async fn measure(arguments: &Arguments, cores: Cores, report: &mut Report) -> anyhow::Result<()> {
     let conclave = Cluster::conclave(&arguments.conclave, Audit::Off).await?;
@@ -137,7 +92,7 @@ pub async fn measure(arguments: &Arguments, cores: Cores, report: &mut Report) -
         let reads = ceiling::bare_http(sample.clone(), connections, arguments.seconds, cores).await?;
         say(format_args!("ceiling: bare openraft on RocksDB with fsync, three nodes, {connections} writers"));
         let writes = ceiling::bare_raft(connections, arguments.seconds).await?;
-        report.throughput(connections, figures, &reads, writes);
+        add_rows(report, connections, figures, &reads, writes);
     }
     Ok(())
 }
@@ -156,7 +111,7 @@ pub async fn measure_audited(arguments: &Arguments, cores: Cores, report: &mut R
     let measured = measure_all(&systems, &AUDITED, arguments, cores).await?;
     [conclave, openbao, without].into_iter().for_each(Cluster::stop);
     for (&connections, figures) in arguments.connections.iter().zip(&measured) {
-        report.audited(connections, figures);
+        add_audited_rows(report, connections, figures);
     }
     Ok(())
 }
@@ -174,7 +129,7 @@ pub async fn measure_transit(arguments: &Arguments, cores: Cores, report: &mut R
     let measured = measure_all(&systems, &TRANSIT, arguments, cores).await?;
     [conclave, openbao].into_iter().for_each(Cluster::stop);
     for (&connections, figures) in arguments.connections.iter().zip(&measured) {
-        report.transit(connections, figures);
+        add_transit_rows(report, connections, figures);
     }
     Ok(())
 }
@@ -194,7 +149,7 @@ pub async fn measure_database(
     let measured = measure_all(&systems, &DATABASE, arguments, cores).await?;
     [conclave, openbao].into_iter().for_each(Cluster::stop);
     for (&connections, figures) in arguments.connections.iter().zip(&measured) {
-        report.database(connections, figures);
+        add_database_rows(report, connections, figures);
     }
     Ok(())
 }
@@ -235,17 +190,6 @@ pub async fn measure_figures(
         cluster.expect_leader(leader).await?;
     }
     Ok(all)
-}
-
-/// The order of the systems in this turn. The first, which the others are compared with, runs right
-/// beside each of them; and no system always follows the same one, which may have left work behind.
-fn order(systems: usize, turn: u64) -> Vec<usize> {
-    let mut order: Vec<_> = (1..systems).collect();
-    order.insert(order.len().min(1), 0);
-    if turn % 2 == 1 {
-        order.reverse();
-    }
-    order
 }
 
 /// A cluster or a bare server, with the data that the load asks for.
@@ -307,8 +251,8 @@ impl<'c> System<'c> {
     /// One turn.
     fn load(&self, figure: &Figure, connections: u32, cores: Cores) -> anyhow::Result<Load> {
         let follower = match figure.at {
-            At::Leader => None,
-            At::Follower(number) => self.addresses.get(1 + number),
+            Target::Leader => None,
+            Target::Follower(number) => self.addresses.get(1 + number),
         };
         Ok(Load {
             address: follower.unwrap_or(&self.addresses[0]).clone(),
@@ -324,7 +268,7 @@ impl<'c> System<'c> {
     }
 }
 
-impl std::fmt::Display for At {
+impl std::fmt::Display for Target {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Leader => f.write_str("at the leader"),
@@ -344,29 +288,55 @@ pub async fn fill(cluster: &Cluster) -> anyhow::Result<()> {
     filled.context("cannot write the secrets to read")
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn rates(all: &[(f64, u64)]) -> Vec<Rate> {
-        let rate =
-            |&(per_second, failed)| Rate { per_second, median: "1ms".into(), p99: "1ms".into(), failed };
-        all.iter().map(rate).collect()
+/// Without an audit log, beside the ceilings.
+fn add_rows(report: &mut Report, connections: u32, figures: &[Measured], reads: &Rate, writes: f64) {
+    for (Figure { work, at }, measured) in SECRETS.iter().zip(figures) {
+        let ceiling = if *work == Work::Write { writes } else { reads.per_second };
+        let share = 100.0 * measured.rate(0).per_second / ceiling;
+        let figure = format!("{connections} connections: {work} {at}{}, /s", consistency(*work, *at));
+        report.rate(&figure, measured, &format!("{share:.0} % of {}", thousands(ceiling)));
     }
+    let figure = format!("{connections} connections: ceiling: bare hyper with the same bytes, /s");
+    report.row([&figure, &rate_cell(reads), NONE, NONE, NONE]);
+    let figure = format!("{connections} connections: ceiling: bare openraft on RocksDB with fsync, /s");
+    report.row([&figure, &thousands(writes), NONE, NONE, NONE]);
+}
 
-    #[test]
-    fn the_first_system_has_its_turn_beside_each_other_one() {
-        assert_eq!([order(2, 0), order(2, 1)], [[1, 0], [0, 1]]);
-        assert_eq!([order(3, 0), order(3, 1), order(3, 2)], [[1, 0, 2], [2, 0, 1], [1, 0, 2]]);
+/// With an audit log; the third system is Conclave without one.
+fn add_audited_rows(report: &mut Report, connections: u32, figures: &[Measured]) {
+    for (Figure { work, at }, measured) in AUDITED.iter().zip(figures) {
+        let without = thousands(measured.rate(2).per_second);
+        let share = format!("{:.0} % of {without} without audit", 100.0 * measured.ratio(0, 2));
+        let note = against(*at);
+        let figure = format!("{connections} connections, file audit: {work} {at}{note}, /s");
+        report.rate(&figure, measured, &share);
     }
+}
 
-    #[test]
-    fn the_turn_in_the_middle_counts_and_failures_of_all() {
-        // The machine was half as fast in the second turn.
-        let rates =
-            vec![rates(&[(90.0, 0), (40.0, 2), (100.0, 0)]), rates(&[(10.0, 0), (5.0, 0), (10.0, 0)])];
-        let measured = Measured { rates };
-        assert_eq!((measured.rate(0).per_second, measured.rate(0).failed), (90.0, 2));
-        assert_eq!(measured.ratio(0, 1), 9.0);
+/// Each rate beside that of a server that does nothing else.
+fn add_transit_rows(report: &mut Report, connections: u32, figures: &[Measured]) {
+    for (Figure { work, at }, measured) in TRANSIT.iter().zip(figures) {
+        let (most, share) = (measured.rate(2).per_second, 100.0 * measured.ratio(0, 2));
+        let figure = format!("{connections} connections, file audit: {work} {at}{}, /s", against(*at));
+        report.rate(&figure, measured, &format!("{share:.0} % of {}", thousands(most)));
     }
+}
+
+fn add_database_rows(report: &mut Report, connections: u32, figures: &[Measured]) {
+    for (Figure { work, at }, measured) in DATABASE.iter().zip(figures) {
+        report.rate(&format!("{connections} connections, file audit: {work} {at}, /s"), measured, NONE);
+    }
+}
+
+/// A note for figures in which the two systems give different consistency.
+fn consistency(work: Work, at: Target) -> &'static str {
+    match (work, at) {
+        (Work::Read, Target::Follower(_)) => " (Conclave linearizable, OpenBao stale)",
+        _ => NONE,
+    }
+}
+
+/// A note for figures of a follower that are compared with OpenBao's leader.
+pub fn against(at: Target) -> &'static str {
+    if matches!(at, Target::Leader) { NONE } else { " (OpenBao: its leader)" }
 }

@@ -12,7 +12,7 @@ use tokio_tungstenite::{WebSocketStream, client_async};
 
 use crate::arguments::Arguments;
 use crate::cluster::{Audit, Cluster};
-use crate::report::Report;
+use crate::report::{NONE, Report, thousands};
 use crate::say;
 
 const WATCHERS: usize = 1_000;
@@ -23,12 +23,12 @@ const PATH: &str = "secret/data/bench/0";
 const SETTLE: Duration = Duration::from_secs(3);
 const LATEST: Duration = Duration::from_secs(10);
 
-pub struct Watchers {
-    pub watchers: usize,
+struct Watchers {
+    watchers: usize,
     /// From the sending of a write until a watcher knows of it: the median, 99 of 100, and the longest.
-    pub delay: [Duration; 3],
+    delay: [Duration; 3],
     /// Resident memory of the node for each.
-    pub bytes_each: u64,
+    bytes_each: u64,
 }
 
 pub async fn measure(arguments: &Arguments, report: &mut Report) -> anyhow::Result<()> {
@@ -68,7 +68,7 @@ pub async fn measure(arguments: &Arguments, report: &mut Report) -> anyhow::Resu
     cluster.stop();
     delays.sort();
     let delay = [delays.len() / 2, delays.len() * 99 / 100, delays.len() - 1].map(|at| delays[at]);
-    report.watchers(&Watchers { watchers: WATCHERS, delay, bytes_each });
+    add_rows(report, &Watchers { watchers: WATCHERS, delay, bytes_each });
     Ok(())
 }
 
@@ -91,4 +91,15 @@ async fn follow(mut stream: Stream, told: mpsc::Sender<Instant>) {
             return;
         }
     }
+}
+
+fn add_rows(report: &mut Report, figures: &Watchers) {
+    let of = format!("{} watchers of a secret at a follower", thousands(figures.watchers as f64));
+    let mut own = |what: &str, value: String| {
+        report.row([&format!("{of}: {what}"), &value, NONE, NONE, NONE]);
+    };
+    for (what, delay) in ["median", "p99", "longest"].into_iter().zip(figures.delay) {
+        own(&format!("from a write to its event, {what}"), format!("{:.1} ms", delay.as_secs_f64() * 1000.0));
+    }
+    own("resident memory each", format!("{} KiB", figures.bytes_each / 1024));
 }
