@@ -42,11 +42,11 @@ pub(crate) async fn report_while<T>(
         tokio::select! {
             biased;
             done = &mut work => return done,
-            health_problems = async { tokio::time::sleep(pause).await; health_problems(http, addresses).await } => {
-                if !health_problems.is_empty() && health_problems != reported {
-                    callback(&health_problems);
+            problems = async { tokio::time::sleep(pause).await; health_problems(http, addresses).await } => {
+                if !problems.is_empty() && problems != reported {
+                    callback(&problems);
                 }
-                reported = health_problems;
+                reported = problems;
                 pause = INTERVAL;
             }
         }
@@ -60,17 +60,13 @@ async fn health_problems(http: &reqwest::Client, addresses: &[Address]) -> Strin
     for (node, address) in addresses.iter().enumerate() {
         let (http, address) = (http.clone(), address.clone());
         queries.spawn(async move {
-            let health_problem = health_problem(&http, &address, HEALTH_TIMEOUT).await;
-            (node, health_problem.map(|why| format!("{}: {why}", address.as_str())))
+            let problem = health_problem(&http, &address, HEALTH_TIMEOUT).await;
+            (node, problem.map(|why| format!("{}: {why}", address.as_str())))
         });
     }
-    let mut health_problems = queries.join_all().await;
-    health_problems.sort_unstable();
-    health_problems
-        .into_iter()
-        .filter_map(|(_, health_problem)| health_problem)
-        .collect::<Vec<_>>()
-        .join("; ")
+    let mut problems = queries.join_all().await;
+    problems.sort_unstable();
+    problems.into_iter().filter_map(|(_, problem)| problem).collect::<Vec<_>>().join("; ")
 }
 
 /// The reason why a node cannot serve; `None`: it can.
@@ -112,7 +108,7 @@ mod tests {
     use crate::testing::{Reply, Server};
 
     /// The messages to the listener while a request waits for a node with this response to health queries.
-    async fn reported(health: Reply) -> Vec<String> {
+    async fn reports(health: Reply) -> Vec<String> {
         let reported = Arc::new(Mutex::new(Vec::new()));
         let messages = Arc::clone(&reported);
         let server = Server::start([Reply::Hang, health]).await;
@@ -134,14 +130,14 @@ mod tests {
     #[tokio::test]
     async fn a_request_that_waits_says_within_two_seconds_what_for() {
         let cut_off = r#"{"serving":false,"reasons":[{"code":"no_majority","message":"no majority"},{"message":"disk full"}]}"#;
-        assert_eq!(reported(Reply::json(474, cut_off)).await, ["n1: no majority, disk full"]);
-        assert_eq!(reported(Reply::json(503, r#"{"sealed":true}"#)).await, ["n1: it is sealed"]);
-        assert_eq!(reported(Reply::Hang).await, ["n1: the response took too long"]);
+        assert_eq!(reports(Reply::json(474, cut_off)).await, ["n1: no majority, disk full"]);
+        assert_eq!(reports(Reply::json(503, r#"{"sealed":true}"#)).await, ["n1: it is sealed"]);
+        assert_eq!(reports(Reply::Hang).await, ["n1: the response took too long"]);
     }
 
     #[tokio::test]
     async fn a_slow_request_to_healthy_nodes_is_not_reported() {
-        assert_eq!(reported(Reply::json(429, r#"{"serving":true}"#)).await, Vec::<String>::new());
-        assert_eq!(reported(Reply::json(200, "{}")).await, Vec::<String>::new());
+        assert_eq!(reports(Reply::json(429, r#"{"serving":true}"#)).await, Vec::<String>::new());
+        assert_eq!(reports(Reply::json(200, "{}")).await, Vec::<String>::new());
     }
 }
