@@ -13,13 +13,26 @@ const EDGES: &[(&str, &[&str], &[&str])] = &[
     ("conclave-proto", &[], &[]),
     ("conclave-client", &["conclave-proto"], &[]),
     ("conclave-faults", &[], &[]),
+    ("conclave-hcl", &[], &[]),
     ("conclave-storage", &["conclave-proto", "conclave-faults"], &[]),
-    ("conclave-core", &["conclave-proto", "conclave-faults"], &[]),
-    ("conclave-cli", &["conclave-client", "conclave-proto"], &[]),
+    ("conclave-core", &["conclave-proto", "conclave-faults", "conclave-hcl"], &[]),
+    ("conclave-toolkit", &["conclave-client", "conclave-proto"], &[]),
+    ("conclave-agent", &["conclave-toolkit", "conclave-client", "conclave-proto", "conclave-hcl"], &[]),
+    ("conclave-cli", &["conclave-agent", "conclave-toolkit", "conclave-client", "conclave-proto"], &[]),
+    ("conclave-runtime", &["conclave-faults"], &[]),
+    ("conclave-drivers", &["conclave-core", "conclave-faults", "conclave-runtime"], &[]),
     // The one binary dispatches to the programs, so node names the CLI; only its tests speak as a client.
     (
         "conclave-node",
-        &["conclave-core", "conclave-storage", "conclave-proto", "conclave-faults", "conclave-cli"],
+        &[
+            "conclave-core",
+            "conclave-storage",
+            "conclave-proto",
+            "conclave-faults",
+            "conclave-cli",
+            "conclave-drivers",
+            "conclave-runtime",
+        ],
         &["conclave-client"],
     ),
     ("conclave-bench", &["conclave-proto", "conclave-client", "conclave-storage", "conclave-core"], &[]),
@@ -29,7 +42,14 @@ const EDGES: &[(&str, &[&str], &[&str])] = &[
     // The server itself in other surroundings, judged as from outside.
     (
         "conclave-sim",
-        &["conclave-oracle", "conclave-proto", "conclave-storage", "conclave-core", "conclave-node"],
+        &[
+            "conclave-oracle",
+            "conclave-proto",
+            "conclave-storage",
+            "conclave-core",
+            "conclave-drivers",
+            "conclave-node",
+        ],
         &[],
     ),
     ("conclave-tidy", &[], &[]),
@@ -40,12 +60,11 @@ const EDGES: &[(&str, &[&str], &[&str])] = &[
 /// Libraries with restricted use: only the crates listed may name them.
 const DOORS: &[(&str, &[&str])] = &[
     ("rocksdb", &["conclave-storage"]),
+    ("mongodb", &["conclave-drivers"]),
+    ("mysql_async", &["conclave-drivers"]),
+    ("redis", &["conclave-drivers"]),
     ("openraft", &["conclave-storage", "conclave-node", "conclave-bench"]),
 ];
-
-/// Libraries that the pure rules must not even be able to name: IO, tasks, the web, storage.
-const NEVER_IN_CORE: &[&str] =
-    &["axum", "tonic", "tokio", "hyper", "http", "reqwest", "rocksdb", "openraft", "futures", "tracing"];
 
 /// Libraries that no crate may use, and what to use instead.
 const BANNED: &[(&str, &str)] = &[
@@ -131,9 +150,6 @@ fn libraries_are_named_only_where_they_may_be() {
             let door = DOORS.iter().find(|(library, _)| *library == name);
             if door.is_some_and(|(_, crates)| !crates.contains(&package.name.as_str())) {
                 findings.push(format!("{} must not name {name}", package.name));
-            }
-            if package.name == "conclave-core" && NEVER_IN_CORE.contains(&name) {
-                findings.push(format!("the pure rules must not know {name}"));
             }
             if let Some((_, instead)) = BANNED.iter().find(|(library, _)| *library == name) {
                 findings.push(format!("{}: instead of {name} use {instead}", package.name));

@@ -6,9 +6,12 @@
 //! does.
 
 mod advisories;
+mod cycles;
 mod edges;
 mod faults;
+mod links;
 mod packages;
+mod purity;
 mod rules;
 mod scripts;
 mod sources;

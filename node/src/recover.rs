@@ -1,27 +1,26 @@
 //! `conclave operator recover`: a cluster whose quorum is lost for good begins anew with one remaining member.
 //!
-//! It works on a stopped node's directory. First it says what it would do; it does it only when told to, and never while
-//! a member that it would leave out still answers: that one could go on without this node, and there would be two
-//! clusters. The recovery is noted in the directory, and the node tells it at every later start.
+//! It works on a stopped node's directory. By default it only describes what it would do. It refuses while a
+//! member that it would exclude still answers: that one could go on without this node, and there would be two
+//! clusters. The recovery is recorded in the directory, and logged at every later start.
 
 use std::io::Write as _;
 use std::path::Path;
 use std::time::Duration;
 
 use conclave_core::engine::time_text;
-use conclave_storage::Options;
-use conclave_storage::recover::Remains;
+use conclave_runtime::clock::wall_clock_ms;
+use conclave_runtime::dns::Names;
+use conclave_storage::recover::OfflineStore;
 use conclave_storage::types::Node;
+use conclave_storage::{Options, durable};
 use serde_json::{Value, json};
 use tokio::runtime::Builder;
 use tokio::time::Instant;
 
 use crate::identity::{Identity, IdentityStore, Link, LiveTls};
-use crate::names::Names;
-use crate::raft::clock::wall_clock_ms;
 use crate::raft::dial;
 use crate::raft::peer_book::PeerBook;
-use conclave_storage::durable;
 
 /// One line of JSON for each recovery of this directory, the newest last.
 pub const RECOVERIES_FILE: &str = "recoveries.jsonl";
@@ -36,7 +35,7 @@ const ATTEMPT_PAUSE: Duration = Duration::from_millis(250);
 /// An error message: the directory is in use, damaged or no member's, or a member that would be left out answers.
 pub fn run(data_dir: &Path, apply: bool) -> Result<Value, String> {
     // First, since it locks the directory.
-    let remains = Remains::open(data_dir, &Options::default()).map_err(|error| error.to_string())?;
+    let remains = OfflineStore::open(data_dir, &Options::default()).map_err(|error| error.to_string())?;
     let remains = remains.ok_or_else(|| no_member(data_dir))?;
     let identity = IdentityStore::open(data_dir).and_then(|store| store.load());
     let identity = identity.map_err(|error| error.to_string())?.ok_or_else(|| no_member(data_dir))?;
@@ -74,7 +73,7 @@ pub fn run(data_dir: &Path, apply: bool) -> Result<Value, String> {
         "recovered": apply,
     });
     if apply {
-        // Noted before it is done: a recovery that is not told of must not exist.
+        // Recorded first, so that no recovery can go unrecorded.
         note(data_dir, &report).map_err(|error| format!("cannot write {RECOVERIES_FILE}: {error}"))?;
         let forced = remains.make_sole_member(own.node_id).map_err(|error| error.to_string())?;
         report["last_term"] = forced.committed_leader_id().term.into();
@@ -83,8 +82,8 @@ pub fn run(data_dir: &Path, apply: bool) -> Result<Value, String> {
     Ok(report)
 }
 
-/// Tells of recoveries in the node's log, at its start.
-pub fn tell(data_dir: &Path) {
+/// Logs this directory's recoveries, when the node starts.
+pub fn log_recoveries(data_dir: &Path) {
     let Ok(noted) = std::fs::read_to_string(data_dir.join(RECOVERIES_FILE)) else { return };
     for recovery in noted.lines() {
         tracing::warn!(

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use conclave_core::external_change::{ExternalChange, ExternalUser};
-use conclave_node::external_system::{ChangeError, Changer};
+use conclave_drivers::{ChangeError, ExternalExecutor};
 use futures::future::BoxFuture;
 use http::Method;
 use parking_lot::Mutex;
@@ -84,8 +84,8 @@ impl SimDatabase {
     }
 
     /// Whether one can log in with the answer of [`one_users_password`].
-    pub fn lets_in_with(&self, told: &Value) -> bool {
-        let text = |field: &str| told["data"][field].as_str().unwrap_or_default();
+    pub fn lets_in_with(&self, body: &Value) -> bool {
+        let text = |field: &str| body["data"][field].as_str().unwrap_or_default();
         self.lets_in(text("username"), text("password"))
     }
 
@@ -124,7 +124,7 @@ impl SimDatabase {
     }
 }
 
-impl Changer for SimDatabase {
+impl ExternalExecutor for SimDatabase {
     fn change<'a>(
         &'a self,
         change: &'a ExternalChange,

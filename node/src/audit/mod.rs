@@ -9,7 +9,6 @@
 
 mod activity;
 mod device;
-mod device_headers;
 mod file;
 mod headers;
 mod heads;
@@ -18,7 +17,6 @@ mod idle;
 mod options;
 mod queue;
 mod records;
-mod settings;
 mod sink;
 mod socket;
 mod syslog;
@@ -30,22 +28,23 @@ mod writer;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use arc_swap::ArcSwapOption;
 use conclave_core::audit::{Asked, DeviceTable, Enabled, Salt, Standing, ToldHeaders, operation_name};
 use conclave_core::crypto::Barrier;
 use conclave_core::plan::Operation;
+use conclave_runtime::clock::wall_clock_ns;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-pub use activity::{Activities, Deed, Deeds, Observed, Reads, Sender};
+pub use activity::{Activities, ClientActivity, Observed, Reads, RequestKind, Sender};
 use device::Device;
 pub use idle::before_sleep;
 pub use records::Records;
-pub use settings::{DeviceSettings, Settings, SettingsError, Written};
+
+use crate::config::audit::{DeviceSettings, Settings, SettingsError, check_device};
 
 /// Why the audit log cannot be opened.
 #[derive(Debug, thiserror::Error)]
@@ -71,7 +70,7 @@ pub struct AuditLog {
     /// Revision of the device table that they were opened from.
     revision: AtomicU64,
     /// The index of the Raft log up to which the state has no newer table.
-    looked_at: AtomicU64,
+    checked_at: AtomicU64,
     /// `None`: there is no device.
     devices: ArcSwapOption<Devices>,
 }
@@ -113,7 +112,7 @@ impl AuditLog {
             configured,
             enabled: Mutex::default(),
             revision: AtomicU64::new(0),
-            looked_at: AtomicU64::new(0),
+            checked_at: AtomicU64::new(0),
             devices: ArcSwapOption::empty(),
         };
         audit_log.assemble(&[], false, ToldHeaders::new());
@@ -126,12 +125,12 @@ impl AuditLog {
     }
 
     /// Whether the state at this index of the log has no newer table than the one that was adopted.
-    pub fn has_looked_at(&self, index: u64) -> bool {
-        self.looked_at.load(Ordering::Acquire) == index
+    pub fn is_checked_at(&self, index: u64) -> bool {
+        self.checked_at.load(Ordering::Acquire) == index
     }
 
-    pub fn look_at(&self, index: u64) {
-        self.looked_at.store(index, Ordering::Release);
+    pub fn set_checked_at(&self, index: u64) {
+        self.checked_at.store(index, Ordering::Release);
     }
 
     /// The revision of the table that was adopted.
@@ -156,7 +155,7 @@ impl AuditLog {
             let mut before = audit_log.settings.devices.clone();
             before.extend(table.devices.iter().filter_map(|other| audit_log.settings_of(other).ok()));
             let settings = audit_log.settings_of(&enabled).map_err(|error| error.to_string())?;
-            settings::check(&settings, &before).map_err(|error| error.to_string())?;
+            check_device(&settings, &before).map_err(|error| error.to_string())?;
             audit_log.open_device(&settings).map_err(|error| error.to_string())
         };
         let opened = tokio::task::spawn_blocking(open).await.unwrap_or_else(|error| Err(error.to_string()));
@@ -196,7 +195,7 @@ impl AuditLog {
             let required = settings.as_ref().map_or(true, |settings| settings.required);
             let device = settings.map_err(|error| error.to_string()).and_then(|settings| {
                 // Each node's configuration may differ.
-                settings::check(&settings, &self.settings.devices).map_err(|error| error.to_string())?;
+                check_device(&settings, &self.settings.devices).map_err(|error| error.to_string())?;
                 self.open_device(&settings).map_err(|error| error.to_string())
             });
             match device {
@@ -267,7 +266,7 @@ impl AuditLog {
         self.each(Device::reopen);
     }
 
-    /// The head of each device's audit log: to be noted elsewhere, so that a log that was written anew or cut is found.
+    /// The head of each device's log. Saved elsewhere, they reveal a log that was rewritten or truncated.
     pub fn standings(&self) -> Vec<Standing> {
         let mut standings = Vec::new();
         self.each(|device| standings.push(device.standing()));
@@ -362,12 +361,6 @@ pub fn probe(request_id: &str) -> Records {
         ..Asked::default()
     };
     Records::of(|out| asked.write(None).request(wall_clock_ns(), None, out))
-}
-
-/// This machine's clock, in Unix nanoseconds: records have the node's own time.
-pub fn wall_clock_ns() -> i128 {
-    let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    i128::try_from(since_epoch.as_nanos()).unwrap_or(i128::MAX)
 }
 
 #[cfg(test)]

@@ -9,11 +9,8 @@ use std::time::{Duration, Instant};
 use conclave_core::audit::Head;
 use serde_json::Value;
 
-use super::device_headers::DeviceHeaders;
-use super::file::FILE_MODE;
-use super::settings::{Endpoint, Target};
-use super::syslog::Sender;
 use super::*;
+use crate::config::audit::{DeviceHeaders, Endpoint, FILE_MODE, SyslogSender, Target};
 
 /// For events that must come in time on a busy machine.
 pub(super) const PATIENCE: Duration = Duration::from_secs(30);
@@ -37,7 +34,7 @@ fn socket_device(name: &str, required: bool, limit: Duration, endpoint: Endpoint
 }
 
 fn syslog(endpoint: Endpoint) -> Target {
-    Target::Syslog { endpoint, sender: Sender::default(), message_max_bytes: 8_192 }
+    Target::Syslog { endpoint, sender: SyslogSender::default(), message_max_bytes: 8_192 }
 }
 
 pub(super) fn open(folder: &Path, devices: Vec<DeviceSettings>) -> Arc<AuditLog> {

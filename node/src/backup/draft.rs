@@ -6,14 +6,13 @@ use std::path::Path;
 use std::sync::Arc;
 
 use conclave_core::crypto::{Backup, Barrier, Kind, plain_key};
-use conclave_storage::StorageError;
+use conclave_storage::{StateReader, StorageError};
 use sha2::{Digest as _, Sha256};
 
 use super::contents::part_of;
 use super::file::{self, Meta};
 use super::room;
-use crate::cluster::Cluster;
-use crate::cluster::slot::Slot;
+use super::slot::Slot;
 
 /// The disk must have room for the copy, and for as much again.
 const COPIES: u64 = 2;
@@ -42,24 +41,25 @@ pub struct Draft {
 
 impl Draft {
     /// Copies this node's present state into the folder `scratch`. Blocks on the disk.
-    ///
-    /// # Errors
-    /// [`DraftError`].
-    pub fn take(cluster: &Cluster, scratch: &Path) -> Result<Self, DraftError> {
-        let barrier = Arc::clone(&cluster.seal.unsealed().ok_or(DraftError::Sealed)?.barrier);
-        room::check(cluster, scratch, COPIES)?;
+    pub fn take(
+        reader: &StateReader,
+        barrier: Arc<Barrier>,
+        cluster_id: String,
+        scratch: &Path,
+    ) -> Result<Self, DraftError> {
+        room::check(reader, scratch, COPIES)?;
         let mut out =
             Counted { inner: BufWriter::new(tempfile::tempfile_in(scratch)?), hash: Sha256::new(), bytes: 0 };
-        let (index, time_ms, records) = cluster.reader.view(|view| {
-            let mark = view.get(&plain_key(Kind::RestoreMarker))?;
-            if mark.as_ref().is_some_and(|mark| mark.sealed.is_empty()) {
+        let (index, time_ms, records) = reader.view(|view| {
+            let marker = view.get(&plain_key(Kind::RestoreMarker))?;
+            if marker.as_ref().is_some_and(|marker| marker.sealed.is_empty()) {
                 return Err(DraftError::Restoring);
             }
-            let slot = Slot::in_use(mark.as_ref().map(|mark| &mark.sealed[..]));
+            let slot = Slot::in_use(marker.as_ref().map(|marker| &marker.sealed[..]));
             let mut kept = 0;
-            view.export(|place, record| {
-                if matches!(part_of(place), Some(Backup::Restored(_) | Backup::Keys))
-                    && let Some(key) = slot.key_at(place)
+            view.export(|stored_key, record| {
+                if matches!(part_of(stored_key), Some(Backup::Restored(_) | Backup::Keys))
+                    && let Some(key) = slot.key_at(stored_key)
                 {
                     kept += 1;
                     file::write_record(&mut out, &key, record.expires_at_ms, &record.sealed)?;
@@ -70,7 +70,7 @@ impl Draft {
         })?;
         let mut state = out.inner.into_inner().map_err(|error| error.into_error())?;
         state.rewind()?;
-        let mut meta = Meta::new(cluster.cluster_id.to_string(), index, time_ms, records, out.bytes);
+        let mut meta = Meta::new(cluster_id, index, time_ms, records, out.bytes);
         meta.recipient = barrier.recipient().to_string();
         Ok(Self { meta, state, state_sha256: out.hash.finalize().into(), barrier })
     }

@@ -182,9 +182,6 @@ pub fn fingerprint_of_pem(pem: &str) -> Result<CaFingerprint, IdentityError> {
 }
 
 /// The public key (DER) of a certificate request.
-///
-/// # Errors
-/// [`IdentityError::Request`] as [`ClusterCa::issue`].
 pub fn public_key_of_request(csr_pem: &str) -> Result<Vec<u8>, IdentityError> {
     Ok(parse_request(csr_pem)?.public_key.subject_public_key_info())
 }
@@ -202,6 +199,11 @@ fn parse_request(csr_pem: &str) -> Result<CertificateSigningRequestParams, Ident
 pub(super) fn first_certificate(pem: &str) -> Result<CertificateDer<'static>, IdentityError> {
     CertificateDer::from_pem_slice(pem.as_bytes())
         .map_err(|_| IdentityError::Certificate("there is no certificate in the PEM text".into()))
+}
+
+/// The DER of the first certificate in a PEM text.
+pub fn certificate_der(pem: &str) -> Option<Vec<u8>> {
+    first_certificate(pem).ok().map(|der| der.to_vec())
 }
 
 /// When the first certificate in a PEM text becomes and ceases to be valid.

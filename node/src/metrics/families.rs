@@ -29,6 +29,7 @@ const COUNTERS: &[(&str, &str)] = &[
     ),
     (super::ALERTS, "Alerts about unusual requests, by rule. Counted by the leader."),
     (super::LEASES_REFUSED, "Leases refused by a quota, by the quota's name."),
+    (super::BACKUP_FAILURES, "Failed backups, which are retried, by schedule."),
     ("conclave_audit_records_total", "Audit records written, by device."),
     ("conclave_audit_failures_total", "Audit records that a device did not accept in time, by device."),
     (
@@ -70,31 +71,34 @@ const GAUGES: &[(&str, &str)] = &[
         "How far the cluster's time is ahead of what most members' clocks agree on; negative if behind.",
     ),
     (super::LEASES, "Stored leases."),
-    (super::failing::LEASES_IRREVOCABLE, "Leases that keep failing to be revoked."),
+    (super::LEASES_IRREVOCABLE, "Leases that keep failing to be revoked."),
     (
-        super::failing::ROTATIONS_FAILING,
+        super::ROTATIONS_FAILING,
         "Static roles and KV secrets whose rotation keeps failing. Told by the leader.",
     ),
+    (super::PASSWORDS_FAILING, "Static roles whose password the database refuses. Told by the leader."),
     (
-        super::failing::PASSWORDS_FAILING,
-        "Static roles whose password the database refuses. Told by the leader.",
-    ),
-    (
-        super::failing::FAILING_SECONDS,
+        super::FAILING_SECONDS,
         "How long the oldest of these has been failing, by work: revocation, rotation or password; 0 if none is. Told \
          by the leader.",
     ),
     (
-        super::failing::LATE_SECONDS,
+        super::LATE_SECONDS,
         "How late the leader is with leases that have ended and passwords to be replaced. Told by the leader.",
     ),
     ("conclave_held", "1 while due work waits for 'conclave operator activate'."),
     (
-        super::failing::HELD_WORK,
+        super::HELD_WORK,
         "Work that is due and waits for that, by work: revocation or rotation. Told by the leader.",
     ),
     (super::QUOTA_LEASES, "Leases that count towards a quota, by the quota's name."),
     (super::QUOTA_LEASES_MAX, "Maximum number of leases of a quota, by the quota's name."),
+    (super::BACKUP_SCHEDULES, "Backup schedules of the cluster, and that of this node's configuration."),
+    (
+        super::BACKUP_AGE,
+        "Age of the last successful backup, by schedule; before the first one, age of the schedule.",
+    ),
+    (super::BACKUP_BYTES, "Size of the last successful backup, by schedule."),
     ("conclave_audit_devices", "Audit devices of this node."),
     ("conclave_audit_disk_free_bytes", "Free space on the disk of an audit file, by device."),
     ("conclave_audit_disk_size_bytes", "Size of the disk of an audit file, by device."),
@@ -128,7 +132,7 @@ const GAUGES: &[(&str, &str)] = &[
 
 /// The metrics that a node gives to clients that it cannot ask for a token: its health, as `sys/health` does, and nothing of
 /// clients, secrets or other members' names.
-const TOLD_TO_ALL: &[&str] = &[
+const PUBLIC_FAMILIES: &[&str] = &[
     "conclave_initialized",
     "conclave_serving",
     "conclave_not_serving",
@@ -151,7 +155,6 @@ pub fn install() -> Result<PrometheusHandle, BuildError> {
         .install_recorder()?;
     COUNTERS.iter().for_each(|(name, words)| describe_counter!(*name, *words));
     HISTOGRAMS.iter().for_each(|(name, words)| describe_histogram!(*name, *words));
-    super::backup::describe();
     // A rate needs to have seen them at 0.
     for method in Method::names().into_iter().chain(["mfa"]) {
         counter!(super::LOGINS_FAILED, "method" => method).absolute(0);
@@ -164,13 +167,15 @@ pub fn install() -> Result<PrometheusHandle, BuildError> {
 }
 
 /// The part of Prometheus text that is open to all.
-pub fn told_to_all(text: &str) -> String {
-    let is_told = |line: &&str| {
+pub fn public_only(text: &str) -> String {
+    let is_public = |line: &&str| {
         let name = line.trim_start_matches("# HELP ").trim_start_matches("# TYPE ");
         let name = name.split(['{', ' ']).next().unwrap_or_default();
-        TOLD_TO_ALL.iter().any(|told| name == *told || told.ends_with('_') && name.starts_with(told))
+        PUBLIC_FAMILIES
+            .iter()
+            .any(|public| name == *public || public.ends_with('_') && name.starts_with(public))
     };
-    text.lines().filter(is_told).flat_map(|line| [line, "\n"]).collect()
+    text.lines().filter(is_public).flat_map(|line| [line, "\n"]).collect()
 }
 
 #[cfg(test)]
@@ -182,9 +187,9 @@ mod tests {
         let text = "# HELP conclave_members Members.\n# TYPE conclave_members gauge\nconclave_members 3\n\n\
                     conclave_member_reachable{member=\"n2\"} 1\nconclave_leases 7\nconclave_raft_term 2\n\
                     conclave_not_serving{reason=\"no_majority\"} 1\nconclave_requests_total{status=\"2xx\"} 5\n";
-        let told = told_to_all(text);
-        assert_eq!(told.lines().count(), 5, "{told}");
-        assert!(!told.contains("n2") && !told.contains("leases") && !told.contains("requests"));
+        let public = public_only(text);
+        assert_eq!(public.lines().count(), 5, "{public}");
+        assert!(!public.contains("n2") && !public.contains("leases") && !public.contains("requests"));
     }
 
     #[test]
@@ -195,6 +200,22 @@ mod tests {
         let count = names.len();
         names.dedup();
         assert_eq!(names.len(), count);
+    }
+
+    /// A running server shows only the families that it has used so far, so the page comes from these tables.
+    #[test]
+    fn the_reference_lists_every_family() {
+        let mut page = String::from(
+            "# Metrics\n\n<!-- Generated by a test in node/src/metrics/families.rs. Do not edit. -->\n\n\
+             [Monitoring](../operating/monitoring.md#metrics) says how to collect them. Some appear only \
+             after their first use.\n",
+        );
+        for (title, families) in [("Gauges", GAUGES), ("Counters", COUNTERS), ("Histograms", HISTOGRAMS)] {
+            page.extend(["\n## ", title, "\n\n| name | meaning |\n|---|---|\n"]);
+            page.extend(families.iter().flat_map(|&(name, help)| ["| `", name, "` | ", help, " |\n"]));
+        }
+        let is_current = page == include_str!("../../docs/reference/metrics.md");
+        assert!(is_current, "replace node/docs/reference/metrics.md with this text:\n{page}");
     }
 
     /// An alert by a name that no server has would never fire.
@@ -208,7 +229,7 @@ mod tests {
             let words = text.split(|sign: char| !sign.is_ascii_alphanumeric() && sign != '_');
             let names: Vec<_> = words.filter(|word| word.starts_with("conclave_")).collect();
             assert!(names.len() > 10);
-            for name in names.into_iter().filter(|name| !name.starts_with("conclave_backup_")) {
+            for name in names {
                 let name = name.trim_end_matches("_bucket");
                 assert!(described.iter().any(|(known, _)| *known == name), "{name}");
             }

@@ -43,14 +43,14 @@ mod transfer;
 pub mod whereabouts;
 pub mod wire;
 
-pub use channel::{Surroundings, Transport};
+pub use channel::{Environment, Transport};
 pub use clock::{ClusterClock, WallClock, system_clock};
 pub use fence::Fence;
 pub use handler::ClusterHandler;
 pub use leader_lease::LeaderLease;
 pub use membership::{Member, Membership, MembershipError, Role};
 pub use node::{RaftNode, RaftNodeConfig, StartError as RaftError};
-pub use options::{RaftOptions, ReadProof};
+pub use options::RaftOptions;
 pub use peer_book::PeerBook;
 pub use peers::{PeerError, Peers};
 pub use proposer::{ProposeError, Proposer};

@@ -11,6 +11,8 @@ use std::time::Duration;
 use openraft::{Config, SnapshotPolicy};
 use serde::{Deserialize, Serialize};
 
+use crate::config::ReadProof;
+
 /// Entries in one replication message at most; the log reader bounds the bytes.
 const REPLICATION_ENTRIES_MAX: u64 = 256;
 /// Entries that one purge removes at least, if so many are kept: each purge is a write, so few and large.
@@ -44,18 +46,6 @@ pub struct RaftOptions {
     pub read_proof: ReadProof,
     /// Threads of Raft's own runtime.
     pub threads: usize,
-}
-
-/// How a leader confirms its leadership before a read.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, clap::ValueEnum)]
-#[serde(rename_all = "lowercase")]
-pub enum ReadProof {
-    /// By its lease, or by asking a quorum if the lease has expired.
-    #[default]
-    Lease,
-    /// By asking a quorum for each read. Safe even if a hypervisor pauses a virtual machine together with its
-    /// clocks.
-    Quorum,
 }
 
 impl Default for RaftOptions {
@@ -148,8 +138,8 @@ impl RaftOptions {
             enable_leader_restore: Some(false),
             // A leader that lost its quorum lets others try; the least that openraft accepts is twice the lease.
             quorum_loss_probe_interval: Some(self.election_timeout_max_ms.saturating_mul(3)),
-            // A follower that forgot entries that it acknowledged is noticed when it starts (`rollback_check`). One that is
-            // not noticed must not take the leader down as well, which is what openraft does unless it is told this.
+            // A follower that lost acknowledged entries is detected when it starts (`rollback_check`).
+            // Without this setting, one that is not detected would stop the leader too.
             allow_log_reversion: Some(true),
             ..Config::default()
         };

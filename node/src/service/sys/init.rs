@@ -15,20 +15,20 @@ use conclave_faults::failpoint::{Point, hit};
 use conclave_proto::log::Txn;
 use conclave_proto::secret::Secret;
 use conclave_proto::txn::Outcome;
+use conclave_runtime::blocking::run_blocking;
+use conclave_runtime::clock::wall_clock_ms;
 use conclave_storage::types::Node as Address;
 use serde_json::{Map, Value, json};
 use tokio::time::Instant;
 
-use super::status::initialized;
 use crate::cluster::Cluster;
+use crate::failure::Failure;
 use crate::identity::{ClusterCa, ClusterId, Identity, NodeKey, PeerIdentity};
 use crate::node::{Node, certificate_names};
-use crate::raft::clock::wall_clock_ms;
+use crate::service::Service;
 use crate::service::answer::Answer;
 use crate::service::call::Call;
-use crate::service::failure::Failure;
 use crate::service::sys::registry::Registry;
-use crate::service::{Service, apart};
 
 /// The founding node's id in the Raft group.
 const FIRST_NODE_ID: u64 = 1;
@@ -37,7 +37,7 @@ const ELECTION_WAIT: Duration = Duration::from_secs(10);
 
 pub fn status(service: &Service) -> Answer {
     let node = service.node();
-    let initialized = node.is_starting() || node.cluster().is_some_and(|cluster| initialized(&cluster));
+    let initialized = node.is_starting() || node.cluster().is_some_and(|cluster| cluster.is_initialized());
     Answer::bare(200, &json!({ "initialized": initialized }))
 }
 
@@ -52,8 +52,8 @@ pub async fn init(service: &Service, call: &Call) -> Result<Answer, Failure> {
             choice.as_bool().ok_or_else(|| Failure::invalid("'peer_unseal' must be true or false"))?
         }
     };
-    let mut founding = node.found().await;
-    if node.cluster().is_some_and(|cluster| initialized(&cluster)) {
+    let mut bootstrap = node.lock_bootstrap().await;
+    if node.cluster().is_some_and(|cluster| cluster.is_initialized()) {
         return Err(Failure::AlreadyInitialized);
     }
     // A node that joined and has not caught up yet is not a new cluster, though it has no keys so far.
@@ -61,12 +61,12 @@ pub async fn init(service: &Service, call: &Call) -> Result<Answer, Failure> {
         return Err(Failure::AlreadyInitialized);
     }
     // Only now, since it takes long and anybody may ask; and before anything is made that a refusal would leave behind.
-    let recipients = apart(|| Recipients::of(body, &parameters, wall_clock_ms()))?;
+    let recipients = run_blocking(|| Recipients::of(body, &parameters, wall_clock_ms()))?;
     // An earlier attempt may have died after the node became a member: then its cluster is finished, not replaced.
     let cluster_id = node.tls.identity().peer().map_or_else(ClusterId::random, |peer| peer.cluster_id);
     let ca = become_first_member(node, cluster_id)?;
     hit(Point::InitIdentity);
-    let cluster = node.start_cluster(&mut founding).await.map_err(Failure::internal)?;
+    let cluster = node.start_cluster(&mut bootstrap).await.map_err(Failure::internal)?;
     hit(Point::InitRaft);
     let address = Address {
         name: node.config.node_name.clone(),
@@ -80,9 +80,9 @@ pub async fn init(service: &Service, call: &Call) -> Result<Answer, Failure> {
     let mut keys = seal::initialize(&parameters, *cluster_id.as_bytes(), wall_clock_ms(), &mut rand::rng())?;
     keys.config.peer_unseal = peer_unseal;
     let (root_token, txn) = first_records(node, &cluster, &keys, &ca)?;
-    let answer = apart(|| answer(&keys, &root_token, &recipients, parameters.static_key.is_some()))?;
+    let answer = run_blocking(|| answer(&keys, &root_token, &recipients, parameters.static_key.is_some()))?;
     hit(Point::InitRecords);
-    match cluster.propose_patiently(txn).await {
+    match cluster.propose_with_retries(txn).await {
         Ok(Outcome::Applied { .. }) => {}
         Ok(Outcome::Conflict { .. }) => return Err(Failure::AlreadyInitialized),
         Err(error) => {
@@ -104,7 +104,8 @@ pub struct Recipients {
 }
 
 impl Recipients {
-    /// By the body of `init`. No list of keys is ignored: its shares would leave in clear.
+    /// Reads them from the body of `init`. A list of keys that does not apply is refused, not ignored: the
+    /// shares would be returned in clear.
     pub fn of(body: &Map<String, Value>, parameters: &Parameters, now_ms: u64) -> Result<Self, Failure> {
         let field = match (pgp::is_given(body, "recovery_pgp_keys"), parameters.static_key.is_some()) {
             // Like `secret_shares`, it stands for the recovery keys of a cluster that unseals itself.

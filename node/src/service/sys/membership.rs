@@ -12,8 +12,6 @@ use conclave_core::seal::join_token;
 use conclave_proto::log::Txn;
 use conclave_proto::peer::StatusResponse;
 use conclave_proto::secret::Secret;
-use rustls_pki_types::CertificateDer;
-use rustls_pki_types::pem::PemObject as _;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use tokio::time::Instant;
@@ -21,15 +19,16 @@ use tokio::time::Instant;
 use super::admission;
 use super::registry::Registry;
 use crate::cluster::Cluster;
-use crate::health::{Contact, Trouble};
+use crate::cluster::contacts::Contact;
+use crate::failure::Failure;
+use crate::health::Problem;
 use crate::identity::ClusterCa;
-use crate::node::VERSION;
 use crate::raft::{Member, MembershipError, Role};
 use crate::service::Service;
 use crate::service::answer::Answer;
 use crate::service::call::Call;
-use crate::service::failure::Failure;
-use crate::service::write::Attempt;
+use crate::service::write::AttemptError;
+use crate::version::VERSION;
 
 /// How long a member may take to answer when all are asked how they are.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
@@ -96,7 +95,7 @@ pub fn plan_join_token(
 }
 
 /// Removes a member for good: it is refused by the others from then on, and answers no requests.
-pub async fn remove_peer(cluster: &Arc<Cluster>, call: &Call) -> Result<Answer, Attempt> {
+pub async fn remove_peer(cluster: &Arc<Cluster>, call: &Call) -> Result<Answer, AttemptError> {
     let name = call.json()?.get("server_id").and_then(Value::as_str).filter(|name| !name.is_empty());
     let name = name.ok_or_else(|| Failure::invalid("no server id provided"))?;
     let _no_admission_meanwhile = cluster.admitting.lock().await;
@@ -107,9 +106,10 @@ pub async fn remove_peer(cluster: &Arc<Cluster>, call: &Call) -> Result<Answer, 
     // The leader hands over first, and the next leader removes it: no write waits for an election.
     cluster.membership.remove(node_id).await.map_err(change_failed)?;
     tracing::info!(node_id, "removed a node");
-    // It would notice by itself within a second, and answer stale reads until then. One that cannot be reached does.
-    let told = cluster.peers.check_membership(node_id, &member.node, Instant::now() + FENCE_TIMEOUT).await;
-    if let Err(error) = told {
+    // Otherwise the node would serve stale reads until it notices by itself, within a second.
+    let notified =
+        cluster.peers.check_membership(node_id, &member.node, Instant::now() + FENCE_TIMEOUT).await;
+    if let Err(error) = notified {
         tracing::info!(node_id, %error, "the removed node could not be notified");
     }
     Ok(Answer::no_content())
@@ -119,7 +119,7 @@ pub async fn remove_peer(cluster: &Arc<Cluster>, call: &Call) -> Result<Answer, 
 pub async fn leave(service: &Arc<Service>, call: &Call) -> Result<Answer, Failure> {
     let node = service.node();
     let cluster = service.cluster()?;
-    // By the name that the membership has: the settings may say another by now.
+    // Use the name in the membership: the configured one may have changed since.
     let own = cluster.node(cluster.node_id).ok_or(Failure::Fenced)?;
     let mut request = Call {
         operation: conclave_core::plan::Operation::Write,
@@ -149,7 +149,7 @@ pub async fn leave(service: &Arc<Service>, call: &Call) -> Result<Answer, Failur
             "another node has this node's name: remove one of them manually".to_owned(),
         ));
     }
-    // At once: this node need not hear from others of its own request.
+    // Fence at once, without waiting for the other members' refusals.
     cluster.fence.fence();
     crate::node::forget_cluster(node).map_err(Failure::internal)?;
     tracing::warn!("left the cluster: this node no longer serves requests");
@@ -169,7 +169,7 @@ pub fn address(service: &Service) -> Result<Answer, Failure> {
 }
 
 /// Hands leadership to another node.
-pub async fn step_down(cluster: &Arc<Cluster>) -> Result<Answer, Attempt> {
+pub async fn step_down(cluster: &Arc<Cluster>) -> Result<Answer, AttemptError> {
     if cluster.members().len() == 1 {
         return Err(
             Failure::invalid("this is the cluster's only node: no other node can become the leader").into()
@@ -179,14 +179,16 @@ pub async fn step_down(cluster: &Arc<Cluster>) -> Result<Answer, Attempt> {
     Ok(Answer::no_content())
 }
 
-pub fn change_failed(error: MembershipError) -> Attempt {
+pub fn change_failed(error: MembershipError) -> AttemptError {
     match error {
-        MembershipError::NotLeader => Attempt::NotLeader,
-        error => Attempt::Failed(Failure::Internal(format!("the membership could not be changed: {error}"))),
+        MembershipError::NotLeader => AttemptError::NotLeader,
+        error => {
+            AttemptError::Failed(Failure::Internal(format!("the membership could not be changed: {error}")))
+        }
     }
 }
 
-/// The members as far as this node can tell: the node that led before it was cut off may lead no more.
+/// The members, with no leader if this node is cut off: the one that it knew may lead no more.
 fn members_now(cluster: &Cluster) -> Vec<Member> {
     let mut members = cluster.members();
     if cluster.is_cut_off() {
@@ -218,7 +220,7 @@ pub fn ha_status(cluster: &Cluster) -> Value {
     let node = |member: Member| {
         let contact = cluster.contacts.of(member.node_id);
         let heard = contact.as_ref().filter(|contact| contact.was_heard);
-        // In the middle of an upgrade not all are of one.
+        // During an upgrade, the members' versions differ.
         let version = heard.map(|contact| contact.version.as_str()).filter(|version| !version.is_empty());
         let version = version.unwrap_or(VERSION);
         json!({
@@ -251,7 +253,7 @@ pub fn members(cluster: &Cluster) -> Value {
         };
         // Whether it is sealed is known from a later moment.
         let reasons = reasons.map(|mut reasons| {
-            reasons.retain(|why| why.code != Trouble::Sealed.code() || sealed == Some(true));
+            reasons.retain(|why| why.code != Problem::Sealed.code() || sealed == Some(true));
             reasons
         });
         let serving = reasons.as_ref().map(|reasons| reasons.is_empty() && sealed == Some(false));
@@ -342,11 +344,6 @@ fn server_state(member: &Member, status: Option<&StatusResponse>) -> Value {
         "version": status.map_or("", |status| status.version.as_str()),
         "node_type": if votes { "voter" } else { "non-voter" },
     })
-}
-
-/// The DER of the first certificate in a PEM text.
-pub fn certificate_der(pem: &str) -> Option<Vec<u8>> {
-    CertificateDer::from_pem_slice(pem.as_bytes()).ok().map(|der| der.to_vec())
 }
 
 #[cfg(test)]

@@ -25,10 +25,10 @@ use tokio::time::Instant;
 use super::Service;
 use super::answer::Answer;
 use super::call::Call;
-use super::failure::Failure;
 use super::route::{Action, Route};
-use super::write::{Attempt, prove};
+use super::write::{AttemptError, read_barrier};
 use crate::cluster::Cluster;
+use crate::failure::Failure;
 
 /// The leader's acts on the cluster itself, once it has proven that it leads and that the caller may.
 pub async fn act(
@@ -36,9 +36,9 @@ pub async fn act(
     cluster: &Arc<Cluster>,
     route: &'static Route,
     call: &Call,
-) -> Result<Answer, Attempt> {
+) -> Result<Answer, AttemptError> {
     let deadline = Instant::now() + service.node().config.request_wait;
-    prove(cluster, deadline).await?;
+    read_barrier(cluster, deadline).await?;
     if !route.open {
         service.admit(cluster, call, deadline).await?;
     }

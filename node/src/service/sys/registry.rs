@@ -6,7 +6,7 @@ use conclave_core::plan::Context;
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 
-use crate::service::failure::Failure;
+use crate::failure::Failure;
 
 /// Most admissions whose join tokens still live.
 const ADMISSIONS_MAX: usize = 1000;
@@ -57,7 +57,7 @@ struct Replacement {
 }
 
 impl Registry {
-    /// Of a cluster whose only node is `first_node_id`.
+    /// The registry of a cluster whose only node is `first_node_id`.
     pub fn new(first_node_id: u64) -> Self {
         Self { next_node_id: first_node_id + 1, ..Self::default() }
     }

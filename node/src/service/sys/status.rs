@@ -1,16 +1,17 @@
 //! Health, seal status and leader: open to all, without an envelope, about this node only.
 
-use conclave_core::seal::{self, SealConfig, SealType};
+use conclave_core::seal::{SealConfig, SealType};
+use conclave_runtime::clock::wall_clock_ms;
 use serde_json::{Map, Value, json};
 
 use crate::cluster::Cluster;
 use crate::config::SealSetting;
-use crate::health::{self, Trouble};
-use crate::node::VERSION;
+use crate::failure::{Failure, STATUS_REMOVED};
+use crate::health::{self, Problem};
 use crate::service::Service;
 use crate::service::answer::Answer;
 use crate::service::call::Call;
-use crate::service::failure::{Failure, STATUS_REMOVED};
+use crate::version::VERSION;
 
 /// The version of the OpenBao whose API this one is.
 const API_VERSION: &str = "2.7.2";
@@ -20,7 +21,7 @@ fn version() -> String {
     format!("{API_VERSION}+conclave.{}", VERSION.replace('+', "."))
 }
 
-/// Of an unsealed node that cannot serve; Vault's for a standby without an active node.
+/// The status of an unsealed node that cannot serve; Vault's for a standby without an active node.
 const STATUS_NOT_SERVING: u16 = 474;
 
 /// The node's health as a status code, for load balancers. Each code can be overridden in the query, and none but its own changes
@@ -35,7 +36,7 @@ pub fn health(service: &Service, call: &Call) -> Result<Answer, Failure> {
     };
     let standby_ok =
         matches!(call.query.first("standbyok"), Some("" | "1" | "t" | "T" | "true" | "TRUE" | "True"));
-    let cluster = service.node().cluster().filter(|cluster| initialized(cluster));
+    let cluster = service.node().cluster().filter(|cluster| cluster.is_initialized());
     let sealed = cluster.as_ref().is_none_or(|cluster| cluster.seal.is_sealed());
     let leads = cluster.as_ref().is_some_and(|cluster| leads(cluster));
     let fenced = cluster.as_ref().is_some_and(|cluster| cluster.fence.is_fenced());
@@ -46,14 +47,14 @@ pub fn health(service: &Service, call: &Call) -> Result<Answer, Failure> {
     let active = code("activecode", 200)?;
     let standby = code("standbycode", 429)?;
     let not_serving = code("haunhealthycode", STATUS_NOT_SERVING)?;
-    let troubles = health::troubles(service.node());
+    let problems = health::problems(service.node());
     let (rejoining, is_starting) = (service.node().rejoining(), service.node().is_starting());
     let status = match &cluster {
         None if rejoining.is_some() || is_starting => sealed_code,
         None => uninitialized,
         Some(_) if fenced => removed,
         Some(_) if sealed => sealed_code,
-        Some(_) if !troubles.is_empty() => not_serving,
+        Some(_) if !problems.is_empty() => not_serving,
         Some(_) if leads || standby_ok => active,
         Some(_) => standby,
     };
@@ -64,12 +65,12 @@ pub fn health(service: &Service, call: &Call) -> Result<Answer, Failure> {
         "performance_standby": false,
         "replication_performance_mode": "disabled",
         "replication_dr_mode": "disabled",
-        "server_time_utc": crate::raft::clock::wall_clock_ms() / 1000,
+        "server_time_utc": wall_clock_ms() / 1000,
         "version": version(),
     });
     let fields = body.as_object_mut().expect("built as an object");
-    tell_troubles(fields, &troubles);
-    tell_warnings(fields, service);
+    add_problems(fields, &problems);
+    add_warnings(fields, service);
     if let Some(cluster) = cluster.as_ref().filter(|_| !leads && !sealed && !fenced) {
         fields.insert("ha_connection_healthy".to_owned(), json!(!cluster.is_cut_off()));
     }
@@ -80,14 +81,14 @@ pub fn health(service: &Service, call: &Call) -> Result<Answer, Failure> {
         fields.insert("rejoining".to_owned(), json!(*reason));
     }
     if let Some(cluster) = cluster.filter(|_| !sealed) {
-        name_cluster(fields, &cluster);
+        add_cluster_name(fields, &cluster);
     }
     Ok(Answer::bare(status, &body))
 }
 
 pub fn seal_status(service: &Service) -> Answer {
     let cluster = service.node().cluster();
-    let config = cluster.as_ref().and_then(|cluster| seal_config(cluster));
+    let config = cluster.as_ref().and_then(|cluster| cluster.seal_config());
     let attempt = cluster.as_ref().map(|cluster| cluster.seal.attempt()).unwrap_or_default();
     let sealed = cluster.as_ref().is_none_or(|cluster| cluster.seal.is_sealed());
     // Clients that make a cluster ask for recovery keys then, and not for keys that unseal.
@@ -109,16 +110,16 @@ pub fn seal_status(service: &Service) -> Answer {
         "storage_type": "raft",
     });
     let fields = body.as_object_mut().expect("built as an object");
-    if let Some(standing) = cluster.as_ref().and_then(|cluster| cluster.seal.key_standing().as_str()) {
-        fields.insert("static_key".to_owned(), standing.into());
+    if let Some(key_status) = cluster.as_ref().and_then(|cluster| cluster.seal.static_key_status().as_str()) {
+        fields.insert("static_key".to_owned(), key_status.into());
     }
     if let Some(hold) = cluster.as_ref().and_then(|cluster| cluster.hold()) {
         fields.insert("hold".to_owned(), hold.status());
     }
-    tell_warnings(fields, service);
-    tell_troubles(fields, &health::troubles(service.node()));
+    add_warnings(fields, service);
+    add_problems(fields, &health::problems(service.node()));
     if let Some(cluster) = cluster.filter(|_| !sealed) {
-        name_cluster(fields, &cluster);
+        add_cluster_name(fields, &cluster);
     }
     Answer::bare(200, &body)
 }
@@ -143,7 +144,7 @@ pub fn leader(service: &Service) -> Result<Answer, Failure> {
         "raft_applied_index": cluster.reader.applied_index(),
     });
     let fields = body.as_object_mut().expect("built as an object");
-    tell_troubles(fields, &health::troubles(service.node()));
+    add_problems(fields, &health::problems(service.node()));
     if let Some(node) = leader.and_then(|id| cluster.node(id)) {
         fields.insert("leader_address".to_owned(), json!(node.api_addr));
         fields.insert("leader_cluster_address".to_owned(), json!(format!("https://{}", node.cluster_addr)));
@@ -157,36 +158,21 @@ fn leads(cluster: &Cluster) -> bool {
 }
 
 /// Whether the node can serve now, and why not.
-fn tell_troubles(fields: &mut Map<String, Value>, troubles: &[Trouble]) {
-    fields.insert("serving".to_owned(), json!(troubles.is_empty()));
-    if !troubles.is_empty() {
-        fields.insert("reasons".to_owned(), troubles.iter().map(Trouble::to_json).collect());
+fn add_problems(fields: &mut Map<String, Value>, problems: &[Problem]) {
+    fields.insert("serving".to_owned(), json!(problems.is_empty()));
+    if !problems.is_empty() {
+        fields.insert("reasons".to_owned(), problems.iter().map(Problem::to_json).collect());
     }
 }
 
-/// What needs an operator, although the node serves.
-fn tell_warnings(fields: &mut Map<String, Value>, service: &Service) {
+/// Adds what needs an operator's attention, although the node serves.
+fn add_warnings(fields: &mut Map<String, Value>, service: &Service) {
     if let Some(warning) = service.node().api_certificate().and_then(|certificate| certificate.warning()) {
         fields.insert("warnings".to_owned(), json!([warning]));
     }
 }
 
-/// Whether the cluster has its keys: between the start of `init` and its end it has not.
-pub fn initialized(cluster: &Cluster) -> bool {
-    seal_config(cluster).is_some()
-}
-
-pub fn seal_config(cluster: &Cluster) -> Option<SealConfig> {
-    match cluster.view(|view| seal::load_config(view)) {
-        Ok(config) => config.map(|(config, _)| config),
-        Err(error) => {
-            tracing::error!(%error, "the seal's configuration cannot be read");
-            None
-        }
-    }
-}
-
-fn name_cluster(fields: &mut Map<String, Value>, cluster: &Cluster) {
+fn add_cluster_name(fields: &mut Map<String, Value>, cluster: &Cluster) {
     fields.insert("cluster_name".to_owned(), json!(cluster.name()));
     fields.insert("cluster_id".to_owned(), json!(cluster.uuid()));
 }

@@ -6,30 +6,32 @@ use std::time::Duration;
 use bytes::Bytes;
 use conclave_core::event::{Event, TypePattern};
 use conclave_proto::secret::Secret;
+use conclave_runtime::yielding::yield_now;
 use conclave_storage::Position;
 use serde_json::json;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use crate::cluster::Cluster;
+use crate::cluster::watchers::{Filter, Message, Notification, Step, WATCHERS_MAX, Watchers};
+use crate::failure::Failure;
 use crate::service::answer::{Body, Streamed};
-use crate::service::watchers::{Filter, Happened, Message, Step, WATCHERS_MAX, Watchers};
-use crate::service::{Answer, Call, Failure, plan};
+use crate::service::{Answer, Call, plan};
 
 /// How often it is checked that the caller may still watch, while nothing happens.
 const RIGHTS_CHECKED_EVERY: Duration = Duration::from_secs(1);
-/// After so many checks, the node proves that it is not cut off, where it would miss changes without noticing; and the client is told
-/// how far it has come, since it would resume too far back after a long time without events.
+/// After this many checks, the node confirms that it is not cut off and missing changes. It also sends the
+/// client its position, which would else be too old to resume from after a long time without events.
 const CHECKS_PER_PROOF: u32 = 10;
 const PROOF_TIMEOUT: Duration = Duration::from_secs(5);
 /// Events that wait for the connection.
 const SENDING: usize = 16;
-/// By this header a browser resumes.
+/// The header with which a browser resumes.
 const LAST_EVENT_ID: &str = "last-event-id";
-/// The type of the event that ends a stream which cannot tell everything.
+/// The type of the event that ends a stream which has missed events.
 const LIST_AGAIN: &str = "conclave/list-again";
 
-/// Who watches: what it takes to judge them again and again.
+/// The credentials of a subscription, kept to check its rights again for each event.
 pub struct Subscriber {
     pub token: Secret<String>,
     pub from: Option<std::net::IpAddr>,
@@ -56,7 +58,7 @@ pub fn subscribe(cluster: &Arc<Cluster>, call: &Call, pattern: &str) -> Result<A
     let index = cluster.reader.applied_index();
     let resumed = call.headers.sent.get(LAST_EVENT_ID).and_then(|id| id.to_str().ok());
     let position = match call.query.first("since").or(resumed) {
-        None => Position::behind(index),
+        None => Position::end_of(index),
         Some(text) => position(text).ok_or_else(|| {
             Failure::invalid("since must be the id of an event, or the index of an answer (X-Conclave-Index)")
         })?,
@@ -81,7 +83,7 @@ pub fn subscribe(cluster: &Arc<Cluster>, call: &Call, pattern: &str) -> Result<A
 /// `1234.5`, the id of an event, or `1234`, an index: behind all of that.
 fn position(text: &str) -> Option<Position> {
     let Some((index, write)) = text.split_once('.') else {
-        return Some(Position::behind(text.parse().ok()?));
+        return Some(Position::end_of(text.parse().ok()?));
     };
     Some(Position { index: index.parse().ok()?, write: write.parse().ok()? })
 }
@@ -105,16 +107,16 @@ impl Subscription {
 
     async fn follow(&mut self) -> Result<(), Ended> {
         let mut events = loop {
-            match Watchers::join(&self.cluster, &self.filter, self.position) {
+            match Watchers::join(&self.cluster, &self.filter, self.position, plan::notification) {
                 Ok(Step::TooOld) => return self.list_again("older events are not kept").await,
                 Ok(Step::Refused) | Err(_) => return Err(Ended),
                 Ok(Step::Follow(events)) => break events,
                 Ok(Step::CatchUp(events, end)) => {
                     for event in events {
-                        self.tell(event).await?;
+                        self.deliver(event).await?;
                     }
                     self.position = end;
-                    crate::yielding::yield_now().await;
+                    yield_now().await;
                 }
             }
         };
@@ -136,8 +138,8 @@ impl Subscription {
                 }
             };
             match event {
-                Some(event) => self.tell(event).await?,
-                None if self.cluster.reader.changes().behind(self.position, 0).is_err() => {
+                Some(event) => self.deliver(event).await?,
+                None if self.cluster.reader.changes().after(self.position, 0).is_err() => {
                     return self.list_again("this node has skipped some changes").await;
                 }
                 None => return Err(Ended),
@@ -150,9 +152,9 @@ impl Subscription {
         let proven = self.cluster.read_index.catch_up(Instant::now() + PROOF_TIMEOUT).await;
         proven.map_err(|_| Ended)?;
         // Read before the queue is: all events up to there are in it.
-        let told = self.cluster.watchers.told();
+        let dispatched = self.cluster.watchers.dispatched();
         if events.is_empty() {
-            self.position = told.map_or(self.position, |told| told.max(self.position));
+            self.position = dispatched.map_or(self.position, |dispatched| dispatched.max(self.position));
             self.send(self.position, Bytes::new()).await?;
         }
         Ok(())
@@ -163,8 +165,8 @@ impl Subscription {
         plan::may_see(&self.cluster, &self.subscriber, event).map_err(|_| Ended)
     }
 
-    async fn tell(&mut self, (at, happened): Message) -> Result<(), Ended> {
-        let Happened::Event(event) = &*happened else {
+    async fn deliver(&mut self, (at, notification): Message) -> Result<(), Ended> {
+        let Notification::Event(event) = &*notification else {
             return self.list_again("a backup was restored").await.and(Err(Ended));
         };
         if self.may_see(Some(event))? {
@@ -183,7 +185,7 @@ impl Subscription {
             "data": {"event": {"id": id, "metadata": metadata}, "event_type": LIST_AGAIN},
         });
         // A client that resumes behind this one begins with what is now.
-        let now = Position::behind(self.cluster.reader.applied_index());
+        let now = Position::end_of(self.cluster.reader.applied_index());
         self.send(now, event.to_string().into()).await
     }
 
@@ -193,9 +195,9 @@ impl Subscription {
     }
 }
 
-/// The same at every node.
+/// An event has the same id at every node.
 pub fn event_id(at: Position) -> String {
-    if at == Position::behind(at.index) { at.index.to_string() } else { format!("{}.{}", at.index, at.write) }
+    if at == Position::end_of(at.index) { at.index.to_string() } else { format!("{}.{}", at.index, at.write) }
 }
 
 #[cfg(test)]
@@ -204,10 +206,10 @@ mod tests {
 
     #[test]
     fn an_id_names_its_position_and_an_index_all_of_it() {
-        for at in [Position { index: 7, write: 0 }, Position { index: 12, write: 31 }, Position::behind(9)] {
+        for at in [Position { index: 7, write: 0 }, Position { index: 12, write: 31 }, Position::end_of(9)] {
             assert_eq!(position(&event_id(at)), Some(at));
         }
-        assert_eq!(position("9"), Some(Position::behind(9)));
+        assert_eq!(position("9"), Some(Position::end_of(9)));
         for text in ["", "x", "1.", ".1", "1.2.3", "-1", "1 "] {
             assert_eq!(position(text), None, "{text}");
         }

@@ -1,0 +1,126 @@
+//! `conclave agent`: its flags, and its life as a process: log, PID file, service manager and exit code.
+
+use std::convert::Infallible;
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
+use conclave_client::Environment;
+use conclave_toolkit::failure::Failure;
+use conclave_toolkit::service_manager::{self, State};
+use tokio::signal::unix::{Signal, SignalKind, signal};
+
+use crate::config::{Config, LogFlags};
+use crate::kubernetes::csi::Csi;
+use crate::usage::Reports;
+use crate::{child, file, kubernetes, log, shutdown, supervisor, template};
+
+#[derive(Args)]
+#[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
+pub struct Agent {
+    #[command(flatten)]
+    delivery: Delivery,
+    #[command(subcommand)]
+    mode: Option<Mode>,
+}
+
+#[derive(Args)]
+struct Delivery {
+    /// Configuration file, or a folder of them; can be repeated
+    #[arg(long, required = true, value_name = "PATH")]
+    config: Vec<PathBuf>,
+    /// End once everything was written
+    #[arg(long)]
+    exit_after_auth: bool,
+    #[command(flatten)]
+    log: LogFlags,
+}
+
+#[derive(Subcommand)]
+enum Mode {
+    /// Keep Secrets of Kubernetes equal to secrets of the cluster
+    KubernetesSync(Delivery),
+    /// Serve the Secrets Store CSI driver of Kubernetes, which mounts secrets as files
+    KubernetesCsi(Csi),
+}
+
+/// Runs until a signal stops it, or everything was written if that was asked for. `environment`: how to reach the cluster.
+pub async fn run_agent(args: Agent, environment: Environment) -> Result<(), Failure> {
+    let hangups =
+        signal(SignalKind::hangup()).map_err(|error| Failure::local(format!("cannot start: {error}")))?;
+    let work = async {
+        match args.mode {
+            None => deliver(args.delivery, environment, false).await,
+            Some(Mode::KubernetesSync(delivery)) => deliver(delivery, environment, true).await,
+            Some(Mode::KubernetesCsi(csi)) => kubernetes::csi::run(csi, environment).await.map(|()| 0),
+        }
+    };
+    let ended = tokio::select! {
+        // Not ready before the configuration is read and the listeners are open.
+        biased;
+        ended = work => ended,
+        never = answer_service_manager(hangups) => match never {},
+    };
+    notify(State::Stopping);
+    match ended.inspect_err(|failure| log::write_last(&failure.to_string()))? {
+        0 => Ok(()),
+        code => std::process::exit(code),
+    }
+}
+
+/// Says that the agent is ready: at first, and after each SIGHUP, which is how `systemctl reload` asks.
+async fn answer_service_manager(mut hangups: Signal) -> Infallible {
+    notify(State::Ready);
+    while hangups.recv().await.is_some() {
+        notify(State::Reloading);
+        info!("SIGHUP: the agent goes on. A changed configuration needs a restart");
+        notify(State::Ready);
+    }
+    std::future::pending().await
+}
+
+fn notify(state: State) {
+    if let Err(error) = service_manager::notify(state) {
+        warn!("The service manager cannot be notified: {error}");
+    }
+}
+
+/// Returns an exit code.
+async fn deliver(args: Delivery, environment: Environment, is_for_kubernetes: bool) -> Result<i32, Failure> {
+    let mut config = Config::read(&args.config, &args.log)?;
+    log::open(std::mem::take(&mut config.log));
+    for warning in &config.warnings {
+        warn!("Warning: {warning}");
+    }
+    if is_for_kubernetes && config.kubernetes.secrets.is_empty() {
+        return Err(Failure::usage("the configuration has no kubernetes_secret"));
+    }
+    let exits = args.exit_after_auth || config.exit_after_auth;
+    let contents = config.templates.iter().map(|template| &template.content);
+    for content in
+        contents.chain(config.process.iter().flat_map(|process| process.variables.iter().map(|(_, one)| one)))
+    {
+        template::check(content).map_err(|why| Failure::usage(format!("{}: {why}", content.name)))?;
+    }
+    if let Some(path) = &config.pid_file {
+        let id = std::process::id().to_string();
+        file::replace(path, id.as_bytes(), |_| Ok(()))
+            .map_err(|error| Failure::local(format!("cannot write {}: {error}", path.display())))?;
+    }
+    let pid_file = config.pid_file.clone().filter(|path| !file::is_null(path));
+    let reports = Reports::default();
+    let ending = async {
+        shutdown::requested().await;
+        if child::was_started() {
+            std::future::pending::<()>().await;
+        }
+    };
+    let ended = tokio::select! {
+        biased;
+        () = ending => Ok(0),
+        ended = supervisor::run(config, environment, &reports, exits) => ended,
+    };
+    reports.withdraw().await;
+    // It may have gone.
+    let _gone = pid_file.map(std::fs::remove_file);
+    ended
+}

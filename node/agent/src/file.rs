@@ -1,0 +1,199 @@
+//! Writes rendered files: whole, with their owner and mode, and only if they changed.
+
+use std::fs::{File, Permissions};
+use std::io::{self, Write as _};
+use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _, PermissionsExt as _};
+use std::path::{Path, PathBuf};
+
+use rustix::fs::{Gid, Uid, fchown, makedev};
+use tempfile::NamedTempFile;
+use tokio::net::UnixListener;
+
+const MODE_BITS: u32 = 0o7777;
+/// Of a new file.
+const MODE: u32 = 0o644;
+
+/// A file, and how it is written.
+pub struct Destination {
+    pub path: PathBuf,
+    pub makes_folders: bool,
+    /// `None`: that of the present file, or the usual one. So too for the user and the group.
+    pub mode: Option<u32>,
+    pub user: Option<String>,
+    pub group: Option<String>,
+    pub keeps_backup: bool,
+}
+
+/// Puts a file in the place of another, once all of it is on disk. `prepare` sets what belongs to it.
+pub fn replace(path: &Path, content: &[u8], prepare: impl FnOnce(&File) -> io::Result<()>) -> io::Result<()> {
+    if is_null(path) {
+        return Ok(());
+    }
+    let folder = folder_of(path);
+    if folder == Path::new("/dev") {
+        return Err(io::Error::other("it would replace a device: name a file, or /dev/null"));
+    }
+    // Readable by its owner alone until it has its mode.
+    let mut fresh = NamedTempFile::with_prefix_in(".agent-", folder)?;
+    fresh.write_all(content)?;
+    prepare(fresh.as_file())?;
+    fresh.as_file().sync_all()?;
+    fresh.persist(path)?;
+    File::open(folder)?.sync_all()
+}
+
+pub fn folder_of(path: &Path) -> &Path {
+    path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."))
+}
+
+/// Whether this is the null device, the usual destination of a template that has all its output for `writeToFile`.
+pub fn is_null(path: &Path) -> bool {
+    let found = path.symlink_metadata();
+    found.is_ok_and(|found| found.file_type().is_char_device() && found.rdev() == makedev(1, 3))
+}
+
+/// Listens on a socket at this path, also if a program that has ended left one behind. Any other file stays.
+pub fn listen(path: &Path) -> io::Result<UnixListener> {
+    let is_socket = std::fs::symlink_metadata(path).is_ok_and(|found| found.file_type().is_socket());
+    if is_socket && std::os::unix::net::UnixStream::connect(path).is_err() {
+        std::fs::remove_file(path)?;
+    }
+    UnixListener::bind(path)
+}
+
+/// Writes what a template gave, and returns whether the file was changed.
+pub fn write(destination: &Destination, text: &[u8]) -> io::Result<bool> {
+    let path = &destination.path;
+    let owner = owner(destination.user.as_deref(), destination.group.as_deref())?;
+    let present = match path.symlink_metadata() {
+        Ok(found) if found.is_file() => Some((std::fs::read(path)?, found)),
+        Ok(found) if found.is_symlink() => None,
+        Ok(_) if is_null(path) => return Ok(false),
+        Ok(_) => return Err(io::Error::other("what is there is no file")),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+        Err(error) => return Err(error),
+    };
+    let present_mode = present.as_ref().map(|(_, metadata)| metadata.permissions().mode() & MODE_BITS);
+    let mode = destination.mode.or(present_mode).unwrap_or(MODE);
+    if let Some((content, metadata)) = &present {
+        let is_owned = |wanted: Option<u32>, is: u32| wanted.is_none_or(|wanted| wanted == is);
+        if content == text
+            && present_mode == Some(mode)
+            && is_owned(owner.0, metadata.uid())
+            && is_owned(owner.1, metadata.gid())
+        {
+            return Ok(false);
+        }
+        if destination.keeps_backup {
+            let mut name = path.as_os_str().to_owned();
+            name.push(".bak");
+            replace(&PathBuf::from(name), content, |file| {
+                file.set_permissions(Permissions::from_mode(0o400))
+            })?;
+        }
+    } else if destination.makes_folders
+        && let Some(folder) = path.parent()
+    {
+        std::fs::create_dir_all(folder)?;
+    }
+    replace(path, text, |file| {
+        if let Some((_, before)) = &present {
+            // Only root may give a file away, and others only to their own groups. The new content matters more.
+            let kept = [
+                owner.1.is_some() || fchown(file, None, Some(Gid::from_raw(before.gid()))).is_ok(),
+                owner.0.is_some() || fchown(file, Some(Uid::from_raw(before.uid())), None).is_ok(),
+            ];
+            if kept.contains(&false) {
+                warn!(
+                    "{} cannot keep its owner and group: the agent may not give it to them",
+                    path.display()
+                );
+            }
+        }
+        if owner != (None, None) {
+            fchown(file, owner.0.map(Uid::from_raw), owner.1.map(Gid::from_raw))?;
+        }
+        file.set_permissions(Permissions::from_mode(mode))
+    })?;
+    Ok(true)
+}
+
+/// The numbers of a user and a group, such as those that a file is to belong to.
+pub fn owner(user: Option<&str>, group: Option<&str>) -> io::Result<(Option<u32>, Option<u32>)> {
+    let find = |name: Option<&str>, list: &str| name.map(|name| number_of(name, list)).transpose();
+    Ok((find(user, "/etc/passwd")?, find(group, "/etc/group")?))
+}
+
+/// A name in one of the system's lists, or a number itself.
+fn number_of(name: &str, list: &str) -> io::Result<u32> {
+    if let Ok(number) = name.parse() {
+        return Ok(number);
+    }
+    let known = std::fs::read_to_string(list)?;
+    let number = known.lines().find_map(|line| {
+        let mut fields = line.split(':');
+        (fields.next() == Some(name)).then(|| fields.nth(1)?.parse().ok()).flatten()
+    });
+    number.ok_or_else(|| io::Error::other(format!("{list} has no {name:?}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn destination(path: PathBuf) -> Destination {
+        Destination {
+            path,
+            makes_folders: true,
+            mode: Some(0o600),
+            user: None,
+            group: None,
+            keeps_backup: true,
+        }
+    }
+
+    #[test]
+    fn a_file_is_written_whole_with_its_mode_and_not_again() {
+        let folder = tempfile::tempdir().unwrap();
+        let mut target = destination(folder.path().join("new/app.env"));
+        assert!(
+            write(&target, b"a").unwrap() && !write(&target, b"a").unwrap() && write(&target, b"b").unwrap()
+        );
+        let mode = |path: &Path| std::fs::metadata(path).unwrap().permissions().mode() & MODE_BITS;
+        assert_eq!((mode(&target.path), std::fs::read(&target.path).unwrap()), (0o600, b"b".to_vec()));
+        assert_eq!(std::fs::read(folder.path().join("new/app.env.bak")).unwrap(), b"a");
+        target.mode = Some(0o640);
+        assert!(write(&target, b"b").unwrap(), "its mode has changed");
+        assert_eq!(std::fs::read_dir(folder.path().join("new")).unwrap().count(), 2, "nothing else is left");
+        target.user = Some("nobody-by-this-name".to_owned());
+        assert!(write(&target, b"c").is_err());
+        assert_eq!(std::fs::read(&target.path).unwrap(), b"b");
+    }
+
+    /// What it points to may be anything, and was put there by anybody.
+    #[test]
+    fn a_symbolic_link_is_replaced_and_not_followed() {
+        let folder = tempfile::tempdir().unwrap();
+        let (link, other) = (folder.path().join("link"), folder.path().join("other"));
+        std::fs::write(&other, "mine").unwrap();
+        std::os::unix::fs::symlink(&other, &link).unwrap();
+        assert!(write(&destination(link.clone()), b"mine").unwrap());
+        assert!(link.symlink_metadata().unwrap().is_file());
+        std::fs::write(&other, "still mine").unwrap();
+        assert_eq!(std::fs::read(&link).unwrap(), b"mine");
+    }
+
+    #[tokio::test]
+    async fn a_socket_that_was_left_behind_is_replaced_and_nothing_else() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("socket");
+        drop(listen(&path).unwrap());
+        let listener = listen(&path).unwrap();
+        assert!(listen(&path).is_err(), "somebody listens");
+        drop(listener);
+        std::fs::remove_file(&path).unwrap();
+        std::fs::write(&path, "a file").unwrap();
+        assert!(listen(&path).is_err());
+        assert_eq!(std::fs::read(&path).unwrap(), b"a file");
+    }
+}

@@ -1,0 +1,204 @@
+//! Passes requests on to the cluster, from programs that know no more than the agent's address.
+//!
+//! ```text
+//! listener -> request -> fresh answer (cache) ----------------------------.
+//!                          `-> cluster -> kept for its token -------------+-> program
+//!                                `-> no response: last answer, marked ----'
+//! ```
+//!
+//! A refusal of the cluster always counts more than an answer that was kept.
+
+mod aws;
+mod caches;
+mod decide;
+mod listener;
+mod own_api;
+mod query;
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+
+use bytes::Bytes;
+use conclave_client::{Error, Secret};
+use conclave_proto::wire::{BODY_BYTES_MAX, HEADER_REQUEST, HEADER_TOKEN};
+use conclave_toolkit::failure::Failure;
+use http_body_util::{BodyExt as _, Either, Full, Limited};
+use hyper::body::Incoming;
+use hyper::header::{
+    AGE, AUTHORIZATION, CACHE_CONTROL, CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, HeaderValue, WARNING,
+};
+use hyper::{Request, Response, StatusCode};
+use serde_json::{Value, json};
+
+pub use self::caches::Caches;
+use self::query::Question;
+use crate::cache::{Link, Served};
+use crate::config::{Listener, OwnToken, Proxy as Settings};
+use crate::undelivered::Undelivered;
+
+const HEADER_STALE: &str = "x-conclave-stale";
+const HEADER_CACHE: &str = "x-cache";
+
+pub type Payload = Either<Full<Bytes>, conclave_client::Body>;
+
+/// How many requests were answered, and by whom.
+#[derive(Default)]
+struct Counts {
+    cluster: AtomicU64,
+    cache: AtomicU64,
+    stale: AtomicU64,
+    failed: AtomicU64,
+}
+
+pub struct Proxy {
+    link: Link,
+    own_token: OwnToken,
+    caches: Option<Caches>,
+    /// The agent has a token of its own, or is to get one.
+    has_login: bool,
+    undelivered: Undelivered,
+    counts: Counts,
+}
+
+/// For whom a request is made.
+enum Who {
+    /// With the token that the request has, or none.
+    Other(Option<Secret<String>>),
+    Agent,
+}
+
+/// Serves all listeners, for as long as the agent runs.
+///
+/// # Errors
+/// One cannot be opened.
+pub async fn serve(
+    settings: Settings,
+    link: Link,
+    caches: Option<Caches>,
+    has_login: bool,
+    undelivered: Undelivered,
+) -> Result<(), Failure> {
+    let (own_token, counts) = (settings.own_token, Counts::default());
+    let proxy = Arc::new(Proxy { link, own_token, caches, has_login, undelivered, counts });
+    let mut serving = Vec::new();
+    for listener in settings.listeners {
+        serving.push(listener::open(listener, Arc::clone(&proxy)).await?);
+    }
+    if let Some(aws) = settings.aws {
+        serving.push(aws::open(aws, Arc::clone(&proxy)).await?);
+    }
+    futures::future::select_all(serving)
+        .await
+        .0
+        .map_err(|error| Failure::local(format!("a listener has ended: {error}")))
+}
+
+impl Proxy {
+    /// Answers one request.
+    async fn answer(&self, request: Request<Incoming>, listener: &Listener) -> Response<Payload> {
+        let (head, body) = request.into_parts();
+        let path = head.uri.path();
+        if let Some(path) = path.strip_prefix("/agent/v1/").or_else(|| path.strip_prefix("/proxy/v1/")) {
+            let path = path.to_owned();
+            return own_api::answer(self, listener, &path, &head.method, body).await;
+        }
+        if listener.has_metrics_alone || !path.starts_with("/v1/") {
+            return refusal(
+                StatusCode::NOT_FOUND,
+                "the agent serves paths that begin with /v1/ or /agent/v1/",
+            );
+        }
+        if listener.needs_header && head.headers.get(HEADER_REQUEST).is_none_or(|value| value != "true") {
+            return refusal(StatusCode::PRECONDITION_FAILED, "the header X-Vault-Request: true is missing");
+        }
+        let who = match (self.own_token, token_of(&head.headers)) {
+            (OwnToken::Always, _) | (OwnToken::IfNoOther, None) => Who::Agent,
+            (_, token) => Who::Other(token.map(Secret::new)),
+        };
+        let question = Question::of(&head);
+        let body = match head.headers.get(CONTENT_LENGTH) {
+            None if question.is_some() => Bytes::new(),
+            _ => match Limited::new(body, BODY_BYTES_MAX).collect().await {
+                Ok(body) => body.to_bytes(),
+                Err(_) => {
+                    return refusal(StatusCode::PAYLOAD_TOO_LARGE, "the body is too large, or broke off");
+                }
+            },
+        };
+        self.decide(&who, question.as_ref(), Request::from_parts(head, body), false).await
+    }
+}
+
+fn token_of(headers: &HeaderMap) -> Option<String> {
+    let text = |value: &HeaderValue| Some(value.to_str().ok()?.to_owned()).filter(|token| !token.is_empty());
+    let bearer = || text(headers.get(AUTHORIZATION)?)?.strip_prefix("Bearer ").map(str::to_owned);
+    headers.get(HEADER_TOKEN).and_then(text).or_else(bearer)
+}
+
+fn secret_header(token: &str) -> Option<HeaderValue> {
+    let mut value = HeaderValue::from_str(token).ok()?;
+    value.set_sensitive(true);
+    Some(value)
+}
+
+fn from_cache(found: Served, how: &'static str) -> Response<Payload> {
+    let mut response = Response::new(Either::Left(Full::new(found.body)));
+    let headers = response.headers_mut();
+    headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    headers.insert(HEADER_CACHE, HeaderValue::from_static(how));
+    headers.insert(AGE, found.age.as_secs().into());
+    response
+}
+
+/// Says in its headers and its warnings that it is no answer of the cluster.
+fn stale(found: Served) -> Response<Payload> {
+    let age_s = found.age.as_secs();
+    let body = match serde_json::from_slice::<Value>(&found.body) {
+        Ok(mut body) if body.is_object() => {
+            let warning = format!("the cluster does not respond: this answer is {age_s} s old");
+            match &mut body["warnings"] {
+                Value::Array(warnings) => warnings.push(warning.into()),
+                none => *none = json!([warning]),
+            }
+            body.to_string().into()
+        }
+        _ => found.body.clone(),
+    };
+    let mut response = from_cache(Served { body, ..found }, "STALE");
+    response
+        .headers_mut()
+        .insert(WARNING, HeaderValue::from_static("110 conclave-agent \"Response is Stale\""));
+    response.headers_mut().insert(HEADER_STALE, HeaderValue::from_static("true"));
+    response
+}
+
+/// What the cluster has said last, or that it has said nothing.
+fn failed(error: Option<Error>) -> Response<Payload> {
+    let why = error.as_ref().map_or_else(|| "no node responds".to_owned(), Error::to_string);
+    let status = match &error {
+        Some(Error::Configuration(_)) => StatusCode::BAD_REQUEST,
+        Some(Error::Unknown { .. }) => StatusCode::GATEWAY_TIMEOUT,
+        Some(error) => error
+            .status()
+            .and_then(|status| StatusCode::from_u16(status).ok())
+            .unwrap_or(StatusCode::SERVICE_UNAVAILABLE),
+        None => StatusCode::SERVICE_UNAVAILABLE,
+    };
+    let body = error.as_ref().and_then(Error::refusal).map(|refusal| refusal.answer().body());
+    match body.filter(|body| body.is_object()) {
+        Some(body) => json_answer(status, body),
+        None => refusal(status, &why),
+    }
+}
+
+fn refusal(status: StatusCode, why: &str) -> Response<Payload> {
+    json_answer(status, &json!({ "errors": [why] }))
+}
+
+fn json_answer(status: StatusCode, body: &Value) -> Response<Payload> {
+    let mut response = Response::new(Either::Left(Full::new(body.to_string().into())));
+    *response.status_mut() = status;
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    response
+}

@@ -1,0 +1,117 @@
+//! The agent's own paths, `/agent/v1/...`: metrics, health, forgetting answers, and ending the agent.
+
+use std::fmt::Write as _;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use http_body_util::{BodyExt as _, Either, Full, Limited};
+use hyper::body::Incoming;
+use hyper::{Method, Response, StatusCode};
+use rustix::process::{Signal, getpid, kill_process};
+use serde_json::{Value, json};
+
+use super::{Listener, Payload, Proxy, json_answer, refusal};
+use crate::cache::{Access, Answer};
+
+const BODY_BYTES_MAX: usize = 64 * 1024;
+
+pub async fn answer(
+    proxy: &Proxy,
+    listener: &Listener,
+    path: &str,
+    method: &Method,
+    body: Incoming,
+) -> Response<Payload> {
+    match (method.as_str(), path) {
+        ("GET", "metrics") => Response::new(Either::Left(Full::new(metrics(proxy).into()))),
+        _ if listener.has_metrics_alone => refusal(StatusCode::NOT_FOUND, "this listener has metrics alone"),
+        ("GET", "health") => health(proxy),
+        ("POST" | "PUT", "quit") if listener.can_be_quit => {
+            // As if somebody had sent the signal.
+            match kill_process(getpid(), Signal::TERM) {
+                Ok(()) => json_answer(StatusCode::OK, &json!({})),
+                Err(_) => refusal(StatusCode::INTERNAL_SERVER_ERROR, "the agent cannot be ended"),
+            }
+        }
+        ("POST" | "PUT", "cache-clear") => {
+            let body = Limited::new(body, BODY_BYTES_MAX).collect().await.map(|body| body.to_bytes());
+            clear(proxy, &body.unwrap_or_default())
+        }
+        _ => refusal(StatusCode::NOT_FOUND, "the agent has no such path"),
+    }
+}
+
+/// Says whether programs get what the cluster has now.
+fn health(proxy: &Proxy) -> Response<Payload> {
+    let responds = proxy.link.contact.responds();
+    let (login, responds) = match &*proxy.link.token.access.borrow() {
+        _ if !proxy.has_login => ("none", responds),
+        Access::Token(_) => ("valid", responds),
+        Access::Refused => ("refused", responds),
+        Access::Failed => ("failed", responds),
+        Access::Pending | Access::Revoked if responds => ("pending", true),
+        Access::Pending | Access::Revoked | Access::Offline => ("no node responds", false),
+    };
+    let undelivered = proxy.undelivered.names();
+    let is_well = matches!(login, "valid" | "none") && responds && undelivered.is_empty();
+    let status = if is_well { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
+    json_answer(status, &json!({ "login": login, "cluster_responds": responds, "undelivered": undelivered }))
+}
+
+fn metrics(proxy: &Proxy) -> String {
+    let counts = &proxy.counts;
+    let answers = [
+        ("cluster", &counts.cluster),
+        ("cache", &counts.cache),
+        ("stale", &counts.stale),
+        ("failed", &counts.failed),
+    ];
+    let mut text =
+        "# HELP conclave_agent_requests_total Requests of programs, by where their answer came from.\n\
+        # TYPE conclave_agent_requests_total counter\n"
+            .to_owned();
+    for (answer, count) in answers {
+        let count = count.load(Ordering::Relaxed);
+        let _infallible = writeln!(text, "conclave_agent_requests_total{{answer=\"{answer}\"}} {count}");
+    }
+    let gauges = [
+        (
+            "cluster_responds",
+            "1 if the cluster answers, 0 if the cache does.",
+            usize::from(proxy.link.contact.responds()),
+        ),
+        ("logged_in", "1 if the agent has a valid token.", usize::from(proxy.link.token.token().is_some())),
+        ("undelivered", "Files, sinks and Secrets that are not up to date.", proxy.undelivered.names().len()),
+    ];
+    for (name, help, value) in gauges {
+        let _infallible = write!(
+            text,
+            "# HELP conclave_agent_{name} {help}\n# TYPE conclave_agent_{name} gauge\nconclave_agent_{name} {value}\n"
+        );
+    }
+    text
+}
+
+/// `{"type": "all"}`, or `request_path`, `lease` or `token` with a `value`.
+fn clear(proxy: &Proxy, body: &Bytes) -> Response<Payload> {
+    let asked: Value = serde_json::from_slice(body).unwrap_or_default();
+    let (kind, value) = (asked["type"].as_str(), asked["value"].as_str().unwrap_or_default());
+    let Some(caches) = &proxy.caches else { return json_answer(StatusCode::OK, &json!({})) };
+    let is_below =
+        |answer: &Answer| answer.paths.iter().any(|path| path.starts_with(value.trim_start_matches("/v1/")));
+    for answers in caches.all() {
+        match kind {
+            Some("all") => answers.forget_all(),
+            Some("token") if answers.token().token().is_some_and(|token| token.matches(value.as_bytes())) => {
+                answers.forget_all()
+            }
+            Some("token") => {}
+            Some("request_path") => answers.forget(is_below),
+            Some("lease") => {
+                answers.forget(|answer| answer.lease.as_ref().is_some_and(|lease| lease.id == value))
+            }
+            _ => return refusal(StatusCode::BAD_REQUEST, "type must be all, token, request_path or lease"),
+        }
+    }
+    json_answer(StatusCode::OK, &json!({}))
+}

@@ -1,0 +1,200 @@
+//! `conclave run`: runs a command with fields of secrets as environment variables, also while the cluster is unreachable.
+
+mod values;
+
+use std::convert::Infallible;
+use std::ffi::OsString;
+use std::os::unix::process::CommandExt as _;
+use std::path::PathBuf;
+use std::process::Command;
+use std::time::Duration;
+
+use clap::Args;
+use conclave_client::{Client, Environment, Secret};
+use conclave_toolkit::env_file::{self, EnvFile};
+use conclave_toolkit::failure::Failure;
+use serde_json::{Map, Value};
+
+use self::values::Values;
+use crate::cache::{Purpose, look_up};
+use crate::child::{self, Child};
+
+const STOP_SIGNAL: i32 = 15;
+/// Changes that come together cause one restart.
+const CHANGES_SETTLE: Duration = Duration::from_millis(200);
+const TOKEN_VARIABLES: [&str; 3] = ["CONCLAVE_TOKEN", "VAULT_TOKEN", "BAO_TOKEN"];
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
+
+#[derive(Args)]
+pub struct Run {
+    /// A secret whose fields become variables, such as secret/shop; can be repeated: the last one counts
+    #[arg(long, required = true, value_name = "PATH")]
+    path: Vec<String>,
+    /// File that names the variables, such as .env.example: the values in it are defaults
+    #[arg(long, value_name = "FILE")]
+    env_file: Option<PathBuf>,
+    /// How old the last values may be that are used while no node responds; 0: they are not kept
+    #[arg(long, value_name = "DURATION", default_value = "24h")]
+    offline_max: String,
+    /// Restart the command when its variables change
+    #[arg(long)]
+    watch: bool,
+    /// Keep the token from the command: remove CONCLAVE_TOKEN, VAULT_TOKEN and BAO_TOKEN from its environment
+    #[arg(long)]
+    without_token: bool,
+    /// The command, after --
+    #[arg(last = true, required = true, value_name = "COMMAND")]
+    command: Vec<OsString>,
+}
+
+/// Returns only if the command cannot be started: otherwise this process exits as the command does. `token`: that of `client`.
+pub async fn run_command(
+    args: Run,
+    client: &Client,
+    token: Option<Secret<String>>,
+) -> Result<Infallible, Failure> {
+    let offline_max = conclave_proto::duration::parse(&args.offline_max)
+        .map_err(|_| Failure::usage("--offline-max must be a duration, such as 24h, or 0"))?;
+    let wanted = args.env_file.as_deref().map(env_file::read).transpose()?;
+    let purpose = if args.watch { Purpose::Delivery } else { Purpose::Once };
+    let mut values = Values::open(client, token, &args.path, offline_max, purpose);
+    let (fields, is_from_the_cluster) = values.first().await?;
+    let mut given = variables(&fields, wanted.as_ref())?;
+    let mut command = Command::new(&args.command[0]);
+    command.args(&args.command[1..]);
+    if args.without_token {
+        TOKEN_VARIABLES.iter().for_each(|name| _ = command.env_remove(name));
+    } else if is_from_the_cluster && Environment::read()?.token.is_some() && is_root(client).await {
+        eprintln!(
+            "Warning: the command inherits a root token from the environment: -without-token keeps it back"
+        );
+    }
+    if !args.watch {
+        // In the place of this process: signals and the exit code are the command's own.
+        let error = command.envs(given).exec();
+        return Err(not_started(&args.command[0], &error));
+    }
+    loop {
+        let started = Child::start(&mut command, &given);
+        let mut child = started.map_err(|error| not_started(&args.command[0], &error))?;
+        given = tokio::select! {
+            code = child.wait() => std::process::exit(code),
+            changed = other_variables(&mut values, &given, wanted.as_ref()) => changed,
+        };
+        eprintln!("The values have changed: restarting the command");
+        if let Some(code) = child.stop(STOP_SIGNAL).await {
+            std::process::exit(code);
+        }
+    }
+}
+
+/// As far as the cluster tells at once.
+async fn is_root(client: &Client) -> bool {
+    let told = tokio::time::timeout(LOOKUP_TIMEOUT, look_up(client)).await.ok().and_then(Result::ok);
+    told.is_some_and(|told| {
+        told.data()["policies"].as_array().is_some_and(|all| all.contains(&"root".into()))
+    })
+}
+
+/// Waits until the command is to have other variables than those that it was `given`.
+async fn other_variables(
+    values: &mut Values,
+    given: &[(String, String)],
+    wanted: Option<&EnvFile>,
+) -> Vec<(String, String)> {
+    let mut told = None;
+    loop {
+        values.changed().await;
+        tokio::time::sleep(CHANGES_SETTLE).await;
+        match values.current().map_err(Failure::from).and_then(|fields| variables(&fields, wanted)) {
+            Ok(changed) if changed != given => return changed,
+            Ok(_) => told = None,
+            Err(failure) => {
+                let message = failure.to_string();
+                if told.replace(message.clone()).is_none_or(|told| told != message) {
+                    eprintln!("{message}\n  The command goes on with the values that it has");
+                }
+            }
+        }
+    }
+}
+
+fn not_started(program: &OsString, error: &std::io::Error) -> Failure {
+    Failure::local(format!("cannot run {}: {error}", program.display()))
+}
+
+/// The variables for the command. `wanted`: their names, and their defaults.
+fn variables(
+    fields: &Map<String, Value>,
+    wanted: Option<&EnvFile>,
+) -> Result<Vec<(String, String)>, Failure> {
+    let text = |value: &Value| match value {
+        Value::String(text) => text.clone(),
+        Value::Null => String::new(),
+        other => other.to_string(),
+    };
+    let mut variables = Vec::new();
+    let mut missing = Vec::new();
+    match wanted {
+        None => variables.extend(fields.iter().map(|(name, value)| (name.clone(), text(value)))),
+        Some(wanted) => {
+            for (name, default) in &wanted.values {
+                let default = text(default);
+                match find(fields, name) {
+                    Some(value) => variables.push((name.clone(), text(value))),
+                    // A variable that is set already is not replaced by a default.
+                    None if std::env::var_os(name).is_some() => {}
+                    None if default.is_empty() && !wanted.optional.contains(name) => {
+                        missing.push(name.as_str())
+                    }
+                    None => variables.push((name.clone(), default)),
+                }
+            }
+        }
+    }
+    if !missing.is_empty() {
+        return Err(Failure::refused(format!(
+            "no value for {}: add it to the secret (conclave kv patch), or a default to the file (NAME=\"\" for an empty one)",
+            missing.join(", ")
+        )));
+    }
+    child::check(&variables)?;
+    Ok(variables)
+}
+
+/// The field with this name, or else the one that differs in case and dashes only: `db-password` for `DB_PASSWORD`.
+fn find<'f>(fields: &'f Map<String, Value>, name: &str) -> Option<&'f Value> {
+    let plain = |name: &str| name.replace('-', "_").to_ascii_lowercase();
+    let mut alike = fields.iter().filter(|(field, _)| plain(field) == plain(name)).map(|(_, value)| value);
+    fields.get(name).or_else(|| alike.next().filter(|_| alike.next().is_none()))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn variables_are_those_of_the_file_with_the_secrets_values() {
+        let fields = json!({"DB_URL": "u", "api-key": "k", "port": 5432, "a": "1", "A": "2", "other": "x"});
+        let named =
+            |file: &str| variables(fields.as_object().unwrap(), Some(&env_file::parse(file).unwrap()));
+        let expected = [("DB_URL", "u"), ("API_KEY", "k"), ("PORT", "5432"), ("LEVEL", "info"), ("a", "1")];
+        let expected: Vec<_> = expected.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+        let mut found = named("DB_URL=\nAPI_KEY=\nPORT=1\nLEVEL=info\na=\n").unwrap();
+        found.sort_by_key(|(name, _)| expected.iter().position(|(known, _)| known == name));
+        assert_eq!(found, expected);
+        assert_eq!(named("NOT_THERE=\"\"\n").unwrap(), [("NOT_THERE".to_owned(), String::new())]);
+        let failure = named("DB_URL=\nNOT_THERE_A=\nNOT_THERE_B=\n").unwrap_err().to_string();
+        assert!(failure.starts_with("no value for NOT_THERE_A, NOT_THERE_B:"), "{failure}");
+    }
+
+    #[test]
+    fn what_cannot_be_a_variable_is_refused_without_its_value() {
+        for fields in [json!({"a": "canary\u{0}"}), json!({"a=b": "canary"}), json!({"": "canary"})] {
+            let failure = variables(fields.as_object().unwrap(), None).unwrap_err().to_string();
+            assert!(!failure.contains("canary"), "{failure}");
+        }
+    }
+}

@@ -1,0 +1,115 @@
+//! Connects the agent's parts, and runs them until one ends.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use conclave_client::Environment;
+use conclave_toolkit::failure::Failure;
+
+use crate::cache::{CHECK_INTERVAL, Contact, Link, Purpose, Settings, TokenState, connect};
+use crate::config::Config;
+use crate::disk_cache::AgentCache;
+use crate::login::Login;
+use crate::proxy::Caches;
+use crate::secrets::Secrets;
+use crate::undelivered::Undelivered;
+use crate::usage::Reports;
+use crate::{delivery, proxy};
+
+/// Of answers in memory, where the configuration has no `cache`.
+const OFFLINE_MAX: Duration = Duration::from_secs(24 * 60 * 60);
+
+/// Returns an exit code. `environment`: with the flags.
+pub async fn run(
+    mut config: Config,
+    environment: Environment,
+    reports: &Reports,
+    exits: bool,
+) -> Result<i32, Failure> {
+    let given = environment.token.clone().filter(|_| config.method.is_none());
+    if config.method.is_none() && given.is_none() && config.proxy.listeners.is_empty() {
+        return Err(Failure::usage("there is no token: configure auto_auth, or set CONCLAVE_TOKEN"));
+    }
+    let has_login = config.method.is_some() || given.is_some();
+    let environment = connected(&config, environment);
+    let client = connect(environment.clone())?;
+    let token = TokenState::new(given);
+    let link = Link { client: client.clone(), contact: Contact::open(client), token };
+    let mut proxy = std::mem::take(&mut config.proxy);
+    let rules = proxy.cache.take().map(Arc::new);
+    let folder = rules.as_ref().and_then(|rules| rules.folder.as_ref());
+    // Limits of age are the cache's business.
+    let disk = folder.map(|folder| AgentCache::open(folder, Duration::MAX)).transpose()?;
+    let login = config
+        .method
+        .as_ref()
+        .map(|method| Login::new(method, &link, environment, disk.as_ref()))
+        .transpose()?;
+    let ttl = config.method.as_ref().and_then(|method| method.wrap_ttl.as_ref());
+    let login = match (login, ttl) {
+        (Some(login), Some(ttl)) => {
+            login.deliver_wrapped(ttl, &config.sinks).await?;
+            return if exits { Ok(0) } else { std::future::pending().await };
+        }
+        (login, _) => login,
+    };
+    let own_disk = disk.as_ref().and_then(|disk| match &config.method {
+        Some(method) => Some(disk.own(method)),
+        None => Some(disk.of_token(link.token.token()?.expose())),
+    });
+    let limits = rules.clone();
+    let settings = Settings {
+        purpose: Purpose::Delivery,
+        offline_max: Arc::new(move |path| {
+            limits.as_ref().map_or(OFFLINE_MAX, |rules| rules.offline_max(path))
+        }),
+        refresh: config.refresh,
+        scope: String::new(),
+    };
+    let secrets = Secrets::new(link.clone(), own_disk.clone(), settings.clone());
+    let undelivered = Undelivered::default();
+    let login = async {
+        match login {
+            Some(login) => login.keep_logged_in().await,
+            None => Ok(link.token.check_given(&link.client, &link.contact, CHECK_INTERVAL).await),
+        }
+    };
+    let serving = async {
+        if proxy.listeners.is_empty() && proxy.aws.is_none() {
+            return std::future::pending().await;
+        }
+        let caches = rules.map(|rules| Caches::new(&link, &rules, settings, disk, own_disk));
+        proxy::serve(proxy, link.clone(), caches, has_login, undelivered.clone()).await
+    };
+    let access = link.token.access.subscribe();
+    tokio::select! {
+        ended = login => ended.map(|never| match never {}),
+        ended = serving => ended.map(|()| 0),
+        ended = delivery::deliver(&config, &link.client, access, secrets, reports, &undelivered, exits) => ended,
+    }
+}
+
+/// How to reach the cluster, without a token. The environment comes first, as in Vault Agent.
+fn connected(config: &Config, mut environment: Environment) -> Environment {
+    let connection = &config.connection;
+    environment.token = None;
+    if environment.addresses.is_empty() {
+        let addresses = connection.addresses.iter().flat_map(|list| list.split(','));
+        environment.addresses =
+            addresses.map(str::trim).filter(|one| !one.is_empty()).map(str::to_owned).collect();
+    }
+    if environment.ca_cert_pem.is_none() {
+        environment.ca_cert = environment.ca_cert.or_else(|| connection.ca_cert.clone());
+    }
+    environment.ca_path = environment.ca_path.or_else(|| connection.ca_path.clone());
+    if environment.ca_cert.is_none() && environment.ca_cert_pem.is_none() && environment.ca_path.is_none() {
+        // The method `cert` may be the only place that names the authority.
+        let of_login = config.method.as_ref().and_then(|method| method.options.get("ca_cert")?.as_str());
+        environment.ca_cert = of_login.filter(|path| !path.is_empty()).map(Into::into);
+    }
+    environment.client_cert = environment.client_cert.or_else(|| connection.client_cert.clone());
+    environment.client_key = environment.client_key.or_else(|| connection.client_key.clone());
+    environment.server_name = environment.server_name.or_else(|| connection.server_name.clone());
+    environment.skip_verify |= connection.skip_verify;
+    environment
+}

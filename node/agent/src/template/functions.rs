@@ -1,0 +1,195 @@
+//! The functions of Vault Agent's templates: here those that read secrets, or write them.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use gotmpl::{FuncMap, TemplateError, Value};
+use parking_lot::Mutex;
+use serde_json::{Value as Json, json};
+
+use super::builtins::BUILTINS;
+use super::nested::Nested;
+use super::plain::{PLAIN, one, text, texts, wrong};
+use super::sprig::{SAME, SPRIG};
+use super::value::{Found, Numbers, Plain};
+use super::{Known, Notes, Question, Written, absent, bytes, included, scratch, yaml};
+use crate::config::Content;
+use crate::file::Destination;
+
+/// Writes a value as text.
+type Form = fn(&Json) -> Result<String, TemplateError>;
+
+/// A secret as templates see it.
+pub fn secret(body: &Json) -> Found {
+    let auth = Some(&body["auth"]).filter(|auth| auth.is_object()).map(|auth| {
+        json!({
+            "ClientToken": auth["client_token"], "Accessor": auth["accessor"], "Policies": auth["policies"],
+            "Metadata": auth["metadata"], "LeaseDuration": auth["lease_duration"], "Renewable": auth["renewable"],
+        })
+    });
+    Found::of(&json!({
+        "RequestID": body["request_id"], "LeaseID": body["lease_id"], "LeaseDuration": body["lease_duration"],
+        "Renewable": body["renewable"], "Data": body["data"], "Warnings": body["warnings"], "Auth": auth,
+        "WrapInfo": body["wrap_info"],
+    }))
+}
+
+/// The error message for a function that is not there.
+pub fn why_missing(name: &str) -> String {
+    const OF_CONSUL: &str = "byKey byMeta byPort byTag caLeaf caRoots connect datacenters explode exportedServices \
+        importedServices key keyExists keyOrDefault ls node nodes partitions peerings safeLs safeTree service services tree";
+    let why = match name {
+        "plugin" => "templates run no programs: use the template's command",
+        "scratch" => "call one of its methods, such as scratch.Get",
+        _ if name.starts_with("sprig_") => {
+            "not all of Sprig's are here: see the manual's page about the agent"
+        }
+        _ if name.starts_with("spew_") => "use toJSONPretty",
+        _ if name.starts_with("nomad") || OF_CONSUL.split(' ').any(|known| known == name) => {
+            "it is for data of Consul or Nomad, which this agent does not read"
+        }
+        _ => "check its spelling",
+    };
+    format!("there is no function {name}: {why}")
+}
+
+/// All functions, for one rendering.
+pub fn all(
+    content: &Content,
+    known: &Arc<Known>,
+    notes: &Arc<Mutex<Notes>>,
+    nested: &Arc<Nested>,
+) -> FuncMap {
+    let mut functions = FuncMap::new();
+    let numbers = Arc::new(Numbers::of(known.values().flatten()));
+    let forms: [(&str, Form); 6] = [
+        ("toJSON", |value| Ok(escaped(&value.to_string()))),
+        ("toJSONPretty", |value| Ok(escaped(&format!("{value:#}")))),
+        ("toUnescapedJSON", |value| Ok(value.to_string())),
+        ("toUnescapedJSONPretty", |value| Ok(format!("{value:#}"))),
+        ("toYAML", |value| Ok(yaml::write(value))),
+        ("toTOML", |value| toml::to_string(&Plain(value)).map_err(|_| wrong("it does not become TOML"))),
+    ];
+    for (name, form) in forms {
+        let numbers = Arc::clone(&numbers);
+        let function = move |given: &[Value]| {
+            let written = form(&numbers.to_json(one(given)?))?;
+            Ok(text(bytes::to_text(written.trim().as_bytes())))
+        };
+        functions.insert(name.into(), Arc::new(function));
+    }
+    let written = Arc::clone(notes);
+    functions.insert(
+        "writeToFile".into(),
+        Arc::new(move |given| {
+            written.lock().written.push(to_write(given)?);
+            Ok(text(""))
+        }),
+    );
+    let ask = {
+        let (known, notes) = (Arc::clone(known), Arc::clone(notes));
+        move |question: Question| {
+            let found = known.get(&question).and_then(Option::as_ref);
+            notes.lock().asked.insert(question);
+            found.map_or(Value::Nil, |found| found.value.clone())
+        }
+    };
+    let list = ask.clone();
+    functions.insert(
+        "secrets".into(),
+        Arc::new(move |given| {
+            let [path] = texts(given)?;
+            Ok(list(Question::List { path }))
+        }),
+    );
+    let (issue, file) = (ask.clone(), content.file.clone());
+    functions.insert(
+        "pkiCert".into(),
+        Arc::new(move |given| {
+            let (path, fields) = path_and_fields(given)?;
+            Ok(issue(Question::Certificate { path, fields, file: file.clone() }))
+        }),
+    );
+    functions.insert(
+        "secret".into(),
+        Arc::new(move |given| {
+            let (path, fields) = path_and_fields(given)?;
+            Ok(ask(if given.len() == 1 { Question::Read { path } } else { Question::Write { path, fields } }))
+        }),
+    );
+    let (sandbox, notes) = (content.sandbox.clone(), Arc::clone(notes));
+    functions.insert("file".into(), Arc::new(move |given| included::read(given, sandbox.as_deref(), &notes)));
+    let nested = Arc::clone(nested);
+    functions.insert("executeTemplate".into(), Arc::new(move |given| nested.execute(given)));
+    scratch::add_methods(&mut functions);
+    let others = PLAIN.into_iter().chain(SPRIG);
+    functions.extend(others.map(|(name, function)| (name.into(), Arc::new(function) as gotmpl::ValueFunc)));
+    for (name, own) in SAME {
+        let function = Arc::clone(&functions[own]);
+        functions.insert(name.into(), function);
+    }
+    for (name, function) in &mut functions {
+        // A method is denied with its object.
+        let name = name.split('.').next().unwrap_or_default();
+        if content.denied.iter().any(|denied| matches(denied, name)) {
+            *function = Arc::new(|_| Err(wrong("it calls a function of its function_denylist")));
+        }
+    }
+    functions.extend(BUILTINS.map(|(name, function)| (name.into(), Arc::new(function) as gotmpl::ValueFunc)));
+    absent::add_functions(&mut functions);
+    functions
+}
+
+/// A `*` in the pattern stands for any text.
+fn matches(pattern: &str, name: &str) -> bool {
+    let Some((first, others)) = pattern.split_once('*') else { return pattern == name };
+    let (between, last) = others.rsplit_once('*').unwrap_or(("", others));
+    let rest = name.strip_prefix(first).and_then(|rest| rest.strip_suffix(last));
+    rest.and_then(|rest| between.split('*').try_fold(rest, |rest, part| Some(rest.split_once(part)?.1)))
+        .is_some()
+}
+
+/// `PATH NAME=VALUE...`. An empty field is skipped: `secret PATH ""` writes without fields.
+fn path_and_fields(given: &[Value]) -> Result<(String, BTreeMap<String, String>), TemplateError> {
+    let mut texts = given.iter().map(|value| bytes::readable(&value.to_string()));
+    let path = texts.next().ok_or_else(|| wrong("a path is needed"))?;
+    let pair = |field: String| {
+        let (name, value) = field.split_once('=').ok_or_else(|| wrong("a field must be name=value"))?;
+        Ok::<_, TemplateError>((name.trim().to_owned(), value.trim().to_owned()))
+    };
+    let fields = texts.filter(|field| !field.is_empty()).map(pair).collect::<Result<_, _>>()?;
+    Ok((path.trim().to_owned(), fields))
+}
+
+/// JSON as Go writes it, which can stand in HTML.
+fn escaped(json: &str) -> String {
+    let letter = |letter| match letter {
+        '<' | '>' | '&' | '\u{2028}' | '\u{2029}' => format!("\\u{:04x}", u32::from(letter)),
+        other => other.to_string(),
+    };
+    json.chars().map(letter).collect()
+}
+
+/// `writeToFile PATH USER GROUP MODE [FLAGS] CONTENT`
+fn to_write(given: &[Value]) -> Result<Written, TemplateError> {
+    let texts: Vec<String> = given.iter().map(ToString::to_string).collect();
+    let (path, user, group, mode, flags, content) = match &texts[..] {
+        [path, user, group, mode, content] => (path, user, group, mode, "", content),
+        [path, user, group, mode, flags, content] => (path, user, group, mode, flags.as_str(), content),
+        _ => return Err(wrong("writeToFile needs a path, a user, a group, a mode and the content")),
+    };
+    let mode =
+        u32::from_str_radix(mode, 8).map_err(|_| wrong("the mode of writeToFile must be like 0644"))?;
+    let named = |name: &String| Some(name.clone()).filter(|name| !name.is_empty());
+    let end = if flags.contains("newline") { "\n" } else { "" };
+    let destination = Destination {
+        path: path.into(),
+        makes_folders: true,
+        mode: Some(mode),
+        user: named(user),
+        group: named(group),
+        keeps_backup: false,
+    };
+    let content = bytes::of_text(&format!("{content}{end}"));
+    Ok(Written { destination, is_added: flags.contains("append"), content })
+}

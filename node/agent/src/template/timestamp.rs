@@ -1,0 +1,19 @@
+//! `timestamp`: the present time in UTC, in a layout of Go.
+
+use conclave_proto::time_layout::format;
+use gotmpl::Value;
+use jiff::Timestamp;
+
+use super::plain::{Outcome, text, wrong};
+
+const RFC_3339: &str = "2006-01-02T15:04:05Z07:00";
+
+pub fn timestamp(given: &[Value]) -> Outcome {
+    let now = Timestamp::now();
+    match given {
+        [] => Ok(text(format(now, RFC_3339))),
+        [Value::String(layout)] if &**layout == "unix" => Ok(text(now.as_second().to_string())),
+        [Value::String(layout)] => Ok(text(format(now, layout))),
+        _ => Err(wrong("timestamp takes nothing, \"unix\", or a layout such as \"2006-01-02\"")),
+    }
+}

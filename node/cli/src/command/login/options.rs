@@ -1,0 +1,67 @@
+//! The `key=value` arguments of `conclave login -method=...`, some of them secret.
+
+use conclave_client::Request;
+use conclave_toolkit::failure::Failure;
+use serde_json::{Map, Value};
+
+use super::asked;
+use crate::input;
+
+/// It has no `Debug`, since it may hold a password.
+pub struct Given(Map<String, Value>);
+
+impl Given {
+    pub fn read(arguments: &[String]) -> Result<Self, Failure> {
+        let mut data = input::data(arguments)?;
+        for value in data.values_mut() {
+            if let Value::String(text) = value {
+                // A file or standard input ends with a newline, which is not part of the value.
+                text.truncate(text.trim_end_matches(['\r', '\n']).len());
+            }
+        }
+        Ok(Self(data))
+    }
+
+    /// Removes and returns a text. An empty one counts as missing.
+    pub fn text(&mut self, name: &str) -> Option<String> {
+        match self.0.remove(name)? {
+            Value::String(text) if !text.is_empty() => Some(text),
+            _ => None,
+        }
+    }
+
+    /// Refuses options that `method` does not know, and values that are not texts.
+    pub fn only(&self, method: &str, known: &[&str]) -> Result<(), Failure> {
+        match self.0.iter().find(|(name, value)| !known.contains(&name.as_str()) || !value.is_string()) {
+            None => Ok(()),
+            Some((name, _)) => Err(Failure::usage(format!(
+                "invalid option {name}: the method {method} takes {}, passcode and mount, each with one text",
+                known.join(", ")
+            ))),
+        }
+    }
+
+    pub fn needs(&self, name: &str) -> Result<(), Failure> {
+        if self.has(name) { Ok(()) } else { Err(Failure::usage(format!("Must supply {name}=VALUE"))) }
+    }
+
+    /// Prompts for a value that was not given.
+    pub fn or_asked(&mut self, name: &str, prompt: &str) -> Result<(), Failure> {
+        if !self.has(name) {
+            let given = asked(prompt).map_err(|failure| {
+                Failure::usage(format!("{failure}: give {name}=- to read it from standard input"))
+            })?;
+            self.0.insert(name.to_owned(), given.into());
+        }
+        Ok(())
+    }
+
+    /// The login request at `mount`, with all remaining values.
+    pub fn to(self, mount: &str) -> Request {
+        Request::put(format!("auth/{mount}/login"), Value::Object(self.0))
+    }
+
+    fn has(&self, name: &str) -> bool {
+        self.0.get(name).is_some_and(|value| value.as_str() != Some(""))
+    }
+}

@@ -1,0 +1,394 @@
+//! Runs external requests, which decisions need: sends them to other servers, and caches the responses that
+//! are the same for all clients.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::PathBuf;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use conclave_core::external_call::{ExternalRequest, ExternalResponse, Outcome, PodFile, Task};
+use parking_lot::Mutex;
+use reqwest::Method;
+use reqwest::header::{HeaderMap, HeaderName, HeaderValue};
+use sha2::{Digest as _, Sha256};
+use tokio::io::AsyncReadExt as _;
+use tokio::sync::{Notify, Semaphore};
+use tokio::time::Instant;
+
+use crate::outbound::{ANSWER_BYTES_MAX, Outbound, OutboundError, Settings, Trust};
+
+/// Concurrent requests at most: in all, and to one server, so that one that hangs cannot take all permits.
+const AT_ONCE_MAX: usize = 64;
+const AT_ONCE_OF_ONE_MAX: usize = 16;
+/// Requests that wait until fewer are: machines that start together log in together.
+const WAITING_MAX: usize = 512;
+/// How long another server may take.
+const LIMIT: Duration = Duration::from_secs(10);
+/// How long it may take to give a document of which there is a copy that will do.
+const LIMIT_BESIDE_COPY: Duration = Duration::from_secs(2);
+/// The part of a request's time that external requests must leave over: the request must still be decided and
+/// committed.
+const TIME_LEFT: Duration = Duration::from_secs(1);
+/// How long a document is not read again.
+const FRESH: Duration = Duration::from_secs(5 * 60);
+/// How long a cached document is used while its server does not answer. It limits how long a key is trusted
+/// that the server no longer publishes.
+const USABLE: Duration = Duration::from_secs(60 * 60);
+/// How soon a document is read again because it lacks something: a client that makes up ids of keys causes no more reads than
+/// that.
+const ANEW_PAUSE: Duration = Duration::from_secs(10);
+/// How soon a server that did not answer is asked again: requests that wait for the same answer need not wait in turn.
+const FAILED_PAUSE: Duration = Duration::from_secs(1);
+/// Documents that are kept at most, answers to questions, and sets of connections.
+const DOCUMENTS_MAX: usize = 1_024;
+const ANSWERS_MAX: usize = 4_096;
+const CLIENTS_MAX: usize = 64;
+/// Bytes of an answer to a question: there are many of them.
+const ANSWER_TO_QUESTION_BYTES_MAX: usize = 16 * 1024;
+/// Redirects that are followed for a document. Nothing secret is sent for one.
+const REDIRECTS_MAX: usize = 3;
+
+/// The request was not sent.
+#[derive(Debug, thiserror::Error)]
+#[error("too many requests to other servers are in progress: try again in a moment")]
+pub struct Overloaded;
+
+#[derive(Default)]
+pub struct ExternalClient {
+    /// The directory of the pod's service account, if this node runs in a pod.
+    pod_dir: PathBuf,
+    concurrency: ConcurrencyLimit,
+    /// By the authorities that they trust, and whether they follow redirects.
+    clients: Mutex<BTreeMap<(String, bool), Outbound>>,
+    documents: Mutex<Cache>,
+    /// To questions, as if each were a document. A client that causes many of them pushes no document out.
+    answers: Mutex<Cache>,
+}
+
+/// By the question and the server: see [`cache_key`].
+type Cache = BTreeMap<[u8; 32], Arc<Document>>;
+
+#[derive(Default)]
+struct Document {
+    copies: Mutex<Copies>,
+    /// Held by the request that reads it; the others find it read.
+    reader: tokio::sync::Mutex<()>,
+}
+
+#[derive(Default)]
+struct Copies {
+    kept: Option<(Instant, Arc<Outcome>)>,
+    /// The last time that the server did not give it.
+    failed: Option<(Instant, Arc<Outcome>)>,
+    /// The last time that it was read because it lacked something.
+    read_anew: Option<Instant>,
+}
+
+impl Copies {
+    /// The cached copy, if it is fresh enough to be used without a request.
+    fn fresh(&self, anew: bool, now: Instant) -> Option<Arc<Outcome>> {
+        let (at, kept) = self.kept.as_ref()?;
+        let is_paused = self.read_anew.is_some_and(|at| is_within(at, ANEW_PAUSE, now));
+        (is_within(*at, FRESH, now) && (!anew || is_paused)).then(|| Arc::clone(kept))
+    }
+
+    /// The cached copy, if it may be used while its server does not answer.
+    fn usable(&self, now: Instant) -> Option<Arc<Outcome>> {
+        let kept = self.kept.as_ref().filter(|(at, _)| is_within(*at, USABLE, now));
+        kept.map(|(_, outcome)| Arc::clone(outcome))
+    }
+
+    fn has_just_failed(&self, now: Instant) -> Option<Arc<Outcome>> {
+        let failed = self.failed.as_ref().filter(|(at, _)| is_within(*at, FAILED_PAUSE, now));
+        failed.map(|(_, outcome)| Arc::clone(outcome))
+    }
+}
+
+fn is_within(at: Instant, period: Duration, now: Instant) -> bool {
+    now.saturating_duration_since(at) < period
+}
+
+impl ExternalClient {
+    pub fn new(pod_dir: PathBuf) -> Self {
+        Self { pod_dir, ..Self::default() }
+    }
+
+    /// Runs an external request. That the other server does not answer is an outcome too.
+    ///
+    /// # Errors
+    /// [`Overloaded`]: too many are under way.
+    pub async fn run(
+        &self,
+        external: &ExternalRequest,
+        deadline: Instant,
+    ) -> Result<Arc<Outcome>, Overloaded> {
+        let left = deadline.saturating_duration_since(Instant::now()).saturating_sub(TIME_LEFT);
+        match external.task {
+            Task::Document { anew } => self.document(external, anew, left, Instant::now()).await,
+            // Half of the time, so that there is some for another server that may say the same.
+            Task::Question { anew, .. } => self.document(external, anew, left / 2, Instant::now()).await,
+            Task::Get | Task::Post(_) => self.ask(external, left).await.map(Arc::new),
+            Task::PodFile(file) => Ok(Arc::new(self.read_pod_file(file).await)),
+        }
+    }
+
+    /// Read each time: Kubernetes replaces a token long before it ends.
+    async fn read_pod_file(&self, file: PodFile) -> Outcome {
+        let name = match file {
+            PodFile::Authorities => "ca.crt",
+            PodFile::Token => "token",
+        };
+        let unread =
+            |error: io::Error| format!("{name} of the pod's service account cannot be read: {error}");
+        let file = tokio::fs::File::open(self.pod_dir.join(name)).await.map_err(unread)?;
+        let mut content = Vec::new();
+        file.take(ANSWER_BYTES_MAX as u64).read_to_end(&mut content).await.map_err(unread)?;
+        Ok(ExternalResponse::of_file(content))
+    }
+
+    /// `left`: how long it may take.
+    async fn document(
+        &self,
+        external: &ExternalRequest,
+        anew: bool,
+        left: Duration,
+        now: Instant,
+    ) -> Result<Arc<Outcome>, Overloaded> {
+        let began = Instant::now();
+        let document = self.cache_entry(external);
+        let reader = {
+            let copies = document.copies.lock();
+            if let Some(fresh) = copies.fresh(anew, now) {
+                return Ok(fresh);
+            }
+            let reader = document.reader.try_lock().ok();
+            if reader.is_none()
+                && !anew
+                && let Some(usable) = copies.usable(now)
+            {
+                return Ok(usable);
+            }
+            reader
+        };
+        let _reader = match reader {
+            Some(reader) => reader,
+            None => match tokio::time::timeout(left, document.reader.lock()).await {
+                Ok(reader) => reader,
+                Err(_) => return Ok(document.copies.lock().usable(now).unwrap_or_else(unanswered)),
+            },
+        };
+        let now = now + began.elapsed();
+        let usable = {
+            let copies = document.copies.lock();
+            if let Some(fresh) = copies.fresh(anew, now) {
+                return Ok(fresh);
+            }
+            let usable = copies.usable(now);
+            if let Some(failed) = copies.has_just_failed(now) {
+                return Ok(usable.unwrap_or(failed));
+            }
+            usable
+        };
+        let left = left.saturating_sub(began.elapsed());
+        let limit = if usable.is_some() { left.min(LIMIT_BESIDE_COPY) } else { left };
+        let asked = Instant::now();
+        let outcome = match (self.ask(external, limit).await, usable.as_ref()) {
+            (Ok(outcome), _) => Arc::new(outcome),
+            (Err(_), Some(usable)) => return Ok(Arc::clone(usable)),
+            // This server's permits are all taken, so it counts as not answering: the caller may ask another,
+            // or do without. An overload of this node as a whole must not be blamed on the server.
+            (Err(_), None)
+                if matches!(external.task, Task::Question { .. })
+                    && self.concurrency.are_all_taken_of(&external.url) =>
+            {
+                return Ok(unanswered());
+            }
+            (Err(overloaded), None) => return Err(overloaded),
+        };
+        // As of when it was answered, so that requests that have waited meanwhile do not ask again at once.
+        let now = now + asked.elapsed();
+        let mut copies = document.copies.lock();
+        // The first copy lacks nothing yet.
+        if anew && copies.kept.is_some() {
+            copies.read_anew = Some(now);
+        }
+        if outcome.as_ref().as_ref().is_ok_and(|response| external.is_answered_by(response)) {
+            copies.kept = Some((now, Arc::clone(&outcome)));
+            copies.failed = None;
+            return Ok(outcome);
+        }
+        copies.failed = Some((now, Arc::clone(&outcome)));
+        Ok(usable.unwrap_or(outcome))
+    }
+
+    fn cache_entry(&self, external: &ExternalRequest) -> Arc<Document> {
+        let (cache, entries_max) = match external.task {
+            Task::Question { .. } => (&self.answers, ANSWERS_MAX),
+            _ => (&self.documents, DOCUMENTS_MAX),
+        };
+        let (mut documents, key) = (cache.lock(), cache_key(external));
+        if documents.len() >= entries_max && !documents.contains_key(&key) {
+            let read_at = |document: &Document| document.copies.lock().kept.as_ref().map(|(at, _)| *at);
+            let oldest = documents.iter().min_by_key(|(_, document)| read_at(document));
+            if let Some(oldest) = oldest.map(|(key, _)| *key) {
+                documents.remove(&oldest);
+            }
+        }
+        Arc::clone(documents.entry(key).or_default())
+    }
+
+    async fn ask(&self, external: &ExternalRequest, limit: Duration) -> Result<Outcome, Overloaded> {
+        let began = Instant::now();
+        let deadline = began + limit;
+        // A request that can be made only once is not sent when there is hardly any time left for the
+        // response.
+        let permit_by = if external.is_private() { began + limit / 2 } else { deadline };
+        let _permit = self.concurrency.wait(&external.url, permit_by).await.ok_or(Overloaded)?;
+        Ok(match tokio::time::timeout_at(deadline, self.send(external)).await {
+            Ok(response) => response.map_err(|error| error.to_string()),
+            Err(_) => Err(UNANSWERED.to_owned()),
+        })
+    }
+
+    async fn send(&self, external: &ExternalRequest) -> Result<ExternalResponse, OutboundError> {
+        let unusable = || OutboundError::Setup("a header cannot be sent".to_owned());
+        let mut headers = HeaderMap::new();
+        for (name, value) in &external.headers {
+            let name = HeaderName::try_from(name.as_str()).map_err(|_| unusable())?;
+            let mut value = HeaderValue::try_from(value.as_str()).map_err(|_| unusable())?;
+            value.set_sensitive(true);
+            headers.insert(name, value);
+        }
+        let (method, body, bytes_max) = match &external.task {
+            Task::Question { body, .. } => (Method::POST, body.clone(), ANSWER_TO_QUESTION_BYTES_MAX),
+            Task::Post(body) => (Method::POST, body.to_vec(), ANSWER_BYTES_MAX),
+            _ => (Method::GET, Vec::new(), ANSWER_BYTES_MAX),
+        };
+        let client = self.client(external)?;
+        let response = client.send(method, &external.url, headers, body, bytes_max).await?;
+        let content_type = response.header("content-type").unwrap_or_default().to_owned();
+        Ok(ExternalResponse { status: response.status, content_type, body: response.body.into() })
+    }
+
+    fn client(&self, external: &ExternalRequest) -> Result<Outbound, OutboundError> {
+        let follows = matches!(external.task, Task::Document { .. }) && external.headers.is_empty();
+        let key = (external.authorities.clone(), follows);
+        let mut clients = self.clients.lock();
+        if let Some(client) = clients.get(&key) {
+            return Ok(client.clone());
+        }
+        let trust = match external.authorities.as_str() {
+            "" if external.url.starts_with("http://") => Trust::Nobody,
+            "" => Trust::System,
+            pem => Trust::Authorities(pem.as_bytes()),
+        };
+        let redirects_max = if follows { REDIRECTS_MAX } else { 0 };
+        let client = Outbound::new(&Settings { trust, limit: LIMIT, redirects_max })?;
+        if trust != Trust::Nobody {
+            if clients.len() >= CLIENTS_MAX {
+                clients.clear();
+            }
+            clients.insert(key, client.clone());
+        }
+        Ok(client)
+    }
+}
+
+/// Equal for all requests that may share a response.
+fn cache_key(external: &ExternalRequest) -> [u8; 32] {
+    let question = if let Task::Question { body, .. } = &external.task { body.as_slice() } else { &[] };
+    let mut hash = Sha256::new();
+    // An answer that is given for a token is only for callers that have that token.
+    let headers = external.headers.iter().flat_map(|(name, value)| [name.as_bytes(), value.as_bytes()]);
+    for part in
+        [external.url.as_bytes(), external.authorities.as_bytes(), question].into_iter().chain(headers)
+    {
+        hash.update(part.len().to_be_bytes());
+        hash.update(part);
+    }
+    hash.finalize().into()
+}
+
+/// The error message about a server that took too long.
+const UNANSWERED: &str = "the server did not answer in time";
+
+fn unanswered() -> Arc<Outcome> {
+    Arc::new(Err(UNANSWERED.to_owned()))
+}
+
+struct ConcurrencyLimit {
+    /// How many requests are under way, by server.
+    taken: Mutex<BTreeMap<String, usize>>,
+    freed: Notify,
+    /// Bounds the requests that wait for a permit.
+    queue: Semaphore,
+}
+
+impl Default for ConcurrencyLimit {
+    fn default() -> Self {
+        Self { taken: Mutex::default(), freed: Notify::new(), queue: Semaphore::new(WAITING_MAX) }
+    }
+}
+
+struct Permit<'t> {
+    concurrency: &'t ConcurrencyLimit,
+    server: String,
+}
+
+impl ConcurrencyLimit {
+    /// `None`: too many wait already, or it took too long.
+    async fn wait(&self, url: &str, deadline: Instant) -> Option<Permit<'_>> {
+        if let Some(permit) = self.take(url) {
+            return Some(permit);
+        }
+        let _queue_slot = self.queue.try_acquire().ok()?;
+        loop {
+            let mut freed = pin!(self.freed.notified());
+            // Enabled before the check, so that no release of a permit is missed.
+            freed.as_mut().enable();
+            if let Some(permit) = self.take(url) {
+                return Some(permit);
+            }
+            tokio::time::timeout_at(deadline, freed).await.ok()?;
+        }
+    }
+
+    fn are_all_taken_of(&self, url: &str) -> bool {
+        self.taken.lock().get(server_of(url)).is_some_and(|of_one| *of_one >= AT_ONCE_OF_ONE_MAX)
+    }
+
+    fn take(&self, url: &str) -> Option<Permit<'_>> {
+        let server = server_of(url);
+        let mut taken = self.taken.lock();
+        let of_one = taken.get(server).copied().unwrap_or(0);
+        if of_one >= AT_ONCE_OF_ONE_MAX || taken.values().sum::<usize>() >= AT_ONCE_MAX {
+            return None;
+        }
+        taken.insert(server.to_owned(), of_one + 1);
+        Some(Permit { concurrency: self, server: server.to_owned() })
+    }
+}
+
+impl Drop for Permit<'_> {
+    fn drop(&mut self) {
+        let mut taken = self.concurrency.taken.lock();
+        match taken.get_mut(&self.server) {
+            Some(of_one) if *of_one > 1 => *of_one -= 1,
+            _ => drop(taken.remove(&self.server)),
+        }
+        drop(taken);
+        self.concurrency.freed.notify_waiters();
+    }
+}
+
+/// A URL as far as its path.
+fn server_of(url: &str) -> &str {
+    let host = url.find("://").map_or(0, |at| at + 3);
+    let path = url[host..].find(['/', '?', '#']);
+    path.map_or(url, |path| &url[..host + path])
+}
+
+#[cfg(test)]
+mod tests;

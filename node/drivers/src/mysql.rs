@@ -1,0 +1,272 @@
+//! A session with a MySQL or MariaDB server.
+
+mod accounts;
+
+use std::time::Duration;
+
+use conclave_core::external_change::{
+    ExternalSystem, ExternalUser, NewPassword, RevokedUser, TlsSettings, USERS_MAX,
+};
+use futures::future::BoxFuture;
+use mysql_async::prelude::Queryable as _;
+use mysql_async::{ClientIdentity, Conn, DriverError, Error, OptsBuilder, ServerError, SslOpts};
+use tokio::time::Instant;
+use zeroize::Zeroizing;
+
+use crate::executor::ChangeError;
+use crate::login::{Login, LoginError, Verdict, log_in_at_first_host};
+use crate::server_clock::ServerClock;
+use crate::session::Session;
+use crate::trust::system_authorities;
+
+const PORT: u16 = 3_306;
+/// Codes of logins that are refused: for the password, the host, a password that has expired, or an account that is locked.
+const REFUSED: [u16; 7] = [1_045, 1_130, 1_698, 1_862, 3_118, 3_955, 4_151];
+/// Codes of logins that fail only after the password was accepted, because the user has too many connections.
+const AT_LIMIT: [u16; 2] = [1_203, 1_226];
+/// Bytes of a row or a change at most.
+const PACKET_BYTES_MAX: usize = 1024 * 1024;
+/// Bytes of a user's name or host at most, in any version.
+const NAME_BYTES_MAX: usize = 1_024;
+
+pub struct MySql {
+    connection: Conn,
+    clock: ServerClock,
+}
+
+/// A data source name as Go's driver has it: `USER:PASSWORD@tcp(HOST:PORT)/DATABASE?tls=true`.
+#[derive(Debug, PartialEq, Eq)]
+struct Dsn<'a> {
+    credentials: Option<(&'a str, &'a str)>,
+    hosts: Vec<(&'a str, u16)>,
+    database: &'a str,
+    tls: &'a str,
+}
+
+impl<'a> Dsn<'a> {
+    fn parse(text: &'a str) -> Result<Self, String> {
+        let wrong = || "connection_url must be like {{username}}:{{password}}@tcp(HOST:3306)/".to_owned();
+        let (credentials, place) = match text.rsplit_once('@') {
+            Some((credentials, place)) => (Some(credentials), place),
+            None => (None, text),
+        };
+        let (server, rest) = place.rsplit_once('/').ok_or_else(wrong)?;
+        let (database, parameters) = rest.split_once('?').unwrap_or((rest, ""));
+        let hosts = match server {
+            "" | "tcp" => "127.0.0.1",
+            _ => server.strip_prefix("tcp(").and_then(|hosts| hosts.strip_suffix(')')).ok_or_else(wrong)?,
+        };
+        let host = |host: &'a str| match host.trim().rsplit_once(':') {
+            Some((host, port)) if !host.ends_with(':') => {
+                Some((host.trim_matches(['[', ']']), port.parse().ok()?))
+            }
+            _ => Some((host.trim(), PORT)),
+        };
+        Ok(Self {
+            credentials: credentials.map(|given| given.split_once(':').unwrap_or((given, ""))),
+            hosts: hosts.split(',').map(host).collect::<Option<_>>().ok_or_else(wrong)?,
+            database,
+            tls: parameters
+                .split('&')
+                .find_map(|parameter| parameter.strip_prefix("tls="))
+                .unwrap_or_default(),
+        })
+    }
+}
+
+impl MySql {
+    pub async fn open(system: &ExternalSystem, login: Login) -> Result<Self, LoginError> {
+        let dsn = &Dsn::parse(&system.url)?;
+        log_in_at_first_host(system, login, &dsn.hosts, None, |host, login| {
+            Box::pin(Self::log_in(system, login, dsn, *host))
+        })
+        .await
+    }
+
+    async fn log_in(
+        system: &ExternalSystem,
+        login: Login,
+        dsn: &Dsn<'_>,
+        (host, port): (&str, u16),
+    ) -> Result<Self, LoginError> {
+        let (user, password) = match dsn.credentials {
+            Some(given) if system.username.is_empty() => given,
+            _ => (system.username.as_str(), system.password.as_str()),
+        };
+        let options = OptsBuilder::default()
+            .ip_or_hostname(host)
+            .tcp_port(port)
+            .user(Some(user))
+            .pass(Some(login.password(system).unwrap_or(password)))
+            .db_name(Some(dsn.database).filter(|name| !name.is_empty() && login != Login::Trial))
+            .prefer_socket(false)
+            .max_allowed_packet(Some(PACKET_BYTES_MAX));
+        let may_be_plain = dsn.tls == "preferred" && !has_own_tls(&system.tls);
+        let connected = match Conn::new(options.clone().ssl_opts(tls(&system.tls, dsn.tls))).await {
+            Err(Error::Driver(DriverError::NoClientSslFlagFromServer)) if may_be_plain => {
+                Conn::new(options).await
+            }
+            connected => connected,
+        };
+        let mut connection = connected.map_err(|error| login_error(&error))?;
+        let time = connection.query_first("SELECT UNIX_TIMESTAMP()").await;
+        let time: Option<String> = time.map_err(|error| login_error(&error))?;
+        Ok(Self { connection, clock: ServerClock::read(&time.unwrap_or_default())? })
+    }
+
+    /// Carries a statement out, unless the server refuses it: then the session goes on.
+    async fn execute(
+        &mut self,
+        statement: &str,
+        deadline: Instant,
+    ) -> Result<Result<(), ServerError>, ChangeError> {
+        if deadline.saturating_duration_since(Instant::now()) < Duration::from_millis(1) {
+            return Err("there was no time left for it".into());
+        }
+        // A number that is too large is an error: then the statement behind it is not carried out.
+        let until_s = self.clock.at(deadline);
+        let guarded = Zeroizing::new(format!(
+            "SELECT EXP(IF(UNIX_TIMESTAMP() > {until_s:.0}, 10000, 0));\n{statement}"
+        ));
+        match self.connection.query_drop(guarded.as_str()).await {
+            Ok(()) => Ok(Ok(())),
+            Err(Error::Server(refusal)) => Ok(Err(refusal)),
+            Err(error) => Err(failed(&error)),
+        }
+    }
+
+    /// Executes statements until one is refused: MySQL's changes of users are not transactional.
+    async fn execute_all(
+        &mut self,
+        statements: &[Zeroizing<String>],
+        deadline: Instant,
+    ) -> Result<Result<(), ServerError>, ChangeError> {
+        for statement in statements {
+            if let Err(refusal) = self.execute(statement, deadline).await? {
+                return Ok(Err(refusal));
+            }
+        }
+        Ok(Ok(()))
+    }
+}
+
+fn failed(error: &Error) -> ChangeError {
+    ChangeError::new(error, !matches!(error, Error::Server(_)))
+}
+
+fn login_error(error: &Error) -> LoginError {
+    let verdict = match error {
+        Error::Server(error) if REFUSED.contains(&error.code) => Verdict::Refused,
+        // For an account that it does not have, MySQL asks for any of its ways to log in.
+        Error::Driver(DriverError::UnknownAuthPlugin { .. } | DriverError::CleartextPluginDisabled) => {
+            Verdict::Refused
+        }
+        Error::Server(error) if AT_LIMIT.contains(&error.code) => Verdict::Accepted,
+        _ => Verdict::Unknown,
+    };
+    LoginError { message: error.to_string(), verdict }
+}
+
+fn has_own_tls(settings: &TlsSettings) -> bool {
+    !settings.authorities.is_empty() || !settings.certificate.is_empty()
+}
+
+/// `None`: the connection is not encrypted.
+fn tls(settings: &TlsSettings, mode: &str) -> Option<SslOpts> {
+    let checks = match mode {
+        "" | "false" if !has_own_tls(settings) => return None,
+        "skip-verify" | "preferred" => false,
+        _ => !settings.skips_verification,
+    };
+    let has_authorities = !settings.authorities.is_empty();
+    let authorities =
+        if has_authorities || !checks { settings.authorities.as_str() } else { system_authorities() };
+    let mut options = SslOpts::default()
+        .with_root_certs(vec![authorities.as_bytes().to_vec().into()])
+        .with_disable_built_in_roots(has_authorities)
+        .with_danger_tls_hostname_override(
+            Some(settings.server_name.clone()).filter(|name| !name.is_empty()),
+        );
+    if !settings.certificate.is_empty() {
+        let pem = settings.certificate.as_bytes().to_vec();
+        options = options.with_client_identity(Some(ClientIdentity::new(pem.clone().into(), pem.into())));
+    }
+    Some(options.with_danger_accept_invalid_certs(!checks).with_danger_skip_domain_validation(!checks))
+}
+
+impl Session for MySql {
+    fn is_open(&self) -> bool {
+        !self.connection.is_disconnected()
+    }
+
+    fn run<'a>(
+        &'a mut self,
+        statements: &'a [Zeroizing<String>],
+        deadline: Instant,
+    ) -> BoxFuture<'a, Result<(), ChangeError>> {
+        Box::pin(async move {
+            self.execute_all(statements, deadline).await?.map_err(|refusal| refusal.to_string().into())
+        })
+    }
+
+    /// A user that cannot be revoked does not stop the others.
+    fn revoke<'a>(
+        &'a mut self,
+        users: &'a [RevokedUser],
+        statements: &'a [Zeroizing<String>],
+        deadline: Instant,
+    ) -> BoxFuture<'a, Result<(), ChangeError>> {
+        Box::pin(async move {
+            let mut made = Ok(());
+            for user in users {
+                made = made.and(self.revoke_user(user, statements, deadline).await);
+            }
+            made
+        })
+    }
+
+    fn set_password<'a>(
+        &'a mut self,
+        new: &'a NewPassword,
+        deadline: Instant,
+    ) -> BoxFuture<'a, Result<(), ChangeError>> {
+        Box::pin(self.set_passwords(new, deadline))
+    }
+
+    /// Without MariaDB's roles: these have no host.
+    fn users(&mut self) -> BoxFuture<'_, Result<Vec<ExternalUser>, String>> {
+        Box::pin(async move {
+            let question =
+                format!("SELECT user, host FROM mysql.user WHERE host <> '' LIMIT {}", USERS_MAX + 1);
+            // A server may send more than it was asked for.
+            let add = |mut users: Vec<_>, (name, place): (String, String)| {
+                if users.len() <= USERS_MAX && name.len().max(place.len()) <= NAME_BYTES_MAX {
+                    users.push(ExternalUser { name, place });
+                }
+                users
+            };
+            let listed = self.connection.query_fold(question, Vec::new(), add).await;
+            listed.map_err(|error| error.to_string())
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn data_source_names_are_read_as_go_reads_them() {
+        let dsn = |text| Dsn::parse(text).map(|dsn| (dsn.credentials, dsn.hosts, dsn.database, dsn.tls));
+        let (own, other) = (("db", 3_306), ("10.0.0.1", 3_307));
+        assert_eq!(dsn("u:p@x@tcp(db:3306)/"), Ok((Some(("u", "p@x")), vec![own], "", "")));
+        assert_eq!(
+            dsn("u@tcp(db, 10.0.0.1:3307)/app?a=b&tls=true"),
+            Ok((Some(("u", "")), vec![own, other], "app", "true"))
+        );
+        assert_eq!(dsn("tcp([::1]:3307)/"), Ok((None, vec![("::1", 3_307)], "", "")));
+        for wrong in ["", "tcp(db:3306)", "u:p@unix(/run/mysql)/", "tcp(db:x)/"] {
+            assert!(dsn(wrong).is_err(), "{wrong}");
+        }
+    }
+}

@@ -1,0 +1,287 @@
+//! The real [`ExternalExecutor`]: makes changes on pooled sessions.
+//!
+//! Each system has a pool of its own, so that one that hangs delays no change in another.
+
+mod batch;
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use conclave_core::external_change::{
+    ExternalChange, ExternalSystem, ExternalUser, NewPassword, Protocol, RevokedUser,
+};
+use conclave_faults::failpoint::{Point, hit};
+use conclave_runtime::blocking::{run_blocking, spare_processors};
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
+use tokio::sync::Semaphore;
+use tokio::time::Instant;
+use zeroize::Zeroizing;
+
+use self::batch::Batcher;
+use crate::executor::{CHANGE_MAX, ChangeError, ExternalExecutor};
+use crate::login::{CONNECT_MAX, Login, LoginError, Verdict, log_in_at_first_host};
+use crate::session::Session;
+use crate::{mongodb, mysql, postgresql, rabbitmq, redis};
+
+/// How long an unused connection stays open.
+const IDLE_MAX: Duration = Duration::from_secs(60);
+/// Pause before a system is asked again that could not be reached. Until then, changes fail at once: those that wait for a system
+/// that hangs would hold up the others.
+const DOWN_PAUSE: Duration = Duration::from_secs(1);
+
+/// What a session is asked to do.
+#[derive(Clone, Copy)]
+enum Task<'a> {
+    LogIn,
+    Run(&'a [Zeroizing<String>]),
+    Revoke(&'a [RevokedUser], &'a [Zeroizing<String>]),
+    SetPassword(&'a NewPassword),
+}
+
+impl<'a> Task<'a> {
+    fn of(change: &'a ExternalChange) -> Self {
+        match &change.sets_password {
+            Some(new) => Self::SetPassword(new),
+            None if !change.revokes.is_empty() => Self::Revoke(&change.revokes, &change.statements),
+            None if change.statements.is_empty() => Self::LogIn,
+            None => Self::Run(&change.statements),
+        }
+    }
+}
+
+pub struct PooledExecutor {
+    /// By the ids of their systems.
+    pools: Mutex<BTreeMap<String, Arc<Pool>>>,
+    /// The turns of changes whose passwords are hashed here.
+    hashing: Semaphore,
+}
+
+struct Pool {
+    system: Arc<ExternalSystem>,
+    permits: Semaphore,
+    idle: Mutex<Vec<Idle>>,
+    down: Mutex<Option<Down>>,
+    batcher: Batcher,
+}
+
+/// A system that could not be reached the last time.
+struct Down {
+    message: String,
+    try_again: Instant,
+}
+
+struct Idle {
+    session: Box<dyn Session>,
+    opened: Instant,
+    used: Instant,
+}
+
+impl Default for PooledExecutor {
+    fn default() -> Self {
+        Self { pools: Mutex::default(), hashing: Semaphore::new(spare_processors()) }
+    }
+}
+
+impl ExternalExecutor for PooledExecutor {
+    fn change<'a>(
+        &'a self,
+        change: &'a ExternalChange,
+        deadline: Instant,
+    ) -> BoxFuture<'a, Result<(), ChangeError>> {
+        Box::pin(async move {
+            let deadline = deadline.min(Instant::now() + CHANGE_MAX);
+            let change = &*self.hashed(change).await;
+            let pool = self.pool_of(change);
+            hit(Point::ExternalChange);
+            let made = tokio::time::timeout_at(deadline, pool.change(change, deadline)).await;
+            hit(Point::ExternalChanged);
+            let made = made.unwrap_or_else(|_| Err(ChangeError::new("it did not answer in time", true)));
+            made.map_err(|error| ChangeError { message: change.without_secrets(&error.message), ..error })
+        })
+    }
+
+    fn users<'a>(
+        &'a self,
+        question: &'a ExternalChange,
+        deadline: Instant,
+    ) -> BoxFuture<'a, Result<Vec<ExternalUser>, String>> {
+        Box::pin(async move {
+            let pool = self.pool_of(question);
+            let listed =
+                tokio::time::timeout_at(deadline.min(Instant::now() + CHANGE_MAX), pool.users()).await;
+            let listed = listed.unwrap_or_else(|_| Err("it did not answer in time".to_owned()));
+            listed.map_err(|message| question.without_secrets(&message))
+        })
+    }
+
+    fn release(&self, all: bool) {
+        if all {
+            self.pools.lock().clear();
+            return;
+        }
+        self.pools.lock().retain(|_, pool| {
+            let mut idle = pool.idle.lock();
+            idle.retain(|idle| idle.used.elapsed() < IDLE_MAX);
+            // A pool that a change still uses must stay, or a second one would exceed the limit of
+            // connections.
+            !idle.is_empty() || Arc::strong_count(pool) > 1
+        });
+    }
+}
+
+impl PooledExecutor {
+    /// The change with its password hashed, where the system is sent a hash.
+    async fn hashed<'a>(&self, change: &'a ExternalChange) -> Cow<'a, ExternalChange> {
+        if change.unhashed.is_none() {
+            return Cow::Borrowed(change);
+        }
+        let _turn = self.hashing.acquire().await;
+        Cow::Owned(run_blocking(|| change.clone().hashed()))
+    }
+
+    /// The pool for a system's current settings; one with earlier settings is closed once nobody uses it. A
+    /// trial login only needs a permit, so any pool of that system will do.
+    fn pool_of(&self, change: &ExternalChange) -> Arc<Pool> {
+        let (system, mut pools) = (&change.system, self.pools.lock());
+        if let Some(pool) = pools.get(&system.id).filter(|pool| change.is_trial || pool.system == *system) {
+            return Arc::clone(pool);
+        }
+        let pool = Arc::new(Pool {
+            system: Arc::clone(system),
+            permits: Semaphore::new(system.connections_max.max(1)),
+            idle: Mutex::default(),
+            down: Mutex::default(),
+            batcher: Batcher::default(),
+        });
+        pools.insert(system.id.clone(), Arc::clone(&pool));
+        pool
+    }
+}
+
+impl Pool {
+    async fn change(&self, change: &ExternalChange, deadline: Instant) -> Result<(), ChangeError> {
+        if change.is_trial {
+            self.try_login(&change.system).await
+        } else if change.shares_transactions {
+            self.change_in_batch(change, deadline).await
+        } else {
+            self.run(Task::of(change), deadline).await
+        }
+    }
+
+    /// The connection is closed at once: it is one of those that the user may have.
+    async fn try_login(&self, system: &ExternalSystem) -> Result<(), ChangeError> {
+        let _permit =
+            self.permits.acquire().await.map_err(|_| "its connections are being closed".to_owned())?;
+        match self.connect_in_time(system, Login::Trial).await {
+            Ok(_) | Err(LoginError { verdict: Verdict::Accepted, .. }) => Ok(()),
+            Err(error) => Err(ChangeError {
+                is_login_refused: error.verdict == Verdict::Refused,
+                ..error.message.into()
+            }),
+        }
+    }
+
+    async fn run(&self, task: Task<'_>, deadline: Instant) -> Result<(), ChangeError> {
+        let _permit =
+            self.permits.acquire().await.map_err(|_| "its connections are being closed".to_owned())?;
+        let idle = self.idle.lock().pop();
+        let mut idle = match idle.filter(|idle| self.is_usable(idle)) {
+            // Only a new login proves anything of the settings.
+            Some(idle) if !matches!(task, Task::LogIn) => idle,
+            _ => self.connect().await?,
+        };
+        match task {
+            Task::LogIn => {}
+            // This machine has slept.
+            _ if Instant::now() >= deadline => return Err("there was no time left for it".into()),
+            Task::Run(statements) => idle.session.run(statements, deadline).await?,
+            Task::Revoke(users, statements) => idle.session.revoke(users, statements, deadline).await?,
+            Task::SetPassword(new) => idle.session.set_password(new, deadline).await?,
+        }
+        idle.used = Instant::now();
+        self.idle.lock().push(idle);
+        Ok(())
+    }
+
+    async fn users(&self) -> Result<Vec<ExternalUser>, String> {
+        let _permit =
+            self.permits.acquire().await.map_err(|_| "its connections are being closed".to_owned())?;
+        let idle = self.idle.lock().pop().filter(|idle| self.is_usable(idle));
+        let mut idle = match idle {
+            Some(idle) => idle,
+            None => self.connect().await?,
+        };
+        let users = idle.session.users().await?;
+        idle.used = Instant::now();
+        self.idle.lock().push(idle);
+        Ok(users)
+    }
+
+    fn is_usable(&self, idle: &Idle) -> bool {
+        let lifetime = Duration::from_secs(self.system.lifetime_s);
+        let is_young = self.system.lifetime_s == 0 || idle.opened.elapsed() < lifetime;
+        is_young && idle.used.elapsed() < IDLE_MAX && idle.session.is_open()
+    }
+
+    async fn connect(&self) -> Result<Idle, String> {
+        let session = self.connect_in_time(&self.system, Login::Own).await.map_err(|error| error.message)?;
+        Ok(Idle { session, opened: Instant::now(), used: Instant::now() })
+    }
+
+    /// Connects, unless that has just failed. Of those who wait, one at a time tries again.
+    async fn connect_in_time(
+        &self,
+        system: &ExternalSystem,
+        login: Login,
+    ) -> Result<Box<dyn Session>, LoginError> {
+        if let Some(down) = self.down.lock().as_mut() {
+            if Instant::now() < down.try_again {
+                return Err(down.message.clone().into());
+            }
+            down.try_again = Instant::now() + CONNECT_MAX;
+        }
+        let connected = open(system, login).await;
+        let holds_for_all = |error: &&LoginError| login != Login::Trial || error.verdict == Verdict::Unknown;
+        let down = |error: &LoginError| Down {
+            message: error.message.clone(),
+            try_again: Instant::now() + DOWN_PAUSE,
+        };
+        *self.down.lock() = connected.as_ref().err().filter(holds_for_all).map(down);
+        connected
+    }
+}
+
+/// Logs in, within [`CONNECT_MAX`].
+async fn open(system: &ExternalSystem, login: Login) -> Result<Box<dyn Session>, LoginError> {
+    /// For a system that has one address, or whose driver finds the right host by itself.
+    const ONE_HOST: &[()] = &[()];
+    Ok(match system.protocol {
+        Protocol::PostgreSql => Box::new(postgresql::PostgreSql::open(system, login).await?),
+        Protocol::MySql => Box::new(mysql::MySql::open(system, login).await?),
+        Protocol::Redis => Box::new(
+            log_in_at_first_host(system, login, ONE_HOST, None, |_, login| {
+                Box::pin(redis::Redis::open(system, login.password(system)))
+            })
+            .await?,
+        ),
+        Protocol::MongoDb => Box::new(
+            log_in_at_first_host(system, login, ONE_HOST, None, |_, login| {
+                Box::pin(mongodb::MongoDb::open(system, login))
+            })
+            .await?,
+        ),
+        Protocol::RabbitMq => Box::new(
+            log_in_at_first_host(system, login, ONE_HOST, None, |_, login| {
+                Box::pin(rabbitmq::RabbitMq::open(system, login.password(system)))
+            })
+            .await?,
+        ),
+    })
+}
+
+#[cfg(test)]
+pub(crate) mod tests;

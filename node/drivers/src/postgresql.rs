@@ -1,0 +1,298 @@
+//! A session with a PostgreSQL server.
+
+mod channel;
+mod revocation;
+mod settings;
+
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use conclave_core::external_change::{ExternalSystem, ExternalUser, RevokedUser, USERS_MAX};
+use futures::future::BoxFuture;
+use rand::seq::SliceRandom as _;
+use tokio::time::Instant;
+use tokio_postgres::config::{Host, LoadBalanceHosts, SslNegotiation};
+use tokio_postgres::error::SqlState;
+use tokio_postgres::{Client, Config, Error, SimpleQueryMessage};
+use tokio_util::task::AbortOnDropHandle;
+use zeroize::Zeroizing;
+
+use self::channel::Channels;
+use self::settings::Settings;
+use crate::bounded::{Allowance, Bounded};
+use crate::executor::ChangeError;
+use crate::login::{Login, LoginError, Verdict, log_in_at_first_host};
+use crate::server_clock::ServerClock;
+use crate::session::Session;
+use crate::trust::client_config;
+
+const PORT: u16 = 5_432;
+/// Pause before a transaction is repeated, in milliseconds: by chance, so that those that were in each other's way are not again.
+const CONFLICT_PAUSE_MS: RangeInclusive<u64> = 5..=50;
+/// A server takes a TLS handshake that comes unannounced only if it names this protocol.
+const ALPN: &[u8] = b"postgresql";
+
+pub struct PostgreSql {
+    client: Client,
+    allowance: Allowance,
+    clock: ServerClock,
+    /// Carries the session; ends with it.
+    _connection: AbortOnDropHandle<()>,
+}
+
+/// Why the server has not carried statements out. The session goes on.
+struct Refusal {
+    code: SqlState,
+    message: String,
+}
+
+impl PostgreSql {
+    pub async fn open(system: &ExternalSystem, login: Login) -> Result<Self, LoginError> {
+        let settings = Settings::of(system)?;
+        let config = &settings.config;
+        let mut tls = client_config(&settings.tls, settings.check)?;
+        if config.get_ssl_negotiation() == SslNegotiation::Direct {
+            tls.alpn_protocols = vec![ALPN.to_vec()];
+        }
+        let tls = Channels::new(tls);
+        let mut endpoints = endpoints(config)?;
+        if config.get_load_balance_hosts() == LoadBalanceHosts::Random {
+            endpoints.shuffle(&mut rand::rng());
+        }
+        let (limit, settings, tls) = (config.get_connect_timeout().copied(), &settings, &tls);
+        log_in_at_first_host(system, login, &endpoints, limit, |endpoint, login| {
+            Box::pin(Self::log_in(system, login, settings, tls, endpoint))
+        })
+        .await
+    }
+
+    async fn log_in(
+        system: &ExternalSystem,
+        login: Login,
+        settings: &Settings,
+        tls: &Channels,
+        endpoint: &Endpoint,
+    ) -> Result<Self, LoginError> {
+        let mut config = settings.config.clone();
+        if let Some(password) = login.password(system) {
+            config.password(password);
+        }
+        if login == Login::Trial {
+            config.user(&system.username);
+        }
+        let connected = Bounded::connect((endpoint.address.as_str(), endpoint.port)).await;
+        let (stream, allowance) =
+            connected.map_err(|error| format!("error connecting to server: {error}"))?;
+        let tls = tls.to(&endpoint.name).map_err(|error| error.to_string())?;
+        let connected = config.connect_raw(stream, tls).await;
+        let (client, connection) =
+            connected.map_err(|error| LoginError { message: describe(&error), verdict: verdict(&error) })?;
+        let connection = tokio::spawn(async move {
+            if let Err(error) = connection.await {
+                tracing::debug!(error = %describe(&error), "a connection to a database has ended");
+            }
+        });
+        let connection = AbortOnDropHandle::new(connection);
+        let clock =
+            ServerClock::read(&query_value(&client, "SELECT extract(epoch FROM clock_timestamp())").await?)?;
+        if let Some(target) = settings.target
+            && query_value(&client, target.question).await? != target.answer
+        {
+            return Err(target.complaint.into());
+        }
+        Ok(Self { client, allowance, clock, _connection: connection })
+    }
+
+    /// The statements between those that begin and end a transaction. The server gives it up at the deadline; and it does not begin
+    /// later, as it would if it hangs now and goes on when nobody waits any more: a text that is no number is an error.
+    fn transaction(&self, statements: &[Zeroizing<String>], deadline: Instant) -> Zeroizing<String> {
+        let left_ms = deadline.saturating_duration_since(Instant::now()).as_millis().max(1);
+        let until_s = self.clock.at(deadline);
+        let mut text = Zeroizing::new(format!(
+            "BEGIN;SET LOCAL statement_timeout = {left_ms};SET LOCAL idle_in_transaction_session_timeout = {left_ms};\
+             SELECT CAST(CASE WHEN clock_timestamp() > to_timestamp({until_s:.3}) THEN 'too late' ELSE '0' END AS integer);\n"
+        ));
+        for statement in statements {
+            text.push_str(statement);
+            // A comment may end it, or no semicolon.
+            text.push_str("\n;");
+        }
+        text.push_str("COMMIT");
+        text
+    }
+
+    /// As one transaction, in one round trip. It is repeated if others were in its way, as when several users get or lose rights on
+    /// one table.
+    async fn execute(
+        &self,
+        statements: &[Zeroizing<String>],
+        deadline: Instant,
+    ) -> Result<Result<(), Refusal>, ChangeError> {
+        loop {
+            self.allowance.renew();
+            let Err(error) = self.client.batch_execute(&self.transaction(statements, deadline)).await else {
+                return Ok(Ok(()));
+            };
+            let Some(code) = error.code().cloned() else {
+                return Err(ChangeError::new(describe(&error), true));
+            };
+            self.client.batch_execute("ROLLBACK").await.map_err(|_| describe(&error))?;
+            let pause = Duration::from_millis(rand::random_range(CONFLICT_PAUSE_MS));
+            if !is_conflict(&error) || Instant::now() + pause >= deadline {
+                return Ok(Err(Refusal { code, message: describe(&error) }));
+            }
+            tokio::time::sleep(pause).await;
+        }
+    }
+}
+
+impl Session for PostgreSql {
+    fn is_open(&self) -> bool {
+        !self.client.is_closed()
+    }
+
+    fn run<'a>(
+        &'a mut self,
+        statements: &'a [Zeroizing<String>],
+        deadline: Instant,
+    ) -> BoxFuture<'a, Result<(), ChangeError>> {
+        Box::pin(async move {
+            self.execute(statements, deadline).await?.map_err(|refusal| refusal.message.into())
+        })
+    }
+
+    fn revoke<'a>(
+        &'a mut self,
+        users: &'a [RevokedUser],
+        statements: &'a [Zeroizing<String>],
+        deadline: Instant,
+    ) -> BoxFuture<'a, Result<(), ChangeError>> {
+        Box::pin(self.revoke_users(users, statements, deadline))
+    }
+
+    fn users(&mut self) -> BoxFuture<'_, Result<Vec<ExternalUser>, String>> {
+        self.allowance.renew();
+        Box::pin(async move {
+            let question = format!("SELECT rolname FROM pg_roles LIMIT {}", USERS_MAX + 1);
+            let user = |name| ExternalUser { name, place: String::new() };
+            Ok(rows(&self.client, &question).await?.into_iter().flatten().map(user).collect())
+        })
+    }
+}
+
+/// A server that may be the one.
+#[derive(Debug, PartialEq, Eq)]
+struct Endpoint {
+    /// The address to connect to.
+    address: String,
+    port: u16,
+    /// As its certificate has it.
+    name: String,
+}
+
+/// The servers that a URL names: by name, by address (`hostaddr`), or by both.
+fn endpoints(config: &Config) -> Result<Vec<Endpoint>, String> {
+    let (hosts, addresses, ports) = (config.get_hosts(), config.get_hostaddrs(), config.get_ports());
+    let count = hosts.len().max(addresses.len());
+    let fits = |length: usize| length == 0 || length == count;
+    if !fits(hosts.len()) || !fits(addresses.len()) || !(ports.len() == 1 || fits(ports.len())) {
+        return Err("connection_url must have as many of host, hostaddr and port".to_owned());
+    }
+    let endpoint = |index: usize| {
+        let address = addresses.get(index).map(ToString::to_string);
+        let name = match hosts.get(index) {
+            Some(Host::Tcp(name)) => name.clone(),
+            Some(Host::Unix(_)) => {
+                return Err("connection_url must name a host: a socket is only there at one node".to_owned());
+            }
+            None => address.clone().unwrap_or_default(),
+        };
+        let port = ports.get(index).or(ports.first()).copied().unwrap_or(PORT);
+        Ok(Endpoint { address: address.unwrap_or_else(|| name.clone()), port, name })
+    };
+    (0..count).map(endpoint).collect()
+}
+
+/// The rows of the answer; a null is empty.
+async fn rows(client: &Client, question: &str) -> Result<Vec<Vec<String>>, String> {
+    let answer = client.simple_query(question).await.map_err(|error| describe(&error))?;
+    let values = |message: &SimpleQueryMessage| match message {
+        SimpleQueryMessage::Row(row) => {
+            Some((0..row.len()).map(|column| row.get(column).unwrap_or_default().to_owned()).collect())
+        }
+        _ => None,
+    };
+    Ok(answer.iter().filter_map(values).collect())
+}
+
+/// The first value of the answer; empty: there is none.
+async fn query_value(client: &Client, question: &str) -> Result<String, String> {
+    Ok(rows(client, question).await?.into_iter().flatten().next().unwrap_or_default())
+}
+
+/// Whether another transaction was in the way, so that nothing has taken effect.
+fn is_conflict(error: &Error) -> bool {
+    error.as_db_error().is_some_and(|error| {
+        [SqlState::T_R_SERIALIZATION_FAILURE, SqlState::T_R_DEADLOCK_DETECTED].contains(error.code())
+            // Two have changed the rights on one table. This message is never translated.
+            || (*error.code() == SqlState::INTERNAL_ERROR && error.message().starts_with("tuple concurrently "))
+    })
+}
+
+fn verdict(error: &Error) -> Verdict {
+    /// Where the server checks the limits of a user and of a database, which it does after the password.
+    const LIMITS: [&str; 2] = ["InitializeSessionUserId", "CheckMyDatabase"];
+    let Some(error) = error.as_db_error() else { return Verdict::Unknown };
+    let is = |codes: &[SqlState]| codes.contains(error.code());
+    // PgBouncer has one code for all of its refusals.
+    let is_poolers = is(&[SqlState::PROTOCOL_VIOLATION]) && error.message().contains("authentication failed");
+    let is_at_limit = is(&[SqlState::TOO_MANY_CONNECTIONS])
+        && error.routine().is_some_and(|routine| LIMITS.contains(&routine));
+    if is(&[SqlState::INVALID_PASSWORD, SqlState::INVALID_AUTHORIZATION_SPECIFICATION]) || is_poolers {
+        Verdict::Refused
+    } else if is(&[SqlState::INSUFFICIENT_PRIVILEGE, SqlState::INVALID_CATALOG_NAME]) || is_at_limit {
+        Verdict::Accepted
+    } else {
+        Verdict::Unknown
+    }
+}
+
+/// The error's text with its causes, or the server's own message.
+fn describe(error: &Error) -> String {
+    if let Some(error) = error.as_db_error() {
+        let detail = error.detail().map(|detail| format!(" ({detail})")).unwrap_or_default();
+        return format!("{}: {}{detail}", error.severity(), error.message());
+    }
+    let mut text = error.to_string();
+    let mut cause = std::error::Error::source(error);
+    while let Some(inner) = cause {
+        text.push_str(&format!(": {inner}"));
+        cause = inner.source();
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn servers_are_named_by_name_or_address() {
+        let found = |url: &str| endpoints(&url.parse().unwrap());
+        let endpoint = |address: &str, port, name: &str| Endpoint {
+            address: address.to_owned(),
+            port,
+            name: name.to_owned(),
+        };
+        assert_eq!(found("postgresql://u@h/d"), Ok(vec![endpoint("h", 5_432, "h")]));
+        assert_eq!(found("postgresql://u@[::1]:1/d"), Ok(vec![endpoint("::1", 1, "::1")]));
+        assert_eq!(
+            found("host=a,b hostaddr=10.0.0.1,10.0.0.2 port=1,2"),
+            Ok(vec![endpoint("10.0.0.1", 1, "a"), endpoint("10.0.0.2", 2, "b")])
+        );
+        assert_eq!(found("hostaddr=10.0.0.1 port=7"), Ok(vec![endpoint("10.0.0.1", 7, "10.0.0.1")]));
+        for wrong in ["host=a,b hostaddr=10.0.0.1", "host=a,b,c port=1,2", "host=/run/postgresql"] {
+            assert!(found(wrong).is_err(), "{wrong}");
+        }
+    }
+}

@@ -1,0 +1,212 @@
+//! A session with a Redis or Valkey server.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use conclave_core::external_change::{
+    ExternalSystem, ExternalUser, NewPassword, RevokedUser, TlsSettings, USERS_MAX,
+};
+use futures::future::BoxFuture;
+use redis::aio::MultiplexedConnection;
+use redis::{AsyncConnectionConfig, Cmd, ErrorKind, RedisConnectionInfo, RedisError, Value};
+use rustls::ClientConfig;
+use rustls_pki_types::ServerName;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::time::Instant;
+use tokio_rustls::TlsConnector;
+use tokio_util::task::AbortOnDropHandle;
+use zeroize::Zeroizing;
+
+use crate::bounded::{Allowance, Bounded};
+use crate::executor::ChangeError;
+use crate::login::{LoginError, Verdict};
+use crate::session::Session;
+use crate::trust::{Check, client_config};
+
+/// How long one answer may take. The library's own limit is too short for a server that writes its users to a disk.
+const ANSWER_MAX: Duration = Duration::from_secs(3);
+/// The code of a command that the cluster's user may not use.
+const NOT_PERMITTED: &str = "NOPERM";
+
+pub struct Redis {
+    connection: MultiplexedConnection,
+    allowance: Allowance,
+    is_open: bool,
+    /// Carries the session; ends with it.
+    _driver: AbortOnDropHandle<()>,
+}
+
+impl Redis {
+    pub async fn open(system: &ExternalSystem, password: Option<&str>) -> Result<Self, LoginError> {
+        let (host, port) = system.url.rsplit_once(':').ok_or("host and port are missing")?;
+        let (host, port) =
+            (host.trim_matches(['[', ']']), port.parse::<u16>().map_err(|_| "port is no port")?);
+        let connected = Bounded::connect((host, port)).await;
+        let (stream, allowance) = connected.map_err(|error| error.to_string())?;
+        let (connection, driver) = if system.tls.is_on {
+            let name = ServerName::try_from(host.to_owned()).map_err(|error| error.to_string())?;
+            let connector = TlsConnector::from(Arc::new(tls(&system.tls)?));
+            let stream = connector.connect(name, stream).await.map_err(|error| error.to_string())?;
+            log_in(system, password, stream).await?
+        } else {
+            log_in(system, password, stream).await?
+        };
+        let driver = AbortOnDropHandle::new(tokio::spawn(driver));
+        Ok(Self { connection, allowance, is_open: true, _driver: driver })
+    }
+
+    async fn send(&mut self, words: &[&str]) -> Result<Value, RedisError> {
+        let mut command = Cmd::new();
+        for word in words {
+            command.arg(*word);
+        }
+        self.allowance.renew();
+        let answer = command.query_async(&mut self.connection).await;
+        self.is_open &= !answer.as_ref().is_err_and(|error| error.code().is_none());
+        answer
+    }
+
+    /// Sent before a change: a server that hangs would else make the change later, when nobody waits for it.
+    /// A refusal counts as an answer.
+    async fn ping(&mut self) -> Result<(), ChangeError> {
+        match self.send(&["PING"]).await {
+            Err(error) if error.code().is_none() => Err(error.to_string().into()),
+            _ => Ok(()),
+        }
+    }
+
+    async fn change(&mut self, words: &[&str]) -> Result<(), ChangeError> {
+        self.send(words).await.map(drop).map_err(|error| failed(&error))
+    }
+
+    /// `None`: the cluster's user may not ask.
+    async fn has_user(&mut self, name: &str) -> Result<Option<bool>, ChangeError> {
+        match self.send(&["ACL", "GETUSER", name]).await {
+            Ok(user) => Ok(Some(user != Value::Nil)),
+            Err(error) if error.code() == Some(NOT_PERMITTED) => Ok(None),
+            Err(error) => Err(failed(&error)),
+        }
+    }
+
+    /// Without this, a restart undoes the changes in a server that has a file for its users. Others have none, or keep it to themselves.
+    async fn save(&mut self) -> Result<(), ChangeError> {
+        let Err(error) = self.send(&["ACL", "SAVE"]).await else { return Ok(()) };
+        let message = error.to_string();
+        let has_no_file = ["not configured to use an acl file", "unknown", "not supported", "unsupported"]
+            .iter()
+            .any(|words| message.to_lowercase().contains(words));
+        if has_no_file || error.code() == Some(NOT_PERMITTED) {
+            return Ok(());
+        }
+        Err(ChangeError {
+            message: format!("ACL SAVE failed, so a restart would undo it: {message}"),
+            ..failed(&error)
+        })
+    }
+}
+
+fn failed(error: &RedisError) -> ChangeError {
+    ChangeError::new(error, error.code().is_none())
+}
+
+fn tls(settings: &TlsSettings) -> Result<ClientConfig, String> {
+    if settings.skips_verification {
+        return client_config(
+            &TlsSettings { authorities: String::new(), ..settings.clone() },
+            Check::Nothing,
+        );
+    }
+    client_config(settings, Check::Name)
+}
+
+async fn log_in(
+    system: &ExternalSystem,
+    password: Option<&str>,
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+) -> Result<(MultiplexedConnection, BoxFuture<'static, ()>), LoginError> {
+    let mut login = RedisConnectionInfo::default()
+        .set_password(password.unwrap_or(&system.password))
+        .set_skip_set_lib_name();
+    if !system.username.is_empty() {
+        login = login.set_username(&system.username);
+    }
+    let config = AsyncConnectionConfig::new().set_response_timeout(Some(ANSWER_MAX));
+    let opened = MultiplexedConnection::new_with_config(&login, stream, config).await;
+    let (connection, driver) = opened.map_err(|error| LoginError {
+        message: error.to_string(),
+        verdict: if error.kind() == ErrorKind::AuthenticationFailed {
+            Verdict::Refused
+        } else {
+            Verdict::Unknown
+        },
+    })?;
+    Ok((connection, Box::pin(driver)))
+}
+
+impl Session for Redis {
+    fn is_open(&self) -> bool {
+        self.is_open
+    }
+
+    fn run<'a>(
+        &'a mut self,
+        statements: &'a [Zeroizing<String>],
+        _deadline: Instant,
+    ) -> BoxFuture<'a, Result<(), ChangeError>> {
+        Box::pin(async move {
+            self.ping().await?;
+            for statement in statements {
+                let words: Vec<Zeroizing<String>> = serde_json::from_str(statement)
+                    .map_err(|_| "a command is no list of words".to_owned())?;
+                self.change(&words.iter().map(|word| word.as_str()).collect::<Vec<_>>()).await?;
+            }
+            self.save().await
+        })
+    }
+
+    /// The server closes the connections of a user that it deletes.
+    fn revoke<'a>(
+        &'a mut self,
+        users: &'a [RevokedUser],
+        _statements: &'a [Zeroizing<String>],
+        _deadline: Instant,
+    ) -> BoxFuture<'a, Result<(), ChangeError>> {
+        Box::pin(async move {
+            for user in users {
+                self.change(&["ACL", "DELUSER", &user.name]).await?;
+                if self.has_user(&user.name).await? == Some(true) {
+                    return Err("the user is still there after ACL DELUSER".into());
+                }
+            }
+            self.save().await
+        })
+    }
+
+    fn set_password<'a>(
+        &'a mut self,
+        new: &'a NewPassword,
+        _deadline: Instant,
+    ) -> BoxFuture<'a, Result<(), ChangeError>> {
+        Box::pin(async move {
+            // `SETUSER` would make one.
+            if self.has_user(&new.username).await? == Some(false) {
+                return Err(format!("there is no user {:?}", new.username).into());
+            }
+            // If the file cannot be written, the old password is to stay.
+            self.save().await?;
+            let password = Zeroizing::new(format!(">{}", new.password.as_str()));
+            self.change(&["ACL", "SETUSER", &new.username, "RESETPASS", &password]).await?;
+            self.save().await
+        })
+    }
+
+    fn users(&mut self) -> BoxFuture<'_, Result<Vec<ExternalUser>, String>> {
+        self.allowance.renew();
+        Box::pin(async move {
+            let listed = redis::cmd("ACL").arg("USERS").query_async(&mut self.connection).await;
+            let names: Vec<String> = listed.map_err(|error| error.to_string())?;
+            let user = |name| ExternalUser { name, place: String::new() };
+            Ok(names.into_iter().take(USERS_MAX + 1).map(user).collect())
+        })
+    }
+}

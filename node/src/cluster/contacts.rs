@@ -1,0 +1,267 @@
+//! When each other member was last heard from, by this node or by another member, and the member's own
+//! status.
+//!
+//! Each node asks all others every second (`task/contact.rs`). The answers include what the answering node
+//! has heard of others, so that a node that has just started also knows how long a dead member has been
+//! silent.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use conclave_proto::peer::{MemberContact, Reason, StatusResponse};
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+/// After this long without an answer, a member or a leader counts as lost. Answers come every second or two.
+pub const SILENCE_MAX: Duration = Duration::from_secs(4);
+
+/// Answers that took longer are too inaccurate for comparing clocks.
+const CLOCK_ROUND_TRIP_MAX: Duration = Duration::from_millis(500);
+
+/// The last known status of one other member.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Contact {
+    /// When it was last heard from; if it never was, when this node began to ask.
+    pub last: Instant,
+    /// A node has heard from it.
+    pub was_heard: bool,
+    /// When this node itself did.
+    pub here: Option<Instant>,
+    /// It did not answer this node's last probe.
+    pub missed: bool,
+    pub sealed: bool,
+    /// Why it cannot serve.
+    pub reasons: Vec<Reason>,
+    pub version: String,
+    /// How far its clock is ahead of this node's, in milliseconds.
+    pub clock_ahead_ms: Option<i64>,
+}
+
+impl Contact {
+    fn begun(now: Instant) -> Self {
+        let version = String::new();
+        Self {
+            last: now,
+            was_heard: false,
+            here: None,
+            missed: false,
+            sealed: false,
+            reasons: Vec::new(),
+            version,
+            clock_ahead_ms: None,
+        }
+    }
+
+    /// It has not been heard from for so long that it counts as dead.
+    pub fn is_dead(&self) -> bool {
+        self.is_dead_at(Instant::now())
+    }
+
+    fn is_dead_at(&self, now: Instant) -> bool {
+        now.duration_since(self.last) > SILENCE_MAX
+    }
+
+    /// This node hears it.
+    pub fn is_reached(&self) -> bool {
+        self.is_reached_at(Instant::now())
+    }
+
+    fn is_reached_at(&self, now: Instant) -> bool {
+        self.here.is_some_and(|here| now.duration_since(here) <= SILENCE_MAX)
+    }
+}
+
+/// When a status request was sent to another member, also by this node's wall clock (Unix milliseconds).
+#[derive(Debug, Clone, Copy)]
+pub struct Probe {
+    pub at: Instant,
+    pub wall_ms: u64,
+}
+
+/// What this node knows of the other members, and its own problems, which it reports to them.
+#[derive(Default)]
+pub struct Contacts {
+    others: Mutex<BTreeMap<u64, Contact>>,
+    own_reasons: Mutex<Vec<Reason>>,
+}
+
+impl Contacts {
+    /// Knows exactly these other members from now on.
+    pub fn keep(&self, members: &[u64]) {
+        let mut known = self.others.lock();
+        known.retain(|node_id, _| members.contains(node_id));
+        for node_id in members {
+            known.entry(*node_id).or_insert_with(|| Contact::begun(Instant::now()));
+        }
+    }
+
+    /// `node_id` has answered.
+    pub fn hear(&self, node_id: u64, probe: Probe, answer: &StatusResponse) {
+        self.hear_at(Instant::now(), node_id, probe, answer);
+    }
+
+    fn hear_at(&self, now: Instant, node_id: u64, probe: Probe, answer: &StatusResponse) {
+        let mut known = self.others.lock();
+        let Some(contact) = known.get_mut(&node_id) else { return };
+        let took = now.duration_since(probe.at);
+        // An older release does not report its time.
+        if answer.wall_clock_ms > 0 && took <= CLOCK_ROUND_TRIP_MAX {
+            let own_ms = probe.wall_ms.saturating_add(took.as_millis() as u64 / 2);
+            contact.clock_ahead_ms =
+                Some(answer.wall_clock_ms.cast_signed().wrapping_sub(own_ms.cast_signed()));
+        }
+        (contact.last, contact.here, contact.was_heard, contact.missed) = (now, Some(now), true, false);
+        contact.sealed = answer.sealed;
+        contact.reasons.clone_from(&answer.reasons);
+        contact.version.clone_from(&answer.version);
+        for reported in &answer.contacts {
+            let Some(other) = known.get_mut(&reported.node_id) else { continue };
+            let heard = now.checked_sub(Duration::from_millis(reported.silent_ms));
+            if let Some(heard) = heard.filter(|heard| !other.was_heard || *heard > other.last) {
+                (other.last, other.was_heard) = (heard, true);
+            }
+        }
+    }
+
+    /// `node_id` has not answered.
+    pub fn miss(&self, node_id: u64) {
+        if let Some(contact) = self.others.lock().get_mut(&node_id) {
+            contact.missed = true;
+        }
+    }
+
+    /// The contacts as this node reports them to other members.
+    pub fn to_report(&self) -> Vec<MemberContact> {
+        let known = self.others.lock();
+        let heard = known.iter().filter(|(_, contact)| contact.was_heard);
+        heard
+            .map(|(node_id, contact)| MemberContact {
+                node_id: *node_id,
+                silent_ms: contact.last.elapsed().as_millis() as u64,
+            })
+            .collect()
+    }
+
+    /// Records why this node cannot serve, for its answers to the other members.
+    pub fn set_own_reasons(&self, reasons: Vec<Reason>) {
+        *self.own_reasons.lock() = reasons;
+    }
+
+    pub fn own_reasons(&self) -> Vec<Reason> {
+        self.own_reasons.lock().clone()
+    }
+
+    pub fn of(&self, node_id: u64) -> Option<Contact> {
+        self.others.lock().get(&node_id).cloned()
+    }
+
+    pub fn is_reached(&self, node_id: u64) -> bool {
+        self.others.lock().get(&node_id).is_some_and(Contact::is_reached)
+    }
+
+    /// Whether it has answered the last question: one that has just died shows by that first.
+    pub fn has_answered(&self, node_id: u64) -> bool {
+        self.others.lock().get(&node_id).is_some_and(|contact| contact.is_reached() && !contact.missed)
+    }
+
+    /// How far this node's clock is ahead of the median of the clocks of all members that answer, in
+    /// milliseconds. Of three nodes, only the one whose clock is wrong reports a difference.
+    pub fn clock_ahead_ms(&self) -> i64 {
+        let known = self.others.lock();
+        let others = known.values().filter(|contact| contact.is_reached());
+        offset_from_median(others.filter_map(|contact| contact.clock_ahead_ms).collect())
+    }
+}
+
+/// `others`: how far each clock is ahead of this one. Of two medians the further one counts: either may be
+/// right.
+fn offset_from_median(mut others: Vec<i64>) -> i64 {
+    others.push(0);
+    others.sort_unstable();
+    let middle = [others[(others.len() - 1) / 2], others[others.len() / 2]];
+    let furthest = middle.into_iter().max_by_key(|ahead| ahead.unsigned_abs());
+    furthest.map_or(0, |ahead| ahead.saturating_neg())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NOON_MS: u64 = 1_800_000_000_000;
+
+    fn probe() -> Probe {
+        Probe { at: Instant::now(), wall_ms: NOON_MS }
+    }
+
+    fn reported(node_id: u64, silent_ms: u64) -> StatusResponse {
+        StatusResponse { contacts: vec![MemberContact { node_id, silent_ms }], ..StatusResponse::default() }
+    }
+
+    #[test]
+    fn a_member_is_dead_once_nobody_hears_it_any_more() {
+        let contacts = Contacts::default();
+        contacts.keep(&[2, 3]);
+        let begun = Instant::now();
+        contacts.hear_at(begun, 2, probe(), &StatusResponse::default());
+        let dead_and_reached = |now| {
+            let contact = contacts.of(2).unwrap();
+            (contact.is_dead_at(now), contact.is_reached_at(now))
+        };
+        assert_eq!(dead_and_reached(begun + SILENCE_MAX), (false, true));
+        let later = begun + SILENCE_MAX + Duration::from_millis(1);
+        assert_eq!(dead_and_reached(later), (true, false));
+        // Another one hears it: only the way from here is broken.
+        contacts.hear_at(later, 3, probe(), &reported(2, 100));
+        assert_eq!(dead_and_reached(later), (false, false));
+    }
+
+    #[test]
+    fn one_lost_answer_is_no_death() {
+        let contacts = Contacts::default();
+        contacts.keep(&[2]);
+        contacts.hear(2, probe(), &StatusResponse::default());
+        assert!(contacts.has_answered(2));
+        contacts.miss(2);
+        assert!(contacts.is_reached(2) && !contacts.has_answered(2));
+    }
+
+    #[test]
+    fn a_node_that_has_just_started_is_told_since_when_another_is_dead() {
+        let contacts = Contacts::default();
+        contacts.keep(&[2, 3]);
+        let now = Instant::now() + Duration::from_secs(7200);
+        contacts.hear_at(now, 2, probe(), &reported(3, 3_600_000));
+        let dead = contacts.of(3).unwrap();
+        assert!(dead.is_dead_at(now) && dead.was_heard, "{dead:?}");
+        assert_eq!(now.duration_since(dead.last), Duration::from_secs(3600));
+        contacts.hear_at(now, 2, probe(), &reported(3, 7_000_000));
+        assert_eq!(contacts.of(3).unwrap(), dead, "what is older says nothing new");
+        contacts.keep(&[2]);
+        assert_eq!(contacts.of(3), None);
+    }
+
+    #[test]
+    fn clocks_are_compared_half_way_through_the_question() {
+        let contacts = Contacts::default();
+        contacts.keep(&[2]);
+        let probe = probe();
+        let answered = probe.at + Duration::from_millis(200);
+        let answer = StatusResponse { wall_clock_ms: NOON_MS + 5_100, ..StatusResponse::default() };
+        contacts.hear_at(answered, 2, probe, &answer);
+        assert_eq!(contacts.clock_ahead_ms(), -5_000);
+        // An older release says nothing of its clock.
+        contacts.keep(&[]);
+        contacts.keep(&[2]);
+        contacts.hear_at(answered, 2, probe, &StatusResponse::default());
+        assert_eq!(contacts.clock_ahead_ms(), 0);
+    }
+
+    #[test]
+    fn only_the_clock_that_is_wrong_is_called_so() {
+        assert_eq!(offset_from_median(vec![]), 0);
+        assert_eq!(offset_from_median(vec![60_000]), -60_000, "of two, either may be wrong");
+        assert_eq!(offset_from_median(vec![1, 60_000]), -1);
+        assert_eq!(offset_from_median(vec![-60_000, -60_001]), 60_000);
+        assert_eq!(offset_from_median(vec![0, 1, 60_000]).abs(), 1);
+    }
+}

@@ -1,0 +1,199 @@
+//! The subscriptions to events at this node, and the task that dispatches events to them.
+//!
+//! ```text
+//! applied changes -> one task opens each, once -> the watchers that asked for it -> each judges by the rights of its caller
+//! ```
+//!
+//! The task runs while anybody watches. A watcher that begins in the past catches up by itself, and then joins the others.
+
+use std::sync::{Arc, Weak};
+
+use conclave_core::crypto::Kind;
+use conclave_core::event::{self, Event, TypePattern};
+use conclave_runtime::yielding::yield_now;
+use conclave_storage::{Change, Position};
+use parking_lot::Mutex;
+use tokio::sync::mpsc;
+
+use super::Cluster;
+use crate::failure::Failure;
+
+/// The kinds of records whose changes become events. The marker changes when a restore switches slots.
+pub const WATCHED_KINDS: &[u8] = &{
+    let mut kinds = [Kind::RestoreMarker as u8; event::KINDS.len() + 1];
+    let mut at = 0;
+    while at < event::KINDS.len() {
+        kinds[at] = event::KINDS[at];
+        at += 1;
+    }
+    kinds
+};
+
+/// Most watchers at one node.
+pub const WATCHERS_MAX: usize = 10_000;
+/// Changes that are opened in one go.
+const CHANGES_AT_ONCE: usize = 64;
+/// Events that wait for one watcher. One that is slower has to resume.
+const EVENTS_WAITING: usize = 256;
+
+#[derive(Clone)]
+pub struct Filter {
+    pub pattern: TypePattern,
+    /// Only of the secret at this path, and of those below it.
+    pub path: Option<String>,
+}
+
+impl Filter {
+    fn wants(&self, notification: &Notification) -> bool {
+        let Notification::Event(event) = notification else { return true };
+        let is_at = |path: &String| {
+            let rest = event.data_path.strip_prefix(path.as_str());
+            rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/') || path.ends_with('/'))
+        };
+        self.pattern.matches(&event.event_type) && self.path.as_ref().is_none_or(is_at)
+    }
+}
+
+pub enum Notification {
+    Event(Event),
+    /// Any secret may have changed: a backup was restored.
+    All,
+}
+
+pub type Message = (Position, Arc<Notification>);
+
+/// Decrypts a change into the event that it stands for; `None`: it concerns no watcher.
+pub type Decode = fn(&Cluster, &Change) -> Result<Option<Notification>, Failure>;
+
+struct Watcher {
+    filter: Filter,
+    /// The watcher already has the events up to this position.
+    behind: Position,
+    sender: mpsc::Sender<Message>,
+}
+
+#[derive(Default)]
+struct Inner {
+    watchers: Vec<Watcher>,
+    /// The position up to which events were dispatched; `None` while the task does not run.
+    dispatched: Option<Position>,
+    /// The node stops.
+    is_closed: bool,
+}
+
+#[derive(Default)]
+pub struct Watchers(Mutex<Inner>);
+
+/// The next step of a watcher that begins.
+pub enum Step {
+    /// Events that were dispatched before the watcher came. Join again from the position.
+    CatchUp(Vec<Message>, Position),
+    /// All later events arrive here. The channel closes if this node would have to skip one.
+    Follow(mpsc::Receiver<Message>),
+    /// Changes behind the position are not kept any more.
+    TooOld,
+    /// There are too many watchers, or the node stops.
+    Refused,
+}
+
+impl Watchers {
+    /// # Errors
+    /// The node is sealed, or its state cannot be read.
+    pub fn join(
+        cluster: &Arc<Cluster>,
+        filter: &Filter,
+        position: Position,
+        decode: Decode,
+    ) -> Result<Step, Failure> {
+        let feed = cluster.reader.changes();
+        let mut inner = cluster.watchers.0.lock();
+        if inner.is_closed {
+            return Ok(Step::Refused);
+        }
+        let dispatched = *inner.dispatched.get_or_insert_with(|| {
+            tokio::spawn(dispatch(Arc::downgrade(cluster), decode));
+            feed.end()
+        });
+        let Ok((changes, end)) = feed.after(position, CHANGES_AT_ONCE) else { return Ok(Step::TooOld) };
+        if changes.first().is_some_and(|change| change.at <= dispatched) {
+            drop(inner);
+            let opened = opened(cluster, &changes, decode)?.into_iter();
+            return Ok(Step::CatchUp(
+                opened.filter(|(_, notification)| filter.wants(notification)).collect(),
+                end,
+            ));
+        }
+        if inner.watchers.len() >= WATCHERS_MAX {
+            inner.watchers.retain(|watcher| !watcher.sender.is_closed());
+            if inner.watchers.len() >= WATCHERS_MAX {
+                return Ok(Step::Refused);
+            }
+        }
+        let (sender, receiver) = mpsc::channel(EVENTS_WAITING);
+        inner.watchers.push(Watcher { filter: filter.clone(), behind: position, sender });
+        Ok(Step::Follow(receiver))
+    }
+
+    /// Ends all streams, and lets none begin: the node stops.
+    pub fn close(&self) {
+        *self.0.lock() = Inner { is_closed: true, ..Inner::default() };
+    }
+
+    /// The position up to which events were dispatched; `None` if there are no watchers.
+    pub fn dispatched(&self) -> Option<Position> {
+        self.0.lock().dispatched
+    }
+
+    pub fn count(&self) -> usize {
+        self.0.lock().watchers.iter().filter(|watcher| !watcher.sender.is_closed()).count()
+    }
+}
+
+fn opened(cluster: &Cluster, changes: &[Arc<Change>], decode: Decode) -> Result<Vec<Message>, Failure> {
+    let mut opened = Vec::new();
+    for change in changes {
+        if let Some(notification) = decode(cluster, change)? {
+            opened.push((change.at, Arc::new(notification)));
+        }
+    }
+    Ok(opened)
+}
+
+/// Dispatches new changes until no watcher is left.
+async fn dispatch(cluster: Weak<Cluster>, decode: Decode) {
+    let Some(mut added) = cluster.upgrade().map(|cluster| cluster.reader.changes().added()) else { return };
+    loop {
+        let Some(has_more) = cluster.upgrade().and_then(|cluster| dispatch_some(&cluster, decode)) else {
+            return;
+        };
+        if has_more {
+            yield_now().await;
+        } else if added.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+/// Dispatches one batch of changes, and returns whether there may be more. `None`: no watcher is left.
+fn dispatch_some(cluster: &Cluster, decode: Decode) -> Option<bool> {
+    let mut inner = cluster.watchers.0.lock();
+    let Inner { watchers, dispatched, .. } = &mut *inner;
+    watchers.retain(|watcher| !watcher.sender.is_closed());
+    let end = dispatched.filter(|_| !watchers.is_empty()).and_then(|position| {
+        let (changes, end) = cluster.reader.changes().after(position, CHANGES_AT_ONCE).ok()?;
+        let opened = opened(cluster, &changes, decode).ok()?;
+        for (at, notification) in opened {
+            watchers.retain(|watcher| {
+                let is_wanted = at > watcher.behind && watcher.filter.wants(&notification);
+                !is_wanted || watcher.sender.try_send((at, Arc::clone(&notification))).is_ok()
+            });
+        }
+        Some((end, !changes.is_empty()))
+    });
+    *dispatched = end.map(|(end, _)| end);
+    if end.is_none() {
+        // Each finds out by itself whether it can resume here.
+        watchers.clear();
+    }
+    end.map(|(_, has_more)| has_more)
+}

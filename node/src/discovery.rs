@@ -1,0 +1,115 @@
+//! Finding the others again when this node's addresses have changed, and perhaps all of theirs.
+//!
+//! The node sends its address to every member that it reaches, and gets theirs. If some have moved too, any
+//! one member at its new address is enough: `join_addr` names it. Once there is a leader, each node has its
+//! addresses written into the membership (`task/replica.rs`), and this task falls idle.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use conclave_proto::peer::{KnownAddress, KnownAddresses};
+use futures::future::join_all;
+use serde::Deserialize;
+use tokio::time::Instant;
+
+use crate::cluster::Cluster;
+use crate::config::Config;
+use crate::identity::LiveTls;
+use crate::identity::ca::fingerprint_of_pem;
+use crate::member_api::{self, MemberApiError};
+use crate::raft::PeerError;
+use crate::raft::roster::Access;
+
+/// Pause between rounds.
+const PAUSE: Duration = Duration::from_millis(250);
+/// How long a member may take to answer.
+const TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The answer of `sys/cluster/address`, as far as it is needed.
+#[derive(Deserialize)]
+pub struct MemberAddress {
+    pub node_id: u64,
+    pub cluster_addr: String,
+}
+
+/// Never ends.
+pub async fn run(config: &Config, tls: &LiveTls, cluster: &Cluster) -> Infallible {
+    let mut last_logged = String::new();
+    loop {
+        if !cluster.fence.is_fenced() && address_has_changed(config, cluster) {
+            let outcome = round(config, tls, cluster).await;
+            let reason = outcome.err().unwrap_or_default();
+            if !reason.is_empty() && reason != last_logged {
+                tracing::warn!(
+                    reason,
+                    "this node's address has changed, and not all other members are found"
+                );
+            }
+            last_logged = reason;
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+}
+
+/// Whether the membership has another address of this node than it has now.
+fn address_has_changed(config: &Config, cluster: &Cluster) -> bool {
+    let known = cluster.raft().roster().node(cluster.node_id);
+    known.is_some_and(|known| known.cluster_addr != config.cluster_addr)
+}
+
+/// Exchanges addresses with all others. The error message says why some are not found.
+async fn round(config: &Config, tls: &LiveTls, cluster: &Cluster) -> Result<(), String> {
+    let (this_node, roster) = (cluster.node_id, cluster.raft().roster());
+    roster.note_own_address(this_node, &config.cluster_addr, cluster.book.starts());
+    let known = roster.known_addresses();
+    let others = known.addresses.iter().map(|address| address.node_id).filter(|other| *other != this_node);
+    let exchanges = others.map(|other| {
+        let (known, deadline) = (known.clone(), Instant::now() + TIMEOUT);
+        async move {
+            match cluster.peers.exchange_addresses(other, known, deadline).await {
+                Ok(theirs) => {
+                    roster.hear_addresses(theirs, Some(other), this_node);
+                    true
+                }
+                // It was reached at this address, and may run a release without this call.
+                Err(PeerError::Refused(_)) => true,
+                Err(_) => false,
+            }
+        }
+    });
+    if join_all(exchanges).await.into_iter().all(|answered| answered) {
+        return Ok(());
+    }
+    let Some(join) = &config.join else {
+        return Err(
+            "set join_addr to the API URL of any member at its new address, and restart this node".to_owned()
+        );
+    };
+    let found = ask(config, tls, &join.addr).await.map_err(|error| format!("{}: {error}", join.addr))?;
+    if found.node_id == this_node {
+        return Err(format!(
+            "{} is this node itself: the others must find it, or join_addr must name one of them",
+            join.addr
+        ));
+    }
+    if roster.access(found.node_id) != Access::Member {
+        return Err(format!(
+            "{}: the node there is not a member that this node knows: set another address",
+            join.addr
+        ));
+    }
+    let address = KnownAddress { node_id: found.node_id, cluster_addr: found.cluster_addr, starts: 0 };
+    // Nothing is proven by this answer: the node that it names proves itself when it is dialled.
+    roster.hear_addresses(KnownAddresses { addresses: vec![address] }, None, this_node);
+    Ok(())
+}
+
+/// Asks the node whose API is at `address` for its identity, and for the address of its cluster port.
+///
+/// # Errors
+/// `MemberApiError`: no node of this node's cluster answers there.
+pub async fn ask(config: &Config, tls: &LiveTls, address: &str) -> Result<MemberAddress, MemberApiError> {
+    let pin = fingerprint_of_pem(tls.identity().ca_pem())?;
+    let answer = member_api::ask(config, address, "sys/cluster/address", pin, None, TIMEOUT).await?;
+    serde_json::from_value(answer).map_err(|error| MemberApiError::Unreachable(error.to_string()))
+}

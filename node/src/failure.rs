@@ -1,0 +1,379 @@
+//! Every way a request can fail, and the one place where a failure becomes a status and an error message.
+
+use std::time::Duration;
+
+use conclave_core::Error;
+use conclave_core::plan::Operation;
+
+/// How soon a client may try again when the cluster has no leader.
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+/// The text that clients look for in a refusal of status 403.
+const DENIED: &str = "permission denied";
+/// Status of a node that was removed from its cluster, as Vault's clients know it.
+pub const STATUS_REMOVED: u16 = 530;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Failure {
+    /// The error of a rule.
+    Rule(Error),
+    /// The caller is not authorized. The reason is not disclosed.
+    Denied,
+    /// No token came with the request.
+    NoToken,
+    /// The token does not exist, has expired, is not valid for the client's address, or its entity is
+    /// disabled. The response does not say which, so that a client that found a token does not learn where it
+    /// could be used.
+    TokenNotValid,
+    /// The token's policies do not allow it. The message must not depend on whether anything exists at the
+    /// path.
+    NotAllowed {
+        operation: Operation,
+        path: String,
+    },
+    NoRoute {
+        path: String,
+    },
+    /// No mount serves the path. The response is the same as for a caller who may not see the mount.
+    NoMountToSee {
+        path: String,
+    },
+    Unsupported,
+    TooLarge(String),
+    /// Its body did not come in time.
+    TooSlow {
+        waited: Duration,
+    },
+    UnsupportedMediaType(String),
+    NotInitialized,
+    /// This member has just started, and asks the others what they know of it.
+    Starting,
+    AlreadyInitialized,
+    Sealed,
+    /// A snapshot is being restored, or a restore was interrupted.
+    Restoring,
+    /// This node is not a member any more.
+    Fenced,
+    /// This member lost its data and is waiting to be readmitted; the message says why.
+    Rejoining(String),
+    /// No leader was found within the time a request waits.
+    NoLeader {
+        waited: Duration,
+    },
+    /// There is a leader, but the request was not processed within the time a request waits.
+    OutOfTime {
+        waited: Duration,
+    },
+    /// A linearizable answer could not be proven in time.
+    NoQuorum {
+        waited: Duration,
+    },
+    /// A stale answer would be older than the caller allows.
+    TooStale {
+        age: Option<Duration>,
+        bound: Duration,
+    },
+    /// The change may have been made or may still be made.
+    Unknown,
+    /// A rate limit refuses it.
+    RateLimited {
+        path: String,
+        retry_after: Duration,
+    },
+    /// No audit device took the request's record, so nothing was done.
+    Unrecorded,
+    /// No audit device took the answer's record, so it is withheld.
+    AnswerUnrecorded,
+    /// Too much at once.
+    Overloaded(String),
+    /// The node is stopping.
+    Stopping,
+    /// The message is safe to show; the cause is in the log under the request's id.
+    Internal(String),
+}
+
+impl Failure {
+    pub fn invalid(message: impl Into<String>) -> Self {
+        Self::Rule(Error::Invalid(message.into()))
+    }
+
+    /// An internal error of this node. The error's text never contains a value or a key.
+    pub fn internal(error: impl std::fmt::Display) -> Self {
+        Self::Internal(error.to_string())
+    }
+
+    pub fn status(&self) -> u16 {
+        match self {
+            Self::Rule(Error::Invalid(_)) | Self::AlreadyInitialized => 400,
+            Self::Rule(Error::Denied | Error::BadToken | Error::Refused(_))
+            | Self::Denied
+            | Self::NoToken
+            | Self::TokenNotValid
+            | Self::NotAllowed { .. }
+            | Self::NoMountToSee { .. } => 403,
+            Self::Rule(Error::NotFound) | Self::NoRoute { .. } => 404,
+            Self::Rule(Error::Unsupported) | Self::Unsupported => 405,
+            Self::TooSlow { .. } => 408,
+            Self::Rule(Error::TooLarge(_)) | Self::TooLarge(_) => 413,
+            Self::UnsupportedMediaType(_) => 415,
+            Self::RateLimited { .. } | Self::Rule(Error::LeaseQuota { .. }) => 429,
+            Self::Rule(Error::Corrupt(_) | Error::View(_)) | Self::Internal(_) => 500,
+            Self::Rule(Error::Upstream(_)) => 502,
+            Self::NotInitialized
+            | Self::Starting
+            | Self::Sealed
+            | Self::NoLeader { .. }
+            | Self::OutOfTime { .. }
+            | Self::NoQuorum { .. }
+            | Self::TooStale { .. }
+            | Self::Overloaded(_)
+            | Self::Restoring
+            | Self::Rejoining(_)
+            | Self::Unrecorded
+            | Self::Stopping => 503,
+            // "Gateway timeout": the outcome is unknown, and clients must not take this for a refusal.
+            Self::Unknown | Self::AnswerUnrecorded => 504,
+            Self::Fenced => STATUS_REMOVED,
+        }
+    }
+
+    /// Which bound of the node refuses it, as metrics count it.
+    pub fn bound(&self) -> Option<&'static str> {
+        match self {
+            Self::TooLarge(_) | Self::Rule(Error::TooLarge(_)) => Some("size"),
+            Self::TooSlow { .. }
+            | Self::NoLeader { .. }
+            | Self::OutOfTime { .. }
+            | Self::NoQuorum { .. }
+            | Self::Unknown => Some("time"),
+            Self::Overloaded(_) => Some("load"),
+            _ => None,
+        }
+    }
+
+    /// Whether this is any kind of denial.
+    pub fn is_denial(&self) -> bool {
+        matches!(
+            self,
+            Self::Rule(Error::Denied)
+                | Self::Denied
+                | Self::NoToken
+                | Self::TokenNotValid
+                | Self::NotAllowed { .. }
+        )
+    }
+
+    /// The messages in `errors`. Nothing at a path is an empty list, as Vault answers it. Clients look for the words
+    /// "permission denied", so any help stands beside them.
+    pub fn messages(&self) -> Vec<String> {
+        let message = match self {
+            Self::Rule(Error::NotFound) => return Vec::new(),
+            Self::NoToken | Self::TokenNotValid | Self::NotAllowed { .. } => {
+                return vec![DENIED.to_owned(), self.help()];
+            }
+            Self::Rule(Error::LeaseQuota { path, .. }) => {
+                format!("request path {path:?}: lease count quota exceeded")
+            }
+            Self::Rule(error) => error.to_string(),
+            Self::Denied => DENIED.to_owned(),
+            Self::RateLimited { path, .. } => format!("request path {path:?}: rate limit quota exceeded"),
+            Self::NoRoute { path } => format!("no handler for route \"{path}\". route entry not found."),
+            Self::NoMountToSee { path } => format!(
+                "preflight capability check returned 403, please ensure client's policies grant access to path \
+                 \"{path}/\""
+            ),
+            Self::Unsupported => "unsupported operation".to_owned(),
+            Self::TooLarge(message)
+            | Self::UnsupportedMediaType(message)
+            | Self::Overloaded(message)
+            | Self::Internal(message) => message.clone(),
+            Self::TooSlow { waited } => {
+                format!("the request's body did not arrive within {} s", waited.as_secs())
+            }
+            Self::NotInitialized => {
+                "this node does not belong to a cluster yet: run 'conclave operator init' here, or join it \
+                 to a cluster with 'conclave join'"
+                    .to_owned()
+            }
+            Self::Starting => {
+                "this node has just started and is looking for the other members: try again in \
+                               a moment, or use another node"
+                    .to_owned()
+            }
+            Self::AlreadyInitialized => "Vault is already initialized".to_owned(),
+            Self::Sealed => "Vault is sealed: this Conclave node needs 'conclave operator unseal'".to_owned(),
+            Self::Fenced => "this node was removed from its cluster and no longer serves requests: use \
+                             another node, or join it again with 'conclave join'"
+                .to_owned(),
+            Self::Rejoining(reason) => format!(
+                "this node lost its data and is waiting to be readmitted to its cluster, use another node: \
+                 {reason}"
+            ),
+            Self::NoLeader { waited } => format!(
+                "no leader can be reached (waited {} ms): a majority of the nodes must be running and \
+                 reachable from this node; reads with 'X-Conclave-Consistency: stale' may still be answered",
+                waited.as_millis()
+            ),
+            Self::OutOfTime { waited } => format!(
+                "the cluster is overloaded: the request was not processed within {} ms. Nothing was changed: \
+                 try again",
+                waited.as_millis()
+            ),
+            Self::NoQuorum { waited } => format!(
+                "this node's state could not be confirmed as the newest (waited {} ms): no majority answers, \
+                 or this node is still catching up; reads with 'X-Conclave-Consistency: stale' may still be \
+                 answered",
+                waited.as_millis()
+            ),
+            Self::TooStale { age, bound } => match age {
+                Some(age) => format!(
+                    "this node's state may be {} ms old, more than the {} ms that X-Conclave-Max-Stale and this node's stale_max_s allow",
+                    age.as_millis(),
+                    bound.as_millis()
+                ),
+                None => "this node has not yet caught up with the cluster since it started, so the age of \
+                         its state is not known"
+                    .to_owned(),
+            },
+            Self::Unknown => {
+                "the leader was lost or the request timed out while the change was in progress: \
+                              it may or may not have been made. Read it back, or repeat changes safely with \
+                              'X-Conclave-Idempotency-Key'"
+                    .to_owned()
+            }
+            Self::Unrecorded => {
+                "no required audit device of this node accepts records, so nothing was done: \
+                                 see the node's log, or use another node"
+                    .to_owned()
+            }
+            Self::AnswerUnrecorded => "no required audit device of this node accepted the record of the \
+                                       response, which is withheld: the change may have been made. See the \
+                                       node's log; read it back, or repeat changes safely with \
+                                       'X-Conclave-Idempotency-Key'"
+                .to_owned(),
+            Self::Restoring => {
+                "a snapshot is being restored: try again when that is done. If it was interrupted, run \
+                                'conclave operator snapshot restore' again"
+                    .to_owned()
+            }
+            Self::Stopping => "this node is stopping: use another node".to_owned(),
+        };
+        vec![message]
+    }
+
+    /// Advice for the caller about a denial.
+    fn help(&self) -> String {
+        match self {
+            Self::NoToken => "the request has no token: log in with 'conclave login', or send a token in \
+                              X-Vault-Token (VAULT_TOKEN)"
+                .to_owned(),
+            Self::TokenNotValid => {
+                // Vault Agent logs in again only when it finds the first two words.
+                "invalid token: it has expired, was revoked, or is not valid here: log in again".to_owned()
+            }
+            Self::NotAllowed { operation, path } => {
+                let flag = match operation {
+                    Operation::Read => "",
+                    // A flag that tells create from update would reveal whether there is a record.
+                    Operation::Write => " -operation=write",
+                    Operation::Patch => " -operation=patch",
+                    Operation::Delete => " -operation=delete",
+                    Operation::List => " -operation=list",
+                    Operation::Scan => " -operation=scan",
+                };
+                let is_plain = |c: char| c.is_ascii_alphanumeric() || "/-_.:@+,=".contains(c);
+                let path = if path.chars().all(is_plain) { path } else { "PATH" };
+                format!(
+                    "the token's policies do not allow this: 'conclave policy explain{flag} {path}' shows \
+                     why"
+                )
+            }
+            _ => String::new(),
+        }
+    }
+
+    pub fn retry_after(&self) -> Option<Duration> {
+        if let Self::RateLimited { retry_after, .. } = self {
+            // The header has whole seconds, so round up: a client that waits that long must not be refused
+            // again.
+            return Some(Duration::from_secs(retry_after.as_secs() + 1));
+        }
+        (self.status() == 503 && !matches!(self, Self::Sealed | Self::NotInitialized)).then_some(RETRY_AFTER)
+    }
+
+    /// Whether operators should see the cause in the log.
+    pub fn is_fault(&self) -> bool {
+        matches!(self, Self::Internal(_) | Self::Rule(Error::Corrupt(_) | Error::View(_)))
+    }
+}
+
+impl std::fmt::Display for Failure {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Rule(error @ (Error::NotFound | Error::LeaseQuota { .. })) => write!(f, "{error}"),
+            // Paths are secret: the client may see its own, a log may not.
+            Self::NotAllowed { .. } => f.write_str(DENIED),
+            Self::NoRoute { .. } | Self::NoMountToSee { .. } | Self::RateLimited { .. } => {
+                f.write_str("no such path")
+            }
+            failure => f.write_str(&failure.messages().join(": ")),
+        }
+    }
+}
+
+impl std::error::Error for Failure {}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        Self::Rule(error)
+    }
+}
+
+impl From<conclave_core::view::ViewError> for Failure {
+    fn from(error: conclave_core::view::ViewError) -> Self {
+        Self::Rule(Error::View(error))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nothing_at_a_path_is_404_with_an_empty_list() {
+        let failure = Failure::from(Error::NotFound);
+        assert_eq!((failure.status(), failure.messages()), (404, vec![]));
+    }
+
+    #[test]
+    fn an_unknown_fate_is_never_called_a_refusal() {
+        assert_eq!(Failure::Unknown.status(), 504);
+        assert!(Failure::Unknown.messages()[0].contains("may or may not"));
+    }
+
+    #[test]
+    fn a_denial_keeps_the_words_that_clients_look_for_and_says_what_to_do() {
+        let not_allowed = |operation, path: &str| Failure::NotAllowed { operation, path: path.to_owned() };
+        for (failure, help) in [
+            (Failure::NoToken, "conclave login"),
+            (Failure::TokenNotValid, "log in again"),
+            (Failure::TokenNotValid, "invalid token"),
+            (not_allowed(Operation::Read, "a/b"), "'conclave policy explain a/b'"),
+            (not_allowed(Operation::Write, "a/b"), "'conclave policy explain -operation=write a/b'"),
+            (not_allowed(Operation::List, "a/b; c"), "'conclave policy explain -operation=list PATH'"),
+        ] {
+            let told = failure.messages();
+            assert_eq!((failure.status(), told[0].as_str()), (403, "permission denied"));
+            assert!(told[1].contains(help) && failure.is_denial(), "{told:?}");
+        }
+        let logged = not_allowed(Operation::Read, "canary").to_string();
+        assert!(!logged.contains("canary"), "paths are not for logs");
+    }
+
+    #[test]
+    fn waiting_for_a_leader_is_said_with_a_time_to_retry() {
+        let failure = Failure::NoLeader { waited: Duration::from_secs(5) };
+        assert_eq!(failure.status(), 503);
+        assert_eq!(failure.retry_after(), Some(Duration::from_secs(1)));
+        assert!(failure.messages()[0].contains("5000 ms"));
+    }
+}

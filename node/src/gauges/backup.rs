@@ -1,0 +1,24 @@
+//! How scheduled backups go. The values come from the replicated state, so they are the same at every node
+//! and after any restart, and the age goes on growing when there are no backups.
+
+use conclave_core::Error;
+use conclave_core::backup_schedule::{Schedules, status};
+use metrics::{counter, gauge};
+
+use crate::cluster::Cluster;
+use crate::metrics::{BACKUP_AGE, BACKUP_BYTES, BACKUP_FAILURES, BACKUP_SCHEDULES};
+
+/// Reads the gauges, just before they are written out.
+pub fn observe(cluster: &Cluster) -> Result<(), Error> {
+    let Some(unsealed) = cluster.seal.unsealed() else { return Ok(()) };
+    cluster.view_now(|view, now_ms| {
+        let written = Schedules::load(view, &unsealed.barrier)?.by_name.len();
+        gauge!(BACKUP_SCHEDULES).set((written + usize::from(cluster.backup.is_some())) as f64);
+        status::each(view, &unsealed.barrier, |name, status| {
+            let bytes = status.last.as_ref().map_or(0, |last| last.bytes);
+            gauge!(BACKUP_AGE, "schedule" => name.to_owned()).set(status.age_ms(now_ms) as f64 / 1_000.0);
+            gauge!(BACKUP_BYTES, "schedule" => name.to_owned()).set(bytes as f64);
+            counter!(BACKUP_FAILURES, "schedule" => name.to_owned()).absolute(status.failures);
+        })
+    })
+}

@@ -1,0 +1,170 @@
+//! Whether this node can serve now, and if not, why: for load balancers, operators and alerts.
+//!
+//! This concerns only this node. Another node that is dead, sealed or full is reported as such (`contacts`),
+//! and does not make this one unhealthy while it has a leader. Elections take much less time than
+//! [`crate::cluster::contacts::SILENCE_MAX`].
+
+use conclave_proto::peer::Reason;
+use serde_json::{Value, json};
+
+use crate::backup::slot;
+use crate::cluster::Cluster;
+use crate::node::Node;
+use crate::raft::Role;
+
+/// Why a node cannot serve.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Problem {
+    NotInitialized,
+    /// It is a member and does not take part yet.
+    Starting,
+    /// It lost its stored data; the message says what it waits for.
+    Rejoining(String),
+    Removed,
+    Sealed,
+    /// Too few voters can be reached from here.
+    NoMajority {
+        voters: usize,
+        reached: usize,
+    },
+    /// A majority can be reached, but no leader has confirmed this node's state.
+    NoLeader,
+    Restoring,
+    AuditBlocked,
+    DiskFull,
+}
+
+impl Problem {
+    /// All codes that can come together with an unsealed member: labels of metrics.
+    pub const CODES: [&'static str; 5] =
+        ["no_majority", "no_leader", "restoring", "audit_blocked", "disk_full"];
+
+    pub fn code(&self) -> &'static str {
+        match self {
+            Self::NotInitialized => "not_initialized",
+            Self::Starting => "starting",
+            Self::Rejoining(_) => "rejoining",
+            Self::Removed => "removed",
+            Self::Sealed => "sealed",
+            Self::NoMajority { .. } => "no_majority",
+            Self::NoLeader => "no_leader",
+            Self::Restoring => "restoring",
+            Self::AuditBlocked => "audit_blocked",
+            Self::DiskFull => "disk_full",
+        }
+    }
+
+    /// Unauthenticated clients may read the message, so it contains no names.
+    pub fn message(&self) -> String {
+        match self {
+            Self::NotInitialized => "this node does not belong to a cluster yet".to_owned(),
+            Self::Starting => "this node has started and is looking for its cluster".to_owned(),
+            Self::Rejoining(reason) => format!(
+                "this node is waiting to be readmitted to its cluster: \
+                                                {reason}"
+            ),
+            Self::Removed => "this node was removed from its cluster".to_owned(),
+            Self::Sealed => "this node is sealed".to_owned(),
+            Self::NoMajority { voters, reached } => format!(
+                "no majority: this node reaches {reached} of {voters} voters, itself included, and {} are needed",
+                voters / 2 + 1
+            ),
+            Self::NoLeader => {
+                "no leader: a majority can be reached, but no leader has confirmed this node's state \
+                 recently"
+                    .to_owned()
+            }
+            Self::Restoring => "a snapshot is being restored".to_owned(),
+            Self::AuditBlocked => {
+                "audit blocked: no required audit device of this node accepts records".to_owned()
+            }
+            Self::DiskFull => "disk full: this node has no room for more data".to_owned(),
+        }
+    }
+
+    pub fn to_json(&self) -> Value {
+        json!({ "code": self.code(), "message": self.message() })
+    }
+
+    pub fn to_reason(&self) -> Reason {
+        Reason { code: self.code().to_owned(), message: self.message() }
+    }
+}
+
+/// Everything that keeps this node from serving, the worst first; empty: it serves.
+pub fn problems(node: &Node) -> Vec<Problem> {
+    let Some(cluster) = node.cluster().filter(|cluster| cluster.is_initialized()) else {
+        return vec![match node.rejoining() {
+            Some(reason) => Problem::Rejoining(reason.to_string()),
+            None if node.is_starting() => Problem::Starting,
+            None => Problem::NotInitialized,
+        }];
+    };
+    if cluster.fence.is_fenced() {
+        return vec![Problem::Removed];
+    }
+    let mut problems = Vec::new();
+    if cluster.seal.is_sealed() {
+        problems.push(Problem::Sealed);
+    }
+    problems.extend(without_leader(&cluster));
+    if is_restoring(&cluster) {
+        problems.push(Problem::Restoring);
+    }
+    if node.audit().is_blocked() {
+        problems.push(Problem::AuditBlocked);
+    }
+    if node.disk.is_full() {
+        problems.push(Problem::DiskFull);
+    }
+    problems
+}
+
+/// Why this node has no leader that it could read or write by; `None`: it has one.
+pub fn without_leader(cluster: &Cluster) -> Option<Problem> {
+    if !cluster.is_cut_off() {
+        return None;
+    }
+    let voters: Vec<u64> = cluster
+        .members()
+        .iter()
+        .filter(|member| member.role != Role::Learner)
+        .map(|member| member.node_id)
+        .collect();
+    let reaches = |voter: &u64| *voter == cluster.node_id || cluster.contacts.has_answered(*voter);
+    // In the middle of a change, each set of voters needs its majority.
+    let has_majority = cluster
+        .membership
+        .quorum_sets()
+        .iter()
+        .all(|set| set.iter().filter(|voter| reaches(voter)).count() > set.len() / 2);
+    let reached = voters.iter().filter(|voter| reaches(voter)).count();
+    Some(if has_majority { Problem::NoLeader } else { Problem::NoMajority { voters: voters.len(), reached } })
+}
+
+fn is_restoring(cluster: &Cluster) -> bool {
+    cluster.marker().is_ok_and(|marker| matches!(marker.state, slot::State::Torn))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_is_missing_for_a_majority_is_said_in_numbers() {
+        let message = Problem::NoMajority { voters: 5, reached: 2 }.message();
+        assert!(message.contains("2 of 5 voters") && message.contains("3 are needed"), "{message}");
+    }
+
+    #[test]
+    fn each_trouble_of_an_unsealed_member_is_a_label() {
+        let all = [
+            Problem::NoMajority { voters: 3, reached: 1 },
+            Problem::NoLeader,
+            Problem::Restoring,
+            Problem::AuditBlocked,
+            Problem::DiskFull,
+        ];
+        assert_eq!(all.map(|problem| problem.code()), Problem::CODES);
+    }
+}

@@ -1,0 +1,243 @@
+//! The operator's own API certificate. It is reloaded on SIGHUP, and soon after its files change, so that a
+//! renewal needs no restart.
+
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, Instant, SystemTime};
+
+use conclave_core::engine::time_text;
+use conclave_runtime::clock::wall_clock_ms;
+use parking_lot::Mutex;
+use rustls::ServerConfig;
+use rustls::server::{ClientHello, ResolvesServerCert};
+use rustls::sign::CertifiedKey;
+use rustls_pki_types::pem::PemObject as _;
+use rustls_pki_types::{CertificateDer, PrivateKeyDer};
+
+use super::any_client::AnyClient;
+
+/// How often the files are looked at, at most.
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
+
+/// How long before its end a certificate is warned of at most, and how often the log repeats that.
+const WARNING_TIME: Duration = Duration::from_secs(14 * 86_400);
+const WARNING_PAUSE: Duration = Duration::from_secs(3_600);
+
+/// When both files were changed last.
+type ModifiedTimes = (Option<SystemTime>, Option<SystemTime>);
+
+/// A certificate and key in files.
+#[derive(Debug)]
+pub struct FileCertificate {
+    certificate: PathBuf,
+    key: PathBuf,
+    loaded: Mutex<Loaded>,
+}
+
+#[derive(Debug)]
+struct Loaded {
+    certified: Arc<CertifiedKey>,
+    changed: ModifiedTimes,
+    checked_at: Instant,
+    /// The log's message about files that cannot be used.
+    refused: Option<String>,
+}
+
+impl FileCertificate {
+    pub fn load(certificate: &Path, key: &Path) -> Result<Arc<Self>, String> {
+        let loaded = Loaded {
+            // Taken before the files are read, so that a write in between counts as a change.
+            changed: (changed_at(certificate), changed_at(key)),
+            certified: read(certificate, key)?,
+            checked_at: Instant::now(),
+            refused: None,
+        };
+        Ok(Arc::new(Self { certificate: certificate.into(), key: key.into(), loaded: Mutex::new(loaded) }))
+    }
+
+    pub fn server_config(self: Arc<Self>) -> Result<Arc<ServerConfig>, String> {
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let clients = AnyClient::new(&provider);
+        let mut config = ServerConfig::builder_with_provider(provider)
+            .with_protocol_versions(&[&rustls::version::TLS13, &rustls::version::TLS12])
+            .map_err(|error| error.to_string())?
+            .with_client_cert_verifier(clients)
+            .with_cert_resolver(self);
+        config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+        Ok(Arc::new(config))
+    }
+
+    /// Reloads the certificate from the files. If they cannot be used, for example because the key was not
+    /// replaced yet, the old certificate stays in use, an error is logged, and the files are checked again
+    /// later.
+    pub fn reload(&self) {
+        self.take_over(&mut self.loaded.lock());
+    }
+
+    /// Says that the certificate in use is not valid, or soon will not be.
+    pub fn warning(&self) -> Option<String> {
+        let certified = self.current();
+        let (_, parsed) = x509_parser::parse_x509_certificate(certified.cert.first()?).ok()?;
+        let ms = |time: x509_parser::time::ASN1Time| u64::try_from(time.timestamp()).unwrap_or(0) * 1_000;
+        warning(ms(parsed.validity().not_before)..ms(parsed.validity().not_after), wall_clock_ms())
+    }
+
+    /// Writes [`FileCertificate::warning`] to the log: when it changes, and every hour.
+    pub async fn warn_of_expiry(self: Arc<Self>) {
+        let mut last_logged: Option<(String, Instant)> = None;
+        loop {
+            let is_new = |warning: &String| {
+                last_logged.as_ref().is_none_or(|(text, at)| text != warning || at.elapsed() >= WARNING_PAUSE)
+            };
+            if let Some(warning) = self.warning().filter(is_new) {
+                tracing::warn!("{warning}");
+                last_logged = Some((warning, Instant::now()));
+            }
+            tokio::time::sleep(CHECK_INTERVAL).await;
+        }
+    }
+
+    fn take_over(&self, loaded: &mut Loaded) {
+        loaded.checked_at = Instant::now();
+        let changed = (changed_at(&self.certificate), changed_at(&self.key));
+        match read(&self.certificate, &self.key) {
+            Ok(certified) => {
+                let is_new = certified.cert != loaded.certified.cert;
+                (loaded.certified, loaded.changed, loaded.refused) = (certified, changed, None);
+                if is_new {
+                    tracing::info!("reloaded the API's certificate");
+                }
+            }
+            Err(reason) => {
+                if loaded.refused.as_ref() != Some(&reason) {
+                    tracing::warn!(
+                        reason,
+                        "the API's new certificate cannot be used: the old one stays in use"
+                    );
+                }
+                loaded.refused = Some(reason);
+            }
+        }
+    }
+
+    fn current(&self) -> Arc<CertifiedKey> {
+        let mut loaded = self.loaded.lock();
+        if loaded.checked_at.elapsed() >= CHECK_INTERVAL {
+            loaded.checked_at = Instant::now();
+            if (changed_at(&self.certificate), changed_at(&self.key)) != loaded.changed {
+                self.take_over(&mut loaded);
+            }
+        }
+        Arc::clone(&loaded.certified)
+    }
+}
+
+impl ResolvesServerCert for FileCertificate {
+    fn resolve(&self, _hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        Some(self.current())
+    }
+}
+
+/// Times are Unix milliseconds.
+fn warning(valid: Range<u64>, now_ms: u64) -> Option<String> {
+    // Certificates that live for days or hours are renewed with a third of their time left.
+    let soon_ms = (WARNING_TIME.as_millis() as u64).min(valid.end.saturating_sub(valid.start) / 4);
+    let (state, at_ms) = match now_ms {
+        _ if now_ms >= valid.end => ("expired at", valid.end),
+        _ if now_ms < valid.start => ("is not valid before", valid.start),
+        _ if valid.end - now_ms <= soon_ms => ("expires at", valid.end),
+        _ => return None,
+    };
+    Some(format!(
+        "the API's certificate {state} {}: replace the files of tls_cert_file and tls_key_file",
+        time_text(at_ms)
+    ))
+}
+
+fn changed_at(path: &Path) -> Option<SystemTime> {
+    std::fs::metadata(path).ok()?.modified().ok()
+}
+
+fn read(certificate: &Path, key: &Path) -> Result<Arc<CertifiedKey>, String> {
+    let chain = CertificateDer::pem_file_iter(certificate)
+        .and_then(Iterator::collect::<Result<Vec<_>, _>>)
+        .map_err(|error| format!("{}: {error}", certificate.display()))?;
+    if chain.is_empty() {
+        return Err(format!("{}: there is no certificate in it", certificate.display()));
+    }
+    let private = PrivateKeyDer::from_pem_file(key).map_err(|error| format!("{}: {error}", key.display()))?;
+    let provider = rustls::crypto::ring::default_provider();
+    CertifiedKey::from_der(chain, private, &provider).map(Arc::new).map_err(|error| match error {
+        rustls::Error::InconsistentKeys(_) => {
+            format!(
+                "the key in {} does not belong to the certificate in {}",
+                key.display(),
+                certificate.display()
+            )
+        }
+        other => format!("{}: {other}", key.display()),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+
+    /// A certificate and its key, PEM.
+    fn pair() -> (String, String) {
+        let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
+        (made.cert.pem(), made.signing_key.serialize_pem())
+    }
+
+    fn shown(certificate: &FileCertificate) -> CertificateDer<'static> {
+        certificate.current().cert[0].clone()
+    }
+
+    #[test]
+    fn a_certificate_is_warned_of_near_its_end_and_outside_its_time() {
+        const DAY_MS: u64 = 86_400_000;
+        let last_logged = |days: u64, at_day: u64| {
+            warning(DAY_MS..(1 + days) * DAY_MS, at_day * DAY_MS).unwrap_or_default()
+        };
+        assert_eq!([last_logged(90, 76), last_logged(8, 6)], ["", ""]);
+        assert!(
+            last_logged(90, 77).contains("expires at 1970-04-02") && last_logged(8, 7).contains("expires at")
+        );
+        assert!(
+            last_logged(90, 91).contains("expired at") && last_logged(90, 0).contains("not valid before")
+        );
+    }
+
+    #[test]
+    fn a_new_pair_is_taken_over_at_once_and_half_of_one_never() {
+        let folder = tempfile::tempdir().unwrap();
+        let (certificate, key) = (folder.path().join("api.pem"), folder.path().join("api.key"));
+        let (old, new) = (pair(), pair());
+        fs::write(&certificate, &old.0).unwrap();
+        fs::write(&key, &old.1).unwrap();
+        let served = FileCertificate::load(&certificate, &key).unwrap();
+        let old_shown = shown(&served);
+
+        fs::write(&certificate, &new.0).unwrap();
+        served.reload();
+        assert_eq!(shown(&served), old_shown);
+        let refused = served.loaded.lock().refused.clone().unwrap();
+        assert!(refused.contains("api.key does not belong to the certificate"), "{refused}");
+        for cut in ["", &new.1[..new.1.len() / 2]] {
+            fs::write(&key, cut).unwrap();
+            served.reload();
+            assert_eq!(shown(&served), old_shown);
+        }
+
+        fs::write(&key, &new.1).unwrap();
+        served.reload();
+        assert_eq!(shown(&served), CertificateDer::from_pem_slice(new.0.as_bytes()).unwrap());
+        assert_eq!(served.loaded.lock().refused, None);
+        fs::remove_file(&certificate).unwrap();
+        served.reload();
+        assert_ne!(shown(&served), old_shown);
+    }
+}

@@ -1,0 +1,200 @@
+//! The loss of a node's stored data, noted on disk: from the moment it is known until the node has another id.
+//!
+//! The marker is written first and removed last, so that Raft never opens damaged or outdated data again.
+
+use std::path::Path;
+
+use conclave_core::engine::time_text;
+use conclave_runtime::clock::wall_clock_ms;
+use conclave_storage::{Opened, Options, StorageError, Store, durable};
+use serde::{Deserialize, Serialize};
+
+use super::StartError;
+use crate::identity::IdentityStore;
+use crate::raft::fence::FENCE_FILE;
+use crate::raft::{Fence, PeerBook, RaftError};
+
+pub const LOSS_FILE: &str = "rejoin.json";
+const ASIDE_PREFIX: &str = "damaged-";
+/// Data directories that are kept for an operator to look at; the oldest beyond go.
+const ASIDE_KEPT_MAX: usize = 2;
+/// Random bytes that name one loss.
+const ATTEMPT_ID_BYTES: usize = 16;
+
+/// One loss of stored data.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Loss {
+    /// Names it to the cluster: repeated requests are for one new id.
+    attempt_id: String,
+    /// The id under which the node must not act any more.
+    node_id: u64,
+    /// Where in the data directory the old data goes.
+    aside: String,
+    reason: String,
+}
+
+impl Loss {
+    /// The loss that this data directory suffered, if the node has no new id since.
+    ///
+    /// # Errors
+    /// The marker cannot be read: the node must not start then.
+    pub fn pending(data_dir: &Path) -> Result<Option<Self>, StartError> {
+        let path = data_dir.join(LOSS_FILE);
+        let Some(content) = durable::read(&path).map_err(StartError::Rejoining)? else { return Ok(None) };
+        let loss = serde_json::from_slice(&content).map_err(|error| StartError::Rejoining(error.into()))?;
+        Ok(Some(loss))
+    }
+
+    /// Notes durably that the node `node_id` has lost its stored data.
+    pub fn declare(data_dir: &Path, node_id: u64, reason: String) -> Result<Self, StartError> {
+        let attempt_id = hex::encode(rand::random::<[u8; ATTEMPT_ID_BYTES]>());
+        // Seconds are enough; letters and digits only, for a name that every tool takes.
+        let now: String = time_text(wall_clock_ms()).chars().take("2026-01-01T00:00:00".len()).collect();
+        let aside = format!("{ASIDE_PREFIX}{}Z", now.replace(['-', ':'], ""));
+        let loss = Self { attempt_id, node_id, aside, reason };
+        let content = serde_json::to_vec(&loss).map_err(|error| StartError::Rejoining(error.into()))?;
+        durable::write(&data_dir.join(LOSS_FILE), &content).map_err(StartError::Rejoining)?;
+        Ok(loss)
+    }
+
+    /// Moves the old data out of the way. Completes a move that a crash interrupted.
+    ///
+    /// # Errors
+    /// The directory is in use, or the disk's error.
+    pub fn set_data_aside(&self, data_dir: &Path) -> Result<(), StartError> {
+        Store::set_aside(data_dir, &data_dir.join(&self.aside))?;
+        let mut kept = Vec::new();
+        for entry in std::fs::read_dir(data_dir).map_err(StartError::Rejoining)? {
+            let name = entry.map_err(StartError::Rejoining)?.file_name().to_string_lossy().into_owned();
+            if name.starts_with(ASIDE_PREFIX) {
+                kept.push(name);
+            }
+        }
+        // Their names order them by time.
+        kept.sort();
+        for name in &kept[..kept.len().saturating_sub(ASIDE_KEPT_MAX)] {
+            std::fs::remove_dir_all(data_dir.join(name)).map_err(StartError::Rejoining)?;
+        }
+        Ok(())
+    }
+
+    /// Ends the recovery: the node has a new ID, and starts as a node that has never been a member.
+    pub fn settle(data_dir: &Path) -> Result<(), StartError> {
+        durable::remove(&data_dir.join(FENCE_FILE)).map_err(StartError::Rejoining)?;
+        durable::remove(&data_dir.join(LOSS_FILE)).map_err(StartError::Rejoining)
+    }
+
+    pub fn attempt_id(&self) -> &str {
+        &self.attempt_id
+    }
+
+    pub fn node_id(&self) -> u64 {
+        self.node_id
+    }
+
+    pub fn reason(&self) -> &str {
+        &self.reason
+    }
+
+    pub fn aside(&self) -> &str {
+        &self.aside
+    }
+}
+
+/// Opens the storage, or sets aside storage that cannot be used and opens an empty one. The loss, if there is one, must
+/// be mended before the node takes part.
+///
+/// # Errors
+/// As [`Store::open`]; damage only of a node that cannot rejoin by itself.
+pub fn open_storage(data_dir: &Path, options: &Options) -> Result<(Opened, Option<Loss>), StartError> {
+    let loss = match Loss::pending(data_dir)? {
+        Some(loss) if has_another_id(data_dir, &loss)? => {
+            Loss::settle(data_dir)?;
+            None
+        }
+        Some(loss) => Some(loss),
+        None => match Store::open(data_dir, options) {
+            Ok(opened) if opened.log.last().is_none() && was_member(data_dir)? => {
+                drop(opened);
+                let gone = "this node was a member, and its log is gone";
+                Some(declare(data_dir, StorageError::Damaged(gone.to_owned()))?)
+            }
+            Ok(opened) => return Ok((opened, None)),
+            Err(error) if error.is_damage() => Some(declare(data_dir, error)?),
+            Err(error) => return Err(error.into()),
+        },
+    };
+    if let Some(loss) = &loss {
+        loss.set_data_aside(data_dir)?;
+        tracing::error!(
+            reason = loss.reason(),
+            kept = loss.aside(),
+            "this node's data cannot be used and is set aside; the node asks its cluster to readmit it \
+             without data"
+        );
+    }
+    Ok((Store::open(data_dir, options)?, loss))
+}
+
+fn has_another_id(data_dir: &Path, loss: &Loss) -> Result<bool, StartError> {
+    let identity = IdentityStore::open(data_dir)?.load()?;
+    Ok(identity.and_then(|identity| identity.peer()).is_some_and(|peer| peer.node_id != loss.node_id()))
+}
+
+/// Notes the loss of a member that others can take back.
+fn declare(data_dir: &Path, error: StorageError) -> Result<Loss, StartError> {
+    let identity = IdentityStore::open(data_dir)?.load()?;
+    let Some(peer) = identity.and_then(|identity| identity.peer()) else { return Err(error.into()) };
+    if !may_rejoin(data_dir, peer.node_id)? {
+        return Err(StartError::DamagedAlone(error));
+    }
+    Loss::declare(data_dir, peer.node_id, error.to_string())
+}
+
+/// Whether the node has taken part before, by its notes beside its storage.
+fn was_member(data_dir: &Path) -> Result<bool, StartError> {
+    let Some(identity) = IdentityStore::open(data_dir)?.load()? else { return Ok(false) };
+    let Some(peer) = identity.peer() else { return Ok(false) };
+    let fence = Fence::open(data_dir, peer.node_id).map_err(RaftError::from)?;
+    Ok(fence.was_member())
+}
+
+/// Whether the cluster has other members, which may readmit this node. A removed node stays removed.
+pub fn may_rejoin(data_dir: &Path, node_id: u64) -> Result<bool, StartError> {
+    let fenced = Fence::open(data_dir, node_id).map_err(RaftError::from)?.is_fenced();
+    let members = PeerBook::members_at(data_dir).map_err(StartError::Rejoining)?;
+    Ok(!fenced && members.keys().any(|member| *member != node_id))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_loss_outlives_a_crash_at_any_step_and_keeps_a_bounded_number_of_old_directories() {
+        let dir = tempfile::tempdir().unwrap();
+        assert!(Loss::pending(dir.path()).unwrap().is_none());
+        for old in ["damaged-20200101T000000Z", "damaged-20210101T000000Z"] {
+            std::fs::create_dir(dir.path().join(old)).unwrap();
+        }
+        drop(Store::open(dir.path(), &Options::default()).unwrap());
+        std::fs::write(dir.path().join("log/mark"), b"old").unwrap();
+        let loss = Loss::declare(dir.path(), 4, "a hole".to_owned()).unwrap();
+        // A crash after the first step: the format is moved, the rest is not.
+        let aside = dir.path().join(loss.aside());
+        std::fs::create_dir(&aside).unwrap();
+        std::fs::rename(dir.path().join("FORMAT"), aside.join("FORMAT")).unwrap();
+        for _ in 0..2 {
+            let loss = Loss::pending(dir.path()).unwrap().unwrap();
+            assert_eq!((loss.node_id(), loss.reason()), (4, "a hole"));
+            loss.set_data_aside(dir.path()).unwrap();
+            assert_eq!(std::fs::read(aside.join("log/mark")).unwrap(), b"old");
+            let fresh = Store::open(dir.path(), &Options::default()).unwrap();
+            assert_eq!(fresh.log.last(), None);
+        }
+        assert!(!dir.path().join("damaged-20200101T000000Z").exists());
+        assert!(dir.path().join("damaged-20210101T000000Z").exists());
+        Loss::settle(dir.path()).unwrap();
+        assert!(Loss::pending(dir.path()).unwrap().is_none());
+    }
+}

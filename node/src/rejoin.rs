@@ -1,0 +1,103 @@
+//! Rejoining without data (I12): a node that lost its data asks its cluster to readmit it.
+//!
+//! Its acknowledgements and votes count for its Raft id, so it must never act under that id again. It proves its identity
+//! by its certificate; the leader removes the old id, gives it a new one, and the node comes back as an empty learner that
+//! is promoted once it has caught up. The old data stays in the data directory, set aside. The leader's side is
+//! `service/sys/readmission.rs`.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use conclave_proto::peer::{RejoinRequest, RejoinResponse};
+use conclave_storage::types::Node as Address;
+use tokio::runtime::Handle;
+use tokio::time::Instant;
+
+use crate::discovery;
+use crate::node::{Loss, Node, StartError, certificate_names};
+use crate::raft::dial::Dialer;
+use crate::raft::peer_book::PeerBook;
+use crate::raft::{Fence, Peers, Roster};
+
+/// Pause between rounds over all members.
+const PAUSE: Duration = Duration::from_secs(1);
+/// How long a member may take to answer: two changes of the membership.
+const TIMEOUT: Duration = Duration::from_secs(25);
+
+/// Asks until the cluster readmits the node, and makes it a member again.
+///
+/// # Errors
+/// The fault of this node itself: asking again would not help.
+pub async fn run(node: Arc<Node>, loss: Loss) -> Result<(), StartError> {
+    let mut last_logged = String::new();
+    // An operator may have joined it manually meanwhile.
+    while node.cluster().is_none() {
+        let reason = match ask_members(&node, &loss).await? {
+            Ok(response) => {
+                node.rejoined(response).await?;
+                tracing::info!("this node was readmitted, as an empty learner");
+                return Ok(());
+            }
+            Err(reason) => reason,
+        };
+        if reason != last_logged {
+            tracing::warn!(reason, "this node is waiting to be readmitted to its cluster");
+            last_logged.clone_from(&reason);
+        }
+        node.set_rejoin_reason(reason);
+        tokio::time::sleep(PAUSE).await;
+    }
+    Ok(())
+}
+
+/// Asks every member that is known, and the leader that they name. The message says why none took the node back.
+async fn ask_members(node: &Node, loss: &Loss) -> Result<Result<RejoinResponse, String>, StartError> {
+    let data_dir = &node.config.data_dir;
+    let own = node.tls.identity();
+    let roster = Roster::new();
+    let names = PeerBook::names_at(data_dir).map_err(StartError::Rejoining)?;
+    let (tls, here) = (Arc::clone(&node.tls), Handle::current());
+    let dialer = Dialer::new(tls, names, Arc::clone(&roster), here.clone(), here);
+    let fence = Fence::open(data_dir, loss.node_id()).map_err(crate::raft::RaftError::from)?;
+    let peers = Peers::new(dialer, Arc::new(fence));
+    let request = RejoinRequest {
+        attempt_id: hex::decode(loss.attempt_id()).unwrap_or_default().into(),
+        csr_pem: own.key().csr_pem()?,
+        names: certificate_names(&node.config),
+        api_addr: node.config.api_addr.clone(),
+        cluster_addr: node.config.cluster_addr.clone(),
+    };
+    let members = PeerBook::members_at(data_dir).map_err(StartError::Rejoining)?;
+    // The node must not ask its own former id.
+    let mut asked = BTreeSet::from([loss.node_id()]);
+    let mut waiting: Vec<(u64, Address)> = members.into_iter().collect();
+    if let Some(join) = &node.config.join
+        && let Ok(found) = discovery::ask(&node.config, &node.tls, &join.addr).await
+    {
+        // Pushed last so that it is asked first; that member's old address is then skipped.
+        let address =
+            Address { name: join.addr.clone(), cluster_addr: found.cluster_addr, ..Address::default() };
+        waiting.push((found.node_id, address));
+    }
+    let mut reasons = Vec::new();
+    while let Some((node_id, address)) = waiting.pop() {
+        if !asked.insert(node_id) {
+            continue;
+        }
+        roster.hint(node_id, &address);
+        match peers.rejoin(node_id, request.clone(), Instant::now() + TIMEOUT).await {
+            Ok(response) if response.node_id != 0 => return Ok(Ok(response)),
+            Ok(response) => match response.leader {
+                Some(leader) => {
+                    let name = format!("node {}, the leader", leader.node_id);
+                    let address = Address { name, cluster_addr: leader.cluster_addr, ..Address::default() };
+                    waiting.push((leader.node_id, address));
+                }
+                None => reasons.push(format!("{} knows no leader", address.name)),
+            },
+            Err(error) => reasons.push(format!("{}: {error}", address.name)),
+        }
+    }
+    Ok(Err(reasons.join("; ")))
+}

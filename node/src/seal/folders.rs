@@ -1,0 +1,63 @@
+//! A cache of folders' entries, for clients that list them page by page. The state has names in no useful
+//! order, so each page would otherwise need a read of the whole folder.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use conclave_core::Error;
+use conclave_core::view::{Folder, ReadFolder};
+use conclave_storage::{PrefixWatch, StateView};
+use parking_lot::Mutex;
+
+/// Folders that are kept at a time, and for how long after they were read last.
+const KEPT_MAX: usize = 8;
+const KEPT_FOR: Duration = Duration::from_secs(60);
+/// Larger ones are read for each page.
+const NAMES_MAX: usize = 250_000;
+
+/// Dropped when the node is sealed.
+#[derive(Default)]
+pub struct Folders(Mutex<Vec<CachedFolder>>);
+
+struct CachedFolder {
+    /// Where its records are.
+    stored_key: Vec<u8>,
+    below: Arc<PrefixWatch>,
+    folder: Arc<Folder>,
+    used: Instant,
+}
+
+impl Folders {
+    /// The folder at `stored_key` as `view` shows it, or as it is since.
+    pub fn read(
+        &self,
+        view: &StateView<'_>,
+        stored_key: Vec<u8>,
+        read: &mut ReadFolder<'_>,
+    ) -> Result<Arc<Folder>, Error> {
+        if let Some(folder) = self.find(view, &stored_key) {
+            return Ok(folder);
+        }
+        let below = view.watch(&stored_key);
+        let folder = Arc::new(read()?);
+        if let Some(below) = below
+            && !folder.expires
+            && folder.names.len() <= NAMES_MAX
+        {
+            let mut kept = self.0.lock();
+            if kept.len() == KEPT_MAX {
+                kept.remove(0);
+            }
+            kept.push(CachedFolder { stored_key, below, folder: Arc::clone(&folder), used: Instant::now() });
+        }
+        Ok(folder)
+    }
+
+    fn find(&self, view: &StateView<'_>, stored_key: &[u8]) -> Option<Arc<Folder>> {
+        let mut kept = self.0.lock();
+        kept.retain(|kept| kept.used.elapsed() < KEPT_FOR && view.is_unchanged(&kept.below));
+        let found = kept.iter_mut().find(|kept| kept.stored_key == stored_key)?;
+        found.used = Instant::now();
+        Some(Arc::clone(&found.folder))
+    }
+}
