@@ -14,12 +14,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use conclave_core::backup_schedule::Schedule;
-use conclave_core::crypto::{Barrier, Kind};
-use conclave_core::hold::Hold;
-use conclave_core::plan::Context;
-use conclave_core::seal::SealConfig;
-use conclave_core::view::{Cursor, Folder, OpenValue, ReadFolder, Record, Stamp, Value, View, ViewError};
-use conclave_core::{Error, seal};
+use conclave_kernel::crypto::{Barrier, Kind};
+use conclave_kernel::hold::Hold;
+use conclave_kernel::context::Context;
+use conclave_core::seal::{SealConfig, self};
+use conclave_kernel::view::{Cursor, Folder, OpenValue, ReadFolder, Record, Stamp, Value, View, ViewError};
+use conclave_kernel::Error;
 use conclave_faults::failpoint::{Point, hit};
 use conclave_proto::log::Txn;
 use conclave_proto::peer::{ProposeRequest, StatusResponse};
@@ -40,10 +40,7 @@ use crate::failure::Failure;
 use crate::fault::Faults;
 use crate::identity::{ClusterId, IdentityError, LiveTls, certificate_der};
 use crate::raft::follower_lease::decision_time_ms;
-use crate::raft::{
-    Environment, Fence, Member, Membership, PeerBook, PeerError, Peers, ProposeError, Proposer, RaftError,
-    RaftNode, RaftNodeConfig, RaftOptions, ReadIndexError, ReadIndexService, Role, WallClock, system_clock,
-};
+use crate::raft::{Environment, Fence, Member, Membership, PeerBook, PeerError, Peers, ProposeError, Proposer, RaftError, RaftNode, RaftNodeConfig, RaftOptions, ReadIndexError, ReadIndexService, Role, WallClock, system_clock};
 use crate::seal::{SealState, Unsealed};
 use crate::version::VERSION;
 
@@ -225,7 +222,7 @@ impl Cluster {
     }
 
     /// Which slot is in use, and whether it can be served from.
-    pub fn marker(&self) -> Result<RestoreMarker, conclave_core::Error> {
+    pub fn marker(&self) -> Result<RestoreMarker, conclave_kernel::Error> {
         self.reader.read_optimistic(|view| RestoreMarker::load(&self.replica(view)))
     }
 
@@ -240,7 +237,7 @@ impl Cluster {
     ///
     /// # Errors
     /// The keyring cannot be read.
-    pub fn refresh_keys(&self) -> Result<bool, conclave_core::Error> {
+    pub fn refresh_keys(&self) -> Result<bool, conclave_kernel::Error> {
         if self.reader.read_optimistic(|view| self.seal.is_current(&self.replica(view)))? {
             return Ok(false);
         }

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use conclave_core::Error;
-use conclave_core::plan::Operation;
+use conclave_kernel::Error;
+use conclave_kernel::operation::Operation;
 
 /// How soon a client may try again when the cluster has no leader.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
@@ -85,6 +85,11 @@ pub enum Failure {
     AnswerUnrecorded,
     /// Too much at once.
     Overloaded(String),
+    /// The leader has refused a forwarded request.
+    Forwarded {
+        status: u16,
+        messages: Vec<String>,
+    },
     /// The node is stopping.
     Stopping,
     /// The message is safe to show; the cause is in the log under the request's id.
@@ -133,6 +138,7 @@ impl Failure {
             // "Gateway timeout": the outcome is unknown, and clients must not take this for a refusal.
             Self::Unknown | Self::AnswerUnrecorded => 504,
             Self::Fenced => STATUS_REMOVED,
+            Self::Forwarded { status, .. } => *status,
         }
     }
 
@@ -167,6 +173,7 @@ impl Failure {
     pub fn messages(&self) -> Vec<String> {
         let message = match self {
             Self::Rule(Error::NotFound) => return Vec::new(),
+            Self::Forwarded { messages, .. } => return messages.clone(),
             Self::NoToken | Self::TokenNotValid | Self::NotAllowed { .. } => {
                 return vec![DENIED.to_owned(), self.help()];
             }
@@ -328,8 +335,8 @@ impl From<Error> for Failure {
     }
 }
 
-impl From<conclave_core::view::ViewError> for Failure {
-    fn from(error: conclave_core::view::ViewError) -> Self {
+impl From<conclave_kernel::view::ViewError> for Failure {
+    fn from(error: conclave_kernel::view::ViewError) -> Self {
         Self::Rule(Error::View(error))
     }
 }

@@ -5,9 +5,9 @@ pub mod failing;
 
 use std::time::UNIX_EPOCH;
 
-use conclave_core::engine::mount::{Mount, MountTable};
+use conclave_kernel::mount::{Mount, MountTable};
 use conclave_core::lease;
-use conclave_core::quota::leases::LeaseQuotas;
+use conclave_kernel::lease::quota::LeaseQuotas;
 use metrics::gauge;
 
 use crate::cluster::Cluster;
@@ -75,7 +75,7 @@ fn observe_members(cluster: &Cluster) {
 }
 
 /// Reads how many leases there are and may be.
-fn observe_leases(cluster: &Cluster) -> Result<(), conclave_core::Error> {
+fn observe_leases(cluster: &Cluster) -> Result<(), conclave_kernel::Error> {
     let Some(unsealed) = cluster.seal.unsealed() else { return Ok(()) };
     let barrier = &unsealed.barrier;
     cluster.view(|view| {

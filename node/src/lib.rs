@@ -13,7 +13,7 @@
 //! cluster                           a member's replica: views, proposals, peers
 //! raft, seal, audit, backup         consensus; keys; the audit log; backup files and slots (`recover` is a tool on `raft`)
 //! config, identity, member_api      settings; certificates and TLS; calls to a member's API
-//! failure, fault, logging, metrics, request_syntax, version
+//! envelope, failure, fault, logging, metrics, registry, request_syntax, version
 //! ```
 
 pub mod audit;
@@ -22,6 +22,7 @@ mod backup_schedule;
 pub mod cluster;
 pub mod config;
 mod discovery;
+pub mod envelope;
 pub mod failure;
 pub mod fault;
 mod gauges;
@@ -35,10 +36,13 @@ pub mod metrics;
 pub mod node;
 pub mod raft;
 pub mod recover;
+pub mod registry;
 pub mod rejoin;
 pub mod request_syntax;
 pub mod seal;
 pub mod server;
 pub mod service;
 pub mod task;
+#[cfg(test)]
+mod tests;
 pub mod version;

@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
-use conclave_core::Error;
+use conclave_kernel::Error;
 use conclave_core::quota::{Quotas, Rule, record_key};
 
 use self::counter::Counter;

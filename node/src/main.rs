@@ -17,7 +17,7 @@ fn main() -> ExitCode {
         recover: conclave_node::recover::run,
         audit_verify: conclave_node::audit::verify::run,
         backup_verify: conclave_node::backup::run,
-        policy_format: |text| conclave_core::policy::format(text).map_err(|error| error.to_string()),
+        policy_format: |text| conclave_access::policy::format(text).map_err(|error| error.to_string()),
     };
     conclave_cli::run(std::env::args_os(), &local)
 }

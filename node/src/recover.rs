@@ -8,7 +8,7 @@ use std::io::Write as _;
 use std::path::Path;
 use std::time::Duration;
 
-use conclave_core::engine::time_text;
+use conclave_kernel::time::time_text;
 use conclave_runtime::clock::wall_clock_ms;
 use conclave_runtime::dns::Names;
 use conclave_storage::recover::OfflineStore;

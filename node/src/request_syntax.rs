@@ -2,8 +2,9 @@
 //!
 //! The HTTP listener parses a client's request with these functions, and the leader parses a forwarded one again with the same.
 
-use conclave_core::auth::wrapping::WRAP_S_MAX;
-use conclave_core::plan::{Operation, Query};
+use conclave_access::wrapping::WRAP_S_MAX;
+use conclave_kernel::operation::Operation;
+use conclave_kernel::query::Query;
 use conclave_proto::path::{PathError, SecretPath, decode_percent};
 use conclave_proto::wire;
 
@@ -111,7 +112,7 @@ pub fn wrap_ttl_s(text: &str) -> Result<Option<u64>, Failure> {
         return Ok(None);
     }
     let refuse = |why: &str| Failure::invalid(format!("error parsing X-Vault-Wrap-TTL header: {why}"));
-    let seconds = conclave_core::duration::parse_s(text).map_err(|error| refuse(&error.to_string()))?;
+    let seconds = conclave_proto::duration::parse_s(text).map_err(|error| refuse(&error.to_string()))?;
     match u64::try_from(seconds) {
         Err(_) => Err(refuse("requested wrap ttl cannot be negative")),
         // A client that requests a wrapped response must not get an unwrapped one.
@@ -119,6 +120,14 @@ pub fn wrap_ttl_s(text: &str) -> Result<Option<u64>, Failure> {
         Ok(seconds) if seconds > WRAP_S_MAX => Err(refuse(&format!("it is more than {WRAP_S_MAX} s"))),
         Ok(seconds) => Ok(Some(seconds)),
     }
+}
+
+/// The inverse of [`canonical_path`] and [`parse_query`].
+pub fn uri(path: &str, query: &Query) -> String {
+    let encode = |text| percent_encoding::utf8_percent_encode(text, percent_encoding::NON_ALPHANUMERIC).to_string();
+    let path: Vec<String> = path.split('/').map(encode).collect();
+    let query: Vec<String> = query.0.iter().map(|(name, value)| format!("{}={}", encode(name), encode(value))).collect();
+    format!("/v1/{}?{}", path.join("/"), query.join("&"))
 }
 
 #[cfg(test)]

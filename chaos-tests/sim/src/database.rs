@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use conclave_core::external_change::{ExternalChange, ExternalUser};
+use conclave_kernel::external_change::{ExternalChange, ExternalUser};
 use conclave_drivers::{ChangeError, ExternalExecutor};
 use futures::future::BoxFuture;
 use http::Method;

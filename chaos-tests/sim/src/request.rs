@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use conclave_node::envelope;
 use anyhow::{Context as _, Result, anyhow};
 use conclave_node::http::parse_head;
 use conclave_node::service::{Answer, AnswerBody, Body, Call, Consistency};
@@ -73,6 +74,8 @@ pub fn of_action(action: &Action) -> Result<Call> {
 /// It is not JSON, or a download.
 pub fn json_of(answer: &Answer) -> Result<Value> {
     match &answer.body {
+        AnswerBody::Reply(reply, shape) => Ok(serde_json::from_slice(&envelope::render(reply, *shape, ""))?),
+        AnswerBody::Failure(failure) => Ok(serde_json::from_slice(&envelope::render_failure(failure))?),
         AnswerBody::Whole(bytes) if bytes.is_empty() => Ok(Value::Null),
         AnswerBody::Whole(bytes) => serde_json::from_slice(bytes).context("the answer is not JSON"),
         AnswerBody::Stream(_) | AnswerBody::Events(_) => Err(anyhow!("a download")),

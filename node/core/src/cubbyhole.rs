@@ -19,6 +19,11 @@ use conclave_access::policy::Permit;
 use conclave_kernel::json_text::JsonText;
 use serde_json::json;
 
+/// For the API's description: the cubbyhole is no engine, since its handlers need the caller's token.
+pub const PATTERN: &str = "cubbyhole/{path}";
+pub const OPERATIONS: &[Operation] = &[Operation::Read, Operation::Write, Operation::Delete, Operation::List];
+pub const SUMMARY: &str = "Read, write, delete or list the private secrets of the caller's token.";
+
 /// The path below the cubbyhole, if `path` leads there.
 pub fn below(path: &str) -> Option<&str> {
     if path == "cubbyhole" { Some("") } else { path.strip_prefix(CUBBYHOLE_PATH) }

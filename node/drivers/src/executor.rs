@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use conclave_core::external_change::{CHANGE_MS_MAX, Changed, ExternalChange, ExternalUser};
+use conclave_kernel::external_change::{CHANGE_MS_MAX, Changed, ExternalChange, ExternalUser};
 use futures::future::BoxFuture;
 use tokio::time::Instant;
 

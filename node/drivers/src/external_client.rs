@@ -8,7 +8,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use conclave_core::external_call::{ExternalRequest, ExternalResponse, Outcome, PodFile, Task};
+use conclave_kernel::external_call::{ExternalRequest, ExternalResponse, Outcome, PodFile, Task};
 use parking_lot::Mutex;
 use reqwest::Method;
 use reqwest::header::{HeaderMap, HeaderName, HeaderValue};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use conclave_core::external_change::ExternalSystem;
+use conclave_kernel::external_change::ExternalSystem;
 use futures::future::BoxFuture;
 use tokio::time::Instant;
 
@@ -19,7 +19,7 @@ pub enum Login {
     Own,
     /// The cluster's own, with the password that was to replace the configured one.
     Next,
-    /// See [`conclave_core::external_change::ExternalChange::is_trial`].
+    /// See [`conclave_kernel::external_change::ExternalChange::is_trial`].
     Trial,
 }
 

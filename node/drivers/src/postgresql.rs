@@ -7,7 +7,7 @@ mod settings;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use conclave_core::external_change::{ExternalSystem, ExternalUser, RevokedUser, USERS_MAX};
+use conclave_kernel::external_change::{ExternalSystem, ExternalUser, RevokedUser, USERS_MAX};
 use futures::future::BoxFuture;
 use rand::seq::SliceRandom as _;
 use tokio::time::Instant;

@@ -1,6 +1,6 @@
 //! What the pool needs of each protocol's driver.
 
-use conclave_core::external_change::{ExternalUser, NewPassword, RevokedUser};
+use conclave_kernel::external_change::{ExternalUser, NewPassword, RevokedUser};
 use futures::future::BoxFuture;
 use tokio::time::Instant;
 use zeroize::Zeroizing;

@@ -7,7 +7,7 @@ use std::fs::{self, File};
 use std::io::Read as _;
 use std::path::Path;
 
-use conclave_core::external_change::TlsSettings;
+use conclave_kernel::external_change::TlsSettings;
 use conclave_runtime::blocking::run_blocking;
 use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};

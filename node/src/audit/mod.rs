@@ -30,17 +30,16 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
 use arc_swap::ArcSwapOption;
-use conclave_core::audit::{Asked, DeviceTable, Enabled, Salt, Standing, ToldHeaders, operation_name};
-use conclave_core::crypto::Barrier;
-use conclave_core::plan::Operation;
-use conclave_runtime::clock::wall_clock_ns;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
-
-pub use activity::{Activities, ClientActivity, Observed, Reads, RequestKind, Sender};
 use device::Device;
+use conclave_core::audit::{Asked, DeviceTable, Enabled, Salt, Standing, ToldHeaders, operation_name};
+use conclave_kernel::crypto::Barrier;
+use conclave_kernel::operation::Operation;
+use conclave_runtime::clock::wall_clock_ns;
+pub use activity::{Activities, ClientActivity, Observed, Reads, RequestKind, Sender};
 pub use idle::before_sleep;
 pub use records::Records;
 
@@ -308,7 +307,7 @@ impl Devices {
         {
             return salts;
         }
-        let list = self.list.iter().map(|device| barrier.audit_salt(device.name())).collect();
+        let list = self.list.iter().map(|device| conclave_core::audit::Salt::of_device(&barrier, device.name())).collect();
         let salts = Arc::new(Salts { devices: Arc::downgrade(self), list });
         cache.store(Some(Arc::clone(&salts)));
         salts

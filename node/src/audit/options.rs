@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
 use conclave_core::audit::Enabled;
-use conclave_core::duration;
+use conclave_proto::duration;
 use conclave_drivers::outbound::{self, Trust};
 use reqwest::Url;
 

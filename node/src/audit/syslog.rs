@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::path::Path;
 use std::time::Duration;
 
-use conclave_core::engine::time_text;
+use conclave_kernel::time::time_text;
 use conclave_runtime::clock::wall_clock_ms;
 
 use super::sink::{Sink, each};

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::io::Read;
 use std::sync::LazyLock;
 
-use conclave_core::crypto::{Backup, Barrier, Kind, Recipient};
+use conclave_kernel::crypto::{Backup, Barrier, Kind, Recipient};
 use conclave_core::seal::SealConfig;
 
 use super::file::{self, FormatError, Meta, Signed};
@@ -61,7 +61,7 @@ impl Contents {
 /// # Errors
 /// [`FormatError`]: the damage.
 pub fn verify(file: impl Read) -> Result<Contents, FormatError> {
-    let malformed = |error: conclave_core::Error| FormatError::Malformed(error.to_string());
+    let malformed = |error: conclave_kernel::Error| FormatError::Malformed(error.to_string());
     let (mut records, mut seal, mut keyring) = (BTreeMap::new(), None, None);
     let mut is_misplaced = false;
     let (meta, signed) = file::read(file, &mut |record| {

@@ -5,7 +5,7 @@ use std::io::{self, BufWriter, Seek as _, Write};
 use std::path::Path;
 use std::sync::Arc;
 
-use conclave_core::crypto::{Backup, Barrier, Kind, plain_key};
+use conclave_kernel::crypto::{Backup, Barrier, Kind, plain_key};
 use conclave_storage::{StateReader, StorageError};
 use sha2::{Digest as _, Sha256};
 

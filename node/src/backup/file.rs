@@ -2,7 +2,7 @@
 
 use std::io::{self, BufReader, Read, Write};
 
-use conclave_core::crypto::Barrier;
+use conclave_kernel::crypto::Barrier;
 use conclave_proto::wire::RECORD_BYTES_MAX;
 use flate2::Compression;
 use flate2::read::GzDecoder;
@@ -365,7 +365,7 @@ fn seal_sums(barrier: &Barrier, sums: &str) -> Vec<u8> {
 
 #[cfg(test)]
 mod tests {
-    use conclave_core::crypto::Keyring;
+    use conclave_kernel::crypto::Keyring;
 
     use super::*;
 

@@ -7,10 +7,10 @@
 //! the backup's root key encrypts them with the new keys. Until that is committed, no node counts as
 //! unsealed, and this cluster's own key shares undo the restore.
 
-use conclave_core::Error;
-use conclave_core::crypto::{Backup, Kind, Recipient, RootKey, plain_key};
-use conclave_core::hold::Hold;
-use conclave_core::plan::Context;
+use conclave_kernel::Error;
+use conclave_kernel::crypto::{Backup, Kind, Recipient, RootKey, plain_key};
+use conclave_kernel::hold::Hold;
+use conclave_kernel::context::Context;
 use conclave_core::seal::{self, SealConfig};
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::BufReader;
 use std::path::Path;
 
-use conclave_core::engine::time_text;
+use conclave_kernel::time::time_text;
 use conclave_core::seal::SealConfig;
 use serde_json::{Value, json};
 

@@ -2,9 +2,11 @@
 //! that an abandoned one has left. First it carries over the records of users and passwords that other
 //! systems still have.
 
-use conclave_core::Error;
-use conclave_core::carry_over::{self, Earlier, Progress};
-use conclave_core::crypto::{Kind, plain_key};
+use crate::registry::ENGINES;
+use conclave_kernel::Error;
+use conclave_core::carry_over::{self, Progress};
+use conclave_kernel::restore::Earlier;
+use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_proto::log::Txn;
 use conclave_proto::txn::Outcome;
 use conclave_runtime::blocking::run_blocking;
@@ -122,7 +124,7 @@ impl Sweep {
     ) -> Result<Option<Txn>, Error> {
         let planned = cluster.view_of(marker.slot.other(), |view| {
             let earlier = Earlier { view, restored_at: marker.revision, is_foreign: marker.is_foreign() };
-            cluster.plan(unsealed, |ctx| carry_over::next_piece(ctx, earlier, &self.carried))
+            cluster.plan(unsealed, |ctx| carry_over::next_piece(ctx, ENGINES, earlier, &self.carried))
         });
         let (txn, progress) = match planned {
             // The earlier records are encrypted with the keys that the restore replaced.

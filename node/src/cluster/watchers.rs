@@ -8,8 +8,9 @@
 
 use std::sync::{Arc, Weak};
 
-use conclave_core::crypto::Kind;
-use conclave_core::event::{self, Event, TypePattern};
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::event::{self, TypePattern};
+use conclave_core::event::Event;
 use conclave_runtime::yielding::yield_now;
 use conclave_storage::{Change, Position};
 use parking_lot::Mutex;

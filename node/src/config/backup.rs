@@ -2,7 +2,7 @@
 
 use std::convert::Infallible;
 
-use conclave_core::Error;
+use conclave_kernel::Error;
 use conclave_core::backup_schedule::Schedule;
 use serde::Deserialize;
 use serde_json::{Map, Value};

@@ -1,15 +1,16 @@
 //! Gauges of work that keeps failing in other systems, and of how late due work is. A background task sets
 //! them, because they read many records.
 
-use conclave_core::failing::{Work, overview};
-use conclave_core::hold::{Backlog, Hold};
-use conclave_core::{Error, due, lease};
+use crate::registry::ENGINES;
+use conclave_kernel::failing::{Work, overview};
+use conclave_core::hold::Backlog;
+use conclave_kernel::hold::Hold;
+use conclave_kernel::{Error, due};
+use conclave_core::lease;
 use metrics::gauge;
 
 use crate::cluster::Cluster;
-use crate::metrics::{
-    FAILING_SECONDS, HELD_WORK, LATE_SECONDS, LEASES_IRREVOCABLE, PASSWORDS_FAILING, ROTATIONS_FAILING,
-};
+use crate::metrics::{FAILING_SECONDS, HELD_WORK, LATE_SECONDS, LEASES_IRREVOCABLE, PASSWORDS_FAILING, ROTATIONS_FAILING};
 
 /// Sets the gauges: at followers those only that every node has. It may read many records.
 pub fn observe(cluster: &Cluster, leads: bool) -> Result<(), Error> {
@@ -35,7 +36,7 @@ pub fn observe(cluster: &Cluster, leads: bool) -> Result<(), Error> {
             gauge!(FAILING_SECONDS, "work" => work.name()).set(seconds(failing_ms));
         }
         let backlog = match Hold::load(view, barrier)? {
-            Some(hold) => hold.backlog(ctx)?,
+            Some(hold) => conclave_core::hold::backlog(&hold, ctx, ENGINES)?,
             None => Backlog { late_ms: due::late_ms(view, now_ms)?, ..Backlog::default() },
         };
         gauge!(LATE_SECONDS).set(seconds(backlog.late_ms));

@@ -6,23 +6,22 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use conclave_core::audit;
-use conclave_core::auth::mfa::Codes;
-use conclave_core::plan::{Operation, Query};
-use conclave_proto::secret::Secret;
-use conclave_proto::wire;
 use hyper::body::Incoming;
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderName};
 use hyper::http::uri::PathAndQuery;
 use hyper::{HeaderMap, Method, Request, Uri};
 use ipnet::IpNet;
 use parking_lot::Mutex;
+use conclave_core::audit;
+use conclave_kernel::backend::mfa_codes::Codes;
+use conclave_kernel::operation::Operation;
+use conclave_kernel::query::Query;
+use conclave_proto::secret::Secret;
+use conclave_proto::wire;
 
 use super::client;
 use crate::failure::Failure;
-use crate::request_syntax::{
-    self, canonical_path, idempotency_key, is_request_id, parse_query, target, wrap_ttl_s,
-};
+use crate::request_syntax::{self, canonical_path, idempotency_key, is_request_id, parse_query, target, wrap_ttl_s};
 use crate::service::{Body, Call, CallHeaders, Consistency, Unread};
 
 const TOKEN: HeaderName = HeaderName::from_static(wire::HEADER_TOKEN);
@@ -118,9 +117,7 @@ pub fn parse_head(
         certificates: None,
         request_id,
         attempt: OnceLock::new(),
-        password: Default::default(),
-        responses: Default::default(),
-        changed: Default::default(),
+results: Default::default(),
         trace: None,
     })
 }
@@ -219,7 +216,7 @@ fn consistency(mode: Option<&str>, bound: Option<&str>) -> Result<Consistency, F
             bound: match bound {
                 // The node has a bound of its own.
                 None => Duration::MAX,
-                Some(text) => conclave_core::duration::parse_s(text)
+                Some(text) => conclave_proto::duration::parse_s(text)
                     .ok()
                     .and_then(|seconds| u64::try_from(seconds).ok())
                     .map(Duration::from_secs)

@@ -1,5 +1,7 @@
 //! From an [`Answer`] to a hyper response.
 
+use std::borrow::Cow;
+
 use bytes::Bytes;
 use conclave_proto::wire;
 use futures::StreamExt as _;
@@ -36,7 +38,15 @@ pub fn write(answer: Answer, head: bool, request_id: &str, node_name: &str) -> R
     headers
         .insert(STRICT_TRANSPORT_SECURITY, HeaderValue::from_static("max-age=31536000; includeSubDomains"));
     // Set even for responses without content, because some clients check it first.
-    headers.insert(CONTENT_TYPE, HeaderValue::from_static(answer.content_type));
+    match answer.content_type {
+        Cow::Borrowed(text) => drop(headers.insert(CONTENT_TYPE, HeaderValue::from_static(text))),
+        Cow::Owned(text) => insert(headers, CONTENT_TYPE, &text),
+    }
+    for (name, value) in answer.headers {
+        if let Ok(name) = HeaderName::try_from(name) {
+            insert(headers, name, &value);
+        }
+    }
     insert(headers, REQUEST_ID, request_id);
     insert(headers, NODE, node_name);
     if let Some(index) = answer.index {
@@ -58,14 +68,13 @@ pub fn write(answer: Answer, head: bool, request_id: &str, node_name: &str) -> R
     }
     if !head {
         *response.body_mut() = match answer.body {
-            AnswerBody::Whole(bytes) => Either::Left(Full::new(bytes)),
-            // Events are sent by `super::events`.
-            AnswerBody::Events(_) => Either::Left(Full::default()),
             AnswerBody::Stream(chunks) => {
                 let frames =
                     tokio_stream::wrappers::ReceiverStream::new(chunks).map(|chunk| chunk.map(Frame::data));
                 Either::Right(BodyExt::boxed(StreamBody::new(frames)))
             }
+// Events are sent by `super::events`.
+body => Either::Left(Full::new(body.into_vault_bytes(request_id))),
         };
     }
     response

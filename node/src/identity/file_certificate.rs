@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
-use conclave_core::engine::time_text;
+use conclave_kernel::time::time_text;
 use conclave_runtime::clock::wall_clock_ms;
 use parking_lot::Mutex;
 use rustls::ServerConfig;

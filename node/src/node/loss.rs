@@ -4,7 +4,7 @@
 
 use std::path::Path;
 
-use conclave_core::engine::time_text;
+use conclave_kernel::time::time_text;
 use conclave_runtime::clock::wall_clock_ms;
 use conclave_storage::{Opened, Options, StorageError, Store, durable};
 use serde::{Deserialize, Serialize};

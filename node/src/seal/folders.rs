@@ -4,8 +4,8 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use conclave_core::Error;
-use conclave_core::view::{Folder, ReadFolder};
+use conclave_kernel::Error;
+use conclave_kernel::view::{Folder, ReadFolder};
 use conclave_storage::{PrefixWatch, StateView};
 use parking_lot::Mutex;
 

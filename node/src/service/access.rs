@@ -3,12 +3,12 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use conclave_core::Error;
-use conclave_core::auth::rights;
-use conclave_core::engine;
-use conclave_core::engine::mount::{Mount, MountTable};
-use conclave_core::plan::Operation;
-use conclave_core::policy::{Access, Acl, Identity, Permit, authorize};
+use conclave_kernel::Error;
+use conclave_access::rights;
+use crate::registry::ENGINES;
+use conclave_kernel::mount::{Mount, MountTable};
+use conclave_kernel::operation::Operation;
+use conclave_access::policy::{Access, Acl, Identity, Permit, authorize};
 use serde_json::{Map, Value};
 
 use super::call::Call;
@@ -24,6 +24,8 @@ pub struct Target {
     pub kept: Option<String>,
     /// Policies must grant `sudo`, which the route does not say.
     pub root_protected: bool,
+    /// The body has no fields for policies to judge.
+    pub has_raw_body: bool,
 }
 
 /// A path with its names as they are kept, if it is not spelled so.
@@ -44,12 +46,12 @@ pub fn kept(operation: Operation, path: &str, mounts: &MountTable) -> Option<Str
 /// The properties of a path on which rights depend beside the rules, as far as a caller with the rights of `acl` may know them.
 pub fn place_of(operation: Operation, path: &str, mounts: &MountTable, acl: &Acl) -> rights::Place {
     let is_known = |mount: &Mount| acl.reaches_below(mount.path());
-    let api_path = engine::api_path(mounts, operation, path).filter(|(mount, _)| is_known(mount));
+    let api_path = ENGINES.api_path(mounts, operation, path).filter(|(mount, _)| is_known(mount));
     let api_path = api_path.map(|(_, api_path)| api_path);
     let path = api_path.as_deref().unwrap_or(path);
     let route = route::find(operation, path).ok();
     rights::Place {
-        root_protected: route.is_some_and(|route| route.sudo) || engine::needs_sudo(mounts, operation, path),
+        root_protected: route.is_some_and(|route| route.sudo) || ENGINES.needs_sudo(mounts, operation, path),
         kept: kept(operation, path, mounts),
         distinguishes_create: route.is_some_and(Route::distinguishes_create),
         api_path,
@@ -68,7 +70,7 @@ pub fn permit(identity: &Identity, call: &Call, target: &Target) -> Result<Permi
     let root_protected = target.root_protected || route.is_some_and(|route| route.sudo);
     let access = Access { root_protected, ..access(call, target, &nothing) };
     identity.screen(&access).map_err(|error| refused(call, error))?;
-    let has_fields = route.is_none_or(|route| route.sends == Sent::Fields);
+    let has_fields = !target.has_raw_body && route.is_none_or(|route| route.sends == Sent::Fields);
     let parameters = match (call.changes(), has_fields) {
         (true, true) => Cow::Borrowed(call.json()?),
         (true, false) => Cow::Borrowed(&nothing),

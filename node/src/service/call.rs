@@ -4,30 +4,36 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use conclave_kernel::effect::EffectResults;
+use conclave_proto::path::SecretPath;
+use crate::registry::ENGINES;
+use crate::request_syntax;
 use bytes::Bytes;
-use conclave_core::auth::mfa::Codes;
-use conclave_core::auth::{MethodRequest, PasswordDone};
-use conclave_core::external_call::ExternalResponses;
-use conclave_core::external_change::Changed;
-use conclave_core::plan::{Operation, Query};
-use conclave_proto::secret::Secret;
 use hyper::HeaderMap;
 use parking_lot::Mutex;
 use serde_json::{Map, Value};
+use conclave_kernel::backend::mfa_codes::Codes;
+use conclave_kernel::backend::Request;
+use conclave_kernel::password_hash::PasswordDone;
+use conclave_kernel::external_call::ExternalResponses;
+use conclave_kernel::external_change::Changed;
+use conclave_kernel::operation::Operation;
+use conclave_kernel::query::Query;
+use conclave_proto::secret::Secret;
 
 use super::audited::Trace;
 use super::body::Body;
 use super::unread::Unread;
 use crate::failure::Failure;
 
-/// One request to `/v1/...`.
+/// One request, whichever wire API it came by.
 pub struct Call {
     pub operation: Operation,
     /// HEAD: the answer goes without its body.
     pub head: bool,
     /// Decoded and canonical, without `/v1/`; a list may end in one slash.
     pub path: String,
-    /// Path and query as they came, to forward them unchanged.
+    /// Path and query in the form in which nodes forward them. Idempotency keys are bound to it.
     pub uri: String,
     pub query: Query,
     pub headers: CallHeaders,
@@ -40,12 +46,8 @@ pub struct Call {
     pub request_id: String,
     /// Names a write that may be repeated, so that it is applied at most once: set when it is forwarded.
     pub attempt: OnceLock<Bytes>,
-    /// The result of hashing or checking this request's password: done once, however often it is planned.
-    pub password: Mutex<Option<PasswordDone>>,
-    /// The answers of other servers for this request: each is asked once, however often it is planned.
-    pub responses: Mutex<ExternalResponses>,
-    /// The result of the change in another system that it asked for last.
-    pub changed: Mutex<Option<Arc<Changed>>>,
+    /// Each effect is run once, however often the request is planned.
+    pub results: Mutex<EffectResults>,
     /// The data for its audit records, if there is an audit log at this node and a client of this node asked.
     pub trace: Option<Trace>,
 }
@@ -80,6 +82,48 @@ pub enum Consistency {
 }
 
 impl Call {
+    /// A request of a wire API that has paths of its own. `path` is that of the policies and the audit log, such as
+    /// `secret/data/shop`. The API then sets the token, the body and the client's address.
+    pub fn new(operation: Operation, path: String, query: Query, request_id: String) -> Result<Self, Failure> {
+        SecretPath::parse_prefix(&path).map_err(|error| Failure::invalid(error.to_string()))?;
+        let path = request_syntax::target(operation, path)?;
+        Ok(Self {
+            operation,
+            head: false,
+            uri: request_syntax::uri(&path, &query),
+            path,
+            query,
+            headers: CallHeaders::default(),
+            body: Body::default(),
+            unread: Mutex::default(),
+            client: None,
+            certificates: None,
+            request_id,
+            attempt: OnceLock::new(),
+            results: Mutex::default(),
+            trace: None,
+        })
+    }
+
+    /// The request as a backend sees it, at `path` below its mount.
+    pub fn to_request<'r>(&'r self, path: &'r str, body: &'r Map<String, Value>, results: &'r EffectResults) -> Request<'r> {
+        Request {
+            full_path: &self.path,
+            from: self.client.map(|client| client.ip()),
+            certificates: self.certificates.as_deref(),
+            codes: &self.headers.codes,
+            results,
+            engines: ENGINES,
+            ..Request::new(self.operation, path, &self.query, body)
+        }
+    }
+
+    /// Those of the named headers that the client has sent as text.
+    pub fn sent_headers(&self, names: &[&str]) -> Vec<(String, String)> {
+        let sent = |name: &&str| Some(((*name).to_owned(), self.headers.sent.get(*name)?.to_str().ok()?.to_owned()));
+        names.iter().filter_map(sent).collect()
+    }
+
     /// The token, or the refusal of an anonymous caller.
     pub fn token(&self) -> Result<&str, Failure> {
         self.headers.token.as_ref().map(|token| token.expose().as_str()).ok_or(Failure::NoToken)
@@ -93,28 +137,6 @@ impl Call {
     /// The body that was not read yet; only once.
     pub fn take_unread(&self) -> Option<Unread> {
         self.unread.lock().take()
-    }
-
-    /// The request to the method of an auth mount, at `path` below that.
-    pub fn of_method<'r>(
-        &'r self,
-        path: &'r str,
-        body: &'r Map<String, Value>,
-        password: Option<&'r PasswordDone>,
-        responses: &'r ExternalResponses,
-    ) -> MethodRequest<'r> {
-        MethodRequest {
-            operation: self.operation,
-            path,
-            full_path: &self.path,
-            query: &self.query,
-            body,
-            from: self.client.map(|client| client.ip()),
-            password,
-            responses,
-            codes: &self.headers.codes,
-            certificates: self.certificates.as_deref(),
-        }
     }
 
     pub fn changes(&self) -> bool {

@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
+use crate::envelope::Shape;
 use bytes::Bytes;
-use conclave_core::auth::rights::RightsRequest;
-use conclave_core::external_call::ExternalCall;
-use conclave_core::external_change::ExternalChange;
-use conclave_core::plan::{Plan, PlanOutcome, Reply};
-use conclave_core::policy::api::Form;
+use conclave_access::rights::RightsRequest;
+use conclave_kernel::effect::Effect;
+use conclave_kernel::external_change::ExternalChange;
+use conclave_kernel::plan::{Plan, PlanOutcome, Reply};
+use conclave_access::policy::api::Form;
 use conclave_core::seal::ceremony;
 
 use super::answer::Answer;
@@ -21,30 +22,17 @@ pub struct Decided {
     pub(super) shape: Shape,
     /// The answer is no; only the fact of the request is committed.
     pub(super) refusal: Option<Failure>,
-    /// Nothing is decided yet: this must be done first.
-    pub(super) blocked_by: Option<ExternalCall>,
-    /// Nothing is decided yet: the leader must make this change first, once the transaction, which records the intent, is
-    /// committed.
-    pub(super) intended: Option<Box<ExternalChange>>,
+    /// Nothing is decided yet. The transaction records the intent, if there is one, and then this must be run.
+    pub(super) blocked_by: Option<Effect>,
     /// The request itself changes records, beside those that its answering changes: the uses of a token, or the record of an
     /// answer that is wrapped.
     pub(super) acts: bool,
 }
 
-/// How the answer is wrapped.
-#[derive(Clone, Copy)]
-pub(super) enum Shape {
-    Envelope,
-    /// Fields at the top and under `data`.
-    Doubled,
-    /// The data alone.
-    Bare,
-}
-
 impl Decided {
     pub(super) fn new(plan: Plan, shape: Shape) -> Self {
         let acts = !plan.txn.is_empty();
-        Self { plan, shape, refusal: None, blocked_by: None, intended: None, acts }
+        Self { plan, shape, refusal: None, blocked_by: None, acts }
     }
 
     /// As `outcome` says, and answered in `shape`.
@@ -55,26 +43,20 @@ impl Decided {
                 let plan = Plan { txn, reply: Reply::no_content() };
                 Self { refusal: Some(error.into()), ..Self::new(plan, shape) }
             }
-            PlanOutcome::Blocked(call) => {
-                Self { blocked_by: Some(call), ..Self::new(Reply::no_content().into(), shape) }
-            }
-            PlanOutcome::Intended(txn, change) => {
-                let plan = Plan { txn, reply: Reply::no_content() };
-                Self { intended: Some(change), ..Self::new(plan, shape) }
+            PlanOutcome::Blocked(txn, effect) => {
+                Self { blocked_by: Some(effect), ..Self::new(Plan { txn, reply: Reply::no_content() }, shape) }
             }
         }
     }
 
     /// Whether something must be done elsewhere before there is an answer.
     pub(super) fn is_blocked(&self) -> bool {
-        self.blocked_by.is_some() || self.intended.is_some()
+        self.blocked_by.is_some()
     }
 
     /// Whether the next step sends a secret to another system.
     pub(super) fn sends_secrets(&self) -> bool {
-        let asks =
-            matches!(&self.blocked_by, Some(ExternalCall::Request(request)) if request.tells_secrets());
-        asks || self.intended.is_some()
+self.blocked_by.as_ref().is_some_and(Effect::sends_secrets)
     }
 
     /// Whether there is an answer to give, and not a refusal or something to be done first.
@@ -93,29 +75,10 @@ impl Decided {
         self.plan.reply.has_more_steps
     }
 
-    pub fn into_answer(self, request_id: &str, stale_for: Option<Duration>) -> Answer {
-        let granted = self.plan.reply.granted.as_ref().map(|text| Bytes::copy_from_slice(text));
-        let answer = Answer { granted, ..self.render(request_id, stale_for) };
-        self.plan.reply.wipe();
-        answer
-    }
-
-    /// The answer, as the client gets it.
-    fn render(&self, request_id: &str, stale_for: Option<Duration>) -> Answer {
-        if let Some(refusal) = &self.refusal {
-            return Answer { stale_for, ..Answer::failure(refusal) };
-        }
-        let reply = &self.plan.reply;
-        if reply.wrap_info.is_some() {
-            return Answer::enveloped(request_id, reply, stale_for);
-        }
-        match (self.shape, reply.data.as_deref()) {
-            (Shape::Doubled, Some(data)) => match serde_json::from_slice(data) {
-                Ok(data) => Answer { stale_for, ..Answer::doubled(request_id, &data, &reply.warnings) },
-                Err(_) => Answer::enveloped(request_id, reply, stale_for),
-            },
-            (Shape::Bare, Some(data)) => Answer { stale_for, ..Answer::new(reply.status, data.to_vec()) },
-            _ => Answer::enveloped(request_id, reply, stale_for),
+    pub fn into_answer(self, stale_for: Option<Duration>) -> Answer {
+        match &self.refusal {
+            Some(refusal) => Answer { stale_for, ..Answer::failure(refusal) },
+            None => Answer::of(self.plan.reply, self.shape, stale_for),
         }
     }
 }

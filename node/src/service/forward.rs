@@ -3,17 +3,18 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use hyper::header::{HeaderName, HeaderValue};
 use bytes::Bytes;
 use conclave_proto::peer::{ForwardRequest, ForwardResponse, Header};
 use conclave_proto::wire;
 use tokio::time::Instant;
 
-use super::answer::{Answer, Body};
+use super::answer::{Answer, JSON};
 use super::body::{Body as CallBody, Budget};
 use super::call::{Call, CallHeaders};
 use super::route;
 use super::write::{AttemptError, too_many_conflicts};
-use super::{Service, refusal};
+use super::{Service, known_endpoint, refusal};
 use crate::cluster::Cluster;
 use crate::failure::Failure;
 use crate::raft::peers::PeerError;
@@ -25,6 +26,10 @@ use crate::request_syntax::{
 const HEADER_RETRY_AFTER: &str = "retry-after";
 /// The token's part in the asked node's audit record, as it travels in a forwarded answer.
 const HEADER_GRANTED: &str = "granted";
+/// Of a forwarded answer that is not JSON.
+const HEADER_CONTENT_TYPE: &str = "content-type";
+/// Begins the names of the headers that an endpoint reads or sets, so that none is taken for one of the nodes' own.
+const OWN_PREFIX: &str = "endpoint-";
 /// Bytes of the name that a node gives to one attempt to change something.
 pub const ATTEMPT_ID_BYTES: usize = 16;
 
@@ -46,7 +51,10 @@ impl Service {
         attempt: &Bytes,
         deadline: Instant,
     ) -> Forwarded {
-        let request = to_wire(call, attempt);
+        let mut request = to_wire(call, attempt);
+        let endpoint = known_endpoint(cluster, call);
+        let sent = call.sent_headers(endpoint.map_or(&[], |endpoint| endpoint.headers));
+        request.headers.extend(sent.into_iter().map(own_header));
         match cluster.peers.forward(leader, request, deadline).await {
             Ok(response) => Forwarded::Answered(Box::new(from_wire(response))),
             Err(PeerError::NotSent(_) | PeerError::Refused(_)) => Forwarded::NotTaken,
@@ -64,6 +72,7 @@ impl Service {
             return Err(Unanswered::NotTaken);
         }
         let deadline = Instant::now() + self.node.config.request_wait;
+        let request_id = request.request_id.clone();
         let answer = match forwarded_call(request, &self.body_budget) {
             Err(failure) => Answer::failure(&failure),
             Ok((route, call)) => match self.attempt(&cluster, route, &call, deadline).await {
@@ -74,7 +83,7 @@ impl Service {
                 Err(AttemptError::Unknown) => return Err(Unanswered::Unknown),
             },
         };
-        Ok(answer_to_wire(answer))
+        Ok(answer_to_wire(answer, &request_id))
     }
 }
 
@@ -94,7 +103,7 @@ pub fn forwarded_call(
     let mut headers = CallHeaders::default();
     let mut certificates: Option<Vec<Bytes>> = None;
     for Header { name, value } in &request.headers {
-        let certificate = value;
+        let bytes = value;
         let value = || {
             let text = std::str::from_utf8(value);
             text.map_err(|_| Failure::invalid("a forwarded header is not text"))
@@ -107,11 +116,17 @@ pub fn forwarded_call(
             OAUTH_CLIENT => headers.client = Some(value()?.to_owned().into()),
             CLIENT_CERTIFICATE => {
                 let shown = certificates.get_or_insert_default();
-                shown.extend(Some(certificate).filter(|one| !one.is_empty()).cloned());
+                shown.extend(Some(bytes).filter(|one| !one.is_empty()).cloned());
             }
             wire::HEADER_WRAP_TTL => headers.wrap_ttl_s = wrap_ttl_s(value()?)?,
             wire::HEADER_MFA => headers.codes.add_header(value()?)?,
-            _ => {}
+            other => {
+                let name = other.strip_prefix(OWN_PREFIX).and_then(|name| HeaderName::try_from(name).ok());
+                if let (Some(name), Ok(value)) = (name, HeaderValue::from_maybe_shared(bytes.clone())) {
+                    // A peer may send more than a map can hold.
+                    headers.sent.try_insert(name, value).map_err(|_| Failure::invalid("too many forwarded headers"))?;
+                }
+            }
         }
     }
     let call = Call {
@@ -126,9 +141,7 @@ pub fn forwarded_call(
         certificates: certificates.map(Into::into),
         request_id: request.request_id,
         attempt: OnceLock::from(request.attempt_id),
-        password: Default::default(),
-        responses: Default::default(),
-        changed: Default::default(),
+results: Default::default(),
         trace: None,
         uri: request.uri,
     };
@@ -193,18 +206,20 @@ pub fn to_wire(call: &Call, attempt: &Bytes) -> ForwardRequest {
     }
 }
 
-fn answer_to_wire(answer: Answer) -> ForwardResponse {
-    let body = match answer.body {
-        Body::Whole(bytes) => bytes,
-        // Only a node's answers about itself are streamed, and those are never forwarded.
-        Body::Stream(_) | Body::Events(_) => Bytes::new(),
-    };
+fn own_header((name, value): (String, String)) -> Header {
+    Header { name: format!("{OWN_PREFIX}{name}"), value: value.into() }
+}
+
+fn answer_to_wire(answer: Answer, request_id: &str) -> ForwardResponse {
+    // Only a node's answers about itself are streamed, and those are never forwarded.
+    let body = answer.body.into_vault_bytes(request_id);
+    let content_type = (answer.content_type != JSON).then(|| Bytes::from(answer.content_type.into_owned()));
     let retry_after = answer.retry_after.map(|pause| Bytes::from(pause.as_secs().to_string()));
-    let headers = [(HEADER_RETRY_AFTER, retry_after), (HEADER_GRANTED, answer.granted)];
+    let headers = [(HEADER_RETRY_AFTER, retry_after), (HEADER_GRANTED, answer.granted), (HEADER_CONTENT_TYPE, content_type)];
     let header = |(name, value): (&str, Option<Bytes>)| Some(Header { name: name.to_owned(), value: value? });
     ForwardResponse {
         status: u32::from(answer.status),
-        headers: headers.into_iter().filter_map(header).collect(),
+        headers: headers.into_iter().filter_map(header).chain(answer.headers.into_iter().map(own_header)).collect(),
         body,
         index: answer.index.unwrap_or_default(),
     }
@@ -221,7 +236,11 @@ fn from_wire(response: ForwardResponse) -> Answer {
                 answer.retry_after = seconds.map(Duration::from_secs);
             }
             HEADER_GRANTED => answer.granted = Some(value),
-            _ => {}
+            HEADER_CONTENT_TYPE => answer.content_type = String::from_utf8_lossy(&value).into_owned().into(),
+            other => {
+                let header = |name: &str| (name.to_owned(), String::from_utf8_lossy(&value).into_owned());
+                answer.headers.extend(other.strip_prefix(OWN_PREFIX).map(header));
+            }
         }
     }
     answer
@@ -271,7 +290,7 @@ mod tests {
         given.index = Some(7);
         given.retry_after = Some(Duration::from_secs(3));
         given.granted = Some(Bytes::from_static(b"{\"display_name\":\"up-bob\"}"));
-        let back = from_wire(answer_to_wire(given));
+        let back = from_wire(answer_to_wire(given, "r-1"));
         assert_eq!((back.status, back.index, back.retry_after), (200, Some(7), Some(Duration::from_secs(3))));
         assert_eq!(back.granted.as_deref(), Some(&b"{\"display_name\":\"up-bob\"}"[..]));
     }

@@ -6,9 +6,12 @@
 
 use std::time::Duration;
 
-use conclave_core::Error;
-use conclave_core::crypto::Kind;
-use conclave_core::plan::{Context, Plan, Reply};
+use serde::{Deserialize, Serialize};
+use conclave_kernel::plan::RawBody;
+use conclave_kernel::Error;
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::context::Context;
+use conclave_kernel::plan::{Plan, Reply};
 use conclave_faults::{Bug, planted};
 use sha2::{Digest as _, Sha256};
 use zeroize::Zeroizing;
@@ -100,7 +103,15 @@ const PRESENT: u8 = 1;
 /// In place of `auth`, which a wrapped answer has not.
 const WRAP_INFO: u8 = 2;
 
-/// `status u16`, then data and auth or wrap info, each `kind u8, length u32, JSON`, then the warnings as JSON.
+/// The end of a stored reply. Releases without raw replies know only the first form.
+#[derive(Serialize, Deserialize)]
+#[serde(untagged)]
+enum Tail {
+    Warnings(Vec<String>),
+    Whole { warnings: Vec<String>, raw: Option<Box<RawBody>>, headers: Vec<(String, String)> },
+}
+
+/// `status u16`, then data and auth or wrap info, each `kind u8, length u32, JSON`, then the [`Tail`] as JSON.
 fn encode_reply(reply: &Reply, out: &mut Vec<u8>) {
     out.extend_from_slice(&reply.status.to_be_bytes());
     let second = match &reply.wrap_info {
@@ -114,17 +125,25 @@ fn encode_reply(reply: &Reply, out: &mut Vec<u8>) {
         out.extend_from_slice(&u32::try_from(text.len()).unwrap_or(u32::MAX).to_be_bytes());
         out.extend_from_slice(text);
     }
-    out.extend_from_slice(&serde_json::to_vec(&reply.warnings).unwrap_or_default());
+    let warnings = reply.warnings.clone();
+    let tail = match (&reply.raw, reply.headers.as_slice()) {
+        (None, []) => Tail::Warnings(warnings),
+        _ => Tail::Whole { warnings, raw: reply.raw.clone(), headers: reply.headers.clone() },
+    };
+    out.extend_from_slice(&serde_json::to_vec(&tail).unwrap_or_default());
 }
 
 fn decode_reply(bytes: &[u8]) -> Result<Reply, Failure> {
     let (status, rest) = split(bytes, 2)?;
     let status = u16::from_be_bytes(status.try_into().map_err(|_| damaged())?);
     let (_, data, rest) = decode_part(rest)?;
-    let (what, second, warnings) = decode_part(rest)?;
+    let (what, second, tail) = decode_part(rest)?;
     let (auth, wrap_info) = if what == WRAP_INFO { (None, second) } else { (second, None) };
-    let warnings = serde_json::from_slice(warnings).map_err(|_| damaged())?;
-    Ok(Reply { data, auth, wrap_info, warnings, ..Reply::empty(status) })
+    let (warnings, raw, headers) = match serde_json::from_slice(tail).map_err(|_| damaged())? {
+        Tail::Warnings(warnings) => (warnings, None, Vec::new()),
+        Tail::Whole { warnings, raw, headers } => (warnings, raw, headers),
+    };
+    Ok(Reply { data, auth, wrap_info, warnings, raw, headers, ..Reply::empty(status) })
 }
 
 type Part = Option<Zeroizing<Vec<u8>>>;

@@ -18,6 +18,7 @@ mod audited;
 mod body;
 mod call;
 mod decided;
+pub mod effects;
 mod forward;
 mod idempotency;
 mod local;
@@ -39,16 +40,16 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Instant;
 
-use conclave_core::Error;
-use conclave_core::auth::Method;
-use conclave_core::engine;
-use conclave_core::engine::mount::MountTable;
+use conclave_kernel::backend::Endpoint;
+use conclave_kernel::Error;
+use conclave_access::token::Method;
+use crate::registry::ENGINES;
+use conclave_kernel::mount::MountTable;
 use conclave_core::lease::LeaseRequest;
-use conclave_core::plan::Operation;
+use conclave_kernel::operation::Operation;
 use conclave_drivers::external_client::ExternalClient;
 use conclave_faults::{Bug, planted};
 use conclave_runtime::yielding::yield_now;
-
 pub use answer::{Answer, Body as AnswerBody, Streamed};
 pub use audited::RejectedRequest;
 pub use body::{Body, Budget, Reservation, parse_object};
@@ -57,7 +58,7 @@ pub use forward::{forwarded_call, to_wire};
 pub use route::{Action, Route, Scope, routes};
 pub use unread::Unread;
 
-use self::passwords::Passwords;
+use self::effects::EffectRunner;
 use crate::cluster::Cluster;
 use crate::failure::Failure;
 use crate::limit::{Allowance, Limits, RateLimited};
@@ -70,8 +71,7 @@ pub struct Service {
     /// Keeps this node's writes to one secret in order, so that they do not conflict.
     write_locks: write_locks::KeyedLocks,
     body_budget: Arc<Budget>,
-    passwords: Passwords,
-    external_client: ExternalClient,
+    effects: EffectRunner,
     limits: Limits,
     /// The last read that accepts stale data timed out at the read barrier.
     cut_off: AtomicBool,
@@ -90,23 +90,22 @@ pub fn known_mounts(cluster: &Cluster) -> Option<Arc<MountTable>> {
     cluster.seal.unsealed().and_then(|unsealed| unsealed.caches.mounts.load_full())
 }
 
-/// Asks this node's cached mount table, which may be outdated: a decision that needs another path takes it
+/// The endpoint of a request by this node's cached mount table, which may be outdated: a decision that needs another path takes it
 /// later.
-fn hint(cluster: &Cluster, call: &Call, ask: fn(&MountTable, Operation, &str) -> bool) -> bool {
-    let Some(unsealed) = &*cluster.seal.borrow_unsealed() else { return false };
-    unsealed.caches.mounts.load().as_ref().is_some_and(|mounts| ask(mounts, call.operation, &call.path))
+fn known_endpoint(cluster: &Cluster, call: &Call) -> Option<&'static Endpoint> {
+    let unsealed = cluster.seal.borrow_unsealed();
+    let mounts = unsealed.as_ref()?.caches.mounts.load();
+    ENGINES.endpoint(mounts.as_ref()?, call.operation, &call.path)
 }
 
 impl Service {
     pub fn new(node: Arc<Node>) -> Self {
-        let external_client = ExternalClient::new(node.config.service_account_dir.clone());
-
+        let effects = EffectRunner::new(ExternalClient::new(node.config.service_account_dir.clone()), Arc::clone(&node.executor));
         Self {
             node,
             write_locks: write_locks::KeyedLocks::default(),
             body_budget: Arc::default(),
-            passwords: Passwords::default(),
-            external_client,
+            effects,
             limits: Limits::default(),
             cut_off: AtomicBool::new(false),
         }
@@ -267,15 +266,16 @@ impl Service {
             // The response does not come from the replicated state, so it cannot be wrapped there.
             return Err(plan::not_wrappable());
         }
+        let endpoint = known_endpoint(&cluster, call);
         match route.scope {
             Scope::Node => Box::pin(self.local(route, call)).await,
             Scope::Replicated
-                if hint(&cluster, call, engine::is_at_leader)
+                if endpoint.is_some_and(|endpoint| endpoint.at_leader)
                     && cluster.leader() != Some(cluster.node_id) =>
             {
                 Box::pin(self.forward_external_change(&cluster, route, call)).await
             }
-            Scope::Replicated if !call.changes() || hint(&cluster, call, engine::only_reads) => {
+            Scope::Replicated if !call.changes() || endpoint.is_some_and(|endpoint| endpoint.only_reads) => {
                 self.read(&cluster, route, call).await
             }
             _ if route.action == Action::Lease(LeaseRequest::RevokePrefix) => {

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use conclave_core::auth::{PasswordDone, PasswordWork};
+use conclave_kernel::password_hash::{PasswordDone, PasswordWork};
 use conclave_runtime::blocking::spare_processors;
 use tokio::sync::Semaphore;
 

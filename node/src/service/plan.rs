@@ -10,23 +10,29 @@ use std::cell::RefCell;
 use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 
-use conclave_core::Error;
+use conclave_access::token_api;
+use crate::registry::METHODS;
+use crate::envelope::Shape;
+use conclave_kernel::{Error, hold};
 use conclave_core::audit::{self, DeviceTable};
-use conclave_core::auth::mfa;
-use conclave_core::auth::rights;
-use conclave_core::auth::token::{self, Identified, TokenRequest};
-use conclave_core::auth::wrapping::{self, WrappingRequest};
-use conclave_core::auth::{self, Method};
-use conclave_core::engine::{self, cubbyhole, mount, mount::MountTable};
-use conclave_core::external_call::Halt;
-use conclave_core::identity::oidc::{self, OidcRequest};
-use conclave_core::identity::{self, AuthMounts};
-use conclave_core::paging::page_of;
-use conclave_core::plan::{Context, Operation, Plan, PlanOutcome, Reply};
-use conclave_core::policy::{self, Permit};
+use conclave_access::{mfa, rights, auth_old};
+use conclave_access::token::{self, Identified, Method};
+use conclave_access::token_api::TokenRequest;
+use conclave_access::wrapping::{self, WrappingRequest};
+use crate::registry::ENGINES;
+use conclave_core::{cubbyhole, alert, backup_schedule, cors, quota};
+use conclave_kernel::mount::{self, MountTable};
+use conclave_kernel::external_call::Halt;
+use conclave_access::identity::oidc::{self, OidcRequest};
+use conclave_access::identity::{self, AuthMounts};
+use conclave_kernel::paging::page_of;
+use conclave_kernel::context::Context;
+use conclave_kernel::operation::Operation;
+use conclave_kernel::plan::{Plan, PlanOutcome, Reply};
+use conclave_access::policy::{self, Permit};
 use conclave_core::seal::ceremony::{self, Ceremony, Step};
-use conclave_core::view::View;
-use conclave_core::{alert, backup_schedule, cors, hold, quota, tools};
+use conclave_kernel::view::View;
+use conclave_keys::tools;
 use conclave_faults::{Bug, planted};
 use conclave_proto::log::Txn;
 use serde_json::{Map, Value};
@@ -35,14 +41,13 @@ pub use self::watching::{may_see, notification, watched_path};
 use super::access::{Target, kept, permit, place_of};
 use super::audited::{AuditCaller, AuditContext};
 use super::call::Call;
-use super::decided::{Decided, Shape, envelope};
+use super::decided::{Decided, envelope};
 use super::idempotency::Name;
-use super::quotas;
+use super::{quotas, sys};
 use super::route::{Action, Route};
-use super::sys;
 use crate::backup::slot::RestoreMarker;
-use crate::cluster::long_read::StepLimitedView;
-use crate::cluster::{Cluster, long_read};
+use crate::cluster::long_read::{StepLimitedView, self};
+use crate::cluster::Cluster;
 use crate::failure::Failure;
 use crate::seal::Unsealed;
 
@@ -154,7 +159,7 @@ pub fn authorize(cluster: &Cluster, call: &Call) -> Result<(Option<Txn>, Result<
 
 /// Counts the use of a token that can be used only so often, and ties the writes to all records that they were decided by.
 fn charge(ctx: &mut Context<'_>, by: Identified, txn: &mut Txn) -> Result<(), Failure> {
-    token::plan_use(ctx, &by, txn)?;
+    token_api::plan_use(ctx, &by, txn)?;
     let unguarded = planted::is(Bug::UnwrapUnguarded) && by.entry.uses_left > 0;
     if !txn.is_empty() && !unguarded {
         // The transaction must conflict if the token was revoked or lost a policy meanwhile (I7).
@@ -286,6 +291,13 @@ impl Decision<'_> {
         {
             return Ok(decided);
         }
+        let load_mounts = |view| mounts(view, self.unsealed, self.loaded_mounts);
+        let table = (self.route.action == Action::Secret).then(|| load_mounts(ctx.view)).transpose()?;
+        if let Some(table) = &table
+            && let Some(decided) = self.open_endpoint(ctx, table)?
+        {
+            return Ok(decided);
+        }
         let identified = match identify(ctx.view, self.unsealed, ctx.now_ms, self.call) {
             // Most callers with no valid token here show a wrapping token that was used.
             Err(Failure::TokenNotValid)
@@ -299,7 +311,7 @@ impl Decision<'_> {
             }
             identified => identified.inspect_err(|failure| self.trace_unauthenticated(failure))?,
         };
-        let table = mounts(ctx.view, self.unsealed, self.loaded_mounts)?;
+        let table = table.map_or_else(|| load_mounts(ctx.view), Ok)?;
         let mut decided = match self.allowed(ctx, &identified, &table) {
             // A token with limited uses loses one even if the request is refused, so the refusal must be
             // committed.
@@ -351,20 +363,34 @@ impl Decision<'_> {
             }
             _ => {}
         }
+        let endpoint = ENGINES.endpoint(table, self.call.operation, &self.call.path);
         let target = Target {
             creates: self.creates(ctx, caller, table)?,
             kept: kept(self.call.operation, &self.call.path, table),
-            root_protected: engine::needs_sudo(table, self.call.operation, &self.call.path),
+            root_protected: endpoint.is_some_and(|endpoint| endpoint.sudo.contains(&self.call.operation)),
+has_raw_body: endpoint.is_some_and(|endpoint| endpoint.takes_raw_body),
         };
         let permit = permit(&caller.identity, self.call, &target);
         self.trace(Some((caller, permit.is_ok())), table, &target);
         let permit = permit?;
+        // Only now: the body of an unauthorized client is not worth parsing.
+        self.with_fields(ctx, target.has_raw_body, |ctx, fields| self.decide(ctx, &permit, caller, table, fields))
+    }
+
+    /// Calls `decide` with the fields of the request: those of the query for a read, and else those of the body. A change is
+    /// decided at most once.
+    fn with_fields(
+        &self,
+        ctx: &mut Context<'_>,
+        has_raw_body: bool,
+        decide: impl FnOnce(&mut Context<'_>, &Map<String, Value>) -> Result<Decided, Failure>,
+    ) -> Result<Decided, Failure> {
         if !self.call.changes() {
-            return self.decide(ctx, &permit, caller, table, &self.call.query.fields());
+            return decide(ctx, &self.call.query.fields());
         }
-        // Parsed only now, so that unauthorized clients cannot make the node parse bodies.
-        let body = self.call.json()?;
-        self.once(ctx, |ctx| self.decide(ctx, &permit, caller, table, body))
+        let none = Map::new();
+        let fields = if has_raw_body { &none } else { self.call.json()? };
+        self.once(ctx, |ctx| decide(ctx, fields))
     }
 
     /// Makes a change idempotent: returns the stored answer if it was made before, and else stores that of
@@ -415,7 +441,7 @@ impl Decision<'_> {
     /// Wraps the response, if the client asked for that.
     fn wrap(&self, ctx: &mut Context<'_>, decided: &mut Decided) -> Result<(), Failure> {
         let Some(ttl_s) = self.call.headers.wrap_ttl_s else { return Ok(()) };
-        if matches!(decided.shape, Shape::Bare) {
+        if decided.shape == Shape::Bare || decided.plan.reply.raw.is_some() {
             return Err(not_wrappable());
         }
         let path = self.call.path.trim_end_matches('/');
@@ -440,11 +466,7 @@ impl Decision<'_> {
             let plan = self.oidc(ctx, request, None, body)?;
             Ok(Decided::new(plan, Shape::of(self.route.action)))
         };
-        if !self.call.changes() {
-            return decide(ctx, &self.call.query.fields());
-        }
-        let body = self.call.json()?;
-        self.once(ctx, |ctx| decide(ctx, body))
+        self.with_fields(ctx, false, decide)
     }
 
     fn oidc(
@@ -533,9 +555,9 @@ impl Decision<'_> {
             return Ok(cubbyhole::creates(ctx, caller, rest)?);
         }
         let Some((mount, rest)) = table.resolve(&self.call.path) else { return Ok(false) };
-        Ok(match Method::of(mount) {
+        Ok(match METHODS.of(mount) {
             Some(method) => method.creates(ctx, mount, rest)?,
-            None => engine::creates(ctx, mount, rest)?,
+            None => ENGINES.of(mount)?.creates(ctx, mount, rest)?,
         })
     }
 
@@ -567,16 +589,17 @@ impl Decision<'_> {
         body: &Map<String, Value>,
     ) -> Result<Plan, Halt> {
         let token = self.call.token().map_err(|_| Error::Denied)?;
-        let asked_by = token::Caller {
+        let asked_by = token_api::Caller {
+methods: METHODS,
             identified: caller,
             token,
             path: &self.call.path,
             captured: self.route.capture(&self.call.path).unwrap_or_default(),
             mounts: table,
             certificates: self.call.certificates.as_deref(),
-            responses: &self.call.responses.lock().clone(),
+            responses: &self.call.results.lock().responses.clone(),
         };
-        token::handle(ctx, request, &asked_by, body)
+        token_api::handle(ctx, request, &asked_by, body)
     }
 
     /// Decides the requests that no engine and no login method answers.
@@ -592,11 +615,11 @@ impl Decision<'_> {
         Ok(match self.route.action {
             Action::Wrapping(request) => self.wrapping(ctx, request)?,
             Action::AuthMount(request) => sys::mounts::auth(ctx, permit, table, request, captured, body)?,
-            Action::LockedUsers => auth::locked_users(ctx, table, &self.call.query)?,
-            Action::UnlockUser => auth::unlock_user(ctx, table, captured)?,
+            Action::LockedUsers => conclave_logins::locked_users(ctx, table, &self.call.query)?,
+            Action::UnlockUser => conclave_logins::unlock_user(ctx, table, captured)?,
             Action::Policy(request, form) => {
                 policy::api::handle(ctx, request, form, captured, body, &|rule| {
-                    engine::rule_warnings(table, rule)
+                    ENGINES.rule_warnings(table, rule)
                 })?
             }
             Action::Password(request) => policy::password_api::handle(ctx, request, captured, body)?,
@@ -612,12 +635,12 @@ impl Decision<'_> {
             }
             Action::Alert(request) => {
                 let api_path = |typed: &str| {
-                    let known = engine::api_path(table, Operation::Read, typed);
+                    let known = ENGINES.api_path(table, Operation::Read, typed);
                     known.map_or_else(|| typed.to_owned(), |(_, path)| path)
                 };
                 alert::api::handle(ctx, request, captured, body, &api_path)?
             }
-            Action::Hold(request) => hold::api::handle(ctx, request, table, body)?,
+            Action::Hold(request) => conclave_core::hold::api::handle(ctx, ENGINES, request, table, body)?,
             Action::Cors(request) => cors::handle(ctx, request, body)?,
             Action::Tool(request) => tools::handle(ctx, request, captured, body)?,
             Action::Rights(request) => {
@@ -632,7 +655,7 @@ impl Decision<'_> {
             }
             Action::Identity(request) => {
                 let mounts = AuthMounts::of(ctx.barrier, table);
-                identity::handle(ctx, request, &mounts, captured, body)?
+                identity::handle(ctx, request, &mounts, mfa::forget_entity, captured, body)?
             }
             Action::Mfa(request) => {
                 let mounts = &AuthMounts::of(ctx.barrier, table);
@@ -644,12 +667,12 @@ impl Decision<'_> {
             Action::ReadMount => mount::read(table, captured)?.into(),
             Action::ReadMountTune => mount::read_tune(table, captured)?.into(),
             Action::RemountStatus => mount::remount_status(table, captured)?.into(),
-            Action::EnableMount => mount::enable(ctx, permit, table, captured, body)?,
-            Action::ImportMount => mount::import(ctx, permit, table, captured, body)?,
-            Action::ImportRoleId => auth::import_role_id(ctx, table, captured, body)?,
-            Action::DisableMount => mount::disable(ctx, permit, table, captured)?,
-            Action::TuneMount => mount::tune(ctx, permit, table, captured, body)?,
-            Action::Remount => mount::remount(ctx, permit, table, body)?,
+            Action::EnableMount => conclave_core::mount::enable(ctx, ENGINES, permit, table, captured, body)?,
+            Action::ImportMount => conclave_core::mount::import(ctx, ENGINES, permit, table, captured, body)?,
+            Action::ImportRoleId => conclave_logins::import_role_id(ctx, table, captured, body)?,
+            Action::DisableMount => conclave_core::mount::disable(ctx, permit, table, captured)?,
+            Action::TuneMount => conclave_core::mount::tune(ctx, permit, table, captured, body)?,
+            Action::Remount => conclave_core::mount::remount(ctx, permit, table, body)?,
             Action::JoinToken => {
                 let (txn, data) = sys::membership::plan_join_token(self.cluster, ctx, body)?;
                 Plan { txn, reply: Reply::json(&data) }

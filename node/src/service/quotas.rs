@@ -1,9 +1,10 @@
 //! The data that quotas need about a request and the mounts.
 
-use conclave_core::Error;
-use conclave_core::auth::Method;
-use conclave_core::engine::mount::MountTable;
-use conclave_core::plan::Context;
+use crate::registry::METHODS;
+use conclave_kernel::Error;
+use conclave_access::token::Method;
+use conclave_kernel::mount::MountTable;
+use conclave_kernel::context::Context;
 use conclave_core::quota::api::Mounted;
 
 use super::call::Call;
@@ -25,7 +26,7 @@ pub fn login_method(cluster: &Cluster, call: &Call) -> Option<Method> {
     cluster.optimistic_now(|view, _| {
         let table = MountTable::load(view, &unsealed.barrier).ok()?;
         let (mount, rest) = table.resolve(&call.path)?;
-        Method::of(mount).filter(|method| method.is_login(rest))
+        METHODS.of(mount).filter(|method| method.is_login(rest)).map(|method| method.kind())
     })
 }
 
@@ -34,12 +35,12 @@ pub fn login_method(cluster: &Cluster, call: &Call) -> Option<Method> {
 pub fn role_of_login(cluster: &Cluster, call: &Call) -> Option<String> {
     let unsealed = cluster.seal.unsealed()?;
     let body = call.json().ok()?;
-    let responses = call.responses.lock().clone();
+    let results = call.results.lock().clone();
     let role = |ctx: &mut Context<'_>| {
         let table = MountTable::load(ctx.view, ctx.barrier)?;
         let Some((mount, rest)) = table.resolve(&call.path) else { return Ok::<_, Error>(None) };
-        match Method::of(mount).filter(|method| method.is_login(rest)) {
-            Some(method) => method.role_of(ctx, mount, &call.of_method(rest, body, None, &responses)),
+        match METHODS.of(mount).filter(|method| method.is_login(rest)) {
+            Some(method) => method.subject_of(ctx, mount, &call.to_request(rest, body, &results)),
             None => Ok(None),
         }
     };

@@ -62,7 +62,7 @@ impl Service {
                 let first = stale_for.is_none().then(|| Box::new(decided));
                 return Box::pin(self.write(cluster, route, call, first)).await;
             }
-            Ok(decided) => decided.into_answer(&call.request_id, stale_for),
+            Ok(decided) => decided.into_answer(stale_for),
             Err(failure) if failure.is_fault() => return Err(failure),
             // A "not found" was read from the state too, and is as stale as any other answer.
             Err(failure) => Answer { stale_for, ..Answer::failure(&failure) },

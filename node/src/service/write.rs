@@ -14,9 +14,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use conclave_core::external_change::CHANGE_MS_MAX;
-use conclave_proto::txn::Outcome;
 use tokio::time::Instant;
+use conclave_kernel::external_change::CHANGE_MS_MAX;
+use conclave_proto::txn::Outcome;
 
 use super::answer::Answer;
 use super::call::Call;
@@ -58,8 +58,8 @@ impl From<Failure> for AttemptError {
     }
 }
 
-impl From<conclave_core::Error> for AttemptError {
-    fn from(error: conclave_core::Error) -> Self {
+impl From<conclave_kernel::Error> for AttemptError {
+    fn from(error: conclave_kernel::Error) -> Self {
         Self::Failed(error.into())
     }
 }
@@ -92,7 +92,7 @@ impl Service {
                 Err(AttemptError::Unknown) => return Err(Failure::Unknown),
                 // The leader could not get the same response again, for a code that is accepted only once,
                 // say.
-                Err(AttemptError::Conflicted) if call.responses.lock().has_private() => {
+                Err(AttemptError::Conflicted) if call.results.lock().responses.has_private() => {
                     return Err(too_many_conflicts());
                 }
                 Err(AttemptError::Conflicted) => {

@@ -8,9 +8,10 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Arc;
 use std::time::Duration;
 
+use conclave_kernel::operation::Operation;
 use conclave_core::alert::{Client, Rule, Settings};
-use conclave_core::engine;
-use conclave_core::engine::mount::MountTable;
+use crate::registry::ENGINES;
+use conclave_kernel::mount::MountTable;
 use conclave_proto::peer::{Act, Activity, ReportActivityRequest};
 use conclave_runtime::blocking::run_blocking;
 use prost::Message as _;
@@ -144,7 +145,7 @@ impl Reporter {
         let is_silent =
             |settings: &Settings, rule, act: &Act| settings.is_silent(rule, &client, &act.path, now_ms);
         for Reads { first, count, stale } in client_activity.reads.into_values() {
-            if !mounts.is_some_and(|mounts| engine::hands_out(mounts, &first.path)) {
+            if !mounts.and_then(|mounts| ENGINES.endpoint(mounts, Operation::Read, &first.path)).is_some_and(|endpoint| endpoint.returns_secret) {
                 continue;
             }
             if !is_silent(&self.settings, Rule::ManyReads, &first) {
@@ -201,7 +202,7 @@ impl Reporter {
 mod tests {
     use std::collections::HashMap;
 
-    use conclave_core::auth::token::TokenEntry;
+    use conclave_access::token::TokenEntry;
 
     use super::*;
     use crate::cluster::reported::Reported;

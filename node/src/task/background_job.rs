@@ -3,12 +3,13 @@
 
 use std::time::Duration;
 
-use conclave_core::Error;
-use conclave_core::auth::{self, token};
-use conclave_core::crypto::{Kind, plain_key};
-use conclave_core::engine::mount::{self, MountTable};
-use conclave_core::plan::Context;
-use conclave_core::{identity, lease};
+use crate::registry::ENGINES;
+use conclave_kernel::Error;
+use conclave_access::{auth_old, token, identity};
+use conclave_kernel::crypto::{Kind, plain_key};
+use conclave_kernel::mount::{self, MountTable};
+use conclave_kernel::context::Context;
+use conclave_core::lease;
 use conclave_proto::log::Txn;
 use conclave_proto::txn::Outcome;
 use conclave_runtime::blocking::run_blocking;
@@ -44,7 +45,7 @@ impl BackgroundJob {
             Self::new("keeping the mounts", next_of_mounts),
             Self::new("clearing tokens", token::clear::next_batch),
             Self::new("tidying tokens", token::tidy::next_batch),
-            Self::new("clearing secret ids", auth::clear_approles),
+            Self::new("clearing secret ids", conclave_logins::clear_approles),
             Self::new("clearing groups", identity::clear::next_batch),
             Self::new("clearing MFA secrets", auth::mfa::clear::next_batch),
             Self::new("revoking leases", lease::revoke::next_batch),
@@ -99,7 +100,7 @@ fn piece(ctx: &mut Context<'_>, next: Next) -> Result<Option<Txn>, Error> {
 /// Deletes the records that disabled mounts left behind and rewrites upgraded ones.
 fn next_of_mounts(ctx: &mut Context<'_>) -> Result<Option<Txn>, Error> {
     let table = MountTable::load(ctx.view, ctx.barrier)?;
-    let mut batch = mount::housekeeping::next_batch(ctx, &table)?;
+    let mut batch = conclave_core::mount::housekeeping::next_batch(ctx, ENGINES, &table)?;
     if let Some(txn) = &mut batch {
         txn.require(MountTable::record_key(ctx.barrier), table.revision());
     }

@@ -4,11 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use conclave_core::Error;
+use conclave_kernel::{Error, hold};
 use conclave_core::backup_schedule::status::{self, CLAIM_MS, Candidate, Outcome, Run};
 use conclave_core::backup_schedule::{CONFIGURED, Schedule, Schedules};
-use conclave_core::hold;
-use conclave_core::plan::Context;
+use conclave_kernel::context::Context;
 use conclave_proto::log::Txn;
 use conclave_proto::txn;
 use tokio::runtime::Handle;

@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use conclave_core::due::{Entry, Item};
-use conclave_core::external_change::ExternalChange;
+use crate::registry::ENGINES;
+use conclave_kernel::due::{Entry, Item};
+use conclave_kernel::external_change::ExternalChange;
 use conclave_core::lease::bulk::{self, Page};
 use conclave_drivers::ExternalExecutor;
 use conclave_runtime::blocking::run_blocking;
@@ -97,7 +98,7 @@ impl BulkRevocation {
 /// `None`: it cannot be read, which the work on each lease reports.
 fn read(cluster: &Cluster, first: &Entry, from: Option<&[u8]>) -> Option<Page> {
     let unsealed = cluster.seal.unsealed()?;
-    run_blocking(|| cluster.plan(&unsealed, |ctx| bulk::page(ctx, first, from))).ok()
+    run_blocking(|| cluster.plan(&unsealed, |ctx| bulk::page(ctx, ENGINES, first, from))).ok()
 }
 
 /// For each revocation the id of its lease, unless it has failed.

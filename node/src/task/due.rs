@@ -4,11 +4,15 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use conclave_core::Error;
-use conclave_core::crypto::{Kind, plain_key};
-use conclave_core::due::{self, ANSWER_MS_MAX, Ask, Entry, Item, Step};
-use conclave_core::external_change::{CHANGE_MS_MAX, ExternalChange};
-use conclave_core::plan::Context;
+use crate::failure::Failure;
+use conclave_kernel::effect::{Effect, EffectResult, EffectResults};
+use crate::registry::ENGINES;
+use crate::service::effects::EffectRunner;
+use conclave_kernel::Error;
+use conclave_kernel::crypto::{Kind, plain_key};
+use conclave_kernel::due::{self, ANSWER_MS_MAX, Entry, Item, Step};
+use conclave_kernel::external_change::{CHANGE_MS_MAX, ExternalChange};
+use conclave_kernel::context::Context;
 use conclave_drivers::ExternalExecutor;
 use conclave_drivers::external_client::ExternalClient;
 use conclave_proto::txn::Outcome;
@@ -35,7 +39,7 @@ pub async fn run(cluster: Arc<Cluster>, executor: Arc<dyn ExternalExecutor>) {
     let mut working = JoinSet::new();
     // Requests have their own tasks and their own client, so that a server that hangs delays no lease and no
     // login.
-    let (mut asking, client) = (JoinSet::new(), Arc::new(ExternalClient::default()));
+    let (mut asking, effects) = (JoinSet::new(), Arc::new(EffectRunner::new(ExternalClient::default(), Arc::clone(&executor))));
     let mut items = BTreeSet::new();
     let mut bulk = BulkRevocation::default();
     let mut queue = DueQueue::default();
@@ -43,10 +47,11 @@ pub async fn run(cluster: Arc<Cluster>, executor: Arc<dyn ExternalExecutor>) {
     loop {
         tokio::select! {
             Some(done) = working.join_next() => {
-                if let Ok((item, next)) = done {
-                    items.remove(&item);
-                    if let Some(next) = next {
-                        asking.spawn(ask(Arc::clone(&cluster), Arc::clone(&client), next));
+                if let Ok((work, request)) = done {
+                    let work: DueWork = work;
+                    items.remove(&work.entry.item);
+                    if let Some(request) = request {
+                        asking.spawn(work.follow_requests(request));
                     }
                 }
                 // Refill in batches, instead of reading the index after each item.
@@ -75,12 +80,8 @@ pub async fn run(cluster: Arc<Cluster>, executor: Arc<dyn ExternalExecutor>) {
                 bulk.run_before(&entries, &cluster, &executor).await;
                 for entry in entries {
                     items.insert(entry.item.clone());
-                    working.spawn(process(
-                        Arc::clone(&cluster),
-                        Arc::clone(&executor),
-                        entry,
-                        bulk.revoked(),
-                    ));
+                    let (cluster, effects) = (Arc::clone(&cluster), Arc::clone(&effects));
+working.spawn(DueWork { cluster, effects, entry, revoked: bulk.revoked() }.process());
                 }
             }
             Err(error) => {
@@ -107,93 +108,85 @@ fn next(
     })
 }
 
-/// Decides about an item and does what that asks for, until it is settled or fails: then it is still due, and comes again. A request
-/// to another server is handed back: the item is not due while that is under way.
-async fn process(
+/// One entry that is being processed.
+struct DueWork {
     cluster: Arc<Cluster>,
-    executor: Arc<dyn ExternalExecutor>,
+    effects: Arc<EffectRunner>,
     entry: Entry,
     revoked: Revoked,
-) -> (Item, Option<Box<Ask>>) {
-    let mut changed = None;
-    loop {
+}
+
+impl DueWork {
+    /// Decides and runs effects until the item is settled or fails: then it is still due, and comes again. A request to another
+    /// server is handed back, since the item is not due while that is under way.
+    async fn process(self) -> (Self, Option<Effect>) {
         // A rotation may need a new RSA key, and an owner has many leases: that takes a while.
-        let is_long = !matches!(entry.item, Item::Lease(_));
-        match settle(&cluster, is_long, |ctx| due::decide_knowing(ctx, &entry, changed.as_ref(), &revoked))
-            .await
-        {
-            Next::Nothing => return (entry.item, None),
-            Next::Ask(ask) => return (entry.item, Some(ask)),
-            Next::Change(change) => {
-                let deadline = Instant::now() + Duration::from_millis(CHANGE_MS_MAX);
-                changed = Some(conclave_drivers::execute(&*executor, &change, deadline).await);
-            }
+        let is_long = !matches!(self.entry.item, Item::Lease(_));
+        let mut results = EffectResults::default();
+        loop {
+            let effect = match self.settle(&results, is_long).await {
+                next @ (None | Some(Effect::Request(_))) => return (self, next),
+                Some(effect) => effect,
+            };
+            let deadline = Instant::now() + Duration::from_millis(CHANGE_MS_MAX);
+            let Ok(result) = self.effects.run(&effect, deadline).await else { return (self, None) };
+            results = result.into();
         }
     }
-}
 
-/// Sends a request and decides about its outcome, and the same for each request that comes of it.
-async fn ask(cluster: Arc<Cluster>, client: Arc<ExternalClient>, mut ask: Box<Ask>) {
-    loop {
-        let deadline = Instant::now() + Duration::from_millis(ANSWER_MS_MAX);
-        let outcome = client.run(&ask.request, deadline).await;
-        let outcome = outcome.unwrap_or_else(|overloaded| Arc::new(Err(overloaded.to_string())));
-        match settle(&cluster, false, |ctx| due::answered(ctx, &ask, &outcome)).await {
-            Next::Ask(next) => ask = next,
-            // Should it ask for a change, it is due, and will ask again.
-            Next::Nothing | Next::Change(_) => return,
+    /// Sends a request and decides about its response, and the same for each request that comes of it. If the item asks for
+    /// another effect, it is due, and will ask again.
+    async fn follow_requests(self, first: Effect) {
+        let mut next = Some(first);
+        while let Some(effect @ Effect::Request(request)) = &next {
+            let deadline = Instant::now() + Duration::from_millis(ANSWER_MS_MAX);
+            let result = self.effects.run(effect, deadline).await;
+            let unsent = |failure: Failure| EffectResult::Response(request.clone(), Arc::new(Err(failure.messages().concat())));
+            let results = result.unwrap_or_else(unsent).into();
+            next = self.settle(&results, false).await;
         }
     }
-}
 
-/// What is left to do once a decision is committed.
-enum Next {
-    Nothing,
-    Change(Box<ExternalChange>),
-    Ask(Box<Ask>),
-}
-
-/// Decides, and commits the decision.
-async fn settle(
-    cluster: &Cluster,
-    is_long: bool,
-    decide: impl Fn(&mut Context<'_>) -> Result<Step, Error>,
-) -> Next {
-    loop {
-        let Some(unsealed) = cluster.seal.unsealed() else { return Next::Nothing };
-        let plan = || {
-            cluster.plan(&unsealed, |ctx| {
-                let marker = RestoreMarker::load(ctx.view)?;
-                let mut step = decide(ctx)?;
-                if let Step::Commit(txn) | Step::Intend(txn, _) | Step::Ask(txn, _) = &mut step {
-                    // A restore meanwhile may have brought back what this would delete.
-                    txn.require(plain_key(Kind::RestoreMarker), marker.revision);
+    /// Decides, commits the decision, and returns the effect that it asks for.
+    async fn settle(&self, results: &EffectResults, is_long: bool) -> Option<Effect> {
+        loop {
+            let unsealed = self.cluster.seal.unsealed()?;
+            let plan = || self.cluster.plan(&unsealed, |ctx| self.decide(ctx, results));
+            let decided = if is_long { run_blocking(plan) } else { plan() };
+            let (txn, effect) = match decided {
+                Ok(Step::Settled) => return None,
+                Ok(Step::Blocked(intent, effect)) if intent.is_empty() => return Some(effect),
+                Ok(Step::Blocked(intent, effect)) => (intent, Some(effect)),
+                Ok(Step::Commit(txn)) => (txn, None),
+                Err(error) => {
+                    tracing::error!(%error, "something that is due cannot be settled");
+                    metrics::background_failure(WHAT, "error");
+                    tokio::time::sleep(FAILURE_PAUSE).await;
+                    return None;
                 }
-                Ok::<_, Error>(step)
-            })
-        };
-        let decided = if is_long { run_blocking(plan) } else { plan() };
-        let (txn, next) = match decided {
-            Ok(Step::Settled) => return Next::Nothing,
-            Ok(Step::Change(change)) => return Next::Change(change),
-            Ok(Step::Commit(txn)) => (txn, Next::Nothing),
-            Ok(Step::Intend(txn, change)) => (txn, Next::Change(change)),
-            Ok(Step::Ask(txn, ask)) => (txn, Next::Ask(ask)),
-            Err(error) => {
-                tracing::error!(%error, "something that is due cannot be settled");
-                metrics::background_failure(WHAT, "error");
-                tokio::time::sleep(FAILURE_PAUSE).await;
-                return Next::Nothing;
-            }
-        };
-        match cluster.propose(txn).await {
-            Ok(Outcome::Applied { .. }) => return next,
-            Ok(Outcome::Conflict { .. }) => metrics::background_failure(WHAT, "conflict"),
-            Err(error) => {
-                tracing::debug!(%error, "something that is due was not settled yet");
-                tokio::time::sleep(PAUSE).await;
-                return Next::Nothing;
+            };
+            match self.cluster.propose(txn).await {
+                Ok(Outcome::Applied { .. }) => return effect,
+                Ok(Outcome::Conflict { .. }) => metrics::background_failure(WHAT, "conflict"),
+                Err(error) => {
+                    tracing::debug!(%error, "something that is due was not settled yet");
+                    tokio::time::sleep(PAUSE).await;
+                    return None;
+                }
             }
         }
     }
+
+    fn decide(&self, ctx: &mut Context<'_>, results: &EffectResults) -> Result<Step, Error> {
+        let marker = RestoreMarker::load(ctx.view)?;
+        let mut step = conclave_core::due::decide(ctx, ENGINES, &self.entry, results, &self.revoked)?;
+        if let Step::Commit(txn) | Step::Blocked(txn, _) = &mut step
+            && !txn.is_empty()
+        {
+            // A restore meanwhile may have brought back what this would delete.
+            txn.require(plain_key(Kind::RestoreMarker), marker.revision);
+        }
+        Ok(step)
+    }
 }
+

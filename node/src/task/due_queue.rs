@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
-use conclave_core::Error;
-use conclave_core::due::{self, Entry, Item};
-use conclave_core::hold::Hold;
-use conclave_core::plan::Context;
+use crate::registry::ENGINES;
+use conclave_kernel::Error;
+use conclave_kernel::due::{self, Entry, Item};
+use conclave_kernel::hold::Hold;
+use conclave_kernel::context::Context;
 use conclave_runtime::blocking::run_blocking;
 
 /// No new entry is due earlier than this long ago, as a rule. Milliseconds, as below.
@@ -50,7 +51,7 @@ impl DueQueue {
             }
             ControlFlow::Continue(())
         };
-        run_blocking(|| hold.scan(ctx, after.as_deref(), visit))?;
+        run_blocking(|| conclave_core::hold::scan(&hold, ctx, ENGINES, after.as_deref(), visit))?;
         Ok(entries)
     }
 }

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use conclave_core::Error;
+use conclave_kernel::Error;
 use conclave_core::seal::{self, SEALS_RESERVED_AT_ONCE};
 use conclave_proto::log::Txn;
 use conclave_proto::txn::Outcome;

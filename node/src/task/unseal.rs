@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use conclave_core::crypto::RootKey;
+use conclave_kernel::crypto::RootKey;
 use conclave_core::seal;
 use tokio::time::Instant;
 

@@ -4,10 +4,11 @@
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
-use conclave_core::auth::Method;
-use conclave_core::endpoint::example;
-use conclave_core::engine::{ENGINES, cubbyhole};
-use conclave_core::plan::Operation;
+use conclave_access::token::Method;
+use conclave_kernel::backend::endpoint::example;
+use conclave_node::registry::ENGINES;
+use conclave_core::cubbyhole;
+use conclave_kernel::operation::Operation;
 use conclave_node::service::{Action, routes};
 use serde_json::{Value, json};
 

@@ -7,21 +7,23 @@ use std::sync::LazyLock;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use conclave_core::Error;
-use conclave_core::auth::token::{self, TokenCaches};
-use conclave_core::due::{self, Step};
-use conclave_core::engine::{self, mount};
-use conclave_core::plan::{Context, Operation, Plan, PlanOutcome, Request, Requester};
-use conclave_core::policy::{Access, Permit, authorize};
+use http::{HeaderMap, Method, Uri};
+use rand::SeedableRng as _;
+use rand::rngs::StdRng;
+use serde_json::{Map, Value};
+use conclave_kernel::{Error, mount};
+use conclave_access::token::{self, TokenCaches};
+use conclave_kernel::due::{self, Step};
+use conclave_kernel::backend::{engine, Request};
+use conclave_kernel::context::Context;
+use conclave_kernel::operation::Operation;
+use conclave_kernel::plan::{Plan, PlanOutcome, Requester};
+use conclave_access::policy::{Access, Permit, authorize};
 use conclave_node::failure::Failure;
 use conclave_node::http::parse_head;
 use conclave_node::service::{Action, Call, route};
 use conclave_proto::log::Txn;
 use conclave_proto::wire::RECORD_BYTES_MAX;
-use http::{HeaderMap, Method, Uri};
-use rand::SeedableRng as _;
-use rand::rngs::StdRng;
-use serde_json::{Map, Value};
 
 use super::others::Others;
 use super::{check_refusal, object};
@@ -86,7 +88,7 @@ pub fn mounts(input: &[u8]) {
     let mut script = run(input, |_| true);
     for _ in 0..HOUSEKEEPING_ROUNDS_MAX {
         let table = script.table();
-        let batch = mount::housekeeping::next_batch(&mut script.context(), &table);
+        let batch = conclave_core::mount::housekeeping::next_batch(&mut script.context(), &table);
         let Some(txn) = batch.expect("the state is whole") else { return };
         script.state.commit(txn);
     }
@@ -193,10 +195,10 @@ impl Script {
             Action::ReadMountTune => mount::read_tune(&table, captured)?.into(),
             Action::RemountStatus => mount::remount_status(&table, captured)?.into(),
             Action::VisibleMount => mount::ui_mount(&table, captured, |_| true).ok_or(Error::Denied)?.into(),
-            Action::EnableMount => mount::enable(context, &permit, &table, captured, body)?,
-            Action::DisableMount => mount::disable(context, &permit, &table, captured)?,
-            Action::TuneMount => mount::tune(context, &permit, &table, captured, body)?,
-            Action::Remount => mount::remount(context, &permit, &table, body)?,
+            Action::EnableMount => conclave_core::mount::enable(context, &permit, &table, captured, body)?,
+            Action::DisableMount => conclave_core::mount::disable(context, &permit, &table, captured)?,
+            Action::TuneMount => conclave_core::mount::tune(context, &permit, &table, captured, body)?,
+            Action::Remount => conclave_core::mount::remount(context, &permit, &table, body)?,
             _ => return Err(Failure::Unsupported),
         })
     }

@@ -1,7 +1,7 @@
 //! Systems outside, such as databases and webhooks: they do what the script says.
 
-use conclave_core::external_call::{ExternalResponse, Outcome};
-use conclave_core::external_change::{Changed, ExternalChange, ExternalUser};
+use conclave_kernel::external_call::{ExternalResponse, Outcome};
+use conclave_kernel::external_change::{Changed, ExternalChange, ExternalUser};
 
 pub struct Others {
     /// What webhooks answer.

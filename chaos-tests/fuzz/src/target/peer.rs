@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use conclave_core::plan::Reply;
+use conclave_node::envelope::{self, Shape};
+use conclave_kernel::plan::Reply;
 use conclave_node::raft::wire;
 use conclave_node::request_syntax::is_request_id;
 use conclave_node::service::{Answer, AnswerBody, forwarded_call, to_wire};
@@ -72,8 +73,7 @@ pub fn forwarded(input: &[u8]) {
     assert!(is_request_id(&call.request_id), "an id that is not harmless in a log");
     let key = call.headers.idempotency_key.as_deref().unwrap_or("x");
     assert!((1..=IDEMPOTENCY_KEY_BYTES_MAX).contains(&key.len()));
-    let answer = Answer::enveloped(&call.request_id, &Reply::json(&"data"), None);
-    let AnswerBody::Whole(body) = answer.body else { panic!("an envelope is whole") };
+    let body = envelope::render(&Reply::json(&"data"), Shape::Envelope, &call.request_id);
     serde_json::from_slice::<Value>(&body).expect("an envelope is JSON whatever the request's id");
 
     let again = to_wire(&call, &attempt);

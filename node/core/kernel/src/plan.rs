@@ -89,6 +89,7 @@ impl ReplyLease {
 #[derive(Clone, Serialize, Deserialize)]
 pub struct RawBody {
     pub content_type: String,
+    #[serde(with = "hex")]
     pub bytes: Vec<u8>,
 }
 

@@ -2,7 +2,7 @@ use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpListener;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use conclave_core::external_call::Check;
+use conclave_kernel::external_call::Check;
 
 use super::*;
 

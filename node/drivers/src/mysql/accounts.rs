@@ -7,7 +7,7 @@
 //! The next step is tried even if one was refused. A role's own statements take the place of the last two changes, and find the user's
 //! rights as they were; if they fail, the rights go all the same.
 
-use conclave_core::external_change::{NewPassword, RevokedUser};
+use conclave_kernel::external_change::{NewPassword, RevokedUser};
 use mysql_async::prelude::Queryable as _;
 use mysql_async::{Error, Row};
 use tokio::time::Instant;

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use conclave_core::external_change::{ExternalChange, RevokedUser};
+use conclave_kernel::external_change::{ExternalChange, RevokedUser};
 use conclave_runtime::yielding::yield_now;
 use parking_lot::Mutex;
 use tokio::sync::oneshot::{self, error::TryRecvError};

@@ -3,7 +3,7 @@ use std::net::{SocketAddr, TcpListener};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
-use conclave_core::external_change::TlsSettings;
+use conclave_kernel::external_change::TlsSettings;
 
 use super::*;
 

@@ -9,7 +9,7 @@
 
 use std::time::Duration;
 
-use conclave_core::external_change::RevokedUser;
+use conclave_kernel::external_change::RevokedUser;
 use tokio::time::Instant;
 use tokio_postgres::error::SqlState;
 use zeroize::Zeroizing;

@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use conclave_core::external_change::connection_url::{ConnectionUrl, POSTGRESQL_PARAMETERS};
-use conclave_core::external_change::{ExternalSystem, TlsSettings};
+use conclave_kernel::external_change::connection_url::{ConnectionUrl, POSTGRESQL_PARAMETERS};
+use conclave_kernel::external_change::{ExternalSystem, TlsSettings};
 use tokio_postgres::Config;
 use tokio_postgres::config::{SslMode, SslNegotiation};
 

@@ -1,10 +1,11 @@
 //! The data that an answer's record has, read from the answer itself.
 
+use crate::envelope::{self, Shape};
+use conclave_kernel::plan::Reply;
 use conclave_core::audit::{self, Answered, Record, Salt};
 use conclave_runtime::clock::wall_clock_ns;
-use serde::Deserialize;
 
-use crate::service::answer::{Answer, Body};
+use crate::service::answer::{Answer, Body, JSON};
 
 /// The data that an answer's record has.
 pub(super) struct Response<'a> {
@@ -16,18 +17,19 @@ pub(super) struct Response<'a> {
 
 impl<'a> Response<'a> {
     pub(super) fn of(answer: &'a Answer) -> Self {
-        let body: &[u8] = match &answer.body {
-            Body::Whole(bytes) => bytes,
-            // A backup is as large as the state, and sealed. The changes behind events have records of their
-            // own.
-            Body::Stream(_) | Body::Events(_) => &[],
+        let (contents, errors) = match &answer.body {
+            Body::Reply(reply, shape) => (Contents::of_reply(reply, *shape), None),
+            Body::Failure(failure) => (Contents::default(), Some(failure.messages())),
+            Body::Whole(_) if answer.content_type != JSON => (Contents::default(), None),
+            Body::Whole(body) => match envelope::errors(answer.status, body) {
+                None => (Contents::of(body), None),
+                errors => (Contents::default(), errors),
+            },
+            // A backup is as large as the state, and sealed. The changes behind events have records of their own.
+            Body::Stream(_) | Body::Events(_) => (Contents::default(), None),
         };
-        let refusal = refusal(answer.status, body);
-        let contents = match &answer.data_at {
-            _ if refusal.is_some() => Contents::default(),
-            Some(range) => Contents { data: body.get(range.clone()), ..Contents::default() },
-            None => Contents::of(body),
-        };
+        // A path with nothing there is no refusal: it has no error message.
+        let refusal = errors.filter(|errors| !errors.is_empty()).map(|errors| errors.join("; "));
         Self { answer, contents, refusal, made_ns: wall_clock_ns() }
     }
 
@@ -46,7 +48,7 @@ impl<'a> Response<'a> {
             data: *data,
             // An answer that is a repeat has only the parts that its receiver gets.
             auth: self.answer.granted.as_deref().or(*auth),
-            lease_id: *lease_id,
+            lease_id: lease_id.as_deref(),
             wrap_info: *wrap_info,
             warnings,
             refusal: self.refusal.as_deref(),
@@ -56,19 +58,6 @@ impl<'a> Response<'a> {
     }
 }
 
-/// The error messages of a refusal. A path with nothing there is no refusal: it has no error message.
-fn refusal(status: u16, body: &[u8]) -> Option<String> {
-    #[derive(Deserialize)]
-    struct Errors {
-        errors: Vec<String>,
-    }
-    if status < 400 {
-        return None;
-    }
-    let Errors { errors } = serde_json::from_slice(body).ok()?;
-    (!errors.is_empty()).then(|| errors.join("; "))
-}
-
 /// The parts of an answer.
 #[derive(Default)]
 struct Contents<'a> {
@@ -76,13 +65,23 @@ struct Contents<'a> {
     data: Option<&'a [u8]>,
     /// The token that it hands out.
     auth: Option<&'a [u8]>,
-    lease_id: Option<&'a [u8]>,
+    /// As a JSON string.
+lease_id: Option<Vec<u8>>,
     /// The wrapping token.
     wrap_info: Option<&'a [u8]>,
     warnings: Vec<String>,
 }
 
 impl<'a> Contents<'a> {
+    fn of_reply(reply: &'a Reply, shape: Shape) -> Self {
+        let [data, auth, wrap_info] = [&reply.data, &reply.auth, &reply.wrap_info].map(|part| part.as_deref().map(Vec::as_slice));
+        if shape == Shape::Bare {
+            return Self::of(data.unwrap_or_default());
+        }
+        let lease_id = Some(&reply.lease.id).filter(|id| !id.is_empty()).and_then(|id| serde_json::to_vec(id).ok());
+        Self { data: data.or(Some(b"null")), auth, lease_id, wrap_info, warnings: reply.warnings.clone() }
+    }
+
     fn of(body: &'a [u8]) -> Self {
         let body = body.trim_ascii();
         if !body.starts_with(b"{") {
@@ -98,7 +97,7 @@ impl<'a> Contents<'a> {
         Self {
             data,
             auth: auth.filter(given),
-            lease_id: lease_id.filter(|id| id.trim_ascii() != b"\"\""),
+            lease_id: lease_id.filter(|id| id.trim_ascii() != b"\"\"").map(<[u8]>::to_vec),
             wrap_info: wrap_info.filter(given),
             warnings: warnings.unwrap_or_default(),
         }

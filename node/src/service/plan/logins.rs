@@ -1,12 +1,17 @@
 //! Logins, which are their own proof of identity, and the other requests below auth mounts.
 
-use conclave_core::auth::{Method, MethodRequest, mfa};
-use conclave_core::engine::mount::MountTable;
-use conclave_core::plan::{Context, PlanOutcome};
-use conclave_core::policy::Permit;
+use crate::registry::METHODS;
+use crate::envelope::Shape;
+use conclave_access::token::Method;
+use conclave_kernel::backend::Request;
+use conclave_access::mfa;
+use conclave_kernel::mount::MountTable;
+use conclave_kernel::context::Context;
+use conclave_kernel::plan::PlanOutcome;
+use conclave_access::policy::Permit;
 use serde_json::{Map, Value};
 
-use super::super::decided::{Decided, Shape};
+use super::super::decided::{Decided};
 use super::{Decision, mounts, not_wrappable};
 use crate::failure::Failure;
 
@@ -15,12 +20,11 @@ impl Decision<'_> {
     pub(super) fn login(&self, ctx: &mut Context<'_>) -> Result<Option<Decided>, Failure> {
         let table = mounts(ctx.view, self.unsealed, self.loaded_mounts)?;
         let Some((mount, rest)) = table.resolve(&self.call.path) else { return Ok(None) };
-        let Some(method) = Method::of(mount).filter(|method| method.is_login(rest)) else { return Ok(None) };
+        let Some(method) = METHODS.of(mount).filter(|method| method.is_login(rest)) else { return Ok(None) };
         self.trace_open(&table);
         let body = self.call.json()?;
-        let password = self.call.password.lock().clone();
-        let responses = self.call.responses.lock().clone();
-        let request = self.call.of_method(rest, body, password.as_ref(), &responses);
+let results = self.call.results.lock().clone();
+        let request = self.call.to_request(rest, body, &results);
         // A repeat has the secret of the first time in its body.
         let decided = self.once(ctx, |ctx| {
             let outcome = method.login(ctx, mount, &request)?;
@@ -65,13 +69,12 @@ impl Decision<'_> {
         body: &Map<String, Value>,
     ) -> Result<PlanOutcome, Failure> {
         let found = table.resolve(&self.call.path);
-        let found = found.and_then(|(mount, rest)| Some((Method::of(mount)?, mount, rest)));
+        let found = found.and_then(|(mount, rest)| Some((METHODS.of(mount)?, mount, rest)));
         let (method, mount, rest) = found.ok_or_else(|| Failure::NoRoute { path: self.call.path.clone() })?;
-        let password = self.call.password.lock().clone();
-        let responses = self.call.responses.lock().clone();
+let results = self.call.results.lock().clone();
         let query = self.call.query.paged(permit.page());
         let request =
-            MethodRequest { query: &query, ..self.call.of_method(rest, body, password.as_ref(), &responses) };
+            Request { query: &query, ..self.call.to_request(rest, body, &results) };
         Ok(method.handle(ctx, permit, mount, &request)?)
     }
 }

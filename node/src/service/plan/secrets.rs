@@ -1,16 +1,24 @@
 //! Requests to secrets engines, and about the leases of what they have made.
 
-use conclave_core::Error;
-use conclave_core::auth::token::{Identified, TokenKind};
-use conclave_core::engine::mount::MountTable;
-use conclave_core::engine::{self, cubbyhole};
+use conclave_core::dispatch;
+use conclave_kernel::backend::Endpoint;
+use crate::envelope::Shape;
+use std::sync::Arc;
+use conclave_kernel::Error;
+use conclave_access::token::{Identified, TokenKind};
+use conclave_kernel::mount::MountTable;
+use conclave_kernel::backend::{engine, Request};
+use conclave_core::cubbyhole;
 use conclave_core::lease::{self, LeaseRequest};
-use conclave_core::plan::{Context, Operation, PlanOutcome, Request, Requester};
-use conclave_core::policy::Permit;
+use conclave_kernel::context::Context;
+use conclave_kernel::operation::Operation;
+use conclave_kernel::plan::{PlanOutcome, Requester};
+use conclave_access::policy::Permit;
 use serde_json::{Map, Value};
 
 use super::super::access::{self, Target, permit_read};
-use super::Decision;
+use super::{Decision, not_wrappable};
+use super::super::decided::Decided;
 use crate::failure::Failure;
 
 impl Decision<'_> {
@@ -36,38 +44,63 @@ impl Decision<'_> {
             ));
         }
         if self.call.operation == Operation::Write
-            && let Some(source) = engine::source_of(mount, rest, body)?
+            && let Some(source) = ENGINES.of(mount)?.source_of(rest, body)?
         {
             permit_read(&caller.identity, source)?;
         }
-        if let Some(what) = engine::of(mount)?.needs_sudo_for(rest, body) {
-            let creates = engine::of(mount)?.creates(ctx, mount, rest)?;
-            let target = Target { creates, kept: None, root_protected: true };
+        if let Some(what) = ENGINES.of(mount)?.sudo_reason(rest, body) {
+            let creates = ENGINES.of(mount)?.creates(ctx, mount, rest)?;
+            let target = Target { creates, root_protected: true, ..Target::default() };
             access::permit(&caller.identity, self.call, &target)
                 .map_err(|_| Error::refused(format!("permission denied: {what} needs sudo")))?;
         }
-        let changed = self.call.changed.lock().clone();
         let hash = caller.hash();
-        let request = Request {
-            requester: requester(caller, &hash),
-            changed: changed.as_deref(),
-            ..Request::new(self.call.operation, rest, &query, body)
+        let endpoint = ENGINES.endpoint(table, self.call.operation, &self.call.path);
+        self.with_request(endpoint, rest, body, |request| {
+            let request = Request { query: &query, requester: requester(caller, &hash), ..request };
+            Ok(dispatch::permitted(ctx, permit, mount, &request)?)
+        })
+    }
+
+    /// Decides a request to an endpoint that needs no token; `None`: it is to another.
+    pub(super) fn open_endpoint(&self, ctx: &mut Context<'_>, table: &Arc<MountTable>) -> Result<Option<Decided>, Failure> {
+        let endpoint = ENGINES.endpoint(table, self.call.operation, &self.call.path).filter(|endpoint| endpoint.open);
+        let Some((endpoint, (mount, rest))) = endpoint.and_then(|endpoint| Some((endpoint, table.resolve(&self.call.path)?))) else {
+            return Ok(None);
         };
-        Ok(engine::handle(ctx, permit, mount, &request)?)
+        // A caller without a token must not make the token of a wrapped answer.
+        if self.call.headers.wrap_ttl_s.is_some() {
+            return Err(not_wrappable());
+        }
+        self.trace_open(table);
+        let decide = |ctx: &mut Context<'_>, body: &Map<String, Value>| {
+            let outcome = self.with_request(Some(endpoint), rest, body, |request| dispatch::open(ctx, mount, &request))?;
+            Ok(Decided::of(outcome, Shape::Envelope))
+        };
+        self.with_fields(ctx, endpoint.takes_raw_body, decide).map(Some)
+    }
+
+    /// Calls `plan` with the request, which has the headers and the raw body if the endpoint asks for them.
+    fn with_request<T>(&self, endpoint: Option<&Endpoint>, path: &str, body: &Map<String, Value>, plan: impl FnOnce(Request<'_>) -> T) -> T {
+        let results = self.call.results.lock().clone();
+        let headers = self.call.sent_headers(endpoint.map_or(&[], |endpoint| endpoint.headers));
+        let raw_body: &[u8] = if endpoint.is_some_and(|endpoint| endpoint.takes_raw_body) { &self.call.body } else { &[] };
+        plan(Request { headers: &headers, raw_body, ..self.call.to_request(path, body, &results) })
     }
 
     pub(super) fn lease(
         &self,
         ctx: &mut Context<'_>,
-        request: LeaseRequest,
+        action: LeaseRequest,
         permit: &Permit,
         table: &MountTable,
         body: &Map<String, Value>,
     ) -> Result<PlanOutcome, Failure> {
         let captured = self.route.capture(&self.call.path).unwrap_or_default();
         let query = self.call.query.paged(permit.page());
-        let changed = self.call.changed.lock().clone();
-        Ok(lease::handle(ctx, request, captured, table, &query, body, changed.as_deref())?)
+        let results = self.call.results.lock().clone();
+        let request = Request { query: &query, ..self.call.to_request(captured, body, &results) };
+        Ok(lease::handle(ctx, table, action, &request)?)
     }
 }
 

@@ -1,8 +1,13 @@
 //! Adds the warnings that all requests to change something have in common.
 
-use conclave_core::engine::{self, mount::MountTable};
-use conclave_core::known_fields::KnownFields;
-use conclave_core::plan::{Context, PlanOutcome};
+use crate::registry::METHODS;
+use conclave_kernel::backend::endpoint;
+use conclave_kernel::known_fields;
+use crate::registry::ENGINES;
+use conclave_kernel::mount::MountTable;
+use conclave_kernel::known_fields::KnownFields;
+use conclave_kernel::context::Context;
+use conclave_kernel::plan::PlanOutcome;
 use conclave_core::warnings;
 use conclave_proto::wire::WARNING_NOTHING_CHANGED;
 use serde_json::{Map, Value};
@@ -28,46 +33,32 @@ impl Decision<'_> {
         let wants_all = self.call.headers.all_warnings;
         let is_silent =
             plan.reply.status == 204 || (plan.reply.status == 202 && plan.reply.warnings.is_empty());
-        if wants_all && is_silent && plan.txn.is_empty() && self.call.changed.lock().is_none() {
+        if wants_all && is_silent && plan.txn.is_empty() && self.call.results.lock().change.is_none() {
             plan.reply.warnings.push(WARNING_NOTHING_CHANGED.to_owned());
         }
         if !body.is_empty()
             && let Some(known) = self.known_fields(table)
         {
-            warnings::of_fields(&mut plan.reply, body, known);
+            known_fields::warn_of_unknown(&mut plan.reply, body, known);
             if wants_all {
                 warnings::of_policies(ctx, &mut plan.reply, body, known)?;
             }
         }
         if wants_all {
-            warnings::show(&mut plan.reply);
+            plan.reply.show_warnings();
         }
         Ok(())
     }
 
     fn known_fields(&self, table: &MountTable) -> Option<KnownFields> {
         if !matches!(self.route.action, Action::Secret | Action::Auth) {
-            return KnownFields::of_route(&self.route.template());
+            return self.route.known_fields();
         }
         let (mount, rest) = table.resolve(&self.call.path)?;
-        let name = if mount.is_auth() { mount.engine_type() } else { engine::of(mount).ok()?.name() };
-        KnownFields::below_mount(name, rest)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use conclave_core::plan::Operation;
-
-    use super::*;
-    use crate::service::route::{Route, routes};
-
-    #[test]
-    fn each_row_of_known_fields_is_of_a_route_that_takes_writes() {
-        let writes = routes().filter(|route| route.operations().contains(&Operation::Write));
-        let templates: Vec<String> = writes.map(Route::template).collect();
-        for template in KnownFields::routes() {
-            assert!(templates.iter().any(|known| known == template), "{template}");
-        }
+        let endpoints = match METHODS.of(mount) {
+            Some(method) => method.endpoints(),
+            None => ENGINES.of(mount).ok()?.endpoints(),
+        };
+        endpoint::find(endpoints, rest)?.fields
     }
 }

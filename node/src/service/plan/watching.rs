@@ -1,10 +1,11 @@
 //! Turns changes into events, and checks who may see them, on this node's current state.
 
-use conclave_core::crypto::{Kind, plain_key};
-use conclave_core::engine::{self, mount::MountTable};
+use conclave_kernel::crypto::{Kind, plain_key};
+use crate::registry::ENGINES;
+use conclave_kernel::mount::MountTable;
 use conclave_core::event::{Event, SealedChange};
-use conclave_core::plan::Operation;
-use conclave_core::view::View;
+use conclave_kernel::operation::Operation;
+use conclave_kernel::view::View;
 use conclave_storage::Change;
 
 use super::{LoadedMounts, identify_token, mounts, with_fresh_keys};
@@ -33,7 +34,7 @@ pub fn notification(cluster: &Cluster, change: &Change) -> Result<Option<Notific
             time_ms: change.time_ms,
         };
         let origin = (&*cluster.name(), &*event_id(change.at));
-        Ok(Event::of(&unsealed.barrier, table, &sealed, origin)?.map(Notification::Event))
+        Ok(Event::of(&unsealed.barrier, ENGINES, table, &sealed, origin)?.map(Notification::Event))
     })
 }
 
@@ -59,7 +60,7 @@ pub fn may_see(cluster: &Cluster, subscriber: &Subscriber, event: Option<&Event>
 /// The node is sealed, or its state cannot be read.
 pub fn watched_path(cluster: &Cluster, typed: &str) -> Result<String, Failure> {
     with_mounts(cluster, |_, _, table| {
-        let known = engine::api_path(table, Operation::Read, typed);
+        let known = ENGINES.api_path(table, Operation::Read, typed);
         Ok(known.map_or_else(|| typed.to_owned(), |(_, path)| path))
     })
 }

@@ -4,6 +4,7 @@
 //!
 //! A path that is neither here nor below a mount does not exist. The tests walk the table.
 
+mod fields;
 mod table;
 
 use std::collections::HashMap;
@@ -11,27 +12,26 @@ use std::sync::LazyLock;
 
 use conclave_core::alert::api::AlertRequest;
 use conclave_core::audit::HeaderRequest;
-use conclave_core::auth::mfa::MfaRequest;
-use conclave_core::auth::rights::RightsRequest;
-use conclave_core::auth::token::TokenRequest;
-use conclave_core::auth::wrapping::WrappingRequest;
+use conclave_access::mfa::MfaRequest;
+use conclave_access::rights::RightsRequest;
+use conclave_access::token_api::TokenRequest;
+use conclave_access::wrapping::WrappingRequest;
 use conclave_core::backup_schedule::api::BackupRequest;
 use conclave_core::cors::CorsRequest;
 use conclave_core::hold::api::HoldRequest;
-use conclave_core::identity::IdentityRequest;
-use conclave_core::identity::oidc::OidcRequest;
+use conclave_access::identity::IdentityRequest;
+use conclave_access::identity::oidc::OidcRequest;
 use conclave_core::lease::LeaseRequest;
-use conclave_core::plan::Operation::{self, Delete, List, Patch, Read, Scan, Write};
-use conclave_core::policy::api::{Form, PolicyRequest};
-use conclave_core::policy::password_api::PasswordRequest;
+use conclave_kernel::operation::Operation::{self, Delete, List, Patch, Read, Scan, Write};
+use conclave_access::policy::api::{Form, PolicyRequest};
+use conclave_access::policy::password_api::PasswordRequest;
 use conclave_core::quota::api::QuotaRequest;
 use conclave_core::quota::lease_api::LeaseQuotaRequest;
 use conclave_core::seal::ceremony::{self, Step};
-use conclave_core::tools::ToolRequest;
+use conclave_keys::tools::ToolRequest;
 
 use self::table::token;
 use crate::failure::Failure;
-
 pub use self::table::routes;
 
 /// What a request asks for.
@@ -287,7 +287,7 @@ impl Route {
 
 #[cfg(test)]
 mod tests {
-    use conclave_core::endpoint::example;
+    use conclave_kernel::backend::endpoint::example;
 
     use super::*;
 

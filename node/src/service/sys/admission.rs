@@ -7,8 +7,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use conclave_core::Error;
-use conclave_core::plan::Context;
+use conclave_kernel::Error;
+use conclave_kernel::context::Context;
 use conclave_core::seal::join_token::{self, Holder, Redemption, Shown};
 use conclave_faults::failpoint::{Point, hit};
 use conclave_proto::log::Txn;

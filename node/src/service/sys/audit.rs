@@ -6,8 +6,9 @@
 
 use std::sync::Arc;
 
+use crate::envelope::Shape;
 use conclave_core::audit::{self, Enabled};
-use conclave_core::plan::Context;
+use conclave_kernel::context::Context;
 use conclave_proto::log::Txn;
 use conclave_proto::txn::Outcome;
 use serde_json::{Map, Value, json};
@@ -42,7 +43,7 @@ pub fn list(service: &Service, cluster: &Cluster, call: &Call) -> Result<Answer,
             show(name, type_name, "", json!({ "required": required.to_string() }));
         }
     }
-    Ok(Answer::doubled(&call.request_id, &Value::Object(shown), &[]))
+    Ok(Answer::data(&Value::Object(shown), Shape::Doubled))
 }
 
 /// Enables a device on all nodes. This node opens it first, so that a device that cannot be opened is
@@ -79,7 +80,7 @@ pub async fn disable(service: &Arc<Service>, cluster: &Cluster, call: &Call) -> 
 /// Returns whether there was anything to commit.
 async fn change(
     cluster: &Cluster,
-    plan: impl Fn(&mut Context<'_>) -> Result<Option<Txn>, conclave_core::Error>,
+    plan: impl Fn(&mut Context<'_>) -> Result<Option<Txn>, conclave_kernel::Error>,
 ) -> Result<bool, Failure> {
     for _ in 0..PLANS_MAX {
         let unsealed = cluster.seal.unsealed().ok_or(Failure::Sealed)?;
@@ -118,8 +119,8 @@ pub fn hash(service: &Service, cluster: &Cluster, call: &Call) -> Result<Answer,
         return Err(Failure::invalid(format!("unknown audit backend \"{name}/\"")));
     }
     let unsealed = cluster.seal.unsealed().ok_or(Failure::Sealed)?;
-    let hash = unsealed.barrier.audit_salt(name).hash(&input);
-    Ok(Answer::doubled(&call.request_id, &json!({ "hash": hash }), &[]))
+    let hash = unsealed.conclave_core::audit::Salt::of_device(&barrier, name).hash(&input);
+    Ok(Answer::data(&json!({ "hash": hash }), Shape::Doubled))
 }
 
 /// The heads of all nodes' audit logs in the replicated state: the input of `conclave audit verify
@@ -127,5 +128,5 @@ pub fn hash(service: &Service, cluster: &Cluster, call: &Call) -> Result<Answer,
 pub fn anchors(cluster: &Cluster, call: &Call) -> Result<Answer, Failure> {
     let unsealed = cluster.seal.unsealed().ok_or(Failure::Sealed)?;
     let (anchors, _) = cluster.plan(&unsealed, |ctx| audit::anchors(ctx))?;
-    Ok(Answer::doubled(&call.request_id, &json!({ "anchors": anchors }), &[]))
+    Ok(Answer::data(&json!({ "anchors": anchors }), Shape::Doubled))
 }

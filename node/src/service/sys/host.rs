@@ -2,7 +2,8 @@
 
 use std::fs;
 
-use conclave_core::plan::Reply;
+use crate::envelope::Shape;
+use conclave_kernel::plan::Reply;
 use conclave_runtime::clock::wall_clock_ms;
 use serde_json::{Value, json};
 
@@ -20,7 +21,7 @@ pub async fn host_info(service: &Service, call: &Call) -> Result<Answer, Failure
         let uname = rustix::system::uname();
         let disk = rustix::fs::statvfs(&data_dir).ok();
         json!({
-            "timestamp": conclave_core::engine::time_text(wall_clock_ms()),
+            "timestamp": conclave_kernel::time::time_text(wall_clock_ms()),
             "host": {
                 "hostname": uname.nodename().to_string_lossy(),
                 "os": "linux",
@@ -40,7 +41,7 @@ pub async fn host_info(service: &Service, call: &Call) -> Result<Answer, Failure
     })
     .await
     .map_err(Failure::internal)?;
-    Ok(Answer::enveloped(&call.request_id, &Reply::json(&data), None))
+    Ok(Answer::data(&data, Shape::Envelope))
 }
 
 /// Hashes of the state at indexes that all nodes pass, to be compared with other nodes' at the same index (I2).

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use conclave_core::Error;
-use conclave_core::crypto::{Kind, SEALS_PER_TERM_MAX};
-use conclave_core::duration;
-use conclave_core::plan::Context;
+use conclave_kernel::Error;
+use conclave_kernel::crypto::{Kind, SEALS_PER_TERM_MAX};
+use conclave_proto::duration;
+use conclave_kernel::context::Context;
 use conclave_core::seal;
 use conclave_faults::failpoint::{Point, hit};
 use conclave_proto::log::Txn;
@@ -68,7 +68,7 @@ pub fn status(unsealed: &Unsealed) -> Value {
     let keyring = unsealed.barrier.keyring();
     json!({
         "term": keyring.active_term(),
-        "install_time": conclave_core::engine::time_text(keyring.active_since_ms()),
+        "install_time": conclave_kernel::time::time_text(keyring.active_since_ms()),
         "encryptions": unsealed.barrier.seals_done(),
     })
 }

@@ -4,10 +4,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use conclave_core::Error;
-use conclave_core::crypto::Kind;
-use conclave_core::engine::time_text;
-use conclave_core::plan::{Context, Reply};
+use crate::envelope::Shape;
+use conclave_kernel::Error;
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::time::time_text;
+use conclave_kernel::context::Context;
+use conclave_kernel::plan::Reply;
 use conclave_core::seal::join_token;
 use conclave_proto::log::Txn;
 use conclave_proto::peer::StatusResponse;
@@ -61,7 +63,7 @@ pub fn plan_join_token(
 ) -> Result<(Txn, Value), Failure> {
     let ttl_ms = match body.get("ttl") {
         None | Some(Value::Null) => JOIN_TOKEN_TTL_MS,
-        Some(ttl) => conclave_core::duration::from_json_s(ttl)
+        Some(ttl) => conclave_proto::duration::from_json_s(ttl)
             .ok()
             .and_then(|seconds| u64::try_from(seconds).ok()?.checked_mul(1000))
             .ok_or_else(|| Failure::invalid("'ttl' must be a duration such as 10m"))?,
@@ -122,11 +124,11 @@ pub async fn leave(service: &Arc<Service>, call: &Call) -> Result<Answer, Failur
     // Use the name in the membership: the configured one may have changed since.
     let own = cluster.node(cluster.node_id).ok_or(Failure::Fenced)?;
     let mut request = Call {
-        operation: conclave_core::plan::Operation::Write,
+        operation: conclave_kernel::operation::Operation::Write,
         head: false,
         path: "sys/storage/raft/remove-peer".to_owned(),
         uri: "/v1/sys/storage/raft/remove-peer".to_owned(),
-        query: conclave_core::plan::Query::default(),
+        query: conclave_kernel::query::Query::default(),
         headers: crate::service::CallHeaders { token: call.headers.token.clone(), ..Default::default() },
         body: json!({ "server_id": own.name }).to_string().into(),
         unread: Default::default(),
@@ -134,9 +136,7 @@ pub async fn leave(service: &Arc<Service>, call: &Call) -> Result<Answer, Failur
         certificates: None,
         request_id: call.request_id.clone(),
         attempt: Default::default(),
-        password: Default::default(),
-        responses: Default::default(),
-        changed: Default::default(),
+results: Default::default(),
         trace: None,
     };
     let answer = Box::pin(service.answer(&mut request)).await;
@@ -319,7 +319,7 @@ pub async fn autopilot_state(cluster: &Arc<Cluster>, call: &Call) -> Answer {
         "voters": voters,
         "servers": servers,
     });
-    Answer::enveloped(&call.request_id, &Reply::json(&data), None)
+    Answer::data(&data, Shape::Envelope)
 }
 
 /// How many nodes may be lost, whichever they are: in the middle of a change every set of voters needs its majority.

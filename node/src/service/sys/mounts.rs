@@ -1,9 +1,10 @@
 //! `sys/internal/ui/mounts`: the mounts as callers see them before they ask for a secret.
 
-use conclave_core::Error;
-use conclave_core::engine::mount::{self, MountTable};
-use conclave_core::plan::{Context, Plan, Reply};
-use conclave_core::policy::{Acl, Permit};
+use conclave_kernel::Error;
+use conclave_kernel::mount::{self, MountTable};
+use conclave_kernel::context::Context;
+use conclave_kernel::plan::{Plan, Reply};
+use conclave_access::policy::{Acl, Permit};
 use serde_json::{Map, Value, json};
 
 use crate::failure::Failure;
@@ -53,8 +54,8 @@ pub fn auth(
         AuthMountRequest::List => Ok(Reply::json(&mount::list_auth(table, |_| true)).into()),
         AuthMountRequest::Read => mount::read_auth(table, path).map(Plan::from),
         AuthMountRequest::ReadTune => mount::read_tune(table, &full_path).map(Plan::from),
-        AuthMountRequest::Enable => mount::enable_auth(ctx, permit, table, path, body),
-        AuthMountRequest::Disable => mount::disable_auth(ctx, permit, table, path),
-        AuthMountRequest::Tune => mount::tune(ctx, permit, table, &full_path, body),
+        AuthMountRequest::Enable => conclave_core::mount::enable_auth(ctx, permit, table, path, body),
+        AuthMountRequest::Disable => conclave_core::mount::disable_auth(ctx, permit, table, path),
+        AuthMountRequest::Tune => conclave_core::mount::tune(ctx, permit, table, &full_path, body),
     }
 }

@@ -6,9 +6,11 @@
 
 use std::sync::LazyLock;
 
-use conclave_core::auth::Method;
-use conclave_core::engine::{ENGINES, cubbyhole};
-use conclave_core::plan::Operation;
+use crate::registry::METHODS;
+use conclave_access::token::Method;
+use crate::registry::ENGINES;
+use conclave_core::cubbyhole;
+use conclave_kernel::operation::Operation;
 use serde_json::{Map, Value, json};
 
 use crate::service::route::routes;
@@ -25,21 +27,18 @@ fn document() -> Value {
     for route in routes() {
         describe(&mut paths, &route.template(), route.operations(), route.summary, route.open);
     }
-    for row in cubbyhole::ENDPOINTS {
-        let path = format!("{}{}", cubbyhole::PATH, row.pattern);
-        describe(&mut paths, &path, row.operations, row.summary, row.open);
-    }
-    for engine in ENGINES {
+    describe(&mut paths, cubbyhole::PATTERN, cubbyhole::OPERATIONS, cubbyhole::SUMMARY, false);
+    for engine in ENGINES.iter() {
         for row in engine.endpoints() {
             let summary = format!("{}: {}", engine.name(), row.summary);
-            describe(&mut paths, &format!("{{mount}}/{}", row.pattern), row.operations, &summary, row.open);
+            describe(&mut paths, &format!("{{mount}}/{}", row.pattern), &row.operations().collect::<Vec<_>>(), &summary, row.open);
         }
     }
-    for method in Method::ALL {
+    for method in METHODS.iter() {
         for row in method.endpoints() {
-            let summary = format!("{}: {}", method.name(), row.summary);
+            let summary = format!("{}: {}", method.kind().name(), row.summary);
             let path = format!("auth/{{mount}}/{}", row.pattern);
-            describe(&mut paths, &path, row.operations, &summary, row.open);
+            describe(&mut paths, &path, &row.operations().collect::<Vec<_>>(), &summary, row.open);
         }
     }
     json!({
@@ -236,7 +235,7 @@ mod tests {
                 }
             }
         }
-        for method in Method::ALL {
+        for method in METHODS.iter() {
             for row in method.endpoints().iter().filter(|row| row.operations.contains(&Operation::Write)) {
                 assert_eq!(
                     is_open(&format!("/auth/{{mount}}/{}", row.pattern), "post"),

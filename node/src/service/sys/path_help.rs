@@ -2,13 +2,15 @@
 
 use std::fmt::Write as _;
 
+use crate::registry::METHODS;
 use conclave_core::audit::operation_name;
-use conclave_core::auth::Method;
-use conclave_core::endpoint::Endpoint;
-use conclave_core::engine::mount::{Mount, MountTable};
-use conclave_core::engine::{self, cubbyhole};
-use conclave_core::plan::{Operation, Reply};
-use conclave_core::policy::Acl;
+use conclave_access::token::Method;
+use conclave_kernel::backend::{Endpoint, engine};
+use conclave_kernel::mount::{Mount, MountTable};
+use conclave_core::cubbyhole;
+use conclave_kernel::operation::Operation;
+use conclave_kernel::plan::Reply;
+use conclave_access::policy::Acl;
 use serde_json::json;
 
 use crate::failure::Failure;
@@ -16,7 +18,7 @@ use crate::service::route::routes;
 
 struct Row {
     template: String,
-    operations: &'static [Operation],
+    operations: Vec<Operation>,
     summary: &'static str,
 }
 
@@ -60,10 +62,10 @@ fn describe(rows: &[Row], path: &str) -> Option<String> {
 
 /// The type of a mount, and all paths below it.
 fn below(mount: &Mount) -> Result<(&'static str, Vec<Row>), Failure> {
-    let (name, endpoints) = match Method::of(mount) {
-        Some(method) => (method.name(), method.endpoints()),
+    let (name, endpoints) = match METHODS.of(mount) {
+        Some(method) => (method.kind().name(), method.endpoints()),
         None => {
-            let engine = engine::of(mount)?;
+            let engine = ENGINES.of(mount)?;
             (engine.name(), engine.endpoints())
         }
     };
@@ -74,17 +76,18 @@ fn below(mount: &Mount) -> Result<(&'static str, Vec<Row>), Failure> {
 fn fixed() -> Vec<Row> {
     let routes = routes().map(|route| Row {
         template: route.template(),
-        operations: route.operations(),
+        operations: route.operations().to_vec(),
         summary: route.summary,
     });
-    routes.chain(cubbyhole::ENDPOINTS.iter().map(|row| Row::of(cubbyhole::PATH, row))).collect()
+    let cubbyhole = Row { template: cubbyhole::PATTERN.to_owned(), operations: cubbyhole::OPERATIONS.to_vec(), summary: cubbyhole::SUMMARY };
+routes.chain([cubbyhole]).collect()
 }
 
 impl Row {
     fn of(mount_path: &str, endpoint: &Endpoint) -> Self {
         Self {
             template: format!("{mount_path}{}", endpoint.pattern),
-            operations: endpoint.operations,
+            operations: endpoint.operations().collect(),
             summary: endpoint.summary,
         }
     }

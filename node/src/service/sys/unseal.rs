@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use conclave_core::Error;
+use conclave_kernel::Error;
 use conclave_core::seal::{SealType, load_config};
 use serde_json::Value;
 use tokio::time::Instant;

@@ -1,8 +1,7 @@
 //! The loop of one write at one node: decide, do what the decision waits for, propose, and start over after a conflict.
 //!
 //! ```text
-//! decide -> needs a password hash or another server's response -> get it            -> decide again
-//!        -> needs a change in another system -> commit the intent, make the change  -> decide again
+//! decide -> needs an effect                  -> commit its intent, run it           -> decide again
 //!        -> has a transaction                -> propose it                          -> answer; after a conflict, decide again
 //!        -> has nothing to commit, or fails  -> final only behind a read barrier    -> answer
 //! ```
@@ -10,18 +9,22 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use serde_json::Map;
+use conclave_kernel::effect::EffectResult;
 use bytes::Bytes;
-use conclave_core::engine::{self, cubbyhole};
-use conclave_core::external_call::ExternalCall;
-use conclave_core::external_change::{CHANGE_MS_MAX, ExternalChange};
-use conclave_core::identity::oidc::{self, OidcRequest};
-use conclave_core::policy::{self, api::PolicyRequest};
-use conclave_core::seal::ceremony;
-use conclave_core::{alert, cors, hold};
-use conclave_proto::log::Txn;
-use conclave_proto::txn::Outcome;
 use tokio::sync::MutexGuard;
 use tokio::time::Instant;
+use crate::registry::ENGINES;
+use conclave_core::{cubbyhole, alert, cors};
+use conclave_kernel::effect::Effect;
+use conclave_kernel::external_change::{CHANGE_MS_MAX, ExternalChange};
+use conclave_access::identity::oidc::{self, OidcRequest};
+use conclave_access::policy;
+use conclave_access::policy::api::PolicyRequest;
+use conclave_core::seal::ceremony;
+use conclave_kernel::hold;
+use conclave_proto::log::Txn;
+use conclave_proto::txn::Outcome;
 
 use super::{AttemptError, PLANS_MAX, read_barrier};
 use crate::cluster::Cluster;
@@ -31,7 +34,7 @@ use crate::service::answer::Answer;
 use crate::service::call::Call;
 use crate::service::decided::Decided;
 use crate::service::route::{Action, Route};
-use crate::service::{Service, hint, known_mounts, plan};
+use crate::service::{Service, known_endpoint, known_mounts, plan};
 
 /// A decision that takes longer has computed something, such as a new key.
 const LONG_DECISION: Duration = Duration::from_secs(1);
@@ -96,7 +99,7 @@ impl<'a> PendingWrite<'a> {
     /// A request that has got a private response from another server (for a code that is accepted once, say) cannot be
     /// repeated at the leader, so it may plan here as often as the leader would.
     fn may_plan(&self, plans_max: usize) -> bool {
-        self.plans < plans_max || (self.plans < PLANS_MAX && self.call.responses.lock().has_private())
+        self.plans < plans_max || (self.plans < PLANS_MAX && self.call.results.lock().responses.has_private())
     }
 
     /// Makes one decision and acts on it. `None`: another one is needed.
@@ -115,12 +118,7 @@ impl<'a> PendingWrite<'a> {
         match decided {
             // A stale state could send a secret to a receiver that has been replaced, or send the wrong one.
             Ok(decided) if !self.is_confirmed && decided.sends_secrets() => self.confirm().await?,
-            Ok(Decided { blocked_by: Some(external), .. }) => self.make_external_call(external).await?,
-            Ok(Decided { intended: Some(change), plan, .. }) => {
-                self.make_external_change(&change, plan.txn, began).await?;
-                self.extend_deadline();
-                (self.plans, self.is_confirmed) = (self.plans + 1, false);
-            }
+            Ok(Decided { blocked_by: Some(effect), plan, .. }) => self.run_effect(plan.txn, &effect, began).await?,
             // The transaction's preconditions catch a stale state, but only for an answer that reports nothing else.
             Ok(decided)
                 if !decided.plan.txn.is_empty() && (self.is_confirmed || decided.only_changes(self.call)) =>
@@ -140,7 +138,7 @@ impl<'a> PendingWrite<'a> {
     /// Whether a plan on a stale state is of no use: it depends on all records below a path, which no precondition covers, or
     /// it will send a secret to another system.
     fn needs_current_state(&self) -> bool {
-        self.route.depends_on_key_range() || hint(self.cluster, self.call, engine::is_at_leader)
+        self.route.depends_on_key_range() || known_endpoint(self.cluster, self.call).is_some_and(|endpoint| endpoint.at_leader)
     }
 
     async fn confirm(&mut self) -> Result<(), AttemptError> {
@@ -155,7 +153,7 @@ impl<'a> PendingWrite<'a> {
     }
 
     fn answer(&self, decided: Decided, index: u64) -> Answer {
-        Answer { index: Some(index), ..decided.into_answer(&self.call.request_id, None) }
+        Answer { index: Some(index), ..decided.into_answer(None) }
     }
 
     /// Proposes the decision's transaction. Returns its revision if that completes the request.
@@ -188,58 +186,51 @@ impl<'a> PendingWrite<'a> {
         ))
     }
 
-    /// Makes the external request, or hashes the password, that a decision waits for.
-    async fn make_external_call(&mut self, external: ExternalCall) -> Result<(), Failure> {
-        let Self { service, cluster, call, deadline, .. } = *self;
-        match external {
-            ExternalCall::PasswordHash(work) => {
-                self.plans += 1;
-                let done = service.passwords.run(work).await?;
-                call.password.lock().replace(done);
+    /// Commits the intent and then runs the effect (I8), unless the intent conflicts.
+    async fn run_effect(&mut self, intent: Txn, effect: &Effect, decided_at: Instant) -> Result<(), AttemptError> {
+        let Self { service, cluster, call, .. } = *self;
+        let acts_outside = match effect {
+            Effect::Change(_) if cluster.leader() != Some(cluster.node_id) => return Err(AttemptError::LeaderOnly),
+            Effect::Request(_) if !call.results.lock().responses.has_room() => {
+                return Err(Failure::internal("a request needs more external requests than allowed").into());
             }
-            // These count as no plan: one leads to the next, and they have a bound of their own.
-            ExternalCall::Request(request) => {
-                if !call.responses.lock().has_room() {
-                    return Err(Failure::internal("a request needs more external requests than allowed"));
-                }
-                if request.is_private() {
-                    service.record_before_effect(call).await?;
-                }
-                let outcome = service.external_client.run(&request, deadline).await;
-                let outcome = outcome.map_err(|overloaded| Failure::Overloaded(overloaded.to_string()))?;
-                service.limit_by_answer(cluster, call, || call.responses.lock().add(request, outcome))?;
+            Effect::Change(_) => true,
+            Effect::Request(request) => request.is_private(),
+            Effect::PasswordHash(_) => false,
+        };
+        // A plain request counts as no plan: one leads to the next, and they have a bound of their own.
+        self.plans += usize::from(!matches!(effect, Effect::Request(_)) || !intent.is_empty());
+        if acts_outside || !intent.is_empty() {
+            service.record_before_effect(call).await?;
+        }
+        if self.commit_intent(intent).await? {
+            // Other systems may be slower than this cluster. But if this node was held up, the intent may fall due soon.
+            let change_max = Duration::from_millis(CHANGE_MS_MAX);
+            let deadline = match effect {
+                Effect::Change(_) => Instant::now().min(decided_at + change_max) + change_max,
+                _ => self.deadline,
+            };
+            match service.effects.run(effect, deadline).await? {
+                result @ EffectResult::Response(..) => service.limit_by_answer(cluster, call, || call.results.lock().add(result))?,
+                result => call.results.lock().add(result),
             }
         }
         self.extend_deadline();
+        self.is_confirmed &= !matches!(effect, Effect::Change(_));
         Ok(())
     }
 
-    /// Commits the intent and then changes the other system (I8), unless the intent conflicts.
-    async fn make_external_change(
-        &self,
-        change: &ExternalChange,
-        intent: Txn,
-        decided_at: Instant,
-    ) -> Result<(), AttemptError> {
-        if self.cluster.leader() != Some(self.cluster.node_id) {
-            return Err(AttemptError::LeaderOnly);
+    /// `false`: it conflicts, and the request must be decided again.
+    async fn commit_intent(&self, intent: Txn) -> Result<bool, AttemptError> {
+        if intent.is_empty() {
+            return Ok(true);
         }
-        self.service.record_before_effect(self.call).await?;
-        if !intent.is_empty() {
-            match self.cluster.propose_stored_until(intent, self.deadline).await {
-                Ok(Outcome::Applied { .. }) => {}
-                Ok(Outcome::Conflict { .. }) => return Ok(()),
-                // Safe to repeat: nothing was handed out, and an intent that was committed after all falls due by itself.
-                Err(ProposeError::Unknown) => return Err(AttemptError::NotLeader),
-                Err(error) => return Err(error.into()),
-            }
+        match self.cluster.propose_stored_until(intent, self.deadline).await {
+            Ok(outcome) => Ok(matches!(outcome, Outcome::Applied { .. })),
+            // Safe to repeat: nothing was handed out, and an intent that was committed after all falls due by itself.
+            Err(ProposeError::Unknown) => Err(AttemptError::NotLeader),
+            Err(error) => Err(error.into()),
         }
-        // Other systems may be slower than this cluster. But if this node was held up, the intent may fall due soon.
-        let change_max = Duration::from_millis(CHANGE_MS_MAX);
-        let until = Instant::now().min(decided_at + change_max) + change_max;
-        let changed = conclave_drivers::execute(&*self.service.node.executor, change, until).await;
-        self.call.changed.lock().replace(Arc::new(changed));
-        Ok(())
     }
 
     async fn lock_secret(&mut self) -> Result<(), AttemptError> {
@@ -278,7 +269,7 @@ fn record_of(cluster: &Cluster, route: &Route, call: &Call) -> Option<String> {
     }
     Some(
         known_mounts(cluster)
-            .map_or_else(|| call.path.clone(), |mounts| engine::record_of(&mounts, &call.path)),
+            .map_or_else(|| call.path.clone(), |mounts| ENGINES.record_of(&mounts, &call.path)),
     )
 }
 
@@ -287,22 +278,20 @@ fn since_format(cluster: &Cluster, route: &Route, call: &Call) -> Result<Option<
     match route.action {
         Action::EnableMount | Action::ImportMount => {
             let named = call.json()?.get("type").and_then(|name| name.as_str()).unwrap_or_default();
-            Ok(engine::of_type(named).ok().map(|engine| engine.since_format()))
+            Ok(ENGINES.of_type(named).ok().map(|engine| engine.since_format()))
         }
         Action::Oidc(OidcRequest::Named(..) | OidcRequest::ConfigWrite | OidcRequest::KeyRotate) => {
             Ok(Some(oidc::SINCE_FORMAT))
         }
         Action::Oidc(OidcRequest::ClientImport) => Ok(Some(oidc::SINCE_FORMAT)),
-        Action::Auth => Ok(call.json().ok().and_then(conclave_core::auth::since_format)),
+        Action::Auth => Ok(call.json().ok().and_then(conclave_logins::since_format)),
         Action::Alert(_) => Ok(Some(alert::SINCE_FORMAT)),
         Action::Hold(_) => Ok(Some(hold::SINCE_FORMAT)),
         Action::Cors(_) => Ok(Some(cors::SINCE_FORMAT)),
         Action::Ceremony(step, _) => Ok(ceremony::since_format(step, call.json()?)),
         Action::Policy(PolicyRequest::Write, form) => Ok(policy::api::since_format(form, call.json()?)),
         Action::Secret => Ok(known_mounts(cluster).and_then(|mounts| {
-            let by_body =
-                call.json().ok().and_then(|body| engine::since_format_for(&mounts, &call.path, body));
-            engine::since_format_of(&mounts, &call.path).max(by_body)
+            ENGINES.since_format_of_write(&mounts, &call.path, call.json().unwrap_or(&Map::new()))
         })),
         _ => Ok(None),
     }

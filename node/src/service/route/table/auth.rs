@@ -1,8 +1,8 @@
 //! Tokens, auth mounts and response wrapping.
 
-use conclave_core::auth::token::TokenRequest as T;
-use conclave_core::auth::wrapping::WrappingRequest;
-use conclave_core::plan::Operation::{self, Delete, List, Read, Write};
+use conclave_access::token_api::TokenRequest as T;
+use conclave_access::wrapping::WrappingRequest;
+use conclave_kernel::operation::Operation::{self, Delete, List, Read, Write};
 
 use super::super::{Action, AuthMountRequest, Route, Scope};
 use super::{open, token};

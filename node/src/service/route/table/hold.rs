@@ -1,7 +1,7 @@
 //! The hold on due work.
 
 use conclave_core::hold::api::HoldRequest;
-use conclave_core::plan::Operation::{Read, Write};
+use conclave_kernel::operation::Operation::{Read, Write};
 
 use super::super::{Action, Route, Scope};
 use super::token;

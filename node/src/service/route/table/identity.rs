@@ -1,7 +1,7 @@
 //! Entities, aliases and groups.
 
-use conclave_core::identity::IdentityRequest as I;
-use conclave_core::plan::Operation::{self, Delete, List, Read, Write};
+use conclave_access::identity::IdentityRequest as I;
+use conclave_kernel::operation::Operation::{self, Delete, List, Read, Write};
 
 use super::super::{Action, Route, Scope};
 use super::token;

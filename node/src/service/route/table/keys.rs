@@ -1,6 +1,6 @@
 //! Key rotation, and what a quorum of key shares authorizes: new shares, root tokens and static seal keys.
 
-use conclave_core::plan::Operation::{self, Delete, Read, Write};
+use conclave_kernel::operation::Operation::{self, Delete, Read, Write};
 use conclave_core::seal::ceremony::{self, Step, Target};
 
 use super::super::{Action, Route, Scope};

@@ -1,7 +1,7 @@
 //! Leases.
 
 use conclave_core::lease::LeaseRequest as L;
-use conclave_core::plan::Operation::{self, List, Read, Write};
+use conclave_kernel::operation::Operation::{self, List, Read, Write};
 
 use super::super::{Action, Route, Scope};
 use super::token;

@@ -1,7 +1,7 @@
 //! Login MFA: methods, TOTP secrets, enforcements, and completing a login.
 
-use conclave_core::auth::mfa::MfaRequest as M;
-use conclave_core::plan::Operation::{self, Delete, List, Read, Write};
+use conclave_access::mfa::MfaRequest as M;
+use conclave_kernel::operation::Operation::{self, Delete, List, Read, Write};
 
 use super::super::{Action, Route, Scope};
 use super::{open, token};

@@ -14,7 +14,7 @@ mod oidc;
 mod oversight;
 mod policy;
 
-use conclave_core::plan::Operation;
+use conclave_kernel::operation::Operation;
 
 use super::{Action, Route, Scope, Sent};
 

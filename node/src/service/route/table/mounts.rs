@@ -1,6 +1,6 @@
 //! Mounts of secrets engines.
 
-use conclave_core::plan::Operation::{Delete, Read, Write};
+use conclave_kernel::operation::Operation::{Delete, Read, Write};
 
 use super::super::{Action, Route, Scope};
 use super::{open, token};

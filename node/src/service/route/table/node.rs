@@ -1,7 +1,7 @@
 //! A node, its cluster, and its backups.
 
-use conclave_core::plan::Operation::{Read, Write};
-use conclave_core::tools::ToolRequest;
+use conclave_kernel::operation::Operation::{Read, Write};
+use conclave_keys::tools::ToolRequest;
 
 use super::super::{Action, Route, Scope};
 use super::{open, token};

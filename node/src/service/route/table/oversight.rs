@@ -3,7 +3,7 @@
 use conclave_core::alert::api::AlertRequest as A;
 use conclave_core::audit::HeaderRequest as H;
 use conclave_core::cors::CorsRequest as C;
-use conclave_core::plan::Operation::{self, Delete, List, Read, Write};
+use conclave_kernel::operation::Operation::{self, Delete, List, Read, Write};
 use conclave_core::quota::api::QuotaRequest as Q;
 use conclave_core::quota::lease_api::LeaseQuotaRequest as L;
 

@@ -6,7 +6,7 @@
 //!
 //! A backup of another cluster brings its keys along: from then on every node is sealed by them, and the cluster's own
 //! records wait until an operator gives them ([`crate::backup::handover`]). It also puts the cluster on hold
-//! ([`conclave_core::hold`]), even if an earlier restore has brought these keys already.
+//! ([`conclave_kernel::hold`]), even if an earlier restore has brought these keys already.
 
 use std::fs::File;
 use std::io::{BufReader, Seek as _};
@@ -14,10 +14,10 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use conclave_core::Error;
-use conclave_core::crypto::{Backup, Keyring, Kind, plain_key};
-use conclave_core::hold::{self, Hold};
-use conclave_core::plan::Context;
+use conclave_kernel::Error;
+use conclave_kernel::crypto::{Backup, Keyring, Kind, plain_key};
+use conclave_kernel::hold::{self, Hold};
+use conclave_kernel::context::Context;
 use conclave_core::seal::{self, SealConfig};
 use conclave_faults::failpoint::{Point, hit};
 use conclave_proto::log::Txn;
@@ -30,15 +30,14 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 
 use crate::backup::handover::Handover;
-use crate::backup::slot::{RestoreMarker, Slot};
-use crate::backup::{self, Contents, FormatError, Record, part_of, room, slot};
+use crate::backup::slot::{RestoreMarker, Slot, self};
+use crate::backup::{self, Contents, FormatError, Record, part_of, room};
 use crate::cluster::{Cluster, sweep};
 use crate::failure::Failure;
 use crate::seal::Unsealed;
-use crate::service::Service;
+use crate::service::{Service, plan};
 use crate::service::answer::Answer;
 use crate::service::call::Call;
-use crate::service::plan;
 use crate::service::unread::Unread;
 
 /// Largest file that is taken.

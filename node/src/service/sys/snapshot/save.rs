@@ -30,7 +30,7 @@ pub async fn save(service: &Service, cluster: &Arc<Cluster>) -> Result<Answer, F
     tokio::task::spawn_blocking(move || send(draft, sender));
     let mut answer = Answer::new(200, Bytes::new());
     answer.body = Body::Stream(pieces);
-    answer.content_type = "application/gzip";
+    answer.content_type = "application/gzip".into();
     answer.attachment = Some("conclave.snap");
     answer.index = Some(index);
     Ok(answer)

@@ -1,0 +1,15 @@
+//! The secrets engines and login methods of this server. Nothing else names one.
+
+use conclave_kernel::backend::Engines;
+pub use conclave_logins::METHODS;
+
+pub const ENGINES: Engines = Engines(&[
+    &conclave_kv::V1,
+    &conclave_kv::V2,
+    &conclave_transit::Transit,
+    &conclave_totp::Totp,
+    &conclave_database::Database,
+    &conclave_rabbitmq::RabbitMq,
+    #[cfg(test)]
+    &crate::tests::toy_engine::Toy,
+]);
