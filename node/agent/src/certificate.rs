@@ -31,13 +31,14 @@ impl Certificate {
         Self::parse(&parts.into_iter().chain(chain).filter_map(Json::as_str).collect::<String>())
     }
 
-    /// The certificate in a file, if it is for this name and its key is there too: the template may need that.
-    pub fn kept(file: &Path, common_name: Option<&str>) -> Option<Self> {
-        let kept = Self::parse(&std::fs::read_to_string(file).ok()?)?;
-        (!kept.key.is_empty() && common_name.is_none_or(|name| name == kept.common_name)).then_some(kept)
+    /// The certificate in a file, if it has this common name and the file also has its key, which the template may need.
+    pub fn stored(file: &Path, common_name: Option<&str>) -> Option<Self> {
+        let stored = Self::parse(&std::fs::read_to_string(file).ok()?)?;
+        (!stored.key.is_empty() && common_name.is_none_or(|name| name == stored.common_name))
+            .then_some(stored)
     }
 
-    /// `None`: the text has no certificate but those of authorities, or several.
+    /// `None` unless the text has exactly one leaf certificate.
     fn parse(text: &str) -> Option<Self> {
         let mut found = Self::default();
         for rest in text.split(BEGIN).skip(1) {
@@ -68,7 +69,7 @@ impl Certificate {
         (!found.leaf.is_empty()).then_some(found)
     }
 
-    /// The time until the part `threshold` of its lifetime has passed; `None`: it has.
+    /// The time until the fraction `threshold` of its lifetime has passed; `None` if it has.
     pub fn good_for(&self, threshold: f64, now: Timestamp) -> Option<Duration> {
         let (lifetime_s, age_s) = (self.not_after - self.not_before, now.as_second() - self.not_before);
         Duration::try_from_secs_f64(lifetime_s as f64 * threshold - age_s as f64).ok()

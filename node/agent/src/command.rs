@@ -11,7 +11,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::config::{Config, LogFlags};
 use crate::kubernetes::csi::Csi;
-use crate::usage::Reports;
+use crate::usage::UsageReports;
 use crate::{child, file, kubernetes, log, shutdown, supervisor, template};
 
 #[derive(Args)]
@@ -55,7 +55,7 @@ pub async fn run_agent(args: Agent, environment: Environment) -> Result<(), Fail
         }
     };
     let ended = tokio::select! {
-        // Not ready before the configuration is read and the listeners are open.
+        // `work` is polled first, so that readiness is not reported before the configuration is read.
         biased;
         ended = work => ended,
         never = answer_service_manager(hangups) => match never {},
@@ -67,7 +67,7 @@ pub async fn run_agent(args: Agent, environment: Environment) -> Result<(), Fail
     }
 }
 
-/// Says that the agent is ready: at first, and after each SIGHUP, which is how `systemctl reload` asks.
+/// Reports readiness at the start, and again after each SIGHUP, for which `systemctl reload` waits.
 async fn answer_service_manager(mut hangups: Signal) -> Infallible {
     notify(State::Ready);
     while hangups.recv().await.is_some() {
@@ -99,7 +99,8 @@ async fn deliver(args: Delivery, environment: Environment, is_for_kubernetes: bo
     for content in
         contents.chain(config.process.iter().flat_map(|process| process.variables.iter().map(|(_, one)| one)))
     {
-        template::check(content).map_err(|why| Failure::usage(format!("{}: {why}", content.name)))?;
+        // A broken template ends the agent now, and not only after a login.
+        template::check(content).map_err(|reason| Failure::usage(format!("{}: {reason}", content.name)))?;
     }
     if let Some(path) = &config.pid_file {
         let id = std::process::id().to_string();
@@ -107,9 +108,10 @@ async fn deliver(args: Delivery, environment: Environment, is_for_kubernetes: bo
             .map_err(|error| Failure::local(format!("cannot write {}: {error}", path.display())))?;
     }
     let pid_file = config.pid_file.clone().filter(|path| !file::is_null(path));
-    let reports = Reports::default();
+    let reports = UsageReports::default();
     let ending = async {
         shutdown::requested().await;
+        // The signal is forwarded to the child, and the agent exits with its exit code.
         if child::was_started() {
             std::future::pending::<()>().await;
         }
@@ -120,7 +122,7 @@ async fn deliver(args: Delivery, environment: Environment, is_for_kubernetes: bo
         ended = supervisor::run(config, environment, &reports, exits) => ended,
     };
     reports.withdraw().await;
-    // It may have gone.
+    // The file may have been removed already.
     let _gone = pid_file.map(std::fs::remove_file);
     ended
 }

@@ -1,4 +1,4 @@
-//! Who may open which of the answers in the agent's folder.
+//! The agent's encrypted cache on disk, in partitions that each have a key of their own.
 
 use std::path::Path;
 use std::time::Duration;
@@ -9,13 +9,13 @@ use ring::hmac;
 
 use crate::config::Method;
 
-/// The answers that are kept in the agent's folder. They cannot be read on another machine, or without the folder's key.
-pub struct AgentCache {
+/// It cannot be read on another machine, or without the folder's key.
+pub struct DiskCache {
     key: hmac::Key,
     answers: OfflineCache,
 }
 
-impl AgentCache {
+impl DiskCache {
     /// Reads the key in this folder, and makes one if there is none.
     pub fn open(folder: &Path, age_max: Duration) -> Result<Self, Failure> {
         let path = folder.join("key");
@@ -25,35 +25,35 @@ impl AgentCache {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
                 std::fs::create_dir_all(folder).map_err(fault)?;
                 let key: [u8; 32] = rand::random();
-                // Readable by its owner alone, as temporary files are.
+                // The file keeps the mode of a temporary file, 0600.
                 crate::file::replace(&path, &key, |_| Ok(())).map_err(fault)?;
                 key.to_vec()
             }
             Err(error) => return Err(fault(error)),
         };
-        // A copy of the folder on another machine is of no use. There may be no such file in a container.
+        // The machine ID makes a copy of the folder useless elsewhere. A container may have none.
         let machine = std::fs::read("/etc/machine-id").unwrap_or_default();
         let root = hmac::Key::new(hmac::HMAC_SHA256, &key);
         let key = hmac::Key::new(hmac::HMAC_SHA256, hmac::sign(&root, &machine).as_ref());
         Ok(Self { key, answers: OfflineCache::new(folder.join("answers"), age_max) })
     }
 
-    /// A key for another purpose.
+    /// Derives a key for another purpose.
     pub fn key_for(&self, purpose: &str) -> hmac::Key {
         hmac::Key::new(hmac::HMAC_SHA256, hmac::sign(&self.key, purpose.as_bytes()).as_ref())
     }
 
-    /// The part for clients with this token.
+    /// The partition for clients with this token.
     pub fn of_token(&self, token: &str) -> OfflineCache {
         self.part(&format!("token {token}"))
     }
 
-    /// The part for the agent itself, whose token changes. With another role, it is another agent.
+    /// The agent's own partition. Its token changes, so the partition is bound to its login method and role.
     pub fn own(&self, method: &Method) -> OfflineCache {
         self.of_method("agent", method)
     }
 
-    /// The part for its login, which stays when its answers are forgotten.
+    /// The partition for the saved login, which survives when the agent's answers are dropped.
     pub fn login(&self, method: &Method) -> OfflineCache {
         self.of_method("login", method)
     }
@@ -72,7 +72,6 @@ impl AgentCache {
         ))
     }
 
-    /// The part for this owner.
     pub fn part(&self, owner: &str) -> OfflineCache {
         self.answers.for_owner(Secret::new(hex::encode(hmac::sign(&self.key, owner.as_bytes()))))
     }
@@ -85,7 +84,7 @@ mod tests {
     #[test]
     fn an_answer_is_read_by_its_agent_on_its_machine_alone() {
         let folder = tempfile::tempdir().unwrap();
-        let open = || AgentCache::open(folder.path(), Duration::from_secs(60)).unwrap();
+        let open = || DiskCache::open(folder.path(), Duration::from_secs(60)).unwrap();
         open().of_token("s.a").keep(b"q", b"answer").unwrap();
         assert_eq!(open().of_token("s.a").find(b"q").unwrap().content, b"answer");
         assert!(open().of_token("s.b").find(b"q").is_none());

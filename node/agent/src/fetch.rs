@@ -1,4 +1,4 @@
-//! Makes the request that a function of a template stands for.
+//! Turns the queries of templates into requests to the cluster.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -13,26 +13,27 @@ use serde_json::{Value as Json, json};
 
 use crate::cache::{self, Answer, Caller, Cause, Fault, REFRESH_MIN, Refresh};
 use crate::certificate::Certificate;
-use crate::template::{Found, Question, secret};
+use crate::template::{Query, TemplateData, secret};
 
-/// Folders below a mount with versions.
+/// The first path segments below a KV version 2 mount.
 const FOLDERS: [&str; 6] = ["data/", "metadata/", "subkeys/", "delete/", "destroy/", "undelete/"];
 
-/// Where a secret is.
 #[derive(Default, Serialize, Deserialize)]
-struct Place {
-    /// The path of requests for it.
+struct SecretPath {
+    /// The API path.
     path: String,
     /// Its name below the mount.
     key: String,
 }
 
-/// What the cache keeps for a template's question.
+/// The body that is cached for a template's query.
 #[derive(Default, Serialize, Deserialize)]
 pub struct Fetched {
-    place: Place,
+    #[serde(rename = "place")]
+    secret_path: SecretPath,
     /// The body of the cluster's answer, decrypted; or the fields of a certificate.
-    told: Json,
+    #[serde(rename = "told")]
+    response: Json,
 }
 
 impl Fetched {
@@ -40,22 +41,21 @@ impl Fetched {
         serde_json::from_slice(body).unwrap_or_default()
     }
 
-    /// As templates see it.
-    pub fn found(&self, question: &Question) -> Found {
-        match question {
-            Question::List { .. } => Found::of(&self.told["data"]["keys"]),
-            Question::Certificate { .. } => Found::of(&self.told),
-            Question::Read { .. } | Question::Write { .. } => secret(&self.told),
+    pub fn template_data(&self, query: &Query) -> TemplateData {
+        match query {
+            Query::List { .. } => TemplateData::of(&self.response["data"]["keys"]),
+            Query::Certificate { .. } => TemplateData::of(&self.response),
+            Query::Read { .. } | Query::Write { .. } => secret(&self.response),
         }
     }
 
-    /// The path that takes reports about a KV secret or a static role, and the version that was read.
-    pub fn version(&self, question: &Question) -> Option<(String, u64)> {
-        // A version that a template names says nothing about its use of the newest one.
-        if !matches!(question, Question::Read { path } if !path.contains('?')) {
+    /// For a KV secret or a static role: the path for usage reports, and the version that was read.
+    pub fn version(&self, query: &Query) -> Option<(String, u64)> {
+        // A template that pins a version is not reported as a consumer of the newest one.
+        if !matches!(query, Query::Read { path } if !path.contains('?')) {
             return None;
         }
-        let (Place { path, key }, data) = (&self.place, &self.told["data"]);
+        let (SecretPath { path, key }, data) = (&self.secret_path, &self.response["data"]);
         let (mount, name, version) = match path.rsplit_once("static-creds/") {
             Some((mount, role)) if data["last_vault_rotation"].is_string() => (mount, role, &data["version"]),
             _ => (path.strip_suffix(&format!("data/{key}"))?, key.as_str(), &data["metadata"]["version"]),
@@ -63,18 +63,18 @@ impl Fetched {
         Some((format!("{mount}consumers/{name}"), version.as_u64()?))
     }
 
-    fn answer(&self, question: &Question, at: SystemTime, refresh: Refresh) -> Answer {
+    fn answer(&self, query: &Query, at: SystemTime, refresh: Refresh) -> Answer {
         let body = serde_json::to_vec(self).expect("JSON becomes JSON").into();
-        let answer = Answer::new(&self.place.path, body, &self.told, at, refresh);
-        match question {
-            Question::List { .. } => Answer { paths: vec![format!("{}/", self.place.path)], ..answer },
-            Question::Write { .. } => Answer { kind: cache::Kind::Made, ..answer },
-            Question::Read { .. } | Question::Certificate { .. } => answer,
+        let answer = Answer::new(&self.secret_path.path, body, &self.response, at, refresh);
+        match query {
+            Query::List { .. } => Answer { paths: vec![format!("{}/", self.secret_path.path)], ..answer },
+            Query::Write { .. } => Answer { kind: cache::Kind::Issued, ..answer },
+            Query::Read { .. } | Query::Certificate { .. } => answer,
         }
     }
 }
 
-impl cache::Question for Question {
+impl cache::Query for Query {
     fn name(&self) -> Vec<u8> {
         let name = match self {
             Self::Read { path } => json!(["template", "read", path]),
@@ -94,11 +94,11 @@ impl cache::Question for Question {
         | Self::Certificate { path, .. }) = self;
         let path =
             if matches!(self, Self::Read { .. }) { path.split('?').next().unwrap_or_default() } else { path };
-        // Joining the name of a listed folder, which ends with a slash, doubles that.
+        // Templates join the names of listed folders, which end with a slash, so slashes may be doubled.
         path.split('/').filter(|part| !part.is_empty()).collect::<Vec<_>>().join("/")
     }
 
-    fn ask<'a>(
+    fn fetch<'a>(
         &'a self,
         caller: &'a Caller,
         before: Option<&'a Answer>,
@@ -109,52 +109,54 @@ impl cache::Question for Question {
             if let Self::Certificate { fields, file, .. } = self {
                 return certificate(client, self, fields, file.as_deref(), refresh).await;
             }
-            let place = match before {
-                Some(before) => Fetched::decode(&before.body).place,
-                None => find(client, self).await?,
+            let secret_path = match before {
+                Some(before) => Fetched::decode(&before.body).secret_path,
+                None => resolve(client, self).await?,
             };
+            // Taken before the request, so that a lease is never assumed to end later than it does.
             let at = SystemTime::now();
-            let told = read(client, self, &place).await?;
-            Ok(Fetched { place, told }.answer(self, at, refresh))
+            let response = read(client, self, &secret_path).await?;
+            Ok(Fetched { secret_path, response }.answer(self, at, refresh))
         })
     }
 }
 
-/// Takes the answer out of the place where earlier releases kept it. `client`: offline.
-pub async fn take_earlier(client: &Client, question: &Question, refresh: Refresh) -> Option<Answer> {
-    if !question.only_reads() {
+/// Moves an answer out of the cache format of earlier releases. `client`: offline.
+pub async fn take_legacy(client: &Client, query: &Query, refresh: Refresh) -> Option<Answer> {
+    if !query.is_read() {
         return None;
     }
-    let as_asked = || Place { path: cache::Question::path(question), key: String::new() };
-    let place = find(client, question).await.unwrap_or_else(|_| as_asked());
-    let kept = client.send(request(question, &place)).await;
-    client.forget(request(question, &place));
-    let kept = kept.ok().filter(|kept| !kept.body().to_string().contains("\"conclave_encrypted\""))?;
-    let at = SystemTime::now() - kept.offline_for()?;
-    Some(Fetched { place, told: kept.into_body() }.answer(question, at, refresh))
+    let literal = || SecretPath { path: cache::Query::path(query), key: String::new() };
+    let secret_path = resolve(client, query).await.unwrap_or_else(|_| literal());
+    let stored = client.send(request(query, &secret_path)).await;
+    client.forget(request(query, &secret_path));
+    let stored =
+        stored.ok().filter(|stored| !stored.body().to_string().contains("\"conclave_encrypted\""))?;
+    let at = SystemTime::now() - stored.offline_for()?;
+    Some(Fetched { secret_path, response: stored.into_body() }.answer(query, at, refresh))
 }
 
-fn request(question: &Question, place: &Place) -> Request {
-    match question {
-        Question::List { .. } => Request::list(&place.path),
-        Question::Read { path } => {
+fn request(query: &Query, secret_path: &SecretPath) -> Request {
+    match query {
+        Query::List { .. } => Request::list(&secret_path.path),
+        Query::Read { path } => {
             let query = path.split_once('?').map_or("", |(_, query)| query);
             let pairs = url::form_urlencoded::parse(query.as_bytes());
-            pairs.fold(Request::get(&place.path), |request, (name, value)| request.query(name, value))
+            pairs.fold(Request::get(&secret_path.path), |request, (name, value)| request.query(name, value))
         }
-        Question::Write { fields, .. } | Question::Certificate { fields, .. } => {
-            Request::put(&place.path, json!(fields))
+        Query::Write { fields, .. } | Query::Certificate { fields, .. } => {
+            Request::put(&secret_path.path, json!(fields))
         }
     }
 }
 
 /// The body of the answer, decrypted.
-async fn read(client: &Client, question: &Question, place: &Place) -> Result<Json, Fault> {
-    let Place { path, key } = place;
-    let answer = match client.send(request(question, place)).await {
-        // A folder without secrets is not found. One below a mount that does not exist has an error message.
+async fn read(client: &Client, query: &Query, secret_path: &SecretPath) -> Result<Json, Fault> {
+    let SecretPath { path, key } = secret_path;
+    let answer = match client.send(request(query, secret_path)).await {
+        // An empty folder is a 404 without errors. A missing mount is a 404 with an error message.
         Err(error)
-            if matches!(question, Question::List { .. })
+            if matches!(query, Query::List { .. })
                 && error
                     .refusal()
                     .is_some_and(|refusal| refusal.status() == 404 && refusal.errors().is_empty()) =>
@@ -171,35 +173,36 @@ async fn read(client: &Client, question: &Question, place: &Place) -> Result<Jso
         return Err(Fault { paths: vec![path.clone()], ..fault });
     }
     let at = if answer.data()["metadata"].is_object() { "/data/data" } else { "/data" };
-    let mut told = answer.into_body();
-    if let Some(Json::Object(data)) = told.pointer_mut(at)
+    let mut response = answer.into_body();
+    if let Some(Json::Object(data)) = response.pointer_mut(at)
         && is_encrypted(data)
     {
-        let opened = client.decrypt_data(key, data).await;
+        let decrypted = client.decrypt_data(key, data).await;
         let fault =
             |error| Fault { paths: vec![path.clone()], ..Fault::at("the transit key of this secret", error) };
-        *data = opened.map_err(fault)?;
+        *data = decrypted.map_err(fault)?;
     }
-    Ok(told)
+    Ok(response)
 }
 
 /// The certificate in `file` while that is good, else a new one.
 async fn certificate(
     client: &Client,
-    question: &Question,
+    query: &Query,
     fields: &BTreeMap<String, String>,
     file: Option<&Path>,
     refresh: Refresh,
 ) -> Result<Answer, Fault> {
-    let place = Place { path: cache::Question::path(question), key: String::new() };
+    let secret_path = SecretPath { path: cache::Query::path(query), key: String::new() };
     let good_for = |certificate: &Certificate| certificate.good_for(refresh.threshold, Timestamp::now());
-    let kept = file.and_then(|file| Certificate::kept(file, fields.get("common_name").map(String::as_str)));
-    let certificate = match kept.filter(|kept| good_for(kept) >= Some(REFRESH_MIN)) {
-        Some(kept) => kept,
+    let stored =
+        file.and_then(|file| Certificate::stored(file, fields.get("common_name").map(String::as_str)));
+    let certificate = match stored.filter(|stored| good_for(stored) >= Some(REFRESH_MIN)) {
+        Some(stored) => stored,
         None => {
-            let path = &place.path;
+            let path = &secret_path.path;
             let answer =
-                client.send(request(question, &place)).await.map_err(|error| Fault::at(path, error))?;
+                client.send(request(query, &secret_path)).await.map_err(|error| Fault::at(path, error))?;
             Certificate::issued(answer.data()).ok_or_else(|| {
                 Fault::new(Cause::Other, format!("{path} has not answered with a certificate in PEM"))
             })?
@@ -209,30 +212,42 @@ async fn certificate(
     Ok(Answer {
         kind: cache::Kind::Certificate,
         // Certificates are backdated, so a short-lived one may be past the threshold when it is issued.
-        lasts: good_for(&certificate).unwrap_or(left / 2),
-        // One that has expired when it is issued tells of a wrong clock.
+        refresh_after: good_for(&certificate).unwrap_or(left / 2),
+        // A certificate that has expired on arrival means a wrong clock. It is still delivered.
         expires_at: (!left.is_zero()).then(|| now + left),
-        ..Fetched { place, told: certificate.fields() }.answer(question, now, refresh)
+        ..Fetched { secret_path, response: certificate.fields() }.answer(query, now, refresh)
     })
 }
 
-/// Where a secret is that a template names. The folder that a mount with versions has before it may have been left out.
-async fn find(client: &Client, question: &Question) -> Result<Place, Fault> {
-    let path = cache::Question::path(question);
+/// Finds the API path of a secret. For KV version 2, a template may omit `data/` or `metadata/`.
+async fn resolve(client: &Client, query: &Query) -> Result<SecretPath, Fault> {
+    let path = cache::Query::path(query);
     let location = match Location::find(client, None, &path).await.map_err(Fault::from) {
         Ok(location) => location,
         Err(fault) if matches!(fault.cause, Cause::Outage | Cause::InvalidToken) => return Err(fault),
-        Err(_) => return Ok(Place { path, key: String::new() }),
+        Err(_) => return Ok(SecretPath { path, key: String::new() }),
     };
     let key = location.key();
     let named =
         FOLDERS.iter().find_map(|folder| format!("{key}/").starts_with(folder).then_some(folder.len()));
     Ok(match named.filter(|_| location.version() == Version::Two) {
-        Some(folder) => Place { path, key: key.get(folder..).unwrap_or_default().to_owned() },
+        Some(folder) => SecretPath { path, key: key.get(folder..).unwrap_or_default().to_owned() },
         None if location.version() == Version::Two => {
-            let kind = if matches!(question, Question::List { .. }) { Kind::Metadata } else { Kind::Data };
-            Place { path: location.path(kind), key: key.to_owned() }
+            let kind = if matches!(query, Query::List { .. }) { Kind::Metadata } else { Kind::Data };
+            SecretPath { path: location.path(kind), key: key.to_owned() }
         }
-        None => Place { path, key: key.to_owned() },
+        None => SecretPath { path, key: key.to_owned() },
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_format_on_disk_keeps_its_field_names() {
+        let stored = r#"{"place":{"path":"secret/data/a","key":"a"},"told":{"data":null}}"#;
+        let parsed: Fetched = serde_json::from_str(stored).unwrap();
+        assert_eq!(serde_json::to_string(&parsed).unwrap(), stored);
+    }
 }

@@ -1,4 +1,4 @@
-//! Writes rendered files: whole, with their owner and mode, and only if they changed.
+//! Writes rendered files: atomically, with their owner and mode, and only if they have changed.
 
 use std::fs::{File, Permissions};
 use std::io::{self, Write as _};
@@ -10,21 +10,21 @@ use tempfile::NamedTempFile;
 use tokio::net::UnixListener;
 
 const MODE_BITS: u32 = 0o7777;
-/// Of a new file.
+/// The default mode of a new file.
 const MODE: u32 = 0o644;
 
 /// A file, and how it is written.
 pub struct Destination {
     pub path: PathBuf,
-    pub makes_folders: bool,
-    /// `None`: that of the present file, or the usual one. So too for the user and the group.
+    pub creates_folders: bool,
+    /// `None`: keep that of the existing file, or else use the default. The same holds for `user` and `group`.
     pub mode: Option<u32>,
     pub user: Option<String>,
     pub group: Option<String>,
     pub keeps_backup: bool,
 }
 
-/// Puts a file in the place of another, once all of it is on disk. `prepare` sets what belongs to it.
+/// Replaces a file atomically and durably. `prepare` sets the owner and the mode before the rename.
 pub fn replace(path: &Path, content: &[u8], prepare: impl FnOnce(&File) -> io::Result<()>) -> io::Result<()> {
     if is_null(path) {
         return Ok(());
@@ -33,12 +33,13 @@ pub fn replace(path: &Path, content: &[u8], prepare: impl FnOnce(&File) -> io::R
     if folder == Path::new("/dev") {
         return Err(io::Error::other("it would replace a device: name a file, or /dev/null"));
     }
-    // Readable by its owner alone until it has its mode.
-    let mut fresh = NamedTempFile::with_prefix_in(".agent-", folder)?;
-    fresh.write_all(content)?;
-    prepare(fresh.as_file())?;
-    fresh.as_file().sync_all()?;
-    fresh.persist(path)?;
+    // A temporary file has mode 0600, so the secret is not exposed before `prepare`.
+    let mut temporary = NamedTempFile::with_prefix_in(".agent-", folder)?;
+    temporary.write_all(content)?;
+    prepare(temporary.as_file())?;
+    temporary.as_file().sync_all()?;
+    temporary.persist(path)?;
+    // The rename is durable only once the folder is synced.
     File::open(folder)?.sync_all()
 }
 
@@ -46,27 +47,29 @@ pub fn folder_of(path: &Path) -> &Path {
     path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
-/// Whether this is the null device, the usual destination of a template that has all its output for `writeToFile`.
+/// Whether this is `/dev/null`, the usual destination of a template that only calls `writeToFile`.
 pub fn is_null(path: &Path) -> bool {
     let found = path.symlink_metadata();
     found.is_ok_and(|found| found.file_type().is_char_device() && found.rdev() == makedev(1, 3))
 }
 
-/// Listens on a socket at this path, also if a program that has ended left one behind. Any other file stays.
+/// Listens on a Unix socket. A stale socket at the path is replaced; any other file is not.
 pub fn listen(path: &Path) -> io::Result<UnixListener> {
     let is_socket = std::fs::symlink_metadata(path).is_ok_and(|found| found.file_type().is_socket());
+    // A socket that accepts connections belongs to a running process.
     if is_socket && std::os::unix::net::UnixStream::connect(path).is_err() {
         std::fs::remove_file(path)?;
     }
     UnixListener::bind(path)
 }
 
-/// Writes what a template gave, and returns whether the file was changed.
+/// Writes a template's output, and returns whether the file was changed.
 pub fn write(destination: &Destination, text: &[u8]) -> io::Result<bool> {
     let path = &destination.path;
     let owner = owner(destination.user.as_deref(), destination.group.as_deref())?;
     let present = match path.symlink_metadata() {
         Ok(found) if found.is_file() => Some((std::fs::read(path)?, found)),
+        // The link is replaced, not followed: it may point anywhere.
         Ok(found) if found.is_symlink() => None,
         Ok(_) if is_null(path) => return Ok(false),
         Ok(_) => return Err(io::Error::other("what is there is no file")),
@@ -91,14 +94,14 @@ pub fn write(destination: &Destination, text: &[u8]) -> io::Result<bool> {
                 file.set_permissions(Permissions::from_mode(0o400))
             })?;
         }
-    } else if destination.makes_folders
+    } else if destination.creates_folders
         && let Some(folder) = path.parent()
     {
         std::fs::create_dir_all(folder)?;
     }
     replace(path, text, |file| {
         if let Some((_, before)) = &present {
-            // Only root may give a file away, and others only to their own groups. The new content matters more.
+            // Only root may change the owner, and others only to their own groups. The new content is written even if that fails.
             let kept = [
                 owner.1.is_some() || fchown(file, None, Some(Gid::from_raw(before.gid()))).is_ok(),
                 owner.0.is_some() || fchown(file, Some(Uid::from_raw(before.uid())), None).is_ok(),
@@ -118,14 +121,14 @@ pub fn write(destination: &Destination, text: &[u8]) -> io::Result<bool> {
     Ok(true)
 }
 
-/// The numbers of a user and a group, such as those that a file is to belong to.
+/// The IDs of a user and a group, each given by name or by number.
 pub fn owner(user: Option<&str>, group: Option<&str>) -> io::Result<(Option<u32>, Option<u32>)> {
-    let find = |name: Option<&str>, list: &str| name.map(|name| number_of(name, list)).transpose();
+    let find = |name: Option<&str>, list: &str| name.map(|name| id_of(name, list)).transpose();
     Ok((find(user, "/etc/passwd")?, find(group, "/etc/group")?))
 }
 
-/// A name in one of the system's lists, or a number itself.
-fn number_of(name: &str, list: &str) -> io::Result<u32> {
+/// Looks a name up in `/etc/passwd` or `/etc/group`.
+fn id_of(name: &str, list: &str) -> io::Result<u32> {
     if let Ok(number) = name.parse() {
         return Ok(number);
     }
@@ -144,7 +147,7 @@ mod tests {
     fn destination(path: PathBuf) -> Destination {
         Destination {
             path,
-            makes_folders: true,
+            creates_folders: true,
             mode: Some(0o600),
             user: None,
             group: None,
@@ -170,7 +173,7 @@ mod tests {
         assert_eq!(std::fs::read(&target.path).unwrap(), b"b");
     }
 
-    /// What it points to may be anything, and was put there by anybody.
+    /// Another user may have planted the link, to have any file overwritten.
     #[test]
     fn a_symbolic_link_is_replaced_and_not_followed() {
         let folder = tempfile::tempdir().unwrap();

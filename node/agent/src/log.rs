@@ -10,17 +10,17 @@ use jiff::Timestamp;
 use parking_lot::Mutex;
 use serde_json::json;
 
-/// Logs what has gone well. Takes the arguments of `format!`.
+/// Takes the arguments of `format!`.
 macro_rules! info {
     ($($argument:tt)*) => { $crate::log::write("info", &format!($($argument)*)) };
 }
 
-/// Logs what has failed. Takes the arguments of `format!`.
+/// Takes the arguments of `format!`.
 macro_rules! warn {
     ($($argument:tt)*) => { $crate::log::write("warn", &format!($($argument)*)) };
 }
 
-/// Of the file, where a folder is named.
+/// The file name, if the configuration names a folder.
 const NAME: &str = "agent.log";
 const MODE: u32 = 0o640;
 
@@ -68,17 +68,17 @@ pub fn open(settings: Settings) {
 pub fn write(level: &str, message: &str) {
     let mut log = LOG.lock();
     let line = if log.is_json { as_json(level, message) } else { message.to_owned() };
-    // A reader that has gone, or a full disk, must not end the agent.
+    // A closed pipe or a full disk must not end the agent.
     let _unread = writeln!(io::stderr(), "{line}");
     log.keep(level, message);
 }
 
-/// Why the agent ends, which standard error gets anyway.
+/// Logs the error that ends the agent, to the file only: the caller prints it to standard error.
 pub fn write_last(message: &str) {
     LOG.lock().keep("error", message);
 }
 
-/// With the names of Vault's log.
+/// With the field names of Vault's log.
 fn as_json(level: &str, message: &str) -> String {
     let now = Timestamp::now().to_string();
     json!({ "@level": level, "@message": message, "@module": "agent", "@timestamp": now }).to_string()
@@ -121,7 +121,7 @@ impl LogFile {
         let Rotation { age_max, bytes_max, .. } = self.rotation;
         let is_old = !age_max.is_zero() && self.begun.elapsed() >= age_max;
         let is_large = bytes_max > 0 && file.metadata()?.len() >= bytes_max;
-        // Never a device, or a link to one.
+        // Devices and symbolic links are never rotated.
         Ok((is_old || is_large) && self.path.symlink_metadata()?.is_file())
     }
 
@@ -138,7 +138,7 @@ impl LogFile {
         let earlier = entries.filter_map(|entry| {
             let name = entry.file_name();
             let time = name.to_str()?.strip_prefix(&begin)?.strip_suffix(&end)?;
-            // More digits than the number of another agent's file has.
+            // A shorter number is not a timestamp: `agent-2.log` may be the log of another agent.
             Some((time.parse::<u128>().ok().filter(|_| time.len() > 18)?, entry.path()))
         });
         let mut earlier: Vec<_> = earlier.collect();

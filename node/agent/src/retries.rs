@@ -1,4 +1,4 @@
-//! When to try again what could not be delivered: after a pause that doubles with each failure.
+//! Schedules retries of failed deliveries, with exponential backoff.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,10 +8,10 @@ use tokio::time::Instant;
 
 use crate::undelivered::Undelivered;
 
-/// This and the longest pause before a read are Vault Agent's, so `num_retries` lasts as long.
+/// This and `READ_PAUSE_MAX` are Vault Agent's values, so that `num_retries` covers the same time.
 const PAUSE_MIN: Duration = Duration::from_millis(250);
 pub const READ_PAUSE_MAX: Duration = Duration::from_secs(60);
-/// Shorter, since a write costs the cluster nothing.
+/// Shorter, because a local write puts no load on the cluster.
 pub const WRITE_PAUSE_MAX: Duration = Duration::from_secs(8);
 
 pub struct Retries {
@@ -35,7 +35,7 @@ impl Retries {
         }
     }
 
-    /// Logs it. An attempt before its time, for another reason, does not count.
+    /// Logs a failure and schedules a retry. An attempt that a change has triggered before its time is not counted.
     pub fn failed(&mut self, name: &str, failure: &Failure, pause_max: Duration) {
         let now = Instant::now();
         let retry = self.failing.entry(name.to_owned()).or_insert(Retry { failures: 0, due: now });
@@ -47,7 +47,7 @@ impl Retries {
         self.undelivered.set(name, true);
     }
 
-    /// Whether the present attempt is the last one, where so many retries are allowed.
+    /// Whether the current attempt is the last of `retries` retries.
     pub fn is_last(&self, name: &str, retries: u32) -> bool {
         self.failing.get(name).map_or(retries == 0, |retry| retry.failures >= retries && self.is_due(name))
     }

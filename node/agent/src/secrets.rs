@@ -10,107 +10,104 @@ use conclave_toolkit::failure::Failure;
 use gotmpl::Value;
 use tokio::sync::watch;
 
-use crate::cache::{Access, Cache, Link, Refresh, Settings};
+use crate::cache::{Access, Cache, Refresh, Settings, Upstream};
 use crate::fetch::{self, Fetched};
-use crate::template::{Known, Question};
-use crate::usage::Reports;
+use crate::template::{Query, SecretMap};
+use crate::usage::UsageReports;
 
 /// How long deliveries wait for the cluster if there are earlier answers.
-pub const PATIENCE: Duration = Duration::from_secs(2);
+pub const FALLBACK_DELAY: Duration = Duration::from_secs(2);
 
-/// What a known secret was made from.
+/// The cached body that a secret was decoded from.
 struct Origin {
     body: Bytes,
-    /// The version of a rotated secret, and who is told that it is in use.
+    /// For a rotated secret: the path for usage reports, and its version.
     version: Option<(String, u64)>,
 }
 
 pub struct Secrets {
-    link: Link,
-    cache: Cache<Question>,
+    upstream: Upstream,
+    cache: Cache<Query>,
     updates: watch::Receiver<()>,
-    /// Answers from the disk alone, as earlier releases have written it.
-    earlier: Option<Client>,
+    /// An offline client that reads the cache format of earlier releases.
+    legacy: Option<Client>,
     refresh: Refresh,
-    known: Arc<Known>,
-    origins: BTreeMap<Question, Origin>,
+    known: Arc<SecretMap>,
+    origins: BTreeMap<Query, Origin>,
 }
 
 impl Secrets {
-    pub fn new(link: Link, disk: Option<OfflineCache>, settings: Settings) -> Self {
-        let earlier = disk
+    pub fn new(upstream: Upstream, disk: Option<OfflineCache>, settings: Settings) -> Self {
+        let legacy = disk
             .as_ref()
-            .map(|disk| link.client.with_offline_cache(disk.with_age_max(Duration::MAX)).offline());
+            .map(|disk| upstream.client.with_offline_cache(disk.with_age_max(Duration::MAX)).offline());
         let refresh = settings.refresh;
-        let cache = Cache::open(link.clone(), disk, settings, false);
+        let cache = Cache::open(upstream.clone(), disk, settings, false);
         let updates = cache.updates();
-        Self { link, cache, updates, earlier, refresh, known: Arc::default(), origins: BTreeMap::new() }
+        Self { upstream, cache, updates, legacy, refresh, known: Arc::default(), origins: BTreeMap::new() }
     }
 
-    /// Waits until there is a token, or the answers of before have to do.
+    /// Waits until there is a token, or until it is clear that cached answers must be used.
     pub async fn ready(&self) {
-        let Link { contact, token, .. } = &self.link;
+        let Upstream { connectivity, token, .. } = &self.upstream;
         let mut access = token.access.subscribe();
         let logged_in = async {
             access.wait_for(|access| matches!(access, Access::Token(_) | Access::Offline)).await.is_ok()
         };
         let is_slow = async {
-            tokio::time::sleep(PATIENCE).await;
-            self.earlier.is_some() && matches!(*token.access.borrow(), Access::Pending)
+            tokio::time::sleep(FALLBACK_DELAY).await;
+            self.legacy.is_some() && matches!(*token.access.borrow(), Access::Pending)
         };
         tokio::select! {
             _ = logged_in => {}
-            () = contact.lost(), if self.earlier.is_some() => {}
-            true = is_slow => contact.timed_out(),
+            () = connectivity.lost(), if self.legacy.is_some() => {}
+            true = is_slow => connectivity.timed_out(),
         }
     }
 
-    pub fn known(&self) -> &Arc<Known> {
+    pub fn known(&self) -> &Arc<SecretMap> {
         &self.known
     }
 
-    /// Makes these known, and keeps them current from now on.
-    ///
-    /// # Errors
-    /// The first that cannot be read.
-    pub async fn read(&mut self, questions: &BTreeSet<Question>) -> Result<(), Failure> {
-        if let Some(earlier) = &self.earlier {
-            for question in questions {
-                if let Some(answer) = fetch::take_earlier(earlier, question, self.refresh).await {
-                    self.cache.adopt(question, answer);
+    /// Reads these secrets, and keeps them current from now on. Returns the first failure.
+    pub async fn read(&mut self, queries: &BTreeSet<Query>) -> Result<(), Failure> {
+        if let Some(legacy) = &self.legacy {
+            for query in queries {
+                if let Some(answer) = fetch::take_legacy(legacy, query, self.refresh).await {
+                    self.cache.adopt(query, answer);
                 }
             }
         }
-        let asked = questions.iter().map(|question| self.cache.get(question, PATIENCE));
-        let answers = futures::future::join_all(asked).await;
+        let reads = queries.iter().map(|query| self.cache.get(query, FALLBACK_DELAY));
+        let answers = futures::future::join_all(reads).await;
         let mut failure = None;
-        for (question, answer) in questions.iter().zip(answers) {
+        for (query, answer) in queries.iter().zip(answers) {
             match answer {
-                Ok(served) => self.learn(question, served.body),
+                Ok(hit) => self.remember(query, hit.body),
                 Err(fault) => failure = failure.or(Some(fault)),
             }
         }
         failure.map_or(Ok(()), |fault| Err(fault.into()))
     }
 
-    fn learn(&mut self, question: &Question, body: Bytes) {
-        if self.origins.get(question).is_some_and(|origin| origin.body == body) {
+    fn remember(&mut self, query: &Query, body: Bytes) {
+        if self.origins.get(query).is_some_and(|origin| origin.body == body) {
             return;
         }
         let fetched = Fetched::decode(&body);
-        Arc::make_mut(&mut self.known).insert(question.clone(), Some(fetched.found(question)));
-        self.origins.insert(question.clone(), Origin { body, version: fetched.version(question) });
+        Arc::make_mut(&mut self.known).insert(query.clone(), Some(fetched.template_data(query)));
+        self.origins.insert(query.clone(), Origin { body, version: fetched.version(query) });
     }
 
-    /// Brings what is known up to date. What may not be used any more is unknown again.
+    /// Takes over the cache's current answers. Secrets that may no longer be used are removed.
     pub fn update(&mut self) {
         self.updates.mark_unchanged();
-        for question in self.origins.keys().cloned().collect::<Vec<_>>() {
-            match self.cache.current(&question) {
-                Ok(served) => self.learn(&question, served.body),
+        for query in self.origins.keys().cloned().collect::<Vec<_>>() {
+            match self.cache.current(&query) {
+                Ok(hit) => self.remember(&query, hit.body),
                 Err(_) => {
-                    Arc::make_mut(&mut self.known).remove(&question);
-                    self.origins.remove(&question);
+                    Arc::make_mut(&mut self.known).remove(&query);
+                    self.origins.remove(&query);
                 }
             }
         }
@@ -118,23 +115,23 @@ impl Secrets {
 
     /// Waits until some of the secrets may have changed.
     pub async fn changed(&self) {
-        // The cache has the sender.
+        // The channel cannot close: the cache owns the sender.
         let _is_open = self.updates.clone().changed().await;
     }
 
     /// All fields of a secret, as texts. It is read if it is not known yet.
     pub async fn fields(&mut self, path: &str) -> Result<BTreeMap<String, String>, Failure> {
-        let question = Question::Read { path: path.to_owned() };
-        if !self.known.contains_key(&question) {
-            self.read(&BTreeSet::from([question.clone()])).await?;
+        let query = Query::Read { path: path.to_owned() };
+        if !self.known.contains_key(&query) {
+            self.read(&BTreeSet::from([query.clone()])).await?;
         }
-        let found = self.known.get(&question).cloned().flatten().unwrap_or_default();
+        let found = self.known.get(&query).cloned().flatten().unwrap_or_default();
         let data = |value: &Value, name: &str| match value {
             Value::Map(fields) => fields.get(name).cloned(),
             _ => None,
         };
         let outer = data(&found.value, "Data").unwrap_or(Value::Nil);
-        // Where a secret has versions, its fields are one further in.
+        // KV version 2 nests the fields one level deeper.
         let inner = data(&outer, "data").filter(|_| data(&outer, "metadata").is_some());
         let Value::Map(fields) = inner.unwrap_or(outer) else {
             return Err(Failure::refused(format!("{path} has no fields")));
@@ -142,17 +139,18 @@ impl Secrets {
         Ok(fields.iter().map(|(name, value)| (name.to_string(), found.text(value))).collect())
     }
 
-    /// Those that have versions are in use now. That is told again after an outage, with the next read.
-    pub async fn report(&self, reports: &Reports) {
-        let Some(Ok(client)) = self.link.token.token().map(|token| self.link.client.with_token(&token))
+    /// Reports the versions in use. A report that fails in an outage is repeated by the next call.
+    pub async fn report(&self, reports: &UsageReports) {
+        let Some(Ok(client)) =
+            self.upstream.token.token().map(|token| self.upstream.client.with_token(&token))
         else {
             return;
         };
         let used = self.origins.values().filter_map(|origin| origin.version.clone()).collect();
         tokio::select! {
             biased;
-            () = self.link.contact.lost() => {}
-            () = reports.tell(&client, used) => {}
+            () = self.upstream.connectivity.lost() => {}
+            () = reports.send(&client, used) => {}
         }
     }
 }

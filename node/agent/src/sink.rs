@@ -23,9 +23,9 @@ use crate::undelivered::Undelivered;
 
 const KEY_BYTES: usize = 32;
 
-/// Gives each new token to all sinks, until they have it.
+/// Writes each new token to all sinks, with retries.
 pub struct Sinks<'s> {
-    /// Each with the token that it has.
+    /// Each with the token that was last written to it.
     sinks: Vec<(&'s Sink, Option<Secret<String>>)>,
     client: &'s Client,
     access: watch::Receiver<Access>,
@@ -44,11 +44,10 @@ impl<'s> Sinks<'s> {
         Self { sinks, client, access, retries: Retries::new(undelivered) }
     }
 
-    /// # Errors
-    /// No file can be made where a sink is to be.
+    /// Fails if no file can be created in the folder of a sink.
     pub fn check_folders(&self) -> Result<(), Failure> {
         for (sink, _) in self.sinks.iter().filter(|(sink, _)| !file::is_null(&sink.path)) {
-            tempfile::tempfile_in(file::folder_of(&sink.path)).map_err(|error| unwritten(sink, &error))?;
+            tempfile::tempfile_in(file::folder_of(&sink.path)).map_err(|error| write_error(sink, &error))?;
         }
         Ok(())
     }
@@ -67,10 +66,7 @@ impl<'s> Sinks<'s> {
         }
     }
 
-    /// Returns once there is a token, and all have it.
-    ///
-    /// # Errors
-    /// One has not, after so many retries.
+    /// Waits for a token and writes it to all sinks. Fails if one still lacks it after `retries` retries.
     pub async fn finish(&mut self, retries: u32) -> Result<(), Failure> {
         if self.sinks.is_empty() {
             return Ok(());
@@ -88,21 +84,21 @@ impl<'s> Sinks<'s> {
     }
 
     async fn write_all(&mut self, token: &Secret<String>, retries: u32) -> Result<(), Failure> {
-        // Those that need the cluster may take long.
+        // Wrapping needs the cluster and may be slow, so plain sinks come first.
         self.sinks.sort_by_key(|(sink, _)| sink.wrap_ttl.is_some());
-        for (sink, has) in &mut self.sinks {
-            if has.as_ref().is_some_and(|has| has.matches(token.expose().as_ref())) {
+        for (sink, written) in &mut self.sinks {
+            if written.as_ref().is_some_and(|written| written.matches(token.expose().as_ref())) {
                 continue;
             }
             let name = sink.path.display().to_string();
             match write(sink, self.client, token).await {
                 Ok(()) => {
-                    *has = Some(token.clone());
+                    *written = Some(token.clone());
                     self.retries.succeeded(&name);
                 }
                 Err(failure) if self.retries.is_last(&name, retries) => return Err(failure),
                 Err(failure) => {
-                    *has = None;
+                    *written = None;
                     self.retries.failed(&name, &failure, WRITE_PAUSE_MAX);
                 }
             }
@@ -111,8 +107,8 @@ impl<'s> Sinks<'s> {
     }
 }
 
-fn unwritten(sink: &Sink, why: &dyn std::fmt::Display) -> Failure {
-    Failure::local(format!("cannot write the token to {}: {why}", sink.path.display()))
+fn write_error(sink: &Sink, reason: &dyn std::fmt::Display) -> Failure {
+    Failure::local(format!("cannot write the token to {}: {reason}", sink.path.display()))
 }
 
 /// `client`: without a token.
@@ -126,14 +122,14 @@ async fn write(sink: &Sink, client: &Client, token: &Secret<String>) -> Result<(
             Some(answer.body()["wrap_info"].to_string())
         }
     };
-    pour(sink, wrapped.as_deref().unwrap_or(token.expose()))
+    write_text(sink, wrapped.as_deref().unwrap_or(token.expose()))
 }
 
 /// Writes this text, encrypted if the sink asks for it.
-pub fn pour(sink: &Sink, text: &str) -> Result<(), Failure> {
+pub fn write_text(sink: &Sink, text: &str) -> Result<(), Failure> {
     let text = match &sink.recipient {
         None => text.to_owned(),
-        Some(recipient) => sealed(recipient, text).map_err(|why| unwritten(sink, &why))?,
+        Some(recipient) => encrypt(recipient, text).map_err(|reason| write_error(sink, &reason))?,
     };
     let written = file::replace(&sink.path, text.as_bytes(), |file| {
         if (sink.uid, sink.gid) != (None, None) {
@@ -141,11 +137,11 @@ pub fn pour(sink: &Sink, text: &str) -> Result<(), Failure> {
         }
         file.set_permissions(std::fs::Permissions::from_mode(sink.mode))
     });
-    written.map_err(|error| unwritten(sink, &error))
+    written.map_err(|error| write_error(sink, &error))
 }
 
-/// In Vault's envelope, which `vault write sys/...` knows nothing of: programs open it with their private key.
-fn sealed(recipient: &Recipient, text: &str) -> Result<String, String> {
+/// Encrypts as Vault Agent does: X25519, optionally HKDF, and AES-256-GCM.
+fn encrypt(recipient: &Recipient, text: &str) -> Result<String, String> {
     let path = recipient.path.display();
     let published = std::fs::read(&recipient.path).map_err(|error| format!("{path}: {error}"))?;
     let published: Value = serde_json::from_slice(&published).map_err(|_| format!("{path} is not JSON"))?;
@@ -158,6 +154,7 @@ fn sealed(recipient: &Recipient, text: &str) -> Result<String, String> {
     let mut key = [0; KEY_BYTES];
     agree_ephemeral(private, &UnparsedPublicKey::new(&X25519, &theirs), |shared| {
         if recipient.derives_key {
+            // Both sides must derive the same key, so the public keys are used in sorted order.
             let (first, second) = if ours < theirs { (&ours, &theirs) } else { (&theirs, &ours) };
             let info = [second.as_slice()];
             let derived = Salt::new(HKDF_SHA256, first).extract(shared);
@@ -188,7 +185,7 @@ mod tests {
 
     use super::*;
 
-    /// The envelope is opened as a program does it that has the private key.
+    /// Decrypts the envelope as the recipient would.
     #[test]
     fn a_token_is_encrypted_for_its_recipient_alone() {
         let folder = tempfile::tempdir().unwrap();
@@ -197,7 +194,7 @@ mod tests {
         let public = STANDARD.encode(private.compute_public_key().unwrap());
         std::fs::write(&path, json!({ "curve25519_public_key": public }).to_string()).unwrap();
         let recipient = Recipient { path, derives_key: false, aad: "app".to_owned() };
-        let envelope: Value = serde_json::from_str(&sealed(&recipient, "s.canary").unwrap()).unwrap();
+        let envelope: Value = serde_json::from_str(&encrypt(&recipient, "s.canary").unwrap()).unwrap();
         let part = |name: &str| STANDARD.decode(envelope[name].as_str().unwrap()).unwrap();
         let sender = UnparsedPublicKey::new(&X25519, part("curve25519_public_key"));
         let opened = agree_ephemeral(private, &sender, |shared| {
@@ -211,13 +208,13 @@ mod tests {
     }
 
     #[test]
-    fn a_key_that_is_none_is_refused_by_name() {
+    fn an_invalid_key_is_refused_by_name() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("key.json");
         let recipient = Recipient { path: path.clone(), derives_key: true, aad: String::new() };
         for content in ["", "{}", "{\"curve25519_public_key\":\"YQ==\"}"] {
             std::fs::write(&path, content).unwrap();
-            assert!(sealed(&recipient, "s.canary").unwrap_err().contains("key.json"), "{content}");
+            assert!(encrypt(&recipient, "s.canary").unwrap_err().contains("key.json"), "{content}");
         }
         let sink = Sink {
             path: PathBuf::from("/nonexistent/token"),
@@ -227,7 +224,7 @@ mod tests {
             wrap_ttl: None,
             recipient: None,
         };
-        let said = pour(&sink, "s.canary").unwrap_err().to_string();
-        assert!(said.contains("/nonexistent/token") && !said.contains("canary"), "{said}");
+        let message = write_text(&sink, "s.canary").unwrap_err().to_string();
+        assert!(message.contains("/nonexistent/token") && !message.contains("canary"), "{message}");
     }
 }

@@ -1,4 +1,4 @@
-//! Where deliveries get their contents: templates, rendered with the secrets that the agent may read at present.
+//! Renders templates for deliveries, reading the secrets that they turn out to need.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -8,48 +8,48 @@ use conclave_toolkit::failure::Failure;
 
 use crate::config::Content;
 use crate::secrets::Secrets;
-use crate::template::{self, Product, Rendered};
-use crate::usage::Reports;
+use crate::template::{self, RenderResult, Rendering};
+use crate::usage::UsageReports;
 
-/// Changes that come together are written together.
+/// A delay that batches changes which arrive together.
 const CHANGES_SETTLE: Duration = Duration::from_millis(100);
-/// A template that asks for more and more secrets in a row does not end.
+/// Stops a template that needs further secrets in every round.
 const ROUNDS_MAX: usize = 50;
 
-pub enum Unrendered {
+pub enum RenderError {
     /// Something that it needs cannot be read at present.
-    Unread(Failure),
-    /// It does not work with the secrets as they are.
-    Wrong(Failure),
+    Unavailable(Failure),
+    /// The template fails with the current secrets.
+    Invalid(Failure),
 }
 
 pub struct Source<'s> {
-    reports: &'s Reports,
+    reports: &'s UsageReports,
     secrets: Secrets,
 }
 
 impl<'s> Source<'s> {
     /// Waits until secrets can be read: from the cluster, or without a token from the cache.
-    pub async fn open(secrets: Secrets, reports: &'s Reports) -> Self {
+    pub async fn open(secrets: Secrets, reports: &'s UsageReports) -> Self {
         secrets.ready().await;
         Self { reports, secrets }
     }
 
     /// The output of a template, once all secrets are there that it needs.
-    pub async fn render(&mut self, content: &Content) -> Result<Product, Unrendered> {
-        let fault = |why: &dyn Display| Failure::refused(format!("{}: {why}", content.name));
+    pub async fn render(&mut self, content: &Content) -> Result<Rendering, RenderError> {
+        let fault = |reason: &dyn Display| Failure::refused(format!("{}: {reason}", content.name));
         for _ in 0..ROUNDS_MAX {
             match template::render(content, self.secrets.known()) {
-                Rendered::Done(product) => return Ok(product),
-                Rendered::Failed(why) => return Err(Unrendered::Wrong(fault(&why))),
-                Rendered::Unreadable(why) => return Err(Unrendered::Unread(fault(&why))),
-                Rendered::Missing(questions) => {
-                    let read = self.secrets.read(&questions).await;
-                    read.map_err(|failure| Unrendered::Unread(fault(&failure)))?;
+                RenderResult::Done(rendering) => return Ok(rendering),
+                RenderResult::Failed(reason) => return Err(RenderError::Invalid(fault(&reason))),
+                RenderResult::Unreadable(reason) => return Err(RenderError::Unavailable(fault(&reason))),
+                RenderResult::Missing(queries) => {
+                    let read = self.secrets.read(&queries).await;
+                    read.map_err(|failure| RenderError::Unavailable(fault(&failure)))?;
                 }
             }
         }
-        Err(Unrendered::Wrong(fault(&"it asks for more and more secrets")))
+        Err(RenderError::Invalid(fault(&"it asks for more and more secrets")))
     }
 
     /// All fields of a secret, as texts.
@@ -57,12 +57,12 @@ impl<'s> Source<'s> {
         self.secrets.fields(path).await
     }
 
-    /// What was rendered is in use now.
+    /// Reports that the rendered versions are in use.
     pub async fn report(&self) {
         self.secrets.report(self.reports).await;
     }
 
-    /// Returns when there may be something new; or, with what `other` gives, when that comes first.
+    /// Waits until secrets may have changed (`None`), or `other` resolves.
     pub async fn wait<T>(&mut self, other: impl Future<Output = T>) -> Option<T> {
         tokio::select! {
             () = self.secrets.changed() => {}

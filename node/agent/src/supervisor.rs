@@ -6,44 +6,44 @@ use std::time::Duration;
 use conclave_client::Environment;
 use conclave_toolkit::failure::Failure;
 
-use crate::cache::{CHECK_INTERVAL, Contact, Link, Purpose, Settings, TokenState, connect};
+use crate::cache::{CHECK_INTERVAL, Connectivity, Purpose, Settings, TokenState, Upstream, connect};
 use crate::config::Config;
-use crate::disk_cache::AgentCache;
+use crate::disk_cache::DiskCache;
 use crate::login::Login;
 use crate::proxy::Caches;
 use crate::secrets::Secrets;
 use crate::undelivered::Undelivered;
-use crate::usage::Reports;
+use crate::usage::UsageReports;
 use crate::{delivery, proxy};
 
-/// Of answers in memory, where the configuration has no `cache`.
+/// The maximum age of answers in memory, if the configuration has no `cache` block.
 const OFFLINE_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// Returns an exit code. `environment`: with the flags.
 pub async fn run(
     mut config: Config,
     environment: Environment,
-    reports: &Reports,
+    reports: &UsageReports,
     exits: bool,
 ) -> Result<i32, Failure> {
-    let given = environment.token.clone().filter(|_| config.method.is_none());
-    if config.method.is_none() && given.is_none() && config.proxy.listeners.is_empty() {
+    let fixed_token = environment.token.clone().filter(|_| config.method.is_none());
+    if config.method.is_none() && fixed_token.is_none() && config.proxy.listeners.is_empty() {
         return Err(Failure::usage("there is no token: configure auto_auth, or set CONCLAVE_TOKEN"));
     }
-    let has_login = config.method.is_some() || given.is_some();
-    let environment = connected(&config, environment);
+    let has_login = config.method.is_some() || fixed_token.is_some();
+    let environment = with_connection(&config, environment);
     let client = connect(environment.clone())?;
-    let token = TokenState::new(given);
-    let link = Link { client: client.clone(), contact: Contact::open(client), token };
+    let token = TokenState::new(fixed_token);
+    let upstream = Upstream { client: client.clone(), connectivity: Connectivity::open(client), token };
     let mut proxy = std::mem::take(&mut config.proxy);
     let rules = proxy.cache.take().map(Arc::new);
     let folder = rules.as_ref().and_then(|rules| rules.folder.as_ref());
-    // Limits of age are the cache's business.
-    let disk = folder.map(|folder| AgentCache::open(folder, Duration::MAX)).transpose()?;
+    // The disk cache gets no age limit: `Store` applies one for each path.
+    let disk = folder.map(|folder| DiskCache::open(folder, Duration::MAX)).transpose()?;
     let login = config
         .method
         .as_ref()
-        .map(|method| Login::new(method, &link, environment, disk.as_ref()))
+        .map(|method| Login::new(method, &upstream, environment, disk.as_ref()))
         .transpose()?;
     let ttl = config.method.as_ref().and_then(|method| method.wrap_ttl.as_ref());
     let login = match (login, ttl) {
@@ -55,7 +55,7 @@ pub async fn run(
     };
     let own_disk = disk.as_ref().and_then(|disk| match &config.method {
         Some(method) => Some(disk.own(method)),
-        None => Some(disk.of_token(link.token.token()?.expose())),
+        None => Some(disk.of_token(upstream.token.token()?.expose())),
     });
     let limits = rules.clone();
     let settings = Settings {
@@ -66,31 +66,34 @@ pub async fn run(
         refresh: config.refresh,
         scope: String::new(),
     };
-    let secrets = Secrets::new(link.clone(), own_disk.clone(), settings.clone());
+    let secrets = Secrets::new(upstream.clone(), own_disk.clone(), settings.clone());
     let undelivered = Undelivered::default();
     let login = async {
         match login {
             Some(login) => login.keep_logged_in().await,
-            None => Ok(link.token.check_given(&link.client, &link.contact, CHECK_INTERVAL).await),
+            None => Ok(upstream
+                .token
+                .monitor_fixed(&upstream.client, &upstream.connectivity, CHECK_INTERVAL)
+                .await),
         }
     };
     let serving = async {
         if proxy.listeners.is_empty() && proxy.aws.is_none() {
             return std::future::pending().await;
         }
-        let caches = rules.map(|rules| Caches::new(&link, &rules, settings, disk, own_disk));
-        proxy::serve(proxy, link.clone(), caches, has_login, undelivered.clone()).await
+        let caches = rules.map(|rules| Caches::new(&upstream, &rules, settings, disk, own_disk));
+        proxy::serve(proxy, upstream.clone(), caches, has_login, undelivered.clone()).await
     };
-    let access = link.token.access.subscribe();
+    let access = upstream.token.access.subscribe();
     tokio::select! {
         ended = login => ended.map(|never| match never {}),
         ended = serving => ended.map(|()| 0),
-        ended = delivery::deliver(&config, &link.client, access, secrets, reports, &undelivered, exits) => ended,
+        ended = delivery::deliver(&config, &upstream.client, access, secrets, reports, &undelivered, exits) => ended,
     }
 }
 
 /// How to reach the cluster, without a token. The environment comes first, as in Vault Agent.
-fn connected(config: &Config, mut environment: Environment) -> Environment {
+fn with_connection(config: &Config, mut environment: Environment) -> Environment {
     let connection = &config.connection;
     environment.token = None;
     if environment.addresses.is_empty() {

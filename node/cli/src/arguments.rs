@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn usage_errors_are_told_from_help() {
+    fn usage_errors_are_distinct_from_help() {
         for line in [
             "conclave bogus",
             "conclave kv get",

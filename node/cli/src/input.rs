@@ -44,10 +44,10 @@ fn data_from(
                     Failure::usage(format!("data argument {number} is neither key=value nor @file nor -"))
                 })?;
             let value = match value {
-                "-" if is_terminal && is_credential(key) => ask_for(key)?,
-                "-" => as_meant(key, input.standard()?),
+                "-" if is_terminal && is_credential(key) => prompt_for(key)?,
+                "-" => trim_credential(key, input.standard()?),
                 _ => match (value.strip_prefix('@'), value.strip_prefix("\\@")) {
-                    (Some(file), _) => as_meant(key, read_file(file)?),
+                    (Some(file), _) => trim_credential(key, read_file(file)?),
                     (None, Some(rest)) => format!("@{rest}"),
                     (None, None) => value.to_owned(),
                 },
@@ -72,19 +72,19 @@ fn is_credential(key: &str) -> bool {
 }
 
 /// The contents of a file or of standard input; for a credential, without the trailing newline.
-fn as_meant(key: &str, text: String) -> String {
+fn trim_credential(key: &str, text: String) -> String {
     let line = text.strip_suffix('\n').map(|line| line.strip_suffix('\r').unwrap_or(line));
     let line = line.unwrap_or(&text);
-    if is_credential(key) && !line.contains('\n') { without_mark(line).to_owned() } else { text }
+    if is_credential(key) && !line.contains('\n') { without_bom(line).to_owned() } else { text }
 }
 
 /// Without the byte order mark that editors on Windows put first.
-fn without_mark(text: &str) -> &str {
+fn without_bom(text: &str) -> &str {
     text.strip_prefix('\u{feff}').unwrap_or(text)
 }
 
 /// Prompts for a credential at the terminal.
-fn ask_for(key: &str) -> Result<String, Failure> {
+fn prompt_for(key: &str) -> Result<String, Failure> {
     rpassword::prompt_password(format!("{key} (will be hidden): "))
         .map_err(|error| Failure::local(format!("cannot read the {key}: {error}")))
 }
@@ -148,7 +148,7 @@ fn read(source: impl Read, name: &str) -> Result<String, Failure> {
 
 fn object(text: &str, name: &str) -> Result<Map<String, Value>, Failure> {
     // Without the parser's own message, which may quote the input.
-    serde_json::from_str(without_mark(text)).map_err(|error| {
+    serde_json::from_str(without_bom(text)).map_err(|error| {
         Failure::usage(format!(
             "{name} is not a JSON object (line {}, column {})",
             error.line(),
@@ -212,7 +212,7 @@ mod tests {
         file.write_all(b"line\n").unwrap();
         let from_file = format!("f=@{}", file.path().display());
         check(&[&from_file, "s=-", "l=\\@x"], "input\n", json!({"f": "line\n", "s": "input\n", "l": "@x"}));
-        // A credential is what its line says.
+        // A credential loses its trailing newline.
         let from_file = format!("token_reviewer_jwt=@{}", file.path().display());
         check(
             &[&from_file, "password=-"],

@@ -8,20 +8,17 @@ use std::sync::atomic::{AtomicU32, Ordering};
 /// Above the well-known ports, and below the ephemeral ports of Linux (`net.ipv4.ip_local_port_range`
 /// begins at 32768): no outgoing connection takes a port before the server opens it, or while the server
 /// restarts.
-const QUIET: Range<u16> = 10_000..32_768;
+const RANGE: Range<u16> = 10_000..32_768;
 /// Distance between the first ports of two processes with consecutive process IDs.
 const STRIDE: u32 = 12;
 
 /// Returns `count` different ports that are unused now.
 ///
-/// Concurrent programs start at different ports, which depend on their process IDs, and a program gets no
-/// port twice before it has had all of them: there is a delay between finding a free port and opening it.
-///
-/// # Errors
-/// Too many ports are in use: the error of the last attempt.
+/// Concurrent programs start at different ports, which depend on their process IDs, and a program gets no port twice
+/// before it has had all of them: there is a delay between finding a free port and opening it.
 pub fn unused(count: usize) -> io::Result<Vec<u16>> {
-    static GIVEN: AtomicU32 = AtomicU32::new(0);
-    let size = u32::from(QUIET.end - QUIET.start);
+    static NEXT_OFFSET: AtomicU32 = AtomicU32::new(0);
+    let size = u32::from(RANGE.end - RANGE.start);
     let first = std::process::id().wrapping_mul(STRIDE);
     let mut ports = Vec::with_capacity(count);
     let mut refused = io::ErrorKind::AddrInUse.into();
@@ -29,8 +26,8 @@ pub fn unused(count: usize) -> io::Result<Vec<u16>> {
         if ports.len() == count {
             return Ok(ports);
         }
-        let place = first.wrapping_add(GIVEN.fetch_add(1, Ordering::Relaxed)) % size;
-        let port = QUIET.start + u16::try_from(place).expect("smaller than a port");
+        let offset = first.wrapping_add(NEXT_OFFSET.fetch_add(1, Ordering::Relaxed)) % size;
+        let port = RANGE.start + u16::try_from(offset).expect("smaller than a port");
         match TcpListener::bind((Ipv4Addr::LOCALHOST, port)) {
             Ok(_freed) => ports.push(port),
             Err(error) => refused = error,
@@ -49,6 +46,6 @@ mod tests {
     fn unused_ports_are_all_different_and_out_of_the_way_of_connections() {
         let ports = [unused(6).unwrap(), unused(6).unwrap()].concat();
         assert_eq!(ports.iter().collect::<BTreeSet<_>>().len(), 12);
-        assert!(ports.iter().all(|port| QUIET.contains(port)));
+        assert!(ports.iter().all(|port| RANGE.contains(port)));
     }
 }

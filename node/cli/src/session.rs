@@ -160,11 +160,11 @@ impl Session {
 
     fn builder(&self) -> Result<Builder, Failure> {
         // To standard error, so that programs that read the output are not affected.
-        let tell = |what: &str| eprintln!("Waiting for {}", with_flags(what));
+        let announce = |what: &str| eprintln!("Waiting for {}", with_flags(what));
         let mut builder = Client::builder()
             .addresses(&self.global.address)
             .skip_verify(self.global.tls_skip_verify)
-            .when_waiting(tell);
+            .when_waiting(announce);
         if let Some(path) = &self.global.ca_cert {
             builder = builder.ca_cert(path);
         }

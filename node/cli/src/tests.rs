@@ -17,24 +17,24 @@ type Step = (&'static str, u16, &'static str);
 
 /// How a command ended: its exit code, and what it printed, or why it failed.
 #[derive(Debug, PartialEq, Eq)]
-struct Ended {
+struct Outcome {
     code: u8,
     text: String,
 }
 
 /// Runs `conclave LINE` against a server that goes through `script`, which must be used up.
-fn run(line: &str, script: &[Step]) -> Ended {
+fn run(line: &str, script: &[Step]) -> Outcome {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = format!("http://{}", listener.local_addr().unwrap());
     let server = serve(listener, script.to_vec());
-    let ended = run_at(&address, line);
+    let outcome = run_at(&address, line);
     // An empty request tells the server that the command has ended.
     drop(TcpStream::connect(address.trim_start_matches("http://")).unwrap());
     assert_eq!(server.join().unwrap(), Vec::<String>::new(), "steps that were not asked for: {line}");
-    ended
+    outcome
 }
 
-fn run_at(address: &str, line: &str) -> Ended {
+fn run_at(address: &str, line: &str) -> Outcome {
     let words = ["conclave", "--address", address].into_iter().chain(line.split_whitespace());
     let arguments = Arguments::try_parse_from(with_two_dashes(words.map(Into::into).collect())).unwrap();
     let format = arguments.global.format.is_none().then_some(crate::output::Format::Table);
@@ -52,8 +52,8 @@ fn run_at(address: &str, line: &str) -> Ended {
     let printed = crate::evaluate(arguments.command, &session, &local)
         .and_then(|report| Ok((report.code(), report.render(session.format, session.field.as_deref())?)));
     match printed {
-        Ok((code, text)) => Ended { code, text },
-        Err(failure) => Ended { code: failure.code(), text: failure.to_string() },
+        Ok((code, text)) => Outcome { code, text },
+        Err(failure) => Outcome { code: failure.code(), text: failure.to_string() },
     }
 }
 
@@ -119,7 +119,7 @@ const NOTHING: &str = r#"{"errors":[]}"#;
 
 #[test]
 fn a_secret_is_shown_with_its_metadata() {
-    let ended = run("kv get secret/a", &[MOUNT_OF_A, ("GET secret/data/a", 200, SECRET)]);
+    let outcome = run("kv get secret/a", &[MOUNT_OF_A, ("GET secret/data/a", 200, SECRET)]);
     let expect = "\
 == Secret Path ==
 secret/data/a
@@ -139,33 +139,33 @@ Key    Value
 b      c
 n      1.50
 ";
-    assert_eq!(ended, Ended { code: 0, text: expect.to_owned() });
+    assert_eq!(outcome, Outcome { code: 0, text: expect.to_owned() });
 }
 
 #[test]
 fn a_field_of_a_secret_is_printed_alone() {
     let script = [MOUNT_OF_A, ("GET secret/data/a?version=1", 200, SECRET)];
     let get = |line: &str| run(line, &script);
-    assert_eq!(get("kv get -field=n -version=1 secret/a"), Ended { code: 0, text: "1.50".to_owned() });
+    assert_eq!(get("kv get -field=n -version=1 secret/a"), Outcome { code: 0, text: "1.50".to_owned() });
     assert_eq!(
         get("kv get -field=data -version=1 secret/a"),
-        Ended { code: 0, text: "map[b:c n:1.50]".to_owned() }
+        Outcome { code: 0, text: "map[b:c n:1.50]".to_owned() }
     );
     assert_eq!(get("kv get -field=version -version=1 secret/a").code, 1);
 }
 
 #[test]
 fn a_secret_as_json_is_the_servers_answer() {
-    let ended = run("kv get -format=json secret/a", &[MOUNT_OF_A, ("GET secret/data/a", 200, SECRET)]);
-    let printed: serde_json::Value = serde_json::from_str(&ended.text).unwrap();
+    let outcome = run("kv get -format=json secret/a", &[MOUNT_OF_A, ("GET secret/data/a", 200, SECRET)]);
+    let printed: serde_json::Value = serde_json::from_str(&outcome.text).unwrap();
     assert_eq!(printed, serde_json::from_str::<serde_json::Value>(SECRET).unwrap());
-    assert!(ended.text.contains("\"n\": 1.50"));
+    assert!(outcome.text.contains("\"n\": 1.50"));
 }
 
 #[test]
-fn a_missing_secret_is_a_no_and_a_deleted_one_still_has_metadata() {
+fn a_missing_secret_is_an_error_and_a_deleted_one_still_has_metadata() {
     let missing = run("kv get secret/a", &[MOUNT_OF_A, ("GET secret/data/a", 404, NOTHING)]);
-    assert_eq!(missing, Ended { code: 2, text: "No value found at secret/data/a".to_owned() });
+    assert_eq!(missing, Outcome { code: 2, text: "No value found at secret/data/a".to_owned() });
     let deleted = run("kv get secret/a", &[MOUNT_OF_A, ("GET secret/data/a", 404, DELETED)]);
     assert_eq!(deleted.code, 0);
     assert!(
@@ -178,14 +178,14 @@ fn a_missing_secret_is_a_no_and_a_deleted_one_still_has_metadata() {
 }
 
 #[test]
-fn the_server_says_no_in_its_own_words() {
+fn a_refusal_has_the_servers_message() {
     let denied = ("GET sys/internal/ui/mounts/secret/a", 403, r#"{"errors":["permission denied"]}"#);
-    let ended = run("kv get secret/a", &[denied]);
-    assert_eq!(ended.code, 2);
+    let outcome = run("kv get secret/a", &[denied]);
+    assert_eq!(outcome.code, 2);
     assert!(
-        ended.text.starts_with("Error: permission denied (status 403 from http://127.0.0.1:"),
+        outcome.text.starts_with("Error: permission denied (status 403 from http://127.0.0.1:"),
         "{}",
-        ended.text
+        outcome.text
     );
 }
 
@@ -194,15 +194,15 @@ fn a_server_that_cannot_be_reached_is_exit_code_2() {
     let free = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = format!("http://{}", free.local_addr().unwrap());
     drop(free);
-    let ended = run_at(&address, "--timeout 1 status");
-    assert_eq!(ended.code, 1);
-    assert!(ended.text.contains("no node could be reached"), "{}", ended.text);
+    let outcome = run_at(&address, "--timeout 1 status");
+    assert_eq!(outcome.code, 1);
+    assert!(outcome.text.contains("no node could be reached"), "{}", outcome.text);
 }
 
 #[test]
 fn data_is_written_with_and_without_check_and_set() {
     let put = |line: &str, asked: &'static str| run(line, &[MOUNT_OF_A, (asked, 200, WRITTEN)]);
-    let ended = put("kv put secret/a b=c", r#"PUT secret/data/a {"data":{"b":"c"},"options":{}}"#);
+    let outcome = put("kv put secret/a b=c", r#"PUT secret/data/a {"data":{"b":"c"},"options":{}}"#);
     let expect = "\
 == Secret Path ==
 secret/data/a
@@ -216,7 +216,7 @@ deletion_time      n/a
 destroyed          false
 version            2
 ";
-    assert_eq!(ended, Ended { code: 0, text: expect.to_owned() });
+    assert_eq!(outcome, Outcome { code: 0, text: expect.to_owned() });
     let asked = r#"PUT secret/data/a {"data":{"b":"c"},"options":{"cas":0}}"#;
     assert_eq!(put("kv put -field=version -cas=0 secret/a b=c", asked).text, "2");
 }
@@ -224,8 +224,8 @@ version            2
 #[test]
 fn with_mount_the_path_is_only_the_key() {
     let mount = ("GET sys/internal/ui/mounts/secret", 200, MOUNT);
-    let ended = run("kv get -mount=secret -field=b /a/", &[mount, ("GET secret/data/a", 200, SECRET)]);
-    assert_eq!(ended.text, "c");
+    let outcome = run("kv get -mount=secret -field=b /a/", &[mount, ("GET secret/data/a", 200, SECRET)]);
+    assert_eq!(outcome.text, "c");
     let listed = ("GET secret/metadata?list=true", 200, r#"{"request_id":"r","data":{"keys":["a","b/"]}}"#);
     assert_eq!(run("kv list -mount=secret", &[mount, listed]).text, "Keys\n----\na\nb/\n");
     assert_eq!(run("kv list -format=json secret/", &[mount, listed]).text, "[\n  \"a\",\n  \"b/\"\n]\n");
@@ -239,8 +239,8 @@ fn a_mount_without_versions_is_used_as_it_is() {
         200,
         r#"{"request_id":"r","data":{"path":"kv1/","options":null}}"#,
     );
-    let ended = run("kv put kv1/a b=c", &[mount, (r#"PUT kv1/a {"b":"c"}"#, 204, "")]);
-    assert_eq!(ended.text, "Success! Data written to: kv1/a\n");
+    let outcome = run("kv put kv1/a b=c", &[mount, (r#"PUT kv1/a {"b":"c"}"#, 204, "")]);
+    assert_eq!(outcome.text, "Success! Data written to: kv1/a\n");
     let secret = ("GET kv1/a", 200, r#"{"request_id":"r","data":{"b":"c"}}"#);
     assert_eq!(
         run("kv get kv1/a", &[mount, secret]).text,
@@ -307,8 +307,8 @@ fn a_rollback_writes_the_old_data_under_check_and_set() {
     assert_eq!(run("kv rollback -version=1 -field=version secret/a", &script).text, "2");
     let script =
         [MOUNT_OF_A, ("GET secret/data/a", 200, SECRET), ("GET secret/data/a?version=3", 404, DELETED)];
-    let ended = run("kv rollback -version=3 secret/a", &script);
-    assert!(ended.code == 2 && ended.text.contains("undelete it first"), "{}", ended.text);
+    let outcome = run("kv rollback -version=3 secret/a", &script);
+    assert!(outcome.code == 2 && outcome.text.contains("undelete it first"), "{}", outcome.text);
 }
 
 #[test]
@@ -351,7 +351,7 @@ fn a_mount_is_moved_to_the_end() {
 }
 
 #[test]
-fn a_sealed_node_is_shown_and_told_by_the_exit_code() {
+fn a_sealed_node_is_shown_and_has_its_exit_code() {
     let seal = |sealed: &'static str| ("GET sys/seal-status", 200, sealed);
     let leader = ("GET sys/leader", 503, r#"{"errors":["Vault is sealed"]}"#);
     let sealed = run("status", &[seal(r#"{"sealed":true,"t":2,"n":3,"progress":1}"#), leader]);
@@ -367,9 +367,9 @@ fn a_sealed_node_is_shown_and_told_by_the_exit_code() {
 fn init_and_unseal_are_sent_once() {
     let init =
         (r#"PUT sys/init {"secret_shares":5,"secret_threshold":3}"#, 503, r#"{"errors":["no leader"]}"#);
-    let ended = run("operator init", &[init]);
-    assert_eq!(ended.code, 2);
-    assert!(ended.text.contains("no leader"), "{}", ended.text);
+    let outcome = run("operator init", &[init]);
+    assert_eq!(outcome.code, 2);
+    assert!(outcome.text.contains("no leader"), "{}", outcome.text);
     let unseal = (r#"PUT sys/unseal {"key":"k"}"#, 200, r#"{"sealed":false,"t":2,"n":3}"#);
     assert_eq!(run("operator unseal -field=sealed k", &[unseal]).text, "false");
 }
@@ -381,16 +381,16 @@ fn a_join_token_comes_with_the_line_to_type() {
         200,
         r#"{"request_id":"r","data":{"token":"cj1.x"}}"#,
     );
-    let ended = run("join-token --ttl 5m", &[asked]);
-    assert!(ended.text.contains("conclave join --addr http://127.0.0.1:"), "{}", ended.text);
-    assert!(ended.text.contains("--token cj1.x"));
+    let outcome = run("join-token --ttl 5m", &[asked]);
+    assert!(outcome.text.contains("conclave join --addr http://127.0.0.1:"), "{}", outcome.text);
+    assert!(outcome.text.contains("--token cj1.x"));
     // Where others reach the member, which may not be where this command did.
-    let told = r#"{"request_id":"r","data":{"token":"cj1.x","api_addr":"https://n1.example:8200"}}"#;
-    let ended = run("join-token --ttl 5m", &[(asked.0, 200, told)]);
+    let reply = r#"{"request_id":"r","data":{"token":"cj1.x","api_addr":"https://n1.example:8200"}}"#;
+    let outcome = run("join-token --ttl 5m", &[(asked.0, 200, reply)]);
     assert!(
-        ended.text.contains("conclave join --addr https://n1.example:8200 --token cj1.x"),
+        outcome.text.contains("conclave join --addr https://n1.example:8200 --token cj1.x"),
         "{}",
-        ended.text
+        outcome.text
     );
     let replacing = (r#"POST sys/cluster/join-token {"replace":"n2","ttl":null}"#, asked.1, asked.2);
     assert_eq!(run("join-token --replace n2", &[replacing]).code, 0);
@@ -430,7 +430,7 @@ fn a_backup_appears_whole_or_not_at_all() {
     assert_eq!((failed.code, std::fs::read_dir(folder.path()).unwrap().count()), (2, 0));
     assert_eq!(run(&line, &[("GET sys/storage/raft/snapshot", 200, "")]).code, 2);
     assert_eq!(run(&line, &[("GET sys/storage/raft/snapshot", 200, "bytes")]).code, 0);
-    let refused = Ended { code: 1, text: "b.snap: the file is empty".to_owned() };
+    let refused = Outcome { code: 1, text: "b.snap: the file is empty".to_owned() };
     assert_eq!(run("operator snapshot verify b.snap", &[]), refused);
     assert_eq!(run("operator raft snapshot verify b.snap", &[]), refused);
     assert_eq!(std::fs::read(&path).unwrap(), b"bytes");
@@ -445,9 +445,13 @@ fn a_token_is_made_renewed_and_ended_as_vault_spells_it() {
         r#"{"request_id":"r","auth":{"client_token":"s.x","accessor":"acc","lease_duration":3600,"policies":["x","y"]}}"#,
     );
     let line = "token create -policy=x -policy y -ttl=1h -explicit-max-ttl=2h -use-limit=3 -display-name=ci -metadata a=b";
-    let ended = run(line, &[made]);
-    assert_eq!(ended.code, 0, "{}", ended.text);
-    assert!(ended.text.contains("token_accessor    acc") && ended.text.contains("s.x"), "{}", ended.text);
+    let outcome = run(line, &[made]);
+    assert_eq!(outcome.code, 0, "{}", outcome.text);
+    assert!(
+        outcome.text.contains("token_accessor    acc") && outcome.text.contains("s.x"),
+        "{}",
+        outcome.text
+    );
     let orphan =
         (r#"POST auth/token/create-orphan {"renewable":false}"#, 200, r#"{"request_id":"r","auth":{}}"#);
     assert_eq!(run("token create -orphan -renewable=false", &[orphan]).code, 0);
@@ -498,8 +502,8 @@ fn policies_are_written_from_files_and_shown_as_they_are() {
     let path = folder.path().join("app.hcl");
     std::fs::write(&path, "path \"a\" {}\n").unwrap();
     let written = (r#"PUT sys/policies/acl/app {"policy":"path \"a\" {}\n"}"#, 204, "");
-    let ended = run(&format!("policy write app {}", path.display()), &[written]);
-    assert_eq!((ended.code, ended.text.as_str()), (0, "Success! Uploaded policy: app\n"));
+    let outcome = run(&format!("policy write app {}", path.display()), &[written]);
+    assert_eq!((outcome.code, outcome.text.as_str()), (0, "Success! Uploaded policy: app\n"));
     let read = ("GET sys/policies/acl/app", 200, r#"{"request_id":"r","data":{"policy":"path \"a\" {}\n"}}"#);
     assert_eq!(run("policy read app", &[read]).text, "path \"a\" {}\n");
     assert_eq!(run("policy read none", &[("GET sys/policies/acl/none", 404, NOTHING)]).code, 2);
@@ -515,20 +519,20 @@ fn a_policys_file_is_formatted_where_it_lies() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("app.hcl");
     std::fs::write(&path, "text").unwrap();
-    let ended = run(&format!("policy fmt {}", path.display()), &[]);
-    assert!(ended.code == 0 && ended.text.starts_with("Success! Formatted policy: "), "{ended:?}");
+    let outcome = run(&format!("policy fmt {}", path.display()), &[]);
+    assert!(outcome.code == 0 && outcome.text.starts_with("Success! Formatted policy: "), "{outcome:?}");
     assert_eq!(std::fs::read_to_string(&path).unwrap(), "formatted text");
     assert_eq!(run("policy fmt /nowhere", &[]).code, 1);
 }
 
 #[test]
-fn why_a_request_is_refused_is_told_with_what_would_allow_it() {
-    let told = r#"{"request_id":"r","data":{"allowed":false,"needed":["update"],"reason":"why",
+fn why_a_request_is_refused_is_shown_with_what_would_allow_it() {
+    let reply = r#"{"request_id":"r","data":{"allowed":false,"needed":["update"],"reason":"why",
         "decided_by":{"path":"a/*","capabilities":["read"],"rules":[
             {"policy":"app","path":"a/*","line":3,"capabilities":["read"],"comment":"T-1"}]},
         "would_allow":"path \"a/*\" {\n  capabilities = [\"update\"]\n}\n"}}"#;
     let asked = r#"POST sys/policies/explain {"operation":"update","parameters":{"ttl":"5m"},"path":"a/b/"}"#;
-    let ended = run("policy explain -operation=update /a/b/ ttl=5m", &[(asked, 200, told)]);
+    let outcome = run("policy explain -operation=update /a/b/ ttl=5m", &[(asked, 200, reply)]);
     let expect = "\
 Key        Value
 ---        -----
@@ -544,7 +548,7 @@ path \"a/*\" {
   capabilities = [\"update\"]
 }
 ";
-    assert_eq!(ended, Ended { code: 2, text: expect.to_owned() });
+    assert_eq!(outcome, Outcome { code: 2, text: expect.to_owned() });
     let own = r#"POST sys/policies/explain {"operation":"read","path":"a"}"#;
     let allowed = r#"{"request_id":"r","data":{"allowed":true,"needed":["read"],"reason":"it may"}}"#;
     assert_eq!(run("policy explain a", &[(own, 200, allowed)]).code, 0);
@@ -555,8 +559,8 @@ path \"a/*\" {
 #[test]
 fn the_key_that_is_written_with_is_shown() {
     let status = r#"{"request_id":"r","data":{"term":2,"install_time":"t","encryptions":7}}"#;
-    let ended = run("operator key-status", &[("GET sys/key-status", 200, status)]);
-    assert!(ended.code == 0 && ended.text.contains("Encryption Count    7"), "{ended:?}");
+    let outcome = run("operator key-status", &[("GET sys/key-status", 200, status)]);
+    assert!(outcome.code == 0 && outcome.text.contains("Encryption Count    7"), "{outcome:?}");
 }
 
 #[test]
@@ -595,8 +599,8 @@ fn keys_are_replaced_step_by_step() {
     let made = r#"{"nonce":"n-1","complete":true,"keys_base64":["qg=="],"verification_nonce":"n-2"}"#;
     let asked = ("GET sys/rekey/init", 200, status);
     let given = (r#"PUT sys/rekey/update {"key":"KEY","nonce":"n-1"}"#, 200, made);
-    let ended = run("operator rotate-keys KEY", &[asked, given]);
-    assert!(ended.text.contains("Key 1: qg==") && ended.text.contains("--nonce=n-2"), "{}", ended.text);
+    let outcome = run("operator rotate-keys KEY", &[asked, given]);
+    assert!(outcome.text.contains("Key 1: qg==") && outcome.text.contains("--nonce=n-2"), "{}", outcome.text);
     let shown =
         (r#"PUT sys/rekey/verify {"key":"NEW","nonce":"n-2"}"#, 200, r#"{"nonce":"n-2","complete":true}"#);
     assert!(run("operator rekey -verify -nonce=n-2 NEW", &[shown]).text.contains("replaced"));
@@ -608,8 +612,8 @@ fn keys_are_replaced_step_by_step() {
 fn a_wrapped_answer_is_shown_as_its_token_and_unwrapped() {
     let wrapped = r#"{"request_id":"","data":null,"wrap_info":{"token":"s.w","accessor":"acc","ttl":60,
         "creation_time":"t","creation_path":"secret/data/a"},"warnings":null,"auth":null}"#;
-    let ended = run("kv get -wrap-ttl=60s secret/a", &[MOUNT_OF_A, ("GET secret/data/a", 200, wrapped)]);
-    assert!(ended.code == 0 && ended.text.contains("wrapping_token_ttl"), "{}", ended.text);
+    let outcome = run("kv get -wrap-ttl=60s secret/a", &[MOUNT_OF_A, ("GET secret/data/a", 200, wrapped)]);
+    assert!(outcome.code == 0 && outcome.text.contains("wrapping_token_ttl"), "{}", outcome.text);
     let field = "read -wrap-ttl=60s -field=wrapping_token secret/data/a";
     assert_eq!(run(field, &[("GET secret/data/a", 200, wrapped)]).text, "s.w");
     let answer = r#"{"request_id":"r","data":{"a":"b"},"wrap_info":null,"auth":null}"#;
@@ -637,8 +641,8 @@ Database    User          State
 main        v-x           unknown
 main        and 2 more    unknown
 ";
-    let ended = run("lease reconcile db/", &[list, asked(false, none)]);
-    assert_eq!(ended, Ended { code: 0, text: expect.to_owned() });
-    let ended = run("lease reconcile -revoke db", &[list, asked(true, some), asked(true, none)]);
-    assert!(ended.text.contains("main        a             revoked\n"), "{}", ended.text);
+    let outcome = run("lease reconcile db/", &[list, asked(false, none)]);
+    assert_eq!(outcome, Outcome { code: 0, text: expect.to_owned() });
+    let outcome = run("lease reconcile -revoke db", &[list, asked(true, some), asked(true, none)]);
+    assert!(outcome.text.contains("main        a             revoked\n"), "{}", outcome.text);
 }

@@ -29,11 +29,8 @@ pub struct EnvFile {
 }
 
 /// Reads such a file, and warns of what other programs would read differently.
-///
-/// # Errors
-/// It cannot be read, or a line is invalid.
 pub fn read(path: &Path) -> Result<EnvFile, Failure> {
-    let fault = |why: String| Failure::usage(format!("{}: {why}", path.display()));
+    let fault = |reason: String| Failure::usage(format!("{}: {reason}", path.display()));
     let file = parse(&text_file::read(path).map_err(fault)?).map_err(|failure| fault(failure.to_string()))?;
     for name in &file.unexpanded {
         eprintln!(
@@ -45,9 +42,6 @@ pub fn read(path: &Path) -> Result<EnvFile, Failure> {
 }
 
 /// Parses such a text. If a name is given twice, the last value counts, as in a shell.
-///
-/// # Errors
-/// The error message gives the number of the invalid line.
 pub fn parse(text: &str) -> Result<EnvFile, Failure> {
     let text = text.strip_prefix('\u{feff}').unwrap_or(text).replace("\r\n", "\n").replace('\r', "\n");
     let mut rest = text.as_str();
@@ -97,9 +91,9 @@ pub fn parse(text: &str) -> Result<EnvFile, Failure> {
         let written = &begun[..begun.len() - rest.len()];
         let has_reference = quote != Some('\'') && value.contains("${") && !written.contains("\\${");
         let is_optional = quote.is_some() && value.is_empty();
-        for (names, is_so) in [(&mut file.optional, is_optional), (&mut file.unexpanded, has_reference)] {
+        for (names, is_member) in [(&mut file.optional, is_optional), (&mut file.unexpanded, has_reference)] {
             names.remove(name);
-            names.extend(is_so.then(|| name.to_owned()));
+            names.extend(is_member.then(|| name.to_owned()));
         }
         file.values.insert(name.to_owned(), Value::String(value));
     }
@@ -109,15 +103,17 @@ pub fn parse(text: &str) -> Result<EnvFile, Failure> {
 /// Whether the line that this text is the rest of has at most a comment left.
 fn ends_line(rest: &str) -> bool {
     matches!(
-        rest.trim_start_matches(|sign: char| sign != '\n' && sign.is_whitespace()).chars().next(),
+        rest.trim_start_matches(|character: char| character != '\n' && character.is_whitespace())
+            .chars()
+            .next(),
         None | Some('#' | '\n')
     )
 }
 
 /// Whether a shell reads a line with this name as an assignment, and executes nothing.
 fn is_name(name: &str) -> bool {
-    let is_sign = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '.' | '-');
-    name.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_') && name.chars().all(is_sign)
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '.' | '-');
+    name.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_') && name.chars().all(is_allowed)
 }
 
 /// Removes a trailing comment.
@@ -129,27 +125,25 @@ fn plain(line: &str) -> &str {
 /// The value up to the closing quote, and the rest of the text.
 fn quoted(text: &str, quote: char) -> Option<(String, &str)> {
     let mut value = String::new();
-    let mut signs = text.char_indices();
-    while let Some((at, sign)) = signs.next() {
-        match sign {
-            _ if sign == quote => return Some((value, &text[at + sign.len_utf8()..])),
-            '\\' if quote == '"' => match signs.next()?.1 {
+    let mut characters = text.char_indices();
+    while let Some((at, character)) = characters.next() {
+        match character {
+            _ if character == quote => return Some((value, &text[at + character.len_utf8()..])),
+            '\\' if quote == '"' => match characters.next()?.1 {
                 'n' => value.push('\n'),
                 'r' => value.push('\r'),
                 't' => value.push('\t'),
                 escaped @ ('"' | '\\' | '$' | '`') => value.push(escaped),
                 other => value.extend(['\\', other]),
             },
-            _ => value.push(sign),
+            _ => value.push(character),
         }
     }
     None
 }
 
-/// Prints fields so that [`parse`] and a shell read them unchanged. Values other than texts become JSON.
-///
-/// # Errors
-/// A field's name is not valid in such a file.
+/// Prints fields so that [`parse`] and a shell read them unchanged. Values other than texts become JSON. Fails on a
+/// name that is not valid in such a file.
 pub fn print(fields: &Map<String, Value>) -> Result<String, Failure> {
     let mut text = String::new();
     for (name, value) in fields {
@@ -164,12 +158,12 @@ pub fn print(fields: &Map<String, Value>) -> Result<String, Failure> {
             Value::Null => String::new(),
             other => other.to_string(),
         };
-        let _written = writeln!(text, "{name}={}", shown(&value));
+        let _written = writeln!(text, "{name}={}", quote_value(&value));
     }
     Ok(text)
 }
 
-fn shown(value: &str) -> String {
+fn quote_value(value: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "_./:@%+,-=".contains(c);
     if value.chars().all(is_plain) {
         value.to_owned()
@@ -177,11 +171,11 @@ fn shown(value: &str) -> String {
         format!("'{value}'")
     } else {
         let mut text = String::from('"');
-        for sign in value.chars() {
-            match sign {
+        for character in value.chars() {
+            match character {
                 '\r' => text.push_str("\\r"),
-                '"' | '\\' | '$' | '`' => text.extend(['\\', sign]),
-                _ => text.push(sign),
+                '"' | '\\' | '$' | '`' => text.extend(['\\', character]),
+                _ => text.push(character),
             }
         }
         text.push('"');
@@ -244,8 +238,8 @@ mod tests {
             ("A='canary\nB=1\n", "line 1 begins a value with ' that is never closed"),
             ("A='\n\n'\nB='a'canary", "line 4 has text after"),
         ] {
-            let said = parse(text).err().unwrap().to_string();
-            assert!(said.starts_with(words) && !said.contains("canary"), "{said}");
+            let message = parse(text).err().unwrap().to_string();
+            assert!(message.starts_with(words) && !message.contains("canary"), "{message}");
         }
     }
 

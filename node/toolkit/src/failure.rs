@@ -81,9 +81,9 @@ impl Failure {
     }
 
     /// The server's error message, with a hint if permission was denied to a token that is valid.
-    pub fn of_rights(error: Error, hint: &str) -> Self {
+    pub fn with_permission_hint(error: Error, hint: &str) -> Self {
         let is_of_token =
-            |text: &String| ["invalid token", "has no token"].iter().any(|why| text.contains(why));
+            |text: &String| ["invalid token", "has no token"].iter().any(|reason| text.contains(reason));
         let is_forbidden = error
             .refusal()
             .is_some_and(|refusal| refusal.status() == 403 && !refusal.errors().iter().any(is_of_token));
@@ -93,13 +93,13 @@ impl Failure {
 
     /// As [`Failure::at`], for a list: the format `json` prints an empty one.
     pub fn of_list(path: &str, error: Error) -> Self {
-        let is_empty = nothing(&error).is_some();
+        let is_empty = not_found(&error).is_some();
         Self { json: is_empty.then_some("{}"), ..Self::at(path, error) }
     }
 
     /// "No value found" if nothing is stored at `path`, else the server's error message.
     pub fn at(path: &str, error: Error) -> Self {
-        match nothing(&error) {
+        match not_found(&error) {
             None => error.into(),
             Some(refusal) => {
                 let mut message = format!("No value found at {path}");
@@ -113,7 +113,7 @@ impl Failure {
 }
 
 /// The server's refusal, if its reason is that nothing is stored there.
-fn nothing(error: &Error) -> Option<&Refusal> {
+fn not_found(error: &Error) -> Option<&Refusal> {
     error.refusal().filter(|refusal| refusal.status() == 404 && refusal.errors().is_empty())
 }
 
@@ -134,9 +134,9 @@ impl From<Error> for Failure {
                 _ => failure,
             };
         };
-        let told: Vec<&str> = refusal.errors().iter().map(|text| plain(text)).collect();
-        let told = if told.is_empty() { "the server refused".to_owned() } else { told.join(": ") };
-        let mut message = format!("Error: {}", with_flags(&told));
+        let reasons: Vec<&str> = refusal.errors().iter().map(|text| unwrap_list(text)).collect();
+        let reasons = if reasons.is_empty() { "the server refused".to_owned() } else { reasons.join(": ") };
+        let mut message = format!("Error: {}", with_flags(&reasons));
         message.push_str(&format!(" (status {} from {})", refusal.status(), refusal.address()));
         for warning in refusal.answer().warnings() {
             message.push_str(&format!("\n  {}", warning.trim()));
@@ -154,7 +154,7 @@ pub fn with_flags(message: &str) -> String {
 }
 
 /// Vault formats some errors as a list of one: "1 error occurred:\n\t* permission denied\n\n".
-fn plain(text: &str) -> &str {
+fn unwrap_list(text: &str) -> &str {
     let text = text.trim();
     text.strip_prefix("1 error occurred:").map_or(text, |rest| rest.trim().trim_start_matches("* "))
 }
@@ -165,8 +165,8 @@ mod tests {
 
     #[test]
     fn lists_of_one_error_read_as_a_message() {
-        assert_eq!(plain("1 error occurred:\n\t* permission denied\n\n"), "permission denied");
-        assert_eq!(plain("Vault is sealed"), "Vault is sealed");
+        assert_eq!(unwrap_list("1 error occurred:\n\t* permission denied\n\n"), "permission denied");
+        assert_eq!(unwrap_list("Vault is sealed"), "Vault is sealed");
     }
 
     #[test]

@@ -49,19 +49,19 @@ impl Location {
     /// `mount`: what `--mount` says; without it, `path` begins with the mount.
     pub async fn find(client: &Client, mount: Option<&str>, path: &str) -> Result<Self, Failure> {
         let path = trimmed(path);
-        let asked = mount.map_or(path, trimmed);
-        if asked.is_empty() {
+        let requested = mount.map_or(path, trimmed);
+        if requested.is_empty() {
             return Err(Failure::usage("the path is empty: give a mount and a key, such as secret/payment"));
         }
-        let request = Request::get(format!("sys/internal/ui/mounts/{asked}")).unwrapped();
+        let request = Request::get(format!("sys/internal/ui/mounts/{requested}")).unwrapped();
         let answer = client.send(request).await;
-        let answer = answer.map_err(|error| Failure::of_rights(error, &no_engine(asked)))?;
-        Self::from_answer(answer.data(), asked, mount.map(|_| path))
+        let answer = answer.map_err(|error| Failure::with_permission_hint(error, &no_engine(requested)))?;
+        Self::from_answer(answer.data(), requested, mount.map(|_| path))
     }
 
-    fn from_answer(data: &Value, asked: &str, below_mount: Option<&str>) -> Result<Self, Failure> {
+    fn from_answer(data: &Value, requested: &str, below_mount: Option<&str>) -> Result<Self, Failure> {
         let mount = data["path"].as_str().map(trimmed).unwrap_or_default();
-        let below = asked.strip_prefix(mount).filter(|rest| rest.is_empty() || rest.starts_with('/'));
+        let below = requested.strip_prefix(mount).filter(|rest| rest.is_empty() || rest.starts_with('/'));
         let Some(below) = below.filter(|_| !mount.is_empty()) else {
             return Err(Failure::refused("the server did not report the mount of the path"));
         };
@@ -134,8 +134,8 @@ fn trimmed(path: &str) -> &str {
 }
 
 /// The server does not tell a caller without rights whether a mount exists, so the hint covers both cases.
-fn no_engine(asked: &str) -> String {
-    let mount = asked.split('/').next().unwrap_or_default();
+fn no_engine(requested: &str) -> String {
+    let mount = requested.split('/').next().unwrap_or_default();
     format!("If no engine is mounted at {mount}/, enable one: conclave secrets enable -path={mount} kv-v2")
 }
 
@@ -145,9 +145,9 @@ mod tests {
 
     use super::*;
 
-    fn check(mount: &str, version: &str, asked: &str, below_mount: Option<&str>, expect: &str) {
+    fn check(mount: &str, version: &str, requested: &str, below_mount: Option<&str>, expect: &str) {
         let data = json!({"path": mount, "options": {"version": version}});
-        let location = Location::from_answer(&data, asked, below_mount).unwrap();
+        let location = Location::from_answer(&data, requested, below_mount).unwrap();
         assert_eq!(location.path(Kind::Data), expect);
     }
 

@@ -21,14 +21,11 @@ pub enum State {
 }
 
 /// Notifies the service manager, if there is one.
-///
-/// # Errors
-/// Its socket does not take the message.
 pub fn notify(state: State) -> io::Result<()> {
-    env::var_os(SOCKET).filter(|socket| !socket.is_empty()).map_or(Ok(()), |socket| tell(&socket, state))
+    env::var_os(SOCKET).filter(|socket| !socket.is_empty()).map_or(Ok(()), |socket| send(&socket, state))
 }
 
-fn tell(socket: &OsStr, state: State) -> io::Result<()> {
+fn send(socket: &OsStr, state: State) -> io::Result<()> {
     let address = match socket.as_bytes() {
         [b'@', name @ ..] => SocketAddr::from_abstract_name(name)?,
         _ => SocketAddr::from_pathname(socket)?,
@@ -53,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_manager_is_told_at_a_path_or_an_abstract_name() {
+    fn a_manager_is_notified_at_a_path_or_an_abstract_name() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("notify");
         let name = format!("conclave-test-{}", std::process::id());
@@ -62,13 +59,13 @@ mod tests {
             (UnixDatagram::bind(&path).unwrap(), path.into_os_string()),
             (UnixDatagram::bind_addr(&abstract_address).unwrap(), format!("@{name}").into()),
         ] {
-            let mut told = [0; 100];
-            tell(&socket, State::Ready).unwrap();
-            let length = manager.recv(&mut told).unwrap();
-            assert_eq!(&told[..length], b"READY=1");
-            tell(&socket, State::Reloading).unwrap();
-            let length = manager.recv(&mut told).unwrap();
-            assert!(told[..length].starts_with(b"RELOADING=1\nMONOTONIC_USEC="));
+            let mut received = [0; 100];
+            send(&socket, State::Ready).unwrap();
+            let length = manager.recv(&mut received).unwrap();
+            assert_eq!(&received[..length], b"READY=1");
+            send(&socket, State::Reloading).unwrap();
+            let length = manager.recv(&mut received).unwrap();
+            assert!(received[..length].starts_with(b"RELOADING=1\nMONOTONIC_USEC="));
         }
     }
 }

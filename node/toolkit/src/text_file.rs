@@ -5,10 +5,7 @@ use std::path::Path;
 
 const BYTES_MAX: u64 = 32 * 1024 * 1024;
 
-/// The text, whose lines end with `\n`.
-///
-/// # Errors
-/// What is wrong, without the path or any of the content.
+/// Reads a file, and converts its line ends to `\n`. An error message has neither the path nor any content.
 pub fn read(path: &Path) -> Result<String, String> {
     let mut bytes = Vec::new();
     let read = std::fs::File::open(path).and_then(|file| file.take(BYTES_MAX + 1).read_to_end(&mut bytes));
@@ -18,7 +15,7 @@ pub fn read(path: &Path) -> Result<String, String> {
     decode(&bytes)
 }
 
-/// How two bytes make a number, if this is UTF-16. Without its mark, it is known by a first letter of ASCII.
+/// The byte order, if this is UTF-16. Without a byte order mark, it is detected by a first character in ASCII.
 fn byte_order(bytes: &[u8]) -> Option<fn([u8; 2]) -> u16> {
     match bytes {
         [0xff, 0xfe, ..] | [1..=0x7f, 0, ..] => Some(u16::from_le_bytes),

@@ -1,6 +1,6 @@
-//! An answer of the cluster, with all that decides how long it may be used.
+//! A cached answer of the cluster, with the metadata that decides how long it may be used.
 //!
-//! On disk it is a zero byte, the rest of [`Answer`] as one line of JSON, and the body. Earlier releases kept the body alone.
+//! On disk it is a zero byte, the metadata as one line of JSON, and the body. Earlier releases stored the body alone.
 
 use std::time::{Duration, SystemTime};
 
@@ -15,19 +15,20 @@ use super::lease::Lease;
 use super::lifetime::{Refresh, lifetime};
 
 const FORMAT: u8 = 0;
-/// Longer than anything lasts, and short enough to add to a time.
+/// Caps durations from the server, so that adding one to a time cannot overflow.
 pub const DURATION_MAX: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
 
-/// What asking again would bring.
+/// What repeating the request would return.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Kind {
-    /// The same, unless an event has told of a change.
+    /// The same data, unless an event has reported a change.
     Watched,
-    /// Perhaps something else.
+    /// Possibly other data, without any event.
     Read,
-    /// Something new. This one may end with the token that it was made for.
-    Made,
-    /// Something new. This one outlives the token.
+    /// A new credential. The cached one may end with the token that it was issued to.
+    #[serde(rename = "Made")]
+    Issued,
+    /// A new certificate. The cached one outlives the token.
     Certificate,
 }
 
@@ -35,53 +36,54 @@ pub enum Kind {
 pub struct Answer {
     #[serde(skip)]
     pub body: Bytes,
-    /// Those of the requests for it: limits and events are about these.
+    /// The API paths that it was read from. Age limits and change events are matched against them.
     pub paths: Vec<String>,
     pub kind: Kind,
-    /// The last contact with the cluster at which it was known to be right.
-    pub vouched_at: SystemTime,
-    /// When something without a lease expires.
+    /// When the cluster last confirmed that it is current.
+    #[serde(rename = "vouched_at")]
+    pub verified_at: SystemTime,
+    /// The expiry of a secret that has no lease.
     pub expires_at: Option<SystemTime>,
     pub lease: Option<Lease>,
-    /// Names the token that it was given to; `None`: that is not known.
+    /// A fingerprint of the token that it was issued to, if that is known.
     pub holder: Option<String>,
-    /// How long it is used before it is asked for again, if it has no lease.
+    /// How long it is used before it is read again, if it has no lease.
     #[serde(skip)]
-    pub lasts: Duration,
-    /// Equal for answers with equal data, whose bodies differ in the id of the request.
+    pub refresh_after: Duration,
+    /// A hash of the data alone: two bodies always differ in their request ID.
     #[serde(skip)]
     pub digest: Vec<u8>,
 }
 
 impl Answer {
-    /// `told`: what the cluster has said, at the time `at`, to a read of `path`. `body`: what is kept of it.
-    pub fn new(path: &str, body: Bytes, told: &Json, at: SystemTime, refresh: Refresh) -> Self {
-        let lease = Lease::of(told, at, refresh.threshold);
+    /// `response`: the cluster's reply to a request for `path` at the time `at`. `body`: the part of it that is cached.
+    pub fn new(path: &str, body: Bytes, response: &Json, at: SystemTime, refresh: Refresh) -> Self {
+        let lease = Lease::of(response, at, refresh.threshold);
         let then = Timestamp::try_from(at).unwrap_or_default();
-        let data = &told["data"];
+        let data = &response["data"];
         let is_kv = data["metadata"]["version"].is_u64()
             || (data["keys"].is_array() && path.contains("/metadata/"))
-            // Version 1 advises how long to use a secret.
-            || told["lease_duration"].as_u64().is_some_and(|advised| advised > 0);
+            // KV version 1 sets `lease_duration` as a refresh hint.
+            || response["lease_duration"].as_u64().is_some_and(|advised| advised > 0);
         Self {
             body,
             paths: vec![path.to_owned()],
             kind: match (&lease, is_kv) {
-                (Some(_), _) => Kind::Made,
+                (Some(_), _) => Kind::Issued,
                 (None, true) => Kind::Watched,
                 (None, false) => Kind::Read,
             },
-            vouched_at: at,
-            expires_at: lifetime(told, then).filter(|_| !is_kv).map(|lifetime| at + lifetime),
+            verified_at: at,
+            expires_at: lifetime(response, then).filter(|_| !is_kv).map(|lifetime| at + lifetime),
             lease,
             holder: None,
-            lasts: if is_kv { refresh.interval } else { refresh.after(told, then) },
+            refresh_after: if is_kv { refresh.interval } else { refresh.after(response, then) },
             digest: digest(&SHA256, data.to_string().as_bytes()).as_ref().to_vec(),
         }
     }
 
     pub fn age(&self) -> Duration {
-        self.vouched_at.elapsed().unwrap_or_default()
+        self.verified_at.elapsed().unwrap_or_default()
     }
 
     pub fn ends_at(&self) -> Option<SystemTime> {
@@ -89,10 +91,10 @@ impl Answer {
     }
 
     pub fn has_ended(&self) -> bool {
-        self.ends_at().is_some_and(|end| until(end).is_zero())
+        self.ends_at().is_some_and(|end| time_until(end).is_zero())
     }
 
-    pub fn only_reads(&self) -> bool {
+    pub fn is_read(&self) -> bool {
         matches!(self.kind, Kind::Watched | Kind::Read)
     }
 
@@ -101,24 +103,41 @@ impl Answer {
         [&[FORMAT][..], &head, b"\n", &self.body].concat()
     }
 
-    /// `path`: the one that was asked for.
+    /// `path` is needed for the format of earlier releases, which has no metadata.
     pub(super) fn decode(kept: Kept, path: &str, refresh: Refresh) -> Option<Self> {
         let content = Bytes::from(kept.content);
         if content.first() != Some(&FORMAT) {
-            let told = serde_json::from_slice(&content).unwrap_or_default();
-            return Some(Self::new(path, content, &told, SystemTime::now() - kept.age, refresh));
+            let response = serde_json::from_slice(&content).unwrap_or_default();
+            return Some(Self::new(path, content, &response, SystemTime::now() - kept.age, refresh));
         }
         let end = content.iter().position(|byte| *byte == b'\n')?;
         Some(Self { body: content.slice(end + 1..), ..serde_json::from_slice(&content[1..end]).ok()? })
     }
 }
 
-/// Zero once that time has come.
-pub fn until(time: SystemTime) -> Duration {
+/// Zero if that time has passed.
+pub fn time_until(time: SystemTime) -> Duration {
     time.duration_since(SystemTime::now()).unwrap_or_default()
 }
 
-/// A number of seconds in an answer.
 pub fn seconds(value: &Json) -> Option<Duration> {
     Some(Duration::from_secs(value.as_u64()?).min(DURATION_MAX))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_format_on_disk_keeps_its_field_names() {
+        let time = r#"{"secs_since_epoch":1,"nanos_since_epoch":0}"#;
+        let lease = format!(
+            r#"{{"id":"a","lasts":{{"secs":5,"nanos":0}},"is_renewable":true,"is_checked":true,"due_at":{time},"ends_at":{time}}}"#
+        );
+        let stored = format!(
+            r#"{{"paths":["p"],"kind":"Made","vouched_at":{time},"expires_at":null,"lease":{lease},"holder":"h"}}"#
+        );
+        let answer: Answer = serde_json::from_str(&stored).unwrap();
+        assert_eq!(answer.encode(), format!("\0{stored}\n").into_bytes());
+    }
 }

@@ -1,8 +1,8 @@
-//! The pauses of a loop that retries.
+//! Exponential backoff with jitter.
 
 use std::time::Duration;
 
-/// No configuration makes a loop spin.
+/// A lower bound, so that no configuration causes a busy loop.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Copy)]

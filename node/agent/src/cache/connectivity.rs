@@ -1,6 +1,7 @@
-//! Whether the cluster can answer at present: said once when it cannot, and once when it can again.
+//! Tracks whether the cluster is reachable, and logs the start and the end of each outage once.
 //!
-//! All who would wait for the cluster ask here, so that an outage costs its waiting time once, and not once for each secret.
+//! Everything that waits for the cluster shares this state, so that an outage costs one timeout in all, and not one for
+//! each secret.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,80 +14,78 @@ use tokio::time::Instant;
 
 use super::backoff::{Backoff, jittered};
 
-/// Between two health queries while all is well.
+/// Between two health checks while the cluster is up.
 const INTERVAL: Duration = Duration::from_secs(3);
 const PAUSE_MIN: Duration = Duration::from_millis(250);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
-/// For how long no node must have served: a change of leaders takes less.
+/// Health checks must fail for this long to count as an outage: a leader election takes less.
 const OUTAGE_MIN: Duration = Duration::from_secs(1);
-/// For so long, a node that has lost its majority may still report that it serves.
+/// For this long, a node that has lost its quorum may still report that it is healthy.
 const HEALTH_LAG: Duration = Duration::from_secs(5);
-/// For so long, an answer despite failing health queries counts more: a node with a full disk still answers reads.
-const ANSWER_COUNTS: Duration = Duration::from_secs(12);
+/// For this long, a response outweighs failing health checks: a node with a full disk still serves reads.
+const RESPONSE_GRACE: Duration = Duration::from_secs(12);
 
 #[derive(Clone)]
 struct Outage {
     since: Instant,
-    /// Until then, only an answer ends it.
-    lasts_until: Instant,
-    why: String,
+    /// Before this time, only a real response ends the outage; a health check does not.
+    ends_not_before: Instant,
+    reason: String,
 }
 
-pub struct Contact {
+pub struct Connectivity {
     outage: watch::Sender<Option<Outage>>,
-    answered_at: Mutex<Option<Instant>>,
-    doubt: Notify,
+    responded_at: Mutex<Option<Instant>>,
+    probe_now: Notify,
 }
 
-impl Contact {
-    /// Asks nodes for their health from now on, for as long as the program runs.
+impl Connectivity {
+    /// Starts health checks, which go on for as long as the program runs.
     pub fn open(client: Client) -> Arc<Self> {
-        let contact = Arc::new(Self::new());
-        tokio::spawn(Arc::clone(&contact).check(client));
-        contact
+        let connectivity = Arc::new(Self::new());
+        tokio::spawn(Arc::clone(&connectivity).monitor(client));
+        connectivity
     }
 
     pub(super) fn new() -> Self {
-        Self { outage: watch::Sender::new(None), answered_at: Mutex::new(None), doubt: Notify::new() }
+        Self { outage: watch::Sender::new(None), responded_at: Mutex::new(None), probe_now: Notify::new() }
     }
 
-    pub fn responds(&self) -> bool {
+    pub fn is_up(&self) -> bool {
         self.outage.borrow().is_none()
     }
 
-    /// What is wrong with the cluster.
-    pub fn trouble(&self) -> Option<String> {
-        self.outage.borrow().as_ref().map(|outage| outage.why.clone())
+    pub fn outage_reason(&self) -> Option<String> {
+        self.outage.borrow().as_ref().map(|outage| outage.reason.clone())
     }
 
-    /// The cluster has answered a request.
-    pub fn answered(&self) {
-        *self.answered_at.lock() = Some(Instant::now());
+    pub fn record_response(&self) {
+        *self.responded_at.lock() = Some(Instant::now());
         self.end();
     }
 
-    /// A request has had no answer. That may be the fault of a database, and not of the cluster.
-    pub fn doubt(&self) {
-        *self.answered_at.lock() = None;
-        self.doubt.notify_one();
+    /// Triggers a health check, but starts no outage: the request may have failed because of a database behind the cluster.
+    pub fn record_failure(&self) {
+        *self.responded_at.lock() = None;
+        self.probe_now.notify_one();
     }
 
-    /// A request has waited for too long, so no other does.
+    /// Starts an outage, so that other requests do not wait for the same timeout.
     pub fn timed_out(&self) {
         self.begin("no node has answered in time".to_owned(), HEALTH_LAG);
-        self.doubt();
+        self.record_failure();
     }
 
-    /// Resolves when the last answer is to serve in place of the cluster's: after `patience`, or at once in an outage.
-    pub async fn give_up_after(&self, patience: Duration) {
-        if tokio::time::timeout(patience, self.lost()).await.is_err() {
+    /// Resolves when the caller should fall back to a cached answer: after `fallback_delay`, or at once during an outage.
+    pub async fn fallback_due(&self, fallback_delay: Duration) {
+        if tokio::time::timeout(fallback_delay, self.lost()).await.is_err() {
             self.timed_out();
         }
     }
 
     /// Resolves during an outage.
     pub async fn lost(&self) {
-        // The sender is this itself.
+        // The channel cannot close: `self` owns the sender.
         let _open = self.outage.subscribe().wait_for(Option::is_some).await.is_ok();
     }
 
@@ -96,16 +95,16 @@ impl Contact {
         let _open = self.outage.subscribe().wait_for(Option::is_none).await.is_ok();
     }
 
-    fn begin(&self, why: String, lasts: Duration) {
-        if self.responds() {
-            warn!("The cluster does not respond: {why}");
+    fn begin(&self, reason: String, duration_min: Duration) {
+        if self.is_up() {
+            warn!("The cluster does not respond: {reason}");
             let since = Instant::now();
-            self.outage.send_replace(Some(Outage { since, lasts_until: since + lasts, why }));
+            self.outage.send_replace(Some(Outage { since, ends_not_before: since + duration_min, reason }));
         }
     }
 
     fn end(&self) {
-        if !self.responds()
+        if !self.is_up()
             && let Some(outage) = self.outage.send_replace(None)
         {
             let lasted = format_s(i64::try_from(outage.since.elapsed().as_secs()).unwrap_or(i64::MAX));
@@ -113,7 +112,7 @@ impl Contact {
         }
     }
 
-    async fn check(self: Arc<Self>, client: Client) {
+    async fn monitor(self: Arc<Self>, client: Client) {
         let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
         let mut failing_since = None;
         loop {
@@ -121,26 +120,28 @@ impl Contact {
             match client.find_serving_node().await {
                 Ok(()) => {
                     failing_since = None;
-                    if self.outage.borrow().as_ref().is_some_and(|outage| began >= outage.lasts_until) {
+                    if self.outage.borrow().as_ref().is_some_and(|outage| began >= outage.ends_not_before) {
                         self.end();
                     }
                 }
                 Err(error) => {
                     let since = *failing_since.get_or_insert(began);
-                    let has_answered =
-                        self.answered_at.lock().is_some_and(|at| at > since && at.elapsed() < ANSWER_COUNTS);
-                    if since.elapsed() >= OUTAGE_MIN && !has_answered {
+                    let has_responded = self
+                        .responded_at
+                        .lock()
+                        .is_some_and(|at| at > since && at.elapsed() < RESPONSE_GRACE);
+                    if since.elapsed() >= OUTAGE_MIN && !has_responded {
                         self.begin(error.to_string(), Duration::ZERO);
                     }
                 }
             }
-            if failing_since.is_some() || !self.responds() {
+            if failing_since.is_some() || !self.is_up() {
                 backoff.wait().await;
                 continue;
             }
             backoff.reset();
             tokio::time::sleep(PAUSE_MIN).await;
-            let _is_due = tokio::time::timeout(jittered(INTERVAL), self.doubt.notified()).await;
+            let _is_due = tokio::time::timeout(jittered(INTERVAL), self.probe_now.notified()).await;
         }
     }
 }

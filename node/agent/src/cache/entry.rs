@@ -1,4 +1,4 @@
-//! What a cache knows about one question, and which changes concern it.
+//! The cache's state for one query, and the log of changes that may invalidate it.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -9,23 +9,23 @@ use super::answer::Answer;
 use super::backoff::Backoff;
 use super::fault::Fault;
 
-/// As the pauses of deliveries, so that each of their attempts finds a newer one.
+/// The same backoff as that of deliveries, so that each of their retries finds a newer result.
 const RETRY_MIN: Duration = Duration::from_millis(250);
 const RETRY_MAX: Duration = Duration::from_secs(60);
-/// If more come while a request is under way, it is repeated.
+/// If more changes arrive while a request is in flight, the request is repeated.
 const CHANGES_KEPT: usize = 256;
 
 pub struct Entry {
     pub answer: Option<Answer>,
-    /// Of the last attempt.
+    /// The failure of the last request.
     pub fault: Option<Fault>,
-    /// The cluster has been asked since it began, or since its answer was found to have ended.
-    pub is_asked: bool,
-    /// When the cluster gave the answer; `None`: it comes from disk.
+    /// A request has completed since the entry was created, or since its answer was found to have ended.
+    pub is_settled: bool,
+    /// When the cluster gave the answer; `None`: it was loaded from disk.
     pub read_at: Option<Instant>,
-    /// A change may concern it, and it was not read since.
-    pub is_doubted: bool,
-    /// When the cluster is to be asked again.
+    /// A change may have affected the answer since it was read.
+    pub is_invalidated: bool,
+    /// When the next request is due.
     pub due: Instant,
     pub is_busy: bool,
     pub backoff: Backoff,
@@ -39,9 +39,9 @@ impl Entry {
         Self {
             answer: None,
             fault: None,
-            is_asked: false,
+            is_settled: false,
             read_at: None,
-            is_doubted: true,
+            is_invalidated: true,
             due: now,
             is_busy: false,
             backoff: Backoff::new(RETRY_MIN, RETRY_MAX),
@@ -59,28 +59,28 @@ impl Entry {
         self.answer.as_ref().is_some_and(|answer| answer.lease.is_some())
     }
 
-    /// Has it read again, or its lease looked up, by this time. Nothing is made anew for a doubt.
-    pub fn doubt(&mut self, due: Instant) {
-        if self.has_lease() || self.answer.as_ref().is_none_or(Answer::only_reads) {
-            self.is_doubted = true;
+    /// Schedules a new read, or a lookup of the lease, by `due`. It never causes a new credential to be issued.
+    pub fn invalidate(&mut self, due: Instant) {
+        if self.has_lease() || self.answer.as_ref().is_none_or(Answer::is_read) {
+            self.is_invalidated = true;
             self.due = self.due.min(due);
         }
     }
 }
 
-/// The latest changes, for answers that were under way when they came.
+/// Recent changes, so that a response can be checked against those that arrived while its request was in flight.
 #[derive(Default)]
-pub struct Changes {
+pub struct ChangeLog {
     /// `None`: anything may have changed.
     latest: VecDeque<Option<String>>,
     count: usize,
 }
 
-/// How many changes were known when a request began.
+/// The position in the change log at which a request began.
 #[derive(Clone, Copy)]
 pub struct Mark(usize);
 
-impl Changes {
+impl ChangeLog {
     pub fn add(&mut self, path: Option<&str>) {
         if self.latest.len() == CHANGES_KEPT {
             self.latest.pop_front();
@@ -93,16 +93,16 @@ impl Changes {
         Mark(self.count)
     }
 
-    /// Whether a change since then may concern one of these paths.
-    pub fn concern(&self, since: Mark, paths: &[String]) -> bool {
+    /// Whether a change after `since` may affect one of these paths. If the log no longer reaches back that far, it may.
+    pub fn affect(&self, since: Mark, paths: &[String]) -> bool {
         let count = self.count - since.0;
-        let concerns = |changed: &Option<String>| changed.as_ref().is_none_or(|path| is_about(path, paths));
-        count > self.latest.len() || self.latest.iter().rev().take(count).any(concerns)
+        let affects = |changed: &Option<String>| changed.as_ref().is_none_or(|path| affects_any(path, paths));
+        count > self.latest.len() || self.latest.iter().rev().take(count).any(affects)
     }
 }
 
-/// Whether a change of the secret at `changed` may change the answer to a request for one of `asked`, which may be folders.
-pub fn is_about(changed: &str, asked: &[String]) -> bool {
+/// Whether a change of the secret at `changed` may affect a request for one of these paths, which may be folders.
+pub fn affects_any(changed: &str, asked: &[String]) -> bool {
     let metadata = changed.replacen("/data/", "/metadata/", 1);
     asked.iter().any(|asked| {
         changed == asked || metadata == *asked || (asked.ends_with('/') && metadata.starts_with(asked))
@@ -115,24 +115,24 @@ mod tests {
 
     #[test]
     fn a_change_is_about_the_secret_and_the_lists_that_have_it() {
-        let is_about = |changed: &str, asked: &str| is_about(changed, &[asked.to_owned()]);
-        assert!(is_about("secret/data/a/b", "secret/data/a/b"));
-        assert!(is_about("secret/data/a/b", "secret/metadata/a/"));
-        assert!(is_about("secret/data/a/b", "secret/metadata/a/b"));
-        assert!(!is_about("secret/data/ab", "secret/metadata/a/"));
-        assert!(!is_about("secret/data/a", "secret/data/a/b"));
+        let affects_any = |changed: &str, asked: &str| affects_any(changed, &[asked.to_owned()]);
+        assert!(affects_any("secret/data/a/b", "secret/data/a/b"));
+        assert!(affects_any("secret/data/a/b", "secret/metadata/a/"));
+        assert!(affects_any("secret/data/a/b", "secret/metadata/a/b"));
+        assert!(!affects_any("secret/data/ab", "secret/metadata/a/"));
+        assert!(!affects_any("secret/data/a", "secret/data/a/b"));
     }
 
     #[test]
     fn a_change_during_a_request_is_not_missed() {
-        let (mut changes, paths) = (Changes::default(), ["a".to_owned()]);
+        let (mut changes, paths) = (ChangeLog::default(), ["a".to_owned()]);
         changes.add(Some("a"));
         let mark = changes.mark();
         changes.add(Some("b"));
-        assert!(!changes.concern(mark, &paths));
+        assert!(!changes.affect(mark, &paths));
         changes.add(Some("a"));
-        assert!(changes.concern(mark, &paths));
+        assert!(changes.affect(mark, &paths));
         (0..CHANGES_KEPT).for_each(|_| changes.add(Some("b")));
-        assert!(changes.concern(mark, &paths) && !changes.concern(changes.mark(), &paths));
+        assert!(changes.affect(mark, &paths) && !changes.affect(changes.mark(), &paths));
     }
 }

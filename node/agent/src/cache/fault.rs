@@ -1,19 +1,19 @@
-//! Why a request has no answer, in the terms that decide what becomes of the answer before it.
+//! Classifies failed requests. The class decides whether the cached answer may still be used.
 
 use conclave_client::Error;
 use conclave_toolkit::failure::{CODE_LOCAL, Failure};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cause {
-    /// Nothing was refused: another time it may be different.
+    /// Nothing was refused, so a retry may succeed.
     Outage,
     /// The token is unknown, has expired, or was revoked.
     InvalidToken,
     /// The token is valid, and its policies do not allow this.
     Forbidden,
-    /// One of these two: OpenBao does not say which.
+    /// `InvalidToken` or `Forbidden`: OpenBao does not say which.
     Denied,
-    /// Any other refusal, or there is no such thing.
+    /// Any other refusal, including "not found".
     Refused,
     /// The configuration is wrong.
     Local,
@@ -24,7 +24,7 @@ pub enum Cause {
 pub struct Fault {
     pub cause: Cause,
     pub message: String,
-    /// Where a change may mend it.
+    /// A change at one of these paths triggers a retry.
     pub paths: Vec<String>,
 }
 
@@ -55,7 +55,6 @@ impl Fault {
         Self { cause, message: message.into(), paths: Vec::new() }
     }
 
-    /// Of a request to this path.
     pub fn at(path: &str, error: Error) -> Self {
         let cause = Cause::of_error(&error);
         Self { cause, message: Failure::at(path, error).to_string(), paths: vec![path.to_owned()] }
@@ -77,7 +76,7 @@ impl From<Error> for Fault {
 impl From<Failure> for Fault {
     fn from(failure: Failure) -> Self {
         let message = failure.to_string();
-        // A failure has the server's status in its message alone.
+        // A `Failure` carries the HTTP status only in its message.
         let status = message.split_once("(status ").and_then(|(_, rest)| rest.get(..3)?.parse().ok());
         let cause = match status {
             _ if failure.is_outage() => Cause::Outage,

@@ -1,4 +1,4 @@
-//! The lease of an answer: renewed in time, and looked up in between, since no event tells of its revocation.
+//! The lease of a cached answer. It is renewed in time, and looked up in between, because revocations cause no event.
 
 use std::time::{Duration, SystemTime};
 
@@ -6,50 +6,50 @@ use conclave_client::{Client, Request};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 
-use super::answer::{seconds, until};
+use super::answer::{seconds, time_until};
 use super::fault::{Cause, Fault};
 
-/// The part of its lease after which a secret is renewed.
+/// The fraction of its TTL after which a lease is renewed.
 const RENEWAL_PART: f64 = 0.66;
-/// A TTL is told in whole seconds, and takes a while to arrive.
+/// The server reports TTLs in whole seconds, and its response takes time to arrive.
 const TTL_TOLERANCE: Duration = Duration::from_secs(2);
 
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub struct Lease {
     pub id: String,
-    /// As it was given at first.
-    lasts: Duration,
+    /// The TTL that was granted first.
+    #[serde(rename = "lasts")]
+    ttl: Duration,
     is_renewable: bool,
-    /// Policies allow looking it up.
-    pub is_checked: bool,
-    /// When it is renewed; or replaced, if it cannot be.
+    /// False once a lookup was forbidden.
+    #[serde(rename = "is_checked")]
+    pub allows_lookup: bool,
+    /// When it must be renewed, or replaced if it is not renewable.
     pub due_at: SystemTime,
     pub ends_at: SystemTime,
 }
 
 impl Lease {
-    /// Of an answer that was given at this time. `threshold`: the part of it after which it is replaced, if it cannot be renewed.
+    /// The lease in a response from the time `at`. `threshold`: the fraction of the TTL after which one that is not
+    /// renewable is replaced.
     pub fn of(answer: &Json, at: SystemTime, threshold: f64) -> Option<Self> {
         let id = answer["lease_id"].as_str().filter(|id| !id.is_empty())?.to_owned();
-        let lasts = seconds(&answer["lease_duration"]).filter(|lasts| !lasts.is_zero())?;
+        let ttl = seconds(&answer["lease_duration"]).filter(|ttl| !ttl.is_zero())?;
         let is_renewable = answer["renewable"] == true;
-        let due_at = at + lasts.mul_f64(if is_renewable { RENEWAL_PART } else { threshold });
-        Some(Self { id, lasts, is_renewable, is_checked: true, due_at, ends_at: at + lasts })
+        let due_at = at + ttl.mul_f64(if is_renewable { RENEWAL_PART } else { threshold });
+        Some(Self { id, ttl, is_renewable, allows_lookup: true, due_at, ends_at: at + ttl })
     }
 
-    /// It ends soon, whatever is done, and a new secret is needed.
-    pub fn is_spent(&self) -> bool {
-        !self.is_renewable && until(self.due_at).is_zero()
+    /// Whether it is about to end and cannot be renewed, so that a new secret is needed.
+    pub fn is_exhausted(&self) -> bool {
+        !self.is_renewable && time_until(self.due_at).is_zero()
     }
 
-    /// The lease as it is now, renewed if that is due. `None`: it has ended.
-    ///
-    /// # Errors
-    /// The cluster does not tell at present.
+    /// The current state of the lease, after a renewal if one is due. `None`: it has ended. An error leaves that open.
     pub async fn confirmed(mut self, client: &Client, threshold: f64) -> Result<Option<Self>, Fault> {
-        if self.is_renewable && until(self.due_at).is_zero() {
+        if self.is_renewable && time_until(self.due_at).is_zero() {
             let began = SystemTime::now();
-            let body = json!({ "lease_id": self.id, "increment": self.lasts.as_secs() });
+            let body = json!({ "lease_id": self.id, "increment": self.ttl.as_secs() });
             match client.send(Request::put("sys/leases/renew", body)).await.map_err(Fault::from) {
                 Ok(answer) => {
                     self.renewed(began, seconds(&answer.body()["lease_duration"]).unwrap_or_default());
@@ -61,12 +61,12 @@ impl Lease {
                 Err(fault) => {
                     self.is_renewable = false;
                     if fault.cause != Cause::Refused {
-                        self.due_at = self.ends_at - self.lasts.mul_f64(1.0 - threshold);
+                        self.due_at = self.ends_at - self.ttl.mul_f64(1.0 - threshold);
                     }
                 }
             }
         }
-        if !self.is_checked {
+        if !self.allows_lookup {
             return Ok(Some(self));
         }
         let body = json!({ "lease_id": self.id });
@@ -74,26 +74,27 @@ impl Lease {
             Ok(answer) => Ok(self.looked_up(answer.data())),
             Err(fault) => match fault.cause {
                 Cause::Refused => Ok(None),
-                Cause::Forbidden | Cause::Denied => Ok(Some(Self { is_checked: false, ..self })),
+                // The lease may well be valid. It is not looked up again, and counts as valid until it ends.
+                Cause::Forbidden | Cause::Denied => Ok(Some(Self { allows_lookup: false, ..self })),
                 _ => Err(fault),
             },
         }
     }
 
     fn renewed(&mut self, at: SystemTime, granted: Duration) {
-        // Less than half: it has reached its maximum.
-        self.is_renewable = granted >= self.lasts / 2;
+        // Less than half of the TTL means that the lease has reached its maximum.
+        self.is_renewable = granted >= self.ttl / 2;
         self.due_at = if self.is_renewable { at + granted.mul_f64(RENEWAL_PART) } else { at };
         self.ends_at = at + granted;
     }
 
-    /// Somebody else may have renewed it, for longer or shorter; and one whose revocation is under way is still found.
+    /// Another client may have renewed the lease for a different time. A lookup also finds a lease whose revocation is pending.
     fn looked_up(mut self, data: &Json) -> Option<Self> {
         let left = seconds(&data["ttl"]).filter(|left| !left.is_zero())?;
         if self.is_renewable && data["renewable"] == false {
             return None;
         }
-        if left.abs_diff(until(self.ends_at)) > TTL_TOLERANCE {
+        if left.abs_diff(time_until(self.ends_at)) > TTL_TOLERANCE {
             let now = SystemTime::now();
             (self.due_at, self.ends_at) = (now + left.mul_f64(RENEWAL_PART), now + left);
         }
@@ -117,18 +118,20 @@ mod tests {
         assert_eq!((due_s(&lease(true, now)), due_s(&lease(false, now))), (66, 90));
         let mut renewed = lease(true, now);
         renewed.renewed(now, Duration::from_secs(100));
-        assert!(!renewed.is_spent());
+        assert!(!renewed.is_exhausted());
         renewed.renewed(now, Duration::from_secs(40));
-        assert!(renewed.is_spent() && renewed.ends_at == now + Duration::from_secs(40));
+        assert!(renewed.is_exhausted() && renewed.ends_at == now + Duration::from_secs(40));
     }
 
     #[test]
-    fn a_lookup_tells_whether_and_when_it_ends() {
+    fn a_lookup_shows_whether_and_when_it_ends() {
         let looked_up = |data: Json| lease(true, SystemTime::now()).looked_up(&data);
         for ended in [json!({"ttl": 0}), json!({"ttl": -5}), json!({"ttl": 50, "renewable": false})] {
             assert!(looked_up(ended).is_none());
         }
         let shortened = looked_up(json!({"ttl": 9, "renewable": true})).unwrap();
-        assert!(until(shortened.ends_at) <= Duration::from_secs(9) && shortened.due_at < shortened.ends_at);
+        assert!(
+            time_until(shortened.ends_at) <= Duration::from_secs(9) && shortened.due_at < shortened.ends_at
+        );
     }
 }

@@ -11,9 +11,9 @@ pub const REFRESH_MIN: Duration = Duration::from_secs(1);
 /// When secrets are read again: the settings of `template_config`.
 #[derive(Clone, Copy)]
 pub struct Refresh {
-    /// For secrets that do not expire, if no event tells of a change.
+    /// For secrets that do not expire, if no event reports a change.
     pub interval: Duration,
-    /// The part of its lifetime after which a secret is replaced that cannot be renewed.
+    /// The fraction of its lifetime after which a secret that cannot be renewed is replaced.
     pub threshold: f64,
 }
 

@@ -1,4 +1,4 @@
-//! Keeps the answers of a cache current: follows its token, watches for changes, and asks for what is due.
+//! The background task of a cache: follows changes of the token, watches for changed secrets, and refreshes what is due.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -9,55 +9,55 @@ use futures::stream::FuturesUnordered;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::answer::{Answer, Kind, until};
+use super::answer::{Answer, Kind, time_until};
 use super::backoff::Backoff;
-use super::entry::is_about;
+use super::entry::affects_any;
 use super::fault::{Cause, Fault};
-use super::store::{Store, holder, told};
+use super::store::{Store, format_duration, holder};
 use super::token::Access;
-use super::{Purpose, Question};
+use super::{Purpose, Query};
 
 const REQUESTS_AT_ONCE: usize = 16;
-/// The longest time between two looks at what is due or has ended.
+/// The longest time between two scans for entries that are due or have expired.
 const TICK: Duration = Duration::from_secs(1);
 const WATCH_PAUSE_MIN: Duration = Duration::from_millis(500);
 const WATCH_PAUSE_MAX: Duration = Duration::from_secs(10);
-/// A watch that was refused is tried again: policies may have changed.
+/// A refused watch is retried, because policies may change.
 const REFUSED_PAUSE_MIN: Duration = Duration::from_secs(60);
 const REFUSED_PAUSE_MAX: Duration = Duration::from_secs(60 * 60);
 
-/// A token, ready for use.
+/// A token, with a client that sends it.
 pub struct Caller {
     pub token: Secret<String>,
     pub client: Client,
     pub holder: String,
 }
 
-impl<Q: Question> Store<Q> {
+impl<Q: Query> Store<Q> {
     pub fn caller(&self) -> Option<Caller> {
         let token = self.token.token()?;
         Some(Caller { client: self.client.with_token(&token).ok()?, holder: holder(&token), token })
     }
 
-    pub async fn keep_current(&self) -> Infallible {
+    pub async fn maintain(&self) -> Infallible {
         let mut access = self.token.access.subscribe();
-        let mut has_told = false;
+        let mut has_warned = false;
         loop {
             let state = access.borrow_and_update().clone();
             match state {
                 Access::Refused => self.forget_all(&refusal()),
                 Access::Revoked => {
-                    self.forget(|answer| answer.kind == Kind::Made);
+                    self.forget(|answer| answer.kind == Kind::Issued);
                     self.updates.send_replace(());
                 }
                 _ => {}
             }
             let caller = self.caller();
-            self.begin_with(caller.as_ref());
+            self.switch_token(caller.as_ref());
             let watching = async {
                 match &caller {
                     Some(caller) if self.settings.purpose != Purpose::Once => {
-                        self.watch(&caller.client, &mut has_told).await
+                        self.watch(&caller.client, &mut has_warned).await
                     }
                     _ => std::future::pending().await,
                 }
@@ -65,81 +65,81 @@ impl<Q: Question> Store<Q> {
             tokio::select! {
                 biased;
                 _ = access.changed() => {}
-                never = self.ask_what_is_due(caller.as_ref()) => return never,
+                never = self.refresh_due(caller.as_ref()) => return never,
                 never = watching => return never,
             }
             self.set_watched(false);
         }
     }
 
-    /// What was under way with the token before has been given up.
-    fn begin_with(&self, caller: Option<&Caller>) {
+    /// Resets the entries for a new token. Requests in flight with the previous one have been cancelled.
+    fn switch_token(&self, caller: Option<&Caller>) {
         let Some(caller) = caller else { return };
-        let is_of_another =
-            |answer: &Answer| answer.kind == Kind::Made && answer.holder.as_ref() != Some(&caller.holder);
+        let is_foreign =
+            |answer: &Answer| answer.kind == Kind::Issued && answer.holder.as_ref() != Some(&caller.holder);
         if self.is_proxy() {
-            self.forget(is_of_another);
+            self.forget(is_foreign);
         }
         for entry in self.entries.lock().values_mut() {
             entry.is_busy = false;
             entry.backoff.reset();
-            entry.is_asked &= entry.answer.is_some();
-            if entry.answer.as_ref().is_some_and(is_of_another) {
+            entry.is_settled &= entry.answer.is_some();
+            if entry.answer.as_ref().is_some_and(is_foreign) {
                 entry.due = Instant::now();
             }
         }
         self.changed(None);
     }
 
-    async fn ask_what_is_due(&self, caller: Option<&Caller>) -> Infallible {
-        let turns = Semaphore::new(REQUESTS_AT_ONCE);
-        let mut asking = FuturesUnordered::new();
-        let mut responded = self.contact.responds();
+    async fn refresh_due(&self, caller: Option<&Caller>) -> Infallible {
+        let permits = Semaphore::new(REQUESTS_AT_ONCE);
+        let mut in_flight = FuturesUnordered::new();
+        let mut was_up = self.connectivity.is_up();
         loop {
-            let is_restored = !std::mem::replace(&mut responded, self.contact.responds()) && responded;
-            let (due, next) = self.review(caller.is_some(), is_restored);
-            for (question, caller) in due.into_iter().zip(caller.into_iter().cycle()) {
-                let turns = &turns;
-                asking.push(async move {
-                    let _turn = turns.acquire().await;
-                    self.refresh(&question, caller).await;
-                    if let Some(entry) = self.entries.lock().get_mut(&question) {
+            let is_restored = !std::mem::replace(&mut was_up, self.connectivity.is_up()) && was_up;
+            let (due, next) = self.collect_due(caller.is_some(), is_restored);
+            for (query, caller) in due.into_iter().zip(caller.into_iter().cycle()) {
+                let permits = &permits;
+                in_flight.push(async move {
+                    let _permit = permits.acquire().await;
+                    self.refresh(&query, caller).await;
+                    if let Some(entry) = self.entries.lock().get_mut(&query) {
                         entry.is_busy = false;
                     }
                 });
             }
-            let has_some = !asking.is_empty();
+            let is_fetching = !in_flight.is_empty();
             tokio::select! {
-                () = async { while asking.next().await.is_some() {} }, if has_some => {}
+                () = async { while in_flight.next().await.is_some() {} }, if is_fetching => {}
                 () = self.due.notified() => {}
-                () = self.contact.restored() => {}
+                () = self.connectivity.restored() => {}
                 () = sleep_until(next) => {}
             }
         }
     }
 
-    /// Lets answers expire, and returns the questions that are due, and when to look again.
-    fn review(&self, has_token: bool, is_restored: bool) -> (Vec<Q>, Instant) {
+    /// Expires answers. Returns the queries that are due, and the time of the next scan.
+    fn collect_due(&self, has_token: bool, is_restored: bool) -> (Vec<Q>, Instant) {
         let now = Instant::now();
         let (mut due, mut next) = (Vec::new(), now + TICK);
-        let is_in_contact = has_token && self.contact.responds();
+        let is_connected = has_token && self.connectivity.is_up();
         let mut entries = self.entries.lock();
         let count = entries.len();
-        entries.retain(|question, entry| {
+        entries.retain(|query, entry| {
             if entry.answer.as_ref().is_some_and(Answer::has_ended) {
-                self.expire(question, entry);
+                self.expire(query, entry);
                 self.updates.send_replace(());
             }
             if entry.answer.is_none() && self.is_proxy() {
                 return false;
             }
             if let Some(answer) = &entry.answer {
-                next = answer.ends_at().map_or(next, |end| next.min(now + until(end)));
-                // Nothing can be asked about it, and it is right until it ends.
+                next = answer.ends_at().map_or(next, |end| next.min(now + time_until(end)));
+                // It cannot be read again or looked up, so it counts as current until it ends.
                 let is_final =
-                    !answer.only_reads() && answer.lease.as_ref().is_none_or(|lease| !lease.is_checked);
-                if is_final && is_in_contact && entry.read_at.is_some() {
-                    self.vouch(question, entry, count);
+                    !answer.is_read() && answer.lease.as_ref().is_none_or(|lease| !lease.allows_lookup);
+                if is_final && is_connected && entry.read_at.is_some() {
+                    self.mark_verified(query, entry, count);
                 }
             }
             if is_restored && entry.fault.is_some() {
@@ -149,7 +149,7 @@ impl<Q: Question> Store<Q> {
             if has_token && !entry.is_busy {
                 entry.is_busy = entry.due <= now;
                 match entry.is_busy {
-                    true => due.push(question.clone()),
+                    true => due.push(query.clone()),
                     false => next = next.min(entry.due),
                 }
             }
@@ -158,106 +158,100 @@ impl<Q: Question> Store<Q> {
         (due, next)
     }
 
-    async fn refresh(&self, question: &Q, caller: &Caller) {
-        // Nobody would renew a lease that was used before.
-        if self.settings.purpose != Purpose::Once && self.confirm_lease(question, caller).await != Ok(false) {
+    async fn refresh(&self, query: &Q, caller: &Caller) {
+        // A one-shot cache does not reuse a lease, because nothing would renew it.
+        if self.settings.purpose != Purpose::Once && self.confirm_lease(query, caller).await != Ok(false) {
             return;
         }
-        let before = match self.entries.lock().get(question) {
+        let before = match self.entries.lock().get(query) {
             None => return,
-            Some(entry) if self.is_proxy() && entry.answer.as_ref().is_none_or(|one| !one.only_reads()) => {
+            Some(entry) if self.is_proxy() && entry.answer.as_ref().is_none_or(|one| !one.is_read()) => {
                 return;
             }
-            // It may be elsewhere since a failure, or since the last start.
+            // After a failure or a restart the mount may have changed, so the path is resolved again.
             Some(entry) => entry.answer.clone().filter(|_| entry.fault.is_none() && entry.read_at.is_some()),
         };
         let mark = self.changes.lock().mark();
-        match question.ask(caller, before.as_ref(), self.settings.refresh).await {
+        match query.fetch(caller, before.as_ref(), self.settings.refresh).await {
             Ok(answer) => {
-                self.contact.answered();
-                self.keep(question, Answer { holder: Some(caller.holder.clone()), ..answer }, mark);
+                self.connectivity.record_response();
+                self.insert(query, Answer { holder: Some(caller.holder.clone()), ..answer }, mark);
             }
             Err(fault) => {
                 if matches!(fault.cause, Cause::Refused | Cause::Forbidden | Cause::Denied) {
-                    self.contact.answered();
+                    self.connectivity.record_response();
                 }
-                let is_outdated = !fault.paths.is_empty() && self.changes.lock().concern(mark, &fault.paths);
-                self.fail(question, fault);
-                if let Some(entry) = self.entries.lock().get_mut(question) {
+                let is_outdated = !fault.paths.is_empty() && self.changes.lock().affect(mark, &fault.paths);
+                self.fail(query, fault);
+                if let Some(entry) = self.entries.lock().get_mut(query) {
                     entry.due = if is_outdated { entry.due.min(Instant::now() + TICK) } else { entry.due };
                 }
             }
         }
     }
 
-    /// Whether the answer to a question has a lease that the cluster confirms, and that lasts for a while yet.
-    ///
-    /// # Errors
-    /// The cluster does not tell at present.
-    pub async fn confirm_lease(&self, question: &Q, caller: &Caller) -> Result<bool, Cause> {
+    /// Whether the cached answer has a lease that the cluster confirms, and that is not exhausted. An error leaves that open.
+    pub async fn confirm_lease(&self, query: &Q, caller: &Caller) -> Result<bool, Cause> {
         let own = |answer: &&Answer| answer.holder.as_ref() == Some(&caller.holder);
-        let before = self
-            .entries
-            .lock()
-            .get(question)
-            .and_then(|entry| entry.answer.as_ref().filter(own)?.lease.clone());
+        let before =
+            self.entries.lock().get(query).and_then(|entry| entry.answer.as_ref().filter(own)?.lease.clone());
         let Some(before) = before else { return Ok(false) };
         let confirmed = before.clone().confirmed(&caller.client, self.settings.refresh.threshold).await;
         let lease = confirmed.map_err(|fault| {
             let cause = fault.cause;
-            self.fail(question, fault);
+            self.fail(query, fault);
             cause
         })?;
-        if before.is_checked {
-            self.contact.answered();
+        if before.allows_lookup {
+            self.connectivity.record_response();
         }
         let mut entries = self.entries.lock();
         let count = entries.len();
-        let Some(entry) = entries.get_mut(question) else { return Ok(false) };
-        // It may have been replaced meanwhile.
+        let Some(entry) = entries.get_mut(query) else { return Ok(false) };
+        // The answer may have been replaced while the lock was released.
         let is_same = |answer: &&mut Answer| answer.lease.as_ref().is_some_and(|known| known.id == before.id);
         let Some(answer) = entry.answer.as_mut().filter(is_same) else { return Ok(false) };
         let Some(lease) = lease else {
             if !self.is_proxy() {
-                warn!("The lease of {} has ended: asking for a new secret", question.path());
+                warn!("The lease of {} has ended: asking for a new secret", query.path());
             }
-            self.drop_answer(question, entry);
-            entry.is_asked = false;
+            self.drop_answer(query, entry);
+            entry.is_settled = false;
             return Ok(false);
         };
-        if before.is_checked && !lease.is_checked {
-            self.token.doubt();
+        if before.allows_lookup && !lease.allows_lookup {
+            self.token.recheck();
         }
         if lease != before {
             entry.saved_at = None;
         }
-        let lasts = !lease.is_spent();
+        let is_usable = !lease.is_exhausted();
         answer.lease = Some(lease);
         entry.due = self.next_check(answer);
-        self.vouch(question, entry, count);
-        if lasts {
+        self.mark_verified(query, entry, count);
+        if is_usable {
             entry.backoff.reset();
             entry.read_at = Some(Instant::now());
-            if entry.fault.take().is_some() | !std::mem::replace(&mut entry.is_asked, true) {
+            if entry.fault.take().is_some() | !std::mem::replace(&mut entry.is_settled, true) {
                 self.updates.send_replace(());
             }
         }
-        Ok(lasts)
+        Ok(is_usable)
     }
 
-    /// `has_told`: it was said that changes cannot be watched.
-    async fn watch(&self, client: &Client, has_told: &mut bool) -> Infallible {
+    /// `has_warned`: the log already says that changes cannot be watched.
+    async fn watch(&self, client: &Client, has_warned: &mut bool) -> Infallible {
         while self.entries.lock().is_empty() {
             let _has_changed = self.updates.subscribe().changed().await;
         }
         let mut watch = client.watch(&self.settings.scope);
         let mut after_outage = Backoff::new(WATCH_PAUSE_MIN, WATCH_PAUSE_MAX);
         let mut after_refusal = Backoff::new(REFUSED_PAUSE_MIN, REFUSED_PAUSE_MAX);
-        let mut has_begun = false;
+        let mut was_opened = false;
         loop {
             let Err(error) = watch.begin().await else {
-                if !std::mem::replace(&mut has_begun, true) {
-                    // What was read before may have changed since.
+                if !std::mem::replace(&mut was_opened, true) {
+                    // Changes between the earlier reads and the start of the watch were missed.
                     self.changed(None);
                 }
                 after_outage.reset();
@@ -267,51 +261,55 @@ impl<Q: Question> Store<Q> {
             let fault = Fault::from(error);
             self.token.failed(fault.cause);
             if matches!(fault.cause, Cause::Outage | Cause::InvalidToken) {
-                self.contact.doubt();
+                self.connectivity.record_failure();
                 tokio::select! {
                     () = after_outage.wait() => {}
-                    () = self.contact.restored() => {}
+                    () = self.connectivity.restored() => {}
                 }
                 continue;
             }
-            // If it is the token that has ended, a new one comes meanwhile.
+            // The token may have expired. Then a new login cancels this wait, and no wrong warning is logged.
             sleep(if fault.cause == Cause::Denied { TICK * 2 } else { Duration::ZERO }).await;
-            if !self.is_proxy() && !std::mem::replace(has_told, true) {
-                let why = match fault.cause {
+            if !self.is_proxy() && !std::mem::replace(has_warned, true) {
+                let reason = match fault.cause {
                     Cause::Forbidden => "policies do not allow \"read\" at sys/events/subscribe/*",
                     _ => "the server refuses sys/events/subscribe/*",
                 };
-                warn!("Changes are noticed every {} only: {why}", told(self.settings.refresh.interval));
+                warn!(
+                    "Changes are noticed every {} only: {reason}",
+                    format_duration(self.settings.refresh.interval)
+                );
             }
             after_refusal.wait().await;
         }
     }
 
-    /// Until the stream ends.
+    /// Applies events until the stream ends.
     async fn follow(&self, watch: &mut Watch) {
         self.set_watched(true);
-        let mut vouched_at = Instant::now();
+        let mut verified_at = Instant::now();
         loop {
             match watch.progress().await {
-                Ok(Progress::Quiet) => self.contact.answered(),
+                Ok(Progress::Quiet) => self.connectivity.record_response(),
                 Ok(Progress::Event(Event::Changed(changed))) => {
                     let kind = &changed.event_type;
+                    // Dropped at once: if the refresh failed, the proxy would serve the deleted secret as stale.
                     if self.is_proxy() && (kind.contains("delete") || kind.contains("destroy")) {
-                        self.forget(|answer| is_about(&changed.path, &answer.paths));
+                        self.forget(|answer| affects_any(&changed.path, &answer.paths));
                     }
                     self.changed(Some(&changed.path));
                 }
-                // A backup may have been restored, which lacks the token or its leases.
+                // Events were missed. A backup may have been restored that lacks the token or its leases.
                 Ok(Progress::Event(_)) => {
-                    self.token.doubt();
+                    self.token.recheck();
                     self.changed(None);
                 }
                 Ok(Progress::Interrupted) | Err(_) => return self.set_watched(false),
             }
             self.token.set_watched(true);
-            if vouched_at.elapsed() >= TICK {
-                vouched_at = Instant::now();
-                self.vouch_for_watched();
+            if verified_at.elapsed() >= TICK {
+                verified_at = Instant::now();
+                self.verify_watched();
             }
         }
     }
@@ -321,13 +319,13 @@ impl<Q: Question> Store<Q> {
         *self.watched_since.lock() = is_watched.then(Instant::now);
     }
 
-    fn vouch_for_watched(&self) {
+    fn verify_watched(&self) {
         let mut entries = self.entries.lock();
         let count = entries.len();
-        for (question, entry) in entries.iter_mut() {
+        for (query, entry) in entries.iter_mut() {
             let is_watched = entry.answer.as_ref().is_some_and(|answer| answer.kind == Kind::Watched);
-            if is_watched && !entry.is_doubted && entry.fault.is_none() {
-                self.vouch(question, entry, count);
+            if is_watched && !entry.is_invalidated && entry.fault.is_none() {
+                self.mark_verified(query, entry, count);
             }
         }
     }

@@ -1,10 +1,11 @@
 //! The one cache behind files, processes, the proxy and `conclave run`. Its rules are in `docs/guides/agent-cache.md`.
 //!
 //! ```text
-//! get, fresh, last <- store: answers in memory and on disk <- upkeep: asks what is due, watches, renews <- cluster
+//! get, fresh, last <- store: answers in memory and on disk <- maintenance: refreshes, watches, renews <- cluster
 //! ```
 //!
-//! Requests are made by the upkeep, which nobody interrupts: who has waited long enough takes the last answer, and hears of the next.
+//! Requests are sent by the maintenance task, so a caller that stops waiting cancels none: it takes the cached answer, and
+//! is notified of the new one.
 
 mod answer;
 mod backoff;
@@ -31,28 +32,28 @@ use tokio::sync::watch;
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
-pub use self::answer::{Answer, Kind, seconds, until};
+pub use self::answer::{Answer, Kind, seconds, time_until};
 pub use self::backoff::Backoff;
-pub use self::connectivity::Contact;
+pub use self::connectivity::Connectivity;
 use self::entry::Entry;
 pub use self::entry::Mark;
 pub use self::fault::{Cause, Fault};
 pub use self::lifetime::{REFRESH_MIN, Refresh};
 pub use self::maintenance::Caller;
-pub use self::store::told;
+pub use self::store::format_duration;
 use self::store::{PROXY_CHECK_INTERVAL, Store, holder};
 pub use self::token::{Access, CHECK_INTERVAL, TokenState, look_up};
 
-/// What the cluster can be asked, again and again.
-pub trait Question: Clone + Ord + Send + Sync + 'static {
-    /// Names its answer on disk.
+/// A request whose answer can be cached and fetched again.
+pub trait Query: Clone + Ord + Send + Sync + 'static {
+    /// Its key in the disk cache.
     fn name(&self) -> Vec<u8>;
 
-    /// As it was asked.
+    /// The path as the caller gave it.
     fn path(&self) -> String;
 
-    /// `before`: the last answer, if nothing has failed since.
-    fn ask<'a>(
+    /// `before`: the previous answer, unless a request has failed since.
+    fn fetch<'a>(
         &'a self,
         caller: &'a Caller,
         before: Option<&'a Answer>,
@@ -62,15 +63,15 @@ pub trait Question: Clone + Ord + Send + Sync + 'static {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Purpose {
-    /// Its answers are in files or processes: what ends is replaced.
+    /// Answers are in files or processes, so those that expire are replaced.
     Delivery,
-    /// The same for one moment: nothing is watched.
+    /// One read, without a watch.
     Once,
-    /// Its answers are asked for by programs: what ends is dropped.
+    /// Answers are served to clients on request, so those that expire are dropped.
     Proxy,
 }
 
-/// How old the answer for a path may be while the cluster does not answer.
+/// The maximum age of the answer for a path during an outage.
 pub type OfflineMax = Arc<dyn Fn(&str) -> Duration + Send + Sync>;
 
 #[derive(Clone)]
@@ -84,28 +85,27 @@ pub struct Settings {
 
 /// How a cache reaches the cluster.
 #[derive(Clone)]
-pub struct Link {
+pub struct Upstream {
     /// Without a token.
     pub client: Client,
-    pub contact: Arc<Contact>,
+    pub connectivity: Arc<Connectivity>,
     pub token: TokenState,
 }
 
-/// A client for [`Link`]. It gives up on a node early, since another node or the cache can answer.
+/// A client for an [`Upstream`]. It fails over to another node within about a second.
 pub fn connect(environment: Environment) -> Result<Client, Failure> {
     Ok(Client::builder().environment(environment).build()?.with_fast_failover())
 }
 
-/// An answer from the cache.
-pub struct Served {
+pub struct CacheHit {
     pub body: Bytes,
-    /// Since the cluster last vouched for it.
+    /// Since the cluster last confirmed it.
     pub age: Duration,
-    /// The cluster cannot say at present whether it is right.
+    /// The cluster cannot confirm it at present.
     pub is_stale: bool,
 }
 
-impl Served {
+impl CacheHit {
     fn of(answer: &Answer, is_stale: bool) -> Self {
         Self { body: answer.body.clone(), age: answer.age(), is_stale }
     }
@@ -113,24 +113,29 @@ impl Served {
 
 pub struct Cache<Q> {
     store: Arc<Store<Q>>,
-    upkeep: AbortHandle,
+    maintenance: AbortHandle,
 }
 
 impl<Q> Drop for Cache<Q> {
     fn drop(&mut self) {
-        self.upkeep.abort();
+        self.maintenance.abort();
     }
 }
 
-impl<Q: Question> Cache<Q> {
-    /// Keeps its answers current until it is dropped. `disk`: the part of this caller. `checks_token`: the token is a given one that
-    /// nobody else looks after.
-    pub fn open(link: Link, disk: Option<OfflineCache>, settings: Settings, checks_token: bool) -> Self {
-        let Link { client, contact, token } = link;
+impl<Q: Query> Cache<Q> {
+    /// Starts the maintenance task, which runs until the cache is dropped. `disk`: this caller's partition.
+    /// `checks_token`: the token is fixed, and nothing else monitors it.
+    pub fn open(
+        upstream: Upstream,
+        disk: Option<OfflineCache>,
+        settings: Settings,
+        checks_token: bool,
+    ) -> Self {
+        let Upstream { client, connectivity, token } = upstream;
         let store = Arc::new(Store {
             settings,
             client,
-            contact,
+            connectivity,
             token,
             disk,
             entries: Mutex::default(),
@@ -138,163 +143,163 @@ impl<Q: Question> Cache<Q> {
             watched_since: Mutex::default(),
             updates: watch::Sender::new(()),
             due: tokio::sync::Notify::new(),
-            is_unsaved: false.into(),
+            has_save_failed: false.into(),
         });
         let own = Arc::clone(&store);
-        let upkeep = tokio::spawn(async move {
+        let maintenance = tokio::spawn(async move {
             tokio::select! {
-                _ = own.keep_current() => {}
-                _ = own.token.check_given(&own.client, &own.contact, PROXY_CHECK_INTERVAL), if checks_token => {}
+                _ = own.maintain() => {}
+                _ = own.token.monitor_fixed(&own.client, &own.connectivity, PROXY_CHECK_INTERVAL), if checks_token => {}
             }
         });
-        Self { store, upkeep: upkeep.abort_handle() }
+        Self { store, maintenance: maintenance.abort_handle() }
     }
 
     pub fn token(&self) -> &TokenState {
         &self.store.token
     }
 
-    /// Changes whenever a question has a new answer, or has failed.
+    /// Signals each new answer and each failure.
     pub fn updates(&self) -> watch::Receiver<()> {
         self.store.updates.subscribe()
     }
 
-    /// Takes over an answer that an earlier release has kept in another place, unless there is a newer one.
-    pub fn adopt(&self, question: &Q, answer: Answer) {
+    /// Migrates an answer from the storage of an earlier release, unless there is a newer one.
+    pub fn adopt(&self, query: &Q, answer: Answer) {
         let store = &self.store;
-        if store.disk.as_ref().is_some_and(|disk| disk.find(&question.name()).is_none()) {
-            store.save(question, &mut Entry { answer: Some(answer), ..Entry::new() });
+        if store.disk.as_ref().is_some_and(|disk| disk.find(&query.name()).is_none()) {
+            store.save(query, &mut Entry { answer: Some(answer), ..Entry::new() });
         }
     }
 
-    /// The cluster's answer; or the last one, if that does not come within `patience`. It is kept current from now on.
-    ///
-    /// # Errors
-    /// The cluster refuses it; or does not respond, and there is no last answer that may be used.
-    pub async fn get(&self, question: &Q, patience: Duration) -> Result<Served, Fault> {
+    /// The cluster's answer, or the cached one if that does not arrive within `fallback_delay`. The query is kept
+    /// current from now on. Fails if the cluster refuses it, or if there is an outage and no cached answer may be used.
+    pub async fn get(&self, query: &Q, fallback_delay: Duration) -> Result<CacheHit, Fault> {
         let store = &self.store;
-        let has_last = self.last(question).is_some();
+        let has_last = self.last(query).is_some();
         let mut access = store.token.access.subscribe();
         let without_token = async {
-            tokio::time::sleep(patience).await;
+            tokio::time::sleep(fallback_delay).await;
             access.wait_for(|access| access.token().is_none()).await.is_ok()
         };
         tokio::select! {
             biased;
-            () = self.asked(question) => {}
-            () = store.contact.give_up_after(patience), if has_last => {}
-            () = store.contact.lost() => {}
+            () = self.settled(query) => {}
+            () = store.connectivity.fallback_due(fallback_delay), if has_last => {}
+            () = store.connectivity.lost() => {}
             _ = without_token => {}
         }
-        self.current(question)
+        self.current(query)
     }
 
-    /// Resolves once the cluster has answered or refused a question, or a request's time limit has passed.
-    pub async fn asked(&self, question: &Q) {
+    /// Resolves once the cluster has answered or refused the query, or the request has timed out.
+    pub async fn settled(&self, query: &Q) {
         let mut updates = self.updates();
-        let is_asked = || self.store.entries.lock().get(question).is_none_or(|entry| entry.is_asked);
-        while !is_asked() && !self.store.token.is_refused() && updates.changed().await.is_ok() {}
+        let is_settled = || self.store.entries.lock().get(query).is_none_or(|entry| entry.is_settled);
+        while !is_settled() && !self.store.token.is_refused() && updates.changed().await.is_ok() {}
     }
 
     /// As [`Cache::get`], without waiting.
-    pub fn current(&self, question: &Q) -> Result<Served, Fault> {
+    pub fn current(&self, query: &Q) -> Result<CacheHit, Fault> {
         let store = &self.store;
         let entries = store.entries.lock();
-        let entry = entries.get(question);
+        let entry = entries.get(query);
         let answer = entry.and_then(|entry| entry.answer.as_ref()).filter(|answer| !answer.has_ended());
-        let is_confirmed = store.contact.responds()
+        let is_confirmed = store.connectivity.is_up()
             && entry.is_some_and(|entry| entry.read_at.is_some() && entry.fault.is_none());
         let fault = entry.and_then(|entry| entry.fault.clone());
         if store.token.is_refused() {
             return Err(fault.unwrap_or_else(maintenance::refusal));
         }
         if let Some(answer) = answer.filter(|answer| is_confirmed || store.may_serve(answer)) {
-            return Ok(Served::of(answer, !is_confirmed));
+            return Ok(CacheHit::of(answer, !is_confirmed));
         }
         let mut fault = fault.unwrap_or_else(|| {
-            let why = store.contact.trouble().unwrap_or_else(|| "there is no valid token".to_owned());
-            Fault::new(Cause::Outage, format!("{} cannot be read: {why}", question.path()))
+            let reason =
+                store.connectivity.outage_reason().unwrap_or_else(|| "there is no valid token".to_owned());
+            Fault::new(Cause::Outage, format!("{} cannot be read: {reason}", query.path()))
         });
         if let Some(answer) = answer {
-            let (age, limit) = (told(answer.age()), told(store.offline_max(answer)));
+            let (age, limit) = (format_duration(answer.age()), format_duration(store.offline_max(answer)));
             fault.message +=
                 &format!("\n  The last values are {age} old, and their limit (offline max) is {limit}");
         }
         Err(fault)
     }
 
-    /// The last answer, if it may be used while the cluster does not answer.
-    pub fn last(&self, question: &Q) -> Option<Served> {
+    /// The cached answer, if it may be used during an outage.
+    pub fn last(&self, query: &Q) -> Option<CacheHit> {
         let mut entries = self.store.entries.lock();
-        let answer = self.store.enter(&mut entries, question)?.answer.as_ref()?;
-        self.store.may_serve(answer).then(|| Served::of(answer, true))
+        let answer = self.store.load_entry(&mut entries, query)?.answer.as_ref()?;
+        self.store.may_serve(answer).then(|| CacheHit::of(answer, true))
     }
 
-    /// An answer without a lease that is as good as the cluster's: it was read lately, and no change was missed since.
-    pub fn fresh(&self, question: &Q) -> Option<Served> {
+    /// An answer without a lease that needs no request: it was read recently, and no change event was missed since.
+    pub fn fresh(&self, query: &Q) -> Option<CacheHit> {
         let watched_since = (*self.store.watched_since.lock())?;
         let mut entries = self.store.entries.lock();
-        let entry = entries.get_mut(question)?;
+        let entry = entries.get_mut(query)?;
         entry.used_at = Instant::now();
-        // No event tells of a change of policies.
+        // Changes of policies cause no event, so even a watched answer is trusted for a limited time.
         let is_fresh =
             |read_at: Instant| read_at >= watched_since && read_at.elapsed() < PROXY_CHECK_INTERVAL;
         let is_fresh =
-            entry.read_at.is_some_and(is_fresh) && !entry.is_doubted && self.store.contact.responds();
-        let answer = entry.answer.as_ref().filter(|answer| is_fresh && answer.only_reads())?;
-        (!answer.has_ended()).then(|| Served::of(answer, false))
+            entry.read_at.is_some_and(is_fresh) && !entry.is_invalidated && self.store.connectivity.is_up();
+        let answer = entry.answer.as_ref().filter(|answer| is_fresh && answer.is_read())?;
+        (!answer.has_ended()).then(|| CacheHit::of(answer, false))
     }
 
-    /// The answer with a lease, once the cluster has confirmed that; or as the last one, if it cannot within `patience`.
-    pub async fn leased(&self, question: &Q, patience: Duration) -> Option<Served> {
+    /// An answer with a lease, once the cluster has confirmed the lease; or as a stale answer, if that takes longer
+    /// than `fallback_delay`.
+    pub async fn leased(&self, query: &Q, fallback_delay: Duration) -> Option<CacheHit> {
         let store = &self.store;
-        if !store.enter(&mut store.entries.lock(), question)?.has_lease() {
+        if !store.load_entry(&mut store.entries.lock(), query)?.has_lease() {
             return None;
         }
         let caller = store.caller()?;
         let confirmed = tokio::select! {
             biased;
-            () = store.contact.give_up_after(patience) => Err(Cause::Outage),
-            confirmed = store.confirm_lease(question, &caller) => confirmed,
+            () = store.connectivity.fallback_due(fallback_delay) => Err(Cause::Outage),
+            confirmed = store.confirm_lease(query, &caller) => confirmed,
         };
         match confirmed {
-            Ok(true) => self.current(question).ok(),
-            Err(Cause::Outage) => self.last(question),
+            Ok(true) => self.current(query).ok(),
+            Err(Cause::Outage) => self.last(query),
             Ok(false) | Err(_) => None,
         }
     }
 
-    /// To be taken before a request whose answer is to be kept.
+    /// Call this before sending a request whose answer will be passed to [`Cache::insert`].
     pub fn mark(&self) -> Mark {
         self.store.changes.lock().mark()
     }
 
-    /// Takes the answer to a request that somebody else has made with this token.
-    pub fn keep(&self, question: &Q, answer: Answer, token: &Secret<String>, mark: Mark) {
-        self.store.keep(question, Answer { holder: Some(holder(token)), ..answer }, mark);
+    /// Caches the answer to a request that the caller has sent itself with this token.
+    pub fn insert(&self, query: &Q, answer: Answer, token: &Secret<String>, mark: Mark) {
+        self.store.insert(query, Answer { holder: Some(holder(token)), ..answer }, mark);
     }
 
-    /// The same for a refusal.
-    pub fn fail(&self, question: &Q, fault: Fault) {
-        self.store.fail(question, fault);
+    /// Records the failure of such a request.
+    pub fn fail(&self, query: &Q, fault: Fault) {
+        self.store.fail(query, fault);
     }
 
-    /// Has a question asked now, unless that is under way or has just failed.
-    pub fn revalidate(&self, question: &Q) {
-        if let Some(entry) = self.store.entries.lock().get_mut(question)
+    /// Refreshes an entry now, unless a request is in flight or the last one has failed.
+    pub fn revalidate(&self, query: &Q) {
+        if let Some(entry) = self.store.entries.lock().get_mut(query)
             && entry.fault.is_none()
             && !entry.is_busy
         {
-            entry.doubt(Instant::now());
+            entry.invalidate(Instant::now());
             self.store.due.notify_one();
         }
     }
 
-    /// These answers are not fresh any more; their leases are looked up.
-    pub fn doubt(&self, is_doubted: impl Fn(&Answer) -> bool) {
+    /// Marks the matching answers as not fresh, and has their leases looked up.
+    pub fn invalidate(&self, is_invalidated: impl Fn(&Answer) -> bool) {
         for entry in self.store.entries.lock().values_mut() {
-            if entry.answer.as_ref().is_some_and(&is_doubted) {
-                entry.doubt(if entry.has_lease() { Instant::now() } else { entry.due });
+            if entry.answer.as_ref().is_some_and(&is_invalidated) {
+                entry.invalidate(if entry.has_lease() { Instant::now() } else { entry.due });
             }
         }
     }

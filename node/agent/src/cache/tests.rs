@@ -1,4 +1,4 @@
-//! The rules by which answers are used and forgotten, with a question whose answers are given.
+//! When cached answers are served and dropped, tested with a stub query.
 
 use std::path::Path;
 use std::time::SystemTime;
@@ -11,9 +11,9 @@ const MINUTE: Duration = Duration::from_secs(60);
 
 /// Its path, and the status of its answer.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-struct Given(&'static str, u16);
+struct Stub(&'static str, u16);
 
-impl Question for Given {
+impl Query for Stub {
     fn name(&self) -> Vec<u8> {
         self.0.into()
     }
@@ -22,7 +22,7 @@ impl Question for Given {
         self.0.to_owned()
     }
 
-    fn ask<'a>(
+    fn fetch<'a>(
         &'a self,
         _: &'a Caller,
         _: Option<&'a Answer>,
@@ -38,8 +38,8 @@ impl Question for Given {
     }
 }
 
-fn answer(path: &str, told: &Value, age: Duration) -> Answer {
-    Answer::new(path, told.to_string().into(), told, SystemTime::now() - age, Refresh::default())
+fn answer(path: &str, response: &Value, age: Duration) -> Answer {
+    Answer::new(path, response.to_string().into(), response, SystemTime::now() - age, Refresh::default())
 }
 
 fn disk(folder: &Path) -> OfflineCache {
@@ -47,10 +47,10 @@ fn disk(folder: &Path) -> OfflineCache {
 }
 
 /// As after a restart. Answers may be ten minutes old, and those below `pay/` not at all.
-fn open(folder: &Path) -> Cache<Given> {
-    let link = Link {
+fn open(folder: &Path) -> Cache<Stub> {
+    let upstream = Upstream {
         client: Client::builder().address("http://127.0.0.1:1").build().unwrap(),
-        contact: Arc::new(Contact::new()),
+        connectivity: Arc::new(Connectivity::new()),
         token: TokenState::new(Some(Secret::new("s.token".to_owned()))),
     };
     let settings = Settings {
@@ -59,7 +59,7 @@ fn open(folder: &Path) -> Cache<Given> {
         refresh: Refresh::default(),
         scope: String::new(),
     };
-    Cache::open(link, Some(disk(folder)), settings, false)
+    Cache::open(upstream, Some(disk(folder)), settings, false)
 }
 
 #[tokio::test]
@@ -75,16 +75,12 @@ async fn while_nodes_hang_an_answer_serves_within_its_limit_and_its_lease() {
         ("token", json!({"auth": {"lease_duration": 30}}), MINUTE, false),
     ];
     let cache = open(folder.path());
-    for (turn, (path, told, age, serves)) in cases.into_iter().enumerate() {
-        disk(folder.path()).keep(path.as_bytes(), &answer(path, &told, age).encode()).unwrap();
-        // Only the first waits: a test whose others did would not end.
-        let patience = if turn == 0 { Duration::from_millis(10) } else { MINUTE * 60 };
-        let served = cache.get(&Given(path, 0), patience).await.ok();
-        assert_eq!(
-            served.map(|served| served.is_stale && served.age >= age),
-            serves.then_some(true),
-            "{path}"
-        );
+    for (turn, (path, response, age, serves)) in cases.into_iter().enumerate() {
+        disk(folder.path()).keep(path.as_bytes(), &answer(path, &response, age).encode()).unwrap();
+        // Only the first case waits for its delay. If the others did, the test would hang.
+        let fallback_delay = if turn == 0 { Duration::from_millis(10) } else { MINUTE * 60 };
+        let hit = cache.get(&Stub(path, 0), fallback_delay).await.ok();
+        assert_eq!(hit.map(|hit| hit.is_stale && hit.age >= age), serves.then_some(true), "{path}");
     }
 }
 
@@ -92,7 +88,7 @@ async fn while_nodes_hang_an_answer_serves_within_its_limit_and_its_lease() {
 async fn a_refusal_forgets_its_answer_and_a_refused_token_all() {
     let folder = tempfile::tempdir().unwrap();
     let get = async |path, status| {
-        open(folder.path()).get(&Given(path, status), MINUTE).await.ok().map(|one| one.is_stale)
+        open(folder.path()).get(&Stub(path, status), MINUTE).await.ok().map(|one| one.is_stale)
     };
     for path in ["a", "b", "c", "pay/card"] {
         assert_eq!(get(path, 200).await, Some(false));
@@ -110,5 +106,5 @@ async fn an_answer_of_an_earlier_release_serves() {
     let folder = tempfile::tempdir().unwrap();
     let body = br#"{"lease_id":"","data":{"a":"b"}}"#;
     disk(folder.path()).keep(b"a", body).unwrap();
-    assert_eq!(open(folder.path()).get(&Given("a", 503), MINUTE).await.unwrap().body, body[..]);
+    assert_eq!(open(folder.path()).get(&Stub("a", 503), MINUTE).await.unwrap().body, body[..]);
 }

@@ -10,31 +10,31 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep};
 
 use super::backoff::{Backoff, jittered};
-use super::connectivity::Contact;
+use super::connectivity::Connectivity;
 use super::fault::{Cause, Fault};
 
-/// How often the agent checks its own token, while no watch vouches for it.
+/// How often the agent checks its own token while no watch is open.
 pub const CHECK_INTERVAL: Duration = Duration::from_secs(5);
-/// For a token that may not look itself up: each check is a refusal, and ten in a minute are an alert.
+/// For a token that may not look itself up: each check is refused, and ten refusals in a minute raise an alert.
 const REFUSED_CHECK_INTERVAL: Duration = Duration::from_secs(20);
-/// However often it is doubted.
+/// The shortest time between two checks.
 const CHECK_PAUSE: Duration = Duration::from_millis(500);
 const REFUSED_PAUSE_MAX: Duration = Duration::from_secs(5 * 60);
-/// A watch gives a sign every ten seconds, and ends with its token.
-const WATCH_VOUCHES: Duration = Duration::from_secs(12);
+/// A watch gets a heartbeat every ten seconds and ends with its token, so a recent one proves that the token is valid.
+const WATCH_TRUST: Duration = Duration::from_secs(12);
 
-/// What the agent may do at present, as its login tells the rest of it.
+/// The state of the agent's login.
 #[derive(Clone)]
 pub enum Access {
-    /// A login is under way.
+    /// A login is in progress.
     Pending,
-    /// The same, after the cluster has refused the token: its leases have ended with it.
+    /// The same, after the cluster has refused the previous token, whose leases have ended with it.
     Revoked,
-    /// The login has had no answer.
+    /// The login got no response.
     Offline,
-    /// The login lacks something on this machine, such as a file.
+    /// The login failed on this machine, for example on a missing file.
     Failed,
-    /// The cluster refuses the login: what was allowed earlier does not count any more.
+    /// The cluster has refused the login, so cached answers must not be used.
     Refused,
     Token(Secret<String>),
 }
@@ -48,21 +48,21 @@ impl Access {
     }
 }
 
-/// Shared by those who use a token and the one who checks or replaces it.
+/// Shared by the users of a token and the task that checks or replaces it.
 #[derive(Clone)]
 pub struct TokenState {
     pub access: watch::Sender<Access>,
     /// The token, if no login replaces it.
-    given: Option<Secret<String>>,
-    doubt: Arc<Notify>,
+    fixed: Option<Secret<String>>,
+    check_now: Arc<Notify>,
     watched_at: Arc<Mutex<Option<Instant>>>,
 }
 
 impl TokenState {
-    /// `given`: `None` where a login brings tokens.
-    pub fn new(given: Option<Secret<String>>) -> Self {
-        let access = watch::Sender::new(given.clone().map_or(Access::Pending, Access::Token));
-        Self { access, given, doubt: Arc::default(), watched_at: Arc::default() }
+    /// `fixed`: `None` if a login provides the tokens.
+    pub fn new(fixed: Option<Secret<String>>) -> Self {
+        let access = watch::Sender::new(fixed.clone().map_or(Access::Pending, Access::Token));
+        Self { access, fixed, check_now: Arc::default(), watched_at: Arc::default() }
     }
 
     pub fn token(&self) -> Option<Secret<String>> {
@@ -73,21 +73,21 @@ impl TokenState {
         matches!(*self.access.borrow(), Access::Refused)
     }
 
-    /// Has the token checked now.
-    pub fn doubt(&self) {
-        self.doubt.notify_one();
+    /// Triggers a check of the token.
+    pub fn recheck(&self) {
+        self.check_now.notify_one();
     }
 
     /// A request with the token has failed.
     pub fn failed(&self, cause: Cause) {
         match cause {
-            Cause::InvalidToken if self.given.is_some() => self.refuse(),
-            Cause::InvalidToken | Cause::Denied => self.doubt(),
+            Cause::InvalidToken if self.fixed.is_some() => self.refuse(),
+            Cause::InvalidToken | Cause::Denied => self.recheck(),
             _ => {}
         }
     }
 
-    /// Whether a watch with the token goes on.
+    /// Records whether a watch with the token is open.
     pub(super) fn set_watched(&self, is_watched: bool) {
         *self.watched_at.lock() = is_watched.then(Instant::now);
     }
@@ -97,14 +97,14 @@ impl TokenState {
     }
 
     /// Resolves when the cluster refuses the token of `client`.
-    pub async fn until_refused(&self, client: &Client, contact: &Contact, mut interval: Duration) {
+    pub async fn until_refused(&self, client: &Client, connectivity: &Connectivity, mut interval: Duration) {
         let (mut was_allowed, mut backoff) = (false, Backoff::new(CHECK_PAUSE, CHECK_INTERVAL));
         loop {
             tokio::select! {
-                () = self.doubt.notified() => {}
-                () = contact.restored() => {}
+                () = self.check_now.notified() => {}
+                () = connectivity.restored() => {}
                 () = sleep(jittered(interval)) => {
-                    if self.watched_at.lock().is_some_and(|at| at.elapsed() < WATCH_VOUCHES) {
+                    if self.watched_at.lock().is_some_and(|at| at.elapsed() < WATCH_TRUST) {
                         continue;
                     }
                 }
@@ -112,34 +112,40 @@ impl TokenState {
             match look_up(client).await.map_err(|fault| fault.cause) {
                 Ok(_) => {
                     was_allowed = true;
-                    contact.answered();
+                    connectivity.record_response();
                     backoff.reset();
                 }
                 Err(Cause::InvalidToken) => return,
+                // The lookup was allowed earlier, so this 403 is taken to mean that the token has ended.
                 Err(Cause::Denied) if was_allowed => return,
                 Err(Cause::Denied | Cause::Forbidden) => interval = interval.max(REFUSED_CHECK_INTERVAL),
                 Err(_) => {
-                    contact.doubt();
-                    self.doubt();
+                    connectivity.record_failure();
+                    self.recheck();
                 }
             }
             backoff.wait().await;
         }
     }
 
-    /// Keeps `access` true for a given token. `client`: without a token.
-    pub async fn check_given(&self, client: &Client, contact: &Contact, interval: Duration) -> Infallible {
-        let Some((token, Ok(client))) = self.given.as_ref().map(|token| (token, client.with_token(token)))
+    /// Keeps `access` up to date for a fixed token. `client`: without a token.
+    pub async fn monitor_fixed(
+        &self,
+        client: &Client,
+        connectivity: &Connectivity,
+        interval: Duration,
+    ) -> Infallible {
+        let Some((token, Ok(client))) = self.fixed.as_ref().map(|token| (token, client.with_token(token)))
         else {
             return std::future::pending().await;
         };
         let mut access = self.access.subscribe();
         loop {
             tokio::select! {
-                () = self.until_refused(&client, contact, interval) => self.refuse(),
+                () = self.until_refused(&client, connectivity, interval) => self.refuse(),
                 _ = async { access.wait_for(|access| access.token().is_none()).await.is_ok() } => {}
             }
-            // A restore may bring it back.
+            // Restoring a backup can make the token valid again.
             let mut backoff = Backoff::new(interval, REFUSED_PAUSE_MAX);
             backoff.wait().await;
             while look_up(&client).await.is_err_and(|fault| fault.cause != Cause::Forbidden) {

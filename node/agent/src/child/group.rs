@@ -1,7 +1,7 @@
-//! A command with all processes that it starts, so that they can be signalled and ended together.
+//! A child process with all its descendants, so that they can be signalled and stopped together.
 //!
-//! They are a process group of their own, unless there is a terminal: only one group can read that, and gets its Ctrl-C and Ctrl-Z.
-//! Then they stay in this process's group, and are known by their descent.
+//! They get a process group of their own, unless there is a terminal: only the foreground group can read it and gets
+//! Ctrl-C and Ctrl-Z. In that case they stay in this process's group, and are found through their parents.
 
 use std::io;
 use std::time::Duration;
@@ -10,13 +10,13 @@ use rustix::process::{Pid, Signal, WaitOptions, getpgrp, kill_process, kill_proc
 use tokio::process::{Child, Command};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// A process that waits for a broken disk does not even end when it is killed.
+/// A process that is blocked on a broken disk does not even end on SIGKILL.
 const KILL_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub struct Group {
     leader: Pid,
-    is_own: bool,
-    /// Where they are no group of their own: those that were seen, whose parents may have ended since.
+    is_own_group: bool,
+    /// Without a group of their own: the descendants seen so far, whose parents may have exited since.
     seen: Vec<Process>,
 }
 
@@ -25,25 +25,25 @@ impl Group {
         Self::start_as(command, std::fs::File::open("/dev/tty").is_err())
     }
 
-    fn start_as(command: &mut Command, is_own: bool) -> io::Result<(Child, Self)> {
-        if is_own {
+    fn start_as(command: &mut Command, is_own_group: bool) -> io::Result<(Child, Self)> {
+        if is_own_group {
             command.process_group(0);
         }
         let child = command.spawn()?;
         let leader = child.id().and_then(|id| Pid::from_raw(i32::try_from(id).ok()?));
         let leader = leader.ok_or_else(|| io::Error::other("it has no process id"))?;
         let seen = Process::read(leader).into_iter().collect();
-        Ok((child, Self { leader, is_own, seen }))
+        Ok((child, Self { leader, is_own_group, seen }))
     }
 
     /// Whether they get what is typed at this process's terminal, such as Ctrl-C.
     pub fn shares_terminal(&self) -> bool {
-        !self.is_own
+        !self.is_own_group
     }
 
-    /// Sending a signal fails only where the process has just ended, here and below.
+    /// Errors are ignored, here and below: they mean that the process has just exited.
     pub fn signal(&mut self, signal: Signal) {
-        if self.is_own {
+        if self.is_own_group {
             let _ended = kill_process_group(self.leader, signal);
             return;
         }
@@ -52,9 +52,9 @@ impl Group {
         }
     }
 
-    /// For the command alone, which must not have been waited for.
+    /// Signals only the child itself, which must not have been reaped.
     pub fn signal_leader(&mut self, signal: Signal) {
-        // It may end of it, and leave the others without their descent.
+        // Records the descendants first: if the signal ends their parent, they can no longer be found through it.
         self.members();
         let _ended = kill_process(self.leader, signal);
     }
@@ -71,17 +71,17 @@ impl Group {
         let _stuck = tokio::time::timeout(KILL_TIMEOUT, self.ended()).await;
     }
 
-    /// Those that run.
+    /// The processes that are still running.
     fn members(&mut self) -> Vec<Process> {
         let mut all = Process::all();
-        if self.is_own {
+        if self.is_own_group {
             all.retain(|process| process.group == self.leader.as_raw_pid());
         } else {
             let was_seen = |process: &Process| {
                 self.seen.iter().any(|seen| (seen.id, seen.started) == (process.id, process.started))
             };
             let (mut found, mut others): (Vec<_>, Vec<_>) = all.into_iter().partition(was_seen);
-            // One that has left the group means to stay.
+            // A process that has left the group is a daemon, and is meant to keep running.
             others.retain(|other| other.group == getpgrp().as_raw_pid());
             let mut next = 0;
             while let Some(parent) = found.get(next).map(|parent| parent.id.as_raw_pid()) {
@@ -91,11 +91,11 @@ impl Group {
             self.seen.clone_from(&found);
             all = found;
         }
-        for orphan in all.iter().filter(|process| !process.runs && process.id != self.leader) {
-            // The first process of a container inherits them.
-            let _of_another = waitpid(Some(orphan.id), WaitOptions::NOHANG);
+        for orphan in all.iter().filter(|process| !process.is_running && process.id != self.leader) {
+            // As the first process of a container, this one inherits orphans and must reap them.
+            let _not_our_child = waitpid(Some(orphan.id), WaitOptions::NOHANG);
         }
-        all.retain(|process| process.runs);
+        all.retain(|process| process.is_running);
         all
     }
 }
@@ -105,9 +105,9 @@ struct Process {
     id: Pid,
     parent: i32,
     group: i32,
-    /// Tells it from a later one with the same id.
+    /// The start time, which distinguishes it from a later process with the same ID.
     started: u64,
-    runs: bool,
+    is_running: bool,
 }
 
 impl Process {
@@ -130,7 +130,7 @@ impl Process {
             group: group.parse().ok()?,
             started: started.parse().ok()?,
             // Its ports are free only once its last thread has ended.
-            runs: !matches!(state, "Z" | "X") || !matches!(threads, "0" | "1"),
+            is_running: !matches!(state, "Z" | "X") || !matches!(threads, "0" | "1"),
         })
     }
 }
@@ -145,18 +145,21 @@ mod tests {
 
     #[tokio::test]
     async fn what_a_command_has_started_ends_with_it() {
-        for is_own in [true, false] {
+        for is_own_group in [true, false] {
             let mut command = Command::new("sh");
-            let deaf = "sh -c 'trap \"\" TERM; echo $$; exec sleep 100'; true";
-            command.args(["-c", deaf]).stdout(Stdio::piped());
-            let (mut child, mut group) = Group::start_as(&mut command, is_own).unwrap();
-            let said = BufReader::new(child.stdout.take().unwrap()).lines().next_line().await.unwrap();
-            let inner = Pid::from_raw(said.unwrap().parse().unwrap()).unwrap();
+            let ignores_term = "sh -c 'trap \"\" TERM; echo $$; exec sleep 100'; true";
+            command.args(["-c", ignores_term]).stdout(Stdio::piped());
+            let (mut child, mut group) = Group::start_as(&mut command, is_own_group).unwrap();
+            let message = BufReader::new(child.stdout.take().unwrap()).lines().next_line().await.unwrap();
+            let inner = Pid::from_raw(message.unwrap().parse().unwrap()).unwrap();
             group.signal(Signal::TERM);
             assert!(!child.wait().await.unwrap().success());
             assert_eq!(group.members().iter().map(|member| member.id).collect::<Vec<_>>(), [inner]);
             group.kill().await;
-            assert!(Process::read(inner).is_none_or(|process| !process.runs), "own group: {is_own}");
+            assert!(
+                Process::read(inner).is_none_or(|process| !process.is_running),
+                "own group: {is_own_group}"
+            );
         }
     }
 }

@@ -1,4 +1,4 @@
-//! A command that runs beside this process, and gets the signals that this process gets.
+//! A child process to which this process forwards its signals.
 
 pub mod group;
 
@@ -15,11 +15,10 @@ use tokio::signal::unix::{Signal as Received, SignalKind, signal};
 
 use self::group::Group;
 
-/// How long it may take to end before it is killed.
+/// The grace period before SIGKILL.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// # Errors
-/// No process can have such a variable. The error message has no value.
+/// Refuses names and values that no environment can hold, without quoting them.
 pub fn check(variables: &[(String, String)]) -> Result<(), Failure> {
     if variables
         .iter()
@@ -34,7 +33,7 @@ pub fn check(variables: &[(String, String)]) -> Result<(), Failure> {
 
 static WAS_STARTED: AtomicBool = AtomicBool::new(false);
 
-/// Whether signals go to a command by now, so that this process ends when that does.
+/// Whether signals are forwarded to a child by now. If so, this process exits when the child does.
 pub fn was_started() -> bool {
     WAS_STARTED.load(Ordering::Relaxed)
 }
@@ -42,12 +41,12 @@ pub fn was_started() -> bool {
 pub struct Child {
     process: tokio::process::Child,
     group: Group,
-    /// Passed on.
+    /// The signals to forward.
     signals: Vec<(Signal, Received)>,
-    /// This process was told to end.
+    /// This process has received SIGTERM or SIGINT.
     is_ending: bool,
-    /// All processes of the command were told to end.
-    are_all_told: bool,
+    /// The child and all its descendants were signalled to stop.
+    are_all_signalled: bool,
 }
 
 impl Child {
@@ -69,15 +68,15 @@ impl Child {
         let signals = signals.collect::<io::Result<_>>()?;
         let (process, group) = Group::start(&mut fresh)?;
         WAS_STARTED.store(true, Ordering::Relaxed);
-        Ok(Self { process, group, signals, is_ending: false, are_all_told: false })
+        Ok(Self { process, group, signals, is_ending: false, are_all_signalled: false })
     }
 
-    /// SIGHUP is meant for this process, and is not passed on.
+    /// Stops forwarding SIGHUP, which the agent handles itself.
     pub fn withhold_hangup(&mut self) {
         self.signals.retain(|(passed, _)| *passed != Signal::HUP);
     }
 
-    /// The exit code, as a shell tells it. If a signal has ended the command, what that has started ends too.
+    /// Waits for the exit code, in a shell's convention. If a signal has ended the child, its descendants are stopped too.
     pub async fn wait(&mut self) -> i32 {
         let status = loop {
             tokio::select! {
@@ -87,23 +86,23 @@ impl Child {
             }
         };
         if self.is_ending || status.as_ref().is_ok_and(|status| status.signal().is_some()) {
-            if !self.are_all_told {
-                self.tell_all(Signal::TERM);
+            if !self.are_all_signalled {
+                self.signal_all(Signal::TERM);
             }
             self.wait_for_all().await;
         }
         status.map_or(1, code)
     }
 
-    /// Has all its processes end, by the signal with this number. Returns its exit code if it is not to be started again: it has
-    /// ended by itself already, or this process was told to end.
+    /// Stops all its processes with this signal. Returns an exit code if the child must not be restarted: it had
+    /// already exited, or this process is shutting down.
     pub async fn stop(mut self, number: i32) -> Option<i32> {
         if self.is_ending || matches!(self.process.try_wait(), Ok(Some(_))) {
             return Some(self.wait().await);
         }
-        self.tell_all(Signal::from_named_raw(number).unwrap_or(Signal::TERM));
+        self.signal_all(Signal::from_named_raw(number).unwrap_or(Signal::TERM));
         self.wait_for_all().await;
-        // Fails only if it has ended, as it should have.
+        // Fails only if the process has exited, which is the normal case.
         let _ended = self.process.start_kill();
         let status = self.process.wait().await;
         while let Some(received) = next(&mut self.signals).now_or_never() {
@@ -115,25 +114,26 @@ impl Child {
     fn pass_on(&mut self, signal: Signal) {
         let ends = [Signal::TERM, Signal::INT].contains(&signal);
         self.is_ending |= ends;
-        // From a terminal all have Ctrl-C already. Other signals have a meaning for a server that they lack for its workers.
+        // A terminal has already sent Ctrl-C to all of them. Other signals go to the child alone: to its workers they
+        // may be fatal.
         if signal == Signal::TERM || (ends && !self.group.shares_terminal()) {
-            self.tell_all(signal);
+            self.signal_all(signal);
         } else if self.process.id().is_some() {
             self.group.signal_leader(signal);
         }
     }
 
-    fn tell_all(&mut self, signal: Signal) {
+    fn signal_all(&mut self, signal: Signal) {
         self.group.signal(signal);
-        self.are_all_told = true;
+        self.are_all_signalled = true;
     }
 
-    /// Kills those that take too long.
+    /// Kills the processes that outlast the grace period.
     async fn wait_for_all(&mut self) {
         let deadline = tokio::time::Instant::now() + STOP_TIMEOUT;
         loop {
             let ended = async {
-                let _told_later = self.process.wait().await;
+                let _reaped_later = self.process.wait().await;
                 self.group.ended().await;
             };
             tokio::select! {
@@ -145,7 +145,7 @@ impl Child {
     }
 }
 
-/// A command does not go on when nothing is left to renew its secrets.
+/// The child must not keep running when nothing renews its secrets.
 impl Drop for Child {
     fn drop(&mut self) {
         if self.process.id().is_some() {

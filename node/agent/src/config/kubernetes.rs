@@ -11,7 +11,7 @@ const KIND: &str = "Opaque";
 
 #[derive(Default)]
 pub struct Kubernetes {
-    /// Where the API is, and who may use it; `None`: as in a pod.
+    /// The address and the credentials of the API; `None`: those of the pod.
     pub host: Option<String>,
     pub ca_cert: Option<PathBuf>,
     pub token_path: Option<PathBuf>,
@@ -24,7 +24,7 @@ pub struct KubernetesSecret {
     pub kind: String,
     /// Such as `deployment/shop`.
     pub owner: Option<String>,
-    /// A secret all of whose fields it has.
+    /// A secret whose fields are all copied.
     pub path: Option<String>,
     /// Further values, by their keys.
     pub data: Vec<(String, Content)>,

@@ -1,4 +1,4 @@
-//! The keys `log_*`, and the flags and variables that go before them.
+//! The keys `log_*`, and the flags and variables that override them.
 
 use std::path::PathBuf;
 

@@ -18,7 +18,7 @@ use serde_json::{Map, Value};
 
 pub use self::kubernetes::{Kubernetes, KubernetesSecret};
 pub use self::log::LogFlags;
-pub use self::proxy::{Aws, Cache, Listener, OwnToken, Proxy, Socket};
+pub use self::proxy::{Aws, Cache, Listener, Proxy, Socket, UseAgentToken};
 use self::section::Section;
 pub use self::template::{AbsentFields, Content, Process, Template};
 use crate::cache::Refresh;
@@ -27,7 +27,7 @@ const RETRIES: u32 = 12;
 const BACKOFF_MIN: Duration = Duration::from_secs(1);
 const BACKOFF_MAX: Duration = Duration::from_secs(5 * 60);
 const TOKEN_MODE: u32 = 0o640;
-/// The blocks of several files add up. Of anything else, the last file's counts.
+/// These blocks accumulate over several files. For all other keys, the last file wins.
 const REPEATED: [&str; 4] = ["template", "env_template", "listener", "kubernetes_secret"];
 
 pub struct Config {
@@ -39,7 +39,7 @@ pub struct Config {
     pub templates: Vec<Template>,
     pub refresh: Refresh,
     pub exit_on_failure: bool,
-    /// How often something is tried again before it ends the agent, if it does.
+    /// The number of retries before a failure ends the agent, where it does.
     pub retries: u32,
     pub process: Option<Process>,
     pub proxy: Proxy,
@@ -49,7 +49,7 @@ pub struct Config {
     pub warnings: Vec<String>,
 }
 
-/// How to reach the cluster, where the environment does not say.
+/// How to reach the cluster. The environment overrides it.
 #[derive(Default)]
 pub struct Connection {
     /// Each may be several, separated by commas.
@@ -69,7 +69,7 @@ pub struct Method {
     pub wrap_ttl: Option<String>,
     pub backoff: (Duration, Duration),
     pub exit_on_error: bool,
-    /// The part of a token's time after which it is renewed.
+    /// The fraction of its TTL after which a token that cannot be renewed is replaced.
     pub renewal_threshold: Option<f64>,
     /// It logs in again when its credentials change.
     pub reauthenticates: bool,
@@ -99,7 +99,7 @@ impl Config {
     pub fn read(paths: &[PathBuf], flags: &LogFlags) -> Result<Self, Failure> {
         let (mut all, mut warnings) = (Map::new(), Vec::new());
         for path in paths.iter().map(|path| files(path)).collect::<Result<Vec<_>, _>>()?.concat() {
-            let fault = |why: String| Failure::usage(format!("{}: {why}", path.display()));
+            let fault = |reason: String| Failure::usage(format!("{}: {reason}", path.display()));
             let text = text_file::read(&path).map_err(fault)?;
             let fields = conclave_hcl::config::parse(&text).map_err(|error| fault(error.to_string()))?;
             warnings.extend(fields.is_empty().then(|| format!("{} is empty", path.display())));
@@ -113,22 +113,22 @@ impl Config {
     fn of(fields: Map<String, Value>, flags: &LogFlags) -> Result<Self, Failure> {
         let mut root = Section::root(fields);
         let pid_file = root.path("pid_file")?;
-        let exit_after_auth = root.truth("exit_after_auth")?.unwrap_or(false);
+        let exit_after_auth = root.boolean("exit_after_auth")?.unwrap_or(false);
         let log = log::read(&mut root, flags)?;
         for unused in ["disable_idle_connections", "disable_keep_alives"] {
             root.texts(unused)?;
         }
         if let Some(mut telemetry) = root.section("telemetry")? {
-            // Metrics are always there for Prometheus.
+            // These keys have no effect: Prometheus metrics are always on.
             telemetry.duration("prometheus_retention_time")?;
-            telemetry.truth("disable_hostname")?;
+            telemetry.boolean("disable_hostname")?;
             telemetry.end()?;
         }
         let (connection, retries) = root.section("vault")?.map(connection).transpose()?.unwrap_or_default();
         let (method, sinks) = root.section("auto_auth")?.map(auto_auth).transpose()?.unwrap_or_default();
         let (mut exit_on_failure, mut refresh) = (false, Refresh::default());
         if let Some(mut section) = root.section("template_config")? {
-            exit_on_failure = section.truth("exit_on_retry_failure")?.unwrap_or(false);
+            exit_on_failure = section.boolean("exit_on_retry_failure")?.unwrap_or(false);
             let interval = section.duration("static_secret_render_interval")?;
             refresh.interval = interval.filter(|interval| !interval.is_zero()).unwrap_or(refresh.interval);
             refresh.threshold = section.fraction("lease_renewal_threshold")?.unwrap_or(refresh.threshold);
@@ -205,13 +205,13 @@ fn connection(mut section: Section) -> Result<(Connection, Option<u32>), Failure
         client_cert: section.path("client_cert")?,
         client_key: section.path("client_key")?,
         server_name: section.text("tls_server_name")?,
-        skip_verify: section.truth("tls_skip_verify")?.unwrap_or(false),
+        skip_verify: section.boolean("tls_skip_verify")?.unwrap_or(false),
     };
     let mut retries = None;
     if let Some(mut retry) = section.section("retry")? {
-        // 0 is the usual number, and -1 is none.
-        let given = retry.number::<i32>("num_retries")?.filter(|count| *count != 0);
-        retries = given.map(|count| u32::try_from(count).unwrap_or(0));
+        // As in Vault Agent, 0 means the default and -1 means no retries.
+        let value = retry.number::<i32>("num_retries")?.filter(|count| *count != 0);
+        retries = value.map(|count| u32::try_from(count).unwrap_or(0));
         retry.end()?;
     }
     section.end()?;
@@ -219,7 +219,7 @@ fn connection(mut section: Section) -> Result<(Connection, Option<u32>), Failure
 }
 
 fn auto_auth(mut section: Section) -> Result<(Option<Method>, Vec<Sink>), Failure> {
-    let reauthenticates = section.truth("enable_reauth_on_new_credentials")?.unwrap_or(false);
+    let reauthenticates = section.boolean("enable_reauth_on_new_credentials")?.unwrap_or(false);
     let mut methods = section.labelled("method")?;
     let mut sinks = section.labelled("sink")?;
     for mut block in section.sections("sinks")? {
@@ -244,7 +244,7 @@ fn method(kind: String, mut section: Section, reauthenticates: bool) -> Result<M
     section.no_namespace()?;
     let mount = section.text("mount_path")?.unwrap_or_else(|| format!("auth/{kind}"));
     let options = section.section("config")?.map(Section::rest).transpose()?.unwrap_or_default();
-    let pause = |given: Option<Duration>| given.filter(|pause| !pause.is_zero());
+    let pause = |value: Option<Duration>| value.filter(|pause| !pause.is_zero());
     let method = Method {
         mount: mount.trim_matches('/').to_owned(),
         wrap_ttl: wrap_ttl(&mut section)?,
@@ -252,7 +252,7 @@ fn method(kind: String, mut section: Section, reauthenticates: bool) -> Result<M
             pause(section.duration("min_backoff")?).unwrap_or(BACKOFF_MIN),
             pause(section.duration("max_backoff")?).unwrap_or(BACKOFF_MAX),
         ),
-        exit_on_error: section.truth("exit_on_err")?.unwrap_or(false),
+        exit_on_error: section.boolean("exit_on_err")?.unwrap_or(false),
         renewal_threshold: section.fraction("lease_renewal_threshold")?,
         reauthenticates,
         kind,
@@ -262,7 +262,7 @@ fn method(kind: String, mut section: Section, reauthenticates: bool) -> Result<M
     Ok(method)
 }
 
-/// Zero is no wrapping.
+/// A TTL of zero turns wrapping off.
 fn wrap_ttl(section: &mut Section) -> Result<Option<String>, Failure> {
     let is_zero = |ttl: &str| conclave_proto::duration::parse(ttl).is_ok_and(|ttl| ttl.is_zero());
     Ok(section.text("wrap_ttl")?.filter(|ttl| !is_zero(ttl)))
@@ -279,7 +279,7 @@ fn sink(kind: &str, mut section: Section) -> Result<Sink, Failure> {
     let (uid, gid) = crate::file::owner(user.as_deref(), group.as_deref())
         .map_err(|error| Failure::usage(format!("the owner or group of auto_auth.sink: {error}")))?;
     let sink = Sink {
-        path: config.needed("path")?.into(),
+        path: config.required("path")?.into(),
         mode: mode(&mut config, "mode")?.unwrap_or(TOKEN_MODE),
         uid,
         gid,
@@ -293,7 +293,7 @@ fn sink(kind: &str, mut section: Section) -> Result<Sink, Failure> {
 
 fn recipient(section: &mut Section) -> Result<Option<Recipient>, Failure> {
     let (kind, path) = (section.text("dh_type")?, section.path("dh_path")?);
-    let derives_key = section.truth("derive_key")?.unwrap_or(false);
+    let derives_key = section.boolean("derive_key")?.unwrap_or(false);
     let variable = section.text("aad_env_var")?;
     let aad = section.text("aad")?.or_else(|| std::env::var(variable?).ok());
     match (kind.as_deref(), path) {
@@ -305,13 +305,13 @@ fn recipient(section: &mut Section) -> Result<Option<Recipient>, Failure> {
     }
 }
 
-/// `"0640"`; or a number, which is 416 for this, also where HCL has `0640`.
+/// A file mode: an octal string such as `"0640"`, or a number. HCL parses an unquoted `0640` as the number 416.
 fn mode(section: &mut Section, field: &str) -> Result<Option<u32>, Failure> {
     let octal = |text: &str| u32::from_str_radix(text, 8).ok().filter(|mode| *mode <= 0o7777);
-    let Some((text, is_number)) = section.word(field)? else { return Ok(None) };
+    let Some((text, is_number)) = section.scalar(field)? else { return Ok(None) };
     let mode = match text.parse() {
         Ok(mode) if is_number && mode <= 0o777 => Some(mode),
-        // No mode is so large: it is meant as it is in `chmod 640`.
+        // A string, or a number above 0o777, is read as octal digits, as in `chmod 640`.
         _ => octal(text.strip_prefix("0o").unwrap_or(&text)),
     };
     mode.map(Some).ok_or_else(|| Failure::usage(format!("{field} must be a mode, such as \"0640\"")))

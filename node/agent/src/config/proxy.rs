@@ -1,4 +1,4 @@
-//! The blocks `listener`, `api_proxy` and `cache`: what programs may use in place of the cluster's addresses.
+//! The blocks `listener`, `api_proxy`, `cache` and `aws_secretsmanager`, which configure the proxy.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -17,17 +17,17 @@ const SOCKET_MODE: u32 = 0o660;
 #[derive(Default)]
 pub struct Proxy {
     pub listeners: Vec<Listener>,
-    pub own_token: OwnToken,
+    pub own_token: UseAgentToken,
     pub cache: Option<Cache>,
     pub aws: Option<Aws>,
 }
 
 /// Whether requests get the agent's own token.
 #[derive(Default, Clone, Copy, PartialEq, Eq)]
-pub enum OwnToken {
+pub enum UseAgentToken {
     #[default]
     Never,
-    IfNoOther,
+    IfAbsent,
     Always,
 }
 
@@ -37,8 +37,8 @@ pub struct Listener {
     pub tls: Option<(PathBuf, PathBuf)>,
     /// Requests must have `X-Vault-Request`, which no web page can send.
     pub needs_header: bool,
-    pub has_metrics_alone: bool,
-    pub can_be_quit: bool,
+    pub is_metrics_only: bool,
+    pub allows_quit: bool,
 }
 
 pub enum Socket {
@@ -50,16 +50,16 @@ pub struct Cache {
     /// `None`: in memory alone.
     pub folder: Option<PathBuf>,
     pub offline_max: Duration,
-    /// Other limits, for paths of which the last `*` stands for any text.
+    /// Limits for single paths. A final `*` matches any text.
     pub paths: Vec<(String, Duration)>,
-    /// Answers from memory for as long as nothing has changed.
+    /// Serve static secrets from memory until they change.
     pub has_static_secrets: bool,
 }
 
 /// The interface of AWS's agent for Secrets Manager.
 pub struct Aws {
     pub address: String,
-    /// Holds the word that requests must have.
+    /// Holds the token that requests must send.
     pub token_file: PathBuf,
     /// Where the secrets are.
     pub mount: String,
@@ -84,15 +84,15 @@ impl Cache {
 pub fn read(root: &mut Section) -> Result<Proxy, Failure> {
     let listeners = root.labelled("listener")?.into_iter().map(|(kind, section)| listener(&kind, section));
     let listeners = listeners.collect::<Result<Vec<_>, _>>()?;
-    let mut own_token = OwnToken::Never;
+    let mut own_token = UseAgentToken::Never;
     if let Some(mut section) = root.section("api_proxy")? {
-        own_token = own(&mut section)?;
+        own_token = use_agent_token(&mut section)?;
         section.end()?;
     }
     let cache = root.section("cache")?.map(|mut section| {
-        let older = own(&mut section)?;
-        if own_token == OwnToken::Never {
-            own_token = older;
+        let deprecated = use_agent_token(&mut section)?;
+        if own_token == UseAgentToken::Never {
+            own_token = deprecated;
         }
         cache(section)
     });
@@ -108,13 +108,13 @@ pub fn read(root: &mut Section) -> Result<Proxy, Failure> {
     Ok(Proxy { listeners, own_token, cache: cache.transpose()?, aws: aws.transpose()? })
 }
 
-fn own(section: &mut Section) -> Result<OwnToken, Failure> {
+fn use_agent_token(section: &mut Section) -> Result<UseAgentToken, Failure> {
     if section.peek("use_auto_auth_token").is_some_and(|word| word.eq_ignore_ascii_case("force")) {
         section.text("use_auto_auth_token")?;
-        return Ok(OwnToken::Always);
+        return Ok(UseAgentToken::Always);
     }
-    let is_used = section.truth("use_auto_auth_token")?.unwrap_or(false);
-    Ok(if is_used { OwnToken::IfNoOther } else { OwnToken::Never })
+    let is_used = section.boolean("use_auto_auth_token")?.unwrap_or(false);
+    Ok(if is_used { UseAgentToken::IfAbsent } else { UseAgentToken::Never })
 }
 
 fn listener(kind: &str, mut section: Section) -> Result<Listener, Failure> {
@@ -134,7 +134,7 @@ fn listener(kind: &str, mut section: Section) -> Result<Listener, Failure> {
         }
     };
     let files = section.path("tls_cert_file")?.zip(section.path("tls_key_file")?);
-    let is_plain = section.truth("tls_disable")?.unwrap_or(false);
+    let is_plain = section.boolean("tls_disable")?.unwrap_or(false);
     let tls = match files {
         _ if is_plain => None,
         Some(files) => Some(files),
@@ -144,27 +144,27 @@ fn listener(kind: &str, mut section: Section) -> Result<Listener, Failure> {
             ));
         }
     };
-    let has_metrics_alone = match section.text("role")?.as_deref() {
+    let is_metrics_only = match section.text("role")?.as_deref() {
         None | Some("default") => false,
         Some("metrics_only") => true,
         Some(_) => return Err(Failure::usage("listener.role must be default or metrics_only")),
     };
-    let mut can_be_quit = false;
+    let mut allows_quit = false;
     if let Some(mut api) = section.section("agent_api")?.or(section.section("proxy_api")?) {
-        can_be_quit = api.truth("enable_quit")?.unwrap_or(false);
+        allows_quit = api.boolean("enable_quit")?.unwrap_or(false);
         api.end()?;
     }
-    // To pass over these would let in more than they allow.
-    let needs_certificate = section.truth("tls_require_and_verify_client_cert")? == Some(true);
+    // Ignoring these settings would accept connections that the operator wants refused.
+    let needs_certificate = section.boolean("tls_require_and_verify_client_cert")? == Some(true);
     let needs_newest = section.text("tls_min_version")?.is_some_and(|version| version == "tls13");
     if tls.is_some() && (needs_certificate || needs_newest) {
         return Err(Failure::usage(
             "listener.tls_require_and_verify_client_cert and tls_min_version = \"tls13\" are not supported: use a listener \"unix\"",
         ));
     }
-    let needs_header = section.truth("require_request_header")?.unwrap_or(false);
+    let needs_header = section.boolean("require_request_header")?.unwrap_or(false);
     section.end()?;
-    Ok(Listener { socket, tls, needs_header, has_metrics_alone, can_be_quit })
+    Ok(Listener { socket, tls, needs_header, is_metrics_only, allows_quit })
 }
 
 fn cache(mut section: Section) -> Result<Cache, Failure> {
@@ -174,7 +174,7 @@ fn cache(mut section: Section) -> Result<Cache, Failure> {
             return Err(Failure::usage(format!("cache.persist {kind:?} is not known: use \"file\"")));
         }
         folder = Some(persist.path("path")?.unwrap_or_else(|| "/vault/agent-cache".into()));
-        // How Vault Agent hands its cache to the next container. Here both use it as it is.
+        // These control how Vault Agent hands its cache to the next container. This agent needs no handover.
         for unused in ["keep_after_import", "exit_on_err", "service_account_token_file"] {
             persist.text(unused)?;
         }
@@ -188,7 +188,7 @@ fn cache(mut section: Section) -> Result<Cache, Failure> {
         limits.end_strictly()?;
         paths.push((path, limit));
     }
-    let has_static_secrets = section.truth("cache_static_secrets")?.unwrap_or(false);
+    let has_static_secrets = section.boolean("cache_static_secrets")?.unwrap_or(false);
     section.end()?;
     Ok(Cache { folder, offline_max, paths, has_static_secrets })
 }

@@ -1,4 +1,4 @@
-//! A block of the configuration, whose keys are taken one by one: what is left is refused by name.
+//! A block of the configuration. Its keys are consumed one by one, and any that are left are refused by name.
 
 use std::cell::RefCell;
 use std::path::PathBuf;
@@ -13,16 +13,16 @@ use serde_json::{Map, Value};
 use super::unused;
 
 pub struct Section {
-    /// As error messages call it: `auto_auth.method`.
-    place: String,
+    /// The block's name in error messages, such as `auto_auth.method`.
+    location: String,
     fields: Map<String, Value>,
-    /// Of the whole configuration.
+    /// Shared by all blocks of the configuration.
     warnings: Rc<RefCell<Vec<String>>>,
 }
 
 impl Section {
     pub fn root(fields: Map<String, Value>) -> Self {
-        Self { place: String::new(), fields, warnings: Rc::default() }
+        Self { location: String::new(), fields, warnings: Rc::default() }
     }
 
     pub fn warn(&self, warning: String) {
@@ -34,35 +34,35 @@ impl Section {
     }
 
     fn name(&self, field: &str) -> String {
-        if self.place.is_empty() { field.to_owned() } else { format!("{}.{field}", self.place) }
+        if self.location.is_empty() { field.to_owned() } else { format!("{}.{field}", self.location) }
     }
 
-    fn refuse(&self, field: &str, wanted: &str) -> Failure {
-        Failure::usage(format!("{} must be {wanted}", self.name(field)))
+    fn type_error(&self, field: &str, expected: &str) -> Failure {
+        Failure::usage(format!("{} must be {expected}", self.name(field)))
     }
 
     pub fn text(&mut self, field: &str) -> Result<Option<String>, Failure> {
-        Ok(self.word(field)?.map(|(text, _)| text))
+        Ok(self.scalar(field)?.map(|(text, _)| text))
     }
 
     /// A text, and whether it was written as a number.
-    pub fn word(&mut self, field: &str) -> Result<Option<(String, bool)>, Failure> {
+    pub fn scalar(&mut self, field: &str) -> Result<Option<(String, bool)>, Failure> {
         match self.fields.remove(field) {
             None | Some(Value::Null) => Ok(None),
             Some(Value::String(text)) => Ok(Some((text, false)).filter(|(text, _)| !text.is_empty())),
             Some(value @ (Value::Number(_) | Value::Bool(_))) => {
                 Ok(Some((value.to_string(), value.is_number())))
             }
-            Some(_) => Err(self.refuse(field, "a text")),
+            Some(_) => Err(self.type_error(field, "a text")),
         }
     }
 
-    /// The text of a field that is taken later.
+    /// Reads a string without consuming its key.
     pub fn peek(&self, field: &str) -> Option<&str> {
         self.fields.get(field).and_then(Value::as_str)
     }
 
-    pub fn needed(&mut self, field: &str) -> Result<String, Failure> {
+    pub fn required(&mut self, field: &str) -> Result<String, Failure> {
         let missing = format!("{} is missing", self.name(field));
         self.text(field)?.ok_or_else(|| Failure::usage(missing))
     }
@@ -71,12 +71,12 @@ impl Section {
         Ok(self.text(field)?.map(PathBuf::from))
     }
 
-    pub fn truth(&mut self, field: &str) -> Result<Option<bool>, Failure> {
+    pub fn boolean(&mut self, field: &str) -> Result<Option<bool>, Failure> {
         match self.text(field)?.as_deref() {
             None => Ok(None),
             Some("true" | "True" | "TRUE" | "t" | "T" | "1") => Ok(Some(true)),
             Some("false" | "False" | "FALSE" | "f" | "F" | "0") => Ok(Some(false)),
-            Some(_) => Err(self.refuse(field, "true or false")),
+            Some(_) => Err(self.type_error(field, "true or false")),
         }
     }
 
@@ -84,19 +84,19 @@ impl Section {
     pub fn duration(&mut self, field: &str) -> Result<Option<Duration>, Failure> {
         let Some(text) = self.text(field)? else { return Ok(None) };
         let parsed = text.parse().map(Duration::from_secs).or_else(|_| duration::parse(&text));
-        parsed.map(Some).map_err(|_| self.refuse(field, "a duration, such as 5m"))
+        parsed.map(Some).map_err(|_| self.type_error(field, "a duration, such as 5m"))
     }
 
     pub fn number<N: FromStr>(&mut self, field: &str) -> Result<Option<N>, Failure> {
         let Some(text) = self.text(field)? else { return Ok(None) };
-        text.parse().map(Some).map_err(|_| self.refuse(field, "a whole number"))
+        text.parse().map(Some).map_err(|_| self.type_error(field, "a whole number"))
     }
 
     /// A number above 0, and at most 1.
     pub fn fraction(&mut self, field: &str) -> Result<Option<f64>, Failure> {
         let Some(text) = self.text(field)? else { return Ok(None) };
         let parsed = text.parse().ok().filter(|number| *number > 0.0 && *number <= 1.0);
-        parsed.map(Some).ok_or_else(|| self.refuse(field, "between 0 and 1, such as 0.9"))
+        parsed.map(Some).ok_or_else(|| self.type_error(field, "between 0 and 1, such as 0.9"))
     }
 
     /// A list of texts, or a single one.
@@ -106,12 +106,12 @@ impl Section {
         };
         let texts = items.iter().map(|item| item.as_str().map(str::to_owned)).collect::<Option<Vec<_>>>();
         self.fields.remove(field);
-        texts.map(Some).ok_or_else(|| self.refuse(field, "a list of texts"))
+        texts.map(Some).ok_or_else(|| self.type_error(field, "a list of texts"))
     }
 
     /// The blocks with this name.
     pub fn sections(&mut self, field: &str) -> Result<Vec<Self>, Failure> {
-        let place = self.name(field);
+        let location = self.name(field);
         let blocks = match self.fields.remove(field) {
             None | Some(Value::Null) => Vec::new(),
             Some(Value::Array(blocks)) => blocks,
@@ -119,9 +119,9 @@ impl Section {
         };
         let section = |block| match block {
             Value::Object(fields) => {
-                Ok(Self { place: place.clone(), fields, warnings: Rc::clone(&self.warnings) })
+                Ok(Self { location: location.clone(), fields, warnings: Rc::clone(&self.warnings) })
             }
-            _ => Err(Failure::usage(format!("{place} must be a block"))),
+            _ => Err(Failure::usage(format!("{location} must be a block"))),
         };
         blocks.into_iter().map(section).collect()
     }
@@ -144,13 +144,13 @@ impl Section {
     /// As [`Section::labelled`], of one block.
     pub fn by_label(mut self) -> Result<Vec<(String, Self)>, Failure> {
         if self.has("type") {
-            return Ok(vec![(self.needed("type")?, self)]);
+            return Ok(vec![(self.required("type")?, self)]);
         }
         let mut found = Vec::new();
         let labels: Vec<String> = self.fields.keys().cloned().collect();
         for label in labels {
             for mut block in self.sections(&label)? {
-                block.place.clone_from(&self.place);
+                block.location.clone_from(&self.location);
                 if block.peek("type") == Some(&label) {
                     block.text("type")?;
                 }
@@ -160,7 +160,7 @@ impl Section {
         Ok(found)
     }
 
-    /// For a block that may have a label without a meaning, and has values besides blocks.
+    /// Strips a meaningless label. A block whose values are all blocks is taken to be labelled.
     pub fn without_label(self) -> Result<Vec<Self>, Failure> {
         if self.fields.is_empty() || !self.fields.values().all(Value::is_object) {
             return Ok(vec![self]);
@@ -168,8 +168,7 @@ impl Section {
         Ok(self.by_label()?.into_iter().map(|(_, block)| block).collect())
     }
 
-    /// # Errors
-    /// It names a namespace, whose secrets are not those of the same paths here.
+    /// Refuses a namespace: ignoring it would read other secrets under the same paths.
     pub fn no_namespace(&mut self) -> Result<(), Failure> {
         match self.text("namespace")?.as_deref().map(|name| name.trim_matches('/')) {
             None | Some("" | "root") => Ok(()),
@@ -192,10 +191,7 @@ impl Section {
         Ok(rest)
     }
 
-    /// Warns of keys that were not taken.
-    ///
-    /// # Errors
-    /// One is not even a key of Vault's, or must not be passed over.
+    /// Warns of leftover keys that Vault knows and that are safe to ignore, and refuses all others.
     pub fn end(mut self) -> Result<(), Failure> {
         let known: Vec<String> =
             self.fields.keys().filter(|field| unused::is_known(field)).cloned().collect();
@@ -213,8 +209,7 @@ impl Section {
         Ok(warnings.take())
     }
 
-    /// # Errors
-    /// A key was not taken: it is unknown, or not supported.
+    /// Refuses any leftover key.
     pub fn end_strictly(self) -> Result<(), Failure> {
         match self.fields.keys().next() {
             None => Ok(()),

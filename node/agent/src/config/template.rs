@@ -27,7 +27,7 @@ const STOP_SIGNALS: [(&str, Signal); 9] = [
 pub struct Template {
     pub content: Content,
     pub destination: Destination,
-    /// With its time limit; zero: it has none.
+    /// With its timeout; zero: none.
     pub command: Option<(Vec<String>, Duration)>,
     /// With `exit_on_retry_failure`, its failure ends the agent.
     pub is_error_fatal: bool,
@@ -51,11 +51,11 @@ pub struct Content {
 /// What a template may do with a field that a secret does not have.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum AbsentFields {
-    /// Nothing.
+    /// Any use is an error.
     Refused,
-    /// Test for it.
+    /// It may be tested for, but not printed.
     Unprinted,
-    /// Also print it, as `<no value>`.
+    /// It is printed as `<no value>`.
     Printed,
 }
 
@@ -107,10 +107,10 @@ fn content(section: &mut Section, name: &str) -> Result<Content, Failure> {
     };
     let name = source.map_or_else(|| name.to_owned(), |path| path.display().to_string());
     if matches!(text[..], [0xff, 0xfe, ..] | [0xfe, 0xff, ..]) {
-        // None of its actions would be found.
+        // The delimiters would not be found in UTF-16, and the template would be copied unrendered.
         return Err(Failure::usage(format!("{name} is UTF-16: save it as UTF-8")));
     }
-    let delimiter = |given: Option<String>, usual: &str| given.unwrap_or_else(|| usual.to_owned());
+    let delimiter = |value: Option<String>, default: &str| value.unwrap_or_else(|| default.to_owned());
     let denied = [section.texts("function_denylist")?, section.texts("function_blacklist")?];
     let denied = denied.iter().flatten().flatten().flat_map(|names| names.split(','));
     Ok(Content {
@@ -120,7 +120,7 @@ fn content(section: &mut Section, name: &str) -> Result<Content, Failure> {
             delimiter(section.text("left_delimiter")?, "{{"),
             delimiter(section.text("right_delimiter")?, "}}"),
         ),
-        absent_fields: match section.truth("error_on_missing_key")? {
+        absent_fields: match section.boolean("error_on_missing_key")? {
             Some(true) => AbsentFields::Refused,
             None => AbsentFields::Unprinted,
             Some(false) => AbsentFields::Printed,
@@ -132,19 +132,19 @@ fn content(section: &mut Section, name: &str) -> Result<Content, Failure> {
 }
 
 fn template(mut section: Section) -> Result<Template, Failure> {
-    let path: PathBuf = section.needed("destination")?.into();
+    let path: PathBuf = section.required("destination")?.into();
     let content = Content { file: Some(path.clone()), ..content(&mut section, &path.display().to_string())? };
     let command = command(&mut section)?;
     wait(&mut section)?;
     let destination = Destination {
         path,
-        makes_folders: section.truth("create_dest_dirs")?.unwrap_or(true),
+        creates_folders: section.boolean("create_dest_dirs")?.unwrap_or(true),
         mode: mode(&mut section, "perms")?,
         user: section.text("user")?.or(section.text("uid")?),
         group: section.text("group")?.or(section.text("gid")?),
-        keeps_backup: section.truth("backup")?.unwrap_or(false),
+        keeps_backup: section.boolean("backup")?.unwrap_or(false),
     };
-    let is_error_fatal = section.truth("error_fatal")?.unwrap_or(true);
+    let is_error_fatal = section.boolean("error_fatal")?.unwrap_or(true);
     section.end_strictly()?;
     Ok(Template { content, destination, command, is_error_fatal })
 }
@@ -155,7 +155,7 @@ fn command(section: &mut Section) -> Result<Option<(Vec<String>, Duration)>, Fai
     for mut exec in section.sections("exec")? {
         words = exec.texts("command")?.or(words);
         limit = limit.or(exec.duration("timeout")?);
-        // They are about a command that is still running at the next change.
+        // These concern a command that is still running at the next change, and have no effect here.
         for unused in ["enabled", "kill_signal", "kill_timeout", "reload_signal", "splay"] {
             exec.text(unused)?;
         }
@@ -164,7 +164,7 @@ fn command(section: &mut Section) -> Result<Option<(Vec<String>, Duration)>, Fai
     Ok(words.filter(|words| !words.is_empty()).map(|words| (words, limit.unwrap_or(COMMAND_TIMEOUT))))
 }
 
-/// A block, or `"MIN:MAX"`. It is only checked: changes that come together are written together anyway.
+/// A block, or `"MIN:MAX"`. It is only validated: the agent batches changes anyway.
 fn wait(section: &mut Section) -> Result<(), Failure> {
     if section.peek("wait").is_some() {
         let text = section.text("wait")?;
@@ -174,7 +174,7 @@ fn wait(section: &mut Section) -> Result<(), Failure> {
         }
     }
     for mut wait in section.sections("wait")? {
-        wait.truth("enabled")?;
+        wait.boolean("enabled")?;
         wait.duration("min")?;
         wait.duration("max")?;
         wait.end_strictly()?;

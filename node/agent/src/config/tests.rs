@@ -86,8 +86,8 @@ fn what_is_not_known_is_refused_by_name() {
         ),
         ("exit_after_auth = \"maybe\"", "exit_after_auth"),
     ] {
-        let said = read(text).err().unwrap();
-        assert!(said.contains(name), "{text}: {said}");
+        let message = read(text).err().unwrap();
+        assert!(message.contains(name), "{text}: {message}");
     }
 }
 

@@ -10,8 +10,8 @@ use tokio::process::Command;
 use crate::child::group::Group;
 
 /// `name`: of the template. A command whose `limit` is zero may run for ever, so nothing waits for it.
-pub async fn run(name: &str, words: &[String], limit: Duration) -> Result<(), Failure> {
-    let (program, arguments) = match words {
+pub async fn run(name: &str, argv: &[String], limit: Duration) -> Result<(), Failure> {
+    let (program, arguments) = match argv {
         [line] => ("sh", vec!["-c", line]),
         [program, arguments @ ..] => (program.as_str(), arguments.iter().map(String::as_str).collect()),
         [] => return Ok(()),
@@ -53,18 +53,21 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_command_that_fails_or_hangs_is_told() {
+    async fn a_command_that_fails_or_hangs_is_reported() {
         let (long, short) = (Duration::from_secs(60), Duration::from_millis(300));
-        for (words, limit, expected) in [
+        for (argv, limit, expected) in [
             (vec!["true"], long, None),
             (vec!["exit 3"], long, Some("3")),
             (vec!["/nonexistent", "a"], long, Some("cannot be run")),
             (vec!["sleep", "90"], short, Some("was ended")),
         ] {
-            let words: Vec<_> = words.into_iter().map(str::to_owned).collect();
-            let said = run("t", &words, limit).await.err().map(|failure| failure.to_string());
-            assert!(said.as_deref().unwrap_or_default().contains(expected.unwrap_or_default()), "{said:?}");
-            assert_eq!(said.is_some(), expected.is_some());
+            let argv: Vec<_> = argv.into_iter().map(str::to_owned).collect();
+            let message = run("t", &argv, limit).await.err().map(|failure| failure.to_string());
+            assert!(
+                message.as_deref().unwrap_or_default().contains(expected.unwrap_or_default()),
+                "{message:?}"
+            );
+            assert_eq!(message.is_some(), expected.is_some());
         }
     }
 }

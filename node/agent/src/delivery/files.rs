@@ -4,23 +4,23 @@ use std::collections::BTreeSet;
 
 use conclave_toolkit::failure::Failure;
 
-use super::{Delivery, Fault, command};
+use super::{Delivery, DeliveryError, command};
 use crate::config::{KubernetesSecret, Template};
 use crate::file::{self, Destination};
-use crate::kubernetes::secrets::{Cluster, Data};
-use crate::source::Unrendered;
-use crate::template::{Product, Question};
+use crate::kubernetes::secrets::{Data, SecretWriter};
+use crate::source::RenderError;
+use crate::template::{Query, Rendering};
 
-/// A template, and how far its file is.
+/// A template, and the state of its file.
 struct Target<'t> {
     template: &'t Template,
     name: String,
     state: State,
     /// The secrets that it was last rendered from.
-    asked: BTreeSet<Question>,
-    /// What it last had for the null device, which cannot be read back.
+    queries: BTreeSet<Query>,
+    /// The last output for `/dev/null`, which cannot be read back for comparison.
     discarded: Option<Vec<u8>>,
-    owes_command: bool,
+    is_command_pending: bool,
 }
 
 #[derive(PartialEq)]
@@ -33,7 +33,7 @@ enum State {
 /// Returns once all is written if `exits`.
 pub async fn keep(
     delivery: &mut Delivery<'_>,
-    mut cluster: Option<Cluster>,
+    mut writer: Option<SecretWriter>,
     exits: bool,
 ) -> Result<(), Failure> {
     let config = delivery.config;
@@ -43,11 +43,11 @@ pub async fn keep(
         write_files(delivery, &mut targets, is_for_all, exits).await?;
         // In an init container, the program that a command is to reload does not run yet.
         let is_in_use = run_commands(&mut targets, config.exit_on_failure && !exits).await?;
-        if let Some(cluster) = &mut cluster {
+        if let Some(writer) = &mut writer {
             for secret in &config.kubernetes.secrets {
-                let name = format!("Secret {}", cluster.place(secret));
+                let name = format!("Secret {}", writer.qualified_name(secret));
                 if is_for_all || delivery.retries.is_due(&name) {
-                    match write_secret(delivery, cluster, &name, secret).await {
+                    match write_secret(delivery, writer, &name, secret).await {
                         Ok(()) => delivery.retries.succeeded(&name),
                         Err(fault) => delivery.failed(&name, fault, true)?,
                     }
@@ -71,8 +71,8 @@ fn targets(templates: &[Template]) -> Vec<Target<'_>> {
             true => format!("{} (template {})", path.display(), index + 1),
             false => path.display().to_string(),
         };
-        let (state, asked) = (State::Unrendered, BTreeSet::new());
-        Target { template, name, state, asked, discarded: None, owes_command: false }
+        let (state, queries) = (State::Unrendered, BTreeSet::new());
+        Target { template, name, state, queries, discarded: None, is_command_pending: false }
     });
     targets.collect()
 }
@@ -89,14 +89,15 @@ async fn write_files(
             rendered.push((delivery.render(&target.name, &target.template.content).await, target));
         }
     }
+    // A fatal failure is returned only after the other files were written.
     let mut ended = Ok(());
-    for (product, target) in rendered {
-        target.state = if product.is_ok() { State::Unwritten } else { State::Unrendered };
+    for (rendering, target) in rendered {
+        target.state = if rendering.is_ok() { State::Unwritten } else { State::Unrendered };
         let may_end = target.template.is_error_fatal;
-        match product.and_then(|product| target.write(product).map_err(Fault::Unwritten)) {
+        match rendering.and_then(|rendering| target.write(rendering).map_err(DeliveryError::Write)) {
             Ok(()) => delivery.retries.succeeded(&target.name),
-            // A caller that waits for the agent's end should hear of it now.
-            Err(Fault::Unwritten(failure)) if exits && may_end && delivery.config.exit_on_failure => {
+            // The caller is waiting for the agent to exit, so it fails without retries.
+            Err(DeliveryError::Write(failure)) if exits && may_end && delivery.config.exit_on_failure => {
                 ended = ended.and(Err(failure));
             }
             Err(fault) => ended = ended.and(delivery.failed(&target.name, fault, may_end)),
@@ -106,28 +107,28 @@ async fn write_files(
 }
 
 impl Target<'_> {
-    fn write(&mut self, product: Product) -> Result<(), Failure> {
-        self.asked = product.asked;
+    fn write(&mut self, rendering: Rendering) -> Result<(), Failure> {
+        self.queries = rendering.queries;
         let mut files: Vec<(&Destination, Vec<u8>)> = Vec::new();
-        for one in &product.written {
+        for one in &rendering.written {
             let before = files.iter_mut().find(|(destination, _)| destination.path == one.destination.path);
             match before {
-                Some((_, content)) if one.is_added => content.extend(&one.content),
+                Some((_, content)) if one.appends => content.extend(&one.content),
                 Some((_, content)) => content.clone_from(&one.content),
                 None => files.push((&one.destination, one.content.clone())),
             }
         }
         if file::is_null(&self.template.destination.path) {
-            self.owes_command |= self.discarded.as_ref() != Some(&product.content);
-            self.discarded = Some(product.content);
+            self.is_command_pending |= self.discarded.as_ref() != Some(&rendering.content);
+            self.discarded = Some(rendering.content);
         } else {
-            files.push((&self.template.destination, product.content));
+            files.push((&self.template.destination, rendering.content));
         }
         for (destination, content) in files {
             let path = destination.path.display();
             let written = file::write(destination, &content);
             // A write can fail after the file was replaced.
-            self.owes_command |= !matches!(written, Ok(false));
+            self.is_command_pending |= !matches!(written, Ok(false));
             if written.map_err(|error| Failure::local(format!("cannot write {path}: {error}")))? {
                 info!("Wrote {path}");
             }
@@ -136,18 +137,19 @@ impl Target<'_> {
         Ok(())
     }
 
-    /// Whether its command would find this file new and the other one old, such as a certificate and its key.
+    /// Whether the command must wait for `other`. Otherwise it could find one file new and one old, such as a
+    /// certificate and its key.
     fn waits_for(&self, other: &Self) -> bool {
-        let shares_secret = !self.asked.is_disjoint(&other.asked);
+        let shares_secret = !self.queries.is_disjoint(&other.queries);
         match other.state {
             State::Written => false,
             State::Unrendered => shares_secret,
-            State::Unwritten => shares_secret || self.words() == other.words(),
+            State::Unwritten => shares_secret || self.argv() == other.argv(),
         }
     }
 
-    fn words(&self) -> Option<&Vec<String>> {
-        self.template.command.as_ref().map(|(words, _)| words)
+    fn argv(&self) -> Option<&Vec<String>> {
+        self.template.command.as_ref().map(|(argv, _)| argv)
     }
 }
 
@@ -157,15 +159,15 @@ async fn run_commands(targets: &mut [Target<'_>], ends_on_failure: bool) -> Resu
     for index in 0..targets.len() {
         let target = &targets[index];
         let template = target.template;
-        let Some((words, limit)) = template.command.as_ref().filter(|_| target.owes_command) else {
+        let Some((argv, limit)) = template.command.as_ref().filter(|_| target.is_command_pending) else {
             continue;
         };
         if targets.iter().any(|other| target.waits_for(other)) {
             continue;
         }
-        let ran = command::run(&target.name, words, *limit).await;
+        let ran = command::run(&target.name, argv, *limit).await;
         for target in targets.iter_mut().filter(|target| target.state == State::Written) {
-            target.owes_command &= target.words() != Some(words);
+            target.is_command_pending &= target.argv() != Some(argv);
         }
         match ran {
             Ok(()) => {}
@@ -181,20 +183,20 @@ async fn run_commands(targets: &mut [Target<'_>], ends_on_failure: bool) -> Resu
 
 async fn write_secret(
     delivery: &mut Delivery<'_>,
-    cluster: &mut Cluster,
+    writer: &mut SecretWriter,
     name: &str,
     secret: &KubernetesSecret,
-) -> Result<(), Fault> {
+) -> Result<(), DeliveryError> {
     let mut data = Data::new();
     if let Some(path) = &secret.path {
         let fields = delivery.source.fields(path).await;
-        let fields = fields.map_err(|failure| Fault::Unrendered(Unrendered::Unread(failure)))?;
+        let fields = fields.map_err(|failure| DeliveryError::Render(RenderError::Unavailable(failure)))?;
         data.extend(fields.into_iter().map(|(key, value)| (key, value.into_bytes())));
     }
     for (key, content) in &secret.data {
         data.insert(key.clone(), delivery.render(&format!("{name}, {key}"), content).await?.content);
     }
-    if cluster.put(secret, &data).await.map_err(Fault::Unwritten)? {
+    if writer.put(secret, &data).await.map_err(DeliveryError::Write)? {
         info!("Wrote the Secret {}", secret.name);
     }
     Ok(())

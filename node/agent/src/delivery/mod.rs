@@ -1,4 +1,4 @@
-//! Gives secrets to files, to Kubernetes and to a process: again when they change, and until it has worked.
+//! Delivers secrets to files, Kubernetes Secrets and a child process, again after each change, and with retries.
 
 mod command;
 mod files;
@@ -13,16 +13,16 @@ use tokio::sync::watch;
 
 use crate::cache::Access;
 use crate::config::{Config, Content};
-use crate::kubernetes::secrets::Cluster;
+use crate::kubernetes::secrets::SecretWriter;
 use crate::retries::{READ_PAUSE_MAX, Retries, WRITE_PAUSE_MAX};
 use crate::secrets::Secrets;
 use crate::sink::Sinks;
-use crate::source::{Source, Unrendered};
-use crate::template::{Included, Product};
+use crate::source::{RenderError, Source};
+use crate::template::{Included, Rendering};
 use crate::undelivered::Undelivered;
-use crate::usage::Reports;
+use crate::usage::UsageReports;
 
-/// How often the files are looked at that templates include.
+/// How often the files that templates include are checked for changes.
 const INCLUDED_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Writes all sinks and renders all templates of the configuration, for as long as the agent runs, or once if `exits`. Returns an exit
@@ -32,7 +32,7 @@ pub async fn deliver(
     client: &Client,
     mut access: watch::Receiver<Access>,
     secrets: Secrets,
-    reports: &Reports,
+    reports: &UsageReports,
     undelivered: &Undelivered,
     exits: bool,
 ) -> Result<i32, Failure> {
@@ -47,17 +47,17 @@ pub async fn deliver(
             let has_token = access.wait_for(|access| access.token().is_some()).await.is_ok();
             return if exits && has_token { Ok(0) } else { std::future::pending().await };
         }
-        let cluster = (!kubernetes.secrets.is_empty()).then(|| Cluster::new(kubernetes)).transpose()?;
+        let writer = (!kubernetes.secrets.is_empty()).then(|| SecretWriter::new(kubernetes)).transpose()?;
         let source = Source::open(secrets, reports).await;
         let mut delivery =
             Delivery { config, source, retries: Retries::new(undelivered), included: BTreeMap::new() };
         match &config.process {
             Some(process) => process::run(&mut delivery, process).await,
-            None => files::keep(&mut delivery, cluster, exits).await.map(|()| 0),
+            None => files::keep(&mut delivery, writer, exits).await.map(|()| 0),
         }
     };
     let code = tokio::select! {
-        // A command may need the token in a sink.
+        // Sinks come first: a template's command may need the token in one.
         biased;
         never = sinks.keep() => match never {},
         code = contents => code?,
@@ -68,42 +68,38 @@ pub async fn deliver(
     Ok(code)
 }
 
-/// Why something was not delivered.
-enum Fault {
-    Unrendered(Unrendered),
-    Unwritten(Failure),
+enum DeliveryError {
+    Render(RenderError),
+    Write(Failure),
 }
 
 struct Delivery<'d> {
     config: &'d Config,
     source: Source<'d>,
     retries: Retries,
-    /// By the name of what they were rendered for.
+    /// The files that each template includes, by the template's name.
     included: BTreeMap<String, Vec<Included>>,
 }
 
 impl Delivery<'_> {
-    async fn render(&mut self, name: &str, content: &Content) -> Result<Product, Fault> {
+    async fn render(&mut self, name: &str, content: &Content) -> Result<Rendering, DeliveryError> {
         self.included.remove(name);
-        let mut product = self.source.render(content).await.map_err(Fault::Unrendered)?;
-        if !product.included.is_empty() {
-            self.included.insert(name.to_owned(), std::mem::take(&mut product.included));
+        let mut rendering = self.source.render(content).await.map_err(DeliveryError::Render)?;
+        if !rendering.included.is_empty() {
+            self.included.insert(name.to_owned(), std::mem::take(&mut rendering.included));
         }
-        Ok(product)
+        Ok(rendering)
     }
 
-    /// Has it tried again later.
-    ///
-    /// # Errors
-    /// The failure, if `may_end` and the agent is to end with it.
-    fn failed(&mut self, name: &str, fault: Fault, may_end: bool) -> Result<(), Failure> {
+    /// Schedules a retry. Returns the failure instead if `may_end`, and the configuration makes it fatal.
+    fn failed(&mut self, name: &str, fault: DeliveryError, may_end: bool) -> Result<(), Failure> {
         let ends = may_end && self.config.exit_on_failure;
         let (failure, pause_max) = match fault {
-            Fault::Unrendered(Unrendered::Wrong(failure)) if ends => return Err(failure),
-            Fault::Unrendered(Unrendered::Wrong(failure) | Unrendered::Unread(failure)) => {
+            DeliveryError::Render(RenderError::Invalid(failure)) if ends => return Err(failure),
+            DeliveryError::Render(RenderError::Invalid(failure) | RenderError::Unavailable(failure)) => {
                 (failure, READ_PAUSE_MAX)
             }
-            Fault::Unwritten(failure) => (failure, WRITE_PAUSE_MAX),
+            DeliveryError::Write(failure) => (failure, WRITE_PAUSE_MAX),
         };
         if ends && self.retries.is_last(name, self.config.retries) {
             return Err(failure);
@@ -112,7 +108,7 @@ impl Delivery<'_> {
         Ok(())
     }
 
-    /// Returns whether there may be something new for all templates; else a retry is due.
+    /// Waits for work. Returns true if all templates must be rendered again, and false if only a retry is due.
     async fn wait(&mut self) -> bool {
         let included = async {
             if self.included.is_empty() {

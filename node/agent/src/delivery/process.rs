@@ -5,10 +5,10 @@ use std::process::Command;
 
 use conclave_toolkit::failure::Failure;
 
-use super::{Delivery, Fault};
+use super::{Delivery, DeliveryError};
 use crate::child::{self, Child};
 use crate::config::{Content, Process};
-use crate::source::Unrendered;
+use crate::source::RenderError;
 
 type Variables = Vec<(String, String)>;
 
@@ -36,18 +36,18 @@ pub async fn run(delivery: &mut Delivery<'_>, process: &Process) -> Result<i32, 
     }
 }
 
-/// A single text with spaces is a line for the shell, unless it is the path of a file.
-fn command(words: &[String]) -> Command {
-    let is_line = matches!(words, [line] if line.contains(char::is_whitespace) && !Path::new(line).is_file());
-    let mut command = Command::new(if is_line { "sh" } else { &words[0] });
+/// A single string with spaces is run by the shell, unless it is the path of a file.
+fn command(argv: &[String]) -> Command {
+    let is_line = matches!(argv, [line] if line.contains(char::is_whitespace) && !Path::new(line).is_file());
+    let mut command = Command::new(if is_line { "sh" } else { &argv[0] });
     if is_line {
-        command.arg("-c").arg(&words[0]);
+        command.arg("-c").arg(&argv[0]);
     }
-    command.args(&words[1..]);
+    command.args(&argv[1..]);
     command
 }
 
-/// Resolves when the process is to be restarted, with its new variables. Until then it goes on with what it has.
+/// Resolves with the new variables when the process must be restarted.
 async fn changed(
     delivery: &mut Delivery<'_>,
     process: &Process,
@@ -90,8 +90,8 @@ async fn render(
     delivery: &mut Delivery<'_>,
     name: &str,
     content: &Content,
-) -> Result<(String, String), Fault> {
-    let wrong = |failure| Fault::Unrendered(Unrendered::Wrong(failure));
+) -> Result<(String, String), DeliveryError> {
+    let wrong = |failure| DeliveryError::Render(RenderError::Invalid(failure));
     let value = String::from_utf8(delivery.render(name, content).await?.content)
         .map_err(|_| wrong(Failure::refused(format!("{name}: it prints something that is no text"))))?;
     let variable = (name.to_owned(), value);

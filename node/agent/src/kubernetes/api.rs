@@ -9,16 +9,16 @@ use serde_json::Value;
 
 use crate::config::Kubernetes;
 
-/// Where a pod finds its own token, its namespace and the authority of the API.
+/// Where a pod finds its token, its namespace and the CA certificate of the API.
 const ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 pub struct Api {
     http: Client,
     host: String,
-    /// It is replaced every hour.
+    /// Read for each request, because Kubernetes rotates the token.
     token_path: PathBuf,
-    /// The agent's own.
+    /// The namespace of the agent's pod.
     pub namespace: String,
 }
 
@@ -42,7 +42,8 @@ impl Api {
             path.clone().unwrap_or_else(|| Path::new(ACCOUNT).join(name))
         };
         let ca_cert = of_pod(&settings.ca_cert, "ca.crt");
-        let fault = |why: &dyn std::fmt::Display| Failure::local(format!("{}: {why}", ca_cert.display()));
+        let fault =
+            |reason: &dyn std::fmt::Display| Failure::local(format!("{}: {reason}", ca_cert.display()));
         let authorities = std::fs::read(&ca_cert).map_err(|error| fault(&error))?;
         let authorities =
             Certificate::from_pem_bundle(&authorities).map_err(|_| fault(&"it has no certificate"))?;
@@ -91,7 +92,7 @@ impl Api {
         };
         let response = request.send().await.map_err(fault)?;
         let status = response.status();
-        // What stands before the API may answer with a page.
+        // A proxy in front of the API may respond with something that is not JSON.
         Ok((status, serde_json::from_slice(&response.bytes().await.map_err(fault)?).unwrap_or_default()))
     }
 }
@@ -100,6 +101,6 @@ fn accepted(path: &str, status: StatusCode, answer: Value) -> Result<Value, Fail
     if status.is_success() && answer.is_object() {
         return Ok(answer);
     }
-    let why = answer["message"].as_str().unwrap_or("its answer is not one of the API");
-    Err(Failure::refused(format!("Kubernetes refuses {path}: {why} (status {})", status.as_u16())))
+    let reason = answer["message"].as_str().unwrap_or("its answer is not one of the API");
+    Err(Failure::refused(format!("Kubernetes refuses {path}: {reason} (status {})", status.as_u16())))
 }

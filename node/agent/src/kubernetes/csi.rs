@@ -29,14 +29,14 @@ use tonic::{Response, Status};
 use super::api::Api;
 use super::parameters::{Object, Parameters};
 use crate::config::Kubernetes;
-use crate::disk_cache::AgentCache;
+use crate::disk_cache::DiskCache;
 use crate::{file, shutdown};
 
 const OFFLINE_MAX: &str = "24h";
-/// Of a token's time, how long it serves further pods of the same service account.
+/// The fraction of a token's TTL for which further pods of the same service account reuse it.
 const TOKEN_PART: f64 = 0.5;
 const SESSIONS_MAX: usize = 10_000;
-/// After an accept that failed for want of descriptors.
+/// The pause after a failed accept, which usually means that file descriptors have run out.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
 #[derive(Args)]
@@ -68,8 +68,8 @@ pub struct Csi {
 struct Provider {
     environment: Environment,
     kubernetes: Kubernetes,
-    cache: Option<AgentCache>,
-    /// Versions of files are told as this makes them, so that they say nothing of the content.
+    cache: Option<DiskCache>,
+    /// A file's version is its HMAC under this key, so that it reveals nothing about the content.
     key: hmac::Key,
     /// By service account, role and cluster.
     sessions: Mutex<HashMap<String, (Client, Instant)>>,
@@ -78,7 +78,7 @@ struct Provider {
 pub async fn run(args: Csi, environment: Environment) -> Result<(), Failure> {
     let offline_max = conclave_proto::duration::parse(&args.offline_max)
         .map_err(|_| Failure::usage("--offline-max must be a duration, such as 24h, or 0"))?;
-    let cache = args.cache.map(|folder| AgentCache::open(&folder, offline_max)).transpose()?;
+    let cache = args.cache.map(|folder| DiskCache::open(&folder, offline_max)).transpose()?;
     let key = match &cache {
         Some(cache) => cache.key_for("csi versions"),
         None => hmac::Key::new(hmac::HMAC_SHA256, &rand::random::<[u8; 32]>()),
@@ -133,14 +133,14 @@ impl CsiDriverProvider for Provider {
         match self.files(&parameters, &objects, mode).await {
             Ok(answer) => Ok(Response::new(answer)),
             Err(failure) => {
-                let whose = format!("{}/{}", parameters.namespace, parameters.service_account);
-                let why = format!("{whose}: {failure}");
-                warn!("No volume for {why}");
-                // The driver tries again at once if it may help.
+                let owner = format!("{}/{}", parameters.namespace, parameters.service_account);
+                let reason = format!("{owner}: {failure}");
+                warn!("No volume for {reason}");
+                // The status shows the driver whether a retry may help.
                 Err(if failure.is_outage() {
-                    Status::unavailable(why)
+                    Status::unavailable(reason)
                 } else {
-                    Status::permission_denied(why)
+                    Status::permission_denied(reason)
                 })
             }
         }
@@ -154,27 +154,27 @@ impl Provider {
         objects: &[Object],
         mode: i32,
     ) -> Result<MountResponse, Failure> {
-        let kept = self.kept(parameters);
-        let mut is_kept = kept.is_some();
-        let mut client = match kept {
+        let cached = self.cached(parameters);
+        let mut is_cached = cached.is_some();
+        let mut client = match cached {
             Some(client) => client,
             None => self.log_in(parameters).await?,
         };
         let mut answer = MountResponse::default();
         let mut read: HashMap<String, Value> = HashMap::new();
         for object in objects {
-            let asked = json!([object.secret_path, object.method, object.secret_args]).to_string();
-            if !read.contains_key(&asked) {
-                let mut found = ask(&client, object).await;
-                if is_kept && found.as_ref().is_err_and(Failure::is_refusal) {
-                    // The token may have ended before its time.
+            let request = json!([object.secret_path, object.method, object.secret_args]).to_string();
+            if !read.contains_key(&request) {
+                let mut found = fetch(&client, object).await;
+                if is_cached && found.as_ref().is_err_and(Failure::is_refusal) {
+                    // The cached token may have been revoked.
                     self.sessions.lock().remove(&session(parameters));
-                    (client, is_kept) = (self.log_in(parameters).await?, false);
-                    found = ask(&client, object).await;
+                    (client, is_cached) = (self.log_in(parameters).await?, false);
+                    found = fetch(&client, object).await;
                 }
-                read.insert(asked.clone(), found?);
+                read.insert(request.clone(), found?);
             }
-            let contents = content(object, &read[&asked])?;
+            let contents = content(object, &read[&request])?;
             let version = hmac::sign(&self.key, &[object.object_name.as_bytes(), b"\0", &contents].concat());
             answer.object_version.push(ObjectVersion {
                 id: format!("{}:{}:{}", object.object_name, object.secret_path, object.method),
@@ -190,7 +190,7 @@ impl Provider {
     }
 
     /// The client of an earlier pod of the same service account.
-    fn kept(&self, parameters: &Parameters) -> Option<Client> {
+    fn cached(&self, parameters: &Parameters) -> Option<Client> {
         let sessions = self.sessions.lock();
         let (client, ends_at) = sessions.get(&session(parameters))?;
         (Instant::now() < *ends_at).then(|| client.clone())
@@ -200,13 +200,13 @@ impl Provider {
         if let Some(token) = parameters.token() {
             return Ok(token);
         }
-        let asked = async {
+        let request = async {
             let (path, body) = parameters.token_request().map_err(Failure::refused)?;
             let answer = Api::new(&self.kubernetes)?.send(reqwest::Method::POST, &path, Some(&body)).await?;
             let token = answer["status"]["token"].as_str().map(str::to_owned);
             token.ok_or_else(|| Failure::refused("Kubernetes has answered without a token"))
         };
-        asked.await.map_err(|failure| {
+        request.await.map_err(|failure| {
             failure.with_hint(
                 "The driver passes no token of the pod: add the audience to tokenRequests of the CSIDriver, or allow the provider to \
                  create serviceaccounts/token",
@@ -235,8 +235,8 @@ impl Provider {
             Err(error) => return Err(error.into()),
         };
         let client = client.with_token(&token_of(&answer)?)?;
-        let lasts = answer.auth().and_then(|auth| auth["lease_duration"].as_u64()).unwrap_or_default();
-        let ends_at = Instant::now() + Duration::from_secs(lasts).mul_f64(TOKEN_PART);
+        let ttl = answer.auth().and_then(|auth| auth["lease_duration"].as_u64()).unwrap_or_default();
+        let ends_at = Instant::now() + Duration::from_secs(ttl).mul_f64(TOKEN_PART);
         let mut sessions = self.sessions.lock();
         if sessions.len() >= SESSIONS_MAX {
             sessions.retain(|_, (_, ends_at)| Instant::now() < *ends_at);
@@ -246,13 +246,13 @@ impl Provider {
     }
 }
 
-/// Whose files they are.
+/// The owner of the cached files.
 fn account(parameters: &Parameters) -> String {
     let Parameters { namespace, service_account, role, mount, address, .. } = parameters;
     format!("{namespace} {service_account} {role} {mount} {address}")
 }
 
-/// Volumes for which this is the same share a login.
+/// Volumes with the same session key share a login.
 fn session(parameters: &Parameters) -> String {
     format!("{} {} {}", account(parameters), parameters.audience, parameters.client_cert)
 }
@@ -272,7 +272,7 @@ fn client(parameters: &Parameters, environment: Environment) -> Result<Client, F
     Ok(builder.environment(environment).build()?)
 }
 
-async fn ask(client: &Client, object: &Object) -> Result<Value, Failure> {
+async fn fetch(client: &Client, object: &Object) -> Result<Value, Failure> {
     let (path, query) = object.secret_path.split_once('?').unwrap_or((&object.secret_path, ""));
     let path = path.trim_start_matches('/');
     let method = match object.method.to_uppercase().as_str() {
@@ -299,7 +299,7 @@ fn content(object: &Object, answer: &Value) -> Result<Vec<u8>, Failure> {
         return Ok(answer.to_string().into());
     }
     let data = &answer["data"];
-    // Where a secret has versions, its fields are one further in.
+    // KV version 2 nests the fields one level deeper.
     let fields = if data["data"].is_object() { &data["data"] } else { data };
     let text = match &fields[&object.secret_key] {
         Value::Null => {

@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 
 /// The audience of the pod's token, unless another is configured.
 const AUDIENCE: &str = "vault";
-/// Of a token that the provider asks for. It is used at once, and Kubernetes makes none for less.
+/// The lifetime of a requested token. It is used at once, and this is the minimum that Kubernetes allows.
 const TOKEN_SECONDS: u32 = 600;
 
 #[derive(Deserialize)]
@@ -85,8 +85,7 @@ fn mount() -> String {
 }
 
 impl Parameters {
-    /// # Errors
-    /// What is wrong, without any value.
+    /// The error message quotes no secret.
     pub fn parse(text: &str) -> Result<(Self, Vec<Object>), String> {
         let parameters: Self =
             serde_json::from_str(text).map_err(|error| format!("the SecretProviderClass: {error}"))?;
@@ -181,15 +180,15 @@ mod tests {
 
     #[test]
     fn what_is_wrong_is_named() {
-        for (objects, why) in [
+        for (objects, reason) in [
             ("", "objects"),
             ("- objectName: ../x\n  secretPath: a", "../x"),
             ("- objectName: /etc/x\n  secretPath: a", "/etc/x"),
             ("- objectName: x", "secretPath"),
             ("- objectName: x\n  secretPath: a\n  secretKeys: b", "secretKeys"),
         ] {
-            let said = parse(objects).err().unwrap();
-            assert!(said.contains(why), "{objects}: {said}");
+            let message = parse(objects).err().unwrap();
+            assert!(message.contains(reason), "{objects}: {message}");
         }
     }
 }

@@ -15,40 +15,40 @@ use crate::config::{Kubernetes, KubernetesSecret};
 
 const LABEL: &str = "app.kubernetes.io/managed-by";
 const MANAGER: &str = "conclave";
-/// How long a Secret is taken to be as it was written: somebody may have changed it.
+/// After this time a Secret is read back, because another client may have changed it.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5 * 60);
 
 /// The values of a Secret, by their keys.
 pub type Data = BTreeMap<String, Vec<u8>>;
 
-pub struct Cluster {
+pub struct SecretWriter {
     api: Api,
-    /// What was written last, and when that was looked at.
+    /// The data written last, and when it was last verified.
     written: HashMap<String, (Data, Instant)>,
 }
 
-impl Cluster {
+impl SecretWriter {
     pub fn new(settings: &Kubernetes) -> Result<Self, Failure> {
         Ok(Self { api: Api::new(settings)?, written: HashMap::new() })
     }
 
     /// `NAMESPACE/NAME`
-    pub fn place(&self, secret: &KubernetesSecret) -> String {
+    pub fn qualified_name(&self, secret: &KubernetesSecret) -> String {
         format!("{}/{}", secret.namespace.as_ref().unwrap_or(&self.api.namespace), secret.name)
     }
 
-    /// Writes a Secret if it is not as it should be, and returns whether it was not.
+    /// Creates or updates a Secret, and returns whether it had to.
     pub async fn put(&mut self, secret: &KubernetesSecret, data: &Data) -> Result<bool, Failure> {
         let namespace = secret.namespace.as_ref().unwrap_or(&self.api.namespace).clone();
-        let place = self.place(secret);
-        if let Some((written, at)) = self.written.get(&place)
+        let qualified_name = self.qualified_name(secret);
+        if let Some((written, at)) = self.written.get(&qualified_name)
             && written == data
             && at.elapsed() < CHECK_INTERVAL
         {
             return Ok(false);
         }
-        // Whatever a write that fails has left is not known.
-        self.written.remove(&place);
+        // If the write below fails, the state of the Secret is unknown.
+        self.written.remove(&qualified_name);
         let folder = format!("/api/v1/namespaces/{namespace}/secrets");
         let path = format!("{folder}/{}", secret.name);
         let owner = match &secret.owner {
@@ -56,34 +56,34 @@ impl Cluster {
             None => None,
         };
         let present = self.api.find(&path).await?;
-        let wanted = wanted(secret, &namespace, data, owner, present.as_ref());
+        let desired = desired(secret, &namespace, data, owner, present.as_ref());
         let is_new = match &present {
-            Some(present) if *present == wanted => false,
+            Some(present) if *present == desired => false,
             Some(present) if present["metadata"]["labels"][LABEL] != MANAGER => {
                 return Err(Failure::refused(format!(
-                    "the Secret {place} exists, and is not the agent's: delete it, or give it the label {LABEL}={MANAGER}"
+                    "the Secret {qualified_name} exists, and is not the agent's: delete it, or give it the label {LABEL}={MANAGER}"
                 )));
             }
-            Some(present) if present["type"] != wanted["type"] => {
-                // Kubernetes does not change the type of a Secret.
+            Some(present) if present["type"] != desired["type"] => {
+                // The type of a Secret is immutable.
                 self.api.send(Method::DELETE, &path, None).await?;
-                self.api.send(Method::POST, &folder, Some(&wanted_anew(wanted))).await?;
+                self.api.send(Method::POST, &folder, Some(&without_identity(desired))).await?;
                 true
             }
             Some(_) => {
-                self.api.send(Method::PUT, &path, Some(&wanted)).await?;
+                self.api.send(Method::PUT, &path, Some(&desired)).await?;
                 true
             }
             None => {
-                self.api.send(Method::POST, &folder, Some(&wanted)).await?;
+                self.api.send(Method::POST, &folder, Some(&desired)).await?;
                 true
             }
         };
-        self.written.insert(place, (data.clone(), Instant::now()));
+        self.written.insert(qualified_name, (data.clone(), Instant::now()));
         Ok(is_new)
     }
 
-    /// A reference to an object such as `deployment/shop`: with it, the Secret goes.
+    /// An owner reference to an object such as `deployment/shop`. Kubernetes deletes the Secret with its owner.
     async fn owner(&self, namespace: &str, owner: &str) -> Result<Value, Failure> {
         let unknown = || {
             Failure::usage(format!(
@@ -109,32 +109,32 @@ impl Cluster {
     }
 }
 
-/// The Secret as it should be. All that others have added to it stays.
-fn wanted(
+/// The desired Secret. Labels and annotations that others have added are kept.
+fn desired(
     secret: &KubernetesSecret,
     namespace: &str,
     data: &Data,
     owner: Option<Value>,
     present: Option<&Value>,
 ) -> Value {
-    let mut wanted = present.cloned().unwrap_or_else(|| {
+    let mut desired = present.cloned().unwrap_or_else(|| {
         json!({ "apiVersion": "v1", "kind": "Secret", "metadata": { "name": secret.name, "namespace": namespace, "labels": { LABEL: MANAGER } } })
     });
-    wanted["type"] = secret.kind.as_str().into();
-    wanted["data"] =
+    desired["type"] = secret.kind.as_str().into();
+    desired["data"] =
         data.iter().map(|(key, value)| (key.clone(), Value::from(STANDARD.encode(value)))).collect();
     if let Some(owner) = owner {
-        wanted["metadata"]["ownerReferences"] = json!([owner]);
+        desired["metadata"]["ownerReferences"] = json!([owner]);
     }
-    wanted
+    desired
 }
 
-/// Without what belonged to the Secret that was deleted.
-fn wanted_anew(mut wanted: Value) -> Value {
-    if let Some(metadata) = wanted["metadata"].as_object_mut() {
+/// Removes the metadata that identified the deleted Secret.
+fn without_identity(mut desired: Value) -> Value {
+    if let Some(metadata) = desired["metadata"].as_object_mut() {
         for field in ["uid", "resourceVersion", "creationTimestamp", "managedFields"] {
             metadata.remove(field);
         }
     }
-    wanted
+    desired
 }

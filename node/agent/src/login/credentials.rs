@@ -1,4 +1,4 @@
-//! What each login method needs from this machine, and the request that it makes of that.
+//! Reads the credentials of each login method from this machine, and builds its login request.
 
 use std::path::Path;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use crate::config::Method;
 
 /// Where Kubernetes puts a pod's own token.
 const POD_TOKEN: &str = "/var/run/secrets/kubernetes.io/serviceaccount/token";
-/// How often files are looked at for new credentials, unless the configuration says.
+/// The default interval at which credential files are checked for changes.
 const READ_PERIOD: Duration = Duration::from_secs(1);
 const READ_PERIOD_MIN: Duration = Duration::from_millis(100);
 
@@ -30,7 +30,7 @@ const KEYS: [(&str, &str); 6] = [
     ("kubernetes", "role"),
     ("token_file", "token_file_path"),
 ];
-/// Those that name a file with credentials.
+/// The keys that name a file with credentials.
 const FILES: [&str; 7] = [
     "role_id_file_path",
     "secret_id_file_path",
@@ -41,9 +41,9 @@ const FILES: [&str; 7] = [
     "token_path",
 ];
 
-/// What a login needs again, although its file is removed after reading.
+/// Credentials whose files were removed after reading, and that later logins need again.
 #[derive(Default, Serialize, Deserialize)]
-pub struct Taken {
+pub struct Consumed {
     secret_id: Option<String>,
     jwt: Option<String>,
 }
@@ -54,8 +54,7 @@ pub struct Credentials<'c> {
 }
 
 impl<'c> Credentials<'c> {
-    /// # Errors
-    /// The method, or one of its keys, is not known.
+    /// Refuses an unknown method or key.
     pub fn new(method: &'c Method) -> Result<Self, Failure> {
         let kind = &method.kind;
         let Some((_, keys)) = KEYS.iter().find(|(known, _)| known == kind) else {
@@ -73,9 +72,9 @@ impl<'c> Credentials<'c> {
         let mut credentials = Self { method, period: READ_PERIOD };
         for name in ["jwt_read_period", "reload_period"] {
             let Some(text) = credentials.option(name) else { continue };
-            let wrong =
+            let invalid =
                 |_| Failure::usage(format!("auto_auth.method.config.{name} must be a duration, such as 1m"));
-            credentials.period = conclave_proto::duration::parse(text).map_err(wrong)?.max(READ_PERIOD_MIN);
+            credentials.period = conclave_proto::duration::parse(text).map_err(invalid)?.max(READ_PERIOD_MIN);
         }
         Ok(credentials)
     }
@@ -84,7 +83,7 @@ impl<'c> Credentials<'c> {
         self.method.options.get(name).and_then(Value::as_str)
     }
 
-    fn needed(&self, name: &str) -> Result<&'c str, Failure> {
+    fn required(&self, name: &str) -> Result<&'c str, Failure> {
         self.option(name).ok_or_else(|| Failure::usage(format!("auto_auth.method.config.{name} is missing")))
     }
 
@@ -108,7 +107,7 @@ impl<'c> Credentials<'c> {
 
     /// The token of the method `token_file`; `None`: it is another method.
     pub fn token(&self) -> Option<Result<Secret<String>, Failure>> {
-        (self.method.kind == "token_file").then(|| read(self.needed("token_file_path")?).map(Secret::new))
+        (self.method.kind == "token_file").then(|| read(self.required("token_file_path")?).map(Secret::new))
     }
 
     /// Resolves when one of the method's files has another content than it has now.
@@ -136,25 +135,25 @@ impl<'c> Credentials<'c> {
     }
 
     /// The request that logs in.
-    pub async fn request(&self, client: &Client, taken: &mut Taken) -> Result<Request, Fault> {
+    pub async fn request(&self, client: &Client, consumed: &mut Consumed) -> Result<Request, Fault> {
         let body = match self.method.kind.as_str() {
-            "approle" => self.approle(client, taken).await?,
+            "approle" => self.approle(client, consumed).await?,
             "cert" => self.option("name").map_or_else(|| json!({}), |name| json!({ "name": name })),
             "jwt" => {
-                let (file, role) = (self.needed("path")?, self.needed("role")?);
+                let (file, role) = (self.required("path")?, self.required("role")?);
                 let removes = self.is_true("remove_jwt_after_reading", true)?;
                 let target =
                     self.is_true("remove_jwt_follows_symlinks", false)?.then(|| std::fs::canonicalize(file));
-                if let Some(jwt) = read_new(file, taken.jwt.is_some())? {
-                    taken.jwt = Some(jwt);
+                if let Some(jwt) = read_if_present(file, consumed.jwt.is_some())? {
+                    consumed.jwt = Some(jwt);
                     if removes {
                         remove(&target.and_then(Result::ok).unwrap_or_else(|| file.into()));
                     }
                 }
-                json!({ "role": role, "jwt": taken.jwt })
+                json!({ "role": role, "jwt": consumed.jwt })
             }
             "kubernetes" => {
-                json!({ "role": self.needed("role")?, "jwt": read(self.option("token_path").unwrap_or(POD_TOKEN))? })
+                json!({ "role": self.required("role")?, "jwt": read(self.option("token_path").unwrap_or(POD_TOKEN))? })
             }
             "aws" => return Ok(self.aws().await?),
             _ => {
@@ -167,29 +166,29 @@ impl<'c> Credentials<'c> {
         Ok(Request::put(format!("{}/login", self.method.mount), body))
     }
 
-    async fn approle(&self, client: &Client, taken: &mut Taken) -> Result<Value, Fault> {
-        let role_id = read(self.needed("role_id_file_path")?)?;
+    async fn approle(&self, client: &Client, consumed: &mut Consumed) -> Result<Value, Fault> {
+        let role_id = read(self.required("role_id_file_path")?)?;
         let removes = self.is_true("remove_secret_id_file_after_reading", true)?;
         if let Some(file) = self.option("secret_id_file_path")
-            && let Some(found) = read_new(file, taken.secret_id.is_some())?
+            && let Some(found) = read_if_present(file, consumed.secret_id.is_some())?
         {
-            let opened = match self.option("secret_id_response_wrapping_path") {
-                Some(made_at) => unwrapped(client, &found, made_at).await,
+            let unwrapped = match self.option("secret_id_response_wrapping_path") {
+                Some(creation_path) => unwrap_secret_id(client, &found, creation_path).await,
                 None => Ok(found),
             };
-            // A wrapped one is needed again after an outage.
-            if removes && opened.as_ref().err().is_none_or(|fault| fault.cause != Cause::Outage) {
+            // After an outage the file is kept: its wrapping token has yet to be unwrapped.
+            if removes && unwrapped.as_ref().err().is_none_or(|fault| fault.cause != Cause::Outage) {
                 remove(Path::new(file));
             }
-            match opened {
-                Ok(secret_id) => taken.secret_id = Some(secret_id),
-                // The file has stayed, and its token was used for the secret id that is known.
-                Err(fault) if fault.cause == Cause::Refused && taken.secret_id.is_some() => {}
+            match unwrapped {
+                Ok(secret_id) => consumed.secret_id = Some(secret_id),
+                // The file was not removed, and its wrapping token was already used for the known secret ID.
+                Err(fault) if fault.cause == Cause::Refused && consumed.secret_id.is_some() => {}
                 Err(fault) => return Err(fault),
             }
         }
         let mut body = Map::from_iter([("role_id".to_owned(), role_id.into())]);
-        body.extend(taken.secret_id.clone().map(|secret_id| ("secret_id".to_owned(), secret_id.into())));
+        body.extend(consumed.secret_id.clone().map(|secret_id| ("secret_id".to_owned(), secret_id.into())));
         Ok(body.into())
     }
 
@@ -211,7 +210,7 @@ impl<'c> Credentials<'c> {
     }
 }
 
-/// Without what editors put around it. A file that is missing may come later.
+/// Reads a file without surrounding white space or a byte order mark. Errors are not fatal, because the file may appear later.
 fn read(path: &str) -> Result<String, Failure> {
     let text = std::fs::read_to_string(path)
         .map_err(|error| Failure::refused(format!("cannot read {path}: {error}")))?;
@@ -221,34 +220,34 @@ fn read(path: &str) -> Result<String, Failure> {
     }
 }
 
-/// As [`read`]. `None`: there is nothing in it, and it was read before.
-fn read_new(path: &str, was_read: bool) -> Result<Option<String>, Failure> {
-    let is_void = || std::fs::metadata(path).map_or(true, |file| file.len() == 0);
-    if was_read && is_void() { Ok(None) } else { read(path).map(Some) }
+/// As [`read`], but `None` if the file was read before and is now missing or empty.
+fn read_if_present(path: &str, was_read: bool) -> Result<Option<String>, Failure> {
+    let is_empty = || std::fs::metadata(path).map_or(true, |file| file.len() == 0);
+    if was_read && is_empty() { Ok(None) } else { read(path).map(Some) }
 }
 
-/// It may be on a volume that cannot be written, which is no reason to go without secrets.
+/// A failure is only logged: the file may be on a read-only volume.
 fn remove(path: &Path) {
     if let Err(error) = std::fs::remove_file(path) {
         warn!("cannot remove {} after reading it: {error}", path.display());
     }
 }
 
-/// The secret id in a wrapped response, which must have been made at the path that the configuration names.
-async fn unwrapped(client: &Client, token: &str, made_at: &str) -> Result<String, Fault> {
+/// Unwraps a secret ID. Its creation path is checked first, to detect a substituted wrapping token.
+async fn unwrap_secret_id(client: &Client, token: &str, creation_path: &str) -> Result<String, Fault> {
     let found = client.send(Request::post("sys/wrapping/lookup", json!({ "token": token }))).await?;
     let path = found.data()["creation_path"].as_str().unwrap_or_default();
-    if made_at.trim_matches('/') != path.trim_matches('/') {
+    if creation_path.trim_matches('/') != path.trim_matches('/') {
         return Err(Fault::new(
             Cause::Other,
             "the wrapped secret id was not made at secret_id_response_wrapping_path: somebody may have replaced it",
         ));
     }
-    let opened = client
+    let unwrapped = client
         .with_token(&Secret::new(token.to_owned()))?
         .send(Request::post("sys/wrapping/unwrap", json!({})))
         .await?;
-    opened.data()["secret_id"]
+    unwrapped.data()["secret_id"]
         .as_str()
         .map(str::to_owned)
         .ok_or_else(|| Fault::new(Cause::Other, "the wrapped response has no secret id"))
@@ -274,10 +273,10 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("secret-id");
         let path = path.to_str().unwrap();
-        assert!(read_new(path, false).is_err(), "it may come later");
-        assert_eq!(read_new(path, true).unwrap(), None);
+        assert!(read_if_present(path, false).is_err(), "it may come later");
+        assert_eq!(read_if_present(path, true).unwrap(), None);
         std::fs::write(path, "\u{feff}id\r\n").unwrap();
-        assert_eq!(read_new(path, true).unwrap().as_deref(), Some("id"));
+        assert_eq!(read_if_present(path, true).unwrap().as_deref(), Some("id"));
     }
 
     #[test]
@@ -309,7 +308,8 @@ mod tests {
         let method =
             method(folder.path(), "approle", json!({"role_id_file_path": path, "secret_id_file_path": path}));
         let client = Client::builder().address("http://127.0.0.1:1").build().unwrap();
-        let body = Credentials::new(&method).unwrap().approle(&client, &mut Taken::default()).await.unwrap();
+        let body =
+            Credentials::new(&method).unwrap().approle(&client, &mut Consumed::default()).await.unwrap();
         assert_eq!(body["secret_id"], "id");
     }
 
@@ -323,13 +323,13 @@ mod tests {
             std::os::unix::fs::symlink(&file, &link).unwrap();
             let config = json!({"path": link, "role": "r", "remove_jwt_follows_symlinks": follows, "jwt_read_period": "100ms"});
             let method = method(folder.path(), "jwt", config);
-            let (credentials, mut taken) = (Credentials::new(&method).unwrap(), Taken::default());
+            let (credentials, mut consumed) = (Credentials::new(&method).unwrap(), Consumed::default());
             let replaced = credentials.replaced();
             for _ in 0..2 {
-                assert!(credentials.request(&client, &mut taken).await.is_ok());
+                assert!(credentials.request(&client, &mut consumed).await.is_ok());
             }
             assert_eq!(
-                (taken.jwt.as_deref(), file.exists(), link.is_symlink()),
+                (consumed.jwt.as_deref(), file.exists(), link.is_symlink()),
                 (Some("first"), !follows, follows)
             );
             std::fs::write(&link, "second").unwrap();

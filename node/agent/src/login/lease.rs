@@ -8,66 +8,63 @@ use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use crate::cache::{Backoff, Cause, Fault, Link, seconds, until};
+use crate::cache::{Backoff, Cause, Fault, Upstream, seconds, time_until};
 
 const PAUSE_MIN: Duration = Duration::from_millis(250);
 const PAUSE_MAX: Duration = Duration::from_secs(10);
-/// TTLs are told in whole seconds.
+/// The server reports TTLs in whole seconds.
 const SECOND: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
-pub struct Term {
-    /// As it was given last.
-    lasts: Duration,
+pub struct TokenLease {
+    /// The TTL that was granted last.
+    #[serde(rename = "lasts")]
+    ttl: Duration,
     /// `None`: never, as far as is known.
     ends_at: Option<SystemTime>,
     is_renewable: bool,
 }
 
-impl Term {
+impl TokenLease {
     /// `auth`: of the answer to a login or a renewal that began at this time.
     pub fn granted(auth: &Value, at: SystemTime) -> Self {
-        let lasts = seconds(&auth["lease_duration"]).unwrap_or_default();
-        Self {
-            lasts,
-            ends_at: (!lasts.is_zero()).then(|| at + lasts),
-            is_renewable: auth["renewable"] == true,
-        }
+        let ttl = seconds(&auth["lease_duration"]).unwrap_or_default();
+        Self { ttl, ends_at: (!ttl.is_zero()).then(|| at + ttl), is_renewable: auth["renewable"] == true }
     }
 
     /// `data`: of the answer to a lookup. In its last second, a token has the same TTL as one that never expires.
     pub fn looked_up(data: &Value) -> Self {
-        let lasts = seconds(&data["ttl"]).unwrap_or_default();
-        let expires = !lasts.is_zero() || data["expire_time"].is_string();
-        let ends_at = expires.then(|| SystemTime::now() + lasts.max(SECOND));
-        Self { lasts, ends_at, is_renewable: data["renewable"] == true }
+        let ttl = seconds(&data["ttl"]).unwrap_or_default();
+        let expires = !ttl.is_zero() || data["expire_time"].is_string();
+        let ends_at = expires.then(|| SystemTime::now() + ttl.max(SECOND));
+        Self { ttl, ends_at, is_renewable: data["renewable"] == true }
     }
 
     pub fn has_ended(&self) -> bool {
-        self.ends_at.is_some_and(|end| until(end).is_zero())
+        self.ends_at.is_some_and(|end| time_until(end).is_zero())
     }
 
-    /// Resolves when this part of it has passed.
+    /// Resolves when this fraction of the TTL has passed.
     async fn reach(self, part: f64) {
         match self.ends_at {
-            Some(end) => sleep(until(end).saturating_sub(self.lasts.mul_f64(1.0 - part))).await,
+            Some(end) => sleep(time_until(end).saturating_sub(self.ttl.mul_f64(1.0 - part))).await,
             None => std::future::pending().await,
         }
     }
 
     /// After a renewal: whether the token has reached its maximum.
     fn is_last(self, before: Self) -> bool {
-        let left = before.ends_at.map_or(Duration::ZERO, until);
-        self.lasts + SECOND < before.lasts || self.lasts <= left
+        let left = before.ends_at.map_or(Duration::ZERO, time_until);
+        self.ttl + SECOND < before.ttl || self.ttl <= left
     }
 }
 
-/// Renews the token of `client` for as long as that is possible, and returns when it is time for another: after the part `threshold`
-/// of its last term.
-pub async fn renew(client: &Client, link: &Link, term: &watch::Sender<Term>, threshold: f64) {
+/// Renews the token of `client` for as long as possible. Returns when it must be replaced: after the fraction
+/// `threshold` of its last TTL.
+pub async fn renew(client: &Client, upstream: &Upstream, lease: &watch::Sender<TokenLease>, threshold: f64) {
     let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
     loop {
-        let before = *term.borrow();
+        let before = *lease.borrow();
         if !before.is_renewable {
             return before.reach(threshold).await;
         }
@@ -77,30 +74,30 @@ pub async fn renew(client: &Client, link: &Link, term: &watch::Sender<Term>, thr
         match client.send(Request::post("auth/token/renew-self", json!({}))).await.map_err(Fault::from) {
             Ok(answer) => {
                 backoff.reset();
-                let mut next = Term::granted(&answer.body()["auth"], began);
+                let mut next = TokenLease::granted(&answer.body()["auth"], began);
                 next.is_renewable &= !next.is_last(before);
                 next.ends_at = next.ends_at.or(before.ends_at);
-                term.send_replace(next);
+                lease.send_replace(next);
             }
             Err(fault) if fault.cause == Cause::Outage => tokio::select! {
                 () = backoff.wait() => {}
-                () = link.contact.restored() => {}
+                () = upstream.connectivity.restored() => {}
             },
             Err(fault) => {
-                link.token.failed(fault.cause);
-                term.send_modify(|term| term.is_renewable = false);
+                upstream.token.failed(fault.cause);
+                lease.send_modify(|lease| lease.is_renewable = false);
             }
         }
     }
 }
 
-/// Resolves when the term has ended, however often it was renewed.
-pub async fn ended(mut term: watch::Receiver<Term>) {
+/// Resolves when the lease has ended, following its renewals.
+pub async fn ended(mut lease: watch::Receiver<TokenLease>) {
     loop {
-        let present = *term.borrow_and_update();
+        let present = *lease.borrow_and_update();
         tokio::select! {
             biased;
-            Ok(()) = term.changed() => {}
+            Ok(()) = lease.changed() => {}
             () = present.reach(1.0) => return,
         }
     }
@@ -112,16 +109,23 @@ mod tests {
 
     #[test]
     fn a_token_in_its_last_second_does_not_last_for_ever() {
-        assert!(Term::looked_up(&json!({"ttl": 0, "expire_time": "2030-01-01T00:00:00Z"})).ends_at.is_some());
-        assert!(Term::looked_up(&json!({"ttl": 0, "expire_time": null})).ends_at.is_none());
+        assert!(
+            TokenLease::looked_up(&json!({"ttl": 0, "expire_time": "2030-01-01T00:00:00Z"}))
+                .ends_at
+                .is_some()
+        );
+        assert!(TokenLease::looked_up(&json!({"ttl": 0, "expire_time": null})).ends_at.is_none());
     }
 
     #[test]
     fn a_renewal_that_gives_less_is_the_last() {
-        let term = |lasts_s: u64, ago_s: u64| {
-            Term::granted(&json!({"lease_duration": lasts_s}), SystemTime::now() - Duration::from_secs(ago_s))
+        let lease = |lasts_s: u64, ago_s: u64| {
+            TokenLease::granted(
+                &json!({"lease_duration": lasts_s}),
+                SystemTime::now() - Duration::from_secs(ago_s),
+            )
         };
-        assert!(!term(60, 0).is_last(term(60, 40)));
-        assert!(term(50, 0).is_last(term(60, 40)));
+        assert!(!lease(60, 0).is_last(lease(60, 40)));
+        assert!(lease(50, 0).is_last(lease(60, 40)));
     }
 }

@@ -13,40 +13,39 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use self::credentials::{Credentials, Taken};
-use self::lease::Term;
-use crate::cache::{Access, Backoff, CHECK_INTERVAL, Cause, Fault, Link, connect, look_up};
+use self::credentials::{Consumed, Credentials};
+use self::lease::TokenLease;
+use crate::cache::{Access, Backoff, CHECK_INTERVAL, Cause, Fault, Upstream, connect, look_up};
 use crate::config::{Method, Sink};
-use crate::disk_cache::AgentCache;
-use crate::secrets::PATIENCE;
+use crate::disk_cache::DiskCache;
+use crate::secrets::FALLBACK_DELAY;
 use crate::sink;
 
-/// The part of its last term after which a token is replaced, unless the configuration says.
+/// The default fraction of its last TTL after which a token is replaced.
 const THRESHOLD: f64 = 0.7;
 /// A token that is refused sooner than this makes the next login wait longer.
 const TOKEN_AGE_MIN: Duration = Duration::from_secs(5);
 /// Between two logins that succeed.
 const LOGIN_INTERVAL_MIN: Duration = Duration::from_secs(1);
-/// Its name on disk.
-const KEPT: &[u8] = b"login";
+/// The key of the saved login in the disk cache.
+const SAVED_LOGIN: &[u8] = b"login";
 
-/// For the next start of the agent.
+/// Stored on disk for the agent's next start.
 #[derive(Default, Serialize, Deserialize)]
-struct Kept {
+struct SavedLogin {
     #[serde(flatten)]
-    taken: Taken,
+    consumed: Consumed,
     token: Option<String>,
-    #[serde(default)]
-    term: Term,
+    #[serde(default, rename = "term")]
+    lease: TokenLease,
 }
 
 struct Token {
     secret: Secret<String>,
-    term: Term,
+    lease: TokenLease,
 }
 
-/// Why a token is left.
-enum End {
+enum TokenEnd {
     Replaced(Token),
     Expired,
     Refused,
@@ -55,66 +54,64 @@ enum End {
 pub struct Login<'l> {
     method: &'l Method,
     credentials: Credentials<'l>,
-    link: &'l Link,
-    /// Of the method `cert`, which may have a certificate of its own.
+    upstream: &'l Upstream,
+    /// The connection settings of the method `cert`, which may have a certificate of its own.
     connection: Option<Environment>,
-    /// For logins and renewals; `None`: it is yet to be made of the connection.
+    /// The client for logins and renewals, built from `connection` on first use.
     client: Option<Client>,
     disk: Option<OfflineCache>,
-    /// What was read with this login.
+    /// The cached answers that were read with this login.
     answers: Option<OfflineCache>,
-    kept: Kept,
+    saved_login: SavedLogin,
 }
 
 impl<'l> Login<'l> {
-    /// # Errors
-    /// The method is wrong.
+    /// Refuses an unknown method or key.
     pub fn new(
         method: &'l Method,
-        link: &'l Link,
+        upstream: &'l Upstream,
         environment: Environment,
-        cache: Option<&AgentCache>,
+        cache: Option<&DiskCache>,
     ) -> Result<Self, Failure> {
         let credentials = Credentials::new(method)?;
         let connection = credentials.connection(environment);
         let (disk, answers) = cache.map(|cache| (cache.login(method), cache.own(method))).unzip();
-        // Earlier releases kept it among the answers.
-        let found = [&disk, &answers].into_iter().flatten().find_map(|part| part.find(KEPT));
-        let kept = found.and_then(|found| serde_json::from_slice(&found.content).ok()).unwrap_or_default();
-        let login = Self { method, credentials, link, connection, client: None, disk, answers, kept };
+        // Earlier releases stored the login in the partition of the answers.
+        let found = [&disk, &answers].into_iter().flatten().find_map(|part| part.find(SAVED_LOGIN));
+        let saved_login =
+            found.and_then(|found| serde_json::from_slice(&found.content).ok()).unwrap_or_default();
+        let login =
+            Self { method, credentials, upstream, connection, client: None, disk, answers, saved_login };
         if login.save() {
-            login.answers.iter().for_each(|answers| answers.forget(KEPT));
+            login.answers.iter().for_each(|answers| answers.forget(SAVED_LOGIN));
         }
         Ok(login)
     }
 
-    /// Keeps the link's access filled with a valid token.
-    ///
-    /// # Errors
-    /// The method is wrong; or a login fails, and the configuration asks to end then.
+    /// Keeps a valid token in `upstream`. Fails if the method is misconfigured, or if a login fails and `exit_on_err` is set.
     pub async fn keep_logged_in(mut self) -> Result<Infallible, Failure> {
-        let mut next = self.token_of_last_start().await;
+        let mut next = self.resume().await;
         let mut after_refusals = self.backoff();
         loop {
             let token = match next.take() {
                 Some(token) => token,
-                None => self.log_in_at_last().await?,
+                None => self.log_in_with_retries().await?,
             };
             let began = Instant::now();
             let end = self.hold(token).await?;
-            if let End::Replaced(token) = end {
+            if let TokenEnd::Replaced(token) = end {
                 next = Some(token);
                 continue;
             }
-            let is_refused = matches!(end, End::Refused);
+            let is_refused = matches!(end, TokenEnd::Refused);
             warn!(
                 "{}: logging in again",
                 if is_refused { "The cluster refuses the token" } else { "The token has expired" }
             );
-            self.kept.token = None;
+            self.saved_login.token = None;
             self.save();
-            // While no node responds, nobody ends its leases.
-            self.tell(if is_refused || self.link.contact.responds() {
+            // During an outage nothing revokes the token's leases, so their secrets stay in use.
+            self.publish(if is_refused || self.upstream.connectivity.is_up() {
                 Access::Revoked
             } else {
                 Access::Pending
@@ -131,23 +128,23 @@ impl<'l> Login<'l> {
         let mut backoff = self.backoff();
         let answer = loop {
             let replaced = self.credentials.replaced();
-            let answered = async {
+            let attempt = async {
                 let client = self.client(true)?;
-                let request = self.credentials.request(&client, &mut self.kept.taken).await?;
+                let request = self.credentials.request(&client, &mut self.saved_login.consumed).await?;
                 Ok::<_, Fault>(client.with_wrap_ttl(ttl)?.send(request).await?)
             };
-            match answered.await {
+            match attempt.await {
                 Ok(answer) => break answer,
                 Err(fault) => self.wait_after(fault, &mut backoff, replaced).await?,
             }
         };
         let wrapped = answer.body()["wrap_info"].to_string();
-        sinks.iter().try_for_each(|sink| sink::pour(sink, &wrapped))
+        sinks.iter().try_for_each(|sink| sink::write_text(sink, &wrapped))
     }
 
-    /// The token of the agent's last start, unless it is refused or has expired.
-    async fn token_of_last_start(&mut self) -> Option<Token> {
-        let secret = Secret::new(self.kept.token.take()?);
+    /// The token from before the restart, unless it is refused or has expired.
+    async fn resume(&mut self) -> Option<Token> {
+        let secret = Secret::new(self.saved_login.token.take()?);
         if self
             .credentials
             .token()
@@ -156,78 +153,79 @@ impl<'l> Login<'l> {
         {
             return None;
         }
-        let client = self.link.client.with_token(&secret).ok()?;
+        let client = self.upstream.client.with_token(&secret).ok()?;
         let looked_up = tokio::select! {
             looked_up = look_up(&client) => looked_up.map_err(|fault| fault.cause),
-            () = self.link.contact.give_up_after(PATIENCE) => Err(Cause::Outage),
+            () = self.upstream.connectivity.fallback_due(FALLBACK_DELAY) => Err(Cause::Outage),
         };
-        let term = match looked_up {
-            Ok(answer) => Term::looked_up(answer.data()),
-            Err(Cause::Outage | Cause::Forbidden) => self.kept.term,
+        let lease = match looked_up {
+            Ok(answer) => TokenLease::looked_up(answer.data()),
+            Err(Cause::Outage | Cause::Forbidden) => self.saved_login.lease,
             Err(_) => {
-                self.tell(Access::Revoked);
+                self.publish(Access::Revoked);
                 return None;
             }
         };
-        (!term.has_ended()).then_some(Token { secret, term })
+        (!lease.has_ended()).then_some(Token { secret, lease })
     }
 
-    /// Gives a token to the rest of the agent, and looks after it until there is another or it has ended.
-    async fn hold(&mut self, token: Token) -> Result<End, Failure> {
-        let (link, began) = (self.link, Instant::now());
-        let client = self.client(false).unwrap_or_else(|_| link.client.clone()).with_token(&token.secret)?;
-        let (term, mut renewed) = watch::channel(token.term);
-        (self.kept.token, self.kept.term) = (Some(token.secret.expose().clone()), token.term);
+    /// Publishes a token, and renews and checks it until it is replaced or has ended.
+    async fn hold(&mut self, token: Token) -> Result<TokenEnd, Failure> {
+        let (upstream, began) = (self.upstream, Instant::now());
+        let client =
+            self.client(false).unwrap_or_else(|_| upstream.client.clone()).with_token(&token.secret)?;
+        let (lease, mut renewed) = watch::channel(token.lease);
+        (self.saved_login.token, self.saved_login.lease) = (Some(token.secret.expose().clone()), token.lease);
         self.save();
-        if link.token.token().is_none_or(|known| !known.matches(token.secret.expose().as_ref())) {
-            self.tell(Access::Token(token.secret));
+        if upstream.token.token().is_none_or(|known| !known.matches(token.secret.expose().as_ref())) {
+            self.publish(Access::Token(token.secret));
         }
-        // Shows whether it may look itself up, and so what a later refusal means.
-        link.token.doubt();
+        // An early lookup shows whether the token may look itself up. If so, a later 403 means that it was revoked.
+        upstream.token.recheck();
         let (reauthenticates, threshold) = (self.method.reauthenticates, self.method.renewal_threshold);
         let replacement = async {
             let replaced = self.credentials.replaced();
-            let renewing = lease::renew(&client, link, &term, threshold.unwrap_or(THRESHOLD));
+            let renewing = lease::renew(&client, upstream, &lease, threshold.unwrap_or(THRESHOLD));
             tokio::pin!(renewing, replaced);
             loop {
                 tokio::select! {
                     () = &mut renewing => break,
                     () = &mut replaced, if reauthenticates => break,
                     Ok(()) = renewed.changed() => {
-                        self.kept.term = *renewed.borrow_and_update();
+                        self.saved_login.lease = *renewed.borrow_and_update();
                         self.save();
                     }
                 }
             }
             sleep_until(began + LOGIN_INTERVAL_MIN).await;
-            self.log_in_at_last().await
+            self.log_in_with_retries().await
         };
         tokio::select! {
-            next = replacement => next.map(End::Replaced),
-            () = lease::ended(term.subscribe()) => Ok(End::Expired),
-            () = link.token.until_refused(&client, &link.contact, CHECK_INTERVAL) => Ok(End::Refused),
+            next = replacement => next.map(TokenEnd::Replaced),
+            () = lease::ended(lease.subscribe()) => Ok(TokenEnd::Expired),
+            () = upstream.token.until_refused(&client, &upstream.connectivity, CHECK_INTERVAL) => Ok(TokenEnd::Refused),
         }
     }
 
     /// Tries until it has a token. One that is still valid stays in use meanwhile.
-    async fn log_in_at_last(&mut self) -> Result<Token, Failure> {
+    async fn log_in_with_retries(&mut self) -> Result<Token, Failure> {
         let mut backoff = self.backoff();
         loop {
             let replaced = self.credentials.replaced();
-            let began_in_outage = !self.link.contact.responds();
+            let began_in_outage = !self.upstream.connectivity.is_up();
             let fault = match self.log_in().await {
                 Ok(token) => {
-                    self.link.contact.answered();
+                    self.upstream.connectivity.record_response();
                     return Ok(token);
                 }
                 Err(fault) => fault,
             };
-            if began_in_outage && self.link.contact.responds() {
+            if began_in_outage && self.upstream.connectivity.is_up() {
                 backoff.reset();
             }
             // A refusal holds until a login succeeds.
-            if self.link.token.token().is_none() && !self.link.token.is_refused() {
-                self.tell(match fault.cause {
+            if self.upstream.token.token().is_none() && !self.upstream.token.is_refused() {
+                self.publish(match fault.cause {
                     Cause::Outage => Access::Offline,
                     Cause::Local | Cause::Other => Access::Failed,
                     Cause::InvalidToken | Cause::Forbidden | Cause::Denied | Cause::Refused => {
@@ -244,18 +242,18 @@ impl<'l> Login<'l> {
         let client = self.client(true)?;
         if let Some(secret) = self.credentials.token().transpose()? {
             // A token that is not valid must not reach the sinks.
-            let term = match look_up(&client.with_token(&secret)?).await {
-                Ok(answer) => Term::looked_up(answer.data()),
-                Err(fault) if fault.cause == Cause::Forbidden => Term::default(),
+            let lease = match look_up(&client.with_token(&secret)?).await {
+                Ok(answer) => TokenLease::looked_up(answer.data()),
+                Err(fault) if fault.cause == Cause::Forbidden => TokenLease::default(),
                 Err(fault) => return Err(fault),
             };
-            return Ok(Token { secret, term });
+            return Ok(Token { secret, lease });
         }
-        let request = self.credentials.request(&client, &mut self.kept.taken).await?;
-        // Its file may be gone.
+        let request = self.credentials.request(&client, &mut self.saved_login.consumed).await?;
+        // The credential file may have been removed, so its content is saved before the login can fail.
         self.save();
         let answer = client.send(request).await.map_err(Fault::from).map_err(|mut fault| {
-            // Where there is no login method, servers ask for a token.
+            // A server responds with 403 if no login method is mounted at the path.
             if fault.cause == Cause::Denied {
                 fault.message += &format!("\n  Is a login method enabled at {}?", self.method.mount);
             }
@@ -263,27 +261,25 @@ impl<'l> Login<'l> {
         })?;
         Ok(Token {
             secret: token_of(&answer)?,
-            term: Term::granted(&answer.body()["auth"], SystemTime::now()),
+            lease: TokenLease::granted(&answer.body()["auth"], SystemTime::now()),
         })
     }
 
-    /// Without a token. `is_for_login`: a certificate is read again, if the method asks for that.
+    /// A client without a token. `is_for_login`: with `reload`, the certificate is read again.
     fn client(&mut self, is_for_login: bool) -> Result<Client, Fault> {
-        let Some(connection) = &self.connection else { return Ok(self.link.client.clone()) };
+        let Some(connection) = &self.connection else { return Ok(self.upstream.client.clone()) };
         let reloads = self.credentials.is_true("reload", false)?;
         if let Some(client) = self.client.clone().filter(|_| !(is_for_login && reloads)) {
             return Ok(client);
         }
-        // Its files may come later, or be half replaced.
+        // Not fatal: the certificate files may appear later, or be in the middle of a replacement.
         let client =
             connect(connection.clone()).map_err(|failure| Fault::new(Cause::Other, failure.to_string()))?;
         Ok(self.client.insert(client).clone())
     }
 
-    /// Says that a login has failed, and waits before the next: until the pause is over, or something is different.
-    ///
-    /// # Errors
-    /// No further login is to be tried.
+    /// Logs a failed login, and waits until the pause is over, an outage ends or the credentials change. Returns the
+    /// failure if it is fatal.
     async fn wait_after(
         &self,
         fault: Fault,
@@ -295,13 +291,13 @@ impl<'l> Login<'l> {
         }
         let pause = backoff.pause();
         warn!("Login failed, next attempt in {:.0} s: {fault}", pause.as_secs_f64().ceil());
-        let contact = &self.link.contact;
+        let connectivity = &self.upstream.connectivity;
         if fault.cause == Cause::Outage {
-            contact.doubt();
+            connectivity.record_failure();
         }
         tokio::select! {
             () = sleep(pause) => {}
-            () = contact.restored() => backoff.reset(),
+            () = connectivity.restored() => backoff.reset(),
             () = replaced => {}
         }
         Ok(())
@@ -311,16 +307,28 @@ impl<'l> Login<'l> {
         Backoff::new(self.method.backoff.0, self.method.backoff.1)
     }
 
-    fn tell(&self, access: Access) {
-        self.link.token.access.send_replace(access);
+    fn publish(&self, access: Access) {
+        self.upstream.token.access.send_replace(access);
     }
 
-    /// Returns whether nothing has failed.
+    /// Returns whether it has succeeded.
     fn save(&self) -> bool {
-        let content = serde_json::to_vec(&self.kept).expect("texts become JSON");
-        let saved = self.disk.as_ref().map_or(Ok(()), |disk| disk.keep(KEPT, &content));
+        let content = serde_json::to_vec(&self.saved_login).expect("texts become JSON");
+        let saved = self.disk.as_ref().map_or(Ok(()), |disk| disk.keep(SAVED_LOGIN, &content));
         saved
             .inspect_err(|error| warn!("The login cannot be kept for the agent's next start: {error}"))
             .is_ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_format_on_disk_keeps_its_field_names() {
+        let stored = r#"{"secret_id":"s","jwt":null,"token":"t","term":{"lasts":{"secs":5,"nanos":0},"ends_at":null,"is_renewable":true}}"#;
+        let parsed: SavedLogin = serde_json::from_str(stored).unwrap();
+        assert_eq!(serde_json::to_string(&parsed).unwrap(), stored);
     }
 }

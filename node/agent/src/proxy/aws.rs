@@ -1,7 +1,7 @@
-//! The interface of AWS's agent for Secrets Manager, for programs that use it: `GET /secretsmanager/get?secretId=...`.
+//! The interface of AWS's agent for Secrets Manager: `GET /secretsmanager/get?secretId=...`.
 //!
-//! Its rules keep out requests that a web page, or a server that fetches URLs for others, was talked into: each needs a word from a
-//! file, and none may have passed a proxy.
+//! To prevent request forgery by a web page or a server that fetches URLs, each request needs the token from a file,
+//! and must not have passed a proxy.
 
 use std::sync::Arc;
 
@@ -14,8 +14,8 @@ use hyper::{Request, Response, StatusCode};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use super::listener::{Bound, Serving, serve};
-use super::{Payload, Proxy, Question, Who, json_answer};
+use super::listener::{BoundSocket, Serving, serve};
+use super::{Identity, Payload, Proxy, Query, json_answer};
 use crate::config::Aws;
 
 const HEADERS: [&str; 2] = ["x-aws-parameters-secrets-token", "x-vault-token"];
@@ -25,13 +25,13 @@ const VERSION_PREFIX: &str = "00000000-0000-4000-8000-";
 
 pub async fn open(settings: Aws, proxy: Arc<Proxy>) -> Result<Serving, Failure> {
     let path = settings.token_file.display();
-    let word = std::fs::read_to_string(&settings.token_file)
+    let token = std::fs::read_to_string(&settings.token_file)
         .map_err(|error| Failure::local(format!("aws_secretsmanager.token_file: {path}: {error}")))?;
-    if word.trim().is_empty() {
+    if token.trim().is_empty() {
         return Err(Failure::local(format!("aws_secretsmanager.token_file: {path} is empty")));
     }
-    let bound = Bound::tcp(&settings.address).await?;
-    let shared = Arc::new((settings, Secret::new(word.trim().to_owned()), proxy));
+    let bound = BoundSocket::tcp(&settings.address).await?;
+    let shared = Arc::new((settings, Secret::new(token.trim().to_owned()), proxy));
     Ok(serve(bound, None, move |request| {
         let shared = Arc::clone(&shared);
         async move { answer(&shared.0, &shared.1, &shared.2, request).await }
@@ -40,11 +40,11 @@ pub async fn open(settings: Aws, proxy: Arc<Proxy>) -> Result<Serving, Failure> 
 
 async fn answer(
     settings: &Aws,
-    word: &Secret<String>,
+    token: &Secret<String>,
     proxy: &Proxy,
     request: Request<Incoming>,
 ) -> Response<Payload> {
-    let refused = |status, why: &str| json_answer(status, &json!({ "message": why }));
+    let refused = |status, reason: &str| json_answer(status, &json!({ "message": reason }));
     let (head, _) = request.into_parts();
     if head.method != "GET" {
         return refused(StatusCode::METHOD_NOT_ALLOWED, "Method not allowed");
@@ -57,7 +57,7 @@ async fn answer(
     }
     let given =
         HEADERS.iter().find_map(|name| head.headers.get(*name)).map_or(&[][..], HeaderValue::as_bytes);
-    if !word.matches(given) {
+    if !token.matches(given) {
         return refused(StatusCode::FORBIDDEN, "Bad Token");
     }
     let query = url::form_urlencoded::parse(head.uri.query().unwrap_or_default().as_bytes());
@@ -108,8 +108,8 @@ async fn answer(
 }
 
 fn not_found() -> Response<Payload> {
-    let why = json!({ "__type": "ResourceNotFoundException", "message": "Secrets Manager can't find the specified secret." });
-    json_answer(StatusCode::BAD_REQUEST, &why)
+    let reason = json!({ "__type": "ResourceNotFoundException", "message": "Secrets Manager can't find the specified secret." });
+    json_answer(StatusCode::BAD_REQUEST, &reason)
 }
 
 /// The `data` of a secret, through the cache as any other read.
@@ -122,8 +122,8 @@ async fn secret(
 ) -> Result<Value, Response<Payload>> {
     let name = percent_encoding::utf8_percent_encode(name, PATH).to_string();
     let version = version.map(|number| format!("?version={number}")).unwrap_or_default();
-    let question = Question::read(&format!("{}/data/{name}{version}", settings.mount));
-    let response = proxy.decide(&Who::Agent, Some(&question), question.request(), wants_newest).await;
+    let query = Query::read(&format!("{}/data/{name}{version}", settings.mount));
+    let response = proxy.decide(&Identity::Agent, Some(&query), query.request(), wants_newest).await;
     match response.status() {
         StatusCode::OK => {}
         StatusCode::NOT_FOUND => return Err(not_found()),
@@ -133,7 +133,7 @@ async fn secret(
     serde_json::from_slice::<Value>(&body).map(|mut body| body["data"].take()).map_err(|_| not_found())
 }
 
-/// What a URL's path keeps as it is.
+/// The characters that are percent-encoded in a path.
 const PATH: &percent_encoding::AsciiSet =
     &percent_encoding::NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 
@@ -145,7 +145,7 @@ fn arn(settings: &Aws, name: &str) -> String {
     format!("arn:aws:secretsmanager:conclave:{}:secret:{name}", settings.mount)
 }
 
-/// As AWS's agent tells a time: Unix seconds with a fraction, as a text.
+/// The time format of AWS's agent: Unix seconds with a fraction, as a string.
 fn unix_time(time: &str) -> Option<String> {
     let time: Timestamp = time.parse().ok()?;
     Some(format!("{}.{:03}", time.as_second(), time.subsec_millisecond()))

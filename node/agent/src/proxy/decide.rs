@@ -1,4 +1,4 @@
-//! Decides who answers a request: the cache, the cluster, or the last answer.
+//! Decides how a request is answered: by a fresh cache entry, by the cluster, or by a stale entry.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,19 +12,19 @@ use hyper::header::{AUTHORIZATION, CONTENT_LENGTH, HeaderName, HeaderValue};
 use hyper::{Request, Response, StatusCode};
 
 use super::caches::Answers;
-use super::query::{ANSWER_BYTES_MAX, Question, whole};
-use super::{HEADER_CACHE, Payload, Proxy, Who, failed, from_cache, refusal, secret_header, stale};
-use crate::cache::{Access, Cause, Fault, Mark, Served, look_up};
+use super::query::{ANSWER_BYTES_MAX, Query, collect_body};
+use super::{HEADER_CACHE, Identity, Payload, Proxy, failed, from_cache, refusal, secret_header, stale};
+use crate::cache::{Access, CacheHit, Cause, Fault, Mark, look_up};
 
-/// How long a read waits for the cluster if there is an earlier answer: a change of leaders takes less.
-const PATIENCE: Duration = Duration::from_secs(1);
-/// How long a request waits for a login that is under way.
-const LOGIN_PATIENCE: Duration = Duration::from_secs(5);
+/// How long a read waits for the cluster if a stale answer exists. A leader election takes less.
+const FALLBACK_DELAY: Duration = Duration::from_secs(1);
+/// How long a request waits for a login in progress.
+const LOGIN_WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// A read whose answer may be kept.
+/// A cacheable read.
 struct Read<'r> {
     answers: Answers,
-    question: &'r Question,
+    query: &'r Query,
 }
 
 fn count(counter: &AtomicU64) {
@@ -32,62 +32,62 @@ fn count(counter: &AtomicU64) {
 }
 
 impl Proxy {
-    /// `wants_newest`: the cluster is asked, even if an answer is fresh.
+    /// `wants_newest`: bypass fresh cache entries.
     pub(super) async fn decide(
         &self,
-        who: &Who,
-        question: Option<&Question>,
+        identity: &Identity,
+        query: Option<&Query>,
         request: Request<Bytes>,
         wants_newest: bool,
     ) -> Response<Payload> {
-        let read = self.caches.as_ref().zip(question).and_then(|(caches, question)| {
-            let answers = match who {
-                Who::Agent => Arc::clone(&caches.own),
-                Who::Other(token) => caches.of_token(token.as_ref()?),
+        let read = self.caches.as_ref().zip(query).and_then(|(caches, query)| {
+            let answers = match identity {
+                Identity::Agent => Arc::clone(&caches.own),
+                Identity::Client(token) => caches.of_token(token.as_ref()?),
             };
-            Some(Read { answers, question })
+            Some(Read { answers, query })
         });
         let read = read.as_ref();
         let takes_fresh =
             !wants_newest && self.caches.as_ref().is_some_and(|caches| caches.has_static_secrets);
-        if let Some(served) = read.filter(|_| takes_fresh).and_then(|read| read.answers.fresh(read.question))
-        {
-            return self.served(served);
+        if let Some(hit) = read.filter(|_| takes_fresh).and_then(|read| read.answers.fresh(read.query)) {
+            return self.respond_from_cache(hit);
         }
-        if let Who::Other(token) = who {
-            return self.pass_on(token.as_ref(), read, request).await.0;
+        if let Identity::Client(token) = identity {
+            return self.forward(token.as_ref(), read, request).await.0;
         }
         let mut may_repeat = true;
         loop {
             let Some(token) = self.own_token(read).await else { return self.without_token(read) };
             let mut request = request.clone();
+            // The client's own token must not be sent beside the agent's.
             request.headers_mut().remove(AUTHORIZATION);
             request.headers_mut().remove(HEADER_TOKEN);
             request.headers_mut().extend(
                 secret_header(token.expose()).map(|token| (HeaderName::from_static(HEADER_TOKEN), token)),
             );
-            let (response, cause) = self.pass_on(Some(&token), read, request).await;
+            let (response, cause) = self.forward(Some(&token), read, request).await;
             if !(may_repeat && cause == Some(Cause::InvalidToken) && self.is_replaced(&token).await) {
                 return response;
             }
-            // Nothing was done with a token that is refused.
+            // One retry is safe, even of a write: a request with a refused token had no effect.
             may_repeat = false;
         }
     }
 
-    /// The agent's token, after a login that is under way.
+    /// The agent's token. Waits for a login in progress.
     async fn own_token(&self, read: Option<&Read<'_>>) -> Option<Secret<String>> {
-        let (token, contact) = (&self.link.token, &self.link.contact);
+        let (token, connectivity) = (&self.upstream.token, &self.upstream.connectivity);
         let mut access = token.access.subscribe();
         let logged_in = async {
             access.wait_for(|access| !matches!(access, Access::Pending | Access::Revoked)).await.is_ok()
         };
         if token.token().is_none() {
-            let has_last = read.is_some_and(|read| read.answers.last(read.question).is_some());
+            let has_last = read.is_some_and(|read| read.answers.last(read.query).is_some());
             tokio::select! {
-                _ = tokio::time::timeout(LOGIN_PATIENCE, logged_in) => {}
-                () = contact.give_up_after(PATIENCE * 2), if has_last => {}
-                () = contact.lost() => {}
+                _ = tokio::time::timeout(LOGIN_WAIT_MAX, logged_in) => {}
+                () = connectivity.fallback_due(FALLBACK_DELAY * 2), if has_last => {}
+                () = connectivity.lost() => {}
             }
         }
         token.token()
@@ -95,59 +95,59 @@ impl Proxy {
 
     /// Whether the agent's token is indeed refused, and its login has noticed.
     async fn is_replaced(&self, token: &Secret<String>) -> bool {
-        let Ok(client) = self.link.client.with_token(token) else { return false };
-        let mut access = self.link.token.access.subscribe();
+        let Ok(client) = self.upstream.client.with_token(token) else { return false };
+        let mut access = self.upstream.token.access.subscribe();
         let noticed = async {
             // The refusal may have been about a token in the request's body.
             if !look_up(&client).await.is_err_and(|fault| fault.cause == Cause::InvalidToken) {
                 return false;
             }
-            self.link.token.failed(Cause::InvalidToken);
+            self.upstream.token.failed(Cause::InvalidToken);
             let is_other =
                 |access: &Access| access.token().is_none_or(|now| !now.matches(token.expose().as_ref()));
             access.wait_for(is_other).await.is_ok()
         };
-        tokio::time::timeout(LOGIN_PATIENCE, noticed).await.unwrap_or(false)
+        tokio::time::timeout(LOGIN_WAIT_MAX, noticed).await.unwrap_or(false)
     }
 
     fn without_token(&self, read: Option<&Read<'_>>) -> Response<Payload> {
-        if self.link.token.is_refused() {
+        if self.upstream.token.is_refused() {
             return refusal(
                 StatusCode::FORBIDDEN,
                 "permission denied: the cluster refuses the agent's login",
             );
         }
-        let is_outage =
-            !self.link.contact.responds() || matches!(*self.link.token.access.borrow(), Access::Offline);
-        if let Some(served) = read.filter(|_| is_outage).and_then(|read| read.answers.last(read.question)) {
-            return self.served(served);
+        let is_outage = !self.upstream.connectivity.is_up()
+            || matches!(*self.upstream.token.access.borrow(), Access::Offline);
+        if let Some(hit) = read.filter(|_| is_outage).and_then(|read| read.answers.last(read.query)) {
+            return self.respond_from_cache(hit);
         }
-        count(&self.counts.failed);
-        let why = if is_outage { "no node responds" } else { "its log says why" };
-        refusal(StatusCode::SERVICE_UNAVAILABLE, &format!("the agent has not logged in yet: {why}"))
+        count(&self.counters.failed);
+        let reason = if is_outage { "no node responds" } else { "its log says why" };
+        refusal(StatusCode::SERVICE_UNAVAILABLE, &format!("the agent has not logged in yet: {reason}"))
     }
 
-    /// Also returns why the cluster has said 403.
-    async fn pass_on(
+    /// Returns the response, and the cause if it is a refusal.
+    async fn forward(
         &self,
         token: Option<&Secret<String>>,
         read: Option<&Read<'_>>,
         request: Request<Bytes>,
     ) -> (Response<Payload>, Option<Cause>) {
-        let contact = &self.link.contact;
+        let connectivity = &self.upstream.connectivity;
         if let Some(read) = read
-            && let Some(served) = read.answers.leased(read.question, PATIENCE).await
+            && let Some(hit) = read.answers.leased(read.query, FALLBACK_DELAY).await
         {
-            return (self.served(served), None);
+            return (self.respond_from_cache(hit), None);
         }
         let last = || {
             let read = read?;
-            let served = read.answers.last(read.question)?;
-            // Its answer ends the outage.
-            read.answers.revalidate(read.question);
-            Some(self.served(served))
+            let hit = read.answers.last(read.query)?;
+            // If this request gets a response, that ends the outage.
+            read.answers.revalidate(read.query);
+            Some(self.respond_from_cache(hit))
         };
-        if !contact.responds()
+        if !connectivity.is_up()
             && let Some(response) = last()
         {
             return (response, None);
@@ -155,71 +155,72 @@ impl Proxy {
         let is_change = !matches!(request.method().as_str(), "GET" | "LIST" | "HEAD");
         let changed = is_change.then(|| request.uri().path().trim_start_matches("/v1/").to_owned());
         let mark = read.map(|read| read.answers.mark());
-        let has_last = read.is_some_and(|read| read.answers.last(read.question).is_some());
-        let hardly_answered = async {
-            contact.lost().await;
-            tokio::time::sleep(PATIENCE).await;
+        let has_last = read.is_some_and(|read| read.answers.last(read.query).is_some());
+        let outage_timeout = async {
+            connectivity.lost().await;
+            tokio::time::sleep(FALLBACK_DELAY).await;
         };
         let sent = tokio::select! {
-            sent = self.link.client.forward(request) => sent.map_err(Some),
-            () = contact.give_up_after(PATIENCE), if has_last => Err(None),
-            () = hardly_answered, if read.is_some() => Err(None),
+            sent = self.upstream.client.forward(request) => sent.map_err(Some),
+            () = connectivity.fallback_due(FALLBACK_DELAY), if has_last => Err(None),
+            () = outage_timeout, if read.is_some() => Err(None),
         };
+        // Also after an error: the write may have taken effect.
         if let Some((caches, path)) = self.caches.as_ref().zip(changed) {
-            caches.doubt(&percent_encoding::percent_decode_str(&path).decode_utf8_lossy());
+            caches.invalidate(&percent_encoding::percent_decode_str(&path).decode_utf8_lossy());
         }
         let error = match sent {
-            Ok(response) => match self.received(response, read.zip(token).zip(mark)).await {
-                Some(received) => return received,
+            Ok(response) => match self.handle_response(response, read.zip(token).zip(mark)).await {
+                Some(handled) => return handled,
                 None => None,
             },
             Err(error) => error,
         };
-        contact.doubt();
+        connectivity.record_failure();
         if let Some(response) = error.as_ref().is_none_or(Error::is_outage).then(last).flatten() {
             return (response, None);
         }
-        count(&self.counts.failed);
+        count(&self.counters.failed);
         (failed(error), None)
     }
 
-    /// Learns from the cluster's answer, and passes it on. `None`: it broke off.
-    async fn received(
+    /// Updates the cache from the cluster's response, and passes it on. `None`: its body was cut off.
+    async fn handle_response(
         &self,
         response: Response<Body>,
-        kept: Option<((&Read<'_>, &Secret<String>), Mark)>,
+        cacheable: Option<((&Read<'_>, &Secret<String>), Mark)>,
     ) -> Option<(Response<Payload>, Option<Cause>)> {
-        count(&self.counts.cluster);
+        count(&self.counters.cluster);
         let status = response.status();
         let length = response
             .headers()
             .get(CONTENT_LENGTH)
             .and_then(|length| length.to_str().ok()?.parse::<usize>().ok());
-        let is_kept = status == StatusCode::OK
-            && kept.is_some()
+        let is_cacheable = status == StatusCode::OK
+            && cacheable.is_some()
             && length.is_some_and(|length| length <= ANSWER_BYTES_MAX);
-        if !is_kept && !status.is_client_error() {
-            if let Some(((read, _), _)) = kept {
-                read.answers.fail(read.question, Fault::new(Cause::Other, "its answer is not kept"));
+        if !is_cacheable && !status.is_client_error() {
+            if let Some(((read, _), _)) = cacheable {
+                read.answers.fail(read.query, Fault::new(Cause::Other, "its answer is not kept"));
             }
             return Some((response.map(Either::Right), None));
         }
         let mut answer = Response::new(());
         (*answer.status_mut(), *answer.headers_mut()) = (status, response.headers().clone());
-        let body = whole(response).await?;
-        let cause = (!is_kept).then(|| Cause::of(status.as_u16(), &String::from_utf8_lossy(&body)));
-        match (kept, cause, &self.caches) {
+        let body = collect_body(response).await?;
+        let cause = (!is_cacheable).then(|| Cause::of(status.as_u16(), &String::from_utf8_lossy(&body)));
+        match (cacheable, cause, &self.caches) {
             (Some(((read, _), _)), Some(cause), _) => {
-                read.answers.fail(read.question, Fault::new(cause, "it is refused"))
+                read.answers.fail(read.query, Fault::new(cause, "it is refused"))
             }
             (Some(((read, token), mark)), None, Some(caches)) => {
                 let settings = &caches.settings;
-                let kept = read.question.answer(body.clone(), settings.refresh);
-                let is_of_use = kept.lease.is_some()
+                let cacheable = read.query.answer(body.clone(), settings.refresh);
+                let is_useful = cacheable.lease.is_some()
                     || caches.has_static_secrets
-                    || kept.paths.iter().all(|path| !(settings.offline_max)(path).is_zero());
-                if is_of_use {
-                    read.answers.keep(read.question, kept, token, mark);
+                    || cacheable.paths.iter().all(|path| !(settings.offline_max)(path).is_zero());
+                if is_useful {
+                    read.answers.insert(read.query, cacheable, token, mark);
                 }
                 answer.headers_mut().insert(HEADER_CACHE, HeaderValue::from_static("MISS"));
             }
@@ -228,12 +229,12 @@ impl Proxy {
         Some((answer.map(|()| Either::Left(Full::new(body))), cause))
     }
 
-    fn served(&self, served: Served) -> Response<Payload> {
-        if served.is_stale {
-            count(&self.counts.stale);
-            return stale(served);
+    fn respond_from_cache(&self, hit: CacheHit) -> Response<Payload> {
+        if hit.is_stale {
+            count(&self.counters.stale);
+            return stale(hit);
         }
-        count(&self.counts.cache);
-        from_cache(served, "HIT")
+        count(&self.counters.cache);
+        from_cache(hit, "HIT")
     }
 }

@@ -31,13 +31,13 @@ const CONNECTIONS_MAX: usize = 4_096;
 const HEADER_BYTES_MAX: usize = 64 * 1024;
 const HEADER_TIMEOUT: Duration = Duration::from_secs(60);
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-/// After an accept that failed for want of descriptors.
+/// The pause after a failed accept, which usually means that file descriptors have run out.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
 /// A listener that serves for as long as it is polled.
 pub type Serving = Pin<Box<dyn Future<Output = io::Result<()>> + Send>>;
 
-pub enum Bound {
+pub enum BoundSocket {
     Tcp(TcpListener),
     Unix(UnixListener),
 }
@@ -47,7 +47,7 @@ trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
 
 impl<S: AsyncRead + AsyncWrite + Unpin + Send> Stream for S {}
 
-impl Bound {
+impl BoundSocket {
     pub async fn tcp(address: &str) -> Result<Self, Failure> {
         let fault = |error| Failure::local(format!("cannot listen on {address}: {error}"));
         Ok(Self::Tcp(TcpListener::bind(address).await.map_err(fault)?))
@@ -67,7 +67,7 @@ impl Bound {
 
 pub async fn open(listener: Listener, proxy: Arc<Proxy>) -> Result<Serving, Failure> {
     let bound = match &listener.socket {
-        Socket::Tcp(address) => Bound::tcp(address).await?,
+        Socket::Tcp(address) => BoundSocket::tcp(address).await?,
         Socket::Unix { path, mode, user, group } => {
             let fault =
                 |error: io::Error| Failure::local(format!("cannot listen on {}: {error}", path.display()));
@@ -75,7 +75,7 @@ pub async fn open(listener: Listener, proxy: Arc<Proxy>) -> Result<Serving, Fail
             let (user, group) = file::owner(user.as_deref(), group.as_deref()).map_err(fault)?;
             std::os::unix::fs::chown(path, user, group).map_err(fault)?;
             std::fs::set_permissions(path, Permissions::from_mode(*mode)).map_err(fault)?;
-            Bound::Unix(bound)
+            BoundSocket::Unix(bound)
         }
     };
     let tls = listener.tls.clone().map(|(certificate, key)| reloaded(certificate, key)).transpose()?;
@@ -86,7 +86,7 @@ pub async fn open(listener: Listener, proxy: Arc<Proxy>) -> Result<Serving, Fail
     }))
 }
 
-/// With the certificate in these files, which are read again at each SIGHUP.
+/// A TLS acceptor whose certificate and key are read again on each SIGHUP.
 fn reloaded(certificate: PathBuf, key: PathBuf) -> Result<watch::Receiver<TlsAcceptor>, Failure> {
     let (sender, receiver) = watch::channel(acceptor(&certificate, &key)?);
     let mut hangups =
@@ -114,7 +114,7 @@ fn acceptor(certificate: &Path, key: &Path) -> Result<TlsAcceptor, Failure> {
 
 /// Serves connections, each request by `answer`.
 pub fn serve<F>(
-    bound: Bound,
+    bound: BoundSocket,
     tls: Option<watch::Receiver<TlsAcceptor>>,
     answer: impl Fn(Request<Incoming>) -> F + Clone + Send + Sync + 'static,
 ) -> Serving
@@ -122,9 +122,10 @@ where
     F: Future<Output = Response<Payload>> + Send + 'static,
 {
     Box::pin(async move {
-        let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+        let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
         loop {
-            let place = Arc::clone(&places).acquire_owned().await.expect("it is never closed");
+            // Taken before the accept, so that further connections wait in the backlog and use no descriptor.
+            let permit = Arc::clone(&permits).acquire_owned().await.expect("it is never closed");
             let Ok(stream) = bound.accept().await else {
                 tokio::time::sleep(ACCEPT_PAUSE).await;
                 continue;
@@ -140,7 +141,7 @@ where
                         }
                     }
                 }
-                drop(place);
+                drop(permit);
             });
         }
     })
@@ -158,6 +159,6 @@ async fn connection<F>(
     });
     let mut http = http1::Builder::new();
     http.timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT).max_buf_size(HEADER_BYTES_MAX);
-    // A program may leave at any time.
+    // An error here is a client that has disconnected.
     let _ended = http.serve_connection(TokioIo::new(stream), service).await;
 }

@@ -1,12 +1,12 @@
-//! Passes requests on to the cluster, from programs that know no more than the agent's address.
+//! Forwards the requests of local programs to the cluster, and caches the answers.
 //!
 //! ```text
-//! listener -> request -> fresh answer (cache) ----------------------------.
-//!                          `-> cluster -> kept for its token -------------+-> program
-//!                                `-> no response: last answer, marked ----'
+//! listener -> request -> fresh cache entry --------------------------------.
+//!                          `-> cluster -> cached for its token ------------+-> program
+//!                                `-> no response: cached answer, as stale -'
 //! ```
 //!
-//! A refusal of the cluster always counts more than an answer that was kept.
+//! A refusal by the cluster always overrides a cached answer.
 
 mod aws;
 mod caches;
@@ -31,9 +31,9 @@ use hyper::{Request, Response, StatusCode};
 use serde_json::{Value, json};
 
 pub use self::caches::Caches;
-use self::query::Question;
-use crate::cache::{Link, Served};
-use crate::config::{Listener, OwnToken, Proxy as Settings};
+use self::query::Query;
+use crate::cache::{CacheHit, Upstream};
+use crate::config::{Listener, Proxy as Settings, UseAgentToken};
 use crate::undelivered::Undelivered;
 
 const HEADER_STALE: &str = "x-conclave-stale";
@@ -41,9 +41,9 @@ const HEADER_CACHE: &str = "x-cache";
 
 pub type Payload = Either<Full<Bytes>, conclave_client::Body>;
 
-/// How many requests were answered, and by whom.
+/// Requests, by the source of their answer.
 #[derive(Default)]
-struct Counts {
+struct Counters {
     cluster: AtomicU64,
     cache: AtomicU64,
     stale: AtomicU64,
@@ -51,35 +51,32 @@ struct Counts {
 }
 
 pub struct Proxy {
-    link: Link,
-    own_token: OwnToken,
+    upstream: Upstream,
+    own_token: UseAgentToken,
     caches: Option<Caches>,
     /// The agent has a token of its own, or is to get one.
     has_login: bool,
     undelivered: Undelivered,
-    counts: Counts,
+    counters: Counters,
 }
 
-/// For whom a request is made.
-enum Who {
-    /// With the token that the request has, or none.
-    Other(Option<Secret<String>>),
+/// Whose token a request is sent with.
+enum Identity {
+    /// The request's own token, if it has one.
+    Client(Option<Secret<String>>),
     Agent,
 }
 
 /// Serves all listeners, for as long as the agent runs.
-///
-/// # Errors
-/// One cannot be opened.
 pub async fn serve(
     settings: Settings,
-    link: Link,
+    upstream: Upstream,
     caches: Option<Caches>,
     has_login: bool,
     undelivered: Undelivered,
 ) -> Result<(), Failure> {
-    let (own_token, counts) = (settings.own_token, Counts::default());
-    let proxy = Arc::new(Proxy { link, own_token, caches, has_login, undelivered, counts });
+    let (own_token, counters) = (settings.own_token, Counters::default());
+    let proxy = Arc::new(Proxy { upstream, own_token, caches, has_login, undelivered, counters });
     let mut serving = Vec::new();
     for listener in settings.listeners {
         serving.push(listener::open(listener, Arc::clone(&proxy)).await?);
@@ -94,7 +91,6 @@ pub async fn serve(
 }
 
 impl Proxy {
-    /// Answers one request.
     async fn answer(&self, request: Request<Incoming>, listener: &Listener) -> Response<Payload> {
         let (head, body) = request.into_parts();
         let path = head.uri.path();
@@ -102,7 +98,7 @@ impl Proxy {
             let path = path.to_owned();
             return own_api::answer(self, listener, &path, &head.method, body).await;
         }
-        if listener.has_metrics_alone || !path.starts_with("/v1/") {
+        if listener.is_metrics_only || !path.starts_with("/v1/") {
             return refusal(
                 StatusCode::NOT_FOUND,
                 "the agent serves paths that begin with /v1/ or /agent/v1/",
@@ -111,13 +107,13 @@ impl Proxy {
         if listener.needs_header && head.headers.get(HEADER_REQUEST).is_none_or(|value| value != "true") {
             return refusal(StatusCode::PRECONDITION_FAILED, "the header X-Vault-Request: true is missing");
         }
-        let who = match (self.own_token, token_of(&head.headers)) {
-            (OwnToken::Always, _) | (OwnToken::IfNoOther, None) => Who::Agent,
-            (_, token) => Who::Other(token.map(Secret::new)),
+        let identity = match (self.own_token, token_of(&head.headers)) {
+            (UseAgentToken::Always, _) | (UseAgentToken::IfAbsent, None) => Identity::Agent,
+            (_, token) => Identity::Client(token.map(Secret::new)),
         };
-        let question = Question::of(&head);
+        let query = Query::of(&head);
         let body = match head.headers.get(CONTENT_LENGTH) {
-            None if question.is_some() => Bytes::new(),
+            None if query.is_some() => Bytes::new(),
             _ => match Limited::new(body, BODY_BYTES_MAX).collect().await {
                 Ok(body) => body.to_bytes(),
                 Err(_) => {
@@ -125,7 +121,7 @@ impl Proxy {
                 }
             },
         };
-        self.decide(&who, question.as_ref(), Request::from_parts(head, body), false).await
+        self.decide(&identity, query.as_ref(), Request::from_parts(head, body), false).await
     }
 }
 
@@ -141,7 +137,7 @@ fn secret_header(token: &str) -> Option<HeaderValue> {
     Some(value)
 }
 
-fn from_cache(found: Served, how: &'static str) -> Response<Payload> {
+fn from_cache(found: CacheHit, how: &'static str) -> Response<Payload> {
     let mut response = Response::new(Either::Left(Full::new(found.body)));
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
@@ -151,8 +147,8 @@ fn from_cache(found: Served, how: &'static str) -> Response<Payload> {
     response
 }
 
-/// Says in its headers and its warnings that it is no answer of the cluster.
-fn stale(found: Served) -> Response<Payload> {
+/// A cached answer that is marked as stale in its headers and its warnings.
+fn stale(found: CacheHit) -> Response<Payload> {
     let age_s = found.age.as_secs();
     let body = match serde_json::from_slice::<Value>(&found.body) {
         Ok(mut body) if body.is_object() => {
@@ -165,7 +161,7 @@ fn stale(found: Served) -> Response<Payload> {
         }
         _ => found.body.clone(),
     };
-    let mut response = from_cache(Served { body, ..found }, "STALE");
+    let mut response = from_cache(CacheHit { body, ..found }, "STALE");
     response
         .headers_mut()
         .insert(WARNING, HeaderValue::from_static("110 conclave-agent \"Response is Stale\""));
@@ -173,9 +169,9 @@ fn stale(found: Served) -> Response<Payload> {
     response
 }
 
-/// What the cluster has said last, or that it has said nothing.
+/// The response for a request that could not be forwarded: the cluster's last error, or 503.
 fn failed(error: Option<Error>) -> Response<Payload> {
-    let why = error.as_ref().map_or_else(|| "no node responds".to_owned(), Error::to_string);
+    let reason = error.as_ref().map_or_else(|| "no node responds".to_owned(), Error::to_string);
     let status = match &error {
         Some(Error::Configuration(_)) => StatusCode::BAD_REQUEST,
         Some(Error::Unknown { .. }) => StatusCode::GATEWAY_TIMEOUT,
@@ -188,12 +184,12 @@ fn failed(error: Option<Error>) -> Response<Payload> {
     let body = error.as_ref().and_then(Error::refusal).map(|refusal| refusal.answer().body());
     match body.filter(|body| body.is_object()) {
         Some(body) => json_answer(status, body),
-        None => refusal(status, &why),
+        None => refusal(status, &reason),
     }
 }
 
-fn refusal(status: StatusCode, why: &str) -> Response<Payload> {
-    json_answer(status, &json!({ "errors": [why] }))
+fn refusal(status: StatusCode, reason: &str) -> Response<Payload> {
+    json_answer(status, &json!({ "errors": [reason] }))
 }
 
 fn json_answer(status: StatusCode, body: &Value) -> Response<Payload> {

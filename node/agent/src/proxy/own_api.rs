@@ -1,4 +1,4 @@
-//! The agent's own paths, `/agent/v1/...`: metrics, health, forgetting answers, and ending the agent.
+//! The agent's own API, `/agent/v1/...`: metrics, health, clearing the cache, and quitting.
 
 use std::fmt::Write as _;
 use std::sync::atomic::Ordering;
@@ -24,10 +24,10 @@ pub async fn answer(
 ) -> Response<Payload> {
     match (method.as_str(), path) {
         ("GET", "metrics") => Response::new(Either::Left(Full::new(metrics(proxy).into()))),
-        _ if listener.has_metrics_alone => refusal(StatusCode::NOT_FOUND, "this listener has metrics alone"),
+        _ if listener.is_metrics_only => refusal(StatusCode::NOT_FOUND, "this listener has metrics alone"),
         ("GET", "health") => health(proxy),
-        ("POST" | "PUT", "quit") if listener.can_be_quit => {
-            // As if somebody had sent the signal.
+        ("POST" | "PUT", "quit") if listener.allows_quit => {
+            // The signal takes the same shutdown path as one from outside.
             match kill_process(getpid(), Signal::TERM) {
                 Ok(()) => json_answer(StatusCode::OK, &json!({})),
                 Err(_) => refusal(StatusCode::INTERNAL_SERVER_ERROR, "the agent cannot be ended"),
@@ -41,10 +41,10 @@ pub async fn answer(
     }
 }
 
-/// Says whether programs get what the cluster has now.
+/// Healthy means that clients get current secrets.
 fn health(proxy: &Proxy) -> Response<Payload> {
-    let responds = proxy.link.contact.responds();
-    let (login, responds) = match &*proxy.link.token.access.borrow() {
+    let responds = proxy.upstream.connectivity.is_up();
+    let (login, responds) = match &*proxy.upstream.token.access.borrow() {
         _ if !proxy.has_login => ("none", responds),
         Access::Token(_) => ("valid", responds),
         Access::Refused => ("refused", responds),
@@ -53,18 +53,18 @@ fn health(proxy: &Proxy) -> Response<Payload> {
         Access::Pending | Access::Revoked | Access::Offline => ("no node responds", false),
     };
     let undelivered = proxy.undelivered.names();
-    let is_well = matches!(login, "valid" | "none") && responds && undelivered.is_empty();
-    let status = if is_well { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
+    let is_healthy = matches!(login, "valid" | "none") && responds && undelivered.is_empty();
+    let status = if is_healthy { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     json_answer(status, &json!({ "login": login, "cluster_responds": responds, "undelivered": undelivered }))
 }
 
 fn metrics(proxy: &Proxy) -> String {
-    let counts = &proxy.counts;
+    let counters = &proxy.counters;
     let answers = [
-        ("cluster", &counts.cluster),
-        ("cache", &counts.cache),
-        ("stale", &counts.stale),
-        ("failed", &counts.failed),
+        ("cluster", &counters.cluster),
+        ("cache", &counters.cache),
+        ("stale", &counters.stale),
+        ("failed", &counters.failed),
     ];
     let mut text =
         "# HELP conclave_agent_requests_total Requests of programs, by where their answer came from.\n\
@@ -78,9 +78,13 @@ fn metrics(proxy: &Proxy) -> String {
         (
             "cluster_responds",
             "1 if the cluster answers, 0 if the cache does.",
-            usize::from(proxy.link.contact.responds()),
+            usize::from(proxy.upstream.connectivity.is_up()),
         ),
-        ("logged_in", "1 if the agent has a valid token.", usize::from(proxy.link.token.token().is_some())),
+        (
+            "logged_in",
+            "1 if the agent has a valid token.",
+            usize::from(proxy.upstream.token.token().is_some()),
+        ),
         ("undelivered", "Files, sinks and Secrets that are not up to date.", proxy.undelivered.names().len()),
     ];
     for (name, help, value) in gauges {
@@ -94,8 +98,8 @@ fn metrics(proxy: &Proxy) -> String {
 
 /// `{"type": "all"}`, or `request_path`, `lease` or `token` with a `value`.
 fn clear(proxy: &Proxy, body: &Bytes) -> Response<Payload> {
-    let asked: Value = serde_json::from_slice(body).unwrap_or_default();
-    let (kind, value) = (asked["type"].as_str(), asked["value"].as_str().unwrap_or_default());
+    let request: Value = serde_json::from_slice(body).unwrap_or_default();
+    let (kind, value) = (request["type"].as_str(), request["value"].as_str().unwrap_or_default());
     let Some(caches) = &proxy.caches else { return json_answer(StatusCode::OK, &json!({})) };
     let is_below =
         |answer: &Answer| answer.paths.iter().any(|path| path.starts_with(value.trim_start_matches("/v1/")));

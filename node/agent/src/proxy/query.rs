@@ -1,4 +1,4 @@
-//! A read whose answer may be kept.
+//! A cacheable read through the proxy.
 
 use std::time::{Duration, SystemTime};
 
@@ -12,24 +12,24 @@ use hyper::{Response, StatusCode};
 use percent_encoding::percent_decode_str;
 
 use super::secret_header;
-use crate::cache::{self, Answer, Caller, Cause, Fault, Question as _, Refresh};
+use crate::cache::{self, Answer, Caller, Cause, Fault, Query as _, Refresh};
 
-/// Larger answers are passed on and not kept.
+/// Larger answers are forwarded, but not cached.
 pub const ANSWER_BYTES_MAX: usize = 1024 * 1024;
 /// How long the rest of an answer may take once it has begun.
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 const HEADER_NAMESPACE: &str = "x-vault-namespace";
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Question {
+pub struct Query {
     is_list: bool,
     /// The path and the query, as they were sent.
     target: String,
     namespace: Option<HeaderValue>,
 }
 
-impl Question {
-    /// `None`: the request changes something, or its answer is for this moment alone.
+impl Query {
+    /// `None`: the request is a write, or its answer must not be cached.
     pub fn of(head: &Parts) -> Option<Self> {
         let is_list = head.method.as_str() == "LIST";
         let headers = &head.headers;
@@ -38,10 +38,10 @@ impl Question {
             || headers.contains_key(UPGRADE)
             || headers.get(ACCEPT).is_some_and(|accepted| accepted == "text/event-stream");
         let target = head.uri.path_and_query()?.as_str();
-        let question =
+        let query =
             Self { is_list, target: target.to_owned(), namespace: headers.get(HEADER_NAMESPACE).cloned() };
         let is_read = is_list || head.method == "GET";
-        (is_read && !is_special && is_lasting(&question.path())).then_some(question)
+        (is_read && !is_special && is_cacheable_path(&query.path())).then_some(query)
     }
 
     /// A plain read of this path.
@@ -59,21 +59,20 @@ impl Question {
         request.body(Bytes::new()).expect("it was a request before")
     }
 
-    /// What the cache keeps of a body that the cluster has just given.
     pub fn answer(&self, body: Bytes, refresh: Refresh) -> Answer {
-        let told = serde_json::from_slice(&body).unwrap_or_default();
-        Answer::new(&self.path(), body, &told, SystemTime::now(), refresh)
+        let response = serde_json::from_slice(&body).unwrap_or_default();
+        Answer::new(&self.path(), body, &response, SystemTime::now(), refresh)
     }
 }
 
-impl cache::Question for Question {
+impl cache::Query for Query {
     fn name(&self) -> Vec<u8> {
         let namespace = self.namespace.as_ref().map_or(&[][..], HeaderValue::as_bytes);
         [if self.is_list { b"LIST ".as_slice() } else { b"GET " }, self.target.as_bytes(), b"\n", namespace]
             .concat()
     }
 
-    /// Below `/v1/`, as people write it. That of a list ends with a slash.
+    /// The decoded path below `/v1/`. That of a list ends with a slash.
     fn path(&self) -> String {
         let (path, query) = self.target.split_once('?').unwrap_or((&self.target, ""));
         let path = percent_decode_str(path.strip_prefix("/v1/").unwrap_or(path)).decode_utf8_lossy();
@@ -81,7 +80,7 @@ impl cache::Question for Question {
         if is_list { format!("{}/", path.trim_end_matches('/')) } else { path.into_owned() }
     }
 
-    fn ask<'a>(
+    fn fetch<'a>(
         &'a self,
         caller: &'a Caller,
         _: Option<&'a Answer>,
@@ -94,8 +93,9 @@ impl cache::Question for Question {
             }
             let response = caller.client.forward(request).await?;
             let status = response.status();
-            let body =
-                whole(response).await.ok_or_else(|| Fault::new(Cause::Outage, "the answer broke off"))?;
+            let body = collect_body(response)
+                .await
+                .ok_or_else(|| Fault::new(Cause::Outage, "the answer broke off"))?;
             match status {
                 StatusCode::OK => Ok(self.answer(body, refresh)),
                 _ => Err(Fault::new(
@@ -107,14 +107,14 @@ impl cache::Question for Question {
     }
 }
 
-/// `None`: it broke off, or is too large.
-pub async fn whole(response: Response<conclave_client::Body>) -> Option<Bytes> {
+/// `None`: the body was cut off, or is too large.
+pub async fn collect_body(response: Response<conclave_client::Body>) -> Option<Bytes> {
     let body = Limited::new(response.into_body(), ANSWER_BYTES_MAX).collect();
     Some(tokio::time::timeout(BODY_TIMEOUT, body).await.ok()?.ok()?.to_bytes())
 }
 
-/// Whether an answer means something later: one-time codes, signed tokens and the state of nodes do not.
-fn is_lasting(path: &str) -> bool {
+/// One-time codes, signed tokens and the state of nodes are not cached.
+fn is_cacheable_path(path: &str) -> bool {
     let mut parts = path.splitn(3, '/');
     let (first, second) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
     match first {
@@ -128,8 +128,8 @@ fn is_lasting(path: &str) -> bool {
 mod tests {
     use super::*;
 
-    fn of(method: &str, target: &str) -> Option<Question> {
-        Question::of(&hyper::Request::builder().method(method).uri(target).body(()).unwrap().into_parts().0)
+    fn of(method: &str, target: &str) -> Option<Query> {
+        Query::of(&hyper::Request::builder().method(method).uri(target).body(()).unwrap().into_parts().0)
     }
 
     #[test]
@@ -150,9 +150,9 @@ mod tests {
     }
 
     #[test]
-    fn questions_with_other_answers_have_other_names() {
+    fn different_queries_have_different_names() {
         let names = [of("GET", "/v1/a/b"), of("LIST", "/v1/a/b"), of("GET", "/v1/a/b?version=1")];
-        let names: Vec<_> = names.into_iter().map(|question| question.unwrap().name()).collect();
+        let names: Vec<_> = names.into_iter().map(|query| query.unwrap().name()).collect();
         assert!(names[0] != names[1] && names[0] != names[2]);
         assert_eq!(of("GET", "/v1/a/b%20c?x").unwrap().path(), "a/b c");
     }

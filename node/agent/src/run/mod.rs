@@ -55,11 +55,11 @@ pub async fn run_command(
 ) -> Result<Infallible, Failure> {
     let offline_max = conclave_proto::duration::parse(&args.offline_max)
         .map_err(|_| Failure::usage("--offline-max must be a duration, such as 24h, or 0"))?;
-    let wanted = args.env_file.as_deref().map(env_file::read).transpose()?;
+    let template = args.env_file.as_deref().map(env_file::read).transpose()?;
     let purpose = if args.watch { Purpose::Delivery } else { Purpose::Once };
     let mut values = Values::open(client, token, &args.path, offline_max, purpose);
     let (fields, is_from_the_cluster) = values.first().await?;
-    let mut given = variables(&fields, wanted.as_ref())?;
+    let mut current = variables(&fields, template.as_ref())?;
     let mut command = Command::new(&args.command[0]);
     command.args(&args.command[1..]);
     if args.without_token {
@@ -70,16 +70,16 @@ pub async fn run_command(
         );
     }
     if !args.watch {
-        // In the place of this process: signals and the exit code are the command's own.
-        let error = command.envs(given).exec();
+        // `exec` replaces this process, so signals and the exit code need no forwarding.
+        let error = command.envs(current).exec();
         return Err(not_started(&args.command[0], &error));
     }
     loop {
-        let started = Child::start(&mut command, &given);
+        let started = Child::start(&mut command, &current);
         let mut child = started.map_err(|error| not_started(&args.command[0], &error))?;
-        given = tokio::select! {
+        current = tokio::select! {
             code = child.wait() => std::process::exit(code),
-            changed = other_variables(&mut values, &given, wanted.as_ref()) => changed,
+            changed = changed_variables(&mut values, &current, template.as_ref()) => changed,
         };
         eprintln!("The values have changed: restarting the command");
         if let Some(code) = child.stop(STOP_SIGNAL).await {
@@ -88,30 +88,30 @@ pub async fn run_command(
     }
 }
 
-/// As far as the cluster tells at once.
+/// False if the cluster does not respond at once: a warning is not worth delaying the start.
 async fn is_root(client: &Client) -> bool {
-    let told = tokio::time::timeout(LOOKUP_TIMEOUT, look_up(client)).await.ok().and_then(Result::ok);
-    told.is_some_and(|told| {
-        told.data()["policies"].as_array().is_some_and(|all| all.contains(&"root".into()))
+    let answer = tokio::time::timeout(LOOKUP_TIMEOUT, look_up(client)).await.ok().and_then(Result::ok);
+    answer.is_some_and(|answer| {
+        answer.data()["policies"].as_array().is_some_and(|all| all.contains(&"root".into()))
     })
 }
 
-/// Waits until the command is to have other variables than those that it was `given`.
-async fn other_variables(
+/// Waits until the variables differ from `current`.
+async fn changed_variables(
     values: &mut Values,
-    given: &[(String, String)],
-    wanted: Option<&EnvFile>,
+    current: &[(String, String)],
+    template: Option<&EnvFile>,
 ) -> Vec<(String, String)> {
-    let mut told = None;
+    let mut last_warning = None;
     loop {
         values.changed().await;
         tokio::time::sleep(CHANGES_SETTLE).await;
-        match values.current().map_err(Failure::from).and_then(|fields| variables(&fields, wanted)) {
-            Ok(changed) if changed != given => return changed,
-            Ok(_) => told = None,
+        match values.current().map_err(Failure::from).and_then(|fields| variables(&fields, template)) {
+            Ok(changed) if changed != current => return changed,
+            Ok(_) => last_warning = None,
             Err(failure) => {
                 let message = failure.to_string();
-                if told.replace(message.clone()).is_none_or(|told| told != message) {
+                if last_warning.replace(message.clone()).is_none_or(|last| last != message) {
                     eprintln!("{message}\n  The command goes on with the values that it has");
                 }
             }
@@ -123,10 +123,10 @@ fn not_started(program: &OsString, error: &std::io::Error) -> Failure {
     Failure::local(format!("cannot run {}: {error}", program.display()))
 }
 
-/// The variables for the command. `wanted`: their names, and their defaults.
+/// The variables for the command. `template`: their names, and their defaults.
 fn variables(
     fields: &Map<String, Value>,
-    wanted: Option<&EnvFile>,
+    template: Option<&EnvFile>,
 ) -> Result<Vec<(String, String)>, Failure> {
     let text = |value: &Value| match value {
         Value::String(text) => text.clone(),
@@ -135,16 +135,16 @@ fn variables(
     };
     let mut variables = Vec::new();
     let mut missing = Vec::new();
-    match wanted {
+    match template {
         None => variables.extend(fields.iter().map(|(name, value)| (name.clone(), text(value)))),
-        Some(wanted) => {
-            for (name, default) in &wanted.values {
+        Some(template) => {
+            for (name, default) in &template.values {
                 let default = text(default);
                 match find(fields, name) {
                     Some(value) => variables.push((name.clone(), text(value))),
                     // A variable that is set already is not replaced by a default.
                     None if std::env::var_os(name).is_some() => {}
-                    None if default.is_empty() && !wanted.optional.contains(name) => {
+                    None if default.is_empty() && !template.optional.contains(name) => {
                         missing.push(name.as_str())
                     }
                     None => variables.push((name.clone(), default)),

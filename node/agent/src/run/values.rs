@@ -1,6 +1,6 @@
-//! The values of a command's secrets, from the cache: the cluster's, or the last ones while no node responds.
+//! The secrets of `conclave run`, read through the cache, which serves the last values during an outage.
 //!
-//! They are encrypted with a key that follows from the token, so that only a caller with this token can read them.
+//! On disk they are encrypted with a key derived from the token, so that only a caller with this token can read them.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -15,22 +15,22 @@ use serde_json::{Map, Value, json};
 use tokio::sync::watch;
 
 use crate::cache::{
-    Answer, Cache, Caller, Cause, Contact, Fault, Link, Purpose, Question, Refresh, Served, Settings,
-    TokenState, told,
+    Answer, Cache, CacheHit, Caller, Cause, Connectivity, Fault, Purpose, Query, Refresh, Settings,
+    TokenState, Upstream, format_duration,
 };
 
 /// How long a start waits for the cluster if there are earlier values.
-const PATIENCE: Duration = Duration::from_millis(2_300);
+const FALLBACK_DELAY: Duration = Duration::from_millis(2_300);
 
 /// One of the secrets of a command.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-struct Part {
-    /// Names the cluster and all secrets of the command.
+struct SecretQuery {
+    /// Identifies the cluster and all secrets of the command.
     command: String,
     path: String,
 }
 
-impl Question for Part {
+impl Query for SecretQuery {
     fn name(&self) -> Vec<u8> {
         format!("{} {}", self.command, self.path).into()
     }
@@ -40,7 +40,7 @@ impl Question for Part {
     }
 
     /// The body has the fields of the newest version, decrypted.
-    fn ask<'a>(
+    fn fetch<'a>(
         &'a self,
         caller: &'a Caller,
         _: Option<&'a Answer>,
@@ -62,8 +62,8 @@ impl Question for Part {
 }
 
 pub struct Values {
-    cache: Cache<Part>,
-    parts: Vec<Part>,
+    cache: Cache<SecretQuery>,
+    queries: Vec<SecretQuery>,
     updates: watch::Receiver<()>,
 }
 
@@ -76,66 +76,65 @@ impl Values {
         purpose: Purpose,
     ) -> Self {
         let command = json!([client.addresses(), paths]).to_string();
-        let parts: Vec<_> =
-            paths.iter().map(|path| Part { command: command.clone(), path: path.clone() }).collect();
-        let place = folder().zip(token.clone()).filter(|_| !offline_max.is_zero());
+        let queries: Vec<_> =
+            paths.iter().map(|path| SecretQuery { command: command.clone(), path: path.clone() }).collect();
+        let owner = folder().zip(token.clone()).filter(|_| !offline_max.is_zero());
         let disk =
-            place.clone().map(|(folder, token)| OfflineCache::new(folder, Duration::MAX).for_owner(token));
+            owner.clone().map(|(folder, token)| OfflineCache::new(folder, Duration::MAX).for_owner(token));
         let client = client.with_fast_failover();
-        // Without a token the cluster is asked all the same: an agent between may add one.
+        // Requests are sent even without a token: an agent's proxy may add one.
         let token = TokenState::new(Some(token.unwrap_or_else(|| Secret::new(String::new()))));
-        let link = Link { contact: Contact::open(client.clone()), client, token };
+        let upstream = Upstream { connectivity: Connectivity::open(client.clone()), client, token };
         let settings = Settings {
             purpose,
             offline_max: Arc::new(move |_| offline_max),
             refresh: Refresh::default(),
             scope: if let [path] = paths { path.trim_matches('/').to_owned() } else { String::new() },
         };
-        let cache = Cache::open(link, disk, settings, purpose == Purpose::Delivery);
+        let cache = Cache::open(upstream, disk, settings, purpose == Purpose::Delivery);
         if let Some(answer) =
-            place.and_then(|(folder, token)| take_earlier(&earlier_file(&folder, &command, &token)))
+            owner.and_then(|(folder, token)| take_legacy(&legacy_file(&folder, &command, &token)))
         {
-            parts.iter().for_each(|part| cache.adopt(part, answer.clone()));
+            queries.iter().for_each(|query| cache.adopt(query, answer.clone()));
         }
-        Self { updates: cache.updates(), cache, parts }
+        Self { updates: cache.updates(), cache, queries }
     }
 
-    /// The fields of all secrets, and whether the cluster has given them. It is said if they are those of before.
+    /// The fields of all secrets, and whether they are current. Prints a notice if they are stale.
     pub async fn first(&self) -> Result<(Map<String, Value>, bool), Fault> {
-        let read = self.parts.iter().map(|part| async move {
-            match self.cache.get(part, PATIENCE).await {
-                // There is nothing else to start with.
-                Err(fault) if fault.cause == Cause::Outage => self.cache.asked(part).await,
-                served => return served,
+        let read = self.queries.iter().map(|query| async move {
+            match self.cache.get(query, FALLBACK_DELAY).await {
+                // There is no cached answer to fall back to, so it waits for the request.
+                Err(fault) if fault.cause == Cause::Outage => self.cache.settled(query).await,
+                result => return result,
             }
-            self.cache.current(part)
+            self.cache.current(query)
         });
-        let served = futures::future::try_join_all(read).await?;
-        let age = served.iter().filter(|one| one.is_stale).map(|one| one.age).max();
+        let hits = futures::future::try_join_all(read).await?;
+        let age = hits.iter().filter(|one| one.is_stale).map(|one| one.age).max();
         if let Some(age) = age {
-            eprintln!("Using the values of {} ago", told(age));
+            eprintln!("Using the values of {} ago", format_duration(age));
         }
-        Ok((merged(&served), age.is_none()))
+        Ok((merged(&hits), age.is_none()))
     }
 
     /// Resolves when one of the secrets may have changed.
     pub async fn changed(&self) {
-        // The cache has the sender.
+        // The channel cannot close: the cache owns the sender.
         let _is_open = self.updates.clone().changed().await;
     }
 
     /// The fields of all secrets, as far as they are known now.
     pub fn current(&mut self) -> Result<Map<String, Value>, Fault> {
         self.updates.mark_unchanged();
-        let served: Result<Vec<_>, _> = self.parts.iter().map(|part| self.cache.current(part)).collect();
-        Ok(merged(&served?))
+        let hits: Result<Vec<_>, _> = self.queries.iter().map(|query| self.cache.current(query)).collect();
+        Ok(merged(&hits?))
     }
 }
 
-/// Of equal fields the last one counts.
-fn merged(served: &[Served]) -> Map<String, Value> {
-    served
-        .iter()
+/// If several secrets have the same field, the last one wins.
+fn merged(hits: &[CacheHit]) -> Map<String, Value> {
+    hits.iter()
         .flat_map(|one| serde_json::from_slice::<Map<String, Value>>(&one.body).unwrap_or_default())
         .collect()
 }
@@ -146,7 +145,7 @@ fn folder() -> Option<PathBuf> {
 }
 
 /// Where earlier releases kept the values.
-fn earlier_file(folder: &Path, command: &str, token: &Secret<String>) -> SealedFile {
+fn legacy_file(folder: &Path, command: &str, token: &Secret<String>) -> SealedFile {
     let root = hmac::Key::new(hmac::HMAC_SHA256, token.expose().as_bytes());
     let key = hmac::sign(&root, b"conclave run: values");
     let key = key.as_ref().try_into().expect("an HMAC has 32 bytes");
@@ -154,7 +153,7 @@ fn earlier_file(folder: &Path, command: &str, token: &Secret<String>) -> SealedF
     SealedFile::new(folder.join(hex::encode(&name.as_ref()[..16])), key, "")
 }
 
-fn take_earlier(file: &SealedFile) -> Option<Answer> {
+fn take_legacy(file: &SealedFile) -> Option<Answer> {
     #[derive(Deserialize)]
     struct Saved {
         /// Unix seconds.
@@ -175,12 +174,12 @@ mod tests {
     #[test]
     fn values_of_an_earlier_release_are_taken_once_and_by_their_token_alone() {
         let folder = tempfile::tempdir().unwrap();
-        let file = |token: &str| earlier_file(folder.path(), "[]", &Secret::new(token.to_owned()));
+        let file = |token: &str| legacy_file(folder.path(), "[]", &Secret::new(token.to_owned()));
         file("s.one").write(br#"{"saved_at":1000,"fields":{"password":"canary"}}"#).unwrap();
-        assert!(take_earlier(&file("s.two")).is_none());
-        let taken = take_earlier(&file("s.one")).unwrap();
+        assert!(take_legacy(&file("s.two")).is_none());
+        let taken = take_legacy(&file("s.one")).unwrap();
         assert_eq!(taken.body, r#"{"password":"canary"}"#);
-        assert_eq!(taken.vouched_at, UNIX_EPOCH + Duration::from_secs(1_000));
-        assert!(take_earlier(&file("s.one")).is_none());
+        assert_eq!(taken.verified_at, UNIX_EPOCH + Duration::from_secs(1_000));
+        assert!(take_legacy(&file("s.one")).is_none());
     }
 }

@@ -1,8 +1,9 @@
-//! Fields that a secret does not have: a template may test for them, and may not print them.
+//! Fields that a secret does not have: a template may test for them, but not print them.
 //!
-//! Go knows only two ways: any use is an error, or `<no value>` stands where a password should. Here such a field is an empty map
-//! that is known by its address. So `if`, `with`, `range` and `or` take it for false, also from a variable. Calls are put into the
-//! parsed template that make these maps, and that refuse them before they are printed or computed with.
+//! Go offers only two modes: any use is an error, or `<no value>` is printed where a password should be. Here an absent
+//! field is an empty map that is recognised by its address, so `if`, `with`, `range` and `or` treat it as false, even
+//! through a variable. Calls are inserted into the parsed template that create these maps, and that reject them before
+//! they are printed or passed to a function.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,23 +12,23 @@ use gotmpl::parse::{CommandNode, Expr, PipeNode, Pos};
 use gotmpl::{FuncMap, TemplateError, Value};
 use parking_lot::Mutex;
 
-use super::plain::{Outcome, one, wrong};
+use super::plain::{FuncResult, exec_error, one};
 
-/// The calls that are put in. No template can name them.
+/// The inserted functions. Their names contain a dot, so no template can call them.
 const FIELD: &str = "absent.field";
 const REFUSE: &str = "absent.refuse";
 const AS_NIL: &str = "absent.nil";
 
 /// Functions that choose among their arguments, or keep them as they are.
-const CHOOSING: &str =
+const SELECTORS: &str =
     "and or not sprig_default sprig_coalesce sprig_ternary scratch.Set scratch.SetX executeTemplate";
 /// Functions that answer with true or false, to which an absent field is `nil`.
-const TESTING: &str = "eq ne in contains containsAll containsAny containsNone containsNotAll sprig_empty sprig_all sprig_any \
+const PREDICATES: &str = "eq ne in contains containsAll containsAny containsNone containsNotAll sprig_empty sprig_all sprig_any \
     sprig_kindIs";
 
 type Fields = Arc<BTreeMap<Arc<str>, Value>>;
 
-/// What stands for the absent fields of one rendering, by their names.
+/// The placeholders for the absent fields of one rendering, by name.
 #[derive(Default)]
 struct Absent(Mutex<BTreeMap<String, Fields>>);
 
@@ -38,8 +39,8 @@ impl Absent {
     }
 
     /// `VALUE NAME...`
-    fn field(&self, given: &[Value]) -> Outcome {
-        let (first, names) = given.split_first().ok_or_else(|| wrong("a value is needed"))?;
+    fn field(&self, args: &[Value]) -> FuncResult {
+        let (first, names) = args.split_first().ok_or_else(|| exec_error("a value is needed"))?;
         let mut value = first.clone();
         for name in names.iter().filter_map(Value::as_str) {
             value = match value.field(name) {
@@ -48,32 +49,32 @@ impl Absent {
                 None if matches!(value, Value::Map(_)) => {
                     Value::Map(Arc::clone(self.0.lock().entry(name.to_owned()).or_default()))
                 }
-                None => return Err(wrong("it asks for a field of something that has none")),
+                None => return Err(exec_error("it asks for a field of something that has none")),
             };
         }
         Ok(value)
     }
 
-    fn refuse(&self, given: &[Value]) -> Outcome {
-        let value = one(given)?;
+    fn refuse(&self, args: &[Value]) -> FuncResult {
+        let value = one(args)?;
         self.name_of(value).map_or_else(|| Ok(value.clone()), |key| Err(TemplateError::MissingKey { key }))
     }
 
-    fn as_nil(&self, given: &[Value]) -> Outcome {
-        let value = one(given)?;
+    fn as_nil(&self, args: &[Value]) -> FuncResult {
+        let value = one(args)?;
         Ok(if self.name_of(value).is_some() { Value::Nil } else { value.clone() })
     }
 }
 
 /// Adds the functions that [`add_calls`] names, for one rendering.
 pub fn add_functions(functions: &mut FuncMap) {
-    type Method = fn(&Absent, &[Value]) -> Outcome;
+    type Method = fn(&Absent, &[Value]) -> FuncResult;
     let absent = Arc::new(Absent::default());
     let methods: [(&str, Method); 3] =
         [(FIELD, Absent::field), (REFUSE, Absent::refuse), (AS_NIL, Absent::as_nil)];
     for (name, method) in methods {
         let absent = Arc::clone(&absent);
-        functions.insert(name.to_owned(), Arc::new(move |given| method(&absent, given)));
+        functions.insert(name.to_owned(), Arc::new(move |args| method(&absent, args)));
     }
 }
 
@@ -95,11 +96,11 @@ pub fn add_calls(pipe: &mut PipeNode, is_printed: bool) {
     }
 }
 
-/// What the arguments of this function go through.
+/// The function that the arguments of this call must pass through.
 fn guard_of(function: &Expr) -> Option<&'static str> {
     let Expr::Identifier(_, name) = function else { return None };
     let is_among = |names: &str| names.split(' ').any(|known| known == name.as_str());
-    (!is_among(CHOOSING)).then(|| if is_among(TESTING) { AS_NIL } else { REFUSE })
+    (!is_among(SELECTORS)).then(|| if is_among(PREDICATES) { AS_NIL } else { REFUSE })
 }
 
 fn look_up_fields(expression: &mut Expr) {

@@ -1,4 +1,4 @@
-//! Go's own functions that work on the bytes of a text. The library's would see the characters that stand in for some of them.
+//! Go's built-in functions that work on the bytes of a string. The library's versions would see the placeholders of `bytes.rs`.
 
 use std::sync::LazyLock;
 
@@ -7,40 +7,41 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 use regex::{Captures, Regex};
 
 use super::bytes;
-use super::plain::{Function, Outcome, one, text, whole, wrong};
+use super::plain::{FuncResult, Function, exec_error, integer, one, text};
 
 const IN_QUERY: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 
 pub const BUILTINS: [(&str, Function); 4] = [
-    ("len", |given| {
-        let value = one(given)?;
+    ("len", |args| {
+        let value = one(args)?;
         let length = value.as_str().map(|text| bytes::of_text(text).len()).or_else(|| value.len());
-        let length = length.ok_or_else(|| wrong("len needs a text, a list or a map"))?;
+        let length = length.ok_or_else(|| exec_error("len needs a text, a list or a map"))?;
         Ok(Value::Int(length.try_into().unwrap_or(i64::MAX)))
     }),
     ("slice", slice),
     ("printf", printf),
-    ("urlquery", |given| {
-        let value = bytes::of_text(&one(given)?.to_string());
+    ("urlquery", |args| {
+        let value = bytes::of_text(&one(args)?.to_string());
         Ok(text(percent_encode(&value, IN_QUERY).to_string().replace("%20", "+")))
     }),
 ];
 
-fn slice(given: &[Value]) -> Outcome {
-    let (value, limits) = given.split_first().ok_or_else(|| wrong("slice needs a text or a list"))?;
-    let (from, to) = (limits.first().map(whole).transpose()?, limits.get(1).map(whole).transpose()?);
+fn slice(args: &[Value]) -> FuncResult {
+    let (value, limits) = args.split_first().ok_or_else(|| exec_error("slice needs a text or a list"))?;
+    let (from, to) = (limits.first().map(integer).transpose()?, limits.get(1).map(integer).transpose()?);
     let Some(all) = value.as_str().map(bytes::of_text) else { return value.slice(from, to) };
-    let index = |given: Option<i64>, usual| given.map_or(Some(usual), |index| usize::try_from(index).ok());
+    let index =
+        |limit: Option<i64>, default| limit.map_or(Some(default), |index| usize::try_from(index).ok());
     let part = index(from, 0).zip(index(to, all.len())).and_then(|(from, to)| all.get(from..to));
-    part.map(|part| text(bytes::to_text(part))).ok_or_else(|| wrong("a text has no such part"))
+    part.map(|part| text(bytes::to_text(part))).ok_or_else(|| exec_error("a text has no such part"))
 }
 
-/// The library's, once the bytes that are to be hexadecimal are so.
-fn printf(given: &[Value]) -> Outcome {
+/// The library's `printf`, after binary arguments of `%x` have been encoded.
+fn printf(args: &[Value]) -> FuncResult {
     static VERB: LazyLock<Regex> =
         LazyLock::new(|| Regex::new("%[^a-zA-Z%]*[a-zA-Z%]").expect("it is valid"));
-    let mut given = given.to_vec();
-    if let Some((Value::String(form), values)) = given.split_first_mut()
+    let mut args = args.to_vec();
+    if let Some((Value::String(form), values)) = args.split_first_mut()
         && values.iter().any(is_binary)
     {
         let (mut values, mut is_possible) = (values.iter_mut(), true);
@@ -57,14 +58,14 @@ fn printf(given: &[Value]) -> Outcome {
         });
         *form = plain.into_owned().into();
         if !is_possible {
-            return Err(wrong("printf takes bytes that are no text only for %s, %v, %x and %X"));
+            return Err(exec_error("printf takes bytes that are no text only for %s, %v, %x and %X"));
         }
     }
-    let arguments: String = (0..given.len()).map(|index| format!(" (index . {index})")).collect();
+    let arguments: String = (0..args.len()).map(|index| format!(" (index . {index})")).collect();
     let call = Template::new("printf").parse(&format!("{{{{ printf{arguments} }}}}"))?;
-    call.execute_to_string(&Value::List(given.into())).map(text)
+    call.execute_to_string(&Value::List(args.into())).map(text)
 }
 
 fn is_binary(value: &Value) -> bool {
-    value.as_str().is_some_and(bytes::has_stand_ins)
+    value.as_str().is_some_and(bytes::has_placeholders)
 }

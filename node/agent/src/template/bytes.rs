@@ -1,46 +1,47 @@
-//! Any bytes as texts of a template. Go's texts are bytes, so keystores pass through its templates; the library's are UTF-8.
+//! Binary data in template strings. Go's strings are bytes, so keystores pass through its templates; the library's are UTF-8.
 //!
-//! A byte that is no UTF-8 is kept as one of Unicode's last 128 characters, which are for private use. Where one of those is in the
-//! input itself, each of its bytes is kept in that way, so all comes out as it came in.
+//! A byte that is not valid UTF-8 is represented by a placeholder: one of Unicode's last 128 characters, which are for
+//! private use. If the input contains such a character, each of its bytes gets a placeholder, so the round trip is
+//! lossless.
 
-const STAND_INS: u32 = 0x10_ff00;
+const PLACEHOLDER_BASE: u32 = 0x10_ff00;
 
-fn stood_for(letter: char) -> Option<u8> {
-    u8::try_from(u32::from(letter).checked_sub(STAND_INS)?).ok().filter(|byte| !byte.is_ascii())
+fn original_byte(character: char) -> Option<u8> {
+    u8::try_from(u32::from(character).checked_sub(PLACEHOLDER_BASE)?).ok().filter(|byte| !byte.is_ascii())
 }
 
-pub fn has_stand_ins(text: &str) -> bool {
-    text.chars().any(|letter| stood_for(letter).is_some())
+pub fn has_placeholders(text: &str) -> bool {
+    text.chars().any(|character| original_byte(character).is_some())
 }
 
 pub fn to_text(bytes: &[u8]) -> String {
-    let stand_in = |byte: &u8| char::from_u32(STAND_INS + u32::from(*byte));
+    let placeholder = |byte: &u8| char::from_u32(PLACEHOLDER_BASE + u32::from(*byte));
     let mut text = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {
-        for letter in chunk.valid().chars() {
-            match stood_for(letter) {
-                None => text.push(letter),
-                Some(_) => text.extend(letter.to_string().as_bytes().iter().filter_map(stand_in)),
+        for character in chunk.valid().chars() {
+            match original_byte(character) {
+                None => text.push(character),
+                Some(_) => text.extend(character.to_string().as_bytes().iter().filter_map(placeholder)),
             }
         }
-        text.extend(chunk.invalid().iter().filter_map(stand_in));
+        text.extend(chunk.invalid().iter().filter_map(placeholder));
     }
     text
 }
 
 pub fn of_text(text: &str) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(text.len());
-    for letter in text.chars() {
-        match stood_for(letter) {
+    for character in text.chars() {
+        match original_byte(character) {
             Some(byte) => bytes.push(byte),
-            None => bytes.extend(letter.encode_utf8(&mut [0; 4]).as_bytes()),
+            None => bytes.extend(character.encode_utf8(&mut [0; 4]).as_bytes()),
         }
     }
     bytes
 }
 
-/// For JSON, in which Go too has U+FFFD for bytes that are no UTF-8.
-pub fn readable(text: &str) -> String {
+/// Replaces invalid UTF-8 by U+FFFD, as Go does in JSON.
+pub fn to_lossy(text: &str) -> String {
     String::from_utf8_lossy(&of_text(text)).into_owned()
 }
 

@@ -9,25 +9,25 @@ use serde_json::{Value as Json, json};
 
 use super::builtins::BUILTINS;
 use super::nested::Nested;
-use super::plain::{PLAIN, one, text, texts, wrong};
-use super::sprig::{SAME, SPRIG};
-use super::value::{Found, Numbers, Plain};
-use super::{Known, Notes, Question, Written, absent, bytes, included, scratch, yaml};
+use super::plain::{PLAIN, exec_error, one, text, texts};
+use super::sprig::{ALIASES, SPRIG};
+use super::value::{NativeNumbers, Numbers, TemplateData};
+use super::{ExtraFile, Query, SecretMap, SideEffects, absent, bytes, included, scratch, yaml};
 use crate::config::Content;
 use crate::file::Destination;
 
 /// Writes a value as text.
-type Form = fn(&Json) -> Result<String, TemplateError>;
+type Encoder = fn(&Json) -> Result<String, TemplateError>;
 
 /// A secret as templates see it.
-pub fn secret(body: &Json) -> Found {
+pub fn secret(body: &Json) -> TemplateData {
     let auth = Some(&body["auth"]).filter(|auth| auth.is_object()).map(|auth| {
         json!({
             "ClientToken": auth["client_token"], "Accessor": auth["accessor"], "Policies": auth["policies"],
             "Metadata": auth["metadata"], "LeaseDuration": auth["lease_duration"], "Renewable": auth["renewable"],
         })
     });
-    Found::of(&json!({
+    TemplateData::of(&json!({
         "RequestID": body["request_id"], "LeaseID": body["lease_id"], "LeaseDuration": body["lease_duration"],
         "Renewable": body["renewable"], "Data": body["data"], "Warnings": body["warnings"], "Auth": auth,
         "WrapInfo": body["wrap_info"],
@@ -35,10 +35,10 @@ pub fn secret(body: &Json) -> Found {
 }
 
 /// The error message for a function that is not there.
-pub fn why_missing(name: &str) -> String {
+pub fn unknown_function(name: &str) -> String {
     const OF_CONSUL: &str = "byKey byMeta byPort byTag caLeaf caRoots connect datacenters explode exportedServices \
         importedServices key keyExists keyOrDefault ls node nodes partitions peerings safeLs safeTree service services tree";
-    let why = match name {
+    let reason = match name {
         "plugin" => "templates run no programs: use the template's command",
         "scratch" => "call one of its methods, such as scratch.Get",
         _ if name.starts_with("sprig_") => {
@@ -50,89 +50,91 @@ pub fn why_missing(name: &str) -> String {
         }
         _ => "check its spelling",
     };
-    format!("there is no function {name}: {why}")
+    format!("there is no function {name}: {reason}")
 }
 
 /// All functions, for one rendering.
 pub fn all(
     content: &Content,
-    known: &Arc<Known>,
-    notes: &Arc<Mutex<Notes>>,
+    known: &Arc<SecretMap>,
+    effects: &Arc<Mutex<SideEffects>>,
     nested: &Arc<Nested>,
 ) -> FuncMap {
     let mut functions = FuncMap::new();
     let numbers = Arc::new(Numbers::of(known.values().flatten()));
-    let forms: [(&str, Form); 6] = [
+    let encoders: [(&str, Encoder); 6] = [
         ("toJSON", |value| Ok(escaped(&value.to_string()))),
         ("toJSONPretty", |value| Ok(escaped(&format!("{value:#}")))),
         ("toUnescapedJSON", |value| Ok(value.to_string())),
         ("toUnescapedJSONPretty", |value| Ok(format!("{value:#}"))),
         ("toYAML", |value| Ok(yaml::write(value))),
-        ("toTOML", |value| toml::to_string(&Plain(value)).map_err(|_| wrong("it does not become TOML"))),
+        ("toTOML", |value| {
+            toml::to_string(&NativeNumbers(value)).map_err(|_| exec_error("it does not become TOML"))
+        }),
     ];
-    for (name, form) in forms {
+    for (name, form) in encoders {
         let numbers = Arc::clone(&numbers);
-        let function = move |given: &[Value]| {
-            let written = form(&numbers.to_json(one(given)?))?;
+        let function = move |args: &[Value]| {
+            let written = form(&numbers.to_json(one(args)?))?;
             Ok(text(bytes::to_text(written.trim().as_bytes())))
         };
         functions.insert(name.into(), Arc::new(function));
     }
-    let written = Arc::clone(notes);
+    let written = Arc::clone(effects);
     functions.insert(
         "writeToFile".into(),
-        Arc::new(move |given| {
-            written.lock().written.push(to_write(given)?);
+        Arc::new(move |args| {
+            written.lock().written.push(to_write(args)?);
             Ok(text(""))
         }),
     );
-    let ask = {
-        let (known, notes) = (Arc::clone(known), Arc::clone(notes));
-        move |question: Question| {
-            let found = known.get(&question).and_then(Option::as_ref);
-            notes.lock().asked.insert(question);
+    let resolve = {
+        let (known, effects) = (Arc::clone(known), Arc::clone(effects));
+        move |query: Query| {
+            let found = known.get(&query).and_then(Option::as_ref);
+            effects.lock().queries.insert(query);
             found.map_or(Value::Nil, |found| found.value.clone())
         }
     };
-    let list = ask.clone();
+    let list = resolve.clone();
     functions.insert(
         "secrets".into(),
-        Arc::new(move |given| {
-            let [path] = texts(given)?;
-            Ok(list(Question::List { path }))
+        Arc::new(move |args| {
+            let [path] = texts(args)?;
+            Ok(list(Query::List { path }))
         }),
     );
-    let (issue, file) = (ask.clone(), content.file.clone());
+    let (issue, file) = (resolve.clone(), content.file.clone());
     functions.insert(
         "pkiCert".into(),
-        Arc::new(move |given| {
-            let (path, fields) = path_and_fields(given)?;
-            Ok(issue(Question::Certificate { path, fields, file: file.clone() }))
+        Arc::new(move |args| {
+            let (path, fields) = path_and_fields(args)?;
+            Ok(issue(Query::Certificate { path, fields, file: file.clone() }))
         }),
     );
     functions.insert(
         "secret".into(),
-        Arc::new(move |given| {
-            let (path, fields) = path_and_fields(given)?;
-            Ok(ask(if given.len() == 1 { Question::Read { path } } else { Question::Write { path, fields } }))
+        Arc::new(move |args| {
+            let (path, fields) = path_and_fields(args)?;
+            Ok(resolve(if args.len() == 1 { Query::Read { path } } else { Query::Write { path, fields } }))
         }),
     );
-    let (sandbox, notes) = (content.sandbox.clone(), Arc::clone(notes));
-    functions.insert("file".into(), Arc::new(move |given| included::read(given, sandbox.as_deref(), &notes)));
+    let (sandbox, effects) = (content.sandbox.clone(), Arc::clone(effects));
+    functions.insert("file".into(), Arc::new(move |args| included::read(args, sandbox.as_deref(), &effects)));
     let nested = Arc::clone(nested);
-    functions.insert("executeTemplate".into(), Arc::new(move |given| nested.execute(given)));
+    functions.insert("executeTemplate".into(), Arc::new(move |args| nested.execute(args)));
     scratch::add_methods(&mut functions);
     let others = PLAIN.into_iter().chain(SPRIG);
     functions.extend(others.map(|(name, function)| (name.into(), Arc::new(function) as gotmpl::ValueFunc)));
-    for (name, own) in SAME {
+    for (name, own) in ALIASES {
         let function = Arc::clone(&functions[own]);
         functions.insert(name.into(), function);
     }
     for (name, function) in &mut functions {
-        // A method is denied with its object.
+        // Denying `scratch` denies all its methods.
         let name = name.split('.').next().unwrap_or_default();
         if content.denied.iter().any(|denied| matches(denied, name)) {
-            *function = Arc::new(|_| Err(wrong("it calls a function of its function_denylist")));
+            *function = Arc::new(|_| Err(exec_error("it calls a function of its function_denylist")));
         }
     }
     functions.extend(BUILTINS.map(|(name, function)| (name.into(), Arc::new(function) as gotmpl::ValueFunc)));
@@ -150,46 +152,46 @@ fn matches(pattern: &str, name: &str) -> bool {
 }
 
 /// `PATH NAME=VALUE...`. An empty field is skipped: `secret PATH ""` writes without fields.
-fn path_and_fields(given: &[Value]) -> Result<(String, BTreeMap<String, String>), TemplateError> {
-    let mut texts = given.iter().map(|value| bytes::readable(&value.to_string()));
-    let path = texts.next().ok_or_else(|| wrong("a path is needed"))?;
+fn path_and_fields(args: &[Value]) -> Result<(String, BTreeMap<String, String>), TemplateError> {
+    let mut texts = args.iter().map(|value| bytes::to_lossy(&value.to_string()));
+    let path = texts.next().ok_or_else(|| exec_error("a path is needed"))?;
     let pair = |field: String| {
-        let (name, value) = field.split_once('=').ok_or_else(|| wrong("a field must be name=value"))?;
+        let (name, value) = field.split_once('=').ok_or_else(|| exec_error("a field must be name=value"))?;
         Ok::<_, TemplateError>((name.trim().to_owned(), value.trim().to_owned()))
     };
     let fields = texts.filter(|field| !field.is_empty()).map(pair).collect::<Result<_, _>>()?;
     Ok((path.trim().to_owned(), fields))
 }
 
-/// JSON as Go writes it, which can stand in HTML.
+/// Escapes the characters that Go's JSON encoder escapes for HTML.
 fn escaped(json: &str) -> String {
-    let letter = |letter| match letter {
-        '<' | '>' | '&' | '\u{2028}' | '\u{2029}' => format!("\\u{:04x}", u32::from(letter)),
+    let character = |character| match character {
+        '<' | '>' | '&' | '\u{2028}' | '\u{2029}' => format!("\\u{:04x}", u32::from(character)),
         other => other.to_string(),
     };
-    json.chars().map(letter).collect()
+    json.chars().map(character).collect()
 }
 
 /// `writeToFile PATH USER GROUP MODE [FLAGS] CONTENT`
-fn to_write(given: &[Value]) -> Result<Written, TemplateError> {
-    let texts: Vec<String> = given.iter().map(ToString::to_string).collect();
+fn to_write(args: &[Value]) -> Result<ExtraFile, TemplateError> {
+    let texts: Vec<String> = args.iter().map(ToString::to_string).collect();
     let (path, user, group, mode, flags, content) = match &texts[..] {
         [path, user, group, mode, content] => (path, user, group, mode, "", content),
         [path, user, group, mode, flags, content] => (path, user, group, mode, flags.as_str(), content),
-        _ => return Err(wrong("writeToFile needs a path, a user, a group, a mode and the content")),
+        _ => return Err(exec_error("writeToFile needs a path, a user, a group, a mode and the content")),
     };
     let mode =
-        u32::from_str_radix(mode, 8).map_err(|_| wrong("the mode of writeToFile must be like 0644"))?;
+        u32::from_str_radix(mode, 8).map_err(|_| exec_error("the mode of writeToFile must be like 0644"))?;
     let named = |name: &String| Some(name.clone()).filter(|name| !name.is_empty());
     let end = if flags.contains("newline") { "\n" } else { "" };
     let destination = Destination {
         path: path.into(),
-        makes_folders: true,
+        creates_folders: true,
         mode: Some(mode),
         user: named(user),
         group: named(group),
         keeps_backup: false,
     };
     let content = bytes::of_text(&format!("{content}{end}"));
-    Ok(Written { destination, is_added: flags.contains("append"), content })
+    Ok(ExtraFile { destination, appends: flags.contains("append"), content })
 }

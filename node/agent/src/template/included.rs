@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use gotmpl::Value;
 use parking_lot::Mutex;
 
-use super::plain::{Outcome, text, texts, wrong};
-use super::{Notes, bytes};
+use super::plain::{FuncResult, exec_error, text, texts};
+use super::{SideEffects, bytes};
 
 pub struct Included {
     path: PathBuf,
@@ -27,23 +27,23 @@ fn stamp(path: &Path) -> Option<Stamp> {
     path.metadata().ok().map(|found| (found.ino(), found.size(), found.ctime(), found.ctime_nsec()))
 }
 
-pub fn read(given: &[Value], sandbox: Option<&Path>, notes: &Mutex<Notes>) -> Outcome {
-    let [path] = texts(given)?;
+pub fn read(args: &[Value], sandbox: Option<&Path>, effects: &Mutex<SideEffects>) -> FuncResult {
+    let [path] = texts(args)?;
     if path.is_empty() {
         return Ok(text(""));
     }
     let path = PathBuf::from(path.trim());
     let unreadable = |error: std::io::Error| {
-        // Without the path, which a secret may have given.
-        notes.lock().unreadable = Some(format!("a file that it includes cannot be read: {error}"));
-        wrong("a file cannot be read")
+        // The message omits the path, which may come from a secret.
+        effects.lock().unreadable = Some(format!("a file that it includes cannot be read: {error}"));
+        exec_error("a file cannot be read")
     };
     let stamp = stamp(&path);
     let real = path.canonicalize().map_err(unreadable)?;
     if sandbox.is_some_and(|sandbox| !sandbox.canonicalize().is_ok_and(|sandbox| real.starts_with(sandbox))) {
-        return Err(wrong("a file is outside of sandbox_path"));
+        return Err(exec_error("a file is outside of sandbox_path"));
     }
     let content = std::fs::read(real).map_err(unreadable)?;
-    notes.lock().included.push(Included { path, stamp });
+    effects.lock().included.push(Included { path, stamp });
     Ok(text(bytes::to_text(&content)))
 }

@@ -1,7 +1,7 @@
 //! Renders templates in Go's syntax with the functions of Vault Agent.
 //!
-//! A template names the secrets that it needs by using them. So it is rendered again and again, each time with the secrets that it
-//! missed before, until it misses none.
+//! The secrets that a template needs are only known by running it. So it is rendered in rounds, each with the secrets
+//! that the previous one has missed, until none is missing.
 
 mod absent;
 mod builtins;
@@ -28,18 +28,18 @@ use parking_lot::Mutex;
 pub use self::functions::secret;
 pub use self::included::Included;
 use self::nested::Nested;
-pub use self::value::Found;
+pub use self::value::TemplateData;
 use crate::config::{AbsentFields, Content};
 use crate::file::Destination;
 
 /// Largest output of a template, in bytes.
 const OUTPUT_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// Turns of loops in one template.
-const TURNS_MAX: u64 = 1_000_000;
+/// Loop iterations in one template.
+const ITERATIONS_MAX: u64 = 1_000_000;
 
 /// What a template asks the cluster for.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Question {
+pub enum Query {
     /// The path may have a query, such as `?version=2`.
     Read {
         path: String,
@@ -52,7 +52,7 @@ pub enum Question {
         path: String,
         fields: BTreeMap<String, String>,
     },
-    /// `file` may have the certificate from before.
+    /// `file` may hold a certificate from before the restart.
     Certificate {
         path: String,
         fields: BTreeMap<String, String>,
@@ -60,46 +60,46 @@ pub enum Question {
     },
 }
 
-impl Question {
-    pub fn only_reads(&self) -> bool {
+impl Query {
+    pub fn is_read(&self) -> bool {
         matches!(self, Self::Read { .. } | Self::List { .. })
     }
 }
 
 /// The secrets that are known; `None`: there is no such secret.
-pub type Known = BTreeMap<Question, Option<Found>>;
+pub type SecretMap = BTreeMap<Query, Option<TemplateData>>;
 
-/// What a template has for a file besides its own, by `writeToFile`.
-pub struct Written {
+/// The output of a call to `writeToFile`.
+pub struct ExtraFile {
     pub destination: Destination,
-    /// To what is written to this file before it.
-    pub is_added: bool,
+    /// Append to earlier output of this rendering for the same file.
+    pub appends: bool,
     pub content: Vec<u8>,
 }
 
-pub struct Product {
+pub struct Rendering {
     pub content: Vec<u8>,
-    pub written: Vec<Written>,
-    /// What it is made of.
-    pub asked: BTreeSet<Question>,
+    pub written: Vec<ExtraFile>,
+    /// The secrets that it has used.
+    pub queries: BTreeSet<Query>,
     pub included: Vec<Included>,
 }
 
-/// What the functions of one rendering have to tell.
+/// What the template functions record during one rendering.
 #[derive(Default)]
-pub struct Notes {
-    asked: BTreeSet<Question>,
-    written: Vec<Written>,
+pub struct SideEffects {
+    queries: BTreeSet<Query>,
+    written: Vec<ExtraFile>,
     included: Vec<Included>,
     unreadable: Option<String>,
 }
 
-pub enum Rendered {
-    Done(Product),
-    /// A file that it reads cannot be read, and may come later.
+pub enum RenderResult {
+    Done(Rendering),
+    /// An included file cannot be read, and may appear later.
     Unreadable(String),
     /// These must be read first.
-    Missing(BTreeSet<Question>),
+    Missing(BTreeSet<Query>),
     /// The error message names no value.
     Failed(String),
 }
@@ -123,25 +123,24 @@ impl std::io::Write for Output {
     }
 }
 
-/// # Errors
-/// The template is malformed, or uses a function that there is not.
+/// Finds syntax errors and unknown functions, without reading any secret.
 pub fn check(content: &Content) -> Result<(), String> {
     match render(content, &Arc::default()) {
-        Rendered::Failed(why) => Err(why),
-        Rendered::Done(_) | Rendered::Unreadable(_) | Rendered::Missing(_) => Ok(()),
+        RenderResult::Failed(reason) => Err(reason),
+        RenderResult::Done(_) | RenderResult::Unreadable(_) | RenderResult::Missing(_) => Ok(()),
     }
 }
 
-pub fn render(content: &Content, known: &Arc<Known>) -> Rendered {
-    let notes = Arc::new(Mutex::new(Notes::default()));
+pub fn render(content: &Content, known: &Arc<SecretMap>) -> RenderResult {
+    let effects = Arc::new(Mutex::new(SideEffects::default()));
     let nested = Arc::new(Nested::default());
     let (left, right) = &content.delimiters;
     let is_strict = content.absent_fields == AbsentFields::Refused;
     let template = gotmpl::Template::new(&content.name)
         .delims(left, right)
-        .max_range_iters(TURNS_MAX)
+        .max_range_iters(ITERATIONS_MAX)
         .missing_key(if is_strict { MissingKey::Error } else { MissingKey::ZeroValue })
-        .funcs(functions::all(content, known, &notes, &nested));
+        .funcs(functions::all(content, known, &effects, &nested));
     let mut output = Output(Vec::new());
     let done = template.parse(&bytes::to_text(&content.text)).and_then(|template| {
         let mut template = tree::change(template, scratch::rename_calls);
@@ -150,34 +149,35 @@ pub fn render(content: &Content, known: &Arc<Known>) -> Rendered {
         }
         let template = Arc::new(template);
         nested.within(&template);
-        // One of only white space is not kept under its name.
+        // The library does not register a template that consists only of white space.
         match template.lookup(&content.name) {
             Some(_) => template.execute_template(&mut output, &content.name, &Value::Nil),
             None => template.execute(&mut output, &Value::Nil),
         }
     });
-    let Notes { asked, written, included, unreadable } = std::mem::take(&mut *notes.lock());
-    let missing: BTreeSet<_> =
-        asked.iter().filter(|question| !known.contains_key(question)).cloned().collect();
+    let SideEffects { queries, written, included, unreadable } = std::mem::take(&mut *effects.lock());
+    let missing: BTreeSet<_> = queries.iter().filter(|query| !known.contains_key(query)).cloned().collect();
     match done {
-        // What fails for want of a secret may not fail once it is there.
-        _ if !missing.is_empty() => Rendered::Missing(missing),
-        Ok(()) => Rendered::Done(Product { content: output.0, written, asked, included }),
-        Err(error) => unreadable.map_or_else(|| Rendered::Failed(told(&error)), Rendered::Unreadable),
+        // An error may be due to a missing secret, so it does not count until all are there.
+        _ if !missing.is_empty() => RenderResult::Missing(missing),
+        Ok(()) => RenderResult::Done(Rendering { content: output.0, written, queries, included }),
+        Err(error) => {
+            unreadable.map_or_else(|| RenderResult::Failed(describe(&error)), RenderResult::Unreadable)
+        }
     }
 }
 
-/// Begins the messages of the agent's own functions.
-const OWN_MESSAGE: &str = "agent: ";
+/// Marks the error messages of the agent's own functions, which are safe to log.
+const ERROR_PREFIX: &str = "agent: ";
 
-/// Errors of Go's functions may repeat their arguments, and so a secret.
-fn told(error: &TemplateError) -> String {
+/// An error message that is safe to log: the library's functions may quote their arguments, which may be secrets.
+fn describe(error: &TemplateError) -> String {
     match error {
         TemplateError::Exec(text) => {
-            let own = text.split_once(OWN_MESSAGE).map(|(_, own)| own);
+            let own = text.split_once(ERROR_PREFIX).map(|(_, own)| own);
             own.unwrap_or("a function was given something that it cannot take").to_owned()
         }
-        TemplateError::UndefinedFunction(name) => functions::why_missing(name),
+        TemplateError::UndefinedFunction(name) => functions::unknown_function(name),
         other => other.to_string(),
     }
 }
@@ -192,35 +192,35 @@ mod tests {
         Content::new("t".to_owned(), text.to_owned())
     }
 
-    fn read(path: &str) -> Question {
-        Question::Read { path: path.to_owned() }
+    fn read(path: &str) -> Query {
+        Query::Read { path: path.to_owned() }
     }
 
-    fn text_of(text: &str, known: &Arc<Known>) -> String {
+    fn text_of(text: &str, known: &Arc<SecretMap>) -> String {
         match render(&content(text), known) {
-            Rendered::Done(product) => String::from_utf8(product.content).unwrap(),
-            Rendered::Missing(missing) => format!("missing: {missing:?}"),
-            Rendered::Failed(why) | Rendered::Unreadable(why) => format!("failed: {why}"),
+            RenderResult::Done(rendering) => String::from_utf8(rendering.content).unwrap(),
+            RenderResult::Missing(missing) => format!("missing: {missing:?}"),
+            RenderResult::Failed(reason) | RenderResult::Unreadable(reason) => format!("failed: {reason}"),
         }
     }
 
-    fn known() -> Arc<Known> {
+    fn known() -> Arc<SecretMap> {
         let body = json!({
             "lease_duration": 60, "lease_id": "", "renewable": false,
             "data": {"data": {"password": "it's", "port": 5432, "on": true, "list": ["b", "a"]}, "metadata": {"version": 2}},
         });
-        Arc::new(Known::from([(read("secret/data/a"), Some(functions::secret(&body)))]))
+        Arc::new(SecretMap::from([(read("secret/data/a"), Some(functions::secret(&body)))]))
     }
 
     #[test]
-    fn a_template_tells_which_secrets_it_needs() {
+    fn a_template_reports_which_secrets_it_needs() {
         let text = r#"{{ with secret "secret/data/a" }}{{ .Data.data.password }}{{ end }}{{ range secrets "secret/metadata/" }}{{ . }}{{ end }}"#;
-        let Rendered::Missing(missing) = render(&content(text), &Arc::default()) else {
+        let RenderResult::Missing(missing) = render(&content(text), &Arc::default()) else {
             panic!("it needs secrets")
         };
         assert_eq!(
             missing,
-            BTreeSet::from([read("secret/data/a"), Question::List { path: "secret/metadata/".to_owned() }])
+            BTreeSet::from([read("secret/data/a"), Query::List { path: "secret/metadata/".to_owned() }])
         );
     }
 
@@ -321,9 +321,9 @@ mod tests {
         }
         let with =
             |absent_fields, text| render(&Content { absent_fields, ..content(&of_fields(text)) }, &known());
-        assert!(matches!(with(AbsentFields::Refused, "{{ if .opt }}{{ end }}"), Rendered::Failed(_)));
+        assert!(matches!(with(AbsentFields::Refused, "{{ if .opt }}{{ end }}"), RenderResult::Failed(_)));
         let printed = with(AbsentFields::Printed, "{{ .opt }}");
-        assert!(matches!(printed, Rendered::Done(product) if product.content == b"<no value>"));
+        assert!(matches!(printed, RenderResult::Done(rendering) if rendering.content == b"<no value>"));
     }
 
     #[test]
@@ -345,7 +345,10 @@ mod tests {
             ("\u{10ffff}", "\u{10ffff}".as_bytes()),
         ] {
             let rendered = render(&content(text), &known());
-            assert!(matches!(rendered, Rendered::Done(product) if product.content == expected), "{text}");
+            assert!(
+                matches!(rendered, RenderResult::Done(rendering) if rendering.content == expected),
+                "{text}"
+            );
         }
     }
 
@@ -354,12 +357,14 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("part");
         let template = content(&format!("{{{{ file \"{}\" }}}}", path.display()));
-        assert!(matches!(render(&template, &known()), Rendered::Unreadable(_)) && check(&template).is_ok());
+        assert!(
+            matches!(render(&template, &known()), RenderResult::Unreadable(_)) && check(&template).is_ok()
+        );
         std::fs::write(&path, b"\xff").unwrap();
-        let Rendered::Done(product) = render(&template, &known()) else { panic!("it is there") };
-        assert!(product.content == b"\xff" && !product.included[0].has_changed());
+        let RenderResult::Done(rendering) = render(&template, &known()) else { panic!("it is there") };
+        assert!(rendering.content == b"\xff" && !rendering.included[0].has_changed());
         std::fs::write(&path, "other").unwrap();
-        assert!(product.included[0].has_changed());
+        assert!(rendering.included[0].has_changed());
     }
 
     #[test]
@@ -397,13 +402,14 @@ mod tests {
     #[test]
     fn what_is_missing_or_wrong_is_said_without_a_value() {
         let known = known();
-        let said = text_of(r#"{{ with secret "secret/data/a" }}{{ .Data.data.pasword }}{{ end }}"#, &known);
-        assert!(said.starts_with("failed:") && said.contains("pasword"), "{said}");
-        let said = text_of(
+        let message =
+            text_of(r#"{{ with secret "secret/data/a" }}{{ .Data.data.pasword }}{{ end }}"#, &known);
+        assert!(message.starts_with("failed:") && message.contains("pasword"), "{message}");
+        let message = text_of(
             r#"{{ with secret "secret/data/a" }}{{ parseJSON .Data.data.password }}{{ end }}"#,
             &known,
         );
-        assert!(said.starts_with("failed:") && !said.contains("it's"), "{said}");
+        assert!(message.starts_with("failed:") && !message.contains("it's"), "{message}");
         assert!(text_of("{{ service \"web\" }}", &known).contains("Consul"));
         assert!(text_of("{{ plugin \"x\" }}", &known).contains("run no programs"));
         assert!(text_of("{{ sprig_camelcase \"x\" }}", &known).contains("not all of Sprig's"));

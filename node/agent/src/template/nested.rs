@@ -5,10 +5,10 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use gotmpl::{Template, Value};
 
-use super::plain::{Outcome, text, wrong};
+use super::plain::{FuncResult, exec_error, text};
 use super::{Output, bytes};
 
-/// Calls within calls. Each may use the whole depth that the library allows a template.
+/// The depth of nested calls. It is small, because each call may use the library's whole recursion limit.
 const DEPTH_MAX: usize = 5;
 /// Calls in one rendering.
 const CALLS_MAX: usize = 100_000;
@@ -16,30 +16,30 @@ const CALLS_MAX: usize = 100_000;
 /// The calls of one rendering.
 #[derive(Default)]
 pub struct Nested {
-    /// Weak, since its functions hold this.
+    /// Weak, to avoid a reference cycle: the template's functions hold this struct.
     template: OnceLock<Weak<Template>>,
     depth: AtomicUsize,
     calls: AtomicUsize,
 }
 
 impl Nested {
-    /// Calls are about this template from now on.
+    /// Sets the template in which calls look up their names.
     pub fn within(&self, template: &Arc<Template>) {
         self.template.get_or_init(|| Arc::downgrade(template));
     }
 
-    pub fn execute(&self, given: &[Value]) -> Outcome {
-        let (name, data) = match given {
+    pub fn execute(&self, args: &[Value]) -> FuncResult {
+        let (name, data) = match args {
             [name] => (name, &Value::Nil),
             [name, data] => (name, data),
-            _ => return Err(wrong("executeTemplate needs a name, and takes one value")),
+            _ => return Err(exec_error("executeTemplate needs a name, and takes one value")),
         };
         let template = self.template.get().and_then(Weak::upgrade).expect("only its template calls this");
-        // An error ends the whole rendering, so the depth need not be put back then.
+        // An error ends the whole rendering, so the depth is not restored on that path.
         if self.depth.fetch_add(1, Ordering::Relaxed) >= DEPTH_MAX
             || self.calls.fetch_add(1, Ordering::Relaxed) >= CALLS_MAX
         {
-            return Err(wrong("executeTemplate is nested too deeply, or called too often"));
+            return Err(exec_error("executeTemplate is nested too deeply, or called too often"));
         }
         let mut output = Output(Vec::new());
         template.execute_template(&mut output, &name.to_string(), data)?;

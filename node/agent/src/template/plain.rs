@@ -15,101 +15,101 @@ use serde_json::Value as Json;
 use super::sockaddr::sockaddr;
 use super::timestamp::timestamp;
 use super::value::{Numbers, of_parsed};
-use super::{OWN_MESSAGE, bytes};
+use super::{ERROR_PREFIX, bytes};
 
-pub type Outcome = Result<Value, TemplateError>;
-pub type Function = fn(&[Value]) -> Outcome;
+pub type FuncResult = Result<Value, TemplateError>;
+pub type Function = fn(&[Value]) -> FuncResult;
 
 /// Numbers that `loop` gives at most.
 pub const LOOP_MAX: i64 = 1_000_000;
 
 pub const PLAIN: [(&str, Function); 49] = [
-    ("env", |given| {
-        let [name] = texts(given)?;
+    ("env", |args| {
+        let [name] = texts(args)?;
         Ok(text(std::env::var(name).unwrap_or_default()))
     }),
-    ("mustEnv", |given| {
-        let [name] = texts(given)?;
-        std::env::var(name).map(text).map_err(|_| wrong("a variable is not set"))
+    ("mustEnv", |args| {
+        let [name] = texts(args)?;
+        std::env::var(name).map(text).map_err(|_| exec_error("a variable is not set"))
     }),
-    ("envOrDefault", |given| {
-        let [name, default] = texts(given)?;
+    ("envOrDefault", |args| {
+        let [name, default] = texts(args)?;
         Ok(text(std::env::var(name).unwrap_or(default)))
     }),
     ("sockaddr", sockaddr),
-    ("base64Encode", |given| raw(given).map(|[value]| text(STANDARD.encode(value)))),
-    ("base64URLEncode", |given| raw(given).map(|[value]| text(URL_SAFE.encode(value)))),
-    ("base64Decode", |given| decoded(given, &alphabet::STANDARD)),
-    ("base64URLDecode", |given| decoded(given, &alphabet::URL_SAFE)),
-    ("toUpper", |given| texts(given).map(|[value]| text(value.to_uppercase()))),
-    ("toLower", |given| texts(given).map(|[value]| text(value.to_lowercase()))),
-    ("toTitle", |given| texts(given).map(|[value]| text(titled(&value)))),
-    ("trimSpace", |given| texts(given).map(|[value]| text(value.trim()))),
-    ("trim", |given| texts(given).map(|[set, value]| text(value.trim_matches(|c| set.contains(c))))),
-    ("trimPrefix", |given| texts(given).map(|[cut, value]| text(value.strip_prefix(&cut).unwrap_or(&value)))),
-    ("trimSuffix", |given| texts(given).map(|[cut, value]| text(value.strip_suffix(&cut).unwrap_or(&value)))),
-    ("replaceAll", |given| texts(given).map(|[from, to, value]| text(value.replace(&from, &to)))),
-    ("split", |given| {
-        let [separator, value] = texts(given)?;
+    ("base64Encode", |args| raw(args).map(|[value]| text(STANDARD.encode(value)))),
+    ("base64URLEncode", |args| raw(args).map(|[value]| text(URL_SAFE.encode(value)))),
+    ("base64Decode", |args| decoded(args, &alphabet::STANDARD)),
+    ("base64URLDecode", |args| decoded(args, &alphabet::URL_SAFE)),
+    ("toUpper", |args| texts(args).map(|[value]| text(value.to_uppercase()))),
+    ("toLower", |args| texts(args).map(|[value]| text(value.to_lowercase()))),
+    ("toTitle", |args| texts(args).map(|[value]| text(titled(&value)))),
+    ("trimSpace", |args| texts(args).map(|[value]| text(value.trim()))),
+    ("trim", |args| texts(args).map(|[set, value]| text(value.trim_matches(|c| set.contains(c))))),
+    ("trimPrefix", |args| texts(args).map(|[cut, value]| text(value.strip_prefix(&cut).unwrap_or(&value)))),
+    ("trimSuffix", |args| texts(args).map(|[cut, value]| text(value.strip_suffix(&cut).unwrap_or(&value)))),
+    ("replaceAll", |args| texts(args).map(|[from, to, value]| text(value.replace(&from, &to)))),
+    ("split", |args| {
+        let [separator, value] = texts(args)?;
         let value = value.trim();
         let parts = if value.is_empty() { Vec::new() } else { value.split(&separator).map(text).collect() };
         Ok(Value::List(parts.into()))
     }),
-    ("join", |given| {
-        let [separator, Value::List(items)] = given else { return Err(wrong("join needs a list")) };
+    ("join", |args| {
+        let [separator, Value::List(items)] = args else { return Err(exec_error("join needs a list")) };
         let items: Vec<String> = items.iter().map(ToString::to_string).collect();
         Ok(text(items.join(&separator.to_string())))
     }),
-    ("indent", |given| {
-        let [spaces, value] = given else { return Err(wrong("indent needs a number and a text")) };
-        let spaces = usize::try_from(whole(spaces)?).map_err(|_| wrong("indent needs a number"))?;
+    ("indent", |args| {
+        let [spaces, value] = args else { return Err(exec_error("indent needs a number and a text")) };
+        let spaces = usize::try_from(integer(spaces)?).map_err(|_| exec_error("indent needs a number"))?;
         let space = " ".repeat(spaces.min(1_000));
         let value = value.to_string();
         let lines = value.split_inclusive('\n');
         // Empty lines stay empty.
         Ok(text(lines.flat_map(|line| [if line == "\n" { "" } else { &space }, line]).collect::<String>()))
     }),
-    ("regexMatch", |given| {
-        let [pattern, value] = texts(given)?;
+    ("regexMatch", |args| {
+        let [pattern, value] = texts(args)?;
         Ok(Value::Bool(regex(&pattern)?.is_match(&value)))
     }),
-    ("regexReplaceAll", |given| {
-        let [pattern, by, value] = texts(given)?;
+    ("regexReplaceAll", |args| {
+        let [pattern, by, value] = texts(args)?;
         Ok(text(regex(&pattern)?.replace_all(&value, by.as_str())))
     }),
-    ("sha256Hex", |given| {
-        let [value] = raw(given)?;
+    ("sha256Hex", |args| {
+        let [value] = raw(args)?;
         Ok(text(hex::encode(digest::digest(&digest::SHA256, &value))))
     }),
-    ("hmacSHA256Hex", |given| {
-        let [value, key] = raw(given)?;
+    ("hmacSHA256Hex", |args| {
+        let [value, key] = raw(args)?;
         let key = hmac::Key::new(hmac::HMAC_SHA256, &key);
         Ok(text(hex::encode(hmac::sign(&key, &value))))
     }),
-    ("md5sum", |given| raw(given).map(|[value]| text(hex::encode(Md5::digest(value))))),
+    ("md5sum", |args| raw(args).map(|[value]| text(hex::encode(Md5::digest(value))))),
     ("timestamp", timestamp),
-    ("parseYAML", |given| {
-        let [value] = texts(given)?;
+    ("parseYAML", |args| {
+        let [value] = texts(args)?;
         if value.is_empty() {
             return Ok(Value::Map(Arc::default()));
         }
-        yaml_serde::from_str(&bytes::readable(&value))
+        yaml_serde::from_str(&bytes::to_lossy(&value))
             .map(|value: Json| of_parsed(&value))
-            .map_err(|_| wrong("it is not YAML"))
+            .map_err(|_| exec_error("it is not YAML"))
     }),
-    ("splitToMap", |given| {
-        let [items, parts, value] = texts(given)?;
+    ("splitToMap", |args| {
+        let [items, parts, value] = texts(args)?;
         let pairs = value.trim().split(&items).filter_map(|item| item.split_once(&*parts));
         Ok(map(pairs.map(|(name, value)| (name.into(), text(value)))))
     }),
-    ("explodeMap", |given| {
-        let Value::Map(fields) = one(given)? else { return Err(wrong("explodeMap needs a map")) };
+    ("explodeMap", |args| {
+        let Value::Map(fields) = one(args)? else { return Err(exec_error("explodeMap needs a map")) };
         let mut deep = Json::Object(serde_json::Map::new());
         for (name, value) in &**fields {
             let mut at = &mut deep;
             for part in name.split('/').filter(|part| !part.is_empty()) {
                 let Json::Object(inner) = at else {
-                    return Err(wrong("a name is both a value and a folder"));
+                    return Err(exec_error("a name is both a value and a folder"));
                 };
                 at = inner.entry(part).or_insert_with(|| Json::Object(serde_json::Map::new()));
             }
@@ -117,90 +117,90 @@ pub const PLAIN: [(&str, Function); 49] = [
         }
         Ok(of_parsed(&deep))
     }),
-    ("mergeMap", |given| {
-        let [Value::Map(more), Value::Map(first)] = given else {
-            return Err(wrong("two maps are needed"));
+    ("mergeMap", |args| {
+        let [Value::Map(more), Value::Map(first)] = args else {
+            return Err(exec_error("two maps are needed"));
         };
         let all = more.iter().chain(&**first);
         Ok(map(all.map(|(name, value)| (Arc::clone(name), value.clone()))))
     }),
-    ("mergeMapWithOverride", |given| {
-        let [Value::Map(more), Value::Map(first)] = given else {
-            return Err(wrong("two maps are needed"));
+    ("mergeMapWithOverride", |args| {
+        let [Value::Map(more), Value::Map(first)] = args else {
+            return Err(exec_error("two maps are needed"));
         };
         let all = first.iter().chain(&**more);
         Ok(map(all.map(|(name, value)| (Arc::clone(name), value.clone()))))
     }),
-    ("parseJSON", |given| {
-        let [value] = texts(given)?;
+    ("parseJSON", |args| {
+        let [value] = texts(args)?;
         if value.is_empty() {
             return Ok(Value::Map(Arc::default()));
         }
-        serde_json::from_str(&bytes::readable(&value))
+        serde_json::from_str(&bytes::to_lossy(&value))
             .map(|json: Json| of_parsed(&json))
-            .map_err(|_| wrong("it is not JSON"))
+            .map_err(|_| exec_error("it is not JSON"))
     }),
-    ("parseInt", parsed_whole),
-    ("parseUint", parsed_whole),
-    ("parseFloat", |given| {
-        let [value] = texts(given)?;
+    ("parseInt", parse_integer),
+    ("parseUint", parse_integer),
+    ("parseFloat", |args| {
+        let [value] = texts(args)?;
         let value = if value.is_empty() { "0" } else { &value };
-        value.parse().map(Value::Float).map_err(|_| wrong("it is no number"))
+        value.parse().map(Value::Float).map_err(|_| exec_error("it is no number"))
     }),
-    ("parseBool", |given| match texts(given)? {
+    ("parseBool", |args| match texts(args)? {
         [value] if matches!(&*value, "1" | "t" | "T" | "true" | "TRUE" | "True") => Ok(Value::Bool(true)),
         [value] if matches!(&*value, "" | "0" | "f" | "F" | "false" | "FALSE" | "False") => {
             Ok(Value::Bool(false))
         }
-        [_] => Err(wrong("it is neither true nor false")),
+        [_] => Err(exec_error("it is neither true nor false")),
     }),
-    ("contains", |given| {
-        let [wanted, list] = given else { return Err(wrong("contains needs a value and a list")) };
+    ("contains", |args| {
+        let [wanted, list] = args else { return Err(exec_error("contains needs a value and a list")) };
         Ok(Value::Bool(has(list, wanted)))
     }),
-    ("in", |given| {
-        let [list, wanted] = given else { return Err(wrong("in needs a list and a value")) };
+    ("in", |args| {
+        let [list, wanted] = args else { return Err(exec_error("in needs a list and a value")) };
         Ok(Value::Bool(has(list, wanted)))
     }),
-    ("containsAll", |given| quantified(given, |found, all| found == all)),
-    ("containsAny", |given| quantified(given, |found, _| found > 0)),
-    ("containsNone", |given| quantified(given, |found, _| found == 0)),
-    ("containsNotAll", |given| quantified(given, |found, all| found < all)),
-    ("loop", |given| {
-        let numbers = given.iter().map(whole).collect::<Result<Vec<_>, _>>()?;
+    ("containsAll", |args| count_contained(args, |found, all| found == all)),
+    ("containsAny", |args| count_contained(args, |found, _| found > 0)),
+    ("containsNone", |args| count_contained(args, |found, _| found == 0)),
+    ("containsNotAll", |args| count_contained(args, |found, all| found < all)),
+    ("loop", |args| {
+        let numbers = args.iter().map(integer).collect::<Result<Vec<_>, _>>()?;
         let (from, to) = match numbers[..] {
             [to] => (0, to),
             [from, to] => (from, to),
-            _ => return Err(wrong("loop needs one or two numbers")),
+            _ => return Err(exec_error("loop needs one or two numbers")),
         };
         if to.saturating_sub(from) > LOOP_MAX {
-            return Err(wrong("loop gives too many numbers"));
+            return Err(exec_error("loop gives too many numbers"));
         }
         Ok(Value::List((from..to).map(Value::Int).collect()))
     }),
     // The value that is piped in comes first here: 6 | divide 2 is 3.
-    ("add", |given| calculated(given, |by, value| value.checked_add(by), |by, value| value + by)),
-    ("subtract", |given| calculated(given, |by, value| value.checked_sub(by), |by, value| value - by)),
-    ("multiply", |given| calculated(given, |by, value| value.checked_mul(by), |by, value| value * by)),
-    ("divide", |given| calculated(given, |by, value| value.checked_div(by), |by, value| value / by)),
-    ("modulo", |given| calculated(given, |by, value| value.checked_rem(by), |by, value| value % by)),
-    ("minimum", |given| calculated(given, |by, value| Some(value.min(by)), |by, value| value.min(by))),
-    ("maximum", |given| calculated(given, |by, value| Some(value.max(by)), |by, value| value.max(by))),
+    ("add", |args| arithmetic(args, |by, value| value.checked_add(by), |by, value| value + by)),
+    ("subtract", |args| arithmetic(args, |by, value| value.checked_sub(by), |by, value| value - by)),
+    ("multiply", |args| arithmetic(args, |by, value| value.checked_mul(by), |by, value| value * by)),
+    ("divide", |args| arithmetic(args, |by, value| value.checked_div(by), |by, value| value / by)),
+    ("modulo", |args| arithmetic(args, |by, value| value.checked_rem(by), |by, value| value % by)),
+    ("minimum", |args| arithmetic(args, |by, value| Some(value.min(by)), |by, value| value.min(by))),
+    ("maximum", |args| arithmetic(args, |by, value| Some(value.max(by)), |by, value| value.max(by))),
 ];
 
-/// `what` names no value: the agent shows it.
-pub fn wrong(what: &'static str) -> TemplateError {
-    TemplateError::Exec(format!("{OWN_MESSAGE}{what}"))
+/// `what` is logged, so it must not contain a value.
+pub fn exec_error(what: &'static str) -> TemplateError {
+    TemplateError::Exec(format!("{ERROR_PREFIX}{what}"))
 }
 
 pub fn text(value: impl Into<String>) -> Value {
     Value::String(value.into().into())
 }
 
-/// The arguments as texts; there must be so many.
+/// The arguments as strings. There must be exactly `COUNT`.
 pub fn texts<const COUNT: usize>(arguments: &[Value]) -> Result<[String; COUNT], TemplateError> {
     let texts: Vec<String> = arguments.iter().map(ToString::to_string).collect();
-    texts.try_into().map_err(|_| wrong("the number of arguments is wrong"))
+    texts.try_into().map_err(|_| exec_error("the number of arguments is wrong"))
 }
 
 /// As [`texts`], for functions that work on bytes.
@@ -209,45 +209,45 @@ pub fn raw<const COUNT: usize>(arguments: &[Value]) -> Result<[Vec<u8>; COUNT], 
 }
 
 /// An empty text, such as a variable that is not set, is 0.
-fn parsed_whole(given: &[Value]) -> Outcome {
-    let value = one(given)?;
-    if value.as_str() == Some("") { Ok(Value::Int(0)) } else { whole(value).map(Value::Int) }
+fn parse_integer(args: &[Value]) -> FuncResult {
+    let value = one(args)?;
+    if value.as_str() == Some("") { Ok(Value::Int(0)) } else { integer(value).map(Value::Int) }
 }
 
-pub fn whole(value: &Value) -> Result<i64, TemplateError> {
+pub fn integer(value: &Value) -> Result<i64, TemplateError> {
     let parsed = value.as_int().or_else(|| value.as_str()?.parse().ok());
-    parsed.ok_or_else(|| wrong("a whole number is needed"))
+    parsed.ok_or_else(|| exec_error("a whole number is needed"))
 }
 
 pub fn map(fields: impl Iterator<Item = (Arc<str>, Value)>) -> Value {
     Value::Map(Arc::new(fields.collect()))
 }
 
-pub fn one(given: &[Value]) -> Result<&Value, TemplateError> {
-    let [value] = given else { return Err(wrong("one argument is needed")) };
+pub fn one(args: &[Value]) -> Result<&Value, TemplateError> {
+    let [value] = args else { return Err(exec_error("one argument is needed")) };
     Ok(value)
 }
 
-/// It may be in lines, as `base64` prints it.
-fn decoded(given: &[Value], alphabet: &Alphabet) -> Outcome {
-    let [value] = texts(given)?;
+/// The input may have line breaks, as `base64` prints it.
+fn decoded(args: &[Value], alphabet: &Alphabet) -> FuncResult {
+    let [value] = texts(args)?;
     let forgiving = GeneralPurposeConfig::new().with_decode_allow_trailing_bits(true);
     let decoded = GeneralPurpose::new(alphabet, forgiving).decode(value.trim().replace(['\r', '\n'], ""));
-    decoded.map(|decoded| text(bytes::to_text(&decoded))).map_err(|_| wrong("it is not Base64"))
+    decoded.map(|decoded| text(bytes::to_text(&decoded))).map_err(|_| exec_error("it is not Base64"))
 }
 
 fn titled(value: &str) -> String {
     let mut begins = true;
-    let letter = |letter: char| {
-        let shown = if begins { letter.to_uppercase().to_string() } else { letter.to_string() };
-        begins = letter.is_whitespace();
+    let character = |character: char| {
+        let shown = if begins { character.to_uppercase().to_string() } else { character.to_string() };
+        begins = character.is_whitespace();
         shown
     };
-    value.chars().map(letter).collect()
+    value.chars().map(character).collect()
 }
 
 pub fn regex(pattern: &str) -> Result<Regex, TemplateError> {
-    Regex::new(pattern).map_err(|_| wrong("the pattern is no regular expression"))
+    Regex::new(pattern).map_err(|_| exec_error("the pattern is no regular expression"))
 }
 
 fn has(list: &Value, wanted: &Value) -> bool {
@@ -258,19 +258,20 @@ fn has(list: &Value, wanted: &Value) -> bool {
     }
 }
 
-fn quantified(given: &[Value], holds: fn(usize, usize) -> bool) -> Outcome {
-    let [Value::List(wanted), list] = given else { return Err(wrong("two lists are needed")) };
+fn count_contained(args: &[Value], holds: fn(usize, usize) -> bool) -> FuncResult {
+    let [Value::List(wanted), list] = args else { return Err(exec_error("two lists are needed")) };
     let found = wanted.iter().filter(|wanted| has(list, wanted)).count();
     Ok(Value::Bool(holds(found, wanted.len())))
 }
 
-/// With whole numbers, unless one is none.
-fn calculated(given: &[Value], exact: fn(i64, i64) -> Option<i64>, real: fn(f64, f64) -> f64) -> Outcome {
-    let [by, value] = given else { return Err(wrong("two numbers are needed")) };
+/// Integer arithmetic, unless an operand is a float.
+fn arithmetic(args: &[Value], exact: fn(i64, i64) -> Option<i64>, real: fn(f64, f64) -> f64) -> FuncResult {
+    let [by, value] = args else { return Err(exec_error("two numbers are needed")) };
     if matches!(by, Value::Float(_)) || matches!(value, Value::Float(_)) {
-        let float =
-            |value: &Value| value.to_string().parse::<f64>().map_err(|_| wrong("two numbers are needed"));
+        let float = |value: &Value| {
+            value.to_string().parse::<f64>().map_err(|_| exec_error("two numbers are needed"))
+        };
         return Ok(Value::Float(real(float(by)?, float(value)?)));
     }
-    exact(whole(by)?, whole(value)?).map(Value::Int).ok_or_else(|| wrong("the result is no number"))
+    exact(integer(by)?, integer(value)?).map(Value::Int).ok_or_else(|| exec_error("the result is no number"))
 }

@@ -10,21 +10,21 @@ use gotmpl::parse::{Expr, PipeNode};
 use gotmpl::{FuncMap, Value};
 use parking_lot::Mutex;
 
-use super::plain::{Outcome, one, text, wrong};
+use super::plain::{FuncResult, exec_error, one, text};
 
 const NAME: &str = "scratch";
 
 type Values = BTreeMap<Arc<str>, Value>;
-type Method = fn(&mut Values, &[Value]) -> Outcome;
+type Method = fn(&mut Values, &[Value]) -> FuncResult;
 
 const METHODS: [(&str, Method); 7] = [
-    ("Key", |values, given| Ok(Value::Bool(values.contains_key(&key(one(given)?))))),
-    ("Get", |values, given| Ok(values.get(&key(one(given)?)).cloned().unwrap_or(Value::Nil))),
-    ("Set", |values, given| set(values, given, true)),
-    ("SetX", |values, given| set(values, given, false)),
-    ("MapSet", |values, given| set_in_map(values, given, true)),
-    ("MapSetX", |values, given| set_in_map(values, given, false)),
-    ("MapValues", |values, given| match values.get(&key(one(given)?)) {
+    ("Key", |values, args| Ok(Value::Bool(values.contains_key(&key(one(args)?))))),
+    ("Get", |values, args| Ok(values.get(&key(one(args)?)).cloned().unwrap_or(Value::Nil))),
+    ("Set", |values, args| set(values, args, true)),
+    ("SetX", |values, args| set(values, args, false)),
+    ("MapSet", |values, args| set_in_map(values, args, true)),
+    ("MapSetX", |values, args| set_in_map(values, args, false)),
+    ("MapValues", |values, args| match values.get(&key(one(args)?)) {
         Some(Value::Map(fields)) => Ok(Value::List(fields.values().cloned().collect())),
         _ => Ok(Value::List(Arc::default())),
     }),
@@ -35,7 +35,7 @@ pub fn add_methods(functions: &mut FuncMap) {
     let values = Arc::new(Mutex::new(Values::new()));
     for (name, method) in METHODS {
         let values = Arc::clone(&values);
-        functions.insert(format!("{NAME}.{name}"), Arc::new(move |given| method(&mut values.lock(), given)));
+        functions.insert(format!("{NAME}.{name}"), Arc::new(move |args| method(&mut values.lock(), args)));
     }
 }
 
@@ -43,8 +43,8 @@ fn key(value: &Value) -> Arc<str> {
     value.to_string().into()
 }
 
-fn set(values: &mut Values, given: &[Value], replaces: bool) -> Outcome {
-    let [name, value] = given else { return Err(wrong("a name and a value are needed")) };
+fn set(values: &mut Values, args: &[Value], replaces: bool) -> FuncResult {
+    let [name, value] = args else { return Err(exec_error("a name and a value are needed")) };
     let name = key(name);
     if replaces || !values.contains_key(&name) {
         values.insert(name, value.clone());
@@ -52,15 +52,15 @@ fn set(values: &mut Values, given: &[Value], replaces: bool) -> Outcome {
     Ok(text(""))
 }
 
-fn set_in_map(values: &mut Values, given: &[Value], replaces: bool) -> Outcome {
-    let (name, rest) = given.split_first().ok_or_else(|| wrong("the name of a map is needed"))?;
+fn set_in_map(values: &mut Values, args: &[Value], replaces: bool) -> FuncResult {
+    let (name, rest) = args.split_first().ok_or_else(|| exec_error("the name of a map is needed"))?;
     let Value::Map(fields) = values.entry(key(name)).or_insert_with(|| Value::Map(Arc::default())) else {
-        return Err(wrong("scratch has something else than a map under that name"));
+        return Err(exec_error("scratch has something else than a map under that name"));
     };
     set(Arc::make_mut(fields), rest, replaces)
 }
 
-/// Has the template call the functions where it names the methods.
+/// Rewrites `scratch.Method` to a call of the function with that name.
 pub fn rename_calls(pipe: &mut PipeNode, _is_printed: bool) {
     pipe.commands.iter_mut().flat_map(|command| &mut command.args).for_each(rename);
 }

@@ -6,7 +6,7 @@ use gotmpl::Value;
 use if_addrs::IfAddr;
 use ipnet::IpNet;
 
-use super::plain::{Outcome, regex, text, wrong};
+use super::plain::{FuncResult, exec_error, regex, text};
 
 /// Networks of RFC 6890 whose packets no router passes on.
 const NOT_FORWARDED: &str = "0.0.0.0/8 127.0.0.0/8 169.254.0.0/16 192.0.0.0/24 192.0.2.0/24 198.51.100.0/24 \
@@ -27,8 +27,9 @@ impl Address {
     }
 }
 
-pub fn sockaddr(given: &[Value]) -> Outcome {
-    let interfaces = if_addrs::get_if_addrs().map_err(|_| wrong("the network interfaces cannot be read"))?;
+pub fn sockaddr(args: &[Value]) -> FuncResult {
+    let interfaces =
+        if_addrs::get_if_addrs().map_err(|_| exec_error("the network interfaces cannot be read"))?;
     let addresses = interfaces.into_iter().map(|interface| {
         let prefix_length = match &interface.addr {
             IfAddr::V4(address) => address.prefixlen,
@@ -36,7 +37,7 @@ pub fn sockaddr(given: &[Value]) -> Outcome {
         };
         Address { ip: interface.ip(), interface: interface.name, prefix_length }
     });
-    let query = given.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ");
+    let query = args.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ");
     choose(query.trim(), addresses.collect(), &default_interface().unwrap_or_default())
 }
 
@@ -47,7 +48,7 @@ fn default_interface() -> Option<String> {
     routes.find(|(_, rest)| rest.starts_with("00000000")).map(|(name, _)| name.to_owned())
 }
 
-fn choose(query: &str, mut addresses: Vec<Address>, default_interface: &str) -> Outcome {
+fn choose(query: &str, mut addresses: Vec<Address>, default_interface: &str) -> FuncResult {
     let (function, argument) = query.split_once(' ').unwrap_or((query, ""));
     let pattern = argument.trim().trim_matches(['"', '`']);
     let wants_all = function.ends_with('s');
@@ -67,7 +68,7 @@ fn choose(query: &str, mut addresses: Vec<Address>, default_interface: &str) -> 
             });
         }
         _ => {
-            return Err(wrong(
+            return Err(exec_error(
                 "sockaddr takes GetPrivateIP(s), GetPublicIP(s) or GetInterfaceIP(s) \"NAME\"",
             ));
         }

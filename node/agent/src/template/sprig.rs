@@ -9,12 +9,12 @@ use gotmpl::{TemplateError, Value};
 use ring::digest;
 
 use super::bytes;
-use super::plain::{self, Function, Outcome, map, one, raw, regex, text, texts, wrong};
+use super::plain::{self, FuncResult, Function, exec_error, map, one, raw, regex, text, texts};
 
 const REPEATED_BYTES_MAX: usize = 1024 * 1024;
 
-/// Those that the agent's own functions are as well, with their names there.
-pub const SAME: [(&str, &str); 22] = [
+/// Sprig's names for functions that the agent has already.
+pub const ALIASES: [(&str, &str); 22] = [
     ("sprig_upper", "toUpper"),
     ("sprig_lower", "toLower"),
     ("sprig_title", "toTitle"),
@@ -41,24 +41,22 @@ pub const SAME: [(&str, &str); 22] = [
 
 pub const SPRIG: [(&str, Function); 68] = [
     // Defaults and choices.
-    ("sprig_default", |given| match given {
+    ("sprig_default", |args| match args {
         [default] => Ok(default.clone()),
         [default, value] => Ok(if value.is_truthy() { value } else { default }.clone()),
-        _ => Err(wrong("default needs a default and a value")),
+        _ => Err(exec_error("default needs a default and a value")),
     }),
-    ("sprig_empty", |given| Ok(Value::Bool(!one(given)?.is_truthy()))),
-    ("sprig_coalesce", |given| {
-        Ok(given.iter().find(|value| value.is_truthy()).cloned().unwrap_or(Value::Nil))
-    }),
-    ("sprig_ternary", |given| match given {
+    ("sprig_empty", |args| Ok(Value::Bool(!one(args)?.is_truthy()))),
+    ("sprig_coalesce", |args| Ok(args.iter().find(|value| value.is_truthy()).cloned().unwrap_or(Value::Nil))),
+    ("sprig_ternary", |args| match args {
         [yes, no, Value::Bool(choice)] => Ok(if *choice { yes } else { no }.clone()),
-        _ => Err(wrong("ternary needs two values, and true or false")),
+        _ => Err(exec_error("ternary needs two values, and true or false")),
     }),
-    ("sprig_all", |given| Ok(Value::Bool(given.iter().all(Value::is_truthy)))),
-    ("sprig_any", |given| Ok(Value::Bool(given.iter().any(Value::is_truthy)))),
-    ("sprig_fail", |_| Err(wrong("the template calls fail"))),
-    ("sprig_kindIs", |given| {
-        let [kind, value] = two(given)?;
+    ("sprig_all", |args| Ok(Value::Bool(args.iter().all(Value::is_truthy)))),
+    ("sprig_any", |args| Ok(Value::Bool(args.iter().any(Value::is_truthy)))),
+    ("sprig_fail", |_| Err(exec_error("the template calls fail"))),
+    ("sprig_kindIs", |args| {
+        let [kind, value] = two(args)?;
         let found = match value.type_name() {
             "list" => "slice",
             "nil" => "invalid",
@@ -67,13 +65,13 @@ pub const SPRIG: [(&str, Function); 68] = [
         Ok(Value::Bool(kind.as_str() == Some(found)))
     }),
     // Texts.
-    ("sprig_nospace", |given| texts(given).map(|[value]| text(value.split_whitespace().collect::<String>()))),
-    ("sprig_contains", |given| texts(given).map(|[part, value]| Value::Bool(value.contains(&part)))),
-    ("sprig_hasPrefix", |given| texts(given).map(|[part, value]| Value::Bool(value.starts_with(&part)))),
-    ("sprig_hasSuffix", |given| texts(given).map(|[part, value]| Value::Bool(value.ends_with(&part)))),
-    ("sprig_trunc", |given| {
-        let [count, value] = two(given)?;
-        let (count, value) = (whole(count)?, bytes::of_text(&value.to_string()));
+    ("sprig_nospace", |args| texts(args).map(|[value]| text(value.split_whitespace().collect::<String>()))),
+    ("sprig_contains", |args| texts(args).map(|[part, value]| Value::Bool(value.contains(&part)))),
+    ("sprig_hasPrefix", |args| texts(args).map(|[part, value]| Value::Bool(value.starts_with(&part)))),
+    ("sprig_hasSuffix", |args| texts(args).map(|[part, value]| Value::Bool(value.ends_with(&part)))),
+    ("sprig_trunc", |args| {
+        let [count, value] = two(args)?;
+        let (count, value) = (integer(count)?, bytes::of_text(&value.to_string()));
         let length = usize::try_from(count.unsigned_abs()).unwrap_or(usize::MAX);
         Ok(text(match value.len().checked_sub(length) {
             Some(cut) if count < 0 => part_of(&value, cut, value.len())?,
@@ -81,37 +79,37 @@ pub const SPRIG: [(&str, Function); 68] = [
             None => bytes::to_text(&value),
         }))
     }),
-    ("sprig_substr", |given| {
-        let [from, to, value] = given else { return Err(wrong("substr needs two numbers and a text")) };
+    ("sprig_substr", |args| {
+        let [from, to, value] = args else { return Err(exec_error("substr needs two numbers and a text")) };
         let value = bytes::of_text(&value.to_string());
-        let from = usize::try_from(whole(from)?).unwrap_or(0);
-        let to = usize::try_from(whole(to)?).unwrap_or(usize::MAX).min(value.len());
+        let from = usize::try_from(integer(from)?).unwrap_or(0);
+        let to = usize::try_from(integer(to)?).unwrap_or(usize::MAX).min(value.len());
         part_of(&value, from, to).map(text)
     }),
-    ("sprig_repeat", |given| {
-        let [count, value] = two(given)?;
-        let (count, value) = (usize::try_from(whole(count)?).unwrap_or(0), value.to_string());
+    ("sprig_repeat", |args| {
+        let [count, value] = two(args)?;
+        let (count, value) = (usize::try_from(integer(count)?).unwrap_or(0), value.to_string());
         if value.len().saturating_mul(count) > REPEATED_BYTES_MAX {
-            return Err(wrong("repeat gives too long a text"));
+            return Err(exec_error("repeat gives too long a text"));
         }
         Ok(text(value.repeat(count)))
     }),
-    ("sprig_indent", |given| indented(given).map(text)),
-    ("sprig_nindent", |given| indented(given).map(|value| text(format!("\n{value}")))),
-    ("sprig_quote", |given| Ok(text(joined(given, |value| quoted(&value))))),
-    ("sprig_squote", |given| Ok(text(joined(given, |value| format!("'{value}'"))))),
-    ("sprig_cat", |given| Ok(text(joined(given, |value| value)))),
-    ("sprig_toString", |given| Ok(text(one(given)?.to_string()))),
-    ("sprig_sha1sum", |given| {
-        let [value] = raw(given)?;
+    ("sprig_indent", |args| indented(args).map(text)),
+    ("sprig_nindent", |args| indented(args).map(|value| text(format!("\n{value}")))),
+    ("sprig_quote", |args| Ok(text(joined(args, |value| quoted(&value))))),
+    ("sprig_squote", |args| Ok(text(joined(args, |value| format!("'{value}'"))))),
+    ("sprig_cat", |args| Ok(text(joined(args, |value| value)))),
+    ("sprig_toString", |args| Ok(text(one(args)?.to_string()))),
+    ("sprig_sha1sum", |args| {
+        let [value] = raw(args)?;
         Ok(text(hex::encode(digest::digest(&digest::SHA1_FOR_LEGACY_USE_ONLY, &value))))
     }),
-    ("sprig_regexReplaceAllLiteral", |given| {
-        let [pattern, value, by] = texts(given)?;
+    ("sprig_regexReplaceAllLiteral", |args| {
+        let [pattern, value, by] = texts(args)?;
         Ok(text(regex(&pattern)?.replace_all(&value, regex::NoExpand(&by))))
     }),
-    ("sprig_regexFindAll", |given| {
-        let [pattern, value, count] = texts(given)?;
+    ("sprig_regexFindAll", |args| {
+        let [pattern, value, count] = texts(args)?;
         let found = regex(&pattern)?
             .find_iter(&value)
             .take(at_most(&count))
@@ -119,123 +117,123 @@ pub const SPRIG: [(&str, Function); 68] = [
             .collect();
         Ok(Value::List(found))
     }),
-    ("sprig_regexSplit", |given| {
-        let [pattern, value, count] = texts(given)?;
+    ("sprig_regexSplit", |args| {
+        let [pattern, value, count] = texts(args)?;
         let parts = regex(&pattern)?.splitn(&value, at_most(&count)).map(text).collect();
         Ok(Value::List(parts))
     }),
-    ("sprig_split", |given| {
-        let [separator, value] = texts(given)?;
+    ("sprig_split", |args| {
+        let [separator, value] = texts(args)?;
         Ok(map(value
             .split(&*separator)
             .enumerate()
             .map(|(index, part)| (format!("_{index}").into(), text(part)))))
     }),
-    ("sprig_base", |given| {
-        let [path] = texts(given)?;
+    ("sprig_base", |args| {
+        let [path] = texts(args)?;
         let last = path.rsplit('/').find(|part| !part.is_empty());
         Ok(text(last.unwrap_or(if path.is_empty() { "." } else { "/" })))
     }),
-    ("sprig_regexFind", |given| {
-        let [pattern, value] = texts(given)?;
+    ("sprig_regexFind", |args| {
+        let [pattern, value] = texts(args)?;
         Ok(text(regex(&pattern)?.find(&value).map_or("", |found| found.as_str())))
     }),
-    ("sprig_regexReplaceAll", |given| {
-        let [pattern, value, by] = texts(given)?;
+    ("sprig_regexReplaceAll", |args| {
+        let [pattern, value, by] = texts(args)?;
         Ok(text(regex(&pattern)?.replace_all(&value, by.as_str())))
     }),
     // Numbers.
-    ("sprig_int", |given| whole(one(given)?).map(Value::Int)),
-    ("sprig_int64", |given| whole(one(given)?).map(Value::Int)),
-    ("sprig_atoi", |given| whole(one(given)?).map(Value::Int)),
-    ("sprig_add", |given| calculated(given, i64::checked_add)),
-    ("sprig_add1", |given| calculated(&[one(given)?.clone(), Value::Int(1)], i64::checked_add)),
-    ("sprig_sub", |given| calculated(&two(given)?.map(Value::clone), i64::checked_sub)),
-    ("sprig_mul", |given| calculated(given, i64::checked_mul)),
-    ("sprig_div", |given| calculated(&two(given)?.map(Value::clone), i64::checked_div)),
-    ("sprig_mod", |given| calculated(&two(given)?.map(Value::clone), i64::checked_rem)),
-    ("sprig_max", |given| calculated(given, |one, other| Some(one.max(other)))),
-    ("sprig_min", |given| calculated(given, |one, other| Some(one.min(other)))),
+    ("sprig_int", |args| integer(one(args)?).map(Value::Int)),
+    ("sprig_int64", |args| integer(one(args)?).map(Value::Int)),
+    ("sprig_atoi", |args| integer(one(args)?).map(Value::Int)),
+    ("sprig_add", |args| arithmetic(args, i64::checked_add)),
+    ("sprig_add1", |args| arithmetic(&[one(args)?.clone(), Value::Int(1)], i64::checked_add)),
+    ("sprig_sub", |args| arithmetic(&two(args)?.map(Value::clone), i64::checked_sub)),
+    ("sprig_mul", |args| arithmetic(args, i64::checked_mul)),
+    ("sprig_div", |args| arithmetic(&two(args)?.map(Value::clone), i64::checked_div)),
+    ("sprig_mod", |args| arithmetic(&two(args)?.map(Value::clone), i64::checked_rem)),
+    ("sprig_max", |args| arithmetic(args, |one, other| Some(one.max(other)))),
+    ("sprig_min", |args| arithmetic(args, |one, other| Some(one.min(other)))),
     // Lists.
-    ("sprig_list", |given| Ok(Value::List(given.into()))),
-    ("sprig_until", |given| {
-        let count = whole(one(given)?)?;
+    ("sprig_list", |args| Ok(Value::List(args.into()))),
+    ("sprig_until", |args| {
+        let count = integer(one(args)?)?;
         if count.unsigned_abs() > plain::LOOP_MAX.unsigned_abs() {
-            return Err(wrong("until gives too many numbers"));
+            return Err(exec_error("until gives too many numbers"));
         }
         Ok(Value::List((0..count.abs()).map(|index| Value::Int(index * count.signum())).collect()))
     }),
-    ("sprig_tuple", |given| Ok(Value::List(given.into()))),
-    ("sprig_first", |given| Ok(items(one(given)?)?.first().cloned().unwrap_or(Value::Nil))),
-    ("sprig_last", |given| Ok(items(one(given)?)?.last().cloned().unwrap_or(Value::Nil))),
-    ("sprig_rest", |given| Ok(Value::List(items(one(given)?)?.get(1..).unwrap_or_default().into()))),
-    ("sprig_initial", |given| {
-        let items = items(one(given)?)?;
+    ("sprig_tuple", |args| Ok(Value::List(args.into()))),
+    ("sprig_first", |args| Ok(items(one(args)?)?.first().cloned().unwrap_or(Value::Nil))),
+    ("sprig_last", |args| Ok(items(one(args)?)?.last().cloned().unwrap_or(Value::Nil))),
+    ("sprig_rest", |args| Ok(Value::List(items(one(args)?)?.get(1..).unwrap_or_default().into()))),
+    ("sprig_initial", |args| {
+        let items = items(one(args)?)?;
         Ok(Value::List(items[..items.len().saturating_sub(1)].into()))
     }),
-    ("sprig_append", |given| {
-        let [list, item] = two(given)?;
+    ("sprig_append", |args| {
+        let [list, item] = two(args)?;
         Ok(Value::List(items(list)?.iter().chain([item]).cloned().collect()))
     }),
-    ("sprig_prepend", |given| {
-        let [list, item] = two(given)?;
+    ("sprig_prepend", |args| {
+        let [list, item] = two(args)?;
         Ok(Value::List([item].into_iter().chain(items(list)?).cloned().collect()))
     }),
-    ("sprig_concat", |given| {
-        let lists = given.iter().map(items).collect::<Result<Vec<_>, _>>()?;
+    ("sprig_concat", |args| {
+        let lists = args.iter().map(items).collect::<Result<Vec<_>, _>>()?;
         Ok(Value::List(lists.concat().into()))
     }),
-    ("sprig_reverse", |given| Ok(Value::List(items(one(given)?)?.iter().rev().cloned().collect()))),
-    ("sprig_uniq", |given| {
+    ("sprig_reverse", |args| Ok(Value::List(items(one(args)?)?.iter().rev().cloned().collect()))),
+    ("sprig_uniq", |args| {
         let mut found: Vec<Value> = Vec::new();
-        for item in items(one(given)?)? {
+        for item in items(one(args)?)? {
             if !found.contains(item) {
                 found.push(item.clone());
             }
         }
         Ok(Value::List(found.into()))
     }),
-    ("sprig_compact", |given| {
-        Ok(Value::List(items(one(given)?)?.iter().filter(|item| item.is_truthy()).cloned().collect()))
+    ("sprig_compact", |args| {
+        Ok(Value::List(items(one(args)?)?.iter().filter(|item| item.is_truthy()).cloned().collect()))
     }),
-    ("sprig_without", |given| {
-        let (list, left_out) = given.split_first().ok_or_else(|| wrong("without needs a list"))?;
+    ("sprig_without", |args| {
+        let (list, left_out) = args.split_first().ok_or_else(|| exec_error("without needs a list"))?;
         Ok(Value::List(items(list)?.iter().filter(|item| !left_out.contains(item)).cloned().collect()))
     }),
-    ("sprig_has", |given| {
-        let [item, list] = two(given)?;
+    ("sprig_has", |args| {
+        let [item, list] = two(args)?;
         Ok(Value::Bool(items(list)?.contains(item)))
     }),
-    ("sprig_sortAlpha", |given| {
-        let mut texts: Vec<String> = items(one(given)?)?.iter().map(ToString::to_string).collect();
+    ("sprig_sortAlpha", |args| {
+        let mut texts: Vec<String> = items(one(args)?)?.iter().map(ToString::to_string).collect();
         texts.sort_unstable();
         Ok(Value::List(texts.into_iter().map(text).collect()))
     }),
-    ("sprig_toStrings", |given| {
-        Ok(Value::List(items(one(given)?)?.iter().map(|item| text(item.to_string())).collect()))
+    ("sprig_toStrings", |args| {
+        Ok(Value::List(items(one(args)?)?.iter().map(|item| text(item.to_string())).collect()))
     }),
-    ("sprig_splitList", |given| {
-        let [separator, value] = texts(given)?;
+    ("sprig_splitList", |args| {
+        let [separator, value] = texts(args)?;
         Ok(Value::List(value.split(&*separator).map(text).collect()))
     }),
     // Maps.
-    ("sprig_dict", |given| {
-        let pairs = given
+    ("sprig_dict", |args| {
+        let pairs = args
             .chunks(2)
             .map(|pair| (Arc::from(pair[0].to_string()), pair.get(1).cloned().unwrap_or_else(|| text(""))));
         Ok(map(pairs))
     }),
-    ("sprig_get", |given| {
-        let [from, name] = two(given)?;
+    ("sprig_get", |args| {
+        let [from, name] = two(args)?;
         Ok(fields(from)?.get(&*name.to_string()).cloned().unwrap_or_else(|| text("")))
     }),
-    ("sprig_hasKey", |given| {
-        let [from, name] = two(given)?;
+    ("sprig_hasKey", |args| {
+        let [from, name] = two(args)?;
         Ok(Value::Bool(fields(from)?.contains_key(&*name.to_string())))
     }),
-    ("sprig_dig", |given| {
-        let [names @ .., default, from] = given else {
-            return Err(wrong("dig needs names, a default and a map"));
+    ("sprig_dig", |args| {
+        let [names @ .., default, from] = args else {
+            return Err(exec_error("dig needs names, a default and a map"));
         };
         fields(from)?;
         Ok(names
@@ -244,26 +242,26 @@ pub const SPRIG: [(&str, Function); 68] = [
             .unwrap_or(default)
             .clone())
     }),
-    ("sprig_pluck", |given| {
-        let (name, maps) = given.split_first().ok_or_else(|| wrong("pluck needs a name"))?;
+    ("sprig_pluck", |args| {
+        let (name, maps) = args.split_first().ok_or_else(|| exec_error("pluck needs a name"))?;
         Ok(Value::List(maps.iter().filter_map(|from| from.field(&name.to_string())).cloned().collect()))
     }),
-    ("sprig_keys", |given| {
-        let maps = given.iter().map(fields).collect::<Result<Vec<_>, _>>()?;
+    ("sprig_keys", |args| {
+        let maps = args.iter().map(fields).collect::<Result<Vec<_>, _>>()?;
         Ok(Value::List(maps.into_iter().flat_map(BTreeMap::keys).map(|name| text(&**name)).collect()))
     }),
-    ("sprig_values", |given| Ok(Value::List(fields(one(given)?)?.values().cloned().collect()))),
-    ("sprig_pick", |given| chosen(given, true)),
-    ("sprig_omit", |given| chosen(given, false)),
-    ("sprig_merge", |given| {
-        // The first that has a name gives its value.
-        let maps = given.iter().rev().map(fields).collect::<Result<Vec<_>, _>>()?;
+    ("sprig_values", |args| Ok(Value::List(fields(one(args)?)?.values().cloned().collect()))),
+    ("sprig_pick", |args| chosen(args, true)),
+    ("sprig_omit", |args| chosen(args, false)),
+    ("sprig_merge", |args| {
+        // Reversed, because the first map that has a key wins.
+        let maps = args.iter().rev().map(fields).collect::<Result<Vec<_>, _>>()?;
         Ok(map(maps.into_iter().flatten().map(|(name, value)| (Arc::clone(name), value.clone()))))
     }),
 ];
 
-fn two(given: &[Value]) -> Result<[&Value; 2], TemplateError> {
-    let [one, other] = given else { return Err(wrong("two arguments are needed")) };
+fn two(args: &[Value]) -> Result<[&Value; 2], TemplateError> {
+    let [one, other] = args else { return Err(exec_error("two arguments are needed")) };
     Ok([one, other])
 }
 
@@ -273,17 +271,17 @@ fn at_most(count: &str) -> usize {
 }
 
 fn items(value: &Value) -> Result<&[Value], TemplateError> {
-    let Value::List(items) = value else { return Err(wrong("a list is needed")) };
+    let Value::List(items) = value else { return Err(exec_error("a list is needed")) };
     Ok(items)
 }
 
 fn fields(value: &Value) -> Result<&BTreeMap<Arc<str>, Value>, TemplateError> {
-    let Value::Map(fields) = value else { return Err(wrong("a map is needed")) };
+    let Value::Map(fields) = value else { return Err(exec_error("a map is needed")) };
     Ok(fields)
 }
 
-fn chosen(given: &[Value], are_kept: bool) -> Outcome {
-    let (from, names) = given.split_first().ok_or_else(|| wrong("a map is needed"))?;
+fn chosen(args: &[Value], are_kept: bool) -> FuncResult {
+    let (from, names) = args.split_first().ok_or_else(|| exec_error("a map is needed"))?;
     let names: Vec<String> = names.iter().map(ToString::to_string).collect();
     let is_kept = |name: &str| names.iter().any(|named| named == name) == are_kept;
     let kept = fields(from)?.iter().filter(|(name, _)| is_kept(name));
@@ -291,45 +289,45 @@ fn chosen(given: &[Value], are_kept: bool) -> Outcome {
 }
 
 /// Fractions are cut off.
-fn whole(value: &Value) -> Result<i64, TemplateError> {
+fn integer(value: &Value) -> Result<i64, TemplateError> {
     match value {
         Value::Float(number) => Ok(*number as i64),
-        Value::Bool(truth) => Ok(i64::from(*truth)),
-        other => plain::whole(other),
+        Value::Bool(boolean) => Ok(i64::from(*boolean)),
+        other => plain::integer(other),
     }
 }
 
-fn calculated(given: &[Value], next: fn(i64, i64) -> Option<i64>) -> Outcome {
-    let mut numbers = given.iter().map(whole);
+fn arithmetic(args: &[Value], next: fn(i64, i64) -> Option<i64>) -> FuncResult {
+    let mut numbers = args.iter().map(integer);
     let first = numbers.next().unwrap_or(Ok(0))?;
     let result = numbers.try_fold(first, |result, number| {
-        next(result, number?).ok_or_else(|| wrong("the result is no number"))
+        next(result, number?).ok_or_else(|| exec_error("the result is no number"))
     });
     result.map(Value::Int)
 }
 
 fn part_of(value: &[u8], from: usize, to: usize) -> Result<String, TemplateError> {
-    value.get(from..to).map(bytes::to_text).ok_or_else(|| wrong("a text has no such part"))
+    value.get(from..to).map(bytes::to_text).ok_or_else(|| exec_error("a text has no such part"))
 }
 
-fn indented(given: &[Value]) -> Result<String, TemplateError> {
-    let [spaces, value] = two(given)?;
-    let spaces = " ".repeat(usize::try_from(whole(spaces)?).unwrap_or(0).min(1_000));
+fn indented(args: &[Value]) -> Result<String, TemplateError> {
+    let [spaces, value] = two(args)?;
+    let spaces = " ".repeat(usize::try_from(integer(spaces)?).unwrap_or(0).min(1_000));
     Ok(format!("{spaces}{}", value.to_string().replace('\n', &format!("\n{spaces}"))))
 }
 
-/// What there is, with spaces between.
-fn joined(given: &[Value], shown: fn(String) -> String) -> String {
-    let there = given.iter().filter(|value| !matches!(value, Value::Nil));
+/// Joins the arguments that are not nil, with spaces.
+fn joined(args: &[Value], shown: fn(String) -> String) -> String {
+    let there = args.iter().filter(|value| !matches!(value, Value::Nil));
     there.map(|value| shown(value.to_string())).collect::<Vec<_>>().join(" ")
 }
 
-/// As Go writes a text in a program.
+/// A Go string literal.
 fn quoted(value: &str) -> String {
     let mut quoted = String::from('"');
-    for letter in value.chars() {
-        match letter {
-            '"' | '\\' => quoted.extend(['\\', letter]),
+    for character in value.chars() {
+        match character {
+            '"' | '\\' => quoted.extend(['\\', character]),
             '\n' => quoted.push_str("\\n"),
             '\r' => quoted.push_str("\\r"),
             '\t' => quoted.push_str("\\t"),
@@ -337,8 +335,8 @@ fn quoted(value: &str) -> String {
             '\x08' => quoted.push_str("\\b"),
             '\x0b' => quoted.push_str("\\v"),
             '\x0c' => quoted.push_str("\\f"),
-            '\0'..' ' | '\x7f' => quoted.push_str(&format!("\\x{:02x}", u32::from(letter))),
-            _ => quoted.push(letter),
+            '\0'..' ' | '\x7f' => quoted.push_str(&format!("\\x{:02x}", u32::from(character))),
+            _ => quoted.push(character),
         }
     }
     quoted.push('"');

@@ -3,7 +3,7 @@
 use gotmpl::Template;
 use gotmpl::parse::{Expr, ListNode, Node, PipeNode};
 
-/// Gets a pipeline, after those inside it, and whether its value is printed.
+/// Called for each pipeline, innermost first, with whether its value is printed.
 pub type Change = fn(&mut PipeNode, bool);
 
 pub fn change(mut template: Template, change: Change) -> Template {

@@ -9,47 +9,48 @@ use serde_json::Value as Json;
 
 use super::bytes;
 
-/// The answer to a question of a template.
+/// The result of a query, as a template sees it.
 #[derive(Clone)]
-pub struct Found {
+pub struct TemplateData {
     pub value: Value,
-    /// Texts in it that are numbers. As in Go, a number of a secret keeps its digits, and is a text for all but JSON.
+    /// The strings in `value` that were JSON numbers. As in Go, they keep their digits, and are numbers only when encoded again.
     pub numbers: Vec<Arc<str>>,
 }
 
-impl Default for Found {
+impl Default for TemplateData {
     fn default() -> Self {
         Self { value: Value::Nil, numbers: Vec::new() }
     }
 }
 
-impl Found {
+impl TemplateData {
     pub fn of(json: &Json) -> Self {
         let mut numbers = Vec::new();
         Self { value: of_json(json, &mut numbers), numbers }
     }
 
-    /// A value in it as a text: that itself, or JSON.
+    /// A part of `value` as text: a string as it is, anything else as JSON.
     pub fn text(&self, value: &Value) -> String {
         match value {
-            Value::String(text) => bytes::readable(text),
+            Value::String(text) => bytes::to_lossy(text),
             other => Numbers::of(std::iter::once(self)).to_json(other).to_string(),
         }
     }
 }
 
-/// Knows texts that are numbers by their address, which belongs to them alone for as long as a template is rendered.
+/// The addresses of the strings that were numbers. They are unique while a template is rendered, because the strings
+/// are kept alive.
 #[derive(Default)]
 pub struct Numbers(HashSet<usize>);
 
 impl Numbers {
-    pub fn of<'f>(found: impl Iterator<Item = &'f Found>) -> Self {
+    pub fn of<'f>(found: impl Iterator<Item = &'f TemplateData>) -> Self {
         Self(found.flat_map(|found| found.numbers.iter().map(|number| number.as_ptr().addr())).collect())
     }
 
     pub fn to_json(&self, value: &Value) -> Json {
         match value {
-            Value::Bool(truth) => (*truth).into(),
+            Value::Bool(boolean) => (*boolean).into(),
             Value::Int(number) => (*number).into(),
             Value::Uint(number) => (*number).into(),
             Value::Float(number) if number.fract() == 0.0 && number.abs() < 1e21 => {
@@ -59,7 +60,7 @@ impl Numbers {
             Value::String(text) if self.0.contains(&text.as_ptr().addr()) => {
                 serde_json::from_str(text).unwrap_or_else(|_| (&**text).into())
             }
-            Value::String(text) => bytes::readable(text).into(),
+            Value::String(text) => bytes::to_lossy(text).into(),
             Value::List(items) => items.iter().map(|item| self.to_json(item)).collect(),
             Value::Map(fields) => {
                 fields.iter().map(|(name, value)| (name.to_string(), self.to_json(value))).collect()
@@ -86,7 +87,7 @@ pub fn of_parsed(json: &Json) -> Value {
 fn convert(json: &Json, number: &mut dyn FnMut(&serde_json::Number) -> Value) -> Value {
     match json {
         Json::Null => Value::Nil,
-        Json::Bool(truth) => Value::Bool(*truth),
+        Json::Bool(boolean) => Value::Bool(*boolean),
         Json::Number(found) => number(found),
         Json::String(text) => Value::String(bytes::to_text(text.as_bytes()).into()),
         Json::Array(items) => Value::List(items.iter().map(|item| convert(item, number)).collect()),
@@ -98,19 +99,19 @@ fn convert(json: &Json, number: &mut dyn FnMut(&serde_json::Number) -> Value) ->
     }
 }
 
-/// JSON for other formats, which do not know numbers that keep their digits.
-pub struct Plain<'j>(pub &'j Json);
+/// Serialises JSON with native numbers: other formats do not understand `serde_json`'s arbitrary precision.
+pub struct NativeNumbers<'j>(pub &'j Json);
 
-impl Serialize for Plain<'_> {
+impl Serialize for NativeNumbers<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match self.0 {
             Json::Number(number) => match number.as_i64() {
-                Some(whole) => serializer.serialize_i64(whole),
+                Some(integer) => serializer.serialize_i64(integer),
                 None => serializer.serialize_f64(number.as_f64().unwrap_or_default()),
             },
-            Json::Array(items) => serializer.collect_seq(items.iter().map(Plain)),
+            Json::Array(items) => serializer.collect_seq(items.iter().map(NativeNumbers)),
             Json::Object(fields) => {
-                serializer.collect_map(fields.iter().map(|(name, value)| (name, Plain(value))))
+                serializer.collect_map(fields.iter().map(|(name, value)| (name, NativeNumbers(value))))
             }
             other => other.serialize(serializer),
         }

@@ -1,4 +1,4 @@
-//! Writes YAML as Go's library does, of which templates make files that programs compare.
+//! Writes YAML with the layout of Go's library, so that rendered files equal those of Vault Agent.
 
 use serde_json::Value as Json;
 
@@ -71,23 +71,23 @@ fn start_line(depth: usize, out: &mut String) {
 
 /// A text: plain, quoted, or in lines of its own.
 fn scalar(text: &str, depth: usize) -> String {
-    if is_read_otherwise(text) {
+    if needs_quotes(text) {
         return format!("\"{text}\"");
     }
     if text.contains('\n') && (text.starts_with(char::is_whitespace) || text.ends_with("\n\n")) {
-        // In lines of its own, it would depend on what comes before and after.
+        // As a block scalar, its white space would depend on the surrounding text.
         return Json::from(text).to_string();
     }
     let written = yaml_serde::to_string(text).unwrap_or_default();
     let mut lines = written.trim_end_matches('\n').split('\n');
     let first = lines.next().unwrap_or_default().to_owned();
-    // The library has put them one level in.
+    // The library has already indented the lines by one level.
     let indent = "  ".repeat(depth.saturating_sub(1));
     lines.fold(first, |text, line| if line.is_empty() { text + "\n" } else { text + "\n" + &indent + line })
 }
 
-/// Numbers, times and words, which stand in double quotes to stay texts.
-fn is_read_otherwise(text: &str) -> bool {
+/// Whether YAML would read the string as a number, a time or a keyword.
+fn needs_quotes(text: &str) -> bool {
     let digits = text.replace('_', "");
     let is_time = text.len() >= 8 && text.as_bytes()[4] == b'-' && text.parse::<jiff::civil::Date>().is_ok()
         || text.parse::<jiff::Timestamp>().is_ok();

@@ -34,7 +34,7 @@ pub async fn run(args: Activate, client: &Client) -> Result<Report, Failure> {
     if hold["held"] != true {
         return Ok(Report::answer(&answer, "The cluster is not held: there is nothing to activate.\n"));
     }
-    let mut report = Report::answer(&answer, shown(hold, args.dry_run));
+    let mut report = Report::answer(&answer, render(hold, args.dry_run));
     if hold["scope"] == "cluster" {
         for warning in missing_safeguards(client).await {
             report.warn(warning);
@@ -43,7 +43,7 @@ pub async fn run(args: Activate, client: &Client) -> Result<Report, Failure> {
     Ok(report)
 }
 
-fn shown(hold: &Value, is_dry_run: bool) -> String {
+fn render(hold: &Value, is_dry_run: bool) -> String {
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let work = match hold["mounts"].as_array() {
         Some(mounts) => {
@@ -67,7 +67,7 @@ fn shown(hold: &Value, is_dry_run: bool) -> String {
     }
 }
 
-/// What a cluster in production should have, and no backup brings along. A token that may not ask gets no warning.
+/// Warnings about the safeguards for production that a backup does not contain. A token that may not read them gets none.
 async fn missing_safeguards(client: &Client) -> Vec<&'static str> {
     let mut missing = Vec::new();
     let devices = client.send(Request::get("sys/audit")).await;

@@ -8,11 +8,11 @@ use crate::output::{Report, table};
 
 pub async fn run(client: &Client) -> Result<Report, Failure> {
     let answer = client.send(Request::get("sys/alerts")).await?;
-    Ok(Report::answer(&answer, shown(answer.data())))
+    Ok(Report::answer(&answer, render(answer.data())))
 }
 
-fn shown(told: &Value) -> String {
-    let alerts = told["alerts"].as_array().map(Vec::as_slice).unwrap_or_default();
+fn render(data: &Value) -> String {
+    let alerts = data["alerts"].as_array().map(Vec::as_slice).unwrap_or_default();
     let rows: Vec<_> = alerts.iter().map(row).collect();
     match rows.as_slice() {
         [] => "There are no alerts.\n".to_owned(),
@@ -23,11 +23,11 @@ fn shown(told: &Value) -> String {
 fn row(alert: &Value) -> [String; 5] {
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let first = |names: &[&str]| {
-        let mut told = names.iter().map(|name| match &alert[*name] {
+        let mut data = names.iter().map(|name| match &alert[*name] {
             Value::Array(items) => text(items.first().unwrap_or(&Value::Null)),
             value => text(value),
         });
-        told.find(|name| !name.is_empty()).unwrap_or_default()
+        data.find(|name| !name.is_empty()).unwrap_or_default()
     };
     [
         text(&alert["last_time"]),
@@ -52,9 +52,9 @@ mod tests {
                 "entity_id": "", "accessor": "", "networks": ["10.0.0.0/24"], "paths": ["secret/data/a"],
             })
         };
-        let shown = shown(&json!({ "alerts": [alert("token-ci"), alert("")] }));
+        let shown = render(&json!({ "alerts": [alert("token-ci"), alert("")] }));
         assert!(shown.contains("token-ci") && shown.contains("10.0.0.0/24"), "{shown}");
         assert!(shown.contains("12") && shown.contains("secret/data/a"), "{shown}");
-        assert!(super::shown(&json!({ "alerts": [] })).contains("no alerts"));
+        assert!(super::render(&json!({ "alerts": [] })).contains("no alerts"));
     }
 }

@@ -144,10 +144,10 @@ async fn check(args: Verify, verify: AuditVerify) -> Result<Report, Failure> {
     let report = done.map_err(|error| Failure::local(format!("the verification stopped early: {error}")))?;
     let report = report.map_err(Failure::local)?;
     let code = if report["whole"] == true { 0 } else { CODE_CHANGED };
-    Ok(Report::new(shown(&report), &report).with_code(code))
+    Ok(Report::new(render(&report), &report).with_code(code))
 }
 
-fn shown(report: &Value) -> String {
+fn render(report: &Value) -> String {
     let text = |value: &Value| match value {
         Value::String(text) => text.clone(),
         Value::Null => "none".to_owned(),
@@ -207,12 +207,12 @@ mod tests {
         let mut report = json!({"whole": true, "lines": 7, "first": 1, "anchors_met": 0, "more": 0,
             "head": {"node": "n1", "device": "file", "number": 7, "hash": "ab"}, "files": ["a.log.1", "a.log"],
             "findings": []});
-        let whole = shown(&report);
+        let whole = render(&report);
         assert!(whole.contains("The audit log is intact") && whole.contains("--anchors"), "{whole}");
         report["whole"] = false.into();
         report["more"] = 3.into();
         report["findings"] = json!([{"file": 2, "line": 5, "sentence": "this line was changed"}]);
-        let changed = shown(&report);
+        let changed = render(&report);
         assert!(
             changed.contains("a.log:5: this line was changed") && changed.contains("and 3 more"),
             "{changed}"

@@ -32,7 +32,7 @@ const FOLDERS: [&str; 12] = [
 ];
 const GZIP: [u8; 2] = [0x1f, 0x8b];
 /// Most records to hold in memory beyond those that are shown.
-const KEPT_BESIDE: usize = 100_000;
+const EXTRA_RECORDS_MAX: usize = 100_000;
 
 #[derive(Args)]
 pub struct Query {
@@ -62,7 +62,7 @@ pub struct Query {
 
 pub fn run(query: &Query) -> Result<Report, Failure> {
     let since = query.since.as_deref().map(|text| since(text, Timestamp::now())).transpose()?;
-    let mut found = Found::default();
+    let mut found = Search::default();
     for name in &query.files {
         let unreadable = |error| Failure::local(format!("cannot read {name}: {error}"));
         if name == "-" {
@@ -88,20 +88,20 @@ struct Row {
 }
 
 /// When a record was written, the request's id, and whether the record is that of the response.
-type Place = (Timestamp, String, bool);
+type RecordKey = (Timestamp, String, bool);
 
 /// The records that match, in order of time.
 #[derive(Default)]
-struct Found {
+struct Search {
     /// Both records of a request are kept until all files are read: they may be in different files.
-    rows: BTreeMap<Place, Row>,
+    rows: BTreeMap<RecordKey, Row>,
     /// Older records were dropped.
     has_older: bool,
     /// Number of lines that are not audit records.
-    unread: u64,
+    invalid_lines: u64,
 }
 
-impl Found {
+impl Search {
     fn read(
         &mut self,
         query: &Query,
@@ -118,19 +118,19 @@ impl Found {
             line.clear();
             let time = record.as_ref().and_then(|record| record["time"].as_str()?.parse::<Timestamp>().ok());
             let (Some(record), Some(time)) = (record, time) else {
-                self.unread += 1;
+                self.invalid_lines += 1;
                 continue;
             };
             // An alert is about no single request.
             let is_request = record["type"] != "alert";
-            if !is_request || since.is_some_and(|since| time < since) || !fits(query, &record) {
+            if !is_request || since.is_some_and(|since| time < since) || !is_match(query, &record) {
                 continue;
             }
             let row = Row::of(&record);
             let id = record["request"]["id"].as_str().unwrap_or_default().to_owned();
             self.rows.insert((time, id, row.result.is_some()), row);
             // Two records a request, and some more for those whose response is in another file.
-            if self.rows.len() > query.limit.saturating_mul(4).saturating_add(KEPT_BESIDE) {
+            if self.rows.len() > query.limit.saturating_mul(4).saturating_add(EXTRA_RECORDS_MAX) {
                 self.rows.pop_first();
                 self.has_older = true;
             }
@@ -140,15 +140,14 @@ impl Found {
 
     fn report(self, limit: usize) -> Report {
         let answered: HashSet<_> =
-            self.rows.iter().filter(|(place, _)| place.2).map(|(place, row)| row.request(&place.1)).collect();
-        let rows =
-            self.rows.iter().filter(|(place, row)| place.2 || !answered.contains(&row.request(&place.1)));
+            self.rows.iter().filter(|(key, _)| key.2).map(|(key, row)| row.request(&key.1)).collect();
+        let rows = self.rows.iter().filter(|(key, row)| key.2 || !answered.contains(&row.request(&key.1)));
         let rows: Vec<_> = rows.collect();
         let older = rows.len().saturating_sub(limit);
-        let (mut told, mut shown) = (Vec::new(), Vec::new());
+        let (mut records, mut shown) = (Vec::new(), Vec::new());
         for ((time, id, _), row) in &rows[older..] {
             let result = row.result.as_deref().unwrap_or("no answer");
-            told.push(json!({
+            records.push(json!({
                 "time": time.to_string(), "who": row.who, "entity_id": row.entity_id, "operation": row.operation,
                 "path": row.path, "from": row.from, "result": result, "request_id": id,
             }));
@@ -160,12 +159,12 @@ impl Found {
         } else {
             table::columns(["Time (UTC)", "Who", "Operation", "Path", "From", "Result"], &shown)
         };
-        let mut report = Report::new(text, &json!(told));
+        let mut report = Report::new(text, &json!(records));
         if older > 0 || self.has_older {
             report.warn("older requests are not shown: raise -limit, or narrow the search with -since");
         }
-        if self.unread > 0 {
-            report.warn(format!("{} lines are not audit records", self.unread));
+        if self.invalid_lines > 0 {
+            report.warn(format!("{} lines are not audit records", self.invalid_lines));
         }
         report
     }
@@ -205,18 +204,18 @@ fn who(auth: &Value) -> String {
     }
 }
 
-fn fits(query: &Query, record: &Value) -> bool {
+fn is_match(query: &Query, record: &Value) -> bool {
     let (auth, request) = (&record["auth"], &record["request"]);
     let is_by = |name: &String| {
         let metadata = auth["metadata"].as_object().into_iter().flat_map(serde_json::Map::values);
         let names = [&auth["display_name"], &auth["entity_id"]].into_iter().chain(metadata);
         // A display name begins with the name of the mount.
-        let is_meant =
+        let is_selected =
             |known: &str| known == name || known.split_once('-').is_some_and(|(_, own)| own == name);
-        names.filter_map(Value::as_str).any(is_meant)
+        names.filter_map(Value::as_str).any(is_selected)
     };
     let mount = request["mount_point"].as_str().unwrap_or_default();
-    fits_path(&query.path, request["path"].as_str().unwrap_or_default(), mount)
+    matches_path(&query.path, request["path"].as_str().unwrap_or_default(), mount)
         && query.by.as_ref().is_none_or(is_by)
         && query.operation.as_deref().is_none_or(|operation| match operation {
             "write" => request["operation"] == "create" || request["operation"] == "update",
@@ -226,17 +225,17 @@ fn fits(query: &Query, record: &Value) -> bool {
 }
 
 /// Whether an API path matches a path as users type it: `secret/a` matches `secret/data/a`.
-fn fits_path(asked: &str, path: &str, mount: &str) -> bool {
-    let asked = asked.trim_start_matches('/');
-    let is_meant =
-        |path: &str| match asked.strip_suffix('*').or_else(|| asked.ends_with('/').then_some(asked)) {
+fn matches_path(pattern: &str, path: &str, mount: &str) -> bool {
+    let pattern = pattern.trim_start_matches('/');
+    let is_selected =
+        |path: &str| match pattern.strip_suffix('*').or_else(|| pattern.ends_with('/').then_some(pattern)) {
             Some(start) => path.starts_with(start) || path == start.trim_end_matches('/'),
-            None => path.trim_end_matches('/') == asked,
+            None => path.trim_end_matches('/') == pattern,
         };
     let below = path.strip_prefix(mount).and_then(|rest| rest.split_once('/'));
     let typed =
         below.filter(|(folder, _)| FOLDERS.contains(folder)).map(|(_, rest)| format!("{mount}{rest}"));
-    is_meant(path) || typed.is_some_and(|typed| is_meant(&typed))
+    is_selected(path) || typed.is_some_and(|typed| is_selected(&typed))
 }
 
 fn since(text: &str, now: Timestamp) -> Result<Timestamp, Failure> {
@@ -290,19 +289,19 @@ mod tests {
     }
 
     fn found(query: &Query, files: &[&[u8]]) -> Vec<String> {
-        let mut found = Found::default();
+        let mut found = Search::default();
         for file in files {
             found.read(query, None, *file).unwrap();
         }
         let json = found.report(query.limit).render(crate::output::Format::Json, None).unwrap();
-        let told: Value = serde_json::from_str(&json).unwrap();
-        let rows = told.as_array().unwrap().iter();
+        let records: Value = serde_json::from_str(&json).unwrap();
+        let rows = records.as_array().unwrap().iter();
         rows.map(|row| format!("{} {}", row["request_id"].as_str().unwrap(), row["result"].as_str().unwrap()))
             .collect()
     }
 
     #[test]
-    fn a_request_is_told_once_with_what_came_of_it_in_the_order_of_time() {
+    fn a_request_is_listed_once_with_its_result_in_order_of_time() {
         // The answer to "e" is in a newer file, after a rotation.
         let newer = line("response", 9, "e", "root", "secret/data/x", None);
         let one = [
@@ -336,7 +335,7 @@ mod tests {
 
     #[test]
     fn a_secret_is_meant_as_people_type_it() {
-        for (asked, path, fits) in [
+        for (pattern, path, is_match) in [
             ("secret/a", "secret/data/a", true),
             ("/secret/a", "secret/metadata/a", true),
             ("secret/a", "secret/data/ab", false),
@@ -347,7 +346,7 @@ mod tests {
             ("secret/", "secret/metadata/", true),
             ("auth/userpass/login/ann", "auth/userpass/login/ann", true),
         ] {
-            assert_eq!(fits_path(asked, path, "secret/"), fits, "{asked} {path}");
+            assert_eq!(matches_path(pattern, path, "secret/"), is_match, "{pattern} {path}");
         }
     }
 

@@ -86,7 +86,7 @@ fn region_in(host: &str) -> Option<&str> {
 }
 
 fn client(variable: Variables<'_>) -> Result<Client, Failure> {
-    // It fails only if there is one already.
+    // This fails only if a provider is installed already.
     drop(rustls::crypto::ring::default_provider().install_default());
     let mut builder = Client::builder()
         .connect_timeout(SILENCE_MAX)

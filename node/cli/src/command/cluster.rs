@@ -5,7 +5,7 @@ use conclave_client::{Client, Method, Request};
 use conclave_toolkit::failure::{Failure, UNKNOWN_AUTHORITY};
 use serde_json::{Value, json};
 
-use super::{ask_node, trimmed};
+use super::{send_to_node, trimmed};
 use crate::output::{Report, table, value};
 
 #[derive(Args)]
@@ -30,10 +30,10 @@ pub struct Join {
 
 pub async fn members(client: &Client) -> Result<Report, Failure> {
     let answer = client.send(Request::get("sys/cluster/members")).await?;
-    Ok(Report::answer(&answer, shown(&answer.data()["members"])))
+    Ok(Report::answer(&answer, render(&answer.data()["members"])))
 }
 
-fn shown(members: &Value) -> String {
+fn render(members: &Value) -> String {
     let text = |member: &Value, name: &str| value::cell(name, &member[name]);
     let rows: Vec<_> = members
         .as_array()
@@ -88,7 +88,7 @@ pub async fn join(args: Join, client: &Client) -> Result<Report, Failure> {
         _ => args.token,
     };
     let body = json!({"leader_api_addr": trimmed(&args.addr), "token": token});
-    let answer = ask_node(client, Method::Put, "sys/storage/raft/join", body).await;
+    let answer = send_to_node(client, Method::Put, "sys/storage/raft/join", body).await;
     let answer = answer.map_err(|failure| {
         let reason = failure.to_string();
         if !reason.contains(UNKNOWN_AUTHORITY) {
@@ -109,7 +109,7 @@ pub async fn join(args: Join, client: &Client) -> Result<Report, Failure> {
 }
 
 pub async fn leave(client: &Client) -> Result<Report, Failure> {
-    ask_node(client, Method::Post, "sys/cluster/leave", json!({})).await?;
+    send_to_node(client, Method::Post, "sys/cluster/leave", json!({})).await?;
     let address = client.addresses().first().copied().unwrap_or_default().to_owned();
     Ok(Report::done(format!("Success! The node {address} left its cluster")))
 }
@@ -140,6 +140,6 @@ n3      https://127.0.0.1:8220    127.0.0.1:8221     voter      sealed
 n4      https://127.0.0.1:8230    127.0.0.1:8231     voter      n/a
 n5      https://127.0.0.1:8240    127.0.0.1:8241     voter      not serving: disk full
 ";
-        assert_eq!(shown(&members), expect);
+        assert_eq!(render(&members), expect);
     }
 }

@@ -39,21 +39,21 @@ pub async fn run(explain: Explain, client: &Client) -> Result<Report, Failure> {
     }
     let answer = client.send(Request::post("sys/policies/explain", body)).await?;
     let code = if answer.data()["allowed"] == true { 0 } else { CODE_DENIED };
-    Ok(Report::answer(&answer, shown(answer.data())).with_code(code))
+    Ok(Report::answer(&answer, render(answer.data())).with_code(code))
 }
 
-fn shown(told: &Value) -> String {
+fn render(data: &Value) -> String {
     let mut rows = Map::new();
-    if !told["path"].is_null() {
-        rows.insert("path".to_owned(), told["path"].clone());
+    if !data["path"].is_null() {
+        rows.insert("path".to_owned(), data["path"].clone());
     }
     for name in ["allowed", "needed", "reason"] {
-        rows.insert(name.to_owned(), told[name].clone());
+        rows.insert(name.to_owned(), data[name].clone());
     }
     let mut text = table::map(&rows);
-    let decided = list(&told["decided_by"]["rules"]).collect();
-    let outranked = list(&told["outranked"]).flat_map(|grant| list(&grant["rules"])).collect();
-    let void = list(&told["without_value"]).collect();
+    let decided = list(&data["decided_by"]["rules"]).collect();
+    let outranked = list(&data["outranked"]).flat_map(|grant| list(&grant["rules"])).collect();
+    let void = list(&data["without_value"]).collect();
     let groups: [(&str, Vec<&Value>); 3] = [
         ("Decided by", decided),
         ("Would allow it, but are less specific", outranked),
@@ -65,7 +65,7 @@ fn shown(told: &Value) -> String {
             text.push_str(&format!("  {}\n", rule_text(rule)));
         }
     }
-    if let Some(rule) = told["would_allow"].as_str() {
+    if let Some(rule) = data["would_allow"].as_str() {
         text.push_str(&format!("\nWould allow it, in one of the token's policies:\n{rule}"));
     }
     text

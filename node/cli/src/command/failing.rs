@@ -12,17 +12,17 @@ const COUNTS: [(&str, &str); 3] =
 
 pub async fn run(client: &Client) -> Result<Report, Failure> {
     let answer = client.send(Request::get("sys/failing")).await?;
-    Ok(Report::answer(&answer, shown(answer.data())))
+    Ok(Report::answer(&answer, render(answer.data())))
 }
 
-fn shown(told: &Value) -> String {
+fn render(data: &Value) -> String {
     let text = |item: &Value, name: &str| item[name].as_str().unwrap_or_default().to_owned();
-    let items = told["failing"].as_array().map(Vec::as_slice).unwrap_or_default();
+    let items = data["failing"].as_array().map(Vec::as_slice).unwrap_or_default();
     let mut rows: Vec<_> =
         items.iter().map(|item| ["work", "path", "since"].map(|name| text(item, name))).collect();
     for (count, work) in COUNTS {
         let named = items.iter().filter(|item| item["work"] == work).count() as u64;
-        let more = told[count].as_u64().unwrap_or_default().saturating_sub(named);
+        let more = data[count].as_u64().unwrap_or_default().saturating_sub(named);
         if more > 0 {
             rows.push([work.to_owned(), format!("and {more} more"), String::new()]);
         }
@@ -44,11 +44,11 @@ mod tests {
     fn what_is_not_named_is_counted() {
         let item =
             json!({ "work": "rotation", "path": "db/static-roles/a", "since": "2026-01-02T03:04:05Z" });
-        let shown = shown(&json!({ "failing": [item], "revocations": 0, "rotations": 3 }));
+        let shown = render(&json!({ "failing": [item], "revocations": 0, "rotations": 3 }));
         assert!(shown.contains("db/static-roles/a") && shown.contains("and 2 more"), "{shown}");
         assert!(!shown.contains("revocation"), "{shown}");
         assert!(
-            super::shown(&json!({ "failing": [], "revocations": 0, "rotations": 0 }))
+            super::render(&json!({ "failing": [], "revocations": 0, "rotations": 0 }))
                 .contains("Nothing keeps failing")
         );
     }

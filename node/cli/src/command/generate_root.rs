@@ -72,7 +72,7 @@ pub async fn run(args: GenerateRoot, client: &Client) -> Result<Report, Failure>
         return Ok(report(&client.send(Request::get(ATTEMPT)).await?.into_body()));
     }
     if args.init {
-        let mut body = quorum::shown(args.key.as_deref());
+        let mut body = quorum::key_body(args.key.as_deref());
         if let Some(otp) = args.otp {
             body["otp"] = otp.into();
         }
@@ -82,10 +82,10 @@ pub async fn run(args: GenerateRoot, client: &Client) -> Result<Report, Failure>
         let begun = client.send(Request::put(ATTEMPT, body)).await;
         // Most operators run this command because they have no token.
         let hint = "without a token, authenticate with a key share: --init KEY";
-        return Ok(report(&begun.map_err(|error| Failure::of_rights(error, hint))?.into_body()));
+        return Ok(report(&begun.map_err(|error| Failure::with_permission_hint(error, hint))?.into_body()));
     }
     if args.cancel {
-        let body = quorum::shown(args.key.as_deref());
+        let body = quorum::key_body(args.key.as_deref());
         client.send(Request::delete(ATTEMPT).body(body)).await?;
         return Ok(Report::done("Success! Root token generation canceled (if it was started)"));
     }
@@ -106,7 +106,7 @@ async fn running(client: &Client) -> Result<String, Failure> {
     let status = client
         .send(Request::get(ATTEMPT))
         .await
-        .map_err(|error| Failure::of_rights(error, hint))?
+        .map_err(|error| Failure::with_permission_hint(error, hint))?
         .into_body();
     match status["nonce"].as_str().filter(|nonce| !nonce.is_empty()) {
         Some(nonce) => Ok(nonce.to_owned()),

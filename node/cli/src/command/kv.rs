@@ -27,9 +27,9 @@ pub enum Kv {
     /// Permanently remove versions
     Destroy(Versions),
     /// List the names below a path
-    List(Place),
+    List(SecretPath),
     /// List the names below a path recursively
-    Scan(Place),
+    Scan(SecretPath),
     /// Write an old version's data as the newest
     Rollback(Rollback),
     /// Read and write the metadata of a secret
@@ -39,7 +39,7 @@ pub enum Kv {
 
 /// Where a secret is: MOUNT/KEY, or KEY with `--mount`.
 #[derive(Args)]
-pub struct Place {
+pub struct SecretPath {
     /// Path of the mount; without this flag KEY begins with it
     #[arg(long, value_name = "PATH")]
     mount: Option<String>,
@@ -56,7 +56,7 @@ pub struct Place {
 #[derive(Args)]
 pub struct Get {
     #[command(flatten)]
-    place: Place,
+    target: SecretPath,
     /// The version to read [default: the newest]
     #[arg(long, value_name = "NUMBER")]
     version: Option<u64>,
@@ -65,7 +65,7 @@ pub struct Get {
 #[derive(Args)]
 pub struct Put {
     #[command(flatten)]
-    place: Place,
+    target: SecretPath,
     /// Check-and-set: write only if this is the current version; 0: only if the secret does not exist
     #[arg(long, value_name = "NUMBER")]
     cas: Option<u64>,
@@ -80,7 +80,7 @@ pub struct Put {
 #[derive(Args)]
 pub struct Delete {
     #[command(flatten)]
-    place: Place,
+    target: SecretPath,
     /// Versions to delete, separated by commas [default: the newest]
     #[arg(long, value_name = "NUMBERS", value_delimiter = ',')]
     versions: Vec<u64>,
@@ -92,7 +92,7 @@ pub struct Delete {
 #[derive(Args)]
 pub struct Versions {
     #[command(flatten)]
-    place: Place,
+    target: SecretPath,
     /// Versions, separated by commas
     #[arg(long, value_name = "NUMBERS", value_delimiter = ',', required = true)]
     versions: Vec<u64>,
@@ -101,7 +101,7 @@ pub struct Versions {
 #[derive(Args)]
 pub struct Rollback {
     #[command(flatten)]
-    place: Place,
+    target: SecretPath,
     /// Version whose data becomes the newest version
     #[arg(long, value_name = "NUMBER")]
     version: u64,
@@ -115,14 +115,14 @@ pub async fn run(kv: Kv, client: &Client) -> Result<Report, Failure> {
         Kv::Delete(args) => delete(args, client).await,
         Kv::Undelete(args) => change_versions(args, Kind::Undelete, client).await,
         Kv::Destroy(args) => change_versions(args, Kind::Destroy, client).await,
-        Kv::List(place) => names(place, client, Request::list).await,
-        Kv::Scan(place) => names(place, client, Request::scan).await,
+        Kv::List(target) => names(target, client, Request::list).await,
+        Kv::Scan(target) => names(target, client, Request::scan).await,
         Kv::Rollback(args) => rollback(args, client).await,
         Kv::Metadata(metadata) => super::kv_metadata::run(metadata, client).await,
     }
 }
 
-impl Place {
+impl SecretPath {
     pub async fn find(&self, client: &Client) -> Result<Location, Failure> {
         Location::find(client, self.mount.as_deref(), &self.path).await
     }
@@ -137,7 +137,7 @@ impl Place {
 }
 
 async fn get(args: Get, client: &Client) -> Result<Report, Failure> {
-    let location = args.place.find_key(client).await?;
+    let location = args.target.find_key(client).await?;
     let path = location.path(Kind::Data);
     let mut request = Request::get(&path);
     if let Some(version) = args.version {
@@ -198,7 +198,7 @@ fn secret(path: &str, answer: &Answer) -> Report {
 
 async fn put(args: Put, client: &Client) -> Result<Report, Failure> {
     let mut data = input::some_data(&args.data)?;
-    let location = args.place.find_key(client).await?;
+    let location = args.target.find_key(client).await?;
     if let Some(key) = &args.encrypt {
         let stored = client.encrypt_data(key, location.key(), &data).await;
         data = stored.map_err(|error| match error.status() {
@@ -242,13 +242,13 @@ pub fn written(path: &str, answer: &Answer) -> Report {
 
 async fn delete(args: Delete, client: &Client) -> Result<Report, Failure> {
     if args.versions.is_empty() {
-        return kv_delete::run(&args.place, Kind::Data, args.recursive, client).await;
+        return kv_delete::run(&args.target, Kind::Data, args.recursive, client).await;
     }
-    change_versions(Versions { place: args.place, versions: args.versions }, Kind::Delete, client).await
+    change_versions(Versions { target: args.target, versions: args.versions }, Kind::Delete, client).await
 }
 
 async fn change_versions(args: Versions, kind: Kind, client: &Client) -> Result<Report, Failure> {
-    let location = args.place.find_key(client).await?.versioned()?;
+    let location = args.target.find_key(client).await?.versioned()?;
     let (path, body) = (location.path(kind), versions_body(&args.versions));
     let written = format!("Success! Data written to: {path}");
     let (request, done, success) = match kind {
@@ -272,14 +272,18 @@ fn versions_body(versions: &[u64]) -> Value {
     json!({ "versions": versions })
 }
 
-async fn names(place: Place, client: &Client, request: fn(String) -> Request) -> Result<Report, Failure> {
-    let path = place.find(client).await?.path(Kind::Metadata);
+async fn names(
+    target: SecretPath,
+    client: &Client,
+    request: fn(String) -> Request,
+) -> Result<Report, Failure> {
+    let path = target.find(client).await?.path(Kind::Metadata);
     let answer = client.send(request(path.clone())).await.map_err(|error| Failure::of_list(&path, error))?;
     Ok(Report::names(&answer))
 }
 
 async fn rollback(args: Rollback, client: &Client) -> Result<Report, Failure> {
-    let path = args.place.find_key(client).await?.versioned()?.path(Kind::Data);
+    let path = args.target.find_key(client).await?.versioned()?.path(Kind::Data);
     let newest = newest_version(client, &path).await?;
     let request = Request::get(&path).query("version", args.version.to_string());
     let old = client.send(request).await.map_err(|error| match error.refusal() {

@@ -8,21 +8,26 @@ use conclave_toolkit::mount::{Kind, Location};
 use serde_json::json;
 
 use super::change;
-use super::kv::Place;
+use super::kv::SecretPath;
 use crate::output::Report;
 
 /// Secrets of a folder that are counted for a message.
 const COUNTED_MAX: usize = 1_000;
 
 /// Deletes the `Data` or the `Metadata` of a secret, or of all secrets in a folder.
-pub async fn run(place: &Place, kind: Kind, recursive: bool, client: &Client) -> Result<Report, Failure> {
-    let location = place.find_key(client).await?;
+pub async fn run(
+    target: &SecretPath,
+    kind: Kind,
+    recursive: bool,
+    client: &Client,
+) -> Result<Report, Failure> {
+    let location = target.find_key(client).await?;
     let (location, command) = match kind {
         Kind::Metadata => (location.versioned()?, "kv metadata delete"),
         _ => (location, "kv delete"),
     };
     if recursive {
-        return folder(&location, kind, !place.names_a_folder(), client).await;
+        return folder(&location, kind, !target.names_a_folder(), client).await;
     }
     let path = location.path(kind);
     let answer = change::send(client, Request::delete(&path)).await?;
@@ -84,7 +89,7 @@ pub async fn unchanged(
     if !of_versions.is_empty() {
         return change::nothing(&format!("Nothing was {done} at {shown}: {of_versions}"));
     }
-    let why = if let Some((before, _)) = location.key().split_once('*') {
+    let reason = if let Some((before, _)) = location.key().split_once('*') {
         let folder = location.at(before.rsplit_once('/').map_or("", |(folder, _)| folder));
         let described = describe_folder(&folder, command, client).await;
         described.map_or_else(|| NO_PATTERNS.to_owned(), |folder| format!("{NO_PATTERNS}. {folder}"))
@@ -92,7 +97,7 @@ pub async fn unchanged(
         let described = describe_folder(location, command, client).await;
         described.unwrap_or_else(|| format!("there is no secret at {shown}"))
     };
-    change::nothing(&format!("Nothing was {done}: {why}"))
+    change::nothing(&format!("Nothing was {done}: {reason}"))
 }
 
 /// How many secrets a folder has, and how `command` deletes them. `None`: it is none, or the caller may not list it.

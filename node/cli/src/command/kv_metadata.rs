@@ -6,7 +6,7 @@ use conclave_toolkit::failure::Failure;
 use conclave_toolkit::mount::Kind;
 use serde_json::{Map, Value, json};
 
-use super::kv::{Place, object};
+use super::kv::{SecretPath, object};
 use super::{change, kv_delete};
 use crate::input;
 use crate::output::{Report, table};
@@ -14,7 +14,7 @@ use crate::output::{Report, table};
 #[derive(Subcommand)]
 pub enum Metadata {
     /// Show a secret's settings and versions
-    Get(Place),
+    Get(SecretPath),
     /// Set a secret's settings; creates the secret if it does not exist
     Put(Put),
     /// Update some of a secret's settings
@@ -26,7 +26,7 @@ pub enum Metadata {
 #[derive(Args)]
 pub struct Delete {
     #[command(flatten)]
-    place: Place,
+    target: SecretPath,
     /// KEY is a folder: permanently remove every secret in it
     #[arg(long, short)]
     recursive: bool,
@@ -35,7 +35,7 @@ pub struct Delete {
 #[derive(Args)]
 pub struct Put {
     #[command(flatten)]
-    place: Place,
+    target: SecretPath,
     #[command(flatten)]
     settings: Settings,
 }
@@ -43,7 +43,7 @@ pub struct Put {
 #[derive(Args)]
 pub struct Patch {
     #[command(flatten)]
-    place: Place,
+    target: SecretPath,
     #[command(flatten)]
     settings: Settings,
     /// Key of custom metadata to remove; can be repeated
@@ -69,29 +69,29 @@ struct Settings {
 
 pub async fn run(metadata: Metadata, client: &Client) -> Result<Report, Failure> {
     match metadata {
-        Metadata::Get(place) => get(&place, client).await,
+        Metadata::Get(target) => get(&target, client).await,
         Metadata::Put(args) => {
             let body = args.settings.body()?;
-            let path = path(&args.place, client).await?;
+            let path = path(&args.target, client).await?;
             let answer = change::send(client, Request::put(&path, Value::Object(body))).await?;
             Ok(change::written(&answer, &path))
         }
         Metadata::Patch(args) => patch(args, client).await,
-        Metadata::Delete(args) => kv_delete::run(&args.place, Kind::Metadata, args.recursive, client).await,
+        Metadata::Delete(args) => kv_delete::run(&args.target, Kind::Metadata, args.recursive, client).await,
     }
 }
 
-async fn path(place: &Place, client: &Client) -> Result<String, Failure> {
-    Ok(place.find_key(client).await?.versioned()?.path(Kind::Metadata))
+async fn path(target: &SecretPath, client: &Client) -> Result<String, Failure> {
+    Ok(target.find_key(client).await?.versioned()?.path(Kind::Metadata))
 }
 
-async fn get(place: &Place, client: &Client) -> Result<Report, Failure> {
-    let path = path(place, client).await?;
+async fn get(target: &SecretPath, client: &Client) -> Result<Report, Failure> {
+    let path = path(target, client).await?;
     let answer = client.send(Request::get(&path)).await.map_err(|error| Failure::at(&path, error))?;
-    Ok(Report::answer(&answer, shown(&path, object(answer.data()))))
+    Ok(Report::answer(&answer, render(&path, object(answer.data()))))
 }
 
-fn shown(path: &str, metadata: &Map<String, Value>) -> String {
+fn render(path: &str, metadata: &Map<String, Value>) -> String {
     let mut settings = metadata.clone();
     let versions = settings.remove("versions").unwrap_or_default();
     let mut text =
@@ -113,7 +113,7 @@ async fn patch(args: Patch, client: &Client) -> Result<Report, Failure> {
             custom.extend(args.remove_custom_metadata.into_iter().map(|key| (key, Value::Null)));
         }
     }
-    let path = path(&args.place, client).await?;
+    let path = path(&args.target, client).await?;
     let patched = change::send(client, Request::patch(&path, Value::Object(body))).await;
     Ok(change::written(&patched.map_err(|error| Failure::at(&path, error))?, &path))
 }
@@ -169,7 +169,7 @@ created_time     t
 deletion_time    n/a
 destroyed        false
 ";
-        assert_eq!(shown("secret/metadata/a", object(&metadata)), expect);
+        assert_eq!(render("secret/metadata/a", object(&metadata)), expect);
     }
 
     #[test]

@@ -6,20 +6,20 @@ use conclave_toolkit::failure::Failure;
 use conclave_toolkit::mount::Kind;
 use serde_json::{Map, Value};
 
-use super::kv::{Place, object, versioned_body, written};
+use super::kv::{SecretPath, object, versioned_body, written};
 use crate::input;
 use crate::output::Report;
 
 #[derive(Args)]
 pub struct Patch {
     #[command(flatten)]
-    place: Place,
+    target: SecretPath,
     /// Check-and-set: write only if this is the current version
     #[arg(long, value_name = "NUMBER")]
     cas: Option<u64>,
     /// Method of the update [default: patch, or rw if the policy does not allow patch]
     #[arg(long, value_enum)]
-    method: Option<How>,
+    method: Option<PatchMethod>,
     /// Field to remove; can be repeated
     #[arg(long, value_name = "FIELD")]
     remove_data: Vec<String>,
@@ -29,7 +29,7 @@ pub struct Patch {
 }
 
 #[derive(Clone, Copy, ValueEnum)]
-enum How {
+enum PatchMethod {
     /// The server applies a merge patch
     Patch,
     /// The client reads the secret, changes it and writes it with check-and-set
@@ -44,7 +44,7 @@ pub async fn run(args: Patch, client: &Client) -> Result<Report, Failure> {
     for field in args.remove_data {
         changes.insert(field, Value::Null);
     }
-    let path = args.place.find_key(client).await?.versioned()?.path(Kind::Data);
+    let path = args.target.find_key(client).await?.versioned()?.path(Kind::Data);
     // If the token may not read the secret, the patch below reports that where it matters.
     if let Ok(present) = client.send(Request::get(&path)).await
         && is_encrypted(object(&present.data()["data"]))
@@ -54,7 +54,7 @@ pub async fn run(args: Patch, client: &Client) -> Result<Report, Failure> {
              a patch would store them unencrypted",
         ));
     }
-    if !matches!(args.method, Some(How::Rw)) {
+    if !matches!(args.method, Some(PatchMethod::Rw)) {
         match client.send(Request::patch(&path, versioned_body(changes.clone(), args.cas))).await {
             Ok(answer) => return Ok(written(&path, &answer)),
             Err(error) if args.method.is_none() && matches!(error.status(), Some(403 | 405)) => {}

@@ -95,11 +95,11 @@ pub async fn delete(args: Path, client: &Client) -> Result<Report, Failure> {
     if !change::changed_nothing(&answer) {
         return Ok(change::done(&answer, &format!("Success! Data deleted (if it existed) at: {path}")));
     }
-    let why = match client.send(Request::list(path)).await {
+    let reason = match client.send(Request::list(path)).await {
         Ok(listed) if !listed.keys().is_empty() => format!("{path}/ is a folder: see `conclave list {path}`"),
         _ => format!("there is nothing to delete at {path}"),
     };
-    Ok(change::unchanged(&answer, &format!("Nothing was deleted: {why}")))
+    Ok(change::unchanged(&answer, &format!("Nothing was deleted: {reason}")))
 }
 
 pub async fn list(args: List, client: &Client) -> Result<Report, Failure> {

@@ -42,7 +42,7 @@ use serde_json::Value;
 
 /// Sends a request that concerns one node to that node only, and never repeats it once the node may have
 /// received it.
-async fn ask_node(client: &Client, method: Method, path: &str, body: Value) -> Result<Value, Failure> {
+async fn send_to_node(client: &Client, method: Method, path: &str, body: Value) -> Result<Value, Failure> {
     let request = match method {
         Method::Put => Request::put(path, body),
         _ => Request::post(path, body),

@@ -13,7 +13,7 @@ use super::recover::{self, Recovery};
 use super::rekey::{self, Rekey};
 use super::snapshot::{self, Snapshot};
 use super::static_seal::{self, StaticSeal};
-use super::{ask_node, pgp_keys, quorum, status};
+use super::{pgp_keys, quorum, send_to_node, status};
 use crate::local::Local;
 use crate::output::{Report, table};
 use crate::session::Session;
@@ -103,12 +103,12 @@ pub async fn run(operator: Operator, session: &Session, local: &Local) -> Result
         Operator::Init(args) => init(args, &client()?).await,
         Operator::Unseal(args) => unseal(args, &client()?).await,
         Operator::Seal => {
-            ask_node(&client()?, Method::Put, "sys/seal", json!({})).await?;
+            send_to_node(&client()?, Method::Put, "sys/seal", json!({})).await?;
             Ok(Report::done("Success! The node is sealed."))
         }
         Operator::Status => status::run(&client()?).await,
         Operator::StepDown => {
-            ask_node(&client()?, Method::Put, "sys/step-down", json!({})).await?;
+            send_to_node(&client()?, Method::Put, "sys/step-down", json!({})).await?;
             Ok(Report::done("Success! The leader stepped down."))
         }
         Operator::GenerateRoot(args) => generate_root::run(args, &client()?).await,
@@ -155,7 +155,7 @@ async fn init(args: Init, client: &Client) -> Result<Report, Failure> {
     if let Some(path) = &args.root_token_pgp_key {
         body["root_token_pgp_key"] = pgp_keys::read(path)?;
     }
-    let answer = ask_node(client, Method::Put, "sys/init", body).await?;
+    let answer = send_to_node(client, Method::Put, "sys/init", body).await?;
     Ok(initialized(&answer, shares, threshold, is_encrypted))
 }
 
@@ -219,8 +219,8 @@ async fn unseal(args: Unseal, client: &Client) -> Result<Report, Failure> {
         (true, _) => json!({"reset": true}),
         (false, key) => json!({ "key": quorum::key(key)? }),
     };
-    let answer = ask_node(client, Method::Put, "sys/unseal", body).await?;
-    Ok(Report::new(status::shown(object(&answer)), &answer))
+    let answer = send_to_node(client, Method::Put, "sys/unseal", body).await?;
+    Ok(Report::new(status::render(object(&answer)), &answer))
 }
 
 async fn rotate(client: &Client) -> Result<Report, Failure> {

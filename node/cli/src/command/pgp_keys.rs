@@ -29,7 +29,7 @@ pub fn read(path: &str) -> Result<Value, Failure> {
         .map_err(|error| Failure::usage(format!("cannot read the PGP key {path}: {error}")))?;
     text_of(&bytes)
         .map(Value::String)
-        .map_err(|why| Failure::usage(format!("{path} {why}: write it with `gpg --export NAME`")))
+        .map_err(|reason| Failure::usage(format!("{path} {reason}: write it with `gpg --export NAME`")))
 }
 
 pub fn read_all(paths: &[String]) -> Result<Value, Failure> {

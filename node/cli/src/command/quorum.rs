@@ -30,7 +30,7 @@ fn read_key(from_input: bool) -> Result<String, Failure> {
 }
 
 /// A request body with the key share that authenticates a caller without a token.
-pub fn shown(key: Option<&str>) -> Value {
+pub fn key_body(key: Option<&str>) -> Value {
     key.map_or_else(|| json!({}), |key| json!({ "key": key }))
 }
 

@@ -29,20 +29,20 @@ pub async fn run(reconcile: Reconcile, client: &Client) -> Result<Report, Failur
     for database in databases.keys() {
         let path = format!("{mount}/reconcile/{database}");
         let mut ended = ENDED.map(|_| Vec::<Value>::new());
-        let mut told = loop {
+        let mut data = loop {
             let body = json!({ "revoke": reconcile.revoke });
             let answer = client.send(Request::post(path.as_str(), body)).await?;
             warnings.extend(answer.warnings().into_iter().map(str::to_owned));
-            let told = answer.data().clone();
+            let data = answer.data().clone();
             // One request drops so many at most. A user who comes back would be dropped for ever.
             let mut has_more = false;
             for (state, all) in ENDED.iter().zip(&mut ended) {
-                let some = told[state].as_array().cloned().unwrap_or_default();
+                let some = data[state].as_array().cloned().unwrap_or_default();
                 has_more |= some.first().is_some_and(|user| !all.contains(user));
                 all.extend(some);
             }
             if !has_more {
-                break told;
+                break data;
             }
         };
         let row = |user: &Value, state: &str| {
@@ -50,17 +50,17 @@ pub async fn run(reconcile: Reconcile, client: &Client) -> Result<Report, Failur
         };
         for (state, users) in ENDED.iter().zip(ended) {
             rows.extend(users.iter().map(|user| row(user, state)));
-            told[state] = users.into();
+            data[state] = users.into();
         }
         for (state, count) in LEFT {
-            let users = told[state].as_array().cloned().unwrap_or_default();
+            let users = data[state].as_array().cloned().unwrap_or_default();
             rows.extend(users.iter().map(|user| row(user, state.trim_end_matches('s'))));
-            let more = told[count].as_u64().unwrap_or_default().saturating_sub(users.len() as u64);
+            let more = data[count].as_u64().unwrap_or_default().saturating_sub(users.len() as u64);
             if more > 0 {
                 rows.push(row(&json!(format!("and {more} more")), state.trim_end_matches('s')));
             }
         }
-        found.insert(database.to_owned(), told);
+        found.insert(database.to_owned(), data);
     }
     let shown = match rows.as_slice() {
         [] => "All users that the cluster has made are known to leases.\n".to_owned(),

@@ -24,10 +24,10 @@ pub async fn run(args: Recovery, recover: Recover) -> Result<Report, Failure> {
     let done = tokio::task::spawn_blocking(move || recover(&data_dir, apply)).await;
     let report = done.map_err(|error| Failure::local(format!("the recovery stopped early: {error}")))?;
     let report = report.map_err(Failure::refused)?;
-    Ok(Report::new(shown(&report), &report))
+    Ok(Report::new(render(&report), &report))
 }
 
-fn shown(report: &Value) -> String {
+fn render(report: &Value) -> String {
     let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
     let rows = [
         ("Node", "node"),
@@ -74,11 +74,11 @@ mod tests {
     fn the_plan_names_removed_members_and_what_could_be_lost() {
         let mut report = json!({"node": "n1", "last_term": 3, "last_index": 9, "applied_index": 8, "recovered": false,
             "excluded": [{"node": "n2", "cluster_addr": "10.0.0.2:8201"}]});
-        let plan = shown(&report);
+        let plan = render(&report);
         for part in ["Nothing was changed", "n2 (10.0.0.2:8201)", "Lost:", "--apply", "Last Log Index    9"] {
             assert!(plan.contains(part), "{part}: {plan}");
         }
         report["recovered"] = true.into();
-        assert!(shown(&report).contains("n1 is now the only member. Removed members: n2"));
+        assert!(render(&report).contains("n1 is now the only member. Removed members: n2"));
     }
 }

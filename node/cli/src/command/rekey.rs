@@ -103,7 +103,7 @@ pub async fn run(args: Rekey, client: &Client) -> Result<Report, Failure> {
     let step = if args.verify && !args.init { "verify" } else { "init" };
     let path = args.target.path(step);
     if args.init {
-        let mut body = quorum::shown(args.key.as_deref());
+        let mut body = quorum::key_body(args.key.as_deref());
         body["secret_shares"] = args.key_shares.into();
         body["secret_threshold"] = args.key_threshold.into();
         body["require_verification"] = args.verify.into();
@@ -117,7 +117,7 @@ pub async fn run(args: Rekey, client: &Client) -> Result<Report, Failure> {
         return Ok(report(&client.send(Request::get(path)).await?.into_body(), args.verify));
     }
     if args.cancel {
-        let body = quorum::shown(args.key.as_deref());
+        let body = quorum::key_body(args.key.as_deref());
         client.send(Request::delete(path).body(body)).await?;
         return Ok(Report::done(if args.verify {
             "Success! The verification of the new keys starts again"

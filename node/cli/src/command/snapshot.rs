@@ -63,14 +63,14 @@ pub async fn run(snapshot: Snapshot, session: &Session, verify: BackupVerify) ->
             let report =
                 done.map_err(|error| Failure::local(format!("the verification stopped early: {error}")))?;
             let report = report.map_err(Failure::local)?;
-            Ok(Report::new(shown(&report), &report))
+            Ok(Report::new(render(&report), &report))
         }
         Snapshot::Restore(args) => restore(args, &session.client()?).await,
     }
 }
 
 /// The contents of a backup as text.
-fn shown(report: &Value) -> String {
+fn render(report: &Value) -> String {
     let text = |value: &Value| match value {
         Value::String(text) => text.clone(),
         Value::Null => "n/a".to_owned(),
@@ -179,17 +179,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_backup_is_told_with_what_opens_it_and_where_it_restores() {
+    fn a_backup_is_shown_with_what_opens_it_and_where_it_restores() {
         let shares = json!({"shares": 5, "threshold": 3, "shares_made_at": "2026-01-02T00:00:00Z"});
         assert_eq!(opened_by(&shares), "3 of 5 key shares, made at 2026-01-02T00:00:00Z");
         assert_eq!(opened_by(&json!({"shares": 0, "static_key": "static"})), "the static key \"static\"");
         let mut report =
             json!({"format": 3, "records": {"secrets": 7}, "seal": shares, "restores_anywhere": true});
-        let whole = shown(&report);
+        let whole = render(&report);
         assert!(whole.contains("Secrets") && whole.contains("to any other"), "{whole}");
         report["restores_anywhere"] = false.into();
         report["seal"] = Value::Null;
-        let older = shown(&report);
+        let older = render(&report);
         assert!(
             older.contains("the keys of its cluster") && older.contains("only to the cluster"),
             "{older}"

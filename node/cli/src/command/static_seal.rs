@@ -44,7 +44,7 @@ pub struct StaticSeal {
 
 pub async fn run(args: StaticSeal, client: &Client) -> Result<Report, Failure> {
     if args.add || args.remove {
-        let mut body = quorum::shown(args.key.as_deref());
+        let mut body = quorum::key_body(args.key.as_deref());
         body["action"] = if args.add { "add" } else { "remove" }.into();
         // The key file to add is that of the addressed node, so no other node may answer.
         let answer = client.first_node().send(Request::put(INIT, body)).await?.into_body();
@@ -54,7 +54,7 @@ pub async fn run(args: StaticSeal, client: &Client) -> Result<Report, Failure> {
         return Ok(report(&client.send(Request::get(INIT)).await?.into_body()));
     }
     if args.cancel {
-        client.send(Request::delete(INIT).body(quorum::shown(args.key.as_deref()))).await?;
+        client.send(Request::delete(INIT).body(quorum::key_body(args.key.as_deref()))).await?;
         return Ok(Report::done("Success! Canceled the change of the static key (if it was started)"));
     }
     let nonce = match args.nonce {
@@ -105,14 +105,14 @@ mod tests {
 
     #[test]
     fn the_result_says_what_unseals_the_cluster() {
-        let shown = |with_key: bool| {
+        let render = |with_key: bool| {
             let answer =
                 json!({"complete": true, "static_key": with_key, "key_shares": 5, "key_threshold": 3});
             changed(&answer).render(Format::Table, None).unwrap()
         };
         assert!(
-            shown(true).contains("unseal automatically") && shown(true).contains("3 of the 5 key shares")
+            render(true).contains("unseal automatically") && render(true).contains("3 of the 5 key shares")
         );
-        assert!(shown(false).contains("no longer unseals") && shown(false).contains("3 of the 5"));
+        assert!(render(false).contains("no longer unseals") && render(false).contains("3 of the 5"));
     }
 }

@@ -22,13 +22,13 @@ pub async fn run(client: &Client) -> Result<Report, Failure> {
         status.extend(object(leader.data()).clone());
     }
     let code = if status.get("sealed") == Some(&Value::Bool(false)) { 0 } else { CODE_SEALED };
-    let mut report = Report::new(shown(&status), &Value::Object(status)).with_code(code);
+    let mut report = Report::new(render(&status), &Value::Object(status)).with_code(code);
     seal.warnings().into_iter().for_each(|warning| report.warn(warning));
     Ok(report)
 }
 
 /// The status as a table, with the leader if the response contains it.
-pub fn shown(status: &Map<String, Value>) -> String {
+pub fn render(status: &Map<String, Value>) -> String {
     let mut rows: Vec<[String; 2]> = Vec::new();
     let field =
         |title: &str, name: &str| status.get(name).map(|found| [title.to_owned(), value::cell(name, found)]);
@@ -93,7 +93,7 @@ Unseal Nonce       n/a
 Version            0.1.0
 Storage Type       raft
 ";
-        assert_eq!(shown(object(&status)), expect);
+        assert_eq!(render(object(&status)), expect);
     }
 
     #[test]
@@ -109,7 +109,7 @@ Serving                false
 Not Serving Because    no majority: 1 of 3
 Not Serving Because    disk full
 ";
-        assert_eq!(shown(object(&status)), expect);
+        assert_eq!(render(object(&status)), expect);
     }
 
     #[test]
@@ -125,6 +125,6 @@ HA Mode                standby
 Active Node Address    https://n1:8200
 Raft Applied Index     7
 ";
-        assert_eq!(shown(object(&status)), expect);
+        assert_eq!(render(object(&status)), expect);
     }
 }

@@ -18,7 +18,7 @@ pub enum Token {
     /// Create a token
     Create(Create),
     /// Show the properties of a token, by default the current one
-    Lookup(Which),
+    Lookup(TokenRef),
     /// Renew a token, by default the current one
     Renew(Renew),
     /// Revoke a token and all its child tokens
@@ -74,7 +74,7 @@ pub struct Create {
 }
 
 #[derive(Args)]
-pub struct Which {
+pub struct TokenRef {
     /// The token, or its accessor
     token: Option<String>,
     /// TOKEN is an accessor
@@ -85,7 +85,7 @@ pub struct Which {
 #[derive(Args)]
 pub struct Renew {
     #[command(flatten)]
-    which: Which,
+    which: TokenRef,
     /// Requested lifetime from now on
     #[arg(long, short, value_name = "DURATION")]
     increment: Option<String>,
@@ -94,7 +94,7 @@ pub struct Renew {
 #[derive(Args)]
 pub struct Revoke {
     #[command(flatten)]
-    which: Which,
+    which: TokenRef,
     /// Revoke the current token
     #[arg(long = "self", conflicts_with = "token")]
     own: bool,
@@ -196,7 +196,7 @@ impl Create {
     }
 }
 
-impl Which {
+impl TokenRef {
     /// The request to `verb` the given token, or else the current one.
     fn request(self, verb: &str, mut body: Map<String, Value>) -> Result<Request, Failure> {
         let path = match (self.token, self.accessor) {
@@ -219,15 +219,15 @@ impl Which {
 impl Revoke {
     fn request(self) -> Result<Request, Failure> {
         match (self.which, self.own, self.mode.as_deref()) {
-            (Which { token: None, .. }, false, _) => {
+            (TokenRef { token: None, .. }, false, _) => {
                 Err(Failure::usage("Must give a token, an accessor or a path, or --self"))
             }
             (which, _, None) => which.request("revoke", Map::new()),
-            (Which { token: Some(path), accessor: false }, false, Some("path")) => {
+            (TokenRef { token: Some(path), accessor: false }, false, Some("path")) => {
                 let path = trimmed(&path);
                 Ok(Request::put(format!("sys/leases/revoke-prefix/{path}"), json!({ "sync": true })))
             }
-            (Which { token: Some(token), accessor: false }, false, Some(_)) => {
+            (TokenRef { token: Some(token), accessor: false }, false, Some(_)) => {
                 Ok(Request::post("auth/token/revoke-orphan", json!({ "token": token })))
             }
             _ => Err(Failure::usage("--mode requires a token or a path, and excludes --accessor and --self")),

@@ -44,13 +44,13 @@ pub async fn run(args: Totp, client: &Client) -> Result<Report, Failure> {
         let users = format!("auth/{path}/users/{user}");
         client.send(Request::get(&users)).await.map_err(|error| Failure::at(&users, error))?;
     }
-    let known = known(&user, accessor, client).await?;
+    let existing_entity = existing_entity(&user, accessor, client).await?;
     if remove {
-        return take_away(&user, known, client).await;
+        return remove_factor(&user, existing_entity, client).await;
     }
-    let entity = match known {
+    let entity = match existing_entity {
         Some(entity) => entity,
-        None if mount["type"] == "userpass" => make(&user, accessor, client).await?,
+        None if mount["type"] == "userpass" => create_entity(&user, accessor, client).await?,
         None => {
             return Err(Failure::refused(format!(
                 "{user} has never logged in at {path}/: log in as that user once, then repeat this command"
@@ -64,11 +64,11 @@ pub async fn run(args: Totp, client: &Client) -> Result<Report, Failure> {
     let group = client.send(Request::get(GROUP)).await?;
     let enforcement = json!({ "mfa_method_ids": [method], "identity_group_ids": [id_of(group.data())?] });
     client.send(Request::post("identity/mfa/login-enforcement/totp", enforcement)).await?;
-    let whose = json!({ "method_id": method, "entity_id": entity });
-    let made = client.send(Request::post(format!("{METHODS}/admin-generate"), whose)).await?;
+    let subject = json!({ "method_id": method, "entity_id": entity });
+    let created = client.send(Request::post(format!("{METHODS}/admin-generate"), subject)).await?;
     // Authenticator apps show this name beside the code.
     let shown_name = format!(":{}?", utf8_percent_encode(&user, NON_ALPHANUMERIC));
-    let url = made.data()["url"].as_str().map(|url| url.replacen(&format!(":{entity}?"), &shown_name, 1));
+    let url = created.data()["url"].as_str().map(|url| url.replacen(&format!(":{entity}?"), &shown_name, 1));
     let Some(url) = url.as_deref() else {
         return Err(Failure::refused(format!(
             "{user} already has a second factor: remove it with -remove, then set up another"
@@ -86,31 +86,31 @@ pub async fn run(args: Totp, client: &Client) -> Result<Report, Failure> {
 }
 
 /// The entity of the user, if there is one.
-async fn known(user: &str, accessor: &str, client: &Client) -> Result<Option<String>, Failure> {
+async fn existing_entity(user: &str, accessor: &str, client: &Client) -> Result<Option<String>, Failure> {
     let alias = json!({ "alias_name": user, "alias_mount_accessor": accessor });
     let found = client.send(Request::post("identity/lookup/entity", alias)).await?;
     Ok(found.data()["id"].as_str().map(str::to_owned))
 }
 
 /// Creates the entity of a user who has never logged in.
-async fn make(user: &str, accessor: &str, client: &Client) -> Result<String, Failure> {
+async fn create_entity(user: &str, accessor: &str, client: &Client) -> Result<String, Failure> {
     // The entity gets the user's name, which authenticator apps show, unless another entity has it.
     let named = client.send(Request::get(format!("identity/entity/name/{user}"))).await;
     let is_free = named.is_err_and(|error| error.status() == Some(404));
     let entity = if is_free { json!({ "name": user }) } else { json!({}) };
-    let made = client.send(Request::post("identity/entity", entity)).await?;
-    let id = id_of(made.data())?;
+    let created = client.send(Request::post("identity/entity", entity)).await?;
+    let id = id_of(created.data())?;
     let alias = json!({ "name": user, "canonical_id": id, "mount_accessor": accessor });
     client.send(Request::post("identity/entity-alias", alias)).await?;
     Ok(id)
 }
 
-async fn take_away(user: &str, entity: Option<String>, client: &Client) -> Result<Report, Failure> {
+async fn remove_factor(user: &str, entity: Option<String>, client: &Client) -> Result<Report, Failure> {
     let group = client.send(Request::get(GROUP)).await;
     if let (Some(entity), Ok(_)) = (entity, group) {
         client.send(Request::post(GROUP, json!({ "remove_member_entity_ids": [entity] }))).await?;
-        let whose = json!({ "method_id": method(client).await?, "entity_id": entity });
-        client.send(Request::post(format!("{METHODS}/admin-destroy"), whose)).await?;
+        let subject = json!({ "method_id": method(client).await?, "entity_id": entity });
+        client.send(Request::post(format!("{METHODS}/admin-destroy"), subject)).await?;
     }
     Ok(Report::done(format!(
         "Success! {user} no longer needs a code, unless another login enforcement requires one"
@@ -130,8 +130,8 @@ async fn method(client: &Client) -> Result<String, Failure> {
         }
     }
     let body = json!({ "method_name": METHOD, "issuer": ISSUER });
-    let made = client.send(Request::post(METHODS, body)).await?;
-    made.data()["method_id"]
+    let created = client.send(Request::post(METHODS, body)).await?;
+    created.data()["method_id"]
         .as_str()
         .map(str::to_owned)
         .ok_or_else(|| Failure::refused("the server's response contains no method ID"))

@@ -34,7 +34,7 @@ pub async fn run(args: Watch, session: &Session) -> Result<Report, Failure> {
                 }
                 continue;
             }
-            Err(error) => return Err(Failure::of_rights(error, RIGHTS)),
+            Err(error) => return Err(Failure::with_permission_hint(error, RIGHTS)),
         };
         is_cut_off = false;
         let line = match (&event, session.format) {

@@ -24,7 +24,7 @@ pub enum Health {
     Sealed,
     NotInitialized,
     /// Not reachable, or its certificate is not from this cluster.
-    Away,
+    Unreachable,
 }
 
 /// A client of one node. The CA certificate is read each time: it changes when the cluster is initialised.
@@ -43,12 +43,12 @@ pub fn authority_of(node: &Node) -> PathBuf {
 }
 
 pub async fn health(node: &Node, ca_cert: &Path) -> Health {
-    let Ok(client) = client(node, ca_cert, None) else { return Health::Away };
+    let Ok(client) = client(node, ca_cert, None) else { return Health::Unreachable };
     match client.send(Request::get("sys/health").any_status()).await.map(|answer| answer.status()) {
         Ok(200 | 429) => Health::Serving,
         Ok(501) => Health::NotInitialized,
         Ok(503) => Health::Sealed,
-        Ok(_) | Err(_) => Health::Away,
+        Ok(_) | Err(_) => Health::Unreachable,
     }
 }
 

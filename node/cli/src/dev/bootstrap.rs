@@ -23,7 +23,7 @@ pub async fn run(
     dev: &Dev,
     folder: &Path,
     servers: &mut Servers,
-    made: &mut Vec<PathBuf>,
+    created: &mut Vec<PathBuf>,
 ) -> Result<ClusterFile, Failure> {
     let mut nodes = plan_nodes(dev, folder)?;
     for node in &nodes {
@@ -36,7 +36,7 @@ pub async fn run(
     }
     for node in &nodes {
         cluster_file::make_private_folder(&node.data_dir)?;
-        made.push(node.data_dir.clone());
+        created.push(node.data_dir.clone());
     }
     servers.start(&mut nodes[0], &FirstStart { root_token: dev.root_token.as_deref(), join: None })?;
     let authority = api::authority_of(&nodes[0]);

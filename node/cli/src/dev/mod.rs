@@ -74,16 +74,16 @@ pub async fn run(dev: Dev, format: Format) -> Result<Report, Failure> {
     // Listen before anything runs: an interrupt must not leave servers behind.
     let mut interrupt = Interrupt::listen()?;
     let mut servers = Servers::default();
-    let mut made = Vec::new();
+    let mut created = Vec::new();
     let started = tokio::select! {
-        started = start(&dev, &folder, &mut servers, &mut made) => started,
+        started = start(&dev, &folder, &mut servers, &mut created) => started,
         () = interrupt.received() => Err(Failure::local("interrupted: the cluster did not start")),
     };
     let file = match started {
         Ok(file) => file,
         Err(failure) => {
             servers.stop().await;
-            folder.discard(&made);
+            folder.discard(&created);
             return Err(failure);
         }
     };
@@ -95,23 +95,23 @@ pub async fn run(dev: Dev, format: Format) -> Result<Report, Failure> {
     // If the reader of a pipe has exited, the cluster still runs on.
     let _ = print(&report.render(Format::Table, None)?);
     eprintln!("The cluster is running. Press Ctrl-C to stop it.");
-    stay(&folder, &mut servers, &mut interrupt).await?;
+    supervise(&folder, &mut servers, &mut interrupt).await?;
     servers.stop().await;
     folder.finish().await?;
     Ok(Report::silent())
 }
 
-/// Starts a new cluster, or the one in `folder`, and waits until every node serves. `made` collects the
+/// Starts a new cluster, or the one in `folder`, and waits until every node serves. `created` collects the
 /// folders to delete if the start fails.
 async fn start(
     dev: &Dev,
     folder: &Folder,
     servers: &mut Servers,
-    made: &mut Vec<PathBuf>,
+    created: &mut Vec<PathBuf>,
 ) -> Result<ClusterFile, Failure> {
     let file = match ClusterFile::load(folder.path())? {
         Some(file) => restart::run(dev, folder.path(), file, servers).await?,
-        None => bootstrap::run(dev, folder.path(), servers, made).await?,
+        None => bootstrap::run(dev, folder.path(), servers, created).await?,
     };
     file.save(folder.path())?;
     Ok(file)
@@ -119,7 +119,7 @@ async fn start(
 
 /// Waits until the cluster is interrupted, or stopped by `--stop`. A node that exits is reported and not
 /// restarted: users stop nodes on purpose, to test what a cluster survives.
-async fn stay(folder: &Folder, servers: &mut Servers, interrupt: &mut Interrupt) -> Result<(), Failure> {
+async fn supervise(folder: &Folder, servers: &mut Servers, interrupt: &mut Interrupt) -> Result<(), Failure> {
     loop {
         tokio::select! {
             () = interrupt.received() => return Ok(()),
@@ -155,22 +155,22 @@ async fn stop(dir: &Path) -> Result<Report, Failure> {
 struct Folder {
     path: PathBuf,
     /// Created by this run, in the system's temporary folder.
-    made_now: bool,
+    is_new: bool,
 }
 
 impl Folder {
     fn of(dev: &Dev) -> Result<Self, Failure> {
         let Some(dir) = &dev.dir else {
-            let made = tempfile::Builder::new()
+            let created = tempfile::Builder::new()
                 .prefix("conclave-dev-")
                 .tempdir()
                 .map_err(|error| Failure::local(format!("cannot create a temporary folder: {error}")))?;
             // Kept, since the cluster may outlive this process: the command that stops it removes
             // marked folders.
-            let path = made.keep();
+            let path = created.keep();
             std::fs::write(path.join(TEMPORARY_MARK), "")
                 .map_err(|error| Failure::local(format!("cannot write to {}: {error}", path.display())))?;
-            return Ok(Self { path, made_now: true });
+            return Ok(Self { path, is_new: true });
         };
         cluster_file::make_private_folder(dir)?;
         Self::existing(dir)
@@ -179,7 +179,7 @@ impl Folder {
     fn existing(dir: &Path) -> Result<Self, Failure> {
         let path = std::fs::canonicalize(dir)
             .map_err(|error| Failure::usage(format!("cannot use the folder {}: {error}", dir.display())))?;
-        Ok(Self { path, made_now: false })
+        Ok(Self { path, is_new: false })
     }
 
     fn path(&self) -> &Path {
@@ -188,9 +188,9 @@ impl Folder {
 
     /// Cleans up after a failed start: nobody has the keys of the new nodes. The logs stay, unless the folder
     /// is temporary.
-    fn discard(self, made: &[PathBuf]) {
-        let temporary = self.made_now.then_some(&self.path);
-        for path in made.iter().chain(temporary) {
+    fn discard(self, created: &[PathBuf]) {
+        let temporary = self.is_new.then_some(&self.path);
+        for path in created.iter().chain(temporary) {
             // The user needs to see the failure of the start, not one of the cleanup.
             let _ = std::fs::remove_dir_all(path);
         }

@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_is_told_all_by_flags_and_no_secret() {
+    fn a_server_gets_its_settings_as_flags_but_no_secret() {
         let first =
             FirstStart { root_token: Some("canary-root"), join: Some(("https://m:8200", "canary-join")) };
         let line = arguments(&node("https://127.0.0.1:8210"), &first).join(" ");

@@ -57,7 +57,7 @@ async fn unseal(
     ca_cert: &Path,
     servers: &mut Servers,
 ) -> Result<(), Failure> {
-    let mut health = Health::Away;
+    let mut health = Health::Unreachable;
     api::wait_until(&format!("{} answers", node.id), &file.nodes, servers, async || {
         health = api::health(node, ca_cert).await;
         matches!(health, Health::Serving | Health::Sealed)

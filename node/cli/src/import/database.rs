@@ -7,7 +7,7 @@ use conclave_client::Request;
 use conclave_toolkit::failure::Failure;
 use serde_json::{Value, json};
 
-use super::importer::{Copy, DIFFERS, holds, is_empty, read_item, set_members, text, texts};
+use super::importer::{DIFFERS, Importer, has_members, is_empty, read_item, set_members, text, texts};
 use super::mounts::Mount;
 use super::remainder;
 
@@ -37,75 +37,76 @@ struct Hold<'m> {
 
 impl Hold<'_> {
     /// Holds the mount if it is not held yet. Returns whether it is now; if not, `item` is reported.
-    async fn set(&mut self, copy: &mut Copy, item: &str) -> Result<bool, Failure> {
+    async fn set(&mut self, importer: &mut Importer, item: &str) -> Result<bool, Failure> {
         if !self.is_set {
             let body = json!({ "mounts": [self.mount], "reason": "imported from a server that may still rotate its passwords" });
-            let held = copy.attempt(Request::post(HOLD, body)).await;
-            self.is_set =
-                copy.or_left(&format!("{item}: its mount cannot be held by {HOLD}"), held.map(|()| true))?;
+            let held = importer.attempt(Request::post(HOLD, body)).await;
+            self.is_set = importer
+                .or_skip(&format!("{item}: its mount cannot be held by {HOLD}"), held.map(|()| true))?;
         }
         Ok(self.is_set)
     }
 }
 
-pub async fn all(copy: &mut Copy, mount: &Mount) -> Result<(), Failure> {
+pub async fn all(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> {
     let base = mount.path.as_str();
-    let held = copy.here(HOLD).await?.unwrap_or_default();
+    let held = importer.read_target(HOLD).await?.unwrap_or_default();
     let mut hold = Hold {
         mount: base,
         is_set: held["scope"] == "cluster" || texts(&held["mounts"]).any(|held| held == base),
     };
-    for name in copy.names(&format!("{base}config")).await? {
-        connection(copy, &mut hold, &format!("{base}config/{name}")).await?;
+    for name in importer.names(&format!("{base}config")).await? {
+        connection(importer, &mut hold, &format!("{base}config/{name}")).await?;
     }
-    for name in copy.names(&format!("{base}roles")).await? {
+    for name in importer.names(&format!("{base}roles")).await? {
         let path = format!("{base}roles/{name}");
-        if let Some(there) = copy.there(&path).await? {
-            copy.put("database roles", &path, set_members(&there).into()).await?;
+        if let Some(source) = importer.read_source(&path).await? {
+            importer.put("database roles", &path, set_members(&source).into()).await?;
         }
     }
-    for name in copy.names(&format!("{base}static-roles")).await? {
-        static_role(copy, &mut hold, &name).await?;
+    for name in importer.names(&format!("{base}static-roles")).await? {
+        static_role(importer, &mut hold, &name).await?;
     }
     if hold.is_set {
-        copy.note(format!(
+        importer.note(format!(
             "{base} is held: it rotates no password on schedule. Stop the other server or \
              delete its static roles after a last import, and then run conclave operator activate"
         ));
     }
-    remainder::leases(copy, mount).await
+    remainder::leases(importer, mount).await
 }
 
-async fn connection(copy: &mut Copy, hold: &mut Hold<'_>, path: &str) -> Result<(), Failure> {
-    let Some(there) = copy.there(path).await? else { return Ok(()) };
-    let mut details = set_members(&there["connection_details"]);
-    let mut way = format!("conclave write {path} password=-");
+async fn connection(importer: &mut Importer, hold: &mut Hold<'_>, path: &str) -> Result<(), Failure> {
+    let Some(source) = importer.read_source(path).await? else { return Ok(()) };
+    let mut details = set_members(&source["connection_details"]);
+    let mut advice = format!("conclave write {path} password=-");
     if let Some(Value::String(url)) = details.get_mut("connection_url")
         && url.contains(REDACTED)
     {
         *url = url.replace(REDACTED, ":{{password}}@");
-        way = format!("conclave write {path} username=NAME password=-");
+        advice = format!("conclave write {path} username=NAME password=-");
     }
-    let mut body: Value = CONNECTION_FIELDS.iter().map(|name| (*name, there[name].clone())).collect();
-    if let Some(here) = copy.here(path).await? {
-        if holds(&here, &body) && holds(&here["connection_details"], &details.clone().into()) {
+    let mut body: Value = CONNECTION_FIELDS.iter().map(|name| (*name, source[name].clone())).collect();
+    if let Some(target) = importer.read_target(path).await? {
+        if has_members(&target, &body) && has_members(&target["connection_details"], &details.clone().into())
+        {
             return Ok(());
         }
-        if !copy.overwrites {
-            copy.leave(format!("{path}: {DIFFERS}"));
+        if !importer.overwrites {
+            importer.skip(format!("{path}: {DIFFERS}"));
             return Ok(());
         }
     }
     (body["connection_details"], body["verify_connection"]) = (details.into(), false.into());
-    if !hold.set(copy, path).await? || !copy.write("database connections", path, body).await? {
+    if !hold.set(importer, path).await? || !importer.write("database connections", path, body).await? {
         return Ok(());
     }
-    copy.leave(format!(
-        "{path}: its password or private key cannot be read: give it with {way}. If only the other server knows it \
+    importer.skip(format!(
+        "{path}: its password or private key cannot be read: give it with {advice}. If only the other server knows it \
          (after rotate-root), create another user in the database, and give its username too"
     ));
-    if !is_empty(&there["rotation_period"]) || !is_empty(&there["rotation_schedule"]) {
-        copy.leave(format!(
+    if !is_empty(&source["rotation_period"]) || !is_empty(&source["rotation_schedule"]) {
+        importer.skip(format!(
             "{path}: this server does not rotate its own password on a schedule: call rotate-root"
         ));
     }
@@ -113,25 +114,25 @@ async fn connection(copy: &mut Copy, hold: &mut Hold<'_>, path: &str) -> Result<
 }
 
 /// Imports a static role with its current password. While the mount is held, the password follows the other server's.
-async fn static_role(copy: &mut Copy, hold: &mut Hold<'_>, name: &str) -> Result<(), Failure> {
+async fn static_role(importer: &mut Importer, hold: &mut Hold<'_>, name: &str) -> Result<(), Failure> {
     let path = format!("{}static-roles/{name}", hold.mount);
     let credentials = format!("{}static-creds/{name}", hold.mount);
-    let Some(there) = copy.there(&path).await? else { return Ok(()) };
-    let mut settings = set_members(&there);
+    let Some(source) = importer.read_source(&path).await? else { return Ok(()) };
+    let mut settings = set_members(&source);
     settings.retain(|name, value| !STATE_FIELDS.contains(&name.as_str()) && !is_empty(value));
     let mut body = Value::from(settings);
-    let (from, to) = copy.ends();
+    let (from, to) = importer.clients();
     let current = read_item(&from, Request::get(&credentials)).await;
-    let current = copy.or_left(&credentials, current)?.unwrap_or_default();
+    let current = importer.or_skip(&credentials, current)?.unwrap_or_default();
     let password = text(&current["password"]);
     let is_current = async || {
-        let here = read_item(&to, Request::get(&credentials)).await;
-        here.is_ok_and(|here| here.is_some_and(|here| here["password"] == password))
+        let target = read_item(&to, Request::get(&credentials)).await;
+        target.is_ok_and(|target| target.is_some_and(|target| target["password"] == password))
     };
-    let here = copy.here(&path).await?;
+    let target = importer.read_target(&path).await?;
     if password.is_empty() {
-        if here.is_none() {
-            copy.leave(format!(
+        if target.is_none() {
+            importer.skip(format!(
                 "{path}: it has no password that can be read: write the role here when the other server has stopped; its \
                  user then gets a new credential"
             ));
@@ -140,22 +141,23 @@ async fn static_role(copy: &mut Copy, hold: &mut Hold<'_>, name: &str) -> Result
     }
     let rotated =
         format!("{path}: the two servers have different passwords for it: delete the role on one of them");
-    match here {
-        Some(here) if !holds(&here, &body) && !copy.overwrites => {
-            copy.leave(format!("{path}: {DIFFERS}"));
+    match target {
+        Some(target) if !has_members(&target, &body) && !importer.overwrites => {
+            importer.skip(format!("{path}: {DIFFERS}"));
             return Ok(());
         }
-        Some(here) if holds(&here, &body) && is_current().await => return Ok(()),
-        Some(_) if !hold.is_set && !copy.overwrites => {
-            copy.leave(rotated);
+        Some(target) if has_members(&target, &body) && is_current().await => return Ok(()),
+        Some(_) if !hold.is_set && !importer.overwrites => {
+            importer.skip(rotated);
             return Ok(());
         }
         _ => {}
     }
     (body["password"], body["skip_import_rotation"]) = (password.into(), true.into());
-    let is_written = hold.set(copy, &path).await? && copy.write("static database roles", &path, body).await?;
-    if is_written && !copy.is_dry_run && !is_current().await {
-        copy.leave(rotated);
+    let is_written =
+        hold.set(importer, &path).await? && importer.write("static database roles", &path, body).await?;
+    if is_written && !importer.is_dry_run && !is_current().await {
+        importer.skip(rotated);
     }
     Ok(())
 }

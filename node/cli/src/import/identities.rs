@@ -7,7 +7,7 @@ use conclave_toolkit::failure::Failure;
 use serde_json::{Value, json};
 
 use super::ids::Ids;
-use super::importer::{Copy, DIFFERS, Outcome, Trouble, holds, names, read, text, texts};
+use super::importer::{DIFFERS, ImportError, Importer, Outcome, has_members, names, read, text, texts};
 use super::{body, logins};
 use crate::command::kv::object;
 
@@ -20,14 +20,14 @@ struct Item {
     class: &'static str,
     /// Its path by name.
     path: String,
-    there: Value,
-    /// `None`: it is new here.
-    here: Option<Value>,
-    /// Its ID here.
+    source: Value,
+    /// `None`: the target does not have it.
+    target: Option<Value>,
+    /// Its ID at the target.
     id: String,
 }
 
-/// The IDs of the entities and groups here.
+/// The IDs of the entities and groups at the target.
 #[derive(Default)]
 struct Present {
     all: BTreeSet<String>,
@@ -38,105 +38,108 @@ struct Present {
 impl Present {
     fn add(&mut self, item: &Item) {
         self.all.insert(item.id.clone());
-        if item.here.is_none() {
+        if item.target.is_none() {
             self.created.insert(item.id.clone());
         }
     }
 }
 
 /// Adds the entities and groups that get new IDs to `ids`.
-pub async fn all(copy: &mut Copy, ids: &mut Ids) -> Result<(), Failure> {
+pub async fn all(importer: &mut Importer, ids: &mut Ids) -> Result<(), Failure> {
     let mut present = Present::default();
-    if copy.selection.touches("identity/group/name") {
+    if importer.selection.overlaps("identity/group/name") {
         for list in ["identity/entity/id", "identity/group/id"] {
-            let listed = names(&copy.ends().1, list).await;
-            present.all.extend(copy.or_left(list, listed)?);
+            let listed = names(&importer.clients().1, list).await;
+            present.all.extend(importer.or_skip(list, listed)?);
         }
     }
-    for (id, path, info) in selected(copy, "entity").await? {
-        let mut item = load(copy, ids, "entity", &id, path).await?;
-        let is_whole = match &mut item {
-            Some(item) => entity(copy, ids, item, &mut present).await?,
+    for (id, path, info) in selected(importer, "entity").await? {
+        let mut item = load(importer, ids, "entity", &id, path).await?;
+        let is_complete = match &mut item {
+            Some(item) => entity(importer, ids, item, &mut present).await?,
             None => false,
         };
-        if !is_whole {
+        if !is_complete {
             let aliases = info["aliases"].as_array().into_iter().flatten();
-            copy.gaps.accessors.extend(aliases.map(|alias| text(&alias["mount_accessor"]).to_owned()));
+            importer.gaps.accessors.extend(aliases.map(|alias| text(&alias["mount_accessor"]).to_owned()));
         }
     }
     // All groups first, since a group may be a member of another.
     let mut groups = Vec::new();
-    for (id, path, _) in selected(copy, "group").await? {
-        let Some(mut item) = load(copy, ids, "group", &id, path).await? else {
-            copy.gaps.is_everywhere = true;
+    for (id, path, _) in selected(importer, "group").await? {
+        let Some(mut item) = load(importer, ids, "group", &id, path).await? else {
+            importer.gaps.is_everywhere = true;
             continue;
         };
-        let mut new = body(GROUP_FIELDS.map(|name| (name, &item.there[name])));
+        let mut new = body(GROUP_FIELDS.map(|name| (name, &item.source[name])));
         let fields = new.clone();
         new["member_entity_ids"] = members(&item, "member_entity_ids", ids, &present).into();
-        let outcome = write(copy, ids, &mut item, "groups", fields, new).await?;
-        copy.gaps.is_everywhere |= is_gap(outcome, &item);
+        let outcome = write(importer, ids, &mut item, "groups", fields, new).await?;
+        importer.gaps.is_everywhere |= is_gap(outcome, &item);
         if outcome != Outcome::Refused {
             present.add(&item);
             groups.push(item);
         }
     }
     for item in &groups {
-        let is_whole = if item.there["type"] == "external" {
-            !item.there["alias"]["name"].is_string() || alias(copy, ids, item, &item.there["alias"]).await?
+        let is_complete = if item.source["type"] == "external" {
+            !item.source["alias"]["name"].is_string()
+                || alias(importer, ids, item, &item.source["alias"]).await?
         } else {
-            memberships(copy, ids, item, &present).await?
+            memberships(importer, ids, item, &present).await?
         };
-        copy.gaps.is_everywhere |= !is_whole;
+        importer.gaps.is_everywhere |= !is_complete;
     }
     Ok(())
 }
 
 /// The ID, the path by name and the summary of each selected entity or group of the other server.
-async fn selected(copy: &mut Copy, class: &str) -> Result<Vec<(String, String, Value)>, Failure> {
+async fn selected(importer: &mut Importer, class: &str) -> Result<Vec<(String, String, Value)>, Failure> {
     let folder = format!("identity/{class}/name");
-    if !copy.selection.touches(&folder) {
+    if !importer.selection.overlaps(&folder) {
         return Ok(Vec::new());
     }
-    copy.selection.takes(&folder);
-    let listed = match read(&copy.ends().0, Request::list(format!("identity/{class}/id"))).await {
+    importer.selection.selects(&folder);
+    let listed = match read(&importer.clients().0, Request::list(format!("identity/{class}/id"))).await {
         Ok(listed) => listed.unwrap_or_default(),
         // It was reported when the IDs were compared.
-        Err(Trouble::Item(_)) => Value::Null,
-        Err(Trouble::All(failure)) => return Err(failure),
+        Err(ImportError::Item(_)) => Value::Null,
+        Err(ImportError::Fatal(failure)) => return Err(failure),
     };
     let all = object(&listed["key_info"]).iter();
     let all = all.map(|(id, info)| (id.clone(), format!("{folder}/{}", text(&info["name"])), info.clone()));
-    Ok(all.filter(|(_, path, _)| copy.selection.takes(path)).collect())
+    Ok(all.filter(|(_, path, _)| importer.selection.selects(path)).collect())
 }
 
 async fn load(
-    copy: &mut Copy,
+    importer: &mut Importer,
     ids: &Ids,
     class: &'static str,
     id: &str,
     path: String,
 ) -> Result<Option<Item>, Failure> {
-    let Some(there) = copy.there(&format!("identity/{class}/id/{id}")).await? else { return Ok(None) };
-    let id = ids.here(id).to_owned();
-    let here = copy.here(&format!("identity/{class}/id/{id}")).await?;
-    Ok(Some(Item { class, path, there, here, id }))
+    let Some(source) = importer.read_source(&format!("identity/{class}/id/{id}")).await? else {
+        return Ok(None);
+    };
+    let id = ids.translate(id).to_owned();
+    let target = importer.read_target(&format!("identity/{class}/id/{id}")).await?;
+    Ok(Some(Item { class, path, source, target, id }))
 }
 
 /// Creates an entity or a group from `new`, or updates its `fields`.
 async fn write(
-    copy: &mut Copy,
+    importer: &mut Importer,
     ids: &mut Ids,
     item: &mut Item,
     kind: &'static str,
     fields: Value,
     mut new: Value,
 ) -> Result<Outcome, Failure> {
-    if item.here.is_none() {
+    if item.target.is_none() {
         let class = item.class;
         // The ordinary route would update an item that has the name.
-        if matches!(read(&copy.ends().1, Request::get(&item.path)).await, Ok(Some(_))) {
-            copy.leave(format!(
+        if matches!(read(&importer.clients().1, Request::get(&item.path)).await, Ok(Some(_))) {
+            importer.skip(format!(
                 "{}: another {class} has this name here: rename one of them, and import again",
                 item.path
             ));
@@ -146,7 +149,7 @@ async fn write(
         let plain = Request::post(format!("identity/{class}"), plain);
         new["id"] = item.id.as_str().into();
         let import = Request::post(format!("identity/import/{class}"), new);
-        let Some(created) = copy.create(kind, &item.path, import, plain).await? else {
+        let Some(created) = importer.create(kind, &item.path, import, plain).await? else {
             return Ok(Outcome::Refused);
         };
         if let Some(id) = created["id"].as_str().filter(|id| item.id != *id) {
@@ -156,142 +159,148 @@ async fn write(
         return Ok(Outcome::Same);
     }
     let Item { class, path, id, .. } = &*item;
-    if item.there["id"] != *id {
-        copy.note(format!(
+    if item.source["id"] != *id {
+        importer.note(format!(
             "{path}: it exists here with the ID {id} instead of {}, which changes claims such as sub, and paths with the \
              ID. To keep the ID, delete it here and import again",
-            text(&item.there["id"])
+            text(&item.source["id"])
         ));
     }
-    copy.put(kind, &format!("identity/{class}/id/{id}"), fields).await
+    importer.put(kind, &format!("identity/{class}/id/{id}"), fields).await
 }
 
-/// Whether an item may lack a restriction here.
+/// Whether an item may lack a restriction at the target.
 fn is_gap(outcome: Outcome, item: &Item) -> bool {
-    let (there, here) = (&item.there, item.here.as_ref().unwrap_or(&Value::Null));
-    let lacks_some = texts(&there["policies"])
-        .any(|policy| texts(&here["policies"]).all(|other| other != policy))
-        || object(&there["metadata"]).iter().any(|(key, value)| here["metadata"][key] != *value)
-        || (there["disabled"] == true && here["disabled"] != true);
+    let (source, target) = (&item.source, item.target.as_ref().unwrap_or(&Value::Null));
+    let lacks_some = texts(&source["policies"])
+        .any(|policy| texts(&target["policies"]).all(|other| other != policy))
+        || object(&source["metadata"]).iter().any(|(key, value)| target["metadata"][key] != *value)
+        || (source["disabled"] == true && target["disabled"] != true);
     outcome == Outcome::Refused || (outcome == Outcome::Differs && lacks_some)
 }
 
 /// Returns whether its logins lead to an entity with the same restrictions.
 async fn entity(
-    copy: &mut Copy,
+    importer: &mut Importer,
     ids: &mut Ids,
     item: &mut Item,
     present: &mut Present,
 ) -> Result<bool, Failure> {
-    let fields = body(ENTITY_FIELDS.map(|name| (name, &item.there[name])));
-    let outcome = write(copy, ids, item, "entities", fields.clone(), fields).await?;
+    let fields = body(ENTITY_FIELDS.map(|name| (name, &item.source[name])));
+    let outcome = write(importer, ids, item, "entities", fields.clone(), fields).await?;
     if outcome == Outcome::Refused {
         return Ok(false);
     }
     present.add(item);
-    let mut is_whole = !is_gap(outcome, item);
-    for one in item.there["aliases"].as_array().into_iter().flatten() {
-        is_whole &= alias(copy, ids, item, one).await?;
+    let mut is_complete = !is_gap(outcome, item);
+    for one in item.source["aliases"].as_array().into_iter().flatten() {
+        is_complete &= alias(importer, ids, item, one).await?;
     }
-    Ok(is_whole)
+    Ok(is_complete)
 }
 
-/// Imports an alias, also if its mount is not here: templates in policies read it. Returns whether it leads to its
-/// owner now.
-async fn alias(copy: &mut Copy, ids: &Ids, owner: &Item, there: &Value) -> Result<bool, Failure> {
-    let accessor = json!(ids.here(text(&there["mount_accessor"])));
+/// Imports an alias, even if its mount is not imported: templates in policies read it. Returns whether it belongs to
+/// its owner now.
+async fn alias(importer: &mut Importer, ids: &Ids, owner: &Item, source: &Value) -> Result<bool, Failure> {
+    let accessor = json!(ids.translate(text(&source["mount_accessor"])));
     let class = owner.class;
-    let here = owner.here.as_ref().unwrap_or(&Value::Null);
-    let mut present = here["aliases"].as_array().into_iter().flatten().chain([&here["alias"]]);
+    let target = owner.target.as_ref().unwrap_or(&Value::Null);
+    let mut present = target["aliases"].as_array().into_iter().flatten().chain([&target["alias"]]);
     if let Some(present) = present.find(|alias| alias["mount_accessor"] == accessor) {
         let path = format!("identity/{class}-alias/id/{}", text(&present["id"]));
-        let mut fields = body(["name", "custom_metadata"].map(|name| (name, &there[name])));
+        let mut fields = body(["name", "custom_metadata"].map(|name| (name, &source[name])));
         if class == "group" {
             fields["mount_accessor"] = accessor;
         }
-        return Ok(
-            copy.put("aliases", &path, fields).await? == Outcome::Same || present["name"] == there["name"]
-        );
+        return Ok(importer.put("aliases", &path, fields).await? == Outcome::Same
+            || present["name"] == source["name"]);
     }
-    let id = ids.here(text(&there["id"]));
+    let id = ids.translate(text(&source["id"]));
     let path = format!("identity/{class}-alias/id/{id}");
-    if let Some(taken) = copy.here(&path).await? {
-        if copy.overwrites {
+    if let Some(taken) = importer.read_target(&path).await? {
+        if importer.overwrites {
             let moved =
-                json!({ "canonical_id": owner.id, "name": there["name"], "mount_accessor": accessor });
-            return copy.send("aliases", &owner.path, Request::post(path, moved)).await;
+                json!({ "canonical_id": owner.id, "name": source["name"], "mount_accessor": accessor });
+            return importer.send("aliases", &owner.path, Request::post(path, moved)).await;
         }
-        copy.leave(format!(
+        importer.skip(format!(
             "{}: its alias {} at {} belongs to the {class} {} here: -overwrite moves it",
             owner.path,
-            there["name"],
-            text(&there["mount_path"]),
+            source["name"],
+            text(&source["mount_path"]),
             text(&taken["canonical_id"])
         ));
         return Ok(false);
     }
-    let mut new = body(["name", "metadata", "custom_metadata"].map(|name| (name, &there[name])));
+    let mut new = body(["name", "metadata", "custom_metadata"].map(|name| (name, &source[name])));
     (new["canonical_id"], new["mount_accessor"]) = (owner.id.as_str().into(), accessor);
     let plain = Request::post(format!("identity/{class}-alias"), new.clone());
-    new["id"] = there["id"].clone();
+    new["id"] = source["id"].clone();
     let import = Request::post(format!("identity/import/{class}-alias"), new);
-    if copy.create("aliases", &owner.path, import, plain).await?.is_some() {
+    if importer.create("aliases", &owner.path, import, plain).await?.is_some() {
         return Ok(true);
     }
-    // Nobody logs in by an alias at a mount that stays behind: only policies that name it can miss it.
-    let stays_behind = logins::obstacle(text(&there["mount_type"])).is_some();
+    // No login uses an alias at a mount that is not imported. Only policies that name it are affected.
+    let stays_behind = logins::obstacle(text(&source["mount_type"])).is_some();
     if stays_behind {
-        copy.gaps.without_aliases.insert(text(&there["mount_accessor"]).to_owned());
+        importer.gaps.without_aliases.insert(text(&source["mount_accessor"]).to_owned());
     }
     Ok(stays_behind)
 }
 
-/// The members of a group that exist here, by their IDs here.
+/// The members of a group that exist at the target, by their IDs there.
 fn members(group: &Item, field: &str, ids: &Ids, present: &Present) -> Vec<String> {
-    texts(&group.there[field])
-        .map(|id| ids.here(id).to_owned())
+    texts(&group.source[field])
+        .map(|id| ids.translate(id).to_owned())
         .filter(|id| present.all.contains(id))
         .collect()
 }
 
-/// Sets the members of an internal group. Returns whether it has all those now that exist here.
-async fn memberships(copy: &mut Copy, ids: &Ids, group: &Item, present: &Present) -> Result<bool, Failure> {
+/// Sets the members of an internal group. Returns whether it now has all those that exist at the target.
+async fn memberships(
+    importer: &mut Importer,
+    ids: &Ids,
+    group: &Item,
+    present: &Present,
+) -> Result<bool, Failure> {
     let fields = ["member_entity_ids", "member_group_ids"];
     let [entities, groups] = fields.map(|field| members(group, field, ids, present));
     let missing =
-        fields.iter().flat_map(|field| texts(&group.there[field])).count() - entities.len() - groups.len();
+        fields.iter().flat_map(|field| texts(&group.source[field])).count() - entities.len() - groups.len();
     if missing > 0 {
-        copy.leave(format!(
+        importer.skip(format!(
             "{}: {missing} of its members are not here: import them together with the group",
             group.path
         ));
     }
     let (kind, path) = ("memberships of groups", format!("identity/group/id/{}", group.id));
-    let Some(here) = &group.here else {
+    let Some(target) = &group.target else {
         let request = Request::post(path, json!({ "member_group_ids": groups }));
-        return Ok(groups.is_empty() || copy.send(kind, &group.path, request).await?);
+        return Ok(groups.is_empty() || importer.send(kind, &group.path, request).await?);
     };
     let wanted = json!({ "member_entity_ids": entities, "member_group_ids": groups });
-    if holds(here, &wanted) {
+    if has_members(target, &wanted) {
         return Ok(true);
     }
     // An import that was interrupted has created the group, and nobody has written it since.
-    let is_untouched = here["id"] == group.there["id"] && here["creation_time"] == here["last_update_time"];
-    if copy.overwrites || is_untouched {
-        return copy.send(kind, &group.path, Request::post(path, wanted)).await;
+    let is_untouched =
+        target["id"] == group.source["id"] && target["creation_time"] == target["last_update_time"];
+    if importer.overwrites || is_untouched {
+        return importer.send(kind, &group.path, Request::post(path, wanted)).await;
     }
-    // Nobody can have removed those members here that this import has created.
+    // Members that this import has created are always added: no operator can have removed them on purpose.
     let mut extended = json!({});
-    let mut is_whole = true;
+    let mut is_complete = true;
     for field in fields {
-        let mut all: BTreeSet<&str> = texts(&here[field]).collect();
+        let mut all: BTreeSet<&str> = texts(&target[field]).collect();
         all.extend(texts(&wanted[field]).filter(|id| present.created.contains(*id)));
-        is_whole &= texts(&wanted[field]).all(|id| all.contains(id));
+        is_complete &= texts(&wanted[field]).all(|id| all.contains(id));
         extended[field] = json!(all);
     }
-    if !holds(&extended, &wanted) {
-        copy.leave(format!("the members of {}: {DIFFERS}", group.path));
+    if !has_members(&extended, &wanted) {
+        importer.skip(format!("the members of {}: {DIFFERS}", group.path));
     }
-    Ok((holds(here, &extended) || copy.send(kind, &group.path, Request::post(path, extended)).await?)
-        && is_whole)
+    Ok((has_members(target, &extended)
+        || importer.send(kind, &group.path, Request::post(path, extended)).await?)
+        && is_complete)
 }

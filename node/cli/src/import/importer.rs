@@ -1,4 +1,4 @@
-//! An import from one server to another: counts what was imported, and lists what was not.
+//! An import from a source server to a target server: counts what was imported, and lists what was not.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -25,38 +25,38 @@ const NEW_IDS: &str = "mounts, entities, groups and aliases have new IDs, becaus
 /// Members of a request that no response has.
 const WRITE_ONLY: [&str; 1] = ["password"];
 
-pub struct Copy {
+pub struct Importer {
     from: Client,
     to: Client,
     pub selection: Selection,
-    /// Items that exist here and differ are overwritten.
+    /// Overwrite items that differ at the target.
     pub overwrites: bool,
     /// Nothing is written.
     pub is_dry_run: bool,
     pub gaps: Gaps,
     /// Something was created with a new ID, because the token may not choose IDs.
     pub has_new_ids: bool,
-    taken: BTreeMap<&'static str, u64>,
+    imported: BTreeMap<&'static str, u64>,
     /// The paths that a dry run would have written.
     planned: BTreeSet<String>,
     notes: Vec<String>,
-    left: Vec<String>,
+    skipped: Vec<String>,
     deleted_versions: u64,
     printed: Instant,
 }
 
-/// Where a restriction of the other server is missing here, so that a login could get more rights than it has there.
+/// Restrictions of the source that are missing at the target, so that a login could get more rights than before.
 #[derive(Default)]
 pub struct Gaps {
     /// A policy or a group is missing, which any login may lead to.
     pub is_everywhere: bool,
     /// The other server's accessors of the mounts at which a login would not lead to its entity.
     pub accessors: BTreeSet<String>,
-    /// Its accessors of the mounts that stay behind, if their aliases could not be created.
+    /// The source's accessors of mounts that are not imported, if their aliases could not be created.
     pub without_aliases: BTreeSet<String>,
 }
 
-/// The state of an item here after [`Copy::put`].
+/// The state of an item at the target after [`Importer::put`].
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {
     Same,
@@ -65,24 +65,24 @@ pub enum Outcome {
 }
 
 /// Why something cannot be read or written.
-pub enum Trouble {
+pub enum ImportError {
     /// Only this item: an error message.
     Item(String),
     /// The whole import: a server does not respond, or reports an internal error.
-    All(Failure),
+    Fatal(Failure),
 }
 
-impl From<Error> for Trouble {
+impl From<Error> for ImportError {
     fn from(error: Error) -> Self {
         match error.refusal() {
             Some(refusal) if (400..500).contains(&refusal.status()) => Self::Item(reason(refusal)),
             None if matches!(error, Error::Configuration(_)) => Self::Item(error.to_string()),
-            _ => Self::All(error.into()),
+            _ => Self::Fatal(error.into()),
         }
     }
 }
 
-impl Copy {
+impl Importer {
     pub fn new(from: Client, to: Client, selection: Selection) -> Self {
         Self {
             from,
@@ -92,70 +92,69 @@ impl Copy {
             is_dry_run: false,
             gaps: Gaps::default(),
             has_new_ids: false,
-            taken: BTreeMap::new(),
+            imported: BTreeMap::new(),
             planned: BTreeSet::new(),
             notes: Vec::new(),
-            left: Vec::new(),
+            skipped: Vec::new(),
             deleted_versions: 0,
             printed: Instant::now(),
         }
     }
 
     /// Both clients, for concurrent requests.
-    pub fn ends(&self) -> (Client, Client) {
+    pub fn clients(&self) -> (Client, Client) {
         (self.from.clone(), self.to.clone())
     }
 
-    /// The data at a path of the other server. `None`: there is none, or it cannot be read, which
-    /// is reported.
-    pub async fn there(&mut self, path: &str) -> Result<Option<Value>, Failure> {
+    /// The data at a path of the source. `None`: there is none, or it cannot be read, which is reported.
+    pub async fn read_source(&mut self, path: &str) -> Result<Option<Value>, Failure> {
         let found = read(&self.from, Request::get(path)).await;
-        self.or_left(path, found)
+        self.or_skip(path, found)
     }
 
-    pub async fn here(&mut self, path: &str) -> Result<Option<Value>, Failure> {
+    pub async fn read_target(&mut self, path: &str) -> Result<Option<Value>, Failure> {
         let found = read(&self.to, Request::get(path)).await;
-        self.or_left(path, found)
+        self.or_skip(path, found)
     }
 
-    /// As [`Copy::there`], if the path is selected.
+    /// As [`Importer::read_source`], if the path is selected.
     pub async fn selected(&mut self, path: &str) -> Result<Option<Value>, Failure> {
-        if !self.selection.takes(path) {
+        if !self.selection.selects(path) {
             return Ok(None);
         }
-        self.there(path).await
+        self.read_source(path).await
     }
 
     /// The selected names below a path of the other server.
     pub async fn names(&mut self, path: &str) -> Result<Vec<String>, Failure> {
-        if !self.selection.touches(path) {
+        if !self.selection.overlaps(path) {
             return Ok(Vec::new());
         }
-        self.selection.takes(path);
+        self.selection.selects(path);
         let found = names(&self.from, path).await;
-        let mut found = self.or_left(path, found)?;
-        found.retain(|name| self.selection.takes(&format!("{path}/{name}")));
+        let mut found = self.or_skip(path, found)?;
+        found.retain(|name| self.selection.selects(&format!("{path}/{name}")));
         Ok(found)
     }
 
     /// Reports an item that failed, so that the import continues with the others.
-    pub fn or_left<T: Default>(&mut self, what: &str, found: Result<T, Trouble>) -> Result<T, Failure> {
+    pub fn or_skip<T: Default>(&mut self, what: &str, found: Result<T, ImportError>) -> Result<T, Failure> {
         match found {
             Ok(found) => Ok(found),
-            Err(Trouble::Item(why)) => {
-                self.leave(format!("{what}: {why}"));
+            Err(ImportError::Item(cause)) => {
+                self.skip(format!("{what}: {cause}"));
                 Ok(T::default())
             }
-            Err(Trouble::All(failure)) => Err(failure),
+            Err(ImportError::Fatal(failure)) => Err(failure),
         }
     }
 
-    /// Writes an item that does not exist here, or that differs if overwriting is on.
+    /// Writes an item that the target lacks, or that differs if overwriting is on.
     pub async fn put(&mut self, kind: &'static str, path: &str, body: Value) -> Result<Outcome, Failure> {
         self.put_over(|_| false, kind, path, body).await
     }
 
-    /// As [`Copy::put`], but also overwrites an item that `is_default`: nobody has written it here.
+    /// As [`Importer::put`], but also overwrites an item that `is_default`, since no operator has written that.
     pub async fn put_over(
         &mut self,
         is_default: impl FnOnce(&Value) -> bool,
@@ -163,10 +162,10 @@ impl Copy {
         path: &str,
         body: Value,
     ) -> Result<Outcome, Failure> {
-        match self.here(path).await? {
-            Some(here) if holds(&here, &body) => return Ok(Outcome::Same),
-            Some(here) if !self.overwrites && !is_default(&here) => {
-                self.leave(format!("{path}: {DIFFERS}"));
+        match self.read_target(path).await? {
+            Some(target) if has_members(&target, &body) => return Ok(Outcome::Same),
+            Some(target) if !self.overwrites && !is_default(&target) => {
+                self.skip(format!("{path}: {DIFFERS}"));
                 return Ok(Outcome::Differs);
             }
             _ => {}
@@ -182,12 +181,12 @@ impl Copy {
         if self.is_dry_run {
             return Ok(Outcome::Same);
         }
-        let here = self.here(path).await?.unwrap_or_default();
-        let lost: Vec<&str> = differing(&here, body).filter(|name| !WRITE_ONLY.contains(name)).collect();
+        let target = self.read_target(path).await?.unwrap_or_default();
+        let lost: Vec<&str> = differing(&target, body).filter(|name| !WRITE_ONLY.contains(name)).collect();
         if lost.is_empty() {
             return Ok(Outcome::Same);
         }
-        self.leave(format!(
+        self.skip(format!(
             "{path}: imported without {}, which this server does not keep: check that it is safe to use as it is",
             lost.join(", ")
         ));
@@ -199,10 +198,10 @@ impl Copy {
         self.send(kind, path, Request::post(path, body)).await
     }
 
-    /// As [`Copy::write`], for a request whose path is not that of the item.
+    /// As [`Importer::write`], for a request whose path is not that of the item.
     pub async fn send(&mut self, kind: &'static str, item: &str, request: Request) -> Result<bool, Failure> {
         let sent = self.attempt(request).await;
-        let is_written = self.or_left(item, sent.map(|()| true))?;
+        let is_written = self.or_skip(item, sent.map(|()| true))?;
         if is_written {
             self.count_written(kind, item);
         }
@@ -231,7 +230,7 @@ impl Copy {
             }
         }
         let data =
-            self.or_left(item, sent.map(|answer| Some(answer.data().clone())).map_err(Trouble::from))?;
+            self.or_skip(item, sent.map(|answer| Some(answer.data().clone())).map_err(ImportError::from))?;
         if data.is_some() {
             self.count_written(kind, item);
         }
@@ -239,7 +238,7 @@ impl Copy {
     }
 
     /// Changes this server, unless this is a dry run. Nothing is reported.
-    pub async fn attempt(&self, request: Request) -> Result<(), Trouble> {
+    pub async fn attempt(&self, request: Request) -> Result<(), ImportError> {
         if !self.is_dry_run {
             self.to.send(request).await?;
         }
@@ -254,52 +253,53 @@ impl Copy {
     }
 
     pub fn count(&mut self, kind: &'static str) {
-        *self.taken.entry(kind).or_default() += 1;
+        *self.imported.entry(kind).or_default() += 1;
         if self.printed.elapsed() >= PROGRESS_INTERVAL {
             self.printed = Instant::now();
-            eprintln!("{}", self.taken());
+            eprintln!("{}", self.imported());
         }
     }
 
-    /// Counts the deleted versions of imported secrets, which could still be undeleted there.
+    /// Counts the deleted versions of imported secrets, which could still be undeleted at the source.
     pub fn count_deleted(&mut self, versions: u64) {
         self.deleted_versions += versions;
     }
 
     /// Reports an item that is not imported, and why.
-    pub fn leave(&mut self, message: impl Into<String>) {
-        self.left.push(message.into());
+    pub fn skip(&mut self, message: impl Into<String>) {
+        self.skipped.push(message.into());
     }
 
-    /// Reports something that was imported, but is not as it was there.
+    /// Reports an item that was imported with a difference.
     pub fn note(&mut self, message: impl Into<String>) {
         self.notes.push(message.into());
     }
 
-    fn taken(&self) -> String {
-        let counts: Vec<String> = self.taken.iter().map(|(kind, count)| format!("{kind}: {count}")).collect();
+    fn imported(&self) -> String {
+        let counts: Vec<String> =
+            self.imported.iter().map(|(kind, count)| format!("{kind}: {count}")).collect();
         if counts.is_empty() { "nothing".to_owned() } else { counts.join(", ") }
     }
 
     pub fn report(mut self, from: &str) -> Report {
         if self.deleted_versions > 0 {
             let versions = self.deleted_versions;
-            self.leave(format!(
+            self.skip(format!(
                 "{versions} deleted versions of secrets: they cannot be read unless they are undeleted first"
             ));
         }
         let to = self.to.addresses().first().map(|to| (*to).to_owned()).unwrap_or_default();
         let verb = if self.is_dry_run { "Dry run, nothing was changed. Would import" } else { "Imported" };
-        let mut text = format!("{verb} from {from} to {to}: {}\n", self.taken());
+        let mut text = format!("{verb} from {from} to {to}: {}\n", self.imported());
         let planned = Vec::from_iter(self.planned);
         for (heading, lines) in
-            [("Would write", &planned), ("Different here", &self.notes), ("Not imported", &self.left)]
+            [("Would write", &planned), ("Different here", &self.notes), ("Not imported", &self.skipped)]
         {
             if !lines.is_empty() {
                 let _written = writeln!(text, "\n{heading} ({}):\n  {}", lines.len(), lines.join("\n  "));
             }
         }
-        let mut data = json!({ "taken": self.taken, "notes": self.notes, "left": self.left });
+        let mut data = json!({ "taken": self.imported, "notes": self.notes, "left": self.skipped });
         if self.is_dry_run {
             data["would_write"] = planned.into();
         }
@@ -308,12 +308,12 @@ impl Copy {
 }
 
 /// As [`read`], where the status 500 is about the item: Vault refuses some reads with it.
-pub async fn read_item(client: &Client, request: Request) -> Result<Option<Value>, Trouble> {
+pub async fn read_item(client: &Client, request: Request) -> Result<Option<Value>, ImportError> {
     match client.send(request).await {
         Ok(answer) => Ok(Some(answer.data().clone())),
         Err(error) if error.status() == Some(404) => Ok(None),
         Err(error) => Err(match error.refusal().filter(|refusal| refusal.status() == 500) {
-            Some(refusal) => Trouble::Item(reason(refusal)),
+            Some(refusal) => ImportError::Item(reason(refusal)),
             None => error.into(),
         }),
     }
@@ -326,7 +326,7 @@ fn reason(refusal: &Refusal) -> String {
 }
 
 /// The data of a response; `None`: not found.
-pub async fn read(client: &Client, request: Request) -> Result<Option<Value>, Trouble> {
+pub async fn read(client: &Client, request: Request) -> Result<Option<Value>, ImportError> {
     match client.send(request).await {
         Ok(answer) => Ok(Some(answer.data().clone())),
         Err(error) if error.status() == Some(404) => Ok(None),
@@ -334,7 +334,7 @@ pub async fn read(client: &Client, request: Request) -> Result<Option<Value>, Tr
     }
 }
 
-pub async fn names(client: &Client, path: &str) -> Result<Vec<String>, Trouble> {
+pub async fn names(client: &Client, path: &str) -> Result<Vec<String>, ImportError> {
     let listed = read(client, Request::list(path)).await?.unwrap_or_default();
     Ok(texts(&listed["keys"]).map(str::to_owned).collect())
 }
@@ -370,14 +370,13 @@ pub fn is_empty(value: &Value) -> bool {
         || value.as_object().is_some_and(Map::is_empty)
 }
 
-/// Whether the item here has all members of `body`.
-pub fn holds(here: &Value, body: &Value) -> bool {
-    differing(here, body).next().is_none()
+/// Whether the target's item has all members of `body`.
+pub fn has_members(target: &Value, body: &Value) -> bool {
+    differing(target, body).next().is_none()
 }
 
-/// The members of `body` that the item here does not have. Empty values may be missing; lists may be in another
-/// order.
-fn differing<'v>(here: &'v Value, body: &'v Value) -> impl Iterator<Item = &'v str> {
+/// The members of `body` that the target's item lacks. Empty values may be missing; lists may be in another order.
+fn differing<'v>(target: &'v Value, body: &'v Value) -> impl Iterator<Item = &'v str> {
     let sorted = |value: &Value| match value.as_array() {
         Some(list) => {
             let mut texts: Vec<String> = list.iter().map(Value::to_string).collect();
@@ -387,7 +386,7 @@ fn differing<'v>(here: &'v Value, body: &'v Value) -> impl Iterator<Item = &'v s
         None => value.clone(),
     };
     let is_same = move |name: &str, value: &Value| {
-        (is_empty(value) && is_empty(&here[name])) || sorted(value) == sorted(&here[name])
+        (is_empty(value) && is_empty(&target[name])) || sorted(value) == sorted(&target[name])
     };
     object(body).iter().filter(move |(name, value)| !is_same(name, value)).map(|(name, _)| name.as_str())
 }
@@ -398,7 +397,7 @@ mod tests {
 
     #[test]
     fn what_is_here_already_need_not_be_written() {
-        let here = json!({ "a": ["x", "y"], "b": "", "c": 5, "more": 1 });
+        let target = json!({ "a": ["x", "y"], "b": "", "c": 5, "more": 1 });
         for (body, is_here) in [
             (json!({ "a": ["y", "x"], "b": [], "d": false }), true),
             (json!({ "c": 0 }), false),
@@ -406,7 +405,7 @@ mod tests {
             (json!({ "d": true }), false),
             (json!({}), true),
         ] {
-            assert_eq!(holds(&here, &body), is_here, "{body}");
+            assert_eq!(has_members(&target, &body), is_here, "{body}");
         }
     }
 }

@@ -34,7 +34,7 @@ use conclave_toolkit::mount::{Kind, Location, Version};
 use serde_json::{Map, Value, json};
 
 use self::ids::Ids;
-use self::importer::Copy;
+use self::importer::Importer;
 use self::selection::Selection;
 use crate::command::kv::{object, versioned_body, written};
 use crate::input;
@@ -88,9 +88,9 @@ pub async fn run(args: Import, session: &Session) -> Result<Report, Failure> {
             }
             // The environment variables configure the target cluster, not this client.
             let from = builder.environment(Environment::default()).build()?;
-            let mut copy = Copy::new(from, session.client()?, Selection::new(&args.only)?);
-            (copy.overwrites, copy.is_dry_run) = (args.overwrite, args.dry_run);
-            everything(copy, &url).await
+            let mut importer = Importer::new(from, session.client()?, Selection::new(&args.only)?);
+            (importer.overwrites, importer.is_dry_run) = (args.overwrite, args.dry_run);
+            everything(importer, &url).await
         }
         (None, None) if args.source == VAULT => Err(Failure::usage(
             "the address of the other server is missing: conclave import vault --from=https://...",
@@ -124,51 +124,52 @@ fn token(file: Option<PathBuf>) -> Result<String, Failure> {
     }
 }
 
-async fn everything(mut copy: Copy, url: &str) -> Result<Report, Failure> {
-    let completed = match import_all(&mut copy).await {
-        Ok(()) => copy.selection.expect_all_found(),
+async fn everything(mut importer: Importer, url: &str) -> Result<Report, Failure> {
+    let completed = match import_all(&mut importer).await {
+        Ok(()) => importer.selection.expect_all_found(),
         Err(failure) => {
             Err(failure.with_hint("The import stopped early. Run the command again to continue it."))
         }
     };
-    let report = copy.report(url);
+    let report = importer.report(url);
     if completed.is_err() {
         eprintln!("{}", report.render(Format::Table, None)?);
     }
     completed.map(|()| report)
 }
 
-async fn import_all(copy: &mut Copy) -> Result<(), Failure> {
-    let (from, to) = copy.ends();
+async fn import_all(importer: &mut Importer) -> Result<(), Failure> {
+    let (from, to) = importer.clients();
     let status = async |client: Client| client.send(Request::get("sys/seal-status")).await;
-    let (there, here) = (status(from).await?, status(to).await?);
-    if there.body()["cluster_id"].is_string() && there.body()["cluster_id"] == here.body()["cluster_id"] {
+    let (source, target) = (status(from).await?, status(to).await?);
+    if source.body()["cluster_id"].is_string() && source.body()["cluster_id"] == target.body()["cluster_id"] {
         return Err(Failure::usage(
             "both addresses belong to the same cluster: --from must be the old server, and VAULT_ADDR or \
              -address the new one",
         ));
     }
-    let auth_mounts = mounts::all(copy, mounts::AUTH, logins::obstacle).await?;
-    let mut ids = Ids::load(copy).await?;
-    identities::all(copy, &mut ids).await?;
-    if copy.has_new_ids {
-        ids = Ids::load(copy).await?;
+    let auth_mounts = mounts::all(importer, mounts::AUTH, logins::obstacle).await?;
+    let mut ids = Ids::load(importer).await?;
+    identities::all(importer, &mut ids).await?;
+    // Policies must be rewritten for the IDs that were just generated.
+    if importer.has_new_ids {
+        ids = Ids::load(importer).await?;
     }
-    policies::all(copy, &ids).await?;
+    policies::all(importer, &ids).await?;
     for mount in &auth_mounts {
-        logins::all(copy, mount).await?;
+        logins::all(importer, mount).await?;
     }
-    oidc::all(copy, &ids).await?;
-    for mount in &mounts::all(copy, mounts::ENGINES, engine_obstacle).await? {
+    oidc::all(importer, &ids).await?;
+    for mount in &mounts::all(importer, mounts::ENGINES, engine_obstacle).await? {
         match mount.kind.as_str() {
-            "database" => database::all(copy, mount).await?,
-            "rabbitmq" => rabbitmq::all(copy, mount).await?,
-            "transit" => transit::all(copy, mount).await?,
-            "totp" => remainder::totp_keys(copy, mount).await?,
-            _ => secrets::all(copy, mount).await?,
+            "database" => database::all(importer, mount).await?,
+            "rabbitmq" => rabbitmq::all(importer, mount).await?,
+            "transit" => transit::all(importer, mount).await?,
+            "totp" => remainder::totp_keys(importer, mount).await?,
+            _ => secrets::all(importer, mount).await?,
         }
     }
-    remainder::all(copy).await
+    remainder::all(importer).await
 }
 
 /// Why a secrets engine of this type cannot be imported; `None`: it can.

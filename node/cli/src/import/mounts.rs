@@ -4,7 +4,7 @@ use conclave_client::Request;
 use conclave_toolkit::failure::Failure;
 use serde_json::{Map, Value, json};
 
-use super::importer::{Copy, DIFFERS, holds, is_empty, set_members, text};
+use super::importer::{DIFFERS, Importer, has_members, is_empty, set_members, text};
 use crate::command::kv::object;
 
 /// Mounts that each server has by itself, and whose data is imported or named elsewhere.
@@ -39,40 +39,41 @@ pub struct Mount {
 /// Creates the selected mounts that are missing, and returns all whose data can be imported. `obstacle`: why a type
 /// of mount cannot be.
 pub async fn all(
-    copy: &mut Copy,
+    importer: &mut Importer,
     table: Table,
     obstacle: fn(&str) -> Option<&'static str>,
 ) -> Result<Vec<Mount>, Failure> {
-    if !table.prefix.is_empty() && !copy.selection.touches(table.prefix) {
+    if !table.prefix.is_empty() && !importer.selection.overlaps(table.prefix) {
         return Ok(Vec::new());
     }
-    let all_there = copy.there(table.path).await?.unwrap_or_default();
-    let all_here = copy.here(table.path).await?.unwrap_or_default();
+    let source_mounts = importer.read_source(table.path).await?.unwrap_or_default();
+    let target_mounts = importer.read_target(table.path).await?.unwrap_or_default();
     let mut mounts = Vec::new();
-    for (name, there) in object(&all_there) {
-        let here = &all_here[name];
+    for (name, source) in object(&source_mounts) {
+        let target = &target_mounts[name];
         let mount = Mount {
             path: format!("{}{name}", table.prefix),
-            kind: text(&there["type"]).to_owned(),
-            accessor: text(&there["accessor"]).to_owned(),
-            is_versioned: is_versioned(there),
-            is_new: !here.is_object(),
+            kind: text(&source["type"]).to_owned(),
+            accessor: text(&source["accessor"]).to_owned(),
+            is_versioned: is_versioned(source),
+            is_new: !target.is_object(),
         };
-        if BUILT_IN.contains(&mount.kind.as_str()) || !copy.selection.touches(&mount.path) {
+        if BUILT_IN.contains(&mount.kind.as_str()) || !importer.selection.overlaps(&mount.path) {
             continue;
         }
-        let is_whole = copy.selection.takes(&mount.path);
-        let obstacle = obstacle(&mount.kind).map(str::to_owned).or_else(|| conflict(name, there, &all_here));
-        if let Some(why) = obstacle {
-            copy.leave(format!("the mount {} ({}): {why}", mount.path, mount.kind));
+        let is_complete = importer.selection.selects(&mount.path);
+        let obstacle =
+            obstacle(&mount.kind).map(str::to_owned).or_else(|| conflict(name, source, &target_mounts));
+        if let Some(cause) = obstacle {
+            importer.skip(format!("the mount {} ({}): {cause}", mount.path, mount.kind));
             continue;
         }
         let path = format!("{}/{}", table.path, name.trim_end_matches('/'));
-        if mount.is_new && !create(copy, table, &path, &mount, there).await? {
+        if mount.is_new && !create(importer, table, &path, &mount, source).await? {
             continue;
         }
-        if mount.is_new || is_whole {
-            tune(copy, &format!("{path}/tune"), &mount, there, here).await?;
+        if mount.is_new || is_complete {
+            tune(importer, &format!("{path}/tune"), &mount, source, target).await?;
         }
         mounts.push(mount);
     }
@@ -84,56 +85,57 @@ fn is_versioned(mount: &Value) -> bool {
 }
 
 /// Why a mount of this server is in the way.
-fn conflict(name: &str, there: &Value, all_here: &Value) -> Option<String> {
-    let moved =
-        object(all_here).iter().find(|(other, here)| *other != name && here["accessor"] == there["accessor"]);
+fn conflict(name: &str, source: &Value, target_mounts: &Value) -> Option<String> {
+    let moved = object(target_mounts)
+        .iter()
+        .find(|(other, target)| *other != name && target["accessor"] == source["accessor"]);
     if let Some((other, _)) = moved {
         return Some(format!(
             "it is at {other} here: move it to the same path on both servers, and import again"
         ));
     }
-    let here = all_here.get(name)?;
+    let target = target_mounts.get(name)?;
     let kind = |mount: &Value| match text(&mount["type"]) {
         "kv" | "generic" => format!("key-value version {}", if is_versioned(mount) { 2 } else { 1 }),
         other => other.to_owned(),
     };
-    (kind(here) != kind(there)).then(|| {
+    (kind(target) != kind(source)).then(|| {
         format!(
             "the mount at this path here is {}, not {}: move that one away, and import again",
-            kind(here),
-            kind(there)
+            kind(target),
+            kind(source)
         )
     })
 }
 
 async fn create(
-    copy: &mut Copy,
+    importer: &mut Importer,
     table: Table,
     path: &str,
     mount: &Mount,
-    there: &Value,
+    source: &Value,
 ) -> Result<bool, Failure> {
-    let mut config = set_members(&there["config"]);
+    let mut config = set_members(&source["config"]);
     config.remove(LOCKOUT);
     let mut body = json!({
-        "type": mount.kind, "description": there["description"], "options": there["options"], "config": config,
-        "local": there["local"], "seal_wrap": there["seal_wrap"],
+        "type": mount.kind, "description": source["description"], "options": source["options"], "config": config,
+        "local": source["local"], "seal_wrap": source["seal_wrap"],
     });
     let plain = Request::post(path, body.clone());
     body["accessor"] = mount.accessor.as_str().into();
     let import = Request::post(format!("sys/import/mounts/{}", mount.path.trim_end_matches('/')), body);
-    Ok(copy.create(table.kind, &mount.path, import, plain).await?.is_some())
+    Ok(importer.create(table.kind, &mount.path, import, plain).await?.is_some())
 }
 
-/// Imports the settings of a mount that existed here, and the user lockout, which a new mount cannot be given.
+/// Imports the settings of a mount that the target had already, and the user lockout, which cannot be set on creation.
 async fn tune(
-    copy: &mut Copy,
+    importer: &mut Importer,
     path: &str,
     mount: &Mount,
-    there: &Value,
-    here: &Value,
+    source: &Value,
+    target: &Value,
 ) -> Result<(), Failure> {
-    let mut config = set_members(&there["config"]);
+    let mut config = set_members(&source["config"]);
     if mount.kind == "token" {
         config.remove("token_type");
     }
@@ -143,14 +145,14 @@ async fn tune(
     if mount.is_new {
         config.retain(|name, _| name == LOCKOUT);
     }
-    if holds(&here["config"], &config.clone().into()) {
+    if has_members(&target["config"], &config.clone().into()) {
         return Ok(());
     }
     // Every server has the mount of tokens, so its existence does not show that somebody has set it up.
     let is_default = mount.kind == "token"
-        && object(&here["config"]).iter().all(|(name, value)| name == "token_type" || is_empty(value));
-    if !(mount.is_new || is_default || copy.overwrites) {
-        copy.leave(format!("{path}: {DIFFERS}"));
+        && object(&target["config"]).iter().all(|(name, value)| name == "token_type" || is_empty(value));
+    if !(mount.is_new || is_default || importer.overwrites) {
+        importer.skip(format!("{path}: {DIFFERS}"));
         return Ok(());
     }
     if let Some(lockout) = config.get_mut(LOCKOUT) {
@@ -160,5 +162,5 @@ async fn tune(
             .map(|(name, value)| (name.trim_start_matches("user_").to_owned(), value.clone()));
         *lockout = renamed.collect::<Map<_, _>>().into();
     }
-    copy.send("settings of mounts", &mount.path, Request::post(path, config.into())).await.map(drop)
+    importer.send("settings of mounts", &mount.path, Request::post(path, config.into())).await.map(drop)
 }

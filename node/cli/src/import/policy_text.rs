@@ -1,6 +1,6 @@
-//! The text of an ACL policy, in HCL or JSON, rewritten so that it means here what it meant on the other server.
+//! Rewrites the text of an ACL policy, in HCL or JSON, so that it means at the target what it meant at the source.
 //!
-//! The text is only split into tokens: the policy may be one that this server cannot parse.
+//! The text is only split into tokens, without the HCL parser: the policy may be one that this server refuses.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -9,10 +9,10 @@ use std::sync::LazyLock;
 use regex::{Captures, Regex};
 use serde_json::{Value, json};
 
-use super::ids::{Changed, Ids};
+use super::ids::{IdMap, Ids};
 
 /// Begins the policy that stands in for one that cannot be imported.
-pub const STAND_IN: &str =
+pub const PLACEHOLDER: &str =
     "# Stands in for a policy that could not be imported, and denies all of its paths.\n";
 /// Most paths that are denied for one rule with changed IDs.
 const PATHS_MAX: usize = 10_000;
@@ -139,7 +139,7 @@ fn names_identities(path: &str) -> bool {
 }
 
 /// The changed IDs that a template's variable may stand for; `None`: there are none.
-fn changed_values<'i>(variable: &str, ids: &'i Ids) -> Option<&'i Changed> {
+fn changed_values<'i>(variable: &str, ids: &'i Ids) -> Option<&'i IdMap> {
     let changed = match variable.split('.').collect::<Vec<_>>()[..] {
         ["identity", "entity", "id"] => &ids.entities,
         ["identity", "entity", "aliases", _, "id"] => &ids.aliases,
@@ -173,9 +173,9 @@ fn with_denied(mut text: String, paths: &BTreeSet<String>) -> Option<String> {
 
 /// A policy that denies all paths of this one. No policy at all would not be safe: the rules that this one overrides,
 /// by a deny or by a longer path, would apply.
-pub fn stand_in(text: &str) -> Option<String> {
+pub fn placeholder(text: &str) -> Option<String> {
     let paths: BTreeSet<String> = rules(text).into_iter().map(|rule| rule.label).collect();
-    with_denied(STAND_IN.to_owned(), &paths).filter(|_| !paths.is_empty())
+    with_denied(PLACEHOLDER.to_owned(), &paths).filter(|_| !paths.is_empty())
 }
 
 /// Whether `text` denies every path that `other` denies.
@@ -209,12 +209,12 @@ mod tests {
     use super::*;
 
     fn ids() -> Ids {
-        let changed = |old: &str, new: &str| Changed::from([(old.to_owned(), new.to_owned())]);
+        let changed = |old: &str, new: &str| IdMap::from([(old.to_owned(), new.to_owned())]);
         Ids {
             accessors: changed("auth_token_1", "auth_token_2"),
             entities: changed("e-old", "e-new"),
             groups: changed("g-old", "g-new"),
-            aliases: Changed::new(),
+            aliases: IdMap::new(),
         }
     }
 
@@ -224,7 +224,7 @@ mod tests {
 
     #[test]
     fn ids_are_replaced_where_they_stand_for_an_identity_and_stay_in_paths_of_secrets() {
-        for (there, here) in [
+        for (source, target) in [
             (
                 "kv/{{identity.entity.aliases.auth_token_1.name}}",
                 "kv/{{identity.entity.aliases.auth_token_2.name}}",
@@ -245,7 +245,7 @@ mod tests {
                     "# an odd \" e-old\npath \"{path}\" {{\n  capabilities = [\"deny\"]\n  denied_parameters = {{ \"id\" = [\"{id}\"] }}\n}}"
                 )
             };
-            assert_eq!(rewrite(&policy(there, "e-old"), &ids()).unwrap().text, policy(here, "e-new"));
+            assert_eq!(rewrite(&policy(source, "e-old"), &ids()).unwrap().text, policy(target, "e-new"));
         }
     }
 
@@ -279,9 +279,9 @@ mod tests {
             path "kv/a \"b\"" { capabilities = ["read"] allowed_parameters = { "policy" = [] } }
             path "kv/c" { capabilities = ["deny"] }
         "#;
-        let stand_in = stand_in(text).unwrap();
-        assert_eq!(denied(&stand_in), ["kv/a \"b\"", "kv/c"]);
-        assert!(has_denies_of(&stand_in, text) && !has_denies_of(text, &stand_in));
+        let placeholder = placeholder(text).unwrap();
+        assert_eq!(denied(&placeholder), ["kv/a \"b\"", "kv/c"]);
+        assert!(has_denies_of(&placeholder, text) && !has_denies_of(text, &placeholder));
     }
 
     #[test]
@@ -304,7 +304,7 @@ mod tests {
         #[test]
         fn without_changed_ids_any_text_stays_as_it_is(text in r#"(path|deny|policy|e-old|\{\{|\}\}|[{}"\\#/* \né.]){0,40}"#) {
             prop_assert_eq!(rewrite(&text, &Ids::default()).unwrap().text, text.as_str());
-            let _any = (rewrite(&text, &ids()), stand_in(&text));
+            let _any = (rewrite(&text, &ids()), placeholder(&text));
         }
     }
 }

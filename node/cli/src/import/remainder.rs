@@ -4,7 +4,7 @@ use conclave_client::Request;
 use conclave_toolkit::failure::Failure;
 use serde_json::Value;
 
-use super::importer::{Copy, is_empty, text, texts};
+use super::importer::{Importer, is_empty, text, texts};
 use super::mounts::Mount;
 use crate::command::kv::object;
 
@@ -22,37 +22,37 @@ const SENTINEL: &str =
 const EXTERNAL_KEYS: &str = "this server uses no keys of other systems: keep using the other server for them";
 const NO_UI: &str = "this server has no such web interface: set headers and messages at a proxy";
 
-/// A kind of data that stays behind.
-pub struct Stays {
+/// A kind of data that is not imported.
+pub struct NotImported {
     request: fn(String) -> Request,
     path: &'static str,
-    /// The names of the items in a response. Without any, nothing stays behind.
+    /// The names of the items in a response. If there are none, nothing is reported.
     found: fn(&Value) -> Vec<String>,
-    way: &'static str,
+    advice: &'static str,
 }
 
-impl Stays {
-    pub const fn list(path: &'static str, way: &'static str) -> Self {
+impl NotImported {
+    pub const fn list(path: &'static str, advice: &'static str) -> Self {
         Self {
             request: Request::list,
             path,
             found: |data| texts(&data["keys"]).map(str::to_owned).collect(),
-            way,
+            advice,
         }
     }
 
-    const fn read(path: &'static str, found: fn(&Value) -> Vec<String>, way: &'static str) -> Self {
-        Self { request: Request::get, path, found, way }
+    const fn read(path: &'static str, found: fn(&Value) -> Vec<String>, advice: &'static str) -> Self {
+        Self { request: Request::get, path, found, advice }
     }
 }
 
-const ALL: &[Stays] = &[
-    Stays::read(
+const ALL: &[NotImported] = &[
+    NotImported::read(
         "sys/audit",
         |data| object(data).keys().cloned().collect(),
         "audit devices name files and addresses of the other server: enable them here with conclave audit enable",
     ),
-    Stays::read(
+    NotImported::read(
         "sys/config/auditing/request-headers",
         |data| {
             object(&data["headers"])
@@ -63,47 +63,50 @@ const ALL: &[Stays] = &[
         },
         SAME_WAY,
     ),
-    Stays::read("sys/config/cors", |data| set(data, &["allowed_origins"]), SAME_WAY),
-    Stays::read(
+    NotImported::read("sys/config/cors", |data| set(data, &["allowed_origins"]), SAME_WAY),
+    NotImported::read(
         "sys/config/control-group",
         |data| set(data, &["max_ttl"]),
         "this server has no control groups: use login MFA",
     ),
-    Stays::list(
+    NotImported::list(
         "sys/config/oauth-resource-server",
         "this server accepts no OAuth tokens: let these clients log in by auth/jwt",
     ),
-    Stays::list("sys/config/ui/custom-messages", NO_UI),
-    Stays::list("sys/config/ui/headers", NO_UI),
-    Stays::list("sys/external-keys/configs", EXTERNAL_KEYS),
-    Stays::list("sys/managed-keys/awskms", EXTERNAL_KEYS),
-    Stays::list("sys/managed-keys/azurekeyvault", EXTERNAL_KEYS),
-    Stays::list("sys/managed-keys/gcpckms", EXTERNAL_KEYS),
-    Stays::list("sys/managed-keys/pkcs11", EXTERNAL_KEYS),
-    Stays::list("sys/mfa/method", MFA),
-    Stays::list("identity/mfa/method", MFA),
-    Stays::list("identity/mfa/login-enforcement", MFA),
-    Stays::list("sys/namespaces", "this server has no namespaces: keep using the other server for them"),
-    Stays::read("sys/plugins/catalog", external_plugins, PLUGINS),
-    Stays::list("sys/policies/egp", SENTINEL),
-    Stays::list("sys/policies/rgp", SENTINEL),
-    Stays::read(
+    NotImported::list("sys/config/ui/custom-messages", NO_UI),
+    NotImported::list("sys/config/ui/headers", NO_UI),
+    NotImported::list("sys/external-keys/configs", EXTERNAL_KEYS),
+    NotImported::list("sys/managed-keys/awskms", EXTERNAL_KEYS),
+    NotImported::list("sys/managed-keys/azurekeyvault", EXTERNAL_KEYS),
+    NotImported::list("sys/managed-keys/gcpckms", EXTERNAL_KEYS),
+    NotImported::list("sys/managed-keys/pkcs11", EXTERNAL_KEYS),
+    NotImported::list("sys/mfa/method", MFA),
+    NotImported::list("identity/mfa/method", MFA),
+    NotImported::list("identity/mfa/login-enforcement", MFA),
+    NotImported::list(
+        "sys/namespaces",
+        "this server has no namespaces: keep using the other server for them",
+    ),
+    NotImported::read("sys/plugins/catalog", external_plugins, PLUGINS),
+    NotImported::list("sys/policies/egp", SENTINEL),
+    NotImported::list("sys/policies/rgp", SENTINEL),
+    NotImported::read(
         "sys/quotas/config",
         |data| set(data, &["enable_rate_limit_audit_logging", "enable_rate_limit_response_headers"]),
         SAME_WAY,
     ),
-    Stays::list("sys/quotas/lease-count", SAME_WAY),
-    Stays::list("sys/quotas/rate-limit", SAME_WAY),
-    Stays::read("sys/rotate/config", |data| set(data, &["interval"]), SAME_WAY),
-    Stays::list(
+    NotImported::list("sys/quotas/lease-count", SAME_WAY),
+    NotImported::list("sys/quotas/rate-limit", SAME_WAY),
+    NotImported::read("sys/rotate/config", |data| set(data, &["interval"]), SAME_WAY),
+    NotImported::list(
         "sys/storage/raft/snapshot-auto/config",
         "set up backup schedules here: they have their own destinations and keys",
     ),
-    Stays::list(
+    NotImported::list(
         "sys/workflows/manage",
         "this server has no workflows: let their clients send the requests themselves",
     ),
-    Stays::list(
+    NotImported::list(
         "agent-registry/registration/id",
         "this server has no agent registry: restrict agents by their entities' policies",
     ),
@@ -119,59 +122,59 @@ fn external_plugins(catalog: &Value) -> Vec<String> {
     all.filter(|plugin| plugin["builtin"] != true).map(|plugin| text(&plugin["name"]).to_owned()).collect()
 }
 
-pub async fn all(copy: &mut Copy) -> Result<(), Failure> {
-    if copy.selection.takes("auth/token") {
-        copy.leave(
+pub async fn all(importer: &mut Importer) -> Result<(), Failure> {
+    if importer.selection.selects("auth/token") {
+        importer.skip(
             "auth/token: tokens cannot be read, nor their cubbyholes and wrapped responses: clients log in again, and \
              tokens that were made by hand are made anew with conclave token create",
         );
     }
-    name(copy, "", ALL).await
+    name(importer, "", ALL).await
 }
 
-pub async fn totp_keys(copy: &mut Copy, mount: &Mount) -> Result<(), Failure> {
-    let keys = Stays::list(
+pub async fn totp_keys(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> {
+    let keys = NotImported::list(
         "keys",
         "the secrets of TOTP keys cannot be read: write each key here with its url, or generate it anew and enrol its user again",
     );
-    name(copy, &mount.path, &[keys]).await
+    name(importer, &mount.path, &[keys]).await
 }
 
 /// Reports the leases of a mount whose engine creates users in another system.
-pub async fn leases(copy: &mut Copy, mount: &Mount) -> Result<(), Failure> {
-    let leases = Stays::list(
+pub async fn leases(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> {
+    let leases = NotImported::list(
         "sys/leases/lookup",
         "the users that the other server has created end only by its leases: keep it running until they have expired, or \
          revoke them there",
     );
-    if copy.selection.takes(&mount.path) {
-        probe(copy, &format!("{}/{}creds/", leases.path, mount.path), &leases).await?;
+    if importer.selection.selects(&mount.path) {
+        probe(importer, &format!("{}/{}creds/", leases.path, mount.path), &leases).await?;
     }
     Ok(())
 }
 
 /// Reports the selected kinds that the other server has below `base`.
-pub async fn name(copy: &mut Copy, base: &str, kinds: &[Stays]) -> Result<(), Failure> {
+pub async fn name(importer: &mut Importer, base: &str, kinds: &[NotImported]) -> Result<(), Failure> {
     for kind in kinds {
         let path = format!("{base}{}", kind.path);
-        if copy.selection.takes(&path) {
-            probe(copy, &path, kind).await?;
+        if importer.selection.selects(&path) {
+            probe(importer, &path, kind).await?;
         }
     }
     Ok(())
 }
 
 /// Reports a kind if the other server has any of it at `path`, or if that cannot be known.
-async fn probe(copy: &mut Copy, path: &str, kind: &Stays) -> Result<(), Failure> {
-    let found = match copy.ends().0.send((kind.request)(path.to_owned())).await {
+async fn probe(importer: &mut Importer, path: &str, kind: &NotImported) -> Result<(), Failure> {
+    let found = match importer.clients().0.send((kind.request)(path.to_owned())).await {
         Ok(answer) => (kind.found)(answer.data()),
         // Servers say in all these ways that they have no such feature.
         Err(error) if matches!(error.status(), Some(400 | 404 | 405 | 501)) => Vec::new(),
         Err(error) => {
             let Some(status) = error.status() else { return Err(error.into()) };
-            copy.leave(format!(
+            importer.skip(format!(
                 "{path}: it cannot be read (status {status}). If there are any: {}",
-                kind.way
+                kind.advice
             ));
             return Ok(());
         }
@@ -182,10 +185,10 @@ async fn probe(copy: &mut Copy, path: &str, kind: &Stays) -> Result<(), Failure>
         } else {
             String::new()
         };
-        copy.leave(format!(
+        importer.skip(format!(
             "{path} ({}{more}): {}",
             found[..found.len().min(NAMES_MAX)].join(", "),
-            kind.way
+            kind.advice
         ));
     }
     Ok(())

@@ -1,7 +1,7 @@
 //! Imports the secrets of key-value mounts concurrently: versions with their numbers and times, and metadata.
 //!
-//! A repeated import copies only secrets that have changed on the other server. A secret that was changed
-//! here since the last import is skipped, unless `--overwrite` is given.
+//! A repeated import copies only secrets that have changed at the source. A secret that was changed at the target since
+//! the last import is skipped, unless `--overwrite` is given.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use futures::stream::{self, StreamExt as _};
 use jiff::Timestamp;
 use serde_json::{Map, Value, json};
 
-use super::importer::{Copy, DIFFERS, Trouble, names, read, set_members};
+use super::importer::{DIFFERS, ImportError, Importer, names, read, set_members};
 use super::mounts::Mount;
 use crate::command::kv::object;
 
@@ -21,36 +21,39 @@ const CONCURRENCY: usize = 16;
 const VERSIONS_BYTES_MAX: usize = 4 * 1000 * 1000;
 
 /// The result for one secret.
-enum Became {
-    /// Imported, without this number of deleted versions, which could be undeleted there.
-    Taken { deleted: u64 },
+enum SecretOutcome {
+    /// Imported, without this number of deleted versions, which could be undeleted at the source.
+    Imported { deleted: u64 },
     /// Unchanged: both servers have the same.
     Same,
     /// Not imported: the reason.
-    Left(String),
+    Skipped(String),
     /// Imported in part: what is missing.
-    TakenBut(String),
+    Partial(String),
 }
 
 /// The two clients, and whether secrets that differ are overwritten.
-struct Way<'a> {
+struct Servers<'a> {
     from: &'a Client,
     to: &'a Client,
     overwrites: bool,
     is_dry_run: bool,
 }
 
-pub async fn all(copy: &mut Copy, mount: &Mount) -> Result<(), Failure> {
+pub async fn all(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> {
     let config = format!("{}config", mount.path);
     // Before the secrets: the configuration limits the number of their versions.
     if mount.is_versioned
-        && (mount.is_new || copy.selection.takes(&mount.path))
-        && let Some(there) = copy.there(&config).await?
+        && (mount.is_new || importer.selection.selects(&mount.path))
+        && let Some(source) = importer.read_source(&config).await?
     {
-        copy.put_over(|_| mount.is_new, "settings of mounts", &config, set_members(&there).into()).await?;
+        importer
+            .put_over(|_| mount.is_new, "settings of mounts", &config, set_members(&source).into())
+            .await?;
     }
-    let (from, to) = copy.ends();
-    let way = Way { from: &from, to: &to, overwrites: copy.overwrites, is_dry_run: copy.is_dry_run };
+    let (from, to) = importer.clients();
+    let servers =
+        Servers { from: &from, to: &to, overwrites: importer.overwrites, is_dry_run: importer.is_dry_run };
     let folder = if mount.is_versioned { format!("{}metadata/", mount.path) } else { mount.path.clone() };
     let mut folders = vec![String::new()];
     while !folders.is_empty() {
@@ -60,43 +63,43 @@ pub async fn all(copy: &mut Copy, mount: &Mount) -> Result<(), Failure> {
         }));
         let listed: Vec<_> = listed.buffer_unordered(CONCURRENCY).collect().await;
         for (found, path, below) in listed {
-            let found = copy.or_left(&path, found)?;
+            let found = importer.or_skip(&path, found)?;
             let (mut deeper, mut secrets): (Vec<_>, Vec<_>) =
                 found.into_iter().map(|name| format!("{below}{name}")).partition(|name| name.ends_with('/'));
-            deeper.retain(|name| copy.selection.touches(&format!("{}{name}", mount.path)));
-            secrets.retain(|name| copy.selection.takes(&format!("{}{name}", mount.path)));
+            deeper.retain(|name| importer.selection.overlaps(&format!("{}{name}", mount.path)));
+            secrets.retain(|name| importer.selection.selects(&format!("{}{name}", mount.path)));
             folders.extend(deeper);
             let mut copied = stream::iter(secrets.into_iter().map(|name| {
-                let way = &way;
+                let servers = &servers;
                 async move {
-                    let became = if mount.is_versioned {
-                        versioned(way, &mount.path, &name).await
+                    let outcome = if mount.is_versioned {
+                        versioned(servers, &mount.path, &name).await
                     } else {
-                        plain(way, &format!("{}{name}", mount.path)).await
+                        plain(servers, &format!("{}{name}", mount.path)).await
                     };
-                    (name, became)
+                    (name, outcome)
                 }
             }))
             .buffer_unordered(CONCURRENCY);
-            while let Some((name, became)) = copied.next().await {
-                let left = match became {
-                    Ok(Became::Taken { deleted }) => {
-                        copy.count_written("secrets", &format!("{}{name}", mount.path));
-                        copy.count_deleted(deleted);
+            while let Some((name, outcome)) = copied.next().await {
+                let left = match outcome {
+                    Ok(SecretOutcome::Imported { deleted }) => {
+                        importer.count_written("secrets", &format!("{}{name}", mount.path));
+                        importer.count_deleted(deleted);
                         continue;
                     }
-                    Ok(Became::Same) => {
-                        copy.count("secrets as they were");
+                    Ok(SecretOutcome::Same) => {
+                        importer.count("secrets as they were");
                         continue;
                     }
-                    Ok(Became::TakenBut(message)) => {
-                        copy.count("secrets");
+                    Ok(SecretOutcome::Partial(message)) => {
+                        importer.count("secrets");
                         message
                     }
-                    Ok(Became::Left(message)) | Err(Trouble::Item(message)) => message,
-                    Err(Trouble::All(failure)) => return Err(failure),
+                    Ok(SecretOutcome::Skipped(message)) | Err(ImportError::Item(message)) => message,
+                    Err(ImportError::Fatal(failure)) => return Err(failure),
                 };
-                copy.leave(format!("{}{name}: {left}", mount.path));
+                importer.skip(format!("{}{name}: {left}", mount.path));
             }
         }
     }
@@ -104,43 +107,45 @@ pub async fn all(copy: &mut Copy, mount: &Mount) -> Result<(), Failure> {
 }
 
 /// Imports an unversioned secret. If both servers have one, it is unknown which is newer.
-async fn plain(way: &Way<'_>, path: &str) -> Result<Became, Trouble> {
-    let Some(there) = read(way.from, Request::get(path)).await? else { return Ok(Became::Same) };
-    match read(way.to, Request::get(path)).await? {
-        Some(here) if here == there => return Ok(Became::Same),
-        Some(_) if !way.overwrites => return Ok(Became::Left(DIFFERS.to_owned())),
+async fn plain(servers: &Servers<'_>, path: &str) -> Result<SecretOutcome, ImportError> {
+    let Some(source) = read(servers.from, Request::get(path)).await? else { return Ok(SecretOutcome::Same) };
+    match read(servers.to, Request::get(path)).await? {
+        Some(target) if target == source => return Ok(SecretOutcome::Same),
+        Some(_) if !servers.overwrites => return Ok(SecretOutcome::Skipped(DIFFERS.to_owned())),
         _ => {}
     }
-    if !way.is_dry_run {
-        way.to.send(Request::put(path, there)).await?;
+    if !servers.is_dry_run {
+        servers.to.send(Request::put(path, source)).await?;
     }
-    Ok(Became::Taken { deleted: 0 })
+    Ok(SecretOutcome::Imported { deleted: 0 })
 }
 
-async fn versioned(way: &Way<'_>, mount: &str, name: &str) -> Result<Became, Trouble> {
+async fn versioned(servers: &Servers<'_>, mount: &str, name: &str) -> Result<SecretOutcome, ImportError> {
     let metadata = format!("{mount}metadata/{name}");
-    let Some(there) = read(way.from, Request::get(&metadata)).await? else { return Ok(Became::Same) };
-    let here = read(way.to, Request::get(&metadata)).await?;
-    if let Some(here) = &here {
-        if outline(here) == outline(&there) {
-            return Ok(Became::Same);
+    let Some(source) = read(servers.from, Request::get(&metadata)).await? else {
+        return Ok(SecretOutcome::Same);
+    };
+    let target = read(servers.to, Request::get(&metadata)).await?;
+    if let Some(target) = &target {
+        if fingerprint(target) == fingerprint(&source) {
+            return Ok(SecretOutcome::Same);
         }
-        if !way.overwrites && !is_as_it_was_there(here, &there) {
-            return Ok(Became::Left(DIFFERS.to_owned()));
+        if !servers.overwrites && !is_unchanged_since_import(target, &source) {
+            return Ok(SecretOutcome::Skipped(DIFFERS.to_owned()));
         }
     }
-    let numbers = readable(&there);
-    let destroyed = object(&there["versions"]).values().filter(|state| state["destroyed"] == true).count();
-    let deleted = object(&there["versions"]).len() - destroyed - numbers.len();
-    if way.is_dry_run {
-        return Ok(Became::Taken { deleted: deleted as u64 });
+    let numbers = readable(&source);
+    let destroyed = object(&source["versions"]).values().filter(|state| state["destroyed"] == true).count();
+    let deleted = object(&source["versions"]).len() - destroyed - numbers.len();
+    if servers.is_dry_run {
+        return Ok(SecretOutcome::Imported { deleted: deleted as u64 });
     }
     let mut data = BTreeMap::new();
     let (mut bytes, mut cut) = (0, 0);
     // The newest first: above the size limit, the oldest are omitted.
     for number in numbers.iter().rev() {
         let request = Request::get(format!("{mount}data/{name}")).query("version", number.to_string());
-        let Some(found) = read(way.from, request).await? else { continue };
+        let Some(found) = read(servers.from, request).await? else { continue };
         bytes += found["data"].to_string().len();
         if bytes > VERSIONS_BYTES_MAX {
             cut += 1;
@@ -148,37 +153,36 @@ async fn versioned(way: &Way<'_>, mount: &str, name: &str) -> Result<Became, Tro
             data.insert(number.to_string(), found["data"].clone());
         }
     }
-    let cas = here.map(|here| here["current_version"].clone());
+    let cas = target.map(|target| target["current_version"].clone());
     let options = cas.map_or_else(Map::new, |cas| Map::from_iter([("cas".to_owned(), cas)]));
-    let body = json!({ "metadata": there, "data": data, "options": options });
-    way.to.send(Request::post(format!("{mount}import/{name}"), body)).await?;
+    let body = json!({ "metadata": source, "data": data, "options": options });
+    servers.to.send(Request::post(format!("{mount}import/{name}"), body)).await?;
     if cut > 0 {
-        return Ok(Became::TakenBut(format!(
+        return Ok(SecretOutcome::Partial(format!(
             "its {cut} oldest versions were not imported: together the versions are too large"
         )));
     }
-    Ok(Became::Taken { deleted: deleted as u64 })
+    Ok(SecretOutcome::Imported { deleted: deleted as u64 })
 }
 
-/// Whether the secret is unchanged here since its import: all versions come from the other server, and none
-/// was deleted only here.
-fn is_as_it_was_there(here: &Value, there: &Value) -> bool {
-    let (ours, theirs) = (object(&here["versions"]), object(&there["versions"]));
+/// Whether all versions at the target come from the source, and none was deleted only at the target.
+fn is_unchanged_since_import(target: &Value, source: &Value) -> bool {
+    let (ours, theirs) = (object(&target["versions"]), object(&source["versions"]));
     let oldest = theirs.keys().filter_map(|number| number.parse::<u64>().ok()).min().unwrap_or(u64::MAX);
-    let (kept, readable_there) = (readable(here), readable(there));
+    let (kept, readable_at_source) = (readable(target), readable(source));
     let is_theirs = |(number, state): (&String, &Value)| {
-        let is_gone_there = number.parse::<u64>().is_ok_and(|number| number < oldest);
+        let is_gone_at_source = number.parse::<u64>().is_ok_and(|number| number < oldest);
         let is_known = theirs
             .get(number)
-            .is_some_and(|theirs| moment(&theirs["created_time"]) == moment(&state["created_time"]));
+            .is_some_and(|theirs| unix_ms(&theirs["created_time"]) == unix_ms(&state["created_time"]));
         let number = number.parse().unwrap_or_default();
-        is_gone_there || (is_known && (kept.contains(&number) || !readable_there.contains(&number)))
+        is_gone_at_source || (is_known && (kept.contains(&number) || !readable_at_source.contains(&number)))
     };
-    here["current_metadata_version"].as_u64().unwrap_or_default() == 0 && ours.iter().all(is_theirs)
+    target["current_metadata_version"].as_u64().unwrap_or_default() == 0 && ours.iter().all(is_theirs)
 }
 
 /// The properties that are equal on two servers if they have the same secret.
-fn outline(metadata: &Value) -> (Option<i64>, Value, Value, Vec<u64>, Vec<Option<i64>>) {
+fn fingerprint(metadata: &Value) -> (Option<i64>, Value, Value, Vec<u64>, Vec<Option<i64>>) {
     let settings =
         json!([metadata["max_versions"], metadata["cas_required"], metadata["delete_version_after"]]);
     let custom = if object(&metadata["custom_metadata"]).is_empty() {
@@ -187,15 +191,15 @@ fn outline(metadata: &Value) -> (Option<i64>, Value, Value, Vec<u64>, Vec<Option
         metadata["custom_metadata"].clone()
     };
     let created =
-        object(&metadata["versions"]).values().map(|state| moment(&state["created_time"])).collect();
-    (moment(&metadata["updated_time"]), settings, custom, readable(metadata), created)
+        object(&metadata["versions"]).values().map(|state| unix_ms(&state["created_time"])).collect();
+    (unix_ms(&metadata["updated_time"]), settings, custom, readable(metadata), created)
 }
 
 /// The numbers of the versions that have data.
 fn readable(metadata: &Value) -> Vec<u64> {
     let now = Timestamp::now().as_millisecond();
     let is_readable = |state: &Value| {
-        state["destroyed"] != true && moment(&state["deletion_time"]).is_none_or(|deleted| deleted > now)
+        state["destroyed"] != true && unix_ms(&state["deletion_time"]).is_none_or(|deleted| deleted > now)
     };
     let versions = object(&metadata["versions"]).iter().filter(|(_, state)| is_readable(state));
     let mut numbers: Vec<u64> = versions.filter_map(|(number, _)| number.parse().ok()).collect();
@@ -204,7 +208,7 @@ fn readable(metadata: &Value) -> Vec<u64> {
 }
 
 /// A time in whole milliseconds, the precision of this server.
-fn moment(time: &Value) -> Option<i64> {
+fn unix_ms(time: &Value) -> Option<i64> {
     Some(time.as_str()?.parse::<Timestamp>().ok()?.as_millisecond())
 }
 
@@ -213,14 +217,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_changed_here_is_told_from_what_is_only_older() {
+    fn a_secret_changed_at_the_target_is_distinguished_from_an_outdated_one() {
         let version = |second: u32, deleted: bool| {
             let deletion = if deleted { "2026-01-02T00:00:00Z" } else { "" };
             json!({ "created_time": format!("2026-01-01T00:00:{second:02}Z"), "deletion_time": deletion, "destroyed": false })
         };
-        let there =
+        let source =
             json!({ "versions": { "2": version(2, false), "3": version(3, true), "4": version(4, false) } });
-        let here = |versions: Value| json!({ "current_metadata_version": 0, "versions": versions });
+        let target = |versions: Value| json!({ "current_metadata_version": 0, "versions": versions });
         for (versions, is_older) in [
             (json!({ "1": version(1, false), "2": version(2, false) }), true),
             (json!({ "2": version(2, false), "3": version(3, false) }), true),
@@ -228,38 +232,38 @@ mod tests {
             (json!({ "2": version(2, true), "3": version(3, true) }), false),
             (json!({ "4": version(4, false), "5": version(5, false) }), false),
         ] {
-            assert_eq!(is_as_it_was_there(&here(versions.clone()), &there), is_older, "{versions}");
+            assert_eq!(is_unchanged_since_import(&target(versions.clone()), &source), is_older, "{versions}");
         }
-        let mut described = here(json!({ "2": version(2, false) }));
+        let mut described = target(json!({ "2": version(2, false) }));
         described["current_metadata_version"] = 1.into();
-        assert!(!is_as_it_was_there(&described, &there));
+        assert!(!is_unchanged_since_import(&described, &source));
     }
 
     #[test]
-    fn a_secret_is_the_same_if_all_that_both_tell_is() {
-        let there = json!({
+    fn a_secret_is_the_same_if_its_metadata_is() {
+        let source = json!({
             "updated_time": "2026-01-02T03:04:05.123456789Z", "custom_metadata": null, "max_versions": 0, "cas_required": false,
             "delete_version_after": "0s", "versions": {
                 "1": { "created_time": "2026-01-01T00:00:00.5Z", "deletion_time": "2026-01-01T01:00:00Z", "destroyed": false },
                 "2": { "created_time": "2026-01-02T03:04:05.123456789Z", "deletion_time": "", "destroyed": false },
             },
         });
-        let mut here = there.clone();
-        here["updated_time"] = "2026-01-02T03:04:05.123Z".into();
-        here["versions"]["2"]["created_time"] = "2026-01-02T03:04:05.123Z".into();
-        here["versions"]["1"]["destroyed"] = true.into();
-        here["oldest_version"] = 0.into();
-        assert!(outline(&there) == outline(&here));
-        assert_eq!(readable(&there), [2]);
+        let mut target = source.clone();
+        target["updated_time"] = "2026-01-02T03:04:05.123Z".into();
+        target["versions"]["2"]["created_time"] = "2026-01-02T03:04:05.123Z".into();
+        target["versions"]["1"]["destroyed"] = true.into();
+        target["oldest_version"] = 0.into();
+        assert!(fingerprint(&source) == fingerprint(&target));
+        assert_eq!(readable(&source), [2]);
         for (pointer, value) in [
             ("/versions/2/destroyed", json!(true)),
             ("/updated_time", json!("2026-01-02T03:04:05.124Z")),
             ("/custom_metadata", json!({ "a": "b" })),
             ("/max_versions", json!(5)),
         ] {
-            let mut other = here.clone();
+            let mut other = target.clone();
             *other.pointer_mut(pointer).unwrap() = value;
-            assert!(outline(&there) != outline(&other), "{pointer}");
+            assert!(fingerprint(&source) != fingerprint(&other), "{pointer}");
         }
     }
 }

@@ -20,7 +20,7 @@ impl Selection {
     }
 
     /// Whether an item that the other server has is selected.
-    pub fn takes(&mut self, path: &str) -> bool {
+    pub fn selects(&mut self, path: &str) -> bool {
         let mut is_selected = self.0.is_empty();
         for (_, is_found) in self.0.iter_mut().filter(|(selected, _)| is_within(path, selected)) {
             (*is_found, is_selected) = (true, true);
@@ -29,7 +29,7 @@ impl Selection {
     }
 
     /// Whether anything at or below a path can be selected.
-    pub fn touches(&self, path: &str) -> bool {
+    pub fn overlaps(&self, path: &str) -> bool {
         let path = path.trim_end_matches('/');
         self.0.is_empty()
             || self.0.keys().any(|selected| is_within(path, selected) || is_within(selected, path))
@@ -67,10 +67,10 @@ mod tests {
             ("kv/teams", false, false),
             ("k", false, false),
         ] {
-            assert_eq!((selection.touches(path), selection.takes(path)), (is_touched, is_taken), "{path}");
+            assert_eq!((selection.overlaps(path), selection.selects(path)), (is_touched, is_taken), "{path}");
         }
         assert!(selection.expect_all_found().unwrap_err().to_string().contains("found at auth:"));
-        assert!(selection.takes("auth/token/") && selection.expect_all_found().is_ok());
+        assert!(selection.selects("auth/token/") && selection.expect_all_found().is_ok());
         assert!(Selection::new(&["/".to_owned()]).is_err());
     }
 }

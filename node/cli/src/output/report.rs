@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn a_field_that_is_not_there_is_a_no() {
+    fn a_missing_field_is_an_error() {
         for name in ["nothing", "other"] {
             let failure = report().render(Format::Table, Some(name)).unwrap_err();
             assert_eq!(failure.code(), 1);

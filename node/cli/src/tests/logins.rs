@@ -1,6 +1,6 @@
 //! `conclave login` and `conclave auth`.
 
-use super::{Ended, run};
+use super::{Outcome, run};
 
 const LOGGED_IN: &str = r#"{"request_id":"r","data":null,"auth":{"client_token":"s.new","accessor":"a",
     "lease_duration":3600,"renewable":true,"policies":["default"]}}"#;
@@ -38,7 +38,7 @@ fn auth_mounts_are_kept_as_vault_spells_it() {
              people/    userpass    auth_userpass_1    d\n",
         ),
     ] {
-        assert_eq!(run(line, &[step]), Ended { code: 0, text: expect.to_owned() }, "{line}");
+        assert_eq!(run(line, &[step]), Outcome { code: 0, text: expect.to_owned() }, "{line}");
     }
 }
 
@@ -51,9 +51,9 @@ fn a_login_shows_the_new_token_or_prints_it_alone() {
         shown.text.contains("was not stored") && shown.text.contains("\ntoken              s.new\n"),
         "{shown:?}"
     );
-    assert_eq!(run(&format!("{line} -token-only"), &[step]), Ended { code: 0, text: "s.new".to_owned() });
+    assert_eq!(run(&format!("{line} -token-only"), &[step]), Outcome { code: 0, text: "s.new".to_owned() });
     let quiet = run(&format!("{line} -no-store -no-print"), &[step]);
-    assert_eq!(quiet, Ended { code: 0, text: "Success! You are now authenticated.\n".to_owned() });
+    assert_eq!(quiet, Outcome { code: 0, text: "Success! You are now authenticated.\n".to_owned() });
     let looked_up = r#"{"request_id":"r","data":{"accessor":"a","ttl":60}}"#;
     let by_token = run("login -no-store s.mine", &[("GET auth/token/lookup-self", 200, looked_up)]);
     assert_eq!(by_token.code, 0, "{by_token:?}");
@@ -89,13 +89,13 @@ fn a_login_shows_the_second_factor_that_is_demanded() {
             "PUT auth/approle/login {\"role_id\":\"r\",\"secret_id\":\"s\"}",
         ),
     ] {
-        let ended = run(line, &[(first, 200, waiting), (validate, 200, LOGGED_IN)]);
-        assert_eq!(ended, Ended { code: 0, text: "s.new".to_owned() }, "{line}");
+        let outcome = run(line, &[(first, 200, waiting), (validate, 200, LOGGED_IN)]);
+        assert_eq!(outcome, Outcome { code: 0, text: "s.new".to_owned() }, "{line}");
     }
 }
 
 #[test]
-fn a_login_without_a_token_is_none() {
+fn a_login_without_a_token_fails() {
     let nothing = r#"{"request_id":"r","auth":{"client_token":"","accessor":""}}"#;
     for (line, asked) in [
         ("login -method=jwt jwt=x", "PUT auth/jwt/login {\"jwt\":\"x\"}"),
@@ -107,14 +107,14 @@ fn a_login_without_a_token_is_none() {
         ),
     ] {
         // Neither shown as a success nor kept.
-        let ended = run(&format!("{line} -token-only"), &[(asked, 200, nothing)]);
-        assert!(ended.code == 2 && ended.text.contains("no token"), "{line}: {ended:?}");
+        let outcome = run(&format!("{line} -token-only"), &[(asked, 200, nothing)]);
+        assert!(outcome.code == 2 && outcome.text.contains("no token"), "{line}: {outcome:?}");
     }
     assert_eq!(run("login token=", &[]).code, 1);
 }
 
 #[test]
-fn a_login_that_cannot_be_asked_for_is_a_usage_error_and_a_wrong_password_a_no() {
+fn invalid_login_options_are_a_usage_error_and_a_wrong_password_is_a_refusal() {
     for line in [
         "login -method=ldap username=bob password=x",
         "login -method=userpass password=x",

@@ -102,7 +102,7 @@ mod tests {
             ("AWS_ENDPOINT_URL", "http://127.0.0.1:4566", Some("http://127.0.0.1:4566/")),
             ("AWS_ENDPOINT_URL_STS", "http://sts.example", None),
         ] {
-            let found = endpoint(&|asked: &str| (asked == name).then(|| value.to_owned()));
+            let found = endpoint(&|wanted: &str| (wanted == name).then(|| value.to_owned()));
             assert_eq!(found.ok().map(String::from).as_deref(), expected, "{name}={value}");
         }
     }

@@ -15,7 +15,7 @@ use conclave_toolkit::failure::Failure;
 use conclave_toolkit::login::token_of;
 use serde_json::json;
 
-use self::options::Given;
+use self::options::Options;
 use super::{logical, trimmed};
 use crate::input;
 use crate::output::Report;
@@ -94,8 +94,8 @@ pub async fn run(login: Login, session: &Session) -> Result<Report, Failure> {
         report = Report::done("Success! You are now authenticated.");
     } else {
         report.lead(if login.no_store || stored.is_err() { NOT_STORED } else { STORED });
-        if let Err(why) = stored {
-            report.warn(why.to_string());
+        if let Err(reason) = stored {
+            report.warn(reason.to_string());
             // The next command would use another token: the exit code lets scripts stop.
             return Ok(report.with_code(CODE_NOT_STORED));
         }
@@ -109,7 +109,7 @@ pub async fn run(login: Login, session: &Session) -> Result<Report, Failure> {
 /// Verifies a token by looking it up.
 async fn by_token(login: &Login, session: &Session) -> Result<(Secret<String>, Report), Failure> {
     let token = match login.data.as_slice() {
-        [] => asked("Token (will be hidden): ")?,
+        [] => read_hidden("Token (will be hidden): ")?,
         [token] if token == "-" => input::line(std::io::stdin().lock())?,
         [token] => token.strip_prefix("token=").unwrap_or(token).to_owned(),
         _ => return Err(Failure::usage("the method token takes a single token")),
@@ -125,28 +125,28 @@ async fn by_token(login: &Login, session: &Session) -> Result<(Secret<String>, R
 
 /// Logs in by any method but a token.
 async fn by_method(login: &Login, session: &Session) -> Result<(Secret<String>, Report), Failure> {
-    let mut given = Given::read(&login.data)?;
-    let passcode = given.text("passcode");
-    let mount = given.text("mount").or_else(|| login.path.clone());
+    let mut options = Options::read(&login.data)?;
+    let passcode = options.text("passcode");
+    let mount = options.text("mount").or_else(|| login.path.clone());
     let mount = trimmed(mount.as_deref().unwrap_or(&login.method));
     // A login request carries no token.
     let client = session.client_with(None)?;
     let answer = match login.method.as_str() {
-        "userpass" => client.send(by_password(mount, given)?).await?,
+        "userpass" => client.send(by_password(mount, options)?).await?,
         "cert" => {
-            given.only("cert", &["name"])?;
-            client.send(given.to(mount)).await?
+            options.only("cert", &["name"])?;
+            client.send(options.into_request(mount)).await?
         }
         "approle" => {
-            given.needs("role_id")?;
-            client.send(given.to(mount)).await?
+            options.require("role_id")?;
+            client.send(options.into_request(mount)).await?
         }
         "jwt" | "kubernetes" => {
-            given.or_asked("jwt", "JWT (will be hidden): ")?;
-            client.send(given.to(mount)).await?
+            options.or_prompt("jwt", "JWT (will be hidden): ")?;
+            client.send(options.into_request(mount)).await?
         }
-        "aws" => client.send(by_aws(mount, given).await?).await?,
-        "oidc" => oidc::login(mount, given, &client).await?,
+        "aws" => client.send(by_aws(mount, options).await?).await?,
+        "oidc" => oidc::login(mount, options, &client).await?,
         _ => {
             return Err(Failure::usage(
                 "the method must be token, userpass, approle, cert, jwt, kubernetes, oidc or aws: for others \
@@ -155,23 +155,23 @@ async fn by_method(login: &Login, session: &Session) -> Result<(Secret<String>, 
             ));
         }
     };
-    let answer = mfa::proven(&client, answer, passcode).await?;
+    let answer = mfa::complete(&client, answer, passcode).await?;
     Ok((token_of(&answer)?, logical::report(&answer)))
 }
 
-fn by_password(mount: &str, mut given: Given) -> Result<Request, Failure> {
-    given.only("userpass", &["username", "password"])?;
-    let name = given.text("username").ok_or_else(|| Failure::usage("Must supply username=NAME"))?;
+fn by_password(mount: &str, mut options: Options) -> Result<Request, Failure> {
+    options.only("userpass", &["username", "password"])?;
+    let name = options.text("username").ok_or_else(|| Failure::usage("Must supply username=NAME"))?;
     // The name becomes part of a path, so it must not contain characters that change the path.
     if name.contains(['/', '?', '#', '%']) {
         return Err(Failure::usage("the username must not contain / ? # or %"));
     }
-    given.or_asked("password", "Password (will be hidden): ")?;
-    let password = given.text("password").unwrap_or_default();
+    options.or_prompt("password", "Password (will be hidden): ")?;
+    let password = options.text("password").unwrap_or_default();
     Ok(Request::put(format!("auth/{mount}/login/{name}"), json!({ "password": password })))
 }
 
-async fn by_aws(mount: &str, mut given: Given) -> Result<Request, Failure> {
+async fn by_aws(mount: &str, mut options: Options) -> Result<Request, Failure> {
     let names = [
         "role",
         "header_value",
@@ -180,15 +180,15 @@ async fn by_aws(mount: &str, mut given: Given) -> Result<Request, Failure> {
         "aws_secret_access_key",
         "aws_security_token",
     ];
-    given.only("aws", &names)?;
+    options.only("aws", &names)?;
     let [role, header_value, region, access_key_id, secret_access_key, session_token] =
-        names.map(|name| given.text(name));
+        names.map(|name| options.text(name));
     let settings =
         aws_login::Options { role, header_value, region, access_key_id, secret_access_key, session_token };
     aws_login::request(mount, settings, |name| std::env::var(name).ok()).await
 }
 
-fn asked(prompt: &str) -> Result<String, Failure> {
+fn read_hidden(prompt: &str) -> Result<String, Failure> {
     rpassword::prompt_password(prompt)
         .map_err(|error| Failure::usage(format!("cannot prompt on this terminal: {error}")))
 }

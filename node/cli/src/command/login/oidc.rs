@@ -18,7 +18,7 @@ use tokio::process::Command;
 use url::Url;
 
 use super::callback::{CallbackServer, PATH};
-use super::options::Given;
+use super::options::Options;
 
 const OPTIONS: [&str; 7] =
     ["role", "listenaddress", "port", "callbackmethod", "callbackhost", "callbackport", "skip_browser"];
@@ -33,23 +33,23 @@ const DISPLAY_VARIABLES: [&str; 3] = ["DISPLAY", "WAYLAND_DISPLAY", "BROWSER"];
 /// Opens a URL in the user's default browser.
 const OPENER: &str = "xdg-open";
 
-pub async fn login(mount: &str, mut given: Given, client: &Client) -> Result<Answer, Failure> {
-    given.only("oidc", &OPTIONS)?;
-    let port = number(&mut given, "port")?.unwrap_or(PORT);
-    let opens = !truth(&mut given, "skip_browser")?;
+pub async fn login(mount: &str, mut options: Options, client: &Client) -> Result<Answer, Failure> {
+    options.only("oidc", &OPTIONS)?;
+    let port = number(&mut options, "port")?.unwrap_or(PORT);
+    let opens = !boolean(&mut options, "skip_browser")?;
     let mut server =
-        CallbackServer::open(given.text("listenaddress").as_deref().unwrap_or(LISTEN), port).await?;
+        CallbackServer::open(options.text("listenaddress").as_deref().unwrap_or(LISTEN), port).await?;
     let back = format!(
         "{}://{}:{}{PATH}",
-        given.text("callbackmethod").as_deref().unwrap_or("http"),
-        given.text("callbackhost").as_deref().unwrap_or(HOST),
-        number(&mut given, "callbackport")?.map_or_else(|| server.port(), Ok)?,
+        options.text("callbackmethod").as_deref().unwrap_or("http"),
+        options.text("callbackhost").as_deref().unwrap_or(HOST),
+        number(&mut options, "callbackport")?.map_or_else(|| server.port(), Ok)?,
     );
     let nonce = random();
-    let role = given.text("role").unwrap_or_default();
+    let role = options.text("role").unwrap_or_default();
     let body = json!({ "role": role, "redirect_uri": back, "client_nonce": nonce });
     let answer = client.send(Request::put(format!("auth/{mount}/oidc/auth_url"), body)).await?;
-    let (url, state) = sent_to(&answer).ok_or_else(|| match answer.warnings().first() {
+    let (url, state) = provider_url(&answer).ok_or_else(|| match answer.warnings().first() {
         Some(cause) => Failure::refused((*cause).to_owned()),
         None => Failure::refused(format!(
             "the server returned no login URL for this role and the redirect URI {back}: the role must list \
@@ -106,7 +106,7 @@ pub async fn login(mount: &str, mut given: Given, client: &Client) -> Result<Ans
 }
 
 /// The provider's URL, and the state that the redirect must return.
-fn sent_to(answer: &Answer) -> Option<(Url, String)> {
+fn provider_url(answer: &Answer) -> Option<(Url, String)> {
     let url = Url::parse(answer.data()["auth_url"].as_str()?).ok()?;
     // The URL is opened in a browser, so only web pages are allowed.
     if !matches!(url.scheme(), "https" | "http") {
@@ -128,13 +128,13 @@ fn random() -> String {
     URL_SAFE_NO_PAD.encode(rand::random::<[u8; 32]>())
 }
 
-fn number(given: &mut Given, name: &str) -> Result<Option<u16>, Failure> {
-    let number = given.text(name).map(|text| text.parse()).transpose();
+fn number(options: &mut Options, name: &str) -> Result<Option<u16>, Failure> {
+    let number = options.text(name).map(|text| text.parse()).transpose();
     number.map_err(|_| Failure::usage(format!("{name} must be a port number")))
 }
 
-fn truth(given: &mut Given, name: &str) -> Result<bool, Failure> {
-    match given.text(name).as_deref() {
+fn boolean(options: &mut Options, name: &str) -> Result<bool, Failure> {
+    match options.text(name).as_deref() {
         None | Some("false" | "0") => Ok(false),
         Some("true" | "1") => Ok(true),
         Some(_) => Err(Failure::usage(format!("{name} must be true or false"))),

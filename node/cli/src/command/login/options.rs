@@ -4,13 +4,13 @@ use conclave_client::Request;
 use conclave_toolkit::failure::Failure;
 use serde_json::{Map, Value};
 
-use super::asked;
+use super::read_hidden;
 use crate::input;
 
 /// It has no `Debug`, since it may hold a password.
-pub struct Given(Map<String, Value>);
+pub struct Options(Map<String, Value>);
 
-impl Given {
+impl Options {
     pub fn read(arguments: &[String]) -> Result<Self, Failure> {
         let mut data = input::data(arguments)?;
         for value in data.values_mut() {
@@ -41,23 +41,23 @@ impl Given {
         }
     }
 
-    pub fn needs(&self, name: &str) -> Result<(), Failure> {
+    pub fn require(&self, name: &str) -> Result<(), Failure> {
         if self.has(name) { Ok(()) } else { Err(Failure::usage(format!("Must supply {name}=VALUE"))) }
     }
 
     /// Prompts for a value that was not given.
-    pub fn or_asked(&mut self, name: &str, prompt: &str) -> Result<(), Failure> {
+    pub fn or_prompt(&mut self, name: &str, prompt: &str) -> Result<(), Failure> {
         if !self.has(name) {
-            let given = asked(prompt).map_err(|failure| {
+            let value = read_hidden(prompt).map_err(|failure| {
                 Failure::usage(format!("{failure}: give {name}=- to read it from standard input"))
             })?;
-            self.0.insert(name.to_owned(), given.into());
+            self.0.insert(name.to_owned(), value.into());
         }
         Ok(())
     }
 
     /// The login request at `mount`, with all remaining values.
-    pub fn to(self, mount: &str) -> Request {
+    pub fn into_request(self, mount: &str) -> Request {
         Request::put(format!("auth/{mount}/login"), Value::Object(self.0))
     }
 
