@@ -137,9 +137,6 @@ fn map_to_slot(view: &dyn View, txn: Txn) -> Result<Txn, Failure> {
 
 /// Checks the caller's token and the policy only, for acts that are then done outside the state. The transaction, if there
 /// is one, must be committed whatever the verdict is: a token was used that can be used only so often.
-///
-/// # Errors
-/// There is no caller.
 pub fn authorize(cluster: &Cluster, call: &Call) -> Result<(Option<Txn>, Result<(), Failure>), Failure> {
     with_fresh_keys(cluster, |unsealed| {
         cluster.optimistic_now(|view, now_ms| {
@@ -192,9 +189,6 @@ pub fn look_up_caller(cluster: &Cluster, call: &Call) -> Result<AuditContext, Fa
 }
 
 /// The audit devices that are enabled, as this node's state stands, if they are not those of `revision`.
-///
-/// # Errors
-/// Their record cannot be read.
 pub fn audit_devices(cluster: &Cluster, revision: Option<u64>) -> Result<Option<DeviceTable>, Failure> {
     with_fresh_keys(cluster, |unsealed| {
         cluster.optimistic_now(|view, _| {
