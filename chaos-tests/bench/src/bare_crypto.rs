@@ -9,6 +9,7 @@ use anyhow::Context as _;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
+use conclave_keys::ed25519::KeyPair;
 use http::{Request, Response, header};
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::Incoming;
@@ -18,7 +19,6 @@ use ring::rand::{SecureRandom as _, SystemRandom};
 use serde::Deserialize;
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
-use conclave_keys::ed25519::KeyPair;
 
 /// Keys that are ready for use.
 struct Keys {

@@ -7,9 +7,9 @@ use std::sync::LazyLock;
 
 use aes_gcm::aead::{AeadInOut as _, KeyInit as _};
 use aes_gcm::{Aes256Gcm, Nonce};
+use conclave_kernel::crypto::{Barrier, Keyring, RootKey};
 use hkdf::Hkdf;
 use sha2::Sha256;
-use conclave_kernel::crypto::{Barrier, Keyring, RootKey};
 
 pub const CLUSTER: [u8; 16] = [0xc1; 16];
 const ROOT_KEY: [u8; 32] = [0x11; 32];

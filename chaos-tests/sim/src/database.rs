@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use conclave_kernel::external_change::{ExternalChange, ExternalUser};
 use conclave_drivers::{ChangeError, ExternalExecutor};
+use conclave_kernel::external_change::{ExternalChange, ExternalUser};
 use futures::future::BoxFuture;
 use http::Method;
 use parking_lot::Mutex;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use conclave_node::envelope;
 use anyhow::{Context as _, Result, anyhow};
+use conclave_node::envelope;
 use conclave_node::http::parse_head;
 use conclave_node::service::{Answer, AnswerBody, Body, Call, Consistency};
 use conclave_oracle::history::{self, Action, Freshness, Outcome};

@@ -4,7 +4,9 @@ use std::os::fd::{AsRawFd as _, OwnedFd};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use conclave_kernel::external_change::{ExternalSystem, ExternalUser, NewPassword, RevokedUser, TlsSettings, USERS_MAX};
+use conclave_kernel::external_change::{
+    ExternalSystem, ExternalUser, NewPassword, RevokedUser, TlsSettings, USERS_MAX,
+};
 use futures::future::BoxFuture;
 use mongodb::Client;
 use mongodb::bson::{Bson, Document, doc};

@@ -4,7 +4,9 @@ mod accounts;
 
 use std::time::Duration;
 
-use conclave_kernel::external_change::{ExternalSystem, ExternalUser, NewPassword, RevokedUser, TlsSettings, USERS_MAX};
+use conclave_kernel::external_change::{
+    ExternalSystem, ExternalUser, NewPassword, RevokedUser, TlsSettings, USERS_MAX,
+};
 use futures::future::BoxFuture;
 use mysql_async::prelude::Queryable as _;
 use mysql_async::{ClientIdentity, Conn, DriverError, Error, OptsBuilder, ServerError, SslOpts};

@@ -9,8 +9,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use conclave_kernel::external_change::{ExternalChange, ExternalSystem, ExternalUser, NewPassword, Protocol, RevokedUser};
 use conclave_faults::failpoint::{Point, hit};
+use conclave_kernel::external_change::{
+    ExternalChange, ExternalSystem, ExternalUser, NewPassword, Protocol, RevokedUser,
+};
 use conclave_runtime::blocking::{run_blocking, spare_processors};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;

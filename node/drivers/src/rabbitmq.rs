@@ -3,13 +3,13 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use conclave_kernel::external_change::ExternalSystem;
 use futures::future::BoxFuture;
 use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderValue};
 use reqwest::{Method, StatusCode};
 use serde_json::Value;
 use tokio::time::Instant;
 use zeroize::Zeroizing;
-use conclave_kernel::external_change::ExternalSystem;
 
 use crate::executor::{CHANGE_MAX, ChangeError};
 use crate::login::{LoginError, Verdict};

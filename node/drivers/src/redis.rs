@@ -3,7 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use conclave_kernel::external_change::{ExternalSystem, ExternalUser, NewPassword, RevokedUser, TlsSettings, USERS_MAX};
+use conclave_kernel::external_change::{
+    ExternalSystem, ExternalUser, NewPassword, RevokedUser, TlsSettings, USERS_MAX,
+};
 use futures::future::BoxFuture;
 use redis::aio::MultiplexedConnection;
 use redis::{AsyncConnectionConfig, Cmd, ErrorKind, RedisConnectionInfo, RedisError, Value};

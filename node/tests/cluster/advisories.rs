@@ -5,10 +5,10 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
 use conclave_access::token::Method;
-use conclave_kernel::backend::endpoint::example;
-use conclave_node::registry::ENGINES;
 use conclave_core::cubbyhole;
+use conclave_kernel::backend::endpoint::example;
 use conclave_kernel::operation::Operation;
+use conclave_node::registry::ENGINES;
 use conclave_node::service::{Action, routes};
 use serde_json::{Value, json};
 

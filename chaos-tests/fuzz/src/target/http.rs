@@ -5,15 +5,15 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use http::{HeaderMap, HeaderName, HeaderValue, Method, Uri};
-use serde_json::Value;
 use conclave_kernel::crypto::{Kind, key_len_of};
-use conclave_proto::duration;
 use conclave_node::http::parse_head;
 use conclave_node::request_syntax::canonical_path;
 use conclave_node::service::sys::admission::JoinRequest;
 use conclave_node::service::{Call, forwarded_call, route, to_wire};
+use conclave_proto::duration;
 use conclave_proto::path::{PATH_BYTES_MAX, PATH_SEGMENTS_MAX, SecretPath, decode_percent};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Uri};
+use serde_json::Value;
 
 use super::{check_refusal, first_line, object};
 use crate::canary::{self, planted};

@@ -6,23 +6,23 @@ use std::sync::{Arc, LazyLock};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use bytes::Bytes;
+use conclave_access::token::{self, Method, TokenCaches};
+use conclave_kernel::Error;
+use conclave_kernel::backend::Request;
+use conclave_kernel::backend::mfa_codes::Codes;
+use conclave_kernel::context::Context;
+use conclave_kernel::crypto::Carried;
+use conclave_kernel::effect::Effect;
+use conclave_kernel::external_call::{ExternalResponse, ExternalResponses, Task};
+use conclave_kernel::mount::{self, MountTable};
+use conclave_kernel::operation::Operation;
+use conclave_kernel::plan::{Plan, PlanOutcome};
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject as _;
 use serde_json::{Map, Value, json};
 use zeroize::Zeroizing;
-use conclave_kernel::Error;
-use conclave_kernel::backend::mfa_codes::Codes;
-use conclave_access::token::{self, TokenCaches, Method};
-use conclave_kernel::backend::Request;
-use conclave_kernel::crypto::Carried;
-use conclave_kernel::mount::{self, MountTable};
-use conclave_kernel::effect::Effect;
-use conclave_kernel::external_call::{ExternalResponse, ExternalResponses, Task};
-use conclave_kernel::context::Context;
-use conclave_kernel::operation::Operation;
-use conclave_kernel::plan::{Plan, PlanOutcome};
 
 use super::engine::root;
 use super::{check_refusal, first_line, object};
@@ -101,7 +101,8 @@ impl Door {
             agreed_ms: START_MS,
             rng: &mut self.rng,
         };
-        conclave_core::mount::enable_auth(&mut ctx, &permit, &table, path, body).expect("nothing is there yet")
+        conclave_core::mount::enable_auth(&mut ctx, &permit, &table, path, body)
+            .expect("nothing is there yet")
     }
 
     fn is_login(&self, path: &str) -> bool {

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use conclave_node::envelope::{self, Shape};
 use conclave_kernel::plan::Reply;
+use conclave_node::envelope::{self, Shape};
 use conclave_node::raft::wire;
 use conclave_node::request_syntax::is_request_id;
 use conclave_node::service::{Answer, AnswerBody, forwarded_call, to_wire};

@@ -4,19 +4,23 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::LazyLock;
 
-use conclave_kernel::Error;
 use conclave_access::token::{self as tokens, TokenCaches};
-use conclave_kernel::crypto::{Keyring, Kind, RootKey};
-use conclave_kernel::context::Context;
 use conclave_core::seal::join_token::JoinToken;
-use conclave_core::seal::{self, Initialized, Parameters, Progress, SealConfig, Share, StaticKey, UnsealProgress};
+use conclave_core::seal::{
+    self, Initialized, Parameters, Progress, SealConfig, Share, StaticKey, UnsealProgress,
+};
+use conclave_kernel::Error;
+use conclave_kernel::context::Context;
+use conclave_kernel::crypto::{Keyring, Kind, RootKey};
 use conclave_proto::log::Txn;
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 
 use super::first_line;
 use crate::canary::{self, planted};
-use crate::sealing::{BARRIER, CLUSTER, TERM_BYTES, TERMS_AT, commit, root_key, sealed_record, wrapped_keyring};
+use crate::sealing::{
+    BARRIER, CLUSTER, TERM_BYTES, TERMS_AT, commit, root_key, sealed_record, wrapped_keyring,
+};
 use crate::state::{START_MS, State};
 
 const LINES_MAX: usize = 24;

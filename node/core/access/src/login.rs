@@ -3,18 +3,18 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use conclave_proto::log::Txn;
-use conclave_proto::duration;
-use conclave_kernel::mount::Mount;
-use conclave_kernel::error::Error;
 use conclave_kernel::context::Context;
+use conclave_kernel::error::Error;
+use conclave_kernel::mount::Mount;
 use conclave_kernel::plan::{Plan, Reply};
+use conclave_proto::duration;
+use conclave_proto::log::Txn;
 use ipnet::IpNet;
 
-use crate::params::{AskedKind, TokenParams, common, is_within};
-use crate::token::{AuditDetails, AuthBlock, LoginOrigin, TokenEntry, TokenKind, check_rules, mount_root};
 use crate::identity::{self, LoggedIn, LoginAlias, ResolvedEntity};
+use crate::params::{AskedKind, TokenParams, common, is_within};
 use crate::policy::name;
+use crate::token::{AuditDetails, AuthBlock, LoginOrigin, TokenEntry, TokenKind, check_rules, mount_root};
 
 const MS_PER_S: u64 = 1_000;
 
@@ -234,13 +234,12 @@ fn short(seconds: u64) -> String {
     text.strip_suffix("h0m").map_or(text.clone(), |rest| format!("{rest}h"))
 }
 
-    /// The kind of token that a login gives, if its user or role asks for `asked`. The mount may
-    /// leave it to them or not.
-    fn token_kind(mount: &Mount, asked: AskedKind) -> TokenKind {
-        match (mount.token_type(), asked) {
-            ("batch", _) | ("default-batch", AskedKind::Default) => TokenKind::Batch,
-            ("service", _) | (_, AskedKind::Default | AskedKind::Service) => TokenKind::Service,
-            (_, AskedKind::Batch) => TokenKind::Batch,
-        }
+/// The kind of token that a login gives, if its user or role asks for `asked`. The mount may
+/// leave it to them or not.
+fn token_kind(mount: &Mount, asked: AskedKind) -> TokenKind {
+    match (mount.token_type(), asked) {
+        ("batch", _) | ("default-batch", AskedKind::Default) => TokenKind::Batch,
+        ("service", _) | (_, AskedKind::Default | AskedKind::Service) => TokenKind::Service,
+        (_, AskedKind::Batch) => TokenKind::Batch,
     }
-
+}

@@ -31,7 +31,12 @@ pub trait LoginMethod: Sync {
     }
 
     /// The role that a login names, as far as it is known before the login is decided.
-    fn role_of(&self, _ctx: &Context<'_>, _mount: &Mount, _request: &Request<'_>) -> Result<Option<String>, Error> {
+    fn role_of(
+        &self,
+        _ctx: &Context<'_>,
+        _mount: &Mount,
+        _request: &Request<'_>,
+    ) -> Result<Option<String>, Error> {
         Ok(None)
     }
 
@@ -42,7 +47,12 @@ pub trait LoginMethod: Sync {
 
     /// # Errors
     /// [`Error::Invalid`]: the token's user or role no longer exists, or has changed.
-    fn renewal_terms(&self, ctx: &Context<'_>, origin: &LoginOrigin, entry: &TokenEntry) -> Result<RenewalTerms, Error>;
+    fn renewal_terms(
+        &self,
+        ctx: &Context<'_>,
+        origin: &LoginOrigin,
+        entry: &TokenEntry,
+    ) -> Result<RenewalTerms, Error>;
 
     /// Checks the certificates of a client that renews a token, and returns the record that the check depends on.
     fn check_renewal(
@@ -59,7 +69,12 @@ pub trait LoginMethod: Sync {
 
 impl dyn LoginMethod {
     /// Plans a request without a token.
-    pub fn login(&self, ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<PlanOutcome, Error> {
+    pub fn login(
+        &self,
+        ctx: &mut Context<'_>,
+        mount: &Mount,
+        request: &Request<'_>,
+    ) -> Result<PlanOutcome, Error> {
         if !self.is_login(request.path) {
             return Err(Error::Denied);
         }
@@ -67,7 +82,13 @@ impl dyn LoginMethod {
     }
 
     /// Plans a request that policies have allowed.
-    pub fn handle(&self, ctx: &mut Context<'_>, permit: &Permit, mount: &Mount, request: &Request<'_>) -> Result<PlanOutcome, Error> {
+    pub fn handle(
+        &self,
+        ctx: &mut Context<'_>,
+        permit: &Permit,
+        mount: &Mount,
+        request: &Request<'_>,
+    ) -> Result<PlanOutcome, Error> {
         if permit.operation() != request.operation {
             return Err(Error::Denied);
         }
@@ -75,7 +96,12 @@ impl dyn LoginMethod {
     }
 
     /// As [`LoginMethod::role_of`], in the spelling of [`LoginOrigin::subject`]: rate limits count logins by it.
-    pub fn subject_of(&self, ctx: &Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Option<String>, Error> {
+    pub fn subject_of(
+        &self,
+        ctx: &Context<'_>,
+        mount: &Mount,
+        request: &Request<'_>,
+    ) -> Result<Option<String>, Error> {
         Ok(self.role_of(ctx, mount, request)?.and_then(|name| subject(&name).ok()))
     }
 }

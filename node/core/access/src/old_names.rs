@@ -1,10 +1,10 @@
 //! Deprecated names of token settings, such as `policies` for `token_policies`: still accepted, and
 //! returned if a client has used them.
 
-use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
 use conclave_kernel::error::Error;
 use conclave_kernel::fields;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
 
 use crate::params::{TokenParams, lifetime_s, nets, policies_of};
 

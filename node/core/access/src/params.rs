@@ -2,12 +2,12 @@
 
 use std::net::IpAddr;
 
+use conclave_kernel::error::Error;
+use conclave_kernel::fields;
+use conclave_kernel::mount::Mount;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
-use conclave_kernel::mount::Mount;
-use conclave_kernel::error::Error;
-use conclave_kernel::fields;
 
 use crate::policy::name;
 

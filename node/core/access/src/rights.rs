@@ -3,15 +3,15 @@
 
 use std::sync::Arc;
 
-use serde_json::{Map, Value, json};
+use conclave_kernel::context::Context;
 use conclave_kernel::error::Error;
 use conclave_kernel::fields;
-use conclave_kernel::context::Context;
 use conclave_kernel::operation::Operation;
 use conclave_kernel::plan::{Plan, Reply};
+use serde_json::{Map, Value, json};
 
-use crate::token::{self, Identified};
 use crate::policy::{Access, Acl, Explanation};
+use crate::token::{self, Identified};
 
 /// Paths of one request at most.
 const PATHS_MAX: usize = 1_000;

@@ -3,19 +3,23 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use serde_json::{Map, Value, json};
-use zeroize::Zeroizing;
-use conclave_proto::log::Txn;
-use conclave_kernel::mount::MountTable;
-use conclave_kernel::time::time_text;
+use conclave_kernel::context::Context;
 use conclave_kernel::error::Error;
 use conclave_kernel::external_call::ExternalResponses;
 use conclave_kernel::external_call::Halt;
 use conclave_kernel::fields;
-use conclave_kernel::context::Context;
+use conclave_kernel::mount::MountTable;
 use conclave_kernel::plan::{Plan, Reply};
 use conclave_kernel::stored::Stored;
+use conclave_kernel::time::time_text;
+use conclave_proto::log::Txn;
+use serde_json::{Map, Value, json};
+use zeroize::Zeroizing;
 
+use crate::identity::ResolvedEntity;
+use crate::login;
+use crate::method::LoginMethods;
+use crate::policy::store as policies;
 use crate::token::create::{self, Creation, Maker, plan_create};
 use crate::token::entry::TokenEntry;
 use crate::token::identify::Identified;
@@ -25,10 +29,6 @@ use crate::token::revoke::{plan_revoke, plan_revoke_orphan};
 use crate::token::role::{self, Role};
 use crate::token::store::{self, Found};
 use crate::token::{role_api, tidy};
-use crate::login;
-use crate::method::LoginMethods;
-use crate::identity::ResolvedEntity;
-use crate::policy::store as policies;
 
 const MS_PER_S: u64 = 1_000;
 
@@ -212,7 +212,8 @@ fn renew_found(
     body: &Map<String, Value>,
 ) -> Result<Plan, Halt> {
     let mut increment_ms = fields::seconds(body, "increment")?.unwrap_or_default().saturating_mul(MS_PER_S);
-    let (held, params) = caller.methods.may_renew(ctx, &found.entry, caller.certificates, caller.responses)?;
+    let (held, params) =
+        caller.methods.may_renew(ctx, &found.entry, caller.certificates, caller.responses)?;
     let mut found = found.clone();
     let entry = Arc::make_mut(&mut found.entry);
     if let Some(params) = params {

@@ -5,19 +5,19 @@
 //! one client gets the response, even if several ask different nodes at the same time.
 
 use conclave_faults::{Bug, planted};
-use conclave_proto::log::Txn;
-use conclave_kernel::time::time_text;
+use conclave_kernel::context::Context;
 use conclave_kernel::error::Error;
 use conclave_kernel::fields;
-use conclave_kernel::context::Context;
 use conclave_kernel::plan::{Plan, Reply, ReplyLease};
+use conclave_kernel::time::time_text;
+use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use zeroize::Zeroizing;
 
+use crate::policy::name::RESPONSE_WRAPPING;
 use crate::token::cubbyhole::{self, Kept};
 use crate::token::{self, Found};
-use crate::policy::name::RESPONSE_WRAPPING;
 
 /// Maximum lifetime of a wrapped response, in seconds: a century.
 pub const WRAP_S_MAX: u64 = 100 * 366 * 24 * 3_600;

@@ -6,9 +6,9 @@ use conclave_kernel::testing::{START_MS as NOW_MS, barrier};
 use conclave_kernel::view::testing::MemoryView;
 
 use super::*;
+use crate::policy::{Access, authorize};
 use crate::token::{TokenCaches, plan_root_token};
 use crate::token_api::plan_use;
-use crate::policy::{Access, authorize};
 
 struct World {
     state: MemoryView,

@@ -6,11 +6,11 @@ use std::ops::ControlFlow;
 
 use conclave_proto::log::Txn;
 
-use crate::crypto::{Barrier, Kind, plain_key};
-use crate::error::Error;
-use crate::effect::Effect;
-use crate::external_change::ExternalChange;
 use crate::context::Context;
+use crate::crypto::{Barrier, Kind, plain_key};
+use crate::effect::Effect;
+use crate::error::Error;
+use crate::external_change::ExternalChange;
 use crate::scan::{right_after, scan};
 use crate::stored;
 use crate::view::{Record, View};
@@ -153,4 +153,3 @@ pub fn late_ms(view: &dyn View, now_ms: u64) -> Result<u64, Error> {
 pub fn item(barrier: &Barrier, key: &[u8], record: &Record) -> Result<Item, Error> {
     Item::parse(&barrier.open(key, &record.sealed)?.path)
 }
-

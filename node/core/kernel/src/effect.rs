@@ -63,7 +63,8 @@ pub struct EffectResults {
 
 impl EffectResults {
     pub fn none() -> &'static Self {
-        static NONE: EffectResults = EffectResults { responses: ExternalResponses::NONE, password: None, change: None };
+        static NONE: EffectResults =
+            EffectResults { responses: ExternalResponses::NONE, password: None, change: None };
         &NONE
     }
 

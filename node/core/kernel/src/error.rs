@@ -51,4 +51,3 @@ impl Error {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("the stored state cannot be read: {0}")]
 pub struct ViewError(pub String);
-

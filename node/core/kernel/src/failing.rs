@@ -8,9 +8,9 @@ use std::ops::ControlFlow;
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 
+use crate::context::Context;
 use crate::crypto::{Barrier, Kind};
 use crate::error::Error;
-use crate::context::Context;
 use crate::scan::scan;
 use crate::stored;
 use crate::view::View;

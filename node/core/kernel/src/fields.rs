@@ -5,10 +5,10 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use conclave_proto::duration;
 use ipnet::IpNet;
 use serde_json::{Map, Value};
 use zeroize::Zeroizing;
-use conclave_proto::duration;
 
 use crate::error::Error;
 pub use crate::known_fields::unknown_warning;
@@ -186,10 +186,7 @@ pub fn pems(body: &Map<String, Value>, name: &str) -> Result<Vec<String>, Error>
 }
 
 /// An object; `null` counts as absent.
-pub fn object<'a>(
-    body: &'a Map<String, Value>,
-    name: &str,
-) -> Result<Option<&'a Map<String, Value>>, Error> {
+pub fn object<'a>(body: &'a Map<String, Value>, name: &str) -> Result<Option<&'a Map<String, Value>>, Error> {
     match body.get(name) {
         None | Some(Value::Null) => Ok(None),
         Some(Value::Object(object)) => Ok(Some(object)),
@@ -200,10 +197,7 @@ pub fn object<'a>(
 }
 
 /// An object of strings, or a list of strings `name=value`; `null` counts as absent.
-pub fn pairs(
-    body: &Map<String, Value>,
-    name: &str,
-) -> Result<Option<BTreeMap<String, String>>, Error> {
+pub fn pairs(body: &Map<String, Value>, name: &str) -> Result<Option<BTreeMap<String, String>>, Error> {
     let refuse = || {
         let message = format!("error converting input for field {name:?}: expected an object of strings");
         Error::invalid(message)
@@ -275,7 +269,8 @@ pub fn glob(pattern: &str, text: &str) -> bool {
 }
 
 /// Settings of tokens that also have a name with `token_` in front.
-pub const DEPRECATED_TOKEN_NAMES: [&str; 6] = ["policies", "bound_cidrs", "num_uses", "ttl", "max_ttl", "period"];
+pub const DEPRECATED_TOKEN_NAMES: [&str; 6] =
+    ["policies", "bound_cidrs", "num_uses", "ttl", "max_ttl", "period"];
 
 /// The other name of a setting that has two, in either direction.
 pub fn other_name(name: &str) -> Option<String> {

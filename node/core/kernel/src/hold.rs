@@ -13,14 +13,14 @@ use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use crate::context::Context;
 use crate::crypto::{Barrier, Kind, plain_key};
 use crate::due::{self, Entry, Item};
 use crate::error::Error;
 use crate::lease::secret::{self, Found, State};
-use crate::context::Context;
-use crate::view::View;
-use crate::time::time_text;
 use crate::stored;
+use crate::time::time_text;
+use crate::view::View;
 
 /// The first storage format whose releases respect a hold.
 pub const SINCE_FORMAT: u32 = 7;
@@ -100,7 +100,6 @@ impl Hold {
             Scope::Mounts(held) => held.contains(mount_uuid),
         }
     }
-
 }
 
 /// Whether the whole cluster is held.

@@ -4,9 +4,9 @@
 use conclave_proto::log::Txn;
 use serde::de::DeserializeOwned;
 
+use crate::context::Context;
 use crate::crypto::{Kind, plain_key};
 use crate::error::Error;
-use crate::context::Context;
 use crate::scan::right_after;
 use crate::stored::{self, Stored};
 

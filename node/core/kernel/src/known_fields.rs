@@ -31,7 +31,9 @@ impl KnownFields {
 /// Warns of the fields of `body` that are not known, unless the handler has. An answer without content stays so, as Vault's does,
 /// unless a field is a misspelling of a known one: programs expect its status, and some send fields that no server knows.
 pub fn warn_of_unknown(reply: &mut Reply, body: &Map<String, Value>, known: KnownFields) {
-    if !body.keys().all(|name| known.has(name)) && !reply.warnings.iter().any(|text| text.starts_with(IGNORED)) {
+    if !body.keys().all(|name| known.has(name))
+        && !reply.warnings.iter().any(|text| text.starts_with(IGNORED))
+    {
         warn_of_others(reply, body, &known.names().collect::<Vec<_>>());
     }
 }

@@ -14,11 +14,11 @@ use std::collections::BTreeMap;
 use conclave_proto::path::SecretPath;
 use zeroize::Zeroizing;
 
-use crate::json_text::JsonText;
+use crate::context::Context;
 use crate::crypto::{Kind, after_prefix, child_key};
 use crate::error::Error;
+use crate::json_text::JsonText;
 use crate::paging::Page;
-use crate::context::Context;
 use crate::plan::Reply;
 use crate::scan::right_after;
 use crate::stored::has_expired;

@@ -4,8 +4,8 @@ use serde_json::Value;
 
 use crate::error::Error;
 use crate::fields;
-use crate::query::{LIMIT, Query};
 use crate::plan::Reply;
+use crate::query::{LIMIT, Query};
 
 /// A page: the names after a given one, and their maximum number.
 #[derive(Default)]

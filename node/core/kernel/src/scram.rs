@@ -8,8 +8,8 @@ use pbkdf2::pbkdf2;
 use sha2::{Digest as _, Sha256};
 use zeroize::Zeroizing;
 
-use crate::error::Error;
 use crate::context::Context;
+use crate::error::Error;
 
 /// As PostgreSQL itself does it. Its JDBC driver refuses fewer, which would do for random passwords.
 const ITERATIONS: u32 = 4_096;

@@ -8,9 +8,9 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use zeroize::Zeroizing;
 
+use crate::context::Context;
 use crate::crypto::{Barrier, Kind, plain_key};
 use crate::error::Error;
-use crate::context::Context;
 use crate::scan::scan;
 use crate::view::{Record, View};
 

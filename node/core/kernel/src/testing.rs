@@ -31,6 +31,12 @@ impl Default for Fixture {
 
 impl Fixture {
     pub fn context(&mut self) -> Context<'_> {
-        Context { view: &self.view, barrier: &self.barrier, now_ms: self.now_ms, agreed_ms: self.now_ms, rng: &mut self.rng }
+        Context {
+            view: &self.view,
+            barrier: &self.barrier,
+            now_ms: self.now_ms,
+            agreed_ms: self.now_ms,
+            rng: &mut self.rng,
+        }
     }
 }

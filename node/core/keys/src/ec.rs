@@ -2,13 +2,13 @@
 
 use std::convert::Infallible;
 
+use conclave_kernel::error::Error;
 use p256::ecdsa::signature::rand_core::TryCryptoRng;
 use p256::elliptic_curve::Generate as _;
 use p256::elliptic_curve::sec1::ToSec1Point as _;
 use p256::pkcs8::{DecodePrivateKey as _, DecodePublicKey as _, EncodePrivateKey as _, EncodePublicKey as _};
 use rand::CryptoRng;
 use zeroize::Zeroizing;
-use conclave_kernel::error::Error;
 
 use crate::key_type::KeyType;
 use crate::malformed;

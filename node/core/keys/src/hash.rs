@@ -1,12 +1,12 @@
 //! The hashes that signatures, HMACs and the key wrapping of imports are made with.
 
+use conclave_kernel::error::Error;
+use conclave_kernel::fields;
 use hmac::{KeyInit as _, Mac as _, SimpleHmac};
 use serde_json::{Map, Value};
 use sha1::Sha1;
 use sha2::{Digest, Sha224, Sha256, Sha384, Sha512};
 use sha3::{Sha3_224, Sha3_256, Sha3_384, Sha3_512};
-use conclave_kernel::error::Error;
-use conclave_kernel::fields;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum HashAlgorithm {

@@ -1,7 +1,7 @@
 //! The types of keys, and what each of them can do.
 
-use serde::{Deserialize, Serialize};
 use conclave_kernel::error::Error;
+use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum KeyType {

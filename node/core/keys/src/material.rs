@@ -2,10 +2,10 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use conclave_kernel::context::Context;
+use conclave_kernel::error::Error;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
-use conclave_kernel::error::Error;
-use conclave_kernel::context::Context;
 
 use crate::aead::Cipher;
 use crate::ed25519::KeyPair;

@@ -6,12 +6,12 @@ use ::rsa::pkcs8::{
 };
 use ::rsa::traits::{PublicKeyParts as _, SignatureScheme as _};
 use ::rsa::{Oaep, Pkcs1v15Encrypt, Pkcs1v15Sign, PrivateKey, Pss, PublicKey};
+use conclave_kernel::error::Error;
 use rand::CryptoRng;
 use ring::rand::SystemRandom;
 use ring::signature::{self as tuned, RsaEncoding, RsaKeyPair, RsaParameters, RsaPublicKeyComponents};
 use sha2::Sha256;
 use zeroize::Zeroizing;
-use conclave_kernel::error::Error;
 
 use crate::hash::{HashAlgorithm, with_digest};
 use crate::key_type::KeyType;

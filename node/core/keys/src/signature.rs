@@ -13,9 +13,9 @@
 
 use std::borrow::Cow;
 
+use conclave_kernel::error::Error;
 use rand::CryptoRng;
 use ring::signature::{ED25519, UnparsedPublicKey};
-use conclave_kernel::error::Error;
 
 use crate::ec::Marshaling;
 use crate::hash::HashAlgorithm;

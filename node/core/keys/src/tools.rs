@@ -3,13 +3,13 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use conclave_kernel::context::Context;
+use conclave_kernel::error::Error;
+use conclave_kernel::fields;
+use conclave_kernel::plan::{Plan, Reply};
 use serde_json::{Map, Value, json};
 use sha2::{Digest, Sha224, Sha256, Sha384, Sha512};
 use sha3::{Sha3_224, Sha3_256, Sha3_384, Sha3_512};
-use conclave_kernel::error::Error;
-use conclave_kernel::fields;
-use conclave_kernel::context::Context;
-use conclave_kernel::plan::{Plan, Reply};
 
 /// There must be fewer random bytes than this.
 const RANDOM_BYTES_END: i64 = 128 * 1024;

@@ -1,5 +1,7 @@
 //! Certificates (RFC 5280): signatures as they have them, and an operator's authority that issues certificates for clients.
 
+use conclave_kernel::context::Context;
+use conclave_kernel::error::Error;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use rand::CryptoRng;
@@ -7,8 +9,6 @@ use x509_cert::der::Encode as _;
 use x509_cert::spki::{AlgorithmIdentifierOwned, ObjectIdentifier};
 use x509_parser::parse_x509_certificate;
 use zeroize::Zeroizing;
-use conclave_kernel::error::Error;
-use conclave_kernel::context::Context;
 
 use crate::ec::{self, Marshaling};
 use crate::hash::HashAlgorithm;
@@ -208,9 +208,9 @@ pub fn private_pem(
 
 #[cfg(test)]
 mod tests {
-    use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair};
     use conclave_kernel::testing::Fixture;
     use conclave_kernel::testing::START_MS;
+    use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair};
 
     use super::*;
 

@@ -1,18 +1,18 @@
 //! Named records of login methods: roles and users. All methods store, list and delete them here.
 
 use conclave_access::method::subject;
-use conclave_kernel::backend::Request;
-use conclave_kernel::fields;
-use conclave_proto::log::{Precondition, Txn};
 use conclave_access::token::LoginOrigin;
-use conclave_kernel::crypto::Kind;
-use conclave_kernel::mount::Mount;
-use conclave_kernel::error::Error;
-use conclave_kernel::paging;
+use conclave_kernel::backend::Request;
 use conclave_kernel::context::Context;
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::error::Error;
+use conclave_kernel::fields;
+use conclave_kernel::mount::Mount;
+use conclave_kernel::paging;
 use conclave_kernel::plan::{Plan, Reply};
 use conclave_kernel::query::Query;
 use conclave_kernel::stored::{self, Stored};
+use conclave_proto::log::{Precondition, Txn};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
@@ -131,8 +131,12 @@ pub fn creates<T: Named>(ctx: &Context<'_>, mount: &Mount, folder: &str, path: &
 }
 
 /// Answers with the user or role that the path names.
-pub fn read<T: Named, S: Serialize>(ctx: &Context<'_>, mount: &Mount, request: &Request<'_>, show: fn(&T) -> S) -> Result<Plan, Error> {
+pub fn read<T: Named, S: Serialize>(
+    ctx: &Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+    show: fn(&T) -> S,
+) -> Result<Plan, Error> {
     let found = load::<T>(ctx, mount.uuid(), &in_path(request)?)?.ok_or(Error::NotFound)?;
     Ok(Reply::json(&show(&found.value)).into())
 }
-

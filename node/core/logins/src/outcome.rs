@@ -5,8 +5,8 @@ use conclave_access::mfa;
 use conclave_kernel::backend::Request;
 use conclave_kernel::context::Context;
 use conclave_kernel::error::Error;
-use conclave_kernel::mount::Mount;
 use conclave_kernel::external_call::Halt;
+use conclave_kernel::mount::Mount;
 use conclave_kernel::plan::PlanOutcome;
 
 /// A method's verdict on a login. The method itself creates no token.
@@ -26,7 +26,12 @@ impl LoginOutcome {
     }
 
     /// Issues the token of an accepted login, or asks for a second factor.
-    pub fn complete(self, ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<PlanOutcome, Error> {
+    pub fn complete(
+        self,
+        ctx: &mut Context<'_>,
+        mount: &Mount,
+        request: &Request<'_>,
+    ) -> Result<PlanOutcome, Error> {
         match self {
             Self::Accepted(login) => mfa::complete_login(ctx, mount, request, login),
             Self::Other(outcome) => Ok(outcome),

@@ -1,12 +1,12 @@
-use serde_json::{Value, json};
 use conclave_access::policy::testing::permit;
-use conclave_core::testing::logins::{World, renew};
 use conclave_access::token::{self, clear, tidy};
-use conclave_kernel::crypto::Kind;
-use conclave_kernel::mount;
 use conclave_core::mount::housekeeping;
+use conclave_core::testing::logins::{World, renew};
+use conclave_kernel::crypto::Kind;
 use conclave_kernel::error::Error;
+use conclave_kernel::mount;
 use conclave_kernel::operation::Operation;
+use serde_json::{Value, json};
 
 use super::jose::testing::Signer;
 
@@ -352,7 +352,9 @@ fn auth_mounts_are_no_engines_and_engines_no_auth_mounts() {
     assert_eq!(paths(&mount::list_json(&table, |_| true)), ["cubbyhole/", "identity/", "sys/"]);
     for path in ["auth/userpass", "auth/token"] {
         let permit = permit(Operation::Delete);
-        let refusal = world.plan(|ctx| conclave_core::mount::disable(ctx, &permit, &table, path).map(drop)).unwrap_err();
+        let refusal = world
+            .plan(|ctx| conclave_core::mount::disable(ctx, &permit, &table, path).map(drop))
+            .unwrap_err();
         assert_eq!(refusal, Error::invalid(format!("cannot unmount \"{path}/\"")), "it needs no sudo there");
     }
     assert!(world.disable("token").is_err());

@@ -3,12 +3,12 @@
 //! A name at a mount belongs to one entity, and an entity has one name at a mount: logins by one
 //! name always lead to the same entity, and a template that names the mount has one value.
 
-use conclave_proto::log::Txn;
+use conclave_kernel::context::Context;
 use conclave_kernel::error::Error;
 use conclave_kernel::fields;
-use conclave_kernel::context::Context;
 use conclave_kernel::plan::{Plan, Reply};
 use conclave_kernel::stored::Stored;
+use conclave_proto::log::Txn;
 use serde_json::{Map, Value, json};
 
 use super::mounts::AuthMounts;

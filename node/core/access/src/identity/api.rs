@@ -1,11 +1,11 @@
 //! `identity/*`: the requests about entities, aliases and groups.
 
-use serde_json::{Map, Value};
-use conclave_kernel::error::Error;
 use conclave_kernel::context::Context;
+use conclave_kernel::error::Error;
 use conclave_kernel::plan::Plan;
+use serde_json::{Map, Value};
 
-use super::entity::{Which, self};
+use super::entity::{self, Which};
 use super::mounts::AuthMounts;
 use super::{alias, group, group_alias, import, lookup, merge};
 

@@ -1,11 +1,11 @@
 //! Clears away the members of deleted groups. A deleted group gives nothing to anybody; only the
 //! records of its memberships are left. The leader deletes them, a piece at a time.
 
-use conclave_proto::log::Txn;
+use conclave_kernel::context::Context;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::error::Error;
-use conclave_kernel::context::Context;
 use conclave_kernel::{job_queue, stored};
+use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 
 use super::{member, store};

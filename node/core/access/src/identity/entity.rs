@@ -1,12 +1,12 @@
 //! `identity/entity`: creates, updates, reads and deletes entities.
 
-use conclave_proto::log::Txn;
+use conclave_kernel::context::Context;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::error::Error;
 use conclave_kernel::fields;
-use conclave_kernel::context::Context;
 use conclave_kernel::plan::{Plan, Reply};
 use conclave_kernel::stored::{self, Stored};
+use conclave_proto::log::Txn;
 use serde_json::{Map, Value, json};
 
 use super::mounts::AuthMounts;
@@ -147,7 +147,12 @@ pub fn delete_all(ctx: &Context<'_>, on_delete: OnDelete, body: &Map<String, Val
     Ok(Plan { txn, reply: Reply::no_content() })
 }
 
-fn add_deletion(ctx: &Context<'_>, on_delete: OnDelete, txn: &mut Txn, entity: &Stored<Entity>) -> Result<(), Error> {
+fn add_deletion(
+    ctx: &Context<'_>,
+    on_delete: OnDelete,
+    txn: &mut Txn,
+    entity: &Stored<Entity>,
+) -> Result<(), Error> {
     store::delete_entity(ctx, txn, entity);
     for group in &entity.value.group_ids {
         txn.delete(member::key(ctx.barrier, group, &entity.value.id));
@@ -212,4 +217,3 @@ pub fn listed(mut keys: Vec<String>, info: Map<String, Value>, by_name: bool) ->
 
 /// Deletes what others store about the entity with this ID, in the same transaction: its MFA secrets.
 pub type OnDelete = fn(&Context<'_>, &mut Txn, &str) -> Result<(), Error>;
-

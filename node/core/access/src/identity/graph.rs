@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use conclave_kernel::error::Error;
 use conclave_kernel::context::Context;
+use conclave_kernel::error::Error;
 
 use super::record::Group;
 use super::resolved_entity::GROUPS_MAX;

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use conclave_proto::log::Txn;
+use conclave_kernel::context::Context;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::error::Error;
 use conclave_kernel::fields;
-use conclave_kernel::context::Context;
 use conclave_kernel::plan::{Plan, Reply};
 use conclave_kernel::stored::{self, Stored};
+use conclave_proto::log::Txn;
 use serde_json::{Map, Value, json};
 
 use super::entity::{Which, bounded, listed};

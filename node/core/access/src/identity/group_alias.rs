@@ -1,11 +1,11 @@
 //! `identity/group-alias`: the name of an external group at a login mount.
 
-use conclave_proto::log::Txn;
+use conclave_kernel::context::Context;
 use conclave_kernel::error::Error;
 use conclave_kernel::fields;
-use conclave_kernel::context::Context;
 use conclave_kernel::plan::{Plan, Reply};
 use conclave_kernel::stored::Stored;
+use conclave_proto::log::Txn;
 use serde_json::{Map, Value, json};
 
 use super::alias::check_mount;

@@ -6,11 +6,11 @@
 //! An alias may name an accessor that no mount has, as it does after its mount was disabled: templates in
 //! policies still read it.
 
-use conclave_proto::log::Txn;
+use conclave_kernel::context::Context;
 use conclave_kernel::error::Error;
 use conclave_kernel::fields;
-use conclave_kernel::context::Context;
 use conclave_kernel::plan::{Plan, Reply};
+use conclave_proto::log::Txn;
 use serde_json::{Map, Value, json};
 
 use super::record::{Alias, Entity, Group, GroupKind};

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::{Map, Value, json};
 use conclave_kernel::time::time_text;
+use serde_json::{Map, Value, json};
 
 use super::mounts::AuthMounts;
 use super::record::{Alias, Entity, Group};

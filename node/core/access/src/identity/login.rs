@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use conclave_proto::log::{Precondition, Txn};
-use conclave_kernel::error::Error;
 use conclave_kernel::context::Context;
+use conclave_kernel::error::Error;
+use conclave_proto::log::{Precondition, Txn};
 
 use super::record::{Alias, Entity, Group, GroupKind};
 use super::{alias, entity, member, name, resolved_entity, store};

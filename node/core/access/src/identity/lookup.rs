@@ -1,10 +1,10 @@
 //! `identity/lookup`: finds entities and groups by ID, name or alias.
 
-use serde_json::{Map, Value};
+use conclave_kernel::context::Context;
 use conclave_kernel::error::Error;
 use conclave_kernel::fields;
-use conclave_kernel::context::Context;
 use conclave_kernel::plan::{Plan, Reply};
+use serde_json::{Map, Value};
 
 use super::mounts::AuthMounts;
 use super::{entity, group, store};

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::{Map, Value};
+use conclave_kernel::context::Context;
 use conclave_kernel::error::Error;
 use conclave_kernel::fields;
-use conclave_kernel::context::Context;
+use serde_json::{Map, Value};
 
 /// Longest name, in bytes.
 pub const NAME_BYTES_MAX: usize = 512;

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use serde_json::{Map, Value};
 use conclave_kernel::error::Error;
 use conclave_kernel::fields;
+use serde_json::{Map, Value};
 
 use crate::policy::name;
 

@@ -4,10 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use conclave_proto::log::Precondition;
 use conclave_kernel::crypto::Barrier;
 use conclave_kernel::error::Error;
 use conclave_kernel::view::View;
+use conclave_proto::log::Precondition;
 use quick_cache::sync::Cache;
 
 use super::record::{Alias, Entity, EntityRecord, Group};

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use conclave_proto::log::{Precondition, Txn};
+use conclave_kernel::context::Context;
 use conclave_kernel::crypto::{Barrier, Kind, plain_key};
 use conclave_kernel::error::Error;
-use conclave_kernel::context::Context;
 use conclave_kernel::stored::{self, Stored};
 use conclave_kernel::view::View;
+use conclave_proto::log::{Precondition, Txn};
 use serde::{Deserialize, Serialize};
 
 use super::name::normal;

@@ -1,6 +1,6 @@
-use serde_json::json;
 use conclave_kernel::error::Error;
 use conclave_kernel::view::View as _;
+use serde_json::json;
 
 use super::api::IdentityRequest as R;
 use super::testing::{JWT, UP, World};

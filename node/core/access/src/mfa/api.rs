@@ -1,10 +1,10 @@
 //! `identity/mfa/*`: requests about MFA methods, secrets and enforcements.
 
-use serde_json::{Map, Value};
+use conclave_kernel::context::Context;
 use conclave_kernel::error::Error;
 use conclave_kernel::fields;
-use conclave_kernel::context::Context;
 use conclave_kernel::plan::Plan;
+use serde_json::{Map, Value};
 
 use super::{enforcement, method, secret};
 use crate::identity::AuthMounts;

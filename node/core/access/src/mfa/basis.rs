@@ -2,10 +2,10 @@
 //! its credential. It can be completed only while all of them are unchanged, so that revoking any
 //! of them also revokes the pending login.
 
-use conclave_proto::log::Txn;
-use conclave_kernel::error::Error;
 use conclave_kernel::context::Context;
+use conclave_kernel::error::Error;
 use conclave_kernel::stored;
+use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]

@@ -4,13 +4,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use conclave_proto::log::Txn;
 use conclave_kernel::backend::mfa_codes::{Codes, passcode};
+use conclave_kernel::context::Context;
 use conclave_kernel::crypto::{Barrier, Kind};
 use conclave_kernel::error::Error;
-use conclave_kernel::context::Context;
 use conclave_kernel::stored;
 use conclave_keys::totp::Verdict;
+use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 
 use super::secret;

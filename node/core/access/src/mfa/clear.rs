@@ -1,11 +1,11 @@
 //! Deletes the secrets of deleted MFA methods. They are already invalid. Deleting a method queues a
 //! job; the leader processes the jobs in batches.
 
-use conclave_proto::log::Txn;
+use conclave_kernel::context::Context;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::error::Error;
-use conclave_kernel::context::Context;
 use conclave_kernel::{job_queue, scan, stored};
+use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 
 use super::{check, secret};

@@ -1,19 +1,19 @@
 //! Completes a login that a method has accepted: issues its token, or asks for a second factor.
 
-use conclave_proto::log::Txn;
 use conclave_kernel::backend::Request;
-use conclave_kernel::mount::Mount;
-use conclave_kernel::error::Error;
 use conclave_kernel::context::Context;
+use conclave_kernel::error::Error;
+use conclave_kernel::mount::Mount;
 use conclave_kernel::plan::{Plan, PlanOutcome};
+use conclave_proto::log::Txn;
 use serde_json::{Value, json};
 use zeroize::Zeroizing;
 
 use super::basis::Basis;
 use super::table::{Enforcement, Table};
 use super::{check, method, pending_login};
-use crate::login::{self, AcceptedLogin};
 use crate::identity::new_id;
+use crate::login::{self, AcceptedLogin};
 
 const NOT_NEEDED: &str = "Found MFA header but failed to find MFA Enforcement Config";
 const TO_VALIDATE: &str = "A login request was issued that is subject to MFA validation. Please make sure \

@@ -1,17 +1,17 @@
 //! `identity/mfa/login-enforcement`: manages the rules that say which logins need which MFA
 //! methods.
 
-use conclave_proto::log::Txn;
+use conclave_kernel::context::Context;
 use conclave_kernel::error::Error;
 use conclave_kernel::fields;
-use conclave_kernel::context::Context;
 use conclave_kernel::plan::{Plan, Reply};
+use conclave_proto::log::Txn;
 use serde_json::{Map, Value, json};
 
 use super::method::listed;
 use super::table::{Enforcement, Table};
-use crate::method;
 use crate::identity::{self, AuthMounts, new_id};
+use crate::method;
 
 /// Maximum number of entries in each list.
 const IDS_MAX: usize = 256;

@@ -1,11 +1,11 @@
 //! `identity/mfa/method`: creates, reads, updates, lists and deletes MFA methods.
 
-use conclave_proto::log::Txn;
+use conclave_kernel::context::Context;
 use conclave_kernel::error::Error;
 use conclave_kernel::fields;
-use conclave_kernel::context::Context;
 use conclave_kernel::plan::{Plan, Reply};
 use conclave_keys::totp::{Algorithm, Scheme};
+use conclave_proto::log::Txn;
 use serde_json::{Map, Value, json};
 
 use super::clear;

@@ -1,24 +1,24 @@
 //! Logins that wait for a second factor. They are in the replicated state, so any node can complete
 //! them, also after a change of leader.
 
-use conclave_proto::log::Txn;
 use conclave_kernel::backend::mfa_codes::Codes;
-use conclave_kernel::crypto::{Barrier, Kind};
-use conclave_kernel::mount::{Mount, MountTable};
-use conclave_kernel::error::Error;
-use conclave_kernel::{fields, stored};
 use conclave_kernel::context::Context;
+use conclave_kernel::crypto::{Barrier, Kind};
+use conclave_kernel::error::Error;
+use conclave_kernel::mount::{Mount, MountTable};
 use conclave_kernel::plan::{Plan, PlanOutcome, Reply};
+use conclave_kernel::{fields, stored};
+use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use super::basis::Basis;
 use super::check;
 use super::table::Table;
+use crate::identity::ResolvedEntity;
 use crate::login::{self, TokenTerms};
 use crate::params::is_within;
 use crate::token::{TokenEntry, mount_root};
-use crate::identity::ResolvedEntity;
 
 /// Version of the record's form: every field that came later has a default.
 const VERSION: u32 = 1;

@@ -3,18 +3,18 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
-use zeroize::{Zeroize as _, Zeroizing};
 use conclave_faults::{Bug, planted};
-use conclave_proto::log::Txn;
+use conclave_kernel::context::Context;
 use conclave_kernel::crypto::{Barrier, Kind};
 use conclave_kernel::error::Error;
 use conclave_kernel::fields;
-use conclave_kernel::context::Context;
 use conclave_kernel::plan::{Plan, Reply};
 use conclave_kernel::stored::{self, Stored};
 use conclave_keys::totp::{Scheme, barcode, otpauth};
+use conclave_proto::log::Txn;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+use zeroize::{Zeroize as _, Zeroizing};
 
 use super::check;
 use super::table::{Method, Table};

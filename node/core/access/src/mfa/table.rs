@@ -3,13 +3,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use conclave_proto::log::Txn;
-use conclave_kernel::crypto::{Kind, plain_key};
-use conclave_kernel::mount::Mount;
-use conclave_kernel::error::Error;
 use conclave_kernel::context::Context;
+use conclave_kernel::crypto::{Kind, plain_key};
+use conclave_kernel::error::Error;
+use conclave_kernel::mount::Mount;
 use conclave_kernel::stored;
 use conclave_keys::totp::Scheme;
+use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 
 use crate::identity::ResolvedEntity;

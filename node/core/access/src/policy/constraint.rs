@@ -5,11 +5,11 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use serde_json::{Map, Value};
-use conclave_kernel::fields::{other_name, self};
 use conclave_kernel::event::TypePattern;
-use conclave_kernel::query::LIMIT;
+use conclave_kernel::fields::{self, other_name};
 use conclave_kernel::operation::Operation;
+use conclave_kernel::query::LIMIT;
+use serde_json::{Map, Value};
 
 use super::decide::{Access, Reason};
 

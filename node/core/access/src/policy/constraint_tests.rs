@@ -1,9 +1,9 @@
 //! Parameters, wrapping and pages, decided one by one and after merging.
 
-use serde_json::json;
 use crate::policy::Acl;
 use crate::policy::decide::Access;
 use crate::policy::testing::{access, acl};
+use serde_json::json;
 
 use super::*;
 

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use serde_json::{Map, Value};
 use conclave_kernel::event::TypePattern;
 use conclave_kernel::operation::Operation;
+use serde_json::{Map, Value};
 
 use super::acl::{Acl, Grant};
 use super::capability::Capability;

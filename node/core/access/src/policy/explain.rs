@@ -3,8 +3,8 @@
 //! It reveals the rules of the caller's own policies. The endpoint decides which callers may ask
 //! about others.
 
-use serde::Serialize;
 use conclave_kernel::operation::Operation;
+use serde::Serialize;
 
 use super::acl::{Acl, Grant, Source};
 use super::capability::Capability;

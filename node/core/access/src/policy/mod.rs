@@ -46,14 +46,14 @@ use std::sync::{Arc, LazyLock};
 
 pub use acl::{Acl, CALLER_RULES_MAX, Grant, Named, Source};
 pub use capability::{Capabilities, Capability};
+use conclave_kernel::error::Error;
+use conclave_kernel::operation::Operation;
 pub use decide::{Access, Allowed, Denial, Reason};
 pub use document::{DOCUMENT_BYTES_MAX, DocumentError};
 pub use explain::Explanation;
 pub use format::format;
 pub use parse::{Policy, RULES_MAX, Rule};
 pub use template::Subject;
-use conclave_kernel::error::Error;
-use conclave_kernel::operation::Operation;
 
 /// A caller whose credential was checked against the current view.
 #[derive(Debug, Clone)]

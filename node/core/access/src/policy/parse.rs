@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::Value;
 use conclave_kernel::event::TypePattern;
-use conclave_proto::duration;
 use conclave_kernel::fields;
+use conclave_proto::duration;
+use serde_json::Value;
 
 use super::capability::{Capabilities, Capability};
 use super::constraint::{Constraints, Values, WrapBounds};

@@ -1,9 +1,9 @@
 //! Password policies: the rules for generated passwords.
 
+use conclave_kernel::error::Error;
 use rand::{CryptoRng, RngExt as _};
 use serde_json::Value;
 use zeroize::Zeroizing;
-use conclave_kernel::error::Error;
 
 use super::document::{self, DocumentError, Entry, Node};
 

@@ -2,9 +2,9 @@
 
 use std::fmt::{self, Display, Formatter};
 
-use serde_json::Value;
-use conclave_kernel::time::time_text;
 use conclave_kernel::event::TypePattern;
+use conclave_kernel::time::time_text;
+use serde_json::Value;
 
 use super::constraint::Parameters;
 use super::parse::{Policy, Rule};

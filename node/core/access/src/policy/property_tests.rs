@@ -1,7 +1,7 @@
 //! Properties of all policies: random ones, on few enough names that patterns meet.
 
-use proptest::prelude::*;
 use conclave_kernel::operation::Operation;
+use proptest::prelude::*;
 
 use super::acl::Named;
 use super::parse::Policy;

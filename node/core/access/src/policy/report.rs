@@ -1,8 +1,8 @@
 //! Reports a caller's rights to clients, in Vault's shapes.
 
-use serde_json::{Map, Value, json};
 use conclave_kernel::event::TypePattern;
 use conclave_kernel::operation::Operation;
+use serde_json::{Map, Value, json};
 
 use super::acl::{Acl, Grant};
 use super::capability::Capability;

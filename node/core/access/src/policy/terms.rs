@@ -1,8 +1,8 @@
 //! The conditions of writing a policy: the version that it replaces, and when it expires.
 
-use serde_json::{Map, Value};
 use conclave_kernel::error::Error;
 use conclave_kernel::fields;
+use serde_json::{Map, Value};
 
 /// With these, OpenBao allows special characters in the values of templates. Conclave never does:
 /// `docs/policies.md`.

@@ -2,8 +2,8 @@
 
 use std::sync::{Arc, LazyLock};
 
-use serde_json::{Map, Value};
 use conclave_kernel::operation::Operation;
+use serde_json::{Map, Value};
 
 use super::acl::{Acl, Named};
 use super::decide::Access;
@@ -69,4 +69,3 @@ pub fn acl(texts: &[&str]) -> Acl {
 pub fn permit(operation: Operation) -> super::Permit {
     super::authorize(&super::Identity::root(), &access(operation, "x")).unwrap()
 }
-

@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use conclave_faults::{Bug, planted};
-use conclave_proto::log::Precondition;
+use conclave_kernel::context::Context;
 use conclave_kernel::crypto::Barrier;
 use conclave_kernel::error::Error;
-use conclave_kernel::context::Context;
 use conclave_kernel::view::View;
+use conclave_proto::log::Precondition;
 use quick_cache::Equivalent;
 use quick_cache::sync::Cache;
 

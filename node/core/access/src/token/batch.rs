@@ -8,14 +8,14 @@ use std::collections::BTreeMap;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
+use conclave_kernel::crypto::{Barrier, Carried};
+use conclave_kernel::error::Error;
+use conclave_kernel::stored;
+use conclave_proto::secret::Secret;
 use ipnet::IpNet;
 use rand::CryptoRng;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
-use conclave_proto::secret::Secret;
-use conclave_kernel::crypto::{Barrier, Carried};
-use conclave_kernel::error::Error;
-use conclave_kernel::stored;
 
 use super::entry::{TokenEntry, TokenKind};
 

@@ -5,14 +5,14 @@
 
 use std::ops::ControlFlow;
 
-use conclave_proto::log::Txn;
+use conclave_kernel::context::Context;
 use conclave_kernel::crypto::{Barrier, Kind};
 use conclave_kernel::error::Error;
 use conclave_kernel::lease::{record as lease, secret};
-use conclave_kernel::context::Context;
 use conclave_kernel::scan::scan;
 use conclave_kernel::view::View;
 use conclave_kernel::{job_queue, stored};
+use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 
 use super::store;

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use conclave_proto::log::Txn;
-use conclave_proto::secret::Secret;
-use conclave_proto::duration::format_short_s;
-use conclave_kernel::mount::{Mount, token_accessor};
+use conclave_kernel::context::Context;
 use conclave_kernel::error::Error;
 use conclave_kernel::fields;
-use conclave_kernel::context::Context;
+use conclave_kernel::mount::{Mount, token_accessor};
 use conclave_kernel::stored::Stored;
+use conclave_proto::duration::format_short_s;
+use conclave_proto::log::Txn;
+use conclave_proto::secret::Secret;
 use serde_json::{Map, Value};
 
 use super::ancestry::ANCESTORS_MAX;

@@ -4,11 +4,11 @@
 
 use std::collections::BTreeMap;
 
-use conclave_proto::log::Txn;
+use conclave_kernel::context::Context;
 use conclave_kernel::crypto::{Barrier, Kind};
 use conclave_kernel::error::Error;
-use conclave_kernel::context::Context;
 use conclave_kernel::stored::{self, Stored};
+use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 

@@ -6,8 +6,8 @@ use std::fmt;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
-use super::root::ROOT_PATH;
 use super::Method;
+use super::root::ROOT_PATH;
 use crate::policy::name;
 
 /// Version of the record's form: every field that came later has a default.
@@ -211,6 +211,3 @@ impl TokenEntry {
         (self.explicit_max_ttl_ms > 0).then(|| self.created_ms.saturating_add(self.explicit_max_ttl_ms))
     }
 }
-
-
-

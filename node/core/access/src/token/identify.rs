@@ -8,13 +8,13 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quick_cache::sync::Cache;
 use conclave_faults::{Bug, planted};
-use conclave_proto::log::Precondition;
 use conclave_kernel::crypto::Barrier;
 use conclave_kernel::error::Error;
 use conclave_kernel::stored::has_expired;
 use conclave_kernel::view::{Stamp, View};
+use conclave_proto::log::Precondition;
+use quick_cache::sync::Cache;
 
 use super::acl_cache::AclCache;
 use super::ancestry::{self, Mac, Member, mac_of};

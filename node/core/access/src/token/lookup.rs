@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use conclave_kernel::fields;
+use conclave_kernel::plan::Reply;
+use conclave_kernel::time::time_text;
 use serde::Serialize;
 use serde_json::{Map, Value};
 use zeroize::Zeroizing;
-use conclave_kernel::time::time_text;
-use conclave_kernel::fields;
-use conclave_kernel::plan::Reply;
 
 use super::entry::{TokenEntry, TokenKind};
 use super::root::ROOT_PATH;

@@ -63,5 +63,4 @@ impl Method {
     pub fn has_roles(self) -> bool {
         self != Self::Userpass
     }
-
 }

@@ -3,11 +3,11 @@
 //! logins is valid at any node, and the leader deletes their records as it does with the children
 //! of any revoked token.
 
-use conclave_proto::log::Txn;
-use conclave_proto::secret::Secret;
+use conclave_kernel::context::Context;
 use conclave_kernel::crypto::Barrier;
 use conclave_kernel::error::Error;
-use conclave_kernel::context::Context;
+use conclave_proto::log::Txn;
+use conclave_proto::secret::Secret;
 
 use super::entry::{TokenEntry, TokenKind};
 use super::{batch, clear, store, text};

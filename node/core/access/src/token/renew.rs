@@ -1,11 +1,11 @@
 //! Renews tokens.
 
 use conclave_faults::{Bug, planted};
-use conclave_proto::log::Txn;
-use conclave_kernel::mount::{Mount, MountTable};
+use conclave_kernel::context::Context;
 use conclave_kernel::error::Error;
 use conclave_kernel::lease::record as lease;
-use conclave_kernel::context::Context;
+use conclave_kernel::mount::{Mount, MountTable};
+use conclave_proto::log::Txn;
 
 use super::create::capped;
 use super::cubbyhole;

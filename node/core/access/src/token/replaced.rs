@@ -7,11 +7,11 @@
 //! its children live on, and another token with the same custom ID. Both need `sudo`, and both
 //! write one record, whose revision every revocation requires.
 
-use conclave_proto::log::Txn;
+use conclave_kernel::context::Context;
 use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_kernel::error::Error;
-use conclave_kernel::context::Context;
 use conclave_kernel::stored;
+use conclave_proto::log::Txn;
 
 /// Records that `txn` may replace a token.
 ///

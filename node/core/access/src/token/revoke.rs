@@ -1,9 +1,9 @@
 //! Revokes tokens, each with its descendants.
 
-use conclave_proto::log::Txn;
+use conclave_kernel::context::Context;
 use conclave_kernel::error::Error;
 use conclave_kernel::lease::secret;
-use conclave_kernel::context::Context;
+use conclave_proto::log::Txn;
 
 use super::entry::{TokenEntry, TokenKind};
 use super::store::{self, Found};

@@ -1,13 +1,13 @@
 //! Token roles: they allow callers to create tokens beyond their own rights, within the role's
 //! limits.
 
-use conclave_proto::log::Txn;
+use conclave_kernel::context::Context;
 use conclave_kernel::crypto::{Barrier, Kind};
 use conclave_kernel::error::Error;
 use conclave_kernel::fields;
-use conclave_kernel::context::Context;
 use conclave_kernel::stored::{self, Stored};
 use conclave_kernel::view::View;
+use conclave_proto::log::Txn;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 

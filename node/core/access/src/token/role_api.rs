@@ -1,11 +1,11 @@
 //! `auth/token/roles`: writes, reads, lists and deletes token roles as OpenBao does.
 
-use conclave_proto::log::Txn;
-use conclave_kernel::mount::Mount;
+use conclave_kernel::context::Context;
 use conclave_kernel::error::Error;
 use conclave_kernel::fields;
-use conclave_kernel::context::Context;
+use conclave_kernel::mount::Mount;
 use conclave_kernel::plan::{Plan, Reply};
+use conclave_proto::log::Txn;
 use ipnet::IpNet;
 use serde_json::{Map, Value, json};
 

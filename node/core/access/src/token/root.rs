@@ -1,9 +1,9 @@
 //! Root tokens: only `init` and the holders of key shares can create them.
 
+use conclave_kernel::context::Context;
+use conclave_kernel::error::Error;
 use conclave_proto::log::Txn;
 use conclave_proto::secret::Secret;
-use conclave_kernel::error::Error;
-use conclave_kernel::context::Context;
 
 use super::batch::{BATCH_PREFIX, is_batch};
 use super::entry::TokenEntry;

@@ -11,12 +11,12 @@
 
 use std::mem;
 
-use conclave_proto::log::Txn;
+use conclave_kernel::context::Context;
 use conclave_kernel::crypto::{Barrier, Kind};
 use conclave_kernel::error::Error;
-use conclave_kernel::context::Context;
 use conclave_kernel::stored;
 use conclave_kernel::view::View;
+use conclave_proto::log::Txn;
 
 use super::entry::TokenEntry;
 

@@ -4,18 +4,18 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
-use conclave_proto::log::{Precondition, Txn};
+use conclave_kernel::context::Context;
 use conclave_kernel::crypto::{Barrier, Kind};
 use conclave_kernel::error::Error;
 use conclave_kernel::lease::record as lease;
-use conclave_kernel::context::Context;
 use conclave_kernel::stored::{self, Stored};
 use conclave_kernel::view::View;
+use conclave_proto::log::{Precondition, Txn};
+use serde::{Deserialize, Serialize};
 
 use super::ancestry::{self, Member, mac_of};
-use super::{batch, shared, text};
 use super::entry::TokenEntry;
+use super::{batch, shared, text};
 
 /// A token that was found.
 #[derive(Clone)]

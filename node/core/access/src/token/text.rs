@@ -4,8 +4,8 @@
 //! random text without asking a server, and a client that sends a truncated copy is told so.
 //! OpenBao's clients expect `[sbr]\.[a-zA-Z0-9]{24,}`.
 
-use conclave_proto::secret::Secret;
 use conclave_kernel::base62::{self, ALPHABET};
+use conclave_proto::secret::Secret;
 use rand::CryptoRng;
 use zeroize::Zeroizing;
 

@@ -11,17 +11,17 @@
 //! leader.
 
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
-use conclave_proto::log::Txn;
+use conclave_kernel::context::Context;
 use conclave_kernel::crypto::{Kind, after_prefix, plain_key};
 use conclave_kernel::error::Error;
 use conclave_kernel::lease::record as lease;
-use conclave_kernel::context::Context;
 use conclave_kernel::plan::{Plan, Reply};
 use conclave_kernel::stored;
+use conclave_proto::log::Txn;
+use serde::{Deserialize, Serialize};
 
-use super::{clear, store};
 use super::entry::TokenEntry;
+use super::{clear, store};
 
 /// Tokens that one batch checks.
 const BATCH: usize = 256;

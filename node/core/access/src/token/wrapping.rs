@@ -1,9 +1,9 @@
 //! Wrapping tokens, each of which returns one wrapped response.
 
+use conclave_kernel::context::Context;
+use conclave_kernel::error::Error;
 use conclave_proto::log::Txn;
 use conclave_proto::secret::Secret;
-use conclave_kernel::error::Error;
-use conclave_kernel::context::Context;
 
 use super::entry::TokenEntry;
 use super::{store, text};

@@ -4,10 +4,10 @@
 
 use std::collections::BTreeMap;
 
-use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
 use conclave_kernel::error::Error;
 use conclave_kernel::fields;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
 
 const CONSUMERS_MAX: usize = 1_000;
 const NAME_BYTES_MAX: usize = 128;

@@ -2,11 +2,11 @@
 
 use std::sync::LazyLock;
 
-use zeroize::Zeroizing;
-use conclave_kernel::error::Error;
-use conclave_kernel::context::Context;
 use conclave_access::policy::password::PasswordPolicy;
 use conclave_access::policy::password_api;
+use conclave_kernel::context::Context;
+use conclave_kernel::error::Error;
+use zeroize::Zeroizing;
 
 /// As Vault's: 20 letters, digits and hyphens, with one of each.
 static STANDARD: LazyLock<PasswordPolicy> = LazyLock::new(|| {

@@ -1,14 +1,14 @@
 //! When secrets are replaced: after a period, or at times as cron has them.
 
+use conclave_kernel::context::Context;
+use conclave_kernel::error::Error;
+use conclave_kernel::fields;
 use croner::Cron;
 use croner::parser::{CronParser, Seconds, Year};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
-use conclave_kernel::error::Error;
-use conclave_kernel::fields;
-use conclave_kernel::context::Context;
 
 const MS_PER_S: u64 = 1_000;
 /// Shortest window, in seconds, as Vault has it.

@@ -5,13 +5,13 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use conclave_kernel::base62;
+use conclave_kernel::context::Context;
+use conclave_kernel::error::Error;
 use conclave_proto::time_layout;
 use gotmpl::{MissingKey, Template, TemplateError, Value};
 use jiff::Timestamp;
 use sha2::{Digest as _, Sha256};
-use conclave_kernel::base62;
-use conclave_kernel::error::Error;
-use conclave_kernel::context::Context;
 
 /// Longest template, in bytes.
 const TEMPLATE_BYTES_MAX: usize = 1_024;

@@ -2,21 +2,23 @@
 
 use std::sync::Arc;
 
-use conclave_proto::log::Txn;
-use conclave_kernel::restore::{CARRIED_MS_MAX, Earlier};
-use conclave_kernel::mount::Mount;
 use conclave_credentials::{named, password, username};
+use conclave_kernel::backend::Request;
+use conclave_kernel::context::Context;
 use conclave_kernel::error::Error;
 use conclave_kernel::external_change::connection_url::ConnectionUrl;
-use conclave_kernel::external_change::{Changed, ExternalChange, ExternalSystem, NewPassword, Protocol, TlsSettings};
+use conclave_kernel::external_change::{
+    Changed, ExternalChange, ExternalSystem, NewPassword, Protocol, TlsSettings,
+};
 use conclave_kernel::lease::secret;
-use conclave_kernel::context::Context;
+use conclave_kernel::mount::Mount;
 use conclave_kernel::plan::{Plan, PlanOutcome, Reply};
 use conclave_kernel::query::Query;
-use conclave_kernel::backend::Request;
+use conclave_kernel::restore::{CARRIED_MS_MAX, Earlier};
 use conclave_kernel::scram::ScramPassword;
 use conclave_kernel::stored::{self, Stored};
 use conclave_kernel::{base62, fields};
+use conclave_proto::log::Txn;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};

@@ -4,18 +4,18 @@ use std::collections::BTreeMap;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
-use zeroize::Zeroizing;
+use conclave_kernel::context::Context;
 use conclave_kernel::error::Error;
+use conclave_kernel::scram::ScramPassword;
 use conclave_kernel::{fields, stored};
 use conclave_keys::hash::HashAlgorithm;
 use conclave_keys::key_type::KeyType;
 use conclave_keys::material::Material;
 use conclave_keys::x509::{self, Authority, ForClient};
 use conclave_keys::{pem, rsa};
-use conclave_kernel::context::Context;
-use conclave_kernel::scram::ScramPassword;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+use zeroize::Zeroizing;
 
 use crate::connection::Connection;
 use crate::statement::decoded;
@@ -322,12 +322,12 @@ fn number(given: &mut BTreeMap<String, String>, field: &str, allowed: &[u32]) ->
 
 #[cfg(test)]
 mod tests {
-    use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair};
-    use serde_json::{Value, json};
     use base64::Engine as _;
     use conclave_core::testing::engines::{Answer, Harness};
     use conclave_kernel::external_change::{Changed, ExternalChange};
     use conclave_kernel::plan::Requester;
+    use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair};
+    use serde_json::{Value, json};
 
     use super::super::tests::harness;
     use super::{BASE64, pem, rsa};

@@ -1,8 +1,8 @@
 //! The kinds of databases: what each is asked to do, where a role leaves it to the engine.
 
-use zeroize::Zeroizing;
 use conclave_kernel::error::Error;
 use conclave_kernel::external_change::{ExternalSystem, Protocol};
+use zeroize::Zeroizing;
 
 use crate::connection::Details;
 use crate::statement::filled;

@@ -1,13 +1,13 @@
 //! What watchers are told of connections, roles and passwords, in Vault's words.
 
-use conclave_proto::log::Txn;
 use conclave_kernel::backend::{Engine as _, Request};
-use conclave_kernel::mount::Mount;
+use conclave_kernel::context::Context;
 use conclave_kernel::error::Error;
 use conclave_kernel::event::Announcement;
+use conclave_kernel::mount::Mount;
 use conclave_kernel::operation::Operation::{Delete, Read, Write};
-use conclave_kernel::context::Context;
 use conclave_kernel::plan::PlanOutcome;
+use conclave_proto::log::Txn;
 
 use crate::static_role::{self, StaticRole};
 use crate::{Database, NAME};
@@ -90,8 +90,8 @@ fn announcement(operation: &str, area: &str, read_at: &str, name: &str) -> Annou
 
 #[cfg(test)]
 mod tests {
-    use conclave_kernel::crypto::Kind;
     use conclave_core::testing::engines::Harness;
+    use conclave_kernel::crypto::Kind;
 
     use super::static_role::tests::{send, settle, with_role};
     use super::*;
@@ -99,10 +99,16 @@ mod tests {
     /// What was announced since the last call, after which so much time passes that it expires.
     fn announcements(harness: &mut Harness) -> Vec<String> {
         let (ctx, mut told) = (harness.context(), Vec::new());
-        conclave_kernel::stored::each(ctx.view, ctx.barrier, Kind::EngineMoment, ctx.now_ms, |one: Announcement| {
-            told.push(format!("{} {}", one.event_type.trim_start_matches("database/"), one.data_path));
-            Ok(())
-        })
+        conclave_kernel::stored::each(
+            ctx.view,
+            ctx.barrier,
+            Kind::EngineMoment,
+            ctx.now_ms,
+            |one: Announcement| {
+                told.push(format!("{} {}", one.event_type.trim_start_matches("database/"), one.data_path));
+                Ok(())
+            },
+        )
         .unwrap();
         harness.now_ms += 60_000;
         told.sort();
@@ -132,8 +138,13 @@ mod tests {
         harness.now_ms += 2 * 3_600_000;
         settle(&mut harness, &mut fake);
         assert_eq!(announcements(&mut harness), ["rotate static-creds/app-s"], "on schedule");
-        let refused = |change: &_| conclave_kernel::external_change::Changed::of(change, Err("it is down".to_owned()));
-        harness.send_with("POST db/rotate-role/app-s {}", conclave_kernel::plan::Requester::default(), refused);
+        let refused =
+            |change: &_| conclave_kernel::external_change::Changed::of(change, Err("it is down".to_owned()));
+        harness.send_with(
+            "POST db/rotate-role/app-s {}",
+            conclave_kernel::plan::Requester::default(),
+            refused,
+        );
         assert_eq!(announcements(&mut harness), ["rotate-fail static-roles/app-s"]);
     }
 

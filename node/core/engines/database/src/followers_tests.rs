@@ -1,7 +1,7 @@
-use serde_json::{Value, json};
 use crate::static_role::tests::{Fake, send, settle, with_role};
 use conclave_core::testing::engines::Harness;
 use conclave_kernel::failing::Work;
+use serde_json::{Value, json};
 
 const FOLLOW: &str =
     r#"POST v2/rotation/shop {"rotator": "database", "mount": "db", "static_role": "app-s"}"#;
@@ -161,8 +161,7 @@ fn a_lost_leader_loses_no_change_and_a_writer_in_between_is_not_overwritten() {
     let (mut harness, mut fake) = following();
     assert_eq!(send(&mut harness, &mut fake, "POST db/rotate-role/app-s {}").status, 204);
     let entry = conclave_kernel::due::next(&harness.context(), None).unwrap().expect("the secret is due");
-    let conclave_kernel::due::Step::Commit(txn) = harness.decide_due(&entry, None)
-    else {
+    let conclave_kernel::due::Step::Commit(txn) = harness.decide_due(&entry, None) else {
         panic!("something else is asked for")
     };
     assert_eq!(harness.send(r#"PATCH v2/data/shop {"data": {"new": "field"}}"#).status, 200);

@@ -37,12 +37,12 @@ use conclave_credentials::named::record_key;
 use conclave_kernel::backend::endpoint::{self, on, with_effects};
 use conclave_kernel::backend::{Endpoint, Engine, Engines, Leases, Request, Schedule, StaticCredentials};
 use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
-use conclave_kernel::mount::{Mount, MountTable};
 use conclave_kernel::due::{Entry, Step};
+use conclave_kernel::error::Error;
 use conclave_kernel::external_change::{Changed, ExternalChange};
 use conclave_kernel::fields;
 use conclave_kernel::lease::secret::SecretLease;
+use conclave_kernel::mount::{Mount, MountTable};
 use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
 use conclave_kernel::plan::PlanOutcome;
 use conclave_kernel::restore::Earlier;
@@ -136,12 +136,22 @@ impl Engine for Database {
         }
     }
 
-    fn handle(&self, ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<PlanOutcome, Error> {
+    fn handle(
+        &self,
+        ctx: &mut Context<'_>,
+        mount: &Mount,
+        request: &Request<'_>,
+    ) -> Result<PlanOutcome, Error> {
         let outcome = endpoint::route(ENDPOINTS, ctx, mount, request)?;
         event::announced(ctx, mount, request, outcome)
     }
 
-    fn static_credentials(&self, ctx: &Context<'_>, mount: &Mount, role: &str) -> Result<StaticCredentials, Error> {
+    fn static_credentials(
+        &self,
+        ctx: &Context<'_>,
+        mount: &Mount,
+        role: &str,
+    ) -> Result<StaticCredentials, Error> {
         static_role::current_credentials(ctx, mount, role)
     }
 
@@ -218,4 +228,5 @@ impl Schedule for Database {
 
 /// What the tests of this crate mount.
 #[cfg(test)]
-const ENGINES: conclave_kernel::backend::Engines = conclave_kernel::backend::Engines(&[&Database, &conclave_kv::V1, &conclave_kv::V2]);
+const ENGINES: conclave_kernel::backend::Engines =
+    conclave_kernel::backend::Engines(&[&Database, &conclave_kv::V1, &conclave_kv::V2]);

@@ -1,10 +1,10 @@
 //! MongoDB. Each statement is a command and its database, in JSON.
 
-use serde_json::{Map, Value, json};
-use zeroize::Zeroizing;
 use conclave_kernel::error::Error;
 use conclave_kernel::external_change::Protocol;
 use conclave_kernel::external_change::connection_url::ConnectionUrl;
+use serde_json::{Map, Value, json};
+use zeroize::Zeroizing;
 
 use crate::connection::Details;
 use crate::dialect::{Dialect, Statements, User, no_creation};

@@ -11,7 +11,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use conclave_credentials::username::{self, Drawn, NAME_BYTES_MAX, RANDOM_MAX, UNKNOWN, harmless, is_harmless};
+use conclave_credentials::username::{
+    self, Drawn, NAME_BYTES_MAX, RANDOM_MAX, UNKNOWN, harmless, is_harmless,
+};
 use conclave_kernel::error::Error;
 use conclave_kernel::view::View;
 
@@ -152,8 +154,9 @@ mod tests {
         ];
         for plugin in plugins {
             let template = dialect::of(plugin).unwrap().username_template();
-            let of =
-                |roles: &[(String, String)]| OwnNames::new(&Harness::new(crate::ENGINES).view, template, roles).unwrap();
+            let of = |roles: &[(String, String)]| {
+                OwnNames::new(&Harness::new(crate::ENGINES).view, template, roles).unwrap()
+            };
             let (with_role, without) = (of(&["other", "read.only-role"].map(named)), of(&[]));
             for caller in ["", "root", "userpass-ann", "a.b@example.org", &"x".repeat(200)] {
                 let name =

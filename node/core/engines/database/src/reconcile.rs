@@ -11,19 +11,19 @@
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
-use conclave_proto::log::Txn;
+use conclave_kernel::backend::Request;
+use conclave_kernel::context::Context;
 use conclave_kernel::crypto::Kind;
-use conclave_kernel::mount::{Mount, MountTable};
 use conclave_kernel::error::Error;
 use conclave_kernel::external_change::{Changed, ExternalChange, ExternalUser};
 use conclave_kernel::fields;
 use conclave_kernel::hold::Hold;
 use conclave_kernel::lease::secret::{self, NewSecret};
-use conclave_kernel::context::Context;
+use conclave_kernel::mount::{Mount, MountTable};
 use conclave_kernel::plan::{Plan, PlanOutcome, Reply, Requester};
-use conclave_kernel::backend::Request;
 use conclave_kernel::scan::scan;
 use conclave_kernel::stored::{self, Stored};
+use conclave_proto::log::Txn;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};

@@ -1,12 +1,12 @@
 //! Redis and Valkey, from version 6 on: users are rules of their access control lists. Each statement is a command, as a list of
 //! its words in JSON.
 
-use serde_json::json;
-use url::Url;
-use zeroize::Zeroizing;
 use conclave_kernel::error::Error;
 use conclave_kernel::external_change::connection_url::ConnectionUrl;
 use conclave_kernel::external_change::{ExternalSystem, Protocol};
+use serde_json::json;
+use url::Url;
+use zeroize::Zeroizing;
 
 use crate::connection::Details;
 use crate::dialect::{Dialect, Statements, User};

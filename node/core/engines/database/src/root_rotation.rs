@@ -6,13 +6,13 @@
 //!
 //! Whichever holds after a failure, one of the two does, and both are tried.
 
-use conclave_proto::log::Txn;
-use conclave_kernel::mount::Mount;
+use conclave_kernel::context::Context;
 use conclave_kernel::error::Error;
 use conclave_kernel::external_change::{Changed, ExternalChange};
-use conclave_kernel::context::Context;
+use conclave_kernel::mount::Mount;
 use conclave_kernel::plan::{Plan, PlanOutcome, Reply};
 use conclave_kernel::stored::{self, Stored};
+use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 

@@ -9,19 +9,19 @@
 //! Each step can be repeated, by the next leader as well: it sets the same password again. Another one is only begun when no
 //! earlier attempt can still take effect.
 
-use conclave_proto::log::Txn;
+use conclave_credentials::consumers::{Consumers, Report};
 use conclave_credentials::{followers, password};
+use conclave_kernel::backend::Request;
+use conclave_kernel::context::Context;
 use conclave_kernel::crypto::Barrier;
 use conclave_kernel::due::{Entry, Item, Step};
-use conclave_credentials::consumers::{Consumers, Report};
-use conclave_kernel::mount::Mount;
 use conclave_kernel::error::Error;
 use conclave_kernel::external_change::{CHANGE_MS_MAX, Changed, ExternalChange};
 use conclave_kernel::failing::{self, Failure};
-use conclave_kernel::context::Context;
+use conclave_kernel::mount::Mount;
 use conclave_kernel::plan::{Plan, PlanOutcome, Reply};
-use conclave_kernel::backend::Request;
 use conclave_kernel::stored::{self, Stored};
+use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
@@ -265,9 +265,7 @@ pub fn finish(
             PlanOutcome::Denied(txn, Error::Upstream(message))
         }
         (Step::Commit(txn), Ok(())) => Plan { txn, reply: Reply::no_content() }.into(),
-        (Step::Settled, _) => {
-            Plan { txn: Txn::default(), reply: Reply::no_content() }.into()
-        }
+        (Step::Settled, _) => Plan { txn: Txn::default(), reply: Reply::no_content() }.into(),
     })
 }
 
@@ -449,7 +447,8 @@ fn verify(
     if let Some((connection, current)) =
         connection::load(ctx, mount_uuid, &role.db_name)?.zip(role.current.clone())
     {
-        return change(ctx, &connection, role, Work::Verify, current).map(|change| Step::change(Txn::default(), change));
+        return change(ctx, &connection, role, Work::Verify, current)
+            .map(|change| Step::change(Txn::default(), change));
     }
     // Without its database, the role tells nobody a password.
     let mut txn = Txn::default();

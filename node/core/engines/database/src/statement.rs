@@ -2,8 +2,8 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use zeroize::Zeroizing;
 use conclave_kernel::error::Error;
+use zeroize::Zeroizing;
 
 /// Statements of one purpose, all together, in bytes.
 pub const STATEMENTS_BYTES_MAX: usize = 64 * 1024;

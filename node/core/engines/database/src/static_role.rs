@@ -2,20 +2,20 @@
 //!
 //! `static-creds/NAME` tells the password of now. How one is replaced: `rotation.rs`.
 
-use conclave_kernel::backend::StaticCredentials;
-use conclave_proto::log::Txn;
-use conclave_credentials::{followers, named};
-use conclave_kernel::restore::Earlier;
-use conclave_kernel::{due, fields};
-use conclave_kernel::mount::Mount;
 use conclave_credentials::schedule::Schedule;
-use conclave_kernel::time::agreed_time_text;
-use conclave_kernel::error::Error;
+use conclave_credentials::{followers, named};
+use conclave_kernel::backend::Request;
+use conclave_kernel::backend::StaticCredentials;
 use conclave_kernel::context::Context;
+use conclave_kernel::error::Error;
+use conclave_kernel::mount::Mount;
 use conclave_kernel::plan::{Plan, PlanOutcome, Reply};
 use conclave_kernel::query::Query;
-use conclave_kernel::backend::Request;
+use conclave_kernel::restore::Earlier;
 use conclave_kernel::stored::{self, Stored};
+use conclave_kernel::time::agreed_time_text;
+use conclave_kernel::{due, fields};
+use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use zeroize::Zeroizing;

@@ -1,20 +1,20 @@
 use std::collections::BTreeSet;
 
-use conclave_proto::log::Txn;
-use conclave_kernel::restore::Earlier;
 use conclave_core::carry_over::{Progress, next_piece};
+use conclave_core::lease::{self, revoke};
+use conclave_core::testing::engines::{Answer, Harness, settle_with};
+use conclave_credentials::username;
+use conclave_kernel::backend::Engine as _;
 use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_kernel::due;
-use conclave_core::testing::engines::{Answer, Harness, settle_with};
-use conclave_kernel::backend::Engine as _;
-use conclave_credentials::username;
 use conclave_kernel::error::Error;
 use conclave_kernel::external_change::{CHANGE_MS_MAX, Changed, ExternalChange, ExternalUser, INTENT_MS};
 use conclave_kernel::failing::{self, Overview, Work};
-use conclave_core::lease::{self, revoke};
 use conclave_kernel::plan::{PlanOutcome, Requester};
 use conclave_kernel::query::Query;
+use conclave_kernel::restore::Earlier;
 use conclave_kernel::view::View as _;
+use conclave_proto::log::Txn;
 use serde_json::{Map, Value, json};
 
 use super::Database;

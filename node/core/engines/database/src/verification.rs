@@ -7,15 +7,15 @@
 
 use std::ops::ControlFlow;
 
-use conclave_proto::log::Txn;
+use conclave_kernel::context::Context;
 use conclave_kernel::crypto::{Barrier, Kind};
-use conclave_kernel::mount::Mount;
 use conclave_kernel::error::Error;
 use conclave_kernel::failing::{self, Failure, Work};
 use conclave_kernel::fields;
-use conclave_kernel::context::Context;
+use conclave_kernel::mount::Mount;
 use conclave_kernel::scan::scan;
 use conclave_kernel::stored::{self, Stored};
+use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 

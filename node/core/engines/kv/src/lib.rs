@@ -10,25 +10,25 @@ mod v2;
 
 use std::collections::BTreeMap;
 
+use conclave_kernel::backend::{Endpoint, Engine, NEWEST_FORMAT, PathRule, Request};
 use conclave_kernel::backend::{Engines, Schedule, endpoint};
-use conclave_kernel::external_call::ExternalRequest;
-use conclave_kernel::webhook;
-use conclave_kernel::mount::{GENERIC_TYPE, KV_TYPE};
-use conclave_proto::log::Txn;
-use conclave_proto::path::SecretPath;
-use conclave_kernel::mount::{Mount, MountTable};
-use conclave_kernel::json_text::JsonText;
-use conclave_kernel::backend::{Engine, NEWEST_FORMAT, PathRule, Endpoint, Request};
-use conclave_kernel::restore::Earlier;
+use conclave_kernel::context::Context;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::due::{Entry, Step};
 use conclave_kernel::error::Error;
 use conclave_kernel::event::{ChangedRecord, Told};
+use conclave_kernel::external_call::ExternalRequest;
 use conclave_kernel::external_call::Outcome;
 use conclave_kernel::external_change::Changed;
-use conclave_kernel::context::Context;
+use conclave_kernel::json_text::JsonText;
+use conclave_kernel::mount::{GENERIC_TYPE, KV_TYPE};
+use conclave_kernel::mount::{Mount, MountTable};
 use conclave_kernel::operation::Operation;
 use conclave_kernel::plan::{Plan, PlanOutcome, Reply};
+use conclave_kernel::restore::Earlier;
+use conclave_kernel::webhook;
+use conclave_proto::log::Txn;
+use conclave_proto::path::SecretPath;
 use serde_json::{Map, Value};
 
 #[cfg(test)]
@@ -61,7 +61,7 @@ impl Engine for V1 {
     }
 
     fn types(&self) -> Vec<&'static str> {
-vec![KV_TYPE, "kv-v1", GENERIC_TYPE]
+        vec![KV_TYPE, "kv-v1", GENERIC_TYPE]
     }
 
     fn configure(
@@ -113,7 +113,6 @@ impl Engine for V2 {
         v2::ENDPOINTS
     }
 
-
     fn configure(&self, _: &str, options: &mut BTreeMap<String, String>) -> Result<&'static str, Error> {
         options.insert(VERSION.to_owned(), "2".to_owned());
         Ok(KV_TYPE)
@@ -153,9 +152,9 @@ impl Engine for V2 {
         request: &Request<'_>,
     ) -> Result<PlanOutcome, Error> {
         match v2::misdirected(request) {
-Some(warning) => Ok(not_found_with(warning).into()),
-None => endpoint::route(v2::ENDPOINTS, ctx, mount, request),
-}
+            Some(warning) => Ok(not_found_with(warning).into()),
+            None => endpoint::route(v2::ENDPOINTS, ctx, mount, request),
+        }
     }
 
     fn event_for_change(&self, mount: &Mount, record: &ChangedRecord<'_>) -> Result<Option<Told>, Error> {
@@ -215,7 +214,7 @@ impl Schedule for V2 {
         outcome: &Outcome,
     ) -> Result<Step, Error> {
         let id = request.header(webhook::ID_HEADER).unwrap_or_default();
-v2::rotation::answered(ctx, mount_uuid, name, id, outcome)
+        v2::rotation::answered(ctx, mount_uuid, name, id, outcome)
     }
 
     fn is_requested(&self, ctx: &Context<'_>, mount_uuid: &str, name: &str) -> Result<bool, Error> {
@@ -273,8 +272,6 @@ fn of_secret(error: Error) -> Error {
     }
 }
 
-
 /// What the tests of this crate mount.
 #[cfg(test)]
 const ENGINES: conclave_kernel::backend::Engines = conclave_kernel::backend::Engines(&[&V1, &V2]);
-

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use conclave_core::testing::engines::Harness;
+use conclave_kernel::listing::*;
+use conclave_kernel::view::testing::CountedView;
 use proptest::prelude::*;
 use serde_json::json;
-use conclave_kernel::listing::*;
-use conclave_core::testing::engines::Harness;
-use conclave_kernel::view::testing::CountedView;
 
 fn bench_with(paths: &BTreeSet<String>) -> Harness {
     let mut harness = Harness::with_mounts(crate::ENGINES);

@@ -1,17 +1,17 @@
 //! Converts the records of an upgraded KV v1 mount to KV v2, in bounded batches for the leader's background
 //! job.
 
+use conclave_kernel::context::Context;
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::error::Error;
+use conclave_kernel::mount::{Mount, MountTable};
+use conclave_kernel::scan::right_after;
 use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
-use conclave_kernel::crypto::Kind;
-use conclave_kernel::mount::{Mount, MountTable};
-use conclave_kernel::error::Error;
-use conclave_kernel::context::Context;
-use conclave_kernel::scan::right_after;
 
+use crate::records::{self, Address};
 use crate::v1::Secret;
 use crate::v2::Meta;
-use crate::records::{self, Address};
 
 /// Most writes of one batch.
 pub const BATCH_RECORDS_MAX: usize = 512;

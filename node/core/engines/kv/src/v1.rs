@@ -5,19 +5,19 @@
 //! ```
 
 use conclave_kernel::backend::endpoint::on;
-use conclave_proto::path::SecretPath;
-use conclave_kernel::crypto::Kind;
 use conclave_kernel::backend::{Endpoint, Request};
+use conclave_kernel::context::Context;
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::error::Error;
+use conclave_kernel::fields;
+use conclave_kernel::json_text::JsonText;
 use conclave_kernel::listing::{Listing, keys_reply};
 use conclave_kernel::mount::Mount;
-use conclave_kernel::json_text::JsonText;
-use conclave_kernel::error::Error;
+use conclave_kernel::operation::Operation::{self, Delete, List, Read, Scan, Write};
 use conclave_kernel::paging::Page;
-use conclave_kernel::operation::Operation::{Delete, List, Read, Scan, Write, self};
-use conclave_kernel::context::Context;
 use conclave_kernel::plan::{Plan, Reply, ReplyLease};
 use conclave_proto::duration;
-use conclave_kernel::fields;
+use conclave_proto::path::SecretPath;
 use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 
@@ -28,9 +28,18 @@ const LEASE_BYTES: usize = 8;
 /// Stored in place of a lease to mean the mount's default; no duration is this long.
 const LEASE_OF_MOUNT: u64 = u64::MAX;
 
-pub(crate) const ENDPOINTS: &[Endpoint] = &[
-    Endpoint::new("{path}", "Read, write, delete or list secrets.", &[on(Read, |ctx, mount, request| read(ctx, mount, request)), on(Write, write), on(Delete, |ctx, mount, request| delete(ctx, mount, request)), on(List, |ctx, mount, request| list(ctx, mount, request)), on(Scan, |ctx, mount, request| list(ctx, mount, request))]).returns_secret(),
-];
+pub(crate) const ENDPOINTS: &[Endpoint] = &[Endpoint::new(
+    "{path}",
+    "Read, write, delete or list secrets.",
+    &[
+        on(Read, |ctx, mount, request| read(ctx, mount, request)),
+        on(Write, write),
+        on(Delete, |ctx, mount, request| delete(ctx, mount, request)),
+        on(List, |ctx, mount, request| list(ctx, mount, request)),
+        on(Scan, |ctx, mount, request| list(ctx, mount, request)),
+    ],
+)
+.returns_secret()];
 
 /// A secret as it is stored.
 pub(crate) struct Secret {

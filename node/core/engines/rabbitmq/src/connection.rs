@@ -2,25 +2,25 @@
 
 use std::sync::Arc;
 
-use conclave_proto::log::Txn;
-use conclave_kernel::restore::{CARRIED_MS_MAX, Earlier};
-use conclave_kernel::mount::Mount;
+use conclave_access::policy::password_api;
 use conclave_credentials::username;
+use conclave_kernel::backend::Request;
+use conclave_kernel::context::Context;
 use conclave_kernel::error::Error;
 use conclave_kernel::external_change::{Changed, ExternalChange, ExternalSystem, Protocol, TlsSettings};
-use conclave_kernel::context::Context;
+use conclave_kernel::mount::Mount;
 use conclave_kernel::plan::{Plan, PlanOutcome, Reply};
-use conclave_kernel::backend::Request;
-use conclave_access::policy::password_api;
+use conclave_kernel::restore::{CARRIED_MS_MAX, Earlier};
 use conclave_kernel::stored::{self, Stored};
 use conclave_kernel::{base62, fields};
+use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use url::Url;
 use zeroize::Zeroizing;
 
+use crate::CONFIG;
 use conclave_credentials::named::record_key;
-use crate::{CONFIG};
 
 pub const NAME: &str = "connection";
 const RETIRED: &str = "retired";

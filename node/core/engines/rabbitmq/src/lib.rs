@@ -35,11 +35,45 @@ const NAME: &str = "rabbitmq";
 const CONFIG: &str = "config";
 
 const ENDPOINTS: &[Endpoint] = &[
-    Endpoint::new("config/connection", "Configure the broker, and verify its credentials.", &[with_effects(Write, connection::write)]).fields(&["connection_uri username password password_policy username_template verify_connection tls_ca"]),
-    Endpoint::new("config/lease", "Configure how long users last.", &[on(Read, |ctx, mount, _| lifetime::read(ctx, mount)), on(Write, |ctx, mount, request| lifetime::write(ctx, mount, request.body))]).fields(&["ttl max_ttl"]),
-    Endpoint::new("roles", "List the roles.", &[on(List, |ctx, mount, request| role::list(ctx, mount, request.query))]),
-    Endpoint::new("roles/{name}", "Manage a role: what its users may do.", &[on(Read, |ctx, mount, request| role::read(ctx, mount, request.param("name"))), on(Write, |ctx, mount, request| role::write(ctx, mount, request.param("name"), request.body)), on(Delete, |ctx, mount, request| role::delete(ctx, mount, request.param("name")))]).fields(&["name tags vhosts vhost_topics"]),
-    Endpoint::new("creds/{name}", "Create a user of the broker with a lease.", &[with_effects(Read, |ctx, mount, request| credentials::create(ctx, mount, request.param("name"), request))]).at_leader().returns_secret(),
+    Endpoint::new(
+        "config/connection",
+        "Configure the broker, and verify its credentials.",
+        &[with_effects(Write, connection::write)],
+    )
+    .fields(&["connection_uri username password password_policy username_template verify_connection tls_ca"]),
+    Endpoint::new(
+        "config/lease",
+        "Configure how long users last.",
+        &[
+            on(Read, |ctx, mount, _| lifetime::read(ctx, mount)),
+            on(Write, |ctx, mount, request| lifetime::write(ctx, mount, request.body)),
+        ],
+    )
+    .fields(&["ttl max_ttl"]),
+    Endpoint::new(
+        "roles",
+        "List the roles.",
+        &[on(List, |ctx, mount, request| role::list(ctx, mount, request.query))],
+    ),
+    Endpoint::new(
+        "roles/{name}",
+        "Manage a role: what its users may do.",
+        &[
+            on(Read, |ctx, mount, request| role::read(ctx, mount, request.param("name"))),
+            on(Write, |ctx, mount, request| role::write(ctx, mount, request.param("name"), request.body)),
+            on(Delete, |ctx, mount, request| role::delete(ctx, mount, request.param("name"))),
+        ],
+    )
+    .fields(&["name tags vhosts vhost_topics"]),
+    Endpoint::new(
+        "creds/{name}",
+        "Create a user of the broker with a lease.",
+        &[with_effects(Read, |ctx, mount, request| {
+            credentials::create(ctx, mount, request.param("name"), request)
+        })],
+    )
+    .at_leader()
+    .returns_secret(),
 ];
 
 impl Engine for RabbitMq {

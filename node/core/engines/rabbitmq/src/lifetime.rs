@@ -1,16 +1,16 @@
 //! `config/lease`: how long users last.
 
-use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value};
-use conclave_kernel::mount::Mount;
+use conclave_kernel::context::Context;
 use conclave_kernel::error::Error;
 use conclave_kernel::fields;
-use conclave_kernel::context::Context;
+use conclave_kernel::mount::Mount;
 use conclave_kernel::plan::{Plan, Reply};
 use conclave_kernel::stored::{self, Stored};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
 
+use crate::CONFIG;
 use conclave_credentials::named::record_key;
-use crate::{CONFIG};
 
 pub const NAME: &str = "lease";
 

@@ -2,17 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
-use conclave_kernel::mount::Mount;
 use conclave_credentials::named;
+use conclave_kernel::context::Context;
 use conclave_kernel::error::Error;
 use conclave_kernel::fields;
-use conclave_kernel::context::Context;
+use conclave_kernel::mount::Mount;
 use conclave_kernel::plan::{Plan, Reply};
 use conclave_kernel::query::Query;
 use conclave_kernel::stored::{self, Stored};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
 
 use crate::record_key;
 

@@ -1,10 +1,10 @@
 use std::collections::BTreeMap;
 
-use serde_json::{Value, json};
+use conclave_core::lease;
 use conclave_core::testing::engines::{Answer, Harness, settle_with};
 use conclave_kernel::external_change::{Changed, ExternalChange, INTENT_MS};
-use conclave_core::lease;
 use conclave_kernel::plan::Requester;
+use serde_json::{Value, json};
 
 const CONNECTION: &str = r#"POST mq/config/connection {"connection_uri": "https://x:y@broker.example:15671/mq/", "username": "root", "password": "p/w", "verify_connection": false}"#;
 

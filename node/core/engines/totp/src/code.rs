@@ -1,16 +1,16 @@
 //! `code/`: generates the current code, and validates codes. A code is valid only once, whichever nodes it is
 //! sent to.
 
-use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
-use conclave_kernel::crypto::Kind;
-use conclave_kernel::mount::Mount;
-use conclave_kernel::error::Error;
 use conclave_kernel::context::Context;
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::error::Error;
+use conclave_kernel::mount::Mount;
 use conclave_kernel::plan::{Plan, Reply};
+use conclave_kernel::{fields, stored};
 use conclave_keys::totp::{STEPS_AHEAD_MAX, Verdict};
 use conclave_proto::duration;
-use conclave_kernel::{fields, stored};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
 
 use crate::key;
 

@@ -2,18 +2,18 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
-use zeroize::Zeroizing;
-use conclave_kernel::crypto::Kind;
-use conclave_kernel::mount::Mount;
-use conclave_kernel::error::Error;
 use conclave_kernel::context::Context;
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::error::Error;
+use conclave_kernel::mount::Mount;
 use conclave_kernel::plan::{Plan, Reply};
 use conclave_kernel::query::Query;
 use conclave_kernel::stored::{self, Stored};
-use conclave_keys::totp::{Algorithm, Scheme, barcode, otpauth};
 use conclave_kernel::{fields, paging};
+use conclave_keys::totp::{Algorithm, Scheme, barcode, otpauth};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+use zeroize::Zeroizing;
 
 use crate::code;
 

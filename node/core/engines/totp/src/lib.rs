@@ -17,9 +17,31 @@ use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
 pub struct Totp;
 
 const ENDPOINTS: &[Endpoint] = &[
-    Endpoint::new("keys", "List keys.", &[on(List, |ctx, mount, request| key::list(ctx, mount, request.query))]),
-    Endpoint::new("keys/{name}", "Create, import, read or delete a key.", &[on(Read, |ctx, mount, request| key::read(ctx, mount, request.param("name"))), on(Write, |ctx, mount, request| key::write(ctx, mount, request.param("name"), request.body)), on(Delete, |ctx, mount, request| key::delete(ctx, mount, request.param("name")))]).fields(&["name account_name algorithm digits exported generate issuer key key_size period qr_size skew url"]),
-    Endpoint::new("code/{name}", "Generate the current code (read), or validate a code (write).", &[on(Read, |ctx, mount, request| code::make(ctx, mount, request.param("name"))), on(Write, |ctx, mount, request| code::check(ctx, mount, request.param("name"), request.body))]),
+    Endpoint::new(
+        "keys",
+        "List keys.",
+        &[on(List, |ctx, mount, request| key::list(ctx, mount, request.query))],
+    ),
+    Endpoint::new(
+        "keys/{name}",
+        "Create, import, read or delete a key.",
+        &[
+            on(Read, |ctx, mount, request| key::read(ctx, mount, request.param("name"))),
+            on(Write, |ctx, mount, request| key::write(ctx, mount, request.param("name"), request.body)),
+            on(Delete, |ctx, mount, request| key::delete(ctx, mount, request.param("name"))),
+        ],
+    )
+    .fields(&[
+        "name account_name algorithm digits exported generate issuer key key_size period qr_size skew url",
+    ]),
+    Endpoint::new(
+        "code/{name}",
+        "Generate the current code (read), or validate a code (write).",
+        &[
+            on(Read, |ctx, mount, request| code::make(ctx, mount, request.param("name"))),
+            on(Write, |ctx, mount, request| code::check(ctx, mount, request.param("name"), request.body)),
+        ],
+    ),
 ];
 
 impl Engine for Totp {

@@ -1,5 +1,5 @@
-use serde_json::json;
 use conclave_core::testing::engines::Harness;
+use serde_json::json;
 
 /// Of RFC 6238, appendix B: `12345678901234567890`.
 const SECRET: &str = "gezd gnbv gy3t qojq gezd gnbv gy3t qojq";

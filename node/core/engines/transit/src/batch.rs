@@ -1,11 +1,11 @@
 //! Batches of items in one request: each item has its own result, in the same order.
 
-use serde::Serialize;
-use serde_json::{Map, Value};
+use conclave_kernel::context::Context;
 use conclave_kernel::error::Error;
 use conclave_kernel::fields;
-use conclave_kernel::context::Context;
 use conclave_kernel::plan::Reply;
+use serde::Serialize;
+use serde_json::{Map, Value};
 
 /// Items of one request at most.
 pub const ITEMS_MAX: usize = 10_000;

@@ -1,5 +1,11 @@
 //! `keys/NAME/csr` and `keys/NAME/set-certificate`: certificates for keys that never leave the cluster.
 
+use conclave_kernel::context::Context;
+use conclave_kernel::error::Error;
+use conclave_kernel::fields;
+use conclave_kernel::mount::Mount;
+use conclave_kernel::plan::{Plan, Reply};
+use conclave_keys::{pem, x509};
 use serde_json::{Map, Value, json};
 use x509_cert::der::asn1::{BitString, SetOfVec};
 use x509_cert::der::{Decode as _, Encode as _};
@@ -7,12 +13,6 @@ use x509_cert::name::Name;
 use x509_cert::request::{CertReq, CertReqInfo, Version};
 use x509_cert::spki::SubjectPublicKeyInfoOwned;
 use x509_parser::prelude::{FromDer as _, X509Certificate};
-use conclave_kernel::mount::Mount;
-use conclave_kernel::error::Error;
-use conclave_kernel::fields;
-use conclave_keys::{pem, x509};
-use conclave_kernel::context::Context;
-use conclave_kernel::plan::{Plan, Reply};
 
 use crate::key::{self, Key, Loaded};
 use crate::text;

@@ -1,16 +1,16 @@
 //! `encrypt`, `decrypt`, `rewrap` and `datakey`.
 
-use conclave_proto::log::Txn;
-use conclave_kernel::mount::Mount;
+use conclave_kernel::context::Context;
 use conclave_kernel::error::Error;
 use conclave_kernel::fields;
+use conclave_kernel::mount::Mount;
+use conclave_kernel::plan::{Plan, Reply};
 use conclave_keys::aead::Cipher;
 use conclave_keys::hash::HashAlgorithm;
 use conclave_keys::key_type::{Family, KeyType};
 use conclave_keys::material::Ready;
 use conclave_keys::rsa::{self, EncryptionPadding};
-use conclave_kernel::context::Context;
-use conclave_kernel::plan::{Plan, Reply};
+use conclave_proto::log::Txn;
 use hkdf::Hkdf;
 use serde::Serialize;
 use serde_json::{Map, Value};

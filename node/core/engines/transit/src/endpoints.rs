@@ -1,6 +1,5 @@
 //! The endpoints of `transit`. Those that use a key come first: the table is searched for every request.
 
-use conclave_keys::tools::{self, HASH_FIELDS, RANDOM_FIELDS, ToolRequest};
 use conclave_kernel::backend::endpoint::on;
 use conclave_kernel::backend::{Endpoint, Request};
 use conclave_kernel::context::Context;
@@ -8,6 +7,7 @@ use conclave_kernel::error::Error;
 use conclave_kernel::mount::Mount;
 use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
 use conclave_kernel::plan::Plan;
+use conclave_keys::tools::{self, HASH_FIELDS, RANDOM_FIELDS, ToolRequest};
 
 use crate::{backup, certificate, config, encryption, export, import, manage, signing};
 
@@ -20,78 +20,266 @@ const KEY: &str = "name allow_plaintext_backup auto_rotate_period exportable";
 
 pub const ENDPOINTS: &[Endpoint] = &[
     // An encryption creates the key if there is none, and is then a real write.
-    Endpoint::new("encrypt/{name}", "Encrypt data.", &[on(Write, |ctx, mount, request| encryption::encrypt(ctx, mount, request.param("name"), request.body))]).fields(&["plaintext", CIPHER, PADDED, "type convergent_encryption iv"]).only_reads(),
-    Endpoint::new("decrypt/{name}", "Decrypt data.", &[on(Write, |ctx, mount, request| encryption::decrypt(ctx, mount, request.param("name"), request.body))]).fields(&["ciphertext", CIPHER, PADDED]).only_reads(),
+    Endpoint::new(
+        "encrypt/{name}",
+        "Encrypt data.",
+        &[on(Write, |ctx, mount, request| {
+            encryption::encrypt(ctx, mount, request.param("name"), request.body)
+        })],
+    )
+    .fields(&["plaintext", CIPHER, PADDED, "type convergent_encryption iv"])
+    .only_reads(),
+    Endpoint::new(
+        "decrypt/{name}",
+        "Decrypt data.",
+        &[on(Write, |ctx, mount, request| {
+            encryption::decrypt(ctx, mount, request.param("name"), request.body)
+        })],
+    )
+    .fields(&["ciphertext", CIPHER, PADDED])
+    .only_reads(),
     Endpoint::new("sign/{name}", "Sign data.", &[on(Write, sign)]).fields(&[SIGNED, SIGNATURE]).only_reads(),
-    Endpoint::new("sign/{name}/{hash}", "Sign data with the given hash algorithm.", &[on(Write, sign)]).fields(&[SIGNED, SIGNATURE]).only_reads(),
-    Endpoint::new("verify/{name}", "Verify a signature or an HMAC.", &[on(Write, verify)]).fields(&["signature hmac", SIGNED, SIGNATURE, "cmac mac_length"]).only_reads(),
-    Endpoint::new("verify/{name}/{hash}", "Verify a signature or an HMAC with the given hash algorithm.", &[on(Write, verify)]).fields(&["signature hmac", SIGNED, SIGNATURE, "cmac mac_length"]).only_reads(),
+    Endpoint::new("sign/{name}/{hash}", "Sign data with the given hash algorithm.", &[on(Write, sign)])
+        .fields(&[SIGNED, SIGNATURE])
+        .only_reads(),
+    Endpoint::new("verify/{name}", "Verify a signature or an HMAC.", &[on(Write, verify)])
+        .fields(&["signature hmac", SIGNED, SIGNATURE, "cmac mac_length"])
+        .only_reads(),
+    Endpoint::new(
+        "verify/{name}/{hash}",
+        "Verify a signature or an HMAC with the given hash algorithm.",
+        &[on(Write, verify)],
+    )
+    .fields(&["signature hmac", SIGNED, SIGNATURE, "cmac mac_length"])
+    .only_reads(),
     Endpoint::new("hmac/{name}", "Generate an HMAC.", &[on(Write, hmac)]).fields(&[SIGNED]).only_reads(),
-    Endpoint::new("hmac/{name}/{hash}", "Generate an HMAC with the given hash algorithm.", &[on(Write, hmac)]).fields(&[SIGNED]).only_reads(),
-    Endpoint::new("rewrap/{name}", "Re-encrypt a ciphertext with the latest version of the key.", &[on(Write, |ctx, mount, request| encryption::rewrap(ctx, mount, request.param("name"), request.body))]).fields(&["ciphertext", CIPHER, PADDED, "decrypt_padding_scheme encrypt_padding_scheme"]).only_reads(),
-    Endpoint::new("datakey/{form}/{name}", "Generate a data key, encrypted with the named key.", &[on(Write, |ctx, mount, request| encryption::data_key(ctx, mount, request.param("form"), request.param("name"), request.body))]).fields(&["bits plaintext", CIPHER, PADDED]).only_reads(),
+    Endpoint::new(
+        "hmac/{name}/{hash}",
+        "Generate an HMAC with the given hash algorithm.",
+        &[on(Write, hmac)],
+    )
+    .fields(&[SIGNED])
+    .only_reads(),
+    Endpoint::new(
+        "rewrap/{name}",
+        "Re-encrypt a ciphertext with the latest version of the key.",
+        &[on(Write, |ctx, mount, request| {
+            encryption::rewrap(ctx, mount, request.param("name"), request.body)
+        })],
+    )
+    .fields(&["ciphertext", CIPHER, PADDED, "decrypt_padding_scheme encrypt_padding_scheme"])
+    .only_reads(),
+    Endpoint::new(
+        "datakey/{form}/{name}",
+        "Generate a data key, encrypted with the named key.",
+        &[on(Write, |ctx, mount, request| {
+            encryption::data_key(ctx, mount, request.param("form"), request.param("name"), request.body)
+        })],
+    )
+    .fields(&["bits plaintext", CIPHER, PADDED])
+    .only_reads(),
     Endpoint::new("hash", "Hash data.", &[on(Write, hash)]).fields(&[HASH_FIELDS]).only_reads(),
-    Endpoint::new("hash/{hash}", "Hash data with the given algorithm.", &[on(Write, hash)]).fields(&[HASH_FIELDS]).only_reads(),
-    Endpoint::new("random", "Generate random bytes.", &[on(Write, random)]).fields(&[RANDOM_FIELDS]).only_reads(),
-    Endpoint::new("random/{path}", "Generate the given number of random bytes, or random bytes from the given source.", &[on(Write, random)]).fields(&[RANDOM_FIELDS]).only_reads(),
-    Endpoint::new("keys", "List keys.", &[on(List, |ctx, mount, request| manage::list(ctx, mount, request.query))]),
-    Endpoint::new("keys/{name}", "Create, read or delete a key.", &[on(Read, |ctx, mount, request| manage::read(ctx, mount, request.param("name"), request.query)), on(Write, |ctx, mount, request| manage::create(ctx, mount, request.param("name"), request.body)), on(Delete, |ctx, mount, request| manage::delete(ctx, mount, request.param("name")))]).fields(&[
-            KEY,
-            "type context convergent_encryption derived key_size external_key_ref hybrid_key_type_ec \
+    Endpoint::new("hash/{hash}", "Hash data with the given algorithm.", &[on(Write, hash)])
+        .fields(&[HASH_FIELDS])
+        .only_reads(),
+    Endpoint::new("random", "Generate random bytes.", &[on(Write, random)])
+        .fields(&[RANDOM_FIELDS])
+        .only_reads(),
+    Endpoint::new(
+        "random/{path}",
+        "Generate the given number of random bytes, or random bytes from the given source.",
+        &[on(Write, random)],
+    )
+    .fields(&[RANDOM_FIELDS])
+    .only_reads(),
+    Endpoint::new(
+        "keys",
+        "List keys.",
+        &[on(List, |ctx, mount, request| manage::list(ctx, mount, request.query))],
+    ),
+    Endpoint::new(
+        "keys/{name}",
+        "Create, read or delete a key.",
+        &[
+            on(Read, |ctx, mount, request| manage::read(ctx, mount, request.param("name"), request.query)),
+            on(Write, |ctx, mount, request| manage::create(ctx, mount, request.param("name"), request.body)),
+            on(Delete, |ctx, mount, request| manage::delete(ctx, mount, request.param("name"))),
+        ],
+    )
+    .fields(&[
+        KEY,
+        "type context convergent_encryption derived key_size external_key_ref hybrid_key_type_ec \
             hybrid_key_type_pqc managed_key_id managed_key_name parameter_set",
-        ]),
-    Endpoint::new("keys/{name}/config", "Configure a key.", &[on(Write, |ctx, mount, request| manage::configure(ctx, mount, request.param("name"), request.body))]).fields(&[KEY, "deletion_allowed min_decryption_version min_encryption_version"]),
-    Endpoint::new("keys/{name}/rotate", "Rotate a key: add a new version, which is used from now on.", &[on(Write, |ctx, mount, request| manage::rotate(ctx, mount, request.param("name")))]),
-    Endpoint::new("keys/{name}/trim", "Permanently delete old versions of a key.", &[on(Write, |ctx, mount, request| manage::trim(ctx, mount, request.param("name"), request.body))]).fields(&["name min_available_version"]),
-    Endpoint::new("keys/{name}/import", "Import a wrapped key.", &[on(Write, |ctx, mount, request| import::import(ctx, mount, request.param("name"), request.body))]).fields(&[
-            KEY,
-            "type allow_rotation ciphertext context convergent_encryption derived hash_function public_key",
-        ]),
-    Endpoint::new("keys/{name}/import_version", "Import another version of an imported key.", &[on(Write, |ctx, mount, request| import::import_version(ctx, mount, request.param("name"), request.body))]).fields(&["name ciphertext hash_function public_key version"]),
-    Endpoint::new("keys/{name}/soft-delete", "Soft-delete a key. It can be restored.", &[on(Delete, |ctx, mount, request| manage::set_soft_deleted(ctx, mount, request.param("name"), true))]),
-    Endpoint::new("keys/{name}/soft-delete-restore", "Restore a soft-deleted key.", &[on(Write, |ctx, mount, request| manage::set_soft_deleted(ctx, mount, request.param("name"), false))]),
-    Endpoint::new("keys/{name}/csr", "Create a certificate signing request (CSR) for a key.", &[on(Write, |ctx, mount, request| certificate::request(ctx, mount, request.param("name"), request.body))]).fields(&["name csr version"]).only_reads(),
-    Endpoint::new("keys/{name}/set-certificate", "Store the certificate chain of a key.", &[on(Write, |ctx, mount, request| certificate::set(ctx, mount, request.param("name"), request.body))]).fields(&["name certificate_chain version"]),
-    Endpoint::new("wrapping_key", "Read the public key that wraps keys for import.", &[on(Read, |ctx, mount, _| import::read_wrapping_key(ctx, mount))]),
-    Endpoint::new("config/keys", "Read or change the settings of all keys.", &[on(Read, |ctx, mount, _| config::read(ctx, mount)), on(Write, |ctx, mount, request| config::write(ctx, mount, request.body))]).fields(&["disable_upsert"]),
-    Endpoint::new("cache-config", "Read or store Vault's size of the key cache. It has no effect.", &[on(Read, |ctx, mount, _| config::read_cache(ctx, mount)), on(Write, |ctx, mount, request| config::write_cache(ctx, mount, request.body))]).fields(&["size"]),
-    Endpoint::new("export/{kind}/{name}", "Export all versions of a key.", &[on(Read, export_plain)]).returns_secret(),
-    Endpoint::new("export/{kind}/{name}/{version}", "Export one version of a key.", &[on(Read, export_plain)]).returns_secret(),
-    Endpoint::new("byok-export/{destination}/{name}", "Export a key, wrapped by another key.", &[on(Read, export_wrapped)]),
-    Endpoint::new("byok-export/{destination}/{name}/{version}", "Export one version of a key, wrapped by another key.", &[on(Read, export_wrapped)]),
-    Endpoint::new("backup/{name}", "Back up a key with all of its versions.", &[on(Read, |ctx, mount, request| backup::backup(ctx, mount, request.param("name"), request.query))]),
-    Endpoint::new("restore", "Restore a key from a backup.", &[on(Write, |ctx, mount, request| backup::restore(ctx, mount, "", request.body))]).fields(&["name backup force"]),
-    Endpoint::new("restore/{name}", "Restore a key from a backup under another name.", &[on(Write, |ctx, mount, request| backup::restore(ctx, mount, request.param("name"), request.body))]).fields(&["name backup force"]),
-    Endpoint::new("derive-key/{name}", "Derive a shared key with a peer (ECDH).", &[on(Write, |ctx, mount, request| import::derive_key(ctx, mount, request.param("name"), request.body))]),
+    ]),
+    Endpoint::new(
+        "keys/{name}/config",
+        "Configure a key.",
+        &[on(Write, |ctx, mount, request| {
+            manage::configure(ctx, mount, request.param("name"), request.body)
+        })],
+    )
+    .fields(&[KEY, "deletion_allowed min_decryption_version min_encryption_version"]),
+    Endpoint::new(
+        "keys/{name}/rotate",
+        "Rotate a key: add a new version, which is used from now on.",
+        &[on(Write, |ctx, mount, request| manage::rotate(ctx, mount, request.param("name")))],
+    ),
+    Endpoint::new(
+        "keys/{name}/trim",
+        "Permanently delete old versions of a key.",
+        &[on(Write, |ctx, mount, request| manage::trim(ctx, mount, request.param("name"), request.body))],
+    )
+    .fields(&["name min_available_version"]),
+    Endpoint::new(
+        "keys/{name}/import",
+        "Import a wrapped key.",
+        &[on(Write, |ctx, mount, request| import::import(ctx, mount, request.param("name"), request.body))],
+    )
+    .fields(&[
+        KEY,
+        "type allow_rotation ciphertext context convergent_encryption derived hash_function public_key",
+    ]),
+    Endpoint::new(
+        "keys/{name}/import_version",
+        "Import another version of an imported key.",
+        &[on(Write, |ctx, mount, request| {
+            import::import_version(ctx, mount, request.param("name"), request.body)
+        })],
+    )
+    .fields(&["name ciphertext hash_function public_key version"]),
+    Endpoint::new(
+        "keys/{name}/soft-delete",
+        "Soft-delete a key. It can be restored.",
+        &[on(Delete, |ctx, mount, request| {
+            manage::set_soft_deleted(ctx, mount, request.param("name"), true)
+        })],
+    ),
+    Endpoint::new(
+        "keys/{name}/soft-delete-restore",
+        "Restore a soft-deleted key.",
+        &[on(Write, |ctx, mount, request| {
+            manage::set_soft_deleted(ctx, mount, request.param("name"), false)
+        })],
+    ),
+    Endpoint::new(
+        "keys/{name}/csr",
+        "Create a certificate signing request (CSR) for a key.",
+        &[on(Write, |ctx, mount, request| {
+            certificate::request(ctx, mount, request.param("name"), request.body)
+        })],
+    )
+    .fields(&["name csr version"])
+    .only_reads(),
+    Endpoint::new(
+        "keys/{name}/set-certificate",
+        "Store the certificate chain of a key.",
+        &[on(Write, |ctx, mount, request| certificate::set(ctx, mount, request.param("name"), request.body))],
+    )
+    .fields(&["name certificate_chain version"]),
+    Endpoint::new(
+        "wrapping_key",
+        "Read the public key that wraps keys for import.",
+        &[on(Read, |ctx, mount, _| import::read_wrapping_key(ctx, mount))],
+    ),
+    Endpoint::new(
+        "config/keys",
+        "Read or change the settings of all keys.",
+        &[
+            on(Read, |ctx, mount, _| config::read(ctx, mount)),
+            on(Write, |ctx, mount, request| config::write(ctx, mount, request.body)),
+        ],
+    )
+    .fields(&["disable_upsert"]),
+    Endpoint::new(
+        "cache-config",
+        "Read or store Vault's size of the key cache. It has no effect.",
+        &[
+            on(Read, |ctx, mount, _| config::read_cache(ctx, mount)),
+            on(Write, |ctx, mount, request| config::write_cache(ctx, mount, request.body)),
+        ],
+    )
+    .fields(&["size"]),
+    Endpoint::new("export/{kind}/{name}", "Export all versions of a key.", &[on(Read, export_plain)])
+        .returns_secret(),
+    Endpoint::new(
+        "export/{kind}/{name}/{version}",
+        "Export one version of a key.",
+        &[on(Read, export_plain)],
+    )
+    .returns_secret(),
+    Endpoint::new(
+        "byok-export/{destination}/{name}",
+        "Export a key, wrapped by another key.",
+        &[on(Read, export_wrapped)],
+    ),
+    Endpoint::new(
+        "byok-export/{destination}/{name}/{version}",
+        "Export one version of a key, wrapped by another key.",
+        &[on(Read, export_wrapped)],
+    ),
+    Endpoint::new(
+        "backup/{name}",
+        "Back up a key with all of its versions.",
+        &[on(Read, |ctx, mount, request| backup::backup(ctx, mount, request.param("name"), request.query))],
+    ),
+    Endpoint::new(
+        "restore",
+        "Restore a key from a backup.",
+        &[on(Write, |ctx, mount, request| backup::restore(ctx, mount, "", request.body))],
+    )
+    .fields(&["name backup force"]),
+    Endpoint::new(
+        "restore/{name}",
+        "Restore a key from a backup under another name.",
+        &[on(Write, |ctx, mount, request| backup::restore(ctx, mount, request.param("name"), request.body))],
+    )
+    .fields(&["name backup force"]),
+    Endpoint::new(
+        "derive-key/{name}",
+        "Derive a shared key with a peer (ECDH).",
+        &[on(Write, |ctx, mount, request| {
+            import::derive_key(ctx, mount, request.param("name"), request.body)
+        })],
+    ),
 ];
 
 fn sign(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
-signing::sign(ctx, mount, (request.param("name"), request.param("hash")), request.body)
+    signing::sign(ctx, mount, (request.param("name"), request.param("hash")), request.body)
 }
 
 fn verify(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
-signing::verify(ctx, mount, (request.param("name"), request.param("hash")), request.body)
+    signing::verify(ctx, mount, (request.param("name"), request.param("hash")), request.body)
 }
 
 fn hmac(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
-signing::hmac(ctx, mount, (request.param("name"), request.param("hash")), request.body)
+    signing::hmac(ctx, mount, (request.param("name"), request.param("hash")), request.body)
 }
 
 fn hash(ctx: &mut Context<'_>, _: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
-if !request.body.contains_key("input") {
-return Err(Error::invalid("input missing"));
-}
-tools::handle(ctx, ToolRequest::Hash, request.param("hash"), request.body)
+    if !request.body.contains_key("input") {
+        return Err(Error::invalid("input missing"));
+    }
+    tools::handle(ctx, ToolRequest::Hash, request.param("hash"), request.body)
 }
 
 fn random(ctx: &mut Context<'_>, _: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
-tools::handle(ctx, ToolRequest::Random, request.param("path"), request.body)
+    tools::handle(ctx, ToolRequest::Random, request.param("path"), request.body)
 }
 
 fn export_plain(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
-export::export(ctx, mount, (request.param("kind"), request.param("name"), request.param("version")), request.query)
+    export::export(
+        ctx,
+        mount,
+        (request.param("kind"), request.param("name"), request.param("version")),
+        request.query,
+    )
 }
 
 fn export_wrapped(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
-export::export_wrapped(ctx, mount, (request.param("destination"), request.param("name"), request.param("version")), request.query)
+    export::export_wrapped(
+        ctx,
+        mount,
+        (request.param("destination"), request.param("name"), request.param("version")),
+        request.query,
+    )
 }

@@ -1,14 +1,14 @@
 //! `export/` returns exportable keys, and `byok-export/` the same, wrapped for another cluster.
 
-use serde_json::{Map, Value, json};
-use conclave_kernel::mount::Mount;
+use conclave_kernel::context::Context;
 use conclave_kernel::error::Error;
+use conclave_kernel::mount::Mount;
+use conclave_kernel::plan::{Plan, Reply};
+use conclave_kernel::query::Query;
 use conclave_keys::key_type::Family;
 use conclave_keys::material::Ready;
 use conclave_keys::{ec, pem, rsa};
-use conclave_kernel::context::Context;
-use conclave_kernel::plan::{Plan, Reply};
-use conclave_kernel::query::Query;
+use serde_json::{Map, Value, json};
 
 use crate::key::{self, Key, Loaded, Version};
 use crate::{import, text};

@@ -5,18 +5,18 @@ use std::sync::Arc;
 
 use aes_gcm::aes::Aes256;
 use aes_kw::{AesKwp, KeyInit as _};
-use serde_json::{Map, Value, json};
-use zeroize::Zeroizing;
-use conclave_proto::log::Txn;
-use conclave_kernel::mount::Mount;
+use conclave_kernel::context::Context;
 use conclave_kernel::error::Error;
 use conclave_kernel::fields;
+use conclave_kernel::mount::Mount;
+use conclave_kernel::plan::{Plan, Reply};
 use conclave_keys::hash::HashAlgorithm;
 use conclave_keys::key_type::{Family, KeyType};
 use conclave_keys::material::{Material, Ready};
 use conclave_keys::{ec, pem, rsa};
-use conclave_kernel::context::Context;
-use conclave_kernel::plan::{Plan, Reply};
+use conclave_proto::log::Txn;
+use serde_json::{Map, Value, json};
+use zeroize::Zeroizing;
 
 use crate::key::{self, Key, Loaded, Version};
 use crate::{manage, text};

@@ -4,15 +4,15 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
 use conclave_faults::{Bug, planted};
-use conclave_proto::log::Txn;
+use conclave_kernel::context::Context;
 use conclave_kernel::crypto::{Barrier, Kind};
-use conclave_kernel::mount::Mount;
 use conclave_kernel::error::Error;
+use conclave_kernel::mount::Mount;
 use conclave_kernel::{fields, stored};
-use conclave_keys::{encoded, pem};
 use conclave_keys::key_type::{Family, KeyType};
 use conclave_keys::material::{Material, Ready};
-use conclave_kernel::context::Context;
+use conclave_keys::{encoded, pem};
+use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 

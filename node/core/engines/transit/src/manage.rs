@@ -1,14 +1,14 @@
 //! `keys/`: creates, reads, configures, rotates, trims and deletes keys.
 
-use conclave_proto::log::Txn;
-use conclave_kernel::mount::Mount;
-use conclave_kernel::time::time_text;
-use conclave_kernel::error::Error;
-use conclave_keys::key_type::{Family, KeyType};
 use conclave_kernel::context::Context;
+use conclave_kernel::error::Error;
+use conclave_kernel::mount::Mount;
 use conclave_kernel::plan::{Plan, Reply};
 use conclave_kernel::query::Query;
+use conclave_kernel::time::time_text;
 use conclave_kernel::{fields, paging, stored};
+use conclave_keys::key_type::{Family, KeyType};
+use conclave_proto::log::Txn;
 use serde_json::{Map, Value, json};
 
 use crate::key::{self, Key, Loaded, Mark};

@@ -2,13 +2,13 @@
 
 use std::ops::ControlFlow;
 
-use conclave_proto::log::Txn;
-use conclave_kernel::crypto::Kind;
-use conclave_kernel::mount::Mount;
-use conclave_kernel::error::Error;
 use conclave_kernel::context::Context;
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::error::Error;
+use conclave_kernel::mount::Mount;
 use conclave_kernel::scan::scan;
 use conclave_kernel::stored;
+use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 
 use crate::key;

@@ -1,11 +1,10 @@
 //! `sign`, `verify` and `hmac`.
 
-use serde::Serialize;
-use serde_json::{Map, Value};
-use subtle::ConstantTimeEq as _;
-use conclave_kernel::mount::Mount;
+use conclave_kernel::context::Context;
 use conclave_kernel::error::Error;
 use conclave_kernel::fields;
+use conclave_kernel::mount::Mount;
+use conclave_kernel::plan::Plan;
 use conclave_keys::ec::Marshaling;
 use conclave_keys::ed25519::KeyPair;
 use conclave_keys::hash::HashAlgorithm;
@@ -13,8 +12,9 @@ use conclave_keys::key_type::KeyType;
 use conclave_keys::material::Ready;
 use conclave_keys::rsa::{Padding, Salt};
 use conclave_keys::signature::Scheme;
-use conclave_kernel::context::Context;
-use conclave_kernel::plan::Plan;
+use serde::Serialize;
+use serde_json::{Map, Value};
+use subtle::ConstantTimeEq as _;
 
 use crate::encryption::{BYTES_PER_STEP, derive, usable_version};
 use crate::key::{self, Loaded};

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use serde_json::{Value, json};
 use conclave_core::testing::engines::{Answer, Harness};
 use conclave_keys::key_type::{Family, KeyType};
+use serde_json::{Value, json};
 
 fn harness() -> Harness {
     let mut harness = Harness::new(crate::ENGINES);

@@ -2,10 +2,10 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
-use serde_json::{Map, Value};
-use zeroize::Zeroizing;
 use conclave_kernel::error::Error;
 use conclave_kernel::fields;
+use serde_json::{Map, Value};
+use zeroize::Zeroizing;
 
 use crate::key::Key;
 

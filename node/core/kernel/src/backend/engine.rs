@@ -41,7 +41,11 @@ pub trait Engine: Sync {
     }
 
     /// Checks and completes the options of a new mount, and returns the type that is stored and shown.
-    fn configure(&self, _engine_type: &str, _options: &mut BTreeMap<String, String>) -> Result<&'static str, Error> {
+    fn configure(
+        &self,
+        _engine_type: &str,
+        _options: &mut BTreeMap<String, String>,
+    ) -> Result<&'static str, Error> {
         Ok(self.name())
     }
 
@@ -50,7 +54,12 @@ pub trait Engine: Sync {
     }
 
     /// Plans one request. Only an engine that treats all its endpoints alike in some way replaces this.
-    fn handle(&self, ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<PlanOutcome, Error> {
+    fn handle(
+        &self,
+        ctx: &mut Context<'_>,
+        mount: &Mount,
+        request: &Request<'_>,
+    ) -> Result<PlanOutcome, Error> {
         endpoint::route(self.endpoints(), ctx, mount, request)
     }
 
@@ -95,17 +104,33 @@ pub trait Engine: Sync {
     }
 
     /// The next batch of the mount's background work, if there is any now. The leader commits it.
-    fn next_batch(&self, _ctx: &mut Context<'_>, _table: &MountTable, _mount: &Mount) -> Result<Option<Txn>, Error> {
+    fn next_batch(
+        &self,
+        _ctx: &mut Context<'_>,
+        _table: &MountTable,
+        _mount: &Mount,
+    ) -> Result<Option<Txn>, Error> {
         Ok(None)
     }
 
     /// After a restore: keeps the mount's settings that other systems have changed since the backup, such as a rotated password.
-    fn carry_over_mount(&self, _ctx: &mut Context<'_>, _txn: &mut Txn, _earlier: Earlier<'_>, _mount_uuid: &str) -> Result<(), Error> {
+    fn carry_over_mount(
+        &self,
+        _ctx: &mut Context<'_>,
+        _txn: &mut Txn,
+        _earlier: Earlier<'_>,
+        _mount_uuid: &str,
+    ) -> Result<(), Error> {
         Ok(())
     }
 
     /// The current credentials of a static role, for another engine that copies them.
-    fn static_credentials(&self, _ctx: &Context<'_>, _mount: &Mount, _role: &str) -> Result<StaticCredentials, Error> {
+    fn static_credentials(
+        &self,
+        _ctx: &Context<'_>,
+        _mount: &Mount,
+        _role: &str,
+    ) -> Result<StaticCredentials, Error> {
         Err(Error::Unsupported)
     }
 
@@ -122,15 +147,27 @@ pub trait Engine: Sync {
 pub trait Leases {
     /// The change that revokes the secret of a lease, if one is needed. The mount may be gone by now, but its records are not.
     /// After an error, it is tried again.
-    fn revocation(&self, ctx: &mut Context<'_>, lease: &SecretLease) -> Result<Option<ExternalChange>, Error>;
+    fn revocation(&self, ctx: &mut Context<'_>, lease: &SecretLease)
+    -> Result<Option<ExternalChange>, Error>;
 
     /// The change that makes a secret last until `expires_ms`. Secrets that do not expire by themselves need none.
-    fn renewal(&self, _ctx: &mut Context<'_>, _lease: &SecretLease, _expires_ms: u64) -> Result<Option<ExternalChange>, Error> {
+    fn renewal(
+        &self,
+        _ctx: &mut Context<'_>,
+        _lease: &SecretLease,
+        _expires_ms: u64,
+    ) -> Result<Option<ExternalChange>, Error> {
         Ok(None)
     }
 
     /// After a restore: keeps the settings that it takes to revoke a lease which the backup did not have.
-    fn carry_over(&self, ctx: &mut Context<'_>, txn: &mut Txn, earlier: Earlier<'_>, lease: &SecretLease) -> Result<(), Error>;
+    fn carry_over(
+        &self,
+        ctx: &mut Context<'_>,
+        txn: &mut Txn,
+        earlier: Earlier<'_>,
+        lease: &SecretLease,
+    ) -> Result<(), Error>;
 }
 
 /// For an engine whose records fall due ([`crate::due::Item::Record`]). Their mount may be gone by then.
@@ -165,7 +202,14 @@ pub trait Schedule {
     fn rotation_path(&self, ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<String, Error>;
 
     /// After a restore: keeps what rotations have changed in other systems since the backup.
-    fn carry_over(&self, ctx: &mut Context<'_>, txn: &mut Txn, earlier: Earlier<'_>, mount_uuid: &str, name: &str) -> Result<(), Error>;
+    fn carry_over(
+        &self,
+        ctx: &mut Context<'_>,
+        txn: &mut Txn,
+        earlier: Earlier<'_>,
+        mount_uuid: &str,
+        name: &str,
+    ) -> Result<(), Error>;
 }
 
 /// A policy's rule, as far as engines judge it.

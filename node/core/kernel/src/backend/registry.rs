@@ -27,7 +27,10 @@ impl Engines {
     pub fn of_type(self, engine_type: &str) -> Result<&'static dyn Engine, Error> {
         self.iter().find(|engine| engine.types().contains(&engine_type)).ok_or_else(|| {
             let types: Vec<&str> = self.iter().flat_map(Engine::types).collect();
-            Error::invalid(format!("plugin not found in the catalog: the type must be one of {}", types.join(", ")))
+            Error::invalid(format!(
+                "plugin not found in the catalog: the type must be one of {}",
+                types.join(", ")
+            ))
         })
     }
 
@@ -40,7 +43,11 @@ impl Engines {
     }
 
     /// The mount that a full path leads to, its engine, and the path below it.
-    pub fn resolve<'t, 'p>(self, table: &'t MountTable, path: &'p str) -> Option<(&'t Mount, &'static dyn Engine, &'p str)> {
+    pub fn resolve<'t, 'p>(
+        self,
+        table: &'t MountTable,
+        path: &'p str,
+    ) -> Option<(&'t Mount, &'static dyn Engine, &'p str)> {
         let (mount, rest) = table.resolve(path)?;
         Some((mount, self.iter().find(|engine| engine.serves(mount))?, rest))
     }
@@ -58,12 +65,22 @@ impl Engines {
 
     /// The API path for a secret's path as people type it, and its mount: at a mount that keeps versions, `secret/a` is
     /// `secret/data/a`. `None`: it is an API path already, or of nothing.
-    pub fn api_path<'t>(self, table: &'t MountTable, operation: Operation, typed: &str) -> Option<(&'t Mount, String)> {
+    pub fn api_path<'t>(
+        self,
+        table: &'t MountTable,
+        operation: Operation,
+        typed: &str,
+    ) -> Option<(&'t Mount, String)> {
         let (mount, engine, rest) = self.resolve(table, typed)?;
         Some((mount, format!("{}{}", mount.path(), engine.api_path(operation, rest)?)))
     }
 
-    pub fn since_format_of_write(self, table: &MountTable, path: &str, body: &Map<String, Value>) -> Option<u32> {
+    pub fn since_format_of_write(
+        self,
+        table: &MountTable,
+        path: &str,
+        body: &Map<String, Value>,
+    ) -> Option<u32> {
         let (_, engine, rest) = self.resolve(table, path)?;
         engine.since_format_of_write(rest, body)
     }

@@ -14,14 +14,17 @@ use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use aes_gcm::Aes256Gcm;
-use rand::CryptoRng;
-use zeroize::Zeroizing;
 use conclave_faults::{Bug, planted};
 use conclave_proto::wire::RECORD_BYTES_MAX;
+use rand::CryptoRng;
+use zeroize::Zeroizing;
 
 use super::carried::{Carried, Carrier};
 use super::layout::{SEGMENT_BYTES, key_len_of};
-use super::{ClusterId, KEY_BYTES, Keyring, Kind, NONCE_BYTES, SnapshotMac, TAG_BYTES, cipher, decrypt_in_place, encrypt_in_place};
+use super::{
+    ClusterId, KEY_BYTES, Keyring, Kind, NONCE_BYTES, SnapshotMac, TAG_BYTES, cipher, decrypt_in_place,
+    encrypt_in_place,
+};
 use crate::error::Error;
 
 /// Rotate the keyring when the active term has done this many seals, in the whole cluster.

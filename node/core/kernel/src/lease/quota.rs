@@ -12,10 +12,10 @@ use conclave_proto::counted;
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 
+use crate::context::Context;
 use crate::crypto::{Barrier, Kind, plain_key};
 use crate::error::Error;
 use crate::lease::record;
-use crate::context::Context;
 use crate::stored;
 use crate::view::View;
 

@@ -50,4 +50,3 @@ pub fn number_at(view: &dyn View, count_key: &[u8]) -> Result<u64, Error> {
     let record = view.get(count_key)?;
     Ok(counted::number(record.as_ref().map(|record| &record.sealed[..])))
 }
-

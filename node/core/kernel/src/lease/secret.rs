@@ -19,18 +19,18 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::{quota, record};
+use crate::base62;
+use crate::context::Context;
 use crate::crypto::{Barrier, Kind};
 use crate::due::{self, Entry, Item};
-use crate::mount::Mount;
 use crate::error::Error;
 use crate::external_change::INTENT_MS;
 use crate::failing::{self, Failure, Work};
-use crate::context::Context;
+use crate::mount::Mount;
 use crate::plan::{ReplyLease, Requester};
 use crate::scan::scan;
 use crate::stored::{self, Stored};
 use crate::view::View;
-use crate::base62;
 
 /// Characters of the random part of an id.
 const ID_CHARACTERS: usize = 24;
@@ -471,4 +471,3 @@ pub fn insert_ending(ctx: &mut Context<'_>, txn: &mut Txn, mut found: Found) -> 
     }
     write(ctx, txn, &found)
 }
-

@@ -60,7 +60,6 @@ impl Mount {
             kind => kind,
         }
     }
-
 }
 
 /// Auth mounts by their own paths, those that the caller may see; also the `auth` part of

@@ -2,9 +2,9 @@
 
 use serde_json::{Map, Value, json};
 
-use super::{GENERIC_TYPE, auth, LEASE_DEFAULT_S, Mount, MountTable, system};
-use crate::json_text::JsonText;
+use super::{GENERIC_TYPE, LEASE_DEFAULT_S, Mount, MountTable, auth, system};
 use crate::error::Error;
+use crate::json_text::JsonText;
 use crate::plan::Reply;
 
 /// The version that mounts report: there are no plugins, so it is this program's.

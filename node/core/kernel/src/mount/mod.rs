@@ -19,12 +19,12 @@ use zeroize::Zeroizing;
 
 pub use self::auth::{AUTH_PREFIX, list_auth, read_auth, token_accessor};
 pub use self::json::{RUNNING_VERSION, list, list_json, read, read_tune, remount_status, ui_mount};
-pub use self::record::LockoutConfig;
 pub use self::record::KvConfig;
+pub use self::record::LockoutConfig;
 use self::record::{MountRecord, MoveRecord, TableRecord};
+use crate::context::Context;
 use crate::crypto::{Barrier, Kind, plain_key};
 use crate::error::Error;
-use crate::context::Context;
 use crate::view::View;
 
 /// Lease duration of secrets whose mount does not say otherwise, in seconds; also the longest default.

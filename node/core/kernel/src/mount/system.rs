@@ -2,7 +2,6 @@
 //! shows them. They are in no record, so nothing can change, move or disable them; requests below
 //! them never come to a mount's engine.
 
-
 use super::record::MountRecord;
 use super::{CUBBYHOLE_PATH, Mount, MountTable};
 use crate::crypto::{Barrier, Kind};

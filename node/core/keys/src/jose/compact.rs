@@ -2,8 +2,8 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use serde_json::{Map, Value};
 use conclave_kernel::strict_json as json;
+use serde_json::{Map, Value};
 
 use super::algorithm::Algorithm;
 

@@ -1,10 +1,10 @@
 //! Documents that an issuer publishes. The server fetches and caches them for all logins.
 
-use serde_json::{Map, Value};
 use conclave_kernel::error::Error;
-use conclave_kernel::external_call::{ExternalRequest, ExternalResponses, Outcome};
 use conclave_kernel::external_call::Halt;
+use conclave_kernel::external_call::{ExternalRequest, ExternalResponses, Outcome};
 use conclave_kernel::strict_json as json;
+use serde_json::{Map, Value};
 
 use crate::jose::KeySet;
 

@@ -2,11 +2,11 @@
 
 use std::io::Write as _;
 
+use conclave_kernel::error::Error;
 use flate2::Compression;
 use flate2::write::ZlibEncoder;
 use qrcode::{Color, EcLevel, QrCode};
 use zeroize::Zeroizing;
-use conclave_kernel::error::Error;
 
 /// White modules around the code.
 const QUIET_MODULES: usize = 4;

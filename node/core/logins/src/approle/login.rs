@@ -3,18 +3,18 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::{Map, Value};
-use zeroize::Zeroizing;
 use conclave_access::login::{Accepted, AcceptedLogin, plan_login};
-use conclave_access::token::Method;
-use conclave_kernel::backend::Request;
 use conclave_access::params::is_within;
 use conclave_access::token::LoginOrigin;
-use conclave_kernel::mount::Mount;
+use conclave_access::token::Method;
+use conclave_kernel::backend::Request;
+use conclave_kernel::context::Context;
 use conclave_kernel::error::Error;
 use conclave_kernel::fields::{self, unknown_warning};
-use conclave_kernel::context::Context;
+use conclave_kernel::mount::Mount;
 use conclave_kernel::stored;
+use serde_json::{Map, Value};
+use zeroize::Zeroizing;
 
 use super::role::{self, ById};
 use super::secret_id;
@@ -28,11 +28,7 @@ const FIELDS: [&str; 2] = ["role_id", "secret_id"];
 /// # Errors
 /// [`Error::Invalid`]: a field is missing, or one of the IDs is wrong; the message does not reveal
 /// which. [`Error::Denied`]: the token could not be used from the client's address.
-pub fn login(
-    ctx: &mut Context<'_>,
-    mount: &Mount,
-    request: &Request<'_>,
-) -> Result<AcceptedLogin, Error> {
+pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<AcceptedLogin, Error> {
     let invalid = || Error::invalid("invalid role or secret ID");
     let role_id = field(request.body, "role_id")?;
     let id_key = role::id_key(ctx.barrier, mount.uuid(), &role_id);

@@ -29,21 +29,78 @@ pub struct AppRole;
 const TIDY_WARNING: &str = "Secret IDs are deleted when they expire: there is nothing to tidy.";
 
 const ENDPOINTS: &[Endpoint] = &[
-    Endpoint::new("login", "Log in with a role ID and a secret ID.", &[with_effects(Write, |ctx, mount, request| LoginOutcome::Accepted(login::login(ctx, mount, request)?).complete(ctx, mount, request))]).open(),
-    Endpoint::new("role", "List roles.", &[on(List, |ctx, mount, request| named::list::<Role>(ctx, mount, request.query))]),
-    Endpoint::new("role/{name}", "Create, read, update or delete a role.", &[on(Read, |ctx, mount, request| Ok(Reply::json(&role::expect(ctx, mount, &named::in_path(request)?)?.value.show()).into())), on(Write, |ctx, mount, request| role::write(ctx, mount, &named::in_path(request)?, request.body)), on(Delete, |ctx, mount, request| role::delete(ctx, mount, &named::in_path(request)?))]).fields(&[
-            TOKEN_FIELDS,
-            "role_name role_id period bind_secret_id bound_cidr_list local_secret_ids secret_id_bound_cidrs \
+    Endpoint::new(
+        "login",
+        "Log in with a role ID and a secret ID.",
+        &[with_effects(Write, |ctx, mount, request| {
+            LoginOutcome::Accepted(login::login(ctx, mount, request)?).complete(ctx, mount, request)
+        })],
+    )
+    .open(),
+    Endpoint::new(
+        "role",
+        "List roles.",
+        &[on(List, |ctx, mount, request| named::list::<Role>(ctx, mount, request.query))],
+    ),
+    Endpoint::new(
+        "role/{name}",
+        "Create, read, update or delete a role.",
+        &[
+            on(Read, |ctx, mount, request| {
+                Ok(Reply::json(&role::expect(ctx, mount, &named::in_path(request)?)?.value.show()).into())
+            }),
+            on(Write, |ctx, mount, request| role::write(ctx, mount, &named::in_path(request)?, request.body)),
+            on(Delete, |ctx, mount, request| role::delete(ctx, mount, &named::in_path(request)?)),
+        ],
+    )
+    .fields(&[
+        TOKEN_FIELDS,
+        "role_name role_id period bind_secret_id bound_cidr_list local_secret_ids secret_id_bound_cidrs \
             secret_id_num_uses secret_id_ttl",
-        ]),
-    Endpoint::new("role/{name}/secret-id", "Create a secret ID, or list the accessors of all.", &[on(Write, secret_id_api::create), on(List, secret_id_api::list)]),
-    Endpoint::new("role/{name}/custom-secret-id", "Register a secret ID that the operator chooses.", &[on(Write, secret_id_api::register)]),
-    Endpoint::new("role/{name}/{field}", "Read, change or reset one setting of a role.", &[on(Read, role_field::handle), on(Write, role_field::handle), on(Delete, role_field::handle)]).fields(&[role_field::FIELDS]),
-    Endpoint::new("role/{name}/secret-id/lookup", "Look up a secret ID.", &[on(Write, secret_id_api::look_up)]),
-    Endpoint::new("role/{name}/secret-id/destroy", "Destroy a secret ID.", &[on(Write, secret_id_api::destroy_by_id), on(Delete, secret_id_api::destroy_by_id)]),
-    Endpoint::new("role/{name}/secret-id-accessor/lookup", "Look up a secret ID by its accessor.", &[on(Write, secret_id_api::look_up_accessor)]),
-    Endpoint::new("role/{name}/secret-id-accessor/destroy", "Destroy a secret ID by its accessor.", &[on(Write, secret_id_api::destroy_by_accessor), on(Delete, secret_id_api::destroy_by_accessor)]),
-    Endpoint::new("tidy/secret-id", "Accepted for compatibility; has no effect: secret IDs are deleted when they expire.", &[on(Write, |_, _, _| Ok(Reply { warnings: vec![TIDY_WARNING.to_owned()], ..Reply::empty(202) }.into()))]),
+    ]),
+    Endpoint::new(
+        "role/{name}/secret-id",
+        "Create a secret ID, or list the accessors of all.",
+        &[on(Write, secret_id_api::create), on(List, secret_id_api::list)],
+    ),
+    Endpoint::new(
+        "role/{name}/custom-secret-id",
+        "Register a secret ID that the operator chooses.",
+        &[on(Write, secret_id_api::register)],
+    ),
+    Endpoint::new(
+        "role/{name}/{field}",
+        "Read, change or reset one setting of a role.",
+        &[on(Read, role_field::handle), on(Write, role_field::handle), on(Delete, role_field::handle)],
+    )
+    .fields(&[role_field::FIELDS]),
+    Endpoint::new(
+        "role/{name}/secret-id/lookup",
+        "Look up a secret ID.",
+        &[on(Write, secret_id_api::look_up)],
+    ),
+    Endpoint::new(
+        "role/{name}/secret-id/destroy",
+        "Destroy a secret ID.",
+        &[on(Write, secret_id_api::destroy_by_id), on(Delete, secret_id_api::destroy_by_id)],
+    ),
+    Endpoint::new(
+        "role/{name}/secret-id-accessor/lookup",
+        "Look up a secret ID by its accessor.",
+        &[on(Write, secret_id_api::look_up_accessor)],
+    ),
+    Endpoint::new(
+        "role/{name}/secret-id-accessor/destroy",
+        "Destroy a secret ID by its accessor.",
+        &[on(Write, secret_id_api::destroy_by_accessor), on(Delete, secret_id_api::destroy_by_accessor)],
+    ),
+    Endpoint::new(
+        "tidy/secret-id",
+        "Accepted for compatibility; has no effect: secret IDs are deleted when they expire.",
+        &[on(Write, |_, _, _| {
+            Ok(Reply { warnings: vec![TIDY_WARNING.to_owned()], ..Reply::empty(202) }.into())
+        })],
+    ),
 ];
 
 impl LoginMethod for AppRole {
@@ -55,19 +112,29 @@ impl LoginMethod for AppRole {
         ENDPOINTS
     }
 
-fn role_of(&self, ctx: &Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Option<String>, Error> {
-login::role_of(ctx, mount, request.body)
-}
+    fn role_of(
+        &self,
+        ctx: &Context<'_>,
+        mount: &Mount,
+        request: &Request<'_>,
+    ) -> Result<Option<String>, Error> {
+        login::role_of(ctx, mount, request.body)
+    }
 
-fn creates(&self, ctx: &Context<'_>, mount: &Mount, path: &str) -> Result<bool, Error> {
-named::creates::<Role>(ctx, mount, "role/", path)
-}
+    fn creates(&self, ctx: &Context<'_>, mount: &Mount, path: &str) -> Result<bool, Error> {
+        named::creates::<Role>(ctx, mount, "role/", path)
+    }
 
-/// The settings of a token's role.
-fn renewal_terms(&self, ctx: &Context<'_>, origin: &LoginOrigin, _: &TokenEntry) -> Result<RenewalTerms, Error> {
-    let found = named::of_login::<Role>(ctx, origin)?;
-    let (role, unchanged) =
-        found.ok_or_else(|| Error::invalid("the role of this token no longer exists, cannot renew"))?;
-    Ok(RenewalTerms { unchanged, params: role.params })
-}
+    /// The settings of a token's role.
+    fn renewal_terms(
+        &self,
+        ctx: &Context<'_>,
+        origin: &LoginOrigin,
+        _: &TokenEntry,
+    ) -> Result<RenewalTerms, Error> {
+        let found = named::of_login::<Role>(ctx, origin)?;
+        let (role, unchanged) =
+            found.ok_or_else(|| Error::invalid("the role of this token no longer exists, cannot renew"))?;
+        Ok(RenewalTerms { unchanged, params: role.params })
+    }
 }

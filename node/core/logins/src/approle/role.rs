@@ -1,16 +1,16 @@
 //! Roles: the conditions for logins, and the settings of their tokens.
 
-use conclave_kernel::context::new_uuid;
-use conclave_proto::log::Txn;
 use conclave_access::old_names::OldNames;
 use conclave_access::params::{TokenParams, lifetime_s};
+use conclave_kernel::context::Context;
+use conclave_kernel::context::new_uuid;
 use conclave_kernel::crypto::{Barrier, Kind};
-use conclave_kernel::mount::Mount;
 use conclave_kernel::error::Error;
 use conclave_kernel::fields;
-use conclave_kernel::context::Context;
+use conclave_kernel::mount::Mount;
 use conclave_kernel::plan::{Plan, Reply};
 use conclave_kernel::stored::{self, Stored};
+use conclave_proto::log::Txn;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};

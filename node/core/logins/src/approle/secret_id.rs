@@ -4,14 +4,14 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use conclave_kernel::context::new_uuid;
-use conclave_proto::log::Txn;
-use conclave_kernel::crypto::{Barrier, Kind};
-use conclave_kernel::mount::Mount;
-use conclave_kernel::time::time_text;
-use conclave_kernel::error::Error;
 use conclave_kernel::context::Context;
+use conclave_kernel::context::new_uuid;
+use conclave_kernel::crypto::{Barrier, Kind};
+use conclave_kernel::error::Error;
+use conclave_kernel::mount::Mount;
 use conclave_kernel::stored::{self, Stored};
+use conclave_kernel::time::time_text;
+use conclave_proto::log::Txn;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};

@@ -2,19 +2,19 @@
 
 use std::collections::BTreeMap;
 
-use conclave_kernel::context::new_uuid;
-use ipnet::IpNet;
-use serde_json::{Map, Value, json};
-use zeroize::Zeroizing;
-use conclave_kernel::backend::Request;
 use conclave_access::params::{lifetime_s, nets};
-use conclave_kernel::mount::Mount;
-use conclave_kernel::error::Error;
-use conclave_kernel::{fields, paging};
+use conclave_kernel::backend::Request;
 use conclave_kernel::context::Context;
+use conclave_kernel::context::new_uuid;
+use conclave_kernel::error::Error;
+use conclave_kernel::mount::Mount;
 use conclave_kernel::operation::Operation;
 use conclave_kernel::plan::{Plan, Reply};
 use conclave_kernel::stored::Stored;
+use conclave_kernel::{fields, paging};
+use ipnet::IpNet;
+use serde_json::{Map, Value, json};
+use zeroize::Zeroizing;
 
 use super::role::{self, Role, cidr_blocks};
 use super::secret_id::{self, Found, SecretId};
@@ -31,68 +31,73 @@ const NO_ACCESSOR: &str = "failed to find accessor entry for secret_id_accessor"
 const FIELDS: [&str; 6] = ["secret_id", "metadata", "cidr_list", "token_bound_cidrs", "num_uses", "ttl"];
 
 pub fn create(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
-let name = &named::in_path(request)?;
-            let role = named::load::<Role>(ctx, mount.uuid(), name)?.ok_or(Error::NotFound)?;
-            let secret_id = Zeroizing::new(new_uuid(ctx));
-            make(ctx, mount, name, &role, &secret_id, request.body)
+    let name = &named::in_path(request)?;
+    let role = named::load::<Role>(ctx, mount.uuid(), name)?.ok_or(Error::NotFound)?;
+    let secret_id = Zeroizing::new(new_uuid(ctx));
+    make(ctx, mount, name, &role, &secret_id, request.body)
 }
 
 pub fn register(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
-let name = &named::in_path(request)?;
-            let role = named::load::<Role>(ctx, mount.uuid(), name)?.ok_or(Error::NotFound)?;
-            let secret_id = given(request, "secret_id")?;
-            if secret_id.len() > SECRET_ID_BYTES_MAX {
-                return Err(Error::invalid(format!("a secret_id has at most {SECRET_ID_BYTES_MAX} bytes")));
-            }
-            make(ctx, mount, name, &role, &secret_id, request.body)
+    let name = &named::in_path(request)?;
+    let role = named::load::<Role>(ctx, mount.uuid(), name)?.ok_or(Error::NotFound)?;
+    let secret_id = given(request, "secret_id")?;
+    if secret_id.len() > SECRET_ID_BYTES_MAX {
+        return Err(Error::invalid(format!("a secret_id has at most {SECRET_ID_BYTES_MAX} bytes")));
+    }
+    make(ctx, mount, name, &role, &secret_id, request.body)
 }
 
 pub fn list(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
-let name = &named::in_path(request)?;
-            let role = existing_role(ctx, mount, name)?;
-            let accessors = secret_id::accessors(ctx, mount, &role.value)?;
-            Ok(Reply::json(&json!({ "keys": paging::page(accessors, request.query)? })).into())
+    let name = &named::in_path(request)?;
+    let role = existing_role(ctx, mount, name)?;
+    let accessors = secret_id::accessors(ctx, mount, &role.value)?;
+    Ok(Reply::json(&json!({ "keys": paging::page(accessors, request.query)? })).into())
 }
 
 pub fn look_up(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
-let name = &named::in_path(request)?;
-            let secret_id = given(request, "secret_id")?;
-            let role = existing_role(ctx, mount, name)?;
-            let hash = secret_id::hash(ctx.barrier, &role.value, &secret_id);
-            let found = secret_id::load(ctx, mount, &role.value, &hash)?;
-            Ok(found.map_or_else(Reply::no_content, |found| shown(&found)).into())
+    let name = &named::in_path(request)?;
+    let secret_id = given(request, "secret_id")?;
+    let role = existing_role(ctx, mount, name)?;
+    let hash = secret_id::hash(ctx.barrier, &role.value, &secret_id);
+    let found = secret_id::load(ctx, mount, &role.value, &hash)?;
+    Ok(found.map_or_else(Reply::no_content, |found| shown(&found)).into())
 }
 
 pub fn destroy_by_id(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
-let name = &named::in_path(request)?;
-            let secret_id = given(request, "secret_id")?;
-            let role = existing_role(ctx, mount, name)?;
-            let hash = secret_id::hash(ctx.barrier, &role.value, &secret_id);
-            let found = secret_id::load(ctx, mount, &role.value, &hash)?;
-            Ok(destroy(ctx, mount, &role.value, found))
+    let name = &named::in_path(request)?;
+    let secret_id = given(request, "secret_id")?;
+    let role = existing_role(ctx, mount, name)?;
+    let hash = secret_id::hash(ctx.barrier, &role.value, &secret_id);
+    let found = secret_id::load(ctx, mount, &role.value, &hash)?;
+    Ok(destroy(ctx, mount, &role.value, found))
 }
 
 pub fn look_up_accessor(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
-let name = &named::in_path(request)?;
-            let accessor = given(request, "secret_id_accessor")?;
-            let role = existing_role(ctx, mount, name)?;
-            Ok(match secret_id::by_accessor(ctx, mount, &role.value, &accessor)? {
-                Some(found) => shown(&found).into(),
-                None => Reply { status: 404, ..Reply::json(&json!({ "error": NO_ACCESSOR })) }.into(),
-            })
+    let name = &named::in_path(request)?;
+    let accessor = given(request, "secret_id_accessor")?;
+    let role = existing_role(ctx, mount, name)?;
+    Ok(match secret_id::by_accessor(ctx, mount, &role.value, &accessor)? {
+        Some(found) => shown(&found).into(),
+        None => Reply { status: 404, ..Reply::json(&json!({ "error": NO_ACCESSOR })) }.into(),
+    })
 }
 
-pub fn destroy_by_accessor(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
-let name = &named::in_path(request)?;
-            let accessor = given(request, "secret_id_accessor")?;
-            let role = existing_role(ctx, mount, name)?;
-            let found = secret_id::by_accessor(ctx, mount, &role.value, &accessor)?;
-            let found = found.ok_or_else(|| Error::invalid(NO_ACCESSOR))?;
-            Ok(destroy(ctx, mount, &role.value, Some(found)))
+pub fn destroy_by_accessor(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+) -> Result<Plan, Error> {
+    let name = &named::in_path(request)?;
+    let accessor = given(request, "secret_id_accessor")?;
+    let role = existing_role(ctx, mount, name)?;
+    let found = secret_id::by_accessor(ctx, mount, &role.value, &accessor)?;
+    let found = found.ok_or_else(|| Error::invalid(NO_ACCESSOR))?;
+    Ok(destroy(ctx, mount, &role.value, Some(found)))
 }
 
 fn existing_role(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Stored<Role>, Error> {
-named::load(ctx, mount.uuid(), name)?.ok_or_else(|| Error::invalid(format!("role {name:?} does not exist")))
+    named::load(ctx, mount.uuid(), name)?
+        .ok_or_else(|| Error::invalid(format!("role {name:?} does not exist")))
 }
 
 /// A required field, from the body or the query: many clients send no body with a DELETE.

@@ -1,9 +1,9 @@
-use serde_json::json;
 use conclave_core::testing::logins::World;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::error::Error;
 use conclave_kernel::operation::Operation;
 use conclave_kernel::plan::PlanOutcome;
+use serde_json::json;
 
 use super::clear;
 

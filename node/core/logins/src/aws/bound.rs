@@ -5,12 +5,12 @@
 //! arn:aws:iam::123456789012:role/services/*    all ARNs with this prefix, including their path
 //! ```
 
-use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value};
 use conclave_kernel::error::Error;
 use conclave_kernel::external_call::EXTERNAL_CALLS_MAX;
 use conclave_kernel::external_call::Halt;
 use conclave_kernel::fields;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
 
 use super::arn::{self, Principal};
 use super::iam::Entry;

@@ -3,19 +3,19 @@
 
 use std::fmt;
 
+use conclave_kernel::context::Context;
+use conclave_kernel::crypto::{Barrier, Kind};
+use conclave_kernel::error::Error;
+use conclave_kernel::external_call::{ExternalRequest, Task, is_secret};
+use conclave_kernel::fields;
+use conclave_kernel::mount::Mount;
+use conclave_kernel::plan::{Plan, Reply};
+use conclave_kernel::stored::{self, Stored};
+use conclave_proto::aws_signature::Key;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use url::Url;
 use zeroize::Zeroizing;
-use conclave_proto::aws_signature::Key;
-use conclave_kernel::crypto::{Barrier, Kind};
-use conclave_kernel::mount::Mount;
-use conclave_kernel::error::Error;
-use conclave_kernel::external_call::{ExternalRequest, Task, is_secret};
-use conclave_kernel::fields;
-use conclave_kernel::context::Context;
-use conclave_kernel::plan::{Plan, Reply};
-use conclave_kernel::stored::{self, Stored};
 
 use super::signed::Signed;
 

@@ -1,12 +1,12 @@
 //! Looks up users and roles in IAM: their unique ID, which AWS never reuses, and the path before
 //! their name, which STS leaves out for assumed roles.
 
+use conclave_kernel::error::Error;
+use conclave_kernel::external_call::Halt;
+use conclave_kernel::external_call::{ExternalRequest, ExternalResponses, Outcome, Task};
+use conclave_proto::aws_signature::{self as signature, Scope};
 use url::form_urlencoded::Serializer;
 use zeroize::Zeroizing;
-use conclave_proto::aws_signature::{self as signature, Scope};
-use conclave_kernel::error::Error;
-use conclave_kernel::external_call::{ExternalRequest, ExternalResponses, Outcome, Task};
-use conclave_kernel::external_call::Halt;
 
 use super::arn::Principal;
 use super::client::ClientConfig;

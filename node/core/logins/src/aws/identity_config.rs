@@ -2,15 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
+use conclave_kernel::context::Context;
 use conclave_kernel::crypto::{Barrier, Kind};
-use conclave_kernel::mount::Mount;
 use conclave_kernel::error::Error;
 use conclave_kernel::fields;
-use conclave_kernel::context::Context;
+use conclave_kernel::mount::Mount;
 use conclave_kernel::plan::{Plan, Reply};
 use conclave_kernel::stored::{self, Stored};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
 
 /// Version of the record's form: every field that came later has a default.
 const VERSION: u32 = 1;

@@ -1,17 +1,17 @@
 //! A login with a signed request: checks that it is `GetCallerIdentity`, asks STS who signed it,
 //! and checks that the role allows that principal.
 
-use serde_json::{Map, Value};
 use conclave_access::login::{Accepted, AcceptedLogin, plan_login};
-use conclave_access::token::Method;
 use conclave_access::method::{self};
-use conclave_kernel::backend::Request;
 use conclave_access::token::LoginOrigin;
-use conclave_kernel::mount::Mount;
+use conclave_access::token::Method;
+use conclave_kernel::backend::Request;
+use conclave_kernel::context::Context;
 use conclave_kernel::error::Error;
 use conclave_kernel::external_call::Halt;
 use conclave_kernel::fields::{self, unknown_warning};
-use conclave_kernel::context::Context;
+use conclave_kernel::mount::Mount;
+use serde_json::{Map, Value};
 
 use super::arn::Principal;
 use super::bound::Holder;
@@ -36,11 +36,7 @@ pub const ROLE_ID: &str = "role_id";
 /// [`Error::Invalid`]: it is another request, STS refuses it, or the role does not allow the
 /// principal. [`Error::Upstream`]: STS fails. [`Error::Denied`]: the client's address is not
 /// allowed.
-pub fn login(
-    ctx: &mut Context<'_>,
-    mount: &Mount,
-    request: &Request<'_>,
-) -> Result<AcceptedLogin, Halt> {
+pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<AcceptedLogin, Halt> {
     check_type(request.body)?;
     let Proven { caller, principal, config, config_revision } = proven(ctx, mount, request)?;
 

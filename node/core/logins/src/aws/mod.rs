@@ -20,11 +20,11 @@ mod refusal;
 mod role;
 mod signed;
 mod sts;
-mod xml;
 #[cfg(test)]
 pub mod testing;
 #[cfg(test)]
 mod tests;
+mod xml;
 
 use conclave_access::method::{LoginMethod, RenewalTerms};
 use conclave_access::token::{LoginOrigin, Method, TokenEntry};
@@ -37,8 +37,8 @@ use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
 use conclave_kernel::plan::PlanOutcome;
 
 use self::bound::Holder;
-pub use self::role::import_role_id;
 use self::role::Role;
+pub use self::role::import_role_id;
 use crate::named::{self, TOKEN_FIELDS};
 use crate::outcome::LoginOutcome;
 
@@ -49,23 +49,66 @@ const SCHEDULE: &str =
     "rotation_period rotation_schedule rotation_window rotation_policy disable_automated_rotation";
 
 const ENDPOINTS: &[Endpoint] = &[
-    Endpoint::new("login", "Log in with a signed request to AWS STS.", &[with_effects(Write, |ctx, mount, request| LoginOutcome::of(login::login(ctx, mount, request))?.complete(ctx, mount, request))]).open(),
-    Endpoint::new(CLIENT_PATH, "Read, change or delete the settings for requests to AWS.", &[on(Read, |ctx, mount, _| client::read(ctx, mount)), on(Write, |ctx, mount, request| client::write(ctx, mount, request.body)), on(Delete, |ctx, mount, _| client::delete(ctx, mount))]).fields(&[
-            SCHEDULE,
-            "access_key secret_key allowed_sts_header_values endpoint iam_endpoint iam_server_id_header_value \
+    Endpoint::new(
+        "login",
+        "Log in with a signed request to AWS STS.",
+        &[with_effects(Write, |ctx, mount, request| {
+            LoginOutcome::of(login::login(ctx, mount, request))?.complete(ctx, mount, request)
+        })],
+    )
+    .open(),
+    Endpoint::new(
+        CLIENT_PATH,
+        "Read, change or delete the settings for requests to AWS.",
+        &[
+            on(Read, |ctx, mount, _| client::read(ctx, mount)),
+            on(Write, |ctx, mount, request| client::write(ctx, mount, request.body)),
+            on(Delete, |ctx, mount, _| client::delete(ctx, mount)),
+        ],
+    )
+    .fields(&[
+        SCHEDULE,
+        "access_key secret_key allowed_sts_header_values endpoint iam_endpoint iam_server_id_header_value \
             identity_token_audience identity_token_ttl max_retries role_arn sts_endpoint sts_region \
             use_sts_region_from_client",
-        ]),
-    Endpoint::new("config/identity", "Read or change which property of a principal identifies its entity.", &[on(Read, |ctx, mount, _| identity_config::read(ctx, mount)), on(Write, |ctx, mount, request| identity_config::write(ctx, mount, request.body))]).fields(&["ec2_alias ec2_metadata iam_alias iam_metadata"]),
-    Endpoint::new("role", "List roles.", &[on(List, |ctx, mount, request| named::list::<Role>(ctx, mount, request.query))]),
-    Endpoint::new("roles", "List roles.", &[on(List, |ctx, mount, request| named::list::<Role>(ctx, mount, request.query))]),
-    Endpoint::new("role/{name}", "Create, read, update or delete a role.", &[on(Read, |ctx, mount, request| role::read(ctx, mount, &named::in_path(request)?)), with_effects(Write, |ctx, mount, request| PlanOutcome::of(role::write(ctx, mount, &named::in_path(request)?, request))), on(Delete, |ctx, mount, request| named::delete::<Role>(ctx, mount, &named::in_path(request)?))]).fields(&[
-            TOKEN_FIELDS,
-            "role ttl max_ttl period auth_type allow_instance_migration bound_account_id bound_ami_id \
+    ]),
+    Endpoint::new(
+        "config/identity",
+        "Read or change which property of a principal identifies its entity.",
+        &[
+            on(Read, |ctx, mount, _| identity_config::read(ctx, mount)),
+            on(Write, |ctx, mount, request| identity_config::write(ctx, mount, request.body)),
+        ],
+    )
+    .fields(&["ec2_alias ec2_metadata iam_alias iam_metadata"]),
+    Endpoint::new(
+        "role",
+        "List roles.",
+        &[on(List, |ctx, mount, request| named::list::<Role>(ctx, mount, request.query))],
+    ),
+    Endpoint::new(
+        "roles",
+        "List roles.",
+        &[on(List, |ctx, mount, request| named::list::<Role>(ctx, mount, request.query))],
+    ),
+    Endpoint::new(
+        "role/{name}",
+        "Create, read, update or delete a role.",
+        &[
+            on(Read, |ctx, mount, request| role::read(ctx, mount, &named::in_path(request)?)),
+            with_effects(Write, |ctx, mount, request| {
+                PlanOutcome::of(role::write(ctx, mount, &named::in_path(request)?, request))
+            }),
+            on(Delete, |ctx, mount, request| named::delete::<Role>(ctx, mount, &named::in_path(request)?)),
+        ],
+    )
+    .fields(&[
+        TOKEN_FIELDS,
+        "role ttl max_ttl period auth_type allow_instance_migration bound_account_id bound_ami_id \
             bound_ec2_instance_id bound_iam_instance_profile_arn bound_iam_principal_arn bound_iam_role_arn \
             bound_region bound_subnet_id bound_vpc_id disallow_reauthentication inferred_aws_region \
             inferred_entity_type resolve_aws_unique_ids role_tag",
-        ]),
+    ]),
 ];
 
 impl LoginMethod for Aws {
@@ -77,28 +120,38 @@ impl LoginMethod for Aws {
         ENDPOINTS
     }
 
-fn role_of(&self, ctx: &Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Option<String>, Error> {
-Ok(named::in_field(request, "role").or_else(|| login::role_of(ctx, mount, request)))
-}
-
-fn creates(&self, ctx: &Context<'_>, mount: &Mount, path: &str) -> Result<bool, Error> {
-if path == CLIENT_PATH {
-return Ok(ctx.view.stamp(&client::key(ctx.barrier, mount.uuid()))?.is_none());
-}
-named::creates::<Role>(ctx, mount, "role/", path)
-}
-
-/// The settings of a token's role. It must still be the same role, and be bound to the token's
-/// principal.
-fn renewal_terms(&self, ctx: &Context<'_>, origin: &LoginOrigin, entry: &TokenEntry) -> Result<RenewalTerms, Error> {
-    let found = named::of_login::<Role>(ctx, origin)?;
-    // The role may have been deleted and created again under the same name.
-    let found = found.filter(|(role, _)| entry.meta.get(login::ROLE_ID) == Some(&role.role_id));
-    let (role, unchanged) =
-        found.ok_or_else(|| Error::invalid("the role of this token no longer exists, cannot renew"))?;
-    if role.bound.has(&Holder::of(&origin.principal)) != Some(true) {
-        return Err(Error::invalid("the role is no longer bound to this IAM principal, cannot renew"));
+    fn role_of(
+        &self,
+        ctx: &Context<'_>,
+        mount: &Mount,
+        request: &Request<'_>,
+    ) -> Result<Option<String>, Error> {
+        Ok(named::in_field(request, "role").or_else(|| login::role_of(ctx, mount, request)))
     }
-    Ok(RenewalTerms { unchanged, params: role.params })
-}
+
+    fn creates(&self, ctx: &Context<'_>, mount: &Mount, path: &str) -> Result<bool, Error> {
+        if path == CLIENT_PATH {
+            return Ok(ctx.view.stamp(&client::key(ctx.barrier, mount.uuid()))?.is_none());
+        }
+        named::creates::<Role>(ctx, mount, "role/", path)
+    }
+
+    /// The settings of a token's role. It must still be the same role, and be bound to the token's
+    /// principal.
+    fn renewal_terms(
+        &self,
+        ctx: &Context<'_>,
+        origin: &LoginOrigin,
+        entry: &TokenEntry,
+    ) -> Result<RenewalTerms, Error> {
+        let found = named::of_login::<Role>(ctx, origin)?;
+        // The role may have been deleted and created again under the same name.
+        let found = found.filter(|(role, _)| entry.meta.get(login::ROLE_ID) == Some(&role.role_id));
+        let (role, unchanged) =
+            found.ok_or_else(|| Error::invalid("the role of this token no longer exists, cannot renew"))?;
+        if role.bound.has(&Holder::of(&origin.principal)) != Some(true) {
+            return Err(Error::invalid("the role is no longer bound to this IAM principal, cannot renew"));
+        }
+        Ok(RenewalTerms { unchanged, params: role.params })
+    }
 }

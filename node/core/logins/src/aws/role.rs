@@ -1,21 +1,21 @@
 //! `role/NAME`: which IAM principals can log in, and the settings of their tokens.
 
-use conclave_kernel::context::new_uuid;
-use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
-use conclave_kernel::context::{new_uuid, Context};
-use conclave_access::token::Method;
 use conclave_access::method::{self};
-use conclave_kernel::backend::Request;
 use conclave_access::old_names::OldNames;
 use conclave_access::params::TokenParams;
+use conclave_access::token::Method;
+use conclave_kernel::backend::Request;
+use conclave_kernel::context::new_uuid;
+use conclave_kernel::context::{Context, new_uuid};
 use conclave_kernel::crypto::Kind;
-use conclave_kernel::mount::{Mount, MountTable};
 use conclave_kernel::error::Error;
 use conclave_kernel::external_call::Halt;
-use conclave_kernel::fields::{required_id, self};
+use conclave_kernel::fields::{self, required_id};
+use conclave_kernel::mount::{Mount, MountTable};
 use conclave_kernel::plan::{Plan, Reply};
 use conclave_kernel::stored;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
 
 use super::bound::Bound;
 use super::client::{self, refuse_unless_default};
@@ -71,12 +71,7 @@ pub fn read(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error>
 }
 
 /// Creates or updates a role.
-pub fn write(
-    ctx: &mut Context<'_>,
-    mount: &Mount,
-    name: &str,
-    request: &Request<'_>,
-) -> Result<Plan, Halt> {
+pub fn write(ctx: &mut Context<'_>, mount: &Mount, name: &str, request: &Request<'_>) -> Result<Plan, Halt> {
     let (body, found) = (request.body, named::load::<Role>(ctx, mount.uuid(), name)?);
     if fields::text(body, "auth_type")?.is_some_and(|kind| kind != IAM) {
         return Err(Error::invalid("auth_type must be \"iam\": other types are not supported").into());

@@ -5,10 +5,10 @@ use std::fmt;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use serde_json::{Map, Value};
-use url::Url;
 use conclave_kernel::error::Error;
 use conclave_kernel::{fields, strict_json};
+use serde_json::{Map, Value};
+use url::Url;
 
 use super::client::{ClientConfig, SERVER_ID};
 

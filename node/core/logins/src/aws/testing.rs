@@ -2,9 +2,9 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use conclave_kernel::external_call::{ExternalResponse, Outcome};
 use serde_json::{Value, json};
 use zeroize::Zeroizing;
-use conclave_kernel::external_call::{ExternalResponse, Outcome};
 
 use super::sts::{NAMESPACE, STATUS_OK};
 use super::xml::MEDIA_TYPE;

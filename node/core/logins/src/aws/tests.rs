@@ -1,13 +1,13 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use serde_json::{Value, json};
 use conclave_core::testing::logins::{Answer, World};
 use conclave_kernel::crypto::Kind;
-use conclave_kernel::error::Error;
 use conclave_kernel::effect::Effect;
+use conclave_kernel::error::Error;
 use conclave_kernel::external_call::{Outcome, Task};
 use conclave_kernel::operation::Operation;
 use conclave_kernel::plan::PlanOutcome;
+use serde_json::{Value, json};
 
 use super::testing::{answer, entry, response, signed};
 

@@ -1,7 +1,7 @@
 //! Parses XML answers of AWS. Only the expected form is accepted.
 
-use roxmltree::{Document, Node, ParsingOptions};
 use conclave_kernel::external_call::ExternalResponse;
+use roxmltree::{Document, Node, ParsingOptions};
 
 pub(super) const MEDIA_TYPE: &str = "text/xml";
 

@@ -2,19 +2,19 @@
 //! their signatures nor their age are checked.
 
 use crate::named;
+use conclave_kernel::backend::Request;
+use conclave_kernel::context::Context;
+use conclave_kernel::crypto::{Barrier, Kind};
+use conclave_kernel::error::Error;
+use conclave_kernel::mount::Mount;
+use conclave_kernel::operation::Operation;
+use conclave_kernel::plan::{Plan, Reply};
+use conclave_kernel::query::Query;
+use conclave_kernel::{fields, paging, stored};
 use rustls_pki_types::CertificateRevocationListDer;
 use rustls_pki_types::pem::PemObject as _;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
-use conclave_kernel::backend::Request;
-use conclave_kernel::crypto::{Barrier, Kind};
-use conclave_kernel::mount::Mount;
-use conclave_kernel::error::Error;
-use conclave_kernel::{fields, paging, stored};
-use conclave_kernel::context::Context;
-use conclave_kernel::operation::Operation;
-use conclave_kernel::plan::{Plan, Reply};
-use conclave_kernel::query::Query;
 
 use super::config::{self, Settings};
 use super::parsed::Certificate;

@@ -3,20 +3,20 @@
 use std::collections::BTreeMap;
 
 use conclave_access::login::{Accepted, AcceptedLogin, plan_login};
-use conclave_access::token::Method;
 use conclave_access::method::{self};
-use conclave_kernel::backend::Request;
 use conclave_access::token::LoginOrigin;
-use conclave_kernel::mount::Mount;
+use conclave_access::token::Method;
+use conclave_kernel::backend::Request;
+use conclave_kernel::context::Context;
 use conclave_kernel::error::Error;
 use conclave_kernel::external_call::Halt;
 use conclave_kernel::fields::{self, unknown_warning};
-use conclave_kernel::context::Context;
+use conclave_kernel::mount::Mount;
 
-use super::{config, trial};
 use super::parsed::Certificate;
 use super::role::{self, Role};
 use super::trust::Shown;
+use super::{config, trial};
 use crate::named;
 
 /// Fields of a login.
@@ -28,11 +28,7 @@ const FIELDS: [&str; 1] = ["name"];
 /// [`Error::Invalid`]: there is no client certificate, or no role accepts it. [`Error::Denied`]:
 /// the client's address is not allowed. [`Halt::Blocked`]: it only remains to ask whether the
 /// certificate was revoked.
-pub fn login(
-    ctx: &mut Context<'_>,
-    mount: &Mount,
-    request: &Request<'_>,
-) -> Result<AcceptedLogin, Halt> {
+pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<AcceptedLogin, Halt> {
     let settings = config::load(ctx, mount.uuid())?;
     let shown = Shown::read(request.certificates, ctx.agreed_ms)?;
     let name = fields::text(request.body, "name")?.filter(|name| !name.is_empty());

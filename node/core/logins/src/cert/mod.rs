@@ -10,22 +10,22 @@ mod ocsp;
 mod parsed;
 mod renewal;
 mod role;
-mod trial;
-mod trust;
 #[cfg(test)]
 mod tests;
+mod trial;
+mod trust;
 
+use bytes::Bytes;
+use conclave_access::login::policies_of;
 use conclave_access::method::{LoginMethod, RenewalTerms};
 use conclave_access::token::{LoginOrigin, Method, TokenEntry};
 use conclave_kernel::backend::endpoint::{on, with_effects};
 use conclave_kernel::backend::{Endpoint, Request};
 use conclave_kernel::context::Context;
 use conclave_kernel::error::Error;
+use conclave_kernel::external_call::{ExternalResponses, Halt};
 use conclave_kernel::mount::Mount;
 use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
-use conclave_kernel::external_call::{ExternalResponses, Halt};
-use bytes::Bytes;
-use conclave_access::login::policies_of;
 use conclave_proto::log::Precondition;
 
 use self::role::Role;
@@ -61,22 +61,39 @@ impl LoginMethod for Cert {
         ENDPOINTS
     }
 
-fn role_of(&self, ctx: &Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Option<String>, Error> {
-Ok(named::in_field(request, "name").or_else(|| login::role_of(ctx, mount, request)))
-}
-
-fn check_renewal(&self, ctx: &Context<'_>, origin: &LoginOrigin, entry: &TokenEntry, certificates: Option<&[Bytes]>, responses: &ExternalResponses) -> Result<Option<Precondition>, Halt> {
-renewal::may_renew(ctx, origin, entry, certificates, responses).map(Some)
-}
-
-/// The settings of a token's role. The role must still exist and have the token's policies.
-fn renewal_terms(&self, ctx: &Context<'_>, origin: &LoginOrigin, entry: &TokenEntry) -> Result<RenewalTerms, Error> {
-    let found = named::of_login::<Role>(ctx, origin)?;
-    let (role, unchanged) =
-        found.ok_or_else(|| Error::invalid("the role of this token no longer exists, cannot renew"))?;
-    if policies_of(&role.params)? != entry.policies {
-        return Err(Error::invalid("policies have changed, not renewing"));
+    fn role_of(
+        &self,
+        ctx: &Context<'_>,
+        mount: &Mount,
+        request: &Request<'_>,
+    ) -> Result<Option<String>, Error> {
+        Ok(named::in_field(request, "name").or_else(|| login::role_of(ctx, mount, request)))
     }
-    Ok(RenewalTerms { unchanged, params: role.params })
-}
+
+    fn check_renewal(
+        &self,
+        ctx: &Context<'_>,
+        origin: &LoginOrigin,
+        entry: &TokenEntry,
+        certificates: Option<&[Bytes]>,
+        responses: &ExternalResponses,
+    ) -> Result<Option<Precondition>, Halt> {
+        renewal::may_renew(ctx, origin, entry, certificates, responses).map(Some)
+    }
+
+    /// The settings of a token's role. The role must still exist and have the token's policies.
+    fn renewal_terms(
+        &self,
+        ctx: &Context<'_>,
+        origin: &LoginOrigin,
+        entry: &TokenEntry,
+    ) -> Result<RenewalTerms, Error> {
+        let found = named::of_login::<Role>(ctx, origin)?;
+        let (role, unchanged) =
+            found.ok_or_else(|| Error::invalid("the role of this token no longer exists, cannot renew"))?;
+        if policies_of(&role.params)? != entry.policies {
+            return Err(Error::invalid("policies have changed, not renewing"));
+        }
+        Ok(RenewalTerms { unchanged, params: role.params })
+    }
 }

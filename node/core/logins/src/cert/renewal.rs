@@ -3,15 +3,15 @@
 //! certificate of the authority was accepted).
 
 use bytes::Bytes;
-use conclave_proto::log::Precondition;
 use conclave_access::token::{LoginOrigin, TokenEntry};
+use conclave_kernel::context::Context;
 use conclave_kernel::error::Error;
 use conclave_kernel::external_call::ExternalResponses;
 use conclave_kernel::external_call::Halt;
-use conclave_kernel::context::Context;
+use conclave_proto::log::Precondition;
 
-use super::{config, trial};
 use super::trust::Shown;
+use super::{config, trial};
 
 /// Checks that the client may renew the token.
 ///

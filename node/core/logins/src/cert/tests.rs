@@ -1,10 +1,4 @@
 use bytes::Bytes;
-use rcgen::{
-    BasicConstraints, CertificateParams, CertificateRevocationListParams, CertifiedIssuer, CustomExtension,
-    DnType, ExtendedKeyUsagePurpose, IsCa, KeyIdMethod, KeyPair, KeyUsagePurpose, RevokedCertParams, SanType,
-    SerialNumber, date_time_ymd,
-};
-use serde_json::{Value, json};
 use conclave_access::method;
 use conclave_core::testing::logins::World;
 use conclave_kernel::crypto::Kind;
@@ -12,6 +6,12 @@ use conclave_kernel::error::Error;
 use conclave_kernel::external_call::ExternalResponses;
 use conclave_kernel::external_call::Halt;
 use conclave_kernel::operation::Operation;
+use rcgen::{
+    BasicConstraints, CertificateParams, CertificateRevocationListParams, CertifiedIssuer, CustomExtension,
+    DnType, ExtendedKeyUsagePurpose, IsCa, KeyIdMethod, KeyPair, KeyUsagePurpose, RevokedCertParams, SanType,
+    SerialNumber, date_time_ymd,
+};
+use serde_json::{Value, json};
 
 const UNTRUSTED: &str = "invalid certificate or no client certificate supplied";
 const UNSUITABLE: &str = "no chain matching all constraints could be found for this login certificate";

@@ -4,12 +4,12 @@
 
 use std::collections::BTreeMap;
 
-use rustls_pki_types::CertificateDer;
-use conclave_kernel::error::Error;
-use conclave_kernel::external_call::{ExternalRequest, ExternalResponses};
-use conclave_kernel::external_call::Halt;
 use conclave_kernel::context::Context;
+use conclave_kernel::error::Error;
+use conclave_kernel::external_call::Halt;
+use conclave_kernel::external_call::{ExternalRequest, ExternalResponses};
 use conclave_kernel::stored::{self, Stored};
+use rustls_pki_types::CertificateDer;
 
 use super::config::Settings;
 use super::crl::Revoked;

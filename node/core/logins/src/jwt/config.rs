@@ -1,22 +1,22 @@
 //! The settings of a mount: the trusted issuer, and the client that the mount is registered as at
 //! the provider.
 
-use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
 use conclave_access::method;
 use conclave_kernel::backend::Request;
+use conclave_kernel::context::Context;
 use conclave_kernel::crypto::{Barrier, Kind};
-use conclave_kernel::mount::Mount;
 use conclave_kernel::error::Error;
 use conclave_kernel::external_call::Halt;
 use conclave_kernel::external_call::{holds_authorities, is_url};
 use conclave_kernel::fields;
-use conclave_kernel::context::Context;
+use conclave_kernel::mount::Mount;
 use conclave_kernel::plan::{Plan, Reply};
 use conclave_kernel::stored::{self, Stored};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
 
-use conclave_keys::jose::document::{Library, Unread, WELL_KNOWN};
 use super::provider::{self, Provider};
+use conclave_keys::jose::document::{Library, Unread, WELL_KNOWN};
 use conclave_keys::jose::{Algorithm, Key};
 
 /// Version of the record's form: every field that came later has a default.

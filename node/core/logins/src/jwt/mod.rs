@@ -53,7 +53,7 @@ const ENDPOINTS: &[Endpoint] = &[
 ];
 
 fn kind(mount: &Mount) -> Result<Method, Error> {
-Method::of(mount).ok_or(Error::NotFound)
+    Method::of(mount).ok_or(Error::NotFound)
 }
 
 impl LoginMethod for Jwt {
@@ -65,24 +65,34 @@ impl LoginMethod for Jwt {
         ENDPOINTS
     }
 
-fn role_of(&self, ctx: &Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Option<String>, Error> {
-match (request.path, named::in_field(request, "role")) {
-// The role is in the state, whatever the request names.
-(CALLBACK, _) => Ok(oidc::role_in_state(ctx, mount, request.query)),
-(_, None) => Ok(config::load(ctx, mount)?.map(|config| config.value.default_role)),
-(_, named) => Ok(named),
-}
-}
+    fn role_of(
+        &self,
+        ctx: &Context<'_>,
+        mount: &Mount,
+        request: &Request<'_>,
+    ) -> Result<Option<String>, Error> {
+        match (request.path, named::in_field(request, "role")) {
+            // The role is in the state, whatever the request names.
+            (CALLBACK, _) => Ok(oidc::role_in_state(ctx, mount, request.query)),
+            (_, None) => Ok(config::load(ctx, mount)?.map(|config| config.value.default_role)),
+            (_, named) => Ok(named),
+        }
+    }
 
-fn creates(&self, ctx: &Context<'_>, mount: &Mount, path: &str) -> Result<bool, Error> {
-named::creates::<Role>(ctx, mount, "role/", path)
-}
+    fn creates(&self, ctx: &Context<'_>, mount: &Mount, path: &str) -> Result<bool, Error> {
+        named::creates::<Role>(ctx, mount, "role/", path)
+    }
 
-/// The settings of a token's role.
-fn renewal_terms(&self, ctx: &Context<'_>, origin: &LoginOrigin, _: &TokenEntry) -> Result<RenewalTerms, Error> {
-    let found = named::of_login::<Role>(ctx, origin)?;
-    let (role, unchanged) =
-        found.ok_or_else(|| Error::invalid("the role of this token no longer exists, cannot renew"))?;
-    Ok(RenewalTerms { unchanged, params: role.params })
-}
+    /// The settings of a token's role.
+    fn renewal_terms(
+        &self,
+        ctx: &Context<'_>,
+        origin: &LoginOrigin,
+        _: &TokenEntry,
+    ) -> Result<RenewalTerms, Error> {
+        let found = named::of_login::<Role>(ctx, origin)?;
+        let (role, unchanged) =
+            found.ok_or_else(|| Error::invalid("the role of this token no longer exists, cannot renew"))?;
+        Ok(RenewalTerms { unchanged, params: role.params })
+    }
 }

@@ -1,7 +1,7 @@
 //! OpenID Connect providers and other trusted issuers: their discovery documents and keys.
 
-use serde_json::Value;
 use conclave_kernel::external_call::{ExternalResponses, is_url};
+use serde_json::Value;
 
 use super::config::{Config, Signer};
 use conclave_keys::jose::document::{Library, Unread, WELL_KNOWN};

@@ -1,8 +1,8 @@
-use serde_json::{Value, json};
+use conclave_access::identity::{self, AuthMounts, IdentityRequest};
 use conclave_core::testing::logins::{Answer, World};
 use conclave_kernel::error::Error;
 use conclave_kernel::external_call::Task;
-use conclave_access::identity::{self, AuthMounts, IdentityRequest};
+use serde_json::{Value, json};
 
 use conclave_keys::jose::testing::Signer;
 

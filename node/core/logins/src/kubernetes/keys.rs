@@ -6,8 +6,8 @@ use conclave_kernel::external_call::Halt;
 
 use super::access::Access;
 use super::config::Config;
-use conclave_keys::jose::{Key, KeySet};
 use conclave_keys::jose::document::{Library, Unread};
+use conclave_keys::jose::{Key, KeySet};
 
 /// The keys of the mount's cluster. `anew`: cached ones are not enough.
 ///

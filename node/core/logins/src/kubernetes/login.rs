@@ -2,20 +2,20 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::{Map, Value};
-use zeroize::Zeroizing;
-use conclave_kernel::fields::{glob, self, unknown_warning};
 use conclave_access::login::{Accepted, AcceptedLogin, plan_login};
-use conclave_access::token::Method;
 use conclave_access::method::{self};
-use conclave_kernel::backend::Request;
 use conclave_access::params::is_within;
 use conclave_access::token::LoginOrigin;
-use conclave_kernel::mount::Mount;
+use conclave_access::token::Method;
+use conclave_kernel::backend::Request;
+use conclave_kernel::context::Context;
 use conclave_kernel::error::Error;
 use conclave_kernel::external_call::ExternalResponses;
 use conclave_kernel::external_call::Halt;
-use conclave_kernel::context::Context;
+use conclave_kernel::fields::{self, glob, unknown_warning};
+use conclave_kernel::mount::Mount;
+use serde_json::{Map, Value};
+use zeroize::Zeroizing;
 
 use super::access::Access;
 use super::account::Account;
@@ -23,8 +23,8 @@ use super::config::{self, Config};
 use super::keys::keys;
 use super::review;
 use super::role::{self, AliasSource, Role};
-use conclave_keys::jose::{Algorithm, Compact, Expected, Leeways, Verified, verify_by};
 use crate::named;
+use conclave_keys::jose::{Algorithm, Compact, Expected, Leeways, Verified, verify_by};
 
 const FIELDS: [&str; 2] = ["role", "jwt"];
 const MS_PER_S: u64 = 1_000;
@@ -37,11 +37,7 @@ const ALGORITHMS: [Algorithm; 5] =
 /// # Errors
 /// [`Halt::Blocked`]: the cluster must be asked first. [`Error::Invalid`], [`Error::Refused`],
 /// [`Error::Denied`]: the login is refused.
-pub fn login(
-    ctx: &mut Context<'_>,
-    mount: &Mount,
-    request: &Request<'_>,
-) -> Result<AcceptedLogin, Halt> {
+pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<AcceptedLogin, Halt> {
     let named = field(request.body, "role")?;
     let token = fields::jwt(request.body, "jwt")?.ok_or_else(|| Error::invalid("missing jwt"))?;
     let name = method::subject(&named).map_err(|_| Error::invalid("no role has such a name"))?;

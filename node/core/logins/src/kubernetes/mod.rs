@@ -28,17 +28,45 @@ use crate::outcome::LoginOutcome;
 pub struct Kubernetes;
 
 const ENDPOINTS: &[Endpoint] = &[
-    Endpoint::new("login", "Log in with a service account's token.", &[with_effects(Write, |ctx, mount, request| LoginOutcome::of(login::login(ctx, mount, request))?.complete(ctx, mount, request))]).open(),
-    Endpoint::new("config", "Read or change how to reach the Kubernetes cluster, and how tokens are verified.", &[on(Read, |ctx, mount, _| config::read(ctx, mount)), with_effects(Write, |ctx, mount, request| PlanOutcome::of(config::write(ctx, mount, request)))]).fields(&[
-            "disable_iss_validation disable_local_ca_jwt disable_token_review issuer jwks_url kubernetes_ca_cert \
+    Endpoint::new(
+        "login",
+        "Log in with a service account's token.",
+        &[with_effects(Write, |ctx, mount, request| {
+            LoginOutcome::of(login::login(ctx, mount, request))?.complete(ctx, mount, request)
+        })],
+    )
+    .open(),
+    Endpoint::new(
+        "config",
+        "Read or change how to reach the Kubernetes cluster, and how tokens are verified.",
+        &[
+            on(Read, |ctx, mount, _| config::read(ctx, mount)),
+            with_effects(Write, |ctx, mount, request| PlanOutcome::of(config::write(ctx, mount, request))),
+        ],
+    )
+    .fields(&[
+        "disable_iss_validation disable_local_ca_jwt disable_token_review issuer jwks_url kubernetes_ca_cert \
             kubernetes_host pem_keys token_reviewer_jwt use_annotations_as_alias_metadata",
-        ]),
-    Endpoint::new("role", "List roles.", &[on(List, |ctx, mount, request| named::list::<Role>(ctx, mount, request.query))]),
-    Endpoint::new("role/{name}", "Create, read, update or delete a role.", &[on(Read, |ctx, mount, request| named::read(ctx, mount, request, Role::show)), on(Write, |ctx, mount, request| role::write(ctx, mount, &named::in_path(request)?, request.body)), on(Delete, |ctx, mount, request| named::delete::<Role>(ctx, mount, &named::in_path(request)?))]).fields(&[
-            TOKEN_FIELDS,
-            "name ttl max_ttl period num_uses bound_cidrs alias_name_source audience bound_service_account_names \
+    ]),
+    Endpoint::new(
+        "role",
+        "List roles.",
+        &[on(List, |ctx, mount, request| named::list::<Role>(ctx, mount, request.query))],
+    ),
+    Endpoint::new(
+        "role/{name}",
+        "Create, read, update or delete a role.",
+        &[
+            on(Read, |ctx, mount, request| named::read(ctx, mount, request, Role::show)),
+            on(Write, |ctx, mount, request| role::write(ctx, mount, &named::in_path(request)?, request.body)),
+            on(Delete, |ctx, mount, request| named::delete::<Role>(ctx, mount, &named::in_path(request)?)),
+        ],
+    )
+    .fields(&[
+        TOKEN_FIELDS,
+        "name ttl max_ttl period num_uses bound_cidrs alias_name_source audience bound_service_account_names \
             bound_service_account_namespace_selector bound_service_account_namespaces",
-        ]),
+    ]),
 ];
 
 impl LoginMethod for Kubernetes {
@@ -50,19 +78,24 @@ impl LoginMethod for Kubernetes {
         ENDPOINTS
     }
 
-fn role_of(&self, _: &Context<'_>, _: &Mount, request: &Request<'_>) -> Result<Option<String>, Error> {
-Ok(named::in_field(request, "role"))
-}
+    fn role_of(&self, _: &Context<'_>, _: &Mount, request: &Request<'_>) -> Result<Option<String>, Error> {
+        Ok(named::in_field(request, "role"))
+    }
 
-fn creates(&self, ctx: &Context<'_>, mount: &Mount, path: &str) -> Result<bool, Error> {
-named::creates::<Role>(ctx, mount, "role/", path)
-}
+    fn creates(&self, ctx: &Context<'_>, mount: &Mount, path: &str) -> Result<bool, Error> {
+        named::creates::<Role>(ctx, mount, "role/", path)
+    }
 
-/// The settings of a token's role.
-fn renewal_terms(&self, ctx: &Context<'_>, origin: &LoginOrigin, _: &TokenEntry) -> Result<RenewalTerms, Error> {
-    let found = named::of_login::<Role>(ctx, origin)?;
-    let (role, unchanged) =
-        found.ok_or_else(|| Error::invalid("the role of this token no longer exists, cannot renew"))?;
-    Ok(RenewalTerms { unchanged, params: role.params })
-}
+    /// The settings of a token's role.
+    fn renewal_terms(
+        &self,
+        ctx: &Context<'_>,
+        origin: &LoginOrigin,
+        _: &TokenEntry,
+    ) -> Result<RenewalTerms, Error> {
+        let found = named::of_login::<Role>(ctx, origin)?;
+        let (role, unchanged) =
+            found.ok_or_else(|| Error::invalid("the role of this token no longer exists, cannot renew"))?;
+        Ok(RenewalTerms { unchanged, params: role.params })
+    }
 }

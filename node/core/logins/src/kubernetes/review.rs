@@ -1,10 +1,10 @@
 //! Asks a Kubernetes cluster whether one of its tokens is still valid, and for which account
 //! (TokenReview of `authentication.k8s.io/v1`).
 
-use serde_json::{Value, json};
-use zeroize::Zeroizing;
 use conclave_kernel::external_call::{ExternalRequest, Outcome, Task};
 use conclave_kernel::strict_json::object;
+use serde_json::{Value, json};
+use zeroize::Zeroizing;
 
 use super::access::Access;
 use super::account::Account;

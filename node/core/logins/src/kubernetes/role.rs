@@ -1,15 +1,15 @@
 //! Roles: which service accounts can log in, and the settings of their tokens.
 
-use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
 use conclave_access::old_names::OldNames;
 use conclave_access::params::TokenParams;
+use conclave_kernel::context::Context;
 use conclave_kernel::crypto::Kind;
-use conclave_kernel::mount::Mount;
 use conclave_kernel::error::Error;
 use conclave_kernel::fields;
-use conclave_kernel::context::Context;
+use conclave_kernel::mount::Mount;
 use conclave_kernel::plan::{Plan, Reply};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
 
 use crate::named::{self, Named};
 

@@ -1,7 +1,7 @@
-use serde_json::{Value, json};
 use conclave_core::testing::logins::{Answer, World};
 use conclave_kernel::error::Error;
 use conclave_kernel::external_call::{ExternalRequest, Task};
+use serde_json::{Value, json};
 
 use conclave_keys::jose::testing::Signer;
 

@@ -2,11 +2,11 @@
 //! method.
 
 use bytes::Bytes;
-use serde_json::{Value, json};
+use conclave_access::policy::testing::SPELLINGS_OF_ROOT;
 use conclave_access::token::Method;
 use conclave_core::testing::logins::World;
 use conclave_kernel::error::Error;
-use conclave_access::policy::testing::SPELLINGS_OF_ROOT;
+use serde_json::{Value, json};
 
 use super::super::jose::testing::Signer;
 use super::{aws_login, aws_says};

@@ -1,14 +1,14 @@
-use serde_json::{Value, json};
+use conclave_access::identity::{self, AuthMounts, IdentityRequest};
 use conclave_access::mfa::api::{Asked, MfaRequest as R, handle};
-use conclave_kernel::backend::mfa_codes::Codes;
 use conclave_access::mfa::{clear, pending_login};
 use conclave_core::testing::logins::{Answer, World};
-use conclave_kernel::error::Error;
+use conclave_kernel::backend::mfa_codes::Codes;
 use conclave_kernel::effect::Effect;
-use conclave_access::identity::{self, AuthMounts, IdentityRequest};
+use conclave_kernel::error::Error;
 use conclave_kernel::operation::Operation;
 use conclave_kernel::plan::PlanOutcome;
 use conclave_kernel::testing::START_MS as NOW_MS;
+use serde_json::{Value, json};
 
 const PERIOD_MS: u64 = 30_000;
 const PASSWORD: &str = "hunter2";

@@ -1,14 +1,14 @@
 //! Moving an auth mount: the new path has all of its records, and tokens from the old path are
 //! revoked.
 
-use serde_json::{Value, json};
 use conclave_access::policy::testing::permit;
-use conclave_core::testing::logins::{World};
 use conclave_access::token::{clear, store};
-use conclave_kernel::mount;
+use conclave_core::testing::logins::World;
 use conclave_kernel::error::Error;
+use conclave_kernel::mount;
 use conclave_kernel::operation::Operation;
 use conclave_kernel::plan::Reply;
+use serde_json::{Value, json};
 
 use super::{aws_login, aws_says, bob};
 

@@ -1,16 +1,16 @@
 //! The rights of login tokens, and which callers may ask for them: all about themselves, and with
 //! `sudo` about others.
 
-use serde_json::{Value, json};
+use conclave_access::policy::store as policies;
+use conclave_access::policy::terms::Terms;
+use conclave_access::policy::testing::access;
 use conclave_access::rights::{Place, RightsRequest, handle};
 use conclave_core::testing::logins::World;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::error::Error;
-use conclave_kernel::plan::{PlanOutcome, Plan};
 use conclave_kernel::operation::Operation;
-use conclave_access::policy::store as policies;
-use conclave_access::policy::terms::Terms;
-use conclave_access::policy::testing::access;
+use conclave_kernel::plan::{Plan, PlanOutcome};
+use serde_json::{Value, json};
 
 fn write_policy(world: &mut World, name: &str, text: &str) {
     let write = |txn| Plan { txn, reply: conclave_kernel::plan::Reply::no_content() };

@@ -1,14 +1,14 @@
 //! `sys/locked-users`: lists and unlocks locked-out users.
 
-use serde_json::{Value, json};
-use conclave_access::token::Method;
 use conclave_access::method::{self};
-use conclave_kernel::mount::{Mount, MountTable};
-use conclave_kernel::error::Error;
+use conclave_access::token::Method;
 use conclave_kernel::context::Context;
+use conclave_kernel::error::Error;
+use conclave_kernel::mount::{Mount, MountTable};
 use conclave_kernel::plan::{Plan, Reply};
 use conclave_kernel::query::Query;
 use conclave_kernel::stored;
+use serde_json::{Value, json};
 
 use super::failures;
 

@@ -2,19 +2,19 @@
 
 use std::collections::BTreeMap;
 
-use zeroize::Zeroizing;
-use conclave_access::login::{Accepted, plan_login};
-use conclave_access::token::Method;
 use crate::outcome::LoginOutcome;
+use conclave_access::login::{Accepted, plan_login};
 use conclave_access::method::{self};
-use conclave_kernel::backend::Request;
 use conclave_access::token::LoginOrigin;
-use conclave_kernel::mount::Mount;
+use conclave_access::token::Method;
+use conclave_kernel::backend::Request;
+use conclave_kernel::context::Context;
 use conclave_kernel::error::Error;
 use conclave_kernel::fields::{self, unknown_warning};
+use conclave_kernel::mount::Mount;
 use conclave_kernel::password_hash::{PasswordDone, PasswordWork};
-use conclave_kernel::context::Context;
 use conclave_kernel::plan::PlanOutcome;
+use zeroize::Zeroizing;
 
 use super::{failures, user};
 use crate::named;
@@ -28,11 +28,7 @@ const FIELDS: [&str; 2] = ["username", "password"];
 /// # Errors
 /// [`Error::Denied`]: the name is locked out, or the client's address is not allowed.
 /// [`Error::Invalid`]: a field is missing.
-pub fn login(
-    ctx: &mut Context<'_>,
-    mount: &Mount,
-    request: &Request<'_>,
-) -> Result<LoginOutcome, Error> {
+pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<LoginOutcome, Error> {
     let name = method::subject(request.path.strip_prefix("login/").unwrap_or_default())?;
     let password = fields::text(request.body, "password")?.map(Zeroizing::new);
     let password = password.filter(|password| !password.is_empty());

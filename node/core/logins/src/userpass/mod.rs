@@ -3,10 +3,11 @@
 mod failures;
 pub mod locked;
 mod login;
-mod user;
 #[cfg(test)]
 mod tests;
+mod user;
 
+use conclave_access::login::policies_of;
 use conclave_access::method::{LoginMethod, RenewalTerms};
 use conclave_access::token::{LoginOrigin, Method, TokenEntry};
 use conclave_kernel::backend::endpoint::{on, with_effects};
@@ -15,7 +16,6 @@ use conclave_kernel::context::Context;
 use conclave_kernel::error::Error;
 use conclave_kernel::mount::Mount;
 use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
-use conclave_access::login::policies_of;
 
 use self::user::User;
 use crate::named::{self, TOKEN_FIELDS};
@@ -24,11 +24,47 @@ use crate::outcome::LoginOutcome;
 pub struct Userpass;
 
 const ENDPOINTS: &[Endpoint] = &[
-    Endpoint::new("login/{name}", "Log in with a username and a password.", &[with_effects(Write, |ctx, mount, request| login::login(ctx, mount, request)?.complete(ctx, mount, request))]).open(),
-    Endpoint::new("users", "List users.", &[on(List, |ctx, mount, request| named::list::<User>(ctx, mount, request.query))]),
-    Endpoint::new("users/{name}", "Create, read, update or delete a user.", &[on(Read, |ctx, mount, request| named::read(ctx, mount, request, User::show)), with_effects(Write, |ctx, mount, request| user::write(ctx, mount, &named::in_path(request)?, request)), on(Delete, |ctx, mount, request| user::delete(ctx, mount, &named::in_path(request)?))]).fields(&[TOKEN_FIELDS, "username password password_hash ttl max_ttl bound_cidrs"]),
-    Endpoint::new("users/{name}/password", "Change a user's password.", &[with_effects(Write, |ctx, mount, request| user::write_password(ctx, mount, &named::in_path(request)?, request))]).fields(&["username password password_hash"]),
-    Endpoint::new("users/{name}/policies", "Change a user's policies.", &[on(Write, |ctx, mount, request| user::write_policies(ctx, mount, &named::in_path(request)?, request))]).fields(&["username policies token_policies"]),
+    Endpoint::new(
+        "login/{name}",
+        "Log in with a username and a password.",
+        &[with_effects(Write, |ctx, mount, request| {
+            login::login(ctx, mount, request)?.complete(ctx, mount, request)
+        })],
+    )
+    .open(),
+    Endpoint::new(
+        "users",
+        "List users.",
+        &[on(List, |ctx, mount, request| named::list::<User>(ctx, mount, request.query))],
+    ),
+    Endpoint::new(
+        "users/{name}",
+        "Create, read, update or delete a user.",
+        &[
+            on(Read, |ctx, mount, request| named::read(ctx, mount, request, User::show)),
+            with_effects(Write, |ctx, mount, request| {
+                user::write(ctx, mount, &named::in_path(request)?, request)
+            }),
+            on(Delete, |ctx, mount, request| user::delete(ctx, mount, &named::in_path(request)?)),
+        ],
+    )
+    .fields(&[TOKEN_FIELDS, "username password password_hash ttl max_ttl bound_cidrs"]),
+    Endpoint::new(
+        "users/{name}/password",
+        "Change a user's password.",
+        &[with_effects(Write, |ctx, mount, request| {
+            user::write_password(ctx, mount, &named::in_path(request)?, request)
+        })],
+    )
+    .fields(&["username password password_hash"]),
+    Endpoint::new(
+        "users/{name}/policies",
+        "Change a user's policies.",
+        &[on(Write, |ctx, mount, request| {
+            user::write_policies(ctx, mount, &named::in_path(request)?, request)
+        })],
+    )
+    .fields(&["username policies token_policies"]),
 ];
 
 impl LoginMethod for Userpass {
@@ -40,22 +76,27 @@ impl LoginMethod for Userpass {
         ENDPOINTS
     }
 
-/// Also with a name that no user can have: that is "not found", and not a missing token.
-fn is_login(&self, path: &str) -> bool {
-path.strip_prefix("login/").is_some_and(|name| !name.is_empty())
-}
-
-fn creates(&self, ctx: &Context<'_>, mount: &Mount, path: &str) -> Result<bool, Error> {
-named::creates::<User>(ctx, mount, "users/", path)
-}
-
-/// The settings of a token's user. The user must still exist and have the token's policies.
-fn renewal_terms(&self, ctx: &Context<'_>, origin: &LoginOrigin, entry: &TokenEntry) -> Result<RenewalTerms, Error> {
-    let found = named::of_login::<User>(ctx, origin)?;
-    let (user, unchanged) = found.ok_or_else(|| Error::invalid("user no longer exists, cannot renew"))?;
-    if policies_of(&user.params)? != entry.policies {
-        return Err(Error::invalid("policies have changed, not renewing"));
+    /// Also with a name that no user can have: that is "not found", and not a missing token.
+    fn is_login(&self, path: &str) -> bool {
+        path.strip_prefix("login/").is_some_and(|name| !name.is_empty())
     }
-    Ok(RenewalTerms { unchanged, params: user.params })
-}
+
+    fn creates(&self, ctx: &Context<'_>, mount: &Mount, path: &str) -> Result<bool, Error> {
+        named::creates::<User>(ctx, mount, "users/", path)
+    }
+
+    /// The settings of a token's user. The user must still exist and have the token's policies.
+    fn renewal_terms(
+        &self,
+        ctx: &Context<'_>,
+        origin: &LoginOrigin,
+        entry: &TokenEntry,
+    ) -> Result<RenewalTerms, Error> {
+        let found = named::of_login::<User>(ctx, origin)?;
+        let (user, unchanged) = found.ok_or_else(|| Error::invalid("user no longer exists, cannot renew"))?;
+        if policies_of(&user.params)? != entry.policies {
+            return Err(Error::invalid("policies have changed, not renewing"));
+        }
+        Ok(RenewalTerms { unchanged, params: user.params })
+    }
 }

@@ -1,11 +1,11 @@
-use serde_json::{Value, json};
 use conclave_core::testing::logins::World;
-use conclave_kernel::error::Error;
 use conclave_kernel::effect::Effect;
+use conclave_kernel::error::Error;
+use conclave_kernel::operation::Operation;
 use conclave_kernel::password_hash::{PasswordDone, SALT_BYTES};
 use conclave_kernel::plan::PlanOutcome;
-use conclave_kernel::operation::Operation;
 use conclave_kernel::query::Query;
+use serde_json::{Value, json};
 
 use super::locked::{locked_users, unlock_user};
 

@@ -1,16 +1,16 @@
 //! Users: their passwords and the settings of their tokens.
 
-use conclave_proto::log::Txn;
-use conclave_kernel::backend::Request;
 use conclave_access::old_names::OldNames;
 use conclave_access::params::TokenParams;
+use conclave_kernel::backend::Request;
+use conclave_kernel::context::Context;
 use conclave_kernel::crypto::Kind;
-use conclave_kernel::mount::Mount;
 use conclave_kernel::error::Error;
 use conclave_kernel::fields;
+use conclave_kernel::mount::Mount;
 use conclave_kernel::password_hash::{PasswordDone, PasswordWork, StoredHash};
-use conclave_kernel::context::Context;
 use conclave_kernel::plan::{Plan, PlanOutcome, Reply};
+use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use zeroize::Zeroizing;

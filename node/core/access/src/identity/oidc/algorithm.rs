@@ -1,9 +1,9 @@
 //! The signing algorithms of OpenBao, and the type of key that each of them needs.
 
-use serde::{Deserialize, Serialize};
 use conclave_kernel::error::Error;
 use conclave_keys::hash::HashAlgorithm;
 use conclave_keys::key_type::KeyType;
+use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SigningAlgorithm {

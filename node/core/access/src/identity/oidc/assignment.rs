@@ -1,11 +1,11 @@
 //! Assignments: the entities and groups that may log in to a client.
 
-use serde::{Deserialize, Serialize};
-use serde_json::json;
+use conclave_kernel::context::Context;
 use conclave_kernel::error::Error;
 use conclave_kernel::fields;
-use conclave_kernel::context::Context;
 use conclave_kernel::plan::{Plan, Reply};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
 
 use super::client::Client;
 use super::table::{ALLOW_ALL, Loaded, Table};

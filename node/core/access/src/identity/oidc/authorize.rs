@@ -5,14 +5,14 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
-use serde::{Deserialize, Serialize};
-use serde_json::json;
-use zeroize::Zeroizing;
+use conclave_kernel::context::Context;
 use conclave_kernel::crypto::{Barrier, Carried};
 use conclave_kernel::error::Error;
 use conclave_kernel::fields;
-use conclave_kernel::context::Context;
 use conclave_kernel::plan::{Plan, Reply};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use zeroize::Zeroizing;
 
 use super::Asked;
 use super::assignment::is_assigned;

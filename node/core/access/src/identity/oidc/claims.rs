@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::{Map, Value, json};
-use conclave_proto::duration;
 use conclave_kernel::error::Error;
+use conclave_proto::duration;
+use serde_json::{Map, Value, json};
 
 use crate::policy::template::{Alias, Entity, Subject};
 

@@ -1,15 +1,15 @@
 //! OpenID clients: the services that users log in to.
 
+use conclave_kernel::base62;
+use conclave_kernel::context::Context;
+use conclave_kernel::error::Error;
+use conclave_kernel::fields::{self, required_id};
+use conclave_kernel::plan::{Plan, Reply};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use subtle::ConstantTimeEq as _;
 use url::Url;
 use zeroize::Zeroizing;
-use conclave_kernel::base62;
-use conclave_kernel::error::Error;
-use conclave_kernel::fields::{self, required_id};
-use conclave_kernel::context::Context;
-use conclave_kernel::plan::{Plan, Reply};
 
 use super::assignment::unique;
 use super::table::{DEFAULT, Loaded};

@@ -3,17 +3,16 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
+use conclave_kernel::context::Context;
+use conclave_kernel::crypto::{Carried, Kind};
+use conclave_kernel::error::Error;
+use conclave_kernel::plan::{Plan, Reply};
+use conclave_kernel::{fields, stored};
+use conclave_proto::log::Txn;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 use subtle::ConstantTimeEq as _;
-use conclave_proto::log::Txn;
-use conclave_kernel::crypto::{Carried, Kind};
-use conclave_kernel::error::Error;
-use conclave_kernel::{fields, stored};
-use conclave_kernel::context::Context;
-use conclave_kernel::plan::{Plan, Reply};
 
-use super::{Asked, claims};
 use super::algorithm::SigningAlgorithm;
 use super::assignment::is_assigned;
 use super::authorize::{Challenge, Grant, carried, open};
@@ -25,6 +24,7 @@ use super::role::NAMESPACE;
 use super::scope::{self, OPENID};
 use super::table::Loaded;
 use super::user_info::AccessToken;
+use super::{Asked, claims};
 use crate::identity::{ResolvedEntity, new_id};
 use crate::policy::Subject;
 

@@ -3,16 +3,16 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
-use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
-use conclave_proto::log::Txn;
+use conclave_kernel::context::Context;
 use conclave_kernel::error::Error;
+use conclave_kernel::plan::{Plan, Reply};
+use conclave_kernel::{fields, stored};
 use conclave_keys::ec::Marshaling;
 use conclave_keys::material::Material;
 use conclave_keys::signature::Scheme;
-use conclave_kernel::context::Context;
-use conclave_kernel::plan::{Plan, Reply};
-use conclave_kernel::{fields, stored};
+use conclave_proto::log::Txn;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 
 use super::algorithm::SigningAlgorithm;
 use super::public_key::PublicKey;

@@ -31,11 +31,11 @@ mod table;
 mod tests;
 mod user_info;
 
-use conclave_proto::log::Txn;
+use conclave_kernel::context::Context;
 use conclave_kernel::error::Error;
 use conclave_kernel::fields;
-use conclave_kernel::context::Context;
 use conclave_kernel::plan::{Plan, Reply};
+use conclave_proto::log::Txn;
 use serde_json::{Map, Value};
 
 /// The storage format of releases that know these records.

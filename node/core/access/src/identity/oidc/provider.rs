@@ -1,11 +1,11 @@
 //! OpenID providers: each is an issuer with its own clients and scopes.
 
-use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
+use conclave_kernel::context::Context;
 use conclave_kernel::error::Error;
 use conclave_kernel::fields;
-use conclave_kernel::context::Context;
 use conclave_kernel::plan::{Plan, Reply};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
 
 use super::algorithm::SigningAlgorithm;
 use super::assignment::unique;

@@ -2,16 +2,16 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
-use rsa::traits::PublicKeyParts as _;
-use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 use conclave_kernel::error::Error;
+use conclave_kernel::stored;
 use conclave_keys::ec::Marshaling;
-use conclave_keys::{encoded, rsa as rsa_keys};
 use conclave_keys::key_type::Family;
 use conclave_keys::material::Ready;
 use conclave_keys::signature::Scheme;
-use conclave_kernel::stored;
+use conclave_keys::{encoded, rsa as rsa_keys};
+use rsa::traits::PublicKeyParts as _;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 
 use super::algorithm::SigningAlgorithm;
 

@@ -1,7 +1,7 @@
 //! OAuth 2.0 errors: a code for programs, and a message for people.
 
-use serde_json::{Value, json};
 use conclave_kernel::plan::{Plan, Reply};
+use serde_json::{Value, json};
 
 /// Codes of RFC 6749 and OpenID Connect, with the status of each.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,11 +1,11 @@
 //! Roles, and the identity tokens that they issue.
 
+use conclave_kernel::context::Context;
+use conclave_kernel::error::Error;
+use conclave_kernel::plan::{Plan, Reply};
+use conclave_kernel::{base62, fields};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use conclave_kernel::{base62, fields};
-use conclave_kernel::error::Error;
-use conclave_kernel::context::Context;
-use conclave_kernel::plan::{Plan, Reply};
 
 use super::key::ANY;
 use super::settings::{self, issuer_warnings};

@@ -1,11 +1,11 @@
 //! Scopes: the claims about a user that a client can request.
 
-use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
+use conclave_kernel::context::Context;
 use conclave_kernel::error::Error;
 use conclave_kernel::fields;
-use conclave_kernel::context::Context;
 use conclave_kernel::plan::{Plan, Reply};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
 
 use super::provider::Provider;
 use super::refusal::{Code, Refusal};

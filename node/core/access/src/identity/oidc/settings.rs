@@ -1,11 +1,11 @@
 //! `config`, and the discovery documents for the tokens of roles: the issuer and the public keys.
 
-use serde_json::json;
-use url::Url;
+use conclave_kernel::context::Context;
 use conclave_kernel::error::Error;
 use conclave_kernel::fields;
-use conclave_kernel::context::Context;
 use conclave_kernel::plan::{Plan, Reply};
+use serde_json::json;
+use url::Url;
 
 use super::Asked;
 use super::algorithm::SigningAlgorithm;

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
-use conclave_proto::log::Txn;
+use conclave_kernel::context::Context;
 use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_kernel::error::Error;
-use conclave_keys::material::Ready;
-use conclave_kernel::context::Context;
 use conclave_kernel::plan::{Plan, Reply};
 use conclave_kernel::stored;
+use conclave_keys::material::Ready;
+use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 
 use super::assignment::Assignment;

@@ -2,9 +2,9 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
+use conclave_keys::jose::KeySet;
 use serde_json::{Map, Value, json};
 use sha2::{Digest as _, Sha256};
-use conclave_keys::jose::KeySet;
 
 use super::{Asked, Named, OidcRequest as R, Verb, handle, next_piece};
 use crate::identity::testing::{UP, World};

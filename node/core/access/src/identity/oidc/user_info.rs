@@ -1,11 +1,11 @@
 //! The UserInfo endpoint: returns the user's claims for an access token.
 
-use serde::{Deserialize, Serialize};
-use serde_json::json;
+use conclave_kernel::context::Context;
 use conclave_kernel::crypto::Carried;
 use conclave_kernel::error::Error;
-use conclave_kernel::context::Context;
 use conclave_kernel::plan::{Plan, Reply};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
 
 use super::assignment::is_assigned;
 use super::authorize::open;

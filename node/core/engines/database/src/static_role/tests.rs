@@ -1,13 +1,13 @@
 use std::collections::BTreeMap;
 
-use conclave_proto::log::Txn;
-use conclave_kernel::restore::Earlier;
-use conclave_kernel::due;
 use conclave_core::testing::engines::{Answer, Harness, settle_with};
+use conclave_kernel::due;
 use conclave_kernel::external_change::{CHANGE_MS_MAX, Changed, ExternalChange};
 use conclave_kernel::failing::{Overview, Work};
 use conclave_kernel::plan::Requester;
+use conclave_kernel::restore::Earlier;
 use conclave_kernel::view::View as _;
+use conclave_proto::log::Txn;
 use serde_json::{Value, json};
 
 use super::super::rotation;

@@ -1,16 +1,16 @@
 //! `config`: the settings of a mount. They are part of the mount table, so that using them costs no read.
 
-use conclave_kernel::query::Query;
-use serde_json::{Map, Value, json};
-use conclave_kernel::mount::{KvConfig, Mount, MountTable};
-use conclave_kernel::json_text::JsonText;
-use conclave_kernel::error::Error;
+use conclave_kernel::backend::Request;
 use conclave_kernel::context::Context;
+use conclave_kernel::error::Error;
+use conclave_kernel::fields;
+use conclave_kernel::json_text::JsonText;
+use conclave_kernel::mount::{KvConfig, Mount, MountTable};
 use conclave_kernel::operation::Operation;
 use conclave_kernel::plan::{Plan, Reply};
-use conclave_kernel::backend::Request;
+use conclave_kernel::query::Query;
 use conclave_proto::duration;
-use conclave_kernel::fields;
+use serde_json::{Map, Value, json};
 
 use super::{event, metadata_fields};
 
@@ -29,7 +29,11 @@ pub(super) fn read(mount: &Mount, query: &Query) -> Reply {
     Reply { warnings, ..JsonText::of(&json).reply(200) }
 }
 
-pub(super) fn write(context: &mut Context<'_>, mount: &Mount, body: &Map<String, Value>) -> Result<Plan, Error> {
+pub(super) fn write(
+    context: &mut Context<'_>,
+    mount: &Mount,
+    body: &Map<String, Value>,
+) -> Result<Plan, Error> {
     let mut config = *mount.kv_config();
     config.max_versions = metadata_fields::max_versions(body)?.unwrap_or(config.max_versions);
     config.cas_required = fields::boolean(body, "cas_required")?.unwrap_or(config.cas_required);

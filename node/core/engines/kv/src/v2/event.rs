@@ -3,12 +3,12 @@
 //! The metadata's record changes with everything that happens to a secret, and says what did. A patch is told as a write, which
 //! it is for all who wait for new versions, and then announced as a patch.
 
-use conclave_proto::log::Txn;
-use conclave_proto::path::SecretPath;
-use conclave_kernel::mount::Mount;
+use conclave_kernel::context::Context;
 use conclave_kernel::error::Error;
 use conclave_kernel::event::{Announcement, ChangedRecord, Told};
-use conclave_kernel::context::Context;
+use conclave_kernel::mount::Mount;
+use conclave_proto::log::Txn;
+use conclave_proto::path::SecretPath;
 
 use super::meta::{Meta, Version};
 

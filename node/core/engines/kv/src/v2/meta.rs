@@ -6,13 +6,13 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use conclave_kernel::error::Error;
+use conclave_kernel::mount::KvConfig;
+use conclave_kernel::time::time_text;
+use conclave_proto::duration;
 use prost::Message;
 use serde::ser::{Serialize, SerializeMap, SerializeStruct, Serializer};
 use zeroize::Zeroizing;
-use conclave_proto::duration;
-use conclave_kernel::mount::KvConfig;
-use conclave_kernel::time::time_text;
-use conclave_kernel::error::Error;
 
 use super::VERSIONS_DEFAULT;
 

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::{Map, Value};
 use conclave_kernel::error::Error;
 use conclave_kernel::fields;
+use serde_json::{Map, Value};
 
 use super::VERSIONS_MAX;
 use super::meta::Meta;

@@ -24,21 +24,21 @@ mod subkeys;
 mod versions;
 
 use conclave_faults::{Bug, planted};
+use conclave_kernel::backend::{Endpoint, Request};
+use conclave_kernel::context::Context;
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::error::Error;
+use conclave_kernel::mount::Mount;
+use conclave_kernel::operation::Operation::{self, Delete, List, Patch, Read, Scan, Write};
+use conclave_kernel::plan::Plan;
 use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
-use conclave_kernel::crypto::Kind;
-use conclave_kernel::backend::{Endpoint, Request};
-use conclave_kernel::mount::Mount;
-use conclave_kernel::error::Error;
-use conclave_kernel::operation::Operation::{Delete, List, Patch, Read, Scan, Write, self};
-use conclave_kernel::context::Context;
-use conclave_kernel::plan::Plan;
 
-pub(crate) use self::meta::Meta;
 pub(crate) use self::endpoints::{ENDPOINTS, VERSIONED_FOLDERS, misdirected};
+pub(crate) use self::meta::Meta;
 pub use self::metadata_fields::CUSTOM_METADATA_KEYS_MAX;
-use crate::v1::Secret;
 use crate::records::{self, Address};
+use crate::v1::Secret;
 
 /// Versions kept of a secret unless it or its mount is configured otherwise.
 pub const VERSIONS_DEFAULT: u32 = 10;

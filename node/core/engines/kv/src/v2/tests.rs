@@ -1,16 +1,16 @@
 //! KV v2 as its clients see it. The scripts were compared with OpenBao 2.7.2; where Conclave
 //! differs, a test says so.
 
-use serde_json::json;
+use conclave_access::policy::testing::access;
+use conclave_access::policy::{Identity, authorize};
 use conclave_core::testing::engines::Harness;
+use conclave_kernel::backend::Request;
 use conclave_kernel::context::Context;
 use conclave_kernel::operation::Operation;
 use conclave_kernel::plan::PlanOutcome;
 use conclave_kernel::query::Query;
-use conclave_kernel::backend::Request;
-use conclave_access::policy::testing::access;
-use conclave_access::policy::{Identity, authorize};
 use conclave_kernel::view::testing::CountedView;
+use serde_json::json;
 
 mod model;
 mod settings;
@@ -430,7 +430,8 @@ fn a_read_costs_two_gets_and_a_write_one_get_and_two_seals() {
         let permit = authorize(&Identity::root(), &access(operation, "v2/x")).unwrap();
         let query = Query::default();
         let request = Request::new(operation, "data/a/b/c", &query, &body);
-        let outcome = conclave_kernel::backend::engine::handle(&mut context, &permit, mount, &request).unwrap();
+        let outcome =
+            conclave_kernel::backend::engine::handle(&mut context, &permit, mount, &request).unwrap();
         assert!(matches!(outcome, PlanOutcome::Ready(plan) if plan.reply.status == 200));
         let sealed = context.barrier.seals_done() - sealed_before;
         assert_eq!((counted.gets.get(), counted.seeks.get(), sealed), (gets, 0, seals), "{operation:?}");

@@ -1,12 +1,12 @@
 //! Deletes and undeletes versions, and destroys their data permanently.
 
-use conclave_proto::path::SecretPath;
-use conclave_kernel::mount::Mount;
+use conclave_kernel::backend::Request;
+use conclave_kernel::context::Context;
 use conclave_kernel::error::Error;
 use conclave_kernel::fields;
-use conclave_kernel::context::Context;
+use conclave_kernel::mount::Mount;
 use conclave_kernel::plan::{Plan, Reply};
-use conclave_kernel::backend::Request;
+use conclave_proto::path::SecretPath;
 use serde_json::Value;
 
 use super::meta::Meta;

@@ -10,15 +10,15 @@ mod settings;
 
 use std::sync::Arc;
 
+use conclave_kernel::external_call::Halt;
+use conclave_kernel::external_call::{Check, ExternalRequest, ExternalResponses, Task, is_url};
 use rustls_pki_types::CertificateDer;
 use zeroize::Zeroizing;
-use conclave_kernel::external_call::{Check, ExternalRequest, ExternalResponses, Task, is_url};
-use conclave_kernel::external_call::Halt;
 
 use self::request::CertId;
 use self::response::{Answer, Signers, Status};
-use super::parsed::Certificate;
 pub use self::settings::Settings;
+use super::parsed::Certificate;
 
 /// Maximum number of responders that are asked about one certificate.
 const SERVERS_MAX: usize = 4;

@@ -1,10 +1,10 @@
 //! A role's settings for OCSP.
 
-use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
 use conclave_kernel::error::Error;
 use conclave_kernel::external_call::is_url;
 use conclave_kernel::fields;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
 
 use super::SERVERS_MAX;
 use crate::cert::parsed::{self, Certificate};

@@ -1,16 +1,16 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use conclave_access::method;
+use conclave_core::testing::logins::World;
+use conclave_kernel::external_call::Halt;
+use conclave_kernel::external_call::{ExternalResponse, ExternalResponses, Outcome, Task};
+use conclave_kernel::testing::START_MS as NOW_MS;
 use rcgen::{
     CertificateParams, CustomExtension, ExtendedKeyUsagePurpose, KeyPair, SigningKey as _, date_time_ymd,
 };
 use serde_json::json;
 use x509_parser::asn1_rs::{Any, BitString, Class, Enumerated, Header, Length, Sequence, Tag, ToDer, oid};
-use conclave_access::method;
-use conclave_core::testing::logins::World;
-use conclave_kernel::external_call::{ExternalResponse, ExternalResponses, Outcome, Task};
-use conclave_kernel::external_call::Halt;
-use conclave_kernel::testing::START_MS as NOW_MS;
 
 use super::super::tests::{Authority, client, pem};
 use super::request::{CertId, der, sequence};

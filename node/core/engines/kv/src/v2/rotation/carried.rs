@@ -1,12 +1,12 @@
 //! After a restored backup: services have the values that were made since then, and not those of the backup.
 
+use conclave_kernel::context::Context;
+use conclave_kernel::error::Error;
+use conclave_kernel::mount::MountTable;
+use conclave_kernel::restore::Earlier;
+use conclave_kernel::stored::Stored;
 use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
-use conclave_kernel::restore::Earlier;
-use conclave_kernel::mount::MountTable;
-use conclave_kernel::error::Error;
-use conclave_kernel::context::Context;
-use conclave_kernel::stored::Stored;
 use zeroize::Zeroizing;
 
 use super::{AREA, Rotation, load, put, record_key};

@@ -3,19 +3,19 @@
 //! The static role is what rotates them. The transaction that takes new ones into use has the secrets fall due that follow the role
 //! (`conclave_credentials::followers`); then the leader writes the next version of each.
 
-use conclave_kernel::backend::{Engines, StaticCredentials};
-use conclave_proto::log::Txn;
-use conclave_proto::path::SecretPath;
-use conclave_kernel::due::{self, Entry};
 use conclave_credentials::followers;
-use conclave_kernel::mount::{Mount, MountTable};
-use conclave_kernel::time::agreed_time_text;
+use conclave_kernel::backend::Request;
+use conclave_kernel::backend::{Engines, StaticCredentials};
+use conclave_kernel::context::Context;
+use conclave_kernel::due::{self, Entry};
 use conclave_kernel::error::Error;
 use conclave_kernel::fields;
-use conclave_kernel::context::Context;
+use conclave_kernel::mount::{Mount, MountTable};
 use conclave_kernel::plan::{Plan, Reply};
-use conclave_kernel::backend::Request;
 use conclave_kernel::stored::Stored;
+use conclave_kernel::time::agreed_time_text;
+use conclave_proto::log::Txn;
+use conclave_proto::path::SecretPath;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
@@ -172,7 +172,12 @@ impl Source {
 
     /// # Errors
     /// [`Error::Corrupt`], [`Error::View`].
-    pub fn tell(&self, ctx: &Context<'_>, engines: Engines, told: &mut Map<String, Value>) -> Result<(), Error> {
+    pub fn tell(
+        &self,
+        ctx: &Context<'_>,
+        engines: Engines,
+        told: &mut Map<String, Value>,
+    ) -> Result<(), Error> {
         let (mount, next) = match self.credentials(ctx, engines) {
             Ok((credentials, mount)) => (mount, json!(agreed_time_text(ctx, credentials.next_ms))),
             Err(error @ (Error::Corrupt(_) | Error::View(_))) => return Err(error),
@@ -203,7 +208,13 @@ impl Rotation {
     }
 
     /// Writes the credentials of now as the secret's next version, if it was not given them yet. All other fields stay.
-    fn follow(&mut self, ctx: &mut Context<'_>, engines: Engines, txn: &mut Txn, place: &Place<'_>) -> Result<(), Error> {
+    fn follow(
+        &mut self,
+        ctx: &mut Context<'_>,
+        engines: Engines,
+        txn: &mut Txn,
+        place: &Place<'_>,
+    ) -> Result<(), Error> {
         let (Some(source), Some(path)) = (&mut self.follows, &place.path) else { return Ok(()) };
         let (credentials, _) = source.credentials(ctx, engines)?;
         // The credentials must still be in use when the version is written.

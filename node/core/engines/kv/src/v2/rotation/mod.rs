@@ -22,34 +22,34 @@ mod settings;
 mod steps;
 mod webhook;
 
+use conclave_credentials::consumers::Consumers;
+use conclave_credentials::named;
 use conclave_kernel::backend::Engines;
-use conclave_proto::log::Txn;
-use conclave_proto::path::SecretPath;
+use conclave_kernel::backend::{Engine as _, Request};
+use conclave_kernel::context::{Context, new_uuid};
 use conclave_kernel::crypto::{Barrier, Kind};
 use conclave_kernel::due::{self, Item};
-use conclave_kernel::backend::{Engine as _, Request};
-use conclave_credentials::consumers::Consumers;
-use conclave_kernel::listing::{Listing, keys_reply};
-use conclave_kernel::mount::Mount;
-use conclave_kernel::context::{new_uuid, Context};
-use conclave_credentials::named;
-use conclave_kernel::time::agreed_time_text;
 use conclave_kernel::error::Error;
 use conclave_kernel::failing::{self, Failure, Work};
 use conclave_kernel::fields;
+use conclave_kernel::listing::{Listing, keys_reply};
+use conclave_kernel::mount::Mount;
 use conclave_kernel::paging::Page;
 use conclave_kernel::plan::{Plan, Reply};
 use conclave_kernel::stored::{self, Stored};
+use conclave_kernel::time::agreed_time_text;
+use conclave_proto::log::Txn;
+use conclave_proto::path::SecretPath;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use zeroize::Zeroizing;
 
 pub(crate) use self::carried::carry_over;
-pub(crate) use self::following::source_path;
-pub(crate) use self::steps::{answered, fall_due};
 pub(super) use self::consumers::report;
 use self::following::Source;
+pub(crate) use self::following::source_path;
 use self::settings::{KNOWN_PARAMETERS, Settings};
+pub(crate) use self::steps::{answered, fall_due};
 use self::webhook::Step;
 use super::Slot;
 use crate::{V2, nothing_listed, prefix_to_list};
@@ -299,7 +299,12 @@ pub(super) fn list(
     if names.is_empty() { nothing_listed(false) } else { Ok(keys_reply(&names).into()) }
 }
 
-pub(super) fn read(ctx: &Context<'_>, engines: Engines, mount: &Mount, path: &SecretPath) -> Result<Plan, Error> {
+pub(super) fn read(
+    ctx: &Context<'_>,
+    engines: Engines,
+    mount: &Mount,
+    path: &SecretPath,
+) -> Result<Plan, Error> {
     let rotation = load(ctx, mount.uuid(), &name_of(path))?.ok_or(Error::NotFound)?.value;
     let time = |at_ms: u64| (at_ms != u64::MAX).then(|| agreed_time_text(ctx, at_ms));
     let mut told = Map::new();

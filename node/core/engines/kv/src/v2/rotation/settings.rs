@@ -1,12 +1,12 @@
 //! How a secret is rotated, as it was configured.
 
+use conclave_credentials::schedule::Schedule;
+use conclave_kernel::context::Context;
+use conclave_kernel::error::Error;
+use conclave_kernel::{fields, webhook};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use zeroize::Zeroizing;
-use conclave_credentials::schedule::Schedule;
-use conclave_kernel::error::Error;
-use conclave_kernel::context::Context;
-use conclave_kernel::{fields, webhook};
 
 pub const KNOWN_PARAMETERS: [&str; 12] = [
     "ca_cert",

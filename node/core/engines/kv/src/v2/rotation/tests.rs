@@ -1,13 +1,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
-use conclave_kernel::effect::{Effect, EffectResult};
-use conclave_kernel::webhook::ID_HEADER;
-use serde_json::{Value, json};
-use conclave_kernel::due::{self, Entry};
 use conclave_core::testing::engines::{Answer, Harness};
+use conclave_kernel::due::{self, Entry};
+use conclave_kernel::effect::{Effect, EffectResult};
 use conclave_kernel::external_call::{ExternalRequest, ExternalResponse, Outcome, Task};
 use conclave_kernel::failing::{self, Work};
 use conclave_kernel::operation::Operation;
+use conclave_kernel::webhook::ID_HEADER;
+use serde_json::{Value, json};
 
 use super::steps::REPEAT_MS;
 
@@ -195,7 +195,9 @@ fn each_step_is_repeated_with_the_same_values_when_a_leader_is_lost() {
                     let ask: Ask = ask;
                     let outcome = service.answer(&ask.request);
                     let next = respond(&mut harness, &ask, outcome);
-                    let (due::Step::Blocked(txn, _) | due::Step::Commit(txn)) = next else { panic!("{step}") };
+                    let (due::Step::Blocked(txn, _) | due::Step::Commit(txn)) = next else {
+                        panic!("{step}")
+                    };
                     assert!(harness.view.apply(&txn).is_ok());
                     assert_eq!(harness.send("POST v2/confirm-rotation/app/key {}").status, 204);
                     harness.now_ms += REPEAT_MS;
@@ -209,7 +211,11 @@ fn each_step_is_repeated_with_the_same_values_when_a_leader_is_lost() {
             }
             harness.now_ms += REPEAT_MS;
             let repeated = lost(&mut harness);
-            assert!(repeated.request.header(ID_HEADER) == ask.request.header(ID_HEADER) && body_of(&repeated.request) == body_of(&ask.request), "{step}");
+            assert!(
+                repeated.request.header(ID_HEADER) == ask.request.header(ID_HEADER)
+                    && body_of(&repeated.request) == body_of(&ask.request),
+                "{step}"
+            );
             harness.now_ms += REPEAT_MS;
             settle(&mut harness, &mut service);
             assert_eq!(harness.send("POST v2/confirm-rotation/app/key {}").status, 204);
@@ -300,8 +306,7 @@ fn whoever_writes_a_secret_during_its_rotation_wins() {
             let mut ask = lost(&mut harness);
             for _ in 1..steps {
                 let outcome = service.answer(&ask.request);
-                let due::Step::Blocked(txn, Effect::Request(next)) =
-                    respond(&mut harness, &ask, outcome)
+                let due::Step::Blocked(txn, Effect::Request(next)) = respond(&mut harness, &ask, outcome)
                 else {
                     panic!("nothing is asked")
                 };

@@ -3,9 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use conclave_core::testing::engines::Harness;
 use proptest::prelude::*;
 use serde_json::{Value, json};
-use conclave_core::testing::engines::Harness;
 
 const PATHS: [&str; 6] = ["a", "a/b", "a/b/c", "a-b", "b/a", "c"];
 
