@@ -14,7 +14,7 @@ use conclave_kernel::context::Context;
 use conclave_kernel::scan::right_after;
 use conclave_kernel::view::View;
 use conclave_kernel::backend::Engines;
-use conclave_kernel::restore::Earlier;
+use conclave_kernel::restore::PreRestoreState;
 use crate::lease::expiry;
 use conclave_kernel::stored;
 use serde::de::DeserializeOwned;
@@ -39,10 +39,10 @@ pub enum Progress {
 ///
 /// # Errors
 /// [`Error::Corrupt`]: the earlier state has other keys, as after the restore of another cluster's backup. [`Error::View`].
-pub fn next_piece(
+pub fn next_batch(
     ctx: &mut Context<'_>,
     engines: Engines,
-    earlier: Earlier<'_>,
+    earlier: PreRestoreState<'_>,
     progress: &Progress,
 ) -> Result<(Txn, Progress), Error> {
     let mut txn = Txn::default();

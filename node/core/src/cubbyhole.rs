@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use conclave_kernel::mount::CUBBYHOLE_PATH;
 use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
-use conclave_access::token::cubbyhole::{self, Kept};
+use conclave_access::token::cubbyhole::{self, CubbyholeContents};
 use conclave_access::token::{Identified, TokenKind};
 use conclave_kernel::backend::{Endpoint, Request};
 use conclave_kernel::error::Error;
@@ -101,7 +101,7 @@ fn delete(ctx: &mut Context<'_>, owner: &Identified, request: &Request<'_>) -> R
     })
 }
 
-fn change(ctx: &mut Context<'_>, owner: &Identified, edit: impl FnOnce(&mut Kept)) -> Result<Plan, Error> {
+fn change(ctx: &mut Context<'_>, owner: &Identified, edit: impl FnOnce(&mut CubbyholeContents)) -> Result<Plan, Error> {
     let hash = owner.hash();
     let found = cubbyhole::load(ctx, &hash)?;
     // An expired record that still exists belongs to a token that has expired, too.

@@ -62,7 +62,7 @@ impl World {
         made.token.expose().clone()
     }
 
-    fn found(&self, token: &str) -> token::Found {
+    fn found(&self, token: &str) -> token::StoredToken {
         let hash = self.barrier.token_hash(token.as_bytes());
         token::find(&self.state, &self.barrier, &hash, self.now_ms).unwrap().unwrap()
     }

@@ -155,7 +155,7 @@ mod tests {
         let mut told = Vec::new();
         for line in lines.lines().map(str::trim).filter(|line| !line.is_empty()) {
             let before = harness.fork();
-            let changes = harness.send_telling(line);
+            let changes = harness.send_returning_writes(line);
             let table = harness.table();
             for (key, after) in changes.iter().filter(|(key, _)| KINDS.contains(&key[0])) {
                 let before = before.view.get(key).unwrap().map(|record| record.sealed.to_vec());

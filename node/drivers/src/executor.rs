@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use conclave_kernel::external_change::{CHANGE_MS_MAX, Changed, ExternalChange, ExternalUser};
+use conclave_kernel::external_change::{CHANGE_MS_MAX, ChangeResult, ExternalChange, ExternalUser};
 use futures::future::BoxFuture;
 use tokio::time::Instant;
 
@@ -32,14 +32,14 @@ pub trait ExternalExecutor: Send + Sync {
 }
 
 /// Makes a change, and returns what the next decision has to know of it.
-pub async fn execute(executor: &dyn ExternalExecutor, change: &ExternalChange, deadline: Instant) -> Changed {
+pub async fn execute(executor: &dyn ExternalExecutor, change: &ExternalChange, deadline: Instant) -> ChangeResult {
     if change.lists_users {
-        return Changed::of_users(executor.users(change, deadline).await);
+        return ChangeResult::of_users(executor.users(change, deadline).await);
     }
     let result = executor.change(change, deadline).await;
     let is_unanswered = result.as_ref().is_err_and(|error| error.is_unanswered);
     let is_login_refused = result.as_ref().is_err_and(|error| error.is_login_refused);
-    Changed { is_unanswered, is_login_refused, ..Changed::of(change, result.map_err(|error| error.message)) }
+    ChangeResult { is_unanswered, is_login_refused, ..ChangeResult::of(change, result.map_err(|error| error.message)) }
 }
 
 /// Why a change has failed.

@@ -8,7 +8,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use conclave_kernel::external_call::{ExternalRequest, ExternalResponse, Outcome, PodFile, Task};
+use conclave_kernel::external_call::{ExternalRequest, ExternalResponse, ExternalResult, PodFile, Task};
 use parking_lot::Mutex;
 use reqwest::Method;
 use reqwest::header::{HeaderMap, HeaderName, HeaderValue};
@@ -79,28 +79,28 @@ struct Document {
 
 #[derive(Default)]
 struct Copies {
-    kept: Option<(Instant, Arc<Outcome>)>,
+    kept: Option<(Instant, Arc<ExternalResult>)>,
     /// The last time that the server did not give it.
-    failed: Option<(Instant, Arc<Outcome>)>,
+    failed: Option<(Instant, Arc<ExternalResult>)>,
     /// The last time that it was read because it lacked something.
     read_anew: Option<Instant>,
 }
 
 impl Copies {
     /// The cached copy, if it is fresh enough to be used without a request.
-    fn fresh(&self, anew: bool, now: Instant) -> Option<Arc<Outcome>> {
+    fn fresh(&self, anew: bool, now: Instant) -> Option<Arc<ExternalResult>> {
         let (at, kept) = self.kept.as_ref()?;
         let is_paused = self.read_anew.is_some_and(|at| is_within(at, ANEW_PAUSE, now));
         (is_within(*at, FRESH, now) && (!anew || is_paused)).then(|| Arc::clone(kept))
     }
 
     /// The cached copy, if it may be used while its server does not answer.
-    fn usable(&self, now: Instant) -> Option<Arc<Outcome>> {
+    fn usable(&self, now: Instant) -> Option<Arc<ExternalResult>> {
         let kept = self.kept.as_ref().filter(|(at, _)| is_within(*at, USABLE, now));
         kept.map(|(_, outcome)| Arc::clone(outcome))
     }
 
-    fn has_just_failed(&self, now: Instant) -> Option<Arc<Outcome>> {
+    fn has_just_failed(&self, now: Instant) -> Option<Arc<ExternalResult>> {
         let failed = self.failed.as_ref().filter(|(at, _)| is_within(*at, FAILED_PAUSE, now));
         failed.map(|(_, outcome)| Arc::clone(outcome))
     }
@@ -123,7 +123,7 @@ impl ExternalClient {
         &self,
         external: &ExternalRequest,
         deadline: Instant,
-    ) -> Result<Arc<Outcome>, Overloaded> {
+    ) -> Result<Arc<ExternalResult>, Overloaded> {
         let left = deadline.saturating_duration_since(Instant::now()).saturating_sub(TIME_LEFT);
         match external.task {
             Task::Document { anew } => self.document(external, anew, left, Instant::now()).await,
@@ -135,7 +135,7 @@ impl ExternalClient {
     }
 
     /// Read each time: Kubernetes replaces a token long before it ends.
-    async fn read_pod_file(&self, file: PodFile) -> Outcome {
+    async fn read_pod_file(&self, file: PodFile) -> ExternalResult {
         let name = match file {
             PodFile::Authorities => "ca.crt",
             PodFile::Token => "token",
@@ -155,7 +155,7 @@ impl ExternalClient {
         anew: bool,
         left: Duration,
         now: Instant,
-    ) -> Result<Arc<Outcome>, Overloaded> {
+    ) -> Result<Arc<ExternalResult>, Overloaded> {
         let began = Instant::now();
         let document = self.cache_entry(external);
         let reader = {
@@ -239,7 +239,7 @@ impl ExternalClient {
         Arc::clone(documents.entry(key).or_default())
     }
 
-    async fn ask(&self, external: &ExternalRequest, limit: Duration) -> Result<Outcome, Overloaded> {
+    async fn ask(&self, external: &ExternalRequest, limit: Duration) -> Result<ExternalResult, Overloaded> {
         let began = Instant::now();
         let deadline = began + limit;
         // A request that can be made only once is not sent when there is hardly any time left for the
@@ -314,7 +314,7 @@ fn cache_key(external: &ExternalRequest) -> [u8; 32] {
 /// The error message about a server that took too long.
 const UNANSWERED: &str = "the server did not answer in time";
 
-fn unanswered() -> Arc<Outcome> {
+fn unanswered() -> Arc<ExternalResult> {
     Arc::new(Err(UNANSWERED.to_owned()))
 }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use conclave_core::audit::{Chain, Head, Standing};
+use conclave_core::audit::{Chain, Head, LogHead};
 use conclave_faults::{Bug, planted};
 use metrics::gauge;
 use tokio::runtime::Handle;
@@ -109,8 +109,8 @@ impl Device {
         self.state.fault.lock().is_some() && !self.queue.is_stuck_for(Duration::ZERO)
     }
 
-    pub fn standing(&self) -> Standing {
-        Standing { head: self.state.head.lock().clone(), opening: self.opening }
+    pub fn standing(&self) -> LogHead {
+        LogHead { head: self.state.head.lock().clone(), opening: self.opening }
     }
 
     /// Queues records, shortened to the device's limit: one that is too long would be refused together with

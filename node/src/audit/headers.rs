@@ -1,13 +1,13 @@
 //! The request headers that audit records contain.
 
-use conclave_core::audit::ToldHeader;
+use conclave_core::audit::AuditedHeader;
 use hyper::HeaderMap;
 
 use super::Devices;
 
 impl Devices {
     /// The headers that operators have configured. Costs nothing if there are none.
-    pub fn recorded_headers<'a>(&'a self, request_headers: &HeaderMap) -> Vec<ToldHeader<'a>> {
+    pub fn recorded_headers<'a>(&'a self, request_headers: &HeaderMap) -> Vec<AuditedHeader<'a>> {
         let of = |(name, settings): (&'a String, _)| {
             let values = request_headers.get_all(name).iter();
             let values: Vec<_> =
@@ -15,6 +15,6 @@ impl Devices {
             (!values.is_empty()).then_some((name, settings, values))
         };
         let recorded = self.headers.iter().filter_map(of);
-        recorded.map(|(name, settings, values)| ToldHeader { name, hmac: settings.hmac, values }).collect()
+        recorded.map(|(name, settings, values)| AuditedHeader { name, hmac: settings.hmac, values }).collect()
     }
 }

@@ -35,7 +35,7 @@ use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use device::Device;
-use conclave_core::audit::{Asked, DeviceTable, Enabled, Salt, Standing, ToldHeaders, operation_name};
+use conclave_core::audit::{AuditedRequest, DeviceTable, Enabled, Salt, LogHead, AuditedHeaders, operation_name};
 use conclave_kernel::crypto::Barrier;
 use conclave_kernel::operation::Operation;
 use conclave_runtime::clock::wall_clock_ns;
@@ -78,7 +78,7 @@ pub struct AuditLog {
 pub struct Devices {
     list: Vec<Arc<Device>>,
     /// The request headers that records contain.
-    headers: ToldHeaders,
+    headers: AuditedHeaders,
     /// A required device that is enabled cannot be opened here.
     lacking: bool,
 }
@@ -114,7 +114,7 @@ impl AuditLog {
             checked_at: AtomicU64::new(0),
             devices: ArcSwapOption::empty(),
         };
-        audit_log.assemble(&[], false, ToldHeaders::new());
+        audit_log.assemble(&[], false, AuditedHeaders::new());
         Ok(Arc::new(audit_log))
     }
 
@@ -227,7 +227,7 @@ impl AuditLog {
         Device::open(settings, &self.settings, &self.node).map(Arc::new)
     }
 
-    fn assemble(&self, enabled: &[(String, Arc<Device>)], lacking: bool, headers: ToldHeaders) {
+    fn assemble(&self, enabled: &[(String, Arc<Device>)], lacking: bool, headers: AuditedHeaders) {
         let mut list = self.configured.clone();
         list.extend(enabled.iter().map(|(_, device)| Arc::clone(device)));
         let some = !list.is_empty() || lacking;
@@ -266,7 +266,7 @@ impl AuditLog {
     }
 
     /// The head of each device's log. Saved elsewhere, they reveal a log that was rewritten or truncated.
-    pub fn standings(&self) -> Vec<Standing> {
+    pub fn standings(&self) -> Vec<LogHead> {
         let mut standings = Vec::new();
         self.each(|device| standings.push(device.standing()));
         standings
@@ -307,7 +307,7 @@ impl Devices {
         {
             return salts;
         }
-        let list = self.list.iter().map(|device| conclave_core::audit::Salt::of_device(&barrier, device.name())).collect();
+        let list = self.list.iter().map(|device| Salt::of_device(barrier, device.name())).collect();
         let salts = Arc::new(Salts { devices: Arc::downgrade(self), list });
         cache.store(Some(Arc::clone(&salts)));
         salts
@@ -353,11 +353,11 @@ impl Salts {
 
 /// A test record, as Vault writes it when a device is enabled.
 pub fn probe(request_id: &str) -> Records {
-    let asked = Asked {
+    let asked = AuditedRequest {
         id: request_id,
         operation: operation_name(Operation::Write),
         path: "sys/audit/test",
-        ..Asked::default()
+        ..AuditedRequest::default()
     };
     Records::of(|out| asked.write(None).request(wall_clock_ns(), None, out))
 }

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{BufRead as _, BufReader, Read as _};
 use std::path::{Path, PathBuf};
 
-use conclave_core::audit::{Head, Place, Verifier};
+use conclave_core::audit::{Head, LinePosition, Verifier};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -25,7 +25,7 @@ pub fn run(files: &[PathBuf], from: u64, anchors: Option<&Path>) -> Result<Value
     for (index, path) in files.iter().enumerate() {
         let fault = |error: std::io::Error| format!("cannot read {}: {error}", path.display());
         let mut reader = BufReader::new(File::open(path).map_err(fault)?);
-        let mut place = Place { file: index + 1, line: 0 };
+        let mut place = LinePosition { file: index + 1, line: 0 };
         let mut line = Vec::new();
         loop {
             line.clear();

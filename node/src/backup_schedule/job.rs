@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use conclave_core::backup_schedule::file::Series;
 use conclave_core::backup_schedule::status::Outcome;
-use conclave_core::backup_schedule::{Place, Schedule};
+use conclave_core::backup_schedule::{Destination, Schedule};
 use tokio::runtime::Handle;
 
 use super::folder::Folder;
@@ -63,8 +63,8 @@ impl Job {
     pub fn url(schedule: &Schedule, name: &str) -> String {
         let prefix = schedule.path_prefix.trim_end_matches('/');
         match &schedule.place {
-            Place::Local { .. } => format!("file://{prefix}/{name}"),
-            Place::S3(s3) => {
+            Destination::Local { .. } => format!("file://{prefix}/{name}"),
+            Destination::S3(s3) => {
                 let bucket = s3.base_url().map(|url| url.to_string()).unwrap_or_default();
                 let slash = if prefix.is_empty() { "" } else { "/" };
                 format!("{}/{prefix}{slash}{name}", bucket.trim_end_matches('/'))
@@ -80,8 +80,8 @@ impl Job {
     fn store(&self) -> io::Result<Box<dyn Store>> {
         let (path, series) = (self.schedule.path_prefix.as_str(), self.series.clone());
         Ok(match &self.schedule.place {
-            Place::Local { max_bytes } => Box::new(Folder::new(path.into(), series, *max_bytes)),
-            Place::S3(s3) => Box::new(Objects::new(s3, path, series, self.runtime.clone())?),
+            Destination::Local { max_bytes } => Box::new(Folder::new(path.into(), series, *max_bytes)),
+            Destination::S3(s3) => Box::new(Objects::new(s3, path, series, self.runtime.clone())?),
         })
     }
 
@@ -110,7 +110,7 @@ impl Job {
     /// Whether the first copy and the backup itself lie on the same disk.
     fn shares_disk(&self) -> bool {
         let disk_of = |path: &Path| std::fs::metadata(path).ok().map(|folder| folder.dev());
-        matches!(self.schedule.place, Place::Local { .. })
+        matches!(self.schedule.place, Destination::Local { .. })
             && disk_of(Path::new(&self.schedule.path_prefix)) == disk_of(&self.scratch)
     }
 

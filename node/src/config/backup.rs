@@ -92,7 +92,7 @@ impl BackupSettings {
 
 #[cfg(test)]
 mod tests {
-    use conclave_core::backup_schedule::{FIELDS, Place};
+    use conclave_core::backup_schedule::{FIELDS, Destination};
 
     use super::*;
 
@@ -115,6 +115,6 @@ mod tests {
         let file = "interval = 3600\nretain = 7\nstorage_type = \"local\"\npath_prefix = \"/backups\"\nlocal_max_space = 100";
         let schedule = upper.or(toml::from_str(file).unwrap()).complete().unwrap().unwrap();
         assert_eq!((schedule.interval_s, schedule.retain), (43_200, 7));
-        assert_eq!(schedule.place, Place::Local { max_bytes: 100 });
+        assert_eq!(schedule.place, Destination::Local { max_bytes: 100 });
     }
 }

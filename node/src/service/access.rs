@@ -44,13 +44,13 @@ pub fn kept(operation: Operation, path: &str, mounts: &MountTable) -> Option<Str
 }
 
 /// The properties of a path on which rights depend beside the rules, as far as a caller with the rights of `acl` may know them.
-pub fn place_of(operation: Operation, path: &str, mounts: &MountTable, acl: &Acl) -> rights::Place {
+pub fn place_of(operation: Operation, path: &str, mounts: &MountTable, acl: &Acl) -> rights::PathProperties {
     let is_known = |mount: &Mount| acl.reaches_below(mount.path());
     let api_path = ENGINES.api_path(mounts, operation, path).filter(|(mount, _)| is_known(mount));
     let api_path = api_path.map(|(_, api_path)| api_path);
     let path = api_path.as_deref().unwrap_or(path);
     let route = route::find(operation, path).ok();
-    rights::Place {
+    rights::PathProperties {
         root_protected: route.is_some_and(|route| route.sudo) || ENGINES.needs_sudo(mounts, operation, path),
         kept: kept(operation, path, mounts),
         distinguishes_create: route.is_some_and(Route::distinguishes_create),

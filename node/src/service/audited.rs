@@ -13,7 +13,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use conclave_core::audit::{self, Asked, Caller, MountPoint, Record, Salt};
+use conclave_core::audit::{self, AuditedRequest, Caller, MountPoint, Record, Salt};
 use conclave_access::token::{Identified, TokenEntry};
 use conclave_kernel::mount::MountTable;
 use conclave_access::identity::ResolvedEntity;
@@ -225,7 +225,7 @@ impl Service {
         let answer = Answer::failure(failure);
         let Some(devices) = self.node.audit().devices() else { return answer };
         let &RejectedRequest { id, client, operation, path } = rejected;
-        let asked = Asked { id, operation, path, client, ..Asked::default() };
+        let asked = AuditedRequest { id, operation, path, client, ..AuditedRequest::default() };
         let salts = self.salts(&devices);
         let salt = |device: usize| salts.as_ref().map(|salts| &salts.list()[device]);
         let (now, response) = (wall_clock_ns(), Response::of(&answer));
@@ -310,7 +310,7 @@ impl Trace {
         let reads_body =
             (caller.is_some() || seen.proves_identity_in_body) && call.changes() && call.json().is_ok();
         let headers = self.devices.recorded_headers(&call.headers.sent);
-        let asked = Asked {
+        let asked = AuditedRequest {
             id: &call.request_id,
             operation: match call.operation {
                 Operation::Write if seen.creates => "create",
@@ -321,7 +321,7 @@ impl Trace {
             token: call.headers.token.as_ref().map(|token| token.expose().as_str()),
             mount: seen.mount_point(call),
             caller,
-            shows_itself: seen.proves_identity_in_body,
+            proves_identity_in_body: seen.proves_identity_in_body,
             body: reads_body.then(|| call.body.bytes().as_ref()),
             query: &call.query.0,
             wrap_ttl_s: call.headers.wrap_ttl_s,

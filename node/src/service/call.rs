@@ -16,7 +16,7 @@ use conclave_kernel::backend::mfa_codes::Codes;
 use conclave_kernel::backend::Request;
 use conclave_kernel::password_hash::PasswordDone;
 use conclave_kernel::external_call::ExternalResponses;
-use conclave_kernel::external_change::Changed;
+use conclave_kernel::external_change::ChangeResult;
 use conclave_kernel::operation::Operation;
 use conclave_kernel::query::Query;
 use conclave_proto::secret::Secret;

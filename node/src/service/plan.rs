@@ -472,7 +472,7 @@ has_raw_body: endpoint.is_some_and(|endpoint| endpoint.takes_raw_body),
     ) -> Result<Plan, Failure> {
         let own = self.cluster.node(self.cluster.node_id);
         let client = self.call.headers.client.as_ref().and_then(|client| client.expose().split_once(':'));
-        let asked = oidc::Asked {
+        let asked = oidc::OidcCall {
             captured: self.route.capture(&self.call.path).unwrap_or_default(),
             body,
             address: own.as_ref().map_or("", |node| node.api_addr.trim_end_matches('/')),
@@ -654,7 +654,7 @@ methods: METHODS,
             Action::Mfa(request) => {
                 let mounts = &AuthMounts::of(ctx.barrier, table);
                 let entity_id = caller.entry.entity_id.as_str();
-                mfa::handle(ctx, request, &mfa::Asked { mounts, entity_id, captured, body })?
+                mfa::handle(ctx, request, &mfa::MfaCall { mounts, entity_id, captured, body })?
             }
             Action::Oidc(request) => self.oidc(ctx, request, Some(caller), body)?,
             Action::ListMounts => mount::list(table).into(),

@@ -5,15 +5,15 @@ use conclave_kernel::Error;
 use conclave_access::token::Method;
 use conclave_kernel::mount::MountTable;
 use conclave_kernel::context::Context;
-use conclave_core::quota::api::Mounted;
+use conclave_core::quota::api::QuotaMount;
 
 use super::call::Call;
 use crate::cluster::Cluster;
 
 /// The mount at exactly this path.
-pub fn mounted(table: &MountTable, path: &str) -> Option<Mounted> {
+pub fn mounted(table: &MountTable, path: &str) -> Option<QuotaMount> {
     let mount = table.resolve_shown(path).filter(|mount| mount.path() == path)?;
-    Some(Mounted {
+    Some(QuotaMount {
         uuid: Some(mount.uuid().to_owned()),
         is_auth: mount.is_auth(),
         has_roles: Method::of(mount).is_some_and(Method::has_roles),

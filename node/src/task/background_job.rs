@@ -49,7 +49,7 @@ impl BackgroundJob {
             Self::new("clearing groups", identity::clear::next_batch),
             Self::new("clearing MFA secrets", auth::mfa::clear::next_batch),
             Self::new("revoking leases", lease::revoke::next_batch),
-            Self::new("rotating keys of identity tokens", identity::oidc::next_piece),
+            Self::new("rotating keys of identity tokens", identity::oidc::next_batch),
         ]
     }
 

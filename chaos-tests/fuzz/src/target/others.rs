@@ -1,11 +1,11 @@
 //! Systems outside, such as databases and webhooks: they do what the script says.
 
-use conclave_kernel::external_call::{ExternalResponse, Outcome};
-use conclave_kernel::external_change::{Changed, ExternalChange, ExternalUser};
+use conclave_kernel::external_call::{ExternalResponse, ExternalResult};
+use conclave_kernel::external_change::{ChangeResult, ExternalChange, ExternalUser};
 
 pub struct Others {
     /// What webhooks answer.
-    pub answer: Outcome,
+    pub answer: ExternalResult,
     /// The name of whoever asks for credentials.
     pub caller: String,
     are_down: bool,
@@ -19,7 +19,7 @@ impl Default for Others {
     }
 }
 
-fn answer(text: &str) -> Outcome {
+fn answer(text: &str) -> ExternalResult {
     let (status, body) = text.split_once(' ').unwrap_or((text, ""));
     let status = status.parse().map_err(|_| "it did not answer".to_owned())?;
     Ok(ExternalResponse { status, content_type: String::new(), body: body.as_bytes().to_vec().into() })
@@ -40,11 +40,11 @@ impl Others {
         true
     }
 
-    pub fn make(&self, change: &ExternalChange) -> Changed {
+    pub fn make(&self, change: &ExternalChange) -> ChangeResult {
         let result = if self.are_down { Err("it is down".to_owned()) } else { Ok(()) };
         if change.lists_users {
-            return Changed::of_users(result.map(|()| self.users.clone()));
+            return ChangeResult::of_users(result.map(|()| self.users.clone()));
         }
-        Changed::of(change, result)
+        ChangeResult::of(change, result)
     }
 }

@@ -12,7 +12,7 @@ use conclave_proto::log::Txn;
 use ipnet::IpNet;
 
 use crate::identity::{self, LoggedIn, LoginAlias, ResolvedEntity};
-use crate::params::{AskedKind, TokenParams, common, is_within};
+use crate::params::{ConfiguredTokenKind, TokenParams, common, is_within};
 use crate::policy::name;
 use crate::token::{AuditDetails, AuthBlock, LoginOrigin, TokenEntry, TokenKind, check_rules, mount_root};
 
@@ -236,10 +236,10 @@ fn short(seconds: u64) -> String {
 
 /// The kind of token that a login gives, if its user or role asks for `asked`. The mount may
 /// leave it to them or not.
-fn token_kind(mount: &Mount, asked: AskedKind) -> TokenKind {
+fn token_kind(mount: &Mount, asked: ConfiguredTokenKind) -> TokenKind {
     match (mount.token_type(), asked) {
-        ("batch", _) | ("default-batch", AskedKind::Default) => TokenKind::Batch,
-        ("service", _) | (_, AskedKind::Default | AskedKind::Service) => TokenKind::Service,
-        (_, AskedKind::Batch) => TokenKind::Batch,
+        ("batch", _) | ("default-batch", ConfiguredTokenKind::Default) => TokenKind::Batch,
+        ("service", _) | (_, ConfiguredTokenKind::Default | ConfiguredTokenKind::Service) => TokenKind::Service,
+        (_, ConfiguredTokenKind::Batch) => TokenKind::Batch,
     }
 }

@@ -32,13 +32,13 @@ pub struct TokenParams {
     pub strictly_bind_ip: bool,
     pub ttl_s: u64,
     #[serde(rename = "token_type")]
-    pub kind: AskedKind,
+    pub kind: ConfiguredTokenKind,
 }
 
 /// The type of token that a user or role is configured for.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum AskedKind {
+pub enum ConfiguredTokenKind {
     /// As the mount's settings say.
     #[default]
     Default,
@@ -46,7 +46,7 @@ pub enum AskedKind {
     Batch,
 }
 
-impl AskedKind {
+impl ConfiguredTokenKind {
     fn named(name: &str) -> Option<Self> {
         match name {
             "" | "default" | "default-service" => Some(Self::Default),
@@ -112,11 +112,11 @@ impl TokenParams {
             self.strictly_bind_ip = strictly_bind_ip;
         }
         if let Some(kind) = fields::text(body, "token_type")? {
-            self.kind = AskedKind::named(&kind).ok_or_else(|| {
+            self.kind = ConfiguredTokenKind::named(&kind).ok_or_else(|| {
                 Error::invalid("invalid 'token_type' value: it must be \"service\", \"batch\" or \"default\"")
             })?;
         }
-        if self.kind == AskedKind::Batch {
+        if self.kind == ConfiguredTokenKind::Batch {
             self.check_batch()?;
         }
         if self.max_ttl_s > 0 && self.ttl_s > self.max_ttl_s {

@@ -29,7 +29,7 @@ pub enum RightsRequest {
 /// The properties of a path that a request asks about. The server knows them by its routes and
 /// mounts.
 #[derive(Default)]
-pub struct Place {
+pub struct PathProperties {
     /// The API path that the given one stands for, if they differ.
     pub api_path: Option<String>,
     pub root_protected: bool,
@@ -40,7 +40,7 @@ pub struct Place {
 }
 
 /// Returns the properties of a path.
-pub type PlaceOf<'a> = &'a dyn Fn(Operation, &str) -> Place;
+pub type PathResolver<'a> = &'a dyn Fn(Operation, &str) -> PathProperties;
 
 /// Handles a request. The caller must already be permitted to make it.
 ///
@@ -51,7 +51,7 @@ pub fn handle(
     request: RightsRequest,
     caller: &Identified,
     body: &Map<String, Value>,
-    place_of: PlaceOf<'_>,
+    place_of: PathResolver<'_>,
 ) -> Result<Plan, Error> {
     let own = || caller.identity.acl();
     match request {
@@ -74,7 +74,7 @@ pub fn handle(
     }
 }
 
-fn acl_of(ctx: &Context<'_>, found: &token::Found) -> Result<Arc<Acl>, Error> {
+fn acl_of(ctx: &Context<'_>, found: &token::StoredToken) -> Result<Arc<Acl>, Error> {
     let acl = token::acl_of(ctx.view, ctx.barrier, ctx.now_ms, &found.entry)?;
     acl.ok_or_else(|| Error::invalid("invalid token"))
 }
@@ -110,7 +110,7 @@ fn explain(
     ctx: &Context<'_>,
     caller: &Identified,
     body: &Map<String, Value>,
-    place_of: PlaceOf<'_>,
+    place_of: PathResolver<'_>,
 ) -> Result<Plan, Error> {
     let path = fields::text(body, "path")?.unwrap_or_default();
     let path = path.trim_start_matches('/').trim_start_matches("v1/");
@@ -133,7 +133,7 @@ fn explain(
         }
     };
     let nothing = Map::new();
-    let Place { api_path, root_protected, kept, distinguishes_create } = place_of(operation, path);
+    let PathProperties { api_path, root_protected, kept, distinguishes_create } = place_of(operation, path);
     let access = Access {
         operation,
         path: api_path.as_deref().unwrap_or(path),

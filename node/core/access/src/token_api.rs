@@ -20,14 +20,14 @@ use crate::identity::ResolvedEntity;
 use crate::login;
 use crate::method::LoginMethods;
 use crate::policy::store as policies;
-use crate::token::create::{self, Creation, Maker, plan_create};
+use crate::token::create::{self, Creation, Creator, plan_create};
 use crate::token::entry::TokenEntry;
 use crate::token::identify::Identified;
 use crate::token::lookup::{AuditDetails, AuthBlock, LookupData};
 use crate::token::renew::{issuing_mount, plan_renew};
 use crate::token::revoke::{plan_revoke, plan_revoke_orphan};
 use crate::token::role::{self, Role};
-use crate::token::store::{self, Found};
+use crate::token::store::{self, StoredToken};
 use crate::token::{role_api, tidy};
 
 const MS_PER_S: u64 = 1_000;
@@ -101,7 +101,7 @@ pub fn handle(
         },
         R::LookupAccessor => {
             let found = by_accessor(ctx, body)?.ok_or_else(invalid_accessor)?;
-            told(ctx, &found, "")
+            lookup_reply(ctx, &found, "")
         }
         R::RenewSelf => return renew(ctx, caller, caller.token, body),
         R::Renew => return renew(ctx, caller, &token_in(body)?.ok_or_else(missing_token)?, body),
@@ -142,7 +142,7 @@ fn create(
 ) -> Result<Plan, Error> {
     let may_sudo = caller.identified.identity.acl().may_sudo(caller.path);
     let Caller { identified, path, mounts, .. } = *caller;
-    let maker = Maker { caller: identified, may_sudo, path, role, mount: mounts.token_mount() };
+    let maker = Creator { caller: identified, may_sudo, path, role, mount: mounts.token_mount() };
     let created = plan_create(ctx, creation, maker)?;
     let mut warnings = created.warnings;
     for policy in &created.entry.policies {
@@ -165,7 +165,7 @@ fn lookup(ctx: &Context<'_>, caller: &Caller<'_>, token: &str) -> Result<Plan, E
     if found.hash == caller.identified.hash() {
         return Ok(lookup_self(ctx, caller));
     }
-    told(ctx, &found, token)
+    lookup_reply(ctx, &found, token)
 }
 
 /// Looks up the caller's own token, which needs no further reads: identifying the caller has made
@@ -178,15 +178,15 @@ fn lookup_self(ctx: &Context<'_>, caller: &Caller<'_>) -> Plan {
     Reply::json(&data.after_this_use()).into()
 }
 
-fn told(ctx: &Context<'_>, found: &Found, id: &str) -> Result<Plan, Error> {
+fn lookup_reply(ctx: &Context<'_>, found: &StoredToken, id: &str) -> Result<Plan, Error> {
     let policies = identity_policies(ctx, found)?;
-    let Found { entry, expires_at_ms, .. } = found;
+    let StoredToken { entry, expires_at_ms, .. } = found;
     let data = LookupData::of(entry, id, found.is_orphan(), *expires_at_ms, ctx.now_ms, &policies);
     Ok(Reply::json(&data).into())
 }
 
 /// The policies that the token has from its entity.
-fn identity_policies(ctx: &Context<'_>, found: &Found) -> Result<Vec<String>, Error> {
+fn identity_policies(ctx: &Context<'_>, found: &StoredToken) -> Result<Vec<String>, Error> {
     if found.entry.entity_id.is_empty() {
         return Ok(Vec::new());
     }
@@ -207,7 +207,7 @@ fn renew(
 fn renew_found(
     ctx: &mut Context<'_>,
     caller: &Caller<'_>,
-    found: &Found,
+    found: &StoredToken,
     token: &str,
     body: &Map<String, Value>,
 ) -> Result<Plan, Halt> {
@@ -249,11 +249,11 @@ fn revoke(ctx: &mut Context<'_>, token: &str) -> Result<Plan, Error> {
     }
 }
 
-fn find(ctx: &Context<'_>, token: &str) -> Result<Option<Found>, Error> {
+fn find(ctx: &Context<'_>, token: &str) -> Result<Option<StoredToken>, Error> {
     store::find_token(ctx.view, ctx.barrier, token, ctx.now_ms)
 }
 
-fn by_accessor(ctx: &Context<'_>, body: &Map<String, Value>) -> Result<Option<Found>, Error> {
+fn by_accessor(ctx: &Context<'_>, body: &Map<String, Value>) -> Result<Option<StoredToken>, Error> {
     let accessor = fields::text(body, "accessor")?.unwrap_or_default();
     if accessor.is_empty() {
         return Err(Error::invalid("missing accessor"));

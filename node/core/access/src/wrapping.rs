@@ -17,7 +17,7 @@ use zeroize::Zeroizing;
 
 use crate::policy::name::RESPONSE_WRAPPING;
 use crate::token::cubbyhole::{self, Kept};
-use crate::token::{self, Found};
+use crate::token::{self, StoredToken};
 
 /// Maximum lifetime of a wrapped response, in seconds: a century.
 pub const WRAP_S_MAX: u64 = 100 * 366 * 24 * 3_600;
@@ -188,7 +188,7 @@ pub fn not_valid() -> Error {
     Error::invalid("wrapping token is not valid or does not exist")
 }
 
-fn find(ctx: &Context<'_>, token: &str) -> Result<Option<(Found, Wrapped)>, Error> {
+fn find(ctx: &Context<'_>, token: &str) -> Result<Option<(StoredToken, Wrapped)>, Error> {
     if token.is_empty() || token.len() > token::TOKEN_BYTES_MAX {
         return Ok(None);
     }

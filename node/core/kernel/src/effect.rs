@@ -9,8 +9,8 @@
 
 use std::sync::Arc;
 
-use crate::external_call::{ExternalRequest, ExternalResponses, Outcome};
-use crate::external_change::{Changed, ExternalChange};
+use crate::external_call::{ExternalRequest, ExternalResponses, ExternalResult};
+use crate::external_change::{ChangeResult, ExternalChange};
 use crate::password_hash::{PasswordDone, PasswordWork};
 
 #[derive(Debug, Clone)]
@@ -27,7 +27,7 @@ impl Effect {
     /// Whether a secret leaves the cluster. Such an effect must be decided on a linearizable view.
     pub fn sends_secrets(&self) -> bool {
         match self {
-            Self::Request(request) => request.tells_secrets(),
+            Self::Request(request) => request.sends_secrets(),
             Self::PasswordHash(_) => false,
             Self::Change(_) => true,
         }
@@ -48,9 +48,9 @@ impl From<ExternalRequest> for Effect {
 
 /// The result of one [`Effect`].
 pub enum EffectResult {
-    Response(ExternalRequest, Arc<Outcome>),
+    Response(ExternalRequest, Arc<ExternalResult>),
     PasswordHash(PasswordDone),
-    Change(Changed),
+    Change(ChangeResult),
 }
 
 /// The results of the effects of one request or due item so far: all responses, the last hash and the last change.
@@ -58,7 +58,7 @@ pub enum EffectResult {
 pub struct EffectResults {
     pub responses: ExternalResponses,
     pub password: Option<PasswordDone>,
-    pub change: Option<Arc<Changed>>,
+    pub change: Option<Arc<ChangeResult>>,
 }
 
 impl EffectResults {

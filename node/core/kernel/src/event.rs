@@ -27,7 +27,7 @@ pub struct ChangedRecord<'r> {
 
 /// What an engine tells of a change.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Told {
+pub struct ChangeEvent {
     /// In Vault's words, such as `kv-v2/data-write`.
     pub event_type: &'static str,
     /// Below the mount: the path of a request that makes such a change.
@@ -42,7 +42,7 @@ pub struct Told {
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Announcement {
-    /// The fields are those of [`Told`].
+    /// The fields are those of [`ChangeEvent`].
     pub event_type: String,
     pub path: String,
     pub data_path: String,
@@ -63,8 +63,8 @@ impl Announcement {
     }
 }
 
-impl From<Told> for Announcement {
-    fn from(Told { event_type, path, data_path, versions }: Told) -> Self {
+impl From<ChangeEvent> for Announcement {
+    fn from(ChangeEvent { event_type, path, data_path, versions }: ChangeEvent) -> Self {
         Self { event_type: event_type.to_owned(), path, data_path, versions, name: None }
     }
 }

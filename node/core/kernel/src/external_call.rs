@@ -104,11 +104,11 @@ impl ExternalResponse {
 }
 
 /// The outcome of an external request; an error message, if there was no answer.
-pub type Outcome = Result<ExternalResponse, String>;
+pub type ExternalResult = Result<ExternalResponse, String>;
 
 /// The results of the external requests of one request.
 #[derive(Clone, Default)]
-pub struct ExternalResponses(Vec<(Arc<ExternalRequest>, Arc<Outcome>)>);
+pub struct ExternalResponses(Vec<(Arc<ExternalRequest>, Arc<ExternalResult>)>);
 
 /// Leaves a rule early, by `?`. It becomes a [`PlanOutcome`](crate::plan::PlanOutcome) before a
 /// decision is handed over.
@@ -132,13 +132,13 @@ impl ExternalResponses {
     ///
     /// # Errors
     /// [`Halt::Blocked`]: it was not run yet.
-    pub fn outcome(&self, external: ExternalRequest) -> Result<&Outcome, Halt> {
+    pub fn outcome(&self, external: ExternalRequest) -> Result<&ExternalResult, Halt> {
         let done = self.0.iter().find(|(known, _)| **known == external);
         done.map(|(_, outcome)| &**outcome).ok_or(Halt::Blocked(external))
     }
 
     /// The newest request, and its result.
-    pub fn last(&self) -> Option<(&ExternalRequest, &Outcome)> {
+    pub fn last(&self) -> Option<(&ExternalRequest, &ExternalResult)> {
         self.0.last().map(|(request, outcome)| (&**request, &**outcome))
     }
 
@@ -151,7 +151,7 @@ impl ExternalResponses {
         self.0.iter().any(|(external, _)| external.is_private())
     }
 
-    pub fn add(&mut self, external: ExternalRequest, outcome: Arc<Outcome>) {
+    pub fn add(&mut self, external: ExternalRequest, outcome: Arc<ExternalResult>) {
         self.0.push((Arc::new(external), outcome));
     }
 }
@@ -176,7 +176,7 @@ impl ExternalRequest {
     }
 
     /// Whether it sends secrets to the other server.
-    pub fn tells_secrets(&self) -> bool {
+    pub fn sends_secrets(&self) -> bool {
         self.is_private() || self.header(AUTHORIZATION).is_some()
     }
 
@@ -191,7 +191,7 @@ impl ExternalRequest {
     }
 
     /// Adds a bearer token, unless it is empty.
-    pub fn bearing(mut self, token: &str) -> Self {
+    pub fn with_bearer_token(mut self, token: &str) -> Self {
         if !token.is_empty() {
             let value = Zeroizing::new(format!("Bearer {token}"));
             self.headers.push((AUTHORIZATION.to_owned(), value));

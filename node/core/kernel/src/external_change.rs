@@ -123,7 +123,7 @@ pub struct ExternalUser {
 pub const USERS_MAX: usize = 50_000;
 
 /// The result of a change; an error message if it failed, or if it is not known whether it was made.
-pub struct Changed {
+pub struct ChangeResult {
     pub memo: Zeroizing<Vec<u8>>,
     pub result: Result<(), String>,
     /// The system has not answered: it may still be making the change.
@@ -132,7 +132,7 @@ pub struct Changed {
     pub is_login_refused: bool,
 }
 
-impl Changed {
+impl ChangeResult {
     /// The system's answer to a change.
     pub fn of(change: &ExternalChange, result: Result<(), String>) -> Self {
         Self { memo: change.memo.clone(), result, is_unanswered: false, is_login_refused: false }
@@ -166,7 +166,7 @@ impl ExternalChange {
         }
     }
 
-    /// Asks for the users that there are ([`Changed::of_users`]).
+    /// Asks for the users that there are ([`ChangeResult::of_users`]).
     pub fn list_users(system: Arc<ExternalSystem>) -> Self {
         Self { lists_users: true, ..Self::login(system) }
     }

@@ -17,7 +17,7 @@ use crate::context::Context;
 use crate::crypto::{Barrier, Kind, plain_key};
 use crate::due::{self, Entry, Item};
 use crate::error::Error;
-use crate::lease::secret::{self, Found, State};
+use crate::lease::secret::{self, StoredLease, State};
 use crate::stored;
 use crate::time::time_text;
 use crate::view::View;
@@ -87,7 +87,7 @@ impl Hold {
     }
 
     /// Whether a lease is the other cluster's, and no request to this one has revoked it.
-    pub fn keeps(&self, Found { revision, lease, .. }: &Found) -> bool {
+    pub fn keeps(&self, StoredLease { revision, lease, .. }: &StoredLease) -> bool {
         let is_untouched = *revision < self.revision;
         let is_older = lease.issued_ms <= self.since_ms && lease.state != State::Ending;
         self.scope == Scope::Cluster && (is_untouched || is_older)

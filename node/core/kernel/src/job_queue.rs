@@ -20,7 +20,7 @@ const LOOKED_AT_MAX: usize = 64;
 /// # Errors
 /// [`Error::View`]. The error of the first job that cannot be worked off, if there is none that
 /// can.
-pub fn next_piece<N: DeserializeOwned>(
+pub fn next_batch<N: DeserializeOwned>(
     ctx: &mut Context<'_>,
     kind: Kind,
     mut piece: impl FnMut(&mut Context<'_>, &mut Txn, &[u8], N) -> Result<bool, Error>,
@@ -67,7 +67,7 @@ mod tests {
     /// Works off numbers above 0, and nothing else.
     fn next(fixture: &mut Fixture) -> Result<Option<u32>, Error> {
         let mut done = None;
-        let txn = next_piece(&mut fixture.context(), KIND, |_, txn, key, number: u32| {
+        let txn = next_batch(&mut fixture.context(), KIND, |_, txn, key, number: u32| {
             if number > 0 {
                 done = Some(number);
                 txn.delete(key.to_vec());

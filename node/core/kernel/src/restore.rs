@@ -12,7 +12,7 @@ pub const CARRIED_MS_MAX: u64 = 30 * 24 * 60 * 60 * 1_000;
 
 /// The state before the restore, and when that took effect.
 #[derive(Clone, Copy)]
-pub struct Earlier<'a> {
+pub struct PreRestoreState<'a> {
     pub view: &'a dyn View,
     /// Records of the present state with a lower revision are as the backup had them.
     pub restored_at: u64,
@@ -20,7 +20,7 @@ pub struct Earlier<'a> {
     pub is_foreign: bool,
 }
 
-impl Earlier<'_> {
+impl PreRestoreState<'_> {
     /// Whether a record of this view is from before the restore: the others are the remains of another backup, whose restore was
     /// given up. Transactions in the restore's own log entry have its revision, and came before it.
     pub fn has(&self, revision: u64) -> bool {

@@ -271,7 +271,7 @@ fn one_name_at_two_methods_is_two_people() {
     assert_ne!(entities[0], entities[2]);
 }
 
-fn aws_says(arn: &str) -> conclave_kernel::external_call::Outcome {
+fn aws_says(arn: &str) -> conclave_kernel::external_call::ExternalResult {
     super::aws::testing::answer(arn, "123456789012", "AROAEXAMPLE")
 }
 

@@ -15,7 +15,7 @@ use siphasher::sip::SipHasher13;
 
 use super::rule::{Measure, Rule, Tuning};
 use super::settings::Settings;
-use super::usual::{BATCH_MAX, Met, Sort, Usual};
+use super::usual::{BATCH_MAX, Familiarity, ResourceKind, Usual};
 use super::{ALERTS_MAX, Alert, Client, EXAMPLES_MAX, key_of, load};
 
 /// Clients whose recent requests are counted, and tokens that are remembered: those that were used last.
@@ -93,7 +93,7 @@ struct Token {
     client: Client,
 }
 
-struct Kept {
+struct TrackedAlert {
     alert: Alert,
     /// 0: it is not in the state yet.
     written_ms: u64,
@@ -112,7 +112,7 @@ pub struct Detector {
     clients: HashMap<String, Recent>,
     tokens: HashMap<String, Token>,
     /// The oldest first.
-    alerts: VecDeque<Kept>,
+    alerts: VecDeque<TrackedAlert>,
     /// Of the records in the places of alerts; 0: there is none.
     revisions: Vec<u64>,
     /// Raised since they were last asked for.
@@ -156,7 +156,7 @@ impl Detector {
         let mut alerts = VecDeque::new();
         for (alert, revision) in load(view, barrier)? {
             revisions[place(alert.id)] = revision;
-            alerts.push_front(Kept { written_ms: alert.last_ms.max(1), alert, has_changed: false });
+            alerts.push_front(TrackedAlert { written_ms: alert.last_ms.max(1), alert, has_changed: false });
         }
         Ok(Self {
             usual: Usual::load(view, barrier, now_ms)?,
@@ -281,13 +281,13 @@ impl Detector {
         }
         let mut is_new = |rule, sort, name: &str| {
             let met = self.usual.meet(ctx.barrier, client.key(), sort, name, ctx.now_ms);
-            matches!(met, Met::New { known_for_s } if known_for_s > learning_s(rule))
+            matches!(met, Familiarity::New { known_for_s } if known_for_s > learning_s(rule))
         };
         let secrets = activity.secrets.iter();
-        let secrets = secrets.filter(|act| is_new(Rule::FirstRead, Sort::Secret, &act.path));
+        let secrets = secrets.filter(|act| is_new(Rule::FirstRead, ResourceKind::Secret, &act.path));
         let secrets: Vec<_> = secrets.cloned().collect();
         let networks = activity.networks.iter();
-        let networks = networks.filter(|network| is_new(Rule::NewNetwork, Sort::Network, network));
+        let networks = networks.filter(|network| is_new(Rule::NewNetwork, ResourceKind::Network, network));
         let networks: Vec<_> = networks.cloned().collect();
         self.raise(ctx, settings, Rule::FirstRead, client, &Finding::acts(&secrets));
         let count = networks.len() as u64;
@@ -402,7 +402,7 @@ impl Detector {
 
     fn push(&mut self, alert: Alert) {
         self.raised.push(alert.id);
-        self.alerts.push_back(Kept { alert, written_ms: 0, has_changed: true });
+        self.alerts.push_back(TrackedAlert { alert, written_ms: 0, has_changed: true });
         while self.alerts.len() as u64 > ALERTS_MAX {
             self.alerts.pop_front();
         }

@@ -34,14 +34,14 @@ const SMALL: usize = 100;
 const SMALL_BATCHES_MAX: usize = 64;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Sort {
+pub enum ResourceKind {
     Secret,
     Network,
 }
 
 /// What is known of a thing that a client has just used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Met {
+pub enum Familiarity {
     Usual,
     /// The client itself has been known for so long.
     New {
@@ -52,14 +52,14 @@ pub enum Met {
 }
 
 #[derive(Default)]
-struct Known {
+struct ClientHistory {
     /// Unix seconds.
     since_s: u32,
     /// When that was last written; 0: never.
     written_s: u32,
     /// By their hashes: when they were last written.
     things: HashMap<u64, u32>,
-    /// How many of them are of each [`Sort`].
+    /// How many of them are of each [`ResourceKind`].
     counts: [usize; 2],
 }
 
@@ -76,14 +76,14 @@ const CLIENT: u64 = 0;
 
 #[derive(Default)]
 pub struct Usual {
-    clients: HashMap<u64, Known>,
+    clients: HashMap<u64, ClientHistory>,
     things: usize,
     unwritten: Vec<Entry>,
     small_batches: usize,
 }
 
 /// The last bit tells the sort, so that a batch need not.
-fn hash_of(barrier: &Barrier, client: &str, thing: Option<(Sort, &str)>) -> u64 {
+fn hash_of(barrier: &Barrier, client: &str, thing: Option<(ResourceKind, &str)>) -> u64 {
     let text = match thing {
         None => client.to_owned(),
         Some((sort, name)) => format!("{client}\0{}\0{name}", sort as u8),
@@ -126,15 +126,15 @@ impl Usual {
     }
 
     /// Notes that a client uses something, and says whether it did so before.
-    pub fn meet(&mut self, barrier: &Barrier, client: &str, sort: Sort, name: &str, now_ms: u64) -> Met {
+    pub fn meet(&mut self, barrier: &Barrier, client: &str, sort: ResourceKind, name: &str, now_ms: u64) -> Familiarity {
         let now_s = seconds(now_ms / 1_000);
         let (client, thing) = (hash_of(barrier, client, None), hash_of(barrier, client, Some((sort, name))));
         if !self.clients.contains_key(&client) && self.clients.len() >= CLIENTS_MAX {
-            return Met::Unknown;
+            return Familiarity::Unknown;
         }
         let is_old = |written_s: u32| u64::from(now_s.saturating_sub(written_s)) > FRESH_S;
         let known =
-            self.clients.entry(client).or_insert_with(|| Known { since_s: now_s, ..Known::default() });
+            self.clients.entry(client).or_insert_with(|| ClientHistory { since_s: now_s, ..ClientHistory::default() });
         let since_s = known.since_s;
         if is_old(known.written_s) {
             known.written_s = now_s;
@@ -143,10 +143,10 @@ impl Usual {
         let found = known.things.get_mut(&thing);
         let is_known = found.is_some();
         match found {
-            Some(written_s) if !is_old(*written_s) => return Met::Usual,
+            Some(written_s) if !is_old(*written_s) => return Familiarity::Usual,
             Some(written_s) => *written_s = now_s,
             None if known.counts[sort as usize] >= THINGS_OF_CLIENT_MAX || self.things >= THINGS_MAX => {
-                return Met::Unknown;
+                return Familiarity::Unknown;
             }
             None => {
                 known.things.insert(thing, now_s);
@@ -155,7 +155,7 @@ impl Usual {
             }
         }
         self.unwritten.push(Entry { client, thing, since_s: 0 });
-        if is_known { Met::Usual } else { Met::New { known_for_s: u64::from(now_s.saturating_sub(since_s)) } }
+        if is_known { Familiarity::Usual } else { Familiarity::New { known_for_s: u64::from(now_s.saturating_sub(since_s)) } }
     }
 
     /// How many entries wait to be written.
@@ -269,9 +269,9 @@ mod tests {
         count
     }
 
-    fn read(harness: &mut Harness, usual: &mut Usual, client: &str, path: &str) -> Met {
+    fn read(harness: &mut Harness, usual: &mut Usual, client: &str, path: &str) -> Familiarity {
         let now_ms = harness.now_ms;
-        usual.meet(harness.context().barrier, client, Sort::Secret, path, now_ms)
+        usual.meet(harness.context().barrier, client, ResourceKind::Secret, path, now_ms)
     }
 
     fn loaded(harness: &mut Harness) -> Usual {
@@ -283,18 +283,18 @@ mod tests {
     fn what_was_written_is_usual_for_the_next_leader_too() {
         let mut harness = Harness::new(crate::tests::ENGINES);
         let mut usual = Usual::default();
-        assert_eq!(read(&mut harness, &mut usual, "app", "a"), Met::New { known_for_s: 0 });
-        assert_eq!(read(&mut harness, &mut usual, "app", "a"), Met::Usual);
+        assert_eq!(read(&mut harness, &mut usual, "app", "a"), Familiarity::New { known_for_s: 0 });
+        assert_eq!(read(&mut harness, &mut usual, "app", "a"), Familiarity::Usual);
         assert_eq!(write(&mut harness, &mut usual), 2, "the client and the secret");
         assert_eq!(write(&mut harness, &mut usual), 0, "nothing is new");
         harness.now_ms += DAY_MS;
         let mut next = loaded(&mut harness);
-        assert_eq!(read(&mut harness, &mut next, "app", "a"), Met::Usual);
-        assert_eq!(read(&mut harness, &mut next, "app", "b"), Met::New { known_for_s: 86_400 });
-        assert_eq!(read(&mut harness, &mut next, "other", "a"), Met::New { known_for_s: 0 });
+        assert_eq!(read(&mut harness, &mut next, "app", "a"), Familiarity::Usual);
+        assert_eq!(read(&mut harness, &mut next, "app", "b"), Familiarity::New { known_for_s: 86_400 });
+        assert_eq!(read(&mut harness, &mut next, "other", "a"), Familiarity::New { known_for_s: 0 });
         let now_ms = harness.now_ms;
-        let network = next.meet(harness.context().barrier, "app", Sort::Network, "a", now_ms);
-        assert_eq!(network, Met::New { known_for_s: 86_400 }, "a network is no secret");
+        let network = next.meet(harness.context().barrier, "app", ResourceKind::Network, "a", now_ms);
+        assert_eq!(network, Familiarity::New { known_for_s: 86_400 }, "a network is no secret");
     }
 
     #[test]
@@ -307,13 +307,13 @@ mod tests {
         write(&mut harness, &mut usual);
         for _ in 0..4 {
             harness.now_ms += 50 * DAY_MS;
-            assert_eq!(read(&mut harness, &mut usual, "app", "used"), Met::Usual);
+            assert_eq!(read(&mut harness, &mut usual, "app", "used"), Familiarity::Usual);
             write(&mut harness, &mut usual);
             usual.forget(harness.now_ms);
             usual = loaded(&mut harness);
         }
-        assert_eq!(read(&mut harness, &mut usual, "app", "used"), Met::Usual);
-        assert_eq!(read(&mut harness, &mut usual, "app", "left"), Met::New { known_for_s: 200 * 86_400 });
+        assert_eq!(read(&mut harness, &mut usual, "app", "used"), Familiarity::Usual);
+        assert_eq!(read(&mut harness, &mut usual, "app", "left"), Familiarity::New { known_for_s: 200 * 86_400 });
     }
 
     #[test]
@@ -327,7 +327,7 @@ mod tests {
         assert!(harness.view.len() <= SMALL_BATCHES_MAX + 5, "{}", harness.view.len());
         let mut next = loaded(&mut harness);
         for number in 0..300 {
-            assert_eq!(read(&mut harness, &mut next, "app", &number.to_string()), Met::Usual);
+            assert_eq!(read(&mut harness, &mut next, "app", &number.to_string()), Familiarity::Usual);
         }
     }
 
@@ -336,9 +336,9 @@ mod tests {
         let mut harness = Harness::new(crate::tests::ENGINES);
         let mut usual = Usual::default();
         for number in 0..THINGS_OF_CLIENT_MAX {
-            assert_ne!(read(&mut harness, &mut usual, "backup", &number.to_string()), Met::Unknown);
+            assert_ne!(read(&mut harness, &mut usual, "backup", &number.to_string()), Familiarity::Unknown);
         }
-        assert_eq!(read(&mut harness, &mut usual, "backup", "one more"), Met::Unknown);
-        assert_eq!(read(&mut harness, &mut usual, "app", "one more"), Met::New { known_for_s: 0 });
+        assert_eq!(read(&mut harness, &mut usual, "backup", "one more"), Familiarity::Unknown);
+        assert_eq!(read(&mut harness, &mut usual, "app", "one more"), Familiarity::New { known_for_s: 0 });
     }
 }

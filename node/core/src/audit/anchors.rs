@@ -23,7 +23,7 @@ const HEADS_MAX: usize = 1_024;
 const PATH: &str = "audit-anchors";
 
 /// The newest line of an audit log.
-pub struct Standing {
+pub struct LogHead {
     pub head: Head,
     /// Drawn anew each time that the audit log is opened.
     pub opening: u64,
@@ -36,7 +36,7 @@ pub struct Anchor {
     pub head: Head,
     /// Unix milliseconds of the cluster's time.
     pub noted_ms: u64,
-    /// As in [`Standing`].
+    /// As in [`LogHead`].
     #[serde(default)]
     opening: u64,
 }
@@ -58,10 +58,10 @@ pub fn anchors(ctx: &Context<'_>) -> Result<(Vec<Anchor>, u64), Error> {
 ///
 /// # Errors
 /// As [`anchors`].
-pub fn plan_anchors(ctx: &mut Context<'_>, logs: &[Standing]) -> Result<Option<Txn>, Error> {
+pub fn plan_anchors(ctx: &mut Context<'_>, logs: &[LogHead]) -> Result<Option<Txn>, Error> {
     let (mut kept, revision) = anchors(ctx)?;
     let mut moved = false;
-    for Standing { head, opening } in logs.iter().filter(|log| log.head.number > 0) {
+    for LogHead { head, opening } in logs.iter().filter(|log| log.head.number > 0) {
         let is_same = |anchor: &&Anchor| are_of_one_log(&anchor.head, head);
         if kept.iter().rev().find(is_same).is_some_and(|anchor| anchor.head == *head) {
             continue;
@@ -118,8 +118,8 @@ mod tests {
         Head { node: node.to_owned(), device: "file".to_owned(), number, hash: [number as u8; 32] }
     }
 
-    fn standing(heads: &[Head], opening: u64) -> Vec<Standing> {
-        heads.iter().map(|head| Standing { head: head.clone(), opening }).collect()
+    fn standing(heads: &[Head], opening: u64) -> Vec<LogHead> {
+        heads.iter().map(|head| LogHead { head: head.clone(), opening }).collect()
     }
 
     fn note(harness: &mut Harness, heads: &[Head]) -> bool {

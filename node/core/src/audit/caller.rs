@@ -29,7 +29,7 @@ pub struct Caller<'a> {
 }
 
 /// The members that describe a caller in each of their records, each behind a comma.
-pub(super) struct Told {
+pub(super) struct CallerFields {
     /// The entry that is described. Kept here, so that no other entry can get its address.
     entry: Arc<TokenEntry>,
     resolved: Option<Arc<ResolvedEntity>>,
@@ -42,7 +42,7 @@ pub(super) struct Told {
 }
 
 /// Descriptions of recent callers, by the addresses of their tokens' entries.
-pub(super) struct Callers(Cache<usize, Arc<Told>>);
+pub(super) struct Callers(Cache<usize, Arc<CallerFields>>);
 
 impl Default for Callers {
     fn default() -> Self {
@@ -53,11 +53,11 @@ impl Default for Callers {
 impl Callers {
     /// The description of `caller`, whose token is `token`, with hashes by `salt`, which this cache
     /// belongs to.
-    pub(super) fn tell(&self, salt: &Salt, token: &str, caller: &Caller<'_>) -> Arc<Told> {
+    pub(super) fn caller_fields(&self, salt: &Salt, token: &str, caller: &Caller<'_>) -> Arc<CallerFields> {
         // Others have a new entry at each request.
         let is_kept = caller.entry.kind == TokenKind::Service && caller.entry.uses_left == 0;
         if !is_kept {
-            return Arc::new(Told::of(salt, token, caller));
+            return Arc::new(CallerFields::of(salt, token, caller));
         }
         let place = Arc::as_ptr(caller.entry).addr();
         let known = self.0.get(&place).filter(|told| {
@@ -65,14 +65,14 @@ impl Callers {
                 && ResolvedEntity::is_same(told.resolved.as_ref(), caller.resolved)
         });
         known.unwrap_or_else(|| {
-            let told = Arc::new(Told::of(salt, token, caller));
+            let told = Arc::new(CallerFields::of(salt, token, caller));
             self.0.insert(place, Arc::clone(&told));
             told
         })
     }
 }
 
-impl Told {
+impl CallerFields {
     fn of(salt: &Salt, token: &str, caller: &Caller<'_>) -> Self {
         let entry = caller.entry;
         let (mut client_id, mut tokens) = (Vec::new(), Vec::new());
@@ -190,7 +190,7 @@ mod tests {
         let told = |entry: &Arc<TokenEntry>, resolved: Option<&Arc<ResolvedEntity>>| {
             let caller = Caller { entry, resolved, granted_by: None };
             let mut auth = Vec::new();
-            let told = salt.tell("token", &caller);
+            let told = salt.caller_fields("token", &caller);
             told.write_auth(None, &mut auth);
             (told, serde_json::from_slice::<Value>(&auth).unwrap()["policies"].clone())
         };

@@ -38,7 +38,7 @@ pub(super) struct Granted<'a> {
 
 /// The place of the token in a record.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Place {
+pub(super) enum TokenPosition {
     /// In the answer's `auth`.
     Answer,
     /// In place of the caller: the request was a login.
@@ -52,7 +52,7 @@ impl<'a> Granted<'a> {
     }
 
     /// As an object with the members that are set, in OpenBao's order.
-    pub fn write(&self, salt: &Salt, place: Place, out: &mut Vec<u8>) {
+    pub fn write(&self, salt: &Salt, place: TokenPosition, out: &mut Vec<u8>) {
         object(out, |out| {
             raw_hash("client_token", salt, &self.client_token, out);
             raw_hash("accessor", salt, &self.accessor, out);
@@ -73,11 +73,11 @@ impl<'a> Granted<'a> {
             if let Some(metadata) = self.metadata.as_ref().filter(|metadata| !metadata.is_empty()) {
                 member("metadata", metadata, out);
             }
-            if place == Place::Answer && self.num_uses > 0 {
+            if place == TokenPosition::Answer && self.num_uses > 0 {
                 member("num_uses", &self.num_uses, out);
             }
             member_if_any("entity_id", &self.entity_id, out);
-            if place == Place::Caller && self.entity_created {
+            if place == TokenPosition::Caller && self.entity_created {
                 member("entity_created", &true, out);
             }
             member_if_any("token_type", &self.token_type, out);

@@ -12,7 +12,7 @@ use conclave_kernel::crypto::Barrier;
 use hmac::{Hmac, KeyInit as _, Mac as _};
 use sha2::Sha256;
 
-use super::caller::{Caller, Callers, Told};
+use super::caller::{Caller, Callers, CallerFields};
 use super::json::{Scanner, Token};
 use super::words::Words;
 
@@ -64,8 +64,8 @@ impl Salt {
     }
 
     /// The members that describe the caller whose token is `token`.
-    pub(super) fn tell(&self, token: &str, caller: &Caller<'_>) -> Arc<Told> {
-        self.callers.tell(self, token, caller)
+    pub(super) fn caller_fields(&self, token: &str, caller: &Caller<'_>) -> Arc<CallerFields> {
+        self.callers.caller_fields(self, token, caller)
     }
 
     /// The hash that stands for `text`.

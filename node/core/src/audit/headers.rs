@@ -41,16 +41,16 @@ pub enum HeaderRequest {
 
 /// How a header is recorded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Telling {
+pub struct HeaderSettings {
     /// As a keyed hash and not in clear.
     pub hmac: bool,
 }
 
 /// The headers that are recorded, by their names in lower case.
-pub type ToldHeaders = BTreeMap<String, Telling>;
+pub type AuditedHeaders = BTreeMap<String, HeaderSettings>;
 
 /// A header of a request that is recorded.
-pub struct ToldHeader<'a> {
+pub struct AuditedHeader<'a> {
     pub name: &'a str,
     pub hmac: bool,
     pub values: Vec<String>,
@@ -64,7 +64,7 @@ fn key() -> Vec<u8> {
 ///
 /// # Errors
 /// [`Error::Corrupt`], [`Error::View`].
-pub fn told_headers(view: &dyn View, barrier: &Barrier) -> Result<ToldHeaders, Error> {
+pub fn audited_headers(view: &dyn View, barrier: &Barrier) -> Result<AuditedHeaders, Error> {
     Ok(stored::load(view, barrier, &key(), 0)?.map(|found| found.value).unwrap_or_default())
 }
 
@@ -78,7 +78,7 @@ pub fn handle_headers(
     named: &str,
     body: &Map<String, Value>,
 ) -> Result<Plan, Error> {
-    let mut headers = told_headers(ctx.view, ctx.barrier)?;
+    let mut headers = audited_headers(ctx.view, ctx.barrier)?;
     let name = named.to_ascii_lowercase();
     match request {
         HeaderRequest::List => return Ok(Reply::json(&json!({ "headers": headers })).into()),
@@ -89,7 +89,7 @@ pub fn handle_headers(
             return Ok(Reply::json(&json!({ named: telling })).into());
         }
         HeaderRequest::Write => {
-            let telling = Telling { hmac: fields::boolean(body, "hmac")?.unwrap_or(false) };
+            let telling = HeaderSettings { hmac: fields::boolean(body, "hmac")?.unwrap_or(false) };
             check(&name, telling)?;
             headers.insert(name, telling);
             if headers.len() > HEADERS_MAX {
@@ -107,7 +107,7 @@ pub fn handle_headers(
     Ok(Plan { txn, reply: Reply::no_content() })
 }
 
-fn check(name: &str, telling: Telling) -> Result<(), Error> {
+fn check(name: &str, telling: HeaderSettings) -> Result<(), Error> {
     // RFC 9110, 5.6.2.
     let is_token = |byte: u8| byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&byte);
     if name.is_empty() || name.len() > NAME_BYTES_MAX || !name.bytes().all(is_token) {
@@ -122,7 +122,7 @@ fn check(name: &str, telling: Telling) -> Result<(), Error> {
 }
 
 /// Appends these headers as a member of a request. `salt`: that of the device, unless the node is sealed.
-pub(super) fn write_headers(salt: Option<&Salt>, headers: &[ToldHeader<'_>], out: &mut Vec<u8>) {
+pub(super) fn write_headers(salt: Option<&Salt>, headers: &[AuditedHeader<'_>], out: &mut Vec<u8>) {
     let mut shown = Map::new();
     for header in headers {
         let value = |value: &String| match (header.hmac, salt) {

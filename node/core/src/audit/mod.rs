@@ -23,14 +23,14 @@ mod words;
 mod write;
 
 pub use alert::write_alert;
-pub use anchors::{Anchor, Standing, anchors, plan_anchors};
+pub use anchors::{Anchor, LogHead, anchors, plan_anchors};
 pub use caller::Caller;
 pub use chain::{Chain, HASH_BYTES, Head, newest};
 pub use hash::Salt;
-pub use headers::{HeaderRequest, ToldHeader, ToldHeaders, handle_headers};
+pub use headers::{HeaderRequest, AuditedHeader, AuditedHeaders, handle_headers};
 pub use json::members;
 pub use memory::Memory;
-pub use record::{Answered, Asked, MountPoint, Record, operation_name};
+pub use record::{AuditedResponse, AuditedRequest, MountPoint, Record, operation_name};
 pub use shorten::shortened;
 pub use table::{DeviceTable, Enabled, devices, devices_key, in_use, plan_disable, plan_enable};
-pub use verify::{Finding, Place, Verdict, Verifier};
+pub use verify::{Finding, LinePosition, Verdict, Verifier};

@@ -2,7 +2,7 @@
 //! result.
 //!
 //! A request has two records, before its effect and before its answer. Both have the caller and the
-//! request, so that part is made once ([`Asked::write`]) for each device, with that device's
+//! request, so that part is made once ([`AuditedRequest::write`]) for each device, with that device's
 //! hashes. The second record of a login has the holder of the new token in place of the caller.
 
 use std::net::SocketAddr;
@@ -12,10 +12,10 @@ use conclave_kernel::mount::RUNNING_VERSION;
 use conclave_access::identity::TOKEN_MOUNT_PATH;
 use conclave_kernel::operation::Operation;
 
-use super::caller::{Caller, Told};
-use super::granted::{Granted, Place, Wrapped};
+use super::caller::{Caller, CallerFields};
+use super::granted::{Granted, TokenPosition, Wrapped};
 use super::hash::{Salt, Texts};
-use super::headers::{ToldHeader, write_headers};
+use super::headers::{AuditedHeader, write_headers};
 use super::memory::Memory;
 use super::write::{OMITTED, member, member_if_any, object, raw, raw_hash, text, time, word};
 
@@ -56,7 +56,7 @@ impl MountPoint<'_> {
 
 /// The properties of a request that are recorded.
 #[derive(Default)]
-pub struct Asked<'a> {
+pub struct AuditedRequest<'a> {
     pub id: &'a str,
     pub operation: &'static str,
     pub path: &'a str,
@@ -64,7 +64,7 @@ pub struct Asked<'a> {
     pub token: Option<&'a str>,
     pub caller: Option<Caller<'a>>,
     /// The request needs no token: its credentials, if any, are in its body.
-    pub shows_itself: bool,
+    pub proves_identity_in_body: bool,
     pub mount: Option<MountPoint<'a>>,
     /// The body as JSON, known to be well formed; never that of an unauthenticated client.
     pub body: Option<&'a [u8]>,
@@ -72,12 +72,12 @@ pub struct Asked<'a> {
     /// The lifetime of the wrapping token that the caller asks for, in seconds.
     pub wrap_ttl_s: Option<u64>,
     /// The headers that an operator wants to read.
-    pub headers: &'a [ToldHeader<'a>],
+    pub headers: &'a [AuditedHeader<'a>],
 }
 
 /// The result of a request.
 #[derive(Default)]
-pub struct Answered<'a> {
+pub struct AuditedResponse<'a> {
     pub status: u16,
     /// The point in the log that the answer was made from, or at which its effect stands.
     pub index: Option<u64>,
@@ -120,19 +120,19 @@ pub fn operation_name(operation: Operation) -> &'static str {
     }
 }
 
-impl Asked<'_> {
+impl AuditedRequest<'_> {
     /// `salt`: that of the device; `None` while the node is sealed: then all that would be hashed
     /// is left out.
     pub fn write(&self, salt: Option<&Salt>) -> Record {
         let caller = match (salt, self.token.filter(|token| !token.is_empty()), &self.caller) {
-            (Some(salt), Some(token), Some(caller)) => Some((salt.tell(token, caller), caller.granted_by)),
+            (Some(salt), Some(token), Some(caller)) => Some((salt.caller_fields(token, caller), caller.granted_by)),
             _ => None,
         };
         let mut out = Memory::default();
         out.extend_from_slice(AUTH);
         match &caller {
             Some((told, granted_by)) => told.write_auth(*granted_by, &mut out),
-            None => out.extend_from_slice(if self.shows_itself { ANYBODY } else { NOBODY }),
+            None => out.extend_from_slice(if self.proves_identity_in_body { ANYBODY } else { NOBODY }),
         }
         let request_at = out.len();
         out.extend_from_slice(b",\"request\":");
@@ -148,7 +148,7 @@ impl Asked<'_> {
     }
 
     /// Returns where the members are that name the mount.
-    fn write_request(&self, salt: Option<&Salt>, caller: Option<&Told>, out: &mut Vec<u8>) -> Range<usize> {
+    fn write_request(&self, salt: Option<&Salt>, caller: Option<&CallerFields>, out: &mut Vec<u8>) -> Range<usize> {
         member("id", self.id, out);
         if let Some(caller) = caller {
             out.extend_from_slice(&caller.client_id);
@@ -223,14 +223,14 @@ impl Record {
         time_ns: i128,
         salt: Option<&Salt>,
         plain_keys: &[String],
-        answered: &Answered<'_>,
+        answered: &AuditedResponse<'_>,
         out: &mut Vec<u8>,
     ) {
         let granted = salt.and_then(|salt| Some((salt, Granted::read(answered.auth?)?)));
         let holder = answered.is_login.then(|| {
             let mut holder = AUTH.to_vec();
             match &granted {
-                Some((salt, granted)) => granted.write(salt, Place::Caller, &mut holder),
+                Some((salt, granted)) => granted.write(salt, TokenPosition::Caller, &mut holder),
                 None => holder.extend_from_slice(NOBODY),
             }
             holder
@@ -240,7 +240,7 @@ impl Record {
         object(out, |out| {
             if let Some((salt, granted)) = granted.as_ref().filter(|_| answered.wrap_info.is_none()) {
                 out.extend_from_slice(AUTH);
-                granted.write(salt, Place::Answer, out);
+                granted.write(salt, TokenPosition::Answer, out);
             }
             out.extend_from_slice(&self.told[self.mount_at..]);
             if let Some(salt) = salt {
@@ -268,7 +268,7 @@ impl Record {
     }
 }
 
-impl Answered<'_> {
+impl AuditedResponse<'_> {
     fn write_contents(&self, salt: &Salt, texts: Texts, plain_keys: &[String], out: &mut Vec<u8>) {
         if let Some(id) = self.lease_id {
             out.extend_from_slice(b",\"secret\":");

@@ -12,7 +12,7 @@ use conclave_kernel::view::View;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use super::headers::{ToldHeaders, told_headers};
+use super::headers::{AuditedHeaders, audited_headers};
 
 /// Devices that can be enabled at most: each is a thread at every node.
 const DEVICES_MAX: usize = 16;
@@ -41,7 +41,7 @@ pub struct DeviceTable {
     pub revision: u64,
     pub devices: Vec<Enabled>,
     /// Request headers for the records of all devices.
-    pub headers: ToldHeaders,
+    pub headers: AuditedHeaders,
 }
 
 impl Enabled {
@@ -49,7 +49,7 @@ impl Enabled {
     ///
     /// # Errors
     /// [`Error::Invalid`]: fields of other kinds, or one that is not supported.
-    pub fn asked(
+    pub fn from_request(
         name: &str,
         body: &Map<String, Value>,
         rng: &mut dyn rand::CryptoRng,
@@ -99,7 +99,7 @@ pub fn devices(view: &dyn View, barrier: &Barrier) -> Result<DeviceTable, Error>
     let Some(found) = stored::load(view, barrier, &devices_key(), 0)? else {
         return Ok(DeviceTable::default());
     };
-    let headers = told_headers(view, barrier)?;
+    let headers = audited_headers(view, barrier)?;
     Ok(DeviceTable { revision: found.revision, devices: found.value, headers })
 }
 
@@ -153,7 +153,7 @@ mod tests {
     use crate::testing::engines::Harness;
 
     fn asked(name: &str, body: Value) -> Result<Enabled, Error> {
-        Enabled::asked(name, body.as_object().unwrap(), &mut seeded(1))
+        Enabled::from_request(name, body.as_object().unwrap(), &mut seeded(1))
     }
 
     fn file(name: &str) -> Enabled {

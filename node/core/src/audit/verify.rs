@@ -17,7 +17,7 @@ const FINDINGS_MAX: usize = 100;
 
 /// A line's place: the position of its file, and of the line in it, both from 1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-pub struct Place {
+pub struct LinePosition {
     pub file: usize,
     pub line: u64,
 }
@@ -26,7 +26,7 @@ pub struct Place {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Finding {
     #[serde(flatten)]
-    pub place: Place,
+    pub place: LinePosition,
     #[serde(rename = "sentence")]
     pub message: String,
 }
@@ -58,9 +58,9 @@ pub struct Verifier {
     /// Heads that were noted elsewhere, of any audit log.
     anchors: Vec<Head>,
     log: Option<Log>,
-    last: Option<Last>,
-    together: Together,
-    end: Place,
+    last: Option<LastHashedLine>,
+    together: UnhashedLines,
+    end: LinePosition,
     verdict: Verdict,
 }
 
@@ -74,21 +74,21 @@ struct Log {
 
 /// The newest line with a hash that was in its place. If it was changed, the next line may follow either
 /// of two: the line as it states itself, or as it was found.
-struct Last {
+struct LastHashedLine {
     numbers: [u64; 2],
     hashes: [[u8; HASH_BYTES]; 2],
 }
 
 /// Lines since the last hash.
-struct Together {
+struct UnhashedLines {
     hasher: Hasher,
     lines: u64,
-    first: Option<Place>,
+    first: Option<LinePosition>,
     /// Lines among them that are no audit records; each was reported.
     unreadable: u64,
 }
 
-impl Together {
+impl UnhashedLines {
     fn new() -> Self {
         Self { hasher: Hasher::new(), lines: 0, first: None, unreadable: 0 }
     }
@@ -102,8 +102,8 @@ impl Verifier {
             anchors,
             log: None,
             last: None,
-            together: Together::new(),
-            end: Place { file: 1, line: 0 },
+            together: UnhashedLines::new(),
+            end: LinePosition { file: 1, line: 0 },
             verdict: Verdict {
                 lines: 0,
                 first: None,
@@ -116,7 +116,7 @@ impl Verifier {
     }
 
     /// The next line, without its newline. `ended`: there was one.
-    pub fn line(&mut self, place: Place, line: &[u8], ended: bool) {
+    pub fn line(&mut self, place: LinePosition, line: &[u8], ended: bool) {
         self.end = place;
         self.verdict.lines += 1;
         if !ended {
@@ -129,7 +129,7 @@ impl Verifier {
             self.together.unreadable += 1;
             return;
         };
-        let mut together = std::mem::replace(&mut self.together, Together::new());
+        let mut together = std::mem::replace(&mut self.together, UnhashedLines::new());
         let first = *together.first.get_or_insert(place);
         together.lines += 1;
         let Some(hashes) = &link.hashes else {
@@ -145,18 +145,18 @@ impl Verifier {
             if unreadable == 0 {
                 self.find(first, changed_message(lines, link.number == number));
             }
-            self.last = Some(Last { numbers: [number, link.number], hashes: [hashes.own, computed] });
+            self.last = Some(LastHashedLine { numbers: [number, link.number], hashes: [hashes.own, computed] });
         } else if self.is_of_this_log(first, &link) {
             let first_number = link.number.saturating_sub(lines - 1);
             self.verdict.first.get_or_insert(first_number);
             if self.is_in_its_place(first, first_number, unreadable, hashes) {
-                self.last = Some(Last { numbers: [link.number; 2], hashes: [computed; 2] });
+                self.last = Some(LastHashedLine { numbers: [link.number; 2], hashes: [computed; 2] });
                 self.compare(place, first_number..=link.number, computed);
             }
         }
     }
 
-    fn is_of_this_log(&mut self, place: Place, link: &Link) -> bool {
+    fn is_of_this_log(&mut self, place: LinePosition, link: &Link) -> bool {
         let Self { log, anchors, .. } = self;
         let Log { node, device, .. } = log.get_or_insert_with(|| Log {
             node: link.node.clone(),
@@ -181,7 +181,7 @@ impl Verifier {
 
     /// Checks the position of unchanged lines, the first of which has this `number`. Returns whether later
     /// lines may follow them, even if some before them are missing.
-    fn is_in_its_place(&mut self, place: Place, number: u64, unreadable: u64, hashes: &Hashes) -> bool {
+    fn is_in_its_place(&mut self, place: LinePosition, number: u64, unreadable: u64, hashes: &Hashes) -> bool {
         let expected = self.expected();
         let follows = self.last.as_ref().is_some_and(|last| last.numbers.contains(&number.saturating_sub(1)));
         if number < expected && !follows {
@@ -208,7 +208,7 @@ impl Verifier {
     }
 
     /// Compares unchanged lines that share this hash with the heads that were noted elsewhere.
-    fn compare(&mut self, place: Place, numbers: RangeInclusive<u64>, hash: [u8; HASH_BYTES]) {
+    fn compare(&mut self, place: LinePosition, numbers: RangeInclusive<u64>, hash: [u8; HASH_BYTES]) {
         let Some(log) = &self.log else { return };
         let newest = *numbers.end();
         let noted: Vec<_> = log.noted.range(numbers).map(|(number, noted)| (*number, *noted)).collect();
@@ -249,7 +249,7 @@ impl Verifier {
         self.verdict
     }
 
-    fn find(&mut self, place: Place, message: impl Into<String>) {
+    fn find(&mut self, place: LinePosition, message: impl Into<String>) {
         if self.verdict.findings.len() < FINDINGS_MAX {
             self.verdict.findings.push(Finding { place, message: message.into() });
         } else {

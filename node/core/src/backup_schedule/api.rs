@@ -57,7 +57,7 @@ pub fn handle(
         BackupRequest::Status => {
             let (status, _) = status::load(ctx.view, ctx.barrier, named)?;
             let status = status.or_else(|| found.map(|_| Status::new(ctx.now_ms))).ok_or(Error::NotFound)?;
-            Ok(Reply::json(&told(&status, ctx.now_ms)).into())
+            Ok(Reply::json(&status_json(&status, ctx.now_ms)).into())
         }
         BackupRequest::Start => found.ok_or(Error::NotFound).and_then(|_| start(ctx, named)),
         BackupRequest::Write => write(ctx, schedules, named, body),
@@ -85,7 +85,7 @@ fn start(ctx: &mut Context<'_>, named: &str) -> Result<Plan, Error> {
         status.next_ms = status.next_ms.min(ctx.now_ms);
         status::put(ctx, &mut txn, named, &status, revision)?;
     }
-    Ok(Plan { txn, reply: Reply { warnings, ..Reply::json(&told(&status, ctx.now_ms)) } })
+    Ok(Plan { txn, reply: Reply { warnings, ..Reply::json(&status_json(&status, ctx.now_ms)) } })
 }
 
 fn of_configuration() -> Error {
@@ -145,7 +145,7 @@ fn delete(ctx: &mut Context<'_>, mut schedules: Schedules, named: &str) -> Resul
 }
 
 /// Vault's fields, and further ones for operators.
-fn told(status: &Status, now_ms: u64) -> Value {
+fn status_json(status: &Status, now_ms: u64) -> Value {
     let time = |at_ms: Option<u64>| at_ms.map(time_text).unwrap_or_default();
     let text = |text: Option<&String>| text.cloned().unwrap_or_default();
     let (run, last, failure) = (status.run.as_ref(), status.last.as_ref(), status.failure.as_ref());

@@ -83,7 +83,7 @@ fn credentials_from_files_lose_their_line_ends() {
     let body = json!({"interval": "1h", "storage_type": "aws-s3", "aws_s3_bucket": "b\n", "aws_s3_region": "r",
         "aws_access_key_id": "\u{feff}id\r\n", "aws_secret_access_key": "secret\n", "aws_session_token": "token\n"});
     let schedule = Schedule::parse(body.as_object().unwrap(), None).unwrap();
-    let crate::backup_schedule::Place::S3(s3) = schedule.place else { panic!("a bucket") };
+    let crate::backup_schedule::Destination::S3(s3) = schedule.place else { panic!("a bucket") };
     let keys = s3.keys.unwrap();
     assert_eq!([s3.bucket, keys.id, keys.secret, keys.session_token], ["b", "id", "secret", "token"]);
 }

@@ -25,7 +25,7 @@ use conclave_kernel::context::Context;
 use conclave_kernel::stored;
 use conclave_kernel::view::View;
 
-pub use self::schedule::{Encryption, FIELDS, Keys, Place, S3, Schedule};
+pub use self::schedule::{Encryption, FIELDS, Keys, Destination, S3, Schedule};
 pub use self::status::{Good, Run, Status};
 
 /// The schedule that the `[backup]` section of the nodes' configuration sets.

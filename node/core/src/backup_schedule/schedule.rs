@@ -52,12 +52,12 @@ pub struct Schedule {
     pub retain: u32,
     pub path_prefix: String,
     pub file_prefix: String,
-    pub place: Place,
+    pub place: Destination,
 }
 
 /// Where backups are written.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Place {
+pub enum Destination {
     /// A folder of the node that makes the backup. `max_bytes`: the total size of the schedule's files
     /// there; 0: no limit.
     Local {
@@ -135,8 +135,8 @@ impl Schedule {
         let path_prefix = text(body, "path_prefix")?;
         let path_prefix = path_prefix.or_else(|| before.map(|before| before.path_prefix.clone()));
         let path_prefix = match (&place, path_prefix.unwrap_or_default()) {
-            (Place::Local { .. }, folder) => check_folder(folder)?,
-            (Place::S3(_), prefix) => check_prefix(&prefix)?,
+            (Destination::Local { .. }, folder) => check_folder(folder)?,
+            (Destination::S3(_), prefix) => check_prefix(&prefix)?,
         };
         Ok(Self { interval_s, retain, path_prefix, file_prefix, place })
     }
@@ -150,11 +150,11 @@ impl Schedule {
             "file_prefix": self.file_prefix,
         });
         match &self.place {
-            Place::Local { max_bytes } => {
+            Destination::Local { max_bytes } => {
                 shown["storage_type"] = "local".into();
                 shown["local_max_space"] = (*max_bytes).into();
             }
-            Place::S3(s3) => {
+            Destination::S3(s3) => {
                 let kms_key = if let Encryption::Kms(key) = &s3.encryption { key.as_str() } else { "" };
                 for (name, value) in [
                     ("storage_type", json!("aws-s3")),
@@ -200,11 +200,11 @@ pub(super) fn is_plain(text: &str) -> bool {
     text.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.'))
 }
 
-fn place(body: &Map<String, Value>, before: Option<&Place>) -> Result<Place, Error> {
+fn place(body: &Map<String, Value>, before: Option<&Destination>) -> Result<Destination, Error> {
     let given = text(body, "storage_type")?.filter(|given| !given.is_empty());
     let is_s3 = match (given.as_deref(), before) {
-        (Some("local"), _) | (None, Some(Place::Local { .. })) => false,
-        (Some("aws-s3" | "s3"), _) | (None, Some(Place::S3(_))) => true,
+        (Some("local"), _) | (None, Some(Destination::Local { .. })) => false,
+        (Some("aws-s3" | "s3"), _) | (None, Some(Destination::S3(_))) => true,
         (None, None) => return Err(missing("storage_type", "local, or aws-s3")),
         (Some("azure-blob" | "google-gcs"), _) => {
             let other = "this 'storage_type' is not supported: use local, or aws-s3 with the \
@@ -214,21 +214,21 @@ fn place(body: &Map<String, Value>, before: Option<&Place>) -> Result<Place, Err
         (Some(_), _) => return Err(Error::invalid("'storage_type' must be local or aws-s3")),
     };
     if is_s3 {
-        let before = if let Some(Place::S3(before)) = before { Some(before) } else { None };
-        return s3(body, before).map(Place::S3);
+        let before = if let Some(Destination::S3(before)) = before { Some(before) } else { None };
+        return s3(body, before).map(Destination::S3);
     }
     let max_bytes = match fields::integer(body, "local_max_space")? {
         Some(given) => u64::try_from(given)
             .map_err(|_| Error::invalid("'local_max_space' is a number of bytes; 0 stands for no limit"))?,
         None => {
-            if let Some(Place::Local { max_bytes }) = before {
+            if let Some(Destination::Local { max_bytes }) = before {
                 *max_bytes
             } else {
                 0
             }
         }
     };
-    Ok(Place::Local { max_bytes })
+    Ok(Destination::Local { max_bytes })
 }
 
 fn s3(body: &Map<String, Value>, before: Option<&S3>) -> Result<S3, Error> {

@@ -19,7 +19,7 @@ fn s3(more: Value) -> Value {
 }
 
 fn url(more: Value) -> String {
-    let Place::S3(s3) = parse(s3(more)).unwrap().place else { panic!("it is S3") };
+    let Destination::S3(s3) = parse(s3(more)).unwrap().place else { panic!("it is S3") };
     s3.base_url().unwrap().to_string()
 }
 
@@ -115,8 +115,8 @@ fn credentials_are_kept_and_never_shown() {
     let shown = format!("{}{first:?}", first.described()).to_lowercase();
     assert!(!shown.contains("canary"), "{shown}");
     let keys = |schedule: &Schedule| match &schedule.place {
-        Place::S3(s3) => s3.keys.clone(),
-        Place::Local { .. } => panic!("it is S3"),
+        Destination::S3(s3) => s3.keys.clone(),
+        Destination::Local { .. } => panic!("it is S3"),
     };
     let change = |body: Value| Schedule::parse(body.as_object().unwrap(), Some(&first)).unwrap();
     let slower = change(json!({ "interval": "2h" }));
@@ -124,13 +124,13 @@ fn credentials_are_kept_and_never_shown() {
     assert_eq!(keys(&change(json!({ "aws_access_key_id": "", "aws_secret_access_key": "" }))), None);
     assert_eq!(keys(&change(json!({ "storage_type": "s3" }))), keys(&first), "as it is also called");
     let other = change(json!({ "storage_type": "local", "path_prefix": "/backups" }));
-    assert_eq!(other.place, Place::Local { max_bytes: 0 });
+    assert_eq!(other.place, Destination::Local { max_bytes: 0 });
 }
 
 #[test]
 fn the_stores_own_encryption_is_chosen_as_in_vault() {
     let encryption = |more: Value| {
-        let Place::S3(s3) = parse(s3(more)).unwrap().place else { panic!("it is S3") };
+        let Destination::S3(s3) = parse(s3(more)).unwrap().place else { panic!("it is S3") };
         s3.encryption
     };
     assert_eq!(encryption(json!({})), Encryption::BucketDefault);

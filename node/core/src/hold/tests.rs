@@ -1,7 +1,7 @@
 use serde_json::{Value, json};
 use conclave_kernel::hold::*;
 use conclave_kernel::due::Step;
-use conclave_kernel::external_change::Changed;
+use conclave_kernel::external_change::ChangeResult;
 use conclave_kernel::lease::secret::NewSecret;
 use conclave_kernel::plan::Requester;
 

@@ -3,13 +3,13 @@
 use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
 use conclave_kernel::lease::{record, secret};
-use conclave_access::token::{self, Found, plan_revoke, tidy};
+use conclave_access::token::{self, StoredToken, plan_revoke, tidy};
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::listing::{Listing, keys_reply};
 use conclave_kernel::mount::{Mount, MountTable};
 use conclave_kernel::time::time_text;
 use conclave_kernel::error::Error;
-use conclave_kernel::external_change::Changed;
+use conclave_kernel::external_change::ChangeResult;
 use conclave_kernel::fields;
 use conclave_kernel::hold::Hold;
 use conclave_kernel::paging::Page;
@@ -21,7 +21,7 @@ use conclave_kernel::backend::{Engines, Request};
 use serde_json::{Map, Value, json};
 
 use super::{expiry, revoke};
-use crate::failing;
+use super::failing;
 
 const MS_PER_S: u64 = 1_000;
 
@@ -100,9 +100,9 @@ fn renew(
     ctx: &mut Context<'_>,
     engines: Engines,
     table: &MountTable,
-    mut found: secret::Found,
+    mut found: secret::StoredLease,
     body: &Map<String, Value>,
-    changed: Option<&Changed>,
+    changed: Option<&ChangeResult>,
 ) -> Result<PlanOutcome, Error> {
     let increment_s =
         u64::try_from(fields::duration_s(body, "increment")?.unwrap_or_default()).unwrap_or_default();
@@ -136,7 +136,7 @@ fn renew(
     {
         return Ok(PlanOutcome::change(Txn::default(), Box::new(change)));
     }
-    if let Some(Changed { result: Err(message), .. }) = changed {
+    if let Some(ChangeResult { result: Err(message), .. }) = changed {
         return Err(Error::Upstream(format!("failed to renew the secret: {message}")));
     }
     let mut txn = mount.guarded_txn(ctx);
@@ -160,9 +160,9 @@ fn not_found() -> Error {
 fn revoke_secret(
     ctx: &mut Context<'_>,
     engines: Engines,
-    mut found: secret::Found,
+    mut found: secret::StoredLease,
     waits: bool,
-    changed: Option<&Changed>,
+    changed: Option<&ChangeResult>,
 ) -> Result<PlanOutcome, Error> {
     let mut txn = Txn::default();
     if !waits {
@@ -217,7 +217,7 @@ fn lookup(ctx: &Context<'_>, body: &Map<String, Value>) -> Result<Plan, Error> {
     Ok(Reply { warnings, ..Reply::json(&data) }.into())
 }
 
-fn lookup_secret(ctx: &Context<'_>, found: &secret::Found, body: &Map<String, Value>) -> Plan {
+fn lookup_secret(ctx: &Context<'_>, found: &secret::StoredLease, body: &Map<String, Value>) -> Plan {
     let (id, lease) = (&found.id, &found.lease);
     let data = json!({
         "id": id,
@@ -336,7 +336,7 @@ fn named(captured: &str, body: &Map<String, Value>) -> Result<String, Error> {
 }
 
 /// The token of the lease with this ID, if both are valid.
-fn find(ctx: &Context<'_>, id: &str) -> Result<Option<Found>, Error> {
+fn find(ctx: &Context<'_>, id: &str) -> Result<Option<StoredToken>, Error> {
     let Some(hash) = record::hash_in(id) else { return Ok(None) };
     let found = token::find(ctx.view, ctx.barrier, hash, ctx.now_ms)?;
     Ok(found.filter(|found| found.entry.has_lease() && token::lease::id_of(&found.entry, hash) == id))

@@ -6,8 +6,8 @@ use conclave_kernel::context::Context;
 use conclave_kernel::due::{Entry, Step};
 use conclave_kernel::error::Error;
 use conclave_kernel::external_change::ExternalChange;
-use conclave_kernel::lease::secret::{self, Found, SecretLease, State, change_due, end, find, finish_ending};
-use conclave_kernel::restore::Earlier;
+use conclave_kernel::lease::secret::{self, StoredLease, SecretLease, State, change_due, end, find, finish_ending};
+use conclave_kernel::restore::PreRestoreState;
 use conclave_kernel::stored;
 use conclave_proto::log::Txn;
 
@@ -77,7 +77,7 @@ pub fn revocation(
 pub fn prolong(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
-    found: &mut Found,
+    found: &mut StoredLease,
     expires_ms: u64,
 ) -> Result<(), Error> {
     found.lease.renewed_ms = ctx.now_ms;
@@ -94,10 +94,10 @@ pub fn prolong(
 pub fn end_if_revoked(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
-    earlier: Earlier<'_>,
+    earlier: PreRestoreState<'_>,
     id: &str,
 ) -> Result<(), Error> {
-    let is_meant = |found: &Found| found.revision < earlier.restored_at && found.lease.state == State::Active;
+    let is_meant = |found: &StoredLease| found.revision < earlier.restored_at && found.lease.state == State::Active;
     let Some(found) = find(ctx.view, ctx.barrier, id)?.filter(is_meant) else { return Ok(()) };
     // The record of a lease that has ended outlasts its secret for a moment.
     let before = Context { view: earlier.view, rng: &mut *ctx.rng, ..*ctx };
@@ -111,7 +111,7 @@ pub fn end_if_revoked(
 ///
 /// # Errors
 /// [`Error::Corrupt`], [`Error::View`].
-pub fn carry_over(ctx: &mut Context<'_>, engines: Engines, txn: &mut Txn, earlier: Earlier<'_>, id: &str) -> Result<(), Error> {
+pub fn carry_over(ctx: &mut Context<'_>, engines: Engines, txn: &mut Txn, earlier: PreRestoreState<'_>, id: &str) -> Result<(), Error> {
     if find(ctx.view, ctx.barrier, id)?.is_some() {
         return Ok(());
     }

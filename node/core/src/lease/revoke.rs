@@ -144,7 +144,7 @@ const LEFT: &str =
 /// # Errors
 /// [`Error::Corrupt`], [`Error::View`].
 pub fn next_batch(ctx: &mut Context<'_>) -> Result<Option<Txn>, Error> {
-    job_queue::next_piece(ctx, Kind::LeaseRevoking, |ctx, txn, job_key, mut job: Job| {
+    job_queue::next_batch(ctx, Kind::LeaseRevoking, |ctx, txn, job_key, mut job: Job| {
         if job.again_ms > ctx.now_ms {
             return Ok(false);
         }

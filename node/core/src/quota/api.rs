@@ -29,7 +29,7 @@ pub enum QuotaRequest {
 }
 
 /// The mount below a path.
-pub struct Mounted {
+pub struct QuotaMount {
     /// `None`: the mount is built in, and not in the mount table.
     pub uuid: Option<String>,
     pub is_auth: bool,
@@ -46,7 +46,7 @@ pub fn handle(
     request: QuotaRequest,
     named: &str,
     body: &Map<String, Value>,
-    mounted: &dyn Fn(&str) -> Option<Mounted>,
+    mounted: &dyn Fn(&str) -> Option<QuotaMount>,
 ) -> Result<Plan, Error> {
     let (mut quotas, revision) = Quotas::load(ctx.view, ctx.barrier)?;
     let reply = match request {
@@ -123,13 +123,13 @@ fn parse(
     name: &str,
     before: Option<&Rule>,
     body: &Map<String, Value>,
-    mounted: &dyn Fn(&str) -> Option<Mounted>,
+    mounted: &dyn Fn(&str) -> Option<QuotaMount>,
 ) -> Result<Rule, Error> {
     check_name(name)?;
     if fields::text(body, "type")?.is_some_and(|kind| !matches!(kind.as_str(), "" | "rate-limit")) {
         return Err(Error::invalid("'type' is invalid: it must be rate-limit at this path"));
     }
-    let path = placed_in(body, before.map(|rule| rule.path.as_str()), mounted)?;
+    let path = rule_path(body, before.map(|rule| rule.path.as_str()), mounted)?;
     let role = check_role(body, before.map(|rule| rule.role.as_str()), &path, mounted)?;
     check_inheritable(body, &path)?;
     let rate = rate(body)?.or(before.map(|rule| rule.rate)).unwrap_or_default();
@@ -155,10 +155,10 @@ pub(super) fn check_name(name: &str) -> Result<(), Error> {
 }
 
 /// The rule's path: that in `body`, or the present one.
-pub(super) fn placed_in(
+pub(super) fn rule_path(
     body: &Map<String, Value>,
     before: Option<&str>,
-    mounted: &dyn Fn(&str) -> Option<Mounted>,
+    mounted: &dyn Fn(&str) -> Option<QuotaMount>,
 ) -> Result<String, Error> {
     match fields::text(body, "path")? {
         Some(path) => placed(&bounded(&path)?, &|path| mounted(path).is_some()),
@@ -181,7 +181,7 @@ pub(super) fn check_role(
     body: &Map<String, Value>,
     before: Option<&str>,
     path: &str,
-    mounted: &dyn Fn(&str) -> Option<Mounted>,
+    mounted: &dyn Fn(&str) -> Option<QuotaMount>,
 ) -> Result<String, Error> {
     let role = fields::text(body, "role")?.unwrap_or_else(|| before.unwrap_or_default().to_owned());
     if role.is_empty() {
@@ -265,7 +265,7 @@ mod tests {
         let mounted = |path: &str| {
             let is_there = matches!(path, "secret/" | "auth/token/" | "auth/approle/" | "sys/");
             let (is_auth, has_roles) = (path.starts_with("auth/"), path == "auth/approle/");
-            is_there.then_some(Mounted { uuid: None, is_auth, has_roles })
+            is_there.then_some(QuotaMount { uuid: None, is_auth, has_roles })
         };
         let plan = {
             let mut ctx = Context {

@@ -10,7 +10,7 @@ use conclave_kernel::context::Context;
 use conclave_kernel::plan::{Plan, Reply};
 use serde_json::{Map, Value, json};
 
-use super::api::{Mounted, check_inheritable, check_name, check_role, placed_in};
+use super::api::{QuotaMount, check_inheritable, check_name, check_role, rule_path};
 
 /// The requests about lease-count quotas.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -30,7 +30,7 @@ pub fn handle(
     request: LeaseQuotaRequest,
     named: &str,
     body: &Map<String, Value>,
-    mounted: &dyn Fn(&str) -> Option<Mounted>,
+    mounted: &dyn Fn(&str) -> Option<QuotaMount>,
 ) -> Result<Plan, Error> {
     let (mut quotas, revision) = LeaseQuotas::load(ctx.view, ctx.barrier)?;
     match request {
@@ -81,13 +81,13 @@ fn parse(
     name: &str,
     before: Option<&LeaseRule>,
     body: &Map<String, Value>,
-    mounted: &dyn Fn(&str) -> Option<Mounted>,
+    mounted: &dyn Fn(&str) -> Option<QuotaMount>,
 ) -> Result<LeaseRule, Error> {
     check_name(name)?;
     if fields::text(body, "type")?.is_some_and(|kind| !matches!(kind.as_str(), "" | "lease-count")) {
         return Err(Error::invalid("'type' is invalid: it must be lease-count at this path"));
     }
-    let path = placed_in(body, before.map(|rule| rule.path.as_str()), mounted)?;
+    let path = rule_path(body, before.map(|rule| rule.path.as_str()), mounted)?;
     if path.contains('*') {
         return Err(Error::invalid(
             "a lease-count quota always applies to everything below its path: remove the '*'",

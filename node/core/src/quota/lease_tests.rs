@@ -24,7 +24,7 @@ fn world() -> World {
 fn ask(world: &mut World, request: LeaseQuotaRequest, name: &str, body: Value) -> Result<Value, Error> {
     let table = world.table();
     let mounted = |path: &str| {
-        let of = |mount: &Mount| Mounted {
+        let of = |mount: &Mount| QuotaMount {
             uuid: Some(mount.uuid().to_owned()),
             is_auth: mount.is_auth(),
             has_roles: Method::of(mount).is_some_and(Method::has_roles),

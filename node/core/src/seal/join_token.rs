@@ -6,7 +6,7 @@
 //!
 //! The first part lets the node know the cluster before it says anything; the second lets the
 //! cluster know the node. That part stays with the node: it proves that it has it, for one request
-//! ([`Shown`]). A server that answers in the cluster's name, such as a node that was removed and
+//! ([`JoinProof`]). A server that answers in the cluster's name, such as a node that was removed and
 //! still has its certificate, learns nothing that it could join with itself.
 //!
 //! The cluster stores the key that such a proof is checked with, under a keyed hash, until the
@@ -93,9 +93,9 @@ impl JoinToken {
     }
 
     /// The proof that a node has this token, for the request with this hash.
-    pub fn show(&self, request_sha256: &[u8; 32]) -> Shown {
+    pub fn show(&self, request_sha256: &[u8; 32]) -> JoinProof {
         let proof = hmac(&*self.derived(b"proof"), request_sha256);
-        Shown { ca_sha256: self.ca_sha256, id: *self.derived(b"id"), proof }
+        JoinProof { ca_sha256: self.ca_sha256, id: *self.derived(b"id"), proof }
     }
 
     /// The id by which the cluster finds it.
@@ -110,13 +110,13 @@ impl JoinToken {
 
 /// The proof of its join token that a node shows.
 #[derive(Debug, Clone)]
-pub struct Shown {
+pub struct JoinProof {
     ca_sha256: [u8; 32],
     id: [u8; 32],
     proof: [u8; 32],
 }
 
-impl Shown {
+impl JoinProof {
     /// # Errors
     /// [`Error::Invalid`]: it is malformed.
     pub fn parse(text: &str) -> Result<Self, Error> {
@@ -215,7 +215,7 @@ pub struct Unused {
 /// [`Error::Corrupt`], [`Error::View`]: its record cannot be read.
 pub fn redeem(
     ctx: &Context<'_>,
-    shown: &Shown,
+    shown: &JoinProof,
     request_sha256: &[u8; 32],
     holder: Holder,
 ) -> Result<Redemption, Error> {

@@ -11,13 +11,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use conclave_proto::log::Txn;
 use conclave_kernel::mount::{self, MountTable};
-use conclave_kernel::restore::Earlier;
+use conclave_kernel::restore::PreRestoreState;
 use conclave_kernel::crypto::testing::seeded;
 use conclave_kernel::crypto::{Barrier, Keyring};
 use conclave_kernel::due::{self, Step};
 use conclave_kernel::error::Error;
-use conclave_kernel::external_call::{ExternalRequest, Outcome};
-use conclave_kernel::external_change::{Changed, ExternalChange};
+use conclave_kernel::external_call::{ExternalRequest, ExternalResult};
+use conclave_kernel::external_change::{ChangeResult, ExternalChange};
 use conclave_kernel::context::Context;
 use conclave_kernel::operation::Operation;
 use conclave_kernel::plan::{Plan, PlanOutcome, Reply, ReplyLease, Requester};
@@ -100,7 +100,7 @@ impl Harness {
     }
 
     /// As [`Harness::send`], and gives what was written: keys, and values as they are sealed.
-    pub fn send_telling(&mut self, line: &str) -> Vec<(Vec<u8>, Option<Vec<u8>>)> {
+    pub fn send_returning_writes(&mut self, line: &str) -> Vec<(Vec<u8>, Option<Vec<u8>>)> {
         self.now_ms += 1;
         let plan = self.plan(line).unwrap_or_else(|error| panic!("{line}: {error}"));
         assert!(self.view.apply(&plan.txn).is_ok(), "{line}: conflict");
@@ -113,7 +113,7 @@ impl Harness {
         &mut self,
         line: &str,
         requester: Requester<'_>,
-        mut change: impl FnMut(&ExternalChange) -> Changed,
+        mut change: impl FnMut(&ExternalChange) -> ChangeResult,
     ) -> Answer {
         self.now_ms += 1;
         let mut results = EffectResults::default();
@@ -148,8 +148,8 @@ impl Harness {
     /// Has everything settled that is due by now, with `change` and `answer` in the place of other systems.
     pub fn settle(
         &mut self,
-        mut change: impl FnMut(&ExternalChange) -> Changed,
-        mut answer: impl FnMut(&ExternalRequest) -> Outcome,
+        mut change: impl FnMut(&ExternalChange) -> ChangeResult,
+        mut answer: impl FnMut(&ExternalRequest) -> ExternalResult,
     ) {
         while let Some(entry) = due::next(&self.context(), None).unwrap() {
             let mut result = None;
@@ -175,14 +175,14 @@ impl Harness {
 
     /// Takes over what other systems have changed, as the leader does it after a restore.
     pub fn carry_over(&mut self, before: &Self) {
-        self.carry_over_from(Earlier { view: &before.view, restored_at: u64::MAX, is_foreign: false });
+        self.carry_over_from(PreRestoreState { view: &before.view, restored_at: u64::MAX, is_foreign: false });
     }
 
-    pub fn carry_over_from(&mut self, earlier: Earlier<'_>) {
+    pub fn carry_over_from(&mut self, earlier: PreRestoreState<'_>) {
         let mut progress = Progress::default();
         while progress != Progress::Done {
             let engines = self.engines;
-let (txn, next) = carry_over::next_piece(&mut self.context(), engines, earlier, &progress).unwrap();
+let (txn, next) = carry_over::next_batch(&mut self.context(), engines, earlier, &progress).unwrap();
             assert!(self.view.apply(&txn).is_ok());
             progress = next;
         }
@@ -338,6 +338,6 @@ impl Answer {
 }
 
 /// Has everything settled that is due by now.
-pub fn settle_with(harness: &mut Harness, make: impl FnMut(&ExternalChange) -> Changed) {
+pub fn settle_with(harness: &mut Harness, make: impl FnMut(&ExternalChange) -> ChangeResult) {
     harness.settle(make, |_| panic!("no other server is asked"));
 }

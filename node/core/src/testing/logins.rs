@@ -10,7 +10,7 @@ use conclave_access::policy::testing::permit;
 use bytes::Bytes;
 use serde_json::{Map, Value, json};
 use conclave_kernel::backend::mfa_codes::Codes;
-use conclave_access::token::{self, Found, Identified, Renewed, TokenCaches};
+use conclave_access::token::{self, StoredToken, Identified, Renewed, TokenCaches};
 use conclave_access::token::Method;
 use conclave_kernel::backend::Request;
 use conclave_kernel::crypto::Barrier;
@@ -18,7 +18,7 @@ use conclave_kernel::crypto::testing::seeded;
 use conclave_kernel::mount::{self, Mount, MountTable};
 use conclave_kernel::error::Error;
 use conclave_kernel::effect::Effect;
-use conclave_kernel::external_call::{ExternalRequest, ExternalResponse, ExternalResponses, Outcome, PodFile, Task};
+use conclave_kernel::external_call::{ExternalRequest, ExternalResponse, ExternalResponses, ExternalResult, PodFile, Task};
 use conclave_kernel::password_hash::{PasswordDone, SALT_BYTES};
 use conclave_kernel::context::Context;
 use conclave_kernel::operation::Operation;
@@ -39,7 +39,7 @@ pub struct World {
     /// The answers of other servers: status and body, by URL.
     pub web: BTreeMap<String, (u16, String)>,
     /// Their answer to any other URL.
-    pub elsewhere: Outcome,
+    pub elsewhere: ExternalResult,
     /// The external requests of the last request.
     pub asked: Vec<ExternalRequest>,
     /// `ca.crt` and `token` of the pod that it runs in, if it does.
@@ -291,7 +291,7 @@ impl World {
 }
 
 /// Makes a token last longer, within the limits of its mount as they stand.
-pub fn renew(ctx: &mut Context<'_>, found: &Found, increment_ms: u64) -> Result<Renewed, Error> {
+pub fn renew(ctx: &mut Context<'_>, found: &StoredToken, increment_ms: u64) -> Result<Renewed, Error> {
     let table = MountTable::load(ctx.view, ctx.barrier)?;
     token::plan_renew(ctx, &table, found, increment_ms)
 }

@@ -98,7 +98,7 @@ async fn what_is_asked_for_one_request_is_asked_each_time() {
 async fn a_document_for_holders_of_a_token_is_cached_only_for_that_token() {
     let (client, server, now) = (ExternalClient::default(), server(), Instant::now());
     for (token, number) in [("", "1"), ("a", "2"), ("b", "3"), ("a", "2"), ("", "1")] {
-        let external = ExternalRequest::document(&server.url, "", false).bearing(token);
+        let external = ExternalRequest::document(&server.url, "", false).with_bearer_token(token);
         let outcome = client.document(&external, false, PATIENCE, now).await.unwrap();
         assert_eq!(outcome.as_ref().as_ref().unwrap().body.as_slice(), number.as_bytes(), "{token}");
     }

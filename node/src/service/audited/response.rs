@@ -2,7 +2,7 @@
 
 use crate::envelope::{self, Shape};
 use conclave_kernel::plan::Reply;
-use conclave_core::audit::{self, Answered, Record, Salt};
+use conclave_core::audit::{self, AuditedResponse, Record, Salt};
 use conclave_runtime::clock::wall_clock_ns;
 
 use crate::service::answer::{Answer, Body, JSON};
@@ -42,7 +42,7 @@ impl<'a> Response<'a> {
         out: &mut Vec<u8>,
     ) {
         let Contents { data, auth, lease_id, wrap_info, warnings } = &self.contents;
-        let answered = Answered {
+        let answered = AuditedResponse {
             status: self.answer.status,
             index: self.answer.index,
             data: *data,

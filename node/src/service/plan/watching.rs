@@ -49,7 +49,7 @@ pub fn may_see(cluster: &Cluster, subscriber: &Subscriber, event: Option<&Event>
             let caller = identify_token(view, unsealed, now_ms, token, subscriber.from)?;
             permit_read(&caller.identity, subscriber.path.clone())?;
             let acl = caller.identity.acl();
-            Ok(event.is_none_or(|event| acl.may_learn_of(&event.data_path, &event.event_type)))
+            Ok(event.is_none_or(|event| acl.may_subscribe(&event.data_path, &event.event_type)))
         })
     })
 }

@@ -9,7 +9,7 @@ use std::time::{Duration, SystemTime};
 
 use conclave_kernel::Error;
 use conclave_kernel::context::Context;
-use conclave_core::seal::join_token::{self, Holder, Redemption, Shown};
+use conclave_core::seal::join_token::{self, Holder, Redemption, JoinProof};
 use conclave_faults::failpoint::{Point, hit};
 use conclave_proto::log::Txn;
 use conclave_proto::txn::Outcome;
@@ -45,7 +45,7 @@ const PLANS_MAX: usize = 32;
 /// The request of a node that wants to join.
 #[derive(Serialize, Deserialize)]
 pub struct JoinRequest {
-    /// Proves that the node has a join token, for this request: [`Shown`].
+    /// Proves that the node has a join token, for this request: [`JoinProof`].
     pub token: String,
     pub csr: String,
     pub name: String,
@@ -115,7 +115,7 @@ pub(super) fn address_is_bounded(addr: &str) -> bool {
 /// Admits a node that holds a join token: uses the token up, gives it an id and a certificate, and adds it as learner.
 pub async fn admit(cluster: &Arc<Cluster>, data_dir: &Path, call: &Call) -> Result<Answer, AttemptError> {
     let request = JoinRequest::parse(&call.body)?;
-    let token = Shown::parse(&request.token).map_err(|_| Failure::Denied)?;
+    let token = JoinProof::parse(&request.token).map_err(|_| Failure::Denied)?;
     check_release(data_dir, &request)?;
     let holder = request.holder()?;
     let unsealed = cluster.seal.unsealed().ok_or(AttemptError::NotLeader)?;
@@ -185,7 +185,7 @@ fn check_release(data_dir: &Path, request: &JoinRequest) -> Result<(), Failure> 
 async fn lost_member(
     cluster: &Cluster,
     unsealed: &Unsealed,
-    token: &Shown,
+    token: &JoinProof,
     request: &JoinRequest,
 ) -> Result<Option<u64>, AttemptError> {
     let replaces = |ctx: &mut Context<'_>| {
@@ -244,7 +244,7 @@ pub async fn commit<T>(
 fn plan_admission(
     cluster: &Cluster,
     unsealed: &Unsealed,
-    token: &Shown,
+    token: &JoinProof,
     holder: Holder,
     request: &JoinRequest,
 ) -> Result<(Txn, JoinResponse), Failure> {
@@ -265,7 +265,7 @@ fn plan_admission(
 /// All admissions require the register's revision, so of two under one name the second is planned again and refused.
 fn plan_id(
     ctx: &mut Context<'_>,
-    token: &Shown,
+    token: &JoinProof,
     holder: Holder,
     request: &JoinRequest,
     is_member: bool,

@@ -51,7 +51,7 @@ pub fn list(service: &Service, cluster: &Cluster, call: &Call) -> Result<Answer,
 pub async fn enable(service: &Arc<Service>, cluster: &Cluster, call: &Call) -> Result<Answer, Failure> {
     let name = name_in(call);
     let audit_log = service.node().audit();
-    let enabled = Enabled::asked(name, call.json()?, &mut rand::rng())?;
+    let enabled = Enabled::from_request(name, call.json()?, &mut rand::rng())?;
     if audit_log.is_configured(name) {
         return Err(audit::in_use(name).into());
     }
@@ -119,7 +119,7 @@ pub fn hash(service: &Service, cluster: &Cluster, call: &Call) -> Result<Answer,
         return Err(Failure::invalid(format!("unknown audit backend \"{name}/\"")));
     }
     let unsealed = cluster.seal.unsealed().ok_or(Failure::Sealed)?;
-    let hash = unsealed.conclave_core::audit::Salt::of_device(&barrier, name).hash(&input);
+    let hash = audit::Salt::of_device(&unsealed.barrier, name).hash(&input);
     Ok(Answer::data(&json!({ "hash": hash }), Shape::Doubled))
 }
 

@@ -20,7 +20,7 @@ pub const ALIASES_MAX: usize = 128;
 const FIELDS: [&str; 6] = ["id", "name", "mount_accessor", "canonical_id", "entity_id", "custom_metadata"];
 
 /// The fields of a body; `None`: it does not have the field.
-struct Asked {
+struct AliasFields {
     id: Option<String>,
     name: Option<String>,
     mount_accessor: Option<String>,
@@ -28,7 +28,7 @@ struct Asked {
     custom_metadata: Option<std::collections::BTreeMap<String, String>>,
 }
 
-impl Asked {
+impl AliasFields {
     fn of(body: &Map<String, Value>, id: Option<&str>) -> Result<Self, Error> {
         let text = |field| Ok::<_, Error>(fields::text(body, field)?.filter(|text| !text.is_empty()));
         Ok(Self {
@@ -52,7 +52,7 @@ pub fn write(
     id: Option<&str>,
     body: &Map<String, Value>,
 ) -> Result<Plan, Error> {
-    let asked = Asked::of(body, id)?;
+    let asked = AliasFields::of(body, id)?;
     if let Some(given) = &asked.name {
         name::checked(given)?;
     }
@@ -94,7 +94,7 @@ pub fn check_mount(mounts: &AuthMounts, accessor: &str) -> Result<(), Error> {
     }
 }
 
-fn create(ctx: &mut Context<'_>, asked: &Asked) -> Result<Plan, Error> {
+fn create(ctx: &mut Context<'_>, asked: &AliasFields) -> Result<Plan, Error> {
     let (Some(accessor), Some(given)) = (&asked.mount_accessor, &asked.name) else {
         return Err(Error::invalid("'id' or 'mount_accessor' and 'name' must be provided"));
     };
@@ -111,7 +111,7 @@ fn create(ctx: &mut Context<'_>, asked: &Asked) -> Result<Plan, Error> {
     }
     let mut alias = Alias::new(name::new_id(ctx), accessor, given, ctx.now_ms);
     alias.custom_metadata = asked.custom_metadata.clone().unwrap_or_default();
-    let reply = told(&after.id, &alias.id);
+    let reply = ids_reply(&after.id, &alias.id);
     add(&mut after, alias)?;
     let mut txn = Txn::default();
     store::put_entity(ctx, &mut txn, before.as_ref(), &after)?;
@@ -122,7 +122,7 @@ fn change(
     ctx: &mut Context<'_>,
     owner: &Stored<Entity>,
     alias: &Alias,
-    asked: &Asked,
+    asked: &AliasFields,
 ) -> Result<Plan, Error> {
     let mut changed = alias.clone();
     if let Some(name) = &asked.name {
@@ -159,7 +159,7 @@ fn change(
         let message = "Alias cannot be updated as the given entity already has an alias for this mount ";
         return Err(Error::invalid(message));
     }
-    let reply = told(&after.id, &changed.id);
+    let reply = ids_reply(&after.id, &changed.id);
     add(&mut after, changed)?;
     let mut txn = Txn::default();
     if target.is_some() {
@@ -181,7 +181,7 @@ pub fn add(entity: &mut Entity, alias: Alias) -> Result<(), Error> {
     Ok(())
 }
 
-fn told(entity_id: &str, alias_id: &str) -> Reply {
+fn ids_reply(entity_id: &str, alias_id: &str) -> Reply {
     Reply::json(&json!({ "canonical_id": entity_id, "id": alias_id }))
 }
 

@@ -5,7 +5,7 @@ use conclave_kernel::error::Error;
 use conclave_kernel::plan::Plan;
 use serde_json::{Map, Value};
 
-use super::entity::{self, Which};
+use super::entity::{self, Selector};
 use super::mounts::AuthMounts;
 use super::{alias, group, group_alias, import, lookup, merge};
 
@@ -63,9 +63,9 @@ pub fn handle(
     body: &Map<String, Value>,
 ) -> Result<Plan, Error> {
     use IdentityRequest as R;
-    let (by_id, by_name) = (Which::Id(captured), Which::Name(captured));
+    let (by_id, by_name) = (Selector::Id(captured), Selector::Name(captured));
     match request {
-        R::EntityCreate => entity::write(ctx, Which::Any, body),
+        R::EntityCreate => entity::write(ctx, Selector::Any, body),
         R::EntityWriteById => entity::write(ctx, by_id, body),
         R::EntityWriteByName => entity::write(ctx, by_name, body),
         R::EntityReadById => entity::read(ctx, mounts, by_id),
@@ -82,7 +82,7 @@ pub fn handle(
         R::EntityAliasRead => alias::read(ctx, mounts, captured),
         R::EntityAliasDelete => alias::delete(ctx, captured),
         R::EntityAliasList => alias::list(ctx, mounts),
-        R::GroupCreate => group::write(ctx, Which::Any, body),
+        R::GroupCreate => group::write(ctx, Selector::Any, body),
         R::GroupWriteById => group::write(ctx, by_id, body),
         R::GroupWriteByName => group::write(ctx, by_name, body),
         R::GroupReadById => group::read(ctx, mounts, by_id),

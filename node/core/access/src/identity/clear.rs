@@ -38,7 +38,7 @@ pub(super) fn is_pending(ctx: &Context<'_>, group: &str) -> Result<bool, Error> 
 /// # Errors
 /// [`Error::Corrupt`], [`Error::View`].
 pub fn next_batch(ctx: &mut Context<'_>) -> Result<Option<Txn>, Error> {
-    job_queue::next_piece(ctx, Kind::GroupClearing, clear)
+    job_queue::next_batch(ctx, Kind::GroupClearing, clear)
 }
 
 fn clear(ctx: &mut Context<'_>, txn: &mut Txn, job_key: &[u8], job: Job) -> Result<bool, Error> {

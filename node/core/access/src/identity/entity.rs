@@ -20,7 +20,7 @@ const FIELDS: [&str; 5] = ["id", "name", "metadata", "policies", "disabled"];
 
 /// How a request names an entity or a group.
 #[derive(Debug, Clone, Copy)]
-pub enum Which<'a> {
+pub enum Selector<'a> {
     /// By the body; else a new one is created.
     Any,
     Id(&'a str),
@@ -29,11 +29,11 @@ pub enum Which<'a> {
 
 /// # Errors
 /// [`Error`].
-pub fn find(ctx: &Context<'_>, which: Which<'_>) -> Result<Option<Stored<Entity>>, Error> {
+pub fn find(ctx: &Context<'_>, which: Selector<'_>) -> Result<Option<Stored<Entity>>, Error> {
     match which {
-        Which::Any => Ok(None),
-        Which::Id(id) => store::entity(ctx, id),
-        Which::Name(name) => store::entity_by_name(ctx, name),
+        Selector::Any => Ok(None),
+        Selector::Id(id) => store::entity(ctx, id),
+        Selector::Name(name) => store::entity_by_name(ctx, name),
     }
 }
 
@@ -41,13 +41,13 @@ pub fn find(ctx: &Context<'_>, which: Which<'_>) -> Result<Option<Stored<Entity>
 ///
 /// # Errors
 /// [`Error::Invalid`].
-pub fn write(ctx: &mut Context<'_>, which: Which<'_>, body: &Map<String, Value>) -> Result<Plan, Error> {
+pub fn write(ctx: &mut Context<'_>, which: Selector<'_>, body: &Map<String, Value>) -> Result<Plan, Error> {
     let in_body = |field| Ok::<_, Error>(fields::text(body, field)?.filter(|text| !text.is_empty()));
     let (body_id, body_name) = (in_body("id")?, in_body("name")?);
     let (id, given_name) = match which {
-        Which::Any => (body_id.as_deref(), body_name.as_deref()),
-        Which::Id(id) => (Some(id), body_name.as_deref()),
-        Which::Name(name) => (None, Some(name)),
+        Selector::Any => (body_id.as_deref(), body_name.as_deref()),
+        Selector::Id(id) => (Some(id), body_name.as_deref()),
+        Selector::Name(name) => (None, Some(name)),
     };
     if let Some(given) = given_name {
         name::checked(given)?;
@@ -73,7 +73,7 @@ pub fn write(ctx: &mut Context<'_>, which: Which<'_>, body: &Map<String, Value>)
     if let Some(metadata) = name::metadata(body, "metadata")? {
         after.metadata = metadata;
     }
-    if let Some(policies) = policies::given(body)? {
+    if let Some(policies) = policies::from_body(body)? {
         after.policies = policies;
     }
     if let Some(disabled) = fields::boolean(body, "disabled")? {
@@ -100,16 +100,16 @@ pub fn fresh(ctx: &mut Context<'_>, given_name: Option<&str>) -> Result<Entity, 
 
 /// # Errors
 /// [`Error::NotFound`].
-pub fn read(ctx: &Context<'_>, mounts: &AuthMounts, which: Which<'_>) -> Result<Plan, Error> {
+pub fn read(ctx: &Context<'_>, mounts: &AuthMounts, which: Selector<'_>) -> Result<Plan, Error> {
     let found = find(ctx, which)?.ok_or(Error::NotFound)?;
-    Ok(Reply::json(&told(ctx, mounts, &found.value.id)?.ok_or(Error::NotFound)?).into())
+    Ok(Reply::json(&describe(ctx, mounts, &found.value.id)?.ok_or(Error::NotFound)?).into())
 }
 
 /// The complete answer about an entity.
 ///
 /// # Errors
 /// [`Error::Corrupt`], [`Error::View`].
-pub fn told(ctx: &Context<'_>, mounts: &AuthMounts, id: &str) -> Result<Option<Value>, Error> {
+pub fn describe(ctx: &Context<'_>, mounts: &AuthMounts, id: &str) -> Result<Option<Value>, Error> {
     let resolved = ResolvedEntity::load(ctx.view, ctx.barrier, id)?;
     Ok(resolved.map(|resolved| json::entity(&resolved, mounts)))
 }
@@ -118,7 +118,7 @@ pub fn told(ctx: &Context<'_>, mounts: &AuthMounts, id: &str) -> Result<Option<V
 ///
 /// # Errors
 /// [`Error::Corrupt`], [`Error::View`].
-pub fn delete(ctx: &Context<'_>, on_delete: OnDelete, which: Which<'_>) -> Result<Plan, Error> {
+pub fn delete(ctx: &Context<'_>, on_delete: OnDelete, which: Selector<'_>) -> Result<Plan, Error> {
     let mut txn = Txn::default();
     if let Some(entity) = find(ctx, which)? {
         add_deletion(ctx, on_delete, &mut txn, &entity)?;

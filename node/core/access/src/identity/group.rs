@@ -11,7 +11,7 @@ use conclave_kernel::stored::{self, Stored};
 use conclave_proto::log::Txn;
 use serde_json::{Map, Value, json};
 
-use super::entity::{Which, bounded, listed};
+use super::entity::{Selector, bounded, listed};
 use super::mounts::AuthMounts;
 use super::record::{Group, GroupKind};
 use super::{clear, graph, json, member, name, policies, store};
@@ -25,11 +25,11 @@ const FIELDS: [&str; 9] =
 
 /// # Errors
 /// [`Error::Corrupt`], [`Error::View`].
-pub fn find(ctx: &Context<'_>, which: Which<'_>) -> Result<Option<Stored<Group>>, Error> {
+pub fn find(ctx: &Context<'_>, which: Selector<'_>) -> Result<Option<Stored<Group>>, Error> {
     match which {
-        Which::Any => Ok(None),
-        Which::Id(id) => store::group(ctx.view, ctx.barrier, id),
-        Which::Name(name) => store::group_by_name(ctx, name),
+        Selector::Any => Ok(None),
+        Selector::Id(id) => store::group(ctx.view, ctx.barrier, id),
+        Selector::Name(name) => store::group_by_name(ctx, name),
     }
 }
 
@@ -37,13 +37,13 @@ pub fn find(ctx: &Context<'_>, which: Which<'_>) -> Result<Option<Stored<Group>>
 ///
 /// # Errors
 /// [`Error::Invalid`].
-pub fn write(ctx: &mut Context<'_>, which: Which<'_>, body: &Map<String, Value>) -> Result<Plan, Error> {
+pub fn write(ctx: &mut Context<'_>, which: Selector<'_>, body: &Map<String, Value>) -> Result<Plan, Error> {
     let in_body = |field| Ok::<_, Error>(fields::text(body, field)?.filter(|text| !text.is_empty()));
     let (body_id, body_name) = (in_body("id")?, in_body("name")?);
     let (id, given_name) = match which {
-        Which::Any => (body_id.as_deref(), body_name.as_deref()),
-        Which::Id(id) => (Some(id), body_name.as_deref()),
-        Which::Name(name) => (None, Some(name)),
+        Selector::Any => (body_id.as_deref(), body_name.as_deref()),
+        Selector::Id(id) => (Some(id), body_name.as_deref()),
+        Selector::Name(name) => (None, Some(name)),
     };
     if let Some(given) = given_name {
         name::checked(given)?;
@@ -56,7 +56,7 @@ pub fn write(ctx: &mut Context<'_>, which: Which<'_>, body: &Map<String, Value>)
         (None, Some(name)) => store::group_by_name(ctx, name)?,
         (None, None) => None,
     };
-    let kind = asked_kind(body, before.as_ref().map(|before| before.value.kind))?;
+    let kind = requested_kind(body, before.as_ref().map(|before| before.value.kind))?;
     let mut after = match &before {
         Some(before) => Group { updated_ms: ctx.now_ms, ..before.value.clone() },
         None => fresh(ctx, given_name, kind),
@@ -71,7 +71,7 @@ pub fn write(ctx: &mut Context<'_>, which: Which<'_>, body: &Map<String, Value>)
     if let Some(metadata) = name::metadata(body, "metadata")? {
         after.metadata = metadata;
     }
-    if let Some(policies) = policies::given(body)? {
+    if let Some(policies) = policies::from_body(body)? {
         after.policies = policies;
     }
     let mut txn = Txn::default();
@@ -93,7 +93,7 @@ pub fn fresh(ctx: &mut Context<'_>, given_name: Option<&str>, kind: GroupKind) -
     Group::new(name::new_id(ctx), name, kind, ctx.now_ms)
 }
 
-pub(super) fn asked_kind(body: &Map<String, Value>, present: Option<GroupKind>) -> Result<GroupKind, Error> {
+pub(super) fn requested_kind(body: &Map<String, Value>, present: Option<GroupKind>) -> Result<GroupKind, Error> {
     let asked = match fields::text(body, "type")?.as_deref() {
         None | Some("") => return Ok(present.unwrap_or(GroupKind::Internal)),
         Some("internal") => GroupKind::Internal,
@@ -169,16 +169,16 @@ fn link(
 
 /// # Errors
 /// [`Error::NotFound`].
-pub fn read(ctx: &Context<'_>, mounts: &AuthMounts, which: Which<'_>) -> Result<Plan, Error> {
+pub fn read(ctx: &Context<'_>, mounts: &AuthMounts, which: Selector<'_>) -> Result<Plan, Error> {
     let found = find(ctx, which)?.ok_or(Error::NotFound)?;
-    Ok(Reply::json(&told(ctx, mounts, &found.value)?).into())
+    Ok(Reply::json(&describe(ctx, mounts, &found.value)?).into())
 }
 
 /// The complete answer about a group.
 ///
 /// # Errors
 /// [`Error::TooLarge`]: it has more members than one answer can name.
-pub fn told(ctx: &Context<'_>, mounts: &AuthMounts, group: &Group) -> Result<Value, Error> {
+pub fn describe(ctx: &Context<'_>, mounts: &AuthMounts, group: &Group) -> Result<Value, Error> {
     let members = member::ids(ctx, &group.id, member::SHOWN_MAX)?;
     if members.len() > member::SHOWN_MAX {
         return Err(Error::TooLarge(format!("the group has more than {} members", member::SHOWN_MAX)));
@@ -191,7 +191,7 @@ pub fn told(ctx: &Context<'_>, mounts: &AuthMounts, group: &Group) -> Result<Val
 ///
 /// # Errors
 /// [`Error::Corrupt`], [`Error::View`].
-pub fn delete(ctx: &mut Context<'_>, which: Which<'_>) -> Result<Plan, Error> {
+pub fn delete(ctx: &mut Context<'_>, which: Selector<'_>) -> Result<Plan, Error> {
     let mut txn = Txn::default();
     let Some(group) = find(ctx, which)? else { return Ok(Plan { txn, reply: Reply::no_content() }) };
     let id = group.value.id.clone();

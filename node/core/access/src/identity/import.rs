@@ -29,7 +29,7 @@ pub fn entity(ctx: &mut Context<'_>, body: &Map<String, Value>) -> Result<Plan, 
     }
     let entity = Entity {
         metadata: name::metadata(body, "metadata")?.unwrap_or_default(),
-        policies: policies::given(body)?.unwrap_or_default(),
+        policies: policies::from_body(body)?.unwrap_or_default(),
         disabled: fields::boolean(body, "disabled")?.unwrap_or(false),
         ..Entity::new(id, name, ctx.now_ms)
     };
@@ -80,9 +80,9 @@ pub fn group(ctx: &mut Context<'_>, body: &Map<String, Value>) -> Result<Plan, E
     }
     let group = Group {
         metadata: name::metadata(body, "metadata")?.unwrap_or_default(),
-        policies: policies::given(body)?.unwrap_or_default(),
+        policies: policies::from_body(body)?.unwrap_or_default(),
         modify_index: 1,
-        ..Group::new(id, name, group::asked_kind(body, None)?, ctx.now_ms)
+        ..Group::new(id, name, group::requested_kind(body, None)?, ctx.now_ms)
     };
     let members = fields::texts(body, "member_entity_ids")?.unwrap_or_default();
     let mut txn = Txn::default();

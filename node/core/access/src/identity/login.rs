@@ -58,7 +58,7 @@ pub fn plan_login(ctx: &mut Context<'_>, txn: &mut Txn, login: &LoginAlias<'_>) 
         None => entity::fresh(ctx, None)?,
     };
     match after.aliases.iter_mut().find(|alias| alias.mount_accessor == login.mount_accessor) {
-        Some(known) if !name::is_called(&known.name, login.name) => return Err(Error::Denied),
+        Some(known) if !name::names_match(&known.name, login.name) => return Err(Error::Denied),
         Some(known) if known.metadata == login.metadata => {
             // Another login may have changed it, and this node may not have applied that yet.
             if known.metadata_varies {
@@ -133,7 +133,7 @@ fn follow_groups(
     for told_name in told {
         let group = store::group_by_alias(ctx, accessor, told_name)?.map(|found| found.value);
         let is_named =
-            |group: &Group| group.alias.as_ref().is_some_and(|alias| name::is_called(&alias.name, told_name));
+            |group: &Group| group.alias.as_ref().is_some_and(|alias| name::names_match(&alias.name, told_name));
         wanted.extend(group.filter(is_named).map(|group| group.id));
     }
     let is_of_mount = |group: &Group| {

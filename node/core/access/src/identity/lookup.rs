@@ -10,14 +10,14 @@ use super::mounts::AuthMounts;
 use super::{entity, group, store};
 
 /// The properties that a lookup can go by.
-enum Known {
+enum LookupKey {
     Id(String),
     Name(String),
     AliasId(String),
     Alias { accessor: String, name: String },
 }
 
-impl Known {
+impl LookupKey {
     fn of(body: &Map<String, Value>) -> Result<Self, Error> {
         let text = |field| Ok::<_, Error>(fields::text(body, field)?.filter(|text| !text.is_empty()));
         let (id, name, alias_id) = (text("id")?, text("name")?, text("alias_id")?);
@@ -43,25 +43,25 @@ impl Known {
 /// # Errors
 /// [`Error::Invalid`]. That there is none is no error.
 pub fn find_entity(ctx: &Context<'_>, mounts: &AuthMounts, body: &Map<String, Value>) -> Result<Plan, Error> {
-    let found = match Known::of(body)? {
-        Known::Id(id) => store::entity(ctx, &id)?,
-        Known::Name(name) => store::entity_by_name(ctx, &name)?,
-        Known::AliasId(id) => store::entity_by_alias_id(ctx, &id)?,
-        Known::Alias { accessor, name } => store::entity_by_alias(ctx, &accessor, &name)?,
+    let found = match LookupKey::of(body)? {
+        LookupKey::Id(id) => store::entity(ctx, &id)?,
+        LookupKey::Name(name) => store::entity_by_name(ctx, &name)?,
+        LookupKey::AliasId(id) => store::entity_by_alias_id(ctx, &id)?,
+        LookupKey::Alias { accessor, name } => store::entity_by_alias(ctx, &accessor, &name)?,
     };
-    let told = found.map_or(Ok(None), |found| entity::told(ctx, mounts, &found.value.id))?;
+    let told = found.map_or(Ok(None), |found| entity::describe(ctx, mounts, &found.value.id))?;
     Ok(told.map_or_else(Reply::no_content, |told| Reply::json(&told)).into())
 }
 
 /// # Errors
 /// [`Error::Invalid`]. That there is none is no error.
 pub fn find_group(ctx: &Context<'_>, mounts: &AuthMounts, body: &Map<String, Value>) -> Result<Plan, Error> {
-    let found = match Known::of(body)? {
-        Known::Id(id) => store::group(ctx.view, ctx.barrier, &id)?,
-        Known::Name(name) => store::group_by_name(ctx, &name)?,
-        Known::AliasId(id) => store::group_by_alias_id(ctx, &id)?,
-        Known::Alias { accessor, name } => store::group_by_alias(ctx, &accessor, &name)?,
+    let found = match LookupKey::of(body)? {
+        LookupKey::Id(id) => store::group(ctx.view, ctx.barrier, &id)?,
+        LookupKey::Name(name) => store::group_by_name(ctx, &name)?,
+        LookupKey::AliasId(id) => store::group_by_alias_id(ctx, &id)?,
+        LookupKey::Alias { accessor, name } => store::group_by_alias(ctx, &accessor, &name)?,
     };
-    let told = found.map(|found| group::told(ctx, mounts, &found.value)).transpose()?;
+    let told = found.map(|found| group::describe(ctx, mounts, &found.value)).transpose()?;
     Ok(told.map_or_else(Reply::no_content, |told| Reply::json(&told)).into())
 }

@@ -40,7 +40,7 @@ pub fn normal(name: &str) -> String {
 
 /// Whether the name `told` at a login is that of the entity `known`. Names are looked up in lower case, in
 /// which some other characters become ASCII: so a name that was found may still be a different one.
-pub fn is_called(known: &str, told: &str) -> bool {
+pub fn names_match(known: &str, told: &str) -> bool {
     // Nearly every login has the name in the spelling that is stored.
     known == told
         || (normal(known) == normal(told)

@@ -16,7 +16,7 @@ pub const POLICIES_MAX: usize = 256;
 ///
 /// # Errors
 /// [`Error::Invalid`].
-pub fn given(body: &Map<String, Value>) -> Result<Option<Vec<String>>, Error> {
+pub fn from_body(body: &Map<String, Value>) -> Result<Option<Vec<String>>, Error> {
     let Some(asked) = fields::texts(body, "policies")? else { return Ok(None) };
     if asked.len() > POLICIES_MAX {
         return Err(Error::invalid(format!("an entity or a group has at most {POLICIES_MAX} policies")));
@@ -43,14 +43,14 @@ mod tests {
     use crate::policy::testing::SPELLINGS_OF_ROOT;
 
     fn given_as(value: Value) -> Result<Option<Vec<String>>, Error> {
-        given(&Map::from_iter([("policies".to_owned(), value)]))
+        from_body(&Map::from_iter([("policies".to_owned(), value)]))
     }
 
     #[test]
     fn policies_are_kept_in_order_and_in_lower_case() {
         assert_eq!(given_as(json!("b,A, a")).unwrap().unwrap(), ["a", "b"]);
         assert_eq!(given_as(json!([])), Ok(Some(Vec::new())));
-        assert_eq!(given(&Map::new()), Ok(None));
+        assert_eq!(from_body(&Map::new()), Ok(None));
     }
 
     /// CVE-2025-5999 and CVE-2025-64761: `root`, spelled so that it was not seen.

@@ -29,7 +29,7 @@ pub enum MfaRequest {
 }
 
 /// The caller, and the request.
-pub struct Asked<'a> {
+pub struct MfaCall<'a> {
     pub mounts: &'a AuthMounts,
     /// The caller's entity; empty: the caller has none.
     pub entity_id: &'a str,
@@ -42,9 +42,9 @@ pub struct Asked<'a> {
 ///
 /// # Errors
 /// [`Error`].
-pub fn handle(ctx: &mut Context<'_>, request: MfaRequest, asked: &Asked<'_>) -> Result<Plan, Error> {
+pub fn handle(ctx: &mut Context<'_>, request: MfaRequest, asked: &MfaCall<'_>) -> Result<Plan, Error> {
     use MfaRequest as R;
-    let Asked { mounts, captured, body, .. } = *asked;
+    let MfaCall { mounts, captured, body, .. } = *asked;
     match request {
         // TOTP is the only type of methods.
         R::MethodList | R::TotpList => method::list(ctx),

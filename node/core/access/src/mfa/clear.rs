@@ -33,7 +33,7 @@ pub fn put(ctx: &mut Context<'_>, txn: &mut Txn, method: &str) -> Result<(), Err
 /// # Errors
 /// [`Error::Corrupt`], [`Error::View`].
 pub fn next_batch(ctx: &mut Context<'_>) -> Result<Option<Txn>, Error> {
-    job_queue::next_piece(ctx, Kind::TotpClearing, clear)
+    job_queue::next_batch(ctx, Kind::TotpClearing, clear)
 }
 
 fn clear(ctx: &mut Context<'_>, txn: &mut Txn, job_key: &[u8], job: Job) -> Result<bool, Error> {

@@ -52,7 +52,7 @@ pub fn complete_login(
     }
     if request.codes.is_empty() {
         let id = new_id(ctx);
-        let auth = told(&id, &table, &demanded);
+        let auth = pending_auth(&id, &table, &demanded);
         pending_login::put(ctx, &mut plan.txn, &id, *terms, basis)?;
         plan.txn.append(spent);
         plan.reply.auth = Some(auth);
@@ -75,7 +75,7 @@ pub fn complete_login(
 }
 
 /// The `auth` of a pending login: without a token, and with an `mfa_requirement`.
-fn told(id: &str, table: &Table, demanded: &[&Enforcement]) -> Zeroizing<Vec<u8>> {
+fn pending_auth(id: &str, table: &Table, demanded: &[&Enforcement]) -> Zeroizing<Vec<u8>> {
     let method = |id: &String| {
         let name = table.methods.get(id).map_or("", |method| method.name.as_str());
         json!({ "type": method::TYPE, "id": id, "uses_passcode": true, "name": name })

@@ -22,7 +22,7 @@ mod pending_login;
 mod secret;
 mod table;
 
-pub use api::{Asked, MfaRequest, handle};
+pub use api::{MfaCall, MfaRequest, handle};
 pub use enforce::complete_login;
 pub use pending_login::validate;
 pub use secret::forget_entity;

@@ -56,7 +56,7 @@ pub fn handle(
         }
         PolicyRequest::Read => {
             let named = name::normalised(named).map_err(|_| Error::NotFound)?;
-            let told = store::told(ctx.view, ctx.barrier, ctx.now_ms, &named)?.ok_or(Error::NotFound)?;
+            let told = store::details(ctx.view, ctx.barrier, ctx.now_ms, &named)?.ok_or(Error::NotFound)?;
             let mut data =
                 json!({ "name": named, "version": told.version, "cas_required": told.cas_required });
             data[form.text_field()] = told.text.into();

@@ -94,7 +94,7 @@ impl Acl {
 
     /// Whether the caller may be told of events of this type about the secret at `path`: a caller who may read it may, and a rule can
     /// grant that alone, as in Vault.
-    pub fn may_learn_of(&self, path: &str, event_type: &str) -> bool {
+    pub fn may_subscribe(&self, path: &str, event_type: &str) -> bool {
         let Some(grant) = self.find(path, Operation::Read) else { return self.is_root() };
         let has = |capability| grant.capabilities.has(capability);
         let is_told = |pattern: &TypePattern| pattern.matches(event_type);

@@ -27,29 +27,29 @@ pub struct Explanation {
     pub reason: String,
     /// The rules for the pattern that decided, from all policies that have it.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub decided_by: Option<ToldGrant>,
+    pub decided_by: Option<ExplainedGrant>,
     /// A rule to add to a policy of the caller; none if no rule can help, or none is needed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub would_allow: Option<String>,
     /// Less specific rules that match and would grant the request.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub outranked: Vec<ToldGrant>,
+    pub outranked: Vec<ExplainedGrant>,
     /// Rules without effect for this caller, because a template in their path has no valid value.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub without_value: Vec<ToldRule>,
+    pub without_value: Vec<ExplainedRule>,
 }
 
 /// All rules for one pattern.
 #[derive(Debug, Serialize)]
-pub struct ToldGrant {
+pub struct ExplainedGrant {
     /// With the values of templates.
     pub path: String,
     pub capabilities: Vec<&'static str>,
-    pub rules: Vec<ToldRule>,
+    pub rules: Vec<ExplainedRule>,
 }
 
 #[derive(Debug, Serialize)]
-pub struct ToldRule {
+pub struct ExplainedRule {
     pub policy: String,
     /// As written.
     pub path: String,
@@ -60,17 +60,17 @@ pub struct ToldRule {
     pub comment: Option<String>,
 }
 
-impl From<&Grant> for ToldGrant {
+impl From<&Grant> for ExplainedGrant {
     fn from(grant: &Grant) -> Self {
         Self {
             path: grant.pattern.to_string(),
             capabilities: grant.capabilities.names(),
-            rules: grant.sources.iter().map(ToldRule::from).collect(),
+            rules: grant.sources.iter().map(ExplainedRule::from).collect(),
         }
     }
 }
 
-impl From<&Source> for ToldRule {
+impl From<&Source> for ExplainedRule {
     fn from(source: &Source) -> Self {
         Self {
             policy: source.policy.to_string(),
@@ -103,15 +103,15 @@ impl Acl {
             path: None,
             allowed: decision.is_ok(),
             reason,
-            decided_by: deciding.map(ToldGrant::from),
+            decided_by: deciding.map(ExplainedGrant::from),
             would_allow,
             outranked: if decision.is_err() { self.outranked(access, deciding) } else { Vec::new() },
-            without_value: self.void().iter().take(FURTHER_RULES_MAX).map(ToldRule::from).collect(),
+            without_value: self.void().iter().take(FURTHER_RULES_MAX).map(ExplainedRule::from).collect(),
             needed,
         }
     }
 
-    fn outranked(&self, access: &Access<'_>, deciding: Option<&Grant>) -> Vec<ToldGrant> {
+    fn outranked(&self, access: &Access<'_>, deciding: Option<&Grant>) -> Vec<ExplainedGrant> {
         let grants = |grant: &&Grant| {
             let has = |capability| grant.capabilities.has(capability);
             has(access.needed())
@@ -120,7 +120,7 @@ impl Acl {
         };
         let is_other = |grant: &&Grant| !deciding.is_some_and(|deciding| std::ptr::eq(deciding, *grant));
         let matching = self.matching(access.path).filter(is_other).filter(grants);
-        matching.take(FURTHER_RULES_MAX).map(ToldGrant::from).collect()
+        matching.take(FURTHER_RULES_MAX).map(ExplainedGrant::from).collect()
     }
 }
 

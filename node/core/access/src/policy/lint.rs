@@ -17,7 +17,7 @@ const WARNINGS_MAX: usize = 20;
 /// Warnings about `policy`, in the order of its rules. `below_mount` has those of the engine that serves a rule's path; `now_ms`
 /// is the cluster's time.
 pub fn lint(policy: &Policy, below_mount: &dyn Fn(&PathRule<'_>) -> Vec<String>, now_ms: u64) -> Vec<String> {
-    let known = Known::of(policy);
+    let known = StaticPaths::of(policy);
     let mut warnings = Vec::new();
     let mut left_out = 0_usize;
     for (number, rule) in policy.rules.iter().enumerate() {
@@ -108,7 +108,7 @@ fn about_mount(rule: &Rule, below_mount: &dyn Fn(&PathRule<'_>) -> Vec<String>, 
 }
 
 /// The paths of a policy that are the same for every caller.
-struct Known {
+struct StaticPaths {
     patterns: Vec<Option<Pattern>>,
     /// Rules with wildcards, by descending precedence.
     ranked: Vec<usize>,
@@ -116,7 +116,7 @@ struct Known {
     denied: HashMap<Pattern, usize>,
 }
 
-impl Known {
+impl StaticPaths {
     fn of(policy: &Policy) -> Self {
         let nobody = Subject::default();
         let fixed = |rule: &Rule| {

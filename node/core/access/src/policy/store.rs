@@ -38,7 +38,7 @@ struct Record {
 
 /// A policy with its properties.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Told {
+pub struct PolicyDetails {
     pub text: String,
     /// 0: it was never written.
     pub version: u64,
@@ -67,22 +67,22 @@ pub fn epoch_key() -> Vec<u8> {
 /// # Errors
 /// [`Error::Corrupt`], [`Error::View`].
 pub fn text(view: &dyn View, barrier: &Barrier, now_ms: u64, name: &str) -> Result<Option<String>, Error> {
-    Ok(told(view, barrier, now_ms, name)?.map(|told| told.text))
+    Ok(details(view, barrier, now_ms, name)?.map(|told| told.text))
 }
 
 /// A policy, and how often and when it was written.
 ///
 /// # Errors
 /// [`Error::Corrupt`], [`Error::View`].
-pub fn told(view: &dyn View, barrier: &Barrier, now_ms: u64, name: &str) -> Result<Option<Told>, Error> {
-    let unwritten = |text: &str| Some(Told { text: text.to_owned(), ..Told::default() });
+pub fn details(view: &dyn View, barrier: &Barrier, now_ms: u64, name: &str) -> Result<Option<PolicyDetails>, Error> {
+    let unwritten = |text: &str| Some(PolicyDetails { text: text.to_owned(), ..PolicyDetails::default() });
     match name {
         name::ROOT => return Ok(unwritten("")),
         name::RESPONSE_WRAPPING => return Ok(unwritten(builtin::RESPONSE_WRAPPING_TEXT)),
         _ => {}
     }
     Ok(match load(view, barrier, name, now_ms)? {
-        Some(Stored { value, expires_at_ms, .. }) => Some(Told {
+        Some(Stored { value, expires_at_ms, .. }) => Some(PolicyDetails {
             text: value.text,
             version: value.version,
             modified: Some(time_text(value.modified_ms)),

@@ -105,7 +105,7 @@ pub fn make_room(ctx: &mut Context<'_>, txn: &mut Txn, hash: &str) -> Result<(),
 /// # Errors
 /// [`Error::Corrupt`], [`Error::View`].
 pub fn next_batch(ctx: &mut Context<'_>) -> Result<Option<Txn>, Error> {
-    job_queue::next_piece(ctx, Kind::TokenClearing, clear)
+    job_queue::next_batch(ctx, Kind::TokenClearing, clear)
 }
 
 fn clear(ctx: &mut Context<'_>, txn: &mut Txn, job_key: &[u8], job: Job) -> Result<bool, Error> {

@@ -55,7 +55,7 @@ pub struct Creation {
 
 /// The caller who creates a token, and the request.
 #[derive(Clone, Copy)]
-pub struct Maker<'a> {
+pub struct Creator<'a> {
     pub caller: &'a Identified,
     /// Whether the caller has `sudo` for this path.
     pub may_sudo: bool,
@@ -187,8 +187,8 @@ impl Creation {
 /// # Errors
 /// [`Error::Invalid`]: the caller may not create such a token, or nobody can. [`Error::Denied`]:
 /// the token's entity is disabled.
-pub fn plan_create(ctx: &mut Context<'_>, asked: Creation, maker: Maker<'_>) -> Result<Created, Error> {
-    let Maker { caller, may_sudo, path, role, mount } = maker;
+pub fn plan_create(ctx: &mut Context<'_>, asked: Creation, maker: Creator<'_>) -> Result<Created, Error> {
+    let Creator { caller, may_sudo, path, role, mount } = maker;
     check_maker(&asked, maker)?;
     let mut warnings = Vec::new();
     let limits = role.map(|role| &role.value);
@@ -268,8 +268,8 @@ pub fn plan_create(ctx: &mut Context<'_>, asked: Creation, maker: Maker<'_>) -> 
 }
 
 /// Checks the fields that only some callers may use.
-fn check_maker(asked: &Creation, maker: Maker<'_>) -> Result<(), Error> {
-    let Maker { caller, may_sudo, path, role, .. } = maker;
+fn check_maker(asked: &Creation, maker: Creator<'_>) -> Result<(), Error> {
+    let Creator { caller, may_sudo, path, role, .. } = maker;
     if caller.entry.kind == TokenKind::Batch {
         return Err(Error::invalid("batch tokens cannot create more tokens"));
     }
@@ -294,7 +294,7 @@ fn owner(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
     creation: &Creation,
-    maker: Maker<'_>,
+    maker: Creator<'_>,
 ) -> Result<(String, Vec<String>), Error> {
     let Some(alias) = &creation.entity_alias else {
         let inherited = maker.caller.resolved.as_ref().filter(|_| !creation.no_parent);
@@ -329,7 +329,7 @@ fn path_of(path: &str, role: Option<&Role>) -> String {
 fn lasts_ms(
     ctx: &Context<'_>,
     creation: &Creation,
-    maker: Maker<'_>,
+    maker: Creator<'_>,
     is_root: bool,
     warnings: &mut Vec<String>,
 ) -> Result<u64, Error> {

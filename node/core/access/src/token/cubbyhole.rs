@@ -14,7 +14,7 @@ use serde_json::{Map, Value};
 
 /// The contents of a cubbyhole, by path.
 #[derive(Default, Serialize, Deserialize)]
-pub struct Kept {
+pub struct CubbyholeContents {
     pub entries: BTreeMap<String, Map<String, Value>>,
 }
 
@@ -26,7 +26,7 @@ pub fn key(barrier: &Barrier, hash: &str) -> Vec<u8> {
 ///
 /// # Errors
 /// [`Error::Corrupt`], [`Error::View`].
-pub fn load(ctx: &Context<'_>, hash: &str) -> Result<Option<Stored<Kept>>, Error> {
+pub fn load(ctx: &Context<'_>, hash: &str) -> Result<Option<Stored<CubbyholeContents>>, Error> {
     stored::load(ctx.view, ctx.barrier, &key(ctx.barrier, hash), ctx.now_ms)
 }
 
@@ -38,7 +38,7 @@ pub fn put(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
     hash: &str,
-    kept: &Kept,
+    kept: &CubbyholeContents,
     revision: u64,
     expires_at_ms: u64,
 ) -> Result<(), Error> {

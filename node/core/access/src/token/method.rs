@@ -45,7 +45,7 @@ impl Method {
 
     /// Whether a token's display name and metadata come from the caller's proof, so that they may
     /// differ between logins of the same user or role.
-    pub fn is_told_by_proof(self, meta: &BTreeMap<String, String>) -> bool {
+    pub fn takes_metadata_from_proof(self, meta: &BTreeMap<String, String>) -> bool {
         match self {
             Self::Aws | Self::Cert | Self::Jwt | Self::Oidc => true,
             // More than the role's name: metadata of the secret ID.

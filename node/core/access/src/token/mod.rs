@@ -35,7 +35,7 @@ mod wrapping;
 
 pub use acl_cache::{acl_of, check_rules};
 pub use batch::BATCH_TOKEN_BYTES_MAX;
-pub use create::{Created, Creation, Maker, plan_create};
+pub use create::{Created, Creation, Creator, plan_create};
 pub use entry::{LoginOrigin, TokenEntry, TokenKind};
 pub use identify::{Identified, TOKEN_BYTES_MAX, TokenCaches, identify};
 pub use lookup::{AuditDetails, AuthBlock, LookupData};
@@ -45,6 +45,6 @@ pub use revoke::{end_all, plan_revoke, plan_revoke_once, plan_revoke_orphan};
 pub use role::matches_glob;
 pub use role_api::has_role;
 pub use root::plan_root_token;
-pub use store::{Found, accessor_of, accessors, find, find_by_accessor, find_token, token_key};
+pub use store::{StoredToken, accessor_of, accessors, find, find_by_accessor, find_token, token_key};
 pub use text::{TOKEN_CHARACTERS, one_time_password};
 pub use wrapping::plan_wrapping_token;

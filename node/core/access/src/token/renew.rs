@@ -10,7 +10,7 @@ use conclave_proto::log::Txn;
 use super::create::capped;
 use super::cubbyhole;
 use super::entry::{TokenEntry, TokenKind};
-use super::store::{self, Found};
+use super::store::{self, StoredToken};
 
 const MS_PER_S: u64 = 1_000;
 
@@ -32,7 +32,7 @@ pub struct Renewed {
 pub fn plan_renew(
     ctx: &mut Context<'_>,
     mounts: &MountTable,
-    token: &Found,
+    token: &StoredToken,
     increment_ms: u64,
 ) -> Result<Renewed, Error> {
     let entry = &token.entry;

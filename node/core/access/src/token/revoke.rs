@@ -6,7 +6,7 @@ use conclave_kernel::lease::secret;
 use conclave_proto::log::Txn;
 
 use super::entry::{TokenEntry, TokenKind};
-use super::store::{self, Found};
+use super::store::{self, StoredToken};
 use super::{clear, replaced};
 
 /// How long the record stays that replaces a token whose children live on, if no child is known. It
@@ -19,7 +19,7 @@ const RELEASED_MS: u64 = 10 * 365 * 24 * 3_600 * 1_000;
 ///
 /// # Errors
 /// [`Error::Invalid`]: it is a batch token. The active key has sealed too much.
-pub fn plan_revoke(ctx: &mut Context<'_>, token: &Found) -> Result<Txn, Error> {
+pub fn plan_revoke(ctx: &mut Context<'_>, token: &StoredToken) -> Result<Txn, Error> {
     check_kind(token)?;
     let mut txn = Txn::default();
     end_all(ctx, &mut txn, [(token.hash.as_str(), &*token.entry)])?;
@@ -30,7 +30,7 @@ pub fn plan_revoke(ctx: &mut Context<'_>, token: &Found) -> Result<Txn, Error> {
 ///
 /// # Errors
 /// As [`plan_revoke`].
-pub fn plan_revoke_once(ctx: &mut Context<'_>, token: &Found) -> Result<Txn, Error> {
+pub fn plan_revoke_once(ctx: &mut Context<'_>, token: &StoredToken) -> Result<Txn, Error> {
     let mut txn = plan_revoke(ctx, token)?;
     txn.preconditions.extend(token.preconditions.first().cloned());
     Ok(txn)
@@ -60,7 +60,7 @@ pub fn end_all<'a>(
 ///
 /// # Errors
 /// [`Error::Invalid`]: it is a batch token. The active key has sealed too much.
-pub fn plan_revoke_orphan(ctx: &mut Context<'_>, token: &Found) -> Result<Txn, Error> {
+pub fn plan_revoke_orphan(ctx: &mut Context<'_>, token: &StoredToken) -> Result<Txn, Error> {
     check_kind(token)?;
     let mut txn = Txn::default();
     txn.preconditions.extend(token.preconditions.first().cloned());
@@ -76,7 +76,7 @@ pub fn plan_revoke_orphan(ctx: &mut Context<'_>, token: &Found) -> Result<Txn, E
 }
 
 /// Batch tokens have no record that could be deleted.
-fn check_kind(token: &Found) -> Result<(), Error> {
+fn check_kind(token: &StoredToken) -> Result<(), Error> {
     match token.entry.kind {
         TokenKind::Service => Ok(()),
         TokenKind::Batch => Err(Error::invalid("batch tokens cannot be revoked")),

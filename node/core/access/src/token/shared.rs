@@ -41,7 +41,7 @@ pub fn split(
     let Some(login) = &entry.login else { return Ok(entry.clone()) };
     let nothing = TokenEntry::new(String::new(), Vec::new(), "", 0);
     let mut common = with_own(entry.clone(), &nothing);
-    let (meta, display_name) = if login.method.is_told_by_proof(&common.meta) {
+    let (meta, display_name) = if login.method.takes_metadata_from_proof(&common.meta) {
         (mem::take(&mut common.meta), mem::take(&mut common.display_name))
     } else {
         Default::default()

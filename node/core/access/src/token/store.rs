@@ -19,7 +19,7 @@ use super::{batch, shared, text};
 
 /// A token that was found.
 #[derive(Clone)]
-pub struct Found {
+pub struct StoredToken {
     /// The token's keyed hash, in hex.
     pub hash: String,
     pub entry: Arc<TokenEntry>,
@@ -32,7 +32,7 @@ pub struct Found {
     pub is_released: bool,
 }
 
-impl Found {
+impl StoredToken {
     fn alone(hash: String, entry: Arc<TokenEntry>, expires_at_ms: u64) -> Self {
         Self { hash, entry, expires_at_ms, preconditions: Vec::new(), is_released: false }
     }
@@ -121,26 +121,26 @@ pub fn find_token(
     barrier: &Barrier,
     token: &str,
     now_ms: u64,
-) -> Result<Option<Found>, Error> {
+) -> Result<Option<StoredToken>, Error> {
     let hash = barrier.token_hash(token.as_bytes());
     if !batch::is_batch(token) {
         return find(view, barrier, &hash, now_ms);
     }
     let Some((entry, expires_at_ms)) = batch::open(barrier, token, now_ms)? else { return Ok(None) };
-    with_ancestry(view, barrier, now_ms, Found::alone(hash, Arc::new(entry), expires_at_ms))
+    with_ancestry(view, barrier, now_ms, StoredToken::alone(hash, Arc::new(entry), expires_at_ms))
 }
 
 /// Finds the token with this hash, if it is valid at `now_ms`.
 ///
 /// # Errors
 /// [`Error::Corrupt`], [`Error::View`].
-pub fn find(view: &dyn View, barrier: &Barrier, hash: &str, now_ms: u64) -> Result<Option<Found>, Error> {
+pub fn find(view: &dyn View, barrier: &Barrier, hash: &str, now_ms: u64) -> Result<Option<StoredToken>, Error> {
     let key = token_key(barrier, hash);
     let Some((token, expires_at_ms)) = member(view, barrier, key.into(), now_ms)? else { return Ok(None) };
     if token.entry.released {
         return Ok(None);
     }
-    let mut found = Found::alone(hash.to_owned(), Arc::clone(&token.entry), expires_at_ms);
+    let mut found = StoredToken::alone(hash.to_owned(), Arc::clone(&token.entry), expires_at_ms);
     found.preconditions.push(token.precondition());
     with_ancestry(view, barrier, now_ms, found)
 }
@@ -150,8 +150,8 @@ fn with_ancestry(
     view: &dyn View,
     barrier: &Barrier,
     now_ms: u64,
-    mut found: Found,
-) -> Result<Option<Found>, Error> {
+    mut found: StoredToken,
+) -> Result<Option<StoredToken>, Error> {
     let parent = found.entry.parent.as_deref().map(mac_of).transpose()?;
     let ancestor = |mac| {
         let key = token_key(barrier, &hex::encode(mac)).into();
@@ -172,7 +172,7 @@ pub fn find_by_accessor(
     barrier: &Barrier,
     accessor: &str,
     now_ms: u64,
-) -> Result<Option<Found>, Error> {
+) -> Result<Option<StoredToken>, Error> {
     match load_named(view, barrier, &key_at(barrier, accessor), now_ms)? {
         Some((hash, _)) => find(view, barrier, &hash, now_ms),
         None => Ok(None),

@@ -10,7 +10,7 @@ use super::{store, text};
 use crate::policy::name::RESPONSE_WRAPPING;
 
 /// A new wrapping token.
-pub struct Made {
+pub struct WrappingToken {
     pub token: Secret<String>,
     pub hash: String,
     pub accessor: String,
@@ -26,7 +26,7 @@ pub fn plan_wrapping_token(
     txn: &mut Txn,
     path: &str,
     ttl_ms: u64,
-) -> Result<Made, Error> {
+) -> Result<WrappingToken, Error> {
     let token = text::service(ctx.rng);
     let hash = ctx.barrier.token_hash(token.expose().as_bytes());
     let accessor = store::accessor_of(ctx.barrier, &hash);
@@ -39,5 +39,5 @@ pub fn plan_wrapping_token(
     };
     let expires_at_ms = ctx.now_ms.saturating_add(ttl_ms);
     store::put_new(ctx, txn, &hash, &entry, expires_at_ms)?;
-    Ok(Made { token, hash, accessor, expires_at_ms })
+    Ok(WrappingToken { token, hash, accessor, expires_at_ms })
 }

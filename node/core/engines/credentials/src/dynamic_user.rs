@@ -9,7 +9,7 @@ use std::sync::Arc;
 use conclave_kernel::backend::Request;
 use conclave_kernel::context::Context;
 use conclave_kernel::error::Error;
-use conclave_kernel::external_change::{Changed, ExternalChange, ExternalSystem};
+use conclave_kernel::external_change::{ChangeResult, ExternalChange, ExternalSystem};
 use conclave_kernel::lease::secret;
 use conclave_kernel::plan::{Plan, PlanOutcome, Reply};
 use conclave_kernel::stored;
@@ -51,7 +51,7 @@ impl NewUser {
 pub fn hand_out(
     ctx: &mut Context<'_>,
     request: &Request<'_>,
-    changed: &Changed,
+    changed: &ChangeResult,
     system: &str,
 ) -> Result<PlanOutcome, Error> {
     let new: NewUser = serde_json::from_slice(&changed.memo).map_err(|_| stored::unknown())?;

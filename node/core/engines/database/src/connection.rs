@@ -8,13 +8,13 @@ use conclave_kernel::context::Context;
 use conclave_kernel::error::Error;
 use conclave_kernel::external_change::connection_url::ConnectionUrl;
 use conclave_kernel::external_change::{
-    Changed, ExternalChange, ExternalSystem, NewPassword, Protocol, TlsSettings,
+    ChangeResult, ExternalChange, ExternalSystem, NewPassword, Protocol, TlsSettings,
 };
 use conclave_kernel::lease::secret;
 use conclave_kernel::mount::Mount;
 use conclave_kernel::plan::{Plan, PlanOutcome, Reply};
 use conclave_kernel::query::Query;
-use conclave_kernel::restore::{CARRIED_MS_MAX, Earlier};
+use conclave_kernel::restore::{CARRIED_MS_MAX, PreRestoreState};
 use conclave_kernel::scram::ScramPassword;
 use conclave_kernel::stored::{self, Stored};
 use conclave_kernel::{base62, fields};
@@ -419,7 +419,7 @@ pub fn write(
             None => {
                 return Ok(PlanOutcome::change(Txn::default(), Box::new(ExternalChange::login(system))));
             }
-            Some(Changed { result: Err(message), .. }) => {
+            Some(ChangeResult { result: Err(message), .. }) => {
                 return Err(Error::invalid(format!(
                     "error creating database object: error verifying connection: {message}"
                 )));
@@ -588,7 +588,7 @@ pub fn delete(ctx: &mut Context<'_>, mount: &Mount, name: &str) -> Result<Plan, 
 pub fn carry_over(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
-    earlier: Earlier<'_>,
+    earlier: PreRestoreState<'_>,
     mount_uuid: &str,
 ) -> Result<(), Error> {
     let below = ctx.barrier.key(conclave_kernel::crypto::Kind::EngineRecord, [mount_uuid, AREA]);
@@ -617,7 +617,7 @@ pub fn carry_over(
 pub fn carry_over_retired(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
-    earlier: Earlier<'_>,
+    earlier: PreRestoreState<'_>,
     mount_uuid: &str,
     name: &str,
     id: &str,
@@ -662,7 +662,7 @@ pub fn reset(
     let system = found.value.system(found.revision + 1)?;
     match request.changed() {
         None => Ok(PlanOutcome::change(Txn::default(), Box::new(ExternalChange::login(system)))),
-        Some(Changed { result: Err(message), .. }) => Err(Error::Upstream(message.clone())),
+        Some(ChangeResult { result: Err(message), .. }) => Err(Error::Upstream(message.clone())),
         Some(_) => {
             let (key, mut txn) = (record_key(ctx.barrier, mount.uuid(), AREA, name), mount.guarded_txn(ctx));
             txn.require(key.clone(), found.revision);

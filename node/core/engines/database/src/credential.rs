@@ -324,7 +324,7 @@ fn number(given: &mut BTreeMap<String, String>, field: &str, allowed: &[u32]) ->
 mod tests {
     use base64::Engine as _;
     use conclave_core::testing::engines::{Answer, Harness};
-    use conclave_kernel::external_change::{Changed, ExternalChange};
+    use conclave_kernel::external_change::{ChangeResult, ExternalChange};
     use conclave_kernel::plan::Requester;
     use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair};
     use serde_json::{Value, json};
@@ -343,7 +343,7 @@ mod tests {
         let mut told = String::new();
         let answer = harness.send_with(line, Requester::default(), |change: &ExternalChange| {
             told = change.statements[0].to_string();
-            Changed::of(change, Ok(()))
+            ChangeResult::of(change, Ok(()))
         });
         (answer, told)
     }

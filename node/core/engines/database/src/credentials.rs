@@ -9,7 +9,7 @@ use conclave_kernel::external_change::{ExternalChange, RevokedUser};
 use conclave_kernel::lease::secret::{self, NewSecret, SecretLease};
 use conclave_kernel::mount::Mount;
 use conclave_kernel::plan::PlanOutcome;
-use conclave_kernel::restore::Earlier;
+use conclave_kernel::restore::PreRestoreState;
 use conclave_kernel::stored::{self, Stored};
 use conclave_proto::log::Txn;
 use jiff::Timestamp;
@@ -157,7 +157,7 @@ pub fn revocation(ctx: &Context<'_>, lease: &SecretLease) -> Result<ExternalChan
 pub fn carry_over_connection(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
-    earlier: Earlier<'_>,
+    earlier: PreRestoreState<'_>,
     lease: &SecretLease,
 ) -> Result<(), Error> {
     let user: User = serde_json::from_value(lease.data.clone()).map_err(|_| stored::unknown())?;

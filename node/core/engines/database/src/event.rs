@@ -139,7 +139,7 @@ mod tests {
         settle(&mut harness, &mut fake);
         assert_eq!(announcements(&mut harness), ["rotate static-creds/app-s"], "on schedule");
         let refused =
-            |change: &_| conclave_kernel::external_change::Changed::of(change, Err("it is down".to_owned()));
+            |change: &_| conclave_kernel::external_change::ChangeResult::of(change, Err("it is down".to_owned()));
         harness.send_with(
             "POST db/rotate-role/app-s {}",
             conclave_kernel::plan::Requester::default(),
@@ -152,7 +152,7 @@ mod tests {
     fn a_new_user_is_not_announced_where_reading_makes_another() {
         let mut harness = super::super::tests::harness();
         announcements(&mut harness);
-        let made = |change: &_| conclave_kernel::external_change::Changed::of(change, Ok(()));
+        let made = |change: &_| conclave_kernel::external_change::ChangeResult::of(change, Ok(()));
         assert_eq!(
             harness.send_with("GET db/creds/app", conclave_kernel::plan::Requester::default(), made).status,
             200

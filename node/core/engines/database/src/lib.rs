@@ -39,13 +39,13 @@ use conclave_kernel::backend::{Endpoint, Engine, Engines, Leases, Request, Sched
 use conclave_kernel::context::Context;
 use conclave_kernel::due::{Entry, Step};
 use conclave_kernel::error::Error;
-use conclave_kernel::external_change::{Changed, ExternalChange};
+use conclave_kernel::external_change::{ChangeResult, ExternalChange};
 use conclave_kernel::fields;
 use conclave_kernel::lease::secret::SecretLease;
 use conclave_kernel::mount::{Mount, MountTable};
 use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
 use conclave_kernel::plan::PlanOutcome;
-use conclave_kernel::restore::Earlier;
+use conclave_kernel::restore::PreRestoreState;
 use conclave_proto::log::Txn;
 use serde_json::{Map, Value};
 
@@ -117,7 +117,7 @@ impl Engine for Database {
         &self,
         ctx: &mut Context<'_>,
         txn: &mut Txn,
-        earlier: Earlier<'_>,
+        earlier: PreRestoreState<'_>,
         mount_uuid: &str,
     ) -> Result<(), Error> {
         connection::carry_over(ctx, txn, earlier, mount_uuid)
@@ -186,7 +186,7 @@ impl Leases for Database {
         &self,
         ctx: &mut Context<'_>,
         txn: &mut Txn,
-        earlier: Earlier<'_>,
+        earlier: PreRestoreState<'_>,
         lease: &SecretLease,
     ) -> Result<(), Error> {
         credentials::carry_over_connection(ctx, txn, earlier, lease)
@@ -201,7 +201,7 @@ impl Schedule for Database {
         entry: &Entry,
         mount_uuid: &str,
         name: &str,
-        changed: Option<&Changed>,
+        changed: Option<&ChangeResult>,
     ) -> Result<Step, Error> {
         rotation::fall_due(ctx, entry, mount_uuid, name, changed)
     }
@@ -218,7 +218,7 @@ impl Schedule for Database {
         &self,
         ctx: &mut Context<'_>,
         txn: &mut Txn,
-        earlier: Earlier<'_>,
+        earlier: PreRestoreState<'_>,
         mount_uuid: &str,
         name: &str,
     ) -> Result<(), Error> {

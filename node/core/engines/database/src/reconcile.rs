@@ -15,7 +15,7 @@ use conclave_kernel::backend::Request;
 use conclave_kernel::context::Context;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::error::Error;
-use conclave_kernel::external_change::{Changed, ExternalChange, ExternalUser};
+use conclave_kernel::external_change::{ChangeResult, ExternalChange, ExternalUser};
 use conclave_kernel::fields;
 use conclave_kernel::hold::Hold;
 use conclave_kernel::lease::secret::{self, NewSecret};
@@ -156,7 +156,7 @@ fn begin(
 }
 
 /// Forgets the users that are gone. If there is one that the database did not drop, the leader tries again, with each alone.
-fn finish(ctx: &mut Context<'_>, dropped: &Dropped, changed: &Changed) -> Result<PlanOutcome, Error> {
+fn finish(ctx: &mut Context<'_>, dropped: &Dropped, changed: &ChangeResult) -> Result<PlanOutcome, Error> {
     let mut txn = Txn::default();
     for id in &dropped.leases {
         match secret::find(ctx.view, ctx.barrier, id)? {

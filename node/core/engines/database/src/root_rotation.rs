@@ -8,7 +8,7 @@
 
 use conclave_kernel::context::Context;
 use conclave_kernel::error::Error;
-use conclave_kernel::external_change::{Changed, ExternalChange};
+use conclave_kernel::external_change::{ChangeResult, ExternalChange};
 use conclave_kernel::mount::Mount;
 use conclave_kernel::plan::{Plan, PlanOutcome, Reply};
 use conclave_kernel::stored::{self, Stored};
@@ -37,7 +37,7 @@ pub fn rotate(
     ctx: &mut Context<'_>,
     mount: &Mount,
     name: &str,
-    changed: Option<&Changed>,
+    changed: Option<&ChangeResult>,
 ) -> Result<PlanOutcome, Error> {
     let found = connection::load(ctx, mount.uuid(), name)?.ok_or_else(|| connection::unknown(name))?;
     let Stored { value: mut connection, revision, .. } = found;

@@ -16,7 +16,7 @@ use conclave_kernel::context::Context;
 use conclave_kernel::crypto::Barrier;
 use conclave_kernel::due::{Entry, Item, Step};
 use conclave_kernel::error::Error;
-use conclave_kernel::external_change::{CHANGE_MS_MAX, Changed, ExternalChange};
+use conclave_kernel::external_change::{CHANGE_MS_MAX, ChangeResult, ExternalChange};
 use conclave_kernel::failing::{self, Failure};
 use conclave_kernel::mount::Mount;
 use conclave_kernel::plan::{Plan, PlanOutcome, Reply};
@@ -207,7 +207,7 @@ pub fn rotate(
     ctx: &mut Context<'_>,
     mount: &Mount,
     name: &str,
-    changed: Option<&Changed>,
+    changed: Option<&ChangeResult>,
 ) -> Result<PlanOutcome, Error> {
     if let Some(changed) = changed {
         return finish(ctx, mount, name, changed);
@@ -244,7 +244,7 @@ pub fn finish(
     ctx: &mut Context<'_>,
     mount: &Mount,
     name: &str,
-    changed: &Changed,
+    changed: &ChangeResult,
 ) -> Result<PlanOutcome, Error> {
     let found = static_role::load(ctx, mount.uuid(), name)?;
     let found =
@@ -270,7 +270,7 @@ pub fn finish(
 }
 
 /// The work that follows this answer of the database's, if any does.
-fn next_work(role: &StaticRole, work: Work, changed: &Changed) -> Option<Work> {
+fn next_work(role: &StaticRole, work: Work, changed: &ChangeResult) -> Option<Work> {
     let has_one_user = role.alternate_username.is_empty();
     match work {
         Work::Set if changed.result.is_ok() && verification::is_on(role) => Some(Work::Try),
@@ -282,7 +282,7 @@ fn next_work(role: &StaticRole, work: Work, changed: &Changed) -> Option<Work> {
 }
 
 /// What the rotation has come to with the last piece of its work.
-fn outcome(work: Work, changed: &Changed) -> Result<(), String> {
+fn outcome(work: Work, changed: &ChangeResult) -> Result<(), String> {
     match (work, &changed.result) {
         (Work::Try, Err(message)) if changed.is_login_refused => Err(format!(
             "the database has accepted the new password, but the user cannot log in with it: {message}. If the user may not log \
@@ -302,7 +302,7 @@ fn advance(
     mount_uuid: &str,
     name: &str,
     mut found: Stored<StaticRole>,
-    changed: &Changed,
+    changed: &ChangeResult,
 ) -> Result<(Step, Result<(), String>), Error> {
     let Memo { work, account } = serde_json::from_slice(&changed.memo).map_err(|_| stored::unknown())?;
     let role = &mut found.value;
@@ -393,7 +393,7 @@ pub fn fall_due(
     entry: &Entry,
     mount_uuid: &str,
     name: &str,
-    changed: Option<&Changed>,
+    changed: Option<&ChangeResult>,
 ) -> Result<Step, Error> {
     let mut txn = Txn::default();
     let found = static_role::load(ctx, mount_uuid, name)?;

@@ -11,7 +11,7 @@ use conclave_kernel::error::Error;
 use conclave_kernel::mount::Mount;
 use conclave_kernel::plan::{Plan, PlanOutcome, Reply};
 use conclave_kernel::query::Query;
-use conclave_kernel::restore::Earlier;
+use conclave_kernel::restore::PreRestoreState;
 use conclave_kernel::stored::{self, Stored};
 use conclave_kernel::time::agreed_time_text;
 use conclave_kernel::{due, fields};
@@ -329,7 +329,7 @@ pub fn delete(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Erro
 pub fn carry_over(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
-    earlier: Earlier<'_>,
+    earlier: PreRestoreState<'_>,
     mount_uuid: &str,
     name: &str,
 ) -> Result<(), Error> {

@@ -1,6 +1,6 @@
 use std::collections::BTreeSet;
 
-use conclave_core::carry_over::{Progress, next_piece};
+use conclave_core::carry_over::{Progress, next_batch};
 use conclave_core::lease::{self, revoke};
 use conclave_core::testing::engines::{Answer, Harness, settle_with};
 use conclave_credentials::username;
@@ -8,11 +8,11 @@ use conclave_kernel::backend::Engine as _;
 use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_kernel::due;
 use conclave_kernel::error::Error;
-use conclave_kernel::external_change::{CHANGE_MS_MAX, Changed, ExternalChange, ExternalUser, INTENT_MS};
+use conclave_kernel::external_change::{CHANGE_MS_MAX, ChangeResult, ExternalChange, ExternalUser, INTENT_MS};
 use conclave_kernel::failing::{self, Overview, Work};
 use conclave_kernel::plan::{PlanOutcome, Requester};
 use conclave_kernel::query::Query;
-use conclave_kernel::restore::Earlier;
+use conclave_kernel::restore::PreRestoreState;
 use conclave_kernel::view::View as _;
 use conclave_proto::log::Txn;
 use serde_json::{Map, Value, json};
@@ -30,11 +30,11 @@ struct Fake {
 }
 
 impl Fake {
-    fn make(&mut self, change: &ExternalChange) -> Changed {
+    fn make(&mut self, change: &ExternalChange) -> ChangeResult {
         let result = if self.refuses { Err("it is down".to_owned()) } else { Ok(()) };
         if change.lists_users {
             let user = |name: &String| ExternalUser { name: name.clone(), place: String::new() };
-            return Changed::of_users(result.map(|()| self.users.iter().map(user).collect()));
+            return ChangeResult::of_users(result.map(|()| self.users.iter().map(user).collect()));
         }
         for statement in change.statements.iter().filter(|_| !self.refuses) {
             let name = |quote| statement.split(quote).nth(1).unwrap_or_default().to_owned();
@@ -45,7 +45,7 @@ impl Fake {
         for user in change.revokes.iter().filter(|_| !self.refuses) {
             self.users.remove(&user.name);
         }
-        Changed::of(change, result)
+        ChangeResult::of(change, result)
     }
 }
 
@@ -249,7 +249,7 @@ fn no_revocation_overtakes_a_creation_that_the_database_has_not_answered() {
     let mut creation = None;
     let answer = harness.send_with("GET db/creds/app", Requester::default(), |change| {
         creation = Some(change.clone());
-        Changed { is_unanswered: true, ..Changed::of(change, Err("the connection was lost".to_owned())) }
+        ChangeResult { is_unanswered: true, ..ChangeResult::of(change, Err("the connection was lost".to_owned())) }
     });
     assert!(answer.error.contains("was lost"), "{}", answer.error);
     let creation = creation.unwrap();
@@ -350,7 +350,7 @@ fn the_password_that_the_cluster_uses_is_replaced_and_never_lost() {
                 tried = change.system.url.to_string();
                 logs_in
             };
-            Changed::of(change, if works { Ok(()) } else { Err("lost".to_owned()) })
+            ChangeResult::of(change, if works { Ok(()) } else { Err("lost".to_owned()) })
         })
     };
     assert!(rotate(&mut harness, false, true).error.contains("lost"));
@@ -379,7 +379,7 @@ fn a_database_is_told_the_hash_of_a_password() {
     let mut change = None;
     let answer = harness.send_with("GET db/creds/app", Requester::default(), |asked| {
         change = Some(asked.clone().hashed());
-        Changed::of(asked, Ok(()))
+        ChangeResult::of(asked, Ok(()))
     });
     let (change, password) = (change.unwrap(), answer.data["password"].as_str().unwrap());
     let told = change.statements[0].split('\'').nth(1).unwrap();
@@ -531,9 +531,9 @@ fn a_restore_forgets_no_user_and_no_password() {
 
     // What a restore has left that was given up is no state from before one.
     let (mut progress, remains) =
-        (Progress::default(), Earlier { view: &before.view, restored_at: 0, is_foreign: false });
+        (Progress::default(), PreRestoreState { view: &before.view, restored_at: 0, is_foreign: false });
     while progress != Progress::Done {
-        let (txn, next) = next_piece(&mut restored.context(), remains, &progress).unwrap();
+        let (txn, next) = next_batch(&mut restored.context(), remains, &progress).unwrap();
         assert!(txn.is_empty());
         progress = next;
     }
@@ -573,7 +573,7 @@ fn a_user_who_is_recorded_in_the_log_entry_of_a_restore_is_dropped_afterwards() 
     assert!(before.view.apply(&intent).is_ok());
     let restored_at = before.view.stamp(&intent.writes[0].key).unwrap().unwrap().revision;
     fake.make(&creation);
-    restored.carry_over_from(Earlier { view: &before.view, restored_at, is_foreign: false });
+    restored.carry_over_from(PreRestoreState { view: &before.view, restored_at, is_foreign: false });
     restored.now_ms += INTENT_MS + 1;
     settle(&mut restored, &mut fake);
     assert!(fake.users.is_empty());
@@ -598,7 +598,7 @@ fn a_lease_in_another_clusters_backup_is_kept_also_after_the_hold_has_ended() {
     let (before, mut fake) = (harness(), Fake::default());
     let mut restored = before.fork();
     create(&mut restored, &mut fake);
-    restored.carry_over_from(Earlier { view: &before.view, restored_at: u64::MAX, is_foreign: true });
+    restored.carry_over_from(PreRestoreState { view: &before.view, restored_at: u64::MAX, is_foreign: true });
     settle(&mut restored, &mut fake);
     assert_eq!(fake.users.len(), 1);
 }
@@ -655,7 +655,7 @@ fn a_revocation_knows_where_its_user_was_made_or_else_where_the_role_makes_them(
     };
     assert_eq!([config, &role("localhost")].map(|line| harness.send(line).status), [204, 204]);
     let made =
-        harness.send_with("GET db/creds/my", Requester::default(), |change| Changed::of(change, Ok(())));
+        harness.send_with("GET db/creds/my", Requester::default(), |change| ChangeResult::of(change, Ok(())));
     assert_eq!(harness.send(&role("10.%")).status, 204);
     let ctx = harness.context();
     let mut lease = lease::secret::find(ctx.view, ctx.barrier, &made.lease.id).unwrap().unwrap().lease;

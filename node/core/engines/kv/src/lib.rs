@@ -16,16 +16,16 @@ use conclave_kernel::context::Context;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::due::{Entry, Step};
 use conclave_kernel::error::Error;
-use conclave_kernel::event::{ChangedRecord, Told};
+use conclave_kernel::event::{ChangedRecord, ChangeEvent};
 use conclave_kernel::external_call::ExternalRequest;
-use conclave_kernel::external_call::Outcome;
-use conclave_kernel::external_change::Changed;
+use conclave_kernel::external_call::ExternalResult;
+use conclave_kernel::external_change::ChangeResult;
 use conclave_kernel::json_text::JsonText;
 use conclave_kernel::mount::{GENERIC_TYPE, KV_TYPE};
 use conclave_kernel::mount::{Mount, MountTable};
 use conclave_kernel::operation::Operation;
 use conclave_kernel::plan::{Plan, PlanOutcome, Reply};
-use conclave_kernel::restore::Earlier;
+use conclave_kernel::restore::PreRestoreState;
 use conclave_kernel::webhook;
 use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
@@ -92,10 +92,10 @@ impl Engine for V1 {
         Ok(ctx.view.stamp(&key)?.is_none())
     }
 
-    fn event_for_change(&self, _mount: &Mount, record: &ChangedRecord<'_>) -> Result<Option<Told>, Error> {
+    fn event_for_change(&self, _mount: &Mount, record: &ChangedRecord<'_>) -> Result<Option<ChangeEvent>, Error> {
         let event_type = if record.after.is_some() { "kv-v1/write" } else { "kv-v1/delete" };
         let path = record.path.to_owned();
-        let told = Told { event_type, path: path.clone(), data_path: path, versions: None };
+        let told = ChangeEvent { event_type, path: path.clone(), data_path: path, versions: None };
         Ok((record.kind == Kind::KvV1).then_some(told))
     }
 }
@@ -157,7 +157,7 @@ impl Engine for V2 {
         }
     }
 
-    fn event_for_change(&self, mount: &Mount, record: &ChangedRecord<'_>) -> Result<Option<Told>, Error> {
+    fn event_for_change(&self, mount: &Mount, record: &ChangedRecord<'_>) -> Result<Option<ChangeEvent>, Error> {
         if record.kind == Kind::KvMeta { v2::event::told(mount, record) } else { Ok(None) }
     }
 
@@ -200,7 +200,7 @@ impl Schedule for V2 {
         entry: &Entry,
         mount_uuid: &str,
         name: &str,
-        _changed: Option<&Changed>,
+        _changed: Option<&ChangeResult>,
     ) -> Result<Step, Error> {
         v2::rotation::fall_due(ctx, engines, entry, mount_uuid, name)
     }
@@ -211,7 +211,7 @@ impl Schedule for V2 {
         mount_uuid: &str,
         name: &str,
         request: &ExternalRequest,
-        outcome: &Outcome,
+        outcome: &ExternalResult,
     ) -> Result<Step, Error> {
         let id = request.header(webhook::ID_HEADER).unwrap_or_default();
         v2::rotation::answered(ctx, mount_uuid, name, id, outcome)
@@ -229,7 +229,7 @@ impl Schedule for V2 {
         &self,
         ctx: &mut Context<'_>,
         txn: &mut Txn,
-        earlier: Earlier<'_>,
+        earlier: PreRestoreState<'_>,
         mount_uuid: &str,
         name: &str,
     ) -> Result<(), Error> {

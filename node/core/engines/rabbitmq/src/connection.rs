@@ -7,10 +7,10 @@ use conclave_credentials::username;
 use conclave_kernel::backend::Request;
 use conclave_kernel::context::Context;
 use conclave_kernel::error::Error;
-use conclave_kernel::external_change::{Changed, ExternalChange, ExternalSystem, Protocol, TlsSettings};
+use conclave_kernel::external_change::{ChangeResult, ExternalChange, ExternalSystem, Protocol, TlsSettings};
 use conclave_kernel::mount::Mount;
 use conclave_kernel::plan::{Plan, PlanOutcome, Reply};
-use conclave_kernel::restore::{CARRIED_MS_MAX, Earlier};
+use conclave_kernel::restore::{CARRIED_MS_MAX, PreRestoreState};
 use conclave_kernel::stored::{self, Stored};
 use conclave_kernel::{base62, fields};
 use conclave_proto::log::Txn;
@@ -152,7 +152,7 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
                 let login = ExternalChange::login(connection.system(mount.uuid(), revision + 1));
                 return Ok(PlanOutcome::change(Txn::default(), Box::new(login)));
             }
-            Some(Changed { result: Err(message), .. }) => {
+            Some(ChangeResult { result: Err(message), .. }) => {
                 return Err(Error::invalid(format!("failed to validate the connection: {message}")));
             }
             Some(_) => {}
@@ -169,7 +169,7 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
 pub fn carry_over(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
-    earlier: Earlier<'_>,
+    earlier: PreRestoreState<'_>,
     mount_uuid: &str,
 ) -> Result<(), Error> {
     let key = record_key(ctx.barrier, mount_uuid, CONFIG, NAME);
@@ -190,7 +190,7 @@ pub fn carry_over(
 pub fn carry_over_retired(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
-    earlier: Earlier<'_>,
+    earlier: PreRestoreState<'_>,
     mount_uuid: &str,
 ) -> Result<(), Error> {
     let retired = retired_key(ctx, mount_uuid);

@@ -24,7 +24,7 @@ use conclave_kernel::error::Error;
 use conclave_kernel::external_change::ExternalChange;
 use conclave_kernel::lease::secret::SecretLease;
 use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
-use conclave_kernel::restore::Earlier;
+use conclave_kernel::restore::PreRestoreState;
 use conclave_proto::log::Txn;
 
 pub struct RabbitMq;
@@ -89,7 +89,7 @@ impl Engine for RabbitMq {
         &self,
         ctx: &mut Context<'_>,
         txn: &mut Txn,
-        earlier: Earlier<'_>,
+        earlier: PreRestoreState<'_>,
         mount_uuid: &str,
     ) -> Result<(), Error> {
         connection::carry_over(ctx, txn, earlier, mount_uuid)
@@ -113,7 +113,7 @@ impl Leases for RabbitMq {
         &self,
         ctx: &mut Context<'_>,
         txn: &mut Txn,
-        earlier: Earlier<'_>,
+        earlier: PreRestoreState<'_>,
         lease: &SecretLease,
     ) -> Result<(), Error> {
         connection::carry_over_retired(ctx, txn, earlier, &lease.mount_uuid)

@@ -2,7 +2,7 @@ use std::collections::BTreeMap;
 
 use conclave_core::lease;
 use conclave_core::testing::engines::{Answer, Harness, settle_with};
-use conclave_kernel::external_change::{Changed, ExternalChange, INTENT_MS};
+use conclave_kernel::external_change::{ChangeResult, ExternalChange, INTENT_MS};
 use conclave_kernel::plan::Requester;
 use serde_json::{Value, json};
 
@@ -17,7 +17,7 @@ struct Fake {
 }
 
 impl Fake {
-    fn make(&mut self, change: &ExternalChange) -> Changed {
+    fn make(&mut self, change: &ExternalChange) -> ChangeResult {
         for statement in change.statements.iter().filter(|_| !self.refuses) {
             let mut parts = statement.splitn(3, ' ');
             let (method, path) = (parts.next().unwrap(), parts.next().unwrap());
@@ -34,7 +34,7 @@ impl Fake {
             }
         }
         let result = if self.refuses { Err("it is down".to_owned()) } else { Ok(()) };
-        Changed::of(change, result)
+        ChangeResult::of(change, result)
     }
 }
 

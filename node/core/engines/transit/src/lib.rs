@@ -62,7 +62,7 @@ impl Engine for Transit {
         _table: &MountTable,
         mount: &Mount,
     ) -> Result<Option<Txn>, Error> {
-        schedule::next_piece(ctx, mount)
+        schedule::next_batch(ctx, mount)
     }
 }
 

@@ -64,7 +64,7 @@ pub fn note(
 ///
 /// # Errors
 /// [`Error::Corrupt`], [`Error::View`].
-pub fn next_piece(ctx: &mut Context<'_>, mount: &Mount) -> Result<Option<Txn>, Error> {
+pub fn next_batch(ctx: &mut Context<'_>, mount: &Mount) -> Result<Option<Txn>, Error> {
     let next_key = ctx.barrier.key(Kind::EngineRecord, [mount.uuid(), NEXT]);
     let next = stored::load::<Next>(ctx.view, ctx.barrier, &next_key, 0)?;
     let Some(next) = next.filter(|next| next.value.at_ms <= ctx.now_ms) else { return Ok(None) };

@@ -10,14 +10,14 @@ use super::{Endpoint, Engines, Request, endpoint};
 use crate::context::Context;
 use crate::due::{Entry, Step};
 use crate::error::Error;
-use crate::event::{ChangedRecord, Told};
-use crate::external_call::{ExternalRequest, Outcome};
-use crate::external_change::{Changed, ExternalChange};
+use crate::event::{ChangedRecord, ChangeEvent};
+use crate::external_call::{ExternalRequest, ExternalResult};
+use crate::external_change::{ChangeResult, ExternalChange};
 use crate::lease::secret::SecretLease;
 use crate::mount::{Mount, MountTable};
 use crate::operation::Operation;
 use crate::plan::PlanOutcome;
-use crate::restore::Earlier;
+use crate::restore::PreRestoreState;
 use crate::stored;
 
 /// The first storage format whose releases know all engines (`conclave_storage::format`).
@@ -99,7 +99,7 @@ pub trait Engine: Sync {
     }
 
     /// The event for a changed KV record, if it makes one. Other engines use [`crate::event::Announcement`].
-    fn event_for_change(&self, _mount: &Mount, _record: &ChangedRecord<'_>) -> Result<Option<Told>, Error> {
+    fn event_for_change(&self, _mount: &Mount, _record: &ChangedRecord<'_>) -> Result<Option<ChangeEvent>, Error> {
         Ok(None)
     }
 
@@ -118,7 +118,7 @@ pub trait Engine: Sync {
         &self,
         _ctx: &mut Context<'_>,
         _txn: &mut Txn,
-        _earlier: Earlier<'_>,
+        _earlier: PreRestoreState<'_>,
         _mount_uuid: &str,
     ) -> Result<(), Error> {
         Ok(())
@@ -165,7 +165,7 @@ pub trait Leases {
         &self,
         ctx: &mut Context<'_>,
         txn: &mut Txn,
-        earlier: Earlier<'_>,
+        earlier: PreRestoreState<'_>,
         lease: &SecretLease,
     ) -> Result<(), Error>;
 }
@@ -180,7 +180,7 @@ pub trait Schedule {
         entry: &Entry,
         mount_uuid: &str,
         name: &str,
-        changed: Option<&Changed>,
+        changed: Option<&ChangeResult>,
     ) -> Result<Step, Error>;
 
     /// Handles the response to a scheduled request.
@@ -190,7 +190,7 @@ pub trait Schedule {
         _mount_uuid: &str,
         _name: &str,
         _request: &ExternalRequest,
-        _outcome: &Outcome,
+        _outcome: &ExternalResult,
     ) -> Result<Step, Error> {
         Err(stored::unknown())
     }
@@ -206,7 +206,7 @@ pub trait Schedule {
         &self,
         ctx: &mut Context<'_>,
         txn: &mut Txn,
-        earlier: Earlier<'_>,
+        earlier: PreRestoreState<'_>,
         mount_uuid: &str,
         name: &str,
     ) -> Result<(), Error>;

@@ -9,7 +9,7 @@ use super::Engines;
 use super::mfa_codes::Codes;
 use crate::effect::EffectResults;
 use crate::external_call::ExternalResponses;
-use crate::external_change::Changed;
+use crate::external_change::ChangeResult;
 use crate::operation::Operation;
 use crate::password_hash::PasswordDone;
 use crate::plan::Requester;
@@ -92,7 +92,7 @@ impl<'a> Request<'a> {
     }
 
     /// The result of the last change in another system.
-    pub fn changed(&self) -> Option<&'a Changed> {
+    pub fn changed(&self) -> Option<&'a ChangeResult> {
         self.results.change.as_deref()
     }
 }

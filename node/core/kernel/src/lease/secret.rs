@@ -110,13 +110,13 @@ pub struct NewSecret<'a> {
 }
 
 /// A lease that was found, with its id.
-pub struct Found {
+pub struct StoredLease {
     pub id: String,
     pub revision: u64,
     pub lease: SecretLease,
 }
 
-impl Found {
+impl StoredLease {
     fn item(&self) -> Item {
         Item::Lease(self.id.clone())
     }
@@ -150,7 +150,7 @@ enum Of {
 ///
 /// # Errors
 /// [`Error::Corrupt`], [`Error::View`].
-pub fn find(view: &dyn View, barrier: &Barrier, id: &str) -> Result<Option<Found>, Error> {
+pub fn find(view: &dyn View, barrier: &Barrier, id: &str) -> Result<Option<StoredLease>, Error> {
     if record::hash_in(id).is_some() {
         return Ok(None);
     }
@@ -158,7 +158,7 @@ pub fn find(view: &dyn View, barrier: &Barrier, id: &str) -> Result<Option<Found
     let found = stored::load_named::<Record>(view, barrier, &key, 0)?;
     Ok(found.filter(|(path, _)| path == id).and_then(|(id, Stored { revision, value, .. })| {
         let Of::Secret(lease) = value.of?;
-        Some(Found { id, revision, lease })
+        Some(StoredLease { id, revision, lease })
     }))
 }
 
@@ -173,7 +173,7 @@ pub fn intend(
     mount: &Mount,
     requester: &Requester<'_>,
     new: NewSecret<'_>,
-) -> Result<Found, Error> {
+) -> Result<StoredLease, Error> {
     let mount_max_s = mount.effective_max_lease_s();
     let max_ttl_s = if new.max_ttl_s > 0 { new.max_ttl_s.min(mount_max_s) } else { mount_max_s };
     let ttl_s = if new.ttl_s > 0 { new.ttl_s } else { mount.effective_default_lease_s() }.min(max_ttl_s);
@@ -184,7 +184,7 @@ pub fn intend(
     }
     let id = format!("{}/{}", new.path, base62::random(ID_CHARACTERS, ctx.rng));
     quota::admit_at(ctx, txn, &new.path)?;
-    let found = Found {
+    let found = StoredLease {
         id,
         revision: 0,
         lease: SecretLease {
@@ -234,14 +234,14 @@ pub fn activate(
 }
 
 /// Writes the lease with another time at which it is looked at next.
-pub fn change_due(ctx: &mut Context<'_>, txn: &mut Txn, found: &mut Found, due_ms: u64) -> Result<(), Error> {
+pub fn change_due(ctx: &mut Context<'_>, txn: &mut Txn, found: &mut StoredLease, due_ms: u64) -> Result<(), Error> {
     txn.require(record::key(ctx.barrier, &found.id), found.revision);
     txn.delete(due::key(ctx.barrier, found.lease.due_ms, &found.item()));
     found.lease.due_ms = due_ms;
     write(ctx, txn, found)
 }
 
-fn write(ctx: &mut Context<'_>, txn: &mut Txn, found: &Found) -> Result<(), Error> {
+fn write(ctx: &mut Context<'_>, txn: &mut Txn, found: &StoredLease) -> Result<(), Error> {
     let key = record::key(ctx.barrier, &found.id);
     stored::put(ctx, txn, &key, &found.id, &Record { of: Some(Of::Secret(found.lease.clone())) }, 0)?;
     if found.lease.state == State::Intended && planted::is(Bug::IntentForgotten) {
@@ -251,7 +251,7 @@ fn write(ctx: &mut Context<'_>, txn: &mut Txn, found: &Found) -> Result<(), Erro
 }
 
 /// Where a lease is listed for those that it must not outlast.
-fn owner_keys(barrier: &Barrier, Found { id, lease, .. }: &Found) -> Vec<Vec<u8>> {
+fn owner_keys(barrier: &Barrier, StoredLease { id, lease, .. }: &StoredLease) -> Vec<Vec<u8>> {
     let mut keys = vec![barrier.key(Kind::LeaseOwner, [lease.mount_uuid.as_str(), &lease.group, id])];
     if !lease.owner.is_empty() {
         keys.push(barrier.key(Kind::LeaseOwner, [lease.owner.as_str(), id]));
@@ -260,7 +260,7 @@ fn owner_keys(barrier: &Barrier, Found { id, lease, .. }: &Found) -> Vec<Vec<u8>
 }
 
 /// Deletes a lease whose secret is no more.
-fn delete(ctx: &Context<'_>, txn: &mut Txn, found: &Found) {
+fn delete(ctx: &Context<'_>, txn: &mut Txn, found: &StoredLease) {
     let key = record::key(ctx.barrier, &found.id);
     txn.require(key.clone(), found.revision);
     txn.delete(key);
@@ -275,7 +275,7 @@ fn delete(ctx: &Context<'_>, txn: &mut Txn, found: &Found) {
 fn note_failure(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
-    found: &mut Found,
+    found: &mut StoredLease,
     message: String,
 ) -> Result<(), Error> {
     let failure = Failure::after(found.lease.failure.take(), ctx.now_ms, message);
@@ -290,7 +290,7 @@ fn note_failure(
 ///
 /// # Errors
 /// The active key has sealed too much.
-pub fn end(ctx: &mut Context<'_>, txn: &mut Txn, mut found: Found) -> Result<(), Error> {
+pub fn end(ctx: &mut Context<'_>, txn: &mut Txn, mut found: StoredLease) -> Result<(), Error> {
     let due_ms = found.lease.revocable_ms(ctx.now_ms);
     found.lease.state = State::Ending;
     change_due(ctx, txn, &mut found, due_ms)
@@ -312,7 +312,7 @@ pub fn abandon(ctx: &mut Context<'_>, txn: &mut Txn, id: &str) -> Result<(), Err
 ///
 /// # Errors
 /// The active key has sealed too much.
-pub fn begin_ending(ctx: &mut Context<'_>, txn: &mut Txn, found: &mut Found) -> Result<(), Error> {
+pub fn begin_ending(ctx: &mut Context<'_>, txn: &mut Txn, found: &mut StoredLease) -> Result<(), Error> {
     found.lease.state = State::Ending;
     let due_ms = ctx.now_ms + INTENT_MS;
     change_due(ctx, txn, found, due_ms)
@@ -325,7 +325,7 @@ pub fn begin_ending(ctx: &mut Context<'_>, txn: &mut Txn, found: &mut Found) -> 
 pub fn finish_ending(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
-    mut found: Found,
+    mut found: StoredLease,
     result: &Result<(), String>,
 ) -> Result<(), Error> {
     match result {
@@ -340,7 +340,7 @@ pub fn finish_ending(
 }
 
 /// Deletes a lease without revoking its secret: for operators who know that it is no more.
-pub fn forget(ctx: &Context<'_>, txn: &mut Txn, found: &Found) {
+pub fn forget(ctx: &Context<'_>, txn: &mut Txn, found: &StoredLease) {
     delete(ctx, txn, found);
 }
 
@@ -366,7 +366,7 @@ pub fn each_of(
     view: &dyn View,
     barrier: &Barrier,
     owner: &str,
-    mut visit: impl FnMut(Found) -> Result<(), Error>,
+    mut visit: impl FnMut(StoredLease) -> Result<(), Error>,
 ) -> Result<(), Error> {
     scan(view, &barrier.key(Kind::LeaseOwner, [owner]), None, |key, record| {
         if let Some(found) = find(view, barrier, &barrier.open(key, &record.sealed)?.path)? {
@@ -453,7 +453,7 @@ const PROGRESS: &str = "progress";
 pub fn each_irrevocable(
     view: &dyn View,
     barrier: &Barrier,
-    mut visit: impl FnMut(Found) -> Result<(), Error>,
+    mut visit: impl FnMut(StoredLease) -> Result<(), Error>,
 ) -> Result<(), Error> {
     failing::each(view, barrier, Work::Revocation, |id| match find(view, barrier, id)? {
         Some(found) => visit(found),
@@ -462,7 +462,7 @@ pub fn each_irrevocable(
 }
 
 /// Stores a lease from the state before a restore, as one that has ended.
-pub fn insert_ending(ctx: &mut Context<'_>, txn: &mut Txn, mut found: Found) -> Result<(), Error> {
+pub fn insert_ending(ctx: &mut Context<'_>, txn: &mut Txn, mut found: StoredLease) -> Result<(), Error> {
     found.lease.due_ms = found.lease.revocable_ms(ctx.now_ms);
     (found.revision, found.lease.failure, found.lease.state) = (0, None, State::Ending);
     txn.require(record::key(ctx.barrier, &found.id), 0);

@@ -2,7 +2,7 @@
 
 use conclave_kernel::error::Error;
 use conclave_kernel::external_call::Halt;
-use conclave_kernel::external_call::{ExternalRequest, ExternalResponses, Outcome};
+use conclave_kernel::external_call::{ExternalRequest, ExternalResponses, ExternalResult};
 use conclave_kernel::strict_json as json;
 use serde_json::{Map, Value};
 
@@ -47,7 +47,7 @@ pub struct Library<'a> {
 
 impl Library<'_> {
     fn read(&self, url: &str) -> Result<&[u8], Unread> {
-        let external = ExternalRequest::document(url, self.authorities, self.anew).bearing(self.bearer);
+        let external = ExternalRequest::document(url, self.authorities, self.anew).with_bearer_token(self.bearer);
         body(self.responses.outcome(external)?)
     }
 
@@ -73,7 +73,7 @@ impl Library<'_> {
 }
 
 /// The body of a successful response.
-pub fn body(outcome: &Outcome) -> Result<&[u8], Unread> {
+pub fn body(outcome: &ExternalResult) -> Result<&[u8], Unread> {
     match outcome {
         Ok(response) if response.is_success() => Ok(&response.body),
         Ok(response) => Err(Unread::Bad(format!("the server answered with status {}", response.status))),

@@ -32,7 +32,7 @@ pub fn put(ctx: &mut Context<'_>, txn: &mut Txn, mount_uuid: &str, role_uid: &st
 /// # Errors
 /// [`Error::Corrupt`], [`Error::View`].
 pub fn next_batch(ctx: &mut Context<'_>) -> Result<Option<Txn>, Error> {
-    job_queue::next_piece(ctx, Kind::AppRoleClearing, clear)
+    job_queue::next_batch(ctx, Kind::AppRoleClearing, clear)
 }
 
 fn clear(ctx: &mut Context<'_>, txn: &mut Txn, job_key: &[u8], job: Job) -> Result<bool, Error> {

@@ -3,7 +3,7 @@
 
 use conclave_kernel::error::Error;
 use conclave_kernel::external_call::Halt;
-use conclave_kernel::external_call::{ExternalRequest, ExternalResponses, Outcome, Task};
+use conclave_kernel::external_call::{ExternalRequest, ExternalResponses, ExternalResult, Task};
 use conclave_proto::aws_signature::{self as signature, Scope};
 use url::form_urlencoded::Serializer;
 use zeroize::Zeroizing;
@@ -60,7 +60,7 @@ impl Entry {
         Ok(Self::read(outcome, principal)?)
     }
 
-    fn read(outcome: &Outcome, principal: &Principal) -> Result<Self, Error> {
+    fn read(outcome: &ExternalResult, principal: &Principal) -> Result<Self, Error> {
         let response =
             outcome.as_ref().map_err(|what| Error::Upstream(format!("the request to IAM failed: {what}")))?;
         match response.status {

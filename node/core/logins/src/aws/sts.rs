@@ -2,7 +2,7 @@
 //! answers of the same server may contain text that the client chose (CVE-2020-16250).
 
 use conclave_kernel::error::Error;
-use conclave_kernel::external_call::Outcome;
+use conclave_kernel::external_call::ExternalResult;
 
 use super::arn;
 use super::refusal::Refusal;
@@ -38,7 +38,7 @@ impl CallerIdentity {
     /// # Errors
     /// [`Error::Invalid`]: STS refuses the request. [`Error::Upstream`]: STS fails, or the answer
     /// has another form.
-    pub fn read(outcome: &Outcome) -> Result<Self, Error> {
+    pub fn read(outcome: &ExternalResult) -> Result<Self, Error> {
         let response = outcome
             .as_ref()
             .map_err(|what| Error::Upstream(format!("error making upstream request: {what}")))?;

@@ -2,7 +2,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use conclave_kernel::external_call::{ExternalResponse, Outcome};
+use conclave_kernel::external_call::{ExternalResponse, ExternalResult};
 use serde_json::{Value, json};
 use zeroize::Zeroizing;
 
@@ -26,7 +26,7 @@ pub fn signed() -> Value {
 }
 
 /// STS's answer, word for word.
-pub fn answer(arn: &str, account: &str, user_id: &str) -> Outcome {
+pub fn answer(arn: &str, account: &str, user_id: &str) -> ExternalResult {
     response(STATUS_OK, MEDIA_TYPE, &body(arn, account, user_id))
 }
 
@@ -48,7 +48,7 @@ pub fn refusal(namespace: &str, code: &str) -> String {
     )
 }
 
-pub fn response(status: u16, content_type: &str, body: &str) -> Outcome {
+pub fn response(status: u16, content_type: &str, body: &str) -> ExternalResult {
     let body = Zeroizing::new(body.as_bytes().to_owned());
     Ok(ExternalResponse { status, content_type: content_type.to_owned(), body })
 }

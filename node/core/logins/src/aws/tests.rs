@@ -4,7 +4,7 @@ use conclave_core::testing::logins::{Answer, World};
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::effect::Effect;
 use conclave_kernel::error::Error;
-use conclave_kernel::external_call::{Outcome, Task};
+use conclave_kernel::external_call::{ExternalResult, Task};
 use conclave_kernel::operation::Operation;
 use conclave_kernel::plan::PlanOutcome;
 use serde_json::{Value, json};
@@ -108,7 +108,7 @@ fn only_whom_the_role_is_bound_to_logs_in() {
 #[test]
 fn whom_sts_does_not_vouch_for_gets_nothing() {
     let mut world = world();
-    let refused: Outcome = response(403, "text/xml", "<ErrorResponse>canary</ErrorResponse>");
+    let refused: ExternalResult = response(403, "text/xml", "<ErrorResponse>canary</ErrorResponse>");
     world.elsewhere = refused;
     let error = login(&mut world).unwrap_err();
     assert_eq!(error, Error::invalid("error making upstream request: received error code 403 from STS"));

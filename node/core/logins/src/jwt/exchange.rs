@@ -166,7 +166,7 @@ fn check(
 
 /// Adds claims from the UserInfo endpoint that the token does not have, if they are about the same
 /// user. It is no error if there are none.
-fn complete(claims: &mut Map<String, Value>, outcome: &conclave_kernel::external_call::Outcome) {
+fn complete(claims: &mut Map<String, Value>, outcome: &conclave_kernel::external_call::ExternalResult) {
     let said = body(outcome).ok().and_then(json::object);
     let Some(said) = said.filter(|said| said.get("sub").is_some() && said.get("sub") == claims.get("sub"))
     else {

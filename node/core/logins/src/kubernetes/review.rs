@@ -1,7 +1,7 @@
 //! Asks a Kubernetes cluster whether one of its tokens is still valid, and for which account
 //! (TokenReview of `authentication.k8s.io/v1`).
 
-use conclave_kernel::external_call::{ExternalRequest, Outcome, Task};
+use conclave_kernel::external_call::{ExternalRequest, ExternalResult, Task};
 use conclave_kernel::strict_json::object;
 use serde_json::{Value, json};
 use zeroize::Zeroizing;
@@ -26,12 +26,12 @@ pub fn question(config: &Config, access: &Access, token: &str, audiences: &[Stri
         headers: vec![header("content-type"), header("accept")],
         task: Task::Post(Zeroizing::new(review.to_string().into_bytes())),
     };
-    external.bearing(if access.reviewer.is_empty() { token } else { &access.reviewer })
+    external.with_bearer_token(if access.reviewer.is_empty() { token } else { &access.reviewer })
 }
 
 /// Whether the cluster confirms that the token is valid for one of these audiences, and belongs to
 /// this account.
-pub fn confirms(outcome: &Outcome, account: &Account, audiences: &[String]) -> bool {
+pub fn confirms(outcome: &ExternalResult, account: &Account, audiences: &[String]) -> bool {
     let Some(review) = outcome.as_ref().ok().filter(|brought| brought.is_success()) else { return false };
     let Some(review) = object(&review.body).map(Value::Object) else { return false };
     let status = &review["status"];

@@ -1,5 +1,5 @@
 use conclave_access::identity::{self, AuthMounts, IdentityRequest};
-use conclave_access::mfa::api::{Asked, MfaRequest as R, handle};
+use conclave_access::mfa::api::{MfaCall, MfaRequest as R, handle};
 use conclave_access::mfa::{clear, pending_login};
 use conclave_core::testing::logins::{Answer, World};
 use conclave_kernel::backend::mfa_codes::Codes;
@@ -31,7 +31,7 @@ impl World {
     ) -> Result<(Value, Vec<String>), Error> {
         let mounts = AuthMounts::of(&self.barrier, &self.table());
         let body = body.as_object().cloned().unwrap_or_default();
-        let asked = Asked { mounts: &mounts, entity_id, captured, body: &body };
+        let asked = MfaCall { mounts: &mounts, entity_id, captured, body: &body };
         let reply = self.commit(|ctx| handle(ctx, request, &asked))?;
         let data = reply.data.map_or(Value::Null, |data| serde_json::from_slice(&data).unwrap());
         Ok((data, reply.warnings))

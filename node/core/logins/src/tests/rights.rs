@@ -4,7 +4,7 @@
 use conclave_access::policy::store as policies;
 use conclave_access::policy::terms::Terms;
 use conclave_access::policy::testing::access;
-use conclave_access::rights::{Place, RightsRequest, handle};
+use conclave_access::rights::{PathProperties, RightsRequest, handle};
 use conclave_core::testing::logins::World;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::error::Error;
@@ -31,7 +31,7 @@ fn holder(world: &mut World, policy: &str, text: &str) -> (String, String) {
 fn explain(world: &mut World, token: &str, body: Value) -> Result<Value, Error> {
     let caller = world.identify(token).unwrap();
     let body = body.as_object().cloned().unwrap();
-    let place_of = |_, _: &str| Place::default();
+    let place_of = |_, _: &str| PathProperties::default();
     let plan = world.plan(|ctx| handle(ctx, RightsRequest::Explain, &caller, &body, &place_of))?;
     Ok(serde_json::from_slice(&plan.reply.data.unwrap()).unwrap())
 }
@@ -68,10 +68,10 @@ fn rights_are_explained_at_the_path_that_is_meant() {
     let mut world = World::new(crate::METHODS);
     let (ann, _) = holder(&mut world, "ann", r#"path "secret/data/*" { capabilities = ["read", "update"] }"#);
     let caller = world.identify(&ann).unwrap();
-    let place_of = |_, path: &str| Place {
+    let place_of = |_, path: &str| PathProperties {
         api_path: path.strip_prefix("secret/").map(|rest| format!("secret/data/{rest}")),
         distinguishes_create: true,
-        ..Place::default()
+        ..PathProperties::default()
     };
     let mut ask = |operation: &str| {
         let body = json!({ "path": "secret/x", "operation": operation });

@@ -16,15 +16,15 @@ fn entry() -> Arc<TokenEntry> {
 
 static ROOT: LazyLock<Vec<Arc<str>>> = LazyLock::new(|| vec!["root".into()]);
 
-fn asked<'a>(body: &'a [u8], query: &'a [(String, String)], entry: &'a Arc<TokenEntry>) -> Asked<'a> {
-    Asked {
+fn asked<'a>(body: &'a [u8], query: &'a [(String, String)], entry: &'a Arc<TokenEntry>) -> AuditedRequest<'a> {
+    AuditedRequest {
         id: "r-1",
         operation: operation_name(Operation::Write),
         path: "secret/data/\"quoted\"",
         client: Some("[::ffff:10.1.2.3]:4000".parse().unwrap()),
         token: Some(CANARY),
         caller: Some(Caller { entry, resolved: None, granted_by: Some(&ROOT) }),
-        shows_itself: false,
+        proves_identity_in_body: false,
         mount: Some(MountPoint {
             path: "secret/",
             engine_type: "kv",
@@ -49,7 +49,7 @@ fn response_of(
     time_ns: i128,
     salt: Option<&Salt>,
     plain_keys: &[String],
-    answered: &Answered<'_>,
+    answered: &AuditedResponse<'_>,
 ) -> Vec<u8> {
     let mut out = Vec::new();
     record.response(time_ns, salt, plain_keys, answered, &mut out);
@@ -89,7 +89,7 @@ fn a_record_has_the_shape_of_openbaos() {
     let data = Some(&b"{\"version\":1}"[..]);
     let lease_id = Some(&b"\"database/creds/a/x\""[..]);
     let answered =
-        Answered { status: 200, index: Some(7), data, lease_id, warnings: &warnings, ..Answered::default() };
+        AuditedResponse { status: 200, index: Some(7), data, lease_id, warnings: &warnings, ..AuditedResponse::default() };
     let response = parsed(&response_of(&record, 0, Some(&salt), &[], &answered));
     assert_eq!(response["type"], "response");
     assert_eq!(response["request"], parsed(&request_of(&record, 0, None))["request"]);
@@ -106,13 +106,13 @@ fn a_record_has_the_shape_of_openbaos() {
 fn a_refusal_tells_its_kind_and_hides_its_message() {
     let salt = Salt::new(b"k");
     let entry = entry();
-    let stranger = Asked { caller: None, body: None, ..asked(b"", &[], &entry) };
+    let stranger = AuditedRequest { caller: None, body: None, ..asked(b"", &[], &entry) };
     let record = stranger.write(Some(&salt));
     let request = parsed(&request_of(&record, 0, Some("permission denied")));
     assert_eq!(request["auth"], json!({ "token_type": "default" }));
     assert_eq!(request["error"], "permission denied");
     assert_eq!(request["request"].get("client_token_accessor"), None);
-    let answered = Answered { status: 400, refusal: Some(CANARY), ..Answered::default() };
+    let answered = AuditedResponse { status: 400, refusal: Some(CANARY), ..AuditedResponse::default() };
     let response = response_of(&record, 0, Some(&salt), &[], &answered);
     assert!(!String::from_utf8_lossy(&response).contains(CANARY));
     assert_eq!(parsed(&response)["error"], "invalid request");
@@ -134,8 +134,8 @@ fn login() -> String {
 fn a_token_that_is_handed_out_is_told_of_and_not_told() {
     let salt = Salt::new(b"k");
     let (caller, auth) = (entry(), login());
-    let answered = Answered { status: 200, auth: Some(auth.as_bytes()), ..Answered::default() };
-    let stranger = Asked { token: None, caller: None, shows_itself: true, ..asked(b"{}", &[], &caller) };
+    let answered = AuditedResponse { status: 200, auth: Some(auth.as_bytes()), ..AuditedResponse::default() };
+    let stranger = AuditedRequest { token: None, caller: None, proves_identity_in_body: true, ..asked(b"{}", &[], &caller) };
     let record = stranger.write(Some(&salt));
     let anybody = json!({ "policy_results": { "allowed": true }, "token_type": "default" });
     assert_eq!(parsed(&request_of(&record, 0, None))["auth"], anybody);
@@ -150,7 +150,7 @@ fn a_token_that_is_handed_out_is_told_of_and_not_told() {
     assert!(!String::from_utf8_lossy(&response).contains(CANARY));
     assert_eq!((&parsed(&response)["auth"], &parsed(&response)["response"]["auth"]), (&anybody, &expected));
 
-    let by_login = Answered { is_login: true, ..answered };
+    let by_login = AuditedResponse { is_login: true, ..answered };
     let response = response_of(&record, 0, Some(&salt), &[], &by_login);
     assert!(!String::from_utf8_lossy(&response).contains(CANARY));
     assert_eq!(parsed(&response)["response"]["auth"], expected);
@@ -166,14 +166,14 @@ fn a_token_that_is_handed_out_is_told_of_and_not_told() {
 fn a_login_that_hands_out_no_token_is_nobodys() {
     let salt = Salt::new(b"k");
     let caller = entry();
-    let record = Asked { caller: None, shows_itself: true, ..asked(b"{}", &[], &caller) }.write(Some(&salt));
-    let refused = Answered { status: 400, refusal: Some("no"), is_login: true, ..Answered::default() };
+    let record = AuditedRequest { caller: None, proves_identity_in_body: true, ..asked(b"{}", &[], &caller) }.write(Some(&salt));
+    let refused = AuditedResponse { status: 400, refusal: Some("no"), is_login: true, ..AuditedResponse::default() };
     let nobody = json!({ "token_type": "default" });
     assert_eq!(parsed(&response_of(&record, 0, Some(&salt), &[], &refused))["auth"], nobody);
     // Another factor is missing.
     let auth =
         Some(&b"{\"client_token\":\"\",\"policies\":null,\"metadata\":null,\"token_type\":\"default\"}"[..]);
-    let waits = Answered { status: 200, auth, is_login: true, ..Answered::default() };
+    let waits = AuditedResponse { status: 200, auth, is_login: true, ..AuditedResponse::default() };
     let response = parsed(&response_of(&record, 0, Some(&salt), &[], &waits));
     assert_eq!((&response["auth"], &response["response"]["auth"]), (&nobody, &nobody));
 }
@@ -187,8 +187,8 @@ fn an_answer_that_is_wrapped_is_told_of_and_its_token_is_not_told() {
     );
     let (caller, auth) = (entry(), login());
     let (auth, wrap_info) = (Some(auth.as_bytes()), Some(info.as_bytes()));
-    let answered = Answered { status: 200, auth, wrap_info, is_login: true, ..Answered::default() };
-    let asked = Asked { wrap_ttl_s: Some(60), ..asked(b"", &[], &caller) };
+    let answered = AuditedResponse { status: 200, auth, wrap_info, is_login: true, ..AuditedResponse::default() };
+    let asked = AuditedRequest { wrap_ttl_s: Some(60), ..asked(b"", &[], &caller) };
     let response = response_of(&asked.write(Some(&salt)), 0, Some(&salt), &[], &answered);
     assert!(!String::from_utf8_lossy(&response).contains(CANARY));
     let hash = salt.hash(CANARY);
@@ -239,7 +239,7 @@ fn a_sealed_node_tells_nothing_that_would_have_to_be_hashed() {
     let query = [("q".to_owned(), CANARY.to_owned())];
     let record = asked(body.as_bytes(), &query, &entry()).write(None);
     let data = Some(body.as_bytes());
-    let answered = Answered { status: 503, data, refusal: Some(CANARY), ..Answered::default() };
+    let answered = AuditedResponse { status: 503, data, refusal: Some(CANARY), ..AuditedResponse::default() };
     for text in [request_of(&record, 0, None), response_of(&record, 0, None, &[], &answered)] {
         assert!(!String::from_utf8_lossy(&text).contains(CANARY));
         assert_eq!(parsed(&text)["request"]["remote_port"], 4000);

@@ -41,7 +41,7 @@ fn judge(bytes: &[u8], anchors: Vec<Head>) -> Verdict {
     for (index, line) in bytes.split_inclusive(|byte| *byte == b'\n').enumerate() {
         let ended = line.ends_with(b"\n");
         let text = if ended { &line[..line.len() - 1] } else { line };
-        verifier.line(Place { file: 1, line: index as u64 + 1 }, text, ended);
+        verifier.line(LinePosition { file: 1, line: index as u64 + 1 }, text, ended);
     }
     verifier.end()
 }
@@ -226,7 +226,7 @@ fn a_log_may_begin_later_if_that_is_said() {
     let lines = log();
     let mut verifier = Verifier::new(5, Vec::new());
     for (index, line) in lines[4..].iter().enumerate() {
-        verifier.line(Place { file: 2, line: index as u64 + 1 }, line.trim_ascii_end(), true);
+        verifier.line(LinePosition { file: 2, line: index as u64 + 1 }, line.trim_ascii_end(), true);
     }
     assert!(verifier.end().is_whole());
 }

@@ -32,7 +32,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
-use self::quorum::Shown;
+use self::quorum::SubmittedShares;
 use super::config::{SealConfig, SealType, StaticKey};
 use super::keys::load_config;
 
@@ -165,7 +165,7 @@ trait Running: Serialize + DeserializeOwned {
     const KIND: Kind;
 
     /// The shares that were shown so far.
-    fn shown(&self) -> &Shown;
+    fn shown(&self) -> &SubmittedShares;
 
     /// The hash of the token that began it.
     fn begun_by(&self) -> Option<&str>;

@@ -8,13 +8,13 @@ use super::super::shamir::{SetId, Share};
 
 /// The numbers of the submitted shares of one split. Holds no share.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Shown {
+pub(super) struct SubmittedShares {
     #[serde(with = "hex")]
     set_id: SetId,
     numbers: Vec<u8>,
 }
 
-impl Shown {
+impl SubmittedShares {
     /// No share submitted yet, of those that open `config`.
     ///
     /// # Errors

@@ -19,7 +19,7 @@ use serde_json::{Map, Value, json};
 use super::super::config::SealConfig;
 use super::super::handout::Handout;
 use super::super::init::replace_shares;
-use super::quorum::{Shown, recognise};
+use super::quorum::{SubmittedShares, recognise};
 use super::rekey_backup::Backup;
 use super::{CEREMONY_MS, Caller, Ceremony, Form, Running, Seal, Step, begun_by, cancel, check_cancel, key_in, load, new_nonce, nonce_in, plan_end, plan_keep, warned};
 
@@ -43,8 +43,8 @@ struct Rekey {
     verify: bool,
     /// The hash of the token that began it.
     begun_by: Option<String>,
-    shown: Shown,
-    made: Option<Made>,
+    shown: SubmittedShares,
+    made: Option<PendingShares>,
     /// Whom each new share is encrypted to; empty: they leave in clear.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     holders: Vec<Recipient>,
@@ -55,11 +55,11 @@ struct Rekey {
 
 /// New shares that were returned, and must be verified before they are valid.
 #[derive(Clone, Serialize, Deserialize)]
-struct Made {
+struct PendingShares {
     nonce: String,
     /// The future seal configuration, in its stored form. Holds no secret.
     config: String,
-    shown: Shown,
+    shown: SubmittedShares,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     backup: Option<Backup>,
 }
@@ -75,7 +75,7 @@ impl Rekey {
 impl Running for Rekey {
     const KIND: Kind = Kind::Rekey;
 
-    fn shown(&self) -> &Shown {
+    fn shown(&self) -> &SubmittedShares {
         &self.shown
     }
 
@@ -112,7 +112,7 @@ pub(super) fn handle(
     body: &Map<String, Value>,
 ) -> Result<Plan, Error> {
     let current = load::<Rekey>(ctx, seal)?;
-    let words = Words(ceremony.form);
+    let words = ErrorMessages(ceremony.form);
     match (ceremony.step, ceremony.operation) {
         (Step::RekeyInit(_), Operation::Read) => {
             Ok(status(current.as_ref().map(|found| &found.value), ceremony.form, seal).into())
@@ -152,7 +152,7 @@ fn begin(
     }
     let holders = Recipient::for_shares(body, "pgp_keys", shares, ctx.now_ms)?;
     if is_running {
-        return Err(Words(ceremony.form).already());
+        return Err(ErrorMessages(ceremony.form).already());
     }
     let rekey = Rekey {
         nonce: new_nonce(ctx.rng),
@@ -160,7 +160,7 @@ fn begin(
         threshold,
         verify: fields::boolean(body, "require_verification")?.unwrap_or_default(),
         begun_by: begun_by(&ceremony.caller),
-        shown: Shown::none_of(&seal.config)?,
+        shown: SubmittedShares::none_of(&seal.config)?,
         made: None,
         holders,
         backup,
@@ -195,7 +195,7 @@ fn update(
     current: Option<Stored<Rekey>>,
     body: &Map<String, Value>,
 ) -> Result<Plan, Error> {
-    let words = Words(ceremony.form);
+    let words = ErrorMessages(ceremony.form);
     let share = key_in(body)?.ok_or_else(|| words.no_key())?;
     let current = current.ok_or_else(|| words.none_running())?;
     let mut rekey = current.value;
@@ -214,9 +214,9 @@ fn update(
     let handout = Handout::new(&shares, &rekey.holders, ctx.rng)?;
     let backup = rekey.backup.then(|| Backup::new(&rekey.nonce, &rekey.holders, &handout));
     let txn = if rekey.verify {
-        let shown = Shown::none_of(&config)?;
+        let shown = SubmittedShares::none_of(&config)?;
         let config = String::from_utf8(config.to_bytes()).expect("JSON is text");
-        rekey.made = Some(Made { nonce: new_nonce(ctx.rng), config, shown, backup });
+        rekey.made = Some(PendingShares { nonce: new_nonce(ctx.rng), config, shown, backup });
         plan_keep(ctx, seal, &rekey, current.expires_at_ms)?
     } else {
         plan_seal(ctx, seal, config.to_bytes(), backup.as_ref())?
@@ -232,7 +232,7 @@ fn verify(
     current: Option<Stored<Rekey>>,
     body: &Map<String, Value>,
 ) -> Result<Plan, Error> {
-    let words = Words(ceremony.form);
+    let words = ErrorMessages(ceremony.form);
     let share = key_in(body)?.ok_or_else(|| words.no_key())?;
     if matches!(ceremony.caller, Caller::Keeper) {
         check_keeper(seal, current.as_ref().map(|found| &found.value), &share)?;
@@ -290,12 +290,12 @@ fn restart_verify(
     seal: &Seal,
     current: Option<Stored<Rekey>>,
 ) -> Result<Plan, Error> {
-    let words = Words(ceremony.form);
+    let words = ErrorMessages(ceremony.form);
     let current = current.ok_or_else(|| words.no_configuration())?;
     let mut rekey = current.value;
     check_cancel(&ceremony.caller, rekey.begun_by.as_deref())?;
     let Some(made) = rekey.made.as_mut() else { return Ok(verify_status(&rekey).into()) };
-    made.shown = Shown::none_of(&SealConfig::from_bytes(made.config.as_bytes())?)?;
+    made.shown = SubmittedShares::none_of(&SealConfig::from_bytes(made.config.as_bytes())?)?;
     made.nonce = new_nonce(ctx.rng);
     let txn = plan_keep(ctx, seal, &rekey, current.expires_at_ms)?;
     Ok(Plan { txn, reply: verify_status(&rekey) })
@@ -365,9 +365,9 @@ fn verify_status(rekey: &Rekey) -> Reply {
 }
 
 /// The error messages, in the words of each API.
-struct Words(Form);
+struct ErrorMessages(Form);
 
-impl Words {
+impl ErrorMessages {
     fn pick(&self, vault: &str, openbao: &str) -> Error {
         Error::invalid(match self.0 {
             Form::Vault => vault,

@@ -21,7 +21,7 @@ use conclave_kernel::plan::{Plan, Reply};
 use conclave_kernel::stored::Stored;
 use conclave_kernel::{base62, fields};
 
-use super::quorum::Shown;
+use super::quorum::SubmittedShares;
 use super::{CEREMONY_MS, Ceremony, Form, Running, Seal, Step, begun_by, cancel, key_in, load, new_nonce, nonce_in, plan_end, plan_keep, warned};
 
 const ATTEMPT_FIELDS: [&str; 3] = ["otp", "pgp_key", "key"];
@@ -42,13 +42,13 @@ struct Generation {
     recipient: Option<Recipient>,
     /// The hash of the token that began it.
     begun_by: Option<String>,
-    shown: Shown,
+    shown: SubmittedShares,
 }
 
 impl Running for Generation {
     const KIND: Kind = Kind::RootGeneration;
 
-    fn shown(&self) -> &Shown {
+    fn shown(&self) -> &SubmittedShares {
         &self.shown
     }
 
@@ -66,7 +66,7 @@ pub(super) fn handle(
     let current = load::<Generation>(ctx, seal)?;
     match (ceremony.step, ceremony.operation) {
         (Step::RootAttempt, Operation::Read) => {
-            let told = Told { generation: current.map(|found| found.value), ..Told::default() };
+            let told = GenerationStatus { generation: current.map(|found| found.value), ..GenerationStatus::default() };
             Ok(told.reply(ceremony.form, seal).into())
         }
         (Step::RootAttempt, Operation::Write) => begin(ctx, ceremony, seal, current.is_some(), body),
@@ -97,13 +97,13 @@ fn begin(
     if is_running {
         return Err(Error::invalid("root generation already in progress"));
     }
-    let shown = Shown::none_of(&seal.config)?;
+    let shown = SubmittedShares::none_of(&seal.config)?;
     let made = (given.is_none() && recipient.is_none()).then(|| token::one_time_password(ctx.rng));
     let otp = given.or_else(|| made.clone()).unwrap_or_default();
     let generation =
         Generation { nonce: new_nonce(ctx.rng), otp, recipient, begun_by: begun_by(&ceremony.caller), shown };
     let txn = plan_keep(ctx, seal, &generation, ctx.now_ms + CEREMONY_MS)?;
-    let told = Told { generation: Some(generation), otp: made, ..Told::default() };
+    let told = GenerationStatus { generation: Some(generation), otp: made, ..GenerationStatus::default() };
     Ok(Plan { txn, reply: warned(told.reply(ceremony.form, seal), ceremony.form, body, &ATTEMPT_FIELDS) })
 }
 
@@ -134,7 +134,7 @@ fn update(
             generation.nonce
         )));
     }
-    let mut told = Told { is_update: true, ..Told::default() };
+    let mut told = GenerationStatus { is_update: true, ..GenerationStatus::default() };
     let txn = if generation.shown.take(&seal.config, &share, REPEATED)? {
         let length = generation.otp.len();
         let short = SHORT_PASSWORDS.contains(&length).then(|| {
@@ -167,7 +167,7 @@ fn encode(token: &Secret<String>, otp: &str) -> String {
 
 /// The answer about a generation.
 #[derive(Default)]
-struct Told {
+struct GenerationStatus {
     generation: Option<Generation>,
     is_update: bool,
     /// The generated one-time password: returned once, to the caller who began.
@@ -175,7 +175,7 @@ struct Told {
     encoded_token: Option<String>,
 }
 
-impl Told {
+impl GenerationStatus {
     fn reply(&self, form: Form, seal: &Seal) -> Reply {
         let nonce = self.generation.as_ref().map(|generation| generation.nonce.as_str());
         let progress = self.generation.as_ref().map_or(0, |generation| generation.shown.count());

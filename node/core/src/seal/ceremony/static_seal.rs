@@ -18,7 +18,7 @@ use conclave_kernel::stored::Stored;
 
 use super::super::config::SealConfig;
 use super::super::init::{remove_static_key, replace_static_key};
-use super::quorum::Shown;
+use super::quorum::SubmittedShares;
 use super::{CEREMONY_MS, Ceremony, Running, Seal, Step, begun_by, cancel, key_in, load, new_nonce, nonce_in, plan_end, plan_keep, rekey};
 
 const REPEATED: &str = "given key has already been provided for this change of the seal";
@@ -30,7 +30,7 @@ struct Change {
     action: Action,
     /// The hash of the token that began it.
     begun_by: Option<String>,
-    shown: Shown,
+    shown: SubmittedShares,
     /// The future seal configuration, in its stored form. Holds no secret.
     config: String,
 }
@@ -45,7 +45,7 @@ enum Action {
 impl Running for Change {
     const KIND: Kind = Kind::StaticSealChange;
 
-    fn shown(&self) -> &Shown {
+    fn shown(&self) -> &SubmittedShares {
         &self.shown
     }
 
@@ -102,7 +102,7 @@ fn begin(
         nonce: new_nonce(ctx.rng),
         action,
         begun_by: begun_by(&ceremony.caller),
-        shown: Shown::none_of(&seal.config)?,
+        shown: SubmittedShares::none_of(&seal.config)?,
         config: String::from_utf8(config.to_bytes()).expect("JSON is text"),
     };
     let txn = plan_keep(ctx, seal, &change, ctx.now_ms + CEREMONY_MS)?;

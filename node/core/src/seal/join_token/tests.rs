@@ -87,14 +87,14 @@ fn a_guessed_token_or_one_for_another_ca_is_denied() {
 #[test]
 fn what_a_node_shows_is_good_for_its_own_request_only() {
     let (state, barrier, token) = created(CA);
-    let shown = Shown::parse(&token.show(&REQUEST).to_text()).unwrap();
+    let shown = JoinProof::parse(&token.show(&REQUEST).to_text()).unwrap();
     let mut rng = seeded(2);
     let ctx = Context { view: &state, barrier: &barrier, now_ms: NOW_MS, agreed_ms: NOW_MS, rng: &mut rng };
     assert!(redeem(&ctx, &shown, &REQUEST, NODE).is_ok());
     assert_eq!(redeem(&ctx, &shown, &[4; 32], OTHER).err(), Some(Error::Denied));
     assert!(!shown.to_text().contains(&token.to_text().expose()[TEXT_BYTES - 22..]));
     for text in ["", "cjp1.", "cjp1.a.b.c", &shown.to_text()[1..], &format!("{}A", shown.to_text())] {
-        assert!(Shown::parse(text).is_err(), "{text}");
+        assert!(JoinProof::parse(text).is_err(), "{text}");
     }
 }
 

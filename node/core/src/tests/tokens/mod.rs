@@ -76,7 +76,7 @@ impl World {
         self.identify(token).is_ok()
     }
 
-    fn found(&self, token: &str) -> Found {
+    fn found(&self, token: &str) -> StoredToken {
         let hash = self.barrier.token_hash(token.as_bytes());
         find(&self.state, &self.barrier, &hash, self.now_ms).unwrap().expect("it holds")
     }

@@ -9,7 +9,7 @@ use serde_json::json;
 
 use super::client::Client;
 use super::table::{ALLOW_ALL, Loaded, Table};
-use super::{Asked, check_name, names};
+use super::{OidcCall, check_name, names};
 use crate::identity::ResolvedEntity;
 
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -42,7 +42,7 @@ pub fn list(ctx: &Context<'_>) -> Result<Plan, Error> {
     names(Loaded::load(ctx)?.table.assignments.keys())
 }
 
-pub fn read(ctx: &Context<'_>, asked: &Asked<'_>) -> Result<Plan, Error> {
+pub fn read(ctx: &Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     let loaded = Loaded::load(ctx)?;
     let found = loaded.table.assignments.get(asked.captured).ok_or(Error::NotFound)?;
     Ok(Reply::json(&json!({ "entity_ids": found.entity_ids, "group_ids": found.group_ids })).into())
@@ -50,7 +50,7 @@ pub fn read(ctx: &Context<'_>, asked: &Asked<'_>) -> Result<Plan, Error> {
 
 /// # Errors
 /// [`Error::Invalid`].
-pub fn write(ctx: &mut Context<'_>, asked: &Asked<'_>) -> Result<Plan, Error> {
+pub fn write(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     check_name(asked.captured)?;
     if asked.captured == ALLOW_ALL {
         return Err(Error::invalid(format!("modification of assignment {ALLOW_ALL:?} not allowed")));
@@ -73,7 +73,7 @@ pub fn write(ctx: &mut Context<'_>, asked: &Asked<'_>) -> Result<Plan, Error> {
 
 /// # Errors
 /// [`Error::Invalid`]: a client needs it.
-pub fn delete(ctx: &mut Context<'_>, asked: &Asked<'_>) -> Result<Plan, Error> {
+pub fn delete(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     let (loaded, name) = (Loaded::load(ctx)?, asked.captured);
     if name == ALLOW_ALL {
         return Err(Error::invalid(format!("deletion of assignment {ALLOW_ALL:?} not allowed")));

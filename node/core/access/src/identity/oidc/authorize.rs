@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use zeroize::Zeroizing;
 
-use super::Asked;
+use super::OidcCall;
 use super::assignment::is_assigned;
 use super::refusal::{Code, Refusal};
 use super::scope::OPENID;
@@ -69,7 +69,7 @@ pub fn open<T: for<'de> Deserialize<'de>>(barrier: &Barrier, what: Carried, text
 ///
 /// # Errors
 /// [`Error::Corrupt`], [`Error::View`]. Errors in the request are answers.
-pub fn authorize(ctx: &mut Context<'_>, asked: &Asked<'_>) -> Result<Plan, Error> {
+pub fn authorize(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     let state = fields::text(asked.body, "state")?.unwrap_or_default();
     let loaded = Loaded::load(ctx)?;
     let who = match asked.entity_id {
@@ -93,7 +93,7 @@ pub fn authorize(ctx: &mut Context<'_>, asked: &Asked<'_>) -> Result<Plan, Error
 ///
 /// # Errors
 /// [`Error::Corrupt`], [`Error::View`].
-pub fn check(ctx: &mut Context<'_>, asked: &Asked<'_>) -> Result<Plan, Error> {
+pub fn check(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     let field = |name: &str| Ok::<_, Error>(fields::text(asked.body, name)?.unwrap_or_default());
     let (redirect_uri, prompt) = (field("redirect_uri")?, field("prompt")?);
     let loaded = Loaded::load(ctx)?;
@@ -117,7 +117,7 @@ pub fn check(ctx: &mut Context<'_>, asked: &Asked<'_>) -> Result<Plan, Error> {
 
 fn grant(
     ctx: &mut Context<'_>,
-    asked: &Asked<'_>,
+    asked: &OidcCall<'_>,
     table: &Table,
     who: Option<&ResolvedEntity>,
 ) -> Result<Result<Grant, Refusal>, Error> {

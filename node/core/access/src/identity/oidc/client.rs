@@ -13,7 +13,7 @@ use zeroize::Zeroizing;
 
 use super::assignment::unique;
 use super::table::{DEFAULT, Loaded};
-use super::{Asked, check_name, seconds};
+use super::{OidcCall, check_name, seconds};
 
 const TTL_S_DEFAULT: u64 = 24 * 60 * 60;
 const ID_CHARACTERS: usize = 32;
@@ -46,7 +46,7 @@ pub struct Client {
 
 impl Client {
     /// Checks the client's secret. A public client has none.
-    pub fn is_shown(&self, secret: &str) -> bool {
+    pub fn verify_secret(&self, secret: &str) -> bool {
         self.is_public || self.secret.as_bytes().ct_eq(secret.as_bytes()).into()
     }
 
@@ -108,7 +108,7 @@ pub fn listed(info: Map<String, Value>) -> Result<Plan, Error> {
 ///
 /// # Errors
 /// [`Error::NotFound`].
-pub fn read(ctx: &Context<'_>, asked: &Asked<'_>) -> Result<Plan, Error> {
+pub fn read(ctx: &Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     let loaded = Loaded::load(ctx)?;
     let client = loaded.table.clients.get(asked.captured).ok_or(Error::NotFound)?;
     let mut told = client.show();
@@ -120,7 +120,7 @@ pub fn read(ctx: &Context<'_>, asked: &Asked<'_>) -> Result<Plan, Error> {
 
 /// # Errors
 /// [`Error::Invalid`].
-pub fn write(ctx: &mut Context<'_>, asked: &Asked<'_>) -> Result<Plan, Error> {
+pub fn write(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     let loaded = Loaded::load(ctx)?;
     store(ctx, asked, &loaded, None)
 }
@@ -130,7 +130,7 @@ pub fn write(ctx: &mut Context<'_>, asked: &Asked<'_>) -> Result<Plan, Error> {
 ///
 /// # Errors
 /// [`Error::Invalid`]: the name or the ID is in use; and as [`write()`].
-pub fn import(ctx: &mut Context<'_>, asked: &Asked<'_>) -> Result<Plan, Error> {
+pub fn import(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     let loaded = Loaded::load(ctx)?;
     let id = required_id(asked.body, "client_id")?;
     if loaded.table.clients.contains_key(asked.captured) {
@@ -154,7 +154,7 @@ pub fn import(ctx: &mut Context<'_>, asked: &Asked<'_>) -> Result<Plan, Error> {
 /// Creates or updates a client. `credentials`: the ID and the secret of a new one; `None`: they are generated.
 fn store(
     ctx: &mut Context<'_>,
-    asked: &Asked<'_>,
+    asked: &OidcCall<'_>,
     loaded: &Loaded,
     credentials: Option<(String, Zeroizing<String>)>,
 ) -> Result<Plan, Error> {
@@ -249,6 +249,6 @@ fn checked_redirects(uris: Vec<String>) -> Result<Vec<String>, Error> {
     Ok(uris)
 }
 
-pub fn delete(ctx: &mut Context<'_>, asked: &Asked<'_>) -> Result<Plan, Error> {
+pub fn delete(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     Loaded::load(ctx)?.delete(ctx, |table| table.clients.remove(asked.captured).is_some())
 }

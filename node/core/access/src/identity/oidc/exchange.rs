@@ -24,14 +24,14 @@ use super::role::NAMESPACE;
 use super::scope::{self, OPENID};
 use super::table::Loaded;
 use super::user_info::AccessToken;
-use super::{Asked, claims};
+use super::{OidcCall, claims};
 use crate::identity::{ResolvedEntity, new_id};
 use crate::policy::Subject;
 
 const MS_PER_S: u64 = 1_000;
 
 /// The authenticated client, with its provider and key.
-struct Asking<'t> {
+struct AuthenticatedClient<'t> {
     loaded: &'t Loaded,
     provider: &'t Provider,
     client: &'t Client,
@@ -45,7 +45,7 @@ type Outcome = Result<Result<(Value, Txn), Refusal>, Error>;
 ///
 /// # Errors
 /// [`Error::Corrupt`], [`Error::View`]. Errors in the request are answers.
-pub fn exchange(ctx: &mut Context<'_>, asked: &Asked<'_>) -> Result<Plan, Error> {
+pub fn exchange(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     let loaded = Loaded::load(ctx)?;
     let asking = match asking(&loaded, asked)? {
         Ok(asking) => asking,
@@ -75,7 +75,7 @@ pub fn exchange(ctx: &mut Context<'_>, asked: &Asked<'_>) -> Result<Plan, Error>
 }
 
 /// Authenticates the client. The answer does not reveal whether a client exists if its secret is wrong.
-fn asking<'t>(loaded: &'t Loaded, asked: &Asked<'_>) -> Result<Result<Asking<'t>, Refusal>, Error> {
+fn asking<'t>(loaded: &'t Loaded, asked: &OidcCall<'_>) -> Result<Result<AuthenticatedClient<'t>, Refusal>, Error> {
     let refuse = |code, message: &str| Ok(Err(Refusal::new(code, message)));
     let field = |name: &str| Ok::<_, Error>(fields::text(asked.body, name)?.unwrap_or_default());
     let Some(provider) = loaded.table.providers.get(asked.captured) else {
@@ -88,7 +88,7 @@ fn asking<'t>(loaded: &'t Loaded, asked: &Asked<'_>) -> Result<Result<Asking<'t>
     if client_id.is_empty() {
         return refuse(Code::InvalidRequest, "client_id parameter is required");
     }
-    let Some(client) = loaded.table.client(&client_id).filter(|client| client.is_shown(&secret)) else {
+    let Some(client) = loaded.table.client(&client_id).filter(|client| client.verify_secret(&secret)) else {
         return refuse(Code::InvalidClient, "client failed to authenticate");
     };
     if !provider.allows(&client_id) {
@@ -97,11 +97,11 @@ fn asking<'t>(loaded: &'t Loaded, asked: &Asked<'_>) -> Result<Result<Asking<'t>
     let Some(key) = loaded.table.keys.get(&client.key).filter(|key| key.allows(&client_id)) else {
         return refuse(Code::InvalidClient, "client is not authorized to use the key");
     };
-    Ok(Ok(Asking { loaded, provider, client, key }))
+    Ok(Ok(AuthenticatedClient { loaded, provider, client, key }))
 }
 
-fn for_itself(ctx: &mut Context<'_>, asked: &Asked<'_>, asking: &Asking<'_>) -> Outcome {
-    let Asking { loaded, provider, client, key } = *asking;
+fn for_itself(ctx: &mut Context<'_>, asked: &OidcCall<'_>, asking: &AuthenticatedClient<'_>) -> Outcome {
+    let AuthenticatedClient { loaded, provider, client, key } = *asking;
     let Some(scopes) = provider.scopes(&fields::text(asked.body, "scope")?.unwrap_or_default()) else {
         let message = format!("scope parameter must contain the {OPENID:?} value");
         return Ok(Err(Refusal::new(Code::InvalidRequest, message)));
@@ -126,8 +126,8 @@ fn for_itself(ctx: &mut Context<'_>, asked: &Asked<'_>, asking: &Asking<'_>) -> 
     Ok(Ok((told, Txn::default())))
 }
 
-fn for_code(ctx: &mut Context<'_>, asked: &Asked<'_>, asking: &Asking<'_>) -> Outcome {
-    let Asking { loaded, provider, client, key } = *asking;
+fn for_code(ctx: &mut Context<'_>, asked: &OidcCall<'_>, asking: &AuthenticatedClient<'_>) -> Outcome {
+    let AuthenticatedClient { loaded, provider, client, key } = *asking;
     let refuse = |code, message: &str| Ok(Err(Refusal::new(code, message)));
     let field = |name: &str| Ok::<_, Error>(fields::text(asked.body, name)?.unwrap_or_default());
     let code = field("code")?;

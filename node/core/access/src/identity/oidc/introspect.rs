@@ -9,7 +9,7 @@ use conclave_kernel::{fields, strict_json};
 use serde_json::{Map, Value, json};
 
 use super::table::{Loaded, Table};
-use super::{Asked, settings};
+use super::{OidcCall, settings};
 use crate::identity::ResolvedEntity;
 
 const MS_PER_S: u64 = 1_000;
@@ -18,7 +18,7 @@ const MS_PER_S: u64 = 1_000;
 ///
 /// # Errors
 /// [`Error::Corrupt`], [`Error::View`].
-pub fn introspect(ctx: &mut Context<'_>, asked: &Asked<'_>) -> Result<Plan, Error> {
+pub fn introspect(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     let token = fields::jwt(asked.body, "token")?.unwrap_or_default();
     let client_id = fields::text(asked.body, "client_id")?.unwrap_or_default();
     let told = match verdict(ctx, asked, &token, &client_id)? {
@@ -30,7 +30,7 @@ pub fn introspect(ctx: &mut Context<'_>, asked: &Asked<'_>) -> Result<Plan, Erro
 
 fn verdict(
     ctx: &mut Context<'_>,
-    asked: &Asked<'_>,
+    asked: &OidcCall<'_>,
     token: &str,
     client_id: &str,
 ) -> Result<Result<(), &'static str>, Error> {

@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use super::algorithm::SigningAlgorithm;
 use super::public_key::PublicKey;
 use super::table::{DEFAULT, Loaded, Table};
-use super::{Asked, check_name, names, seconds};
+use super::{OidcCall, check_name, names, seconds};
 use crate::identity::new_id;
 
 const MS_PER_S: u64 = 1_000;
@@ -63,7 +63,7 @@ struct Retired {
 
 impl NamedKey {
     /// The built-in key.
-    pub fn usual() -> Self {
+    pub fn built_in() -> Self {
         Self {
             algorithm: SigningAlgorithm::Rs256,
             rotation_period_s: DAY_S,
@@ -159,7 +159,7 @@ pub fn list(ctx: &Context<'_>) -> Result<Plan, Error> {
     names(Loaded::load(ctx)?.table.keys.keys())
 }
 
-pub fn read(ctx: &Context<'_>, asked: &Asked<'_>) -> Result<Plan, Error> {
+pub fn read(ctx: &Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     let loaded = Loaded::load(ctx)?;
     Ok(Reply::json(&loaded.table.keys.get(asked.captured).ok_or(Error::NotFound)?.show()).into())
 }
@@ -168,13 +168,13 @@ pub fn read(ctx: &Context<'_>, asked: &Asked<'_>) -> Result<Plan, Error> {
 ///
 /// # Errors
 /// [`Error::Invalid`].
-pub fn write(ctx: &mut Context<'_>, asked: &Asked<'_>) -> Result<Plan, Error> {
+pub fn write(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     check_name(asked.captured)?;
     let (loaded, body) = (Loaded::load(ctx)?, asked.body);
     let mut table = loaded.table.clone();
     let present = table.keys.get(asked.captured).cloned();
     let mut key =
-        present.clone().unwrap_or_else(|| NamedKey { allowed_client_ids: Vec::new(), ..NamedKey::usual() });
+        present.clone().unwrap_or_else(|| NamedKey { allowed_client_ids: Vec::new(), ..NamedKey::built_in() });
     key.rotation_period_s = seconds(body, "rotation_period")?.unwrap_or(key.rotation_period_s);
     if key.rotation_period_s < ROTATION_PERIOD_S_MIN {
         return Err(Error::invalid("rotation_period must be at least one minute"));
@@ -218,7 +218,7 @@ pub fn write(ctx: &mut Context<'_>, asked: &Asked<'_>) -> Result<Plan, Error> {
 
 /// # Errors
 /// [`Error::Invalid`]: a role or a client needs it.
-pub fn delete(ctx: &mut Context<'_>, asked: &Asked<'_>) -> Result<Plan, Error> {
+pub fn delete(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     let (loaded, name) = (Loaded::load(ctx)?, asked.captured);
     if name == DEFAULT {
         return Err(Error::invalid(format!("deletion of key {DEFAULT:?} not allowed")));
@@ -238,7 +238,7 @@ pub fn delete(ctx: &mut Context<'_>, asked: &Asked<'_>) -> Result<Plan, Error> {
 
 /// # Errors
 /// [`Error::Invalid`]: there is no such key.
-pub fn rotate(ctx: &mut Context<'_>, asked: &Asked<'_>) -> Result<Plan, Error> {
+pub fn rotate(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     let loaded = Loaded::load(ctx)?;
     let mut table = loaded.table.clone();
     let missing = || Error::invalid("no named key found at this path");
@@ -248,11 +248,11 @@ pub fn rotate(ctx: &mut Context<'_>, asked: &Asked<'_>) -> Result<Plan, Error> {
     loaded.changed(ctx, &table, Vec::new())
 }
 
-/// As [`super::next_piece`].
+/// As [`super::next_batch`].
 ///
 /// # Errors
 /// [`Error::Corrupt`], [`Error::View`].
-pub fn next_piece(ctx: &mut Context<'_>) -> Result<Option<Txn>, Error> {
+pub fn next_batch(ctx: &mut Context<'_>) -> Result<Option<Txn>, Error> {
     let loaded = Loaded::load(ctx)?;
     let now_ms = ctx.now_ms;
     let is_due = |key: &NamedKey| {

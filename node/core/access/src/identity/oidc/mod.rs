@@ -98,7 +98,7 @@ impl OidcRequest {
 
 /// A request and its caller.
 #[derive(Clone, Copy)]
-pub struct Asked<'a> {
+pub struct OidcCall<'a> {
     /// The name in the path.
     pub captured: &'a str,
     pub body: &'a Map<String, Value>,
@@ -118,7 +118,7 @@ pub struct Asked<'a> {
 ///
 /// # Errors
 /// [`Error`].
-pub fn handle(ctx: &mut Context<'_>, request: OidcRequest, asked: &Asked<'_>) -> Result<Plan, Error> {
+pub fn handle(ctx: &mut Context<'_>, request: OidcRequest, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     use OidcRequest as R;
     match request {
         R::Named(of, verb) => named(ctx, of, verb, asked),
@@ -139,7 +139,7 @@ pub fn handle(ctx: &mut Context<'_>, request: OidcRequest, asked: &Asked<'_>) ->
     }
 }
 
-fn named(ctx: &mut Context<'_>, of: Named, verb: Verb, asked: &Asked<'_>) -> Result<Plan, Error> {
+fn named(ctx: &mut Context<'_>, of: Named, verb: Verb, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     match (of, verb) {
         (Named::Key, Verb::List) => key::list(ctx),
         (Named::Key, Verb::Read) => key::read(ctx, asked),
@@ -172,8 +172,8 @@ fn named(ctx: &mut Context<'_>, of: Named, verb: Verb, asked: &Asked<'_>) -> Res
 ///
 /// # Errors
 /// [`Error::Corrupt`], [`Error::View`].
-pub fn next_piece(ctx: &mut Context<'_>) -> Result<Option<Txn>, Error> {
-    key::next_piece(ctx)
+pub fn next_batch(ctx: &mut Context<'_>) -> Result<Option<Txn>, Error> {
+    key::next_batch(ctx)
 }
 
 /// The answer to a list request.

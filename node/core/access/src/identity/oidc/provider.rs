@@ -14,7 +14,7 @@ use super::key::{ANY, allows};
 use super::scope::OPENID;
 use super::settings::{checked_issuer, issuer, set_warnings};
 use super::table::{DEFAULT, Loaded};
-use super::{Asked, check_name};
+use super::{OidcCall, check_name};
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct Provider {
@@ -26,7 +26,7 @@ pub struct Provider {
 
 impl Provider {
     /// The built-in provider.
-    pub fn usual() -> Self {
+    pub fn built_in() -> Self {
         Self { allowed_client_ids: vec![ANY.to_owned()], ..Self::default() }
     }
 
@@ -61,7 +61,7 @@ impl Provider {
 ///
 /// # Errors
 /// [`Error::NotFound`]: there are none.
-pub fn list(ctx: &Context<'_>, asked: &Asked<'_>) -> Result<Plan, Error> {
+pub fn list(ctx: &Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     let client_id = fields::text(asked.body, "allowed_client_id")?.unwrap_or_default();
     let loaded = Loaded::load(ctx)?;
     let usable =
@@ -71,7 +71,7 @@ pub fn list(ctx: &Context<'_>, asked: &Asked<'_>) -> Result<Plan, Error> {
     listed(info)
 }
 
-pub fn read(ctx: &Context<'_>, asked: &Asked<'_>) -> Result<Plan, Error> {
+pub fn read(ctx: &Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     let loaded = Loaded::load(ctx)?;
     let provider = loaded.table.providers.get(asked.captured).ok_or(Error::NotFound)?;
     Ok(Reply::json(&provider.show(asked.captured, asked.address)).into())
@@ -79,7 +79,7 @@ pub fn read(ctx: &Context<'_>, asked: &Asked<'_>) -> Result<Plan, Error> {
 
 /// # Errors
 /// [`Error::Invalid`].
-pub fn write(ctx: &mut Context<'_>, asked: &Asked<'_>) -> Result<Plan, Error> {
+pub fn write(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     check_name(asked.captured)?;
     let (loaded, body) = (Loaded::load(ctx)?, asked.body);
     let mut table = loaded.table.clone();
@@ -114,7 +114,7 @@ pub fn write(ctx: &mut Context<'_>, asked: &Asked<'_>) -> Result<Plan, Error> {
 
 /// # Errors
 /// [`Error::Invalid`]: it is the built-in one.
-pub fn delete(ctx: &mut Context<'_>, asked: &Asked<'_>) -> Result<Plan, Error> {
+pub fn delete(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     if asked.captured == DEFAULT {
         return Err(Error::invalid(format!("deletion of OIDC provider {DEFAULT:?} not allowed")));
     }
@@ -125,7 +125,7 @@ pub fn delete(ctx: &mut Context<'_>, asked: &Asked<'_>) -> Result<Plan, Error> {
 ///
 /// # Errors
 /// [`Error::NotFound`].
-pub fn discovery(ctx: &Context<'_>, asked: &Asked<'_>) -> Result<Plan, Error> {
+pub fn discovery(ctx: &Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     let loaded = Loaded::load(ctx)?;
     let provider = loaded.table.providers.get(asked.captured).ok_or(Error::NotFound)?;
     let issuer = provider.issuer(asked.captured, asked.address);
@@ -156,7 +156,7 @@ pub fn discovery(ctx: &Context<'_>, asked: &Asked<'_>) -> Result<Plan, Error> {
 ///
 /// # Errors
 /// [`Error::NotFound`].
-pub fn keys(ctx: &Context<'_>, asked: &Asked<'_>) -> Result<Plan, Error> {
+pub fn keys(ctx: &Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     let loaded = Loaded::load(ctx)?;
     let table = &loaded.table;
     let provider = table.providers.get(asked.captured).ok_or(Error::NotFound)?;

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::key::ANY;
 use super::settings::{self, issuer_warnings};
 use super::table::Loaded;
-use super::{Asked, check_name, claims, names, seconds};
+use super::{OidcCall, check_name, claims, names, seconds};
 use crate::identity::ResolvedEntity;
 
 const MS_PER_S: u64 = 1_000;
@@ -32,7 +32,7 @@ pub fn list(ctx: &Context<'_>) -> Result<Plan, Error> {
     names(Loaded::load(ctx)?.table.roles.keys())
 }
 
-pub fn read(ctx: &Context<'_>, asked: &Asked<'_>) -> Result<Plan, Error> {
+pub fn read(ctx: &Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     let loaded = Loaded::load(ctx)?;
     let role = loaded.table.roles.get(asked.captured).ok_or(Error::NotFound)?;
     let told =
@@ -44,7 +44,7 @@ pub fn read(ctx: &Context<'_>, asked: &Asked<'_>) -> Result<Plan, Error> {
 ///
 /// # Errors
 /// [`Error::Invalid`].
-pub fn write(ctx: &mut Context<'_>, asked: &Asked<'_>) -> Result<Plan, Error> {
+pub fn write(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     check_name(asked.captured)?;
     let (loaded, body) = (Loaded::load(ctx)?, asked.body);
     let mut table = loaded.table.clone();
@@ -82,7 +82,7 @@ pub fn write(ctx: &mut Context<'_>, asked: &Asked<'_>) -> Result<Plan, Error> {
     loaded.changed(ctx, &table, Vec::new())
 }
 
-pub fn delete(ctx: &mut Context<'_>, asked: &Asked<'_>) -> Result<Plan, Error> {
+pub fn delete(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     Loaded::load(ctx)?.delete(ctx, |table| table.roles.remove(asked.captured).is_some())
 }
 
@@ -90,7 +90,7 @@ pub fn delete(ctx: &mut Context<'_>, asked: &Asked<'_>) -> Result<Plan, Error> {
 ///
 /// # Errors
 /// [`Error::Invalid`]: there is no such role, it may not use its key, or the caller has no entity.
-pub fn token(ctx: &mut Context<'_>, asked: &Asked<'_>) -> Result<Plan, Error> {
+pub fn token(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     let loaded = Loaded::load(ctx)?;
     let role = loaded.table.roles.get(asked.captured);
     let role = role.ok_or_else(|| Error::invalid(format!("role {:?} not found", asked.captured)))?;

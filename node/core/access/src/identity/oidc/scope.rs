@@ -10,7 +10,7 @@ use serde_json::{Map, Value, json};
 use super::provider::Provider;
 use super::refusal::{Code, Refusal};
 use super::table::{Loaded, Table};
-use super::{Asked, check_name, claims, names};
+use super::{OidcCall, check_name, claims, names};
 use crate::policy::Subject;
 
 /// The scope that makes a request one of OpenID Connect.
@@ -61,7 +61,7 @@ pub fn list(ctx: &Context<'_>) -> Result<Plan, Error> {
     names(Loaded::load(ctx)?.table.scopes.keys())
 }
 
-pub fn read(ctx: &Context<'_>, asked: &Asked<'_>) -> Result<Plan, Error> {
+pub fn read(ctx: &Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     let loaded = Loaded::load(ctx)?;
     let scope = loaded.table.scopes.get(asked.captured).ok_or(Error::NotFound)?;
     Ok(Reply::json(&json!({ "template": scope.template, "description": scope.description })).into())
@@ -69,7 +69,7 @@ pub fn read(ctx: &Context<'_>, asked: &Asked<'_>) -> Result<Plan, Error> {
 
 /// # Errors
 /// [`Error::Invalid`].
-pub fn write(ctx: &mut Context<'_>, asked: &Asked<'_>) -> Result<Plan, Error> {
+pub fn write(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     check_name(asked.captured)?;
     if asked.captured == OPENID {
         return Err(Error::invalid(format!("the {OPENID:?} scope name is reserved")));
@@ -88,7 +88,7 @@ pub fn write(ctx: &mut Context<'_>, asked: &Asked<'_>) -> Result<Plan, Error> {
 
 /// # Errors
 /// [`Error::Invalid`]: a provider needs it.
-pub fn delete(ctx: &mut Context<'_>, asked: &Asked<'_>) -> Result<Plan, Error> {
+pub fn delete(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     let (loaded, name) = (Loaded::load(ctx)?, asked.captured);
     let refers = |provider: &Provider| provider.scopes_supported.iter().any(|one| one == name);
     let providers = Table::names_of(&loaded.table.providers, refers);

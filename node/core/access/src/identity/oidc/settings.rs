@@ -7,7 +7,7 @@ use conclave_kernel::plan::{Plan, Reply};
 use serde_json::json;
 use url::Url;
 
-use super::Asked;
+use super::OidcCall;
 use super::algorithm::SigningAlgorithm;
 use super::table::Loaded;
 
@@ -61,7 +61,7 @@ pub fn read(ctx: &Context<'_>) -> Result<Plan, Error> {
 
 /// # Errors
 /// [`Error::Invalid`]: it is not a valid issuer.
-pub fn write(ctx: &mut Context<'_>, asked: &Asked<'_>) -> Result<Plan, Error> {
+pub fn write(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     let Some(given) = fields::text(asked.body, "issuer")? else { return Ok(Reply::no_content().into()) };
     let loaded = Loaded::load(ctx)?;
     let mut table = loaded.table.clone();
@@ -80,7 +80,7 @@ pub fn set_warnings(set: &str) -> Vec<String> {
 ///
 /// # Errors
 /// [`Error::Corrupt`], [`Error::View`].
-pub fn discovery(ctx: &Context<'_>, asked: &Asked<'_>) -> Result<Plan, Error> {
+pub fn discovery(ctx: &Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     let issuer = issuer(&Loaded::load(ctx)?.table.issuer, asked.address);
     let told = json!({
         "issuer": issuer,

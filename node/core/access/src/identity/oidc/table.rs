@@ -57,12 +57,12 @@ impl Table {
         Self {
             version: VERSION,
             issuer: String::new(),
-            keys: with_default(NamedKey::usual()),
+            keys: with_default(NamedKey::built_in()),
             roles: BTreeMap::new(),
             assignments: BTreeMap::from([(ALLOW_ALL.to_owned(), Assignment::everybody())]),
             scopes: BTreeMap::new(),
             clients: BTreeMap::new(),
-            providers: BTreeMap::from([(DEFAULT.to_owned(), Provider::usual())]),
+            providers: BTreeMap::from([(DEFAULT.to_owned(), Provider::built_in())]),
         }
     }
 

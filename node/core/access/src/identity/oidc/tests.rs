@@ -6,7 +6,7 @@ use conclave_keys::jose::KeySet;
 use serde_json::{Map, Value, json};
 use sha2::{Digest as _, Sha256};
 
-use super::{Asked, Named, OidcRequest as R, Verb, handle, next_piece};
+use super::{OidcCall, Named, OidcRequest as R, Verb, handle, next_batch};
 use crate::identity::testing::{UP, World};
 
 const ADDRESS: &str = "https://node:8200";
@@ -36,7 +36,7 @@ impl Test {
         let planned = self.world.plan(|ctx| {
             (ctx.now_ms, ctx.agreed_ms) = (ctx.now_ms + later_ms, ctx.agreed_ms + later_ms);
             let logged_in_ms = ctx.now_ms - 10_000;
-            let asked = Asked {
+            let asked = OidcCall {
                 captured,
                 body: &body,
                 address: ADDRESS,
@@ -160,7 +160,7 @@ fn keys_are_replaced_by_themselves_and_verify_as_long_as_their_tokens_hold() {
         let later_ms = test.later_ms;
         while let Some(txn) = test.world.plan(|ctx| {
             ctx.now_ms += later_ms;
-            next_piece(ctx).unwrap()
+            next_batch(ctx).unwrap()
         }) {
             test.world.state.apply(&txn).unwrap();
             pieces += 1;

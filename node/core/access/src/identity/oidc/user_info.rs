@@ -11,7 +11,7 @@ use super::assignment::is_assigned;
 use super::authorize::open;
 use super::refusal::{Code, Refusal};
 use super::table::Loaded;
-use super::{Asked, claims, scope};
+use super::{OidcCall, claims, scope};
 use crate::identity::ResolvedEntity;
 
 const MS_PER_S: u64 = 1_000;
@@ -30,7 +30,7 @@ pub struct AccessToken {
 ///
 /// # Errors
 /// [`Error::Corrupt`], [`Error::View`]. Errors in the request are answers.
-pub fn user_info(ctx: &mut Context<'_>, asked: &Asked<'_>) -> Result<Plan, Error> {
+pub fn user_info(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     let refuse = |code, message: &str| Ok(Refusal::new(code, message).answer());
     let loaded = Loaded::load(ctx)?;
     let table = &loaded.table;

@@ -2,10 +2,10 @@ use std::collections::BTreeMap;
 
 use conclave_core::testing::engines::{Answer, Harness, settle_with};
 use conclave_kernel::due;
-use conclave_kernel::external_change::{CHANGE_MS_MAX, Changed, ExternalChange};
+use conclave_kernel::external_change::{CHANGE_MS_MAX, ChangeResult, ExternalChange};
 use conclave_kernel::failing::{Overview, Work};
 use conclave_kernel::plan::Requester;
-use conclave_kernel::restore::Earlier;
+use conclave_kernel::restore::PreRestoreState;
 use conclave_kernel::view::View as _;
 use conclave_proto::log::Txn;
 use serde_json::{Value, json};
@@ -27,8 +27,8 @@ pub struct Fake {
 }
 
 impl Fake {
-    fn make(&mut self, change: &ExternalChange) -> Changed {
-        let told = |result: Result<(), &str>| Changed::of(change, result.map_err(str::to_owned));
+    fn make(&mut self, change: &ExternalChange) -> ChangeResult {
+        let told = |result: Result<(), &str>| ChangeResult::of(change, result.map_err(str::to_owned));
         if self.refuses {
             return told(Err("it is down"));
         }
@@ -40,7 +40,7 @@ impl Fake {
         if change.is_trial
             && (self.keeps_out || !self.lets_in(&change.system.username, &change.system.password))
         {
-            return Changed { is_login_refused: true, ..told(Err("a wrong password")) };
+            return ChangeResult { is_login_refused: true, ..told(Err("a wrong password")) };
         }
         told(if self.loses_answers { Err("connection reset") } else { Ok(()) })
     }
@@ -364,7 +364,7 @@ fn a_restore_keeps_the_password_that_holds_although_that_of_the_backup_was_tried
         settle(&mut restored, &mut fake);
     }
     assert!(restored.view.stamp(&key).unwrap().unwrap().revision >= restored_at);
-    restored.carry_over_from(Earlier { view: &before.view, restored_at, is_foreign: false });
+    restored.carry_over_from(PreRestoreState { view: &before.view, restored_at, is_foreign: false });
     assert_eq!((told(&mut restored), failing(&mut restored, Work::Password).count), (told(&mut before), 0));
 }
 

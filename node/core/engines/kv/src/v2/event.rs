@@ -5,7 +5,7 @@
 
 use conclave_kernel::context::Context;
 use conclave_kernel::error::Error;
-use conclave_kernel::event::{Announcement, ChangedRecord, Told};
+use conclave_kernel::event::{Announcement, ChangedRecord, ChangeEvent};
 use conclave_kernel::mount::Mount;
 use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
@@ -33,11 +33,11 @@ pub(super) fn announce_patch(
 /// Announces a change of the mount's settings.
 pub(super) fn announce_config(context: &mut Context<'_>, txn: &mut Txn, mount: &Mount) -> Result<(), Error> {
     let (path, data_path) = ("config".to_owned(), "config".to_owned());
-    let told = Told { event_type: "kv-v2/config-write", path, data_path, versions: None };
+    let told = ChangeEvent { event_type: "kv-v2/config-write", path, data_path, versions: None };
     Announcement::from(told).put(context, txn, mount.uuid())
 }
 
-pub fn told(mount: &Mount, record: &ChangedRecord<'_>) -> Result<Option<Told>, Error> {
+pub fn told(mount: &Mount, record: &ChangedRecord<'_>) -> Result<Option<ChangeEvent>, Error> {
     let meta = |payload: Option<&[u8]>| payload.map(Meta::from_payload).transpose();
     let (before, after) = (meta(record.before)?, meta(record.after)?);
     let is_converted = |after: &Meta| {
@@ -51,7 +51,7 @@ pub fn told(mount: &Mount, record: &ChangedRecord<'_>) -> Result<Option<Told>, E
         None => ("kv-v2/metadata-delete", "metadata"),
         Some(after) => change(before.as_ref(), after),
     };
-    Ok(Some(Told {
+    Ok(Some(ChangeEvent {
         event_type,
         path: format!("{folder}/{}", record.path),
         data_path: format!("data/{}", record.path),

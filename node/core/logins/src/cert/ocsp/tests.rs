@@ -4,7 +4,7 @@ use bytes::Bytes;
 use conclave_access::method;
 use conclave_core::testing::logins::World;
 use conclave_kernel::external_call::Halt;
-use conclave_kernel::external_call::{ExternalResponse, ExternalResponses, Outcome, Task};
+use conclave_kernel::external_call::{ExternalResponse, ExternalResponses, ExternalResult, Task};
 use conclave_kernel::testing::START_MS as NOW_MS;
 use rcgen::{
     CertificateParams, CustomExtension, ExtendedKeyUsagePurpose, KeyPair, SigningKey as _, date_time_ymd,
@@ -97,7 +97,7 @@ impl<'a> Said<'a> {
     }
 }
 
-fn response(body: Vec<u8>) -> Outcome {
+fn response(body: Vec<u8>) -> ExternalResult {
     Ok(ExternalResponse { status: 200, content_type: String::new(), body: body.into() })
 }
 

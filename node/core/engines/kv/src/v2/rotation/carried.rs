@@ -3,7 +3,7 @@
 use conclave_kernel::context::Context;
 use conclave_kernel::error::Error;
 use conclave_kernel::mount::MountTable;
-use conclave_kernel::restore::Earlier;
+use conclave_kernel::restore::PreRestoreState;
 use conclave_kernel::stored::Stored;
 use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
@@ -16,7 +16,7 @@ use crate::v2::{Slot, data};
 pub fn carry_over(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
-    earlier: Earlier<'_>,
+    earlier: PreRestoreState<'_>,
     mount_uuid: &str,
     name: &str,
 ) -> Result<(), Error> {
@@ -62,7 +62,7 @@ pub fn carry_over(
 /// The value that the last completed rotation has made; `None`: it was not kept so long.
 fn completed_value(
     ctx: &mut Context<'_>,
-    earlier: Earlier<'_>,
+    earlier: PreRestoreState<'_>,
     mount_uuid: &str,
     path: &SecretPath,
     before: &Rotation,

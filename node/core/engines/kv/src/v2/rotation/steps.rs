@@ -5,7 +5,7 @@ use conclave_kernel::backend::Engines;
 use conclave_kernel::context::{Context, new_uuid};
 use conclave_kernel::due::{self, Entry};
 use conclave_kernel::error::Error;
-use conclave_kernel::external_call::{ExternalRequest, Outcome};
+use conclave_kernel::external_call::{ExternalRequest, ExternalResult};
 use conclave_kernel::failing::Failure;
 use conclave_kernel::mount::{Mount, MountTable};
 use conclave_kernel::stored::{self, Stored};
@@ -94,7 +94,7 @@ pub fn answered(
     mount_uuid: &str,
     name: &str,
     id: &str,
-    outcome: &Outcome,
+    outcome: &ExternalResult,
 ) -> Result<due::Step, Error> {
     let table = MountTable::load(ctx.view, ctx.barrier)?;
     let mount = table.iter().find(|mount| mount.uuid() == mount_uuid);

@@ -3,7 +3,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use conclave_core::testing::engines::{Answer, Harness};
 use conclave_kernel::due::{self, Entry};
 use conclave_kernel::effect::{Effect, EffectResult};
-use conclave_kernel::external_call::{ExternalRequest, ExternalResponse, Outcome, Task};
+use conclave_kernel::external_call::{ExternalRequest, ExternalResponse, ExternalResult, Task};
 use conclave_kernel::failing::{self, Work};
 use conclave_kernel::operation::Operation;
 use conclave_kernel::webhook::ID_HEADER;
@@ -33,7 +33,7 @@ enum Fault {
     Silence,
 }
 
-fn answer(status: u16, body: &str) -> Outcome {
+fn answer(status: u16, body: &str) -> ExternalResult {
     let body = body.as_bytes().to_vec().into();
     Ok(ExternalResponse { status, content_type: String::new(), body })
 }
@@ -44,7 +44,7 @@ fn body_of(request: &ExternalRequest) -> Value {
 }
 
 impl Service {
-    fn answer(&mut self, request: &ExternalRequest) -> Outcome {
+    fn answer(&mut self, request: &ExternalRequest) -> ExternalResult {
         let asked = body_of(request);
         let text = |value: &Value| value.as_str().unwrap_or_else(|| panic!("{asked}")).to_owned();
         let (step, token) = (text(&asked["Step"]), text(&asked["ClientRequestToken"]));
@@ -120,7 +120,7 @@ fn lost(harness: &mut Harness) -> Ask {
     Ask { entry, request }
 }
 
-fn respond(harness: &mut Harness, ask: &Ask, outcome: Outcome) -> due::Step {
+fn respond(harness: &mut Harness, ask: &Ask, outcome: ExternalResult) -> due::Step {
     harness.decide_due(&ask.entry, Some(EffectResult::Response(ask.request.clone(), outcome.into())))
 }
 

@@ -3,7 +3,7 @@
 
 use conclave_kernel::context::Context;
 use conclave_kernel::error::Error;
-use conclave_kernel::external_call::{ExternalRequest, Outcome};
+use conclave_kernel::external_call::{ExternalRequest, ExternalResult};
 use conclave_kernel::json_text::JsonText;
 use conclave_kernel::webhook::Receiver;
 use serde::{Deserialize, Serialize};
@@ -95,7 +95,7 @@ impl Message<'_> {
     }
 
     /// What the answer to this means.
-    pub fn verdict(&self, outcome: &Outcome) -> Verdict {
+    pub fn verdict(&self, outcome: &ExternalResult) -> Verdict {
         let response = match outcome {
             Ok(response) if response.is_success() => return Verdict::Done(response.body.clone()),
             Ok(response) => response,
