@@ -51,9 +51,6 @@ pub struct Cors {
 
 impl Cors {
     /// `None`: CORS is not enabled.
-    ///
-    /// # Errors
-    /// [`Error::Corrupt`], [`Error::View`].
     pub fn load(view: &dyn View, barrier: &Barrier) -> Result<Option<Self>, Error> {
         Ok(stored::load_cached(view, barrier, &plain_key(Kind::Cors), 0)?.map(|found| found.value))
     }

@@ -30,9 +30,6 @@ pub fn below(path: &str) -> Option<&str> {
 }
 
 /// Whether a write to `path` would create a secret.
-///
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
 pub fn creates(ctx: &Context<'_>, owner: &Identified, path: &str) -> Result<bool, Error> {
     let found = cubbyhole::load(ctx, &owner.hash())?;
     Ok(!found.is_some_and(|found| found.value.entries.contains_key(path)))

@@ -36,9 +36,6 @@ pub struct SealedChange<'s> {
 
 impl Event {
     /// The event that a change makes; `None`: none, or its mount is gone. `id` is the same at every node, and `cluster` its name.
-    ///
-    /// # Errors
-    /// [`Error::Corrupt`].
     pub fn of(
         barrier: &Barrier,
         engines: Engines,

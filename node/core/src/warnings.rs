@@ -15,9 +15,6 @@ const POLICY_FIELDS: [&str; 4] = ["policies", "token_policies", "allowed_policie
 const POLICIES_MAX: usize = 256;
 
 /// Warns of the policies that `body` names and that do not exist. They may be written later, so that is no error.
-///
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
 pub fn of_policies(
     ctx: &Context<'_>,
     reply: &mut Reply,

@@ -118,7 +118,7 @@ pub fn plan_login(
 /// Creates the token of a login that needs no further proof, in the login's own transaction.
 ///
 /// # Errors
-/// The active key has sealed too much.
+/// The active key has reached its limit of encryptions.
 pub(crate) fn issue(ctx: &mut Context<'_>, mut plan: Plan, terms: TokenTerms) -> Result<Plan, Error> {
     let TokenTerms { mut entry, who, is_new, warnings, .. } = terms;
     check_rules(ctx, &entry.policies, &who.policies)?;

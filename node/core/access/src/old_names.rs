@@ -19,9 +19,6 @@ impl OldNames {
 
     /// Sets the `params` that `body` has, also under the deprecated `names` of the method. The
     /// current names take precedence.
-    ///
-    /// # Errors
-    /// As [`TokenParams::apply`].
     pub fn apply(
         &mut self,
         params: &mut TokenParams,

@@ -43,9 +43,6 @@ pub struct PathProperties {
 pub type PathResolver<'a> = &'a dyn Fn(Operation, &str) -> PathProperties;
 
 /// Handles a request. The caller must already be permitted to make it.
-///
-/// # Errors
-/// [`Error`].
 pub fn handle(
     ctx: &Context<'_>,
     request: RightsRequest,

@@ -285,7 +285,7 @@ fn missing_token() -> Error {
 /// nothing for other tokens.
 ///
 /// # Errors
-/// The active key has sealed too much.
+/// The active key has reached its limit of encryptions.
 pub fn plan_use(ctx: &mut Context<'_>, caller: &Identified, txn: &mut Txn) -> Result<(), Error> {
     let uses_left = caller.entry.uses_left;
     if uses_left == 0 {

@@ -70,7 +70,7 @@ struct Response {
 /// without data stays as it is.
 ///
 /// # Errors
-/// [`Error::TooLarge`]: the response is too large to wrap. The active key has sealed too much.
+/// [`Error::TooLarge`]: the response is too large to wrap. The active key has reached its limit of encryptions.
 pub fn wrap(ctx: &mut Context<'_>, plan: &mut Plan, ttl_s: u64, path: &str) -> Result<(), Error> {
     let reply = &plan.reply;
     if reply.wrap_info.is_some() || (reply.data.is_none() && reply.auth.is_none()) {

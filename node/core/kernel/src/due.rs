@@ -99,16 +99,13 @@ pub fn key(barrier: &Barrier, due_ms: u64, item: &Item) -> Vec<u8> {
 /// Writes an entry.
 ///
 /// # Errors
-/// The active key has sealed too much.
+/// The active key has reached its limit of encryptions.
 pub fn put(ctx: &mut Context<'_>, txn: &mut Txn, due_ms: u64, item: &Item) -> Result<(), Error> {
     let key = key(ctx.barrier, due_ms, item);
     stored::put(ctx, txn, &key, &item.name(), &(), 0)
 }
 
 /// The first entries behind `after`, or the first of all, that are due by now: `count` at most.
-///
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
 pub fn entries(ctx: &Context<'_>, after: Option<&[u8]>, count: usize) -> Result<Vec<Entry>, Error> {
     let mut entries = Vec::new();
     scan(ctx.view, &plain_key(Kind::Due), after.map(right_after).as_deref(), |key, record| {
@@ -124,9 +121,6 @@ pub fn entries(ctx: &Context<'_>, after: Option<&[u8]>, count: usize) -> Result<
 }
 
 /// The first of these.
-///
-/// # Errors
-/// As [`entries`].
 pub fn next(ctx: &Context<'_>, after: Option<&[u8]>) -> Result<Option<Entry>, Error> {
     Ok(entries(ctx, after, 1)?.pop())
 }
@@ -137,9 +131,6 @@ fn time_in(key: &[u8]) -> Option<u64> {
 }
 
 /// How long the first entry has been due, in milliseconds; 0: nothing is.
-///
-/// # Errors
-/// [`Error::View`].
 pub fn late_ms(view: &dyn View, now_ms: u64) -> Result<u64, Error> {
     let first = view.cursor().seek(&plain_key(Kind::Due))?;
     let due_ms = first.and_then(|(key, _)| time_in(&key));
@@ -147,9 +138,6 @@ pub fn late_ms(view: &dyn View, now_ms: u64) -> Result<u64, Error> {
 }
 
 /// What an entry of the index names.
-///
-/// # Errors
-/// [`Error::Corrupt`].
 pub fn item(barrier: &Barrier, key: &[u8], record: &Record) -> Result<Item, Error> {
     Item::parse(&barrier.open(key, &record.sealed)?.path)
 }

@@ -53,9 +53,6 @@ pub struct Announcement {
 
 impl Announcement {
     /// Has the event told when `txn` is applied.
-    ///
-    /// # Errors
-    /// As [`stored::put`].
     pub fn put(&self, ctx: &mut Context<'_>, txn: &mut Txn, mount_uuid: &str) -> Result<(), Error> {
         let key = ctx.barrier.key(Kind::EngineMoment, [mount_uuid, ANNOUNCEMENTS, &self.event_type]);
         let expires_at_ms = ctx.now_ms.saturating_add(ANNOUNCEMENT_MS);

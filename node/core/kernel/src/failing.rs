@@ -103,7 +103,7 @@ impl Work {
 /// Lists what has failed again, if it has often enough.
 ///
 /// # Errors
-/// The active key has sealed too much.
+/// The active key has reached its limit of encryptions.
 pub fn list(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -132,9 +132,6 @@ pub fn unlist(barrier: &Barrier, txn: &mut Txn, work: Work, name: &str, failure:
 }
 
 /// Calls `visit` with the names on a list, the oldest first.
-///
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`], and what `visit` says.
 pub fn each(
     view: &dyn View,
     barrier: &Barrier,
@@ -149,9 +146,6 @@ pub fn each(
 }
 
 /// The first names on a list, with the times since when they fail, in Unix milliseconds of the cluster's time.
-///
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
 fn oldest(ctx: &Context<'_>, work: Work, count: usize) -> Result<Vec<(u64, String)>, Error> {
     let prefix = work.prefix(ctx.barrier);
     let mut seen = Vec::new();
@@ -181,8 +175,6 @@ pub struct Overview {
     pub oldest_ms: Option<u64>,
 }
 
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
 pub fn overview(view: &dyn View, barrier: &Barrier, work: Work, now_ms: u64) -> Result<Overview, Error> {
     let prefix = work.prefix(barrier);
     let mut seen = Overview::default();

@@ -60,9 +60,6 @@ pub struct Hold {
 
 impl Hold {
     /// `None`: nothing is held.
-    ///
-    /// # Errors
-    /// [`Error::Corrupt`], [`Error::View`].
     pub fn load(view: &dyn View, barrier: &Barrier) -> Result<Option<Self>, Error> {
         let found = stored::load::<Self>(view, barrier, &plain_key(Kind::Hold), 0)?;
         Ok(found.map(|found| Self { revision: found.revision, ..found.value }))
@@ -71,7 +68,7 @@ impl Hold {
     /// Holds the whole cluster, in the transaction with which another cluster's backup takes effect.
     ///
     /// # Errors
-    /// The active key has sealed too much.
+    /// The active key has reached its limit of encryptions.
     pub fn plan_after_restore(ctx: &mut Context<'_>, txn: &mut Txn) -> Result<(), Error> {
         let reason = "a backup of another cluster was restored".to_owned();
         Self { scope: Scope::Cluster, since_ms: ctx.now_ms, reason, revision: 0 }.put(ctx, txn)
@@ -103,9 +100,6 @@ impl Hold {
 }
 
 /// Whether the whole cluster is held.
-///
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
 pub fn is_cluster_held(view: &dyn View, barrier: &Barrier) -> Result<bool, Error> {
     Ok(Hold::load(view, barrier)?.is_some_and(|hold| hold.scope == Scope::Cluster))
 }

@@ -27,8 +27,6 @@ impl PreRestoreState<'_> {
         revision <= self.restored_at
     }
 
-    /// # Errors
-    /// [`Error::Corrupt`], [`Error::View`].
     pub fn load<T: DeserializeOwned>(&self, barrier: &Barrier, key: &[u8]) -> Result<Option<T>, Error> {
         let found = stored::load::<T>(self.view, barrier, key, 0)?;
         Ok(found.filter(|found| self.has(found.revision)).map(|found| found.value))

@@ -10,9 +10,6 @@ use crate::view::{Record, View};
 /// Calls `visit` with the records whose keys begin with `prefix`, from the key `from` on if that is
 /// given, until it breaks. They come in key order, which is arbitrary: keys are hashes. Returns the
 /// key of the record that `visit` has stopped at.
-///
-/// # Errors
-/// [`Error::View`], and the errors of `visit`.
 pub fn scan(
     view: &dyn View,
     prefix: &[u8],
@@ -32,9 +29,6 @@ pub fn scan(
 
 /// Deletes the records whose keys begin with one of `prefixes`, until `txn` has `writes_max`
 /// writes. Returns whether all of them are in it.
-///
-/// # Errors
-/// [`Error::View`].
 pub fn delete_below(
     view: &dyn View,
     txn: &mut Txn,

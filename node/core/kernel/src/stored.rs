@@ -28,9 +28,6 @@ pub struct Stored<T> {
 }
 
 /// Reads the record at `key`, if there is one and it has not expired at `now_ms`.
-///
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`]: it cannot be read.
 pub fn load<T: DeserializeOwned>(
     view: &dyn View,
     barrier: &Barrier,
@@ -41,9 +38,6 @@ pub fn load<T: DeserializeOwned>(
 }
 
 /// As [`load`], with the path that the record was sealed with.
-///
-/// # Errors
-/// As [`load`].
 pub fn load_named<T: DeserializeOwned>(
     view: &dyn View,
     barrier: &Barrier,
@@ -54,9 +48,6 @@ pub fn load_named<T: DeserializeOwned>(
 }
 
 /// As [`load`], for records that many requests read: a small one is decrypted and parsed once for each revision.
-///
-/// # Errors
-/// As [`load`].
 pub fn load_cached<T: DeserializeOwned + Clone + Send + Sync + 'static>(
     view: &dyn View,
     barrier: &Barrier,
@@ -117,9 +108,6 @@ pub fn has_expired(expires_at_ms: u64, now_ms: u64) -> bool {
 
 /// Calls `visit` with all records of a kind that have not expired, in key order, which is
 /// arbitrary: keys are hashes.
-///
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`], and the errors of `visit`.
 pub fn each<T: DeserializeOwned>(
     view: &dyn View,
     barrier: &Barrier,
@@ -131,9 +119,6 @@ pub fn each<T: DeserializeOwned>(
 }
 
 /// As [`each`], with the paths that the records were sealed with.
-///
-/// # Errors
-/// As [`each`].
 pub fn each_named<T: DeserializeOwned>(
     view: &dyn View,
     barrier: &Barrier,
@@ -169,9 +154,6 @@ pub fn names_below(
 }
 
 /// As [`names_below`], but at most so many, in an arbitrary choice.
-///
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
 pub fn first_names_below(
     view: &dyn View,
     barrier: &Barrier,

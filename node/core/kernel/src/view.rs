@@ -50,9 +50,6 @@ pub trait View {
 
     /// The value that `open` makes of the record at `key`, kept until the record changes. For
     /// records that are used at many requests, and cost much to open.
-    ///
-    /// # Errors
-    /// As `open`.
     fn opened(&self, _key: &[u8], open: &mut OpenValue<'_>) -> Result<Option<Value>, Error> {
         open()
     }
@@ -67,9 +64,6 @@ pub trait View {
 
     /// The names in the folder whose keys begin with `parent`, as `read` returns them. They may be
     /// cached until the folder changes.
-    ///
-    /// # Errors
-    /// As `read`.
     fn folder(&self, _parent: &[u8], read: &mut ReadFolder<'_>) -> Result<Arc<Folder>, Error> {
         read().map(Arc::new)
     }

@@ -64,9 +64,6 @@ pub fn checked_url(text: String) -> Result<String, Error> {
 }
 
 /// The field `ca_cert`, if it is there.
-///
-/// # Errors
-/// [`Error::Invalid`].
 pub fn authorities(body: &Map<String, Value>) -> Result<Option<String>, Error> {
     if !body.contains_key("ca_cert") {
         return Ok(None);

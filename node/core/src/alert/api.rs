@@ -43,9 +43,6 @@ pub enum AlertRequest {
 }
 
 /// Plans a request about the rule or silence `named`. `api_path`: the path at which a secret is read, for the path that people type.
-///
-/// # Errors
-/// [`Error`].
 pub fn handle(
     ctx: &mut Context<'_>,
     request: AlertRequest,

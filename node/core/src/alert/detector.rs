@@ -148,9 +148,6 @@ impl<'a> Finding<'a> {
 
 impl Detector {
     /// Goes on from what the state has.
-    ///
-    /// # Errors
-    /// [`Error::Corrupt`], [`Error::View`].
     pub fn load(view: &dyn View, barrier: &Barrier, now_ms: u64) -> Result<Self, Error> {
         let mut revisions = vec![0; ALERTS_MAX as usize];
         let mut alerts = VecDeque::new();
@@ -184,9 +181,6 @@ impl Detector {
     }
 
     /// Judges what a client has done since it was last reported.
-    ///
-    /// # Errors
-    /// [`Error::Corrupt`], [`Error::View`].
     pub fn observe(
         &mut self,
         ctx: &Context<'_>,

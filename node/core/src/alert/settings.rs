@@ -73,9 +73,6 @@ impl Settings {
     }
 
     /// Whether the state has no newer ones.
-    ///
-    /// # Errors
-    /// [`Error::View`].
     pub fn is_current(&self, view: &dyn View) -> Result<bool, Error> {
         Ok(view.stamp(&record_key())?.map_or(0, |stamp| stamp.revision) == self.revision)
     }

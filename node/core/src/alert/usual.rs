@@ -99,8 +99,6 @@ fn seconds(s: u64) -> u32 {
 }
 
 impl Usual {
-    /// # Errors
-    /// [`Error::Corrupt`], [`Error::View`].
     pub fn load(view: &dyn View, barrier: &Barrier, now_ms: u64) -> Result<Self, Error> {
         let mut usual = Self::default();
         each_batch(view, barrier, now_ms, |_, entries, written_s| {
@@ -164,9 +162,6 @@ impl Usual {
     }
 
     /// Adds the next batch to `txn`, and returns how many of the unwritten entries are in it: see [`Usual::written`].
-    ///
-    /// # Errors
-    /// [`Error::Corrupt`], [`Error::View`].
     pub fn plan(&self, ctx: &mut Context<'_>, txn: &mut Txn) -> Result<usize, Error> {
         let count = self.unwritten.len().min(BATCH_MAX);
         if count == 0 {

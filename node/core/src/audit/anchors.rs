@@ -55,9 +55,6 @@ pub fn anchors(ctx: &Context<'_>) -> Result<(Vec<Anchor>, u64), Error> {
 }
 
 /// Notes the heads of audit logs; `None`: none has moved since the last time.
-///
-/// # Errors
-/// As [`anchors`].
 pub fn plan_anchors(ctx: &mut Context<'_>, logs: &[LogHead]) -> Result<Option<Txn>, Error> {
     let (mut kept, revision) = anchors(ctx)?;
     let mut moved = false;

@@ -61,9 +61,6 @@ fn key() -> Vec<u8> {
 }
 
 /// The headers that are recorded.
-///
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
 pub fn audited_headers(view: &dyn View, barrier: &Barrier) -> Result<AuditedHeaders, Error> {
     Ok(stored::load(view, barrier, &key(), 0)?.map(|found| found.value).unwrap_or_default())
 }

@@ -120,9 +120,6 @@ pub fn plan_enable(ctx: &mut Context<'_>, device: &Enabled) -> Result<Txn, Error
 }
 
 /// Disables the device of this name; `None`: there is none.
-///
-/// # Errors
-/// As [`devices`].
 pub fn plan_disable(ctx: &mut Context<'_>, name: &str) -> Result<Option<Txn>, Error> {
     let mut table = devices(ctx.view, ctx.barrier)?;
     let before = table.devices.len();

@@ -29,9 +29,6 @@ pub enum BackupRequest {
 }
 
 /// Plans what was asked of the schedule `named`. `configured`: that of this node's configuration.
-///
-/// # Errors
-/// [`Error`].
 pub fn handle(
     ctx: &mut Context<'_>,
     request: BackupRequest,

@@ -174,18 +174,12 @@ fn key(barrier: &Barrier, name: &str) -> Vec<u8> {
 }
 
 /// The status of a schedule and the revision of its record; `None`: no node has seen the schedule yet.
-///
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
 pub fn load(view: &dyn View, barrier: &Barrier, name: &str) -> Result<(Option<Status>, u64), Error> {
     let found = stored::load(view, barrier, &key(barrier, name), 0)?;
     Ok(found.map_or((None, 0), |found| (Some(found.value), found.revision)))
 }
 
 /// Calls `visit` with each schedule's name and its status.
-///
-/// # Errors
-/// As [`load`].
 pub fn each(view: &dyn View, barrier: &Barrier, mut visit: impl FnMut(&str, Status)) -> Result<(), Error> {
     stored::each_named(view, barrier, Kind::BackupStatus, 0, |name, status| {
         visit(name, status);
@@ -214,9 +208,6 @@ pub(super) fn delete(ctx: &Context<'_>, txn: &mut Txn, name: &str, revision: u64
 /// Claims the next backup for `candidate` if it is due. `url`: where it will be, by the time at
 /// which it begins. Without a run it only records when the schedule was created, from which the
 /// other nodes count.
-///
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
 pub fn plan_claim(
     ctx: &mut Context<'_>,
     name: &str,
@@ -260,9 +251,6 @@ pub fn plan_claim(
 }
 
 /// Renews the claim. `None`: the run is no longer this node's, so it must stop.
-///
-/// # Errors
-/// As [`plan_claim`].
 pub fn plan_renewal(ctx: &mut Context<'_>, name: &str, run_id: u64) -> Result<Option<Txn>, Error> {
     let (Some(mut status), revision) = load(ctx.view, ctx.barrier, name)? else { return Ok(None) };
     let Some(run) = status.run.as_mut().filter(|run| run.id == run_id) else { return Ok(None) };
@@ -273,9 +261,6 @@ pub fn plan_renewal(ctx: &mut Context<'_>, name: &str, run_id: u64) -> Result<Op
 }
 
 /// Records the outcome of the run. `None`: the run is no longer this node's.
-///
-/// # Errors
-/// As [`plan_claim`].
 pub fn plan_end(
     ctx: &mut Context<'_>,
     name: &str,

@@ -29,9 +29,6 @@ pub struct Backlog {
 }
 
     /// Whether an entry of the index of due work must wait.
-    ///
-    /// # Errors
-    /// [`Error::Corrupt`], [`Error::View`].
     pub fn applies_to(hold: &Hold, ctx: &Context<'_>, engines: Engines, entry: &Entry) -> Result<bool, Error> {
         match (&entry.item, &hold.scope) {
             (Item::Record { mount_uuid, .. }, _) if !hold.covers(mount_uuid) => Ok(false),
@@ -60,9 +57,6 @@ pub struct Backlog {
 
     /// Calls `visit` with the due entries behind `after`, and with whether each must wait. Returns whether it has stopped
     /// before their end.
-    ///
-    /// # Errors
-    /// [`Error::Corrupt`], [`Error::View`].
     pub fn scan(hold: &Hold, ctx: &Context<'_>, engines: Engines,
         after: Option<&[u8]>,
         mut visit: impl FnMut(Entry, bool) -> ControlFlow<()>,
@@ -78,8 +72,6 @@ pub struct Backlog {
         Ok(is_partial)
     }
 
-    /// # Errors
-    /// [`Error::Corrupt`], [`Error::View`].
     pub fn backlog(hold: &Hold, ctx: &Context<'_>, engines: Engines) -> Result<Backlog, Error> {
         let mut backlog = Backlog::default();
         backlog.is_partial = scan(hold, ctx, engines, None, |entry, waits| {

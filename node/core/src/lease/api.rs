@@ -44,9 +44,6 @@ pub enum LeaseRequest {
 }
 
 /// Plans a request that policies have allowed. `request.path` is the lease or the prefix in the path.
-///
-/// # Errors
-/// [`Error`].
 pub fn handle(
     ctx: &mut Context<'_>,
     table: &MountTable,

@@ -21,9 +21,6 @@ pub struct Page {
 }
 
 /// A page of the leases of the owner that `entry` names, or else of those that are due behind `entry`.
-///
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
 pub fn page(ctx: &mut Context<'_>, engines: Engines, entry: &Entry, from: Option<&[u8]>) -> Result<Page, Error> {
     if hold::is_cluster_held(ctx.view, ctx.barrier)? {
         // Each lease is judged when it has its turn.

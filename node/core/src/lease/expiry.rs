@@ -27,9 +27,6 @@ pub fn goes_on_until(ctx: &Context<'_>, lease: &SecretLease) -> Result<Option<u6
 }
 
 /// Decides about a lease that has fallen due. `result`: that of its revocation, if it was tried.
-///
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
 pub fn fall_due(
     ctx: &mut Context<'_>, engines: Engines,
     entry: &Entry,
@@ -73,7 +70,7 @@ pub fn revocation(
 /// Makes a lease last until `expires_ms`.
 ///
 /// # Errors
-/// The active key has sealed too much.
+/// The active key has reached its limit of encryptions.
 pub fn prolong(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -88,9 +85,6 @@ pub fn prolong(
 }
 
 /// Ends a lease that a backup has brought back although it was revoked since.
-///
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
 pub fn end_if_revoked(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -108,9 +102,6 @@ pub fn end_if_revoked(
 }
 
 /// Has a secret revoked that was made since a backup which is restored now: nobody has a lease of it any more.
-///
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
 pub fn carry_over(ctx: &mut Context<'_>, engines: Engines, txn: &mut Txn, earlier: PreRestoreState<'_>, id: &str) -> Result<(), Error> {
     if find(ctx.view, ctx.barrier, id)?.is_some() {
         return Ok(());

@@ -140,9 +140,6 @@ const LEFT: &str =
     "Some leases could not be revoked: the leader keeps retrying. See sys/leases?type=irrevocable.";
 
 /// The next piece of work, if there is any.
-///
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
 pub fn next_batch(ctx: &mut Context<'_>) -> Result<Option<Txn>, Error> {
     job_queue::next_batch(ctx, Kind::LeaseRevoking, |ctx, txn, job_key, mut job: Job| {
         if job.again_ms > ctx.now_ms {
@@ -167,9 +164,6 @@ pub struct Irrevocable {
 }
 
 /// All leases that could not be revoked.
-///
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
 pub fn irrevocable(view: &dyn View, barrier: &Barrier) -> Result<Vec<Irrevocable>, Error> {
     let error = "what is stored of it cannot be read by this program";
     let unreadable = unreadable(view, barrier)?.into_iter();
@@ -183,9 +177,6 @@ pub fn irrevocable(view: &dyn View, barrier: &Barrier) -> Result<Vec<Irrevocable
 }
 
 /// Leases that were to end together, and could not be read. Others that cannot be revoked are listed as failing.
-///
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
 pub fn unreadable(view: &dyn View, barrier: &Barrier) -> Result<Vec<String>, Error> {
     let mut ids = Vec::new();
     stored::each::<Job>(view, barrier, Kind::LeaseRevoking, 0, |job| {
@@ -206,9 +197,6 @@ pub enum Progress {
 }
 
 /// Looks at a revocation that was begun with [`plan_below`].
-///
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
 pub fn progress(view: &dyn View, barrier: &Barrier, now_ms: u64, prefix: &str) -> Result<Progress, Error> {
     let path: Vec<&str> = record::segments(prefix).collect();
     let path = path.join("/");

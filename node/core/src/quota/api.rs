@@ -38,9 +38,6 @@ pub struct QuotaMount {
 }
 
 /// Plans a request about the rule `named`. `mounted`: the mount at a path that ends in a slash.
-///
-/// # Errors
-/// [`Error`].
 pub fn handle(
     ctx: &mut Context<'_>,
     request: QuotaRequest,

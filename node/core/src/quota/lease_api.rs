@@ -22,9 +22,6 @@ pub enum LeaseQuotaRequest {
 }
 
 /// Plans a request about the rule `named`. `mounted`: the mount at a path that ends in a slash.
-///
-/// # Errors
-/// [`Error`].
 pub fn handle(
     ctx: &mut Context<'_>,
     request: LeaseQuotaRequest,

@@ -2,11 +2,10 @@
 //! each node counts the requests that it receives.
 //!
 //! Of all rules that match a path, only the most specific one applies, as in Vault. Lease-count
-//! quotas: [`leases`].
+//! quotas: [`conclave_kernel::lease::quota`].
 
 pub mod api;
 pub mod lease_api;
-pub mod leases;
 mod moved;
 
 use std::cell::OnceCell;
@@ -119,9 +118,6 @@ impl Default for Quotas {
 
 impl Quotas {
     /// All rules, with the revision of their record; 0: there never was a rule.
-    ///
-    /// # Errors
-    /// [`Error::Corrupt`], [`Error::View`].
     pub fn load(view: &dyn View, barrier: &Barrier) -> Result<(Self, u64), Error> {
         let stored = stored::load(view, barrier, &record_key(), 0)?;
         Ok(stored.map_or_else(Default::default, |stored| (stored.value, stored.revision)))

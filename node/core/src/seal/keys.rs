@@ -10,9 +10,6 @@ use conclave_kernel::view::View;
 use super::config::SealConfig;
 
 /// The seal, with the revision of its record; `None`: the cluster is not initialised. Works while sealed.
-///
-/// # Errors
-/// [`Error::Corrupt`] or [`Error::View`].
 pub fn load_config(view: &dyn View) -> Result<Option<(SealConfig, u64)>, Error> {
     let Some(record) = view.get(&plain_key(Kind::SealConfig))? else { return Ok(None) };
     Ok(Some((SealConfig::from_bytes(&record.sealed)?, record.revision)))

@@ -43,9 +43,6 @@ impl AliasFields {
 }
 
 /// Makes an alias, or changes what the body names of the one with this `id`, or at this mount with this name.
-///
-/// # Errors
-/// [`Error::Invalid`].
 pub fn write(
     ctx: &mut Context<'_>,
     mounts: &AuthMounts,
@@ -185,8 +182,6 @@ fn ids_reply(entity_id: &str, alias_id: &str) -> Reply {
     Reply::json(&json!({ "canonical_id": entity_id, "id": alias_id }))
 }
 
-/// # Errors
-/// [`Error::NotFound`].
 pub fn read(ctx: &Context<'_>, mounts: &AuthMounts, id: &str) -> Result<Plan, Error> {
     let owner = store::entity_by_alias_id(ctx, id)?.ok_or(Error::NotFound)?.value;
     let alias = owner.aliases.iter().find(|alias| alias.id == id).ok_or(Error::NotFound)?;
@@ -194,9 +189,6 @@ pub fn read(ctx: &Context<'_>, mounts: &AuthMounts, id: &str) -> Result<Plan, Er
 }
 
 /// Deletes an alias; it is no error if there is none. The entity stays.
-///
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
 pub fn delete(ctx: &mut Context<'_>, id: &str) -> Result<Plan, Error> {
     let mut txn = Txn::default();
     if let Some(owner) = store::entity_by_alias_id(ctx, id)? {

@@ -51,9 +51,6 @@ pub enum IdentityRequest {
 }
 
 /// Plans a request that policies have allowed. `captured`: the ID or the name in the path.
-///
-/// # Errors
-/// [`Error`].
 pub fn handle(
     ctx: &mut Context<'_>,
     request: IdentityRequest,

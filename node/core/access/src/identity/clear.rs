@@ -34,9 +34,6 @@ pub(super) fn is_pending(ctx: &Context<'_>, group: &str) -> Result<bool, Error> 
 }
 
 /// The next piece of work, if there is any.
-///
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
 pub fn next_batch(ctx: &mut Context<'_>) -> Result<Option<Txn>, Error> {
     job_queue::next_batch(ctx, Kind::GroupClearing, clear)
 }

@@ -27,8 +27,6 @@ pub enum Selector<'a> {
     Name(&'a str),
 }
 
-/// # Errors
-/// [`Error`].
 pub fn find(ctx: &Context<'_>, which: Selector<'_>) -> Result<Option<Stored<Entity>>, Error> {
     match which {
         Selector::Any => Ok(None),
@@ -38,9 +36,6 @@ pub fn find(ctx: &Context<'_>, which: Selector<'_>) -> Result<Option<Stored<Enti
 }
 
 /// Creates an entity, or updates the fields that are in the body.
-///
-/// # Errors
-/// [`Error::Invalid`].
 pub fn write(ctx: &mut Context<'_>, which: Selector<'_>, body: &Map<String, Value>) -> Result<Plan, Error> {
     let in_body = |field| Ok::<_, Error>(fields::text(body, field)?.filter(|text| !text.is_empty()));
     let (body_id, body_name) = (in_body("id")?, in_body("name")?);
@@ -90,34 +85,23 @@ pub fn write(ctx: &mut Context<'_>, which: Selector<'_>, body: &Map<String, Valu
 }
 
 /// An entity that is not stored yet.
-///
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
 pub fn fresh(ctx: &mut Context<'_>, given_name: Option<&str>) -> Result<Entity, Error> {
     let name = given_name.map_or_else(|| name::generated(ctx, "entity"), str::to_owned);
     Ok(Entity::new(name::new_id(ctx), name, ctx.now_ms))
 }
 
-/// # Errors
-/// [`Error::NotFound`].
 pub fn read(ctx: &Context<'_>, mounts: &AuthMounts, which: Selector<'_>) -> Result<Plan, Error> {
     let found = find(ctx, which)?.ok_or(Error::NotFound)?;
     Ok(Reply::json(&describe(ctx, mounts, &found.value.id)?.ok_or(Error::NotFound)?).into())
 }
 
 /// The complete answer about an entity.
-///
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
 pub fn describe(ctx: &Context<'_>, mounts: &AuthMounts, id: &str) -> Result<Option<Value>, Error> {
     let resolved = ResolvedEntity::load(ctx.view, ctx.barrier, id)?;
     Ok(resolved.map(|resolved| json::entity(&resolved, mounts)))
 }
 
 /// Deletes an entity, which invalidates its tokens. It is no error if there is none.
-///
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
 pub fn delete(ctx: &Context<'_>, on_delete: OnDelete, which: Selector<'_>) -> Result<Plan, Error> {
     let mut txn = Txn::default();
     if let Some(entity) = find(ctx, which)? {
@@ -126,8 +110,6 @@ pub fn delete(ctx: &Context<'_>, on_delete: OnDelete, which: Selector<'_>) -> Re
     Ok(Plan { txn, reply: Reply::no_content() })
 }
 
-/// # Errors
-/// [`Error::Invalid`].
 pub fn delete_all(ctx: &Context<'_>, on_delete: OnDelete, body: &Map<String, Value>) -> Result<Plan, Error> {
     let mut ids = fields::texts(body, "entity_ids")?.unwrap_or_default();
     if ids.is_empty() {
@@ -181,9 +163,6 @@ pub fn list(ctx: &Context<'_>, mounts: &AuthMounts, by_name: bool) -> Result<Pla
 }
 
 /// Calls `visit` with all entities, in arbitrary order.
-///
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`], and the errors of `visit`.
 pub fn each(ctx: &Context<'_>, mut visit: impl FnMut(Entity) -> Result<(), Error>) -> Result<(), Error> {
     stored::each::<EntityRecord>(ctx.view, ctx.barrier, Kind::Entity, 0, |record| match record {
         EntityRecord::Known(entity) => visit(entity),

@@ -13,9 +13,6 @@ use super::store;
 pub const MEMBER_GROUPS_MAX: usize = 256;
 
 /// Checks that the groups `wanted` can be members of `group`: none is the group itself or one of its parents.
-///
-/// # Errors
-/// [`Error::Invalid`].
 pub fn check_members(ctx: &Context<'_>, group: &Group, wanted: &BTreeSet<String>) -> Result<(), Error> {
     if wanted.len() > MEMBER_GROUPS_MAX {
         return Err(Error::invalid(format!("a group has at most {MEMBER_GROUPS_MAX} member groups")));

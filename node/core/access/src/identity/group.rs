@@ -23,8 +23,6 @@ const REMOVED: &str = "remove_member_entity_ids";
 const FIELDS: [&str; 9] =
     ["id", "name", "type", "metadata", "policies", "member_entity_ids", "member_group_ids", ADDED, REMOVED];
 
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
 pub fn find(ctx: &Context<'_>, which: Selector<'_>) -> Result<Option<Stored<Group>>, Error> {
     match which {
         Selector::Any => Ok(None),
@@ -34,9 +32,6 @@ pub fn find(ctx: &Context<'_>, which: Selector<'_>) -> Result<Option<Stored<Grou
 }
 
 /// Creates a group, or updates the fields that are in the body.
-///
-/// # Errors
-/// [`Error::Invalid`].
 pub fn write(ctx: &mut Context<'_>, which: Selector<'_>, body: &Map<String, Value>) -> Result<Plan, Error> {
     let in_body = |field| Ok::<_, Error>(fields::text(body, field)?.filter(|text| !text.is_empty()));
     let (body_id, body_name) = (in_body("id")?, in_body("name")?);
@@ -167,8 +162,6 @@ fn link(
     store::put_group(ctx, txn, Some(child), &after)
 }
 
-/// # Errors
-/// [`Error::NotFound`].
 pub fn read(ctx: &Context<'_>, mounts: &AuthMounts, which: Selector<'_>) -> Result<Plan, Error> {
     let found = find(ctx, which)?.ok_or(Error::NotFound)?;
     Ok(Reply::json(&describe(ctx, mounts, &found.value)?).into())
@@ -188,9 +181,6 @@ pub fn describe(ctx: &Context<'_>, mounts: &AuthMounts, group: &Group) -> Result
 
 /// Deletes a group. Its members lose its policies at once; the records of its memberships are
 /// deleted later. It is no error if there is no such group.
-///
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
 pub fn delete(ctx: &mut Context<'_>, which: Selector<'_>) -> Result<Plan, Error> {
     let mut txn = Txn::default();
     let Some(group) = find(ctx, which)? else { return Ok(Plan { txn, reply: Reply::no_content() }) };
@@ -232,9 +222,6 @@ pub fn list(ctx: &Context<'_>, mounts: &AuthMounts, by_name: bool) -> Result<Pla
 }
 
 /// Calls `visit` with all groups, in arbitrary order.
-///
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`], and the errors of `visit`.
 pub fn each(ctx: &Context<'_>, visit: impl FnMut(Group) -> Result<(), Error>) -> Result<(), Error> {
     stored::each::<Group>(ctx.view, ctx.barrier, Kind::Group, 0, visit)
 }

@@ -17,9 +17,6 @@ use super::{group, json as shape, name, store};
 const FIELDS: [&str; 4] = ["id", "name", "mount_accessor", "canonical_id"];
 
 /// Gives an external group its alias, or changes the one with this `id`.
-///
-/// # Errors
-/// [`Error::Invalid`].
 pub fn write(
     ctx: &mut Context<'_>,
     mounts: &AuthMounts,
@@ -93,8 +90,6 @@ fn owner(
     }
 }
 
-/// # Errors
-/// [`Error::NotFound`].
 pub fn read(ctx: &Context<'_>, mounts: &AuthMounts, id: &str) -> Result<Plan, Error> {
     let owner = store::group_by_alias_id(ctx, id)?.ok_or(Error::NotFound)?.value;
     let alias = owner.alias.as_ref().ok_or(Error::NotFound)?;
@@ -102,9 +97,6 @@ pub fn read(ctx: &Context<'_>, mounts: &AuthMounts, id: &str) -> Result<Plan, Er
 }
 
 /// Deletes an alias; it is no error if there is none. The group stays, with its members.
-///
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
 pub fn delete(ctx: &mut Context<'_>, id: &str) -> Result<Plan, Error> {
     let mut txn = Txn::default();
     if let Some(owner) = store::group_by_alias_id(ctx, id)? {

@@ -16,8 +16,6 @@ use serde_json::{Map, Value, json};
 use super::record::{Alias, Entity, Group, GroupKind};
 use super::{alias, clear, group, login, member, name, policies, store};
 
-/// # Errors
-/// [`Error::Invalid`].
 pub fn entity(ctx: &mut Context<'_>, body: &Map<String, Value>) -> Result<Plan, Error> {
     let (id, name) = (required_id(body, "id")?, required_name(body)?);
     // The record of a merged entity counts too: its tokens are still in use.
@@ -38,8 +36,6 @@ pub fn entity(ctx: &mut Context<'_>, body: &Map<String, Value>) -> Result<Plan, 
     Ok(Plan { txn, reply: Reply::json(&json!({ "id": entity.id, "name": entity.name })) })
 }
 
-/// # Errors
-/// [`Error::Invalid`].
 pub fn entity_alias(ctx: &mut Context<'_>, body: &Map<String, Value>) -> Result<Plan, Error> {
     let alias = given_alias(ctx, body)?;
     let owner = store::entity(ctx, &required_id(body, "canonical_id")?)?;
@@ -62,9 +58,6 @@ pub fn entity_alias(ctx: &mut Context<'_>, body: &Map<String, Value>) -> Result<
 }
 
 /// An external group can have members here too: those that its mount reported at their last logins.
-///
-/// # Errors
-/// [`Error::Invalid`].
 pub fn group(ctx: &mut Context<'_>, body: &Map<String, Value>) -> Result<Plan, Error> {
     let (id, name) = (required_id(body, "id")?, required_name(body)?);
     if store::is_group(ctx, &id)? {
@@ -92,8 +85,6 @@ pub fn group(ctx: &mut Context<'_>, body: &Map<String, Value>) -> Result<Plan, E
     Ok(Plan { txn, reply: Reply::json(&json!({ "id": group.id, "name": group.name })) })
 }
 
-/// # Errors
-/// [`Error::Invalid`].
 pub fn group_alias(ctx: &mut Context<'_>, body: &Map<String, Value>) -> Result<Plan, Error> {
     let alias = given_alias(ctx, body)?;
     let owner = store::group(ctx.view, ctx.barrier, &required_id(body, "canonical_id")?)?;

@@ -29,9 +29,6 @@ pub fn key(barrier: &Barrier, group: &str, entity: &str) -> Vec<u8> {
 }
 
 /// Ids of the entities in a group, in order; at most `max` and one more.
-///
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
 pub fn ids(ctx: &Context<'_>, group: &str, max: usize) -> Result<Vec<String>, Error> {
     let mut ids = Vec::new();
     scan(ctx.view, &ctx.barrier.key(Kind::GroupMember, [group]), None, |key, record| {
@@ -44,9 +41,6 @@ pub fn ids(ctx: &Context<'_>, group: &str, max: usize) -> Result<Vec<String>, Er
 }
 
 /// How many entities are in a group; at most `max` and one more.
-///
-/// # Errors
-/// [`Error::View`].
 pub fn count(ctx: &Context<'_>, group: &str, max: usize) -> Result<usize, Error> {
     let mut count = 0;
     scan(ctx.view, &ctx.barrier.key(Kind::GroupMember, [group]), None, |_, _| {
@@ -116,8 +110,6 @@ fn join(ctx: &mut Context<'_>, txn: &mut Txn, entity: &Stored<Entity>, group: &s
     store::put_entity(ctx, txn, Some(entity), &after)
 }
 
-/// # Errors
-/// As [`stored::put`].
 pub fn leave(
     ctx: &mut Context<'_>,
     txn: &mut Txn,

@@ -22,8 +22,6 @@ const SOURCES_MAX: usize = 100;
 /// Entities that were ever merged into one at most.
 const MERGED_MAX: usize = 1_000;
 
-/// # Errors
-/// [`Error::Invalid`].
 pub fn merge(ctx: &mut Context<'_>, body: &Map<String, Value>) -> Result<Plan, Error> {
     let to = fields::text(body, "to_entity_id")?.unwrap_or_default();
     if to.is_empty() {

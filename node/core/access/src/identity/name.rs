@@ -17,9 +17,6 @@ pub const METADATA_VALUE_BYTES_MAX: usize = 512;
 const GENERATED_NAME_BYTES: usize = 8;
 
 /// Checks a name. It is never corrected, since the result could be the name of another entity.
-///
-/// # Errors
-/// [`Error::Invalid`].
 pub fn checked(name: &str) -> Result<&str, Error> {
     let is_usable = !name.is_empty()
         && name.len() <= NAME_BYTES_MAX

@@ -13,9 +13,6 @@ pub const POLICIES_MAX: usize = 256;
 
 /// The policies in a body, in order, each once; `None`: the field is missing. Only key shares or a
 /// root token can grant `root`: an entity cannot have it, however it is spelled.
-///
-/// # Errors
-/// [`Error::Invalid`].
 pub fn from_body(body: &Map<String, Value>) -> Result<Option<Vec<String>>, Error> {
     let Some(asked) = fields::texts(body, "policies")? else { return Ok(None) };
     if asked.len() > POLICIES_MAX {

@@ -58,9 +58,6 @@ impl Default for EntityCache {
 impl EntityCache {
     /// The entity `id` with its groups, as of `view`; `None`: there is none. For one that was
     /// merged it is the one that it was merged into.
-    ///
-    /// # Errors
-    /// [`Error::Corrupt`], [`Error::View`].
     pub fn resolve(
         &self,
         view: &dyn View,
@@ -81,9 +78,6 @@ impl EntityCache {
 
 impl ResolvedEntity {
     /// As [`EntityCache::resolve`].
-    ///
-    /// # Errors
-    /// [`Error::Corrupt`], [`Error::View`].
     pub fn load(view: &dyn View, barrier: &Barrier, id: &str) -> Result<Option<Self>, Error> {
         let mut preconditions = Vec::with_capacity(2);
         let Some((key, mut found)) = store::entity_record(view, barrier, id)? else { return Ok(None) };
@@ -106,9 +100,6 @@ impl ResolvedEntity {
 
     /// The entity as a login is about to change it: the login's transaction already requires its
     /// record.
-    ///
-    /// # Errors
-    /// [`Error::Corrupt`], [`Error::View`].
     pub fn after_login(view: &dyn View, barrier: &Barrier, entity: Entity) -> Result<Self, Error> {
         let mut preconditions = Vec::new();
         require_groups(view, &entity, &mut preconditions)?;
@@ -155,9 +146,6 @@ fn require_groups(
 }
 
 /// Requires that no group changes, nor the meaning of a name.
-///
-/// # Errors
-/// [`Error::View`].
 pub fn require_epoch(view: &dyn View, preconditions: &mut Vec<Precondition>) -> Result<(), Error> {
     let epoch_key = store::group_epoch_key();
     let epoch = view.stamp(&epoch_key)?.map_or(0, |stamp| stamp.revision);

@@ -53,9 +53,6 @@ pub fn group_key(barrier: &Barrier, id: &str) -> Vec<u8> {
 }
 
 /// The record under an entity's id, with its key.
-///
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
 pub fn entity_record(
     view: &dyn View,
     barrier: &Barrier,
@@ -85,9 +82,6 @@ fn login_metadata_key(barrier: &Barrier, alias: &Alias) -> Vec<u8> {
 }
 
 /// Requires that no login has changed the metadata of an alias since.
-///
-/// # Errors
-/// [`Error::View`].
 pub fn require_login_metadata(
     view: &dyn View,
     barrier: &Barrier,
@@ -101,9 +95,6 @@ pub fn require_login_metadata(
 /// Writes the metadata of a login by an alias of `entity_id` without reading the old metadata:
 /// logins do not wait for each other, and the last one counts. The caller requires the entity as it
 /// stands, so that the alias still belongs to it.
-///
-/// # Errors
-/// As [`stored::put`].
 pub fn put_login_metadata(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -116,9 +107,6 @@ pub fn put_login_metadata(
 }
 
 /// An entity by its id; not one that was merged into another.
-///
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
 pub fn entity(ctx: &Context<'_>, id: &str) -> Result<Option<Stored<Entity>>, Error> {
     Ok(entity_record(ctx.view, ctx.barrier, id)?.and_then(|(_, found)| match found.value {
         EntityRecord::Known(value) => {
@@ -128,15 +116,11 @@ pub fn entity(ctx: &Context<'_>, id: &str) -> Result<Option<Stored<Entity>>, Err
     }))
 }
 
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
 pub fn entity_by_name(ctx: &Context<'_>, name: &str) -> Result<Option<Stored<Entity>>, Error> {
     let key = name_key(ctx.barrier, Kind::EntityName, name);
     by_way(ctx, &key)?.map_or(Ok(None), |id| entity(ctx, &id))
 }
 
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
 pub fn entity_by_alias(
     ctx: &Context<'_>,
     accessor: &str,
@@ -146,17 +130,12 @@ pub fn entity_by_alias(
     by_way(ctx, &key)?.map_or(Ok(None), |id| entity(ctx, &id))
 }
 
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
 pub fn entity_by_alias_id(ctx: &Context<'_>, alias_id: &str) -> Result<Option<Stored<Entity>>, Error> {
     let key = ctx.barrier.key(Kind::EntityAliasId, [alias_id]);
     by_way(ctx, &key)?.map_or(Ok(None), |id| entity(ctx, &id))
 }
 
 /// A group by its id.
-///
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
 pub fn group(view: &dyn View, barrier: &Barrier, id: &str) -> Result<Option<Stored<Group>>, Error> {
     let found = stored::load::<Group>(view, barrier, &group_key(barrier, id), 0)?;
     match found {
@@ -165,43 +144,30 @@ pub fn group(view: &dyn View, barrier: &Barrier, id: &str) -> Result<Option<Stor
     }
 }
 
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
 pub fn group_by_name(ctx: &Context<'_>, name: &str) -> Result<Option<Stored<Group>>, Error> {
     let key = name_key(ctx.barrier, Kind::GroupName, name);
     by_way(ctx, &key)?.map_or(Ok(None), |id| group(ctx.view, ctx.barrier, &id))
 }
 
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
 pub fn group_by_alias(ctx: &Context<'_>, accessor: &str, name: &str) -> Result<Option<Stored<Group>>, Error> {
     let key = alias_key(ctx.barrier, Kind::GroupAlias, accessor, name);
     by_way(ctx, &key)?.map_or(Ok(None), |id| group(ctx.view, ctx.barrier, &id))
 }
 
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
 pub fn group_by_alias_id(ctx: &Context<'_>, alias_id: &str) -> Result<Option<Stored<Group>>, Error> {
     let key = ctx.barrier.key(Kind::GroupAliasId, [alias_id]);
     by_way(ctx, &key)?.map_or(Ok(None), |id| group(ctx.view, ctx.barrier, &id))
 }
 
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
 pub fn is_entity(ctx: &Context<'_>, id: &str) -> Result<bool, Error> {
     Ok(entity(ctx, id)?.is_some())
 }
 
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
 pub fn is_group(ctx: &Context<'_>, id: &str) -> Result<bool, Error> {
     Ok(group(ctx.view, ctx.barrier, id)?.is_some())
 }
 
 /// Writes an entity whose record has this revision (0: it is new), and the indexes that differ from `before`.
-///
-/// # Errors
-/// As [`stored::put`].
 pub fn put_entity(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -245,9 +211,6 @@ pub fn delete_entity_indexes(ctx: &Context<'_>, txn: &mut Txn, entity: &Entity) 
 }
 
 /// Marks an entity as merged into another one. `revision`: that of its record.
-///
-/// # Errors
-/// As [`stored::put`].
 pub fn put_merged(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -264,9 +227,6 @@ pub fn put_merged(
 
 /// Writes a group whose record has this revision (0: it is new), and the indexes that differ from `before`.
 /// The caller begins a new epoch.
-///
-/// # Errors
-/// As [`stored::put`].
 pub fn put_group(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -309,9 +269,6 @@ pub fn delete_group(ctx: &Context<'_>, txn: &mut Txn, group: &Stored<Group>) {
 
 /// Begins a new epoch, which invalidates everything that was derived from groups. Changes of groups are
 /// serialised by it, so that none is decided on outdated data: this is what rules out cycles.
-///
-/// # Errors
-/// As [`stored::put`].
 pub fn begin_group_epoch(ctx: &mut Context<'_>, txn: &mut Txn) -> Result<(), Error> {
     let key = group_epoch_key();
     txn.require(key.clone(), ctx.view.stamp(&key)?.map_or(0, |stamp| stamp.revision));

@@ -39,9 +39,6 @@ pub struct MfaCall<'a> {
 }
 
 /// Handles a request. The caller must already be permitted to make it.
-///
-/// # Errors
-/// [`Error`].
 pub fn handle(ctx: &mut Context<'_>, request: MfaRequest, asked: &MfaCall<'_>) -> Result<Plan, Error> {
     use MfaRequest as R;
     let MfaCall { mounts, captured, body, .. } = *asked;

@@ -36,9 +36,6 @@ pub fn prefix(barrier: &Barrier, method: &str) -> Vec<u8> {
 /// Checks `codes` against all of the `demanded` enforcements. Adds the marks of used codes and the
 /// counts of wrong ones to `txn`, which must be committed whatever the result is. The inner error
 /// says which enforcement is not satisfied, and why.
-///
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
 pub fn codes(
     ctx: &mut Context<'_>,
     txn: &mut Txn,

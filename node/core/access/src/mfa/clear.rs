@@ -29,9 +29,6 @@ pub fn put(ctx: &mut Context<'_>, txn: &mut Txn, method: &str) -> Result<(), Err
 }
 
 /// The next batch of work, if there is any.
-///
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
 pub fn next_batch(ctx: &mut Context<'_>) -> Result<Option<Txn>, Error> {
     job_queue::next_batch(ctx, Kind::TotpClearing, clear)
 }

@@ -113,8 +113,6 @@ fn ids(body: &Map<String, Value>, field: &str) -> Result<Option<Vec<String>>, Er
     Ok(listed)
 }
 
-/// # Errors
-/// [`Error::NotFound`].
 pub fn read(ctx: &Context<'_>, name: &str) -> Result<Plan, Error> {
     let table = Table::load(ctx)?;
     Ok(Reply::json(&table.enforcements.get(name).ok_or(Error::NotFound)?.show()).into())
@@ -128,9 +126,6 @@ pub fn list(ctx: &Context<'_>) -> Result<Plan, Error> {
 }
 
 /// Deletes an enforcement. It is no error if there is none of this name.
-///
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
 pub fn delete(ctx: &mut Context<'_>, name: &str) -> Result<Plan, Error> {
     let mut table = Table::load(ctx)?;
     let mut txn = Txn::default();

@@ -122,9 +122,6 @@ fn between(value: i64, least: i64, most: i64, too_small: &str) -> Result<u64, Er
 }
 
 /// Creates a method, or updates the one with this `id`, or with the name in the body.
-///
-/// # Errors
-/// [`Error::Invalid`].
 pub fn write(ctx: &mut Context<'_>, id: Option<&str>, body: &Map<String, Value>) -> Result<Plan, Error> {
     let mut table = Table::load(ctx)?;
     let name = fields::text(body, "method_name")?.unwrap_or_default();
@@ -159,8 +156,6 @@ pub fn write(ctx: &mut Context<'_>, id: Option<&str>, body: &Map<String, Value>)
     Ok(Plan { txn, reply })
 }
 
-/// # Errors
-/// [`Error::NotFound`].
 pub fn read(ctx: &Context<'_>, id: &str) -> Result<Plan, Error> {
     let table = Table::load(ctx)?;
     Ok(Reply::json(&table.methods.get(id).ok_or(Error::NotFound)?.show()).into())

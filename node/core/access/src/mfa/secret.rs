@@ -79,9 +79,6 @@ pub fn put_used(
 }
 
 /// `identity/mfa/method/totp/generate` and `admin-generate`.
-///
-/// # Errors
-/// [`Error::Invalid`].
 pub fn generate(ctx: &mut Context<'_>, entity: &str, body: &Map<String, Value>) -> Result<Plan, Error> {
     let table = Table::load(ctx)?;
     let method = method_in(&table, body)?;
@@ -116,9 +113,6 @@ pub fn generate(ctx: &mut Context<'_>, entity: &str, body: &Map<String, Value>) 
 
 /// `identity/mfa/method/totp/admin-destroy`: deletes an entity's secret, so that it needs a new
 /// one.
-///
-/// # Errors
-/// [`Error::Invalid`].
 pub fn destroy(ctx: &mut Context<'_>, body: &Map<String, Value>) -> Result<Plan, Error> {
     let table = Table::load(ctx)?;
     let method_id = fields::text(body, "method_id")?.unwrap_or_default();
@@ -148,9 +142,6 @@ fn method_in<'t>(table: &'t Table, body: &Map<String, Value>) -> Result<&'t Meth
 }
 
 /// Deletes the secrets of a deleted entity, and its counts of wrong codes.
-///
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
 pub fn forget_entity(ctx: &Context<'_>, txn: &mut Txn, entity: &str) -> Result<(), Error> {
     for method in Table::load(ctx)?.methods.keys() {
         forget(ctx, txn, method, entity)?;

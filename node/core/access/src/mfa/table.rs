@@ -65,8 +65,6 @@ fn key() -> Vec<u8> {
 }
 
 impl Table {
-    /// # Errors
-    /// [`Error::Corrupt`], [`Error::View`].
     pub fn load(ctx: &Context<'_>) -> Result<Self, Error> {
         match stored::load::<Self>(ctx.view, ctx.barrier, &key(), 0)? {
             Some(found) if found.value.version != VERSION => Err(stored::unknown()),

@@ -31,9 +31,6 @@ pub enum Form {
 }
 
 /// Plans what was asked of the policy `named`. `below_mount`: as for [`lint::lint`].
-///
-/// # Errors
-/// [`Error`].
 pub fn handle(
     ctx: &mut Context<'_>,
     request: PolicyRequest,

@@ -118,9 +118,6 @@ impl Acl {
     /// Decides as much as can be before the parameters are known: a request that fails here fails
     /// whatever they are. Returns the rules that decide the rest; `None` for root, for whom there
     /// are none.
-    ///
-    /// # Errors
-    /// As [`decide`](Self::decide).
     pub fn screen<'a>(&'a self, access: &Access<'_>) -> Result<Option<&'a Grant>, Denial<'a>> {
         if self.is_root() {
             return Ok(None);

@@ -15,9 +15,6 @@ pub const NAME_BYTES_MAX: usize = 128;
 
 /// The name under which a policy is kept: in lower case, as in Vault. Only ASCII has unambiguous
 /// cases, so that no other characters are accepted.
-///
-/// # Errors
-/// As [`checked`].
 pub fn normalised(name: &str) -> Result<String, Error> {
     Ok(checked(name)?.to_ascii_lowercase())
 }

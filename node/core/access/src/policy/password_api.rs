@@ -36,9 +36,6 @@ struct Record {
 }
 
 /// Plans what was asked of the password policy `named`.
-///
-/// # Errors
-/// [`Error`].
 pub fn handle(
     ctx: &mut Context<'_>,
     request: PasswordRequest,

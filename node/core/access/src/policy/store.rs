@@ -63,17 +63,11 @@ pub fn epoch_key() -> Vec<u8> {
 }
 
 /// A policy's text; nothing if there is none. `root` has none.
-///
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
 pub fn text(view: &dyn View, barrier: &Barrier, now_ms: u64, name: &str) -> Result<Option<String>, Error> {
     Ok(details(view, barrier, now_ms, name)?.map(|told| told.text))
 }
 
 /// A policy, and how often and when it was written.
-///
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
 pub fn details(view: &dyn View, barrier: &Barrier, now_ms: u64, name: &str) -> Result<Option<PolicyDetails>, Error> {
     let unwritten = |text: &str| Some(PolicyDetails { text: text.to_owned(), ..PolicyDetails::default() });
     match name {
@@ -95,9 +89,6 @@ pub fn details(view: &dyn View, barrier: &Barrier, now_ms: u64, name: &str) -> R
 }
 
 /// A policy in force, and when it expires. A missing policy grants nothing.
-///
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
 pub fn named(view: &dyn View, barrier: &Barrier, name: &str) -> Result<Option<Named>, Error> {
     match name {
         name::ROOT => return Ok(Some(builtin::root())),
@@ -116,9 +107,6 @@ pub fn named(view: &dyn View, barrier: &Barrier, name: &str) -> Result<Option<Na
 }
 
 /// All names, in order.
-///
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
 pub fn names(view: &dyn View, barrier: &Barrier, now_ms: u64) -> Result<Vec<String>, Error> {
     let mut names = vec![name::DEFAULT.to_owned(), name::RESPONSE_WRAPPING.to_owned(), name::ROOT.to_owned()];
     stored::each::<Record>(view, barrier, Kind::Policy, now_ms, |record| {

@@ -84,9 +84,6 @@ impl Default for AclCache {
 
 impl AclCache {
     /// The rights of the token, and the precondition that no policy has changed since.
-    ///
-    /// # Errors
-    /// [`Error::Corrupt`], [`Error::View`].
     pub fn acl(
         &self,
         view: &dyn View,
@@ -134,9 +131,6 @@ impl AclCache {
 }
 
 /// The rights of the token; `None`: its entity is disabled or deleted.
-///
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
 pub fn acl_of(
     view: &dyn View,
     barrier: &Barrier,

@@ -41,9 +41,6 @@ impl Member {
 
 /// Collects the ancestors of a token, from its `parent` on; `None`: one of them is no longer valid.
 /// `find` returns a token's record, if there is one and it has not expired.
-///
-/// # Errors
-/// [`Error::Corrupt`], and the errors of `find`.
 pub fn follow(
     parent: Option<Mac>,
     mut find: impl FnMut(Mac) -> Result<Option<Arc<Member>>, Error>,

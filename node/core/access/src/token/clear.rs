@@ -43,7 +43,7 @@ struct Piece {
 /// Queues a job for the children of a token, if it has any, and ends the leases of its secrets.
 ///
 /// # Errors
-/// The active key has sealed too much.
+/// The active key has reached its limit of encryptions.
 pub fn put(ctx: &mut Context<'_>, txn: &mut Txn, hash: &str) -> Result<(), Error> {
     secret::end_all_of(ctx, txn, hash)?;
     if !has_children(ctx.view, ctx.barrier, hash)? {
@@ -56,7 +56,7 @@ pub fn put(ctx: &mut Context<'_>, txn: &mut Txn, hash: &str) -> Result<(), Error
 /// mount root.
 ///
 /// # Errors
-/// The active key has sealed too much.
+/// The active key has reached its limit of encryptions.
 pub fn put_for_logins(ctx: &mut Context<'_>, txn: &mut Txn, hash: &str, path: &str) -> Result<(), Error> {
     put_job(ctx, txn, &Job { hash: hash.to_owned(), mount: Some(path.to_owned()), from: String::new() })
 }
@@ -67,9 +67,6 @@ fn put_job(ctx: &mut Context<'_>, txn: &mut Txn, job: &Job) -> Result<(), Error>
 }
 
 /// Whether this token still has children in the index.
-///
-/// # Errors
-/// [`Error::View`].
 pub fn has_children(view: &dyn View, barrier: &Barrier, hash: &str) -> Result<bool, Error> {
     let prefix = barrier.key(Kind::TokenChild, [hash]);
     Ok(scan(view, &prefix, None, |_, _| Ok(ControlFlow::Break(())))?.is_some())
@@ -101,9 +98,6 @@ pub fn make_room(ctx: &mut Context<'_>, txn: &mut Txn, hash: &str) -> Result<(),
 }
 
 /// The next batch of work, if there is any.
-///
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
 pub fn next_batch(ctx: &mut Context<'_>) -> Result<Option<Txn>, Error> {
     job_queue::next_batch(ctx, Kind::TokenClearing, clear)
 }

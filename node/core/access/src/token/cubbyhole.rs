@@ -23,9 +23,6 @@ pub fn key(barrier: &Barrier, hash: &str) -> Vec<u8> {
 }
 
 /// The cubbyhole of the token with this hash. It is not checked whether the token is valid.
-///
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
 pub fn load(ctx: &Context<'_>, hash: &str) -> Result<Option<Stored<CubbyholeContents>>, Error> {
     stored::load(ctx.view, ctx.barrier, &key(ctx.barrier, hash), ctx.now_ms)
 }
@@ -33,7 +30,7 @@ pub fn load(ctx: &Context<'_>, hash: &str) -> Result<Option<Stored<CubbyholeCont
 /// Writes a cubbyhole whose record was at `revision` (0: there was none), to expire with the token.
 ///
 /// # Errors
-/// [`Error::TooLarge`], or the active key has sealed too much.
+/// [`Error::TooLarge`], or the active key has reached its limit of encryptions.
 pub fn put(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -54,9 +51,6 @@ pub fn put(
 }
 
 /// Extends the cubbyhole to the token's new expiry time.
-///
-/// # Errors
-/// As [`load`] and [`put`].
 pub fn prolong(ctx: &mut Context<'_>, txn: &mut Txn, hash: &str, expires_at_ms: u64) -> Result<(), Error> {
     match load(ctx, hash)? {
         Some(found) => put(ctx, txn, hash, &found.value, found.revision, expires_at_ms),

@@ -56,9 +56,6 @@ pub fn role_key(barrier: &Barrier, hash: &str, entry: &TokenEntry) -> Option<Vec
 }
 
 /// Whether a token's lease is in the index.
-///
-/// # Errors
-/// [`Error::View`].
 pub fn is_listed(view: &dyn View, barrier: &Barrier, hash: &str, entry: &TokenEntry) -> Result<bool, Error> {
     Ok(view.stamp(&key(barrier, &id_of(entry, hash)))?.is_some())
 }

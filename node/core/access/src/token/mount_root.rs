@@ -23,7 +23,7 @@ pub fn hash(barrier: &Barrier, root_id: &str) -> String {
 /// Creates the mount root, without which logins at the mount cannot create valid tokens.
 ///
 /// # Errors
-/// The active key has sealed too much.
+/// The active key has reached its limit of encryptions.
 pub fn put(ctx: &mut Context<'_>, txn: &mut Txn, root_id: &str) -> Result<(), Error> {
     let hash = hash(ctx.barrier, root_id);
     store::put_again(ctx, txn, &hash, &TokenEntry::mount_root(ctx.now_ms), 0)
@@ -32,7 +32,7 @@ pub fn put(ctx: &mut Context<'_>, txn: &mut Txn, root_id: &str) -> Result<(), Er
 /// Revokes all tokens of logins at the mount, which was at `path`.
 ///
 /// # Errors
-/// The active key has sealed too much.
+/// The active key has reached its limit of encryptions.
 pub fn delete(ctx: &mut Context<'_>, txn: &mut Txn, root_id: &str, path: &str) -> Result<(), Error> {
     let hash = hash(ctx.barrier, root_id);
     txn.delete(store::token_key(ctx.barrier, &hash));
@@ -43,7 +43,7 @@ pub fn delete(ctx: &mut Context<'_>, txn: &mut Txn, root_id: &str, path: &str) -
 /// unless it is a batch token.
 ///
 /// # Errors
-/// The active key has sealed too much. [`Error::Invalid`]: the content of a batch token is too
+/// The active key has reached its limit of encryptions. [`Error::Invalid`]: the content of a batch token is too
 /// long.
 pub fn issue(
     ctx: &mut Context<'_>,

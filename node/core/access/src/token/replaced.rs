@@ -16,15 +16,12 @@ use conclave_proto::log::Txn;
 /// Records that `txn` may replace a token.
 ///
 /// # Errors
-/// The active key has sealed too much.
+/// The active key has reached its limit of encryptions.
 pub fn note(ctx: &mut Context<'_>, txn: &mut Txn) -> Result<(), Error> {
     stored::put(ctx, txn, &plain_key(Kind::TokenReplaced), "replaced tokens", &(), 0)
 }
 
 /// Requires that no token has been replaced since this view.
-///
-/// # Errors
-/// [`Error::View`].
 pub fn require_none(ctx: &Context<'_>, txn: &mut Txn) -> Result<(), Error> {
     let key = plain_key(Kind::TokenReplaced);
     let revision = ctx.view.stamp(&key)?.map_or(0, |stamp| stamp.revision);

@@ -18,7 +18,7 @@ const RELEASED_MS: u64 = 10 * 365 * 24 * 3_600 * 1_000;
 /// same moment; their records are deleted later.
 ///
 /// # Errors
-/// [`Error::Invalid`]: it is a batch token. The active key has sealed too much.
+/// [`Error::Invalid`]: it is a batch token. The active key has reached its limit of encryptions.
 pub fn plan_revoke(ctx: &mut Context<'_>, token: &StoredToken) -> Result<Txn, Error> {
     check_kind(token)?;
     let mut txn = Txn::default();
@@ -27,9 +27,6 @@ pub fn plan_revoke(ctx: &mut Context<'_>, token: &StoredToken) -> Result<Txn, Er
 }
 
 /// Revokes a token only if its record is unchanged: of several such transactions, one is committed.
-///
-/// # Errors
-/// As [`plan_revoke`].
 pub fn plan_revoke_once(ctx: &mut Context<'_>, token: &StoredToken) -> Result<Txn, Error> {
     let mut txn = plan_revoke(ctx, token)?;
     txn.preconditions.extend(token.preconditions.first().cloned());
@@ -39,7 +36,7 @@ pub fn plan_revoke_once(ctx: &mut Context<'_>, token: &StoredToken) -> Result<Tx
 /// Revokes tokens by their hashes and records; the records may be older than the stored ones.
 ///
 /// # Errors
-/// [`Error::View`]. The active key has sealed too much.
+/// [`Error::View`]. The active key has reached its limit of encryptions.
 pub fn end_all<'a>(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -59,7 +56,7 @@ pub fn end_all<'a>(
 /// valid again.
 ///
 /// # Errors
-/// [`Error::Invalid`]: it is a batch token. The active key has sealed too much.
+/// [`Error::Invalid`]: it is a batch token. The active key has reached its limit of encryptions.
 pub fn plan_revoke_orphan(ctx: &mut Context<'_>, token: &StoredToken) -> Result<Txn, Error> {
     check_kind(token)?;
     let mut txn = Txn::default();

@@ -162,8 +162,6 @@ pub fn key(barrier: &Barrier, name: &str) -> Vec<u8> {
     barrier.key(Kind::TokenRole, [name])
 }
 
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
 pub fn load(view: &dyn View, barrier: &Barrier, name: &str) -> Result<Option<Stored<Role>>, Error> {
     let found = stored::load::<Role>(view, barrier, &key(barrier, name), 0)?;
     match found {
@@ -173,9 +171,6 @@ pub fn load(view: &dyn View, barrier: &Barrier, name: &str) -> Result<Option<Sto
 }
 
 /// The names of all roles, sorted.
-///
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
 pub fn names(view: &dyn View, barrier: &Barrier) -> Result<Vec<String>, Error> {
     let mut names = Vec::new();
     stored::each::<Role>(view, barrier, Kind::TokenRole, 0, |role| {
@@ -189,7 +184,7 @@ pub fn names(view: &dyn View, barrier: &Barrier) -> Result<Vec<String>, Error> {
 /// Writes a role whose record was at this revision (0: it is new).
 ///
 /// # Errors
-/// The active key has sealed too much.
+/// The active key has reached its limit of encryptions.
 pub fn plan_put(ctx: &mut Context<'_>, role: &Role, revision: u64) -> Result<Txn, Error> {
     let mut txn = Txn::default();
     let key = key(ctx.barrier, &role.name);

@@ -31,15 +31,10 @@ pub fn list(ctx: &Context<'_>) -> Result<Plan, Error> {
 }
 
 /// Whether there is a role of this name, so that writing it is an update.
-///
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
 pub fn has_role(ctx: &Context<'_>, named: &str) -> Result<bool, Error> {
     Ok(role::load(ctx.view, ctx.barrier, named)?.is_some())
 }
 
-/// # Errors
-/// [`Error::NotFound`].
 pub fn read(ctx: &Context<'_>, named: &str) -> Result<Plan, Error> {
     let role = role::load(ctx.view, ctx.barrier, named)?.ok_or(Error::NotFound)?.value;
     let aliases = Some(&role.allowed_entity_aliases).filter(|aliases| !aliases.is_empty());
@@ -235,9 +230,6 @@ fn check_kind(role: &Role) -> Result<(), Error> {
 
 /// Deletes a role. It is no error if there is none of this name. Tokens that were created with it
 /// stay valid.
-///
-/// # Errors
-/// [`Error::View`].
 pub fn delete(ctx: &Context<'_>, named: &str) -> Result<Plan, Error> {
     let mut txn = Txn::default();
     let key = role::key(ctx.barrier, named);

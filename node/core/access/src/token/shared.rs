@@ -29,9 +29,6 @@ const BEYOND_MS_MIN: u64 = 3_600_000;
 
 /// Splits a token's record into its own part, which is returned, and the shared one, which is
 /// written unless it exists and lasts long enough.
-///
-/// # Errors
-/// As [`stored::put`].
 pub fn split(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -61,9 +58,6 @@ pub fn split(
 }
 
 /// Joins a token's own record with the shared one.
-///
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
 pub fn join(view: &dyn View, barrier: &Barrier, own: TokenEntry) -> Result<TokenEntry, Error> {
     if own.shared.is_empty() {
         return Ok(own);

@@ -64,9 +64,6 @@ pub fn child_key(barrier: &Barrier, parent: &str, hash: &str) -> Vec<u8> {
 }
 
 /// A token's record. Its ancestors are not checked.
-///
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
 pub fn load(
     view: &dyn View,
     barrier: &Barrier,
@@ -97,9 +94,6 @@ fn load_named(
 }
 
 /// The token's record at `key` as a member of an ancestry, and when it expires.
-///
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
 pub fn member(
     view: &dyn View,
     barrier: &Barrier,
@@ -113,9 +107,6 @@ pub fn member(
 }
 
 /// Finds a service or batch token by its text, if it is valid at `now_ms`.
-///
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
 pub fn find_token(
     view: &dyn View,
     barrier: &Barrier,
@@ -131,9 +122,6 @@ pub fn find_token(
 }
 
 /// Finds the token with this hash, if it is valid at `now_ms`.
-///
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
 pub fn find(view: &dyn View, barrier: &Barrier, hash: &str, now_ms: u64) -> Result<Option<StoredToken>, Error> {
     let key = token_key(barrier, hash);
     let Some((token, expires_at_ms)) = member(view, barrier, key.into(), now_ms)? else { return Ok(None) };
@@ -164,9 +152,6 @@ fn with_ancestry(
 }
 
 /// Finds the token with this accessor, if it is valid.
-///
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
 pub fn find_by_accessor(
     view: &dyn View,
     barrier: &Barrier,
@@ -197,9 +182,6 @@ pub fn put_new(
 }
 
 /// Overwrites a token's record, with its new expiry time. The caller adds the preconditions.
-///
-/// # Errors
-/// As [`stored::put`].
 pub fn put_again(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -213,9 +195,6 @@ pub fn put_again(
 }
 
 /// Writes the index records of a token, which expire with it.
-///
-/// # Errors
-/// As [`stored::put`].
 pub fn put_index(
     ctx: &mut Context<'_>,
     txn: &mut Txn,

@@ -35,7 +35,7 @@ struct Progress {
 /// Starts tidying, or starts it again from the beginning.
 ///
 /// # Errors
-/// The active key has sealed too much.
+/// The active key has reached its limit of encryptions.
 pub fn plan_start(ctx: &mut Context<'_>) -> Result<Plan, Error> {
     let mut txn = Txn::default();
     put(ctx, &mut txn, &plain_key(Kind::Token))?;
@@ -50,9 +50,6 @@ fn put(ctx: &mut Context<'_>, txn: &mut Txn, from: &[u8]) -> Result<(), Error> {
 }
 
 /// The next batch of work, if there is any.
-///
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
 pub fn next_batch(ctx: &mut Context<'_>) -> Result<Option<Txn>, Error> {
     let progress_key = plain_key(Kind::TokenTidying);
     let Some(progress) = stored::load::<Progress>(ctx.view, ctx.barrier, &progress_key, 0)? else {

@@ -20,7 +20,7 @@ pub struct WrappingToken {
 /// Creates a single-use token for the wrapped response of `path`.
 ///
 /// # Errors
-/// The active key has sealed too much.
+/// The active key has reached its limit of encryptions.
 pub fn plan_wrapping_token(
     ctx: &mut Context<'_>,
     txn: &mut Txn,

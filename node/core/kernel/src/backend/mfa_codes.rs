@@ -34,9 +34,6 @@ impl Codes {
     }
 
     /// Adds one value of `X-Vault-MFA`: `METHOD:CODE`, or only a method's name.
-    ///
-    /// # Errors
-    /// [`Error::Invalid`].
     pub fn add_header(&mut self, value: &str) -> Result<(), Error> {
         if value.is_empty() {
             return Ok(());
@@ -52,9 +49,6 @@ impl Codes {
     }
 
     /// Reads `mfa_payload`: an object whose values are lists of strings.
-    ///
-    /// # Errors
-    /// [`Error::Invalid`].
     pub fn of_body(body: &Map<String, Value>) -> Result<Self, Error> {
         let invalid = || Error::invalid("invalid mfa payload");
         let payload = match body.get("mfa_payload") {

@@ -64,9 +64,6 @@ impl LeaseRule {
     }
 
     /// The current number of leases.
-    ///
-    /// # Errors
-    /// [`Error::View`].
     pub fn count(&self, view: &dyn View, barrier: &Barrier, mount_uuid: &str) -> Result<u64, Error> {
         let key = self.count_key(barrier, mount_uuid);
         key.map_or(Ok(0), |key| record::number_at(view, &key))
@@ -75,9 +72,6 @@ impl LeaseRule {
 
 impl LeaseQuotas {
     /// All rules, with the revision of their record; 0: there never was a rule.
-    ///
-    /// # Errors
-    /// [`Error::Corrupt`], [`Error::View`].
     pub fn load(view: &dyn View, barrier: &Barrier) -> Result<(Self, u64), Error> {
         let stored = stored::load(view, barrier, &record_key(), 0)?;
         Ok(stored.map_or_else(Default::default, |stored| (stored.value, stored.revision)))

@@ -35,17 +35,11 @@ pub fn key(barrier: &Barrier, path: &str) -> Vec<u8> {
 }
 
 /// The number of leases below a path; `None`: the path has too many segments to be counted.
-///
-/// # Errors
-/// [`Error::View`].
 pub fn count(view: &dyn View, barrier: &Barrier, path: &str) -> Result<Option<u64>, Error> {
     counted::count_key(&key(barrier, path)).map(|key| number_at(view, &key)).transpose()
 }
 
 /// The number in the counter at this key.
-///
-/// # Errors
-/// [`Error::View`].
 pub fn number_at(view: &dyn View, count_key: &[u8]) -> Result<u64, Error> {
     let record = view.get(count_key)?;
     Ok(counted::number(record.as_ref().map(|record| &record.sealed[..])))

@@ -147,9 +147,6 @@ enum Of {
 }
 
 /// The lease with this id, if there is one of a secret.
-///
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
 pub fn find(view: &dyn View, barrier: &Barrier, id: &str) -> Result<Option<StoredLease>, Error> {
     if record::hash_in(id).is_some() {
         return Ok(None);
@@ -289,7 +286,7 @@ fn note_failure(
 /// Ends a lease now: the leader revokes the secret at once. One that is still being made is revoked when that is over.
 ///
 /// # Errors
-/// The active key has sealed too much.
+/// The active key has reached its limit of encryptions.
 pub fn end(ctx: &mut Context<'_>, txn: &mut Txn, mut found: StoredLease) -> Result<(), Error> {
     let due_ms = found.lease.revocable_ms(ctx.now_ms);
     found.lease.state = State::Ending;
@@ -297,9 +294,6 @@ pub fn end(ctx: &mut Context<'_>, txn: &mut Txn, mut found: StoredLease) -> Resu
 }
 
 /// Gives a secret up that was being made, and may have been: nobody has it.
-///
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
 pub fn abandon(ctx: &mut Context<'_>, txn: &mut Txn, id: &str) -> Result<(), Error> {
     let found = find(ctx.view, ctx.barrier, id)?.filter(|found| found.lease.state != State::Active);
     let Some(mut found) = found else { return Ok(()) };
@@ -311,7 +305,7 @@ pub fn abandon(ctx: &mut Context<'_>, txn: &mut Txn, id: &str) -> Result<(), Err
 /// Ends a lease for a request that waits for the secret's revocation: if that is not completed in time, the leader does it.
 ///
 /// # Errors
-/// The active key has sealed too much.
+/// The active key has reached its limit of encryptions.
 pub fn begin_ending(ctx: &mut Context<'_>, txn: &mut Txn, found: &mut StoredLease) -> Result<(), Error> {
     found.lease.state = State::Ending;
     let due_ms = ctx.now_ms + INTENT_MS;
@@ -321,7 +315,7 @@ pub fn begin_ending(ctx: &mut Context<'_>, txn: &mut Txn, found: &mut StoredLeas
 /// Notes the result of a revocation: the lease is gone, or it is tried again.
 ///
 /// # Errors
-/// The active key has sealed too much.
+/// The active key has reached its limit of encryptions.
 pub fn finish_ending(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -345,9 +339,6 @@ pub fn forget(ctx: &Context<'_>, txn: &mut Txn, found: &StoredLease) {
 }
 
 /// Whether there are leases of a mount, or of one of its groups.
-///
-/// # Errors
-/// [`Error::View`].
 pub fn has_any(
     view: &dyn View,
     barrier: &Barrier,
@@ -359,9 +350,6 @@ pub fn has_any(
 }
 
 /// Calls `visit` with all leases of a token or of a mount.
-///
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`], and what `visit` says.
 pub fn each_of(
     view: &dyn View,
     barrier: &Barrier,
@@ -380,7 +368,7 @@ pub fn each_of(
 /// Has all leases of a token or of a mount end, if there are any. The token or mount must be gone for new ones.
 ///
 /// # Errors
-/// [`Error::View`], or the active key has sealed too much.
+/// [`Error::View`], or the active key has reached its limit of encryptions.
 pub fn end_all_of(ctx: &mut Context<'_>, txn: &mut Txn, owner: &str) -> Result<(), Error> {
     if has_any(ctx.view, ctx.barrier, owner, None)? {
         let now_ms = ctx.now_ms;
@@ -391,9 +379,6 @@ pub fn end_all_of(ctx: &mut Context<'_>, txn: &mut Txn, owner: &str) -> Result<(
 
 /// Ends the next leases of an owner. Those that are ending stay listed: so it goes on behind them, from a key that stands in
 /// the entry's next version. Those in `revoked` have no secret any more, and are deleted.
-///
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
 pub fn end_some_of(
     ctx: &mut Context<'_>,
     entry: &Entry,
@@ -447,9 +432,6 @@ pub fn some_of(
 const PROGRESS: &str = "progress";
 
 /// Calls `visit` with the leases whose secrets could not be revoked.
-///
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`], and what `visit` says.
 pub fn each_irrevocable(
     view: &dyn View,
     barrier: &Barrier,

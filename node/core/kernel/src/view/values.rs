@@ -20,9 +20,6 @@ impl Default for Values {
 
 impl Values {
     /// The value that `open` makes of the record at `key`, whose revision is that of `stamp`.
-    ///
-    /// # Errors
-    /// As `open`.
     pub fn opened(&self, key: &[u8], stamp: Stamp, open: &mut OpenValue<'_>) -> Result<Option<Value>, Error> {
         let is_current =
             |(revision, _): &Value| *revision == stamp.revision || planted::is(Bug::OpenedKeyRemembered);

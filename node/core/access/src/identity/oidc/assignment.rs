@@ -48,8 +48,6 @@ pub fn read(ctx: &Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     Ok(Reply::json(&json!({ "entity_ids": found.entity_ids, "group_ids": found.group_ids })).into())
 }
 
-/// # Errors
-/// [`Error::Invalid`].
 pub fn write(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     check_name(asked.captured)?;
     if asked.captured == ALLOW_ALL {

@@ -90,9 +90,6 @@ pub fn authorize(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Er
 /// With status 400 the client or its redirect URI is not known, and the user must not be sent there
 /// (RFC 6749, 4.1.2.1). With status 200 the URI is the client's, and `refusal` is the error to send there
 /// at once, if any.
-///
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
 pub fn check(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     let field = |name: &str| Ok::<_, Error>(fields::text(asked.body, name)?.unwrap_or_default());
     let (redirect_uri, prompt) = (field("redirect_uri")?, field("prompt")?);

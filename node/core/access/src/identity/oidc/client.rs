@@ -105,9 +105,6 @@ pub fn listed(info: Map<String, Value>) -> Result<Plan, Error> {
 }
 
 /// With its secret.
-///
-/// # Errors
-/// [`Error::NotFound`].
 pub fn read(ctx: &Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     let loaded = Loaded::load(ctx)?;
     let client = loaded.table.clients.get(asked.captured).ok_or(Error::NotFound)?;
@@ -118,8 +115,6 @@ pub fn read(ctx: &Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     Ok(Reply::json(&told).into())
 }
 
-/// # Errors
-/// [`Error::Invalid`].
 pub fn write(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     let loaded = Loaded::load(ctx)?;
     store(ctx, asked, &loaded, None)

@@ -15,9 +15,6 @@ use crate::identity::ResolvedEntity;
 const MS_PER_S: u64 = 1_000;
 
 /// `introspect`.
-///
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
 pub fn introspect(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     let token = fields::jwt(asked.body, "token")?.unwrap_or_default();
     let client_id = fields::text(asked.body, "client_id")?.unwrap_or_default();

@@ -117,9 +117,6 @@ impl NamedKey {
     }
 
     /// The same, as they are published.
-    ///
-    /// # Errors
-    /// [`Error::Corrupt`].
     pub fn published(&self, now_ms: u64) -> Result<Vec<Value>, Error> {
         self.public(now_ms).iter().map(PublicKey::jwk).collect()
     }
@@ -165,9 +162,6 @@ pub fn read(ctx: &Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
 }
 
 /// Creates a key, or updates the fields that are in the body.
-///
-/// # Errors
-/// [`Error::Invalid`].
 pub fn write(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     check_name(asked.captured)?;
     let (loaded, body) = (Loaded::load(ctx)?, asked.body);
@@ -249,9 +243,6 @@ pub fn rotate(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error
 }
 
 /// As [`super::next_batch`].
-///
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
 pub fn next_batch(ctx: &mut Context<'_>) -> Result<Option<Txn>, Error> {
     let loaded = Loaded::load(ctx)?;
     let now_ms = ctx.now_ms;

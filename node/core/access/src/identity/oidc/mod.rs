@@ -115,9 +115,6 @@ pub struct OidcCall<'a> {
 }
 
 /// Plans a request that policies have allowed, or that needs no token.
-///
-/// # Errors
-/// [`Error`].
 pub fn handle(ctx: &mut Context<'_>, request: OidcRequest, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     use OidcRequest as R;
     match request {
@@ -169,9 +166,6 @@ fn named(ctx: &mut Context<'_>, of: Named, verb: Verb, asked: &OidcCall<'_>) -> 
 }
 
 /// Rotates a key that is due, or deletes an expired public key. `None`: there is nothing to do now.
-///
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
 pub fn next_batch(ctx: &mut Context<'_>) -> Result<Option<Txn>, Error> {
     key::next_batch(ctx)
 }

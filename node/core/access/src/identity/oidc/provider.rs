@@ -77,8 +77,6 @@ pub fn read(ctx: &Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     Ok(Reply::json(&provider.show(asked.captured, asked.address)).into())
 }
 
-/// # Errors
-/// [`Error::Invalid`].
 pub fn write(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     check_name(asked.captured)?;
     let (loaded, body) = (Loaded::load(ctx)?, asked.body);
@@ -122,9 +120,6 @@ pub fn delete(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error
 }
 
 /// `provider/NAME/.well-known/openid-configuration`.
-///
-/// # Errors
-/// [`Error::NotFound`].
 pub fn discovery(ctx: &Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     let loaded = Loaded::load(ctx)?;
     let provider = loaded.table.providers.get(asked.captured).ok_or(Error::NotFound)?;
@@ -153,9 +148,6 @@ pub fn discovery(ctx: &Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error>
 }
 
 /// `provider/NAME/.well-known/keys`: those of all keys that its clients use.
-///
-/// # Errors
-/// [`Error::NotFound`].
 pub fn keys(ctx: &Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     let loaded = Loaded::load(ctx)?;
     let table = &loaded.table;

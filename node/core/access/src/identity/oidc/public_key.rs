@@ -26,9 +26,6 @@ pub struct PublicKey {
 
 impl PublicKey {
     /// RFC 7517, 7518 and 8037.
-    ///
-    /// # Errors
-    /// [`Error::Corrupt`].
     pub fn jwk(&self) -> Result<Value, Error> {
         let mut jwk = json!({ "use": "sig", "kid": self.id, "alg": self.algorithm.name() });
         let mut put = |name: &str, value: &str| jwk[name] = value.into();
@@ -58,9 +55,6 @@ impl PublicKey {
     }
 
     /// Whether the holder of the private key signed this message.
-    ///
-    /// # Errors
-    /// [`Error::Corrupt`].
     pub fn verifies(&self, message: &[u8], signature: &[u8]) -> Result<bool, Error> {
         let scheme = Scheme::of_message(self.algorithm.hash(), Marshaling::Jws);
         let key = Ready::of_public(self.algorithm.key_type(), &self.bytes)?;

@@ -41,9 +41,6 @@ pub fn read(ctx: &Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
 }
 
 /// Creates a role, or updates the fields that are in the body.
-///
-/// # Errors
-/// [`Error::Invalid`].
 pub fn write(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     check_name(asked.captured)?;
     let (loaded, body) = (Loaded::load(ctx)?, asked.body);

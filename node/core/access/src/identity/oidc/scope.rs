@@ -67,8 +67,6 @@ pub fn read(ctx: &Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     Ok(Reply::json(&json!({ "template": scope.template, "description": scope.description })).into())
 }
 
-/// # Errors
-/// [`Error::Invalid`].
 pub fn write(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     check_name(asked.captured)?;
     if asked.captured == OPENID {

@@ -77,9 +77,6 @@ pub fn set_warnings(set: &str) -> Vec<String> {
 }
 
 /// `.well-known/openid-configuration`.
-///
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
 pub fn discovery(ctx: &Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     let issuer = issuer(&Loaded::load(ctx)?.table.issuer, asked.address);
     let told = json!({
@@ -93,9 +90,6 @@ pub fn discovery(ctx: &Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error>
 }
 
 /// `.well-known/keys`: those of all keys that a role uses.
-///
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
 pub fn keys(ctx: &Context<'_>) -> Result<Plan, Error> {
     let loaded = Loaded::load(ctx)?;
     let table = &loaded.table;

@@ -78,8 +78,6 @@ impl Table {
 }
 
 impl Loaded {
-    /// # Errors
-    /// [`Error::Corrupt`], [`Error::View`].
     pub fn load(ctx: &Context<'_>) -> Result<Arc<Self>, Error> {
         let at = record_key();
         let found = ctx.view.opened(&at, &mut || {
@@ -102,9 +100,6 @@ impl Loaded {
     }
 
     /// The key for a signature.
-    ///
-    /// # Errors
-    /// [`Error::Corrupt`].
     pub fn ready(&self, of: &NamedKey, key: &SigningKey) -> Result<&Ready, Error> {
         let cell = self.ready.get(&key.id).ok_or_else(stored::unknown)?;
         if let Some(ready) = cell.get() {
@@ -115,9 +110,6 @@ impl Loaded {
     }
 
     /// Writes the new table.
-    ///
-    /// # Errors
-    /// [`Error::TooLarge`].
     pub fn put(&self, ctx: &mut Context<'_>, table: &Table) -> Result<Txn, Error> {
         let mut txn = Txn::default();
         txn.require(record_key(), self.revision);
@@ -133,9 +125,6 @@ impl Loaded {
     }
 
     /// Deletes the entry that `remove` takes out, if it is there. It is no error if there is none.
-    ///
-    /// # Errors
-    /// As [`Loaded::put`].
     pub fn delete(
         &self,
         ctx: &mut Context<'_>,
@@ -150,9 +139,6 @@ impl Loaded {
     }
 
     /// As [`Loaded::put`], with an answer that has no content except for warnings.
-    ///
-    /// # Errors
-    /// As [`Loaded::put`].
     pub fn changed(
         &self,
         ctx: &mut Context<'_>,
