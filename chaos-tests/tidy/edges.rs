@@ -8,6 +8,14 @@ use std::collections::BTreeSet;
 use crate::packages::{Metadata, metadata};
 use crate::{assert_clean, read, root};
 
+// Groups of crates, with spaces between the names.
+const BASE: &str = "conclave-proto conclave-faults";
+/// The lower floors of the rules.
+const FLOORS: &str = "conclave-kernel conclave-keys conclave-access";
+const LEAVES: &str = "conclave-logins conclave-kv conclave-transit conclave-totp conclave-database conclave-rabbitmq";
+/// What an engine may depend on: no other engine.
+const ENGINE: &[&str] = &[BASE, FLOORS, "conclave-credentials"];
+
 /// Our crates, and which of our crates each may depend on, for its program and for its tests.
 const EDGES: &[(&str, &[&str], &[&str])] = &[
     ("conclave-proto", &[], &[]),
@@ -15,16 +23,29 @@ const EDGES: &[(&str, &[&str], &[&str])] = &[
     ("conclave-faults", &[], &[]),
     ("conclave-hcl", &[], &[]),
     ("conclave-storage", &["conclave-proto", "conclave-faults"], &[]),
-    ("conclave-core", &["conclave-proto", "conclave-faults", "conclave-hcl"], &[]),
+    ("conclave-kernel", &[BASE], &[]),
+    ("conclave-keys", &["conclave-kernel"], &[]),
+    ("conclave-access", &[BASE, "conclave-hcl", "conclave-kernel", "conclave-keys"], &[]),
+    // It knows no engine and no login method. Their tests use its cluster in memory.
+    ("conclave-core", &[BASE, FLOORS], &[LEAVES]),
+    ("conclave-logins", &[BASE, FLOORS], &["conclave-core"]),
+    ("conclave-credentials", &[BASE, FLOORS], &[]),
+    ("conclave-kv", ENGINE, &["conclave-core"]),
+    ("conclave-transit", ENGINE, &["conclave-core"]),
+    ("conclave-totp", ENGINE, &["conclave-core"]),
+    ("conclave-database", ENGINE, &["conclave-core", "conclave-kv"]),
+    ("conclave-rabbitmq", ENGINE, &["conclave-core"]),
     ("conclave-toolkit", &["conclave-client", "conclave-proto"], &[]),
     ("conclave-agent", &["conclave-toolkit", "conclave-client", "conclave-proto", "conclave-hcl"], &[]),
     ("conclave-cli", &["conclave-agent", "conclave-toolkit", "conclave-client", "conclave-proto"], &[]),
     ("conclave-runtime", &["conclave-faults"], &[]),
-    ("conclave-drivers", &["conclave-core", "conclave-faults", "conclave-runtime"], &[]),
+    ("conclave-drivers", &["conclave-kernel", "conclave-faults", "conclave-runtime"], &[]),
     // The one binary dispatches to the programs, so node names the CLI; only its tests speak as a client.
     (
         "conclave-node",
         &[
+            FLOORS,
+            LEAVES,
             "conclave-core",
             "conclave-storage",
             "conclave-proto",
@@ -35,7 +56,7 @@ const EDGES: &[(&str, &[&str], &[&str])] = &[
         ],
         &["conclave-client"],
     ),
-    ("conclave-bench", &["conclave-proto", "conclave-client", "conclave-storage", "conclave-core"], &[]),
+    ("conclave-bench", &["conclave-proto", "conclave-client", "conclave-storage", "conclave-keys"], &[]),
     ("conclave-oracle", &[], &[]),
     // Judges from outside: nothing that it believes comes from the server.
     ("conclave-chaos", &["conclave-oracle", "conclave-faults"], &[]),
@@ -46,6 +67,7 @@ const EDGES: &[(&str, &[&str], &[&str])] = &[
             "conclave-oracle",
             "conclave-proto",
             "conclave-storage",
+            FLOORS,
             "conclave-core",
             "conclave-drivers",
             "conclave-node",
@@ -54,7 +76,7 @@ const EDGES: &[(&str, &[&str], &[&str])] = &[
     ),
     ("conclave-tidy", &[], &[]),
     ("conclave-mutants", &["conclave-faults"], &[]),
-    ("conclave-fuzz", &["conclave-proto", "conclave-storage", "conclave-core", "conclave-node"], &[]),
+    ("conclave-fuzz", &["conclave-proto", "conclave-storage", FLOORS, LEAVES, "conclave-core", "conclave-node"], &[]),
 ];
 
 /// Libraries with restricted use: only the crates listed may name them.
@@ -109,8 +131,9 @@ fn our_crates_depend_only_on_whom_they_may() {
         let ours = package.dependencies.iter().filter(|dependency| dependency.name.starts_with("conclave-"));
         for dependency in ours {
             let name = dependency.name.as_str();
-            let for_tests = dependency.kind.as_deref() == Some("dev") && tests.contains(&name);
-            if !program.contains(&name) && !for_tests {
+            let is_in = |groups: &[&str]| groups.iter().any(|group| group.split(' ').any(|one| one == name));
+            let for_tests = dependency.kind.as_deref() == Some("dev") && is_in(tests);
+            if !is_in(program) && !for_tests {
                 findings.push(format!("{} must not depend on {name}", package.name));
             }
         }

@@ -24,7 +24,12 @@ const CALM: &str = "snapshot-save";
 const FEW: u8 = 3;
 
 const STORAGE: &str = "conclave_storage";
+const KERNEL: &str = "conclave_kernel";
+const ACCESS: &str = "conclave_access";
 const CORE: &str = "conclave_core";
+const LOGINS: &str = "conclave_logins";
+const TRANSIT: &str = "conclave_transit";
+const DATABASE: &str = "conclave_database";
 const NODE: &str = "conclave_node";
 
 const fn test(program: &'static str, name: &'static str) -> Way {
@@ -158,10 +163,10 @@ fn snapshots(bug: Bug) -> Vec<Way> {
 fn core(bug: Bug) -> Vec<Way> {
     match bug {
         Bug::ContextDropped => {
-            vec![test(CORE, "crypto::barrier::tests::any_two_records_that_change_places_are_both_refused")]
+            vec![test(KERNEL, "crypto::barrier::tests::any_two_records_that_change_places_are_both_refused")]
         }
         Bug::NonceReused => {
-            vec![test(CORE, "crypto::barrier::tests::equal_records_are_sealed_to_different_bytes")]
+            vec![test(KERNEL, "crypto::barrier::tests::equal_records_are_sealed_to_different_bytes")]
         }
         Bug::PathInLog => {
             vec![
@@ -178,37 +183,35 @@ fn core(bug: Bug) -> Vec<Way> {
 }
 
 fn rights(bug: Bug) -> Vec<Way> {
-    let both = |name: &'static str| vec![test(CORE, name), chaos(CALM)];
+    let both = |program, name| vec![test(program, name), chaos(CALM)];
     match bug {
         Bug::EndedTokenRemembered => {
-            both("auth::token::tests::a_token_ends_at_its_time_even_before_its_record_is_dropped")
+            both(CORE, "tests::tokens::a_token_ends_at_its_time_even_before_its_record_is_dropped")
         }
-        Bug::PolicyRemembered => both(
-            "auth::token::tests::a_changed_policy_holds_at_once_and_undoes_what_was_decided_by_the_old_one",
+        Bug::PolicyRemembered => both(CORE, "tests::tokens::a_changed_policy_holds_at_once_and_undoes_what_was_decided_by_the_old_one",
         ),
-        Bug::RenewalAdded => both("auth::token::tests::a_token_is_renewed_within_its_limits"),
+        Bug::RenewalAdded => both(CORE, "tests::tokens::a_token_is_renewed_within_its_limits"),
         Bug::GuessUnguarded => {
-            both("auth::userpass::tests::of_two_guesses_that_were_decided_on_one_state_one_is_decided_again")
+            both(LOGINS, "userpass::tests::of_two_guesses_that_were_decided_on_one_state_one_is_decided_again")
         }
-        Bug::UnwrapUnguarded => both("auth::wrapping::tests::of_two_who_unwrap_at_once_one_gets_it"),
+        Bug::UnwrapUnguarded => both(ACCESS, "wrapping::tests::of_two_who_unwrap_at_once_one_gets_it"),
         Bug::LeaseLimitUnguarded => {
-            both("quota::lease_api::tests::of_two_logins_that_were_decided_on_one_state_one_is_let_in")
+            both(CORE, "quota::lease_api::tests::of_two_logins_that_were_decided_on_one_state_one_is_let_in")
         }
         Bug::TokensLeftBehind => {
-            both("lease::tests::a_prefix_is_revoked_whole_segments_at_a_time_and_in_pieces_if_it_is_large")
+            both(CORE, "lease::tests::a_prefix_is_revoked_whole_segments_at_a_time_and_in_pieces_if_it_is_large")
         }
-        Bug::CodeUnguarded => both("auth::mfa::tests::of_two_who_show_one_code_at_once_one_comes_in"),
-        Bug::SignerUnguarded => both("auth::jwt::tests::a_login_falls_with_what_it_was_decided_from"),
-        Bug::OldVersionForgotten => both(
-            "engine::transit::tests::each_key_that_encrypts_gives_back_what_it_took_also_once_it_was_rotated",
+        Bug::CodeUnguarded => both(LOGINS, "tests::mfa::of_two_who_show_one_code_at_once_one_comes_in"),
+        Bug::SignerUnguarded => both(LOGINS, "jwt::tests::a_login_falls_with_what_it_was_decided_from"),
+        Bug::OldVersionForgotten => both(TRANSIT, "tests::each_key_that_encrypts_gives_back_what_it_took_also_once_it_was_rotated",
         ),
-        Bug::OpenedKeyRemembered => both("view::values::tests::a_value_is_made_once_for_each_revision"),
+        Bug::OpenedKeyRemembered => both(KERNEL, "view::values::tests::a_value_is_made_once_for_each_revision"),
         Bug::IntentForgotten => vec![
-            test(CORE, "engine::database::tests::an_intent_that_nobody_completes_leaves_no_user"),
+            test(DATABASE, "tests::an_intent_that_nobody_completes_leaves_no_user"),
             Way::Sim,
         ],
         Bug::LeaseDroppedFirst => vec![
-            test(CORE, "engine::database::tests::a_lease_outlasts_a_database_that_is_down_and_is_shown"),
+            test(DATABASE, "tests::a_lease_outlasts_a_database_that_is_down_and_is_shown"),
             Way::Sim,
         ],
         Bug::ChangeUntold | Bug::TrailBegunAnew => vec![chaos("kill")],

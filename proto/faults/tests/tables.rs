@@ -14,7 +14,7 @@ fn root() -> PathBuf {
 /// The server's sources, without their tests.
 fn sources() -> String {
     let mut all = String::new();
-    let mut folders = ["node/src", "node/drivers/src", "node/core/src", "storage/src"]
+    let mut folders = ["node/src", "node/drivers/src", "node/core", "storage/src"]
         .map(|folder| root().join(folder))
         .to_vec();
     while let Some(folder) = folders.pop() {

@@ -9,7 +9,9 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use conclave_access::policy::{Access, Permit, authorize};
 use conclave_access::token::{self, TokenCaches};
-use conclave_kernel::backend::{Request, engine};
+use conclave_kernel::backend::Request;
+use conclave_kernel::effect::{Effect, EffectResult, EffectResults};
+use conclave_node::registry::ENGINES;
 use conclave_kernel::context::Context;
 use conclave_kernel::due::{self, Step};
 use conclave_kernel::operation::Operation;
@@ -88,7 +90,7 @@ pub fn mounts(input: &[u8]) {
     let mut script = run(input, |_| true);
     for _ in 0..HOUSEKEEPING_ROUNDS_MAX {
         let table = script.table();
-        let batch = conclave_core::mount::housekeeping::next_batch(&mut script.context(), &table);
+        let batch = conclave_core::mount::housekeeping::next_batch(&mut script.context(), ENGINES, &table);
         let Some(txn) = batch.expect("the state is whole") else { return };
         script.state.commit(txn);
     }
@@ -195,7 +197,7 @@ impl Script {
             Action::ReadMountTune => mount::read_tune(&table, captured)?.into(),
             Action::RemountStatus => mount::remount_status(&table, captured)?.into(),
             Action::VisibleMount => mount::ui_mount(&table, captured, |_| true).ok_or(Error::Denied)?.into(),
-            Action::EnableMount => conclave_core::mount::enable(context, &permit, &table, captured, body)?,
+            Action::EnableMount => conclave_core::mount::enable(context, ENGINES, &permit, &table, captured, body)?,
             Action::DisableMount => conclave_core::mount::disable(context, &permit, &table, captured)?,
             Action::TuneMount => conclave_core::mount::tune(context, &permit, &table, captured, body)?,
             Action::Remount => conclave_core::mount::remount(context, &permit, &table, body)?,
@@ -212,16 +214,12 @@ impl Script {
     ) -> Result<Plan, Failure> {
         let caller = self.others.caller.clone();
         let requester = Requester { display_name: &caller, ..Requester::default() };
-        let mut changed = None;
+        let mut results = EffectResults::default();
         loop {
-            let request = Request { requester, changed: changed.as_ref(), ..request };
-            match engine::handle(&mut self.context(), permit, mount, &request)? {
+            let request = Request { requester, results: &results, engines: ENGINES, ..request };
+            match conclave_core::dispatch::permitted(&mut self.context(), permit, mount, &request)? {
                 PlanOutcome::Ready(plan) => return Ok(plan),
-                PlanOutcome::Blocked(_) => panic!("nothing needs to be done first"),
-                PlanOutcome::Intended(txn, change) => {
-                    self.check_and_commit(txn);
-                    changed = Some(self.others.make(&change));
-                }
+                PlanOutcome::Blocked(intent, effect) => results.add(self.run(intent, effect)),
                 PlanOutcome::Denied(txn, error) => {
                     self.check_and_commit(txn);
                     return Err(error.into());
@@ -230,33 +228,27 @@ impl Script {
         }
     }
 
+    fn run(&mut self, intent: Txn, effect: Effect) -> EffectResult {
+        self.check_and_commit(intent);
+        match effect {
+            Effect::Change(change) => EffectResult::Change(self.others.make(&change)),
+            Effect::Request(request) => EffectResult::Response(request, self.others.answer.clone().into()),
+            Effect::PasswordHash(_) => panic!("no engine hashes a password"),
+        }
+    }
+
     /// Works off what is due, as the leader does it.
     fn settle(&mut self) {
         for _ in 0..SETTLED_MAX {
             let Some(entry) = due::next(&self.context(), None).expect("the state is whole") else { return };
-            let mut step = due::decide(&mut self.context(), &entry, None);
+            let mut results = EffectResults::default();
             loop {
-                step = match step.expect("the state is whole") {
+                let step = conclave_core::due::decide(&mut self.context(), ENGINES, &entry, &results, &Default::default());
+                match step.expect("the state is whole") {
                     Step::Settled => break,
-                    Step::Commit(txn) => {
-                        self.check_and_commit(txn);
-                        break;
-                    }
-                    Step::Change(change) => {
-                        let changed = self.others.make(&change);
-                        due::decide(&mut self.context(), &entry, Some(&changed))
-                    }
-                    Step::Intend(txn, change) => {
-                        self.check_and_commit(txn);
-                        let changed = self.others.make(&change);
-                        due::decide(&mut self.context(), &entry, Some(&changed))
-                    }
-                    Step::Ask(txn, ask) => {
-                        self.check_and_commit(txn);
-                        let answer = self.others.answer.clone();
-                        due::answered(&mut self.context(), &ask, &answer)
-                    }
-                };
+                    Step::Commit(txn) => break self.check_and_commit(txn),
+                    Step::Blocked(intent, effect) => results = self.run(intent, effect).into(),
+                }
             }
         }
         panic!("what is due has no end");

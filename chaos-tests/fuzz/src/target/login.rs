@@ -6,13 +6,13 @@ use std::sync::{Arc, LazyLock};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use bytes::Bytes;
-use conclave_access::token::{self, Method, TokenCaches};
+use conclave_access::token::{self, TokenCaches};
 use conclave_kernel::Error;
 use conclave_kernel::backend::Request;
-use conclave_kernel::backend::mfa_codes::Codes;
+use conclave_node::registry::METHODS;
 use conclave_kernel::context::Context;
 use conclave_kernel::crypto::Carried;
-use conclave_kernel::effect::Effect;
+use conclave_kernel::effect::{Effect, EffectResults};
 use conclave_kernel::external_call::{ExternalResponse, ExternalResponses, Task};
 use conclave_kernel::mount::{self, MountTable};
 use conclave_kernel::operation::Operation;
@@ -107,7 +107,7 @@ impl Door {
 
     fn is_login(&self, path: &str) -> bool {
         let table = self.table();
-        let found = table.resolve(path).and_then(|(mount, rest)| Some((Method::of(mount)?, rest)));
+        let found = table.resolve(path).and_then(|(mount, rest)| Some((METHODS.of(mount)?, rest)));
         found.is_some_and(|(method, rest)| method.is_login(rest))
     }
 
@@ -120,21 +120,12 @@ impl Door {
     ) -> Result<PlanOutcome, Error> {
         let table = self.table();
         let (mount, rest) = table.resolve(path).ok_or(Error::NotFound)?;
-        let method = Method::of(mount).ok_or(Error::NotFound)?;
+        let method = METHODS.of(mount).ok_or(Error::NotFound)?;
         let operation = Operation::Write;
         let query = Default::default();
-        let request = MethodRequest {
-            operation,
-            path: rest,
-            full_path: path,
-            query: &query,
-            body,
-            from: None,
-            password: None,
-            responses,
-            codes: &Codes::default(),
-            certificates: self.certificates.as_deref(),
-        };
+        let results = EffectResults { responses: responses.clone(), ..EffectResults::default() };
+        let certificates = self.certificates.as_deref();
+        let request = Request { full_path: path, results: &results, certificates, ..Request::new(operation, rest, &query, body) };
         let mut ctx = Context {
             view: &self.state,
             barrier: &BARRIER,
@@ -166,10 +157,10 @@ pub fn login(input: &[u8]) {
     canary::plant(&mut body, &[]);
     match door.ask(&path, &body, &ExternalResponses::default()) {
         // A password is checked before a token is issued.
-        Ok(PlanOutcome::Blocked(ExternalCall::PasswordHash(_))) => {
+        Ok(PlanOutcome::Blocked(_, Effect::PasswordHash(_))) => {
             assert!(path.starts_with("auth/userpass/login/"))
         }
-        Ok(PlanOutcome::Blocked(ExternalCall::Request(external))) => {
+        Ok(PlanOutcome::Blocked(_, Effect::Request(external))) => {
             assert_eq!((external.url.as_str(), path.as_str()), (STS, "auth/aws/login"), "only STS is asked");
             let Task::Post(asked) = &external.task else { panic!("it is signed as a POST") };
             let asked = str::from_utf8(asked).expect("it was text");
@@ -185,7 +176,7 @@ pub fn login(input: &[u8]) {
             assert!(knew && path == "auth/approle/login", "a stranger has a token");
             assert!(plan.reply.auth.is_some() && !plan.txn.is_empty());
         }
-        Ok(PlanOutcome::Intended(..)) => panic!("a login changes no other system"),
+        Ok(PlanOutcome::Blocked(_, Effect::Change(_))) => panic!("a login changes no other system"),
         Ok(PlanOutcome::Denied(_, error)) | Err(error) => refused(error),
     }
 }
@@ -196,7 +187,7 @@ pub fn sts_answer(input: &[u8]) {
     let Ok(content_type) = str::from_utf8(content_type) else { return };
     let body: Map<String, Value> = serde_json::from_str(SIGNED).expect("it is JSON");
     let mut door = Door::open();
-    let Ok(PlanOutcome::Blocked(ExternalCall::Request(external))) =
+    let Ok(PlanOutcome::Blocked(_, Effect::Request(external))) =
         door.ask("auth/aws/login", &body, &ExternalResponses::default())
     else {
         panic!("STS must be asked");
@@ -232,7 +223,7 @@ pub fn ocsp_answer(input: &[u8]) {
     let mut responses = ExternalResponses::default();
     loop {
         match door.ask("auth/cert/login", &Map::new(), &responses) {
-            Ok(PlanOutcome::Blocked(ExternalCall::Request(external))) if responses.has_room() => {
+            Ok(PlanOutcome::Blocked(_, Effect::Request(external))) if responses.has_room() => {
                 assert_eq!(external.url, "http://r");
                 let body = Zeroizing::new(input.to_vec());
                 let response = ExternalResponse { status: 200, content_type: String::new(), body };
