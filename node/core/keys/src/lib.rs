@@ -11,12 +11,12 @@ pub mod key_type;
 pub mod material;
 pub mod pem;
 pub mod pgp;
+pub mod prepared;
 pub mod rsa;
-pub mod signature;
+pub mod scheme;
+mod signature;
 pub mod tools;
 pub mod totp;
-#[cfg(target_arch = "x86_64")]
-mod tuned_ec;
 pub mod x509;
 
 use conclave_kernel::error::Error;

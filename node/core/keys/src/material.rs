@@ -1,4 +1,4 @@
-//! The secret and public parts of one version of a key, as they are stored and as they are used.
+//! The secret and public parts of one version of a key, as they are stored.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -7,7 +7,6 @@ use conclave_kernel::error::Error;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
-use crate::aead::Cipher;
 use crate::ed25519::KeyPair;
 use crate::key_type::{Family, KeyType};
 use crate::{ec, encoded, pem, rsa};
@@ -29,17 +28,6 @@ pub enum Material {
         #[serde(with = "encoded")]
         secret: Zeroizing<Vec<u8>>,
     },
-}
-
-/// The form that operations use.
-pub enum Ready {
-    Aead(Cipher),
-    /// With the public key.
-    Ed25519(Option<Box<KeyPair>>, Vec<u8>),
-    Ec(Box<ec::Key>),
-    /// `None`: only the public key is known.
-    Rsa(Option<Box<rsa::Secret>>, Box<::rsa::PublicKey>),
-    Hmac,
 }
 
 impl Material {
@@ -171,29 +159,4 @@ fn seed_in(der: &[u8]) -> Option<Zeroizing<Vec<u8>>> {
     // An octet string in the octet string.
     let seed = info.private_key.as_bytes().strip_prefix(&[0x04, 0x20])?;
     (seed.len() == 32).then(|| Zeroizing::new(seed.to_vec()))
-}
-
-impl Ready {
-    /// A key that only verifies, from a public key as [`Material`] has it.
-    pub fn of_public(key_type: KeyType, public: &[u8]) -> Result<Self, Error> {
-        Self::of(key_type, &Material::Pair { secret: Zeroizing::default(), public: public.to_vec().into() })
-    }
-
-    pub fn of(key_type: KeyType, material: &Material) -> Result<Self, Error> {
-        Ok(match key_type.family() {
-            Family::Aead => Self::Aead(Cipher::new(key_type, material.secret())?),
-            Family::Ed25519 => {
-                let pair =
-                    material.has_secret().then(|| KeyPair::from_seed(material.secret())).transpose()?;
-                Self::Ed25519(pair.map(Box::new), material.public().to_vec())
-            }
-            Family::Ec => Self::Ec(Box::new(ec::Key::new(key_type, material))),
-            Family::Hmac => Self::Hmac,
-            Family::Rsa => {
-                let secret =
-                    material.has_secret().then(|| rsa::Secret::new(material.secret())).transpose()?;
-                Self::Rsa(secret.map(Box::new), Box::new(rsa::public(material.public())?))
-            }
-        })
-    }
 }

@@ -16,29 +16,13 @@ use zeroize::Zeroizing;
 use crate::hash::{HashAlgorithm, with_digest};
 use crate::key_type::KeyType;
 use crate::malformed;
-use crate::signature::Scheme;
-
-/// How a hash is padded before it is signed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Padding {
-    Pss(Salt),
-    Pkcs1v15,
-}
+use crate::scheme::{Padding, Salt, Scheme};
 
 /// How a text is padded before it is encrypted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum EncryptionPadding {
     Oaep,
     Pkcs1v15,
-}
-
-/// How long the salt of PSS is.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Salt {
-    /// The longest possible salt; verification accepts any length.
-    Auto,
-    AsHash,
-    Bytes(usize),
 }
 
 /// A private key that is ready for use.

@@ -11,39 +11,15 @@
 //! system, not from `Context::rng`. So a seeded run does not repeat these signatures. No decision depends on their bytes, and
 //! replicas never make them, so all that is applied stays a function of the log.
 
-use std::borrow::Cow;
-
 use conclave_kernel::error::Error;
 use rand::CryptoRng;
 use ring::signature::{ED25519, UnparsedPublicKey};
 
-use crate::ec::Marshaling;
-use crate::hash::HashAlgorithm;
-use crate::material::Ready;
-use crate::rsa::{self, Padding};
+use crate::prepared::PreparedKey;
+use crate::rsa;
+use crate::scheme::Scheme;
 
-/// How a signature is made. Each type of key takes the parts that apply to it.
-#[derive(Debug, Clone, Copy)]
-pub struct Scheme {
-    pub hash: HashAlgorithm,
-    /// The input is a hash already.
-    pub prehashed: bool,
-    pub padding: Padding,
-    pub marshaling: Marshaling,
-}
-
-impl Scheme {
-    /// As certificates and JWTs are signed: the message is hashed here, and RSA pads by PKCS#1 v1.5.
-    pub fn of_message(hash: HashAlgorithm, marshaling: Marshaling) -> Self {
-        Self { hash, prehashed: false, padding: Padding::Pkcs1v15, marshaling }
-    }
-
-    pub(crate) fn digest(self, input: &[u8]) -> Cow<'_, [u8]> {
-        if self.prehashed { Cow::Borrowed(input) } else { Cow::Owned(self.hash.digest(input)) }
-    }
-}
-
-impl Ready {
+impl PreparedKey {
     /// Ed25519 signs the input as it is, whatever the scheme says.
     ///
     /// # Errors
@@ -80,9 +56,10 @@ mod tests {
     use conclave_kernel::crypto::testing::seeded;
 
     use super::super::ec;
+    use super::super::hash::HashAlgorithm;
     use super::super::key_type::KeyType;
     use super::super::material::Material;
-    use super::super::rsa::Salt;
+    use super::super::scheme::{Marshaling, Padding, Salt};
     use super::*;
 
     const HASHES: [HashAlgorithm; 5] = [
@@ -94,7 +71,7 @@ mod tests {
     ];
 
     /// A prehashed input goes to the portable library, a message to the tuned one: each must accept what the other made.
-    fn check_both_ways(signer: &Ready, verifier: &Ready, plain: Scheme) {
+    fn check_both_ways(signer: &PreparedKey, verifier: &PreparedKey, plain: Scheme) {
         let mut rng = seeded(1);
         let prehashed = Scheme { prehashed: true, ..plain };
         let [signed, other] = [&b"signed"[..], b"other"].map(|text| [text.to_vec(), plain.hash.digest(text)]);
@@ -115,11 +92,11 @@ mod tests {
     fn the_libraries_for_curves_accept_each_others_signatures() {
         for key_type in [KeyType::EcdsaP256, KeyType::EcdsaP384] {
             let material = Material::of_secret(key_type, ec::generate(key_type, &mut seeded(2))).unwrap();
-            let ready = Ready::of(key_type, &material).unwrap();
-            let public = Ready::of_public(key_type, material.public()).unwrap();
+            let ready = PreparedKey::of(key_type, &material).unwrap();
+            let public = PreparedKey::of_public(key_type, material.public()).unwrap();
             #[cfg(target_arch = "x86_64")]
             if super::super::ed25519::runs_graviola() {
-                let tuned = super::super::tuned_ec::Key::new(key_type, &material).unwrap();
+                let tuned = ec::tuned::Key::new(key_type, material.secret(), material.public()).unwrap();
                 assert!(
                     tuned.sign(Scheme::of_message(HashAlgorithm::Sha2_256, Marshaling::Jws), b"").is_some()
                 );
@@ -139,8 +116,9 @@ mod tests {
     fn the_libraries_for_rsa_accept_each_others_signatures() {
         let (secret, _) = rsa::generate(KeyType::Rsa2048, &mut seeded(2)).unwrap();
         let ready =
-            Ready::of(KeyType::Rsa2048, &Material::of_secret(KeyType::Rsa2048, secret).unwrap()).unwrap();
-        assert!(matches!(&ready, Ready::Rsa(Some(secret), _) if secret.is_tuned()));
+            PreparedKey::of(KeyType::Rsa2048, &Material::of_secret(KeyType::Rsa2048, secret).unwrap())
+                .unwrap();
+        assert!(matches!(&ready, PreparedKey::Rsa(Some(secret), _) if secret.is_tuned()));
         for hash in HASHES {
             for padding in [Padding::Pkcs1v15, Padding::Pss(Salt::AsHash), Padding::Pss(Salt::Auto)] {
                 let scheme = Scheme { padding, ..Scheme::of_message(hash, Marshaling::Asn1) };

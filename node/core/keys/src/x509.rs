@@ -10,11 +10,12 @@ use x509_cert::spki::{AlgorithmIdentifierOwned, ObjectIdentifier};
 use x509_parser::parse_x509_certificate;
 use zeroize::Zeroizing;
 
-use crate::ec::{self, Marshaling};
+use crate::ec;
 use crate::hash::HashAlgorithm;
 use crate::key_type::{Family, KeyType};
-use crate::material::{Material, Ready};
-use crate::signature::Scheme;
+use crate::material::Material;
+use crate::prepared::PreparedKey;
+use crate::scheme::{Marshaling, Scheme};
 use crate::{pem, rsa};
 
 const SEQUENCE: u8 = 0x30;
@@ -68,7 +69,7 @@ pub fn algorithm(
 /// [`Error::Invalid`]: the private key is not there. [`Error::Corrupt`].
 pub fn sign(
     material: &Material,
-    ready: &Ready,
+    ready: &PreparedKey,
     hash: HashAlgorithm,
     input: &[u8],
     rng: &mut dyn CryptoRng,
@@ -140,7 +141,7 @@ impl Authority {
             return Err(Error::invalid("ca_cert ends before the new certificate would: renew it"));
         }
         ctx.view.spend(self.key_type.steps())?;
-        let ready = Ready::of(self.key_type, &self.material)?;
+        let ready = PreparedKey::of(self.key_type, &self.material)?;
         let (algorithm, hash) = algorithm(self.key_type, client.hash);
         let algorithm = algorithm.to_der().map_err(|_| Error::Corrupt("an algorithm".to_owned()))?;
         let mut serial = [0; SERIAL_BYTES];

@@ -19,17 +19,13 @@ use conclave_kernel::scram::ScramPassword;
 use conclave_kernel::stored::{self, Stored};
 use conclave_kernel::{base62, fields};
 use conclave_proto::log::Txn;
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use zeroize::Zeroizing;
 
-use crate::credential::{Credential, Told};
-use crate::dialect::{self, Dialect, User};
-use crate::role::statements;
-use crate::statement::decoded;
-use crate::static_role::Account;
-use crate::{postgresql, record_key, redis};
+use crate::dialect::{self, Details, Dialect, User, postgresql, redis};
+use crate::record_key;
+use crate::statement::{decoded, statements};
 
 pub const AREA: &str = "config";
 const RETIRED: &str = "retired";
@@ -70,58 +66,22 @@ const DETAILS: [&str; 8] = [
 ];
 /// Details that are never shown again.
 const SECRET: [&str; 3] = ["password", "private_key", "tls_certificate_key"];
-/// Encoded in a URL: everything but letters, digits and the signs that mean nothing there.
-const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 
-/// The settings of a database that depend on its kind, as they were given.
-#[derive(Clone, Default, Serialize, Deserialize)]
-#[serde(transparent)]
-pub struct Details(Map<String, Value>);
+/// A user with a password, or with a private key in its place.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Account {
+    pub username: String,
+    pub password: Zeroizing<String>,
+}
 
-impl Details {
-    /// Empty, if it is not set.
-    pub fn text(&self, name: &str) -> String {
-        self.0.get(name).and_then(fields::text_of).unwrap_or_default()
-    }
-
-    /// As [`Details::text`], of one that may be given as an object as well.
-    pub fn json(&self, name: &str) -> String {
-        self.0.get(name).filter(|value| value.is_object()).map_or_else(|| self.text(name), Value::to_string)
-    }
-
-    /// # Errors
-    /// [`Error::Invalid`]: it is no number, or negative.
-    pub fn number(&self, name: &str) -> Result<Option<u64>, Error> {
-        let number = fields::integer(&self.0, name)?.filter(|number| *number != 0);
-        number.map(|number| fields::not_negative(name, number)).transpose()
-    }
-
-    fn is_on(&self, name: &str) -> Result<bool, Error> {
-        Ok(fields::boolean(&self.0, name)?.unwrap_or(false))
-    }
-
-    /// `connection_url` with username and password filled in.
-    ///
-    /// # Errors
-    /// [`Error::Invalid`]: there is none.
-    pub fn connection_url(&self) -> Result<Zeroizing<String>, Error> {
-        let template = self.text("connection_url");
-        if template.is_empty() {
-            return Err(Error::invalid("connection_url cannot be empty"));
-        }
-        let (username, password) = (self.text("username"), Zeroizing::new(self.text("password")));
-        let names_one = |text: &str| text.contains("{{username}}") || text.contains("{{password}}");
-        if names_one(&username) || names_one(&password) {
-            return Err(Error::invalid("username and/or password cannot contain the template variables"));
-        }
-        let escapes = !self.is_on("disable_escaping")?;
-        let written = |text: &str| match escapes {
-            true => utf8_percent_encode(text, ENCODED).to_string(),
-            false => text.to_owned(),
-        };
-        let url = template.replace("{{username}}", &written(&username));
-        Ok(Zeroizing::new(url.replace("{{password}}", &Zeroizing::new(written(&password)))))
-    }
+/// What a database is told of a user's secret; empty: nothing.
+#[derive(Default)]
+pub struct Told {
+    pub password: Zeroizing<String>,
+    /// Of whose hash `password` is the beginning: what is told is hashed first.
+    pub unhashed: Option<ScramPassword>,
+    /// `SubjectPublicKeyInfo` in Base64.
+    pub public_key: String,
 }
 
 /// A database, as it was configured.
@@ -130,7 +90,7 @@ pub struct Connection {
     /// Stays when its settings change: its leases name it.
     pub id: String,
     pub name: String,
-    plugin: String,
+    pub plugin: String,
     pub allowed_roles: Vec<String>,
     pub root_rotation_statements: Vec<String>,
     password_policy: String,
@@ -193,17 +153,6 @@ impl Connection {
         }
         let unhashed = ScramPassword::new(ctx, password)?;
         Ok(Told { password: unhashed.beginning(), unhashed: Some(unhashed), ..Told::default() })
-    }
-
-    /// # Errors
-    /// [`Error::Invalid`]: its users cannot have such credentials.
-    pub fn check_takes(&self, credential: &Credential) -> Result<(), Error> {
-        let (dialect, kind) = (self.dialect()?, credential.name());
-        if matches!(credential, Credential::Password { .. }) || dialect.takes_keys() {
-            return Ok(());
-        }
-        let plugin = &self.plugin;
-        Err(Error::invalid(format!("unsupported credential_type: {kind:?}: {plugin} takes passwords only")))
     }
 
     /// The user that the cluster itself logs in as.

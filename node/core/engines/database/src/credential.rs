@@ -6,7 +6,6 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use conclave_kernel::context::Context;
 use conclave_kernel::error::Error;
-use conclave_kernel::scram::ScramPassword;
 use conclave_kernel::{fields, stored};
 use conclave_keys::hash::HashAlgorithm;
 use conclave_keys::key_type::KeyType;
@@ -17,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use zeroize::Zeroizing;
 
-use crate::connection::Connection;
+use crate::connection::{Connection, Told};
 use crate::statement::decoded;
 
 /// So much earlier a certificate begins, for clocks that are behind.
@@ -54,16 +53,6 @@ pub struct Issuer {
     key_type: String,
     key_bits: u32,
     signature_bits: u32,
-}
-
-/// What a database is told of a user's secret; empty: nothing.
-#[derive(Default)]
-pub struct Told {
-    pub password: Zeroizing<String>,
-    /// Of whose hash `password` is the beginning: what is told is hashed first.
-    pub unhashed: Option<ScramPassword>,
-    /// `SubjectPublicKeyInfo` in Base64.
-    pub public_key: String,
 }
 
 /// New credentials of a user.
@@ -163,6 +152,16 @@ impl Credential {
             }
             _ => Ok(()),
         }
+    }
+
+    /// Refuses keys and certificates for a database that takes passwords only.
+    pub fn check_supported_by(&self, connection: &Connection) -> Result<(), Error> {
+        let (dialect, kind) = (connection.dialect()?, self.name());
+        if matches!(self, Self::Password { .. }) || dialect.takes_keys() {
+            return Ok(());
+        }
+        let plugin = &connection.plugin;
+        Err(Error::invalid(format!("unsupported credential_type: {kind:?}: {plugin} takes passwords only")))
     }
 
     /// The template for the names of a role's users; `None`: the connection's.

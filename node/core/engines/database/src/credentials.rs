@@ -70,7 +70,7 @@ fn intend(
         return Err(connection::not_allowed(name));
     }
     let dialect = connection.dialect()?;
-    connection.check_takes(&role.credential)?;
+    role.credential.check_supported_by(&connection)?;
     let caller = request.requester.display_name;
     let username = match role.credential.username_template() {
         Some(template) => username::generate(ctx, template, caller, name)?,

@@ -3,14 +3,14 @@
 use conclave_kernel::backend::{Engine as _, Request};
 use conclave_kernel::context::Context;
 use conclave_kernel::error::Error;
-use conclave_kernel::event::Announcement;
 use conclave_kernel::mount::Mount;
 use conclave_kernel::operation::Operation::{Delete, Read, Write};
 use conclave_kernel::plan::PlanOutcome;
-use conclave_proto::log::Txn;
 
-use crate::static_role::{self, StaticRole};
-use crate::{Database, NAME};
+use crate::Database;
+use crate::announcement::announcement;
+use crate::static_role;
+use crate::static_role::event::established;
 
 /// Adds the event of a request to its plan, once the request has done something.
 ///
@@ -39,7 +39,7 @@ pub fn announced(
         ("roles", Write) => ("role-update", "roles"),
         ("roles", Delete) => ("role-delete", "roles"),
         ("creds", Read) => ("creds-create", "roles"),
-        (static_role::AREA, Write) if stored(ctx, mount.uuid(), name)?.is_some() => {
+        (static_role::AREA, Write) if established(ctx, mount.uuid(), name)?.is_some() => {
             ("static-role-update", area)
         }
         (static_role::AREA, Delete) => ("static-role-delete", area),
@@ -49,49 +49,11 @@ pub fn announced(
     Ok(outcome)
 }
 
-/// Announces what becomes of a static role's password by storing `role`, for a request or on schedule.
-///
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
-pub fn announce_rotation(
-    ctx: &mut Context<'_>,
-    txn: &mut Txn,
-    mount_uuid: &str,
-    name: &str,
-    role: &StaticRole,
-) -> Result<(), Error> {
-    let failures = |role: &StaticRole| role.rotation.failure.as_ref().map_or(0, |failure| failure.times);
-    let (operation, area, read_at) = match stored(ctx, mount_uuid, name)? {
-        None if role.current.is_some() => ("static-role-create", static_role::AREA, static_role::AREA),
-        Some(before) if before.version() != role.version() => ("rotate", "rotate-role", "static-creds"),
-        Some(before) if failures(&before) < failures(role) => {
-            ("rotate-fail", "rotate-role", static_role::AREA)
-        }
-        _ => return Ok(()),
-    };
-    announcement(operation, area, read_at, name).put(ctx, txn, mount_uuid)
-}
-
-/// The static role as it is now; `None`: there is none, or it is still being created.
-fn stored(ctx: &Context<'_>, mount_uuid: &str, name: &str) -> Result<Option<StaticRole>, Error> {
-    let role = static_role::load(ctx, mount_uuid, name)?.map(|found| found.value);
-    Ok(role.filter(|role| role.current.is_some()))
-}
-
-fn announcement(operation: &str, area: &str, read_at: &str, name: &str) -> Announcement {
-    Announcement {
-        event_type: format!("{NAME}/{operation}"),
-        path: format!("{area}/{name}"),
-        data_path: format!("{read_at}/{name}"),
-        versions: None,
-        name: Some(name.to_owned()),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use conclave_core::testing::engines::Harness;
     use conclave_kernel::crypto::Kind;
+    use conclave_kernel::event::Announcement;
 
     use super::static_role::tests::{send, settle, with_role};
     use super::*;
@@ -138,8 +100,9 @@ mod tests {
         harness.now_ms += 2 * 3_600_000;
         settle(&mut harness, &mut fake);
         assert_eq!(announcements(&mut harness), ["rotate static-creds/app-s"], "on schedule");
-        let refused =
-            |change: &_| conclave_kernel::external_change::ChangeResult::of(change, Err("it is down".to_owned()));
+        let refused = |change: &_| {
+            conclave_kernel::external_change::ChangeResult::of(change, Err("it is down".to_owned()))
+        };
         harness.send_with(
             "POST db/rotate-role/app-s {}",
             conclave_kernel::plan::Requester::default(),

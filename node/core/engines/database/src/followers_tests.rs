@@ -106,14 +106,14 @@ fn a_change_that_cannot_be_written_is_written_as_soon_as_it_can() {
         harness.now_ms += 600_000;
         settle(&mut harness, &mut fake);
     }
-    assert_eq!(conclave_database::tests::failing(&mut harness, Work::Rotation).count, 1);
-    let told = conclave_database::tests::told_failing(&mut harness, "");
+    assert_eq!(crate::tests::failing(&mut harness, Work::Rotation).count, 1);
+    let told = crate::tests::told_failing(&mut harness, "");
     assert_eq!(told["failing"][0]["path"], "v2/rotation/shop");
     assert_eq!(harness.send(r#"POST v2/data/shop {"data": {"a": 1}}"#).status, 200);
     harness.now_ms += 600_000;
     settle(&mut harness, &mut fake);
     check(&mut harness, "shop", 6);
-    assert_eq!(conclave_database::tests::failing(&mut harness, Work::Rotation).count, 0);
+    assert_eq!(crate::tests::failing(&mut harness, Work::Rotation).count, 0);
     assert_eq!(harness.send("GET v2/rotation/shop").data["failure"], Value::Null);
 }
 

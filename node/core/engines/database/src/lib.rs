@@ -4,13 +4,14 @@
 //! EngineRecord [mount, "config", name]   a database, and how to log in there                (connection.rs)
 //!              [mount, "retired", id]    one that was deleted, until its last user is gone
 //!              [mount, "roles", name]    which users can be made, and how                   (role.rs)
-//!              [mount, "static-roles", name]  a user whose password is replaced on schedule  (static_role.rs)
+//!              [mount, "static-roles", name]  a user whose password is replaced on schedule  (static_role/)
 //!              [mount, "followers", name]     secrets that its credentials are written to    (followers.rs)
 //! ```
 //!
 //! A user is recorded before they are made (`lease/secret.rs`): `creds/ROLE` (credentials.rs) commits the intent, has the leader
 //! run the role's statements, and hands the password out together with the lease. The password is stored nowhere.
 
+mod announcement;
 mod connection;
 mod credential;
 mod credentials;
@@ -18,20 +19,14 @@ mod dialect;
 mod event;
 #[cfg(test)]
 mod followers_tests;
-mod mongodb;
-mod mysql;
 mod own_names;
-mod postgresql;
 mod reconcile;
-mod redis;
 mod role;
 mod root_rotation;
-mod rotation;
 mod statement;
 mod static_role;
 #[cfg(test)]
 mod tests;
-mod verification;
 
 use conclave_credentials::named::record_key;
 use conclave_kernel::backend::endpoint::{self, on, with_effects};
@@ -48,6 +43,8 @@ use conclave_kernel::plan::PlanOutcome;
 use conclave_kernel::restore::PreRestoreState;
 use conclave_proto::log::Txn;
 use serde_json::{Map, Value};
+
+use crate::static_role::{rotation, verification};
 
 pub struct Database;
 

@@ -13,10 +13,12 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use crate::credential::Credential;
-use crate::statement::{STATEMENTS_BYTES_MAX, decoded};
-use crate::{record_key, static_role};
+use crate::record_key;
+use crate::statement::{decoded, statements};
 
 pub const AREA: &str = "roles";
+/// Of static roles, which share their names with roles.
+pub const STATIC_AREA: &str = "static-roles";
 /// The message for a role and a static role with the same name.
 pub const NAME_IS_TAKEN: &str = "Role and Static Role names must be unique";
 
@@ -68,7 +70,8 @@ pub fn write(
     body: &Map<String, Value>,
 ) -> Result<Plan, Error> {
     named::check_name(name)?;
-    if static_role::load(ctx, mount.uuid(), name)?.is_some() {
+    let static_key = record_key(ctx.barrier, mount.uuid(), STATIC_AREA, name);
+    if ctx.view.stamp(&static_key)?.is_some() {
         return Err(Error::invalid(NAME_IS_TAKEN));
     }
     let before = load(ctx, mount.uuid(), name)?;
@@ -107,7 +110,7 @@ pub fn write(
     let key = record_key(ctx.barrier, mount.uuid(), AREA, name);
     let mut txn = mount.guarded_txn(ctx);
     txn.require(key.clone(), revision);
-    txn.require(static_role::key(ctx, mount.uuid(), name), 0);
+    txn.require(static_key, 0);
     stored::put(ctx, &mut txn, &key, name, &role, 0)?;
     Ok(Plan { txn, reply: Reply::no_content() })
 }
@@ -121,21 +124,6 @@ pub fn delete(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Erro
         txn.delete(key);
     }
     Ok(Plan { txn, reply: Reply::no_content() })
-}
-
-/// Statements as a list, or as one text, as they were written (`statement::decoded`). Unlike other lists, it is not split at commas.
-pub fn statements(body: &Map<String, Value>, name: &str) -> Result<Option<Vec<String>>, Error> {
-    let given = match body.get(name) {
-        None => return Ok(None),
-        Some(Value::String(text)) => vec![text.clone()],
-        Some(Value::Null) => Vec::new(),
-        Some(_) => fields::texts(body, name)?.unwrap_or_default(),
-    };
-    let given: Vec<String> = given.into_iter().filter(|statement| !statement.trim().is_empty()).collect();
-    if given.iter().map(String::len).sum::<usize>() > STATEMENTS_BYTES_MAX {
-        return Err(Error::invalid(format!("{name} have at most {STATEMENTS_BYTES_MAX} bytes")));
-    }
-    Ok(Some(given))
 }
 
 /// Whether a request has statements that releases before storage format 7 would send without decoding them. A list of rules for

@@ -8,7 +8,9 @@ use conclave_kernel::backend::Engine as _;
 use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_kernel::due;
 use conclave_kernel::error::Error;
-use conclave_kernel::external_change::{CHANGE_MS_MAX, ChangeResult, ExternalChange, ExternalUser, INTENT_MS};
+use conclave_kernel::external_change::{
+    CHANGE_MS_MAX, ChangeResult, ExternalChange, ExternalUser, INTENT_MS,
+};
 use conclave_kernel::failing::{self, Overview, Work};
 use conclave_kernel::plan::{PlanOutcome, Requester};
 use conclave_kernel::query::Query;
@@ -142,7 +144,7 @@ fn a_user_is_made_with_a_lease_and_dropped_when_that_ends() {
 
 #[test]
 fn users_are_named_as_vault_names_them() {
-    let (mut harness, template) = (Harness::new(crate::ENGINES), super::postgresql::USERNAME_TEMPLATE);
+    let (mut harness, template) = (Harness::new(crate::ENGINES), dialect::postgresql::USERNAME_TEMPLATE);
     let name = username::generate(&mut harness.context(), template, "token-o'brien \"x\"; DROP", "read-only")
         .unwrap();
     assert!(name.starts_with("v-token-o--read-onl-") && name.len() <= 63, "{name}");
@@ -249,7 +251,10 @@ fn no_revocation_overtakes_a_creation_that_the_database_has_not_answered() {
     let mut creation = None;
     let answer = harness.send_with("GET db/creds/app", Requester::default(), |change| {
         creation = Some(change.clone());
-        ChangeResult { is_unanswered: true, ..ChangeResult::of(change, Err("the connection was lost".to_owned())) }
+        ChangeResult {
+            is_unanswered: true,
+            ..ChangeResult::of(change, Err("the connection was lost".to_owned()))
+        }
     });
     assert!(answer.error.contains("was lost"), "{}", answer.error);
     let creation = creation.unwrap();

@@ -2,7 +2,6 @@
 //! sent to.
 
 use conclave_kernel::context::Context;
-use conclave_kernel::crypto::Kind;
 use conclave_kernel::error::Error;
 use conclave_kernel::mount::Mount;
 use conclave_kernel::plan::{Plan, Reply};
@@ -27,10 +26,6 @@ struct Remembered {
     wrong: u32,
     /// When the count starts at zero again, in the cluster's time.
     wrong_until_ms: u64,
-}
-
-pub fn record_key(ctx: &Context<'_>, mount: &Mount, name: &str) -> Vec<u8> {
-    ctx.barrier.key(Kind::EngineMoment, [mount.uuid(), name])
 }
 
 /// `GET code/NAME`.
@@ -71,7 +66,7 @@ pub fn check(
     if code.len() != scheme.digits as usize {
         return Err(Error::invalid("invalid number of digits for the code"));
     }
-    let at = record_key(ctx, mount, name);
+    let at = key::codes_record_key(ctx, mount, name);
     // An expired record may still exist, so that a transaction must require its revision.
     let revision = ctx.view.stamp(&at)?.map_or(0, |stamp| stamp.revision);
     let found = stored::load::<Remembered>(ctx.view, ctx.barrier, &at, ctx.now_ms)?;

@@ -15,8 +15,6 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use zeroize::Zeroizing;
 
-use crate::code;
-
 /// Version of the record's form: every field that came later has a default.
 const FORMAT: u32 = 1;
 const KEYS: &str = "keys";
@@ -47,6 +45,11 @@ impl Key {
     pub fn secret(&self) -> Result<Zeroizing<Vec<u8>>, Error> {
         BASE64.decode(self.secret.as_str()).map(Zeroizing::new).map_err(|_| stored::unknown())
     }
+}
+
+/// Where the used and wrong codes of a key are recorded.
+pub fn codes_record_key(ctx: &Context<'_>, mount: &Mount, name: &str) -> Vec<u8> {
+    ctx.barrier.key(Kind::EngineMoment, [mount.uuid(), name])
 }
 
 pub fn record_key(ctx: &Context<'_>, mount: &Mount, name: &str) -> Vec<u8> {
@@ -91,7 +94,7 @@ pub fn read(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error>
 /// [`Error::View`].
 pub fn delete(ctx: &mut Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
     let mut txn = mount.guarded_txn(ctx);
-    for key in [record_key(ctx, mount, name), code::record_key(ctx, mount, name)] {
+    for key in [record_key(ctx, mount, name), codes_record_key(ctx, mount, name)] {
         if ctx.view.stamp(&key)?.is_some() {
             txn.delete(key);
         }
@@ -171,7 +174,7 @@ pub fn write(
     let key = Key { format: FORMAT, issuer, account_name, scheme, secret };
     stored::put(ctx, &mut txn, &record_key(ctx, mount, name), &format!("{}/{name}", mount.uuid()), &key, 0)?;
     // The codes of a previous key of this name.
-    let of_codes = code::record_key(ctx, mount, name);
+    let of_codes = codes_record_key(ctx, mount, name);
     if ctx.view.stamp(&of_codes)?.is_some() {
         txn.delete(of_codes);
     }

@@ -8,7 +8,7 @@ use conclave_kernel::plan::{Plan, Reply};
 use conclave_keys::aead::Cipher;
 use conclave_keys::hash::HashAlgorithm;
 use conclave_keys::key_type::{Family, KeyType};
-use conclave_keys::material::Ready;
+use conclave_keys::prepared::PreparedKey;
 use conclave_keys::rsa::{self, EncryptionPadding};
 use conclave_proto::log::Txn;
 use hkdf::Hkdf;
@@ -214,13 +214,13 @@ fn seal(
         return Err(Error::invalid("nonce provided when not allowed"));
     }
     let sealed = match loaded.ready(version)? {
-        Ready::Aead(cipher) if !key.derived => {
+        PreparedKey::Aead(cipher) if !key.derived => {
             let mut nonce = [0; 24];
             let nonce = &mut nonce[..cipher.nonce_bytes()];
             ctx.rng.fill_bytes(nonce);
             cipher.seal(nonce, &associated, plaintext)?
         }
-        Ready::Aead(_) => {
+        PreparedKey::Aead(_) => {
             let bytes = key.key_type.key_bytes();
             let wanted = if key.convergent { bytes + NONCE_KEY_BYTES } else { bytes };
             let derived = derive(key, version, &text::bytes(item, "context")?, wanted)?;
@@ -234,7 +234,7 @@ fn seal(
             }
             cipher.seal(&nonce, &associated, plaintext)?
         }
-        Ready::Rsa(_, public) => rsa::encrypt(public, padding, plaintext, ctx.rng)?,
+        PreparedKey::Rsa(_, public) => rsa::encrypt(public, padding, plaintext, ctx.rng)?,
         _ => {
             let name = key.key_type.name();
             return Err(Error::invalid(format!("message encryption not supported for key type {name}")));
@@ -268,7 +268,7 @@ fn open(
         )
     };
     match loaded.ready(version)? {
-        Ready::Rsa(Some(secret), _) => {
+        PreparedKey::Rsa(Some(secret), _) => {
             ctx.view.spend(key.key_type.steps())?;
             rsa::decrypt(secret, padding, &sealed, ctx.rng).ok_or_else(|| {
                 Error::invalid(format!(
@@ -276,8 +276,10 @@ fn open(
                 ))
             })
         }
-        Ready::Rsa(None, _) => Err(Error::invalid("this key version has no private key to decrypt with")),
-        Ready::Aead(cipher) => {
+        PreparedKey::Rsa(None, _) => {
+            Err(Error::invalid("this key version has no private key to decrypt with"))
+        }
+        PreparedKey::Aead(cipher) => {
             ctx.view.spend(1 + sealed.len() / BYTES_PER_STEP)?;
             if !key.derived {
                 return cipher.open(&associated, &sealed).ok_or_else(refused);

@@ -6,7 +6,7 @@ use conclave_kernel::mount::Mount;
 use conclave_kernel::plan::{Plan, Reply};
 use conclave_kernel::query::Query;
 use conclave_keys::key_type::Family;
-use conclave_keys::material::Ready;
+use conclave_keys::prepared::PreparedKey;
 use conclave_keys::{ec, pem, rsa};
 use serde_json::{Map, Value, json};
 
@@ -107,7 +107,7 @@ pub fn export_wrapped(
         return Err(Error::invalid("key is not exportable"));
     }
     let hash = import::hash_function(query.first("hash").unwrap_or_default())?;
-    let Ready::Rsa(_, wrapping) = destination.ready(destination.key.latest_version)? else {
+    let PreparedKey::Rsa(_, wrapping) = destination.ready(destination.key.latest_version)? else {
         return Err(Error::invalid("the destination key must be an RSA key"));
     };
     answer(&loaded, version, |version| {

@@ -12,7 +12,8 @@ use conclave_kernel::mount::Mount;
 use conclave_kernel::plan::{Plan, Reply};
 use conclave_keys::hash::HashAlgorithm;
 use conclave_keys::key_type::{Family, KeyType};
-use conclave_keys::material::{Material, Ready};
+use conclave_keys::material::Material;
+use conclave_keys::prepared::PreparedKey;
 use conclave_keys::{ec, pem, rsa};
 use conclave_proto::log::Txn;
 use serde_json::{Map, Value, json};
@@ -94,7 +95,9 @@ fn unwrap(
     let sealed = text::bytes(body, "ciphertext")?;
     let (once, rest) = sealed.split_at_checked(WRAPPED_KEY_BYTES).ok_or_else(refused)?;
     let loaded = key::load(ctx, mount, WRAPPING_KEY)?.ok_or_else(refused)?;
-    let Ready::Rsa(Some(secret), _) = loaded.ready(loaded.key.latest_version)? else { return Err(refused()) };
+    let PreparedKey::Rsa(Some(secret), _) = loaded.ready(loaded.key.latest_version)? else {
+        return Err(refused());
+    };
     ctx.view.spend(loaded.key.key_type.steps())?;
     let once = rsa::unwrap_key(secret, hash, once, ctx.rng).filter(|key| key.len() == AES_KEY_BYTES);
     let cipher = AesKwp::<Aes256>::new_from_slice(&once.ok_or_else(refused)?).map_err(|_| refused())?;

@@ -10,7 +10,8 @@ use conclave_kernel::error::Error;
 use conclave_kernel::mount::Mount;
 use conclave_kernel::{fields, stored};
 use conclave_keys::key_type::{Family, KeyType};
-use conclave_keys::material::{Material, Ready};
+use conclave_keys::material::Material;
+use conclave_keys::prepared::PreparedKey;
 use conclave_keys::{encoded, pem};
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
@@ -90,7 +91,7 @@ impl Version {
 pub struct Loaded {
     pub key: Key,
     pub revision: u64,
-    ready: BTreeMap<u32, OnceLock<Ready>>,
+    ready: BTreeMap<u32, OnceLock<PreparedKey>>,
 }
 
 impl Key {
@@ -199,13 +200,13 @@ impl Loaded {
     ///
     /// # Errors
     /// As [`Key::version`]. [`Error::Corrupt`].
-    pub fn ready(&self, number: u32) -> Result<&Ready, Error> {
+    pub fn ready(&self, number: u32) -> Result<&PreparedKey, Error> {
         let version = self.key.version(number)?;
         let cell = self.ready.get(&number).ok_or_else(stored::unknown)?;
         if let Some(ready) = cell.get() {
             return Ok(ready);
         }
-        let ready = Ready::of(self.key.key_type, &version.material)?;
+        let ready = PreparedKey::of(self.key.key_type, &version.material)?;
         Ok(cell.get_or_init(|| ready))
     }
 }

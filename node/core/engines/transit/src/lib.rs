@@ -12,6 +12,7 @@
 //! Ciphertexts, signatures and backups have the formats of OpenBao and Vault, so that keys can be
 //! moved either way.
 
+mod auto_rotation;
 mod backup;
 mod batch;
 mod certificate;
@@ -62,7 +63,7 @@ impl Engine for Transit {
         _table: &MountTable,
         mount: &Mount,
     ) -> Result<Option<Txn>, Error> {
-        schedule::next_batch(ctx, mount)
+        auto_rotation::next_batch(ctx, mount)
     }
 }
 

@@ -5,13 +5,11 @@ use conclave_kernel::error::Error;
 use conclave_kernel::fields;
 use conclave_kernel::mount::Mount;
 use conclave_kernel::plan::Plan;
-use conclave_keys::ec::Marshaling;
 use conclave_keys::ed25519::KeyPair;
 use conclave_keys::hash::HashAlgorithm;
 use conclave_keys::key_type::KeyType;
-use conclave_keys::material::Ready;
-use conclave_keys::rsa::{Padding, Salt};
-use conclave_keys::signature::Scheme;
+use conclave_keys::prepared::PreparedKey;
+use conclave_keys::scheme::{Marshaling, Padding, Salt, Scheme};
 use serde::Serialize;
 use serde_json::{Map, Value};
 use subtle::ConstantTimeEq as _;
@@ -203,7 +201,7 @@ fn verify_one(
     ctx.view.spend(key_type.public_steps() + input.len() / BYTES_PER_STEP)?;
     let valid = if loaded.key.derived {
         let public = derived_pair(loaded, version, item)?.public_key();
-        Ready::of_public(key_type, &public)?.verify(scheme, &input, &signature)?
+        PreparedKey::of_public(key_type, &public)?.verify(scheme, &input, &signature)?
     } else {
         loaded.ready(version)?.verify(scheme, &input, &signature)?
     };

@@ -47,7 +47,8 @@ pub struct Library<'a> {
 
 impl Library<'_> {
     fn read(&self, url: &str) -> Result<&[u8], Unread> {
-        let external = ExternalRequest::document(url, self.authorities, self.anew).with_bearer_token(self.bearer);
+        let external =
+            ExternalRequest::document(url, self.authorities, self.anew).with_bearer_token(self.bearer);
         body(self.responses.outcome(external)?)
     }
 

@@ -4,11 +4,11 @@ use ::rsa::BoxedUint;
 use ::rsa::traits::PublicKeyParts as _;
 
 use super::packet::{Reader, padded};
-use crate::ec::{self, Marshaling};
+use crate::ec;
 use crate::hash::HashAlgorithm;
 use crate::key_type::KeyType;
-use crate::material::Ready;
-use crate::signature::Scheme;
+use crate::prepared::PreparedKey;
+use crate::scheme::{Marshaling, Scheme};
 
 pub const VERSION: u8 = 4;
 pub const RSA: u8 = 1;
@@ -37,7 +37,7 @@ pub struct PublicKey<'a> {
 pub enum Algorithm<'a> {
     Rsa(::rsa::PublicKey),
     /// ECDSA or Ed25519, with the length of each half of a signature.
-    Signing(Ready, usize),
+    Signing(PreparedKey, usize),
     Ecdh(Ecdh<'a>),
     Unsupported,
 }
@@ -117,8 +117,10 @@ impl<'a> Algorithm<'a> {
             ec::public_der(key_type, point).ok().map(|_| key_type)
         };
         match (number, curve_id) {
-            (EDDSA, ED25519) => Some(Self::Signing(Ready::of_public(KeyType::Ed25519, &native()?).ok()?, 32)),
-            (ECDSA, _) => Some(Self::Signing(Ready::of_public(nist()?, point).ok()?, point.len() / 2)),
+            (EDDSA, ED25519) => {
+                Some(Self::Signing(PreparedKey::of_public(KeyType::Ed25519, &native()?).ok()?, 32))
+            }
+            (ECDSA, _) => Some(Self::Signing(PreparedKey::of_public(nist()?, point).ok()?, point.len() / 2)),
             (ECDH, CURVE25519) => {
                 // A point of small order gives everybody the same secret.
                 let point = native().filter(|point| x25519_dalek::x25519([1; 32], *point) != [0; 32])?;

@@ -4,10 +4,9 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use conclave_kernel::error::Error;
 use conclave_kernel::stored;
-use conclave_keys::ec::Marshaling;
 use conclave_keys::key_type::Family;
-use conclave_keys::material::Ready;
-use conclave_keys::signature::Scheme;
+use conclave_keys::prepared::PreparedKey;
+use conclave_keys::scheme::{Marshaling, Scheme};
 use conclave_keys::{encoded, rsa as rsa_keys};
 use rsa::traits::PublicKeyParts as _;
 use serde::{Deserialize, Serialize};
@@ -57,7 +56,7 @@ impl PublicKey {
     /// Whether the holder of the private key signed this message.
     pub fn verifies(&self, message: &[u8], signature: &[u8]) -> Result<bool, Error> {
         let scheme = Scheme::of_message(self.algorithm.hash(), Marshaling::Jws);
-        let key = Ready::of_public(self.algorithm.key_type(), &self.bytes)?;
+        let key = PreparedKey::of_public(self.algorithm.key_type(), &self.bytes)?;
         Ok(key.verify(scheme, message, signature)? == Some(true))
     }
 }

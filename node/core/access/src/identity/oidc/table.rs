@@ -8,7 +8,7 @@ use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_kernel::error::Error;
 use conclave_kernel::plan::{Plan, Reply};
 use conclave_kernel::stored;
-use conclave_keys::material::Ready;
+use conclave_keys::prepared::PreparedKey;
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 
@@ -44,7 +44,7 @@ pub struct Table {
 pub struct Loaded {
     pub table: Table,
     revision: u64,
-    ready: BTreeMap<String, OnceLock<Ready>>,
+    ready: BTreeMap<String, OnceLock<PreparedKey>>,
 }
 
 fn record_key() -> Vec<u8> {
@@ -100,12 +100,12 @@ impl Loaded {
     }
 
     /// The key for a signature.
-    pub fn ready(&self, of: &NamedKey, key: &SigningKey) -> Result<&Ready, Error> {
+    pub fn ready(&self, of: &NamedKey, key: &SigningKey) -> Result<&PreparedKey, Error> {
         let cell = self.ready.get(&key.id).ok_or_else(stored::unknown)?;
         if let Some(ready) = cell.get() {
             return Ok(ready);
         }
-        let ready = Ready::of(of.algorithm.key_type(), &key.material)?;
+        let ready = PreparedKey::of(of.algorithm.key_type(), &key.material)?;
         Ok(cell.get_or_init(|| ready))
     }
 

@@ -10,8 +10,8 @@ use conclave_kernel::view::View as _;
 use conclave_proto::log::Txn;
 use serde_json::{Value, json};
 
-use super::super::rotation;
 use super::super::tests::{failing, harness as with_database, told_failing};
+use super::rotation;
 
 /// A database that knows the passwords of its users.
 #[derive(Default)]

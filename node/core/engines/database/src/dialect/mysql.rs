@@ -2,7 +2,7 @@
 
 use conclave_kernel::external_change::Protocol;
 
-use crate::dialect::Sql;
+use super::Sql;
 
 pub static MYSQL: Sql = Sql {
     plugins: &["mysql-database-plugin", "mysql-aurora-database-plugin", "mysql-rds-database-plugin"],

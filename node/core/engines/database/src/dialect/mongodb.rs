@@ -6,8 +6,7 @@ use conclave_kernel::external_change::connection_url::ConnectionUrl;
 use serde_json::{Map, Value, json};
 use zeroize::Zeroizing;
 
-use crate::connection::Details;
-use crate::dialect::{Dialect, Statements, User, no_creation};
+use super::{Details, Dialect, Statements, User, no_creation};
 use crate::statement;
 
 pub struct MongoDb;

@@ -1,5 +1,8 @@
 //! ECDSA and key agreement on the three curves of NIST.
 
+#[cfg(target_arch = "x86_64")]
+pub(crate) mod tuned;
+
 use std::convert::Infallible;
 
 use conclave_kernel::error::Error;
@@ -12,17 +15,7 @@ use zeroize::Zeroizing;
 
 use crate::key_type::KeyType;
 use crate::malformed;
-use crate::material::Material;
-use crate::signature::Scheme;
-
-/// How the two numbers of a signature are written.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Marshaling {
-    /// As OpenSSL and X.509 do, in base64.
-    Asn1,
-    /// One behind the other, in base64 for URLs, as in JWS.
-    Jws,
-}
+use crate::scheme::{Marshaling, Scheme};
 
 /// Runs an expression with the crate of a key's curve.
 macro_rules! on_curve {
@@ -70,23 +63,26 @@ pub fn public(key_type: KeyType, secret: &[u8]) -> Result<Vec<u8>, Error> {
 pub struct Key {
     key_type: KeyType,
     /// The portable libraries compute nothing in advance, so they take the key as it is stored.
-    material: Material,
+    secret: Zeroizing<Vec<u8>>,
+    public: Vec<u8>,
     #[cfg(target_arch = "x86_64")]
-    tuned: Option<crate::tuned_ec::Key>,
+    tuned: Option<tuned::Key>,
 }
 
 impl Key {
-    pub fn new(key_type: KeyType, material: &Material) -> Self {
+    /// `secret` is empty for a key that only verifies.
+    pub fn new(key_type: KeyType, secret: &[u8], public: &[u8]) -> Self {
         Self {
             key_type,
-            material: material.clone(),
+            secret: Zeroizing::new(secret.to_vec()),
+            public: public.to_vec(),
             #[cfg(target_arch = "x86_64")]
-            tuned: crate::tuned_ec::Key::new(key_type, material),
+            tuned: tuned::Key::new(key_type, secret, public),
         }
     }
 
     pub fn has_secret(&self) -> bool {
-        self.material.has_secret()
+        !self.secret.is_empty()
     }
 
     /// # Errors
@@ -101,7 +97,7 @@ impl Key {
             if let Some(numbers) = self.tuned.as_ref().and_then(|tuned| tuned.sign(scheme, input)) {
                 return curve::ecdsa::Signature::from_slice(&numbers).map(marshal).map_err(|_| malformed());
             }
-            let key = curve::SecretKey::from_slice(self.material.secret()).map_err(|_| malformed())?;
+            let key = curve::SecretKey::from_slice(&self.secret).map_err(|_| malformed())?;
             let (key, hash) = (Zeroizing::new(key.to_nonzero_scalar()), scheme.digest(input));
             loop {
                 let once = Zeroizing::new(curve::SecretKey::generate_from_rng(rng).to_nonzero_scalar());
@@ -130,7 +126,7 @@ impl Key {
             {
                 return Ok(Some(is_valid));
             }
-            let key = curve::PublicKey::from_sec1_bytes(self.material.public()).map_err(|_| malformed())?;
+            let key = curve::PublicKey::from_sec1_bytes(&self.public).map_err(|_| malformed())?;
             let hash = scheme.digest(input);
             Ok(Some(ecdsa::hazmat::verify_prehashed(&key.to_projective(), &hash, &signature).is_ok()))
         })

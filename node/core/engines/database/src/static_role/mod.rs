@@ -2,12 +2,19 @@
 //!
 //! `static-creds/NAME` tells the password of now. How one is replaced: `rotation.rs`.
 
+pub mod event;
+pub mod rotation;
+#[cfg(test)]
+pub mod tests;
+pub mod verification;
+
 use conclave_credentials::schedule::Schedule;
 use conclave_credentials::{followers, named};
 use conclave_kernel::backend::Request;
 use conclave_kernel::backend::StaticCredentials;
 use conclave_kernel::context::Context;
 use conclave_kernel::error::Error;
+use conclave_kernel::failing::{self, Work};
 use conclave_kernel::mount::Mount;
 use conclave_kernel::plan::{Plan, PlanOutcome, Reply};
 use conclave_kernel::query::Query;
@@ -20,12 +27,13 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use zeroize::Zeroizing;
 
+use self::verification::Verification;
+use crate::connection::{self, Account};
 use crate::credential::Credential;
-use crate::role::{self, statements};
-use crate::verification::{self, Verification};
-use crate::{connection, record_key, rotation};
+use crate::statement::statements;
+use crate::{record_key, role};
 
-pub const AREA: &str = "static-roles";
+pub const AREA: &str = role::STATIC_AREA;
 /// Shortest time between two passwords, in seconds.
 const PERIOD_S_MIN: u64 = 5;
 const MS_PER_S: u64 = 1_000;
@@ -33,13 +41,6 @@ const MS_PER_S: u64 = 1_000;
 const HISTORY: usize = 10;
 /// Longest password that a user may bring.
 const PASSWORD_BYTES_MAX: usize = 1_024;
-
-/// A user with a password, or with a private key in its place.
-#[derive(Clone, Serialize, Deserialize)]
-pub struct Account {
-    pub username: String,
-    pub password: Zeroizing<String>,
-}
 
 /// A role as it was written, and how far its rotation is.
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -201,7 +202,7 @@ pub fn write(
     let last_ms = role.rotated_ms.last().copied().unwrap_or(ctx.now_ms);
     role.rotation.planned_ms = role.schedule.next_ms(ctx, last_ms)?.max(ctx.now_ms);
     let connection = connection::for_role(ctx, mount, &role.db_name, name)?;
-    connection.check_takes(&role.credential)?;
+    role.credential.check_supported_by(&connection)?;
     let own = connection.username();
     if [&role.username, &role.alternate_username].into_iter().any(|user| !user.is_empty() && *user == own) {
         return Err(Error::invalid(format!(
@@ -387,9 +388,14 @@ pub fn store(
         txn.delete(due::key(ctx.barrier, role.due_ms, &item));
     }
     role.due_ms = due_ms;
-    role.rotation.list_failure(ctx, txn, mount_uuid, name)?;
-    role.verification.list_failure(ctx, txn, mount_uuid, name)?;
-    crate::event::announce_rotation(ctx, txn, mount_uuid, name, &role)?;
+    for (work, failure) in
+        [(Work::Rotation, &role.rotation.failure), (Work::Password, &role.verification.failure)]
+    {
+        if let Some(failure) = failure {
+            failing::list(ctx, txn, work, &format!("{mount_uuid}/{name}"), failure)?;
+        }
+    }
+    event::announce_rotation(ctx, txn, mount_uuid, name, &role)?;
     stored::put(ctx, txn, &key, name, &role, 0)?;
     due::put(ctx, txn, due_ms, &item)
 }
@@ -413,6 +419,3 @@ pub fn current_credentials(ctx: &Context<'_>, mount: &Mount, role: &str) -> Resu
         next_ms: found.value.rotation.planned_ms,
     })
 }
-
-#[cfg(test)]
-pub mod tests;

@@ -7,8 +7,7 @@ use crate::ec;
 use crate::ed25519::runs_graviola;
 use crate::hash::HashAlgorithm;
 use crate::key_type::KeyType;
-use crate::material::Material;
-use crate::signature::Scheme;
+use crate::scheme::Scheme;
 
 /// Two numbers of P-384.
 const SIGNATURE_BYTES_MAX: usize = 96;
@@ -26,11 +25,11 @@ pub struct Pair<C: Curve> {
 
 impl Key {
     /// `None`: graviola does not have this curve, or does not run on this processor.
-    pub fn new(key_type: KeyType, material: &Material) -> Option<Self> {
+    pub fn new(key_type: KeyType, secret: &[u8], public: &[u8]) -> Option<Self> {
         match key_type {
             _ if !runs_graviola() => None,
-            KeyType::EcdsaP256 => Pair::new(key_type, material).map(Self::P256),
-            KeyType::EcdsaP384 => Pair::new(key_type, material).map(Self::P384),
+            KeyType::EcdsaP256 => Pair::new(key_type, secret, public).map(Self::P256),
+            KeyType::EcdsaP384 => Pair::new(key_type, secret, public).map(Self::P384),
             _ => None,
         }
     }
@@ -55,9 +54,9 @@ impl Key {
 }
 
 impl<C: Curve> Pair<C> {
-    fn new(key_type: KeyType, material: &Material) -> Option<Box<Self>> {
-        let public = VerifyingKey::from_x962_uncompressed(material.public()).ok()?;
-        let der = material.has_secret().then(|| ec::secret_der(key_type, material.secret(), true));
+    fn new(key_type: KeyType, secret: &[u8], public: &[u8]) -> Option<Box<Self>> {
+        let public = VerifyingKey::from_x962_uncompressed(public).ok()?;
+        let der = (!secret.is_empty()).then(|| ec::secret_der(key_type, secret, true));
         let secret = der.and_then(|der| SigningKey::from_sec1_der(&der.ok()?).ok());
         Some(Box::new(Self { secret, public }))
     }

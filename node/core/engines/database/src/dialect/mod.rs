@@ -1,12 +1,17 @@
 //! The kinds of databases: what each is asked to do, where a role leaves it to the engine.
 
+mod details;
+mod mongodb;
+mod mysql;
+pub mod postgresql;
+pub mod redis;
+
 use conclave_kernel::error::Error;
 use conclave_kernel::external_change::{ExternalSystem, Protocol};
 use zeroize::Zeroizing;
 
-use crate::connection::Details;
+pub use self::details::Details;
 use crate::statement::filled;
-use crate::{mongodb, mysql, postgresql, redis};
 
 /// Statements that are carried out together.
 pub type Statements = Vec<Zeroizing<String>>;

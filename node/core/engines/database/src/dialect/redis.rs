@@ -8,8 +8,7 @@ use serde_json::json;
 use url::Url;
 use zeroize::Zeroizing;
 
-use crate::connection::Details;
-use crate::dialect::{Dialect, Statements, User};
+use super::{Details, Dialect, Statements, User};
 
 pub struct Redis;
 

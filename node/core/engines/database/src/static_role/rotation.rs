@@ -25,9 +25,9 @@ use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
-use crate::connection::{self, Connection};
-use crate::static_role::{self, Account, StaticRole};
-use crate::{NAME, verification};
+use crate::NAME;
+use crate::connection::{self, Account, Connection};
+use crate::static_role::{self, StaticRole, verification};
 
 /// Longest pause before a rotation is tried again that has failed.
 const PAUSE_MS_MAX: u64 = 60_000;
@@ -128,21 +128,6 @@ impl State {
     /// Notes a failure, and returns the pause until it is tried again.
     fn note_failure(&mut self, now_ms: u64, message: &str) -> u64 {
         Failure::note(&mut self.failure, now_ms, message.to_owned(), PAUSE_MS_MAX)
-    }
-
-    /// Lists the role, if its rotation has failed for a while.
-    ///
-    /// # Errors
-    /// The active key has sealed too much.
-    pub fn list_failure(
-        &self,
-        ctx: &mut Context<'_>,
-        txn: &mut Txn,
-        mount_uuid: &str,
-        name: &str,
-    ) -> Result<(), Error> {
-        let Some(failure) = &self.failure else { return Ok(()) };
-        failing::list(ctx, txn, failing::Work::Rotation, &format!("{mount_uuid}/{name}"), failure)
     }
 
     /// Forgets that it has failed.

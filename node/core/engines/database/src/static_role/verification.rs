@@ -20,8 +20,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use crate::credential::Credential;
-use crate::static_role::{self, StaticRole};
-use crate::{record_key, rotation};
+use crate::record_key;
+use crate::static_role::{self, StaticRole, rotation};
 
 /// Between two logins, in seconds: unless a role says otherwise, and at least.
 const PERIOD_S_DEFAULT: u64 = 300;
@@ -44,7 +44,7 @@ pub struct Verification {
     /// When the next login is; 0: none is planned.
     next_ms: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
-    failure: Option<Failure>,
+    pub failure: Option<Failure>,
     /// The revision of the role before those that only tell of logins; 0: the last one tells of more.
     pub revision_before: u64,
 }
@@ -99,22 +99,7 @@ impl Verification {
         self.failure = Some(Failure::after(self.failure.take(), now_ms, message.to_owned()));
     }
 
-    /// Lists the role, if its password was refused.
-    ///
-    /// # Errors
-    /// The active key has sealed too much.
-    pub fn list_failure(
-        &self,
-        ctx: &mut Context<'_>,
-        txn: &mut Txn,
-        mount_uuid: &str,
-        name: &str,
-    ) -> Result<(), Error> {
-        let Some(failure) = &self.failure else { return Ok(()) };
-        failing::list(ctx, txn, Work::Password, &format!("{mount_uuid}/{name}"), failure)
-    }
-
-    /// Forgets that it was.
+    /// Forgets that the password was refused.
     pub fn clear_failure(&mut self, barrier: &Barrier, txn: &mut Txn, mount_uuid: &str, name: &str) {
         if let Some(failure) = self.failure.take() {
             failing::unlist(barrier, txn, Work::Password, &format!("{mount_uuid}/{name}"), &failure);

@@ -3,7 +3,7 @@
 use conclave_kernel::external_change::Protocol;
 use conclave_kernel::external_change::connection_url::{ConnectionUrl, POSTGRESQL_PARAMETERS, Parameter};
 
-use crate::dialect::Sql;
+use super::Sql;
 
 pub static POSTGRESQL: Sql = Sql {
     plugins: &["postgresql-database-plugin"],

@@ -1,0 +1,62 @@
+//! `connection_details`: the settings that a dialect interprets.
+
+use conclave_kernel::error::Error;
+use conclave_kernel::fields;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+use zeroize::Zeroizing;
+
+/// Encoded in a URL: everything but letters, digits and the signs that mean nothing there.
+const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
+
+/// The settings of a database that depend on its kind, as they were given.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct Details(pub Map<String, Value>);
+
+impl Details {
+    /// Empty, if it is not set.
+    pub fn text(&self, name: &str) -> String {
+        self.0.get(name).and_then(fields::text_of).unwrap_or_default()
+    }
+
+    /// As [`Details::text`], of one that may be given as an object as well.
+    pub fn json(&self, name: &str) -> String {
+        self.0.get(name).filter(|value| value.is_object()).map_or_else(|| self.text(name), Value::to_string)
+    }
+
+    /// # Errors
+    /// [`Error::Invalid`]: it is no number, or negative.
+    pub fn number(&self, name: &str) -> Result<Option<u64>, Error> {
+        let number = fields::integer(&self.0, name)?.filter(|number| *number != 0);
+        number.map(|number| fields::not_negative(name, number)).transpose()
+    }
+
+    pub fn is_on(&self, name: &str) -> Result<bool, Error> {
+        Ok(fields::boolean(&self.0, name)?.unwrap_or(false))
+    }
+
+    /// `connection_url` with username and password filled in.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`]: there is none.
+    pub fn connection_url(&self) -> Result<Zeroizing<String>, Error> {
+        let template = self.text("connection_url");
+        if template.is_empty() {
+            return Err(Error::invalid("connection_url cannot be empty"));
+        }
+        let (username, password) = (self.text("username"), Zeroizing::new(self.text("password")));
+        let names_one = |text: &str| text.contains("{{username}}") || text.contains("{{password}}");
+        if names_one(&username) || names_one(&password) {
+            return Err(Error::invalid("username and/or password cannot contain the template variables"));
+        }
+        let escapes = !self.is_on("disable_escaping")?;
+        let written = |text: &str| match escapes {
+            true => utf8_percent_encode(text, ENCODED).to_string(),
+            false => text.to_owned(),
+        };
+        let url = template.replace("{{username}}", &written(&username));
+        Ok(Zeroizing::new(url.replace("{{password}}", &Zeroizing::new(written(&password)))))
+    }
+}

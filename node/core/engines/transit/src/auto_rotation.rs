@@ -1,0 +1,68 @@
+//! Rotates the keys that are due.
+
+use std::ops::ControlFlow;
+
+use conclave_kernel::context::Context;
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::error::Error;
+use conclave_kernel::mount::Mount;
+use conclave_kernel::scan::scan;
+use conclave_kernel::stored;
+use conclave_proto::log::Txn;
+
+use crate::key;
+use crate::schedule::{self, DUE, Due, NEXT, Next};
+
+/// How long a key with too many versions waits for the next attempt.
+const LATER_MS: u64 = 24 * 60 * 60 * 1_000;
+
+/// Rotates a key that is due, or finds out when the next one is; `None`: not yet.
+///
+/// # Errors
+/// [`Error::Corrupt`], [`Error::View`].
+pub fn next_batch(ctx: &mut Context<'_>, mount: &Mount) -> Result<Option<Txn>, Error> {
+    let next_key = ctx.barrier.key(Kind::EngineRecord, [mount.uuid(), NEXT]);
+    let next = stored::load::<Next>(ctx.view, ctx.barrier, &next_key, 0)?;
+    let Some(next) = next.filter(|next| next.value.at_ms <= ctx.now_ms) else { return Ok(None) };
+    let mut earliest: Option<Due> = None;
+    let below = ctx.barrier.key(Kind::EngineRecord, [mount.uuid(), DUE]);
+    scan(ctx.view, &below, None, |key, record| {
+        let payload = ctx.barrier.open(key, &record.sealed)?.payload;
+        let due: Due = serde_json::from_slice(&payload).map_err(|_| stored::unknown())?;
+        if earliest.as_ref().is_none_or(|earliest| due.at_ms < earliest.at_ms) {
+            earliest = Some(due);
+        }
+        Ok(ControlFlow::Continue(()))
+    })?;
+    let mut txn = mount.guarded_txn(ctx);
+    txn.require(next_key.clone(), next.revision);
+    match earliest {
+        None => txn.delete(next_key),
+        Some(due) if due.at_ms > ctx.now_ms => {
+            stored::put(ctx, &mut txn, &next_key, NEXT, &Next { at_ms: due.at_ms }, 0)?;
+        }
+        Some(due) => {
+            let Some(found) = key::load(ctx, mount, &due.name)? else {
+                txn.delete(ctx.barrier.key(Kind::EngineRecord, [mount.uuid(), DUE, &due.name]));
+                return Ok(Some(txn));
+            };
+            let mut rotated = found.key.clone();
+            rotated.rotate(ctx)?;
+            match key::put(ctx, mount, found.revision, &rotated) {
+                Ok(txn) => return Ok(Some(txn)),
+                // Until the key is trimmed, it must not delay the others.
+                Err(Error::TooLarge(_)) => {
+                    schedule::note(
+                        ctx,
+                        &mut txn,
+                        mount,
+                        &due.name,
+                        Some(ctx.now_ms.saturating_add(LATER_MS)),
+                    )?;
+                }
+                Err(error) => return Err(error),
+            }
+        }
+    }
+    Ok(Some(txn))
+}

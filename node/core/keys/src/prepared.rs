@@ -1,0 +1,46 @@
+//! A key that is parsed once, for many operations. `signature.rs` signs and verifies with it.
+
+use conclave_kernel::error::Error;
+use zeroize::Zeroizing;
+
+use crate::aead::Cipher;
+use crate::ed25519::KeyPair;
+use crate::key_type::{Family, KeyType};
+use crate::material::Material;
+use crate::{ec, rsa};
+
+/// The form that operations use.
+pub enum PreparedKey {
+    Aead(Cipher),
+    /// With the public key.
+    Ed25519(Option<Box<KeyPair>>, Vec<u8>),
+    Ec(Box<ec::Key>),
+    /// `None`: only the public key is known.
+    Rsa(Option<Box<rsa::Secret>>, Box<::rsa::PublicKey>),
+    Hmac,
+}
+
+impl PreparedKey {
+    /// A key that only verifies, from a public key as [`Material`] has it.
+    pub fn of_public(key_type: KeyType, public: &[u8]) -> Result<Self, Error> {
+        Self::of(key_type, &Material::Pair { secret: Zeroizing::default(), public: public.to_vec().into() })
+    }
+
+    pub fn of(key_type: KeyType, material: &Material) -> Result<Self, Error> {
+        Ok(match key_type.family() {
+            Family::Aead => Self::Aead(Cipher::new(key_type, material.secret())?),
+            Family::Ed25519 => {
+                let pair =
+                    material.has_secret().then(|| KeyPair::from_seed(material.secret())).transpose()?;
+                Self::Ed25519(pair.map(Box::new), material.public().to_vec())
+            }
+            Family::Ec => Self::Ec(Box::new(ec::Key::new(key_type, material.secret(), material.public()))),
+            Family::Hmac => Self::Hmac,
+            Family::Rsa => {
+                let secret =
+                    material.has_secret().then(|| rsa::Secret::new(material.secret())).transpose()?;
+                Self::Rsa(secret.map(Box::new), Box::new(rsa::public(material.public())?))
+            }
+        })
+    }
+}
