@@ -20,7 +20,7 @@ use conclave_kernel::stored;
 use serde::de::DeserializeOwned;
 
 /// Entries that are looked at for one piece, and writes after which it ends.
-const LOOKS_MAX: usize = 1_000;
+const ENTRIES_SCANNED_MAX: usize = 1_000;
 const WRITES_MAX: usize = 256;
 
 /// How far it has come.
@@ -66,7 +66,7 @@ pub fn next_batch(
     };
     let view = if is_earlier { earlier.view } else { ctx.view };
     let mut cursor = view.cursor();
-    for _ in 0..LOOKS_MAX {
+    for _ in 0..ENTRIES_SCANNED_MAX {
         if txn.writes.len() >= WRITES_MAX {
             break;
         }
@@ -76,9 +76,9 @@ pub fn next_batch(
             return Ok((txn, next));
         };
         from = right_after(&key);
-        let is_meant =
+        let is_relevant =
             if is_earlier { earlier.has(record.revision) } else { record.revision < earlier.restored_at };
-        if !is_meant {
+        if !is_relevant {
             continue;
         }
         match due::item(ctx.barrier, &key, &record)? {

@@ -2,7 +2,7 @@
 
 use serde_json::{Map, Value, json};
 use super::*;
-use conclave_access::token::{self, Creation, Maker, TokenCaches, plan_create, plan_revoke, plan_root_token};
+use conclave_access::token::{self, Creation, Creator, TokenCaches, plan_create, plan_revoke, plan_root_token};
 use conclave_kernel::crypto::Barrier;
 use conclave_kernel::crypto::testing::seeded;
 use conclave_kernel::mount::MountTable;
@@ -56,7 +56,7 @@ impl World {
         let creation = Creation::of(body.as_object().unwrap()).unwrap();
         let table = MountTable::load(&self.state, &self.barrier).unwrap();
         let (path, mount) = ("auth/token/create", table.token_mount());
-        let maker = Maker { caller: &root, may_sudo: true, path, role: None, mount };
+        let maker = Creator { caller: &root, may_sudo: true, path, role: None, mount };
         let made = self.plan(|ctx| plan_create(ctx, creation, maker)).unwrap();
         self.state.apply(&made.txn).unwrap();
         made.token.expose().clone()

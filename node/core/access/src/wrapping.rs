@@ -16,7 +16,7 @@ use serde_json::{Map, Value, json};
 use zeroize::Zeroizing;
 
 use crate::policy::name::RESPONSE_WRAPPING;
-use crate::token::cubbyhole::{self, Kept};
+use crate::token::cubbyhole::{self, CubbyholeContents};
 use crate::token::{self, StoredToken};
 
 /// Maximum lifetime of a wrapped response, in seconds: a century.
@@ -111,7 +111,7 @@ pub fn wrap(ctx: &mut Context<'_>, plan: &mut Plan, ttl_s: u64, path: &str) -> R
 fn put(ctx: &mut Context<'_>, txn: &mut Txn, wrapped: Wrapped) -> Result<Reply, Error> {
     let Wrapped { response, info } = wrapped;
     let made = token::plan_wrapping_token(ctx, txn, &info.creation_path, info.creation_ttl_s * MS_PER_S)?;
-    let mut kept = Kept::default();
+    let mut kept = CubbyholeContents::default();
     kept.entries.insert(RESPONSE.to_owned(), Map::from_iter([(RESPONSE.to_owned(), response.into())]));
     let Value::Object(fields) = json!(info) else { return Err(Error::invalid("not an object")) };
     kept.entries.insert(INFO.to_owned(), fields);

@@ -11,7 +11,7 @@ use crate::scan::right_after;
 use crate::stored::{self, Stored};
 
 /// Jobs that are looked at for one piece.
-const LOOKED_AT_MAX: usize = 64;
+const JOBS_SCANNED_MAX: usize = 64;
 
 /// The next piece of work for jobs of this kind. `piece` is given a job and its key; its
 /// transaction requires that the job has not changed. A job that cannot be worked off, or not yet
@@ -23,19 +23,19 @@ const LOOKED_AT_MAX: usize = 64;
 pub fn next_batch<N: DeserializeOwned>(
     ctx: &mut Context<'_>,
     kind: Kind,
-    mut piece: impl FnMut(&mut Context<'_>, &mut Txn, &[u8], N) -> Result<bool, Error>,
+    mut plan_batch: impl FnMut(&mut Context<'_>, &mut Txn, &[u8], N) -> Result<bool, Error>,
 ) -> Result<Option<Txn>, Error> {
     let jobs = plain_key(kind);
     let mut from = jobs.clone();
     let mut failed = None;
-    for _ in 0..LOOKED_AT_MAX {
+    for _ in 0..JOBS_SCANNED_MAX {
         let found = ctx.view.cursor().seek(&from)?.filter(|(key, _)| key.starts_with(&jobs));
         let Some((key, _)) = found else { break };
         let mut txn = Txn::default();
         let planned = stored::load(ctx.view, ctx.barrier, &key, 0).and_then(|note| match note {
             Some(Stored { revision, value, .. }) => {
                 txn.require(key.clone(), revision);
-                piece(ctx, &mut txn, &key, value)
+                plan_batch(ctx, &mut txn, &key, value)
             }
             None => Ok(false),
         });

@@ -168,7 +168,7 @@ fn revoke_secret(
     }
     let result = match changed {
         Some(changed) => changed.result.clone(),
-        None if found.lease.is_being_made() => {
+        None if found.lease.is_creation_pending() => {
             secret::end(ctx, &mut txn, found)?;
             return Ok(Plan { txn, reply: Reply::empty(202) }.into());
         }

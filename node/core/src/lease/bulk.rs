@@ -56,7 +56,7 @@ pub fn page(ctx: &mut Context<'_>, engines: Engines, entry: &Entry, from: Option
 /// Until a lease is due that is not active, its secret may still be in the making.
 fn has_ended(ctx: &Context<'_>, lease: &SecretLease) -> Result<bool, Error> {
     match lease.state {
-        State::Active => Ok(expiry::goes_on_until(ctx, lease)?.is_none()),
+        State::Active => Ok(expiry::remains_valid_until(ctx, lease)?.is_none()),
         State::Intended | State::Ending => Ok(lease.due_ms <= ctx.now_ms),
     }
 }

@@ -12,7 +12,7 @@ use conclave_kernel::stored;
 use conclave_proto::log::Txn;
 
 /// Until when a lease goes on that has fallen due: its token may have been renewed. `None`: it ends now.
-pub fn goes_on_until(ctx: &Context<'_>, lease: &SecretLease) -> Result<Option<u64>, Error> {
+pub fn remains_valid_until(ctx: &Context<'_>, lease: &SecretLease) -> Result<Option<u64>, Error> {
     if lease.state != State::Active || lease.expires_ms <= ctx.now_ms {
         return Ok(None);
     }
@@ -42,7 +42,7 @@ pub fn fall_due(
     let result = match result {
         Some(result) => result,
         None => {
-            if let Some(until_ms) = goes_on_until(ctx, &found.lease)? {
+            if let Some(until_ms) = remains_valid_until(ctx, &found.lease)? {
                 change_due(ctx, &mut txn, &mut found, until_ms)?;
                 return Ok(Step::Commit(txn));
             }
@@ -80,7 +80,7 @@ pub fn prolong(
     found.lease.renewed_ms = ctx.now_ms;
     found.lease.expires_ms = expires_ms;
     // Its token may end earlier: then it is looked at when it was to be.
-    let due_ms = goes_on_until(ctx, &found.lease)?.ok_or(Error::Denied)?;
+    let due_ms = remains_valid_until(ctx, &found.lease)?.ok_or(Error::Denied)?;
     change_due(ctx, txn, found, due_ms)
 }
 
@@ -96,7 +96,7 @@ pub fn end_if_revoked(
     // The record of a lease that has ended outlasts its secret for a moment.
     let before = Context { view: earlier.view, rng: &mut *ctx.rng, ..*ctx };
     match find(earlier.view, before.barrier, id)? {
-        Some(known) if goes_on_until(&before, &known.lease)?.is_some() => Ok(()),
+        Some(known) if remains_valid_until(&before, &known.lease)?.is_some() => Ok(()),
         _ => end(ctx, txn, found),
     }
 }

@@ -364,7 +364,7 @@ fn create(world: &mut World, with: &str, body: &Value) -> String {
     let path = "auth/token/create";
     let table = world.table();
     let maker =
-        token::Maker { caller: &caller, may_sudo: true, path, role: None, mount: table.token_mount() };
+        token::Creator { caller: &caller, may_sudo: true, path, role: None, mount: table.token_mount() };
     let made = world.plan(|ctx| token::plan_create(ctx, creation, maker)).unwrap();
     world.state.apply(&made.txn).unwrap();
     made.token.expose().to_owned()

@@ -83,13 +83,13 @@ pub enum State {
 impl SecretLease {
     /// Whether nobody has told yet that the secret was made, or was not: the lease is still due when its intent is. Until then, a
     /// revocation could overtake the creation.
-    pub fn is_being_made(&self) -> bool {
+    pub fn is_creation_pending(&self) -> bool {
         self.state != State::Active && self.failure.is_none() && self.due_ms == self.issued_ms + INTENT_MS
     }
 
     /// When the secret can be revoked at the earliest.
     fn revocable_ms(&self, now_ms: u64) -> u64 {
-        if self.is_being_made() { self.due_ms } else { now_ms }
+        if self.is_creation_pending() { self.due_ms } else { now_ms }
     }
 }
 
@@ -137,12 +137,12 @@ impl StoredLease {
 struct Record {
     /// Absent: it is the lease of a token.
     #[serde(default)]
-    of: Option<Of>,
+    of: Option<LeaseType>,
 }
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-enum Of {
+enum LeaseType {
     Secret(SecretLease),
 }
 
@@ -154,7 +154,7 @@ pub fn find(view: &dyn View, barrier: &Barrier, id: &str) -> Result<Option<Store
     let key = record::key(barrier, id);
     let found = stored::load_named::<Record>(view, barrier, &key, 0)?;
     Ok(found.filter(|(path, _)| path == id).and_then(|(id, Stored { revision, value, .. })| {
-        let Of::Secret(lease) = value.of?;
+        let LeaseType::Secret(lease) = value.of?;
         Some(StoredLease { id, revision, lease })
     }))
 }
@@ -240,7 +240,7 @@ pub fn change_due(ctx: &mut Context<'_>, txn: &mut Txn, found: &mut StoredLease,
 
 fn write(ctx: &mut Context<'_>, txn: &mut Txn, found: &StoredLease) -> Result<(), Error> {
     let key = record::key(ctx.barrier, &found.id);
-    stored::put(ctx, txn, &key, &found.id, &Record { of: Some(Of::Secret(found.lease.clone())) }, 0)?;
+    stored::put(ctx, txn, &key, &found.id, &Record { of: Some(LeaseType::Secret(found.lease.clone())) }, 0)?;
     if found.lease.state == State::Intended && planted::is(Bug::IntentForgotten) {
         return Ok(());
     }

@@ -117,8 +117,8 @@ impl World {
     }
 }
 
-fn by<'a>(caller: &'a Identified, may_sudo: bool, mount: &'a Mount) -> Maker<'a> {
-    Maker { caller, may_sudo, path: "auth/token/create", role: None, mount }
+fn by<'a>(caller: &'a Identified, may_sudo: bool, mount: &'a Mount) -> Creator<'a> {
+    Creator { caller, may_sudo, path: "auth/token/create", role: None, mount }
 }
 
 fn refused(result: Result<Created, Error>) -> String {

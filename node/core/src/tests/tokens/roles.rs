@@ -226,7 +226,7 @@ fn a_role_that_changed_meanwhile_makes_no_token() {
     let caller = world.identify("root").unwrap();
     let table = world.table();
     let (path, mount) = ("auth/token/create/ci", table.token_mount());
-    let maker = Maker { caller: &caller, may_sudo: true, path, role: Some(&role), mount };
+    let maker = Creator { caller: &caller, may_sudo: true, path, role: Some(&role), mount };
     let made = world.plan(|ctx| plan_create(ctx, Creation::default(), maker)).unwrap();
     world.role("ci", json!({ "allowed_policies": "b" }));
     assert!(world.state.apply(&made.txn).is_err());
@@ -245,7 +245,7 @@ fn a_token_may_be_used_from_no_further_than_its_maker() {
         let role = role.map(|role| role::load(&world.state, &world.barrier, role).unwrap().unwrap());
         let table = world.table();
         let made = world.plan(|ctx| {
-            let maker = Maker { role: role.as_ref(), ..by(&caller, false, table.token_mount()) };
+            let maker = Creator { role: role.as_ref(), ..by(&caller, false, table.token_mount()) };
             plan_create(ctx, Creation::default(), maker).unwrap()
         });
         assert_eq!(made.entry.bound_cidrs.len(), expected);
