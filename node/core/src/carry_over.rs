@@ -1,8 +1,8 @@
-//! A restored backup turns back this cluster, not the other systems: users that were made there since then exist, and passwords
-//! that were replaced hold. So the state takes over from the one before the restore what it needs to revoke and to log in. And
-//! leases that were revoked since are not brought back: what they were for is gone.
+//! Restoring a backup rolls back this cluster but not external systems: users created there since the backup still exist, and
+//! rotated passwords stay in force. So the restored state takes from the previous state what it needs to log in and to revoke.
+//! Leases that were revoked since the backup are ended again, because their secrets are gone.
 //!
-//! Each piece can be made again: a record that has changed since the restore is left as it is.
+//! Each batch is idempotent: a record that has changed since the restore is left as it is.
 
 use conclave_proto::log::Txn;
 use conclave_kernel::crypto::{Barrier, Kind, plain_key};
@@ -19,23 +19,23 @@ use crate::lease::expiry;
 use conclave_kernel::stored;
 use serde::de::DeserializeOwned;
 
-/// Entries that are looked at for one piece, and writes after which it ends.
+/// A batch ends after this many entries were scanned, or after `WRITES_MAX` writes.
 const ENTRIES_SCANNED_MAX: usize = 1_000;
 const WRITES_MAX: usize = 256;
 
-/// How far it has come.
+/// The position at which the next batch starts.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub enum Progress {
     #[default]
     Mounts,
-    /// From this key of the earlier state's index of what falls due.
+    /// From this key in the due index of the pre-restore state.
     Earlier(Vec<u8>),
-    /// The same of the restored state.
+    /// From this key in the due index of the restored state.
     Restored(Vec<u8>),
     Done,
 }
 
-/// The next piece, and how far it comes. It may be empty.
+/// The next batch, which may be empty, and the position after it.
 ///
 /// # Errors
 /// [`Error::Corrupt`]: the earlier state has other keys, as after the restore of another cluster's backup. [`Error::View`].
@@ -47,10 +47,11 @@ pub fn next_batch(
 ) -> Result<(Txn, Progress), Error> {
     let mut txn = Txn::default();
     let (mut from, is_earlier) = match progress {
-        // It was taken over before its deletion began, or the restore has given it up.
+        // The old state is being deleted: the carry-over has finished, or the restore has abandoned it.
         Progress::Mounts if !earlier.is_whole()? => return Ok((txn, Progress::Done)),
         Progress::Mounts => {
-            // With other keys it would seem to have no leases, and all restored ones would count as revoked.
+            // Fail if the old state has other keys: it would seem to have no leases, and all restored ones
+            // would count as revoked.
             MountTable::load(earlier.view, ctx.barrier)?;
             for mount in MountTable::load(ctx.view, ctx.barrier)?.iter() {
                 if let Ok(engine) = engines.of(mount) {

@@ -16,7 +16,7 @@ use crate::alert::{self, Alert};
 /// The first bytes of the keys of all records whose changes make events.
 pub const KINDS: &[u8] = &[Kind::KvV1 as u8, Kind::KvMeta as u8, Kind::Alert as u8, Kind::EngineMoment as u8];
 
-/// An event, as all nodes of the cluster tell it.
+/// An event, which is the same on all nodes.
 pub struct Event {
     pub event_type: String,
     /// The path at which the secret is read: who may see the event is decided by that.
@@ -65,7 +65,7 @@ impl Event {
         Ok(told.map(|told| Self::new(mount, told.into(), change.time_ms, cluster, id)))
     }
 
-    /// A new alert; `None`: one that was told before counts more by now.
+    /// A new alert; `None`: only the count of an already reported alert has changed.
     fn of_alert(
         barrier: &Barrier,
         change: &SealedChange<'_>,

@@ -1,6 +1,7 @@
 //! The index of due work, by time. Unlike records that expire, its entries stay until the leader has processed them.
 //!
-//! Each entry names an [`Item`]. The writer of one also says, in the item's own record, when it is due: so it can be moved.
+//! Each entry names an [`Item`]. The item's own record also stores the due time, so that its entry can be
+//! found and moved.
 
 use std::ops::ControlFlow;
 
@@ -28,7 +29,7 @@ pub enum Item {
     Lease(String),
     /// All leases of this owner end: of a token, or of a mount.
     Owner(String),
-    /// A record of an engine's asks for it, such as one whose password is replaced on schedule.
+    /// An engine's record is due, for example for a scheduled password rotation.
     Record { engine: String, mount_uuid: String, name: String },
 }
 
@@ -88,7 +89,7 @@ impl Step {
 /// How long a request for an item may take, in milliseconds.
 pub const ANSWER_MS_MAX: u64 = 12_000;
 
-/// Where the entry of an item lies that is due at this time.
+/// The key of the entry for an item that is due at `due_ms`.
 pub fn key(barrier: &Barrier, due_ms: u64, item: &Item) -> Vec<u8> {
     let mut key = plain_key(Kind::Due);
     key.extend_from_slice(&due_ms.to_be_bytes());
@@ -105,7 +106,7 @@ pub fn put(ctx: &mut Context<'_>, txn: &mut Txn, due_ms: u64, item: &Item) -> Re
     stored::put(ctx, txn, &key, &item.name(), &(), 0)
 }
 
-/// The first entries behind `after`, or the first of all, that are due by now: `count` at most.
+/// Up to `count` entries that are due by now, starting after `after` or from the beginning.
 pub fn entries(ctx: &Context<'_>, after: Option<&[u8]>, count: usize) -> Result<Vec<Entry>, Error> {
     let mut entries = Vec::new();
     scan(ctx.view, &plain_key(Kind::Due), after.map(right_after).as_deref(), |key, record| {
@@ -120,7 +121,7 @@ pub fn entries(ctx: &Context<'_>, after: Option<&[u8]>, count: usize) -> Result<
     Ok(entries)
 }
 
-/// The first of these.
+/// The first entry that [`entries`] would return.
 pub fn next(ctx: &Context<'_>, after: Option<&[u8]>) -> Result<Option<Entry>, Error> {
     Ok(entries(ctx, after, 1)?.pop())
 }

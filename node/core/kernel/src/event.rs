@@ -25,7 +25,7 @@ pub struct ChangedRecord<'r> {
     pub after: Option<&'r [u8]>,
 }
 
-/// What an engine tells of a change.
+/// An engine's description of a change, from which an event is built.
 #[derive(Debug, PartialEq, Eq)]
 pub struct ChangeEvent {
     /// In Vault's words, such as `kv-v2/data-write`.
@@ -52,7 +52,7 @@ pub struct Announcement {
 }
 
 impl Announcement {
-    /// Has the event told when `txn` is applied.
+    /// Publishes the event when `txn` is applied.
     pub fn put(&self, ctx: &mut Context<'_>, txn: &mut Txn, mount_uuid: &str) -> Result<(), Error> {
         let key = ctx.barrier.key(Kind::EngineMoment, [mount_uuid, ANNOUNCEMENTS, &self.event_type]);
         let expires_at_ms = ctx.now_ms.saturating_add(ANNOUNCEMENT_MS);

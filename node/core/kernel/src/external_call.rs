@@ -110,8 +110,8 @@ pub type ExternalResult = Result<ExternalResponse, String>;
 #[derive(Clone, Default)]
 pub struct ExternalResponses(Vec<(Arc<ExternalRequest>, Arc<ExternalResult>)>);
 
-/// Leaves a rule early, by `?`. It becomes a [`PlanOutcome`](crate::plan::PlanOutcome) before a
-/// decision is handed over.
+/// An early exit from a decision, for use with `?`. It becomes a [`PlanOutcome`](crate::plan::PlanOutcome)
+/// before a decision is handed over.
 #[derive(Debug)]
 pub enum Halt {
     /// It cannot be decided before this server has answered.

@@ -16,9 +16,9 @@ use zeroize::Zeroizing;
 
 use crate::scram::ScramPassword;
 
-/// How long one change may take, in milliseconds. Drivers see to it that nothing of it happens later.
+/// How long one change may take, in milliseconds. Drivers ensure that no part of it takes effect later.
 pub const CHANGE_MS_MAX: u64 = 20_000;
-/// When an intent falls due that nobody has completed, in milliseconds from its beginning.
+/// Milliseconds after which an uncompleted intent falls due.
 pub const INTENT_MS: u64 = 3 * CHANGE_MS_MAX;
 
 /// Another system, and how to log in there.
@@ -32,7 +32,8 @@ pub struct ExternalSystem {
     pub url: Zeroizing<String>,
     pub username: String,
     pub password: Zeroizing<String>,
-    /// Tried if the password does not hold any more: it may have been replaced by this one. Empty: there is none.
+    /// Tried if the password is rejected, since a rotation may have replaced it with this one. Empty: there
+    /// is none.
     pub next_password: Zeroizing<String>,
     pub tls: TlsSettings,
     /// Connections at a time.
@@ -41,7 +42,7 @@ pub struct ExternalSystem {
     pub lifetime_s: u64,
 }
 
-/// The language that a system speaks.
+/// The wire protocol of an external system.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Protocol {
     PostgreSql,
@@ -70,10 +71,9 @@ pub struct TlsSettings {
 #[derive(Clone)]
 pub struct ExternalChange {
     pub system: Arc<ExternalSystem>,
-    /// All of them take effect, or none where the system has transactions. If there is nothing to do, it is only tried whether one
-    /// can log in.
+    /// All of them take effect, or none where the system has transactions. An empty change only tests the login.
     pub statements: Vec<Zeroizing<String>>,
-    /// Users whose access ends before the statements are carried out, whatever becomes of these. Without statements, they are dropped.
+    /// Users whose access is ended before the statements run, even if the statements then fail. Without statements, they are dropped.
     /// The change is made once the system shows that they are gone, or cannot log in.
     pub revokes: Vec<RevokedUser>,
     /// In the place of statements, where the user must be looked for first.
@@ -85,10 +85,9 @@ pub struct ExternalChange {
     pub memo: Zeroizing<Vec<u8>>,
     /// Texts that no error message may contain.
     pub secrets: Vec<Zeroizing<String>>,
-    /// A password of whose hash the statements have only the beginning: see [`ExternalChange::hashed`].
+    /// A password for which the statements contain only a prefix of the hash: see [`ExternalChange::hashed`].
     pub unhashed: Option<ScramPassword>,
-    /// It may be made in one transaction with others of which that is said: they have no effect on each other, and none is harmed by
-    /// being made again.
+    /// It may share a transaction with other changes that set this flag: they must be independent and idempotent.
     pub shares_transactions: bool,
     /// Nothing is changed: the system is asked for its users.
     pub lists_users: bool,
@@ -119,7 +118,7 @@ pub struct ExternalUser {
     pub place: String,
 }
 
-/// Users that a system is asked for at most.
+/// The most users that are listed from one system.
 pub const USERS_MAX: usize = 50_000;
 
 /// The result of a change; an error message if it failed, or if it is not known whether it was made.
@@ -128,7 +127,7 @@ pub struct ChangeResult {
     pub result: Result<(), String>,
     /// The system has not answered: it may still be making the change.
     pub is_unanswered: bool,
-    /// The system has answered, and does not let the user in.
+    /// The system rejected the login.
     pub is_login_refused: bool,
 }
 
@@ -138,7 +137,7 @@ impl ChangeResult {
         Self { memo: change.memo.clone(), result, is_unanswered: false, is_login_refused: false }
     }
 
-    /// The answer to a question for users: they are the memo, as a list in JSON.
+    /// The result of listing users: the memo holds them as a JSON array.
     pub fn of_users(users: Result<Vec<ExternalUser>, String>) -> Self {
         let listed = users.and_then(|users| match users.len() {
             0..=USERS_MAX => Ok(serde_json::to_vec(&users).expect("texts always become JSON")),
@@ -171,7 +170,7 @@ impl ExternalChange {
         Self { lists_users: true, ..Self::login(system) }
     }
 
-    /// With the whole hash of its password in the statements: computed for some milliseconds, and only now, since a decision may be
+    /// Puts the full password hash into the statements. Hashing takes milliseconds, so it is kept out of the decision, which may be
     /// repeated.
     #[must_use]
     pub fn hashed(mut self) -> Self {

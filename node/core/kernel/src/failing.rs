@@ -1,7 +1,8 @@
-//! What keeps failing in other systems: secrets that cannot be revoked, and passwords that cannot be replaced or do not log in.
+//! Work that keeps failing in external systems: secrets that cannot be revoked, and passwords that cannot be
+//! replaced or do not log in.
 //!
-//! Whatever fails is tried again after a pause that grows, so it is never long overdue itself. Therefore it is listed as well,
-//! ordered by since when it fails: the first is the oldest, and none must be opened to be counted.
+//! Failed work is rescheduled with growing backoff, so it never looks overdue in the due index. It is therefore also listed
+//! here, ordered by the time of its first failure. Entries can be counted without decrypting them.
 
 use std::ops::ControlFlow;
 
@@ -17,11 +18,11 @@ use crate::view::View;
 
 /// Pause after the first failure. It doubles each time.
 const PAUSE_MS: u64 = 1_000;
-/// So often something must have failed before it is listed: about a minute.
+/// Failures after which work is listed: they take about a minute.
 const FAILURES_SHOWN: u32 = 6;
 /// How long a rotation or password stays listed that is not tried again: its mount may be gone.
 const FORGOTTEN_MS: u64 = 15 * 60 * 1_000;
-/// What is counted at most.
+/// The limit at which counting stops.
 const COUNT_MAX: u64 = 100_000;
 
 /// How often something has failed, and why it did the last time.
@@ -35,13 +36,13 @@ pub struct Failure {
 }
 
 impl Failure {
-    /// One more, after those before it.
+    /// Adds one failure to those in `before`.
     pub fn after(before: Option<Self>, now_ms: u64, message: String) -> Self {
         let (times, since_ms) = before.map_or((0, now_ms), |before| (before.times, before.since_ms));
         Self { times: times.saturating_add(1), since_ms, message }
     }
 
-    /// Notes one more in place of the last, and returns the pause until it is tried again.
+    /// Records another failure in `last`, and returns the backoff before the retry.
     pub fn note(last: &mut Option<Self>, now_ms: u64, message: String, pause_ms_max: u64) -> u64 {
         let failure = Self::after(last.take(), now_ms, message);
         last.insert(failure).pause_ms(pause_ms_max)
@@ -73,7 +74,7 @@ impl Work {
         }
     }
 
-    /// Its list, in the place of an owner of leases.
+    /// The name of its list, which takes the place of a lease owner in the key.
     fn list(self) -> &'static str {
         match self {
             Self::Revocation => "irrevocable",
@@ -82,7 +83,7 @@ impl Work {
         }
     }
 
-    /// How often it must have failed to be listed. A refused password is no fault that passes.
+    /// How often it must have failed to be listed. A rejected password is not a transient fault.
     fn failures_shown(self) -> u32 {
         if self == Self::Password { 1 } else { FAILURES_SHOWN }
     }
@@ -100,7 +101,7 @@ impl Work {
     }
 }
 
-/// Lists what has failed again, if it has often enough.
+/// Lists work that has failed again, once it has failed often enough.
 ///
 /// # Errors
 /// The active key has reached its limit of encryptions.
@@ -166,7 +167,7 @@ fn since_ms(key: &[u8], prefix: &[u8]) -> Result<u64, Error> {
     since.map(|since| u64::from_be_bytes(*since)).ok_or_else(stored::unknown)
 }
 
-/// A list from afar.
+/// A summary of one list.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub struct Overview {
     /// 100000 at most: more are not counted.

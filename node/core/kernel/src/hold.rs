@@ -4,7 +4,8 @@
 //! rehearsal would drop the users of production and change its passwords. The same holds for a mount that was imported from a
 //! server that still runs. Only an operator knows when the other one has stopped.
 //!
-//! What a request asks for is done all the same, and so is the revocation of leases that this cluster has issued itself.
+//! A hold does not delay work that a request asks for, nor the revocation of leases that this cluster issued
+//! itself.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -74,7 +75,7 @@ impl Hold {
         Self { scope: Scope::Cluster, since_ms: ctx.now_ms, reason, revision: 0 }.put(ctx, txn)
     }
 
-    /// What a node tells everybody: no path, and no text of an operator's.
+    /// The public status: it contains no path and no text written by an operator.
     pub fn status(&self) -> Value {
         json!({ "scope": self.scope.name(), "since": time_text(self.since_ms) })
     }

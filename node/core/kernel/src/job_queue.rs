@@ -1,5 +1,5 @@
-//! A durable work queue: a change writes a job, and the leader processes the jobs in pieces, even if nodes
-//! fail in between. A job is deleted with its last piece.
+//! A durable work queue: a change writes a job, and the leader processes the jobs in batches, even if nodes
+//! fail in between. A job is deleted with its last batch.
 
 use conclave_proto::log::Txn;
 use serde::de::DeserializeOwned;
@@ -10,16 +10,15 @@ use crate::error::Error;
 use crate::scan::right_after;
 use crate::stored::{self, Stored};
 
-/// Jobs that are looked at for one piece.
+/// The most jobs that are scanned to find one batch.
 const JOBS_SCANNED_MAX: usize = 64;
 
-/// The next piece of work for jobs of this kind. `piece` is given a job and its key; its
-/// transaction requires that the job has not changed. A job that cannot be worked off, or not yet
-/// (`false`), stays and does not block the others.
+/// The next batch of work for jobs of this kind. `plan_batch` is given a job and its key; its transaction
+/// requires that the job has not changed. A job that cannot be processed, or not yet (`false`), stays and
+/// does not block the others.
 ///
 /// # Errors
-/// [`Error::View`]. The error of the first job that cannot be worked off, if there is none that
-/// can.
+/// [`Error::View`]. The error of the first job that cannot be processed, if there is none that can.
 pub fn next_batch<N: DeserializeOwned>(
     ctx: &mut Context<'_>,
     kind: Kind,
@@ -64,7 +63,7 @@ mod tests {
         fixture.view.apply(&txn).unwrap();
     }
 
-    /// Works off numbers above 0, and nothing else.
+    /// Processes numbers above 0, and nothing else.
     fn next(fixture: &mut Fixture) -> Result<Option<u32>, Error> {
         let mut done = None;
         let txn = next_batch(&mut fixture.context(), KIND, |_, txn, key, number: u32| {

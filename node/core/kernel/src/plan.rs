@@ -66,7 +66,7 @@ impl From<Plan> for PlanOutcome {
     }
 }
 
-/// The lease of an answer, as the envelope tells it.
+/// The lease fields of a response envelope.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplyLease {
     /// Empty: there is nothing to renew or revoke.
@@ -93,7 +93,7 @@ pub struct RawBody {
     pub bytes: Vec<u8>,
 }
 
-/// An answer in the terms of no wire API: each API shapes it for its clients.
+/// A reply that is independent of the wire API: each API encodes it for its clients.
 pub struct Reply {
     pub status: u16,
     /// Takes the place of all JSON fields. It is not wiped and not hashed for audit records, so it must be public.
@@ -110,7 +110,7 @@ pub struct Reply {
     /// The `wrap_info` field as JSON text, if the answer is wrapped: then the other fields are empty.
     pub wrap_info: Option<Zeroizing<Vec<u8>>>,
     pub warnings: Vec<String>,
-    /// The lease that the envelope tells of.
+    /// The lease that the envelope reports.
     pub lease: ReplyLease,
     /// The request is done in part: once this part is committed, it is decided again if there is time; else
     /// this is the answer.
@@ -122,7 +122,7 @@ impl Reply {
         Self::empty(204)
     }
 
-    /// Without anything but a status.
+    /// A reply that has only a status.
     pub fn empty(status: u16) -> Self {
         Self {
             status,

@@ -7,7 +7,8 @@ use crate::error::Error;
 use crate::stored;
 use crate::view::View;
 
-/// How long settings are kept at most for leases that a restore has brought to their end: their mount may be gone.
+/// How long settings are kept at most to revoke leases that a restore has ended, since their mount may be
+/// gone.
 pub const CARRIED_MS_MAX: u64 = 30 * 24 * 60 * 60 * 1_000;
 
 /// The state before the restore, and when that took effect.
@@ -32,8 +33,8 @@ impl PreRestoreState<'_> {
         Ok(found.filter(|found| self.has(found.revision)).map(|found| found.value))
     }
 
-    /// Whether nothing of it was deleted yet: what is not there was not there before the restore either. It is deleted in the order of
-    /// its keys, of which the table of mounts has the first.
+    /// Whether deletion of the old state has not begun, so that a missing record was also missing before the restore. Deletion goes in
+    /// key order, and the mount table has the first key.
     pub fn is_whole(&self) -> Result<bool, Error> {
         let stamp = self.view.stamp(&plain_key(Kind::Mounts))?;
         Ok(stamp.is_some_and(|stamp| self.has(stamp.revision)))

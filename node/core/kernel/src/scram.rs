@@ -1,5 +1,5 @@
-//! The form in which PostgreSQL stores passwords (SCRAM-SHA-256, RFC 5802 and 7677). Made here, the password itself never
-//! travels to the server, and stands in none of its logs.
+//! The form in which PostgreSQL stores passwords (SCRAM-SHA-256, RFC 5802 and 7677). The hash is computed here, so the
+//! password never reaches the server or its logs.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -16,7 +16,8 @@ const ITERATIONS: u32 = 4_096;
 const SALT_BYTES: usize = 16;
 const KEY_BYTES: usize = 32;
 
-/// A password whose hash is made only when the database is told it: however often a decision is repeated, once.
+/// A password that is hashed only when it is sent to the database, so that a repeated decision does not hash
+/// it again.
 #[derive(Clone)]
 pub struct ScramPassword {
     password: Zeroizing<String>,
@@ -39,7 +40,7 @@ impl ScramPassword {
         Ok(Self { password: Zeroizing::new(password.to_owned()), salt })
     }
 
-    /// How the hash begins: it stands for the whole in statements until that is made.
+    /// The prefix of the hash, which is its placeholder in statements until the hash is computed.
     pub fn beginning(&self) -> Zeroizing<String> {
         Zeroizing::new(format!("SCRAM-SHA-256${ITERATIONS}:{}$", STANDARD.encode(self.salt)))
     }
@@ -47,7 +48,7 @@ impl ScramPassword {
     /// The whole hash. Takes up to a few milliseconds of computing, as the processor has instructions for SHA-256 or not.
     pub fn hash(&self) -> Zeroizing<String> {
         let mut salted = Zeroizing::new([0; KEY_BYTES]);
-        // In three quarters of the time that ring's takes.
+        // This implementation takes three quarters of the time of ring's.
         pbkdf2::<Hmac<Sha256>>(self.password.as_bytes(), &self.salt, ITERATIONS, &mut *salted)
             .expect("a key of any length is valid");
         let stored = Sha256::digest(hmac(&*salted).chain_update(b"Client Key").finalize().into_bytes());

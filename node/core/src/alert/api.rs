@@ -232,7 +232,7 @@ fn silence(
     Ok(Silence { rule, entity_id, accessor, path, comment: text("comment")?, ends_ms })
 }
 
-/// What the body leaves out stays. A key that was made here is told once.
+/// Fields that the body omits keep their values. A generated key is returned only once.
 fn write_webhook(
     ctx: &mut Context<'_>,
     mut settings: Settings,

@@ -28,7 +28,7 @@ const PARTS: u64 = 20;
 /// New alerts in a minute. What comes after them is counted in one alert a rule, about no client.
 const NEW_PER_MINUTE_MAX: usize = 20;
 const MINUTE_MS: u64 = 60_000;
-/// How often things that have become usual are written to the state, and new counts of alerts.
+/// How often new baseline entries and alert counts are written to the state.
 const USUAL_PAUSE_MS: u64 = 10_000;
 const COUNTS_PAUSE_MS: u64 = 30_000;
 const FORGET_PAUSE_MS: u64 = 86_400_000;
@@ -175,7 +175,7 @@ impl Detector {
             let id = self.next_id();
             self.push(Alert { id, ..kept.alert });
         }
-        // They were told already.
+        // They were already reported.
         self.raised.clear();
         (self.clients, self.tokens) = (before.clients, before.tokens);
     }
@@ -268,7 +268,7 @@ impl Detector {
     /// Finds what the client has never done before.
     fn find_news(&mut self, ctx: &Context<'_>, settings: &Settings, client: &Client, activity: &Activity) {
         let learning_s = |rule| settings.tuning(rule).learning_s;
-        // A token without an entity that ends before anything is usual for it would only fill the state.
+        // A token without an entity that ends before it has a baseline would only fill the state.
         let is_brief = (1..=learning_s(Rule::FirstRead) * 1_000).contains(&activity.token_ttl_ms);
         if client.key().is_empty() || client.entity_id.is_empty() && is_brief {
             return;

@@ -6,9 +6,8 @@
 //! every node:  a new alert -> an event for watchers                     (event.rs)
 //! ```
 //!
-//! One node judges what clients did at all of them: so a client that uses several has one threshold, and is new to the cluster
-//! only once. What is usual for a client (`usual`) is in the replicated state; recent numbers of requests are in the leader's memory
-//! only.
+//! One node judges what clients did at all of them: so a client that uses several has one threshold, and is new to the cluster only
+//! once. A client's baseline (`usual`) is in the replicated state; recent numbers of requests are in the leader's memory only.
 
 pub mod api;
 mod detector;
@@ -99,7 +98,8 @@ pub struct Alert {
 }
 
 impl Alert {
-    /// All but the accessor, which ends a token: for places that more people may read than the API's alerts.
+    /// All fields but the accessor, which can revoke a token: for destinations with more readers than the
+    /// alerts API.
     pub fn described(&self) -> Map<String, Value> {
         let mut told = Map::new();
         for (name, value) in [
@@ -126,10 +126,10 @@ impl Alert {
         shown.into()
     }
 
-    /// The request that tells a webhook.
+    /// The request that notifies a webhook.
     ///
     /// # Errors
-    /// [`Error::Invalid`]: its key is none.
+    /// [`Error::Invalid`]: the webhook's key is invalid.
     pub fn message(&self, webhook: &Webhook, unix_s: u64) -> Result<ExternalRequest, Error> {
         let body = json!({
             "type": EVENT_TYPE,

@@ -1,5 +1,5 @@
-//! What is usual for each client: the secrets that it reads and the networks that it calls from. Kept in the replicated state, so
-//! that neither a restart nor another leader makes everything new.
+//! The baseline of each client: the secrets that it reads and the networks that it calls from. Kept in the replicated state, so
+//! that neither a restart nor another leader makes all activity look new.
 //!
 //! The state has keyed hashes and no names, in batches of what is new since the last one. A batch expires; what is still in use by then
 //! was written again before.
@@ -15,21 +15,23 @@ use conclave_kernel::scan::scan;
 use conclave_kernel::stored;
 use conclave_kernel::view::View;
 
-/// Things of one kind that are kept of one client. One that has more is not judged by them any longer.
+/// The most resources of one kind that are tracked per client. A client with more is no longer checked
+/// against them.
 const THINGS_OF_CLIENT_MAX: usize = 2_000;
-/// In all. Each takes 20 bytes in the state, and about twice that in the leader's memory.
+/// The most resources that are tracked in all. Each takes 20 bytes in the state, and about twice that in the
+/// leader's memory.
 const THINGS_MAX: usize = 200_000;
-/// Clients with anything usual at all.
+/// The most clients that have a baseline.
 const CLIENTS_MAX: usize = 50_000;
 
 const KEPT_S: u64 = 90 * 86_400;
-/// What was written longer ago is written again when it is next seen.
+/// An entry older than this is written again when it is next seen.
 const FRESH_S: u64 = KEPT_S / 2;
 
 const ENTRY_BYTES: usize = 20;
-/// Things of one batch.
+/// The most entries in one batch.
 pub const BATCH_MAX: usize = 2_000;
-/// Batches with fewer are small; so many of these become one.
+/// A batch with fewer entries is small, and this many small batches are merged into one.
 const SMALL: usize = 100;
 const SMALL_BATCHES_MAX: usize = 64;
 
@@ -39,15 +41,15 @@ pub enum ResourceKind {
     Network,
 }
 
-/// What is known of a thing that a client has just used.
+/// Whether a client has used a resource before.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Familiarity {
     Usual,
-    /// The client itself has been known for so long.
+    /// How long the client itself has been known.
     New {
         known_for_s: u64,
     },
-    /// There is no room: nothing can be said.
+    /// The baseline is full, so the resource cannot be classified.
     Unknown,
 }
 
@@ -63,7 +65,7 @@ struct ClientHistory {
     counts: [usize; 2],
 }
 
-/// As it lies in a batch: a thing of a client, or the client itself and since when it is known.
+/// A stored entry: one resource of a client, or the client itself with the time when it was first seen.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Entry {
     client: u64,
@@ -82,7 +84,7 @@ pub struct Usual {
     small_batches: usize,
 }
 
-/// The last bit tells the sort, so that a batch need not.
+/// The last bit encodes the kind, so a batch need not store it.
 fn hash_of(barrier: &Barrier, client: &str, thing: Option<(ResourceKind, &str)>) -> u64 {
     let text = match thing {
         None => client.to_owned(),
@@ -90,7 +92,7 @@ fn hash_of(barrier: &Barrier, client: &str, thing: Option<(ResourceKind, &str)>)
     };
     let key = barrier.key(Kind::AlertUsual, [text.as_str()]);
     let hash = key[1..].first_chunk().map_or(1, |bytes| u64::from_be_bytes(*bytes));
-    // Never that of no thing.
+    // Never the value that stands for the client itself.
     (hash & !1) | thing.map_or(0, |(sort, _)| sort as u64) | 2
 }
 

@@ -11,7 +11,7 @@ use conclave_kernel::restore::PreRestoreState;
 use conclave_kernel::stored;
 use conclave_proto::log::Txn;
 
-/// Until when a lease goes on that has fallen due: its token may have been renewed. `None`: it ends now.
+/// The time until which a due lease stays valid, since its token may have been renewed. `None`: it ends now.
 pub fn remains_valid_until(ctx: &Context<'_>, lease: &SecretLease) -> Result<Option<u64>, Error> {
     if lease.state != State::Active || lease.expires_ms <= ctx.now_ms {
         return Ok(None);
@@ -79,12 +79,12 @@ pub fn prolong(
 ) -> Result<(), Error> {
     found.lease.renewed_ms = ctx.now_ms;
     found.lease.expires_ms = expires_ms;
-    // Its token may end earlier: then it is looked at when it was to be.
+    // Its token may expire before the new end of the lease.
     let due_ms = remains_valid_until(ctx, &found.lease)?.ok_or(Error::Denied)?;
     change_due(ctx, txn, found, due_ms)
 }
 
-/// Ends a lease that a backup has brought back although it was revoked since.
+/// Ends a restored lease that was revoked after the backup was taken.
 pub fn end_if_revoked(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -101,7 +101,8 @@ pub fn end_if_revoked(
     }
 }
 
-/// Has a secret revoked that was made since a backup which is restored now: nobody has a lease of it any more.
+/// Schedules the revocation of a secret that was created after the restored backup, and so has no lease in
+/// it.
 pub fn carry_over(ctx: &mut Context<'_>, engines: Engines, txn: &mut Txn, earlier: PreRestoreState<'_>, id: &str) -> Result<(), Error> {
     if find(ctx.view, ctx.barrier, id)?.is_some() {
         return Ok(());

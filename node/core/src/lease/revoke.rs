@@ -1,8 +1,8 @@
-//! Revokes leases by prefix, a piece at a time, since there may be a million.
+//! Revokes leases by prefix, in batches, since there may be a million.
 //!
-//! The request revokes the first piece in the same transaction that writes a job for the rest; from
-//! then on it is certain that all will go, even if nodes fail. The leader works off the jobs. A
-//! request that is to wait goes on itself until none is left, or its time is up.
+//! The request revokes the first batch in the same transaction that writes a job for the rest; from then on
+//! it is certain that all will go, even if nodes fail. The leader processes the jobs. A request that is to
+//! wait goes on itself until none is left, or its time is up.
 //!
 //! A lease can fail to be revoked only if its record or that of its token cannot be read here, as
 //! after a return to an earlier program. It does not block the others, is listed by
@@ -24,7 +24,7 @@ use conclave_kernel::view::View;
 use conclave_kernel::{job_queue, stored};
 use serde::{Deserialize, Serialize};
 
-/// Leases that one piece looks at.
+/// The most leases that one batch scans.
 const BATCH: usize = 256;
 /// Leases that a client's wait looks at, each time.
 const LOOKS_MAX: usize = 4_096;
@@ -63,8 +63,8 @@ struct Job {
 }
 
 impl Job {
-    /// Records the leases that a piece has left, and where to continue: after the last piece from
-    /// the beginning, after a pause. Returns whether there is more to do.
+    /// Records the leases that a batch has left, and where to continue: after the last batch from the
+    /// beginning, after a pause. Returns whether there is more to do.
     fn has_more_steps(&mut self, barrier: &Barrier, now_ms: u64, swept: Swept) -> bool {
         self.left.extend(swept.left);
         self.left.truncate(NAMED_MAX);
@@ -139,7 +139,7 @@ const ENDING: &str = "The leases have ended. The leader is revoking their secret
 const LEFT: &str =
     "Some leases could not be revoked: the leader keeps retrying. See sys/leases?type=irrevocable.";
 
-/// The next piece of work, if there is any.
+/// The next batch of work, if there is any.
 pub fn next_batch(ctx: &mut Context<'_>) -> Result<Option<Txn>, Error> {
     job_queue::next_batch(ctx, Kind::LeaseRevoking, |ctx, txn, job_key, mut job: Job| {
         if job.again_ms > ctx.now_ms {
@@ -230,7 +230,7 @@ pub fn progress(view: &dyn View, barrier: &Barrier, now_ms: u64, prefix: &str) -
     Ok(if stopped.is_some() && matches!(seen, Progress::Done) { Progress::GoingOn } else { seen })
 }
 
-/// The result of one piece.
+/// The result of one batch.
 struct Swept {
     /// The key to continue from, if there may be more.
     next: Option<Vec<u8>>,

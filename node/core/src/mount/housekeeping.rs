@@ -22,8 +22,8 @@ use conclave_kernel::scan::delete_below;
 /// so batches are few.
 pub const BATCH_DELETES_MAX: usize = 2_048;
 
-/// The next piece of work as a transaction; `None`: all is done. A conflict is no fault: ask again
-/// at a newer view.
+/// The next batch of work as a transaction; `None`: all is done. A conflict is not an error: ask again at a
+/// newer view.
 ///
 /// # Errors
 /// [`Error::Corrupt`], [`Error::View`]: the stored state is damaged or cannot be read.

@@ -11,7 +11,7 @@ use conclave_kernel::fields;
 
 use super::auth;
 
-/// Sets what `config` of a new mount gives.
+/// Applies the `config` field of a new mount.
 pub(super) fn apply_to_new(mount: &mut MountRecord, config: &Map<String, Value>) -> Result<(), Error> {
     if let Some(seconds) = lease_s(config, "default_lease_ttl", "unable to parse default TTL")? {
         mount.default_lease_s = seconds;
@@ -30,14 +30,14 @@ pub(super) fn apply_to_new(mount: &mut MountRecord, config: &Map<String, Value>)
     apply_plain(mount, config)
 }
 
-/// Sets what a `tune` request gives, except for the options.
+/// Applies a `tune` request, except for the options.
 pub(super) fn apply_to_tuned(mount: &mut MountRecord, body: &Map<String, Value>) -> Result<(), Error> {
     let default_s = lease_s(body, "default_lease_ttl", "unable to parse default TTL")?;
     let max_s = lease_s(body, "max_lease_ttl", "unable to parse max TTL")?;
     if default_s.is_some() || max_s.is_some() {
         mount.default_lease_s = default_s.unwrap_or(mount.default_lease_s);
         mount.max_lease_s = max_s.unwrap_or(mount.max_lease_s);
-        // Without a limit of its own the system's holds, whatever is asked for.
+        // Without a limit of its own, the system limit applies, whatever the request asks for.
         let (default_s, max_s) = (mount.default_lease_s, mount.max_lease_s);
         if max_s > 0 && default_s > max_s {
             return Err(Error::invalid(format!(

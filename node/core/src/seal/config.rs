@@ -1,8 +1,8 @@
 //! The seal configuration: how the root key is wrapped. A sealed node reads it to know which keys it needs.
 //!
-//! It lies in the replicated state in plain, so it holds no secret: wrapped keys, and hashes and
-//! commitments that tell nothing of what they stand for. Stored as JSON, so that it can be read in
-//! an emergency, with a version.
+//! It lies in the replicated state in plain, so it holds no secret: wrapped keys, and hashes and commitments
+//! that reveal nothing about their inputs. Stored as JSON, so that it can be read in an emergency, with a
+//! version.
 
 use std::fmt;
 

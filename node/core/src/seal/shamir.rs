@@ -8,9 +8,9 @@
 //! split and has a checksum, so that a mistyped one is detected on its own, and the others stay
 //! valid.
 //!
-//! The field arithmetic (GF(256) modulo 0x11d) is the `blahaj` crate's, with tables, so that the
-//! processor's caches tell what it works on (CVE-2023-25000). It is never shown a key or a share:
-//! see `masked`. A key "split" 1 of 1 is its only share's `y`.
+//! The field arithmetic (GF(256) modulo 0x11d) is the `blahaj` crate's, with tables, so that the processor's
+//! caches tell what it works on (CVE-2023-25000). It never receives an unmasked key or share: see `masked`. A
+//! key "split" 1 of 1 is its only share's `y`.
 
 use std::fmt;
 

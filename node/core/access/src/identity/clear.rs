@@ -1,5 +1,5 @@
-//! Clears away the members of deleted groups. A deleted group gives nothing to anybody; only the
-//! records of its memberships are left. The leader deletes them, a piece at a time.
+//! Removes the memberships of deleted groups. A deleted group grants no rights; only the records of its
+//! memberships are left. The leader deletes them, in batches.
 
 use conclave_kernel::context::Context;
 use conclave_kernel::crypto::Kind;
@@ -33,7 +33,7 @@ pub(super) fn is_pending(ctx: &Context<'_>, group: &str) -> Result<bool, Error> 
     Ok(ctx.view.stamp(&ctx.barrier.key(Kind::GroupClearing, [group]))?.is_some())
 }
 
-/// The next piece of work, if there is any.
+/// The next batch of work, if there is any.
 pub fn next_batch(ctx: &mut Context<'_>) -> Result<Option<Txn>, Error> {
     job_queue::next_batch(ctx, Kind::GroupClearing, clear)
 }

@@ -35,8 +35,9 @@ pub fn normal(name: &str) -> String {
     name.to_lowercase()
 }
 
-/// Whether the name `told` at a login is that of the entity `known`. Names are looked up in lower case, in
-/// which some other characters become ASCII: so a name that was found may still be a different one.
+/// Whether the name `told`, which a login supplied, matches the stored name `known`. Names are looked up in
+/// lower case, in which some other characters become ASCII: so a name that was found may still be a different
+/// one.
 pub fn names_match(known: &str, told: &str) -> bool {
     // Nearly every login has the name in the spelling that is stored.
     known == told

@@ -14,7 +14,7 @@ pub enum Capability {
     Patch,
     Read,
     Scan,
-    /// To be told of changes.
+    /// To receive events about changes.
     Subscribe,
     Sudo,
     Update,

@@ -92,7 +92,7 @@ impl Acl {
         page.map(|page| Allowed { page }).map_err(|reason| Denial { reason, grant: Some(grant) })
     }
 
-    /// Whether the caller may be told of events of this type about the secret at `path`: a caller who may read it may, and a rule can
+    /// Whether the caller may receive events of this type about the secret at `path`: a caller who may read it may, and a rule can
     /// grant that alone, as in Vault.
     pub fn may_subscribe(&self, path: &str, event_type: &str) -> bool {
         let Some(grant) = self.find(path, Operation::Read) else { return self.is_root() };

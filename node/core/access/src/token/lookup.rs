@@ -134,7 +134,7 @@ pub struct AuthBlock<'a> {
     display_name: &'a str,
 }
 
-/// What only audit records tell of a token that is issued or renewed.
+/// Details of an issued or renewed token that appear only in audit records.
 #[derive(Default, Serialize)]
 pub struct AuditDetails {
     pub entity_created: bool,

@@ -191,8 +191,7 @@ fn change_limits(role: &mut Role, body: &Map<String, Value>) -> Result<(), Error
     Ok(())
 }
 
-/// Reads a field by its current or its deprecated name, and tells whether the deprecated one was
-/// used.
+/// Reads a field by its current or its deprecated name, and returns whether the deprecated one was used.
 fn newer<T>(
     name: &'static str,
     old_name: &'static str,

@@ -17,7 +17,7 @@ use super::ancestry::{self, Member, mac_of};
 use super::entry::TokenEntry;
 use super::{batch, shared, text};
 
-/// A token that was found.
+/// A token as loaded from storage.
 #[derive(Clone)]
 pub struct StoredToken {
     /// The token's keyed hash, in hex.

@@ -1,4 +1,5 @@
-//! What a secrets engine implements: [`Engine`], and [`Leases`] and [`Schedule`] if it has such things.
+//! What a secrets engine implements: [`Engine`], and [`Leases`] and [`Schedule`] if it has leases or
+//! scheduled work.
 
 use std::collections::BTreeMap;
 
@@ -25,7 +26,7 @@ pub const NEWEST_FORMAT: u32 = 6;
 
 /// A secrets engine. It needs a name and a table of endpoints; all else has a default. Paths are below the mount.
 pub trait Engine: Sync {
-    /// As leases and due work store it, and as the API's description has it.
+    /// The name that leases and due work store, and that the API description shows.
     fn name(&self) -> &'static str;
 
     fn endpoints(&self) -> &'static [Endpoint];
@@ -53,7 +54,7 @@ pub trait Engine: Sync {
         mount.engine_type() == self.name()
     }
 
-    /// Plans one request. Only an engine that treats all its endpoints alike in some way replaces this.
+    /// Plans one request. Override it only for logic that all of the engine's endpoints share.
     fn handle(
         &self,
         ctx: &mut Context<'_>,
@@ -83,7 +84,7 @@ pub trait Engine: Sync {
         None
     }
 
-    /// The API path for a path that people type with a part left out; `None`: nothing is left out.
+    /// The full API path for a shorthand path that users type; `None`: nothing is left out.
     fn api_path(&self, _operation: Operation, _typed: &str) -> Option<String> {
         None
     }
@@ -143,7 +144,7 @@ pub trait Engine: Sync {
     }
 }
 
-/// For an engine that makes secrets on demand in another system.
+/// Implemented by engines that create dynamic secrets in an external system.
 pub trait Leases {
     /// The change that revokes the secret of a lease, if one is needed. The mount may be gone by now, but its records are not.
     /// After an error, it is tried again.
@@ -212,12 +213,12 @@ pub trait Schedule {
     ) -> Result<(), Error>;
 }
 
-/// A policy's rule, as far as engines judge it.
+/// The parts of a policy rule that engines check.
 pub struct PathRule<'r> {
     pub path: &'r str,
     /// It allows lists and nothing else.
     pub only_lists: bool,
-    /// Of requests, if the rule restricts these.
+    /// The request parameters that the rule restricts.
     pub parameters: Vec<&'r str>,
 }
 
@@ -228,7 +229,7 @@ pub struct StaticCredentials {
     pub username: String,
     /// Or a private key.
     pub password: Zeroizing<String>,
-    /// Unix milliseconds of the cluster's time. No others of this role were made then.
+    /// Unix milliseconds of the cluster's time. It is unique among the credentials of this role.
     pub made_ms: u64,
     /// When the next ones are planned.
     pub next_ms: u64,

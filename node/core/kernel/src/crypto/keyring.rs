@@ -351,7 +351,7 @@ mod tests {
         let wrapped = keyring.wrap(&root_key, &CLUSTER, rng);
         assert!(refusal(Keyring::unwrap(&root_key, &CLUSTER, &wrapped)).contains("order"));
 
-        // With their ids exchanged as well, the commitments tell: they are bound to the id.
+        // With their ids exchanged as well, the commitments detect it: they are bound to the id.
         keyring.terms[0].id = 1;
         keyring.terms[1].id = 2;
         let wrapped = keyring.wrap(&root_key, &CLUSTER, rng);

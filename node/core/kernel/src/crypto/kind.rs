@@ -188,7 +188,7 @@ kinds! {
     AlertSettings = 0x98,
     /// An alert, under its place among those that are kept.
     Alert = 0x99,
-    /// What is usual for clients: keyed hashes, in batches.
+    /// The baseline of clients' behaviour: keyed hashes, in batches.
     AlertUsual = 0x9a,
 }
 

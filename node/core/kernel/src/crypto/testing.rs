@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use rand::rngs::StdRng;
 use rand::{SeedableRng, TryCryptoRng, TryRng};
 
-/// Gives the bytes 0, 1, 2, ... so that a test vector does not hang on any generator's algorithm.
+/// Gives the bytes 0, 1, 2, ... so that a test vector does not depend on any generator's algorithm.
 #[derive(Default)]
 pub struct CountingRng(u8);
 

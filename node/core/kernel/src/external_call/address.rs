@@ -14,8 +14,8 @@ pub fn is_url(text: &str) -> bool {
     is_plain && host.is_some_and(|host| !host.is_empty() && !host.starts_with('/'))
 }
 
-/// Whether nobody on the network path can read or change a request to `url`: it goes by TLS, or
-/// stays within this machine.
+/// Whether a request to `url` is safe from being read or changed on the network: it uses TLS, or stays within
+/// this machine.
 pub fn is_secret(url: &Url) -> bool {
     let is_here = match url.host() {
         Some(Host::Domain(name)) => name == "localhost",

@@ -36,7 +36,7 @@ use crate::view::View;
 const ID_CHARACTERS: usize = 24;
 /// Leases of one owner that are ended at a time.
 pub const BATCH: usize = 128;
-/// Longest pause before a revocation is tried again that has failed.
+/// The longest backoff before a failed revocation is retried.
 const PAUSE_MS_MAX: u64 = 10 * 60 * 1_000;
 const MS_PER_S: u64 = 1_000;
 
@@ -55,9 +55,9 @@ pub struct SecretLease {
     #[serde(default, skip_serializing_if = "is_zero")]
     pub renewed_ms: u64,
     pub expires_ms: u64,
-    /// Its lifetime when it is renewed without saying for how long.
+    /// The TTL of a renewal that names no increment.
     pub ttl_s: u64,
-    /// However often it is renewed, it ends so long after it was issued.
+    /// The maximum lifetime from issue, including all renewals.
     pub max_ttl_s: u64,
     pub renewable: bool,
     pub state: State,
@@ -73,7 +73,7 @@ pub struct SecretLease {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum State {
-    /// The secret is being made: nobody has it yet.
+    /// The secret is being created, and no client has received it yet.
     Intended,
     Active,
     /// It has ended, and the secret is being revoked.
@@ -81,7 +81,7 @@ pub enum State {
 }
 
 impl SecretLease {
-    /// Whether nobody has told yet that the secret was made, or was not: the lease is still due when its intent is. Until then, a
+    /// Whether the result of the creation is still unknown: the lease is still due at its intent's deadline. Until then, a
     /// revocation could overtake the creation.
     pub fn is_creation_pending(&self) -> bool {
         self.state != State::Active && self.failure.is_none() && self.due_ms == self.issued_ms + INTENT_MS
@@ -109,7 +109,7 @@ pub struct NewSecret<'a> {
     pub data: Value,
 }
 
-/// A lease that was found, with its id.
+/// A lease as loaded from storage, with its id and revision.
 pub struct StoredLease {
     pub id: String,
     pub revision: u64,
@@ -121,7 +121,7 @@ impl StoredLease {
         Item::Lease(self.id.clone())
     }
 
-    /// The terms that clients are told.
+    /// The lease's terms, as a reply reports them.
     pub fn terms(&self, now_ms: u64) -> ReplyLease {
         let left_ms = self.lease.expires_ms.saturating_sub(now_ms);
         ReplyLease {
@@ -209,7 +209,8 @@ pub fn intend(
     Ok(found)
 }
 
-/// Hands the secret out: from now on it lasts as its lease says.
+/// Activates the lease when the secret is returned to the client: it now falls due when it or its token
+/// expires.
 ///
 /// # Errors
 /// [`Error::Denied`]: the lease has ended meanwhile, as with the token that asked for it.
@@ -230,7 +231,7 @@ pub fn activate(
     Ok(found.terms(ctx.now_ms))
 }
 
-/// Writes the lease with another time at which it is looked at next.
+/// Writes the lease with a new due time, and moves its entry in the due index.
 pub fn change_due(ctx: &mut Context<'_>, txn: &mut Txn, found: &mut StoredLease, due_ms: u64) -> Result<(), Error> {
     txn.require(record::key(ctx.barrier, &found.id), found.revision);
     txn.delete(due::key(ctx.barrier, found.lease.due_ms, &found.item()));
@@ -247,7 +248,7 @@ fn write(ctx: &mut Context<'_>, txn: &mut Txn, found: &StoredLease) -> Result<()
     due::put(ctx, txn, found.lease.due_ms, &found.item())
 }
 
-/// Where a lease is listed for those that it must not outlast.
+/// The keys that index a lease under its mount and its token, which it must not outlast.
 fn owner_keys(barrier: &Barrier, StoredLease { id, lease, .. }: &StoredLease) -> Vec<Vec<u8>> {
     let mut keys = vec![barrier.key(Kind::LeaseOwner, [lease.mount_uuid.as_str(), &lease.group, id])];
     if !lease.owner.is_empty() {
@@ -256,7 +257,7 @@ fn owner_keys(barrier: &Barrier, StoredLease { id, lease, .. }: &StoredLease) ->
     keys
 }
 
-/// Deletes a lease whose secret is no more.
+/// Deletes a lease whose secret no longer exists.
 fn delete(ctx: &Context<'_>, txn: &mut Txn, found: &StoredLease) {
     let key = record::key(ctx.barrier, &found.id);
     txn.require(key.clone(), found.revision);
@@ -268,7 +269,7 @@ fn delete(ctx: &Context<'_>, txn: &mut Txn, found: &StoredLease) {
     }
 }
 
-/// Has the revocation tried again after a pause.
+/// Records a failed revocation, and schedules a retry with backoff.
 fn note_failure(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -293,7 +294,7 @@ pub fn end(ctx: &mut Context<'_>, txn: &mut Txn, mut found: StoredLease) -> Resu
     change_due(ctx, txn, &mut found, due_ms)
 }
 
-/// Gives a secret up that was being made, and may have been: nobody has it.
+/// Schedules the revocation of a secret that no client has received, but whose creation may have succeeded.
 pub fn abandon(ctx: &mut Context<'_>, txn: &mut Txn, id: &str) -> Result<(), Error> {
     let found = find(ctx.view, ctx.barrier, id)?.filter(|found| found.lease.state != State::Active);
     let Some(mut found) = found else { return Ok(()) };
@@ -333,7 +334,7 @@ pub fn finish_ending(
     }
 }
 
-/// Deletes a lease without revoking its secret: for operators who know that it is no more.
+/// Deletes a lease without revoking its secret: for operators who know that the secret no longer exists.
 pub fn forget(ctx: &Context<'_>, txn: &mut Txn, found: &StoredLease) {
     delete(ctx, txn, found);
 }
@@ -365,7 +366,8 @@ pub fn each_of(
     Ok(())
 }
 
-/// Has all leases of a token or of a mount end, if there are any. The token or mount must be gone for new ones.
+/// Schedules the end of all leases of a token or mount. The caller must ensure that this owner gets no new
+/// leases.
 ///
 /// # Errors
 /// [`Error::View`], or the active key has reached its limit of encryptions.

@@ -17,7 +17,7 @@ pub struct MemoryView {
 }
 
 impl MemoryView {
-    /// As `storage::apply` does: all of it, or nothing. Tells which precondition does not hold.
+    /// As `storage::apply` does: all of it, or nothing. Reports which precondition failed.
     pub fn apply(&mut self, txn: &Txn) -> Result<(), usize> {
         let revision_of = |key: &[u8]| self.records.get(key).map_or(0, |record| record.revision);
         let failed =
