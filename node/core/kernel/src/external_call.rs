@@ -2,7 +2,7 @@
 //! runs in.
 //!
 //! ```text
-//! decide -> Halt::Blocked -> the server runs it (outbound.rs) -> decide again, with its outcome
+//! decide -> Halt::Blocked -> the server runs it (node/drivers) -> decide again, with its outcome
 //! ```
 //!
 //! So a decision stays one computation on its arguments, however often it is made.

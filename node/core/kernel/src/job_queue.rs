@@ -41,6 +41,7 @@ pub fn next_batch<N: DeserializeOwned>(
         match planned {
             Ok(true) => return Ok(Some(txn)),
             Ok(false) => {}
+            // Keep the first error and go on, so that one broken job does not block the queue.
             Err(error) => failed = failed.or(Some(error)),
         }
         from = right_after(&key);

@@ -1,6 +1,6 @@
 //! The conditions of a rule: parameters of the request, wrapping of the response, page size of lists.
 //!
-//! The order of checks and the rules for merging are Vault's; `docs/policies.md` says where we are stricter.
+//! The order of checks and the rules for merging are Vault's; `node/docs/guides/policies.md` says where we are stricter.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;

@@ -2,7 +2,7 @@
 //! (I3).
 //!
 //! It decides by what the credential has proven and never by what a request says of itself;
-//! whatever is not plainly allowed is denied. `docs/policies.md` has the rules. The way of a
+//! whatever is not plainly allowed is denied. `node/docs/guides/policies.md` has the rules. The way of a
 //! policy:
 //!
 //! text -> [`Policy::parse`] -> (with the caller's other policies and identity) [`Acl::compile`] ->

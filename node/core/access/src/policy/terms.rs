@@ -5,7 +5,7 @@ use conclave_kernel::fields;
 use serde_json::{Map, Value};
 
 /// With these, OpenBao allows special characters in the values of templates. Conclave never does:
-/// `docs/policies.md`.
+/// `node/docs/guides/policies.md`.
 pub const LEAVES: [&str; 2] =
     ["allow_slashes_in_identity_templates", "allow_wildcards_in_identity_templates"];
 

@@ -1,6 +1,6 @@
 //! Users that are made in another system for one caller and a short time: what the engines share that make them.
 //!
-//! The engine records the user as a lease (`lease/secret.rs`) and has them made by [`NewUser::made_by`]. [`hand_out`] answers with
+//! The engine records the user as a lease (`conclave_kernel::lease::secret`) and has them made by [`NewUser::made_by`]. [`hand_out`] answers with
 //! the result. What they log in with is stored nowhere.
 
 use std::collections::BTreeMap;
@@ -61,8 +61,8 @@ pub fn hand_out(
         if !changed.is_unanswered {
             secret::abandon(ctx, &mut txn, &new.lease)?;
         }
-        let told = format!("the {system} did not create the user: {message}");
-        return Ok(PlanOutcome::Denied(txn, Error::Upstream(told)));
+        let message = format!("the {system} did not create the user: {message}");
+        return Ok(PlanOutcome::Denied(txn, Error::Upstream(message)));
     }
     let lease = match secret::activate(ctx, &mut txn, &request.requester, &new.lease) {
         Ok(lease) => lease,
@@ -73,8 +73,8 @@ pub fn hand_out(
         }
         Err(error) => return Err(error),
     };
-    let mut told = Map::from_iter([("username".to_owned(), json!(new.username))]);
-    told.extend(new.given.into_iter().map(|(field, text)| (field, json!(text.as_str()))));
-    let told = Value::Object(told);
-    Ok(Plan { txn, reply: Reply { lease, ..Reply::json(&told) } }.into())
+    let mut data = Map::from_iter([("username".to_owned(), json!(new.username))]);
+    data.extend(new.given.into_iter().map(|(field, text)| (field, json!(text.as_str()))));
+    let data = Value::Object(data);
+    Ok(Plan { txn, reply: Reply { lease, ..Reply::json(&data) } }.into())
 }

@@ -40,7 +40,7 @@ pub fn generate(
     }
     let mut uuid = [0; 16];
     ctx.rng.fill_bytes(&mut uuid);
-    let drawn = Drawn {
+    let drawn = TemplateInputs {
         uuid: uuid::Builder::from_random_bytes(uuid).into_uuid().to_string(),
         characters: base62::random(RANDOM_MAX, ctx.rng),
         seconds: (ctx.now_ms / MS_PER_S).to_string(),
@@ -59,7 +59,7 @@ pub fn generate(
 ///
 /// # Errors
 /// [`Error::Invalid`]: the template is wrong.
-pub fn run(template: &str, display_name: &str, role: &str, drawn: Drawn) -> Result<String, Error> {
+pub fn run(template: &str, display_name: &str, role: &str, drawn: TemplateInputs) -> Result<String, Error> {
     let data = BTreeMap::from([
         ("DisplayName".to_owned(), Value::from(display_name)),
         ("RoleName".to_owned(), Value::from(role)),
@@ -94,8 +94,8 @@ pub fn harmless(text: &str) -> String {
     text.chars().map(|character| if is_harmless(character) { character } else { '-' }).collect()
 }
 
-/// Drawn before a template is run: it may use all of it, and no more. Or marks in its place (`own_names.rs`).
-pub struct Drawn {
+/// Drawn before a template is run: it may use all of it, and no more. Or marks in its place (the database engine's `own_names.rs`).
+pub struct TemplateInputs {
     pub uuid: String,
     /// [`RANDOM_MAX`] of them.
     pub characters: String,
@@ -109,7 +109,7 @@ fn derived(text: &str, made: String) -> Value {
     if text.contains(char::is_control) { UNKNOWN.to_string().repeat(made.len()).into() } else { made.into() }
 }
 
-fn functions(template: Template, drawn: Drawn) -> Template {
+fn functions(template: Template, drawn: TemplateInputs) -> Template {
     let (characters, used) = (drawn.characters, AtomicUsize::new(0));
     let millis = drawn.millis.clone();
     template

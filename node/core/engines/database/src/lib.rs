@@ -8,7 +8,7 @@
 //!              [mount, "followers", name]     secrets that its credentials are written to    (followers.rs)
 //! ```
 //!
-//! A user is recorded before they are made (`lease/secret.rs`): `creds/ROLE` (credentials.rs) commits the intent, has the leader
+//! A user is recorded before they are made (`conclave_kernel::lease::secret`): `creds/ROLE` (credentials.rs) commits the intent, has the leader
 //! run the role's statements, and hands the password out together with the lease. The password is stored nowhere.
 
 mod announcement;

@@ -6,7 +6,7 @@
 //!                                           -> record each as about to be made -> drop them -> forget them, and tell
 //! ```
 //!
-//! What is recorded and never completed is revoked in any case (`lease/secret.rs`): so none is forgotten halfway.
+//! What is recorded and never completed is revoked in any case (`conclave_kernel::lease::secret`): so none is forgotten halfway.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -43,7 +43,7 @@ const TOLD_MAX: usize = 1_000;
 /// What the database has answered.
 #[derive(Deserialize)]
 #[serde(untagged)]
-enum Answered {
+enum DatabaseResponse {
     Users(Vec<ExternalUser>),
     Dropped(Dropped),
 }
@@ -57,7 +57,7 @@ struct Dropped {
 
 /// The users of a database that no record of the cluster's knows.
 #[derive(Default)]
-struct Strangers {
+struct UnmanagedUsers {
     orphans: Vec<ExternalUser>,
     /// The cluster may have made them, and others may have.
     unknown: Vec<ExternalUser>,
@@ -86,28 +86,28 @@ pub fn reconcile(
         let message = changed.result.as_ref().err().map_or("it has not answered", String::as_str);
         return Err(Error::Upstream(format!("the database does not tell its users: {message}")));
     }
-    match serde_json::from_slice::<Answered>(&changed.memo).map_err(|_| stored::unknown())? {
-        Answered::Dropped(dropped) => finish(ctx, &dropped, changed),
-        Answered::Users(users) => {
-            let mut strangers = compare(ctx, mount, &found.value, users)?;
+    match serde_json::from_slice::<DatabaseResponse>(&changed.memo).map_err(|_| stored::unknown())? {
+        DatabaseResponse::Dropped(dropped) => finish(ctx, &dropped, changed),
+        DatabaseResponse::Users(users) => {
+            let mut unmanaged = compare(ctx, mount, &found.value, users)?;
             if is_held {
-                strangers.unknown.append(&mut strangers.orphans);
+                unmanaged.unknown.append(&mut unmanaged.orphans);
             }
             let names = |users: &[ExternalUser]| -> Vec<String> {
                 users.iter().take(TOLD_MAX).map(|user| user.name.clone()).collect()
             };
             let told = json!({
-                "orphans": names(&strangers.orphans),
-                "orphan_count": strangers.orphans.len(),
-                "unknown": names(&strangers.unknown),
-                "unknown_count": strangers.unknown.len(),
+                "orphans": names(&unmanaged.orphans),
+                "orphan_count": unmanaged.orphans.len(),
+                "unknown": names(&unmanaged.unknown),
+                "unknown_count": unmanaged.unknown.len(),
                 "revoked": [],
                 "pending": [],
             });
-            if !revokes || strangers.orphans.is_empty() {
+            if !revokes || unmanaged.orphans.is_empty() {
                 return Ok(Plan::from(Reply::json(&told)).into());
             }
-            begin(ctx, mount, &found, strangers.orphans, told)
+            begin(ctx, mount, &found, unmanaged.orphans, told)
         }
     }
 }
@@ -186,7 +186,7 @@ fn compare(
     mount: &Mount,
     connection: &Connection,
     users: Vec<ExternalUser>,
-) -> Result<Strangers, Error> {
+) -> Result<UnmanagedUsers, Error> {
     let mut roles = Vec::new();
     each(ctx, mount.uuid(), role::AREA, |name, role: Role| {
         if role.db_name == connection.name {
@@ -195,23 +195,23 @@ fn compare(
         }
     })?;
     let names = OwnNames::new(ctx.view, &connection.username_template()?, &roles)?;
-    let mut strangers = Strangers::default();
+    let mut unmanaged = UnmanagedUsers::default();
     for user in users {
         // A place that no statement can name is none where the cluster makes users.
         let has_usual_place = !user.place.contains(['\'', '"', '\\', '`']);
         match names.origin(&user.name) {
-            Origin::Own if has_usual_place => strangers.orphans.push(user),
-            Origin::Own | Origin::Unknown => strangers.unknown.push(user),
+            Origin::Own if has_usual_place => unmanaged.orphans.push(user),
+            Origin::Own | Origin::Unknown => unmanaged.unknown.push(user),
             Origin::Other => {}
         }
     }
-    if !strangers.orphans.is_empty() || !strangers.unknown.is_empty() {
+    if !unmanaged.orphans.is_empty() || !unmanaged.unknown.is_empty() {
         let known = known(ctx)?;
         let is_strange = |user: &ExternalUser| !known.contains(&user.name.to_ascii_lowercase());
-        strangers.orphans.retain(is_strange);
-        strangers.unknown.retain(is_strange);
+        unmanaged.orphans.retain(is_strange);
+        unmanaged.unknown.retain(is_strange);
     }
-    Ok(strangers)
+    Ok(unmanaged)
 }
 
 /// The names of all users that any database mount knows, as several may be for one server. In lower case, since databases may have

@@ -222,6 +222,7 @@ pub fn activate(
 ) -> Result<ReplyLease, Error> {
     let found = find(ctx.view, ctx.barrier, id)?.filter(|found| found.lease.state == State::Intended);
     let mut found = found.ok_or(Error::Denied)?;
+    // The lease must not outlast its token, so it falls due at the earlier of the two expiries.
     let due_ms = match requester.expires_at_ms {
         0 => found.lease.expires_ms,
         ends_ms => ends_ms.min(found.lease.expires_ms),
@@ -234,6 +235,7 @@ pub fn activate(
 /// Writes the lease with a new due time, and moves its entry in the due index.
 pub fn change_due(ctx: &mut Context<'_>, txn: &mut Txn, found: &mut StoredLease, due_ms: u64) -> Result<(), Error> {
     txn.require(record::key(ctx.barrier, &found.id), found.revision);
+    // The due time is part of the index key, so the old entry would not be overwritten.
     txn.delete(due::key(ctx.barrier, found.lease.due_ms, &found.item()));
     found.lease.due_ms = due_ms;
     write(ctx, txn, found)

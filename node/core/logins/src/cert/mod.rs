@@ -1,7 +1,7 @@
 //! `cert`: logins with the client's certificate of the TLS handshake.
 //!
 //! The listener asks for a certificate and accepts any client that proves to have its key. The
-//! roles of the mount decide which certificates can log in. Design: `docs/certificate-login.md`.
+//! roles of the mount decide which certificates can log in. Design: `node/docs/guides/certificate-login.md`.
 
 mod config;
 mod crl;

@@ -1,5 +1,5 @@
 //! Logs in with the password of a static role now and then: somebody else may have changed it, such as a restored copy of this
-//! cluster. One that the database refuses is listed (`failing.rs`) until it logs in again, or is replaced.
+//! cluster. One that the database refuses is listed (`conclave_kernel::failing`) until it logs in again, or is replaced.
 //!
 //! ```text
 //! EngineRecord [mount, "verification", "planned"]   how far the roles of earlier releases were given a time for that
@@ -71,15 +71,15 @@ impl Verification {
     }
 
     /// Adds to an answer what is not as usual.
-    pub fn tell(&self, told: &mut Map<String, Value>) {
+    pub fn describe(&self, data: &mut Map<String, Value>) {
         if self.is_off {
-            told.insert("verify_password".to_owned(), json!(false));
+            data.insert("verify_password".to_owned(), json!(false));
         }
         if self.period_s > 0 {
-            told.insert("verification_period".to_owned(), json!(self.period_s));
+            data.insert("verification_period".to_owned(), json!(self.period_s));
         }
         if let Some(failure) = &self.failure {
-            told.insert("password_failure".to_owned(), json!(failure.message));
+            data.insert("password_failure".to_owned(), json!(failure.message));
         }
     }
 

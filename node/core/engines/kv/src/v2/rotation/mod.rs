@@ -7,7 +7,7 @@
 //!
 //! A secret can follow a static role of a database instead, which has steps of its own (`following.rs`).
 //!
-//! The leader works it off (`steps.rs`, `due.rs`). Each step is asked for until it is answered, with the same values, by the next
+//! The leader works it off (`steps.rs`, `conclave_kernel::due`). Each step is asked for until it is answered, with the same values, by the next
 //! leader as well. A value that was made and is not taken into use is revoked, too.
 //!
 //! ```text
@@ -101,7 +101,7 @@ pub struct Rotation {
     ended_failure: Option<Failure>,
     /// Newest last.
     #[serde(default)]
-    history: Vec<Past>,
+    history: Vec<HistoryEntry>,
     /// The last one that was completed, and the version that it made.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     completed: Option<(String, u64)>,
@@ -136,7 +136,7 @@ struct Retiring {
 
 /// A rotation that is over.
 #[derive(Clone, Serialize, Deserialize)]
-struct Past {
+struct HistoryEntry {
     at_ms: u64,
     /// The version that it made.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -194,7 +194,7 @@ impl Rotation {
     }
 
     fn note(&mut self, at_ms: u64, version: Option<u64>, error: Option<String>) {
-        self.history.push(Past { at_ms, version, error });
+        self.history.push(HistoryEntry { at_ms, version, error });
         let surplus = self.history.len().saturating_sub(HISTORY);
         self.history.drain(..surplus);
     }
@@ -307,36 +307,36 @@ pub(super) fn read(
 ) -> Result<Plan, Error> {
     let rotation = load(ctx, mount.uuid(), &name_of(path))?.ok_or(Error::NotFound)?.value;
     let time = |at_ms: u64| (at_ms != u64::MAX).then(|| agreed_time_text(ctx, at_ms));
-    let mut told = Map::new();
+    let mut data = Map::new();
     let past = rotation.history.iter().map(|past| {
-        let mut told = json!({ "time": time(past.at_ms) });
+        let mut data = json!({ "time": time(past.at_ms) });
         if let Some(version) = past.version {
-            told["version"] = json!(version);
+            data["version"] = json!(version);
         }
         if let Some(error) = &past.error {
-            told["error"] = json!(error);
+            data["error"] = json!(error);
         }
-        told
+        data
     });
-    told.insert("rotations".to_owned(), past.collect());
+    data.insert("rotations".to_owned(), past.collect());
     if let Some(source) = &rotation.follows {
-        source.tell(ctx, engines, &mut told)?;
+        source.describe(ctx, engines, &mut data)?;
     } else {
-        rotation.settings.tell(&mut told);
-        told.insert("next_rotation".to_owned(), json!(time(rotation.begins_ms)));
-        told.insert("step".to_owned(), json!(rotation.step(ctx.now_ms).map(Step::name)));
+        rotation.settings.describe(&mut data);
+        data.insert("next_rotation".to_owned(), json!(time(rotation.begins_ms)));
+        data.insert("step".to_owned(), json!(rotation.step(ctx.now_ms).map(Step::name)));
     }
     if rotation.settings.confirmed_by_consumers {
-        told.insert("consumers".to_owned(), rotation.consumers.tell());
+        data.insert("consumers".to_owned(), rotation.consumers.to_json());
     }
     if let Some(retiring) = &rotation.retiring {
-        told.insert("previous_ends".to_owned(), json!(time(rotation.end_of(retiring))));
+        data.insert("previous_ends".to_owned(), json!(time(rotation.end_of(retiring))));
     }
     if let Some(failure) = &rotation.failure {
-        told.insert("failure".to_owned(), json!(failure.message));
-        told.insert("failures".to_owned(), json!(failure.times));
+        data.insert("failure".to_owned(), json!(failure.message));
+        data.insert("failures".to_owned(), json!(failure.times));
     }
-    Ok(Reply::json(&Value::Object(told)).into())
+    Ok(Reply::json(&Value::Object(data)).into())
 }
 
 /// Configures the rotation of a secret that is there.
