@@ -108,9 +108,6 @@ impl Material {
     }
 
     /// The public key as it is published: base64 for Ed25519, PEM for all others.
-    ///
-    /// # Errors
-    /// [`Error::Corrupt`].
     pub fn public_text(&self, key_type: KeyType) -> Result<String, Error> {
         if key_type.family() == Family::Ed25519 {
             return Ok(BASE64.encode(self.public()));
@@ -119,9 +116,6 @@ impl Material {
     }
 
     /// `SubjectPublicKeyInfo`.
-    ///
-    /// # Errors
-    /// [`Error::Corrupt`].
     pub fn public_der(&self, key_type: KeyType) -> Result<Vec<u8>, Error> {
         /// What stands before the 32 bytes of an Ed25519 key (RFC 8410).
         const ED25519: [u8; 12] = [0x30, 0x2a, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x03, 0x21, 0x00];
@@ -133,9 +127,6 @@ impl Material {
     }
 
     /// PKCS#8.
-    ///
-    /// # Errors
-    /// [`Error::Corrupt`].
     pub fn secret_der(&self, key_type: KeyType) -> Result<Zeroizing<Vec<u8>>, Error> {
         /// What stands before the seed of an Ed25519 key (RFC 8410).
         const ED25519: [u8; 16] =

@@ -34,9 +34,6 @@ pub struct Secret {
 
 impl Secret {
     /// From PKCS#8.
-    ///
-    /// # Errors
-    /// [`Error::Corrupt`].
     pub fn new(der: &[u8]) -> Result<Self, Error> {
         Ok(Self { portable: private(der)?, tuned: RsaKeyPair::from_pkcs8(der).ok() })
     }
@@ -48,46 +45,30 @@ impl Secret {
 }
 
 /// A private key of this type, and its public half, in DER.
-///
-/// # Errors
-/// [`Error::Corrupt`]: it cannot be written, which never happens.
 pub fn generate(key_type: KeyType, rng: &mut dyn CryptoRng) -> Result<(Zeroizing<Vec<u8>>, Vec<u8>), Error> {
     let key = PrivateKey::new(rng, key_type.key_bytes() * 8).map_err(|_| malformed())?;
     Ok((secret_der(&key)?, public_der(key.as_public_key())?))
 }
 
-/// # Errors
-/// [`Error::Corrupt`].
 pub fn private(der: &[u8]) -> Result<PrivateKey, Error> {
     PrivateKey::from_pkcs8_der(der).map_err(|_| malformed())
 }
 
-/// # Errors
-/// [`Error::Corrupt`].
 pub fn public(der: &[u8]) -> Result<PublicKey, Error> {
     PublicKey::from_public_key_der(der).map_err(|_| malformed())
 }
 
 /// PKCS#8.
-///
-/// # Errors
-/// [`Error::Corrupt`]: it cannot be written, which never happens.
 pub fn secret_der(key: &PrivateKey) -> Result<Zeroizing<Vec<u8>>, Error> {
     Ok(key.to_pkcs8_der().map_err(|_| malformed())?.to_bytes())
 }
 
 /// The form that older programs of OpenSSL's write.
-///
-/// # Errors
-/// [`Error::Corrupt`]: it cannot be written, which never happens.
 pub fn pkcs1_der(key: &PrivateKey) -> Result<Zeroizing<Vec<u8>>, Error> {
     Ok(key.to_pkcs1_der().map_err(|_| malformed())?.to_bytes())
 }
 
 /// `SubjectPublicKeyInfo`.
-///
-/// # Errors
-/// [`Error::Corrupt`]: it cannot be written, which never happens.
 pub fn public_der(key: &PublicKey) -> Result<Vec<u8>, Error> {
     Ok(key.to_public_key_der().map_err(|_| malformed())?.into_vec())
 }

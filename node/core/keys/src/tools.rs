@@ -26,9 +26,6 @@ pub enum ToolRequest {
 }
 
 /// Plans the request. `captured`: the path after the tool's name, which takes precedence over the body.
-///
-/// # Errors
-/// [`Error::Invalid`].
 pub fn handle(
     ctx: &mut Context<'_>,
     request: ToolRequest,

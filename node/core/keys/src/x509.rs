@@ -90,8 +90,8 @@ pub struct Authority {
     not_after_ms: i64,
 }
 
-/// What a certificate for a client says.
-pub struct ForClient<'a> {
+/// The contents of a client certificate.
+pub struct ClientCertificateParams<'a> {
     pub common_name: &'a str,
     /// `SubjectPublicKeyInfo`.
     pub public_key: &'a [u8],
@@ -136,7 +136,11 @@ impl Authority {
     ///
     /// # Errors
     /// [`Error::Invalid`]: the authority ends before it. [`Error::View`]: to be made apart from the threads that answer.
-    pub fn issue(&self, ctx: &mut Context<'_>, client: &ForClient<'_>) -> Result<Vec<u8>, Error> {
+    pub fn issue(
+        &self,
+        ctx: &mut Context<'_>,
+        client: &ClientCertificateParams<'_>,
+    ) -> Result<Vec<u8>, Error> {
         if self.not_after_ms < client.not_after_ms {
             return Err(Error::invalid("ca_cert ends before the new certificate would: renew it"));
         }
@@ -192,9 +196,6 @@ fn tlv(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
 }
 
 /// The private key as programs read it, and what kind it is: `rsa`, `ec` or `ed25519`.
-///
-/// # Errors
-/// [`Error::Corrupt`].
 pub fn private_pem(
     key_type: KeyType,
     material: &Material,
@@ -236,7 +237,7 @@ mod tests {
             let public_key = own.public_der(KeyType::EcdsaP256).unwrap();
             for (years, common_name) in [(0, "v-app"), (40, &"n".repeat(128) as &str)] {
                 let not_before_ms = START_MS as i64;
-                let client = ForClient {
+                let client = ClientCertificateParams {
                     common_name,
                     public_key: &public_key,
                     not_before_ms,

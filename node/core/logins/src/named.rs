@@ -36,8 +36,6 @@ pub(crate) fn key<T: Named>(ctx: &Context<'_>, mount_uuid: &str, name: &str) -> 
     ctx.barrier.key(T::KIND, [mount_uuid, name])
 }
 
-/// # Errors
-/// [`Error::View`].
 pub(crate) fn exists<T: Named>(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<bool, Error> {
     Ok(ctx.view.stamp(&key::<T>(ctx, mount.uuid(), name))?.is_some())
 }
@@ -58,9 +56,6 @@ pub(crate) fn load<T: Named>(
 
 /// The user or role of a login, and the precondition that it is unchanged; `None`: it no longer
 /// exists.
-///
-/// # Errors
-/// As [`load`].
 pub(crate) fn of_login<T: Named>(
     ctx: &Context<'_>,
     origin: &LoginOrigin,
@@ -71,9 +66,6 @@ pub(crate) fn of_login<T: Named>(
 }
 
 /// Writes the record that stood at `revision` (0: it is new).
-///
-/// # Errors
-/// As [`stored::put`].
 pub(crate) fn put<T: Named>(
     ctx: &mut Context<'_>,
     mount: &Mount,
@@ -89,9 +81,6 @@ pub(crate) fn put<T: Named>(
 }
 
 /// Deletes the record. It is no error if there is none.
-///
-/// # Errors
-/// As [`load`].
 pub(crate) fn delete<T: Named>(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
     let Some(found) = load::<T>(ctx, mount.uuid(), name)? else { return Ok(Reply::no_content().into()) };
     let mut txn = mount.guarded_txn(ctx);

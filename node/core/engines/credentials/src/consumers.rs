@@ -1,4 +1,4 @@
-//! The programs that have a rotated secret tell which version, so that an earlier value ends once nobody needs it.
+//! Consumers of a rotated secret report which version they have, so that an earlier value ends once nobody needs it.
 //!
 //! Agents do that by themselves. Whether all programs do, only who configures the rotation can know.
 
@@ -32,7 +32,7 @@ impl Consumers {
     }
 
     /// The version that each has.
-    pub fn tell(&self) -> Value {
+    pub fn to_json(&self) -> Value {
         self.0.iter().map(|(name, consumer)| (name.clone(), json!(consumer.version))).collect()
     }
 

@@ -45,9 +45,6 @@ impl NewUser {
 }
 
 /// Answers with the user, if they were made; else has whatever was made revoked. `system`: what error messages call it.
-///
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
 pub fn hand_out(
     ctx: &mut Context<'_>,
     request: &Request<'_>,

@@ -56,12 +56,9 @@ pub fn add(
 }
 
 /// Has all followers of a role fall due now.
-///
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
 pub fn wake(ctx: &mut Context<'_>, txn: &mut Txn, mount_uuid: &str, role: &str) -> Result<(), Error> {
     let (revision, followers) = load(ctx, mount_uuid, role)?;
-    // None may be added meanwhile that is not told.
+    // A follower that is added concurrently must not miss this change.
     txn.require(record_key(ctx.barrier, mount_uuid, AREA, role), revision);
     let now_ms = ctx.now_ms;
     for Follower { engine, mount_uuid, name } in followers {

@@ -75,15 +75,15 @@ impl Schedule {
     }
 
     /// Adds the settings to an answer, under the names that a request has them by.
-    pub fn tell(&self, told: &mut Map<String, Value>) {
+    pub fn describe(&self, data: &mut Map<String, Value>) {
         match self {
             Self::Period { seconds } => {
-                told.insert("rotation_period".to_owned(), json!(seconds));
+                data.insert("rotation_period".to_owned(), json!(seconds));
             }
             Self::Times { cron, window_s } => {
-                told.insert("rotation_schedule".to_owned(), json!(cron));
+                data.insert("rotation_schedule".to_owned(), json!(cron));
                 if *window_s > 0 {
-                    told.insert("rotation_window".to_owned(), json!(window_s));
+                    data.insert("rotation_window".to_owned(), json!(window_s));
                 }
             }
         }

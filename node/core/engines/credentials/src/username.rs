@@ -94,7 +94,8 @@ pub fn harmless(text: &str) -> String {
     text.chars().map(|character| if is_harmless(character) { character } else { '-' }).collect()
 }
 
-/// Drawn before a template is run: it may use all of it, and no more. Or marks in its place (the database engine's `own_names.rs`).
+/// The random values and the time that a template can use, fixed before it runs. The database engine passes markers instead,
+/// to recognise the names that it has generated.
 pub struct TemplateInputs {
     pub uuid: String,
     /// [`RANDOM_MAX`] of them.

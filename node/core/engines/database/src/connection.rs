@@ -74,11 +74,11 @@ pub struct Account {
     pub password: Zeroizing<String>,
 }
 
-/// What a database is told of a user's secret; empty: nothing.
+/// A user's secret in the form that is sent to the database. Unused fields are empty.
 #[derive(Default)]
-pub struct Told {
+pub struct EncodedSecret {
     pub password: Zeroizing<String>,
-    /// Of whose hash `password` is the beginning: what is told is hashed first.
+    /// With SCRAM: the password still to be hashed. `password` is then only the prefix of the hash.
     pub unhashed: Option<ScramPassword>,
     /// `SubjectPublicKeyInfo` in Base64.
     pub public_key: String,
@@ -122,18 +122,12 @@ impl Connection {
     }
 
     /// The template for the names of its users.
-    ///
-    /// # Errors
-    /// As [`Connection::dialect`].
     pub fn username_template(&self) -> Result<String, Error> {
         let own = self.details.text("username_template");
         Ok(if own.is_empty() { self.dialect()?.username_template().to_owned() } else { own })
     }
 
     /// A new password by the policy of a role, or else by the connection's.
-    ///
-    /// # Errors
-    /// As [`password::generate`].
     pub fn make_password(
         &self,
         ctx: &mut Context<'_>,
@@ -143,16 +137,20 @@ impl Connection {
         password::generate(ctx, policy)
     }
 
-    /// A password as the database is told it.
-    ///
-    /// # Errors
-    /// As [`ScramPassword::new`].
-    pub fn tell_password(&self, ctx: &mut Context<'_>, password: &str) -> Result<Told, Error> {
+    /// Encodes a password for the database: with `password_authentication=scram-sha-256` it is sent as a hash.
+    pub fn encode_password(&self, ctx: &mut Context<'_>, password: &str) -> Result<EncodedSecret, Error> {
         if self.details.text("password_authentication") != "scram-sha-256" {
-            return Ok(Told { password: Zeroizing::new(password.to_owned()), ..Told::default() });
+            return Ok(EncodedSecret {
+                password: Zeroizing::new(password.to_owned()),
+                ..EncodedSecret::default()
+            });
         }
         let unhashed = ScramPassword::new(ctx, password)?;
-        Ok(Told { password: unhashed.beginning(), unhashed: Some(unhashed), ..Told::default() })
+        Ok(EncodedSecret {
+            password: unhashed.beginning(),
+            unhashed: Some(unhashed),
+            ..EncodedSecret::default()
+        })
     }
 
     /// The user that the cluster itself logs in as.
@@ -169,7 +167,7 @@ impl Connection {
         Zeroizing::new(self.details.text("password"))
     }
 
-    /// Forgets the password for the one that was to replace it.
+    /// Replaces the password with the pending one.
     pub fn take_next_password(&mut self) {
         self.details.0.insert("password".to_owned(), std::mem::take(&mut self.next_password).into());
     }
@@ -190,28 +188,25 @@ impl Connection {
     }
 
     /// The change that gives a user a new secret, by the statements that were `written` or else by the engine's own.
-    ///
-    /// # Errors
-    /// As [`Dialect::set_password`] and [`Connection::system`].
     pub fn set_password(
         &self,
         revision: u64,
         username: &str,
-        told: Told,
+        encoded: EncodedSecret,
         written: &[String],
     ) -> Result<ExternalChange, Error> {
         let user = User {
             name: username,
-            password: &told.password,
-            public_key: &told.public_key,
+            password: &encoded.password,
+            public_key: &encoded.public_key,
             ..User::default()
         };
         let statements = self.dialect()?.set_password(user, &decoded(written))?;
-        let new = NewPassword { username: username.to_owned(), password: told.password };
+        let new = NewPassword { username: username.to_owned(), password: encoded.password };
         Ok(ExternalChange {
             sets_password: statements.is_empty().then_some(new),
             statements,
-            unhashed: told.unhashed,
+            unhashed: encoded.unhashed,
             ..ExternalChange::login(self.system(revision)?)
         })
     }
@@ -267,9 +262,6 @@ impl Connection {
     }
 
     /// Tries whether a user of the database can log in.
-    ///
-    /// # Errors
-    /// As [`Connection::system`].
     pub fn trial(&self, account: &Account, revision: u64) -> Result<ExternalChange, Error> {
         let mut system = Arc::unwrap_or_clone(self.system(revision)?);
         // The URL still has it.
@@ -278,7 +270,7 @@ impl Connection {
         Ok(ExternalChange { is_trial: true, secrets: vec![own], ..ExternalChange::login(Arc::new(system)) })
     }
 
-    /// As operators are shown it: without its secrets.
+    /// The response to a read, without secrets.
     fn shown(&self) -> Value {
         let mut details = self.details.0.clone();
         details.retain(|name, _| !SECRET.contains(&name.as_str()));
@@ -301,9 +293,6 @@ impl Connection {
 }
 
 /// The database with this name.
-///
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
 pub fn load(ctx: &Context<'_>, mount_uuid: &str, name: &str) -> Result<Option<Stored<Connection>>, Error> {
     stored::load(ctx.view, ctx.barrier, &record_key(ctx.barrier, mount_uuid, AREA, name), 0)
 }
@@ -392,7 +381,7 @@ pub fn write(
     Ok(Plan { txn, reply }.into())
 }
 
-/// The settings that `body` tells; what it leaves out stays as it was `before`.
+/// The settings in `body`, merged over those from `before`.
 fn configured(
     ctx: &mut Context<'_>,
     name: &str,
@@ -468,7 +457,7 @@ pub fn names_key_file(body: &Map<String, Value>) -> bool {
     urls.any(|(_, url)| ConnectionUrl::parse(url.as_str().unwrap_or_default()).names_key_file())
 }
 
-/// Sees to it that only `connection_url` says which key is shown to which server, and no setting that is filled in there.
+/// Ensures that a key file is named by `connection_url` literally, and not through a value that is substituted into it.
 fn check_key_file(details: &Details, system: &ExternalSystem) -> Result<(), Error> {
     let is_named = ConnectionUrl::parse(&system.url).names_key_file();
     let url = details.text("connection_url");
@@ -600,7 +589,7 @@ pub fn clear_retired(ctx: &mut Context<'_>, mount: &Mount) -> Result<Option<Txn>
     Ok(None)
 }
 
-/// Begins anew with its connections: each change of the settings does so, as this one that changes nothing.
+/// Closes the connections to a database by storing its settings unchanged: a new revision gets new connections.
 pub fn reset(
     ctx: &mut Context<'_>,
     mount: &Mount,
@@ -621,8 +610,7 @@ pub fn reset(
     }
 }
 
-/// # Errors
-/// The message for a name that no database has.
+/// The error for a name that no database has.
 pub fn unknown(name: &str) -> Error {
     Error::invalid(format!("there is no database {name:?}: configure it at config/{name}"))
 }

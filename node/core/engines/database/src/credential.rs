@@ -10,16 +10,16 @@ use conclave_kernel::{fields, stored};
 use conclave_keys::hash::HashAlgorithm;
 use conclave_keys::key_type::KeyType;
 use conclave_keys::material::Material;
-use conclave_keys::x509::{self, Authority, ForClient};
+use conclave_keys::x509::{self, Authority, ClientCertificateParams};
 use conclave_keys::{pem, rsa};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use zeroize::Zeroizing;
 
-use crate::connection::{Connection, Told};
+use crate::connection::{Connection, EncodedSecret};
 use crate::statement::decoded;
 
-/// So much earlier a certificate begins, for clocks that are behind.
+/// How far certificates are backdated, for clocks that are behind.
 const EARLIER_MS: i64 = 30_000;
 
 /// A role's `credential_type`, with its `credential_config`.
@@ -56,17 +56,14 @@ pub struct Issuer {
 }
 
 /// New credentials of a user.
-pub struct Made {
+pub struct IssuedCredential {
     /// What the caller is given beside the name.
     pub given: BTreeMap<String, Zeroizing<String>>,
-    pub told: Told,
+    pub encoded: EncodedSecret,
 }
 
 impl Credential {
     /// Takes the settings from a request; what it leaves out stays, unless it names another type.
-    ///
-    /// # Errors
-    /// [`Error::Invalid`].
     pub fn configure(&mut self, body: &Map<String, Value>) -> Result<(), Error> {
         let asked = fields::text(body, "credential_type")?.filter(|asked| !asked.is_empty());
         if let Some(asked) = asked.filter(|asked| *asked != self.name()) {
@@ -105,7 +102,7 @@ impl Credential {
         }
     }
 
-    /// As requests name it, and answers the secret.
+    /// The value of `credential_type`, which is also the field of the secret in responses.
     pub fn name(&self) -> &'static str {
         match self {
             Self::Password { .. } => "password",
@@ -114,9 +111,9 @@ impl Credential {
         }
     }
 
-    /// As operators are shown it: without the authority's key.
-    pub fn tell(&self, told: &mut Map<String, Value>) {
-        told.insert("credential_type".to_owned(), json!(self.name()));
+    /// Adds the settings to a response, without the authority's key.
+    pub fn describe(&self, data: &mut Map<String, Value>) {
+        data.insert("credential_type".to_owned(), json!(self.name()));
         let config = match self {
             Self::Password { policy } if policy.is_empty() => return,
             Self::Password { policy } => json!({ "password_policy": policy }),
@@ -129,10 +126,10 @@ impl Credential {
                 "signature_bits": issuer.signature_bits,
             }),
         };
-        told.insert("credential_config".to_owned(), config);
+        data.insert("credential_config".to_owned(), config);
     }
 
-    /// Whether the statements of a role tell the database what it needs of these credentials.
+    /// Checks that a role's statements have the placeholders that this type of credential needs, and no others.
     ///
     /// # Errors
     /// [`Error::Invalid`]: a user would be made whom nobody can log in as, or anybody.
@@ -182,19 +179,19 @@ impl Credential {
         connection: &Connection,
         username: &str,
         until_ms: i64,
-    ) -> Result<Made, Error> {
+    ) -> Result<IssuedCredential, Error> {
         if let Self::ClientCertificate(issuer) = self {
-            return Ok(Made { given: issuer.issue(ctx, username, until_ms)?, told: Told::default() });
+            return Ok(IssuedCredential {
+                given: issuer.issue(ctx, username, until_ms)?,
+                encoded: EncodedSecret::default(),
+            });
         }
         let secret = self.make_secret(ctx, connection)?;
-        let told = self.tell_database(ctx, connection, &secret)?;
-        Ok(Made { given: BTreeMap::from([(self.name().to_owned(), secret)]), told })
+        let encoded = self.encode_secret(ctx, connection, &secret)?;
+        Ok(IssuedCredential { given: BTreeMap::from([(self.name().to_owned(), secret)]), encoded })
     }
 
     /// A new password, or a private key as PEM.
-    ///
-    /// # Errors
-    /// As [`Credential::make`].
     pub fn make_secret(
         &self,
         ctx: &mut Context<'_>,
@@ -211,22 +208,19 @@ impl Credential {
         }
     }
 
-    /// What the database is told of such a secret.
-    ///
-    /// # Errors
-    /// As [`Credential::make`].
-    pub fn tell_database(
+    /// Encodes a secret for the database: a password, or the public half of a key.
+    pub fn encode_secret(
         &self,
         ctx: &mut Context<'_>,
         connection: &Connection,
         secret: &str,
-    ) -> Result<Told, Error> {
+    ) -> Result<EncodedSecret, Error> {
         let Self::RsaPrivateKey { .. } = self else {
-            return connection.tell_password(ctx, secret);
+            return connection.encode_password(ctx, secret);
         };
         let private = pem::private_key(secret).ok_or_else(stored::unknown)?;
         let public = rsa::public_der(rsa::private(&private)?.as_public_key())?;
-        Ok(Told { public_key: BASE64.encode(public), ..Told::default() })
+        Ok(EncodedSecret { public_key: BASE64.encode(public), ..EncodedSecret::default() })
     }
 }
 
@@ -276,7 +270,7 @@ impl Issuer {
     ) -> Result<BTreeMap<String, Zeroizing<String>>, Error> {
         let key_type = self.key_type();
         let key = Material::generate(ctx, key_type, 0)?;
-        let client = ForClient {
+        let client = ClientCertificateParams {
             common_name: username,
             public_key: &key.public_der(key_type)?,
             not_before_ms: i64::try_from(ctx.agreed_ms).unwrap_or_default() - EARLIER_MS,
@@ -339,12 +333,12 @@ mod tests {
     }
 
     fn ask(harness: &mut Harness, line: &str) -> (Answer, String) {
-        let mut told = String::new();
+        let mut sent = String::new();
         let answer = harness.send_with(line, Requester::default(), |change: &ExternalChange| {
-            told = change.statements[0].to_string();
+            sent = change.statements[0].to_string();
             ChangeResult::of(change, Ok(()))
         });
-        (answer, told)
+        (answer, sent)
     }
 
     fn public_half(private: &Value) -> String {
@@ -356,8 +350,8 @@ mod tests {
     fn a_database_is_told_the_public_half_of_a_key() {
         let mut harness = harness();
         let role = json!({"db_name": "main", "credential_type": "rsa_private_key", "creation_statements": "KEY '{{public_key}}'"});
-        let (answer, told) = first_user(&mut harness, &role);
-        assert_eq!(told, format!("KEY '{}'", public_half(&answer.data["rsa_private_key"])));
+        let (answer, sent) = first_user(&mut harness, &role);
+        assert_eq!(sent, format!("KEY '{}'", public_half(&answer.data["rsa_private_key"])));
         assert_eq!(answer.data.as_object().unwrap().len(), 2, "there is no password");
         let read = harness.send("GET db/roles/app-k").data;
         assert_eq!(read["credential_config"], json!({"format": "pkcs8", "key_bits": 2048}));
@@ -380,9 +374,9 @@ mod tests {
         let config = json!({"common_name_template": "c-{{ .RoleName }}-{{ random 20 }}", "ca_cert": certificate, "ca_private_key": key, "key_type": "ec"});
         let role = json!({"db_name": "main", "credential_type": "client_certificate", "credential_config": config,
             "creation_statements": "CREATE ROLE {{name}}", "default_ttl": "1h", "max_ttl": "2h"});
-        let (answer, told) = first_user(&mut harness, &role);
+        let (answer, sent) = first_user(&mut harness, &role);
         let username = answer.data["username"].as_str().unwrap_or_else(|| panic!("{}", answer.error));
-        assert!(username.starts_with("c-app-k-") && told == format!("CREATE ROLE {username}"));
+        assert!(username.starts_with("c-app-k-") && sent == format!("CREATE ROLE {username}"));
         let issued = pem::certificates(answer.data["client_certificate"].as_str().unwrap()).remove(0);
         let (_, issued) = x509_parser::parse_x509_certificate(&issued).unwrap();
         assert_eq!(issued.subject().to_string(), format!("CN={username}"));

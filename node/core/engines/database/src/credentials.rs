@@ -106,14 +106,14 @@ fn intend(
     let made = role.credential.make(ctx, &connection, &username, ends.as_millisecond())?;
     let user = dialect::User {
         name: &username,
-        password: &made.told.password,
-        public_key: &made.told.public_key,
+        password: &made.encoded.password,
+        public_key: &made.encoded.public_key,
         expiration: &text_of(ends),
     };
     let statements = dialect.create(user, &creation)?;
     let new = NewUser { lease: found.id, username, given: made.given };
     let change = new.made_by(connection.system(revision)?, statements);
-    let change = ExternalChange { unhashed: made.told.unhashed, ..change };
+    let change = ExternalChange { unhashed: made.encoded.unhashed, ..change };
     Ok(PlanOutcome::change(txn, Box::new(change)))
 }
 

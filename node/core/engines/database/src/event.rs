@@ -1,4 +1,4 @@
-//! What watchers are told of connections, roles and passwords, in Vault's words.
+//! The events of requests about connections and roles, with Vault's event types.
 
 use conclave_kernel::backend::{Engine as _, Request};
 use conclave_kernel::context::Context;
@@ -13,9 +13,6 @@ use crate::static_role;
 use crate::static_role::event::established;
 
 /// Adds the event of a request to its plan, once the request has done something.
-///
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
 pub fn announced(
     ctx: &mut Context<'_>,
     mount: &Mount,
@@ -28,7 +25,7 @@ pub fn announced(
     else {
         return Ok(outcome);
     };
-    // The second is where callers must be allowed to read to be told. That is never `creds`: a watcher that reads what has changed
+    // `read_at` is the path that a watcher must be allowed to read. That is never `creds`: a watcher that reads what has changed
     // would make another user each time.
     let (operation, read_at) = match (area, request.operation) {
         ("config", Write) => ("config-write", "config"),
@@ -60,21 +57,21 @@ mod tests {
 
     /// What was announced since the last call, after which so much time passes that it expires.
     fn announcements(harness: &mut Harness) -> Vec<String> {
-        let (ctx, mut told) = (harness.context(), Vec::new());
+        let (ctx, mut events) = (harness.context(), Vec::new());
         conclave_kernel::stored::each(
             ctx.view,
             ctx.barrier,
             Kind::EngineMoment,
             ctx.now_ms,
             |one: Announcement| {
-                told.push(format!("{} {}", one.event_type.trim_start_matches("database/"), one.data_path));
+                events.push(format!("{} {}", one.event_type.trim_start_matches("database/"), one.data_path));
                 Ok(())
             },
         )
         .unwrap();
         harness.now_ms += 60_000;
-        told.sort();
-        told
+        events.sort();
+        events
     }
 
     #[test]

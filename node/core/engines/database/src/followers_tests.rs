@@ -107,7 +107,7 @@ fn a_change_that_cannot_be_written_is_written_as_soon_as_it_can() {
         settle(&mut harness, &mut fake);
     }
     assert_eq!(crate::tests::failing(&mut harness, Work::Rotation).count, 1);
-    let told = crate::tests::told_failing(&mut harness, "");
+    let told = crate::tests::failure_report(&mut harness, "");
     assert_eq!(told["failing"][0]["path"], "v2/rotation/shop");
     assert_eq!(harness.send(r#"POST v2/data/shop {"data": {"a": 1}}"#).status, 200);
     harness.now_ms += 600_000;

@@ -1,25 +1,25 @@
-//! Tells the users that the cluster has made from all others, by their names.
+//! Recognises the users that the cluster has created, by their names.
 //!
-//! The template for names is run with marks in the place of what nobody knows any more:
+//! The template for names is run with markers in place of the values that were not stored:
 //!
 //! ```text
 //! v-{{ .DisplayName | truncate 8 }}-{{ .RoleName }}-{{ random 20 }}-{{ unix_time }}
 //! v-????????-reader-********************-##########       ? any   * drawn   # a digit of a time
 //! ```
 //!
-//! A name that fits is the cluster's own if a role of today is in it and enough of it is drawn: nobody thinks up such a name.
+//! A name that fits is the cluster's own if it contains an existing role and enough random characters to rule out a name chosen by hand.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use conclave_credentials::username::{
-    self, Drawn, NAME_BYTES_MAX, RANDOM_MAX, UNKNOWN, harmless, is_harmless,
+    self, NAME_BYTES_MAX, RANDOM_MAX, TemplateInputs, UNKNOWN, harmless, is_harmless,
 };
 use conclave_kernel::error::Error;
 use conclave_kernel::view::View;
 
 const DRAWN: char = '\u{1}';
 const DIGIT: char = '\u{2}';
-/// Drawn characters that make a name the cluster's.
+/// Random characters that make a name the cluster's.
 const DRAWN_MIN: usize = 8;
 /// The effort to run a template, in records that could be read meanwhile.
 const STEPS: usize = 15;
@@ -83,7 +83,7 @@ fn add(view: &dyn View, shapes: &mut Shapes, template: &str, role: &str) -> Resu
     for length in 0..=NAME_BYTES_MAX {
         view.spend(STEPS)?;
         let drawn = |text: &str| text.replace('*', &DRAWN.to_string());
-        let marks = Drawn {
+        let marks = TemplateInputs {
             uuid: drawn("********-****-****-****-************"),
             characters: drawn(&"*".repeat(RANDOM_MAX)),
             seconds: DIGIT.to_string().repeat(TIME_DIGITS),

@@ -2,8 +2,8 @@
 //! another cluster was restored, or after leases were forgotten by force.
 //!
 //! ```text
-//! ask the database for its users -> compare -> tell them
-//!                                           -> record each as about to be made -> drop them -> forget them, and tell
+//! ask the database for its users -> compare -> report them
+//!                                           -> record each as about to be made -> drop them -> forget them, and report
 //! ```
 //!
 //! What is recorded and never completed is revoked in any case (`conclave_kernel::lease::secret`): so none is forgotten halfway.
@@ -36,7 +36,7 @@ use crate::role::{self, Role};
 use crate::static_role::{self, StaticRole};
 use crate::{NAME, record_key};
 
-/// Users that one request drops, and names of each kind that it tells.
+/// Users that one request drops, and names of each kind that it reports.
 const DROPPED_MAX: usize = 100;
 const TOLD_MAX: usize = 1_000;
 

@@ -37,8 +37,6 @@ pub struct Role {
     pub credential: Credential,
 }
 
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
 pub fn load(ctx: &Context<'_>, mount_uuid: &str, name: &str) -> Result<Option<Stored<Role>>, Error> {
     stored::load(ctx.view, ctx.barrier, &record_key(ctx.barrier, mount_uuid, AREA, name), 0)
 }
@@ -58,9 +56,9 @@ pub fn read(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error>
         ("default_ttl", json!(role.default_ttl_s)),
         ("max_ttl", json!(role.max_ttl_s)),
     ];
-    let mut told = Map::from_iter(fields.map(|(field, value)| (field.to_owned(), value)));
-    role.credential.tell(&mut told);
-    Ok(Reply::json(&Value::Object(told)).into())
+    let mut data = Map::from_iter(fields.map(|(field, value)| (field.to_owned(), value)));
+    role.credential.describe(&mut data);
+    Ok(Reply::json(&Value::Object(data)).into())
 }
 
 pub fn write(
@@ -110,6 +108,7 @@ pub fn write(
     let key = record_key(ctx.barrier, mount.uuid(), AREA, name);
     let mut txn = mount.guarded_txn(ctx);
     txn.require(key.clone(), revision);
+    // A static role of this name may be created between the check above and the commit.
     txn.require(static_key, 0);
     stored::put(ctx, &mut txn, &key, name, &role, 0)?;
     Ok(Plan { txn, reply: Reply::no_content() })

@@ -86,9 +86,9 @@ fn begin(
         "" => connection.make_password(ctx, "")?,
         next => Zeroizing::new(next.to_owned()),
     };
-    let told = connection.tell_password(ctx, &password)?;
+    let encoded = connection.encode_password(ctx, &password)?;
     let statements = &connection.root_rotation_statements;
-    let change = connection.set_password(revision, &connection.username(), told, statements)?;
+    let change = connection.set_password(revision, &connection.username(), encoded, statements)?;
     connection.next_password = password.to_string();
     Ok(Memo { password, is_login: false }.kept_with(change))
 }

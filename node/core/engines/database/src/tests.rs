@@ -85,7 +85,7 @@ pub fn failing(harness: &mut Harness, work: Work) -> Overview {
 }
 
 /// The answer of `sys/failing`.
-pub fn told_failing(harness: &mut Harness, limit: &str) -> Value {
+pub fn failure_report(harness: &mut Harness, limit: &str) -> Value {
     let table = harness.table();
     let query = Query([("limit", limit)].map(|(name, value)| (name.to_owned(), value.to_owned())).into());
     let query = if limit.is_empty() { Query::default() } else { query };
@@ -178,7 +178,7 @@ fn a_lease_outlasts_a_database_that_is_down_and_is_shown() {
         harness.now_ms += 600_000;
     }
     assert_eq!(irrevocable(&mut harness), [(id.clone(), "it is down".to_owned())]);
-    let told = told_failing(&mut harness, "");
+    let told = failure_report(&mut harness, "");
     assert_eq!((&told["revocations"], &told["rotations"]), (&json!(1), &json!(0)));
     assert_eq!(
         (&told["failing"][0]["work"], &told["failing"][0]["path"]),

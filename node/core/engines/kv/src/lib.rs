@@ -16,7 +16,7 @@ use conclave_kernel::context::Context;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::due::{Entry, Step};
 use conclave_kernel::error::Error;
-use conclave_kernel::event::{ChangedRecord, ChangeEvent};
+use conclave_kernel::event::{ChangeEvent, ChangedRecord};
 use conclave_kernel::external_call::ExternalRequest;
 use conclave_kernel::external_call::ExternalResult;
 use conclave_kernel::external_change::ChangeResult;
@@ -92,11 +92,15 @@ impl Engine for V1 {
         Ok(ctx.view.stamp(&key)?.is_none())
     }
 
-    fn event_for_change(&self, _mount: &Mount, record: &ChangedRecord<'_>) -> Result<Option<ChangeEvent>, Error> {
+    fn event_for_change(
+        &self,
+        _mount: &Mount,
+        record: &ChangedRecord<'_>,
+    ) -> Result<Option<ChangeEvent>, Error> {
         let event_type = if record.after.is_some() { "kv-v1/write" } else { "kv-v1/delete" };
         let path = record.path.to_owned();
-        let told = ChangeEvent { event_type, path: path.clone(), data_path: path, versions: None };
-        Ok((record.kind == Kind::KvV1).then_some(told))
+        let event = ChangeEvent { event_type, path: path.clone(), data_path: path, versions: None };
+        Ok((record.kind == Kind::KvV1).then_some(event))
     }
 }
 
@@ -157,8 +161,12 @@ impl Engine for V2 {
         }
     }
 
-    fn event_for_change(&self, mount: &Mount, record: &ChangedRecord<'_>) -> Result<Option<ChangeEvent>, Error> {
-        if record.kind == Kind::KvMeta { v2::event::told(mount, record) } else { Ok(None) }
+    fn event_for_change(
+        &self,
+        mount: &Mount,
+        record: &ChangedRecord<'_>,
+    ) -> Result<Option<ChangeEvent>, Error> {
+        if record.kind == Kind::KvMeta { v2::event::of_change(mount, record) } else { Ok(None) }
     }
 
     fn source_of(&self, path: &str, body: &Map<String, Value>) -> Result<Option<String>, Error> {

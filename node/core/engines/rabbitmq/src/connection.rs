@@ -83,8 +83,6 @@ impl Connection {
         if self.username_template.is_empty() { USERNAME_TEMPLATE } else { &self.username_template }
     }
 
-    /// # Errors
-    /// As [`username::generate`].
     pub fn make_username(
         &self,
         ctx: &mut Context<'_>,
@@ -118,8 +116,6 @@ fn base_of(uri: &str) -> Result<String, Error> {
     Ok(url.as_str().trim_end_matches('/').to_owned())
 }
 
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
 pub fn load(ctx: &Context<'_>, mount_uuid: &str) -> Result<Option<Stored<Connection>>, Error> {
     stored::load(ctx.view, ctx.barrier, &record_key(ctx.barrier, mount_uuid, CONFIG, NAME), 0)
 }

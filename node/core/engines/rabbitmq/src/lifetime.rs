@@ -21,8 +21,6 @@ pub struct Lifetime {
     pub max_ttl: u64,
 }
 
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
 pub fn load(ctx: &Context<'_>, mount_uuid: &str) -> Result<Option<Stored<Lifetime>>, Error> {
     stored::load(ctx.view, ctx.barrier, &record_key(ctx.barrier, mount_uuid, CONFIG, NAME), 0)
 }

@@ -48,8 +48,6 @@ pub struct TopicPermissions {
     pub read: String,
 }
 
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
 pub fn load(ctx: &Context<'_>, mount_uuid: &str, name: &str) -> Result<Option<Stored<Role>>, Error> {
     stored::load(ctx.view, ctx.barrier, &record_key(ctx.barrier, mount_uuid, AREA, name), 0)
 }

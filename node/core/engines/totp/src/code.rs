@@ -20,7 +20,7 @@ const WRONG_MAX: u32 = 5;
 
 /// The state of a key's codes, kept until they would be too old by any clock.
 #[derive(Default, Serialize, Deserialize)]
-struct Remembered {
+struct CodeState {
     /// The step of the last accepted code: neither it nor an earlier one is accepted again.
     used_step: u64,
     wrong: u32,
@@ -36,13 +36,13 @@ pub fn make(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error>
     let key = expect(ctx, mount, name)?.value;
     let (now_s, period_s) = (ctx.agreed_ms / MS_PER_S, key.scheme.period_s);
     let step = key.scheme.step_at(ctx.agreed_ms);
-    let told = json!({
+    let data = json!({
         "code": key.scheme.text(&key.secret()?, step),
         "generated": now_s,
         "expire_time": (step + 1) * period_s,
         "period": duration::format_s(i64::try_from(period_s).unwrap_or(i64::MAX)),
     });
-    Ok(Reply::json(&told).into())
+    Ok(Reply::json(&data).into())
 }
 
 /// `POST code/NAME`.
@@ -69,29 +69,29 @@ pub fn check(
     let at = key::codes_record_key(ctx, mount, name);
     // An expired record may still exist, so that a transaction must require its revision.
     let revision = ctx.view.stamp(&at)?.map_or(0, |stamp| stamp.revision);
-    let found = stored::load::<Remembered>(ctx.view, ctx.barrier, &at, ctx.now_ms)?;
-    let mut remembered = found.map_or_else(Remembered::default, |found| found.value);
-    if remembered.wrong_until_ms <= ctx.now_ms {
-        remembered.wrong = 0;
+    let found = stored::load::<CodeState>(ctx.view, ctx.barrier, &at, ctx.now_ms)?;
+    let mut state = found.map_or_else(CodeState::default, |found| found.value);
+    if state.wrong_until_ms <= ctx.now_ms {
+        state.wrong = 0;
     }
-    if remembered.wrong >= WRONG_MAX {
-        let seconds = (remembered.wrong_until_ms - ctx.now_ms).div_ceil(MS_PER_S);
+    if state.wrong >= WRONG_MAX {
+        let seconds = (state.wrong_until_ms - ctx.now_ms).div_ceil(MS_PER_S);
         return Err(Error::invalid(format!(
             "too many wrong codes for this key ({WRONG_MAX}): try again in {seconds} seconds"
         )));
     }
     let period_ms = scheme.period_s * MS_PER_S;
-    let valid = match scheme.judge(&key.value.secret()?, ctx.agreed_ms, remembered.used_step, &code) {
+    let valid = match scheme.judge(&key.value.secret()?, ctx.agreed_ms, state.used_step, &code) {
         Verdict::Used => return Err(Error::invalid("code already used; wait until the next time period")),
         Verdict::Taken(step) => {
-            remembered = Remembered { used_step: step, ..Remembered::default() };
+            state = CodeState { used_step: step, ..CodeState::default() };
             true
         }
         Verdict::Wrong => {
-            if remembered.wrong == 0 {
-                remembered.wrong_until_ms = ctx.now_ms + period_ms;
+            if state.wrong == 0 {
+                state.wrong_until_ms = ctx.now_ms + period_ms;
             }
-            remembered.wrong += 1;
+            state.wrong += 1;
             false
         }
     };
@@ -99,7 +99,7 @@ pub fn check(
     txn.require(key::record_key(ctx, mount, name), key.revision);
     txn.require(at.clone(), revision);
     let expires_at_ms = ctx.now_ms + period_ms * (STEPS_AHEAD_MAX + 2);
-    stored::put(ctx, &mut txn, &at, &format!("{}/{name}", mount.uuid()), &remembered, expires_at_ms)?;
+    stored::put(ctx, &mut txn, &at, &format!("{}/{name}", mount.uuid()), &state, expires_at_ms)?;
     Ok(Plan { txn, reply: Reply::json(&json!({ "valid": valid })) })
 }
 

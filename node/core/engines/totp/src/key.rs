@@ -40,8 +40,6 @@ pub struct Key {
 }
 
 impl Key {
-    /// # Errors
-    /// [`Error::Corrupt`].
     pub fn secret(&self) -> Result<Zeroizing<Vec<u8>>, Error> {
         BASE64.decode(self.secret.as_str()).map(Zeroizing::new).map_err(|_| stored::unknown())
     }
@@ -56,8 +54,6 @@ pub fn record_key(ctx: &Context<'_>, mount: &Mount, name: &str) -> Vec<u8> {
     ctx.barrier.key(Kind::EngineRecord, [mount.uuid(), KEYS, name])
 }
 
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
 pub fn load(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Option<Stored<Key>>, Error> {
     let found = stored::load::<Key>(ctx.view, ctx.barrier, &record_key(ctx, mount, name), 0)?;
     match found {
@@ -75,23 +71,18 @@ pub fn list(ctx: &Context<'_>, mount: &Mount, query: &Query) -> Result<Plan, Err
 }
 
 /// All but the secret.
-///
-/// # Errors
-/// [`Error::NotFound`].
 pub fn read(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
     let key = load(ctx, mount, name)?.ok_or(Error::NotFound)?.value;
-    let told = json!({
+    let data = json!({
         "issuer": key.issuer,
         "account_name": key.account_name,
         "period": key.scheme.period_s,
         "algorithm": key.scheme.algorithm.name(),
         "digits": key.scheme.digits,
     });
-    Ok(Reply::json(&told).into())
+    Ok(Reply::json(&data).into())
 }
 
-/// # Errors
-/// [`Error::View`].
 pub fn delete(ctx: &mut Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
     let mut txn = mount.guarded_txn(ctx);
     for key in [record_key(ctx, mount, name), codes_record_key(ctx, mount, name)] {
@@ -103,9 +94,6 @@ pub fn delete(ctx: &mut Context<'_>, mount: &Mount, name: &str) -> Result<Plan, 
 }
 
 /// Generates a secret (`generate`), or imports that of another service. An existing key is replaced.
-///
-/// # Errors
-/// [`Error::Invalid`].
 pub fn write(
     ctx: &mut Context<'_>,
     mount: &Mount,

@@ -17,9 +17,6 @@ use crate::schedule::{self, DUE, Due, NEXT, Next};
 const LATER_MS: u64 = 24 * 60 * 60 * 1_000;
 
 /// Rotates a key that is due, or finds out when the next one is; `None`: not yet.
-///
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
 pub fn next_batch(ctx: &mut Context<'_>, mount: &Mount) -> Result<Option<Txn>, Error> {
     let next_key = ctx.barrier.key(Kind::EngineRecord, [mount.uuid(), NEXT]);
     let next = stored::load::<Next>(ctx.view, ctx.barrier, &next_key, 0)?;

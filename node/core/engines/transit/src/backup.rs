@@ -103,8 +103,9 @@ pub fn restore(
     if given.is_empty() {
         return Err(Error::invalid("'backup' must be supplied"));
     }
-    let told: Value = serde_json::from_slice(&given).map_err(|_| malformed("it is not a backup of a key"))?;
-    let mut key = read(ctx, &told)?;
+    let document: Value =
+        serde_json::from_slice(&given).map_err(|_| malformed("it is not a backup of a key"))?;
+    let mut key = read(ctx, &document)?;
     if !name.is_empty() {
         name.clone_into(&mut key.name);
     }
@@ -184,54 +185,54 @@ fn no_entry() -> Value {
 }
 
 fn entry(key: &Key, version: &Version) -> Result<Value, Error> {
-    let mut told = no_entry();
+    let mut document = no_entry();
     let (material, key_type) = (&version.material, key.key_type);
-    told["hmac_key"] = text::encode(&version.hmac).as_str().into();
-    told["time"] = time_text(version.created_ms).into();
-    told["creation_time"] = (version.created_ms / 1_000).into();
+    document["hmac_key"] = text::encode(&version.hmac).as_str().into();
+    document["time"] = time_text(version.created_ms).into();
+    document["creation_time"] = (version.created_ms / 1_000).into();
     if key.convergent {
-        told["convergent_version"] = CONVERGENT_VERSION.into();
+        document["convergent_version"] = CONVERGENT_VERSION.into();
     }
     if !version.certificates.is_empty() {
-        told["certificate_chain"] = version.certificates.iter().map(|der| BASE64.encode(der)).collect();
+        document["certificate_chain"] = version.certificates.iter().map(|der| BASE64.encode(der)).collect();
     }
     match key_type.family() {
-        Family::Aead | Family::Hmac => told["key"] = text::encode(material.secret()).as_str().into(),
+        Family::Aead | Family::Hmac => document["key"] = text::encode(material.secret()).as_str().into(),
         Family::Ed25519 => {
-            told["public_key"] = material.public_text(key_type)?.into();
+            document["public_key"] = material.public_text(key_type)?.into();
             if material.has_secret() {
                 let pair = Zeroizing::new([material.secret(), material.public()].concat());
-                told["key"] = text::encode(&pair).as_str().into();
+                document["key"] = text::encode(&pair).as_str().into();
             }
         }
         Family::Ec => {
-            told["public_key"] = material.public_text(key_type)?.into();
+            document["public_key"] = material.public_text(key_type)?.into();
             // An uncompressed point: one byte, and two halves.
             let (x, y) = material.public()[1..].split_at(material.public().len() / 2);
-            (told["ec_x"], told["ec_y"]) = (number(x)?, number(y)?);
+            (document["ec_x"], document["ec_y"]) = (number(x)?, number(y)?);
             if material.has_secret() {
-                told["ec_d"] = number(material.secret())?;
+                document["ec_d"] = number(material.secret())?;
             }
         }
         Family::Rsa => {
             let public = rsa::public(material.public())?;
             let (n, e) = (number(&public.n_bytes())?, number(&public.e_bytes())?);
-            told["rsa_public_key"] = json!({ "N": n, "E": e });
+            document["rsa_public_key"] = json!({ "N": n, "E": e });
             if material.has_secret() {
                 let secret = rsa::private(material.secret())?;
                 let primes = secret.primes().iter().map(|prime| number(&prime.to_be_bytes()));
                 let primes = primes.collect::<Result<Vec<Value>, Error>>()?;
-                told["rsa_key"] =
+                document["rsa_key"] =
                     json!({ "N": n, "E": e, "D": number(&secret.d().to_be_bytes())?, "Primes": primes });
             }
         }
     }
-    Ok(told)
+    Ok(document)
 }
 
 /// Reads a backup from Conclave, OpenBao or Vault.
-fn read(ctx: &Context<'_>, told: &Value) -> Result<Key, Error> {
-    let policy = &told["policy"];
+fn read(ctx: &Context<'_>, document: &Value) -> Result<Key, Error> {
+    let policy = &document["policy"];
     let name = policy["name"].as_str().ok_or_else(|| malformed("it is not a backup of a key"))?;
     let key_type = type_in(policy)?;
     let flag = |name: &str| policy[name].as_bool().unwrap_or(false);
@@ -263,7 +264,7 @@ fn read(ctx: &Context<'_>, told: &Value) -> Result<Key, Error> {
         policy["key_size"].as_u64().and_then(|size| usize::try_from(size).ok()).unwrap_or_default();
     key.backed_up = mark(&policy["backup_info"]);
     key.check()?;
-    let archived = told["archived_keys"]["keys"].as_array();
+    let archived = document["archived_keys"]["keys"].as_array();
     for at in key.min_available_version.max(1)..=key.latest_version {
         let place = usize::try_from(at - key.min_available_version).unwrap_or(usize::MAX);
         let current = policy["keys"].get(at.to_string());
@@ -280,13 +281,13 @@ fn read(ctx: &Context<'_>, told: &Value) -> Result<Key, Error> {
 }
 
 /// When something was done with the key; `None`: never.
-fn mark(told: &Value) -> Option<Mark> {
-    let version = u32::try_from(told["version"].as_u64()?).ok()?;
-    Some(Mark { at_ms: moment_ms(&told["time"])?, version })
+fn mark(document: &Value) -> Option<Mark> {
+    let version = u32::try_from(document["version"].as_u64()?).ok()?;
+    Some(Mark { at_ms: moment_ms(&document["time"])?, version })
 }
 
-fn moment_ms(told: &Value) -> Option<u64> {
-    let moment: jiff::Timestamp = told.as_str()?.parse().ok()?;
+fn moment_ms(document: &Value) -> Option<u64> {
+    let moment: jiff::Timestamp = document.as_str()?.parse().ok()?;
     u64::try_from(moment.as_millisecond()).ok()
 }
 

@@ -124,6 +124,6 @@ pub fn set(
     }
     version.certificates = chain;
     let txn = key::put(ctx, mount, loaded.revision, &key)?;
-    let told = json!({ "name": key.name, "type": key_type.name(), "certificate_chain": given });
-    Ok(Plan { txn, reply: Reply::json(&told) })
+    let data = json!({ "name": key.name, "type": key_type.name(), "certificate_chain": given });
+    Ok(Plan { txn, reply: Reply::json(&data) })
 }

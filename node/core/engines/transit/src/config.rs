@@ -21,8 +21,6 @@ pub struct Config {
     pub disable_upsert: bool,
 }
 
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
 pub fn load(ctx: &Context<'_>, mount: &Mount) -> Result<Config, Error> {
     let at = ctx.barrier.key(Kind::EngineRecord, [mount.uuid(), CONFIG]);
     Ok(stored::load(ctx.view, ctx.barrier, &at, 0)?.map(|found| found.value).unwrap_or_default())

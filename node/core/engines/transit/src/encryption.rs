@@ -110,9 +110,6 @@ fn upsert(
 }
 
 /// `decrypt/NAME`.
-///
-/// # Errors
-/// As [`encrypt`].
 pub fn decrypt(
     ctx: &mut Context<'_>,
     mount: &Mount,
@@ -128,9 +125,6 @@ pub fn decrypt(
 }
 
 /// `rewrap/NAME`: re-encrypts a ciphertext with the latest version, without revealing the plaintext.
-///
-/// # Errors
-/// As [`encrypt`].
 pub fn rewrap(
     ctx: &mut Context<'_>,
     mount: &Mount,
@@ -148,9 +142,6 @@ pub fn rewrap(
 }
 
 /// `datakey/plaintext/NAME` and `datakey/wrapped/NAME`: a new key, encrypted with this one.
-///
-/// # Errors
-/// As [`encrypt`].
 pub fn data_key(
     ctx: &mut Context<'_>,
     mount: &Mount,

@@ -89,9 +89,6 @@ pub fn export(
 
 /// `byok-export/DESTINATION/SOURCE` and `.../VERSION`: the key SOURCE, which only the holder of the
 /// RSA key DESTINATION can read.
-///
-/// # Errors
-/// As [`export`].
 pub fn export_wrapped(
     ctx: &mut Context<'_>,
     mount: &Mount,
@@ -141,8 +138,8 @@ fn answer(
         }
         keys.insert(number.to_string(), write(key.version(number)?)?.into());
     }
-    let told = json!({ "name": key.name, "type": key.key_type.name(), "keys": Value::Object(keys) });
-    Ok(Reply::json(&told).into())
+    let data = json!({ "name": key.name, "type": key.key_type.name(), "keys": Value::Object(keys) });
+    Ok(Reply::json(&data).into())
 }
 
 fn write(key: &Key, version: &Version, kind: Kind, format: Format) -> Result<String, Error> {

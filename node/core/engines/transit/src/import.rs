@@ -28,14 +28,11 @@ const WRAPPED_KEY_BYTES: usize = 512;
 const AES_KEY_BYTES: usize = 32;
 
 /// `wrapping_key`: the public key that wraps keys for import. It is generated at the first request.
-///
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
 pub fn read_wrapping_key(ctx: &mut Context<'_>, mount: &Mount) -> Result<Plan, Error> {
     let (loaded, txn) = wrapping_key(ctx, mount)?;
     let material = &loaded.key.version(loaded.key.latest_version)?.material;
-    let told = json!({ "public_key": material.public_text(loaded.key.key_type)? });
-    Ok(Plan { txn, reply: Reply::json(&told) })
+    let data = json!({ "public_key": material.public_text(loaded.key.key_type)? });
+    Ok(Plan { txn, reply: Reply::json(&data) })
 }
 
 fn wrapping_key(ctx: &mut Context<'_>, mount: &Mount) -> Result<(Arc<Loaded>, Txn), Error> {
@@ -203,9 +200,6 @@ pub fn import(
 
 /// `keys/NAME/import_version`: imports another version of an imported key, or the private key for a version
 /// of which only the public key was imported.
-///
-/// # Errors
-/// As [`import`].
 pub fn import_version(
     ctx: &mut Context<'_>,
     mount: &Mount,
@@ -246,9 +240,6 @@ pub fn import_version(
 }
 
 /// `derive-key/NAME`: a new key from this side's private key and the peer's public key (ECDH).
-///
-/// # Errors
-/// As [`import`].
 pub fn derive_key(
     ctx: &mut Context<'_>,
     mount: &Mount,

@@ -121,9 +121,6 @@ impl Key {
     }
 
     /// Refuses what its type cannot do.
-    ///
-    /// # Errors
-    /// [`Error::Invalid`].
     pub fn check(&self) -> Result<(), Error> {
         let name = self.key_type.name();
         if self.convergent && !self.derived {
@@ -197,9 +194,6 @@ impl Loaded {
     }
 
     /// What an operation with the version's key needs.
-    ///
-    /// # Errors
-    /// As [`Key::version`]. [`Error::Corrupt`].
     pub fn ready(&self, number: u32) -> Result<&PreparedKey, Error> {
         let version = self.key.version(number)?;
         let cell = self.ready.get(&number).ok_or_else(stored::unknown)?;
@@ -240,9 +234,6 @@ pub fn record_key(barrier: &Barrier, mount: &Mount, name: &str) -> Vec<u8> {
 }
 
 /// The key of this name, if there is one.
-///
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
 pub fn load(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Option<Arc<Loaded>>, Error> {
     let at = record_key(ctx.barrier, mount, name);
     let found = ctx.view.opened(&at, &mut || {

@@ -94,13 +94,13 @@ fn versions(loaded: &Loaded, context: &[u8]) -> Result<Value, Error> {
                 text::encode(&pair.public_key()).to_string()
             }
         };
-        let told = json!({
+        let entry = json!({
             "name": key.key_type.curve().unwrap_or(key.key_type.name()),
             "public_key": public,
             "certificate_chain": version.certificate_chain(),
             "creation_time": time_text(version.created_ms),
         });
-        Ok((number.to_string(), told))
+        Ok((number.to_string(), entry))
     });
     shown.collect::<Result<Map<String, Value>, Error>>().map(Value::Object)
 }
@@ -125,9 +125,6 @@ pub fn create(
 }
 
 /// A key without a version, as a body describes it.
-///
-/// # Errors
-/// [`Error::Invalid`].
 pub fn wanted(name: &str, body: &Map<String, Value>) -> Result<Key, Error> {
     let key_type = fields::text(body, "type")?.filter(|name| !name.is_empty());
     let key_type =

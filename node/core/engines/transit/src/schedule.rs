@@ -25,9 +25,6 @@ pub struct Next {
 }
 
 /// Stores when a key is to be rotated; `None`: it is not rotated automatically.
-///
-/// # Errors
-/// As [`stored::put`].
 pub fn note(
     ctx: &mut Context<'_>,
     txn: &mut Txn,

@@ -142,9 +142,6 @@ pub fn pair_of_context(loaded: &Loaded, version: u32, context: &[u8]) -> Result<
 }
 
 /// `verify/NAME` and `verify/NAME/HASH`, of signatures or of HMACs.
-///
-/// # Errors
-/// As [`sign`].
 pub fn verify(
     ctx: &mut Context<'_>,
     mount: &Mount,
@@ -209,9 +206,6 @@ fn verify_one(
 }
 
 /// `hmac/NAME` and `hmac/NAME/HASH`.
-///
-/// # Errors
-/// As [`sign`].
 pub fn hmac(
     ctx: &mut Context<'_>,
     mount: &Mount,

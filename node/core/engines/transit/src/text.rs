@@ -32,9 +32,6 @@ pub fn decode(text: &str, what: &str) -> Result<Zeroizing<Vec<u8>>, Error> {
 }
 
 /// As [`decode`], of a field; empty if it is not given.
-///
-/// # Errors
-/// [`Error::Invalid`].
 pub fn bytes(body: &Map<String, Value>, name: &str) -> Result<Zeroizing<Vec<u8>>, Error> {
     match body.get(name) {
         None | Some(Value::Null) => Ok(Zeroizing::default()),

@@ -49,9 +49,6 @@ pub fn generate(
 }
 
 /// The public key, as an uncompressed point.
-///
-/// # Errors
-/// [`Error::Corrupt`].
 pub fn public(key_type: KeyType, secret: &[u8]) -> Result<Vec<u8>, Error> {
     on_curve!(key_type, curve => {
         let key = curve::SecretKey::from_slice(secret).map_err(|_| malformed())?;
@@ -85,8 +82,6 @@ impl Key {
         !self.secret.is_empty()
     }
 
-    /// # Errors
-    /// [`Error::Corrupt`].
     pub fn sign(&self, scheme: Scheme, input: &[u8], rng: &mut dyn CryptoRng) -> Result<Vec<u8>, Error> {
         on_curve!(self.key_type, curve => {
             let marshal = |signature: curve::ecdsa::Signature| match scheme.marshaling {
@@ -110,9 +105,6 @@ impl Key {
     }
 
     /// Whether the key's holder signed the input. `None`: the signature is malformed.
-    ///
-    /// # Errors
-    /// [`Error::Corrupt`].
     pub fn verify(&self, scheme: Scheme, input: &[u8], signature: &[u8]) -> Result<Option<bool>, Error> {
         on_curve!(self.key_type, curve => {
             let signature = match scheme.marshaling {
@@ -149,9 +141,6 @@ pub fn agree(key_type: KeyType, secret: &[u8], peer_pem: &str) -> Result<Zeroizi
 }
 
 /// `SubjectPublicKeyInfo`, in DER.
-///
-/// # Errors
-/// [`Error::Corrupt`].
 pub fn public_der(key_type: KeyType, public: &[u8]) -> Result<Vec<u8>, Error> {
     on_curve!(key_type, curve => {
         let key = curve::PublicKey::from_sec1_bytes(public).map_err(|_| malformed())?;
@@ -160,9 +149,6 @@ pub fn public_der(key_type: KeyType, public: &[u8]) -> Result<Vec<u8>, Error> {
 }
 
 /// PKCS#8, in DER; or with `sec1` the form that older programs of OpenSSL's write.
-///
-/// # Errors
-/// [`Error::Corrupt`].
 pub fn secret_der(key_type: KeyType, secret: &[u8], sec1: bool) -> Result<Zeroizing<Vec<u8>>, Error> {
     on_curve!(key_type, curve => {
         let key = curve::SecretKey::from_slice(secret).map_err(|_| malformed())?;

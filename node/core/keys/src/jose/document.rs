@@ -12,18 +12,18 @@ use crate::jose::KeySet;
 pub const WELL_KNOWN: &str = ".well-known/openid-configuration";
 
 /// Why a document cannot be used. The error message never repeats its content, except the issuer.
-pub enum Unread {
+pub enum FetchError {
     Halt(Halt),
     Bad(String),
 }
 
-impl From<Halt> for Unread {
+impl From<Halt> for FetchError {
     fn from(halt: Halt) -> Self {
         Self::Halt(halt)
     }
 }
 
-impl Unread {
+impl FetchError {
     /// The error for a refused request: the message, with `before` in front of it.
     pub fn refuse(self, before: &str) -> Halt {
         match self {
@@ -46,7 +46,7 @@ pub struct Library<'a> {
 }
 
 impl Library<'_> {
-    fn read(&self, url: &str) -> Result<&[u8], Unread> {
+    fn read(&self, url: &str) -> Result<&[u8], FetchError> {
         let external =
             ExternalRequest::document(url, self.authorities, self.anew).with_bearer_token(self.bearer);
         body(self.responses.outcome(external)?)
@@ -54,30 +54,30 @@ impl Library<'_> {
 
     /// Fetches and parses a document. If it cannot be parsed, it is fetched once more: the server
     /// may have returned another page for a while, such as a maintenance notice.
-    fn parsed<T>(&self, url: &str, parse: impl Fn(&[u8]) -> Result<T, String>) -> Result<T, Unread> {
+    fn parsed<T>(&self, url: &str, parse: impl Fn(&[u8]) -> Result<T, String>) -> Result<T, FetchError> {
         match parse(self.read(url)?) {
             Err(_) if !self.anew => {
                 let again = Self { anew: true, ..*self };
-                parse(again.read(url)?).map_err(Unread::Bad)
+                parse(again.read(url)?).map_err(FetchError::Bad)
             }
-            parsed => parsed.map_err(Unread::Bad),
+            parsed => parsed.map_err(FetchError::Bad),
         }
     }
 
-    pub fn object(&self, url: &str) -> Result<Map<String, Value>, Unread> {
+    pub fn object(&self, url: &str) -> Result<Map<String, Value>, FetchError> {
         self.parsed(url, |body| json::object(body).ok_or_else(|| "the answer is malformed".to_owned()))
     }
 
-    pub fn keys(&self, url: &str) -> Result<KeySet, Unread> {
+    pub fn keys(&self, url: &str) -> Result<KeySet, FetchError> {
         self.parsed(url, |body| KeySet::published(body).map_err(str::to_owned))
     }
 }
 
 /// The body of a successful response.
-pub fn body(outcome: &ExternalResult) -> Result<&[u8], Unread> {
+pub fn body(outcome: &ExternalResult) -> Result<&[u8], FetchError> {
     match outcome {
         Ok(response) if response.is_success() => Ok(&response.body),
-        Ok(response) => Err(Unread::Bad(format!("the server answered with status {}", response.status))),
-        Err(message) => Err(Unread::Bad(message.clone())),
+        Ok(response) => Err(FetchError::Bad(format!("the server answered with status {}", response.status))),
+        Err(message) => Err(FetchError::Bad(message.clone())),
     }
 }

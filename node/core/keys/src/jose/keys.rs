@@ -78,9 +78,6 @@ impl KeySet {
     }
 
     /// Verifies a token with the keys of the set, and returns its claims.
-    ///
-    /// # Errors
-    /// [`Unverified`].
     pub fn verify(&self, token: &str) -> Result<Verified, Unverified> {
         let compact = Compact::parse(token).map_err(Unverified::Malformed)?;
         let by_id = compact.key_id.clone().filter(|_| self.has_ids);

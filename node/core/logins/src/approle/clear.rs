@@ -18,9 +18,6 @@ struct Job {
 }
 
 /// Queues a job.
-///
-/// # Errors
-/// The active key has sealed too much.
 pub fn put(ctx: &mut Context<'_>, txn: &mut Txn, mount_uuid: &str, role_uid: &str) -> Result<(), Error> {
     let key = ctx.barrier.key(Kind::AppRoleClearing, [mount_uuid, role_uid]);
     let job = Job { mount_uuid: mount_uuid.to_owned(), role_uid: role_uid.to_owned() };
@@ -28,9 +25,6 @@ pub fn put(ctx: &mut Context<'_>, txn: &mut Txn, mount_uuid: &str, role_uid: &st
 }
 
 /// The next batch of work, if there is any.
-///
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
 pub fn next_batch(ctx: &mut Context<'_>) -> Result<Option<Txn>, Error> {
     job_queue::next_batch(ctx, Kind::AppRoleClearing, clear)
 }

@@ -87,9 +87,6 @@ pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
 }
 
 /// The role whose ID a login request has.
-///
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
 pub fn role_of(ctx: &Context<'_>, mount: &Mount, body: &Map<String, Value>) -> Result<Option<String>, Error> {
     let Ok(role_id) = field(body, "role_id") else { return Ok(None) };
     let key = role::id_key(ctx.barrier, mount.uuid(), &role_id);

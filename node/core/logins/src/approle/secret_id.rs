@@ -57,8 +57,8 @@ struct ByAccessor {
     hash: String,
 }
 
-/// A secret id that was found.
-pub struct Found {
+/// A stored secret id with its hash.
+pub struct SecretIdEntry {
     pub hash: String,
     pub stored: Stored<SecretId>,
 }
@@ -113,27 +113,26 @@ impl SecretId {
 }
 
 /// The secret ID of a role with this hash, unless it has expired.
-///
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
-pub fn load(ctx: &Context<'_>, mount: &Mount, role: &Role, hash: &str) -> Result<Option<Found>, Error> {
+pub fn load(
+    ctx: &Context<'_>,
+    mount: &Mount,
+    role: &Role,
+    hash: &str,
+) -> Result<Option<SecretIdEntry>, Error> {
     let key = key(ctx.barrier, mount, role, hash);
     match stored::load_cached::<SecretId>(ctx.view, ctx.barrier, &key, ctx.now_ms)? {
         Some(found) if found.value.version != VERSION => Err(stored::unknown()),
-        found => Ok(found.map(|stored| Found { hash: hash.to_owned(), stored })),
+        found => Ok(found.map(|stored| SecretIdEntry { hash: hash.to_owned(), stored })),
     }
 }
 
 /// The secret ID of a role with this accessor, unless it has expired.
-///
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
 pub fn by_accessor(
     ctx: &Context<'_>,
     mount: &Mount,
     role: &Role,
     accessor: &str,
-) -> Result<Option<Found>, Error> {
+) -> Result<Option<SecretIdEntry>, Error> {
     let key = accessor_key(ctx.barrier, mount, role, accessor);
     match stored::load::<ByAccessor>(ctx.view, ctx.barrier, &key, ctx.now_ms)? {
         Some(found) => load(ctx, mount, role, &found.value.hash),
@@ -189,15 +188,12 @@ fn put(
 
 /// Counts one use of a secret ID, and requires that its record is unchanged. The last use deletes
 /// it.
-///
-/// # Errors
-/// The active key has sealed too much.
 pub fn plan_use(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
     mount: &Mount,
     role: &Role,
-    found: &Found,
+    found: &SecretIdEntry,
 ) -> Result<(), Error> {
     let secret_id = &found.stored.value;
     match secret_id.uses_left {
@@ -213,7 +209,7 @@ pub fn plan_use(
 }
 
 /// Deletes a secret ID.
-pub fn delete(ctx: &Context<'_>, txn: &mut Txn, mount: &Mount, role: &Role, found: &Found) {
+pub fn delete(ctx: &Context<'_>, txn: &mut Txn, mount: &Mount, role: &Role, found: &SecretIdEntry) {
     let key = key(ctx.barrier, mount, role, &found.hash);
     txn.require(key.clone(), found.stored.revision);
     txn.delete(key);

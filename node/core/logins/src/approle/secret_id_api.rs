@@ -17,7 +17,7 @@ use serde_json::{Map, Value, json};
 use zeroize::Zeroizing;
 
 use super::role::{self, Role, cidr_blocks};
-use super::secret_id::{self, Found, SecretId};
+use super::secret_id::{self, SecretId, SecretIdEntry};
 use crate::named;
 
 /// Longest secret ID that an operator can choose, in bytes.
@@ -107,11 +107,11 @@ fn given(request: &Request<'_>, name: &str) -> Result<Zeroizing<String>, Error> 
     given.filter(|text| !text.is_empty()).ok_or_else(|| Error::invalid(format!("missing {name}")))
 }
 
-fn shown(found: &Found) -> Reply {
+fn shown(found: &SecretIdEntry) -> Reply {
     Reply::json(&found.stored.value.show())
 }
 
-fn destroy(ctx: &Context<'_>, mount: &Mount, role: &Role, found: Option<Found>) -> Plan {
+fn destroy(ctx: &Context<'_>, mount: &Mount, role: &Role, found: Option<SecretIdEntry>) -> Plan {
     let Some(found) = found else { return Reply::no_content().into() };
     let mut txn = mount.guarded_txn(ctx);
     secret_id::delete(ctx, &mut txn, mount, role, &found);

@@ -78,7 +78,7 @@ impl Default for IdentityConfig {
 }
 
 impl IdentityConfig {
-    fn told(&self) -> Vec<&str> {
+    fn metadata_names(&self) -> Vec<&str> {
         match &self.iam_metadata {
             None => METADATA_DEFAULT.to_vec(),
             Some(names) => names.iter().map(String::as_str).collect(),
@@ -90,8 +90,8 @@ impl IdentityConfig {
         &self,
         known: impl IntoIterator<Item = (&'a str, &'a str)>,
     ) -> BTreeMap<String, String> {
-        let told = self.told();
-        let known = known.into_iter().filter(|(name, _)| told.contains(name));
+        let metadata_names = self.metadata_names();
+        let known = known.into_iter().filter(|(name, _)| metadata_names.contains(name));
         known.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
     }
 }
@@ -115,7 +115,7 @@ pub fn read(ctx: &Context<'_>, mount: &Mount) -> Result<Plan, Error> {
         "ec2_alias": EC2_ALIAS,
         "ec2_metadata": ec2_metadata,
         "iam_alias": config.iam_alias.name(),
-        "iam_metadata": config.told(),
+        "iam_metadata": config.metadata_names(),
     }))
     .into())
 }
@@ -148,7 +148,7 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, body: &Map<String, Value>) ->
         names.sort_unstable();
         names.dedup();
         config.iam_metadata = if names == [RESET] { None } else { Some(names) };
-        if config.told().iter().any(|name| !METADATA.contains(name)) {
+        if config.metadata_names().iter().any(|name| !METADATA.contains(name)) {
             return Err(Error::invalid(format!(
                 "iam_metadata can have {}, or {RESET} alone",
                 METADATA.join(", ")

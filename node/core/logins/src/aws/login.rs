@@ -38,7 +38,7 @@ pub const ROLE_ID: &str = "role_id";
 /// allowed.
 pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<AcceptedLogin, Halt> {
     check_type(request.body)?;
-    let Proven { caller, principal, config, config_revision } = proven(ctx, mount, request)?;
+    let VerifiedCaller { caller, principal, config, config_revision } = proven(ctx, mount, request)?;
 
     let unknown = || Error::invalid("entry for the role not found");
     let name = fields::text(request.body, "role")?.filter(|name| !name.is_empty());
@@ -107,14 +107,14 @@ pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
 }
 
 /// The principal that signed the request, according to STS, and the settings for asking STS.
-struct Proven {
+struct VerifiedCaller {
     caller: CallerIdentity,
     principal: Principal,
     config: ClientConfig,
     config_revision: u64,
 }
 
-fn proven(ctx: &Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Proven, Halt> {
+fn proven(ctx: &Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<VerifiedCaller, Halt> {
     let config = client::load(ctx, mount)?;
     let (config_revision, config) =
         config.map_or_else(Default::default, |found| (found.revision, found.value));
@@ -126,7 +126,7 @@ fn proven(ctx: &Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Pro
         Principal::parse(&caller.arn).ok().filter(|principal| principal.account == caller.account);
     let principal =
         principal.ok_or_else(|| Error::invalid("error parsing arn: it is neither a user nor a role"))?;
-    Ok(Proven { caller, principal, config, config_revision })
+    Ok(VerifiedCaller { caller, principal, config, config_revision })
 }
 
 /// The role of a login that names none, once STS has named the principal: the role with the

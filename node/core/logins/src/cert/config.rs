@@ -75,8 +75,6 @@ pub fn read(ctx: &Context<'_>, mount: &Mount) -> Result<Plan, Error> {
     .into())
 }
 
-/// # Errors
-/// [`Error::Invalid`].
 pub fn write(ctx: &mut Context<'_>, mount: &Mount, body: &Map<String, Value>) -> Result<Plan, Error> {
     let mut settings = load(ctx, mount.uuid())?;
     if fields::boolean(body, "enable_identity_alias_metadata")?.unwrap_or(false) {

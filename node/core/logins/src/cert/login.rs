@@ -15,7 +15,7 @@ use conclave_kernel::mount::Mount;
 
 use super::parsed::Certificate;
 use super::role::{self, Role};
-use super::trust::Shown;
+use super::trust::PeerChain;
 use super::{config, trial};
 use crate::named;
 
@@ -30,7 +30,7 @@ const FIELDS: [&str; 1] = ["name"];
 /// certificate was revoked.
 pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<AcceptedLogin, Halt> {
     let settings = config::load(ctx, mount.uuid())?;
-    let shown = Shown::read(request.certificates, ctx.agreed_ms)?;
+    let shown = PeerChain::read(request.certificates, ctx.agreed_ms)?;
     let name = fields::text(request.body, "name")?.filter(|name| !name.is_empty());
     // With an invalid role name, the login finds no role.
     let name = name.map(|name| method::subject(&name).unwrap_or_default());
@@ -71,7 +71,7 @@ pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
 /// The role of a login that names none, found in the same way as by the login itself.
 pub fn role_of(ctx: &Context<'_>, mount: &Mount, request: &Request<'_>) -> Option<String> {
     let settings = config::load(ctx, mount.uuid()).ok()?;
-    let shown = Shown::read(request.certificates, ctx.agreed_ms).ok()?;
+    let shown = PeerChain::read(request.certificates, ctx.agreed_ms).ok()?;
     let taken = trial::role(ctx, mount.uuid(), &shown, &settings, None, request.responses()).ok()?;
     Some(taken.role.value.name)
 }

@@ -10,7 +10,7 @@ use conclave_kernel::external_call::ExternalResponses;
 use conclave_kernel::external_call::Halt;
 use conclave_proto::log::Precondition;
 
-use super::trust::Shown;
+use super::trust::PeerChain;
 use super::{config, trial};
 
 /// Checks that the client may renew the token.
@@ -27,7 +27,7 @@ pub fn may_renew(
 ) -> Result<Precondition, Halt> {
     let settings = config::load(ctx, &origin.mount_uuid)?;
     if !settings.disable_binding {
-        let shown = Shown::read(certificates, ctx.agreed_ms)?;
+        let shown = PeerChain::read(certificates, ctx.agreed_ms)?;
         let name = Some(origin.subject.as_str());
         let taken = trial::role(ctx, &origin.mount_uuid, &shown, &settings, name, responses)?;
         let leaf = &shown.leaf;

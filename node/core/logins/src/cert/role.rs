@@ -222,9 +222,6 @@ impl Role {
 }
 
 /// Creates or updates a role.
-///
-/// # Errors
-/// [`Error::Invalid`].
 pub fn write(
     ctx: &mut Context<'_>,
     mount: &Mount,

@@ -13,9 +13,9 @@ use rustls_pki_types::CertificateDer;
 
 use super::config::Settings;
 use super::crl::Revoked;
-use super::ocsp::{self, Standing};
+use super::ocsp::{self, RevocationStatus};
 use super::role::{self, Role};
-use super::trust::{Shown, untrusted};
+use super::trust::{PeerChain, untrusted};
 use crate::named;
 
 /// Maximum number of roles that are tried for a login that names none.
@@ -27,10 +27,10 @@ const UNSUITABLE: &str = "no chain matching all constraints could be found for t
 const UNTOLD: &str = "its revocation status is unknown";
 
 /// The search for a role, for one login.
-struct Trial<'t, 'c> {
+struct RoleSearch<'t, 'c> {
     ctx: &'t Context<'c>,
     mount_uuid: &'t str,
-    shown: &'t Shown,
+    shown: &'t PeerChain,
     settings: &'t Settings,
     /// Loaded for the first role that could accept the certificate.
     revoked: Option<Revoked>,
@@ -40,32 +40,32 @@ struct Trial<'t, 'c> {
 }
 
 /// A role that accepts the client's certificate.
-pub struct Taken {
+pub struct RoleMatch {
     pub role: Stored<Role>,
-    doubt: Option<Doubt>,
+    doubt: Option<RevocationCheck>,
 }
 
 /// An open question about a certificate that a role accepts.
-enum Doubt {
+enum RevocationCheck {
     /// A responder must be asked whether the certificate was revoked.
-    Unasked(ExternalRequest),
+    Pending(ExternalRequest),
     /// The revocation status is unknown, and the role accepts the certificate anyway; the reason.
-    Untold(&'static str),
+    Undetermined(&'static str),
 }
 
-impl Taken {
+impl RoleMatch {
     /// # Errors
     /// [`Halt::Blocked`]: a responder must be asked first.
     pub fn settled(self) -> Result<(), Halt> {
         match self.doubt {
-            Some(Doubt::Unasked(external)) => Err(Halt::Blocked(external)),
+            Some(RevocationCheck::Pending(external)) => Err(Halt::Blocked(external)),
             _ => Ok(()),
         }
     }
 
     pub fn warning(&self) -> Option<String> {
         match self.doubt {
-            Some(Doubt::Untold(why)) => {
+            Some(RevocationCheck::Undetermined(why)) => {
                 Some(format!("{UNTOLD}: {why}. The login is accepted because the role has ocsp_fail_open"))
             }
             _ => None,
@@ -74,7 +74,7 @@ impl Taken {
 }
 
 /// The role of this name, or else the first one in the order of names that accepts the certificate.
-/// An OCSP request that is still needed is returned separately ([`Taken::settled`]), so that it is
+/// An OCSP request that is still needed is returned separately ([`RoleMatch::settled`]), so that it is
 /// sent only after all other checks have succeeded.
 ///
 /// # Errors
@@ -82,11 +82,11 @@ impl Taken {
 pub fn role(
     ctx: &Context<'_>,
     mount_uuid: &str,
-    shown: &Shown,
+    shown: &PeerChain,
     settings: &Settings,
     name: Option<&str>,
     responses: &ExternalResponses,
-) -> Result<Taken, Error> {
+) -> Result<RoleMatch, Error> {
     let names = match name {
         Some(name) => vec![name.to_owned()],
         None => {
@@ -99,7 +99,7 @@ pub fn role(
             format!("there are more than {ROLES_TRIED_MAX} roles: log in with 'name' set to one of them");
         return Err(Error::invalid(message));
     }
-    let mut trial = Trial { ctx, mount_uuid, shown, settings, revoked: None, issuers: BTreeMap::new() };
+    let mut trial = RoleSearch { ctx, mount_uuid, shown, settings, revoked: None, issuers: BTreeMap::new() };
     let (mut is_known, mut untold) = (false, None);
     for name in names {
         let Some(role) = named::load::<role::Role>(ctx, mount_uuid, &name)? else { continue };
@@ -111,11 +111,13 @@ pub fn role(
             continue;
         }
         let doubt = match trial.standing(&role.value, responses) {
-            Ok(Standing::Good) => None,
-            Ok(Standing::Untold(why)) if role.value.ocsp.fail_open => Some(Doubt::Untold(why)),
-            Err(Halt::Blocked(external)) if responses.has_room() => Some(Doubt::Unasked(external)),
-            Ok(Standing::Bad) => continue,
-            Ok(Standing::Untold(why)) => {
+            Ok(RevocationStatus::Good) => None,
+            Ok(RevocationStatus::Undetermined(why)) if role.value.ocsp.fail_open => {
+                Some(RevocationCheck::Undetermined(why))
+            }
+            Err(Halt::Blocked(external)) if responses.has_room() => Some(RevocationCheck::Pending(external)),
+            Ok(RevocationStatus::Bad) => continue,
+            Ok(RevocationStatus::Undetermined(why)) => {
                 untold = Some(why);
                 continue;
             }
@@ -126,7 +128,7 @@ pub fn role(
             }
             Err(Halt::Refused(error)) => return Err(error),
         };
-        return Ok(Taken { role, doubt });
+        return Ok(RoleMatch { role, doubt });
     }
     Err(match untold {
         Some(why) => Error::invalid(format!("{UNSUITABLE}; {UNTOLD}: {why}")),
@@ -135,7 +137,7 @@ pub fn role(
     })
 }
 
-impl Trial<'_, '_> {
+impl RoleSearch<'_, '_> {
     /// Whether the role trusts the certificate's authority, or the certificate itself. The role's
     /// restrictions on names are not checked.
     fn is_known_to(&mut self, role: &Role) -> Result<bool, Error> {
@@ -164,10 +166,10 @@ impl Trial<'_, '_> {
     }
 
     /// The revocation status of the certificate, if the role has OCSP enabled.
-    fn standing(&mut self, role: &Role, responses: &ExternalResponses) -> Result<Standing, Halt> {
+    fn standing(&mut self, role: &Role, responses: &ExternalResponses) -> Result<RevocationStatus, Halt> {
         let settings = &role.ocsp;
         if !settings.is_enabled {
-            return Ok(Standing::Good);
+            return Ok(RevocationStatus::Good);
         }
         let issuer = match self.issuers.get(&role.certificate) {
             Some(issuer) => issuer.clone(),

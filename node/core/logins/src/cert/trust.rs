@@ -17,13 +17,13 @@ use super::role::Role;
 const SHOWN_MAX: usize = 8;
 
 /// The certificates that a client presented. It has proven that it has the key of the first.
-pub struct Shown {
+pub struct PeerChain {
     pub leaf: Certificate,
     others: Vec<Certificate>,
     now_ms: u64,
 }
 
-impl Shown {
+impl PeerChain {
     /// # Errors
     /// [`Error::Invalid`]: there is no usable certificate.
     pub fn read(certificates: Option<&[Bytes]>, now_ms: u64) -> Result<Self, Error> {

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use super::provider::{self, Provider};
-use conclave_keys::jose::document::{Library, Unread, WELL_KNOWN};
+use conclave_keys::jose::document::{FetchError, Library, WELL_KNOWN};
 use conclave_keys::jose::{Algorithm, Key};
 
 /// Version of the record's form: every field that came later has a default.
@@ -121,8 +121,8 @@ pub fn read(ctx: &Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<P
     };
     let (status, warnings) = match checked {
         Ok(()) => ("valid", Vec::new()),
-        Err(Unread::Halt(halt)) => return Err(halt),
-        Err(Unread::Bad(message)) => {
+        Err(FetchError::Halt(halt)) => return Err(halt),
+        Err(FetchError::Bad(message)) => {
             let before = "failed to construct JWK validator: keyset configuration error";
             ("invalid", vec![format!("{before}: {message}")])
         }
@@ -140,8 +140,8 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
     let skip = fields::boolean(request.body, "skip_jwks_validation")?.unwrap_or(false);
     match provider::check(&config, request.responses()) {
         Ok(()) => {}
-        Err(Unread::Halt(halt)) => return Err(halt),
-        Err(Unread::Bad(cause)) => {
+        Err(FetchError::Halt(halt)) => return Err(halt),
+        Err(FetchError::Bad(cause)) => {
             let what =
                 if matches!(config.signer, Signer::Published { .. }) { "jwks" } else { "oidc discovery" };
             let message = format!("error checking {what} URL: {cause}");

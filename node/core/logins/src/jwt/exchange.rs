@@ -15,10 +15,10 @@ use zeroize::Zeroizing;
 
 use super::config::Config;
 use super::login::now_s;
-use super::oidc::{Flow, Sent, failed};
+use super::oidc::{Flow, LoginState, failed};
 use super::provider::Provider;
 use super::role::Role;
-use conclave_keys::jose::document::{Unread, body};
+use conclave_keys::jose::document::{FetchError, body};
 use conclave_keys::jose::{Expected, Unverified, audiences, verify_by};
 
 /// Begins the error message for a token that is refused; user interfaces look for it.
@@ -37,19 +37,20 @@ pub fn claims(
     config: &Config,
     role: &Role,
     request: &Request<'_>,
-    sent: &Sent,
+    sent: &LoginState,
     code: &str,
 ) -> Result<Value, Halt> {
-    let refuse = |unread: Unread| match unread {
-        Unread::Halt(halt) => halt,
-        Unread::Bad(message) => failed(&format!("Error exchanging oidc code: {message:?}.")).into(),
+    let refuse = |cause: FetchError| match cause {
+        FetchError::Halt(halt) => halt,
+        FetchError::Bad(message) => failed(&format!("Error exchanging oidc code: {message:?}.")).into(),
     };
     let provider = Provider::discover(&flow.library(request, false), flow.issuer).map_err(refuse)?;
     let url = provider.token_url.clone();
-    let url = url.ok_or_else(|| refuse(Unread::Bad("the provider has no token_endpoint".to_owned())))?;
+    let url = url.ok_or_else(|| refuse(FetchError::Bad("the provider has no token_endpoint".to_owned())))?;
     let outcome = request.responses().outcome(exchange(flow, &provider, url, sent, code))?;
-    let answer = body(outcome)
-        .and_then(|body| json::object(body).ok_or_else(|| Unread::Bad("the answer is malformed".to_owned())));
+    let answer = body(outcome).and_then(|body| {
+        json::object(body).ok_or_else(|| FetchError::Bad("the answer is malformed".to_owned()))
+    });
     let answer = answer.map_err(refuse)?;
     let text = |name: &str| answer.get(name).and_then(Value::as_str);
     let token = text("id_token").ok_or_else(|| unverified("No id_token found in response."))?;
@@ -66,7 +67,13 @@ fn unverified(message: &str) -> Error {
     Error::invalid(format!("{UNVERIFIED}{message}"))
 }
 
-fn exchange(flow: &Flow<'_>, provider: &Provider, url: String, sent: &Sent, code: &str) -> ExternalRequest {
+fn exchange(
+    flow: &Flow<'_>,
+    provider: &Provider,
+    url: String,
+    sent: &LoginState,
+    code: &str,
+) -> ExternalRequest {
     let mut form = Serializer::new(String::new());
     form.append_pair("grant_type", "authorization_code")
         .append_pair("code", code)
@@ -111,7 +118,7 @@ fn verify(
 ) -> Result<Map<String, Value>, Halt> {
     let keys = |anew| {
         let keys = flow.library(request, anew).keys(&provider.keys_url);
-        keys.map_err(|unread| unread.refuse(&format!("{UNVERIFIED}fetching keys: ")))
+        keys.map_err(|cause| cause.refuse(&format!("{UNVERIFIED}fetching keys: ")))
     };
     let (algorithm, claims) = verify_by(token, keys)?.map_err(|error| match error {
         Unverified::Malformed(message) => unverified(message),
@@ -136,7 +143,7 @@ fn check(
     ctx: &Context<'_>,
     flow: &Flow<'_>,
     role: &Role,
-    sent: &Sent,
+    sent: &LoginState,
     claims: &Map<String, Value>,
 ) -> Result<(), Error> {
     let text = |name: &str| claims.get(name).and_then(Value::as_str);

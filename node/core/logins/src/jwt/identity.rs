@@ -20,7 +20,7 @@ const ELSEWHERE: &str = "is not in the token, because the user is in too many gr
                          or its app roles";
 
 /// The user that the claims are about.
-pub struct Known {
+pub struct UserIdentity {
     name: String,
     metadata: BTreeMap<String, String>,
     groups: Vec<String>,
@@ -28,7 +28,7 @@ pub struct Known {
 
 /// Reads the user from the claims. Error messages name claims, as the role spells them, and never
 /// their values.
-pub fn known(role: &Role, role_name: &str, claims: &Value) -> Result<Known, String> {
+pub fn known(role: &Role, role_name: &str, claims: &Value) -> Result<UserIdentity, String> {
     let named = &role.user_claim;
     let found = if role.user_claim_is_pointer { find(claims, named) } else { claims.get(named).cloned() };
     let name = match found {
@@ -44,7 +44,7 @@ pub fn known(role: &Role, role_name: &str, claims: &Value) -> Result<Known, Stri
         check_bound(role.comparison, bound, claims)
             .map_err(|error| format!("error validating claims: {error}"))?;
     }
-    Ok(Known { name, metadata, groups })
+    Ok(UserIdentity { name, metadata, groups })
 }
 
 /// Whether the token says that the provider left a claim out because it would be too long (OpenID
@@ -81,7 +81,7 @@ pub fn plan(
     method: Method,
     request: &Request<'_>,
     role: (&str, &Role),
-    known: Known,
+    known: UserIdentity,
     warnings: Vec<String>,
 ) -> Result<AcceptedLogin, Error> {
     let (role_name, role) = role;

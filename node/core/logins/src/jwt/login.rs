@@ -19,7 +19,7 @@ use super::config::{self, Config, Signer};
 use super::role::{self, Role, RoleType};
 use super::{identity, provider};
 use crate::named;
-use conclave_keys::jose::document::Unread;
+use conclave_keys::jose::document::FetchError;
 use conclave_keys::jose::{Expected, Unverified, Verified, audiences, verify_by};
 
 const FIELDS: [&str; 2] = ["role", "jwt"];
@@ -106,7 +106,7 @@ pub fn now_s(ctx: &Context<'_>) -> i64 {
 /// Verifies a token with the keys of the mount's issuer.
 fn verify(config: &Config, responses: &ExternalResponses, token: &str) -> Result<Verified, Halt> {
     let before = format!("{INVALID}{UNVERIFIED}");
-    let refuse = |unread: Unread| unread.refuse(&format!("{before}fetching keys: "));
+    let refuse = |cause: FetchError| cause.refuse(&format!("{before}fetching keys: "));
     let wrong_signature = match &config.signer {
         Signer::Given { .. } => "no known key successfully validated the token signature",
         _ => "failed to verify id token signature",

@@ -36,7 +36,7 @@ use super::provider::Provider;
 use super::role::{self, Role};
 use super::{exchange, identity};
 use crate::named;
-use conclave_keys::jose::document::{Library, Unread};
+use conclave_keys::jose::document::{FetchError, Library};
 
 /// Version of the record's form.
 const VERSION: u32 = 1;
@@ -67,7 +67,7 @@ const REFUSALS: [&str; 7] = [
 /// A login that was started with `oidc/auth_url`. Its encrypted form is the `state` parameter, so
 /// that clients without a token store nothing in the cluster.
 #[derive(Serialize, Deserialize)]
-pub struct Sent {
+pub struct LoginState {
     version: u32,
     mount_uuid: String,
     /// When it expires, in Unix milliseconds of the cluster's time.
@@ -101,7 +101,7 @@ impl<'a> Flow<'a> {
     }
 }
 
-impl Sent {
+impl LoginState {
     fn seal(&self, ctx: &mut Context<'_>) -> String {
         let payload = Zeroizing::new(serde_json::to_vec(self).expect("text and numbers always become JSON"));
         URL_SAFE_NO_PAD.encode(ctx.barrier.seal_carried(Carried::OidcState, &payload, ctx.rng))
@@ -143,9 +143,9 @@ pub fn auth_url(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> 
     }
     let provider = match Provider::discover(&flow.library(request, false), flow.issuer) {
         Ok(provider) => provider,
-        Err(Unread::Halt(halt)) => return Err(halt),
+        Err(FetchError::Halt(halt)) => return Err(halt),
         // The cause is not secret, and the user has no other way to learn it.
-        Err(Unread::Bad(cause)) => {
+        Err(FetchError::Bad(cause)) => {
             let mut answer = nowhere();
             answer.reply.warnings.push(format!("the provider cannot be used: {cause}"));
             return Ok(answer);
@@ -154,7 +154,7 @@ pub fn auth_url(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> 
     let Some(mut url) = provider.authorization_url.and_then(|url| Url::parse(&url).ok()) else {
         return Ok(nowhere());
     };
-    let sent = Sent {
+    let sent = LoginState {
         version: VERSION,
         mount_uuid: mount.uuid().to_owned(),
         until_ms: ctx.now_ms.saturating_add(STATE_MS),
@@ -172,7 +172,7 @@ pub fn auth_url(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> 
     Ok(Reply::json(&json!({ "auth_url": url.as_str() })).into())
 }
 
-fn complete(url: &mut Url, flow: &Flow<'_>, role: &Role, state: &str, sent: &Sent) {
+fn complete(url: &mut Url, flow: &Flow<'_>, role: &Role, state: &str, sent: &LoginState) {
     let scopes = role.scopes.iter().flatten().map(String::as_str).filter(|scope| *scope != "openid");
     let scopes: Vec<&str> = std::iter::once("openid").chain(scopes).collect();
     let challenge = URL_SAFE_NO_PAD.encode(Sha256::digest(sent.verifier.as_bytes()));
@@ -257,7 +257,7 @@ pub fn posted(ctx: &Context<'_>, mount: &Mount, request: &Request<'_>) -> Result
         return Err(Error::Unsupported);
     }
     let state = fields::bounded_text(request.body, "state", STATE_BYTES_MAX)?;
-    Sent::open(ctx, mount, &state).ok_or_else(|| failed("Expired or missing OAuth state."))?;
+    LoginState::open(ctx, mount, &state).ok_or_else(|| failed("Expired or missing OAuth state."))?;
     expect_no_refusal(&fields::text(request.body, "error")?.unwrap_or_default())?;
     let code = fields::bounded_text(request.body, "code", CODE_BYTES_MAX)?;
     if code.is_empty() {
@@ -279,9 +279,9 @@ fn expect_no_refusal(error: &str) -> Result<(), Error> {
 }
 
 /// The started login in the request's `state`.
-fn sent(ctx: &Context<'_>, mount: &Mount, query: &Query) -> Option<Sent> {
+fn sent(ctx: &Context<'_>, mount: &Mount, query: &Query) -> Option<LoginState> {
     let state = query.first("state").filter(|state| state.len() <= STATE_BYTES_MAX)?;
-    Sent::open(ctx, mount, state)
+    LoginState::open(ctx, mount, state)
 }
 
 /// The role in the request's `state`.
@@ -295,7 +295,7 @@ fn finish(
     method: Method,
     request: &Request<'_>,
     config: &Stored<Config>,
-    sent: &Sent,
+    sent: &LoginState,
 ) -> Result<AcceptedLogin, Halt> {
     let flow = Flow::of(&config.value)?;
     let role = named::load::<role::Role>(ctx, mount.uuid(), &sent.role)?

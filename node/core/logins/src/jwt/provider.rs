@@ -4,7 +4,7 @@ use conclave_kernel::external_call::{ExternalResponses, is_url};
 use serde_json::Value;
 
 use super::config::{Config, Signer};
-use conclave_keys::jose::document::{Library, Unread, WELL_KNOWN};
+use conclave_keys::jose::document::{FetchError, Library, WELL_KNOWN};
 use conclave_keys::jose::{Key, KeySet};
 
 /// The contents of a provider's discovery document.
@@ -21,19 +21,19 @@ pub struct Provider {
 impl Provider {
     /// Fetches the discovery document of `issuer`, which must have the same issuer (OpenID Connect
     /// Discovery 1.0, 4.3).
-    pub fn discover(library: &Library<'_>, issuer: &str) -> Result<Self, Unread> {
+    pub fn discover(library: &Library<'_>, issuer: &str) -> Result<Self, FetchError> {
         let document = library.object(&format!("{}/{WELL_KNOWN}", issuer.trim_end_matches('/')))?;
         let text = |name: &str| document.get(name).and_then(Value::as_str);
         match text("issuer") {
             Some(named) if named == issuer => {}
             // Often the difference is a trailing slash, so the operator needs to see both.
             Some(named) if is_url(named) => {
-                return Err(Unread::Bad(format!(
+                return Err(FetchError::Bad(format!(
                     "the issuer must be spelled as the provider spells it: it calls itself {named:?}, \
                      not {issuer:?}"
                 )));
             }
-            _ => return Err(Unread::Bad("the provider's document names no issuer".to_owned())),
+            _ => return Err(FetchError::Bad("the provider's document names no issuer".to_owned())),
         }
         let url = |name: &str| match text(name) {
             None | Some("") => Ok(None),
@@ -41,10 +41,10 @@ impl Provider {
             Some(url) if is_url(url) && (url.starts_with("https:") || issuer.starts_with("http:")) => {
                 Ok(Some(url.to_owned()))
             }
-            Some(_) => Err(Unread::Bad(format!("the provider's {name} cannot be used"))),
+            Some(_) => Err(FetchError::Bad(format!("the provider's {name} cannot be used"))),
         };
         let keys_url =
-            url("jwks_uri")?.ok_or_else(|| Unread::Bad("the provider has no jwks_uri".to_owned()))?;
+            url("jwks_uri")?.ok_or_else(|| FetchError::Bad("the provider has no jwks_uri".to_owned()))?;
         let methods = document.get("token_endpoint_auth_methods_supported").and_then(Value::as_array);
         let takes = |method: &str| methods.is_some_and(|methods| methods.iter().any(|one| one == method));
         Ok(Self {
@@ -59,12 +59,12 @@ impl Provider {
 }
 
 /// The keys of the issuer that a mount trusts.
-pub fn keys(config: &Config, responses: &ExternalResponses, anew: bool) -> Result<KeySet, Unread> {
+pub fn keys(config: &Config, responses: &ExternalResponses, anew: bool) -> Result<KeySet, FetchError> {
     let library = |authorities| Library { responses, authorities, bearer: "", anew };
     match &config.signer {
         Signer::Given { pems } => {
             let keys: Result<Vec<Key>, &str> = pems.iter().map(|pem| Key::of_pem(pem)).collect();
-            keys.map(KeySet::given).map_err(|message| Unread::Bad(message.to_owned()))
+            keys.map(KeySet::given).map_err(|message| FetchError::Bad(message.to_owned()))
         }
         Signer::Published { url, ca_pem } => library(ca_pem).keys(url),
         Signer::Discovered { url, ca_pem } => {
@@ -76,7 +76,7 @@ pub fn keys(config: &Config, responses: &ExternalResponses, anew: bool) -> Resul
 }
 
 /// Checks that the issuer's documents can be fetched now, and are well formed.
-pub fn check(config: &Config, responses: &ExternalResponses) -> Result<(), Unread> {
+pub fn check(config: &Config, responses: &ExternalResponses) -> Result<(), FetchError> {
     let library = |authorities| Library { responses, authorities, bearer: "", anew: true };
     match &config.signer {
         Signer::Given { .. } => Ok(()),

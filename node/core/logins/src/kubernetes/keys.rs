@@ -6,7 +6,7 @@ use conclave_kernel::external_call::Halt;
 
 use super::access::Access;
 use super::config::Config;
-use conclave_keys::jose::document::{Library, Unread};
+use conclave_keys::jose::document::{FetchError, Library};
 use conclave_keys::jose::{Key, KeySet};
 
 /// The keys of the mount's cluster. `anew`: cached ones are not enough.
@@ -24,9 +24,9 @@ pub fn keys(config: &Config, responses: &ExternalResponses, anew: bool) -> Resul
     let (authorities, bearer) =
         access.as_ref().map_or(("", ""), |access| (access.authorities.as_str(), access.reviewer.as_str()));
     let library = Library { responses, authorities, bearer, anew };
-    library.keys(&config.jwks_url).map_err(|unread| match unread {
-        Unread::Halt(halt) => halt,
-        Unread::Bad(message) => {
+    library.keys(&config.jwks_url).map_err(|cause| match cause {
+        FetchError::Halt(halt) => halt,
+        FetchError::Bad(message) => {
             Error::Upstream(format!("the keys at jwks_url cannot be read: {message}")).into()
         }
     })

@@ -26,7 +26,7 @@ struct Failures {
 }
 
 /// The wrong passwords that are counted for a name.
-pub struct Counted {
+pub struct FailureCount {
     /// The record's revision, which transactions that depend on the count must require; 0: there is
     /// no record.
     pub revision: u64,
@@ -43,14 +43,14 @@ pub fn prefix(barrier: &Barrier, mount_uuid: &str) -> Vec<u8> {
 }
 
 /// The wrong passwords that are counted for `name` now.
-pub fn load(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Counted, Error> {
+pub fn load(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<FailureCount, Error> {
     let key = key(ctx.barrier, mount.uuid(), name);
     // An expired record may still be stored, so the transaction must require its revision too.
     let revision = ctx.view.stamp(&key)?.map_or(0, |stamp| stamp.revision);
     let found = stored::load::<Failures>(ctx.view, ctx.barrier, &key, ctx.now_ms)?;
     let count = found.map_or(0, |found| found.value.count);
     let is_locked = !mount.lockout().disabled && count >= threshold(mount);
-    Ok(Counted { revision, count, is_locked })
+    Ok(FailureCount { revision, count, is_locked })
 }
 
 /// Counts one more wrong password.
@@ -58,7 +58,7 @@ pub fn add(
     ctx: &mut Context<'_>,
     mount: &Mount,
     name: &str,
-    counted: &Counted,
+    counted: &FailureCount,
     txn: &mut Txn,
 ) -> Result<(), Error> {
     if mount.lockout().disabled {
@@ -77,7 +77,7 @@ pub fn add(
 }
 
 /// Resets the count, as after a right password.
-pub fn forget(ctx: &Context<'_>, mount: &Mount, name: &str, counted: &Counted, txn: &mut Txn) {
+pub fn forget(ctx: &Context<'_>, mount: &Mount, name: &str, counted: &FailureCount, txn: &mut Txn) {
     let key = key(ctx.barrier, mount.uuid(), name);
     // The transaction conflicts if the name has been locked out meanwhile.
     txn.require(key.clone(), counted.revision);

@@ -53,26 +53,26 @@ impl User {
 }
 
 /// The password in a body.
-enum Given {
+enum PasswordInput {
     Nothing,
     Hash(StoredHash),
     /// Not hashed yet.
     Work(PasswordWork),
 }
 
-fn password_in(request: &Request<'_>) -> Result<Given, Error> {
+fn password_in(request: &Request<'_>) -> Result<PasswordInput, Error> {
     let text = |name| {
         let text = fields::text(request.body, name)?.map(Zeroizing::new);
         Ok::<_, Error>(text.filter(|text| !text.is_empty()))
     };
     match (text("password")?, text("password_hash")?) {
         (Some(_), Some(_)) => Err(Error::invalid("only one of password or password_hash may be provided")),
-        (None, Some(hash)) => StoredHash::bcrypt(&hash).map(Given::Hash),
+        (None, Some(hash)) => StoredHash::bcrypt(&hash).map(PasswordInput::Hash),
         (Some(password), None) => Ok(match request.password() {
-            Some(PasswordDone::Hashed(hash)) => Given::Hash(hash.clone()),
-            _ => Given::Work(PasswordWork::hash(password)),
+            Some(PasswordDone::Hashed(hash)) => PasswordInput::Hash(hash.clone()),
+            _ => PasswordInput::Work(PasswordWork::hash(password)),
         }),
-        (None, None) => Ok(Given::Nothing),
+        (None, None) => Ok(PasswordInput::Nothing),
     }
 }
 
@@ -95,15 +95,15 @@ pub fn write(
     let given = password_in(request)?;
     let old = match (&found, &given) {
         (Some(found), _) => found.value.clone(),
-        (None, Given::Nothing) => return Err(no_password()),
-        (None, Given::Hash(hash)) => User {
+        (None, PasswordInput::Nothing) => return Err(no_password()),
+        (None, PasswordInput::Hash(hash)) => User {
             version: User::VERSION,
             hash: hash.clone(),
             params: TokenParams::default(),
             old_names: OldNames::default(),
         },
         // Other errors are reported before anything is hashed.
-        (None, Given::Work(work)) => {
+        (None, PasswordInput::Work(work)) => {
             TokenParams::default().apply(request.body)?;
             return Ok(PlanOutcome::needs(work.clone()));
         }
@@ -111,12 +111,12 @@ pub fn write(
     let mut user = old;
     user.apply(request.body)?;
     let has_new = match given {
-        Given::Work(work) => return Ok(PlanOutcome::needs(work)),
-        Given::Hash(hash) => {
+        PasswordInput::Work(work) => return Ok(PlanOutcome::needs(work)),
+        PasswordInput::Hash(hash) => {
             user.hash = hash;
             true
         }
-        Given::Nothing => false,
+        PasswordInput::Nothing => false,
     };
     let mut txn = put(ctx, mount, name, found.map_or(0, |found| found.revision), &user)?;
     if has_new {
@@ -134,9 +134,9 @@ pub fn write_password(
 ) -> Result<PlanOutcome, Error> {
     let found = named::load::<User>(ctx, mount.uuid(), name)?.ok_or_else(no_user)?;
     let hash = match password_in(request)? {
-        Given::Nothing => return Err(no_password()),
-        Given::Work(work) => return Ok(PlanOutcome::needs(work)),
-        Given::Hash(hash) => hash,
+        PasswordInput::Nothing => return Err(no_password()),
+        PasswordInput::Work(work) => return Ok(PlanOutcome::needs(work)),
+        PasswordInput::Hash(hash) => hash,
     };
     let user = User { hash, ..found.value };
     let mut txn = put(ctx, mount, name, found.revision, &user)?;

@@ -1,4 +1,4 @@
-//! The kinds of databases: what each is asked to do, where a role leaves it to the engine.
+//! The kinds of databases: the default statements of each, for roles that have none.
 
 mod details;
 mod mongodb;
@@ -16,7 +16,7 @@ use crate::statement::filled;
 /// Statements that are carried out together.
 pub type Statements = Vec<Zeroizing<String>>;
 
-/// All there are.
+/// All supported dialects.
 static DIALECTS: &[&dyn Dialect] =
     &[&postgresql::POSTGRESQL, &mysql::MYSQL, &mysql::MYSQL_LEGACY, &redis::Redis, &mongodb::MongoDb];
 
@@ -24,7 +24,7 @@ static DIALECTS: &[&dyn Dialect] =
 #[derive(Clone, Copy, Default)]
 pub struct User<'a> {
     pub name: &'a str,
-    /// As the database is told it.
+    /// As it is sent to the database: plain or hashed.
     pub password: &'a str,
     /// In its place, `SubjectPublicKeyInfo` in Base64.
     pub public_key: &'a str,
@@ -34,7 +34,7 @@ pub struct User<'a> {
 
 /// One kind of database. `given` are the statements of a role, decoded; empty: its own are used.
 pub trait Dialect: Sync {
-    /// The names that `plugin_name` knows it by.
+    /// The values of `plugin_name` that select it.
     fn plugins(&self) -> &'static [&'static str];
 
     fn protocol(&self) -> Protocol;
@@ -58,7 +58,7 @@ pub trait Dialect: Sync {
         details.connection_url()
     }
 
-    /// Adds what its settings say in a way of their own.
+    /// Applies the settings that only this dialect has.
     fn complete(&self, _details: &Details, _system: &mut ExternalSystem) {}
 
     /// # Errors
@@ -66,17 +66,11 @@ pub trait Dialect: Sync {
     fn create(&self, user: User<'_>, given: &[String]) -> Result<Statements, Error>;
 
     /// Nothing, where the driver does it.
-    ///
-    /// # Errors
-    /// As [`Dialect::create`].
     fn set_password(&self, _user: User<'_>, _given: &[String]) -> Result<Statements, Error> {
         Ok(Vec::new())
     }
 
     /// Nothing, where users do not end by themselves.
-    ///
-    /// # Errors
-    /// As [`Dialect::create`].
     fn set_expiration(&self, _user: User<'_>, _given: &[String]) -> Result<Statements, Error> {
         Ok(Vec::new())
     }
@@ -97,9 +91,6 @@ pub trait Dialect: Sync {
     }
 
     /// Nothing, where the driver does it.
-    ///
-    /// # Errors
-    /// As [`Dialect::create`].
     fn drop_user(&self, _user: User<'_>, _given: &[String]) -> Result<Statements, Error> {
         Ok(Vec::new())
     }

@@ -8,9 +8,6 @@ use super::{AREA, StaticRole};
 use crate::announcement::announcement;
 
 /// Announces what becomes of a static role's password by storing `role`, for a request or on schedule.
-///
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
 pub fn announce_rotation(
     ctx: &mut Context<'_>,
     txn: &mut Txn,

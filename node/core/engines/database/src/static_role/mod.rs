@@ -1,6 +1,6 @@
 //! `static-roles/NAME`: users that exist already, whose passwords the cluster replaces on schedule.
 //!
-//! `static-creds/NAME` tells the password of now. How one is replaced: `rotation.rs`.
+//! `static-creds/NAME` returns the current password; `rotation.rs` replaces it.
 
 pub mod event;
 pub mod rotation;
@@ -37,7 +37,7 @@ pub const AREA: &str = role::STATIC_AREA;
 /// Shortest time between two passwords, in seconds.
 const PERIOD_S_MIN: u64 = 5;
 const MS_PER_S: u64 = 1_000;
-/// Earlier rotations that are told.
+/// How many past rotations are kept.
 const HISTORY: usize = 10;
 /// Longest password that a user may bring.
 const PASSWORD_BYTES_MAX: usize = 1_024;
@@ -60,7 +60,7 @@ pub struct StaticRole {
     #[serde(default)]
     pub credential: Credential,
     pub schedule: Schedule,
-    /// What callers are given. `None`: the role is being created. Without a password: the user has one that the cluster was not told.
+    /// What callers are given. `None`: the role is being created. Without a password: the user has one that the cluster does not know.
     pub current: Option<Account>,
     /// It was created without a rotation.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -101,20 +101,20 @@ impl StaticRole {
         self.skips_import_rotation && self.rotated_ms.len() <= 1 && !self.rotation.is_under_way()
     }
 
-    /// Notes a new password, and forgets how old the oldest is.
+    /// Records the time of a rotation, and trims the history.
     pub fn note_rotation(&mut self, now_ms: u64) {
         self.rotated_ms.push(now_ms);
         let surplus = self.rotated_ms.len().saturating_sub(HISTORY);
         self.rotated_ms.drain(..surplus);
     }
 
-    fn tell_schedule(&self, ctx: &Context<'_>, told: &mut Map<String, Value>) {
-        self.schedule.tell(told);
+    fn describe_schedule(&self, ctx: &Context<'_>, data: &mut Map<String, Value>) {
+        self.schedule.describe(data);
         if let Some(at_ms) = self.rotated_ms.last() {
-            told.insert("last_vault_rotation".to_owned(), json!(agreed_time_text(ctx, *at_ms)));
+            data.insert("last_vault_rotation".to_owned(), json!(agreed_time_text(ctx, *at_ms)));
         }
         if self.confirmed_by_consumers {
-            told.insert("version".to_owned(), json!(self.version()));
+            data.insert("version".to_owned(), json!(self.version()));
         }
     }
 }
@@ -123,8 +123,6 @@ pub fn key(ctx: &Context<'_>, mount_uuid: &str, name: &str) -> Vec<u8> {
     record_key(ctx.barrier, mount_uuid, AREA, name)
 }
 
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
 pub fn load(ctx: &Context<'_>, mount_uuid: &str, name: &str) -> Result<Option<Stored<StaticRole>>, Error> {
     stored::load(ctx.view, ctx.barrier, &key(ctx, mount_uuid, name), 0)
 }
@@ -135,7 +133,7 @@ pub fn list(ctx: &Context<'_>, mount: &Mount, query: &Query) -> Result<Plan, Err
 
 pub fn read(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
     let role = load(ctx, mount.uuid(), name)?.ok_or(Error::NotFound)?.value;
-    let mut told = Map::new();
+    let mut data = Map::new();
     for (field, value) in [
         ("db_name", json!(role.db_name)),
         ("username", json!(role.username)),
@@ -143,42 +141,42 @@ pub fn read(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error>
         ("next_rotation", json!(agreed_time_text(ctx, role.rotation.planned_ms))),
         ("rotations", role.rotated_ms.iter().map(|at_ms| agreed_time_text(ctx, *at_ms)).collect()),
     ] {
-        told.insert(field.to_owned(), value);
+        data.insert(field.to_owned(), value);
     }
-    role.tell_schedule(ctx, &mut told);
-    role.credential.tell(&mut told);
-    role.verification.tell(&mut told);
+    role.describe_schedule(ctx, &mut data);
+    role.credential.describe(&mut data);
+    role.verification.describe(&mut data);
     if !role.alternate_username.is_empty() {
-        told.insert("alternate_username".to_owned(), json!(role.alternate_username));
-        told.insert("grace_period".to_owned(), json!(role.grace_period_s));
+        data.insert("alternate_username".to_owned(), json!(role.alternate_username));
+        data.insert("grace_period".to_owned(), json!(role.grace_period_s));
     }
     if role.skips_import_rotation {
-        told.insert("skip_import_rotation".to_owned(), json!(true));
+        data.insert("skip_import_rotation".to_owned(), json!(true));
     }
     if role.confirmed_by_consumers {
-        told.insert("confirmed_by_consumers".to_owned(), json!(true));
-        told.insert("consumers".to_owned(), role.rotation.consumers.tell());
+        data.insert("confirmed_by_consumers".to_owned(), json!(true));
+        data.insert("consumers".to_owned(), role.rotation.consumers.to_json());
     }
     if let Some(failure) = &role.rotation.failure {
-        told.insert("failure".to_owned(), json!(failure.message));
-        told.insert("failures".to_owned(), json!(failure.times));
+        data.insert("failure".to_owned(), json!(failure.message));
+        data.insert("failures".to_owned(), json!(failure.times));
     }
-    Ok(Reply::json(&Value::Object(told)).into())
+    Ok(Reply::json(&Value::Object(data)).into())
 }
 
-/// The username and password of now.
+/// The current username and password.
 pub fn read_credentials(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
     let unknown = || Error::invalid(format!("unknown role: {name}"));
     let role = load(ctx, mount.uuid(), name)?.ok_or_else(unknown)?.value;
     let current = role.account(name)?;
     connection::for_role(ctx, mount, &role.db_name, name)?;
-    let mut told = Map::new();
-    role.tell_schedule(ctx, &mut told);
-    told.insert("username".to_owned(), json!(current.username));
-    told.insert(role.credential.name().to_owned(), json!(current.password.as_str()));
+    let mut data = Map::new();
+    role.describe_schedule(ctx, &mut data);
+    data.insert("username".to_owned(), json!(current.username));
+    data.insert(role.credential.name().to_owned(), json!(current.password.as_str()));
     let left_ms = role.rotation.planned_ms.saturating_sub(ctx.now_ms);
-    told.insert("ttl".to_owned(), json!(left_ms.div_ceil(MS_PER_S)));
-    Ok(Reply::json(&Value::Object(told)).into())
+    data.insert("ttl".to_owned(), json!(left_ms.div_ceil(MS_PER_S)));
+    Ok(Reply::json(&Value::Object(data)).into())
 }
 
 /// Creates a role, and gives its user a first password of the cluster's unless that is to be skipped; or changes the settings of one.
@@ -211,6 +209,7 @@ pub fn write(
         )));
     }
     let mut txn = mount.guarded_txn(ctx);
+    // A role of this name may be created between the check above and the commit.
     txn.require(record_key(ctx.barrier, mount.uuid(), role::AREA, name), 0);
     if !verification::is_on(&role) {
         role.verification.clear_failure(ctx.barrier, &mut txn, mount.uuid(), name);
@@ -355,9 +354,6 @@ pub fn carry_over(
 }
 
 /// Writes a role that is next looked at when it is due.
-///
-/// # Errors
-/// The active key has sealed too much.
 pub fn put(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -370,10 +366,7 @@ pub fn put(
     store(ctx, txn, mount_uuid, name, found, due_ms)
 }
 
-/// As [`put`], whether more has changed than what is known of its logins, or not.
-///
-/// # Errors
-/// As [`put`].
+/// As [`put`], but keeps `revision_before`: for writes that only record a verification.
 pub fn store(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -401,9 +394,9 @@ pub fn store(
 }
 
 /// The credentials that are in use, for a secret that follows the role.
+///
 /// # Errors
 /// [`Error::Invalid`], [`Error::Refused`]: there is no such role, or its database does not allow it any more.
-/// [`Error::Corrupt`], [`Error::View`].
 pub fn current_credentials(ctx: &Context<'_>, mount: &Mount, role: &str) -> Result<StaticCredentials, Error> {
     let unknown = || Error::invalid(format!("there is no static role {role}"));
     let found = load(ctx, mount.uuid(), role)?.ok_or_else(unknown)?;

@@ -1,8 +1,8 @@
 //! Replaces the password of a static role, and loses none on the way.
 //!
 //! ```text
-//! one user:   the new password is stored -> set in the database -> tried -> told to callers
-//! two users:  the new password of the one that is not in use is stored -> set -> tried -> told; the other one's ends after
+//! one user:   the new password is stored -> set in the database -> verified -> served to callers
+//! two users:  the new password of the one that is not in use is stored -> set -> verified -> served; the other one's ends after
 //!             the grace period
 //! ```
 //!
@@ -44,7 +44,7 @@ pub struct State {
     /// The user with a new password, which may hold already.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     next: Option<Account>,
-    /// The user who is no longer told to callers, and until when they can log in.
+    /// The user who is no longer served to callers, and until when they can log in.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     previous: Option<Previous>,
     /// Attempts that may still take effect, and when the last one began.
@@ -154,8 +154,8 @@ fn change(
             connection.trial(role.current.as_ref().unwrap_or(&account), found.revision)?
         }
         Work::Set | Work::Retire => {
-            let told = role.credential.tell_database(ctx, connection, &account.password)?;
-            connection.set_password(found.revision, &account.username, told, &role.rotation_statements)?
+            let encoded = role.credential.encode_secret(ctx, connection, &account.password)?;
+            connection.set_password(found.revision, &account.username, encoded, &role.rotation_statements)?
         }
     };
     change.secrets.push(account.password.clone());
@@ -281,7 +281,7 @@ fn outcome(work: Work, changed: &ChangeResult) -> Result<(), String> {
     }
 }
 
-/// Takes in what the last piece of work has come to, and tells what that means for the rotation.
+/// Applies the result of the last step to the rotation.
 fn advance(
     ctx: &mut Context<'_>,
     mount_uuid: &str,
@@ -343,7 +343,7 @@ fn advance(
     Ok((Step::Commit(txn), result))
 }
 
-/// From now on, callers are told the new password.
+/// From now on, callers get the new password.
 fn complete(ctx: &Context<'_>, role: &mut StaticRole, account: Account) -> Result<(), Error> {
     let before = role.current.replace(account);
     role.rotation.next = None;
@@ -363,9 +363,6 @@ fn complete(ctx: &Context<'_>, role: &mut StaticRole, account: Account) -> Resul
 }
 
 /// Whether a role is due only to complete what a request has begun a short while ago: not one that a backup knows of.
-///
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
 pub fn is_requested(ctx: &Context<'_>, mount_uuid: &str, name: &str) -> Result<bool, Error> {
     let requested_ms =
         static_role::load(ctx, mount_uuid, name)?.map_or(0, |found| found.value.rotation.requested_ms);
@@ -435,7 +432,7 @@ fn verify(
         return change(ctx, &connection, role, Work::Verify, current)
             .map(|change| Step::change(Txn::default(), change));
     }
-    // Without its database, the role tells nobody a password.
+    // Without its database, the role serves no password.
     let mut txn = Txn::default();
     verification::put(ctx, &mut txn, mount_uuid, name, found)?;
     Ok(Step::Commit(txn))

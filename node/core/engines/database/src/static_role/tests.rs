@@ -10,7 +10,7 @@ use conclave_kernel::view::View as _;
 use conclave_proto::log::Txn;
 use serde_json::{Value, json};
 
-use super::super::tests::{failing, harness as with_database, told_failing};
+use super::super::tests::{failing, failure_report, harness as with_database};
 use super::rotation;
 
 /// A database that knows the passwords of its users.
@@ -163,7 +163,7 @@ fn a_rotation_that_keeps_failing_is_listed_until_it_succeeds_or_nobody_tries_it(
         }
         let seen = failing(harness, Work::Rotation);
         assert_eq!((seen.count, harness.now_ms - seen.oldest_ms.unwrap()), (1, 600_000));
-        let told = told_failing(harness, "1");
+        let told = failure_report(harness, "1");
         assert_eq!(
             (&told["rotations"], &told["failing"][0]["path"]),
             (&json!(1), &json!("db/static-roles/app-s"))
@@ -339,7 +339,7 @@ fn a_password_that_somebody_else_has_changed_is_listed_until_it_is_replaced() {
     for _ in 0..5 {
         assert_eq!(listed_later(&mut harness, &mut fake), 1);
     }
-    let listed = told_failing(&mut harness, "")["failing"][0].take();
+    let listed = failure_report(&mut harness, "")["failing"][0].take();
     assert_eq!((&listed["work"], &listed["path"]), (&json!("password"), &json!("db/static-roles/app-s")));
     for mend in [
         "POST db/rotate-role/app-s {}",

@@ -45,15 +45,12 @@ pub struct Verification {
     next_ms: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failure: Option<Failure>,
-    /// The revision of the role before those that only tell of logins; 0: the last one tells of more.
+    /// The revision of the role before the writes that only recorded a verification; 0: the last write changed more.
     pub revision_before: u64,
 }
 
 impl Verification {
     /// Takes the settings from a request; what it leaves out stays.
-    ///
-    /// # Errors
-    /// [`Error::Invalid`].
     pub fn configure(&mut self, body: &Map<String, Value>) -> Result<(), Error> {
         if let Some(verifies) = fields::boolean(body, "verify_password")? {
             self.is_off = !verifies;
@@ -123,9 +120,6 @@ pub fn next_ms(role: &StaticRole) -> u64 {
 }
 
 /// Writes a role of which nothing has changed but what is known of its logins.
-///
-/// # Errors
-/// The active key has sealed too much.
 pub fn put(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -143,9 +137,6 @@ pub fn put(
 }
 
 /// Plans logins for the next of the roles that an earlier release has stored, and that fall due only when they are rotated.
-///
-/// # Errors
-/// [`Error::Corrupt`], [`Error::View`].
 pub fn plan_for_earlier(ctx: &mut Context<'_>, mount: &Mount) -> Result<Option<Txn>, Error> {
     let progress_key = record_key(ctx.barrier, mount.uuid(), AREA, PLANNED);
     // The key to go on from, if there is any left.

@@ -28,10 +28,10 @@ pub(super) fn read(
     path: &SecretPath,
     request: &Request<'_>,
 ) -> Result<Plan, Error> {
-    let asked = asked_number(request)?;
+    let asked = requested_number(request)?;
     let slot = Slot::load(context, mount, path)?;
     let meta = slot.meta.as_ref().ok_or(Error::NotFound)?;
-    let version = version_asked(meta, asked)?;
+    let version = requested_version(meta, asked)?;
     let readable = version.is_readable(context.now_ms);
     let stored = if readable { Some(read_version(context, &slot, version.number)?) } else { None };
     let data: &[u8] = stored.as_ref().map_or(b"null", |stored| &stored.payload);
@@ -47,13 +47,13 @@ pub(super) fn read(
 }
 
 /// The version in the query; 0, a negative number or none at all means the current one.
-pub(super) fn asked_number(request: &Request<'_>) -> Result<Option<u64>, Error> {
+pub(super) fn requested_number(request: &Request<'_>) -> Result<Option<u64>, Error> {
     let asked = fields::query_integer(request.query, "version")?;
     Ok(asked.and_then(|asked| u64::try_from(asked).ok()).filter(|&asked| asked > 0))
 }
 
 /// The version with this number, else the current one.
-pub(super) fn version_asked(meta: &Meta, asked: Option<u64>) -> Result<super::meta::Version, Error> {
+pub(super) fn requested_version(meta: &Meta, asked: Option<u64>) -> Result<super::meta::Version, Error> {
     meta.version(asked.unwrap_or(meta.current_version)).ok_or(Error::NotFound)
 }
 

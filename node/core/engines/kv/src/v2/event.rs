@@ -1,11 +1,11 @@
 //! What a change of a secret's metadata is called for those who watch it, in Vault's words.
 //!
-//! The metadata's record changes with everything that happens to a secret, and says what did. A patch is told as a write, which
+//! The metadata's record changes with everything that happens to a secret, and says what did. A patch is reported as a write, which
 //! it is for all who wait for new versions, and then announced as a patch.
 
 use conclave_kernel::context::Context;
 use conclave_kernel::error::Error;
-use conclave_kernel::event::{Announcement, ChangedRecord, ChangeEvent};
+use conclave_kernel::event::{Announcement, ChangeEvent, ChangedRecord};
 use conclave_kernel::mount::Mount;
 use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
@@ -33,11 +33,11 @@ pub(super) fn announce_patch(
 /// Announces a change of the mount's settings.
 pub(super) fn announce_config(context: &mut Context<'_>, txn: &mut Txn, mount: &Mount) -> Result<(), Error> {
     let (path, data_path) = ("config".to_owned(), "config".to_owned());
-    let told = ChangeEvent { event_type: "kv-v2/config-write", path, data_path, versions: None };
-    Announcement::from(told).put(context, txn, mount.uuid())
+    let event = ChangeEvent { event_type: "kv-v2/config-write", path, data_path, versions: None };
+    Announcement::from(event).put(context, txn, mount.uuid())
 }
 
-pub fn told(mount: &Mount, record: &ChangedRecord<'_>) -> Result<Option<ChangeEvent>, Error> {
+pub fn of_change(mount: &Mount, record: &ChangedRecord<'_>) -> Result<Option<ChangeEvent>, Error> {
     let meta = |payload: Option<&[u8]>| payload.map(Meta::from_payload).transpose();
     let (before, after) = (meta(record.before)?, meta(record.after)?);
     let is_converted = |after: &Meta| {

@@ -24,12 +24,12 @@ use super::parsed::Certificate;
 const SERVERS_MAX: usize = 4;
 
 /// The revocation status of a certificate, as far as it is known.
-pub enum Standing {
+pub enum RevocationStatus {
     Good,
     /// It was revoked, or is unknown to the responder.
     Bad,
     /// No responder gave a valid response; the reason.
-    Untold(&'static str),
+    Undetermined(&'static str),
 }
 
 /// The revocation status of `leaf`.
@@ -42,28 +42,32 @@ pub fn standing(
     issuer: Option<&CertificateDer<'_>>,
     responses: &ExternalResponses,
     now_ms: u64,
-) -> Result<Standing, Halt> {
+) -> Result<RevocationStatus, Halt> {
     let Some((issuer, id)) = issuer.and_then(|issuer| Some((issuer, CertId::of(&leaf.der, issuer)?))) else {
-        return Ok(Standing::Untold("its issuer's certificate is needed: add it to ocsp_ca_certificates"));
+        return Ok(RevocationStatus::Undetermined(
+            "its issuer's certificate is needed: add it to ocsp_ca_certificates",
+        ));
     };
     let given = if settings.servers.is_empty() { &leaf.responders } else { &settings.servers };
     let servers: Vec<&String> = given.iter().filter(|server| is_url(server)).collect();
     if servers.is_empty() || servers.len() > SERVERS_MAX {
-        return Ok(Standing::Untold("it names no OCSP responder, or too many: set ocsp_servers_override"));
+        return Ok(RevocationStatus::Undetermined(
+            "it names no OCSP responder, or too many: set ocsp_servers_override",
+        ));
     }
-    let (request, mut untold) = (id.to_request(), None);
+    let (request, mut undetermined) = (id.to_request(), None);
     let issuer = issuer.clone().into_owned();
     let inquiry = Arc::new(Inquiry { id, issuer, named: settings.certificates()?, now_ms });
     for server in servers {
         let question = |anew| question(server, settings, &request, anew, &inquiry);
-        match told(question, responses, &inquiry)? {
+        match responder_status(question, responses, &inquiry)? {
             Ok(Status::Good) if settings.queries_all => {}
-            Ok(Status::Good) => return Ok(Standing::Good),
-            Ok(Status::Revoked | Status::Unknown) => return Ok(Standing::Bad),
-            Err(why) => untold = Some(why),
+            Ok(Status::Good) => return Ok(RevocationStatus::Good),
+            Ok(Status::Revoked | Status::Unknown) => return Ok(RevocationStatus::Bad),
+            Err(why) => undetermined = Some(why),
         }
     }
-    Ok(untold.map_or(Standing::Good, Standing::Untold))
+    Ok(undetermined.map_or(RevocationStatus::Good, RevocationStatus::Undetermined))
 }
 
 /// The certificate in question, and the authorities that may sign responses about it.
@@ -106,25 +110,25 @@ fn question(
 
 /// One responder's status for the certificate. A cached response is used if there is one; if it is
 /// out of date, or the status may have changed since, the responder is asked again.
-fn told(
+fn responder_status(
     question: impl Fn(bool) -> ExternalRequest,
     responses: &ExternalResponses,
     inquiry: &Inquiry,
 ) -> Result<Result<Status, &'static str>, Halt> {
     let mut why = "";
     for anew in [false, true] {
-        let brought = match responses.outcome(question(anew))? {
-            Ok(brought) if brought.is_success() => brought,
+        let fetched = match responses.outcome(question(anew))? {
+            Ok(fetched) if fetched.is_success() => fetched,
             Ok(_) => return Ok(Err("its OCSP responder returned an error")),
             Err(_) => return Ok(Err("its OCSP responder does not answer")),
         };
-        match inquiry.read(&brought.body) {
+        match inquiry.read(&fetched.body) {
             Ok(answer) if !anew && answer.status == Status::Unknown => {}
             Ok(answer) if answer.holds(inquiry.now_ms, !anew) => return Ok(Ok(answer.status)),
             // The responder has no newer response, and a revoked certificate stays revoked.
             Ok(answer) if anew && answer.status == Status::Revoked => return Ok(Ok(answer.status)),
             Ok(_) => why = "its OCSP responder's answer is out of date",
-            Err(unread) => why = unread,
+            Err(reason) => why = reason,
         }
     }
     Ok(Err(why))

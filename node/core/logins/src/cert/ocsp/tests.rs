@@ -21,7 +21,7 @@ const NOW: i64 = 0;
 
 /// A response that is valid, except for what a test changes.
 #[derive(Clone)]
-struct Said<'a> {
+struct ResponseSpec<'a> {
     response_status: u32,
     /// Of the certificate: 0 is good, 1 revoked, 2 unknown.
     status: u32,
@@ -51,7 +51,7 @@ fn time(minutes: i64) -> Vec<u8> {
     der(&Any::from_tag_and_data(Tag::GeneralizedTime, text.as_bytes()))
 }
 
-impl<'a> Said<'a> {
+impl<'a> ResponseSpec<'a> {
     fn by(issuer: &'a Authority) -> Self {
         Self {
             response_status: 0,
@@ -120,7 +120,7 @@ fn a_certificate_that_is_revoked_or_unknown_does_not_log_in() {
         let mut world = World::asking(&root);
         world.role("web", json!({ "ocsp_fail_open": fail_open }));
         for (status, is_taken) in [(0, true), (1, false), (2, false)] {
-            world.elsewhere = response(Said { status, ..Said::by(&root) }.of(&leaf));
+            world.elsewhere = response(ResponseSpec { status, ..ResponseSpec::by(&root) }.of(&leaf));
             let shown = world.show(std::slice::from_ref(&leaf));
             assert_eq!(
                 shown,
@@ -152,9 +152,9 @@ fn an_answer_that_proves_nothing_is_none() {
         (authority.issue_for(&params, &key), key)
     };
     let signing = || Some(ExtendedKeyUsagePurpose::OcspSigning);
-    let good = Said::by(&root);
+    let good = ResponseSpec::by(&root);
     let by = |(certificate, key): &(Bytes, KeyPair)| {
-        Said { certificates: vec![certificate.clone()], signer: key, ..good.clone() }.of(&leaf)
+        ResponseSpec { certificates: vec![certificate.clone()], signer: key, ..good.clone() }.of(&leaf)
     };
     let mut altered = good.of(&leaf);
     let at = altered.len() - 10;
@@ -164,32 +164,38 @@ fn an_answer_that_proves_nothing_is_none() {
     let signed_by = "not signed by its issuer";
     for (answer, why) in [
         (good.of(&leaf), None),
-        (Said { next_update: None, ..good.clone() }.of(&leaf), None),
+        (ResponseSpec { next_update: None, ..good.clone() }.of(&leaf), None),
         (by(&delegate(&root, signing(), false)), None),
         (by(&delegate(&root, None, false)), Some(signed_by)),
         (by(&delegate(&root, Some(ExtendedKeyUsagePurpose::ClientAuth), false)), Some(signed_by)),
         (by(&delegate(&root, Some(ExtendedKeyUsagePurpose::Any), false)), Some(signed_by)),
         (by(&delegate(&root, signing(), true)), Some(signed_by)),
         (by(&delegate(&other, signing(), false)), Some(signed_by)),
-        (Said { signer: other.0.key(), ..good.clone() }.of(&leaf), Some(signed_by)),
+        (ResponseSpec { signer: other.0.key(), ..good.clone() }.of(&leaf), Some(signed_by)),
         (
-            Said { signer: other.0.key(), certificates: vec![other.der()], ..good.clone() }.of(&leaf),
+            ResponseSpec { signer: other.0.key(), certificates: vec![other.der()], ..good.clone() }.of(&leaf),
             Some(signed_by),
         ),
         (altered, Some(signed_by)),
         (longer, Some("cannot be read")),
         (good.of(&own), Some("exactly one status")),
-        (Said { issuer: &other, signer: root.0.key(), ..good.clone() }.of(&leaf), Some("exactly one status")),
-        (Said { times: 0, ..good.clone() }.of(&leaf), Some("exactly one status")),
-        (Said { times: 2, ..good.clone() }.of(&leaf), Some("exactly one status")),
-        (Said { is_critical: true, ..good.clone() }.of(&leaf), Some("cannot be read")),
-        (Said { this_update: -90, next_update: Some(-6), ..good.clone() }.of(&leaf), Some("out of date")),
         (
-            Said { this_update: -90, produced: -6, next_update: None, ..good.clone() }.of(&leaf),
+            ResponseSpec { issuer: &other, signer: root.0.key(), ..good.clone() }.of(&leaf),
+            Some("exactly one status"),
+        ),
+        (ResponseSpec { times: 0, ..good.clone() }.of(&leaf), Some("exactly one status")),
+        (ResponseSpec { times: 2, ..good.clone() }.of(&leaf), Some("exactly one status")),
+        (ResponseSpec { is_critical: true, ..good.clone() }.of(&leaf), Some("cannot be read")),
+        (
+            ResponseSpec { this_update: -90, next_update: Some(-6), ..good.clone() }.of(&leaf),
             Some("out of date"),
         ),
-        (Said { this_update: 6, ..good.clone() }.of(&leaf), Some("out of date")),
-        (Said { response_status: 3, ..good.clone() }.of(&leaf), Some("cannot answer")),
+        (
+            ResponseSpec { this_update: -90, produced: -6, next_update: None, ..good.clone() }.of(&leaf),
+            Some("out of date"),
+        ),
+        (ResponseSpec { this_update: 6, ..good.clone() }.of(&leaf), Some("out of date")),
+        (ResponseSpec { response_status: 3, ..good.clone() }.of(&leaf), Some("cannot answer")),
         (b"canary".to_vec(), Some("cannot be read")),
         (Vec::new(), Some("cannot be read")),
     ] {
@@ -211,7 +217,7 @@ fn an_answer_that_proves_nothing_is_none() {
 fn each_piece_of_an_answer_is_refused_in_peace() {
     let root = Authority::new("root");
     let leaf = root.issue(&client("alice"));
-    let answer = Said::by(&root).of(&leaf);
+    let answer = ResponseSpec::by(&root).of(&leaf);
     let mut world = World::asking(&root);
     for length in 0..answer.len() {
         world.elsewhere = response(answer[..length].to_vec());
@@ -290,7 +296,7 @@ fn one_of_several_servers_will_do_unless_all_must_agree() {
         (1, "http://down,http://one", true, false, 2),
     ] {
         world.role("web", json!({ "ocsp_servers_override": servers, "ocsp_query_all_servers": all }));
-        world.elsewhere = response(Said { status, ..Said::by(&root) }.of(&leaf[0]));
+        world.elsewhere = response(ResponseSpec { status, ..ResponseSpec::by(&root) }.of(&leaf[0]));
         assert_eq!(world.show(&leaf).is_ok(), is_taken, "{servers} {all}");
         assert_eq!(world.asked.len(), asked, "{servers} {all}");
     }
@@ -312,7 +318,7 @@ fn a_certificate_says_who_can_be_asked() {
     let leaf = [root.issue(&params)];
     let mut world = World::asking(&root);
     world.role("web", json!({ "ocsp_servers_override": "" }));
-    world.elsewhere = response(Said::by(&root).of(&leaf[0]));
+    world.elsewhere = response(ResponseSpec::by(&root).of(&leaf[0]));
     assert_eq!(world.show(&leaf), Ok("web".to_owned()));
     assert_eq!(world.asked[0].url, "http://responder");
     let silent = root.issue(&client("alice"));
@@ -324,7 +330,8 @@ fn the_role_may_name_who_else_speaks_for_an_issuer() {
     let (root, other) = (Authority::new("root"), Authority::new("other"));
     let leaf = [root.issue(&client("alice"))];
     let mut world = World::asking(&root);
-    world.elsewhere = response(Said { signer: other.0.key(), ..Said::by(&root) }.of(&leaf[0]));
+    world.elsewhere =
+        response(ResponseSpec { signer: other.0.key(), ..ResponseSpec::by(&root) }.of(&leaf[0]));
     assert!(world.show(&leaf).is_err());
     world.role("web", json!({ "ocsp_ca_certificates": other.pem(), "ocsp_servers_override": "https://one" }));
     assert_eq!(world.show(&leaf), Ok("web".to_owned()));
@@ -337,7 +344,7 @@ fn the_role_may_name_who_else_speaks_for_an_issuer() {
 fn a_certificate_that_is_named_needs_its_issuer_named() {
     let (mut world, root) = (World::new(crate::METHODS), Authority::new("root"));
     let leaf = [root.issue(&client("alice"))];
-    world.elsewhere = response(Said::by(&root).of(&leaf[0]));
+    world.elsewhere = response(ResponseSpec::by(&root).of(&leaf[0]));
     world.role(
         "one",
         json!({ "certificate": pem(&leaf[0]), "ocsp_enabled": true, "ocsp_servers_override": "http://one" }),
@@ -349,7 +356,7 @@ fn a_certificate_that_is_named_needs_its_issuer_named() {
     );
     world.role("one", json!({ "ocsp_ca_certificates": root.pem() }));
     assert_eq!(world.show(&leaf), Ok("one".to_owned()));
-    world.elsewhere = response(Said { status: 1, ..Said::by(&root) }.of(&leaf[0]));
+    world.elsewhere = response(ResponseSpec { status: 1, ..ResponseSpec::by(&root) }.of(&leaf[0]));
     assert_eq!(world.show(&leaf), Err(UNSUITABLE.to_owned()));
 }
 
@@ -359,9 +366,10 @@ fn who_issued_it_may_be_an_authority_in_the_middle() {
     let middle = root.below("middle");
     let shown = [middle.issue(&client("alice")), middle.der()];
     let mut world = World::asking(&root);
-    world.elsewhere = response(Said::by(&middle).of(&shown[0]));
+    world.elsewhere = response(ResponseSpec::by(&middle).of(&shown[0]));
     assert_eq!(world.show(&shown), Ok("web".to_owned()));
-    world.elsewhere = response(Said { signer: root.0.key(), ..Said::by(&middle) }.of(&shown[0]));
+    world.elsewhere =
+        response(ResponseSpec { signer: root.0.key(), ..ResponseSpec::by(&middle) }.of(&shown[0]));
     assert!(world.show(&shown).is_err(), "the root does not speak for others");
 }
 
@@ -380,7 +388,8 @@ fn what_was_said_before_serves_as_long_as_it_holds() {
         (2, Some(60), 0, 2),
     ] {
         world.now_ms = NOW_MS + later_ms;
-        world.elsewhere = response(Said { status, next_update, ..Said::by(&root) }.of(&leaf[0]));
+        world.elsewhere =
+            response(ResponseSpec { status, next_update, ..ResponseSpec::by(&root) }.of(&leaf[0]));
         assert_eq!(world.show(&leaf).is_ok(), status == 0);
         let anew = |task: &Task| matches!(task, Task::Question { anew: true, .. });
         assert_eq!(world.asked.len(), times, "{next_update:?} {later_ms}");
@@ -393,7 +402,7 @@ fn a_token_of_who_was_revoked_is_not_renewed() {
     let root = Authority::new("root");
     let leaf = [root.issue(&client("alice"))];
     let mut world = World::asking(&root);
-    world.elsewhere = response(Said::by(&root).of(&leaf[0]));
+    world.elsewhere = response(ResponseSpec::by(&root).of(&leaf[0]));
     let auth = world.show_to(&leaf, json!({})).unwrap();
     let entry = world.identify(auth["client_token"].as_str().unwrap()).unwrap().entry;
     for (status, is_renewed) in [(0, true), (1, false)] {
@@ -409,7 +418,10 @@ fn a_token_of_who_was_revoked_is_not_renewed() {
         let Err(Halt::Blocked(external)) = renew(&responses, &leaf) else {
             panic!("the certificate's issuer is to be asked")
         };
-        responses.add(external, Arc::new(response(Said { status, ..Said::by(&root) }.of(&leaf[0]))));
+        responses.add(
+            external,
+            Arc::new(response(ResponseSpec { status, ..ResponseSpec::by(&root) }.of(&leaf[0]))),
+        );
         assert_eq!(renew(&responses, &leaf).is_ok(), is_renewed);
     }
 }

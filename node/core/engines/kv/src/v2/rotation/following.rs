@@ -19,7 +19,7 @@ use conclave_proto::path::SecretPath;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-use super::steps::Place;
+use super::steps::Target;
 use super::{NOT_THERE, Rotation, item, load, name_of, put, webhook};
 use crate::v2::patch::WipedValue;
 use crate::v2::{Slot, data};
@@ -45,12 +45,12 @@ pub struct Source {
 }
 
 /// What a request asks a secret to follow.
-struct Asked {
+struct FollowRequest {
     mount: String,
     static_role: String,
 }
 
-impl Asked {
+impl FollowRequest {
     /// `None`: the request is about another rotator.
     fn of(body: &Map<String, Value>) -> Result<Option<Self>, Error> {
         if fields::text(body, "rotator")?.is_none_or(|rotator| rotator != DATABASE) {
@@ -71,8 +71,8 @@ impl Asked {
 /// # Errors
 /// [`Error::Invalid`]: the request does not say what to follow.
 pub fn source_path(body: &Map<String, Value>) -> Result<Option<String>, Error> {
-    let asked = Asked::of(body)?;
-    Ok(asked.map(|Asked { mount, static_role }| format!("{mount}/static-creds/{static_role}")))
+    let asked = FollowRequest::of(body)?;
+    Ok(asked.map(|FollowRequest { mount, static_role }| format!("{mount}/static-creds/{static_role}")))
 }
 
 /// Has a secret that is there follow a static role, and gives it the credentials of now. `None`: the request asks for another rotator.
@@ -88,7 +88,7 @@ pub fn write(
     let name = name_of(path);
     let found = load(ctx, mount.uuid(), &name)?;
     let follows = found.as_ref().map(|found| found.value.follows.is_some());
-    let Some(asked) = Asked::of(request.body)? else {
+    let Some(asked) = FollowRequest::of(request.body)? else {
         if follows == Some(true) {
             return Err(Error::invalid(
                 "this secret follows a static role: give rotator=database with mount and static_role, or delete rotation/PATH first",
@@ -124,7 +124,7 @@ pub fn write(
         given_ms: 0,
     });
     let mut txn = mount.guarded_txn(ctx);
-    rotation.follow(ctx, request.engines, &mut txn, &Place::new(mount, &name))?;
+    rotation.follow(ctx, request.engines, &mut txn, &Target::new(mount, &name))?;
     rotation.settle();
     followers::add(ctx, &mut txn, database.uuid(), &asked.static_role, &item(mount.uuid(), &name))?;
     put(ctx, &mut txn, mount.uuid(), &name, Stored { revision, expires_at_ms: 0, value: rotation })?;
@@ -141,7 +141,7 @@ pub fn fall_due(
     ctx: &mut Context<'_>,
     engines: Engines,
     entry: &Entry,
-    place: &Place<'_>,
+    place: &Target<'_>,
     mut found: Stored<Rotation>,
 ) -> Result<due::Step, Error> {
     let (mut txn, rotation) = (place.mount.guarded_txn(ctx), &mut found.value);
@@ -170,9 +170,7 @@ impl Source {
         Ok((engines.of(mount)?.static_credentials(ctx, mount, &self.static_role)?, mount.path().to_owned()))
     }
 
-    /// # Errors
-    /// [`Error::Corrupt`], [`Error::View`].
-    pub fn tell(
+    pub fn describe(
         &self,
         ctx: &Context<'_>,
         engines: Engines,
@@ -213,7 +211,7 @@ impl Rotation {
         ctx: &mut Context<'_>,
         engines: Engines,
         txn: &mut Txn,
-        place: &Place<'_>,
+        place: &Target<'_>,
     ) -> Result<(), Error> {
         let (Some(source), Some(path)) = (&mut self.follows, &place.path) else { return Ok(()) };
         let (credentials, _) = source.credentials(ctx, engines)?;

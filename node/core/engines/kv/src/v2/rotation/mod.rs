@@ -56,7 +56,7 @@ use crate::{V2, nothing_listed, prefix_to_list};
 
 pub(crate) const AREA: &str = "rotation";
 const ENDED: &str = "ended";
-/// Earlier rotations that are told.
+/// How many past rotations are kept.
 const HISTORY: usize = 10;
 /// How long a record is left alone at most that nothing is planned for: then its entry in the index is checked.
 const LOOK_MS: u64 = 30 * 24 * 60 * 60 * 1_000;

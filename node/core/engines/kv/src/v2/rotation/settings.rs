@@ -52,9 +52,6 @@ pub struct Settings {
 
 impl Settings {
     /// Takes the settings from a request; what it leaves out stays. Returns the key if it was made here.
-    ///
-    /// # Errors
-    /// [`Error::Invalid`].
     pub fn configure(
         &mut self,
         ctx: &mut Context<'_>,
@@ -118,7 +115,7 @@ impl Settings {
     }
 
     /// All but the key.
-    pub fn tell(&self, told: &mut Map<String, Value>) {
+    pub fn describe(&self, data: &mut Map<String, Value>) {
         for (field, value) in [
             ("rotator", WEBHOOK),
             ("url", &self.url),
@@ -126,11 +123,11 @@ impl Settings {
             ("field", &self.field),
             ("password_policy", &self.password_policy),
         ] {
-            told.insert(field.to_owned(), json!(value));
+            data.insert(field.to_owned(), json!(value));
         }
-        told.insert("grace_period".to_owned(), json!(self.grace_period_s));
-        told.insert("confirmed_by_consumers".to_owned(), json!(self.confirmed_by_consumers));
-        self.schedule.tell(told);
+        data.insert("grace_period".to_owned(), json!(self.grace_period_s));
+        data.insert("confirmed_by_consumers".to_owned(), json!(self.confirmed_by_consumers));
+        self.schedule.describe(data);
     }
 
     /// When the next rotation is planned, if the last one is over now; `u64::MAX`: never.

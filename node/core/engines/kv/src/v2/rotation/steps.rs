@@ -19,7 +19,7 @@ use super::webhook::{self, Message, Step, Verdict};
 use super::{AREA, Fields, Retiring, Rotation, Run, delete_record, following, item, load, put};
 use crate::v2::{Slot, data};
 
-/// When a step is asked for again whose answer nobody has taken in, in milliseconds: longer than a request can take.
+/// When a step is retried if its response was never recorded, in milliseconds: longer than a request can take.
 pub const REPEAT_MS: u64 = due::ANSWER_MS_MAX + 3_000;
 /// Longest pause before a step is asked for again, or a rotation begins again, that has failed.
 const PAUSE_MS_MAX: u64 = 10 * 60 * 1_000;
@@ -28,8 +28,8 @@ const PAUSE_MS_MAX: u64 = 10 * 60 * 1_000;
 const FIELDS_BYTES_MAX: usize = 128 * 1024;
 const _: () = assert!(4 * FIELDS_BYTES_MAX < RECORD_BYTES_MAX);
 
-/// A rotation with its place.
-pub struct Place<'a> {
+/// Identifies a rotation, and the secret that it rotates.
+pub struct Target<'a> {
     pub mount: &'a Mount,
     pub name: &'a str,
     /// `None`: the secret is no longer rotated, or gone.
@@ -37,19 +37,19 @@ pub struct Place<'a> {
 }
 
 /// The present version of a secret.
-pub struct Present {
+pub struct CurrentVersion {
     pub version: u64,
     pub text: Zeroizing<Vec<u8>>,
 }
 
-impl<'a> Place<'a> {
+impl<'a> Target<'a> {
     pub fn new(mount: &'a Mount, name: &'a str) -> Self {
         let path = name.strip_prefix(AREA).and_then(|path| path.strip_prefix('/'));
         Self { mount, name, path: path.and_then(|path| SecretPath::parse(path).ok()) }
     }
 
     /// `None`: it is deleted, or was never written.
-    pub fn present(&self, ctx: &Context<'_>) -> Result<Option<Present>, Error> {
+    pub fn present(&self, ctx: &Context<'_>) -> Result<Option<CurrentVersion>, Error> {
         let Some(path) = &self.path else { return Ok(None) };
         let slot = Slot::load(ctx, self.mount, path)?;
         let version = slot.meta.as_ref().and_then(|meta| meta.version(meta.current_version));
@@ -57,7 +57,7 @@ impl<'a> Place<'a> {
             return Ok(None);
         };
         let text = data::read_version(ctx, &slot, version.number)?.payload;
-        Ok(Some(Present { version: version.number, text }))
+        Ok(Some(CurrentVersion { version: version.number, text }))
     }
 }
 
@@ -80,7 +80,7 @@ pub fn fall_due(
         txn.delete(entry.key.clone());
         return Ok(due::Step::Commit(txn));
     };
-    let place = Place::new(mount, name);
+    let place = Target::new(mount, name);
     if found.value.follows.is_some() {
         return following::fall_due(ctx, engines, entry, &place, found);
     }
@@ -101,7 +101,7 @@ pub fn answered(
     let (Some(mut found), Some(mount)) = (load(ctx, mount_uuid, name)?, mount) else {
         return Ok(due::Step::Settled);
     };
-    let (place, rotation) = (Place::new(mount, name), &mut found.value);
+    let (place, rotation) = (Target::new(mount, name), &mut found.value);
     let present = place.present(ctx)?;
     let Some(message) = message(rotation, present.as_ref()).filter(|message| message.id() == id) else {
         // It is at another step by now.
@@ -123,7 +123,7 @@ pub fn answered(
 fn go_on(
     ctx: &mut Context<'_>,
     mut txn: Txn,
-    place: &Place<'_>,
+    place: &Target<'_>,
     mut found: Stored<Rotation>,
 ) -> Result<due::Step, Error> {
     let (uuid, rotation) = (place.mount.uuid(), &mut found.value);
@@ -146,7 +146,7 @@ fn go_on(
 }
 
 /// The request of the present step; `None`: there is nothing to do.
-fn message<'r>(rotation: &'r Rotation, present: Option<&Present>) -> Option<Message<'r>> {
+fn message<'r>(rotation: &'r Rotation, present: Option<&CurrentVersion>) -> Option<Message<'r>> {
     let bytes = |fields: &str| Zeroizing::new(fields.as_bytes().to_vec());
     let present = present.map_or_else(|| bytes("null"), |present| present.text.clone());
     let Some(run) = &rotation.run else {
@@ -166,7 +166,7 @@ impl Rotation {
     fn next_request(
         &mut self,
         ctx: &mut Context<'_>,
-        place: &Place<'_>,
+        place: &Target<'_>,
     ) -> Result<Option<ExternalRequest>, Error> {
         let present = place.present(ctx)?;
         if self.run.is_none() && self.retiring.is_none() {
@@ -183,7 +183,7 @@ impl Rotation {
         message.request(ctx, &self.settings).map(Some)
     }
 
-    fn begin(&mut self, ctx: &mut Context<'_>, place: &Place<'_>, present: Option<&Present>) {
+    fn begin(&mut self, ctx: &mut Context<'_>, place: &Target<'_>, present: Option<&CurrentVersion>) {
         if !self.settings.schedule.is_open(self.planned_ms, ctx.now_ms) {
             return self.plan_next(ctx);
         }
@@ -223,8 +223,8 @@ impl Rotation {
         &mut self,
         ctx: &mut Context<'_>,
         txn: &mut Txn,
-        place: &Place<'_>,
-        present: Option<Present>,
+        place: &Target<'_>,
+        present: Option<CurrentVersion>,
         step: Step,
         answer: &[u8],
     ) -> Result<(), Error> {
@@ -256,8 +256,8 @@ impl Rotation {
         &mut self,
         ctx: &mut Context<'_>,
         txn: &mut Txn,
-        place: &Place<'_>,
-        present: Option<Present>,
+        place: &Target<'_>,
+        present: Option<CurrentVersion>,
     ) -> Result<(), Error> {
         let (Some(run), Some(path), Some(present)) = (&mut self.run, &place.path, present) else {
             return Ok(());
@@ -318,7 +318,7 @@ impl Rotation {
 fn new_fields(
     ctx: &mut Context<'_>,
     settings: &Settings,
-    present: Option<&Present>,
+    present: Option<&CurrentVersion>,
     answer: &[u8],
 ) -> Result<Fields, String> {
     let current = present.map_or(b"null".as_slice(), |present| &present.text);

@@ -57,7 +57,7 @@ pub enum Verdict {
     Done(Zeroizing<Vec<u8>>),
     /// The step cannot be done.
     Refused(String),
-    /// Nobody knows, or it cannot be done now.
+    /// The outcome is unknown, or the failure is temporary.
     Failed(String),
 }
 
@@ -108,21 +108,21 @@ impl Message<'_> {
             ));
         }
         let reason = shortened(&self.without_secrets(&reason(&response.body)));
-        let told = format!("the webhook answered {step} with status {status}: {reason}");
+        let report = format!("the webhook answered {step} with status {status}: {reason}");
         if (400..500).contains(&status) && !NOT_NOW.contains(&status) {
-            Verdict::Refused(told)
+            Verdict::Refused(report)
         } else {
-            Verdict::Failed(told)
+            Verdict::Failed(report)
         }
     }
 
     /// The message of a receiver without the values that it may quote.
     fn without_secrets(&self, message: &str) -> String {
-        let mut told = message.to_owned();
+        let mut report = message.to_owned();
         for value in self.values.iter().filter_map(|(_, text)| WipedValue::parse(text).ok()) {
-            cut_out(&value.0, &mut told);
+            cut_out(&value.0, &mut report);
         }
-        told
+        report
     }
 }
 
