@@ -20,18 +20,18 @@ use super::entry::TokenEntry;
 #[derive(Serialize, Deserialize)]
 struct Lease {
     #[serde(default, skip_serializing_if = "Of::is_token")]
-    of: LeaseType,
+    of: Of,
 }
 
 /// The type of a lease.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-enum LeaseType {
+enum Of {
     #[default]
     Token,
 }
 
-impl LeaseType {
+impl Of {
     fn is_token(&self) -> bool {
         matches!(self, Self::Token)
     }
@@ -76,7 +76,7 @@ pub fn put(
     }
     let id = id_of(entry, hash);
     let key = key(ctx.barrier, &id);
-    stored::put(ctx, txn, &key, &id, &Lease { of: LeaseType::Token }, expires_at_ms)
+    stored::put(ctx, txn, &key, &id, &Lease { of: Of::Token }, expires_at_ms)
 }
 
 /// Extends the counting of a token's lease for its role until its new expiry, if it is counted.
@@ -106,7 +106,7 @@ pub fn put_for_role(
     key: &[u8],
     expires_at_ms: u64,
 ) -> Result<(), Error> {
-    stored::put(ctx, txn, key, "", &Lease { of: LeaseType::Token }, expires_at_ms)
+    stored::put(ctx, txn, key, "", &Lease { of: Of::Token }, expires_at_ms)
 }
 
 pub fn delete(barrier: &Barrier, txn: &mut Txn, hash: &str, entry: &TokenEntry) {
