@@ -132,7 +132,7 @@ pub(crate) fn issue(ctx: &mut Context<'_>, mut plan: Plan, terms: TokenTerms) ->
     Ok(plan)
 }
 
-/// The entity of the login's alias, as the login leaves it, and whether the login creates it.
+/// The entity of the login's alias after the login, and whether the login creates it.
 fn entity_of(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -234,8 +234,8 @@ fn short(seconds: u64) -> String {
     text.strip_suffix("h0m").map_or(text.clone(), |rest| format!("{rest}h"))
 }
 
-/// The kind of token that a login gives, if its user or role asks for `asked`. The mount may
-/// leave it to them or not.
+/// The kind of token that a login issues, if its user or role is configured with `asked`. The mount may
+/// override that setting.
 fn token_kind(mount: &Mount, asked: ConfiguredTokenKind) -> TokenKind {
     match (mount.token_type(), asked) {
         ("batch", _) | ("default-batch", ConfiguredTokenKind::Default) => TokenKind::Batch,

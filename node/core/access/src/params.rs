@@ -211,7 +211,7 @@ pub fn nets(given: &[String], field: &str) -> Result<Vec<IpNet>, Error> {
     })
 }
 
-/// Formats networks; one of a single address is written as that address.
+/// Formats networks. A network with a single address is written as that address.
 pub fn net_texts(nets: &[IpNet]) -> Vec<String> {
     let text = |net: &IpNet| {
         if net.prefix_len() == net.max_prefix_len() { net.addr().to_string() } else { net.to_string() }

@@ -26,8 +26,7 @@ pub enum RightsRequest {
     ResultantAcl,
 }
 
-/// The properties of a path that a request asks about. The server knows them by its routes and
-/// mounts.
+/// The properties of a queried path. The server derives them from its routes and mounts.
 #[derive(Default)]
 pub struct PathProperties {
     /// The API path that the given one stands for, if they differ.

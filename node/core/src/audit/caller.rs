@@ -24,7 +24,7 @@ pub struct Caller<'a> {
     pub entry: &'a Arc<TokenEntry>,
     /// The token's entity, if it is known.
     pub resolved: Option<&'a Arc<ResolvedEntity>>,
-    /// The policies that allowed it; `None`: it was not.
+    /// The policies that allowed the request; `None`: it was not allowed.
     pub granted_by: Option<&'a [Arc<str>]>,
 }
 

@@ -192,7 +192,7 @@ pub(super) struct Link {
     pub(super) node: String,
     pub(super) device: String,
     pub(super) number: u64,
-    /// Only the last of the lines that were written together has them.
+    /// Only the last line of a group that was written together has hashes.
     pub(super) hashes: Option<Hashes>,
 }
 
@@ -264,8 +264,8 @@ impl Head {
     }
 }
 
-/// The end of an audit log: how many bytes of it a crash has left whole, and where in them the last
-/// group of lines begins that was written together. Lines after that were never acknowledged.
+/// Examines the end of an audit log after a crash. Returns the number of intact bytes, and the offset of the
+/// last group of lines that was written together. Lines after that were never acknowledged.
 pub fn newest(text: &[u8]) -> (usize, usize) {
     let end = without_open_lines(text, line_begin(text));
     (end, without_open_lines(text, before(text, end).unwrap_or(0)))
@@ -280,7 +280,7 @@ fn without_open_lines(text: &[u8], mut end: usize) -> usize {
     end
 }
 
-/// Where the line begins that ends at `end`, if there is one.
+/// The start of the line that ends at `end`, if there is one.
 fn before(text: &[u8], end: usize) -> Option<usize> {
     Some(line_begin(&text[..end.checked_sub(1)?]))
 }

@@ -25,8 +25,8 @@ pub(super) type Stated = [u8; PREFIX.len() + 2 * 32 + 1];
 pub struct Salt {
     /// Not ring's, which takes longer for short texts.
     key: Hmac<Sha256>,
-    /// The hash of the empty text: each version of a secret has one, for a time that it does not
-    /// have.
+    /// The hash of the empty string, which is common: each version of a secret has one for a timestamp that
+    /// is not set.
     of_nothing: Stated,
     words: Words,
     callers: Callers,
@@ -35,7 +35,7 @@ pub struct Salt {
 /// The kind of text that is hashed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Texts {
-    /// Nothing may depend on them, not even the time that it takes.
+    /// Nothing may depend on their content, not even timing.
     Secrets,
     /// Valid tokens, their accessors, and their properties, most of which stand in clear beside
     /// them: repeated often, and impossible to guess.

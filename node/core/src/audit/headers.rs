@@ -24,8 +24,7 @@ use super::write::member;
 const HEADERS_MAX: usize = 64;
 /// Longest name, in bytes.
 const NAME_BYTES_MAX: usize = 128;
-/// With the value of one of these a reader could impersonate the client, so no audit log has them
-/// in clear.
+/// These headers carry credentials, so their values are never logged in clear.
 const SECRET: [&str; 5] = ["authorization", "cookie", "proxy-authorization", "x-vault-mfa", "x-vault-token"];
 /// The path that the record is sealed with.
 const PATH: &str = "audit-headers";
@@ -65,7 +64,7 @@ pub fn audited_headers(view: &dyn View, barrier: &Barrier) -> Result<AuditedHead
     Ok(stored::load(view, barrier, &key(), 0)?.map(|found| found.value).unwrap_or_default())
 }
 
-/// Plans what was asked of the header `named`.
+/// Plans a request about the audit settings of the header `named`.
 ///
 /// # Errors
 /// [`Error::Invalid`]: it is not known, or must not be recorded like this.

@@ -204,8 +204,8 @@ impl<'j> Scanner<'j> {
     }
 }
 
-/// How many bytes at the beginning stand for themselves in a JSON string. Most of an answer are
-/// such bytes, so this looks at eight at a time.
+/// The length of the prefix that needs no escaping in a JSON string. Most bytes need none, so this checks
+/// eight at a time.
 fn plain_bytes(text: &[u8]) -> usize {
     let (words, rest) = text.as_chunks::<8>();
     for (index, word) in words.iter().enumerate() {
@@ -222,8 +222,8 @@ fn plain_bytes(text: &[u8]) -> usize {
 /// maybe of some behind it.
 fn special_bytes(word: u64) -> u64 {
     const ONES: u64 = u64::from_ne_bytes([1; 8]);
-    // A byte less a greater one borrows, which sets its highest bit; what is borrowed from the next
-    // byte may set that one's.
+    // Subtracting a greater value from a byte borrows and sets its highest bit. The borrow may also set that
+    // bit in the next byte.
     let below = |word: u64, than: u8| word.wrapping_sub(ONES * u64::from(than)) & !word;
     let equal = |to: u8| below(word ^ (ONES * u64::from(to)), 1);
     (below(word, 0x20) | equal(b'"') | equal(b'\\')) & (ONES << 7)

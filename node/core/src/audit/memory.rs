@@ -13,8 +13,8 @@ thread_local! {
     static KEPT: RefCell<Vec<Vec<u8>>> = const { RefCell::new(Vec::new()) };
 }
 
-/// A buffer that goes back to the thread that drops it, for its next ones. Memory from an allocator
-/// was used longer ago, and would no longer be in the processor's cache.
+/// A buffer that returns to a per-thread pool when dropped. A reused buffer is more likely to be in the CPU
+/// cache than newly allocated memory.
 pub struct Memory(Vec<u8>);
 
 impl Default for Memory {

@@ -47,7 +47,8 @@ impl MountPoint<'_> {
         member_if_any("mount_accessor", self.accessor, out);
     }
 
-    /// Appends the members that follow them. `version`: the name of that for the version of the engine or login method.
+    /// Appends the members that follow them. `version` is the name of the member for the version of the
+    /// engine or login method.
     fn write_kind(&self, version: &str, out: &mut Vec<u8>) {
         word(version, RUNNING_VERSION, out);
         word("mount_class", if self.path.starts_with("auth/") { "auth" } else { "secret" }, out);
@@ -121,8 +122,8 @@ pub fn operation_name(operation: Operation) -> &'static str {
 }
 
 impl AuditedRequest<'_> {
-    /// `salt`: that of the device; `None` while the node is sealed: then all that would be hashed
-    /// is left out.
+    /// `salt` is the device's salt. It is `None` while the node is sealed, and values that would be hashed
+    /// are then omitted.
     pub fn write(&self, salt: Option<&Salt>) -> Record {
         let caller = match (salt, self.token.filter(|token| !token.is_empty()), &self.caller) {
             (Some(salt), Some(token), Some(caller)) => Some((salt.caller_fields(token, caller), caller.granted_by)),

@@ -64,11 +64,11 @@ pub struct Verifier {
     verdict: Verdict,
 }
 
-/// The audit log that the lines belong to: that of the first whole ones.
+/// The audit log that is being verified, as identified by its first intact lines.
 struct Log {
     node: String,
     device: String,
-    /// Its heads that were noted elsewhere: hashes by the numbers of the lines that state them.
+    /// Heads of this log that were recorded elsewhere: hashes by line number.
     noted: BTreeMap<u64, [u8; HASH_BYTES]>,
 }
 

@@ -30,7 +30,7 @@ impl Words {
         Self { key, stated: Cache::new(WORDS_MAX) }
     }
 
-    /// The hash that `hash` makes of `word`, or has made of it before.
+    /// The cached hash of `word`, computed by `hash` on a miss.
     pub(super) fn state(&self, word: &str, hash: impl FnOnce(&str) -> Stated) -> Stated {
         let name = SipHasher24::new_with_key(&self.key).hash(word.as_bytes()).as_u128();
         self.stated.get(&name).unwrap_or_else(|| {

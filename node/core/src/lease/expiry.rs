@@ -26,7 +26,7 @@ pub fn remains_valid_until(ctx: &Context<'_>, lease: &SecretLease) -> Result<Opt
     }))
 }
 
-/// Decides about a lease that has fallen due. `result`: that of its revocation, if it was tried.
+/// Decides the next step for a due lease. `result` is the result of its revocation, if one was attempted.
 pub fn fall_due(
     ctx: &mut Context<'_>, engines: Engines,
     entry: &Entry,

@@ -34,7 +34,7 @@ const CLOCKS_APART_MS: u64 = 2_000;
 /// time, up to the longest.
 const PAUSE_MS: u64 = 1_000;
 const PAUSE_MS_MAX: u64 = 10 * 60 * 1_000;
-/// Leases below one path that are named as irrevocable at most.
+/// The most leases below one path that are reported as irrevocable.
 const NAMED_MAX: usize = 256;
 
 /// A job to revoke the leases below a path.
@@ -156,7 +156,7 @@ pub fn next_batch(ctx: &mut Context<'_>) -> Result<Option<Txn>, Error> {
     })
 }
 
-/// A lease that could not be revoked the last time that it was tried.
+/// A lease whose last revocation attempt failed.
 pub struct Irrevocable {
     /// If even the ID cannot be read, it is the path above it, with a slash.
     pub id: String,
@@ -176,7 +176,7 @@ pub fn irrevocable(view: &dyn View, barrier: &Barrier) -> Result<Vec<Irrevocable
     Ok(leases)
 }
 
-/// Leases that were to end together, and could not be read. Others that cannot be revoked are listed as failing.
+/// Leases that a revocation by prefix could not read. Others that cannot be revoked are listed as failing.
 pub fn unreadable(view: &dyn View, barrier: &Barrier) -> Result<Vec<String>, Error> {
     let mut ids = Vec::new();
     stored::each::<Job>(view, barrier, Kind::LeaseRevoking, 0, |job| {

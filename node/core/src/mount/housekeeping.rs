@@ -18,8 +18,8 @@ use conclave_kernel::lease::secret;
 use conclave_kernel::context::Context;
 use conclave_kernel::scan::delete_below;
 
-/// Most records that one batch deletes. Finding the first one passes all that were deleted before,
-/// so batches are few.
+/// Most records that one batch deletes. Seeking the first record skips over all earlier deletions, so batches
+/// are kept few and large.
 pub const BATCH_DELETES_MAX: usize = 2_048;
 
 /// The next batch of work as a transaction; `None`: all is done. A conflict is not an error: ask again at a
@@ -29,7 +29,7 @@ pub const BATCH_DELETES_MAX: usize = 2_048;
 /// [`Error::Corrupt`], [`Error::View`]: the stored state is damaged or cannot be read.
 pub fn next_batch(context: &mut Context<'_>, engines: Engines, table: &MountTable) -> Result<Option<Txn>, Error> {
     for uuid in &table.dropped {
-        // The secrets that it has made are revoked first: that needs its records.
+        // The mount's dynamic secrets are revoked first, because revocation needs its records.
         if !secret::has_any(context.view, context.barrier, uuid, None)? {
             return purge_batch(context, table, uuid).map(Some);
         }

@@ -1,4 +1,4 @@
-//! The settings of a mount that a request may give, for a new mount and for a change of one.
+//! The settings that a request can give when it enables or tunes a mount.
 
 use std::collections::BTreeMap;
 

@@ -76,8 +76,8 @@ impl Rule {
         }
     }
 
-    /// Rules for a role come first; then those for one path before those for a beginning, those
-    /// before a mount's, and longer ones before shorter.
+    /// Rules for a role come first. Then exact paths precede prefixes, prefixes precede mounts, and longer
+    /// paths precede shorter ones.
     fn precedence(&self) -> (bool, u8, Reverse<usize>) {
         let class = match self.path.chars().last() {
             None => 3,

@@ -1,0 +1,58 @@
+//! `sys/failing`: names the revocations, rotations and passwords that keep failing, in one request.
+
+use serde_json::{Value, json};
+use conclave_kernel::failing::{Work, oldest, overview};
+use conclave_kernel::mount::MountTable;
+use conclave_kernel::backend::Engines;
+use conclave_kernel::time::time_text;
+use conclave_kernel::error::Error;
+use conclave_kernel::context::Context;
+use conclave_kernel::plan::{Plan, Reply};
+use conclave_kernel::query::Query;
+use conclave_kernel::{fields, stored};
+
+use crate::lease::revoke;
+
+/// Names of each kind, unless the request limits them.
+const SHOWN_MAX: usize = 1_000;
+
+/// The oldest of each kind, and how many there are. It opens only the records that it names.
+///
+/// # Errors
+/// [`Error::Invalid`]: the limit is invalid. [`Error::Corrupt`], [`Error::View`].
+pub fn read(ctx: &Context<'_>, engines: Engines, table: &MountTable, query: &Query) -> Result<Plan, Error> {
+    let limit = fields::query_integer(query, "limit")?.map(|limit| usize::try_from(limit).unwrap_or(0));
+    if limit == Some(0) {
+        return Err(Error::invalid("limit must be a positive integer"));
+    }
+    let limit = limit.unwrap_or(SHOWN_MAX).min(SHOWN_MAX);
+    let mut failing = Vec::new();
+    let mut tell = |work: Work, path: String, since_ms: Option<u64>| {
+        failing.push(json!({ "work": work.name(), "path": path, "since": since_ms.map(time_text) }));
+    };
+    for (since_ms, id) in oldest(ctx, Work::Revocation, limit)? {
+        tell(Work::Revocation, id, Some(since_ms));
+    }
+    let unreadable = revoke::unreadable(ctx.view, ctx.barrier)?;
+    let revocations =
+        overview(ctx.view, ctx.barrier, Work::Revocation, ctx.now_ms)?.count + unreadable.len() as u64;
+    unreadable.into_iter().take(limit).for_each(|id| tell(Work::Revocation, id, None));
+    for work in [Work::Rotation, Work::Password] {
+        for (since_ms, name) in oldest(ctx, work, limit)? {
+            let (mount_uuid, name) = name.split_once('/').ok_or_else(stored::unknown)?;
+            // Entries of a deleted mount are skipped: they expire soon.
+            if let Some(mount) = table.iter().find(|mount| mount.uuid() == mount_uuid) {
+                let below = engines.of(mount)?.schedule().ok_or_else(stored::unknown)?.rotation_path(ctx, mount, name)?;
+                tell(work, format!("{}{below}", mount.path()), Some(since_ms));
+            }
+        }
+    }
+    let count = |work| overview(ctx.view, ctx.barrier, work, ctx.now_ms).map(|seen| seen.count);
+    let told = json!({
+        "failing": Value::from(failing),
+        "revocations": revocations,
+        "rotations": count(Work::Rotation)?,
+        "passwords": count(Work::Password)?,
+    });
+    Ok(Reply::json(&told).into())
+}
