@@ -10,7 +10,6 @@ pub mod cubbyhole;
 pub mod dispatch;
 pub mod due;
 pub mod event;
-pub mod failing;
 pub mod hold;
 pub mod lease;
 pub mod mount;

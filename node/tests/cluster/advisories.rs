@@ -8,7 +8,7 @@ use conclave_access::token::Method;
 use conclave_core::cubbyhole;
 use conclave_kernel::backend::endpoint::example;
 use conclave_kernel::operation::Operation;
-use conclave_node::registry::ENGINES;
+use conclave_node::registry::{ENGINES, METHODS};
 use conclave_node::service::{Action, routes};
 use serde_json::{Value, json};
 
@@ -50,22 +50,16 @@ fn ways() -> Vec<Way> {
         };
         ways.extend(route.operations().iter().map(way));
     }
-    let logins = Method::ALL.map(|method| (format!("auth/{}", method.name()), method.endpoints()));
+    let logins = METHODS.iter().map(|method| (format!("auth/{}", method.kind().name()), method.endpoints()));
     let engines = ENGINES.iter().map(|engine| (engine.name().to_owned(), engine.endpoints()));
-    let cubbyhole = [("cubbyhole".to_owned(), cubbyhole::ENDPOINTS)];
-    for (mount, table) in logins.into_iter().chain(engines).chain(cubbyhole) {
+    let way = |operation: Operation, path: String, open| Way { method: method_of(operation), path, action: None, open, when_sealed: false };
+    for (mount, table) in logins.chain(engines) {
         for row in table {
             let path = format!("{mount}/{}", example(row.pattern));
-            let way = |operation: &Operation| Way {
-                method: method_of(*operation),
-                path: path.clone(),
-                action: None,
-                open: row.open,
-                when_sealed: false,
-            };
-            ways.extend(row.operations.iter().map(way));
+            ways.extend(row.operations().map(|operation| way(operation, path.clone(), row.open)));
         }
     }
+    ways.extend(cubbyhole::OPERATIONS.iter().map(|operation| way(*operation, example(cubbyhole::PATTERN), false)));
     ways
 }
 
@@ -75,7 +69,7 @@ async fn cluster_with_all_mounts() -> Cluster {
     for (path, kind) in [("mounts/elsewhere", "kv"), ("auth/elsewhere", "userpass")] {
         cluster.call(0, "POST", &format!("sys/{path}"), json!({ "type": kind })).await.expect(204);
     }
-    for engine in ENGINES {
+    for engine in ENGINES.iter() {
         let name = engine.name();
         cluster.call(0, "POST", &format!("sys/mounts/{name}"), json!({ "type": name })).await.expect(204);
     }

@@ -147,7 +147,7 @@ pub fn each(
 }
 
 /// The first names on a list, with the times since when they fail, in Unix milliseconds of the cluster's time.
-fn oldest(ctx: &Context<'_>, work: Work, count: usize) -> Result<Vec<(u64, String)>, Error> {
+pub fn oldest(ctx: &Context<'_>, work: Work, count: usize) -> Result<Vec<(u64, String)>, Error> {
     let prefix = work.prefix(ctx.barrier);
     let mut seen = Vec::new();
     scan(ctx.view, &prefix, None, |key, record| {

@@ -3,6 +3,7 @@
 mod api;
 pub mod bulk;
 pub(crate) mod expiry;
+mod failing;
 pub mod revoke;
 #[cfg(test)]
 mod tests;

@@ -236,7 +236,7 @@ mod tests {
             }
         }
         for method in METHODS.iter() {
-            for row in method.endpoints().iter().filter(|row| row.operations.contains(&Operation::Write)) {
+            for row in method.endpoints().iter().filter(|row| row.supports(Operation::Write)) {
                 assert_eq!(
                     is_open(&format!("/auth/{{mount}}/{}", row.pattern), "post"),
                     row.open,

@@ -31,7 +31,6 @@ pub mod resolved_entity;
 mod store;
 
 pub use api::{IdentityRequest, handle};
-pub(crate) use import::required_id;
 pub use login::{LoggedIn, LoginAlias, plan_login};
 pub use mounts::{AuthMount, AuthMounts, TOKEN_MOUNT_PATH};
 pub(crate) use name::new_id;

@@ -68,6 +68,7 @@ impl MemoryView {
     }
 
     /// How many records there are beside the counts, which follow from them.
+    #[expect(clippy::len_without_is_empty, reason = "tests compare counts")]
     pub fn len(&self) -> usize {
         self.records.keys().filter(|key| !counted::is_count(key)).count()
     }
