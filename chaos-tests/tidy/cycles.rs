@@ -149,7 +149,7 @@ impl Graph {
             let to = self.top_level.get(first).or_else(|| self.top_level.get(self.root_names.get(first)?));
             if let Some(to) = to.filter(|to| **to != module[0]) {
                 let example = || format!("{} names crate::{}", module.join("::"), path.join("::"));
-                edges.entry((&module[0], to)).or_insert_with(example);
+                edges.entry((module[0].as_str(), to.as_str())).or_insert_with(example);
             }
         }
         for ((from, to), example) in edges.iter().filter(|((from, to), _)| reaches(&edges, to, from)) {
@@ -247,8 +247,9 @@ fn resolve(module: &[String], path: &[String]) -> Vec<String> {
 fn findings_with(root: &str, a: &str, a_inner: &str) -> Vec<String> {
     let root = format!("mod a; pub mod b; mod c {{ use crate::b::B; }} {root}");
     let files = [("lib.rs", &*root), ("a/mod.rs", a), ("a/inner.rs", a_inner), ("b.rs", "use crate::a::A;")];
-    let read =
-        |path: &Path| files.iter().find(|(name, _)| path == Path::new(name)).map(|(_, text)| (*text).into());
+    let read = |path: &Path| {
+        files.iter().find(|(name, _)| path == Path::new(name)).map(|(_, text)| (*text).to_owned())
+    };
     Graph::of("lib.rs".as_ref(), &read).findings()
 }
 
