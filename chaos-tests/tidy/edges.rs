@@ -12,7 +12,8 @@ use crate::{assert_clean, read, root};
 const BASE: &str = "conclave-proto conclave-faults";
 /// The lower floors of the rules.
 const FLOORS: &str = "conclave-kernel conclave-keys conclave-access";
-const LEAVES: &str = "conclave-logins conclave-kv conclave-transit conclave-totp conclave-database conclave-rabbitmq";
+const LEAVES: &str =
+    "conclave-logins conclave-kv conclave-transit conclave-totp conclave-database conclave-rabbitmq";
 /// What an engine may depend on: no other engine.
 const ENGINE: &[&str] = &[BASE, FLOORS, "conclave-credentials"];
 
@@ -76,7 +77,11 @@ const EDGES: &[(&str, &[&str], &[&str])] = &[
     ),
     ("conclave-tidy", &[], &[]),
     ("conclave-mutants", &["conclave-faults"], &[]),
-    ("conclave-fuzz", &["conclave-proto", "conclave-storage", FLOORS, LEAVES, "conclave-core", "conclave-node"], &[]),
+    (
+        "conclave-fuzz",
+        &["conclave-proto", "conclave-storage", FLOORS, LEAVES, "conclave-core", "conclave-node"],
+        &[],
+    ),
 ];
 
 /// Libraries with restricted use: only the crates listed may name them.

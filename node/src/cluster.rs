@@ -14,13 +14,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use conclave_core::backup_schedule::Schedule;
+use conclave_core::seal::{self, SealConfig};
+use conclave_faults::failpoint::{Point, hit};
+use conclave_kernel::Error;
+use conclave_kernel::context::Context;
 use conclave_kernel::crypto::{Barrier, Kind};
 use conclave_kernel::hold::Hold;
-use conclave_kernel::context::Context;
-use conclave_core::seal::{SealConfig, self};
 use conclave_kernel::view::{Cursor, Folder, OpenValue, ReadFolder, Record, Stamp, Value, View, ViewError};
-use conclave_kernel::Error;
-use conclave_faults::failpoint::{Point, hit};
 use conclave_proto::log::Txn;
 use conclave_proto::peer::{ProposeRequest, StatusResponse};
 use conclave_proto::txn::Outcome;
@@ -40,7 +40,10 @@ use crate::failure::Failure;
 use crate::fault::Faults;
 use crate::identity::{ClusterId, IdentityError, LiveTls, certificate_der};
 use crate::raft::follower_lease::decision_time_ms;
-use crate::raft::{Environment, Fence, Member, Membership, PeerBook, PeerError, Peers, ProposeError, Proposer, RaftError, RaftNode, RaftNodeConfig, RaftOptions, ReadIndexError, ReadIndexService, Role, WallClock, system_clock};
+use crate::raft::{
+    Environment, Fence, Member, Membership, PeerBook, PeerError, Peers, ProposeError, Proposer, RaftError,
+    RaftNode, RaftNodeConfig, RaftOptions, ReadIndexError, ReadIndexService, Role, WallClock, system_clock,
+};
 use crate::seal::{SealState, Unsealed};
 use crate::version::VERSION;
 

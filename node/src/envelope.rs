@@ -57,9 +57,13 @@ pub fn parse(status: u16, body: &[u8]) -> Result<Reply, Failure> {
     if !body.starts_with(b"{") {
         return Ok(Reply::empty(status));
     }
-    let names = ["request_id", "data", "auth", "wrap_info", "warnings", "lease_id", "lease_duration", "renewable"];
-    let [id, data, auth, wrap_info, warnings, lease_id, duration_s, renewable] = conclave_core::audit::members(body, names);
-    let text = |part: Option<&[u8]>| part.filter(|part| part.trim_ascii() != b"null").map(|part| Zeroizing::new(part.to_vec()));
+    let names =
+        ["request_id", "data", "auth", "wrap_info", "warnings", "lease_id", "lease_duration", "renewable"];
+    let [id, data, auth, wrap_info, warnings, lease_id, duration_s, renewable] =
+        conclave_core::audit::members(body, names);
+    let text = |part: Option<&[u8]>| {
+        part.filter(|part| part.trim_ascii() != b"null").map(|part| Zeroizing::new(part.to_vec()))
+    };
     if id.is_none() {
         return Ok(Reply { data: text(Some(body)), ..Reply::empty(status) });
     }
@@ -68,7 +72,11 @@ pub fn parse(status: u16, body: &[u8]) -> Result<Reply, Failure> {
         auth: text(auth),
         wrap_info: text(wrap_info),
         warnings: member(warnings),
-        lease: ReplyLease { id: member(lease_id), duration_s: member(duration_s), renewable: member(renewable) },
+        lease: ReplyLease {
+            id: member(lease_id),
+            duration_s: member(duration_s),
+            renewable: member(renewable),
+        },
         ..Reply::empty(status)
     })
 }
@@ -80,39 +88,39 @@ fn member<T: Default + serde::de::DeserializeOwned>(json: Option<&[u8]>) -> T {
 
 /// Splices the reply's JSON text in without parsing it.
 fn enveloped(request_id: &str, reply: &Reply) -> Bytes {
-        // A wrapped response has no request ID here, as in Vault: its content is returned by a later request.
-        let request_id = if reply.wrap_info.is_some() { "" } else { request_id };
-        let data = reply.data.as_deref().map_or(&b"null"[..], Vec::as_slice);
-        let warnings = &reply.warnings;
-        let mut body = Vec::with_capacity(data.len() + 256);
-        body.extend_from_slice(b"{\"request_id\":\"");
-        body.extend_from_slice(request_id.as_bytes());
-        let lease = &reply.lease;
-        body.extend_from_slice(b"\",\"lease_id\":");
-        // Without a lease, as nearly all answers, it is written as it stands.
-        match lease.id.as_str() {
-            "" => body.extend_from_slice(b"\"\""),
-            id => body.extend_from_slice(&serde_json::to_vec(id).expect("texts always become JSON")),
-        }
-        let renewable: &[u8] = if lease.renewable { b"true" } else { b"false" };
-        body.extend_from_slice(b",\"renewable\":");
-        body.extend_from_slice(renewable);
-        body.extend_from_slice(b",\"lease_duration\":");
-        body.extend_from_slice(lease.duration_s.to_string().as_bytes());
-        body.extend_from_slice(b",\"data\":");
-        body.extend_from_slice(data);
-        body.extend_from_slice(b",\"wrap_info\":");
-        body.extend_from_slice(reply.wrap_info.as_deref().map_or(&b"null"[..], Vec::as_slice));
-        body.extend_from_slice(b",\"warnings\":");
-        if warnings.is_empty() {
-            body.extend_from_slice(b"null");
-        } else {
-            let list = serde_json::to_vec(warnings).expect("texts always become JSON");
-            body.extend_from_slice(&list);
-        }
-        body.extend_from_slice(b",\"auth\":");
-        body.extend_from_slice(reply.auth.as_deref().map_or(&b"null"[..], Vec::as_slice));
-        body.extend_from_slice(b"}\n");
+    // A wrapped response has no request ID here, as in Vault: its content is returned by a later request.
+    let request_id = if reply.wrap_info.is_some() { "" } else { request_id };
+    let data = reply.data.as_deref().map_or(&b"null"[..], Vec::as_slice);
+    let warnings = &reply.warnings;
+    let mut body = Vec::with_capacity(data.len() + 256);
+    body.extend_from_slice(b"{\"request_id\":\"");
+    body.extend_from_slice(request_id.as_bytes());
+    let lease = &reply.lease;
+    body.extend_from_slice(b"\",\"lease_id\":");
+    // Without a lease, as nearly all answers, it is written as it stands.
+    match lease.id.as_str() {
+        "" => body.extend_from_slice(b"\"\""),
+        id => body.extend_from_slice(&serde_json::to_vec(id).expect("texts always become JSON")),
+    }
+    let renewable: &[u8] = if lease.renewable { b"true" } else { b"false" };
+    body.extend_from_slice(b",\"renewable\":");
+    body.extend_from_slice(renewable);
+    body.extend_from_slice(b",\"lease_duration\":");
+    body.extend_from_slice(lease.duration_s.to_string().as_bytes());
+    body.extend_from_slice(b",\"data\":");
+    body.extend_from_slice(data);
+    body.extend_from_slice(b",\"wrap_info\":");
+    body.extend_from_slice(reply.wrap_info.as_deref().map_or(&b"null"[..], Vec::as_slice));
+    body.extend_from_slice(b",\"warnings\":");
+    if warnings.is_empty() {
+        body.extend_from_slice(b"null");
+    } else {
+        let list = serde_json::to_vec(warnings).expect("texts always become JSON");
+        body.extend_from_slice(&list);
+    }
+    body.extend_from_slice(b",\"auth\":");
+    body.extend_from_slice(reply.auth.as_deref().map_or(&b"null"[..], Vec::as_slice));
+    body.extend_from_slice(b"}\n");
     body.into()
 }
 
@@ -143,7 +151,8 @@ mod tests {
     #[test]
     fn a_forwarded_reply_or_failure_is_read_as_it_was_given() {
         let lease = ReplyLease { id: "db/creds/a/1".to_owned(), duration_s: 60, renewable: true };
-        let reply = Reply { lease, warnings: vec!["late".to_owned()], ..Reply::json(&json!({ "user": "u" })) };
+        let reply =
+            Reply { lease, warnings: vec!["late".to_owned()], ..Reply::json(&json!({ "user": "u" })) };
         let back = parse(200, &render(&reply, Shape::Envelope, "r-1")).unwrap();
         assert_eq!((&back.data, &back.lease, &back.warnings), (&reply.data, &reply.lease, &reply.warnings));
         assert!(back.auth.is_none());

@@ -5,9 +5,8 @@ pub mod failing;
 
 use std::time::UNIX_EPOCH;
 
-use conclave_kernel::mount::{Mount, MountTable};
-use conclave_core::lease;
 use conclave_kernel::lease::quota::LeaseQuotas;
+use conclave_kernel::mount::{Mount, MountTable};
 use metrics::gauge;
 
 use crate::cluster::Cluster;
@@ -80,7 +79,8 @@ fn observe_leases(cluster: &Cluster) -> Result<(), conclave_kernel::Error> {
     let barrier = &unsealed.barrier;
     cluster.view(|view| {
         let table = MountTable::load(view, barrier)?;
-        gauge!(LEASES).set(lease::record::count(view, barrier, "")?.unwrap_or_default() as f64);
+        gauge!(LEASES)
+            .set(conclave_kernel::lease::record::count(view, barrier, "")?.unwrap_or_default() as f64);
         let (quotas, _) = LeaseQuotas::load(view, barrier)?;
         for rule in quotas.rules() {
             let uuid = table.find(&rule.path).map(Mount::uuid).unwrap_or_default();

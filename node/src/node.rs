@@ -205,7 +205,8 @@ impl Node {
             ApiTls::Files { certificate, key } => {
                 let loaded = FileCertificate::load(certificate, key).map_err(StartError::Certificate)?;
                 let files = Arc::clone(self.api_certificate.get_or_init(|| loaded)).server_config();
-                Some(self.tls.beside(&files.map_err(StartError::Certificate)?))
+                let files = files.map_err(StartError::Certificate)?;
+                Some(self.tls.beside(&files))
             }
         })
     }

@@ -124,9 +124,11 @@ pub fn wrap_ttl_s(text: &str) -> Result<Option<u64>, Failure> {
 
 /// The inverse of [`canonical_path`] and [`parse_query`].
 pub fn uri(path: &str, query: &Query) -> String {
-    let encode = |text| percent_encoding::utf8_percent_encode(text, percent_encoding::NON_ALPHANUMERIC).to_string();
+    let encode =
+        |text| percent_encoding::utf8_percent_encode(text, percent_encoding::NON_ALPHANUMERIC).to_string();
     let path: Vec<String> = path.split('/').map(encode).collect();
-    let query: Vec<String> = query.0.iter().map(|(name, value)| format!("{}={}", encode(name), encode(value))).collect();
+    let query: Vec<String> =
+        query.0.iter().map(|(name, value)| format!("{}={}", encode(name), encode(value))).collect();
     format!("/v1/{}?{}", path.join("/"), query.join("&"))
 }
 

@@ -10,18 +10,18 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use arc_swap::{ArcSwapOption, Guard};
-use parking_lot::Mutex;
-use tokio::sync::watch;
-use conclave_kernel::Error;
 use conclave_access::token::TokenCaches;
-use conclave_kernel::crypto::{Barrier, Kind, RootKey, plain_key};
-use conclave_kernel::mount::MountTable;
 use conclave_core::seal::{self, Progress, SealConfig, StaticKey, UnsealProgress};
-use conclave_kernel::view::{Values, View};
 use conclave_faults::failpoint::{Point, hit};
 use conclave_faults::{Bug, planted};
+use conclave_kernel::Error;
+use conclave_kernel::crypto::{Barrier, Kind, RootKey, plain_key};
+use conclave_kernel::mount::MountTable;
+use conclave_kernel::view::{Values, View};
 use conclave_runtime::per_cpu::PerCpu;
 use conclave_storage::durable;
+use parking_lot::Mutex;
+use tokio::sync::watch;
 
 use self::folders::Folders;
 use crate::audit::Salts;

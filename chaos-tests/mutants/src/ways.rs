@@ -188,32 +188,37 @@ fn rights(bug: Bug) -> Vec<Way> {
         Bug::EndedTokenRemembered => {
             both(CORE, "tests::tokens::a_token_ends_at_its_time_even_before_its_record_is_dropped")
         }
-        Bug::PolicyRemembered => both(CORE, "tests::tokens::a_changed_policy_holds_at_once_and_undoes_what_was_decided_by_the_old_one",
+        Bug::PolicyRemembered => both(
+            CORE,
+            "tests::tokens::a_changed_policy_holds_at_once_and_undoes_what_was_decided_by_the_old_one",
         ),
         Bug::RenewalAdded => both(CORE, "tests::tokens::a_token_is_renewed_within_its_limits"),
-        Bug::GuessUnguarded => {
-            both(LOGINS, "userpass::tests::of_two_guesses_that_were_decided_on_one_state_one_is_decided_again")
-        }
+        Bug::GuessUnguarded => both(
+            LOGINS,
+            "userpass::tests::of_two_guesses_that_were_decided_on_one_state_one_is_decided_again",
+        ),
         Bug::UnwrapUnguarded => both(ACCESS, "wrapping::tests::of_two_who_unwrap_at_once_one_gets_it"),
         Bug::LeaseLimitUnguarded => {
             both(CORE, "quota::lease_api::tests::of_two_logins_that_were_decided_on_one_state_one_is_let_in")
         }
-        Bug::TokensLeftBehind => {
-            both(CORE, "lease::tests::a_prefix_is_revoked_whole_segments_at_a_time_and_in_pieces_if_it_is_large")
-        }
+        Bug::TokensLeftBehind => both(
+            CORE,
+            "lease::tests::a_prefix_is_revoked_whole_segments_at_a_time_and_in_pieces_if_it_is_large",
+        ),
         Bug::CodeUnguarded => both(LOGINS, "tests::mfa::of_two_who_show_one_code_at_once_one_comes_in"),
         Bug::SignerUnguarded => both(LOGINS, "jwt::tests::a_login_falls_with_what_it_was_decided_from"),
-        Bug::OldVersionForgotten => both(TRANSIT, "tests::each_key_that_encrypts_gives_back_what_it_took_also_once_it_was_rotated",
-        ),
-        Bug::OpenedKeyRemembered => both(KERNEL, "view::values::tests::a_value_is_made_once_for_each_revision"),
-        Bug::IntentForgotten => vec![
-            test(DATABASE, "tests::an_intent_that_nobody_completes_leaves_no_user"),
-            Way::Sim,
-        ],
-        Bug::LeaseDroppedFirst => vec![
-            test(DATABASE, "tests::a_lease_outlasts_a_database_that_is_down_and_is_shown"),
-            Way::Sim,
-        ],
+        Bug::OldVersionForgotten => {
+            both(TRANSIT, "tests::each_key_that_encrypts_gives_back_what_it_took_also_once_it_was_rotated")
+        }
+        Bug::OpenedKeyRemembered => {
+            both(KERNEL, "view::values::tests::a_value_is_made_once_for_each_revision")
+        }
+        Bug::IntentForgotten => {
+            vec![test(DATABASE, "tests::an_intent_that_nobody_completes_leaves_no_user"), Way::Sim]
+        }
+        Bug::LeaseDroppedFirst => {
+            vec![test(DATABASE, "tests::a_lease_outlasts_a_database_that_is_down_and_is_shown"), Way::Sim]
+        }
         Bug::ChangeUntold | Bug::TrailBegunAnew => vec![chaos("kill")],
         _ => Vec::new(),
     }

@@ -4,20 +4,17 @@
 //!
 //! Each batch is idempotent: a record that has changed since the restore is left as it is.
 
-use conclave_proto::log::Txn;
-use conclave_kernel::crypto::{Barrier, Kind, plain_key};
-use conclave_kernel::due::{Item, self};
-use conclave_kernel::mount::MountTable;
-use conclave_kernel::error::Error;
-use conclave_kernel::lease::secret;
+use crate::lease::expiry;
+use conclave_kernel::backend::Engines;
 use conclave_kernel::context::Context;
+use conclave_kernel::crypto::{Kind, plain_key};
+use conclave_kernel::due::{self, Item};
+use conclave_kernel::error::Error;
+use conclave_kernel::mount::MountTable;
+use conclave_kernel::restore::PreRestoreState;
 use conclave_kernel::scan::right_after;
 use conclave_kernel::view::View;
-use conclave_kernel::backend::Engines;
-use conclave_kernel::restore::PreRestoreState;
-use crate::lease::expiry;
-use conclave_kernel::stored;
-use serde::de::DeserializeOwned;
+use conclave_proto::log::Txn;
 
 /// A batch ends after this many entries were scanned, or after `WRITES_MAX` writes.
 const ENTRIES_SCANNED_MAX: usize = 1_000;

@@ -3,20 +3,20 @@
 
 use std::collections::BTreeSet;
 
-use conclave_kernel::mount::CUBBYHOLE_PATH;
-use conclave_proto::log::Txn;
-use conclave_proto::path::SecretPath;
+use conclave_access::policy::Permit;
 use conclave_access::token::cubbyhole::{self, CubbyholeContents};
 use conclave_access::token::{Identified, TokenKind};
-use conclave_kernel::backend::{Endpoint, Request};
+use conclave_kernel::backend::Request;
+use conclave_kernel::context::Context;
 use conclave_kernel::error::Error;
 use conclave_kernel::fields;
-use conclave_kernel::paging::{self, Page};
-use conclave_kernel::context::Context;
-use conclave_kernel::operation::Operation;
-use conclave_kernel::plan::{Plan, Reply};
-use conclave_access::policy::Permit;
 use conclave_kernel::json_text::JsonText;
+use conclave_kernel::mount::CUBBYHOLE_PATH;
+use conclave_kernel::operation::Operation;
+use conclave_kernel::paging::{self, Page};
+use conclave_kernel::plan::{Plan, Reply};
+use conclave_proto::log::Txn;
+use conclave_proto::path::SecretPath;
 use serde_json::json;
 
 /// For the API's description: the cubbyhole is no engine, since its handlers need the caller's token.
@@ -98,7 +98,11 @@ fn delete(ctx: &mut Context<'_>, owner: &Identified, request: &Request<'_>) -> R
     })
 }
 
-fn change(ctx: &mut Context<'_>, owner: &Identified, edit: impl FnOnce(&mut CubbyholeContents)) -> Result<Plan, Error> {
+fn change(
+    ctx: &mut Context<'_>,
+    owner: &Identified,
+    edit: impl FnOnce(&mut CubbyholeContents),
+) -> Result<Plan, Error> {
     let hash = owner.hash();
     let found = cubbyhole::load(ctx, &hash)?;
     // An expired record that still exists belongs to a token that has expired, too.

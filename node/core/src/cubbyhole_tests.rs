@@ -1,15 +1,17 @@
 //! Cubbyholes: which token has access, and when they end.
 
-use serde_json::{Map, Value, json};
 use super::*;
-use conclave_access::token::{self, Creation, Creator, TokenCaches, plan_create, plan_revoke, plan_root_token};
+use conclave_access::policy::{Access, authorize};
+use conclave_access::token::{
+    self, Creation, Creator, TokenCaches, plan_create, plan_revoke, plan_root_token,
+};
 use conclave_kernel::crypto::Barrier;
 use conclave_kernel::crypto::testing::seeded;
 use conclave_kernel::mount::MountTable;
 use conclave_kernel::query::Query;
-use conclave_access::policy::{Access, authorize};
 use conclave_kernel::testing::{START_MS as NOW_MS, barrier};
 use conclave_kernel::view::testing::MemoryView;
+use serde_json::{Map, Value, json};
 
 use crate::testing::logins::renew;
 
@@ -75,7 +77,7 @@ impl World {
         body: Value,
     ) -> Result<Plan, Error> {
         let owner = self.identify(token);
-        let full = format!("{PATH}{path}");
+        let full = format!("{CUBBYHOLE_PATH}{path}");
         let nothing = Map::new();
         let access = Access { operation, parameters: &nothing, ..Access::reading(&full) };
         let permit = authorize(&self.identify("root").identity, &access).unwrap();
@@ -208,7 +210,7 @@ fn what_the_last_use_wrote_goes_with_the_token() {
     let token = world.token(json!({"num_uses": 1}));
     let owner = world.identify(&token);
     let mut plan = world.plan_ask(&token, Operation::Write, "x", json!({"a": 1})).unwrap();
-    world.plan(|ctx| token::plan_use(ctx, &owner, &mut plan.txn)).unwrap();
+    world.plan(|ctx| conclave_access::token_api::plan_use(ctx, &owner, &mut plan.txn)).unwrap();
     world.state.apply(&plan.txn).unwrap();
     assert_eq!(world.kept_records(), 0);
 }

@@ -9,7 +9,12 @@ use conclave_kernel::operation::Operation;
 use conclave_kernel::plan::PlanOutcome;
 
 /// Plans a request that policies have allowed.
-pub fn permitted(ctx: &mut Context<'_>, permit: &Permit, mount: &Mount, request: &Request<'_>) -> Result<PlanOutcome, Error> {
+pub fn permitted(
+    ctx: &mut Context<'_>,
+    permit: &Permit,
+    mount: &Mount,
+    request: &Request<'_>,
+) -> Result<PlanOutcome, Error> {
     if permit.operation() != request.operation {
         return Err(Error::Denied);
     }

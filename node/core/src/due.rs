@@ -41,8 +41,11 @@ pub fn decide(
     }
     match &entry.item {
         Item::Lease(id) => {
-            let result =
-                if revoked.contains(id) { Some(Ok(())) } else { changed.map(|changed| changed.result.clone()) };
+            let result = if revoked.contains(id) {
+                Some(Ok(()))
+            } else {
+                changed.map(|changed| changed.result.clone())
+            };
             expiry::fall_due(ctx, engines, entry, id, result)
         }
         Item::Owner(owner) => secret::end_some_of(ctx, entry, owner, revoked).map(Step::Commit),

@@ -158,7 +158,14 @@ mod tests {
                 let before = before.view.get(key).unwrap().map(|record| record.sealed.to_vec());
                 let change =
                     SealedChange { key, before: before.as_deref(), after: after.as_deref(), time_ms: 1 };
-                let event = Event::of(harness.context().barrier, &table, &change, ("c", "1.0")).unwrap();
+                let event = Event::of(
+                    harness.context().barrier,
+                    crate::tests::ENGINES,
+                    &table,
+                    &change,
+                    ("c", "1.0"),
+                )
+                .unwrap();
                 let Some(event) = event else { continue };
                 let json: serde_json::Value = serde_json::from_slice(&event.text).unwrap();
                 let metadata = &json["data"]["event"]["metadata"];
@@ -243,18 +250,5 @@ mod tests {
         );
         assert_eq!(told[0], "kv-v1/write v1/a -");
         assert_eq!(told.last().unwrap(), "kv-v2/data-write v1/data/a 2");
-    }
-
-    #[test]
-    fn a_pattern_matches_whole_types() {
-        let matches = |pattern: &str, event_type: &str| TypePattern::new(pattern).matches(event_type);
-        for pattern in
-            ["*", "kv*", "kv-v2/*", "kv-v2/data-*", "*/data-write", "kv-v2/data-write", "k*2*write"]
-        {
-            assert!(matches(pattern, "kv-v2/data-write"), "{pattern}");
-        }
-        for pattern in ["", "kv", "kv-v1*", "data-write", "*data", "kv-v2/data-write/", "*write*write"] {
-            assert!(!matches(pattern, "kv-v2/data-write"), "{pattern}");
-        }
     }
 }

@@ -1,11 +1,11 @@
 //! Warns of policies that a request names and that do not exist.
 
-use serde_json::{Map, Value};
+use conclave_access::policy::{name, store};
+use conclave_kernel::context::Context;
 use conclave_kernel::error::Error;
 use conclave_kernel::fields;
-use conclave_kernel::context::Context;
 use conclave_kernel::plan::Reply;
-use conclave_access::policy::{name, store};
+use serde_json::{Map, Value};
 
 use conclave_kernel::known_fields::KnownFields;
 
@@ -38,13 +38,16 @@ pub fn of_policies(
 
 #[cfg(test)]
 mod tests {
+    use conclave_kernel::backend::endpoint;
+    use conclave_kernel::known_fields::{self, unknown_warning};
     use serde_json::json;
 
     use super::*;
     use crate::testing::engines::Harness;
 
     fn role() -> KnownFields {
-        KnownFields::below_mount("approle", "role/web").unwrap()
+        let approle = conclave_logins::METHODS.iter().next().unwrap();
+        endpoint::find(approle.endpoints(), "role/web").unwrap().fields.unwrap()
     }
 
     fn answered(body: &Value) -> (u16, Vec<String>) {
@@ -95,7 +98,13 @@ mod tests {
         let body =
             json!({"token_policies": "default, Paymnet", "policies": ["paymnet"], "allowed_policies": "x"});
         let mut reply = Reply::no_content();
-        of_policies(&Harness::new(crate::tests::ENGINES).context(), &mut reply, body.as_object().unwrap(), role()).unwrap();
+        of_policies(
+            &Harness::new(crate::tests::ENGINES).context(),
+            &mut reply,
+            body.as_object().unwrap(),
+            role(),
+        )
+        .unwrap();
         assert_eq!(reply.warnings, ["Policy \"paymnet\" does not exist"]);
     }
 }

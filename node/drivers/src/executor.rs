@@ -32,14 +32,22 @@ pub trait ExternalExecutor: Send + Sync {
 }
 
 /// Makes a change, and returns what the next decision has to know of it.
-pub async fn execute(executor: &dyn ExternalExecutor, change: &ExternalChange, deadline: Instant) -> ChangeResult {
+pub async fn execute(
+    executor: &dyn ExternalExecutor,
+    change: &ExternalChange,
+    deadline: Instant,
+) -> ChangeResult {
     if change.lists_users {
         return ChangeResult::of_users(executor.users(change, deadline).await);
     }
     let result = executor.change(change, deadline).await;
     let is_unanswered = result.as_ref().is_err_and(|error| error.is_unanswered);
     let is_login_refused = result.as_ref().is_err_and(|error| error.is_login_refused);
-    ChangeResult { is_unanswered, is_login_refused, ..ChangeResult::of(change, result.map_err(|error| error.message)) }
+    ChangeResult {
+        is_unanswered,
+        is_login_refused,
+        ..ChangeResult::of(change, result.map_err(|error| error.message))
+    }
 }
 
 /// Why a change has failed.

@@ -8,8 +8,8 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use conclave_access::token::{TokenEntry, TokenKind};
 use conclave_access::identity::ResolvedEntity;
+use conclave_access::token::{TokenEntry, TokenKind};
 use conclave_proto::peer::Act;
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use parking_lot::Mutex;

@@ -29,19 +29,21 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
+pub use activity::{Activities, ClientActivity, Observed, Reads, RequestKind, Sender};
 use arc_swap::ArcSwapOption;
-use futures::StreamExt as _;
-use futures::stream::FuturesUnordered;
-use parking_lot::Mutex;
-use tokio::sync::oneshot;
-use device::Device;
-use conclave_core::audit::{AuditedRequest, DeviceTable, Enabled, Salt, LogHead, AuditedHeaders, operation_name};
+use conclave_core::audit::{
+    AuditedHeaders, AuditedRequest, DeviceTable, Enabled, LogHead, Salt, operation_name,
+};
 use conclave_kernel::crypto::Barrier;
 use conclave_kernel::operation::Operation;
 use conclave_runtime::clock::wall_clock_ns;
-pub use activity::{Activities, ClientActivity, Observed, Reads, RequestKind, Sender};
+use device::Device;
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
 pub use idle::before_sleep;
+use parking_lot::Mutex;
 pub use records::Records;
+use tokio::sync::oneshot;
 
 use crate::config::audit::{DeviceSettings, Settings, SettingsError, check_device};
 

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
 use conclave_core::audit::Enabled;
-use conclave_proto::duration;
 use conclave_drivers::outbound::{self, Trust};
+use conclave_proto::duration;
 use reqwest::Url;
 
 use crate::config::audit::{DeviceHeaders, DeviceSection, DeviceSettings, SettingsError, Type, fault};

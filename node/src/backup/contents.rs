@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::io::Read;
 use std::sync::LazyLock;
 
-use conclave_kernel::crypto::{Backup, Barrier, Kind, Recipient};
 use conclave_core::seal::SealConfig;
+use conclave_kernel::crypto::{Backup, Barrier, Kind, Recipient};
 
 use super::file::{self, FormatError, Meta, Signed};
 use super::slot::Slot;

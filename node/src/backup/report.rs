@@ -4,8 +4,8 @@ use std::fs::File;
 use std::io::BufReader;
 use std::path::Path;
 
-use conclave_kernel::time::time_text;
 use conclave_core::seal::SealConfig;
+use conclave_kernel::time::time_text;
 use serde_json::{Value, json};
 
 use super::contents::{Contents, verify};

@@ -4,9 +4,9 @@
 use std::io;
 use std::time::Duration;
 
-use conclave_proto::aws_signature::{self, Header, Key, Scope, Unsigned, encode};
 use conclave_core::backup_schedule::{Keys, S3};
 use conclave_drivers::outbound::{ANSWER_BYTES_MAX, HttpResponse, Outbound, OutboundError, Settings, Trust};
+use conclave_proto::aws_signature::{self, Header, Key, Scope, Unsigned, encode};
 use conclave_runtime::clock::wall_clock_ms;
 use reqwest::Method;
 use reqwest::header::{HeaderMap, HeaderName, HeaderValue};

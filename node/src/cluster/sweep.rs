@@ -3,10 +3,10 @@
 //! systems still have.
 
 use crate::registry::ENGINES;
-use conclave_kernel::Error;
 use conclave_core::carry_over::{self, Progress};
-use conclave_kernel::restore::PreRestoreState;
+use conclave_kernel::Error;
 use conclave_kernel::crypto::{Kind, plain_key};
+use conclave_kernel::restore::PreRestoreState;
 use conclave_proto::log::Txn;
 use conclave_proto::txn::Outcome;
 use conclave_runtime::blocking::run_blocking;
@@ -123,7 +123,8 @@ impl Sweep {
         marker: &RestoreMarker,
     ) -> Result<Option<Txn>, Error> {
         let planned = cluster.view_of(marker.slot.other(), |view| {
-            let earlier = PreRestoreState { view, restored_at: marker.revision, is_foreign: marker.is_foreign() };
+            let earlier =
+                PreRestoreState { view, restored_at: marker.revision, is_foreign: marker.is_foreign() };
             cluster.plan(unsealed, |ctx| carry_over::next_batch(ctx, ENGINES, earlier, &self.carried))
         });
         let (txn, progress) = match planned {

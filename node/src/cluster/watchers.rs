@@ -8,9 +8,9 @@
 
 use std::sync::{Arc, Weak};
 
+use conclave_core::event::{self, Event};
 use conclave_kernel::crypto::Kind;
-use conclave_kernel::event::{self, TypePattern};
-use conclave_core::event::Event;
+use conclave_kernel::event::TypePattern;
 use conclave_runtime::yielding::yield_now;
 use conclave_storage::{Change, Position};
 use parking_lot::Mutex;

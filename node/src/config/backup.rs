@@ -2,8 +2,8 @@
 
 use std::convert::Infallible;
 
-use conclave_kernel::Error;
 use conclave_core::backup_schedule::Schedule;
+use conclave_kernel::Error;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
@@ -92,7 +92,7 @@ impl BackupSettings {
 
 #[cfg(test)]
 mod tests {
-    use conclave_core::backup_schedule::{FIELDS, Destination};
+    use conclave_core::backup_schedule::{Destination, FIELDS};
 
     use super::*;
 

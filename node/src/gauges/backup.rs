@@ -1,8 +1,8 @@
 //! How scheduled backups go. The values come from the replicated state, so they are the same at every node
 //! and after any restart, and the age goes on growing when there are no backups.
 
-use conclave_kernel::Error;
 use conclave_core::backup_schedule::{Schedules, status};
+use conclave_kernel::Error;
 use metrics::{counter, gauge};
 
 use crate::cluster::Cluster;

@@ -2,15 +2,17 @@
 //! them, because they read many records.
 
 use crate::registry::ENGINES;
-use conclave_kernel::failing::{Work, overview};
 use conclave_core::hold::Backlog;
+use conclave_core::lease;
+use conclave_kernel::failing::{Work, overview};
 use conclave_kernel::hold::Hold;
 use conclave_kernel::{Error, due};
-use conclave_core::lease;
 use metrics::gauge;
 
 use crate::cluster::Cluster;
-use crate::metrics::{FAILING_SECONDS, HELD_WORK, LATE_SECONDS, LEASES_IRREVOCABLE, PASSWORDS_FAILING, ROTATIONS_FAILING};
+use crate::metrics::{
+    FAILING_SECONDS, HELD_WORK, LATE_SECONDS, LEASES_IRREVOCABLE, PASSWORDS_FAILING, ROTATIONS_FAILING,
+};
 
 /// Sets the gauges: at followers those only that every node has. It may read many records.
 pub fn observe(cluster: &Cluster, leads: bool) -> Result<(), Error> {

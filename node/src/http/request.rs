@@ -6,22 +6,24 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use hyper::body::Incoming;
-use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderName};
-use hyper::http::uri::PathAndQuery;
-use hyper::{HeaderMap, Method, Request, Uri};
-use ipnet::IpNet;
-use parking_lot::Mutex;
 use conclave_core::audit;
 use conclave_kernel::backend::mfa_codes::Codes;
 use conclave_kernel::operation::Operation;
 use conclave_kernel::query::Query;
 use conclave_proto::secret::Secret;
 use conclave_proto::wire;
+use hyper::body::Incoming;
+use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderName};
+use hyper::http::uri::PathAndQuery;
+use hyper::{HeaderMap, Method, Request, Uri};
+use ipnet::IpNet;
+use parking_lot::Mutex;
 
 use super::client;
 use crate::failure::Failure;
-use crate::request_syntax::{self, canonical_path, idempotency_key, is_request_id, parse_query, target, wrap_ttl_s};
+use crate::request_syntax::{
+    self, canonical_path, idempotency_key, is_request_id, parse_query, target, wrap_ttl_s,
+};
 use crate::service::{Body, Call, CallHeaders, Consistency, Unread};
 
 const TOKEN: HeaderName = HeaderName::from_static(wire::HEADER_TOKEN);
@@ -117,7 +119,7 @@ pub fn parse_head(
         certificates: None,
         request_id,
         attempt: OnceLock::new(),
-results: Default::default(),
+        results: Default::default(),
         trace: None,
     })
 }

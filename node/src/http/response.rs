@@ -73,8 +73,8 @@ pub fn write(answer: Answer, head: bool, request_id: &str, node_name: &str) -> R
                     tokio_stream::wrappers::ReceiverStream::new(chunks).map(|chunk| chunk.map(Frame::data));
                 Either::Right(BodyExt::boxed(StreamBody::new(frames)))
             }
-// Events are sent by `super::events`.
-body => Either::Left(Full::new(body.into_vault_bytes(request_id))),
+            // Events are sent by `super::events`.
+            body => Either::Left(Full::new(body.into_vault_bytes(request_id))),
         };
     }
     response

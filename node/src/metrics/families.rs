@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use conclave_core::alert::Rule;
 use conclave_access::token::Method;
+use conclave_core::alert::Rule;
 use metrics::{counter, describe_counter, describe_gauge, describe_histogram};
 use metrics_exporter_prometheus::{BuildError, Matcher, PrometheusBuilder, PrometheusHandle};
 use metrics_util::MetricKindMask;

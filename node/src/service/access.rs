@@ -3,12 +3,12 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use conclave_kernel::Error;
-use conclave_access::rights;
 use crate::registry::ENGINES;
+use conclave_access::policy::{Access, Acl, Identity, Permit, authorize};
+use conclave_access::rights;
+use conclave_kernel::Error;
 use conclave_kernel::mount::{Mount, MountTable};
 use conclave_kernel::operation::Operation;
-use conclave_access::policy::{Access, Acl, Identity, Permit, authorize};
 use serde_json::{Map, Value};
 
 use super::call::Call;

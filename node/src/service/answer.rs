@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use crate::envelope::{self, Shape};
 use bytes::Bytes;
+use conclave_kernel::plan::Reply;
+use conclave_proto::wire::WARNING_NOTHING_CHANGED;
 use serde::Serialize;
 use serde_json::Value;
 use tokio::sync::mpsc;
-use conclave_kernel::plan::Reply;
-use conclave_proto::wire::WARNING_NOTHING_CHANGED;
 
 use super::call::Call;
 use crate::failure::Failure;
@@ -93,15 +93,23 @@ impl Answer {
         let headers = std::mem::take(&mut reply.headers);
         let answer = Self { stale_for, granted, headers, ..Self::new(reply.status, Bytes::new()) };
         if let Some(raw) = reply.raw.take() {
-            return Self { content_type: raw.content_type.into(), body: Body::Whole(raw.bytes.into()), ..answer };
+            return Self {
+                content_type: raw.content_type.into(),
+                body: Body::Whole(raw.bytes.into()),
+                ..answer
+            };
         }
         let shape = if reply.data.is_some() && reply.wrap_info.is_none() { shape } else { Shape::Envelope };
         if shape == Shape::Envelope {
-            let is_empty = reply.data.is_none() && reply.auth.is_none() && reply.wrap_info.is_none() && reply.warnings.is_empty();
+            let is_empty = reply.data.is_none()
+                && reply.auth.is_none()
+                && reply.wrap_info.is_none()
+                && reply.warnings.is_empty();
             if reply.status == 204 || reply.status == 202 && is_empty {
                 return answer;
             }
-            let warning = |age: Duration| format!("this answer is stale: it may be up to {} ms old", age.as_millis());
+            let warning =
+                |age: Duration| format!("this answer is stale: it may be up to {} ms old", age.as_millis());
             reply.warnings.extend(stale_for.map(warning));
         }
         Self { body: Body::Reply(Box::new(reply), shape), ..answer }
@@ -125,7 +133,9 @@ impl Answer {
             Body::Reply(reply, _) => *reply,
             Body::Failure(failure) => return Err(failure),
             Body::Whole(bytes) if self.content_type == JSON => envelope::parse(self.status, &bytes)?,
-            Body::Whole(bytes) => Reply { status: self.status, ..Reply::raw(&self.content_type, bytes.into()) },
+            Body::Whole(bytes) => {
+                Reply { status: self.status, ..Reply::raw(&self.content_type, bytes.into()) }
+            }
             Body::Stream(_) | Body::Events(_) => return Err(Failure::Unsupported),
         };
         Ok(Reply { headers: self.headers, ..reply })
@@ -135,7 +145,6 @@ impl Answer {
     pub fn bare(status: u16, value: &impl Serialize) -> Self {
         Self::new(status, envelope::to_json(value))
     }
-
 }
 
 impl Body {
@@ -153,4 +162,3 @@ impl Body {
         }
     }
 }
-

@@ -13,21 +13,21 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use conclave_core::audit::{self, AuditedRequest, Caller, MountPoint, Record, Salt};
-use conclave_access::token::{Identified, TokenEntry};
-use conclave_kernel::mount::MountTable;
 use conclave_access::identity::ResolvedEntity;
+use conclave_access::token::{Identified, TokenEntry};
+use conclave_core::audit::{self, AuditedRequest, Caller, MountPoint, Record, Salt};
+use conclave_kernel::mount::MountTable;
 use conclave_kernel::operation::Operation;
 use conclave_runtime::clock::wall_clock_ns;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use self::response::Response;
-use super::{Service, plan};
 use super::access::{Target, granting};
 use super::answer::Answer;
 use super::call::Call;
 use super::route::{Action, Route, Scope};
+use super::{Service, plan};
 use crate::audit::{Devices, Records, Salts};
 use crate::failure::Failure;
 use crate::limit::RateLimited;

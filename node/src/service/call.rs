@@ -4,22 +4,19 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use conclave_kernel::effect::EffectResults;
-use conclave_proto::path::SecretPath;
 use crate::registry::ENGINES;
 use crate::request_syntax;
 use bytes::Bytes;
+use conclave_kernel::backend::Request;
+use conclave_kernel::backend::mfa_codes::Codes;
+use conclave_kernel::effect::EffectResults;
+use conclave_kernel::operation::Operation;
+use conclave_kernel::query::Query;
+use conclave_proto::path::SecretPath;
+use conclave_proto::secret::Secret;
 use hyper::HeaderMap;
 use parking_lot::Mutex;
 use serde_json::{Map, Value};
-use conclave_kernel::backend::mfa_codes::Codes;
-use conclave_kernel::backend::Request;
-use conclave_kernel::password_hash::PasswordDone;
-use conclave_kernel::external_call::ExternalResponses;
-use conclave_kernel::external_change::ChangeResult;
-use conclave_kernel::operation::Operation;
-use conclave_kernel::query::Query;
-use conclave_proto::secret::Secret;
 
 use super::audited::Trace;
 use super::body::Body;
@@ -84,7 +81,12 @@ pub enum Consistency {
 impl Call {
     /// A request of a wire API that has paths of its own. `path` is that of the policies and the audit log, such as
     /// `secret/data/shop`. The API then sets the token, the body and the client's address.
-    pub fn new(operation: Operation, path: String, query: Query, request_id: String) -> Result<Self, Failure> {
+    pub fn new(
+        operation: Operation,
+        path: String,
+        query: Query,
+        request_id: String,
+    ) -> Result<Self, Failure> {
         SecretPath::parse_prefix(&path).map_err(|error| Failure::invalid(error.to_string()))?;
         let path = request_syntax::target(operation, path)?;
         Ok(Self {
@@ -106,7 +108,12 @@ impl Call {
     }
 
     /// The request as a backend sees it, at `path` below its mount.
-    pub fn to_request<'r>(&'r self, path: &'r str, body: &'r Map<String, Value>, results: &'r EffectResults) -> Request<'r> {
+    pub fn to_request<'r>(
+        &'r self,
+        path: &'r str,
+        body: &'r Map<String, Value>,
+        results: &'r EffectResults,
+    ) -> Request<'r> {
         Request {
             full_path: &self.path,
             from: self.client.map(|client| client.ip()),
@@ -120,7 +127,8 @@ impl Call {
 
     /// Those of the named headers that the client has sent as text.
     pub fn sent_headers(&self, names: &[&str]) -> Vec<(String, String)> {
-        let sent = |name: &&str| Some(((*name).to_owned(), self.headers.sent.get(*name)?.to_str().ok()?.to_owned()));
+        let sent =
+            |name: &&str| Some(((*name).to_owned(), self.headers.sent.get(*name)?.to_str().ok()?.to_owned()));
         names.iter().filter_map(sent).collect()
     }
 

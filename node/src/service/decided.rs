@@ -3,13 +3,11 @@
 use std::time::Duration;
 
 use crate::envelope::Shape;
-use bytes::Bytes;
-use conclave_access::rights::RightsRequest;
-use conclave_kernel::effect::Effect;
-use conclave_kernel::external_change::ExternalChange;
-use conclave_kernel::plan::{Plan, PlanOutcome, Reply};
 use conclave_access::policy::api::Form;
+use conclave_access::rights::RightsRequest;
 use conclave_core::seal::ceremony;
+use conclave_kernel::effect::Effect;
+use conclave_kernel::plan::{Plan, PlanOutcome, Reply};
 
 use super::answer::Answer;
 use super::call::Call;
@@ -43,9 +41,10 @@ impl Decided {
                 let plan = Plan { txn, reply: Reply::no_content() };
                 Self { refusal: Some(error.into()), ..Self::new(plan, shape) }
             }
-            PlanOutcome::Blocked(txn, effect) => {
-                Self { blocked_by: Some(effect), ..Self::new(Plan { txn, reply: Reply::no_content() }, shape) }
-            }
+            PlanOutcome::Blocked(txn, effect) => Self {
+                blocked_by: Some(effect),
+                ..Self::new(Plan { txn, reply: Reply::no_content() }, shape)
+            },
         }
     }
 
@@ -56,7 +55,7 @@ impl Decided {
 
     /// Whether the next step sends a secret to another system.
     pub(super) fn sends_secrets(&self) -> bool {
-self.blocked_by.as_ref().is_some_and(Effect::sends_secrets)
+        self.blocked_by.as_ref().is_some_and(Effect::sends_secrets)
     }
 
     /// Whether there is an answer to give, and not a refusal or something to be done first.

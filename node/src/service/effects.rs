@@ -34,7 +34,9 @@ impl EffectRunner {
                 EffectResult::Response(request.clone(), outcome)
             }
             Effect::PasswordHash(work) => EffectResult::PasswordHash(self.passwords.run(work.clone()).await?),
-            Effect::Change(change) => EffectResult::Change(conclave_drivers::execute(&*self.executor, change, deadline).await),
+            Effect::Change(change) => {
+                EffectResult::Change(conclave_drivers::execute(&*self.executor, change, deadline).await)
+            }
         })
     }
 }

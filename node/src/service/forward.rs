@@ -3,10 +3,10 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use hyper::header::{HeaderName, HeaderValue};
 use bytes::Bytes;
 use conclave_proto::peer::{ForwardRequest, ForwardResponse, Header};
 use conclave_proto::wire;
+use hyper::header::{HeaderName, HeaderValue};
 use tokio::time::Instant;
 
 use super::answer::{Answer, JSON};
@@ -124,7 +124,10 @@ pub fn forwarded_call(
                 let name = other.strip_prefix(OWN_PREFIX).and_then(|name| HeaderName::try_from(name).ok());
                 if let (Some(name), Ok(value)) = (name, HeaderValue::from_maybe_shared(bytes.clone())) {
                     // A peer may send more than a map can hold.
-                    headers.sent.try_insert(name, value).map_err(|_| Failure::invalid("too many forwarded headers"))?;
+                    headers
+                        .sent
+                        .try_insert(name, value)
+                        .map_err(|_| Failure::invalid("too many forwarded headers"))?;
                 }
             }
         }
@@ -141,7 +144,7 @@ pub fn forwarded_call(
         certificates: certificates.map(Into::into),
         request_id: request.request_id,
         attempt: OnceLock::from(request.attempt_id),
-results: Default::default(),
+        results: Default::default(),
         trace: None,
         uri: request.uri,
     };
@@ -215,11 +218,19 @@ fn answer_to_wire(answer: Answer, request_id: &str) -> ForwardResponse {
     let body = answer.body.into_vault_bytes(request_id);
     let content_type = (answer.content_type != JSON).then(|| Bytes::from(answer.content_type.into_owned()));
     let retry_after = answer.retry_after.map(|pause| Bytes::from(pause.as_secs().to_string()));
-    let headers = [(HEADER_RETRY_AFTER, retry_after), (HEADER_GRANTED, answer.granted), (HEADER_CONTENT_TYPE, content_type)];
+    let headers = [
+        (HEADER_RETRY_AFTER, retry_after),
+        (HEADER_GRANTED, answer.granted),
+        (HEADER_CONTENT_TYPE, content_type),
+    ];
     let header = |(name, value): (&str, Option<Bytes>)| Some(Header { name: name.to_owned(), value: value? });
     ForwardResponse {
         status: u32::from(answer.status),
-        headers: headers.into_iter().filter_map(header).chain(answer.headers.into_iter().map(own_header)).collect(),
+        headers: headers
+            .into_iter()
+            .filter_map(header)
+            .chain(answer.headers.into_iter().map(own_header))
+            .collect(),
         body,
         index: answer.index.unwrap_or_default(),
     }

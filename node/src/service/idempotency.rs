@@ -6,13 +6,13 @@
 
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
-use conclave_kernel::plan::RawBody;
-use conclave_kernel::Error;
-use conclave_kernel::crypto::Kind;
-use conclave_kernel::context::Context;
-use conclave_kernel::plan::{Plan, Reply};
 use conclave_faults::{Bug, planted};
+use conclave_kernel::Error;
+use conclave_kernel::context::Context;
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::plan::RawBody;
+use conclave_kernel::plan::{Plan, Reply};
+use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use zeroize::Zeroizing;
 

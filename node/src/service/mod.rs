@@ -40,20 +40,19 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Instant;
 
-use conclave_kernel::backend::Endpoint;
-use conclave_kernel::Error;
-use conclave_access::token::Method;
 use crate::registry::ENGINES;
-use conclave_kernel::mount::MountTable;
-use conclave_core::lease::LeaseRequest;
-use conclave_kernel::operation::Operation;
-use conclave_drivers::external_client::ExternalClient;
-use conclave_faults::{Bug, planted};
-use conclave_runtime::yielding::yield_now;
 pub use answer::{Answer, Body as AnswerBody, Streamed};
 pub use audited::RejectedRequest;
 pub use body::{Body, Budget, Reservation, parse_object};
 pub use call::{Call, CallHeaders, Consistency};
+use conclave_access::token::Method;
+use conclave_core::lease::LeaseRequest;
+use conclave_drivers::external_client::ExternalClient;
+use conclave_faults::{Bug, planted};
+use conclave_kernel::Error;
+use conclave_kernel::backend::Endpoint;
+use conclave_kernel::mount::MountTable;
+use conclave_runtime::yielding::yield_now;
 pub use forward::{forwarded_call, to_wire};
 pub use route::{Action, Route, Scope, routes};
 pub use unread::Unread;
@@ -100,7 +99,10 @@ fn known_endpoint(cluster: &Cluster, call: &Call) -> Option<&'static Endpoint> {
 
 impl Service {
     pub fn new(node: Arc<Node>) -> Self {
-        let effects = EffectRunner::new(ExternalClient::new(node.config.service_account_dir.clone()), Arc::clone(&node.executor));
+        let effects = EffectRunner::new(
+            ExternalClient::new(node.config.service_account_dir.clone()),
+            Arc::clone(&node.executor),
+        );
         Self {
             node,
             write_locks: write_locks::KeyedLocks::default(),

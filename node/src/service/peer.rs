@@ -5,12 +5,18 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use tokio::time::Instant;
-use tonic::Status;
 use conclave_kernel::context::Context;
 use conclave_proto::log::Txn;
-use conclave_proto::peer::{CheckMembershipRequest, CheckMembershipResponse, ForwardRequest, ForwardResponse, PeerAddress, ProposeRequest, ProposeResponse, ReadIndexRequest, ReadIndexResponse, RejoinRequest, RejoinResponse, RenewCertificateRequest, RenewCertificateResponse, ReportActivityRequest, ReportActivityResponse, StatusRequest, StatusResponse, UnsealRequest, UnsealResponse, UpdateAddressRequest, UpdateAddressResponse};
+use conclave_proto::peer::{
+    CheckMembershipRequest, CheckMembershipResponse, ForwardRequest, ForwardResponse, PeerAddress,
+    ProposeRequest, ProposeResponse, ReadIndexRequest, ReadIndexResponse, RejoinRequest, RejoinResponse,
+    RenewCertificateRequest, RenewCertificateResponse, ReportActivityRequest, ReportActivityResponse,
+    StatusRequest, StatusResponse, UnsealRequest, UnsealResponse, UpdateAddressRequest,
+    UpdateAddressResponse,
+};
 use conclave_storage::types::Node as Member;
+use tokio::time::Instant;
+use tonic::Status;
 
 use super::Service;
 use super::forward::Unanswered;

@@ -10,30 +10,30 @@ use std::cell::RefCell;
 use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 
-use conclave_access::token_api;
-use crate::registry::METHODS;
 use crate::envelope::Shape;
-use conclave_kernel::{Error, hold};
-use conclave_core::audit::{self, DeviceTable};
-use conclave_access::{mfa, rights, auth_old};
-use conclave_access::token::{self, Identified, Method};
-use conclave_access::token_api::TokenRequest;
-use conclave_access::wrapping::{self, WrappingRequest};
 use crate::registry::ENGINES;
-use conclave_core::{cubbyhole, alert, backup_schedule, cors, quota};
-use conclave_kernel::mount::{self, MountTable};
-use conclave_kernel::external_call::Halt;
+use crate::registry::METHODS;
 use conclave_access::identity::oidc::{self, OidcRequest};
 use conclave_access::identity::{self, AuthMounts};
-use conclave_kernel::paging::page_of;
-use conclave_kernel::context::Context;
-use conclave_kernel::operation::Operation;
-use conclave_kernel::plan::{Plan, PlanOutcome, Reply};
 use conclave_access::policy::{self, Permit};
+use conclave_access::token::{self, Identified};
+use conclave_access::token_api;
+use conclave_access::token_api::TokenRequest;
+use conclave_access::wrapping::{self, WrappingRequest};
+use conclave_access::{mfa, rights};
+use conclave_core::audit::{self, DeviceTable};
 use conclave_core::seal::ceremony::{self, Ceremony, Step};
+use conclave_core::{alert, backup_schedule, cors, cubbyhole, quota};
+use conclave_faults::{Bug, planted};
+use conclave_kernel::Error;
+use conclave_kernel::context::Context;
+use conclave_kernel::external_call::Halt;
+use conclave_kernel::mount::{self, MountTable};
+use conclave_kernel::operation::Operation;
+use conclave_kernel::paging::page_of;
+use conclave_kernel::plan::{Plan, PlanOutcome, Reply};
 use conclave_kernel::view::View;
 use conclave_keys::tools;
-use conclave_faults::{Bug, planted};
 use conclave_proto::log::Txn;
 use serde_json::{Map, Value};
 
@@ -43,11 +43,11 @@ use super::audited::{AuditCaller, AuditContext};
 use super::call::Call;
 use super::decided::{Decided, envelope};
 use super::idempotency::Name;
-use super::{quotas, sys};
 use super::route::{Action, Route};
+use super::{quotas, sys};
 use crate::backup::slot::RestoreMarker;
-use crate::cluster::long_read::{StepLimitedView, self};
 use crate::cluster::Cluster;
+use crate::cluster::long_read::{self, StepLimitedView};
 use crate::failure::Failure;
 use crate::seal::Unsealed;
 
@@ -362,13 +362,15 @@ impl Decision<'_> {
             creates: self.creates(ctx, caller, table)?,
             kept: kept(self.call.operation, &self.call.path, table),
             root_protected: endpoint.is_some_and(|endpoint| endpoint.sudo.contains(&self.call.operation)),
-has_raw_body: endpoint.is_some_and(|endpoint| endpoint.takes_raw_body),
+            has_raw_body: endpoint.is_some_and(|endpoint| endpoint.takes_raw_body),
         };
         let permit = permit(&caller.identity, self.call, &target);
         self.trace(Some((caller, permit.is_ok())), table, &target);
         let permit = permit?;
         // Only now: the body of an unauthorized client is not worth parsing.
-        self.with_fields(ctx, target.has_raw_body, |ctx, fields| self.decide(ctx, &permit, caller, table, fields))
+        self.with_fields(ctx, target.has_raw_body, |ctx, fields| {
+            self.decide(ctx, &permit, caller, table, fields)
+        })
     }
 
     /// Calls `decide` with the fields of the request: those of the query for a read, and else those of the body. A change is
@@ -584,7 +586,7 @@ has_raw_body: endpoint.is_some_and(|endpoint| endpoint.takes_raw_body),
     ) -> Result<Plan, Halt> {
         let token = self.call.token().map_err(|_| Error::Denied)?;
         let asked_by = token_api::Caller {
-methods: METHODS,
+            methods: METHODS,
             identified: caller,
             token,
             path: &self.call.path,

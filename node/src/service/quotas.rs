@@ -1,11 +1,11 @@
 //! The data that quotas need about a request and the mounts.
 
 use crate::registry::METHODS;
-use conclave_kernel::Error;
 use conclave_access::token::Method;
-use conclave_kernel::mount::MountTable;
-use conclave_kernel::context::Context;
 use conclave_core::quota::api::QuotaMount;
+use conclave_kernel::Error;
+use conclave_kernel::context::Context;
+use conclave_kernel::mount::MountTable;
 
 use super::call::Call;
 use crate::cluster::Cluster;

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use conclave_kernel::Error;
 use conclave_core::lease::revoke::{Irrevocable, Progress, progress};
 use conclave_core::lease::waits;
+use conclave_kernel::Error;
 use conclave_runtime::blocking::run_blocking;
 use tokio::time::Instant;
 

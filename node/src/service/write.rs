@@ -14,9 +14,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::time::Instant;
 use conclave_kernel::external_change::CHANGE_MS_MAX;
 use conclave_proto::txn::Outcome;
+use tokio::time::Instant;
 
 use super::answer::Answer;
 use super::call::Call;

@@ -8,10 +8,10 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Arc;
 use std::time::Duration;
 
-use conclave_kernel::operation::Operation;
-use conclave_core::alert::{Client, Rule, Settings};
 use crate::registry::ENGINES;
+use conclave_core::alert::{Client, Rule, Settings};
 use conclave_kernel::mount::MountTable;
+use conclave_kernel::operation::Operation;
 use conclave_proto::peer::{Act, Activity, ReportActivityRequest};
 use conclave_runtime::blocking::run_blocking;
 use prost::Message as _;
@@ -145,7 +145,10 @@ impl Reporter {
         let is_silent =
             |settings: &Settings, rule, act: &Act| settings.is_silent(rule, &client, &act.path, now_ms);
         for Reads { first, count, stale } in client_activity.reads.into_values() {
-            if !mounts.and_then(|mounts| ENGINES.endpoint(mounts, Operation::Read, &first.path)).is_some_and(|endpoint| endpoint.returns_secret) {
+            if !mounts
+                .and_then(|mounts| ENGINES.endpoint(mounts, Operation::Read, &first.path))
+                .is_some_and(|endpoint| endpoint.returns_secret)
+            {
                 continue;
             }
             if !is_silent(&self.settings, Rule::ManyReads, &first) {

@@ -4,12 +4,12 @@
 use std::time::Duration;
 
 use crate::registry::ENGINES;
-use conclave_kernel::Error;
-use conclave_access::{auth_old, token, identity};
-use conclave_kernel::crypto::{Kind, plain_key};
-use conclave_kernel::mount::{self, MountTable};
-use conclave_kernel::context::Context;
+use conclave_access::{identity, mfa, token};
 use conclave_core::lease;
+use conclave_kernel::Error;
+use conclave_kernel::context::Context;
+use conclave_kernel::crypto::{Kind, plain_key};
+use conclave_kernel::mount::MountTable;
 use conclave_proto::log::Txn;
 use conclave_proto::txn::Outcome;
 use conclave_runtime::blocking::run_blocking;
@@ -47,7 +47,7 @@ impl BackgroundJob {
             Self::new("tidying tokens", token::tidy::next_batch),
             Self::new("clearing secret ids", conclave_logins::clear_approles),
             Self::new("clearing groups", identity::clear::next_batch),
-            Self::new("clearing MFA secrets", auth::mfa::clear::next_batch),
+            Self::new("clearing MFA secrets", mfa::clear::next_batch),
             Self::new("revoking leases", lease::revoke::next_batch),
             Self::new("rotating keys of identity tokens", identity::oidc::next_batch),
         ]

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::registry::ENGINES;
-use conclave_kernel::due::{Entry, Item};
-use conclave_kernel::external_change::ExternalChange;
 use conclave_core::lease::bulk::{self, Page};
 use conclave_drivers::ExternalExecutor;
+use conclave_kernel::due::{Entry, Item};
+use conclave_kernel::external_change::ExternalChange;
 use conclave_runtime::blocking::run_blocking;
 use futures::future::join_all;
 use tokio::task::JoinSet;

@@ -5,16 +5,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::failure::Failure;
-use conclave_kernel::effect::{Effect, EffectResult, EffectResults};
 use crate::registry::ENGINES;
 use crate::service::effects::EffectRunner;
-use conclave_kernel::Error;
-use conclave_kernel::crypto::{Kind, plain_key};
-use conclave_kernel::due::{self, ANSWER_MS_MAX, Entry, Item, Step};
-use conclave_kernel::external_change::{CHANGE_MS_MAX, ExternalChange};
-use conclave_kernel::context::Context;
 use conclave_drivers::ExternalExecutor;
 use conclave_drivers::external_client::ExternalClient;
+use conclave_kernel::Error;
+use conclave_kernel::context::Context;
+use conclave_kernel::crypto::{Kind, plain_key};
+use conclave_kernel::due::{ANSWER_MS_MAX, Entry, Item, Step};
+use conclave_kernel::effect::{Effect, EffectResult, EffectResults};
+use conclave_kernel::external_change::CHANGE_MS_MAX;
 use conclave_proto::txn::Outcome;
 use conclave_runtime::blocking::run_blocking;
 use tokio::task::JoinSet;
@@ -39,7 +39,8 @@ pub async fn run(cluster: Arc<Cluster>, executor: Arc<dyn ExternalExecutor>) {
     let mut working = JoinSet::new();
     // Requests have their own tasks and their own client, so that a server that hangs delays no lease and no
     // login.
-    let (mut asking, effects) = (JoinSet::new(), Arc::new(EffectRunner::new(ExternalClient::default(), Arc::clone(&executor))));
+    let (mut asking, effects) =
+        (JoinSet::new(), Arc::new(EffectRunner::new(ExternalClient::default(), Arc::clone(&executor))));
     let mut items = BTreeSet::new();
     let mut bulk = BulkRevocation::default();
     let mut queue = DueQueue::default();
@@ -81,7 +82,7 @@ pub async fn run(cluster: Arc<Cluster>, executor: Arc<dyn ExternalExecutor>) {
                 for entry in entries {
                     items.insert(entry.item.clone());
                     let (cluster, effects) = (Arc::clone(&cluster), Arc::clone(&effects));
-working.spawn(DueWork { cluster, effects, entry, revoked: bulk.revoked() }.process());
+                    working.spawn(DueWork { cluster, effects, entry, revoked: bulk.revoked() }.process());
                 }
             }
             Err(error) => {
@@ -141,7 +142,9 @@ impl DueWork {
         while let Some(effect @ Effect::Request(request)) = &next {
             let deadline = Instant::now() + Duration::from_millis(ANSWER_MS_MAX);
             let result = self.effects.run(effect, deadline).await;
-            let unsent = |failure: Failure| EffectResult::Response(request.clone(), Arc::new(Err(failure.messages().concat())));
+            let unsent = |failure: Failure| {
+                EffectResult::Response(request.clone(), Arc::new(Err(failure.messages().concat())))
+            };
             let results = result.unwrap_or_else(unsent).into();
             next = self.settle(&results, false).await;
         }
@@ -189,4 +192,3 @@ impl DueWork {
         Ok(step)
     }
 }
-

@@ -5,9 +5,9 @@ use std::ops::ControlFlow;
 
 use crate::registry::ENGINES;
 use conclave_kernel::Error;
+use conclave_kernel::context::Context;
 use conclave_kernel::due::{self, Entry, Item};
 use conclave_kernel::hold::Hold;
-use conclave_kernel::context::Context;
 use conclave_runtime::blocking::run_blocking;
 
 /// No new entry is due earlier than this long ago, as a rule. Milliseconds, as below.

@@ -4,8 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use conclave_kernel::Error;
 use conclave_core::seal::{self, SEALS_RESERVED_AT_ONCE};
+use conclave_kernel::Error;
 use conclave_proto::log::Txn;
 use conclave_proto::txn::Outcome;
 use tokio::time::Instant;

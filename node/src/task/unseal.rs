@@ -6,8 +6,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use conclave_kernel::crypto::RootKey;
 use conclave_core::seal;
+use conclave_kernel::crypto::RootKey;
 use tokio::time::Instant;
 
 use crate::cluster::Cluster;

@@ -88,7 +88,9 @@ impl TestCluster {
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
         };
-        tokio::time::timeout(Duration::from_secs(60), unsealed).await.expect("the leader unseals the follower");
+        tokio::time::timeout(Duration::from_secs(60), unsealed)
+            .await
+            .expect("the leader unseals the follower");
         Self { leader, follower, root_token, folder }
     }
 

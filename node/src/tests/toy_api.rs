@@ -25,11 +25,14 @@ async fn answer(service: &Arc<Service>, client: SocketAddr, line: &str) -> Strin
 }
 
 async fn read_password(service: &Arc<Service>, client: SocketAddr, line: &str) -> Result<String, Failure> {
-    let (name, token) = line.strip_prefix("GET ").and_then(|rest| rest.split_once(' ')).ok_or(Failure::Unsupported)?;
-    let mut call = Call::new(Operation::Read, format!("secret/data/{name}"), Query::default(), "toy-api".to_owned())?;
+    let (name, token) =
+        line.strip_prefix("GET ").and_then(|rest| rest.split_once(' ')).ok_or(Failure::Unsupported)?;
+    let mut call =
+        Call::new(Operation::Read, format!("secret/data/{name}"), Query::default(), "toy-api".to_owned())?;
     (call.headers.token, call.client) = (Some(token.to_owned().into()), Some(client));
     let reply = service.answer(&mut call).await.into_reply()?;
-    let version: Value = serde_json::from_slice(&reply.data.unwrap_or_default()).map_err(Failure::internal)?;
+    let version: Value =
+        serde_json::from_slice(&reply.data.unwrap_or_default()).map_err(Failure::internal)?;
     Ok(version["data"]["password"].as_str().unwrap_or_default().to_owned())
 }
 
@@ -47,7 +50,8 @@ async fn a_second_wire_api_reads_a_secret_at_a_follower_with_rights_audit_and_li
         cluster.leader.write(&cluster.root_token, path, json!({ "data": { "password": "s3cret" } })).await;
     }
     let ask = async |name: &str, token: &str| {
-        answer(&cluster.follower.service, "192.0.2.1:4000".parse().unwrap(), &format!("GET {name} {token}")).await
+        answer(&cluster.follower.service, "192.0.2.1:4000".parse().unwrap(), &format!("GET {name} {token}"))
+            .await
     };
     assert_eq!(ask("shop", token).await, "+s3cret");
     assert_eq!(ask("shop-2", token).await, "-MISSING");
@@ -58,12 +62,19 @@ async fn a_second_wire_api_reads_a_secret_at_a_follower_with_rights_audit_and_li
     let text = std::fs::read_to_string(log).unwrap();
     assert!(!text.contains("s3cret") && !text.contains(token));
     let records = text.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
-    let own: Vec<Value> = records.filter(|record| record["request"]["id"] == "toy-api" && record["type"] == "response").collect();
+    let own: Vec<Value> = records
+        .filter(|record| record["request"]["id"] == "toy-api" && record["type"] == "response")
+        .collect();
     assert_eq!(own.len(), 4);
-    assert_eq!([&own[0]["request"]["path"], &own[0]["request"]["remote_address"]], ["secret/data/shop", "192.0.2.1"]);
+    assert_eq!(
+        [&own[0]["request"]["path"], &own[0]["request"]["remote_address"]],
+        ["secret/data/shop", "192.0.2.1"]
+    );
     assert!(own[0]["response"]["data"]["data"]["password"].as_str().unwrap().starts_with("hmac-sha256:"));
     assert!(own[2]["error"].as_str().unwrap().contains("permission denied"));
 
-    cluster.write("sys/quotas/rate-limit/one", json!({ "path": "secret/", "rate": 1, "interval": "1h" })).await;
+    cluster
+        .write("sys/quotas/rate-limit/one", json!({ "path": "secret/", "rate": 1, "interval": "1h" }))
+        .await;
     assert_eq!([ask("shop", token).await, ask("shop", token).await], ["+s3cret", "-SLOW DOWN"]);
 }

@@ -23,8 +23,12 @@ const ENDPOINTS: &[Endpoint] = &[
         .headers(&["x-label"])
         .at_leader(),
     Endpoint::new("ca", "Read the certificate.", &[on(Read, read)]).open(),
-    Endpoint::new("challenge", "Fetch a challenge.", &[with_effects(Write, |_, _, request| PlanOutcome::of(challenge(request)))])
-        .fields(&["url"]),
+    Endpoint::new(
+        "challenge",
+        "Fetch a challenge.",
+        &[with_effects(Write, |_, _, request| PlanOutcome::of(challenge(request)))],
+    )
+    .fields(&["url"]),
 ];
 
 impl Engine for Toy {
@@ -49,7 +53,8 @@ fn import(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result
 }
 
 fn read(ctx: &mut Context<'_>, mount: &Mount, _: &Request<'_>) -> Result<Plan, Error> {
-    let der = stored::load::<Vec<u8>>(ctx.view, ctx.barrier, &key(ctx, mount), ctx.now_ms)?.ok_or(Error::NotFound)?;
+    let der = stored::load::<Vec<u8>>(ctx.view, ctx.barrier, &key(ctx, mount), ctx.now_ms)?
+        .ok_or(Error::NotFound)?;
     Ok(Reply::raw(DER, der.value).with_header("replay-nonce", "n-1").into())
 }
 
@@ -88,7 +93,10 @@ mod tests {
         }
         for node in [&cluster.leader, &cluster.follower] {
             let response = node.request(Method::GET, "t/ca").send().await.unwrap();
-            assert_eq!([&response.headers()["content-type"], &response.headers()["replay-nonce"]], [DER, "n-1"]);
+            assert_eq!(
+                [&response.headers()["content-type"], &response.headers()["replay-nonce"]],
+                [DER, "n-1"]
+            );
             assert_eq!(response.bytes().await.unwrap(), CERTIFICATE);
         }
         let wrapped = cluster.follower.request(Method::GET, "t/ca").header("x-vault-wrap-ttl", "60");

@@ -52,14 +52,22 @@ fn ways() -> Vec<Way> {
     }
     let logins = METHODS.iter().map(|method| (format!("auth/{}", method.kind().name()), method.endpoints()));
     let engines = ENGINES.iter().map(|engine| (engine.name().to_owned(), engine.endpoints()));
-    let way = |operation: Operation, path: String, open| Way { method: method_of(operation), path, action: None, open, when_sealed: false };
+    let way = |operation: Operation, path: String, open| Way {
+        method: method_of(operation),
+        path,
+        action: None,
+        open,
+        when_sealed: false,
+    };
     for (mount, table) in logins.chain(engines) {
         for row in table {
             let path = format!("{mount}/{}", example(row.pattern));
             ways.extend(row.operations().map(|operation| way(operation, path.clone(), row.open)));
         }
     }
-    ways.extend(cubbyhole::OPERATIONS.iter().map(|operation| way(*operation, example(cubbyhole::PATTERN), false)));
+    ways.extend(
+        cubbyhole::OPERATIONS.iter().map(|operation| way(*operation, example(cubbyhole::PATTERN), false)),
+    );
     ways
 }
 

@@ -10,15 +10,15 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use conclave_access::policy::{Access, Permit, authorize};
 use conclave_access::token::{self, TokenCaches};
 use conclave_kernel::backend::Request;
-use conclave_kernel::effect::{Effect, EffectResult, EffectResults};
-use conclave_node::registry::ENGINES;
 use conclave_kernel::context::Context;
 use conclave_kernel::due::{self, Step};
+use conclave_kernel::effect::{Effect, EffectResult, EffectResults};
 use conclave_kernel::operation::Operation;
 use conclave_kernel::plan::{Plan, PlanOutcome, Requester};
 use conclave_kernel::{Error, mount};
 use conclave_node::failure::Failure;
 use conclave_node::http::parse_head;
+use conclave_node::registry::ENGINES;
 use conclave_node::service::{Action, Call, route};
 use conclave_proto::log::Txn;
 use conclave_proto::wire::RECORD_BYTES_MAX;
@@ -197,7 +197,9 @@ impl Script {
             Action::ReadMountTune => mount::read_tune(&table, captured)?.into(),
             Action::RemountStatus => mount::remount_status(&table, captured)?.into(),
             Action::VisibleMount => mount::ui_mount(&table, captured, |_| true).ok_or(Error::Denied)?.into(),
-            Action::EnableMount => conclave_core::mount::enable(context, ENGINES, &permit, &table, captured, body)?,
+            Action::EnableMount => {
+                conclave_core::mount::enable(context, ENGINES, &permit, &table, captured, body)?
+            }
             Action::DisableMount => conclave_core::mount::disable(context, &permit, &table, captured)?,
             Action::TuneMount => conclave_core::mount::tune(context, &permit, &table, captured, body)?,
             Action::Remount => conclave_core::mount::remount(context, &permit, &table, body)?,
@@ -243,7 +245,13 @@ impl Script {
             let Some(entry) = due::next(&self.context(), None).expect("the state is whole") else { return };
             let mut results = EffectResults::default();
             loop {
-                let step = conclave_core::due::decide(&mut self.context(), ENGINES, &entry, &results, &Default::default());
+                let step = conclave_core::due::decide(
+                    &mut self.context(),
+                    ENGINES,
+                    &entry,
+                    &results,
+                    &Default::default(),
+                );
                 match step.expect("the state is whole") {
                     Step::Settled => break,
                     Step::Commit(txn) => break self.check_and_commit(txn),

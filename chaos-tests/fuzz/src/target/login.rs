@@ -9,14 +9,14 @@ use bytes::Bytes;
 use conclave_access::token::{self, TokenCaches};
 use conclave_kernel::Error;
 use conclave_kernel::backend::Request;
-use conclave_node::registry::METHODS;
 use conclave_kernel::context::Context;
 use conclave_kernel::crypto::Carried;
 use conclave_kernel::effect::{Effect, EffectResults};
 use conclave_kernel::external_call::{ExternalResponse, ExternalResponses, Task};
-use conclave_kernel::mount::{self, MountTable};
+use conclave_kernel::mount::MountTable;
 use conclave_kernel::operation::Operation;
 use conclave_kernel::plan::{Plan, PlanOutcome};
+use conclave_node::registry::METHODS;
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 use rustls_pki_types::CertificateDer;
@@ -125,7 +125,12 @@ impl Door {
         let query = Default::default();
         let results = EffectResults { responses: responses.clone(), ..EffectResults::default() };
         let certificates = self.certificates.as_deref();
-        let request = Request { full_path: path, results: &results, certificates, ..Request::new(operation, rest, &query, body) };
+        let request = Request {
+            full_path: path,
+            results: &results,
+            certificates,
+            ..Request::new(operation, rest, &query, body)
+        };
         let mut ctx = Context {
             view: &self.state,
             barrier: &BARRIER,

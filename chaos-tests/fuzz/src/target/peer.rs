@@ -6,7 +6,7 @@ use conclave_kernel::plan::Reply;
 use conclave_node::envelope::{self, Shape};
 use conclave_node::raft::wire;
 use conclave_node::request_syntax::is_request_id;
-use conclave_node::service::{Answer, AnswerBody, forwarded_call, to_wire};
+use conclave_node::service::{forwarded_call, to_wire};
 use conclave_proto::peer;
 use conclave_proto::wire::IDEMPOTENCY_KEY_BYTES_MAX;
 use conclave_storage::convert;

@@ -53,7 +53,22 @@ fn text_of(bytes: &[u8]) -> Result<String, &'static str> {
         return Err("holds a private key, and not the public one");
     }
     // An empty key would ask for no encryption. It is what gpg exports for a name that it does not know.
-    if text.is_empty() { Err("is empty") } else { Ok(text.to_owned()) }
+    if text.is_empty() {
+        Err("is empty")
+    } else {
+        Ok(without_armour(text).unwrap_or_else(|| text.to_owned()))
+    }
+}
+
+/// The Base64 in one armoured block, which is the only form that Vault's API takes. Any other text is left to the server.
+fn without_armour(text: &str) -> Option<String> {
+    let block = text
+        .strip_prefix("-----BEGIN PGP PUBLIC KEY BLOCK-----")?
+        .strip_suffix("-----END PGP PUBLIC KEY BLOCK-----")?;
+    // Headers have a colon, and the checksum begins with `=`.
+    let is_data = |line: &&str| !(line.contains(':') || line.starts_with('=') && line.len() == 5);
+    let data: String = block.lines().map(str::trim).filter(is_data).collect();
+    BASE64.decode(&data).is_ok_and(|key| !key.is_empty()).then_some(data)
 }
 
 #[cfg(test)]
@@ -66,6 +81,13 @@ mod tests {
         for saved in [&b"mDME\r\n"[..], b"\xef\xbb\xbfmDME", b"\xff\xfem\0D\0M\0E\0\r\0\n\0"] {
             assert_eq!(text_of(saved).unwrap(), "mDME");
         }
+    }
+
+    #[test]
+    fn an_armoured_key_becomes_base64_as_vault_needs_it() {
+        let saved = "-----BEGIN PGP PUBLIC KEY BLOCK-----\r\nComment: a\r\n\r\nmDME\r\nmA==\r\n=abcd\r\n\
+            -----END PGP PUBLIC KEY BLOCK-----\r\n";
+        assert_eq!(text_of(saved.as_bytes()).unwrap(), "mDMEmA==");
     }
 
     #[test]

@@ -239,7 +239,9 @@ fn short(seconds: u64) -> String {
 fn token_kind(mount: &Mount, asked: ConfiguredTokenKind) -> TokenKind {
     match (mount.token_type(), asked) {
         ("batch", _) | ("default-batch", ConfiguredTokenKind::Default) => TokenKind::Batch,
-        ("service", _) | (_, ConfiguredTokenKind::Default | ConfiguredTokenKind::Service) => TokenKind::Service,
+        ("service", _) | (_, ConfiguredTokenKind::Default | ConfiguredTokenKind::Service) => {
+            TokenKind::Service
+        }
         (_, ConfiguredTokenKind::Batch) => TokenKind::Batch,
     }
 }

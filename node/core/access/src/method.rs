@@ -180,21 +180,4 @@ mod tests {
         }
         assert!(subject(&"x".repeat(257)).is_err());
     }
-
-    #[test]
-    fn only_logins_need_no_token() {
-        for (method, path) in [
-            (Method::AppRole, "role/x"),
-            (Method::AppRole, "login/"),
-            (Method::AppRole, "login/x"),
-            (Method::AppRole, ""),
-            (Method::Userpass, "login"),
-            (Method::Userpass, "login/"),
-            (Method::Userpass, "users/login"),
-            (Method::Userpass, "xlogin/bob"),
-        ] {
-            assert!(!method.is_login(path), "{path}");
-        }
-        assert!(Method::AppRole.is_login("login") && Method::Userpass.is_login("login/bob"));
-    }
 }

@@ -92,3 +92,21 @@ impl TypePattern {
         last.map_or(rest.is_empty(), |last| rest.ends_with(last))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pattern_matches_whole_types() {
+        let matches = |pattern: &str, event_type: &str| TypePattern::new(pattern).matches(event_type);
+        for pattern in
+            ["*", "kv*", "kv-v2/*", "kv-v2/data-*", "*/data-write", "kv-v2/data-write", "k*2*write"]
+        {
+            assert!(matches(pattern, "kv-v2/data-write"), "{pattern}");
+        }
+        for pattern in ["", "kv", "kv-v1*", "data-write", "*data", "kv-v2/data-write/", "*write*write"] {
+            assert!(!matches(pattern, "kv-v2/data-write"), "{pattern}");
+        }
+    }
+}

@@ -8,7 +8,6 @@
 //! itself.
 
 use std::collections::BTreeSet;
-use std::ops::ControlFlow;
 
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
@@ -16,9 +15,8 @@ use serde_json::{Value, json};
 
 use crate::context::Context;
 use crate::crypto::{Barrier, Kind, plain_key};
-use crate::due::{self, Entry, Item};
 use crate::error::Error;
-use crate::lease::secret::{self, StoredLease, State};
+use crate::lease::secret::{State, StoredLease};
 use crate::stored;
 use crate::time::time_text;
 use crate::view::View;

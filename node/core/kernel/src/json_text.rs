@@ -74,13 +74,4 @@ mod tests {
         text.push(b"]");
         assert_eq!(&**text.into_bytes(), format!("[{{\"a\":\"{}\"}}]", "b".repeat(100)).as_bytes());
     }
-
-    #[test]
-    fn times_are_printed_as_go_prints_them() {
-        assert_eq!(time_text(0), "1970-01-01T00:00:00Z");
-        assert_eq!(time_text(1_700_000_000_000), "2023-11-14T22:13:20Z");
-        assert_eq!(time_text(1_700_000_000_120), "2023-11-14T22:13:20.12Z");
-        assert_eq!(time_text(1_700_000_000_007), "2023-11-14T22:13:20.007Z");
-        assert!(time_text(u64::MAX).starts_with("9999-12-3"));
-    }
 }

@@ -203,3 +203,34 @@ impl<'a> Collector<'a> {
 fn size(name: &str, payload: Option<&Zeroizing<Vec<u8>>>) -> usize {
     name.len() + payload.map_or(0, |payload| payload.len())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_list_that_would_be_too_large_is_refused_and_a_page_of_it_is_not() {
+        let (all, three) = (Page::default(), Page { after: None, limit: Some(3) });
+        let (mut whole, mut page) = (Collector::new(&all, false), Collector::new(&three, false));
+        let name = "n".repeat(1024 * 1024);
+        for number in 0..LIST_BYTES_MAX / name.len() {
+            page.add(format!("{number:04}{name}"), Zeroizing::default()).unwrap();
+            if let Err(error) = whole.add(format!("{number:04}{name}"), Zeroizing::default()) {
+                assert!(matches!(error, Error::TooLarge(_)), "{error}");
+                assert_eq!(page.names.len(), 3);
+                return;
+            }
+        }
+        panic!("more than {LIST_BYTES_MAX} bytes were kept");
+    }
+
+    #[test]
+    fn a_list_visits_no_more_records_than_allowed() {
+        let one = Page { after: None, limit: Some(1) };
+        let mut collector = Collector::new(&one, false);
+        for _ in 0..LIST_RECORDS_MAX {
+            collector.count_visit().unwrap();
+        }
+        assert!(matches!(collector.count_visit(), Err(Error::TooLarge(_))));
+    }
+}

@@ -15,3 +15,17 @@ pub fn time_text(unix_ms: u64) -> String {
 pub fn agreed_time_text(ctx: &Context<'_>, unix_ms: u64) -> String {
     time_text(unix_ms.saturating_add(ctx.agreed_ms).saturating_sub(ctx.now_ms))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn times_are_printed_as_go_prints_them() {
+        assert_eq!(time_text(0), "1970-01-01T00:00:00Z");
+        assert_eq!(time_text(1_700_000_000_000), "2023-11-14T22:13:20Z");
+        assert_eq!(time_text(1_700_000_000_120), "2023-11-14T22:13:20.12Z");
+        assert_eq!(time_text(1_700_000_000_007), "2023-11-14T22:13:20.007Z");
+        assert!(time_text(u64::MAX).starts_with("9999-12-3"));
+    }
+}

@@ -8,6 +8,8 @@ mod kubernetes;
 mod named;
 mod outcome;
 #[cfg(test)]
+mod testing;
+#[cfg(test)]
 mod tests;
 mod userpass;
 

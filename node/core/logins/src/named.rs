@@ -124,8 +124,8 @@ pub fn read<T: Named, S: Serialize>(
     ctx: &Context<'_>,
     mount: &Mount,
     request: &Request<'_>,
-    show: fn(&T) -> S,
+    show: fn(T) -> S,
 ) -> Result<Plan, Error> {
     let found = load::<T>(ctx, mount.uuid(), &in_path(request)?)?.ok_or(Error::NotFound)?;
-    Ok(Reply::json(&show(&found.value)).into())
+    Ok(Reply::json(&show(found.value)).into())
 }

@@ -1,14 +1,16 @@
 use conclave_access::policy::testing::permit;
 use conclave_access::token::{self, clear, tidy};
 use conclave_core::mount::housekeeping;
-use conclave_core::testing::logins::{World, renew};
+use conclave_core::testing::logins::renew;
+use conclave_kernel::backend::Engines;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::error::Error;
 use conclave_kernel::mount;
 use conclave_kernel::operation::Operation;
 use serde_json::{Value, json};
 
-use super::jose::testing::Signer;
+use crate::testing::World;
+use conclave_keys::jose::testing::Signer;
 
 mod every_method;
 mod mfa;
@@ -23,7 +25,7 @@ fn bob(world: &mut World, user: Value) -> (String, Value, Vec<String>) {
 
 #[test]
 fn disabling_a_mount_ends_all_tokens_of_its_logins_at_once_and_no_other() {
-    let mut world = World::new(crate::METHODS);
+    let mut world = World::new();
     world.enable("other/up", json!({ "type": "userpass" })).unwrap();
     let (token, ..) = bob(&mut world, json!({ "password": "x" }));
     world.write("other/up/users/bob", json!({ "password": "x" })).unwrap();
@@ -39,7 +41,7 @@ fn disabling_a_mount_ends_all_tokens_of_its_logins_at_once_and_no_other() {
 
 #[test]
 fn what_a_disabled_mount_leaves_is_cleared_away() {
-    let mut world = World::new(crate::METHODS);
+    let mut world = World::new();
     let before = world.state.len();
     world.enable("up", json!({ "type": "userpass" })).unwrap();
     world.enable("ap", json!({ "type": "approle" })).unwrap();
@@ -65,7 +67,7 @@ fn what_a_disabled_mount_leaves_is_cleared_away() {
     world.disable("cloud").unwrap();
     loop {
         let table = world.table();
-        let batch = world.plan(|ctx| housekeeping::next_batch(ctx, &table)).unwrap();
+        let batch = world.plan(|ctx| housekeeping::next_batch(ctx, Engines(&[]), &table)).unwrap();
         let Some(txn) = batch.or_else(|| world.plan(clear::next_batch).unwrap()) else { break };
         world.state.apply(&txn).unwrap();
     }
@@ -94,7 +96,7 @@ fn a_login_leaves_two_small_records() {
     let bytes = |world: &World| -> usize {
         world.state.records().map(|(key, record)| key.len() + record.sealed.len()).sum()
     };
-    let mut world = World::new(crate::METHODS);
+    let mut world = World::new();
     machines(&mut world, 1);
     let before = (world.state.len(), bytes(&world));
     machines(&mut world, LOGINS);
@@ -105,7 +107,7 @@ fn a_login_leaves_two_small_records() {
 
 #[test]
 fn what_tokens_have_in_common_outlasts_them() {
-    let mut world = World::new(crate::METHODS);
+    let mut world = World::new();
     for _ in 0..20 {
         machines(&mut world, 1);
         let ends = |kind: Kind| -> Vec<u64> {
@@ -122,7 +124,7 @@ fn what_tokens_have_in_common_outlasts_them() {
 fn to_clear_away_the_logins_of_a_mount_spares_those_of_the_next_at_its_path() {
     /// More than are cleared away at a time.
     const MANY: usize = 300;
-    let mut world = World::new(crate::METHODS);
+    let mut world = World::new();
     machines(&mut world, MANY);
     world.disable("approle").unwrap();
     world.enable("approle", json!({ "type": "approle" })).unwrap();
@@ -138,7 +140,7 @@ fn to_clear_away_the_logins_of_a_mount_spares_those_of_the_next_at_its_path() {
 
 #[test]
 fn tidying_spares_what_the_next_login_of_a_mount_will_hang_on() {
-    let mut world = World::new(crate::METHODS);
+    let mut world = World::new();
     world.commit(tidy::plan_start).unwrap();
     while let Some(txn) = world.plan(tidy::next_batch).unwrap() {
         world.state.apply(&txn).unwrap();
@@ -149,7 +151,7 @@ fn tidying_spares_what_the_next_login_of_a_mount_will_hang_on() {
 
 #[test]
 fn nobody_is_a_token_by_what_tokens_hang_on() {
-    let mut world = World::new(crate::METHODS);
+    let mut world = World::new();
     let uuid = world.table().find("auth/userpass").unwrap().uuid().to_owned();
     let (token, ..) = bob(&mut world, json!({ "password": "x" }));
     assert!(world.holds(&token));
@@ -178,7 +180,7 @@ fn the_tightest_limit_holds() {
         (json!({ "max_lease_ttl": "1h" }), json!({ "token_period": "2h" }), hour, true),
         (json!({}), json!({ "token_period": "2h", "token_explicit_max_ttl": "1m" }), 60, true),
     ] {
-        let mut world = World::new(crate::METHODS);
+        let mut world = World::new();
         world.tune("userpass", mount.clone()).unwrap();
         let mut settings = user.clone();
         settings["password"] = "x".into();
@@ -194,7 +196,7 @@ fn the_tightest_limit_holds() {
 
 #[test]
 fn a_batch_token_of_a_login_is_nowhere_and_ends_with_its_mount() {
-    let mut world = World::new(crate::METHODS);
+    let mut world = World::new();
     bob(&mut world, json!({ "password": "x" }));
     let user = json!({ "password": "x", "token_type": "batch", "token_ttl": "5m", "token_policies": "app" });
     world.write("userpass/users/bob", user).unwrap();
@@ -232,7 +234,7 @@ fn a_mount_says_which_tokens_there_are_or_leaves_it_to_its_users() {
         ("batch", "service", "batch"),
         ("batch", "default", "batch"),
     ] {
-        let mut world = World::new(crate::METHODS);
+        let mut world = World::new();
         world.tune("userpass", json!({ "token_type": mount })).unwrap();
         let (_, auth, _) = bob(&mut world, json!({ "password": "x", "token_type": user }));
         assert_eq!(auth["token_type"], given, "{mount} {user}");
@@ -242,7 +244,7 @@ fn a_mount_says_which_tokens_there_are_or_leaves_it_to_its_users() {
 #[test]
 fn what_cannot_be_counted_or_renewed_is_not_promised() {
     for setting in [json!({ "token_num_uses": 3 }), json!({ "token_period": "1h" })] {
-        let mut world = World::new(crate::METHODS);
+        let mut world = World::new();
         let mut user = setting.clone();
         user["password"] = "x".into();
         user["token_type"] = "batch".into();
@@ -257,7 +259,7 @@ fn what_cannot_be_counted_or_renewed_is_not_promised() {
 /// CVE-2022-40186.
 #[test]
 fn one_name_at_two_methods_is_two_people() {
-    let mut world = World::new(crate::METHODS);
+    let mut world = World::new();
     world.enable("other", json!({ "type": "userpass" })).unwrap();
     let mut entities = Vec::new();
     for mount in ["userpass", "other"] {
@@ -282,7 +284,7 @@ fn aws_login() -> Value {
 #[test]
 fn renewed_is_for_no_longer_than_the_mount_of_the_login_allows_by_then() {
     let hour_ms = 3_600_000;
-    let mut world = World::new(crate::METHODS);
+    let mut world = World::new();
     world.tune("userpass", json!({ "max_lease_ttl": "9000h" })).unwrap();
     for (user, lasts_h) in [
         (json!({ "password": "x", "token_period": "8000h" }), 2),
@@ -301,7 +303,7 @@ fn renewed_is_for_no_longer_than_the_mount_of_the_login_allows_by_then() {
 
 #[test]
 fn a_limit_is_told_as_it_is_written() {
-    let mut world = World::new(crate::METHODS);
+    let mut world = World::new();
     world.tune("userpass", json!({ "max_lease_ttl": "90m" })).unwrap();
     let (_, _, warnings) = bob(&mut world, json!({ "password": "x", "token_ttl": "3h" }));
     let message =
@@ -311,7 +313,7 @@ fn a_limit_is_told_as_it_is_written() {
 
 #[test]
 fn a_token_may_be_bound_to_where_its_login_came_from() {
-    let mut world = World::new(crate::METHODS);
+    let mut world = World::new();
     world.from("10.0.0.1");
     let (token, ..) = bob(&mut world, json!({ "password": "x", "token_strictly_bind_ip": true }));
     assert!(world.holds(&token) && !world.from("10.0.0.2").holds(&token));
@@ -322,7 +324,7 @@ fn a_token_may_be_bound_to_where_its_login_came_from() {
 
 #[test]
 fn auth_mounts_are_no_engines_and_engines_no_auth_mounts() {
-    let mut world = World::new(crate::METHODS);
+    let mut world = World::new();
     for (path, body, message) in [
         ("userpass", json!({ "type": "userpass" }), "path is already in use at userpass/"),
         ("userpass/x", json!({ "type": "userpass" }), "path is already in use at userpass/"),
@@ -368,7 +370,7 @@ fn auth_mounts_are_no_engines_and_engines_no_auth_mounts() {
 
 #[test]
 fn a_client_is_limited_by_the_role_that_it_logs_in_with() {
-    let mut world = World::new(crate::METHODS);
+    let mut world = World::new();
     let signer = Signer::p256();
     world.write("approle/role/Ci", json!({ "role_id": "r" })).unwrap();
     let config = json!({ "jwt_validation_pubkeys": [signer.pem()], "default_role": "Usual" });
@@ -395,7 +397,7 @@ fn a_client_is_limited_by_the_role_that_it_logs_in_with() {
 
 #[test]
 fn a_login_that_names_no_role_is_known_by_the_one_that_its_proof_leads_to() {
-    let mut world = World::new(crate::METHODS);
+    let mut world = World::new();
     let arn = "arn:aws:iam::123456789012:role/Web";
     world
         .write("aws/role/web", json!({ "bound_iam_principal_arn": arn, "resolve_aws_unique_ids": false }))
@@ -413,4 +415,24 @@ fn a_login_that_names_no_role_is_known_by_the_one_that_its_proof_leads_to() {
         Some("lax"),
         "the role must be bound to the caller, or the login is refused"
     );
+}
+
+#[test]
+fn only_logins_need_no_token() {
+    use conclave_access::token::Method;
+    let is_login =
+        |kind, path| crate::METHODS.iter().any(|method| method.kind() == kind && method.is_login(path));
+    for (method, path) in [
+        (Method::AppRole, "role/x"),
+        (Method::AppRole, "login/"),
+        (Method::AppRole, "login/x"),
+        (Method::AppRole, ""),
+        (Method::Userpass, "login"),
+        (Method::Userpass, "login/"),
+        (Method::Userpass, "users/login"),
+        (Method::Userpass, "xlogin/bob"),
+    ] {
+        assert!(!is_login(method, path), "{path}");
+    }
+    assert!(is_login(Method::AppRole, "login") && is_login(Method::Userpass, "login/bob"));
 }

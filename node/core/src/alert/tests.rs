@@ -1,15 +1,15 @@
 use std::collections::BTreeMap;
 
-use conclave_proto::peer::{Act, Activity};
 use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_kernel::testing::START_MS;
 use conclave_kernel::view::View as _;
+use conclave_proto::peer::{Act, Activity};
 use serde_json::{Map, Value, json};
 
 use super::api::{AlertRequest, handle};
 use super::{Alert, Client, Detector, Rule, Settings};
-use crate::testing::engines::Harness;
 use crate::event::{Event, SealedChange};
+use crate::testing::engines::Harness;
 
 const MINUTE_MS: u64 = 60_000;
 const DAY_MS: u64 = 24 * 60 * MINUTE_MS;
@@ -97,7 +97,8 @@ fn activity_of(record: &Value) -> Activity {
     let is_valid = !text("/auth/display_name").is_empty();
     let is_refused = status == 403;
     let is_stale = text("/response/warnings/0").contains("stale");
-    let issued_ms = conclave_kernel::fields::moment_ms_of(&record["auth"]["token_issue_time"]).unwrap_or_default();
+    let issued_ms =
+        conclave_kernel::fields::moment_ms_of(&record["auth"]["token_issue_time"]).unwrap_or_default();
     let ttl_ms = record["auth"]["token_ttl"].as_u64().unwrap_or_default() * 1_000;
     Activity {
         entity_id: text("/auth/entity_id"),
@@ -258,7 +259,8 @@ fn watchers_are_told_once_of_an_alert_and_never_of_an_accessor() {
     let told = |leader: &mut Leader, before: Option<&[u8]>, after: &[u8], key: &[u8]| {
         let table = leader.harness.table();
         let change = SealedChange { key, before, after: Some(after), time_ms: 1 };
-        Event::of(leader.harness.context().barrier, &table, &change, ("c", "1.0")).unwrap()
+        Event::of(leader.harness.context().barrier, crate::tests::ENGINES, &table, &change, ("c", "1.0"))
+            .unwrap()
     };
     let sealed = |leader: &mut Leader| {
         let mut found = None;

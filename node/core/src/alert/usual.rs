@@ -7,13 +7,13 @@
 use std::collections::HashMap;
 use std::ops::ControlFlow;
 
-use conclave_proto::log::Txn;
+use conclave_kernel::context::Context;
 use conclave_kernel::crypto::{Barrier, Kind, plain_key};
 use conclave_kernel::error::Error;
-use conclave_kernel::context::Context;
 use conclave_kernel::scan::scan;
 use conclave_kernel::stored;
 use conclave_kernel::view::View;
+use conclave_proto::log::Txn;
 
 /// The most resources of one kind that are tracked per client. A client with more is no longer checked
 /// against them.
@@ -126,15 +126,24 @@ impl Usual {
     }
 
     /// Notes that a client uses something, and says whether it did so before.
-    pub fn meet(&mut self, barrier: &Barrier, client: &str, sort: ResourceKind, name: &str, now_ms: u64) -> Familiarity {
+    pub fn meet(
+        &mut self,
+        barrier: &Barrier,
+        client: &str,
+        sort: ResourceKind,
+        name: &str,
+        now_ms: u64,
+    ) -> Familiarity {
         let now_s = seconds(now_ms / 1_000);
         let (client, thing) = (hash_of(barrier, client, None), hash_of(barrier, client, Some((sort, name))));
         if !self.clients.contains_key(&client) && self.clients.len() >= CLIENTS_MAX {
             return Familiarity::Unknown;
         }
         let is_old = |written_s: u32| u64::from(now_s.saturating_sub(written_s)) > FRESH_S;
-        let known =
-            self.clients.entry(client).or_insert_with(|| ClientHistory { since_s: now_s, ..ClientHistory::default() });
+        let known = self
+            .clients
+            .entry(client)
+            .or_insert_with(|| ClientHistory { since_s: now_s, ..ClientHistory::default() });
         let since_s = known.since_s;
         if is_old(known.written_s) {
             known.written_s = now_s;
@@ -155,7 +164,11 @@ impl Usual {
             }
         }
         self.unwritten.push(Entry { client, thing, since_s: 0 });
-        if is_known { Familiarity::Usual } else { Familiarity::New { known_for_s: u64::from(now_s.saturating_sub(since_s)) } }
+        if is_known {
+            Familiarity::Usual
+        } else {
+            Familiarity::New { known_for_s: u64::from(now_s.saturating_sub(since_s)) }
+        }
     }
 
     /// How many entries wait to be written.
@@ -310,7 +323,10 @@ mod tests {
             usual = loaded(&mut harness);
         }
         assert_eq!(read(&mut harness, &mut usual, "app", "used"), Familiarity::Usual);
-        assert_eq!(read(&mut harness, &mut usual, "app", "left"), Familiarity::New { known_for_s: 200 * 86_400 });
+        assert_eq!(
+            read(&mut harness, &mut usual, "app", "left"),
+            Familiarity::New { known_for_s: 200 * 86_400 }
+        );
     }
 
     #[test]

@@ -6,11 +6,11 @@ use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use quick_cache::sync::Cache;
-use sha2::{Digest as _, Sha256};
+use conclave_access::identity::ResolvedEntity;
 use conclave_access::token::{TokenEntry, TokenKind};
 use conclave_kernel::time::time_text;
-use conclave_access::identity::ResolvedEntity;
+use quick_cache::sync::Cache;
+use sha2::{Digest as _, Sha256};
 
 use super::hash::{Salt, Texts};
 use super::write::{member, member_if_any, object, raw, text};

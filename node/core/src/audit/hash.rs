@@ -12,7 +12,7 @@ use conclave_kernel::crypto::Barrier;
 use hmac::{Hmac, KeyInit as _, Mac as _};
 use sha2::Sha256;
 
-use super::caller::{Caller, Callers, CallerFields};
+use super::caller::{Caller, CallerFields, Callers};
 use super::json::{Scanner, Token};
 use super::words::Words;
 

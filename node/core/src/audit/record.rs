@@ -8,8 +8,8 @@
 use std::net::SocketAddr;
 use std::ops::Range;
 
-use conclave_kernel::mount::RUNNING_VERSION;
 use conclave_access::identity::TOKEN_MOUNT_PATH;
+use conclave_kernel::mount::RUNNING_VERSION;
 use conclave_kernel::operation::Operation;
 
 use super::caller::{Caller, CallerFields};
@@ -126,7 +126,9 @@ impl AuditedRequest<'_> {
     /// are then omitted.
     pub fn write(&self, salt: Option<&Salt>) -> Record {
         let caller = match (salt, self.token.filter(|token| !token.is_empty()), &self.caller) {
-            (Some(salt), Some(token), Some(caller)) => Some((salt.caller_fields(token, caller), caller.granted_by)),
+            (Some(salt), Some(token), Some(caller)) => {
+                Some((salt.caller_fields(token, caller), caller.granted_by))
+            }
             _ => None,
         };
         let mut out = Memory::default();
@@ -149,7 +151,12 @@ impl AuditedRequest<'_> {
     }
 
     /// Returns where the members are that name the mount.
-    fn write_request(&self, salt: Option<&Salt>, caller: Option<&CallerFields>, out: &mut Vec<u8>) -> Range<usize> {
+    fn write_request(
+        &self,
+        salt: Option<&Salt>,
+        caller: Option<&CallerFields>,
+        out: &mut Vec<u8>,
+    ) -> Range<usize> {
         member("id", self.id, out);
         if let Some(caller) = caller {
             out.extend_from_slice(&caller.client_id);

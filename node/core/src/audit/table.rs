@@ -3,12 +3,12 @@
 
 use std::collections::BTreeMap;
 
-use conclave_proto::log::Txn;
+use conclave_kernel::context::Context;
 use conclave_kernel::crypto::{Barrier, Kind, plain_key};
 use conclave_kernel::error::Error;
-use conclave_kernel::{fields, stored};
-use conclave_kernel::context::Context;
 use conclave_kernel::view::View;
+use conclave_kernel::{fields, stored};
+use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -143,8 +143,8 @@ pub(super) fn write(ctx: &mut Context<'_>, table: &DeviceTable) -> Result<Txn, E
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
     use conclave_kernel::crypto::testing::seeded;
+    use serde_json::json;
 
     use super::*;
     use crate::testing::engines::Harness;

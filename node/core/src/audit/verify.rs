@@ -145,7 +145,8 @@ impl Verifier {
             if unreadable == 0 {
                 self.find(first, changed_message(lines, link.number == number));
             }
-            self.last = Some(LastHashedLine { numbers: [number, link.number], hashes: [hashes.own, computed] });
+            self.last =
+                Some(LastHashedLine { numbers: [number, link.number], hashes: [hashes.own, computed] });
         } else if self.is_of_this_log(first, &link) {
             let first_number = link.number.saturating_sub(lines - 1);
             self.verdict.first.get_or_insert(first_number);
@@ -181,7 +182,13 @@ impl Verifier {
 
     /// Checks the position of unchanged lines, the first of which has this `number`. Returns whether later
     /// lines may follow them, even if some before them are missing.
-    fn is_in_its_place(&mut self, place: LinePosition, number: u64, unreadable: u64, hashes: &Hashes) -> bool {
+    fn is_in_its_place(
+        &mut self,
+        place: LinePosition,
+        number: u64,
+        unreadable: u64,
+        hashes: &Hashes,
+    ) -> bool {
         let expected = self.expected();
         let follows = self.last.as_ref().is_some_and(|last| last.numbers.contains(&number.saturating_sub(1)));
         if number < expected && !follows {

@@ -18,14 +18,14 @@ pub mod status;
 
 use std::collections::BTreeMap;
 
-use conclave_proto::log::Txn;
+use conclave_kernel::context::Context;
 use conclave_kernel::crypto::{Barrier, Kind, plain_key};
 use conclave_kernel::error::Error;
-use conclave_kernel::context::Context;
 use conclave_kernel::stored;
 use conclave_kernel::view::View;
+use conclave_proto::log::Txn;
 
-pub use self::schedule::{Encryption, FIELDS, Keys, Destination, S3, Schedule};
+pub use self::schedule::{Destination, Encryption, FIELDS, Keys, S3, Schedule};
 pub use self::status::{Good, Run, Status};
 
 /// The schedule that the `[backup]` section of the nodes' configuration sets.

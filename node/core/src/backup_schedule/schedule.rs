@@ -4,12 +4,12 @@
 use std::fmt;
 use std::net::Ipv6Addr;
 
-use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
-use url::{Host, Url};
 use conclave_kernel::error::Error;
 use conclave_kernel::external_call::holds_authorities;
 use conclave_kernel::fields;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+use url::{Host, Url};
 
 const INTERVAL_S_MAX: i64 = 366 * 86_400;
 const RETAIN_DEFAULT: u32 = 1;

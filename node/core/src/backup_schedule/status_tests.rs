@@ -1,7 +1,7 @@
 //! Which node makes a backup, and when the next one is due.
 
-use serde_json::json;
 use conclave_kernel::testing::START_MS;
+use serde_json::json;
 
 use super::*;
 use crate::testing::engines::Harness;

@@ -28,59 +28,62 @@ pub struct Backlog {
     pub late_ms: u64,
 }
 
-    /// Whether an entry of the index of due work must wait.
-    pub fn applies_to(hold: &Hold, ctx: &Context<'_>, engines: Engines, entry: &Entry) -> Result<bool, Error> {
-        match (&entry.item, &hold.scope) {
-            (Item::Record { mount_uuid, .. }, _) if !hold.covers(mount_uuid) => Ok(false),
-            (Item::Record { engine, mount_uuid, name }, _) => {
-                let Some(engine) = engines.schedule_of(engine) else { return Ok(true) };
-                // A request that the backup has caught halfway was made to the other cluster.
-                let is_restored = hold.scope == Scope::Cluster && entry.revision < hold.revision;
-                Ok(is_restored || !engine.is_requested(ctx, mount_uuid, name)?)
-            }
-            // An import brings no leases.
-            (_, Scope::Mounts(_)) => Ok(false),
-            (Item::Lease(id), Scope::Cluster) => {
-                Ok(secret::find(ctx.view, ctx.barrier, id)?.is_some_and(|found| hold.keeps(&found)))
-            }
-            // The end of a token or of a mount would take the other cluster's users with it.
-            (Item::Owner(owner), Scope::Cluster) => {
-                let mut keeps_any = false;
-                secret::each_of(ctx.view, ctx.barrier, owner, |found| {
-                    keeps_any |= hold.keeps(&found);
-                    Ok(())
-                })?;
-                Ok(keeps_any)
-            }
+/// Whether an entry of the index of due work must wait.
+pub fn applies_to(hold: &Hold, ctx: &Context<'_>, engines: Engines, entry: &Entry) -> Result<bool, Error> {
+    match (&entry.item, &hold.scope) {
+        (Item::Record { mount_uuid, .. }, _) if !hold.covers(mount_uuid) => Ok(false),
+        (Item::Record { engine, mount_uuid, name }, _) => {
+            let Some(engine) = engines.schedule_of(engine) else { return Ok(true) };
+            // A request that the backup has caught halfway was made to the other cluster.
+            let is_restored = hold.scope == Scope::Cluster && entry.revision < hold.revision;
+            Ok(is_restored || !engine.is_requested(ctx, mount_uuid, name)?)
+        }
+        // An import brings no leases.
+        (_, Scope::Mounts(_)) => Ok(false),
+        (Item::Lease(id), Scope::Cluster) => {
+            Ok(secret::find(ctx.view, ctx.barrier, id)?.is_some_and(|found| hold.keeps(&found)))
+        }
+        // The end of a token or of a mount would take the other cluster's users with it.
+        (Item::Owner(owner), Scope::Cluster) => {
+            let mut keeps_any = false;
+            secret::each_of(ctx.view, ctx.barrier, owner, |found| {
+                keeps_any |= hold.keeps(&found);
+                Ok(())
+            })?;
+            Ok(keeps_any)
         }
     }
+}
 
-    /// Calls `visit` with the due entries behind `after`, and with whether each must wait. Returns whether it has stopped
-    /// before their end.
-    pub fn scan(hold: &Hold, ctx: &Context<'_>, engines: Engines,
-        after: Option<&[u8]>,
-        mut visit: impl FnMut(Entry, bool) -> ControlFlow<()>,
-    ) -> Result<bool, Error> {
-        let entries = due::entries(ctx, after, LOOKS_MAX)?;
-        let is_partial = entries.len() == LOOKS_MAX;
-        for entry in entries {
-            let waits = applies_to(hold, ctx, engines, &entry)?;
-            if visit(entry, waits).is_break() {
-                return Ok(true);
-            }
+/// Calls `visit` with the due entries behind `after`, and with whether each must wait. Returns whether it has stopped
+/// before their end.
+pub fn scan(
+    hold: &Hold,
+    ctx: &Context<'_>,
+    engines: Engines,
+    after: Option<&[u8]>,
+    mut visit: impl FnMut(Entry, bool) -> ControlFlow<()>,
+) -> Result<bool, Error> {
+    let entries = due::entries(ctx, after, LOOKS_MAX)?;
+    let is_partial = entries.len() == LOOKS_MAX;
+    for entry in entries {
+        let waits = applies_to(hold, ctx, engines, &entry)?;
+        if visit(entry, waits).is_break() {
+            return Ok(true);
         }
-        Ok(is_partial)
     }
+    Ok(is_partial)
+}
 
-    pub fn backlog(hold: &Hold, ctx: &Context<'_>, engines: Engines) -> Result<Backlog, Error> {
-        let mut backlog = Backlog::default();
-        backlog.is_partial = scan(hold, ctx, engines, None, |entry, waits| {
-            match entry.item {
-                _ if !waits => backlog.late_ms = backlog.late_ms.max(ctx.now_ms - entry.due_ms),
-                Item::Record { .. } => backlog.rotations += 1,
-                Item::Lease(_) | Item::Owner(_) => backlog.revocations += 1,
-            }
-            ControlFlow::Continue(())
-        })?;
-        Ok(backlog)
-    }
+pub fn backlog(hold: &Hold, ctx: &Context<'_>, engines: Engines) -> Result<Backlog, Error> {
+    let mut backlog = Backlog::default();
+    backlog.is_partial = scan(hold, ctx, engines, None, |entry, waits| {
+        match entry.item {
+            _ if !waits => backlog.late_ms = backlog.late_ms.max(ctx.now_ms - entry.due_ms),
+            Item::Record { .. } => backlog.rotations += 1,
+            Item::Lease(_) | Item::Owner(_) => backlog.revocations += 1,
+        }
+        ControlFlow::Continue(())
+    })?;
+    Ok(backlog)
+}

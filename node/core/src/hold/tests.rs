@@ -1,13 +1,15 @@
-use serde_json::{Value, json};
-use conclave_kernel::hold::*;
+use super::*;
+use crate::lease::expiry;
+use crate::tests::ENGINES;
 use conclave_kernel::due::Step;
-use conclave_kernel::external_change::ChangeResult;
 use conclave_kernel::lease::secret::NewSecret;
 use conclave_kernel::plan::Requester;
+use conclave_proto::log::Txn;
+use serde_json::{Value, json};
 
 use super::api::{HoldRequest, handle};
-use crate::testing::engines::Harness;
 use crate::lease::revoke;
+use crate::testing::engines::Harness;
 
 const HOUR_MS: u64 = 60 * 60 * 1_000;
 
@@ -64,7 +66,7 @@ fn hold_cluster(harness: &mut Harness) {
 
 fn ask(harness: &mut Harness, request: HoldRequest, body: &Value) -> Result<Value, Error> {
     let table = harness.table();
-    let plan = handle(&mut harness.context(), request, &table, body.as_object().unwrap())?;
+    let plan = handle(&mut harness.context(), ENGINES, request, &table, body.as_object().unwrap())?;
     harness.view.apply(&plan.txn).unwrap();
     Ok(plan.reply.data.map_or(Value::Null, |data| serde_json::from_slice(&data).unwrap()))
 }
@@ -146,7 +148,7 @@ fn a_held_mount_rotates_nothing_and_its_leases_end() {
     let held = ask(&mut harness, HoldRequest::Read, &json!({})).unwrap();
     assert_eq!((&held["mounts"], &held["reason"]), (&json!(["db/", "kv/"]), &json!("imported")));
     let ctx = harness.context();
-    let backlog = Hold::load(ctx.view, ctx.barrier).unwrap().unwrap().backlog(&ctx).unwrap();
+    let backlog = backlog(&Hold::load(ctx.view, ctx.barrier).unwrap().unwrap(), &ctx, ENGINES).unwrap();
     assert_eq!(backlog, Backlog { revocations: 0, rotations: 1, is_partial: false, late_ms: HOUR_MS });
 }
 

@@ -3,14 +3,14 @@
 //! A database drops users faster than the cluster deletes leases, and access should end first. Nothing is written here: each
 //! lease is still due, and a leader that does not know of its revocation repeats it.
 
-use conclave_kernel::backend::Engines;
 use super::expiry;
-use conclave_kernel::lease::secret::{self, BATCH, SecretLease, State};
+use conclave_kernel::backend::Engines;
+use conclave_kernel::context::Context;
 use conclave_kernel::due::{self, Entry, Item};
 use conclave_kernel::error::Error;
 use conclave_kernel::external_change::ExternalChange;
 use conclave_kernel::hold;
-use conclave_kernel::context::Context;
+use conclave_kernel::lease::secret::{self, BATCH, SecretLease, State};
 
 /// Revocations that can share transactions.
 pub struct Page {
@@ -21,7 +21,12 @@ pub struct Page {
 }
 
 /// A page of the leases of the owner that `entry` names, or else of those that are due behind `entry`.
-pub fn page(ctx: &mut Context<'_>, engines: Engines, entry: &Entry, from: Option<&[u8]>) -> Result<Page, Error> {
+pub fn page(
+    ctx: &mut Context<'_>,
+    engines: Engines,
+    entry: &Entry,
+    from: Option<&[u8]>,
+) -> Result<Page, Error> {
     if hold::is_cluster_held(ctx.view, ctx.barrier)? {
         // Each lease is judged when it has its turn.
         return Ok(Page { revocations: Vec::new(), next: None });

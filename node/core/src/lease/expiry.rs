@@ -6,7 +6,9 @@ use conclave_kernel::context::Context;
 use conclave_kernel::due::{Entry, Step};
 use conclave_kernel::error::Error;
 use conclave_kernel::external_change::ExternalChange;
-use conclave_kernel::lease::secret::{self, StoredLease, SecretLease, State, change_due, end, find, finish_ending};
+use conclave_kernel::lease::secret::{
+    self, SecretLease, State, StoredLease, change_due, end, find, finish_ending,
+};
 use conclave_kernel::restore::PreRestoreState;
 use conclave_kernel::stored;
 use conclave_proto::log::Txn;
@@ -28,7 +30,8 @@ pub fn remains_valid_until(ctx: &Context<'_>, lease: &SecretLease) -> Result<Opt
 
 /// Decides the next step for a due lease. `result` is the result of its revocation, if one was attempted.
 pub fn fall_due(
-    ctx: &mut Context<'_>, engines: Engines,
+    ctx: &mut Context<'_>,
+    engines: Engines,
     entry: &Entry,
     id: &str,
     result: Option<Result<(), String>>,
@@ -60,7 +63,8 @@ pub fn fall_due(
 
 /// What must be done elsewhere to revoke the secret; `None`: nothing.
 pub fn revocation(
-    ctx: &mut Context<'_>, engines: Engines,
+    ctx: &mut Context<'_>,
+    engines: Engines,
     lease: &SecretLease,
 ) -> Result<Option<ExternalChange>, Error> {
     let engine = engines.leases_of(&lease.engine).ok_or_else(stored::unknown)?;
@@ -91,7 +95,8 @@ pub fn end_if_revoked(
     earlier: PreRestoreState<'_>,
     id: &str,
 ) -> Result<(), Error> {
-    let is_meant = |found: &StoredLease| found.revision < earlier.restored_at && found.lease.state == State::Active;
+    let is_meant =
+        |found: &StoredLease| found.revision < earlier.restored_at && found.lease.state == State::Active;
     let Some(found) = find(ctx.view, ctx.barrier, id)?.filter(is_meant) else { return Ok(()) };
     // The record of a lease that has ended outlasts its secret for a moment.
     let before = Context { view: earlier.view, rng: &mut *ctx.rng, ..*ctx };
@@ -103,7 +108,13 @@ pub fn end_if_revoked(
 
 /// Schedules the revocation of a secret that was created after the restored backup, and so has no lease in
 /// it.
-pub fn carry_over(ctx: &mut Context<'_>, engines: Engines, txn: &mut Txn, earlier: PreRestoreState<'_>, id: &str) -> Result<(), Error> {
+pub fn carry_over(
+    ctx: &mut Context<'_>,
+    engines: Engines,
+    txn: &mut Txn,
+    earlier: PreRestoreState<'_>,
+    id: &str,
+) -> Result<(), Error> {
     if find(ctx.view, ctx.barrier, id)?.is_some() {
         return Ok(());
     }

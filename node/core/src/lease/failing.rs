@@ -1,15 +1,15 @@
 //! `sys/failing`: names the revocations, rotations and passwords that keep failing, in one request.
 
-use serde_json::{Value, json};
+use conclave_kernel::backend::Engines;
+use conclave_kernel::context::Context;
+use conclave_kernel::error::Error;
 use conclave_kernel::failing::{Work, oldest, overview};
 use conclave_kernel::mount::MountTable;
-use conclave_kernel::backend::Engines;
-use conclave_kernel::time::time_text;
-use conclave_kernel::error::Error;
-use conclave_kernel::context::Context;
 use conclave_kernel::plan::{Plan, Reply};
 use conclave_kernel::query::Query;
+use conclave_kernel::time::time_text;
 use conclave_kernel::{fields, stored};
+use serde_json::{Value, json};
 
 use crate::lease::revoke;
 
@@ -42,7 +42,11 @@ pub fn read(ctx: &Context<'_>, engines: Engines, table: &MountTable, query: &Que
             let (mount_uuid, name) = name.split_once('/').ok_or_else(stored::unknown)?;
             // Entries of a deleted mount are skipped: they expire soon.
             if let Some(mount) = table.iter().find(|mount| mount.uuid() == mount_uuid) {
-                let below = engines.of(mount)?.schedule().ok_or_else(stored::unknown)?.rotation_path(ctx, mount, name)?;
+                let below = engines
+                    .of(mount)?
+                    .schedule()
+                    .ok_or_else(stored::unknown)?
+                    .rotation_path(ctx, mount, name)?;
                 tell(work, format!("{}{below}", mount.path()), Some(since_ms));
             }
         }

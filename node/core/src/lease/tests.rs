@@ -1,10 +1,13 @@
 //! Leases of tokens that logins made, asked for as the server asks.
 
-use serde_json::{Map, Value, json};
 use conclave_access::token::{self, plan_root_token, plan_wrapping_token, store, tidy};
+use conclave_kernel::backend::Request;
 use conclave_kernel::error::Error;
+use conclave_kernel::lease::record;
+use conclave_kernel::operation::Operation;
 use conclave_kernel::plan::{Plan, PlanOutcome, Reply};
 use conclave_kernel::query::Query;
+use serde_json::{Map, Value, json};
 
 use super::*;
 use crate::testing::logins::{World, renew as renew_token};
@@ -45,7 +48,12 @@ fn ask(world: &mut World, request: LeaseRequest, captured: &str, body: &Value) -
         None => Vec::new(),
     });
     world.commit(|ctx| {
-        decided(handle(ctx, request, captured, &table, &query, body.as_object().unwrap_or(&nothing), None))
+        decided(handle(
+            ctx,
+            &table,
+            request,
+            &Request::new(Operation::Write, captured, &query, body.as_object().unwrap_or(&nothing)),
+        ))
     })
 }
 
@@ -325,8 +333,14 @@ fn tidying_lists_tokens_from_before_there_was_an_index() {
 fn planned(world: &mut World, prefix: &str) -> conclave_proto::log::Txn {
     let table = world.table();
     let request = LeaseRequest::RevokePrefix;
-    let plan = world
-        .plan(|ctx| decided(handle(ctx, request, prefix, &table, &Query(Vec::new()), &Map::new(), None)));
+    let plan = world.plan(|ctx| {
+        decided(handle(
+            ctx,
+            &table,
+            request,
+            &Request::new(Operation::Write, prefix, &Query::default(), &Map::new()),
+        ))
+    });
     plan.unwrap().txn
 }
 

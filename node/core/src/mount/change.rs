@@ -3,23 +3,23 @@
 //! Error messages name mount paths, as Vault's do: the caller sent them. They never name anything
 //! below a mount.
 
-use conclave_kernel::mount::auth::{AUTH_PREFIX, TOKEN_PATH, is_below};
-use conclave_kernel::backend::Engines;
-use conclave_proto::log::Txn;
-use conclave_proto::path::SecretPath;
-use conclave_kernel::mount::record::{KvConfig, MountRecord, MoveRecord};
-use conclave_kernel::mount::{DROPPED_MAX, MOVES_KEPT, Mount, MountTable, system, with_slash};
+use conclave_access::policy::Permit;
 use conclave_access::token;
-use conclave_kernel::json_text::JsonText;
+use conclave_kernel::backend::Engines;
+use conclave_kernel::context::Context;
+use conclave_kernel::context::new_uuid;
 use conclave_kernel::error::Error;
 use conclave_kernel::fields::{self, required_id};
+use conclave_kernel::json_text::JsonText;
 use conclave_kernel::lease::secret;
-use conclave_kernel::context::Context;
+use conclave_kernel::mount::auth::{AUTH_PREFIX, TOKEN_PATH, is_below};
+use conclave_kernel::mount::record::{KvConfig, MountRecord, MoveRecord};
+use conclave_kernel::mount::{DROPPED_MAX, MOVES_KEPT, Mount, MountTable, system, with_slash};
 use conclave_kernel::operation::Operation;
 use conclave_kernel::plan::{Plan, Reply};
-use conclave_access::policy::Permit;
+use conclave_proto::log::Txn;
+use conclave_proto::path::SecretPath;
 use serde_json::{Map, Value, json};
-use conclave_kernel::context::new_uuid;
 
 use super::{auth, settings};
 use crate::quota;
@@ -320,4 +320,3 @@ pub(super) fn mount_path(path: &str) -> Result<String, Error> {
 fn is_reserved(path: &str) -> bool {
     RESERVED.iter().any(|reserved| path.starts_with(reserved))
 }
-

@@ -9,14 +9,14 @@
 //! plan has decided and stored in the table. If a node fails in between, the next batch starts from
 //! what is there.
 
-use conclave_proto::log::Txn;
-use conclave_kernel::mount::MountTable;
-use conclave_kernel::crypto::{Kind, Owner};
 use conclave_kernel::backend::Engines;
+use conclave_kernel::context::Context;
+use conclave_kernel::crypto::{Kind, Owner};
 use conclave_kernel::error::Error;
 use conclave_kernel::lease::secret;
-use conclave_kernel::context::Context;
+use conclave_kernel::mount::MountTable;
 use conclave_kernel::scan::delete_below;
+use conclave_proto::log::Txn;
 
 /// Most records that one batch deletes. Seeking the first record skips over all earlier deletions, so batches
 /// are kept few and large.
@@ -27,7 +27,11 @@ pub const BATCH_DELETES_MAX: usize = 2_048;
 ///
 /// # Errors
 /// [`Error::Corrupt`], [`Error::View`]: the stored state is damaged or cannot be read.
-pub fn next_batch(context: &mut Context<'_>, engines: Engines, table: &MountTable) -> Result<Option<Txn>, Error> {
+pub fn next_batch(
+    context: &mut Context<'_>,
+    engines: Engines,
+    table: &MountTable,
+) -> Result<Option<Txn>, Error> {
     for uuid in &table.dropped {
         // The mount's dynamic secrets are revoked first, because revocation needs its records.
         if !secret::has_any(context.view, context.barrier, uuid, None)? {

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::{Map, Value};
-use conclave_kernel::mount::record::MountRecord;
-use conclave_kernel::mount::LEASE_DEFAULT_S;
 use conclave_kernel::error::Error;
-use conclave_proto::duration;
 use conclave_kernel::fields;
+use conclave_kernel::mount::LEASE_DEFAULT_S;
+use conclave_kernel::mount::auth::{TOKEN_PATH, is_below};
+use conclave_kernel::mount::record::MountRecord;
+use conclave_proto::duration;
+use serde_json::{Map, Value};
 
 use super::auth;
 
@@ -45,8 +46,8 @@ pub(super) fn apply_to_tuned(mount: &mut MountRecord, body: &Map<String, Value>)
             )));
         }
     }
-    let is_token = mount.path == auth::TOKEN_PATH;
-    if body.contains_key("token_type") && !auth::is_below(&mount.path) {
+    let is_token = mount.path == TOKEN_PATH;
+    if body.contains_key("token_type") && !is_below(&mount.path) {
         return Err(Error::invalid("'token_type' can only be modified on auth mounts"));
     }
     if body.contains_key("token_type") && is_token {
@@ -55,7 +56,7 @@ pub(super) fn apply_to_tuned(mount: &mut MountRecord, body: &Map<String, Value>)
         ));
     }
     if let Some(lockout) = fields::object(body, "user_lockout_config")? {
-        if !auth::is_below(&mount.path) {
+        if !is_below(&mount.path) {
             return Err(Error::invalid("user_lockout_config can only be set on auth mounts"));
         }
         if is_token {
@@ -74,7 +75,7 @@ fn apply_plain(mount: &mut MountRecord, given: &Map<String, Value>) -> Result<()
     if let Some(force_no_cache) = fields::boolean(given, "force_no_cache")? {
         mount.force_no_cache = force_no_cache;
     }
-    if let Some(kind) = fields::text(given, "token_type")?.filter(|_| auth::is_below(&mount.path)) {
+    if let Some(kind) = fields::text(given, "token_type")?.filter(|_| is_below(&mount.path)) {
         mount.token_type = auth::token_type(&kind)?;
     }
     if let Some(visibility) = fields::text(given, "listing_visibility")? {

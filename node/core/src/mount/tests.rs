@@ -1,9 +1,8 @@
 //! The mount table as its clients see it; compared with OpenBao 2.7.2 line by line.
 
-use serde_json::{Value, json};
-use conclave_kernel::backend::engine::api_path;
-use conclave_kv::BATCH_RECORDS_MAX;
 use conclave_kernel::operation::Operation;
+use conclave_kv::BATCH_RECORDS_MAX;
+use serde_json::{Value, json};
 
 use super::housekeeping::{BATCH_DELETES_MAX, next_batch};
 use crate::testing::engines::Harness;
@@ -408,7 +407,7 @@ fn housekeeping_from_an_old_view_conflicts() {
     harness.send(r#"POST v1/foo {"a":1}"#);
     harness.send(r#"POST sys/mounts/v1/tune {"options":{"version":"2"}}"#);
     let table = harness.table();
-    let batch = next_batch(&mut harness.context(), &table).unwrap().unwrap();
+    let batch = next_batch(&mut harness.context(), crate::tests::ENGINES, &table).unwrap().unwrap();
     harness.send("DELETE sys/mounts/v1");
     assert!(harness.view.apply(&batch).is_err());
 }
@@ -455,7 +454,7 @@ fn a_secret_named_as_people_type_it_has_one_path_in_the_api() {
         (Operation::Read, "nowhere/a", None),
         (Operation::Read, "sys/mounts", None),
     ] {
-        let meant = api_path(&table, operation, typed).map(|(_, path)| path);
+        let meant = crate::tests::ENGINES.api_path(&table, operation, typed).map(|(_, path)| path);
         assert_eq!(meant.as_deref(), expected, "{operation:?} {typed}");
     }
 }

@@ -1,11 +1,11 @@
 //! `sys/quotas`: writes, reads and deletes rate limit quotas.
 
-use conclave_proto::log::Txn;
 use conclave_access::method::subject;
+use conclave_kernel::context::Context;
 use conclave_kernel::error::Error;
 use conclave_kernel::fields;
-use conclave_kernel::context::Context;
 use conclave_kernel::plan::{Plan, Reply};
+use conclave_proto::log::Txn;
 use serde_json::{Map, Value, json};
 
 use super::{EXEMPT_PATHS_MAX, Quotas, Rule};

@@ -1,10 +1,10 @@
 //! Quotas on the number of leases, on logins as the server plans them.
 
-use serde_json::{Value, json};
 use conclave_access::token::Method;
 use conclave_kernel::mount::Mount;
 use conclave_kernel::operation::Operation;
 use conclave_kernel::plan::PlanOutcome;
+use serde_json::{Value, json};
 
 use super::*;
 use crate::testing::logins::World;

@@ -11,12 +11,12 @@ mod moved;
 use std::cell::OnceCell;
 use std::cmp::Reverse;
 
-use conclave_proto::log::Txn;
+use conclave_kernel::context::Context;
 use conclave_kernel::crypto::{Barrier, Kind, plain_key};
 use conclave_kernel::error::Error;
-use conclave_kernel::context::Context;
 use conclave_kernel::stored;
 use conclave_kernel::view::View;
+use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 
 pub use self::moved::plan_move;

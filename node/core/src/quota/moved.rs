@@ -1,11 +1,11 @@
 //! Rules move with their mount, so that moving a mount does not remove its limits.
 
+use conclave_kernel::context::Context;
+use conclave_kernel::error::Error;
+use conclave_kernel::lease::quota::{self, LeaseQuotas, LeaseRule};
+use conclave_kernel::lease::record;
 use conclave_proto::counted::LEVELS_MAX;
 use conclave_proto::log::Txn;
-use conclave_kernel::lease::quota::{self, LeaseQuotas, LeaseRule};
-use conclave_kernel::error::Error;
-use conclave_kernel::lease::record;
-use conclave_kernel::context::Context;
 
 use super::{Quotas, Rule, record_key};
 
@@ -35,7 +35,7 @@ pub fn plan_move(ctx: &mut Context<'_>, txn: &mut Txn, from: &str, to: &str) -> 
         quotas.rules.sort_by_key(LeaseRule::precedence);
         txn.append(quotas.plan_save(ctx, revision)?);
     } else {
-        txn.require(leases::record_key(), revision);
+        txn.require(quota::record_key(), revision);
     }
     Ok(())
 }

@@ -5,11 +5,11 @@
 //! only means an earlier rotation; too low would mean more random nonces under one key than are
 //! safe.
 
-use conclave_proto::log::Txn;
+use conclave_kernel::context::Context;
 use conclave_kernel::crypto::{Barrier, Kind, plain_key};
 use conclave_kernel::error::Error;
-use conclave_kernel::context::Context;
 use conclave_kernel::view::View;
+use conclave_proto::log::Txn;
 use rand::CryptoRng;
 
 /// Seals to reserve at once: a hundredth of what a term may do before its rotation.

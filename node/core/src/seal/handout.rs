@@ -2,9 +2,9 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use rand::CryptoRng;
 use conclave_kernel::error::Error;
 use conclave_keys::pgp::Recipient;
+use rand::CryptoRng;
 
 use super::shamir::Share;
 

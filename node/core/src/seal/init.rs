@@ -3,9 +3,9 @@
 //! Replacing shares or the static key wraps the same root key anew: no record is touched, and the
 //! node stays unsealed.
 
-use conclave_proto::log::Txn;
 use conclave_kernel::crypto::{ClusterId, Keyring, Kind, RootKey, plain_key};
 use conclave_kernel::error::Error;
+use conclave_proto::log::Txn;
 use rand::CryptoRng;
 
 use super::config::{SealConfig, StaticKey};

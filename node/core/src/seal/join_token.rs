@@ -19,17 +19,17 @@
 
 use std::fmt;
 
-use conclave_proto::log::Txn;
-use conclave_proto::secret::Secret;
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64URL;
+use conclave_kernel::context::Context;
 use conclave_kernel::crypto::{Barrier, Kind};
 use conclave_kernel::error::Error;
-use conclave_kernel::context::Context;
+use conclave_proto::log::Txn;
+use conclave_proto::secret::Secret;
 use hmac::{Hmac, KeyInit as _, Mac as _};
 use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
 use zeroize::Zeroizing;
-use base64::Engine as _;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64URL;
 
 /// Default lifetime of a join token, in milliseconds.
 pub const JOIN_TOKEN_TTL_MS_DEFAULT: u64 = 10 * 60 * 1000;

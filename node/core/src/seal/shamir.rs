@@ -16,14 +16,14 @@ use std::fmt;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use conclave_kernel::crypto::KEY_BYTES;
+use conclave_kernel::error::Error;
+use conclave_proto::secret::Secret;
 use rand::CryptoRng;
 use sha2::{Digest, Sha256};
 use sharks::Sharks;
 use subtle::ConstantTimeEq;
 use zeroize::{Zeroize, ZeroizeOnDrop, Zeroizing};
-use conclave_proto::secret::Secret;
-use conclave_kernel::crypto::KEY_BYTES;
-use conclave_kernel::error::Error;
 
 /// Most shares of one key: `x` is one byte and never zero.
 pub const SHARES_MAX: u8 = 255;

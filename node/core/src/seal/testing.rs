@@ -1,7 +1,7 @@
 //! Shared by the seal's tests: one cluster, its time and its keys.
 
+use conclave_kernel::crypto::ClusterId;
 use conclave_kernel::testing::START_MS as NOW_MS;
-use conclave_kernel::crypto::{Barrier, ClusterId};
 
 use crate::seal::{Initialized, Parameters, StaticKey, initialize};
 
@@ -15,4 +15,3 @@ pub(super) fn shamir(shares: u8, threshold: u8) -> Initialized {
     let parameters = Parameters { shares, threshold, static_key: None };
     initialize(&parameters, CLUSTER, NOW_MS, &mut conclave_kernel::crypto::testing::seeded(7)).unwrap()
 }
-

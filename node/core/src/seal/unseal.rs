@@ -6,9 +6,9 @@
 
 use std::fmt;
 
-use rand::CryptoRng;
 use conclave_kernel::crypto::RootKey;
 use conclave_kernel::error::Error;
+use rand::CryptoRng;
 
 use super::config::SealConfig;
 use super::shamir::{self, Share};

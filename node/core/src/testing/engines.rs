@@ -1,31 +1,31 @@
 //! Shared by the engines' tests: one door through which a test sends requests to a state in memory.
 
+use crate::dispatch;
 use conclave_access::policy::Permit;
 use conclave_access::policy::testing::permit;
 use conclave_kernel::backend::Engines;
-use conclave_kernel::due::Entry;
-use conclave_kernel::effect::{Effect, EffectResult, EffectResults};
-use conclave_kernel::testing::START_MS;
-use crate::dispatch;
-use std::collections::BTreeSet;
-use std::sync::Arc;
-use conclave_proto::log::Txn;
-use conclave_kernel::mount::{self, MountTable};
-use conclave_kernel::restore::PreRestoreState;
+use conclave_kernel::backend::Request;
+use conclave_kernel::context::Context;
 use conclave_kernel::crypto::testing::seeded;
 use conclave_kernel::crypto::{Barrier, Keyring};
+use conclave_kernel::due::Entry;
 use conclave_kernel::due::{self, Step};
+use conclave_kernel::effect::{Effect, EffectResult, EffectResults};
 use conclave_kernel::error::Error;
 use conclave_kernel::external_call::{ExternalRequest, ExternalResult};
 use conclave_kernel::external_change::{ChangeResult, ExternalChange};
-use conclave_kernel::context::Context;
+use conclave_kernel::mount::{self, MountTable};
 use conclave_kernel::operation::Operation;
 use conclave_kernel::plan::{Plan, PlanOutcome, Reply, ReplyLease, Requester};
 use conclave_kernel::query::Query;
-use conclave_kernel::backend::Request;
+use conclave_kernel::restore::PreRestoreState;
+use conclave_kernel::testing::START_MS;
 use conclave_kernel::view::testing::MemoryView;
+use conclave_proto::log::Txn;
 use rand::rngs::StdRng;
 use serde_json::{Map, Value};
+use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use crate::carry_over::{self, Progress};
 
@@ -72,7 +72,13 @@ impl Harness {
     }
 
     pub fn context(&mut self) -> Context<'_> {
-        Context { view: &self.view, barrier: &self.barrier, now_ms: self.now_ms, agreed_ms: self.now_ms, rng: &mut self.rng }
+        Context {
+            view: &self.view,
+            barrier: &self.barrier,
+            now_ms: self.now_ms,
+            agreed_ms: self.now_ms,
+            rng: &mut self.rng,
+        }
     }
 
     /// Decides about a due entry, with the result of the last step's effect if there was one.
@@ -175,14 +181,19 @@ impl Harness {
 
     /// Takes over what other systems have changed, as the leader does it after a restore.
     pub fn carry_over(&mut self, before: &Self) {
-        self.carry_over_from(PreRestoreState { view: &before.view, restored_at: u64::MAX, is_foreign: false });
+        self.carry_over_from(PreRestoreState {
+            view: &before.view,
+            restored_at: u64::MAX,
+            is_foreign: false,
+        });
     }
 
     pub fn carry_over_from(&mut self, earlier: PreRestoreState<'_>) {
         let mut progress = Progress::default();
         while progress != Progress::Done {
             let engines = self.engines;
-let (txn, next) = carry_over::next_batch(&mut self.context(), engines, earlier, &progress).unwrap();
+            let (txn, next) =
+                carry_over::next_batch(&mut self.context(), engines, earlier, &progress).unwrap();
             assert!(self.view.apply(&txn).is_ok());
             progress = next;
         }
@@ -195,7 +206,7 @@ let (txn, next) = carry_over::next_batch(&mut self.context(), engines, earlier, 
             PlanOutcome::Denied(_, error) => Err(error),
             // Nobody is there to make it.
             PlanOutcome::Blocked(txn, Effect::Change(_)) => Ok(Plan { txn, reply: Reply::no_content() }),
-PlanOutcome::Blocked(..) => panic!("{line}: nothing needs to be done first"),
+            PlanOutcome::Blocked(..) => panic!("{line}: nothing needs to be done first"),
         }
     }
 
@@ -233,8 +244,14 @@ PlanOutcome::Blocked(..) => panic!("{line}: nothing needs to be done first"),
             return self.plan_sys(&table, &permit, operation, path, &body).map(Into::into);
         }
         let (mount, rest) = table.resolve(path).ok_or(Error::NotFound)?;
-        let request = Request { full_path: path, requester, results, engines: self.engines, ..Request::new(operation, rest, &query, &body) };
-dispatch::permitted(&mut self.context(), &permit, mount, &request)
+        let request = Request {
+            full_path: path,
+            requester,
+            results,
+            engines: self.engines,
+            ..Request::new(operation, rest, &query, &body)
+        };
+        dispatch::permitted(&mut self.context(), &permit, mount, &request)
     }
 
     fn plan_sys(
@@ -246,7 +263,7 @@ dispatch::permitted(&mut self.context(), &permit, mount, &request)
         body: &Map<String, Value>,
     ) -> Result<Plan, Error> {
         let engines = self.engines;
-let context = &mut self.context();
+        let context = &mut self.context();
         if path == "mounts" {
             return Ok(mount::list(table).into());
         }
@@ -275,7 +292,9 @@ let context = &mut self.context();
         let mut batches = 0;
         loop {
             let (table, engines) = (self.table(), self.engines);
-let Some(txn) = crate::mount::housekeeping::next_batch(&mut self.context(), engines, &table).unwrap() else {
+            let Some(txn) =
+                crate::mount::housekeeping::next_batch(&mut self.context(), engines, &table).unwrap()
+            else {
                 return batches;
             };
             self.view.apply(&txn).unwrap();

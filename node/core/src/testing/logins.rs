@@ -4,30 +4,30 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use conclave_access::method::{LoginMethod, LoginMethods};
-use conclave_kernel::effect::{EffectResult, EffectResults};
-use conclave_access::policy::testing::permit;
 use bytes::Bytes;
-use serde_json::{Map, Value, json};
-use conclave_kernel::backend::mfa_codes::Codes;
-use conclave_access::token::{self, StoredToken, Identified, Renewed, TokenCaches};
+use conclave_access::method::{LoginMethod, LoginMethods};
+use conclave_access::policy::testing::permit;
 use conclave_access::token::Method;
+use conclave_access::token::{self, Identified, Renewed, StoredToken, TokenCaches};
 use conclave_kernel::backend::Request;
+use conclave_kernel::backend::mfa_codes::Codes;
+use conclave_kernel::context::Context;
 use conclave_kernel::crypto::Barrier;
 use conclave_kernel::crypto::testing::seeded;
-use conclave_kernel::mount::{self, Mount, MountTable};
-use conclave_kernel::error::Error;
 use conclave_kernel::effect::Effect;
-use conclave_kernel::external_call::{ExternalRequest, ExternalResponse, ExternalResponses, ExternalResult, PodFile, Task};
-use conclave_kernel::password_hash::{PasswordDone, SALT_BYTES};
-use conclave_kernel::context::Context;
+use conclave_kernel::effect::EffectResults;
+use conclave_kernel::error::Error;
+use conclave_kernel::external_call::{
+    ExternalRequest, ExternalResponse, ExternalResponses, ExternalResult, PodFile, Task,
+};
+use conclave_kernel::mount::{Mount, MountTable};
 use conclave_kernel::operation::Operation;
+use conclave_kernel::password_hash::{PasswordDone, SALT_BYTES};
 use conclave_kernel::plan::{Plan, PlanOutcome, Reply};
 use conclave_kernel::query::Query;
-use conclave_access::policy::testing::access;
-use conclave_access::policy::{Identity, Permit, authorize};
 use conclave_kernel::testing::{START_MS as NOW_MS, barrier};
 use conclave_kernel::view::testing::MemoryView;
+use serde_json::{Map, Value, json};
 
 /// A cluster of one, without a log.
 pub struct World {
@@ -117,6 +117,12 @@ impl World {
         self.commit(|ctx| crate::mount::tune(ctx, &permit, &table, &path, body.as_object().unwrap()))
     }
 
+    pub fn remount(&mut self, from: &str, to: &str) -> Result<Reply, Error> {
+        let (table, permit) = (self.table(), permit(Operation::Write));
+        let body = json!({ "from": from, "to": to });
+        self.commit(|ctx| crate::mount::remount(ctx, &permit, &table, body.as_object().unwrap()))
+    }
+
     pub fn disable(&mut self, path: &str) -> Result<Reply, Error> {
         let (table, permit) = (self.table(), permit(Operation::Delete));
         self.commit(|ctx| crate::mount::disable_auth(ctx, &permit, &table, path))
@@ -183,7 +189,8 @@ impl World {
         let (mount, rest) = table.resolve(&full_path).ok_or(Error::NotFound)?;
         let method = self.methods.of(mount).ok_or(Error::NotFound)?;
         let (query, nothing) = (Query(self.query.clone()), Map::new());
-        let results = EffectResults { responses: self.responses.clone(), password: password.cloned(), change: None };
+        let results =
+            EffectResults { responses: self.responses.clone(), password: password.cloned(), change: None };
         let request = Request {
             full_path: &full_path,
             from,
@@ -295,4 +302,3 @@ pub fn renew(ctx: &mut Context<'_>, found: &StoredToken, increment_ms: u64) -> R
     let table = MountTable::load(ctx.view, ctx.barrier)?;
     token::plan_renew(ctx, &table, found, increment_ms)
 }
-

@@ -51,11 +51,18 @@ fn each_engine_answers_what_its_table_says_and_refuses_the_rest_of_it() {
         assert_eq!(harness.send(&format!("POST sys/mounts/{mount} {{\"type\": \"{mount}\"}}")).status, 204);
         for row in engine.endpoints() {
             let path = example(row.pattern);
-            for (operation, method) in ALL.into_iter().zip(["GET", "POST", "PATCH", "DELETE", "LIST", "SCAN"]) {
+            for (operation, method) in ALL.into_iter().zip(["GET", "POST", "PATCH", "DELETE", "LIST", "SCAN"])
+            {
                 let answer = harness.plan(&format!("{method} {mount}/{path} {{}}"));
                 // KV v2 refuses some with a plan: the status 404 and a warning.
-                let is_refused = matches!(&answer, Err(Error::Unsupported)) || answer.as_ref().is_ok_and(|plan| plan.reply.status == 404);
-                assert_eq!(is_refused, !row.supports(operation), "{mount} {method} {path}: {:?}", answer.err());
+                let is_refused = matches!(&answer, Err(Error::Unsupported))
+                    || answer.as_ref().is_ok_and(|plan| plan.reply.status == 404);
+                assert_eq!(
+                    is_refused,
+                    !row.supports(operation),
+                    "{mount} {method} {path}: {:?}",
+                    answer.err()
+                );
             }
         }
     }

@@ -1,8 +1,8 @@
 //! The data that an answer's record has, read from the answer itself.
 
 use crate::envelope::{self, Shape};
-use conclave_kernel::plan::Reply;
 use conclave_core::audit::{self, AuditedResponse, Record, Salt};
+use conclave_kernel::plan::Reply;
 use conclave_runtime::clock::wall_clock_ns;
 
 use crate::service::answer::{Answer, Body, JSON};
@@ -66,7 +66,7 @@ struct Contents<'a> {
     /// The token that it hands out.
     auth: Option<&'a [u8]>,
     /// As a JSON string.
-lease_id: Option<Vec<u8>>,
+    lease_id: Option<Vec<u8>>,
     /// The wrapping token.
     wrap_info: Option<&'a [u8]>,
     warnings: Vec<String>,
@@ -74,11 +74,13 @@ lease_id: Option<Vec<u8>>,
 
 impl<'a> Contents<'a> {
     fn of_reply(reply: &'a Reply, shape: Shape) -> Self {
-        let [data, auth, wrap_info] = [&reply.data, &reply.auth, &reply.wrap_info].map(|part| part.as_deref().map(Vec::as_slice));
+        let [data, auth, wrap_info] =
+            [&reply.data, &reply.auth, &reply.wrap_info].map(|part| part.as_deref().map(Vec::as_slice));
         if shape == Shape::Bare {
             return Self::of(data.unwrap_or_default());
         }
-        let lease_id = Some(&reply.lease.id).filter(|id| !id.is_empty()).and_then(|id| serde_json::to_vec(id).ok());
+        let lease_id =
+            Some(&reply.lease.id).filter(|id| !id.is_empty()).and_then(|id| serde_json::to_vec(id).ok());
         Self { data: data.or(Some(b"null")), auth, lease_id, wrap_info, warnings: reply.warnings.clone() }
     }
 

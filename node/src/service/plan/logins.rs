@@ -1,17 +1,16 @@
 //! Logins, which are their own proof of identity, and the other requests below auth mounts.
 
-use crate::registry::METHODS;
 use crate::envelope::Shape;
-use conclave_access::token::Method;
-use conclave_kernel::backend::Request;
+use crate::registry::METHODS;
 use conclave_access::mfa;
-use conclave_kernel::mount::MountTable;
-use conclave_kernel::context::Context;
-use conclave_kernel::plan::PlanOutcome;
 use conclave_access::policy::Permit;
+use conclave_kernel::backend::Request;
+use conclave_kernel::context::Context;
+use conclave_kernel::mount::MountTable;
+use conclave_kernel::plan::PlanOutcome;
 use serde_json::{Map, Value};
 
-use super::super::decided::{Decided};
+use super::super::decided::Decided;
 use super::{Decision, mounts, not_wrappable};
 use crate::failure::Failure;
 
@@ -23,7 +22,7 @@ impl Decision<'_> {
         let Some(method) = METHODS.of(mount).filter(|method| method.is_login(rest)) else { return Ok(None) };
         self.trace_open(&table);
         let body = self.call.json()?;
-let results = self.call.results.lock().clone();
+        let results = self.call.results.lock().clone();
         let request = self.call.to_request(rest, body, &results);
         // A repeat has the secret of the first time in its body.
         let decided = self.once(ctx, |ctx| {
@@ -71,10 +70,9 @@ let results = self.call.results.lock().clone();
         let found = table.resolve(&self.call.path);
         let found = found.and_then(|(mount, rest)| Some((METHODS.of(mount)?, mount, rest)));
         let (method, mount, rest) = found.ok_or_else(|| Failure::NoRoute { path: self.call.path.clone() })?;
-let results = self.call.results.lock().clone();
+        let results = self.call.results.lock().clone();
         let query = self.call.query.paged(permit.page());
-        let request =
-            Request { query: &query, ..self.call.to_request(rest, body, &results) };
+        let request = Request { query: &query, ..self.call.to_request(rest, body, &results) };
         Ok(method.handle(ctx, permit, mount, &request)?)
     }
 }

@@ -1,24 +1,25 @@
 //! Requests to secrets engines, and about the leases of what they have made.
 
-use conclave_core::dispatch;
-use conclave_kernel::backend::Endpoint;
 use crate::envelope::Shape;
-use std::sync::Arc;
-use conclave_kernel::Error;
+use crate::registry::ENGINES;
+use conclave_access::policy::Permit;
 use conclave_access::token::{Identified, TokenKind};
-use conclave_kernel::mount::MountTable;
-use conclave_kernel::backend::{engine, Request};
 use conclave_core::cubbyhole;
+use conclave_core::dispatch;
 use conclave_core::lease::{self, LeaseRequest};
+use conclave_kernel::Error;
+use conclave_kernel::backend::Endpoint;
+use conclave_kernel::backend::Request;
 use conclave_kernel::context::Context;
+use conclave_kernel::mount::MountTable;
 use conclave_kernel::operation::Operation;
 use conclave_kernel::plan::{PlanOutcome, Requester};
-use conclave_access::policy::Permit;
 use serde_json::{Map, Value};
+use std::sync::Arc;
 
 use super::super::access::{self, Target, permit_read};
-use super::{Decision, not_wrappable};
 use super::super::decided::Decided;
+use super::{Decision, not_wrappable};
 use crate::failure::Failure;
 
 impl Decision<'_> {
@@ -63,9 +64,16 @@ impl Decision<'_> {
     }
 
     /// Decides a request to an endpoint that needs no token; `None`: it is to another.
-    pub(super) fn open_endpoint(&self, ctx: &mut Context<'_>, table: &Arc<MountTable>) -> Result<Option<Decided>, Failure> {
-        let endpoint = ENGINES.endpoint(table, self.call.operation, &self.call.path).filter(|endpoint| endpoint.open);
-        let Some((endpoint, (mount, rest))) = endpoint.and_then(|endpoint| Some((endpoint, table.resolve(&self.call.path)?))) else {
+    pub(super) fn open_endpoint(
+        &self,
+        ctx: &mut Context<'_>,
+        table: &Arc<MountTable>,
+    ) -> Result<Option<Decided>, Failure> {
+        let endpoint =
+            ENGINES.endpoint(table, self.call.operation, &self.call.path).filter(|endpoint| endpoint.open);
+        let Some((endpoint, (mount, rest))) =
+            endpoint.and_then(|endpoint| Some((endpoint, table.resolve(&self.call.path)?)))
+        else {
             return Ok(None);
         };
         // A caller without a token must not make the token of a wrapped answer.
@@ -74,17 +82,25 @@ impl Decision<'_> {
         }
         self.trace_open(table);
         let decide = |ctx: &mut Context<'_>, body: &Map<String, Value>| {
-            let outcome = self.with_request(Some(endpoint), rest, body, |request| dispatch::open(ctx, mount, &request))?;
+            let outcome = self
+                .with_request(Some(endpoint), rest, body, |request| dispatch::open(ctx, mount, &request))?;
             Ok(Decided::of(outcome, Shape::Envelope))
         };
         self.with_fields(ctx, endpoint.takes_raw_body, decide).map(Some)
     }
 
     /// Calls `plan` with the request, which has the headers and the raw body if the endpoint asks for them.
-    fn with_request<T>(&self, endpoint: Option<&Endpoint>, path: &str, body: &Map<String, Value>, plan: impl FnOnce(Request<'_>) -> T) -> T {
+    fn with_request<T>(
+        &self,
+        endpoint: Option<&Endpoint>,
+        path: &str,
+        body: &Map<String, Value>,
+        plan: impl FnOnce(Request<'_>) -> T,
+    ) -> T {
         let results = self.call.results.lock().clone();
         let headers = self.call.sent_headers(endpoint.map_or(&[], |endpoint| endpoint.headers));
-        let raw_body: &[u8] = if endpoint.is_some_and(|endpoint| endpoint.takes_raw_body) { &self.call.body } else { &[] };
+        let raw_body: &[u8] =
+            if endpoint.is_some_and(|endpoint| endpoint.takes_raw_body) { &self.call.body } else { &[] };
         plan(Request { headers: &headers, raw_body, ..self.call.to_request(path, body, &results) })
     }
 

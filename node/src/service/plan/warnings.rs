@@ -1,14 +1,14 @@
 //! Adds the warnings that all requests to change something have in common.
 
-use crate::registry::METHODS;
-use conclave_kernel::backend::endpoint;
-use conclave_kernel::known_fields;
 use crate::registry::ENGINES;
-use conclave_kernel::mount::MountTable;
-use conclave_kernel::known_fields::KnownFields;
-use conclave_kernel::context::Context;
-use conclave_kernel::plan::PlanOutcome;
+use crate::registry::METHODS;
 use conclave_core::warnings;
+use conclave_kernel::backend::endpoint;
+use conclave_kernel::context::Context;
+use conclave_kernel::known_fields;
+use conclave_kernel::known_fields::KnownFields;
+use conclave_kernel::mount::MountTable;
+use conclave_kernel::plan::PlanOutcome;
 use conclave_proto::wire::WARNING_NOTHING_CHANGED;
 use serde_json::{Map, Value};
 

@@ -1,9 +1,9 @@
 //! Turns changes into events, and checks who may see them, on this node's current state.
 
-use conclave_kernel::crypto::{Kind, plain_key};
 use crate::registry::ENGINES;
-use conclave_kernel::mount::MountTable;
 use conclave_core::event::{Event, SealedChange};
+use conclave_kernel::crypto::{Kind, plain_key};
+use conclave_kernel::mount::MountTable;
 use conclave_kernel::operation::Operation;
 use conclave_kernel::view::View;
 use conclave_storage::Change;

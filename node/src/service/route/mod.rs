@@ -10,29 +10,29 @@ mod table;
 use std::collections::HashMap;
 use std::sync::LazyLock;
 
-use conclave_core::alert::api::AlertRequest;
-use conclave_core::audit::HeaderRequest;
+use conclave_access::identity::IdentityRequest;
+use conclave_access::identity::oidc::OidcRequest;
 use conclave_access::mfa::MfaRequest;
+use conclave_access::policy::api::{Form, PolicyRequest};
+use conclave_access::policy::password_api::PasswordRequest;
 use conclave_access::rights::RightsRequest;
 use conclave_access::token_api::TokenRequest;
 use conclave_access::wrapping::WrappingRequest;
+use conclave_core::alert::api::AlertRequest;
+use conclave_core::audit::HeaderRequest;
 use conclave_core::backup_schedule::api::BackupRequest;
 use conclave_core::cors::CorsRequest;
 use conclave_core::hold::api::HoldRequest;
-use conclave_access::identity::IdentityRequest;
-use conclave_access::identity::oidc::OidcRequest;
 use conclave_core::lease::LeaseRequest;
-use conclave_kernel::operation::Operation::{self, Delete, List, Patch, Read, Scan, Write};
-use conclave_access::policy::api::{Form, PolicyRequest};
-use conclave_access::policy::password_api::PasswordRequest;
 use conclave_core::quota::api::QuotaRequest;
 use conclave_core::quota::lease_api::LeaseQuotaRequest;
 use conclave_core::seal::ceremony::{self, Step};
+use conclave_kernel::operation::Operation::{self, Delete, List, Patch, Read, Scan, Write};
 use conclave_keys::tools::ToolRequest;
 
+pub use self::table::routes;
 use self::table::token;
 use crate::failure::Failure;
-pub use self::table::routes;
 
 /// What a request asks for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]

@@ -25,7 +25,7 @@ use crate::service::{Service, plan};
 const PLANS_MAX: usize = 8;
 
 /// The devices of this node, in Vault's shape.
-pub fn list(service: &Service, cluster: &Cluster, call: &Call) -> Result<Answer, Failure> {
+pub fn list(service: &Service, cluster: &Cluster) -> Result<Answer, Failure> {
     let audit_log = service.node().audit();
     let mut shown = Map::new();
     let mut show = |name: &str, type_name: &str, description: &str, options: Value| {
@@ -125,7 +125,7 @@ pub fn hash(service: &Service, cluster: &Cluster, call: &Call) -> Result<Answer,
 
 /// The heads of all nodes' audit logs in the replicated state: the input of `conclave audit verify
 /// --anchors`.
-pub fn anchors(cluster: &Cluster, call: &Call) -> Result<Answer, Failure> {
+pub fn anchors(cluster: &Cluster) -> Result<Answer, Failure> {
     let unsealed = cluster.seal.unsealed().ok_or(Failure::Sealed)?;
     let (anchors, _) = cluster.plan(&unsealed, |ctx| audit::anchors(ctx))?;
     Ok(Answer::data(&json!({ "anchors": anchors }), Shape::Doubled))

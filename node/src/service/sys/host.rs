@@ -3,7 +3,6 @@
 use std::fs;
 
 use crate::envelope::Shape;
-use conclave_kernel::plan::Reply;
 use conclave_runtime::clock::wall_clock_ms;
 use serde_json::{Value, json};
 
@@ -11,10 +10,9 @@ use crate::cluster::Cluster;
 use crate::failure::Failure;
 use crate::service::Service;
 use crate::service::answer::Answer;
-use crate::service::call::Call;
 
 /// `sys/host-info`: Linux's figures under `/proc`, and how far this node's state is.
-pub async fn host_info(service: &Service, call: &Call) -> Result<Answer, Failure> {
+pub async fn host_info(service: &Service) -> Result<Answer, Failure> {
     let data_dir = service.node().config.data_dir.clone();
     let cluster = service.node().cluster();
     let data = tokio::task::spawn_blocking(move || {

@@ -5,21 +5,21 @@ use std::time::{Duration, SystemTime};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use serde_json::{Map, Value, json};
-use tokio::time::Instant;
 use conclave_access::token::plan_root_token;
-use conclave_kernel::crypto::{Barrier, Kind};
-use conclave_keys::pgp::{self, Recipient};
-use conclave_kernel::context::Context;
 use conclave_core::seal::handout::Handout;
 use conclave_core::seal::{self, Initialized, Parameters};
 use conclave_faults::failpoint::{Point, hit};
+use conclave_kernel::context::Context;
+use conclave_kernel::crypto::{Barrier, Kind};
+use conclave_keys::pgp::{self, Recipient};
 use conclave_proto::log::Txn;
 use conclave_proto::secret::Secret;
 use conclave_proto::txn::Outcome;
 use conclave_runtime::blocking::run_blocking;
 use conclave_runtime::clock::wall_clock_ms;
 use conclave_storage::types::Node as Address;
+use serde_json::{Map, Value, json};
+use tokio::time::Instant;
 
 use crate::cluster::Cluster;
 use crate::failure::Failure;

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use conclave_kernel::Error;
-use conclave_kernel::crypto::{Kind, SEALS_PER_TERM_MAX};
-use conclave_proto::duration;
-use conclave_kernel::context::Context;
 use conclave_core::seal;
 use conclave_faults::failpoint::{Point, hit};
+use conclave_kernel::Error;
+use conclave_kernel::context::Context;
+use conclave_kernel::crypto::{Kind, SEALS_PER_TERM_MAX};
+use conclave_proto::duration;
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};

@@ -5,12 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::envelope::Shape;
+use conclave_core::seal::join_token;
 use conclave_kernel::Error;
+use conclave_kernel::context::Context;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::time::time_text;
-use conclave_kernel::context::Context;
-use conclave_kernel::plan::Reply;
-use conclave_core::seal::join_token;
 use conclave_proto::log::Txn;
 use conclave_proto::peer::StatusResponse;
 use conclave_proto::secret::Secret;
@@ -136,7 +135,7 @@ pub async fn leave(service: &Arc<Service>, call: &Call) -> Result<Answer, Failur
         certificates: None,
         request_id: call.request_id.clone(),
         attempt: Default::default(),
-results: Default::default(),
+        results: Default::default(),
         trace: None,
     };
     let answer = Box::pin(service.answer(&mut request)).await;
@@ -292,7 +291,7 @@ fn role_name(role: Role) -> &'static str {
 }
 
 /// `sys/storage/raft/autopilot/state`: asks every member how it is.
-pub async fn autopilot_state(cluster: &Arc<Cluster>, call: &Call) -> Answer {
+pub async fn autopilot_state(cluster: &Arc<Cluster>) -> Answer {
     let deadline = Instant::now() + STATUS_TIMEOUT;
     let asked = cluster.members().into_iter().map(|member| async move {
         let status = cluster.status_of(member.node_id, deadline).await;

@@ -46,7 +46,7 @@ pub async fn act(
         Action::AdmitNode => admission::admit(cluster, &service.node().config.data_dir, call).await,
         Action::RemovePeer => membership::remove_peer(cluster, call).await,
         Action::StepDown => membership::step_down(cluster).await,
-        Action::AutopilotState => Ok(membership::autopilot_state(cluster, call).await),
+        Action::AutopilotState => Ok(membership::autopilot_state(cluster).await),
         _ => Err(Failure::Unsupported.into()),
     }
 }

@@ -6,9 +6,8 @@
 
 use std::sync::LazyLock;
 
-use crate::registry::METHODS;
-use conclave_access::token::Method;
 use crate::registry::ENGINES;
+use crate::registry::METHODS;
 use conclave_core::cubbyhole;
 use conclave_kernel::operation::Operation;
 use serde_json::{Map, Value, json};
@@ -31,7 +30,13 @@ fn document() -> Value {
     for engine in ENGINES.iter() {
         for row in engine.endpoints() {
             let summary = format!("{}: {}", engine.name(), row.summary);
-            describe(&mut paths, &format!("{{mount}}/{}", row.pattern), &row.operations().collect::<Vec<_>>(), &summary, row.open);
+            describe(
+                &mut paths,
+                &format!("{{mount}}/{}", row.pattern),
+                &row.operations().collect::<Vec<_>>(),
+                &summary,
+                row.open,
+            );
         }
     }
     for method in METHODS.iter() {

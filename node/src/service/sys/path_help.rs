@@ -2,15 +2,15 @@
 
 use std::fmt::Write as _;
 
+use crate::registry::ENGINES;
 use crate::registry::METHODS;
+use conclave_access::policy::Acl;
 use conclave_core::audit::operation_name;
-use conclave_access::token::Method;
-use conclave_kernel::backend::{Endpoint, engine};
-use conclave_kernel::mount::{Mount, MountTable};
 use conclave_core::cubbyhole;
+use conclave_kernel::backend::Endpoint;
+use conclave_kernel::mount::{Mount, MountTable};
 use conclave_kernel::operation::Operation;
 use conclave_kernel::plan::Reply;
-use conclave_access::policy::Acl;
 use serde_json::json;
 
 use crate::failure::Failure;
@@ -79,8 +79,12 @@ fn fixed() -> Vec<Row> {
         operations: route.operations().to_vec(),
         summary: route.summary,
     });
-    let cubbyhole = Row { template: cubbyhole::PATTERN.to_owned(), operations: cubbyhole::OPERATIONS.to_vec(), summary: cubbyhole::SUMMARY };
-routes.chain([cubbyhole]).collect()
+    let cubbyhole = Row {
+        template: cubbyhole::PATTERN.to_owned(),
+        operations: cubbyhole::OPERATIONS.to_vec(),
+        summary: cubbyhole::SUMMARY,
+    };
+    routes.chain([cubbyhole]).collect()
 }
 
 impl Row {

@@ -4,14 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use serde_json::json;
-use tokio::sync::mpsc;
-use tokio::time::Instant;
 use conclave_core::event::Event;
 use conclave_kernel::event::TypePattern;
 use conclave_proto::secret::Secret;
 use conclave_runtime::yielding::yield_now;
 use conclave_storage::Position;
+use serde_json::json;
+use tokio::sync::mpsc;
+use tokio::time::Instant;
 
 use crate::cluster::Cluster;
 use crate::cluster::watchers::{Filter, Message, Notification, Step, WATCHERS_MAX, Watchers};

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use conclave_kernel::Error;
 use conclave_core::seal::{SealType, load_config};
+use conclave_kernel::Error;
 use serde_json::Value;
 use tokio::time::Instant;
 

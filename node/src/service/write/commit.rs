@@ -6,25 +6,24 @@
 //!        -> has nothing to commit, or fails  -> final only behind a read barrier    -> answer
 //! ```
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use serde_json::Map;
-use conclave_kernel::effect::EffectResult;
-use bytes::Bytes;
-use tokio::sync::MutexGuard;
-use tokio::time::Instant;
 use crate::registry::ENGINES;
-use conclave_core::{cubbyhole, alert, cors};
-use conclave_kernel::effect::Effect;
-use conclave_kernel::external_change::{CHANGE_MS_MAX, ExternalChange};
+use bytes::Bytes;
 use conclave_access::identity::oidc::{self, OidcRequest};
 use conclave_access::policy;
 use conclave_access::policy::api::PolicyRequest;
 use conclave_core::seal::ceremony;
+use conclave_core::{alert, cors, cubbyhole};
+use conclave_kernel::effect::Effect;
+use conclave_kernel::effect::EffectResult;
+use conclave_kernel::external_change::CHANGE_MS_MAX;
 use conclave_kernel::hold;
 use conclave_proto::log::Txn;
 use conclave_proto::txn::Outcome;
+use serde_json::Map;
+use tokio::sync::MutexGuard;
+use tokio::time::Instant;
 
 use super::{AttemptError, PLANS_MAX, read_barrier};
 use crate::cluster::Cluster;
@@ -118,7 +117,9 @@ impl<'a> PendingWrite<'a> {
         match decided {
             // A stale state could send a secret to a receiver that has been replaced, or send the wrong one.
             Ok(decided) if !self.is_confirmed && decided.sends_secrets() => self.confirm().await?,
-            Ok(Decided { blocked_by: Some(effect), plan, .. }) => self.run_effect(plan.txn, &effect, began).await?,
+            Ok(Decided { blocked_by: Some(effect), plan, .. }) => {
+                self.run_effect(plan.txn, &effect, began).await?
+            }
             // The transaction's preconditions catch a stale state, but only for an answer that reports nothing else.
             Ok(decided)
                 if !decided.plan.txn.is_empty() && (self.is_confirmed || decided.only_changes(self.call)) =>
@@ -138,7 +139,8 @@ impl<'a> PendingWrite<'a> {
     /// Whether a plan on a stale state is of no use: it depends on all records below a path, which no precondition covers, or
     /// it will send a secret to another system.
     fn needs_current_state(&self) -> bool {
-        self.route.depends_on_key_range() || known_endpoint(self.cluster, self.call).is_some_and(|endpoint| endpoint.at_leader)
+        self.route.depends_on_key_range()
+            || known_endpoint(self.cluster, self.call).is_some_and(|endpoint| endpoint.at_leader)
     }
 
     async fn confirm(&mut self) -> Result<(), AttemptError> {
@@ -187,10 +189,17 @@ impl<'a> PendingWrite<'a> {
     }
 
     /// Commits the intent and then runs the effect (I8), unless the intent conflicts.
-    async fn run_effect(&mut self, intent: Txn, effect: &Effect, decided_at: Instant) -> Result<(), AttemptError> {
+    async fn run_effect(
+        &mut self,
+        intent: Txn,
+        effect: &Effect,
+        decided_at: Instant,
+    ) -> Result<(), AttemptError> {
         let Self { service, cluster, call, .. } = *self;
         let acts_outside = match effect {
-            Effect::Change(_) if cluster.leader() != Some(cluster.node_id) => return Err(AttemptError::LeaderOnly),
+            Effect::Change(_) if cluster.leader() != Some(cluster.node_id) => {
+                return Err(AttemptError::LeaderOnly);
+            }
             Effect::Request(_) if !call.results.lock().responses.has_room() => {
                 return Err(Failure::internal("a request needs more external requests than allowed").into());
             }
@@ -211,7 +220,9 @@ impl<'a> PendingWrite<'a> {
                 _ => self.deadline,
             };
             match service.effects.run(effect, deadline).await? {
-                result @ EffectResult::Response(..) => service.limit_by_answer(cluster, call, || call.results.lock().add(result))?,
+                result @ EffectResult::Response(..) => {
+                    service.limit_by_answer(cluster, call, || call.results.lock().add(result))?
+                }
                 result => call.results.lock().add(result),
             }
         }

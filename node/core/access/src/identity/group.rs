@@ -88,7 +88,10 @@ pub fn fresh(ctx: &mut Context<'_>, given_name: Option<&str>, kind: GroupKind) -
     Group::new(name::new_id(ctx), name, kind, ctx.now_ms)
 }
 
-pub(super) fn requested_kind(body: &Map<String, Value>, present: Option<GroupKind>) -> Result<GroupKind, Error> {
+pub(super) fn requested_kind(
+    body: &Map<String, Value>,
+    present: Option<GroupKind>,
+) -> Result<GroupKind, Error> {
     let asked = match fields::text(body, "type")?.as_deref() {
         None | Some("") => return Ok(present.unwrap_or(GroupKind::Internal)),
         Some("internal") => GroupKind::Internal,

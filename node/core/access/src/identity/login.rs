@@ -132,8 +132,9 @@ fn follow_groups(
     let mut wanted = BTreeSet::new();
     for told_name in told {
         let group = store::group_by_alias(ctx, accessor, told_name)?.map(|found| found.value);
-        let is_named =
-            |group: &Group| group.alias.as_ref().is_some_and(|alias| name::names_match(&alias.name, told_name));
+        let is_named = |group: &Group| {
+            group.alias.as_ref().is_some_and(|alias| name::names_match(&alias.name, told_name))
+        };
         wanted.extend(group.filter(is_named).map(|group| group.id));
     }
     let is_of_mount = |group: &Group| {

@@ -57,7 +57,7 @@ impl World {
     pub fn ask(&mut self, request: IdentityRequest, captured: &str, body: Value) -> Result<Plan, Error> {
         let mounts = self.mounts();
         let body: Map<String, Value> = body.as_object().cloned().unwrap_or_default();
-        self.plan(|ctx| handle(ctx, request, &mounts, captured, &body))
+        self.plan(|ctx| handle(ctx, request, &mounts, crate::mfa::forget_entity, captured, &body))
     }
 
     /// Applies a request, and returns the data of the answer.

@@ -33,7 +33,7 @@ pub struct Access<'a> {
 
 impl<'a> Access<'a> {
     /// A read of `path` without parameters, on a route that needs no `sudo`.
-    #[cfg(test)]
+    #[cfg(any(test, feature = "testing"))]
     pub fn reading(path: &'a str) -> Self {
         super::testing::access(Operation::Read, path)
     }

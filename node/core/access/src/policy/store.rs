@@ -68,7 +68,12 @@ pub fn text(view: &dyn View, barrier: &Barrier, now_ms: u64, name: &str) -> Resu
 }
 
 /// A policy, and how often and when it was written.
-pub fn details(view: &dyn View, barrier: &Barrier, now_ms: u64, name: &str) -> Result<Option<PolicyDetails>, Error> {
+pub fn details(
+    view: &dyn View,
+    barrier: &Barrier,
+    now_ms: u64,
+    name: &str,
+) -> Result<Option<PolicyDetails>, Error> {
     let unwritten = |text: &str| Some(PolicyDetails { text: text.to_owned(), ..PolicyDetails::default() });
     match name {
         name::ROOT => return Ok(unwritten("")),

@@ -9,7 +9,7 @@
 //! token was revoked meanwhile (I7).
 
 mod acl_cache;
-mod ancestry;
+pub mod ancestry;
 mod batch;
 pub mod clear;
 pub(crate) mod create;
@@ -24,7 +24,7 @@ pub mod mount_root;
 pub(crate) mod renew;
 mod replaced;
 pub(crate) mod revoke;
-pub(crate) mod role;
+pub mod role;
 pub(crate) mod role_api;
 mod root;
 mod shared;

@@ -3,7 +3,6 @@
 use conclave_faults::{Bug, planted};
 use conclave_kernel::context::Context;
 use conclave_kernel::error::Error;
-use conclave_kernel::lease::record as lease;
 use conclave_kernel::mount::{Mount, MountTable};
 use conclave_proto::log::Txn;
 

@@ -7,7 +7,6 @@ use bytes::Bytes;
 use conclave_kernel::context::Context;
 use conclave_kernel::crypto::{Barrier, Kind};
 use conclave_kernel::error::Error;
-use conclave_kernel::lease::record as lease;
 use conclave_kernel::stored::{self, Stored};
 use conclave_kernel::view::View;
 use conclave_proto::log::{Precondition, Txn};
@@ -122,7 +121,12 @@ pub fn find_token(
 }
 
 /// Finds the token with this hash, if it is valid at `now_ms`.
-pub fn find(view: &dyn View, barrier: &Barrier, hash: &str, now_ms: u64) -> Result<Option<StoredToken>, Error> {
+pub fn find(
+    view: &dyn View,
+    barrier: &Barrier,
+    hash: &str,
+    now_ms: u64,
+) -> Result<Option<StoredToken>, Error> {
     let key = token_key(barrier, hash);
     let Some((token, expires_at_ms)) = member(view, barrier, key.into(), now_ms)? else { return Ok(None) };
     if token.entry.released {

@@ -14,7 +14,6 @@ use bytes::Bytes;
 use conclave_kernel::context::Context;
 use conclave_kernel::crypto::{Kind, after_prefix, plain_key};
 use conclave_kernel::error::Error;
-use conclave_kernel::lease::record as lease;
 use conclave_kernel::plan::{Plan, Reply};
 use conclave_kernel::stored;
 use conclave_proto::log::Txn;

@@ -10,11 +10,9 @@ use crate::named::record_key;
 use conclave_kernel::context::Context;
 use conclave_kernel::due::{self, Item};
 use conclave_kernel::error::Error;
-use conclave_kernel::mount::Mount;
 use conclave_kernel::stored;
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
-use zeroize::Zeroizing;
 
 use crate::named;
 

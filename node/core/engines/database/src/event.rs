@@ -53,7 +53,6 @@ mod tests {
     use conclave_kernel::event::Announcement;
 
     use super::static_role::tests::{send, settle, with_role};
-    use super::*;
 
     /// What was announced since the last call, after which so much time passes that it expires.
     fn announcements(harness: &mut Harness) -> Vec<String> {

@@ -54,29 +54,121 @@ const SCHEDULE_FIELDS: &str =
     "rotation_period rotation_schedule rotation_window rotation_policy disable_automated_rotation";
 
 const ENDPOINTS: &[Endpoint] = &[
-    Endpoint::new("config", "List the configured databases.", &[on(List, |ctx, mount, request| connection::list(ctx, mount, request.query))]),
-    Endpoint::new("config/{name}", "Configure a database, and verify its credentials.", &[on(Read, |ctx, mount, request| connection::read(ctx, mount, request.param("name"))), with_effects(Write, |ctx, mount, request| connection::write(ctx, mount, request.param("name"), request)), on(Delete, |ctx, mount, request| connection::delete(ctx, mount, request.param("name")))]),
-    Endpoint::new("reset/{name}", "Close all connections to a database.", &[with_effects(Write, |ctx, mount, request| connection::reset(ctx, mount, request.param("name"), request))]).at_leader(),
-    Endpoint::new("rotate-root/{name}", "Replace the password that the cluster itself logs in with.", &[with_effects(Write, |ctx, mount, request| root_rotation::rotate(ctx, mount, request.param("name"), request.changed()))]).at_leader(),
+    Endpoint::new(
+        "config",
+        "List the configured databases.",
+        &[on(List, |ctx, mount, request| connection::list(ctx, mount, request.query))],
+    ),
+    Endpoint::new(
+        "config/{name}",
+        "Configure a database, and verify its credentials.",
+        &[
+            on(Read, |ctx, mount, request| connection::read(ctx, mount, request.param("name"))),
+            with_effects(Write, |ctx, mount, request| {
+                connection::write(ctx, mount, request.param("name"), request)
+            }),
+            on(Delete, |ctx, mount, request| connection::delete(ctx, mount, request.param("name"))),
+        ],
+    ),
+    Endpoint::new(
+        "reset/{name}",
+        "Close all connections to a database.",
+        &[with_effects(Write, |ctx, mount, request| {
+            connection::reset(ctx, mount, request.param("name"), request)
+        })],
+    )
+    .at_leader(),
+    Endpoint::new(
+        "rotate-root/{name}",
+        "Replace the password that the cluster itself logs in with.",
+        &[with_effects(Write, |ctx, mount, request| {
+            root_rotation::rotate(ctx, mount, request.param("name"), request.changed())
+        })],
+    )
+    .at_leader(),
     // Needs sudo because it reveals all users of a database, and drops some.
-    Endpoint::new("reconcile/{name}", "List the users that the cluster has made and no lease knows, and drop them.", &[with_effects(Write, |ctx, mount, request| reconcile::reconcile(ctx, mount, request.param("name"), request))]).fields(&["revoke"]).at_leader().sudo(&[Write]),
-    Endpoint::new("roles", "List the roles.", &[on(List, |ctx, mount, request| role::list(ctx, mount, request.query))]),
-    Endpoint::new("roles/{name}", "Manage a role: how its users are created and revoked.", &[on(Read, |ctx, mount, request| role::read(ctx, mount, request.param("name"))), on(Write, |ctx, mount, request| role::write(ctx, mount, request.param("name"), request.body)), on(Delete, |ctx, mount, request| role::delete(ctx, mount, request.param("name")))]).fields(&[
-            "name db_name creation_statements revocation_statements rollback_statements renew_statements default_ttl \
-            max_ttl credential_type credential_config",
-        ]),
-    Endpoint::new("creds/{name}", "Create a database user with a lease.", &[with_effects(Read, |ctx, mount, request| credentials::create(ctx, mount, request.param("name"), request))]).at_leader().returns_secret(),
-    Endpoint::new("static-roles", "List the static roles.", &[on(List, |ctx, mount, request| static_role::list(ctx, mount, request.query))]),
-    Endpoint::new("static-roles/{name}", "Manage a static role: an existing user whose password is replaced on schedule.", &[on(Read, |ctx, mount, request| static_role::read(ctx, mount, request.param("name"))), with_effects(Write, |ctx, mount, request| static_role::write(ctx, mount, request.param("name"), request)), on(Delete, |ctx, mount, request| static_role::delete(ctx, mount, request.param("name")))]).fields(&[
-            SCHEDULE_FIELDS,
-            "name db_name username password self_managed_password skip_import_rotation rotation_statements \
-            credential_type credential_config alternate_username grace_period confirmed_by_consumers \
-            verify_password verification_period",
-        ]),
-    Endpoint::new("static-creds/{name}", "Read the current password of a static role.", &[on(Read, |ctx, mount, request| static_role::read_credentials(ctx, mount, request.param("name")))]).returns_secret(),
-    Endpoint::new("rotate-role/{name}", "Replace the password of a static role now.", &[with_effects(Write, |ctx, mount, request| rotation::rotate(ctx, mount, request.param("name"), request.changed()))]).at_leader(),
-    Endpoint::new("confirm-rotation/{name}", "End the earlier of two credentials: all consumers have the new ones.", &[on(Write, |ctx, mount, request| rotation::confirm(ctx, mount, request.param("name")))]),
-    Endpoint::new("consumers/{name}", "Tell which version of a static role's password a consumer has.", &[on(Write, |ctx, mount, request| rotation::report(ctx, mount, request.param("name"), request))]).fields(&["consumer version"]),
+    Endpoint::new(
+        "reconcile/{name}",
+        "List the users that the cluster has made and no lease knows, and drop them.",
+        &[with_effects(Write, |ctx, mount, request| {
+            reconcile::reconcile(ctx, mount, request.param("name"), request)
+        })],
+    )
+    .fields(&["revoke"])
+    .at_leader()
+    .sudo(&[Write]),
+    Endpoint::new(
+        "roles",
+        "List the roles.",
+        &[on(List, |ctx, mount, request| role::list(ctx, mount, request.query))],
+    ),
+    Endpoint::new(
+        "roles/{name}",
+        "Manage a role: how its users are created and revoked.",
+        &[
+            on(Read, |ctx, mount, request| role::read(ctx, mount, request.param("name"))),
+            on(Write, |ctx, mount, request| role::write(ctx, mount, request.param("name"), request.body)),
+            on(Delete, |ctx, mount, request| role::delete(ctx, mount, request.param("name"))),
+        ],
+    )
+    .fields(&["name db_name creation_statements revocation_statements rollback_statements \
+         renew_statements default_ttl max_ttl credential_type credential_config"]),
+    Endpoint::new(
+        "creds/{name}",
+        "Create a database user with a lease.",
+        &[with_effects(Read, |ctx, mount, request| {
+            credentials::create(ctx, mount, request.param("name"), request)
+        })],
+    )
+    .at_leader()
+    .returns_secret(),
+    Endpoint::new(
+        "static-roles",
+        "List the static roles.",
+        &[on(List, |ctx, mount, request| static_role::list(ctx, mount, request.query))],
+    ),
+    Endpoint::new(
+        "static-roles/{name}",
+        "Manage a static role: an existing user whose password is replaced on schedule.",
+        &[
+            on(Read, |ctx, mount, request| static_role::read(ctx, mount, request.param("name"))),
+            with_effects(Write, |ctx, mount, request| {
+                static_role::write(ctx, mount, request.param("name"), request)
+            }),
+            on(Delete, |ctx, mount, request| static_role::delete(ctx, mount, request.param("name"))),
+        ],
+    )
+    .fields(&[
+        SCHEDULE_FIELDS,
+        "name db_name username password self_managed_password skip_import_rotation \
+         rotation_statements credential_type credential_config alternate_username grace_period \
+         confirmed_by_consumers verify_password verification_period",
+    ]),
+    Endpoint::new(
+        "static-creds/{name}",
+        "Read the current password of a static role.",
+        &[on(Read, |ctx, mount, request| static_role::read_credentials(ctx, mount, request.param("name")))],
+    )
+    .returns_secret(),
+    Endpoint::new(
+        "rotate-role/{name}",
+        "Replace the password of a static role now.",
+        &[with_effects(Write, |ctx, mount, request| {
+            rotation::rotate(ctx, mount, request.param("name"), request.changed())
+        })],
+    )
+    .at_leader(),
+    Endpoint::new(
+        "confirm-rotation/{name}",
+        "End the earlier of two credentials: all consumers have the new ones.",
+        &[on(Write, |ctx, mount, request| rotation::confirm(ctx, mount, request.param("name")))],
+    ),
+    Endpoint::new(
+        "consumers/{name}",
+        "Tell which version of a static role's password a consumer has.",
+        &[on(Write, |ctx, mount, request| rotation::report(ctx, mount, request.param("name"), request))],
+    )
+    .fields(&["consumer version"]),
 ];
 
 impl Engine for Database {

@@ -1,3 +1,5 @@
+mod restores;
+
 use std::collections::BTreeSet;
 
 use conclave_core::carry_over::{Progress, next_batch};
@@ -5,6 +7,7 @@ use conclave_core::lease::{self, revoke};
 use conclave_core::testing::engines::{Answer, Harness, settle_with};
 use conclave_credentials::username;
 use conclave_kernel::backend::Engine as _;
+use conclave_kernel::backend::Request;
 use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_kernel::due;
 use conclave_kernel::error::Error;
@@ -12,6 +15,8 @@ use conclave_kernel::external_change::{
     CHANGE_MS_MAX, ChangeResult, ExternalChange, ExternalUser, INTENT_MS,
 };
 use conclave_kernel::failing::{self, Overview, Work};
+use conclave_kernel::lease::secret;
+use conclave_kernel::operation::Operation;
 use conclave_kernel::plan::{PlanOutcome, Requester};
 use conclave_kernel::query::Query;
 use conclave_kernel::restore::PreRestoreState;
@@ -84,12 +89,29 @@ pub fn failing(harness: &mut Harness, work: Work) -> Overview {
     failing::overview(ctx.view, ctx.barrier, work, ctx.now_ms).unwrap()
 }
 
+fn ask_leases(
+    harness: &mut Harness,
+    action: lease::LeaseRequest,
+    id: &str,
+    query: &Query,
+    body: &Map<String, Value>,
+) -> PlanOutcome {
+    let (table, request) = (
+        harness.table(),
+        Request { engines: crate::ENGINES, ..Request::new(Operation::Write, id, query, body) },
+    );
+    lease::handle(&mut harness.context(), &table, action, &request).unwrap()
+}
+
 /// The answer of `sys/failing`.
 pub fn failure_report(harness: &mut Harness, limit: &str) -> Value {
-    let table = harness.table();
     let query = Query([("limit", limit)].map(|(name, value)| (name.to_owned(), value.to_owned())).into());
     let query = if limit.is_empty() { Query::default() } else { query };
-    let reply = failing::api::read(&harness.context(), &table, &query).unwrap().reply;
+    let PlanOutcome::Ready(plan) = ask_leases(harness, lease::LeaseRequest::Failing, "", &query, &Map::new())
+    else {
+        panic!("it only reads")
+    };
+    let reply = plan.reply;
     serde_json::from_slice(&reply.data.unwrap()).unwrap()
 }
 
@@ -108,8 +130,9 @@ fn only_leases_that_have_ended_are_revoked_in_bulk() {
     let of_mount = due::Entry { item: due::Item::Owner(mount), ..first.clone() };
     // The first lease that is due has its own turn.
     for (entry, count) in [(of_mount, 200), (first, 199)] {
-        let first = lease::bulk::page(&mut harness.context(), &entry, None).unwrap();
-        let last = lease::bulk::page(&mut harness.context(), &entry, first.next.as_deref()).unwrap();
+        let first = lease::bulk::page(&mut harness.context(), crate::ENGINES, &entry, None).unwrap();
+        let last =
+            lease::bulk::page(&mut harness.context(), crate::ENGINES, &entry, first.next.as_deref()).unwrap();
         assert!(last.next.is_none());
         let ids: BTreeSet<_> =
             first.revocations.into_iter().chain(last.revocations).map(|(id, _)| id).collect();
@@ -139,7 +162,7 @@ fn a_user_is_made_with_a_lease_and_dropped_when_that_ends() {
     settle(&mut harness, &mut fake);
     assert!(fake.users.is_empty());
     let ctx = harness.context();
-    assert!(lease::secret::find(ctx.view, ctx.barrier, &answer.lease.id).unwrap().is_none());
+    assert!(secret::find(ctx.view, ctx.barrier, &answer.lease.id).unwrap().is_none());
 }
 
 #[test]
@@ -261,10 +284,9 @@ fn no_revocation_overtakes_a_creation_that_the_database_has_not_answered() {
     let id = serde_json::from_slice::<Value>(&creation.memo).unwrap()["lease"].as_str().unwrap().to_owned();
     for waits in [false, false, true] {
         settle(&mut harness, &mut fake);
-        let (table, body) = (harness.table(), Map::from_iter([("sync".to_owned(), json!(waits))]));
-        let (request, query) = (lease::LeaseRequest::Revoke, Query::default());
-        let outcome = lease::handle(&mut harness.context(), request, &id, &table, &query, &body, None);
-        let Ok(PlanOutcome::Ready(plan)) = outcome else { panic!("it is revoked at once") };
+        let body = Map::from_iter([("sync".to_owned(), json!(waits))]);
+        let outcome = ask_leases(&mut harness, lease::LeaseRequest::Revoke, &id, &Query::default(), &body);
+        let PlanOutcome::Ready(plan) = outcome else { panic!("it is revoked at once") };
         assert!(plan.reply.status == 202 && harness.view.apply(&plan.txn).is_ok());
     }
     settle(&mut harness, &mut fake);
@@ -467,9 +489,9 @@ fn users_that_no_lease_knows_are_found_and_dropped_and_no_others() {
     // Leases that an operator has forgotten.
     let lost = create(&mut harness, &mut fake);
     let ctx = harness.context();
-    let found = lease::secret::find(ctx.view, ctx.barrier, &lost.lease.id).unwrap().unwrap();
+    let found = secret::find(ctx.view, ctx.barrier, &lost.lease.id).unwrap().unwrap();
     let mut txn = Txn::default();
-    lease::secret::forget(&ctx, &mut txn, &found);
+    secret::forget(&ctx, &mut txn, &found);
     assert!(harness.view.apply(&txn).is_ok());
     // One that is being made.
     let (txn, change) = harness.intent("GET db/creds/app", Requester::default());
@@ -520,119 +542,6 @@ fn users_that_no_lease_knows_are_found_and_dropped_and_no_others() {
 }
 
 #[test]
-fn a_restore_forgets_no_user_and_no_password() {
-    let (mut before, mut fake) = (harness(), Fake::default());
-    create(&mut before, &mut fake);
-    let mut restored = before.fork();
-    // Since the backup: another user, one in a new database, and another password of the cluster's.
-    create(&mut before, &mut fake);
-    let new = r#"POST db/config/new {"plugin_name": "postgresql-database-plugin", "allowed_roles": "*", "verify_connection": false, "connection_url": "postgresql://h/d"}"#;
-    let role =
-        format!("POST db/roles/app-new {{\"db_name\": \"new\", \"creation_statements\": [\"{CREATE}\"]}}");
-    assert_eq!([new, role.as_str()].map(|line| before.send(line).status), [204, 204]);
-    before.send_with("GET db/creds/app-new", Requester::default(), |change| fake.make(change));
-    before.send_with("POST db/rotate-root/main {}", Requester::default(), |change| fake.make(change));
-    assert_eq!(fake.users.len(), 3);
-
-    // What a restore has left that was given up is no state from before one.
-    let (mut progress, remains) =
-        (Progress::default(), PreRestoreState { view: &before.view, restored_at: 0, is_foreign: false });
-    while progress != Progress::Done {
-        let (txn, next) = next_batch(&mut restored.context(), remains, &progress).unwrap();
-        assert!(txn.is_empty());
-        progress = next;
-    }
-    restored.carry_over(&before);
-    let mut passwords = BTreeSet::new();
-    settle_with(&mut restored, |change| {
-        passwords.insert(change.system.password.to_string());
-        fake.make(change)
-    });
-    assert_eq!(fake.users.len(), 1, "the one that the backup knows has a lease");
-    assert!(!passwords.contains("p/w"), "the cluster logs in with its newest password");
-    restored.now_ms += 3_600_001;
-    settle(&mut restored, &mut fake);
-    assert!(fake.users.is_empty());
-}
-
-#[test]
-fn a_user_who_is_made_during_a_restore_is_dropped_afterwards() {
-    let (mut before, mut fake) = (harness(), Fake::default());
-    let mut restored = before.fork();
-    let (intent, creation) = before.intent("GET db/creds/app", Requester::default());
-    assert!(before.view.apply(&intent).is_ok());
-    restored.carry_over(&before);
-    settle(&mut restored, &mut fake);
-    fake.make(&creation);
-    assert_eq!(fake.users.len(), 1);
-    restored.now_ms += INTENT_MS + 1;
-    settle(&mut restored, &mut fake);
-    assert!(fake.users.is_empty());
-}
-
-#[test]
-fn a_user_who_is_recorded_in_the_log_entry_of_a_restore_is_dropped_afterwards() {
-    let (mut before, mut fake) = (harness(), Fake::default());
-    let mut restored = before.fork();
-    let (intent, creation) = before.intent("GET db/creds/app", Requester::default());
-    assert!(before.view.apply(&intent).is_ok());
-    let restored_at = before.view.stamp(&intent.writes[0].key).unwrap().unwrap().revision;
-    fake.make(&creation);
-    restored.carry_over_from(PreRestoreState { view: &before.view, restored_at, is_foreign: false });
-    restored.now_ms += INTENT_MS + 1;
-    settle(&mut restored, &mut fake);
-    assert!(fake.users.is_empty());
-}
-
-#[test]
-fn a_restore_brings_back_no_lease_whose_user_is_being_dropped() {
-    let (mut before, mut fake) = (harness(), Fake::default());
-    let id = create(&mut before, &mut fake).lease.id;
-    let mut restored = before.fork();
-    let (mut ctx, mut txn) = (before.context(), Txn::default());
-    let found = lease::secret::find(ctx.view, ctx.barrier, &id).unwrap().unwrap();
-    lease::secret::end(&mut ctx, &mut txn, found).unwrap();
-    assert!(before.view.apply(&txn).is_ok());
-    restored.carry_over(&before);
-    settle(&mut restored, &mut fake);
-    assert!(fake.users.is_empty());
-}
-
-#[test]
-fn a_lease_in_another_clusters_backup_is_kept_also_after_the_hold_has_ended() {
-    let (before, mut fake) = (harness(), Fake::default());
-    let mut restored = before.fork();
-    create(&mut restored, &mut fake);
-    restored.carry_over_from(PreRestoreState { view: &before.view, restored_at: u64::MAX, is_foreign: true });
-    settle(&mut restored, &mut fake);
-    assert_eq!(fake.users.len(), 1);
-}
-
-#[test]
-fn a_restore_brings_back_no_lease_that_has_ended_since() {
-    let (mut before, mut fake) = (harness(), Fake::default());
-    create(&mut before, &mut fake);
-    let backup = before.fork();
-    before.now_ms += 3_600_001;
-    settle(&mut before, &mut fake);
-    let mut ended = |before: &Harness| {
-        let (mut restored, mut count) = (backup.fork(), 0);
-        restored.carry_over(before);
-        settle_with(&mut restored, |change| {
-            count += 1;
-            fake.make(change)
-        });
-        count
-    };
-    assert_eq!(ended(&before), 1);
-    // The earlier state is deleted in the end. Nothing follows from what is gone by then.
-    let mut deletion = Txn::default();
-    deletion.delete(plain_key(Kind::Mounts));
-    assert!(before.view.apply(&deletion).is_ok());
-    assert_eq!(ended(&before), 0);
-}
-
-#[test]
 fn a_connection_is_taken_as_vault_shows_it() {
     let mut harness = harness();
     let mut shown = json!({
@@ -663,7 +572,7 @@ fn a_revocation_knows_where_its_user_was_made_or_else_where_the_role_makes_them(
         harness.send_with("GET db/creds/my", Requester::default(), |change| ChangeResult::of(change, Ok(())));
     assert_eq!(harness.send(&role("10.%")).status, 204);
     let ctx = harness.context();
-    let mut lease = lease::secret::find(ctx.view, ctx.barrier, &made.lease.id).unwrap().unwrap().lease;
+    let mut lease = secret::find(ctx.view, ctx.barrier, &made.lease.id).unwrap().unwrap().lease;
     let user = super::credentials::revocation(&ctx, &lease).unwrap().revokes.remove(0);
     assert_eq!((user.places, user.are_places_certain), (vec!["localhost".to_owned()], true));
     // As earlier releases have stored it.
@@ -674,7 +583,7 @@ fn a_revocation_knows_where_its_user_was_made_or_else_where_the_role_makes_them(
 
 #[test]
 fn only_what_earlier_releases_would_misread_waits_for_their_upgrade() {
-    let since = |path: &str, body: Value| Database.since_format_for(path, body.as_object().unwrap());
+    let since = |path: &str, body: Value| Database.since_format_of_write(path, body.as_object().unwrap());
     for (path, body) in [
         ("config/a", json!({"connection_url": "postgresql://h/d?sslrootcert=ca.pem"})),
         ("config/a", json!({"connection_details": {"max_open_connections": -1}})),
@@ -698,9 +607,9 @@ fn only_what_earlier_releases_would_misread_waits_for_their_upgrade() {
 #[test]
 fn no_other_setting_smuggles_a_key_file_into_the_url() {
     let smuggled = json!({"connection_url": "host=h user={{username}}", "username": "u sslkey=key.pem", "disable_escaping": true, "verify_connection": false});
-    assert_eq!(Database.needs_sudo_for("config/main", smuggled.as_object().unwrap()), None);
+    assert_eq!(Database.sudo_reason("config/main", smuggled.as_object().unwrap()), None);
     assert!(harness().send(&format!("POST db/config/main {smuggled}")).error.contains("key file"));
     let nested =
         json!({"connection_details": {"connection_url": "mongodb://h/?TLSCertificateKeyFile=key.pem"}});
-    assert!(Database.needs_sudo_for("config/main", nested.as_object().unwrap()).is_some());
+    assert!(Database.sudo_reason("config/main", nested.as_object().unwrap()).is_some());
 }

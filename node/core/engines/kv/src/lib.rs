@@ -31,7 +31,6 @@ use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
 use serde_json::{Map, Value};
 
-#[cfg(test)]
 pub use self::upgrade::BATCH_RECORDS_MAX;
 pub use self::v2::{CUSTOM_METADATA_KEYS_MAX, VERSIONS_DEFAULT, VERSIONS_MAX};
 use crate::records::Address;

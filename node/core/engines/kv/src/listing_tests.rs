@@ -3,7 +3,10 @@
 use std::collections::BTreeSet;
 
 use conclave_core::testing::engines::Harness;
-use conclave_kernel::listing::*;
+use conclave_kernel::context::Context;
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::listing::{Listing, Names, keys_reply};
+use conclave_kernel::paging::Page;
 use conclave_kernel::view::testing::CountedView;
 use proptest::prelude::*;
 use serde_json::json;
@@ -82,32 +85,6 @@ fn a_list_costs_one_seek_a_child_however_much_is_below() {
     assert_eq!(listing.children(&context).unwrap().len(), 7);
     // One to begin with, then one a child.
     assert_eq!(counted.seeks.get(), 8);
-}
-
-#[test]
-fn a_list_that_would_be_too_large_is_refused_and_a_page_of_it_is_not() {
-    let (all, three) = (Page::default(), Page { after: None, limit: Some(3) });
-    let (mut whole, mut page) = (Collector::new(&all, false), Collector::new(&three, false));
-    let name = "n".repeat(1024 * 1024);
-    for number in 0..LIST_BYTES_MAX / name.len() {
-        page.add(format!("{number:04}{name}"), Zeroizing::default()).unwrap();
-        if let Err(error) = whole.add(format!("{number:04}{name}"), Zeroizing::default()) {
-            assert!(matches!(error, Error::TooLarge(_)), "{error}");
-            assert_eq!(page.names.len(), 3);
-            return;
-        }
-    }
-    panic!("more than {LIST_BYTES_MAX} bytes were kept");
-}
-
-#[test]
-fn a_list_visits_no_more_records_than_allowed() {
-    let one = Page { after: None, limit: Some(1) };
-    let mut collector = Collector::new(&one, false);
-    for _ in 0..LIST_RECORDS_MAX {
-        collector.count_visit().unwrap();
-    }
-    assert!(matches!(collector.count_visit(), Err(Error::TooLarge(_))));
 }
 
 #[test]

@@ -14,7 +14,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-use crate::record_key;
+use conclave_credentials::named::record_key;
 
 pub const AREA: &str = "roles";
 /// Permissions of one role at most: the broker is asked for each when a user is made.

@@ -31,9 +31,8 @@ const ENDPOINTS: &[Endpoint] = &[
             on(Delete, |ctx, mount, request| key::delete(ctx, mount, request.param("name"))),
         ],
     )
-    .fields(&[
-        "name account_name algorithm digits exported generate issuer key key_size period qr_size skew url",
-    ]),
+    .fields(&["name account_name algorithm digits exported generate issuer key key_size period qr_size \
+         skew url"]),
     Endpoint::new(
         "code/{name}",
         "Generate the current code (read), or validate a code (write).",

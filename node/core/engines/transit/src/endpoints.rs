@@ -109,7 +109,7 @@ pub const ENDPOINTS: &[Endpoint] = &[
     .fields(&[
         KEY,
         "type context convergent_encryption derived key_size external_key_ref hybrid_key_type_ec \
-            hybrid_key_type_pqc managed_key_id managed_key_name parameter_set",
+         hybrid_key_type_pqc managed_key_id managed_key_name parameter_set",
     ]),
     Endpoint::new(
         "keys/{name}/config",
@@ -137,7 +137,8 @@ pub const ENDPOINTS: &[Endpoint] = &[
     )
     .fields(&[
         KEY,
-        "type allow_rotation ciphertext context convergent_encryption derived hash_function public_key",
+        "type allow_rotation ciphertext context convergent_encryption derived hash_function \
+         public_key",
     ]),
     Endpoint::new(
         "keys/{name}/import_version",

@@ -11,7 +11,7 @@ use super::{Endpoint, Engines, Request, endpoint};
 use crate::context::Context;
 use crate::due::{Entry, Step};
 use crate::error::Error;
-use crate::event::{ChangedRecord, ChangeEvent};
+use crate::event::{ChangeEvent, ChangedRecord};
 use crate::external_call::{ExternalRequest, ExternalResult};
 use crate::external_change::{ChangeResult, ExternalChange};
 use crate::lease::secret::SecretLease;
@@ -100,7 +100,11 @@ pub trait Engine: Sync {
     }
 
     /// The event for a changed KV record, if it makes one. Other engines use [`crate::event::Announcement`].
-    fn event_for_change(&self, _mount: &Mount, _record: &ChangedRecord<'_>) -> Result<Option<ChangeEvent>, Error> {
+    fn event_for_change(
+        &self,
+        _mount: &Mount,
+        _record: &ChangedRecord<'_>,
+    ) -> Result<Option<ChangeEvent>, Error> {
         Ok(None)
     }
 

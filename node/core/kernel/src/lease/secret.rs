@@ -233,7 +233,12 @@ pub fn activate(
 }
 
 /// Writes the lease with a new due time, and moves its entry in the due index.
-pub fn change_due(ctx: &mut Context<'_>, txn: &mut Txn, found: &mut StoredLease, due_ms: u64) -> Result<(), Error> {
+pub fn change_due(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    found: &mut StoredLease,
+    due_ms: u64,
+) -> Result<(), Error> {
     txn.require(record::key(ctx.barrier, &found.id), found.revision);
     // The due time is part of the index key, so the old entry would not be overwritten.
     txn.delete(due::key(ctx.barrier, found.lease.due_ms, &found.item()));

@@ -7,8 +7,10 @@ mod certificate;
 mod message;
 mod packet;
 mod public_key;
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
 #[cfg(test)]
-pub mod tests;
+mod tests;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;

@@ -2,13 +2,8 @@
 
 use conclave_kernel::crypto::testing::seeded;
 
+use super::testing::{CURVE, CURVE_FINGERPRINT, RSA};
 use super::*;
-
-/// Ed25519 with a subkey on Curve25519, made on 1 January 2020; it never expires.
-pub const CURVE: &str = include_str!("vectors/curve25519.asc");
-pub const CURVE_FINGERPRINT: &str = "e4d56cccd1d46d6c44259da69b6d92b3de27a4ad";
-/// RSA with an RSA subkey, made on the same day; it expires after thirty years.
-pub const RSA: &str = include_str!("vectors/rsa.asc");
 
 const NOW_MS: u64 = 1_800_000_000_000;
 

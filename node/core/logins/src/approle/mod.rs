@@ -55,8 +55,8 @@ const ENDPOINTS: &[Endpoint] = &[
     )
     .fields(&[
         TOKEN_FIELDS,
-        "role_name role_id period bind_secret_id bound_cidr_list local_secret_ids secret_id_bound_cidrs \
-            secret_id_num_uses secret_id_ttl",
+        "role_name role_id period bind_secret_id bound_cidr_list local_secret_ids \
+         secret_id_bound_cidrs secret_id_num_uses secret_id_ttl",
     ]),
     Endpoint::new(
         "role/{name}/secret-id",

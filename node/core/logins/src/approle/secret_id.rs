@@ -16,7 +16,7 @@ use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::role::{self, Role};
+use super::role::Role;
 
 /// Version of the record's form: every field that came later has a default.
 const VERSION: u32 = 1;

@@ -8,7 +8,6 @@ use conclave_kernel::context::Context;
 use conclave_kernel::context::new_uuid;
 use conclave_kernel::error::Error;
 use conclave_kernel::mount::Mount;
-use conclave_kernel::operation::Operation;
 use conclave_kernel::plan::{Plan, Reply};
 use conclave_kernel::stored::Stored;
 use conclave_kernel::{fields, paging};

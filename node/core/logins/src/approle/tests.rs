@@ -1,4 +1,3 @@
-use conclave_core::testing::logins::World;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::error::Error;
 use conclave_kernel::operation::Operation;
@@ -6,9 +5,10 @@ use conclave_kernel::plan::PlanOutcome;
 use serde_json::json;
 
 use super::clear;
+use crate::testing::World;
 
 fn with_role(role: serde_json::Value) -> (World, String) {
-    let mut world = World::new(crate::METHODS);
+    let mut world = World::new();
     world.write("approle/role/app", role).unwrap();
     let role_id = world.read("approle/role/app/role-id").unwrap()["role_id"].as_str().unwrap().to_owned();
     (world, role_id)
@@ -260,7 +260,7 @@ fn a_secret_id_never_widens_where_a_roles_tokens_count() {
 
 #[test]
 fn a_role_without_secret_ids_is_bound_otherwise() {
-    let mut world = World::new(crate::METHODS);
+    let mut world = World::new();
     let unbound = world.write("approle/role/app", json!({ "bind_secret_id": false })).unwrap_err();
     assert_eq!(unbound, invalid("at least one constraint should be enabled on the role"));
     let bound = json!({ "bind_secret_id": false, "secret_id_bound_cidrs": "10.0.0.1/32", "role_id": "r" });
@@ -286,7 +286,7 @@ fn the_old_name_of_a_roles_networks_binds_as_the_new_one() {
 
 #[test]
 fn one_id_belongs_to_one_role() {
-    let mut world = World::new(crate::METHODS);
+    let mut world = World::new();
     world.write("approle/role/a", json!({ "role_id": "x" })).unwrap();
     let taken = invalid("role_id already in use");
     assert_eq!(world.write("approle/role/b", json!({ "role_id": "x" })).unwrap_err(), taken);
@@ -336,7 +336,7 @@ fn each_setting_has_a_path_of_its_own() {
 
 #[test]
 fn what_a_role_cannot_be_is_refused() {
-    let mut world = World::new(crate::METHODS);
+    let mut world = World::new();
     for bad in [
         json!({ "token_ttl": "5h", "token_max_ttl": "1h" }),
         json!({ "token_type": "batch", "token_period": 60 }),

@@ -68,9 +68,9 @@ const ENDPOINTS: &[Endpoint] = &[
     )
     .fields(&[
         SCHEDULE,
-        "access_key secret_key allowed_sts_header_values endpoint iam_endpoint iam_server_id_header_value \
-            identity_token_audience identity_token_ttl max_retries role_arn sts_endpoint sts_region \
-            use_sts_region_from_client",
+        "access_key secret_key allowed_sts_header_values endpoint iam_endpoint \
+         iam_server_id_header_value identity_token_audience identity_token_ttl max_retries \
+         role_arn sts_endpoint sts_region use_sts_region_from_client",
     ]),
     Endpoint::new(
         "config/identity",
@@ -105,9 +105,9 @@ const ENDPOINTS: &[Endpoint] = &[
     .fields(&[
         TOKEN_FIELDS,
         "role ttl max_ttl period auth_type allow_instance_migration bound_account_id bound_ami_id \
-            bound_ec2_instance_id bound_iam_instance_profile_arn bound_iam_principal_arn bound_iam_role_arn \
-            bound_region bound_subnet_id bound_vpc_id disallow_reauthentication inferred_aws_region \
-            inferred_entity_type resolve_aws_unique_ids role_tag",
+         bound_ec2_instance_id bound_iam_instance_profile_arn bound_iam_principal_arn \
+         bound_iam_role_arn bound_region bound_subnet_id bound_vpc_id disallow_reauthentication \
+         inferred_aws_region inferred_entity_type resolve_aws_unique_ids role_tag",
     ]),
 ];
 

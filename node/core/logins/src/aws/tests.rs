@@ -1,6 +1,6 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use conclave_core::testing::logins::{Answer, World};
+use conclave_core::testing::logins::Answer;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::effect::Effect;
 use conclave_kernel::error::Error;
@@ -10,6 +10,7 @@ use conclave_kernel::plan::PlanOutcome;
 use serde_json::{Value, json};
 
 use super::testing::{answer, entry, response, signed};
+use crate::testing::{World, renewal_terms};
 
 const ACCOUNT: &str = "123456789012";
 const WEB: &str = "arn:aws:iam::123456789012:role/web";
@@ -22,7 +23,7 @@ fn role(arn: &str) -> Value {
 
 /// With a role `web` for [`WEB`], and an STS that says that [`WEB_SESSION`] has signed.
 fn world() -> World {
-    let mut world = World::new(crate::METHODS);
+    let mut world = World::new();
     world.write("aws/role/web", role(WEB)).unwrap();
     world.elsewhere = answer(WEB_SESSION, ACCOUNT, "AROAEXAMPLE:i-1");
     world
@@ -219,7 +220,7 @@ fn metadata_is_what_the_mount_lets_be_told() {
 
 #[test]
 fn settings_are_read_as_they_were_written() {
-    let mut world = World::new(crate::METHODS);
+    let mut world = World::new();
     assert_eq!(world.read("aws/config/client").unwrap_err(), Error::NotFound);
     let identity = json!({
         "iam_alias": "role_id", "iam_metadata": ["account_id", "auth_type"],
@@ -287,7 +288,7 @@ fn roles_are_made_listed_changed_and_deleted() {
 
 #[test]
 fn what_a_role_cannot_be_is_refused() {
-    let mut world = World::new(crate::METHODS);
+    let mut world = World::new();
     for (name, value) in [
         ("auth_type", json!("ec2")),
         // There is no access key to ask IAM with.
@@ -331,7 +332,7 @@ const SECRET: &str = "canary-secret-key";
 /// With an access key for IAM, which knows [`WEB_FULL`], and an STS that says that [`WEB_SESSION`]
 /// has signed.
 fn knowing() -> World {
-    let mut world = World::new(crate::METHODS);
+    let mut world = World::new();
     let keys = json!({ "access_key": "AKIDEXAMPLE", "secret_key": SECRET });
     world.write("aws/config/client", keys).unwrap();
     world.elsewhere = answer(WEB_SESSION, ACCOUNT, "AROAEXAMPLE:i-1");
@@ -405,7 +406,7 @@ fn a_path_with_a_star_is_for_all_who_iam_says_are_below_it() {
     }
     let renew = |world: &mut World| {
         let entry = world.identify(made.token()).unwrap().entry;
-        world.plan(|ctx| conclave_access::method::renewal_terms(ctx, &entry).map(drop))
+        world.plan(|ctx| renewal_terms(ctx, &entry))
     };
     renew(&mut world).unwrap();
     let others = "arn:aws:iam::123456789012:role/other/*";
@@ -504,7 +505,7 @@ fn a_token_can_be_renewed_as_long_as_its_role_is_for_its_holder() {
     let token = login(&mut world).unwrap().token().to_owned();
     let renew = |world: &mut World| {
         let entry = world.identify(&token).unwrap().entry;
-        world.plan(|ctx| conclave_access::method::renewal_terms(ctx, &entry).map(drop))
+        world.plan(|ctx| renewal_terms(ctx, &entry))
     };
     renew(&mut world).unwrap();
     world.write("aws/role/web", json!({ "bound_iam_principal_arn": ANN })).unwrap();

@@ -35,21 +35,57 @@ use crate::outcome::LoginOutcome;
 pub struct Cert;
 
 const ENDPOINTS: &[Endpoint] = &[
-    Endpoint::new("login", "Log in with the client's TLS certificate.", &[with_effects(Write, |ctx, mount, request| LoginOutcome::of(login::login(ctx, mount, request))?.complete(ctx, mount, request))]).open(),
-    Endpoint::new("config", "Read or change the settings for all roles.", &[on(Read, |ctx, mount, _| config::read(ctx, mount)), on(Write, |ctx, mount, request| config::write(ctx, mount, request.body))]).fields(&[
-            "disable_binding enable_identity_alias_metadata enable_metadata_on_failures ocsp_cache_size role_cache_size",
-        ]),
-    Endpoint::new("certs", "List roles.", &[on(List, |ctx, mount, request| named::list::<Role>(ctx, mount, request.query))]),
-    Endpoint::new("certs/{name}", "Create, read, update or delete a role.", &[on(Read, |ctx, mount, request| named::read(ctx, mount, request, Role::show)), on(Write, |ctx, mount, request| role::write(ctx, mount, &named::in_path(request)?, request.body)), on(Delete, |ctx, mount, request| named::delete::<Role>(ctx, mount, &named::in_path(request)?))]).fields(&[
-            TOKEN_FIELDS,
-            "name ttl max_ttl lease period bound_cidrs certificate display_name allowed_common_names \
-            allowed_dns_sans allowed_email_sans allowed_metadata_extensions allowed_names \
-            allowed_organizational_units allowed_organizations allowed_uri_sans required_extensions \
-            ocsp_ca_certificates ocsp_enabled ocsp_fail_open ocsp_max_retries ocsp_query_all_servers \
-            ocsp_servers_override ocsp_this_update_max_age",
-        ]),
-    Endpoint::new("crls", "List certificate revocation lists (CRLs).", &[on(List, |ctx, mount, request| crl::list(ctx, mount, request.query))]),
-    Endpoint::new("crls/{name}", "Create, read, replace or delete a CRL.", &[on(Read, crl::handle), on(Write, crl::handle), on(Delete, crl::handle)]).fields(&["name crl url"]),
+    Endpoint::new(
+        "login",
+        "Log in with the client's TLS certificate.",
+        &[with_effects(Write, |ctx, mount, request| {
+            LoginOutcome::of(login::login(ctx, mount, request))?.complete(ctx, mount, request)
+        })],
+    )
+    .open(),
+    Endpoint::new(
+        "config",
+        "Read or change the settings for all roles.",
+        &[
+            on(Read, |ctx, mount, _| config::read(ctx, mount)),
+            on(Write, |ctx, mount, request| config::write(ctx, mount, request.body)),
+        ],
+    )
+    .fields(&["disable_binding enable_identity_alias_metadata enable_metadata_on_failures \
+         ocsp_cache_size role_cache_size"]),
+    Endpoint::new(
+        "certs",
+        "List roles.",
+        &[on(List, |ctx, mount, request| named::list::<Role>(ctx, mount, request.query))],
+    ),
+    Endpoint::new(
+        "certs/{name}",
+        "Create, read, update or delete a role.",
+        &[
+            on(Read, |ctx, mount, request| named::read(ctx, mount, request, Role::show)),
+            on(Write, |ctx, mount, request| role::write(ctx, mount, &named::in_path(request)?, request.body)),
+            on(Delete, |ctx, mount, request| named::delete::<Role>(ctx, mount, &named::in_path(request)?)),
+        ],
+    )
+    .fields(&[
+        TOKEN_FIELDS,
+        "name ttl max_ttl lease period bound_cidrs certificate display_name allowed_common_names \
+         allowed_dns_sans allowed_email_sans allowed_metadata_extensions allowed_names \
+         allowed_organizational_units allowed_organizations allowed_uri_sans required_extensions \
+         ocsp_ca_certificates ocsp_enabled ocsp_fail_open ocsp_max_retries ocsp_query_all_servers \
+         ocsp_servers_override ocsp_this_update_max_age",
+    ]),
+    Endpoint::new(
+        "crls",
+        "List certificate revocation lists (CRLs).",
+        &[on(List, |ctx, mount, request| crl::list(ctx, mount, request.query))],
+    ),
+    Endpoint::new(
+        "crls/{name}",
+        "Create, read, replace or delete a CRL.",
+        &[on(Read, crl::handle), on(Write, crl::handle), on(Delete, crl::handle)],
+    )
+    .fields(&["name crl url"]),
 ];
 
 impl LoginMethod for Cert {

@@ -1,6 +1,4 @@
 use bytes::Bytes;
-use conclave_access::method;
-use conclave_core::testing::logins::World;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::error::Error;
 use conclave_kernel::external_call::ExternalResponses;
@@ -12,6 +10,8 @@ use rcgen::{
     SerialNumber, date_time_ymd,
 };
 use serde_json::{Value, json};
+
+use crate::testing::World;
 
 const UNTRUSTED: &str = "invalid certificate or no client certificate supplied";
 const UNSUITABLE: &str = "no chain matching all constraints could be found for this login certificate";
@@ -112,7 +112,7 @@ fn refused(message: &str) -> Result<String, String> {
 
 #[test]
 fn ever_new_certificates_leave_nothing_behind_their_tokens() {
-    let (mut world, authority) = (World::new(crate::METHODS), Authority::new("root"));
+    let (mut world, authority) = (World::new(), Authority::new("root"));
     world.role("web", json!({ "certificate": authority.pem() }));
     for number in 1..=5_u64 {
         let mut params = client("alice");
@@ -126,7 +126,7 @@ fn ever_new_certificates_leave_nothing_behind_their_tokens() {
 
 #[test]
 fn a_client_with_a_certificate_of_an_authority_is_known_by_its_common_name() {
-    let (mut world, authority) = (World::new(crate::METHODS), Authority::new("root"));
+    let (mut world, authority) = (World::new(), Authority::new("root"));
     world.role("web", json!({ "certificate": authority.pem(), "token_policies": "p", "display_name": "w" }));
     let auth = world.show_to(&[authority.issue(&client("alice"))], json!({})).unwrap();
     let holder = world.identify(auth["client_token"].as_str().unwrap()).unwrap();
@@ -141,7 +141,7 @@ fn a_client_with_a_certificate_of_an_authority_is_known_by_its_common_name() {
 
 #[test]
 fn without_a_certificate_nobody_is_anybody() {
-    let (mut world, authority) = (World::new(crate::METHODS), Authority::new("root"));
+    let (mut world, authority) = (World::new(), Authority::new("root"));
     world.role("web", json!({ "certificate": authority.pem() }));
     assert_eq!(world.write("cert/login", json!({})).unwrap_err(), Error::invalid("tls connection required"));
     assert_eq!(world.show(&[]), refused("client certificate must be supplied"));
@@ -155,7 +155,7 @@ fn without_a_certificate_nobody_is_anybody() {
 
 #[test]
 fn a_path_to_the_authority_is_followed_through_what_else_is_shown() {
-    let (mut world, root) = (World::new(crate::METHODS), Authority::new("root"));
+    let (mut world, root) = (World::new(), Authority::new("root"));
     let middle = root.below("middle");
     world.role("web", json!({ "certificate": root.pem() }));
     let leaf = middle.issue(&client("alice"));
@@ -168,7 +168,7 @@ fn a_path_to_the_authority_is_followed_through_what_else_is_shown() {
 
 #[test]
 fn what_others_have_signed_is_not_taken() {
-    let (mut world, root) = (World::new(crate::METHODS), Authority::new("root"));
+    let (mut world, root) = (World::new(), Authority::new("root"));
     world.role("web", json!({ "certificate": root.pem() }));
     let namesake = Authority::new("root");
     assert_eq!(world.show(&[namesake.issue(&client("alice"))]), refused(UNTRUSTED));
@@ -183,7 +183,7 @@ fn what_others_have_signed_is_not_taken() {
 
 #[test]
 fn a_certificate_must_hold_now_and_be_for_clients() {
-    let (mut world, root) = (World::new(crate::METHODS), Authority::new("root"));
+    let (mut world, root) = (World::new(), Authority::new("root"));
     world.role("web", json!({ "certificate": root.pem() }));
     let mut old = client("alice");
     old.not_after = date_time_ymd(2020, 1, 1);
@@ -209,7 +209,7 @@ fn a_certificate_must_hold_now_and_be_for_clients() {
 /// one.
 #[test]
 fn a_certificate_that_is_named_is_taken_as_it_is() {
-    let (mut world, root) = (World::new(crate::METHODS), Authority::new("root"));
+    let (mut world, root) = (World::new(), Authority::new("root"));
     let key = KeyPair::generate().unwrap();
     let leaf = root.issue_for(&client("alice"), &key);
     world.role("one", json!({ "certificate": pem(&leaf) }));
@@ -228,7 +228,7 @@ fn a_certificate_that_is_named_is_taken_as_it_is() {
 
 #[test]
 fn a_certificate_that_signs_itself_is_taken_where_it_is_named_though_it_is_an_authority_by_name() {
-    let (mut world, own) = (World::new(crate::METHODS), Authority::new("laptop"));
+    let (mut world, own) = (World::new(), Authority::new("laptop"));
     world.role("one", json!({ "certificate": own.pem() }));
     assert_eq!(world.show(&[own.der()]), Ok("one".to_owned()));
     assert_eq!(world.show(&[Authority::new("laptop").der()]), refused(UNTRUSTED));
@@ -236,7 +236,7 @@ fn a_certificate_that_signs_itself_is_taken_where_it_is_named_though_it_is_an_au
 
 #[test]
 fn a_role_says_what_must_stand_in_a_certificate() {
-    let (mut world, root) = (World::new(crate::METHODS), Authority::new("root"));
+    let (mut world, root) = (World::new(), Authority::new("root"));
     let mut params = client("alice.corp");
     params.distinguished_name.push(DnType::OrganizationalUnitName, "ops");
     params.subject_alt_names = vec![
@@ -282,7 +282,7 @@ fn a_role_says_what_must_stand_in_a_certificate() {
 
 #[test]
 fn a_certificate_that_can_be_read_in_two_ways_is_not_taken() {
-    let (mut world, root) = (World::new(crate::METHODS), Authority::new("root"));
+    let (mut world, root) = (World::new(), Authority::new("root"));
     world.role("web", json!({ "certificate": root.pem() }));
     let mut nameless = CertificateParams::default();
     nameless.distinguished_name = rcgen::DistinguishedName::new();
@@ -298,7 +298,7 @@ fn a_certificate_that_can_be_read_in_two_ways_is_not_taken() {
 
 #[test]
 fn the_first_role_that_fits_is_taken_or_the_one_that_is_named() {
-    let (mut world, root) = (World::new(crate::METHODS), Authority::new("root"));
+    let (mut world, root) = (World::new(), Authority::new("root"));
     world.role("b", json!({ "certificate": root.pem() }));
     world.role("a", json!({ "certificate": root.pem(), "allowed_common_names": "bob" }));
     let leaf = [root.issue(&client("alice"))];
@@ -320,7 +320,7 @@ fn the_first_role_that_fits_is_taken_or_the_one_that_is_named() {
 
 #[test]
 fn what_was_revoked_leads_nowhere_and_only_that() {
-    let (mut world, root) = (World::new(crate::METHODS), Authority::new("root"));
+    let (mut world, root) = (World::new(), Authority::new("root"));
     let (middle, other) = (root.below("middle"), Authority::new("other"));
     world.role("web", json!({ "certificate": format!("{}{}", root.pem(), other.pem()) }));
     let direct = root.issue(&client("alice"));
@@ -346,7 +346,7 @@ fn what_was_revoked_leads_nowhere_and_only_that() {
 
 #[test]
 fn an_authority_that_was_revoked_vouches_for_nobody() {
-    let (mut world, root) = (World::new(crate::METHODS), Authority::new("root"));
+    let (mut world, root) = (World::new(), Authority::new("root"));
     let mut params = Authority::params("middle");
     params.serial_number = Some(SerialNumber::from(9_u64));
     let middle =
@@ -364,14 +364,15 @@ fn an_authority_that_was_revoked_vouches_for_nobody() {
 /// CVE-2026-39388: any certificate of the authority was enough to renew a token.
 #[test]
 fn a_token_is_renewed_by_who_shows_the_key_of_its_login() {
-    let (mut world, root) = (World::new(crate::METHODS), Authority::new("root"));
+    let (mut world, root) = (World::new(), Authority::new("root"));
     world.role("web", json!({ "certificate": root.pem() }));
     let key = KeyPair::generate().unwrap();
     let leaf = root.issue_for(&client("alice"), &key);
     let auth = world.show_to(std::slice::from_ref(&leaf), json!({})).unwrap();
     let entry = world.identify(auth["client_token"].as_str().unwrap()).unwrap().entry;
     let renew = |world: &mut World, shown: Option<&[Bytes]>| {
-        let renewed = world.plan(|ctx| method::may_renew(ctx, &entry, shown, &ExternalResponses::default()));
+        let renewed =
+            world.plan(|ctx| crate::METHODS.may_renew(ctx, &entry, shown, &ExternalResponses::default()));
         renewed.map(drop).map_err(|halt| match halt {
             Halt::Refused(error) => error.to_string(),
             Halt::Blocked(_) => panic!("the role does not want to know"),
@@ -397,7 +398,7 @@ fn a_token_is_renewed_by_who_shows_the_key_of_its_login() {
 
 #[test]
 fn a_role_is_shown_as_it_was_given_and_bad_ones_are_refused() {
-    let (mut world, root) = (World::new(crate::METHODS), Authority::new("root"));
+    let (mut world, root) = (World::new(), Authority::new("root"));
     let body =
         json!({ "certificate": root.pem(), "policies": "a,b", "ttl": "1h", "allowed_dns_sans": "x,y" });
     world.role("Web", body);

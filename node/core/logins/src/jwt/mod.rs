@@ -33,23 +33,66 @@ pub struct Jwt(pub Method);
 const CALLBACK: &str = "oidc/callback";
 
 const ENDPOINTS: &[Endpoint] = &[
-    Endpoint::new("login", "Log in with a JWT of a trusted issuer.", &[with_effects(Write, |ctx, mount, request| LoginOutcome::of(login::login(ctx, mount, kind(mount)?, request))?.complete(ctx, mount, request))]).open(),
-    Endpoint::new("oidc/auth_url", "Return the URL for a login at the OpenID Connect provider.", &[with_effects(Write, |ctx, mount, request| PlanOutcome::of(oidc::auth_url(ctx, mount, request)))]).open(),
-    Endpoint::new(CALLBACK, "Complete a login after the provider has sent the user back.", &[with_effects(Read, |ctx, mount, request| oidc::callback(ctx, mount, kind(mount)?, request)?.complete(ctx, mount, request)), on(Write, |ctx, mount, request| oidc::posted(ctx, mount, request))]).open(),
-    Endpoint::new("config", "Read or change the trusted issuer or OpenID Connect provider.", &[with_effects(Read, |ctx, mount, request| PlanOutcome::of(config::read(ctx, mount, request))), with_effects(Write, |ctx, mount, request| PlanOutcome::of(config::write(ctx, mount, request)))]).fields(&[
-            "bound_issuer default_role jwks_ca_pem jwks_pairs jwks_url jwt_supported_algs jwt_validation_pubkeys \
-            namespace_in_state oidc_client_id oidc_client_secret oidc_discovery_ca_pem oidc_discovery_url \
-            oidc_response_mode oidc_response_types override_allowed_server_names provider_config \
-            skip_jwks_validation unsupported_critical_cert_extensions",
-        ]),
-    Endpoint::new("role", "List roles.", &[on(List, |ctx, mount, request| named::list::<Role>(ctx, mount, request.query))]),
-    Endpoint::new("role/{name}", "Create, read, update or delete a role.", &[on(Read, |ctx, mount, request| named::read(ctx, mount, request, Role::show)), on(Write, |ctx, mount, request| role::write(ctx, mount, &named::in_path(request)?, request.body)), on(Delete, |ctx, mount, request| named::delete::<Role>(ctx, mount, &named::in_path(request)?))]).fields(&[
-            TOKEN_FIELDS,
-            "name ttl max_ttl period num_uses bound_cidrs allowed_redirect_uris bound_audiences bound_claims \
-            bound_claims_type bound_subject callback_mode claim_mappings clock_skew_leeway expiration_leeway \
-            groups_claim max_age not_before_leeway oidc_disable_confirmation oidc_scopes poll_interval role_type \
-            token_policies_template_claims user_claim user_claim_json_pointer verbose_oidc_logging",
-        ]),
+    Endpoint::new(
+        "login",
+        "Log in with a JWT of a trusted issuer.",
+        &[with_effects(Write, |ctx, mount, request| {
+            LoginOutcome::of(login::login(ctx, mount, kind(mount)?, request))?.complete(ctx, mount, request)
+        })],
+    )
+    .open(),
+    Endpoint::new(
+        "oidc/auth_url",
+        "Return the URL for a login at the OpenID Connect provider.",
+        &[with_effects(Write, |ctx, mount, request| PlanOutcome::of(oidc::auth_url(ctx, mount, request)))],
+    )
+    .open(),
+    Endpoint::new(
+        CALLBACK,
+        "Complete a login after the provider has sent the user back.",
+        &[
+            with_effects(Read, |ctx, mount, request| {
+                oidc::callback(ctx, mount, kind(mount)?, request)?.complete(ctx, mount, request)
+            }),
+            on(Write, |ctx, mount, request| oidc::posted(ctx, mount, request)),
+        ],
+    )
+    .open(),
+    Endpoint::new(
+        "config",
+        "Read or change the trusted issuer or OpenID Connect provider.",
+        &[
+            with_effects(Read, |ctx, mount, request| PlanOutcome::of(config::read(ctx, mount, request))),
+            with_effects(Write, |ctx, mount, request| PlanOutcome::of(config::write(ctx, mount, request))),
+        ],
+    )
+    .fields(&["bound_issuer default_role jwks_ca_pem jwks_pairs jwks_url jwt_supported_algs \
+         jwt_validation_pubkeys namespace_in_state oidc_client_id oidc_client_secret \
+         oidc_discovery_ca_pem oidc_discovery_url oidc_response_mode oidc_response_types \
+         override_allowed_server_names provider_config skip_jwks_validation \
+         unsupported_critical_cert_extensions"]),
+    Endpoint::new(
+        "role",
+        "List roles.",
+        &[on(List, |ctx, mount, request| named::list::<Role>(ctx, mount, request.query))],
+    ),
+    Endpoint::new(
+        "role/{name}",
+        "Create, read, update or delete a role.",
+        &[
+            on(Read, |ctx, mount, request| named::read(ctx, mount, request, |role: Role| role.show())),
+            on(Write, |ctx, mount, request| role::write(ctx, mount, &named::in_path(request)?, request.body)),
+            on(Delete, |ctx, mount, request| named::delete::<Role>(ctx, mount, &named::in_path(request)?)),
+        ],
+    )
+    .fields(&[
+        TOKEN_FIELDS,
+        "name ttl max_ttl period num_uses bound_cidrs allowed_redirect_uris bound_audiences \
+         bound_claims bound_claims_type bound_subject callback_mode claim_mappings \
+         clock_skew_leeway expiration_leeway groups_claim max_age not_before_leeway \
+         oidc_disable_confirmation oidc_scopes poll_interval role_type \
+         token_policies_template_claims user_claim user_claim_json_pointer verbose_oidc_logging",
+    ]),
 ];
 
 fn kind(mount: &Mount) -> Result<Method, Error> {

@@ -1,16 +1,18 @@
 use conclave_access::identity::{self, AuthMounts, IdentityRequest};
-use conclave_core::testing::logins::{Answer, World};
+use conclave_core::testing::logins::Answer;
 use conclave_kernel::error::Error;
 use conclave_kernel::external_call::Task;
 use serde_json::{Value, json};
 
 use conclave_keys::jose::testing::Signer;
 
+use crate::testing::World;
+
 const MINUTE_MS: u64 = 60_000;
 
 /// A signer, and a mount that trusts it: its key was given.
 fn given() -> (World, Signer) {
-    let (mut world, signer) = (World::new(crate::METHODS), Signer::p256());
+    let (mut world, signer) = (World::new(), Signer::p256());
     world.write("jwt/config", json!({ "jwt_validation_pubkeys": [signer.pem()] })).unwrap();
     (world, signer)
 }
@@ -63,7 +65,7 @@ fn a_login_gives_a_token_by_the_roles_settings() {
 
 #[test]
 fn the_same_method_has_two_names() {
-    let (mut world, signer) = (World::new(crate::METHODS), Signer::ed25519());
+    let (mut world, signer) = (World::new(), Signer::ed25519());
     world
         .write("oidc/config", json!({ "jwt_validation_pubkeys": signer.pem(), "default_role": "App" }))
         .unwrap();
@@ -174,7 +176,14 @@ fn a_login_follows_the_groups_that_it_is_told_of() {
             let table = world.table();
             let body = body.as_object().unwrap();
             let handle = |ctx: &mut conclave_kernel::context::Context<'_>| {
-                identity::handle(ctx, request, &AuthMounts::of(ctx.barrier, &table), "", body)
+                identity::handle(
+                    ctx,
+                    request,
+                    &AuthMounts::of(ctx.barrier, &table),
+                    conclave_access::mfa::forget_entity,
+                    "",
+                    body,
+                )
             };
             let told = world.commit(handle).unwrap().data.unwrap();
             serde_json::from_slice::<Value>(&told).unwrap()["id"].clone()
@@ -216,7 +225,7 @@ fn groups_that_a_provider_left_out_are_no_missing_claim() {
 
 #[test]
 fn keys_that_a_signer_publishes_are_read_when_they_are_needed() {
-    let (mut world, old, new) = (World::new(crate::METHODS), Signer::p256(), Signer::rsa());
+    let (mut world, old, new) = (World::new(), Signer::p256(), Signer::rsa());
     let url = "https://s/keys";
     let keys = |keys: &[Value]| (200, json!({ "keys": keys }).to_string());
     let settings = json!({ "jwks_url": url });
@@ -249,7 +258,7 @@ fn keys_that_a_signer_publishes_are_read_when_they_are_needed() {
 
 /// A provider at `https://p`, and a mount that sends people there.
 fn with_provider() -> (World, Signer) {
-    let (mut world, signer) = (World::new(crate::METHODS), Signer::rsa());
+    let (mut world, signer) = (World::new(), Signer::rsa());
     let document = json!({
         "issuer": "https://p", "jwks_uri": "https://p/keys", "authorization_endpoint": "https://p/auth?x=y",
         "token_endpoint": "https://p/token", "userinfo_endpoint": "https://p/user",
@@ -475,7 +484,7 @@ fn a_provider_says_who_it_is_and_does_not_go_on_in_clear() {
         ),
         (json!([]), "the answer is malformed".to_owned()),
     ] {
-        let mut world = World::new(crate::METHODS);
+        let mut world = World::new();
         world.web.insert(well_known.to_owned(), (200, document.to_string()));
         let refused = world.write("jwt/config", json!({ "oidc_discovery_url": "https://p" }));
         assert_eq!(message(refused), format!("error checking oidc discovery URL: {cause}"), "{document}");
@@ -490,7 +499,7 @@ fn settings_are_shown_without_the_secret_and_with_whether_they_work() {
     assert_eq!((&shown["oidc_client_id"], &shown["status"]), (&json!("us"), &json!("valid")));
     world.web.clear();
     assert_eq!(world.read("oidc/config").unwrap()["status"], "invalid");
-    let mut world = World::new(crate::METHODS);
+    let mut world = World::new();
     assert_eq!(world.read("jwt/config").unwrap_err(), Error::NotFound);
     let key = Signer::p256().pem();
     for (body, words) in [

@@ -44,10 +44,9 @@ const ENDPOINTS: &[Endpoint] = &[
             with_effects(Write, |ctx, mount, request| PlanOutcome::of(config::write(ctx, mount, request))),
         ],
     )
-    .fields(&[
-        "disable_iss_validation disable_local_ca_jwt disable_token_review issuer jwks_url kubernetes_ca_cert \
-            kubernetes_host pem_keys token_reviewer_jwt use_annotations_as_alias_metadata",
-    ]),
+    .fields(&["disable_iss_validation disable_local_ca_jwt disable_token_review issuer jwks_url \
+         kubernetes_ca_cert kubernetes_host pem_keys token_reviewer_jwt \
+         use_annotations_as_alias_metadata"]),
     Endpoint::new(
         "role",
         "List roles.",
@@ -57,15 +56,16 @@ const ENDPOINTS: &[Endpoint] = &[
         "role/{name}",
         "Create, read, update or delete a role.",
         &[
-            on(Read, |ctx, mount, request| named::read(ctx, mount, request, Role::show)),
+            on(Read, |ctx, mount, request| named::read(ctx, mount, request, |role: Role| role.show())),
             on(Write, |ctx, mount, request| role::write(ctx, mount, &named::in_path(request)?, request.body)),
             on(Delete, |ctx, mount, request| named::delete::<Role>(ctx, mount, &named::in_path(request)?)),
         ],
     )
     .fields(&[
         TOKEN_FIELDS,
-        "name ttl max_ttl period num_uses bound_cidrs alias_name_source audience bound_service_account_names \
-            bound_service_account_namespace_selector bound_service_account_namespaces",
+        "name ttl max_ttl period num_uses bound_cidrs alias_name_source audience \
+         bound_service_account_names bound_service_account_namespace_selector \
+         bound_service_account_namespaces",
     ]),
 ];
 

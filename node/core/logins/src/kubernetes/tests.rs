@@ -1,15 +1,17 @@
-use conclave_core::testing::logins::{Answer, World};
+use conclave_core::testing::logins::Answer;
 use conclave_kernel::error::Error;
 use conclave_kernel::external_call::{ExternalRequest, Task};
 use serde_json::{Value, json};
 
 use conclave_keys::jose::testing::Signer;
 
+use crate::testing::World;
+
 const REVIEWS: &str = "https://k8s:6443/apis/authentication.k8s.io/v1/tokenreviews";
 const CERTIFICATE: &str = include_str!("../../../keys/src/jose/vectors/certificate.txt");
 
 fn world() -> World {
-    let mut world = World::new(crate::METHODS);
+    let mut world = World::new();
     let settings = json!({ "kubernetes_host": "https://k8s:6443/", "kubernetes_ca_cert": CERTIFICATE });
     world.write("kubernetes/config", settings).unwrap();
     let role = json!({
@@ -390,7 +392,7 @@ fn tokens_of_the_old_kind_are_known_too() {
 
 #[test]
 fn what_a_mount_or_a_role_cannot_be_is_refused() {
-    let mut world = World::new(crate::METHODS);
+    let mut world = World::new();
     for (body, words) in [
         (json!({}), "no host provided"),
         (

@@ -4,12 +4,12 @@
 use bytes::Bytes;
 use conclave_access::policy::testing::SPELLINGS_OF_ROOT;
 use conclave_access::token::Method;
-use conclave_core::testing::logins::World;
 use conclave_kernel::error::Error;
 use serde_json::{Value, json};
 
-use super::super::jose::testing::Signer;
 use super::{aws_login, aws_says};
+use crate::testing::World;
+use conclave_keys::jose::testing::Signer;
 
 /// Sets up a login by a method, for tokens of these settings: the path to log in at, and the proof
 /// to send.
@@ -75,7 +75,7 @@ fn signed(world: &World, signer: &Signer) -> Value {
 #[test]
 fn no_login_gives_root_however_that_is_spelled() {
     for method in Method::ALL {
-        let mut world = World::new(crate::METHODS);
+        let mut world = World::new();
         world.from("10.0.0.1");
         let (login, proof) = way_in(&mut world, method, &json!({ "token_policies": "app" })).unwrap();
         assert!(world.write(&login, proof).is_ok(), "{login}: only the policies are wrong");
@@ -102,7 +102,7 @@ fn no_login_gives_root_however_that_is_spelled() {
 #[test]
 fn a_login_that_is_refused_leaves_nothing_that_lives() {
     for method in Method::ALL {
-        let mut world = World::new(crate::METHODS);
+        let mut world = World::new();
         let near = json!({ "token_policies": "app", "token_bound_cidrs": "10.0.0.1" });
         for tokens in [&json!({ "token_policies": "root" }), &near] {
             let (login, proof) = way_in(&mut world, method, tokens).unwrap();

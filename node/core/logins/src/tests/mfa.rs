@@ -1,7 +1,7 @@
 use conclave_access::identity::{self, AuthMounts, IdentityRequest};
 use conclave_access::mfa::api::{MfaCall, MfaRequest as R, handle};
-use conclave_access::mfa::{clear, pending_login};
-use conclave_core::testing::logins::{Answer, World};
+use conclave_access::mfa::{clear, validate};
+use conclave_core::testing::logins::Answer;
 use conclave_kernel::backend::mfa_codes::Codes;
 use conclave_kernel::effect::Effect;
 use conclave_kernel::error::Error;
@@ -9,6 +9,8 @@ use conclave_kernel::operation::Operation;
 use conclave_kernel::plan::PlanOutcome;
 use conclave_kernel::testing::START_MS as NOW_MS;
 use serde_json::{Value, json};
+
+use crate::testing::World;
 
 const PERIOD_MS: u64 = 30_000;
 const PASSWORD: &str = "hunter2";
@@ -40,7 +42,11 @@ impl World {
     fn identity(&mut self, request: IdentityRequest, captured: &str, body: Value) -> Value {
         let mounts = AuthMounts::of(&self.barrier, &self.table());
         let body = body.as_object().cloned().unwrap_or_default();
-        let reply = self.commit(|ctx| identity::handle(ctx, request, &mounts, captured, &body)).unwrap();
+        let reply = self
+            .commit(|ctx| {
+                identity::handle(ctx, request, &mounts, conclave_access::mfa::forget_entity, captured, &body)
+            })
+            .unwrap();
         reply.data.map_or(Value::Null, |data| serde_json::from_slice(&data).unwrap())
     }
 
@@ -99,7 +105,7 @@ impl World {
 
     fn plan_validate(&mut self, body: &Value) -> Result<PlanOutcome, Error> {
         let (table, from, body) = (self.table(), self.from, body.as_object().unwrap().clone());
-        self.plan(|ctx| pending_login::validate(ctx, &table, &body, from))
+        self.plan(|ctx| validate(ctx, &table, &body, from))
     }
 }
 
@@ -454,7 +460,7 @@ fn what_is_no_more_leaves_nothing_behind() {
 
 #[test]
 fn a_method_says_everything_anew_with_each_write() {
-    let mut world = World::new(crate::METHODS);
+    let mut world = World::new();
     let id =
         world.method(json!({ "issuer": "A", "method_name": "m", "period": "1m", "digits": 8, "qr_size": 0 }));
     let (told, _) = world.mfa(R::TotpRead, &id, json!({})).unwrap();
@@ -489,7 +495,7 @@ fn a_method_says_everything_anew_with_each_write() {
 
 #[test]
 fn an_enforcement_names_what_there_is() {
-    let mut world = World::new(crate::METHODS);
+    let mut world = World::new();
     let id = world.method(json!({ "issuer": "A" }));
     for (body, message) in [
         (json!({}), "missing method ids"),

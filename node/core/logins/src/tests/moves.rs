@@ -1,24 +1,15 @@
 //! Moving an auth mount: the new path has all of its records, and tokens from the old path are
 //! revoked.
 
-use conclave_access::policy::testing::permit;
 use conclave_access::token::{clear, store};
-use conclave_core::testing::logins::World;
 use conclave_kernel::error::Error;
-use conclave_kernel::mount;
 use conclave_kernel::operation::Operation;
-use conclave_kernel::plan::Reply;
 use serde_json::{Value, json};
 
 use super::{aws_login, aws_says, bob};
+use crate::testing::World;
 
 impl World {
-    pub(crate) fn remount(&mut self, from: &str, to: &str) -> Result<Reply, Error> {
-        let (table, permit) = (self.table(), permit(Operation::Write));
-        let body = json!({ "from": from, "to": to });
-        self.commit(|ctx| conclave_core::mount::remount(ctx, &permit, &table, body.as_object().unwrap()))
-    }
-
     fn clear(&mut self) {
         while let Some(txn) = self.plan(clear::next_batch).unwrap() {
             self.state.apply(&txn).unwrap();
@@ -42,7 +33,7 @@ fn logins(world: &mut World, place: &str) -> Vec<String> {
 
 #[test]
 fn a_mount_that_moves_keeps_its_users_and_ends_their_tokens() {
-    let mut world = World::new(crate::METHODS);
+    let mut world = World::new();
     bob(&mut world, json!({ "password": "x" }));
     world.write("approle/role/r", json!({ "role_id": "r" })).unwrap();
     world.write("approle/role/r/custom-secret-id", json!({ "secret_id": "s" })).unwrap();
@@ -80,7 +71,7 @@ fn a_mount_that_moves_keeps_its_users_and_ends_their_tokens() {
 
 #[test]
 fn batch_tokens_end_too() {
-    let mut world = World::new(crate::METHODS);
+    let mut world = World::new();
     let (token, ..) = bob(&mut world, json!({ "password": "x", "token_type": "batch", "token_ttl": "5m" }));
     assert!(world.holds(&token));
     world.remount("auth/userpass", "auth/people").unwrap();
@@ -89,7 +80,7 @@ fn batch_tokens_end_too() {
 
 #[test]
 fn a_login_that_was_decided_before_the_move_does_not_land() {
-    let mut world = World::new(crate::METHODS);
+    let mut world = World::new();
     world.write("approle/role/r", json!({ "role_id": "r" })).unwrap();
     world.write("approle/role/r/custom-secret-id", json!({ "secret_id": "s" })).unwrap();
     let proof = json!({ "role_id": "r", "secret_id": "s" });
@@ -101,7 +92,7 @@ fn a_login_that_was_decided_before_the_move_does_not_land() {
 
 #[test]
 fn where_no_mount_of_logins_can_be_is_said() {
-    let mut world = World::new(crate::METHODS);
+    let mut world = World::new();
     for (from, to, message) in [
         ("auth/userpass", "x", "cannot remount auth mount to non-auth mount \"x/\""),
         ("auth/token", "x", "cannot remount auth mount to non-auth mount \"x/\""),

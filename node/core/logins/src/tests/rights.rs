@@ -5,12 +5,13 @@ use conclave_access::policy::store as policies;
 use conclave_access::policy::terms::Terms;
 use conclave_access::policy::testing::access;
 use conclave_access::rights::{PathProperties, RightsRequest, handle};
-use conclave_core::testing::logins::World;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::error::Error;
 use conclave_kernel::operation::Operation;
 use conclave_kernel::plan::{Plan, PlanOutcome};
 use serde_json::{Value, json};
+
+use crate::testing::World;
 
 fn write_policy(world: &mut World, name: &str, text: &str) {
     let write = |txn| Plan { txn, reply: conclave_kernel::plan::Reply::no_content() };
@@ -38,7 +39,7 @@ fn explain(world: &mut World, token: &str, body: Value) -> Result<Value, Error> 
 
 #[test]
 fn another_tokens_rights_are_explained_only_to_who_has_sudo_for_that() {
-    let mut world = World::new(crate::METHODS);
+    let mut world = World::new();
     let (ann, of_ann) = holder(&mut world, "ann", r#"path "secret/ann" { capabilities = ["read"] }"#);
     let (bob, of_bob) =
         holder(&mut world, "bob", r#"path "sys/policies/explain" { capabilities = ["update"] }"#);
@@ -65,7 +66,7 @@ fn another_tokens_rights_are_explained_only_to_who_has_sudo_for_that() {
 /// right is missing for writing it, whether or not it is there.
 #[test]
 fn rights_are_explained_at_the_path_that_is_meant() {
-    let mut world = World::new(crate::METHODS);
+    let mut world = World::new();
     let (ann, _) = holder(&mut world, "ann", r#"path "secret/data/*" { capabilities = ["read", "update"] }"#);
     let caller = world.identify(&ann).unwrap();
     let place_of = |_, path: &str| PathProperties {
@@ -93,7 +94,7 @@ fn rights_are_explained_at_the_path_that_is_meant() {
 #[test]
 fn rules_by_the_metadata_of_a_secret_id_hold_for_all_tokens_of_its_role() {
     for token_type in ["service", "batch"] {
-        let mut world = World::new(crate::METHODS);
+        let mut world = World::new();
         let accessor = world.table().find("auth/approle").unwrap().accessor().to_owned();
         let zone = format!("{{{{identity.entity.aliases.{accessor}.metadata.zone}}}}");
         let rules =
@@ -134,7 +135,7 @@ fn rules_by_the_metadata_of_a_secret_id_hold_for_all_tokens_of_its_role() {
 /// All machines of a role are one alias, and after a power cut all of them log in at once.
 #[test]
 fn logins_that_say_different_things_of_one_alias_do_not_overtake_each_other() {
-    let mut world = World::new(crate::METHODS);
+    let mut world = World::new();
     world.write("approle/role/app", json!({ "role_id": "r" })).unwrap();
     let proofs: Vec<Value> = (0..4)
         .map(|host| {
@@ -171,7 +172,7 @@ fn logins_that_say_different_things_of_one_alias_do_not_overtake_each_other() {
 /// Metadata that was accepted for a secret ID must not prevent logins with it.
 #[test]
 fn a_login_may_tell_as_much_as_a_secret_id_may_say() {
-    let mut world = World::new(crate::METHODS);
+    let mut world = World::new();
     world.write("approle/role/app", json!({ "role_id": "r" })).unwrap();
     let metadata: serde_json::Map<String, Value> =
         (0..64).map(|number| (format!("key-{number}"), "x".repeat(240).into())).collect();

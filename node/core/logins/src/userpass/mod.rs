@@ -10,8 +10,8 @@ mod user;
 use conclave_access::login::policies_of;
 use conclave_access::method::{LoginMethod, RenewalTerms};
 use conclave_access::token::{LoginOrigin, Method, TokenEntry};
+use conclave_kernel::backend::Endpoint;
 use conclave_kernel::backend::endpoint::{on, with_effects};
-use conclave_kernel::backend::{Endpoint, Request};
 use conclave_kernel::context::Context;
 use conclave_kernel::error::Error;
 use conclave_kernel::mount::Mount;
@@ -19,7 +19,6 @@ use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
 
 use self::user::User;
 use crate::named::{self, TOKEN_FIELDS};
-use crate::outcome::LoginOutcome;
 
 pub struct Userpass;
 
@@ -41,7 +40,7 @@ const ENDPOINTS: &[Endpoint] = &[
         "users/{name}",
         "Create, read, update or delete a user.",
         &[
-            on(Read, |ctx, mount, request| named::read(ctx, mount, request, User::show)),
+            on(Read, |ctx, mount, request| named::read(ctx, mount, request, |user: User| user.show())),
             with_effects(Write, |ctx, mount, request| {
                 user::write(ctx, mount, &named::in_path(request)?, request)
             }),

@@ -1,4 +1,3 @@
-use conclave_core::testing::logins::World;
 use conclave_kernel::effect::Effect;
 use conclave_kernel::error::Error;
 use conclave_kernel::operation::Operation;
@@ -8,11 +7,12 @@ use conclave_kernel::query::Query;
 use serde_json::{Value, json};
 
 use super::locked::{locked_users, unlock_user};
+use crate::testing::{World, renewal_terms};
 
 const MINUTE_MS: u64 = 60_000;
 
 fn with_bob(more: Value) -> World {
-    let mut world = World::new(crate::METHODS);
+    let mut world = World::new();
     let mut user = json!({ "password": "hunter2" });
     user.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
     world.write("userpass/users/bob", user).unwrap();
@@ -280,7 +280,7 @@ fn a_token_can_be_renewed_while_its_user_is_unchanged() {
     let token = login(&mut world, "bob", "hunter2").unwrap();
     let renew = |world: &mut World| {
         let entry = world.identify(&token).unwrap().entry;
-        world.plan(|ctx| conclave_access::method::renewal_terms(ctx, &entry).map(drop))
+        world.plan(|ctx| renewal_terms(ctx, &entry))
     };
     renew(&mut world).unwrap();
     world.write("userpass/users/bob/policies", json!({ "token_policies": "b" })).unwrap();

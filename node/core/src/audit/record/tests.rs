@@ -1,7 +1,7 @@
 use std::sync::{Arc, LazyLock};
 
-use serde_json::{Value, json};
 use conclave_access::token::TokenEntry;
+use serde_json::{Value, json};
 
 use super::*;
 
@@ -16,7 +16,11 @@ fn entry() -> Arc<TokenEntry> {
 
 static ROOT: LazyLock<Vec<Arc<str>>> = LazyLock::new(|| vec!["root".into()]);
 
-fn asked<'a>(body: &'a [u8], query: &'a [(String, String)], entry: &'a Arc<TokenEntry>) -> AuditedRequest<'a> {
+fn asked<'a>(
+    body: &'a [u8],
+    query: &'a [(String, String)],
+    entry: &'a Arc<TokenEntry>,
+) -> AuditedRequest<'a> {
     AuditedRequest {
         id: "r-1",
         operation: operation_name(Operation::Write),
@@ -88,8 +92,14 @@ fn a_record_has_the_shape_of_openbaos() {
     let warnings = ["careful".to_owned()];
     let data = Some(&b"{\"version\":1}"[..]);
     let lease_id = Some(&b"\"database/creds/a/x\""[..]);
-    let answered =
-        AuditedResponse { status: 200, index: Some(7), data, lease_id, warnings: &warnings, ..AuditedResponse::default() };
+    let answered = AuditedResponse {
+        status: 200,
+        index: Some(7),
+        data,
+        lease_id,
+        warnings: &warnings,
+        ..AuditedResponse::default()
+    };
     let response = parsed(&response_of(&record, 0, Some(&salt), &[], &answered));
     assert_eq!(response["type"], "response");
     assert_eq!(response["request"], parsed(&request_of(&record, 0, None))["request"]);
@@ -135,7 +145,12 @@ fn a_token_that_is_handed_out_is_told_of_and_not_told() {
     let salt = Salt::new(b"k");
     let (caller, auth) = (entry(), login());
     let answered = AuditedResponse { status: 200, auth: Some(auth.as_bytes()), ..AuditedResponse::default() };
-    let stranger = AuditedRequest { token: None, caller: None, proves_identity_in_body: true, ..asked(b"{}", &[], &caller) };
+    let stranger = AuditedRequest {
+        token: None,
+        caller: None,
+        proves_identity_in_body: true,
+        ..asked(b"{}", &[], &caller)
+    };
     let record = stranger.write(Some(&salt));
     let anybody = json!({ "policy_results": { "allowed": true }, "token_type": "default" });
     assert_eq!(parsed(&request_of(&record, 0, None))["auth"], anybody);
@@ -166,8 +181,10 @@ fn a_token_that_is_handed_out_is_told_of_and_not_told() {
 fn a_login_that_hands_out_no_token_is_nobodys() {
     let salt = Salt::new(b"k");
     let caller = entry();
-    let record = AuditedRequest { caller: None, proves_identity_in_body: true, ..asked(b"{}", &[], &caller) }.write(Some(&salt));
-    let refused = AuditedResponse { status: 400, refusal: Some("no"), is_login: true, ..AuditedResponse::default() };
+    let record = AuditedRequest { caller: None, proves_identity_in_body: true, ..asked(b"{}", &[], &caller) }
+        .write(Some(&salt));
+    let refused =
+        AuditedResponse { status: 400, refusal: Some("no"), is_login: true, ..AuditedResponse::default() };
     let nobody = json!({ "token_type": "default" });
     assert_eq!(parsed(&response_of(&record, 0, Some(&salt), &[], &refused))["auth"], nobody);
     // Another factor is missing.
@@ -187,7 +204,8 @@ fn an_answer_that_is_wrapped_is_told_of_and_its_token_is_not_told() {
     );
     let (caller, auth) = (entry(), login());
     let (auth, wrap_info) = (Some(auth.as_bytes()), Some(info.as_bytes()));
-    let answered = AuditedResponse { status: 200, auth, wrap_info, is_login: true, ..AuditedResponse::default() };
+    let answered =
+        AuditedResponse { status: 200, auth, wrap_info, is_login: true, ..AuditedResponse::default() };
     let asked = AuditedRequest { wrap_ttl_s: Some(60), ..asked(b"", &[], &caller) };
     let response = response_of(&asked.write(Some(&salt)), 0, Some(&salt), &[], &answered);
     assert!(!String::from_utf8_lossy(&response).contains(CANARY));

@@ -1,7 +1,7 @@
 //! The key shares that were submitted so far.
 
-use serde::{Deserialize, Serialize};
 use conclave_kernel::error::Error;
+use serde::{Deserialize, Serialize};
 
 use super::super::config::SealConfig;
 use super::super::shamir::{SetId, Share};

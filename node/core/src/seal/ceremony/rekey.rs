@@ -4,15 +4,15 @@
 //! submitted; until then the old ones are. The seal's configuration is replaced by one write, so
 //! that at any moment exactly one set is valid.
 
-use conclave_proto::log::Txn;
+use conclave_kernel::context::Context;
 use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_kernel::error::Error;
 use conclave_kernel::fields;
-use conclave_keys::pgp::{self, Recipient};
-use conclave_kernel::context::Context;
 use conclave_kernel::operation::Operation;
 use conclave_kernel::plan::{Plan, Reply};
 use conclave_kernel::stored::Stored;
+use conclave_keys::pgp::{self, Recipient};
+use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
@@ -21,7 +21,10 @@ use super::super::handout::Handout;
 use super::super::init::replace_shares;
 use super::quorum::{SubmittedShares, recognise};
 use super::rekey_backup::Backup;
-use super::{CEREMONY_MS, Caller, Ceremony, Form, Running, Seal, Step, begun_by, cancel, check_cancel, key_in, load, new_nonce, nonce_in, plan_end, plan_keep, warned};
+use super::{
+    CEREMONY_MS, Caller, Ceremony, Form, Running, Seal, Step, begun_by, cancel, check_cancel, key_in, load,
+    new_nonce, nonce_in, plan_end, plan_keep, warned,
+};
 
 const INIT_FIELDS: [&str; 7] = [
     "secret_shares",

@@ -4,14 +4,14 @@
 
 use std::collections::BTreeMap;
 
-use conclave_proto::log::Txn;
+use conclave_kernel::context::Context;
 use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_kernel::error::Error;
-use conclave_keys::pgp::Recipient;
-use conclave_kernel::context::Context;
 use conclave_kernel::operation::Operation;
 use conclave_kernel::plan::{Plan, Reply};
 use conclave_kernel::stored;
+use conclave_keys::pgp::Recipient;
+use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 
 use super::{Caller, Ceremony};

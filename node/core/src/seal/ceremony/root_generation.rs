@@ -7,22 +7,25 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
-use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
-use zeroize::Zeroizing;
-use conclave_proto::secret::Secret;
 use conclave_access::token;
+use conclave_kernel::context::Context;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::error::Error;
-use conclave_keys::pgp::{self, Recipient};
-use conclave_kernel::context::Context;
 use conclave_kernel::operation::Operation;
 use conclave_kernel::plan::{Plan, Reply};
 use conclave_kernel::stored::Stored;
 use conclave_kernel::{base62, fields};
+use conclave_keys::pgp::{self, Recipient};
+use conclave_proto::secret::Secret;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+use zeroize::Zeroizing;
 
 use super::quorum::SubmittedShares;
-use super::{CEREMONY_MS, Ceremony, Form, Running, Seal, Step, begun_by, cancel, key_in, load, new_nonce, nonce_in, plan_end, plan_keep, warned};
+use super::{
+    CEREMONY_MS, Ceremony, Form, Running, Seal, Step, begun_by, cancel, key_in, load, new_nonce, nonce_in,
+    plan_end, plan_keep, warned,
+};
 
 const ATTEMPT_FIELDS: [&str; 3] = ["otp", "pgp_key", "key"];
 const UPDATE_FIELDS: [&str; 2] = ["key", "nonce"];
@@ -66,7 +69,10 @@ pub(super) fn handle(
     let current = load::<Generation>(ctx, seal)?;
     match (ceremony.step, ceremony.operation) {
         (Step::RootAttempt, Operation::Read) => {
-            let told = GenerationStatus { generation: current.map(|found| found.value), ..GenerationStatus::default() };
+            let told = GenerationStatus {
+                generation: current.map(|found| found.value),
+                ..GenerationStatus::default()
+            };
             Ok(told.reply(ceremony.form, seal).into())
         }
         (Step::RootAttempt, Operation::Write) => begin(ctx, ceremony, seal, current.is_some(), body),

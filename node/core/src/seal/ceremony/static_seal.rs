@@ -6,20 +6,23 @@
 //! shares already, and operators who take the static key away have shown that the shares still open
 //! the cluster.
 
-use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
+use conclave_kernel::context::Context;
 use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_kernel::error::Error;
 use conclave_kernel::fields;
-use conclave_kernel::context::Context;
 use conclave_kernel::operation::Operation;
 use conclave_kernel::plan::{Plan, Reply};
 use conclave_kernel::stored::Stored;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
 
 use super::super::config::SealConfig;
 use super::super::init::{remove_static_key, replace_static_key};
 use super::quorum::SubmittedShares;
-use super::{CEREMONY_MS, Ceremony, Running, Seal, Step, begun_by, cancel, key_in, load, new_nonce, nonce_in, plan_end, plan_keep, rekey};
+use super::{
+    CEREMONY_MS, Ceremony, Running, Seal, Step, begun_by, cancel, key_in, load, new_nonce, nonce_in,
+    plan_end, plan_keep, rekey,
+};
 
 const REPEATED: &str = "given key has already been provided for this change of the seal";
 

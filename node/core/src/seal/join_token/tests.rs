@@ -1,7 +1,7 @@
-use proptest::prelude::*;
 use conclave_kernel::crypto::testing::seeded;
 use conclave_kernel::testing::{START_MS as NOW_MS, barrier};
 use conclave_kernel::view::testing::MemoryView;
+use proptest::prelude::*;
 
 use super::*;
 

@@ -1,5 +1,5 @@
-use proptest::prelude::*;
 use conclave_kernel::crypto::testing::seeded;
+use proptest::prelude::*;
 
 use super::*;
 

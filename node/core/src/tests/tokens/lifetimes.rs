@@ -1,9 +1,9 @@
 //! How long tokens last by the settings of `auth/token/`.
 
-use serde_json::{Value, json};
 use conclave_access::policy::testing::permit;
 use conclave_kernel::mount;
 use conclave_kernel::operation::Operation;
+use serde_json::{Value, json};
 
 use super::*;
 

@@ -4,20 +4,21 @@ mod roles;
 
 use std::net::IpAddr;
 
-use serde_json::json;
 use crate::testing::logins::renew;
+use conclave_access::token_api::TokenRequest;
+use conclave_kernel::context::Context;
 use conclave_kernel::crypto::testing::seeded;
 use conclave_kernel::crypto::{Barrier, Kind};
-use conclave_kernel::mount::{Mount, MountTable};
 use conclave_kernel::error::Error;
-use conclave_kernel::context::Context;
+use conclave_kernel::mount::{Mount, MountTable};
 use conclave_kernel::testing::{START_MS as NOW_MS, barrier};
 use conclave_kernel::view::View as _;
 use conclave_kernel::view::testing::MemoryView;
+use serde_json::json;
 
-use conclave_access::token::*;
-use conclave_access::policy::{store as policies, Access, authorize};
 use conclave_access::policy::terms::Terms;
+use conclave_access::policy::{Access, authorize, store as policies};
+use conclave_access::token::*;
 
 const HOUR_MS: u64 = 3_600_000;
 
@@ -373,7 +374,7 @@ fn a_token_of_the_callers_own_choice_is_taken_once() {
     world.now_ms += 61_000;
     assert!(!world.holds(&child));
     let mut dropped = conclave_proto::log::Txn::default();
-    dropped.delete(super::token_key(&world.barrier, &world.barrier.token_hash(b"ci-token")));
+    dropped.delete(token_key(&world.barrier, &world.barrier.token_hash(b"ci-token")));
     world.state.apply(&dropped).unwrap();
     world.create("root", json!({ "id": "ci-token", "ttl": 60 })).unwrap();
     assert!(world.holds("ci-token") && !world.holds(&child));

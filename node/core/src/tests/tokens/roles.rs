@@ -1,14 +1,15 @@
 //! Token roles: the limits within which callers can create tokens.
 
-use serde_json::{Value, json};
+use conclave_access::token_api::{Caller, handle};
 use conclave_kernel::external_call::ExternalResponses;
 use conclave_kernel::external_call::Halt;
+use serde_json::{Value, json};
 
-use conclave_access::token::role;
 use super::*;
-use conclave_access::identity::{IdentityRequest, handle as ask_identity};
 use conclave_access::identity::mounts::AuthMounts;
+use conclave_access::identity::{IdentityRequest, handle as ask_identity};
 use conclave_access::policy::testing::SPELLINGS_OF_ROOT;
+use conclave_access::token::role;
 
 impl World {
     fn ask(&mut self, request: TokenRequest, captured: &str, body: Value) -> Result<Value, Error> {
@@ -31,6 +32,7 @@ impl World {
         let table = self.table();
         let plan = self.plan(|ctx| {
             let caller = Caller {
+                methods: conclave_logins::METHODS,
                 identified: &identified,
                 token,
                 path: &path,
@@ -64,7 +66,7 @@ impl World {
         let body = body.as_object().cloned().unwrap_or_default();
         let plan = self.plan(|ctx| {
             let mounts = AuthMounts::new(ctx.barrier, []);
-            ask_identity(ctx, request, &mounts, captured, &body)
+            ask_identity(ctx, request, &mounts, conclave_access::mfa::forget_entity, captured, &body)
         });
         let plan = plan.unwrap();
         self.state.apply(&plan.txn).expect("nothing came in between");

@@ -1,9 +1,9 @@
 //! Policies, and the permissions that they give a caller.
 
-use conclave_access::rights::RightsRequest;
-use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
 use conclave_access::policy::api::{Form, PolicyRequest};
 use conclave_access::policy::password_api::PasswordRequest;
+use conclave_access::rights::RightsRequest;
+use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
 
 use super::super::{Action, Route, Scope};
 use super::token;

@@ -14,12 +14,12 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use conclave_kernel::Error;
-use conclave_kernel::crypto::{Backup, Keyring, Kind, plain_key};
-use conclave_kernel::hold::{self, Hold};
-use conclave_kernel::context::Context;
 use conclave_core::seal::{self, SealConfig};
 use conclave_faults::failpoint::{Point, hit};
+use conclave_kernel::Error;
+use conclave_kernel::context::Context;
+use conclave_kernel::crypto::{Backup, Keyring, Kind, plain_key};
+use conclave_kernel::hold::{self, Hold};
 use conclave_proto::log::Txn;
 use conclave_proto::peer::StatusResponse;
 use conclave_proto::txn::Outcome;
@@ -30,15 +30,15 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 
 use crate::backup::handover::Handover;
-use crate::backup::slot::{RestoreMarker, Slot, self};
+use crate::backup::slot::{self, RestoreMarker, Slot};
 use crate::backup::{self, Contents, FormatError, Record, part_of, room};
 use crate::cluster::{Cluster, sweep};
 use crate::failure::Failure;
 use crate::seal::Unsealed;
-use crate::service::{Service, plan};
 use crate::service::answer::Answer;
 use crate::service::call::Call;
 use crate::service::unread::Unread;
+use crate::service::{Service, plan};
 
 /// Largest file that is taken.
 const FILE_BYTES_MAX: u64 = 64 * 1024 * 1024 * 1024;

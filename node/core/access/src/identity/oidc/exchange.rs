@@ -75,7 +75,10 @@ pub fn exchange(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Err
 }
 
 /// Authenticates the client. The answer does not reveal whether a client exists if its secret is wrong.
-fn asking<'t>(loaded: &'t Loaded, asked: &OidcCall<'_>) -> Result<Result<AuthenticatedClient<'t>, Refusal>, Error> {
+fn asking<'t>(
+    loaded: &'t Loaded,
+    asked: &OidcCall<'_>,
+) -> Result<Result<AuthenticatedClient<'t>, Refusal>, Error> {
     let refuse = |code, message: &str| Ok(Err(Refusal::new(code, message)));
     let field = |name: &str| Ok::<_, Error>(fields::text(asked.body, name)?.unwrap_or_default());
     let Some(provider) = loaded.table.providers.get(asked.captured) else {

@@ -166,8 +166,9 @@ pub fn write(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error>
     let (loaded, body) = (Loaded::load(ctx)?, asked.body);
     let mut table = loaded.table.clone();
     let present = table.keys.get(asked.captured).cloned();
-    let mut key =
-        present.clone().unwrap_or_else(|| NamedKey { allowed_client_ids: Vec::new(), ..NamedKey::built_in() });
+    let mut key = present
+        .clone()
+        .unwrap_or_else(|| NamedKey { allowed_client_ids: Vec::new(), ..NamedKey::built_in() });
     key.rotation_period_s = seconds(body, "rotation_period")?.unwrap_or(key.rotation_period_s);
     if key.rotation_period_s < ROTATION_PERIOD_S_MIN {
         return Err(Error::invalid("rotation_period must be at least one minute"));

@@ -6,7 +6,7 @@ use conclave_keys::jose::KeySet;
 use serde_json::{Map, Value, json};
 use sha2::{Digest as _, Sha256};
 
-use super::{OidcCall, Named, OidcRequest as R, Verb, handle, next_batch};
+use super::{Named, OidcCall, OidcRequest as R, Verb, handle, next_batch};
 use crate::identity::testing::{UP, World};
 
 const ADDRESS: &str = "https://node:8200";

@@ -1,12 +1,10 @@
 //! `config`: the settings of a mount. They are part of the mount table, so that using them costs no read.
 
-use conclave_kernel::backend::Request;
 use conclave_kernel::context::Context;
 use conclave_kernel::error::Error;
 use conclave_kernel::fields;
 use conclave_kernel::json_text::JsonText;
-use conclave_kernel::mount::{KvConfig, Mount, MountTable};
-use conclave_kernel::operation::Operation;
+use conclave_kernel::mount::{Mount, MountTable};
 use conclave_kernel::plan::{Plan, Reply};
 use conclave_kernel::query::Query;
 use conclave_proto::duration;

@@ -29,21 +29,103 @@ const ROOT_WARNING: &str = "Non-listing operations on the root of a K/V v2 mount
 const SETTINGS: &str = "cas_required delete_version_after max_versions metadata_cas_required";
 
 pub const ENDPOINTS: &[Endpoint] = &[
-    Endpoint::new("data/{path}", "Read, write, patch or delete a version of a secret.", &[on(Read, |ctx, mount, request| data::read(ctx, mount, &to_read(request)?, request)), on(Write, |ctx, mount, request| data::write(ctx, mount, &to_change(request)?, request)), on(Patch, |ctx, mount, request| patch::patch(ctx, mount, &to_change(request)?, request)), on(Delete, |ctx, mount, request| versions::delete_current(ctx, mount, &to_change(request)?))]).returns_secret(),
-    Endpoint::new("metadata/{path}", "Read, change or delete the metadata of a secret and all its versions, or list secrets.", &[on(Read, |ctx, mount, request| metadata::read(ctx, mount, &to_read(request)?, request)), on(Write, |ctx, mount, request| metadata::write(ctx, mount, &to_change(request)?, request)), on(Patch, |ctx, mount, request| metadata::patch(ctx, mount, &to_change(request)?, request)), on(Delete, |ctx, mount, request| metadata::delete(ctx, mount, &to_change(request)?)), on(List, |ctx, mount, request| metadata::list(ctx, mount, request.param("path"), request, false)), on(Scan, |ctx, mount, request| metadata::list(ctx, mount, request.param("path"), request, false))]).fields(&[SETTINGS, "path custom_metadata metadata_cas"]),
-    Endpoint::new("config", "Read or change the settings of the mount.", &[on(Read, |_, mount, request| Ok(config::read(mount, request.query).into())), on(Write, |ctx, mount, request| config::write(ctx, mount, request.body))]).fields(&[SETTINGS]),
-    Endpoint::new("delete/{path}", "Delete versions of a secret. They can be undeleted.", &[on(Write, |ctx, mount, request| versions::delete(ctx, mount, &to_change(request)?, request))]),
-    Endpoint::new("undelete/{path}", "Undelete versions of a secret.", &[on(Write, |ctx, mount, request| versions::undelete(ctx, mount, &to_change(request)?, request))]),
-    Endpoint::new("destroy/{path}", "Permanently destroy versions of a secret.", &[on(Write, |ctx, mount, request| versions::destroy(ctx, mount, &to_change(request)?, request))]),
+    Endpoint::new(
+        "data/{path}",
+        "Read, write, patch or delete a version of a secret.",
+        &[
+            on(Read, |ctx, mount, request| data::read(ctx, mount, &to_read(request)?, request)),
+            on(Write, |ctx, mount, request| data::write(ctx, mount, &to_change(request)?, request)),
+            on(Patch, |ctx, mount, request| patch::patch(ctx, mount, &to_change(request)?, request)),
+            on(Delete, |ctx, mount, request| versions::delete_current(ctx, mount, &to_change(request)?)),
+        ],
+    )
+    .returns_secret(),
+    Endpoint::new(
+        "metadata/{path}",
+        "Read, change or delete the metadata of a secret and all its versions, or list secrets.",
+        &[
+            on(Read, |ctx, mount, request| metadata::read(ctx, mount, &to_read(request)?, request)),
+            on(Write, |ctx, mount, request| metadata::write(ctx, mount, &to_change(request)?, request)),
+            on(Patch, |ctx, mount, request| metadata::patch(ctx, mount, &to_change(request)?, request)),
+            on(Delete, |ctx, mount, request| metadata::delete(ctx, mount, &to_change(request)?)),
+            on(List, |ctx, mount, request| metadata::list(ctx, mount, request.param("path"), request, false)),
+            on(Scan, |ctx, mount, request| metadata::list(ctx, mount, request.param("path"), request, false)),
+        ],
+    )
+    .fields(&[SETTINGS, "path custom_metadata metadata_cas"]),
+    Endpoint::new(
+        "config",
+        "Read or change the settings of the mount.",
+        &[
+            on(Read, |_, mount, request| Ok(config::read(mount, request.query).into())),
+            on(Write, |ctx, mount, request| config::write(ctx, mount, request.body)),
+        ],
+    )
+    .fields(&[SETTINGS]),
+    Endpoint::new(
+        "delete/{path}",
+        "Delete versions of a secret. They can be undeleted.",
+        &[on(Write, |ctx, mount, request| versions::delete(ctx, mount, &to_change(request)?, request))],
+    ),
+    Endpoint::new(
+        "undelete/{path}",
+        "Undelete versions of a secret.",
+        &[on(Write, |ctx, mount, request| versions::undelete(ctx, mount, &to_change(request)?, request))],
+    ),
+    Endpoint::new(
+        "destroy/{path}",
+        "Permanently destroy versions of a secret.",
+        &[on(Write, |ctx, mount, request| versions::destroy(ctx, mount, &to_change(request)?, request))],
+    ),
     // Needs sudo because it replaces a secret with all of its versions, whatever rules say of its data.
-    Endpoint::new("import/{path}", "Import a secret with its versions from another server.", &[on(Write, |ctx, mount, request| import::write(ctx, mount, &to_change(request)?, request))]).sudo(&[Write]),
-    Endpoint::new("subkeys/{path}", "Read the keys of a secret without their values.", &[on(Read, |ctx, mount, request| subkeys::read(ctx, mount, &to_read(request)?, request))]),
-    Endpoint::new("detailed-metadata/{path}", "List secrets with their metadata.", &[on(List, |ctx, mount, request| metadata::list(ctx, mount, request.param("path"), request, true)), on(Scan, |ctx, mount, request| metadata::list(ctx, mount, request.param("path"), request, true))]),
+    Endpoint::new(
+        "import/{path}",
+        "Import a secret with its versions from another server.",
+        &[on(Write, |ctx, mount, request| import::write(ctx, mount, &to_change(request)?, request))],
+    )
+    .sudo(&[Write]),
+    Endpoint::new(
+        "subkeys/{path}",
+        "Read the keys of a secret without their values.",
+        &[on(Read, |ctx, mount, request| subkeys::read(ctx, mount, &to_read(request)?, request))],
+    ),
+    Endpoint::new(
+        "detailed-metadata/{path}",
+        "List secrets with their metadata.",
+        &[
+            on(List, |ctx, mount, request| metadata::list(ctx, mount, request.param("path"), request, true)),
+            on(Scan, |ctx, mount, request| metadata::list(ctx, mount, request.param("path"), request, true)),
+        ],
+    ),
     // Needs sudo because it has the secret's values sent to a URL.
-    Endpoint::new("rotation/{path}", "Have a secret replaced through a webhook, or follow a static role of a database, or see how far that is.", &[on(Read, |ctx, mount, request| rotation::read(ctx, request.engines, mount, &to_read(request)?)), on(Write, |ctx, mount, request| rotation::write(ctx, mount, &to_change(request)?, request)), on(Delete, |ctx, mount, request| rotation::delete(ctx, mount, &to_change(request)?)), on(List, |ctx, mount, request| rotation::list(ctx, mount, request.param("path"), request))]).sudo(&[Write]),
-    Endpoint::new("rotate/{path}", "Begin the rotation of a secret now.", &[on(Write, |ctx, mount, request| rotation::rotate(ctx, mount, &to_change(request)?))]),
-    Endpoint::new("confirm-rotation/{path}", "End the earlier value of a secret: all consumers have the new one.", &[on(Write, |ctx, mount, request| rotation::confirm(ctx, mount, &to_change(request)?))]),
-    Endpoint::new("consumers/{path}", "Tell which version of a rotated secret a consumer has.", &[on(Write, |ctx, mount, request| rotation::report(ctx, mount, &to_change(request)?, request))]).fields(&["consumer version"]),
+    Endpoint::new(
+        "rotation/{path}",
+        "Have a secret replaced through a webhook, or follow a static role of a database, or see \
+         how far that is.",
+        &[
+            on(Read, |ctx, mount, request| rotation::read(ctx, request.engines, mount, &to_read(request)?)),
+            on(Write, |ctx, mount, request| rotation::write(ctx, mount, &to_change(request)?, request)),
+            on(Delete, |ctx, mount, request| rotation::delete(ctx, mount, &to_change(request)?)),
+            on(List, |ctx, mount, request| rotation::list(ctx, mount, request.param("path"), request)),
+        ],
+    )
+    .sudo(&[Write]),
+    Endpoint::new(
+        "rotate/{path}",
+        "Begin the rotation of a secret now.",
+        &[on(Write, |ctx, mount, request| rotation::rotate(ctx, mount, &to_change(request)?))],
+    ),
+    Endpoint::new(
+        "confirm-rotation/{path}",
+        "End the earlier value of a secret: all consumers have the new one.",
+        &[on(Write, |ctx, mount, request| rotation::confirm(ctx, mount, &to_change(request)?))],
+    ),
+    Endpoint::new(
+        "consumers/{path}",
+        "Tell which version of a rotated secret a consumer has.",
+        &[on(Write, |ctx, mount, request| rotation::report(ctx, mount, &to_change(request)?, request))],
+    )
+    .fields(&["consumer version"]),
 ];
 
 fn to_read(request: &Request<'_>) -> Result<SecretPath, Error> {

@@ -24,13 +24,10 @@ mod subkeys;
 mod versions;
 
 use conclave_faults::{Bug, planted};
-use conclave_kernel::backend::{Endpoint, Request};
 use conclave_kernel::context::Context;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::error::Error;
 use conclave_kernel::mount::Mount;
-use conclave_kernel::operation::Operation::{self, Delete, List, Patch, Read, Scan, Write};
-use conclave_kernel::plan::Plan;
 use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
 

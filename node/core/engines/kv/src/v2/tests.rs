@@ -1,8 +1,6 @@
 //! KV v2 as its clients see it. The scripts were compared with OpenBao 2.7.2; where Conclave
 //! differs, a test says so.
 
-use conclave_access::policy::testing::access;
-use conclave_access::policy::{Identity, authorize};
 use conclave_core::testing::engines::Harness;
 use conclave_kernel::backend::Request;
 use conclave_kernel::context::Context;
@@ -427,11 +425,11 @@ fn a_read_costs_two_gets_and_a_write_one_get_and_two_seals() {
         let counted = CountedView::new(context.view);
         let mut context = Context { view: &counted, ..context };
         let sealed_before = context.barrier.seals_done();
-        let permit = authorize(&Identity::root(), &access(operation, "v2/x")).unwrap();
+        let permit = conclave_access::policy::testing::permit(operation);
         let query = Query::default();
-        let request = Request::new(operation, "data/a/b/c", &query, &body);
-        let outcome =
-            conclave_kernel::backend::engine::handle(&mut context, &permit, mount, &request).unwrap();
+        let request =
+            Request { engines: crate::ENGINES, ..Request::new(operation, "data/a/b/c", &query, &body) };
+        let outcome = conclave_core::dispatch::permitted(&mut context, &permit, mount, &request).unwrap();
         assert!(matches!(outcome, PlanOutcome::Ready(plan) if plan.reply.status == 200));
         let sealed = context.barrier.seals_done() - sealed_before;
         assert_eq!((counted.gets.get(), counted.seeks.get(), sealed), (gets, 0, seals), "{operation:?}");
@@ -443,11 +441,12 @@ fn a_permit_is_good_for_its_own_operation_only() {
     let mut harness = Harness::with_mounts(crate::ENGINES);
     let table = harness.table();
     let (mount, _) = table.resolve("v2/data/foo").unwrap();
-    let permit = authorize(&Identity::root(), &access(Operation::Read, "v2/x")).unwrap();
+    let permit = conclave_access::policy::testing::permit(Operation::Read);
     let body = serde_json::Map::from_iter([("data".to_owned(), json!({}))]);
     let query = Query::default();
-    let request = Request::new(Operation::Write, "data/foo", &query, &body);
-    let refused = conclave_kernel::backend::engine::handle(&mut harness.context(), &permit, mount, &request);
+    let request =
+        Request { engines: crate::ENGINES, ..Request::new(Operation::Write, "data/foo", &query, &body) };
+    let refused = conclave_core::dispatch::permitted(&mut harness.context(), &permit, mount, &request);
     assert_eq!(refused.err(), Some(conclave_kernel::Error::Denied));
 }
 

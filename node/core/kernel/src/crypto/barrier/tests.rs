@@ -198,15 +198,14 @@ fn hashes_for_different_purposes_differ() {
     let token_hash = barrier.token_hash(b"x");
     assert_eq!(token_hash.len(), 2 * TOKEN_MAC_BYTES);
     assert_ne!(barrier.accessor_mac("x")[..TOKEN_MAC_BYTES], barrier.token_mac(b"x"));
-    let audit_hash = |device: &str, value: &str| barrier.audit_salt(device).hash(value);
-    assert_ne!(audit_hash("file", "x"), format!("hmac-sha256:{token_hash}"));
     assert_ne!(token_hash, hex::encode(&barrier.key(Kind::Token, ["x"])[1..]));
+    let audit_key = |device: &str| *barrier.audit_key(device);
     let mut mac = barrier.snapshot_mac();
     mac.update(b"x");
-    assert_ne!(audit_hash("file", "x"), format!("hmac-sha256:{}", hex::encode(mac.finish())));
-    assert_eq!(audit_hash("file", "x"), audit_hash("file", "x"));
-    assert_ne!(audit_hash("file", "x"), audit_hash("file", "y"));
-    assert_ne!(audit_hash("file", "x"), audit_hash("syslog", "x"));
+    assert_ne!(audit_key("x")[..TOKEN_MAC_BYTES], barrier.token_mac(b"x"));
+    assert_ne!(audit_key("x")[..], mac.finish()[..]);
+    assert_eq!(audit_key("file"), audit_key("file"));
+    assert_ne!(audit_key("file"), audit_key("syslog"));
 }
 
 #[test]

@@ -1,8 +1,6 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use conclave_access::method;
-use conclave_core::testing::logins::World;
 use conclave_kernel::external_call::Halt;
 use conclave_kernel::external_call::{ExternalResponse, ExternalResponses, ExternalResult, Task};
 use conclave_kernel::testing::START_MS as NOW_MS;
@@ -14,6 +12,7 @@ use x509_parser::asn1_rs::{Any, BitString, Class, Enumerated, Header, Length, Se
 
 use super::super::tests::{Authority, client, pem};
 use super::request::{CertId, der, sequence};
+use crate::testing::World;
 
 const UNSUITABLE: &str = "no chain matching all constraints could be found for this login certificate";
 const MINUTE_MS: u64 = 60_000;
@@ -248,7 +247,7 @@ fn who_does_not_answer_is_as_the_role_says() {
 
 #[test]
 fn nobody_is_asked_about_who_would_be_refused_anyway() {
-    let (mut world, root) = (World::new(crate::METHODS), Authority::new("root"));
+    let (mut world, root) = (World::new(), Authority::new("root"));
     let role = json!({
         "certificate": root.pem(), "ocsp_enabled": true, "ocsp_servers_override": "http://one",
         "allowed_common_names": "a*",
@@ -342,7 +341,7 @@ fn the_role_may_name_who_else_speaks_for_an_issuer() {
 
 #[test]
 fn a_certificate_that_is_named_needs_its_issuer_named() {
-    let (mut world, root) = (World::new(crate::METHODS), Authority::new("root"));
+    let (mut world, root) = (World::new(), Authority::new("root"));
     let leaf = [root.issue(&client("alice"))];
     world.elsewhere = response(ResponseSpec::by(&root).of(&leaf[0]));
     world.role(
@@ -408,7 +407,7 @@ fn a_token_of_who_was_revoked_is_not_renewed() {
     for (status, is_renewed) in [(0, true), (1, false)] {
         let mut responses = ExternalResponses::default();
         let mut renew = |responses: &ExternalResponses, shown: &[Bytes]| {
-            world.plan(|ctx| method::may_renew(ctx, &entry, Some(shown), responses))
+            world.plan(|ctx| crate::METHODS.may_renew(ctx, &entry, Some(shown), responses))
         };
         let stranger = [root.issue(&client("alice"))];
         assert!(

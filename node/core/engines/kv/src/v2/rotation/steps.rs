@@ -16,7 +16,7 @@ use zeroize::Zeroizing;
 
 use super::settings::Settings;
 use super::webhook::{self, Message, Step, Verdict};
-use super::{AREA, Fields, Retiring, Rotation, Run, delete_record, following, item, load, put};
+use super::{AREA, Fields, Retiring, Rotation, Run, delete_record, following, load, put};
 use crate::v2::{Slot, data};
 
 /// When a step is retried if its response was never recorded, in milliseconds: longer than a request can take.

@@ -478,6 +478,6 @@ fn it_takes_sudo_to_have_a_secret_sent_to_a_url() {
         (Operation::Write, "v2/rotate/a", false),
         (Operation::Write, "v2/data/rotation/a", false),
     ] {
-        assert_eq!(conclave_kernel::backend::engine::needs_sudo(&table, operation, path), needs, "{path}");
+        assert_eq!(crate::ENGINES.needs_sudo(&table, operation, path), needs, "{path}");
     }
 }

@@ -1,0 +1,42 @@
+//! A cluster in memory with this crate's methods. It is a type of this crate, so that each method's tests can add to it.
+
+use std::ops::{Deref, DerefMut};
+
+use conclave_access::token::TokenEntry;
+use conclave_core::testing::logins;
+use conclave_kernel::Error;
+use conclave_kernel::context::Context;
+
+pub struct World(logins::World);
+
+impl World {
+    pub fn new() -> Self {
+        Self(logins::World::new(crate::METHODS))
+    }
+
+    pub fn from(&mut self, address: &str) -> &mut Self {
+        self.0.from(address);
+        self
+    }
+}
+
+impl Deref for World {
+    type Target = logins::World;
+
+    fn deref(&self) -> &Self::Target {
+        &self.0
+    }
+}
+
+impl DerefMut for World {
+    fn deref_mut(&mut self) -> &mut Self::Target {
+        &mut self.0
+    }
+}
+
+/// Whether the user or role of a token allows its renewal.
+pub fn renewal_terms(ctx: &Context<'_>, entry: &TokenEntry) -> Result<(), Error> {
+    let origin = entry.login.as_ref().unwrap();
+    let method = crate::METHODS.iter().find(|method| method.kind() == origin.method).unwrap();
+    method.renewal_terms(ctx, origin, entry).map(drop)
+}
