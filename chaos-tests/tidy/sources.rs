@@ -31,7 +31,11 @@ fn is_rust(name: &str) -> bool {
 /// Sources of the program, without its tests: by these names they are compiled for tests only.
 pub fn is_program(name: &str) -> bool {
     let tests = ["/tests.rs", "_tests.rs", "/testing.rs"].iter().any(|end| name.ends_with(end));
-    is_rust(name) && name.contains("src/") && !tests && !name.contains("/tests/")
+    is_rust(name)
+        && name.contains("src/")
+        && !tests
+        && !name.contains("/tests/")
+        && !name.contains("/testing/")
 }
 
 fn is_text(name: &str) -> bool {

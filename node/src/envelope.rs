@@ -4,7 +4,8 @@
 //! nodes of all releases understand.
 
 use bytes::Bytes;
-use conclave_kernel::plan::{Reply, ReplyLease};
+use conclave_kernel::Reply;
+use conclave_kernel::plan::ReplyLease;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use zeroize::Zeroizing;

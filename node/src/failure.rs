@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use conclave_kernel::Error;
-use conclave_kernel::operation::Operation;
+use conclave_kernel::{Error, Operation};
 
 /// How soon a client may try again when the cluster has no leader.
 const RETRY_AFTER: Duration = Duration::from_secs(1);

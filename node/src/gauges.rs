@@ -6,7 +6,7 @@ pub mod failing;
 use std::time::UNIX_EPOCH;
 
 use conclave_kernel::lease::quota::LeaseQuotas;
-use conclave_kernel::mount::{Mount, MountTable};
+use conclave_kernel::{Mount, MountTable};
 use metrics::gauge;
 
 use crate::cluster::Cluster;

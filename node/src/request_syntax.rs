@@ -3,8 +3,7 @@
 //! The HTTP listener parses a client's request with these functions, and the leader parses a forwarded one again with the same.
 
 use conclave_access::wrapping::WRAP_S_MAX;
-use conclave_kernel::operation::Operation;
-use conclave_kernel::query::Query;
+use conclave_kernel::{Operation, Query};
 use conclave_proto::path::{PathError, SecretPath, decode_percent};
 use conclave_proto::wire;
 

@@ -44,7 +44,8 @@ impl Measured {
         let turns = self.rates[system].iter().zip(&self.rates[other]);
         let mut ratios: Vec<f64> = turns.map(|(one, other)| one.per_second / other.per_second).collect();
         ratios.sort_by(f64::total_cmp);
-        ratios[ratios.len() / 2]
+        // With an even number of turns, the upper of the two in the middle would flatter the first system.
+        ratios[(ratios.len() - 1) / 2].midpoint(ratios[ratios.len() / 2])
     }
 }
 

@@ -7,7 +7,8 @@ use std::sync::LazyLock;
 
 use aes_gcm::aead::{AeadInOut as _, KeyInit as _};
 use aes_gcm::{Aes256Gcm, Nonce};
-use conclave_kernel::crypto::{Barrier, Keyring, RootKey};
+use conclave_kernel::Barrier;
+use conclave_kernel::crypto::{Keyring, RootKey};
 use hkdf::Hkdf;
 use sha2::Sha256;
 

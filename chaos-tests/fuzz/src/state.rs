@@ -1,7 +1,8 @@
 //! A cluster's state in memory: storage's own maps, changed by the `apply` of every replica, seen
 //! through core's view.
 
-use conclave_kernel::view::{Cursor, Record, View, ViewError};
+use conclave_kernel::View;
+use conclave_kernel::view::{Cursor, Record, ViewError};
 use conclave_proto::log::{Batch, Txn};
 use conclave_proto::txn::Outcome;
 use conclave_storage::StoredRecord;

@@ -4,17 +4,15 @@
 //!
 //! Each batch is idempotent: a record that has changed since the restore is left as it is.
 
-use crate::lease::expiry;
 use conclave_kernel::backend::Engines;
-use conclave_kernel::context::Context;
 use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_kernel::due::{self, Item};
-use conclave_kernel::error::Error;
-use conclave_kernel::mount::MountTable;
 use conclave_kernel::restore::PreRestoreState;
 use conclave_kernel::scan::right_after;
-use conclave_kernel::view::View;
+use conclave_kernel::{Context, Error, MountTable};
 use conclave_proto::log::Txn;
+
+use crate::lease::expiry;
 
 /// A batch ends after this many entries were scanned, or after `WRITES_MAX` writes.
 const ENTRIES_SCANNED_MAX: usize = 1_000;

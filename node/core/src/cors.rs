@@ -1,11 +1,7 @@
 //! `sys/config/cors`: the origins whose pages may call the API from a browser.
 
-use conclave_kernel::context::Context;
-use conclave_kernel::crypto::{Barrier, Kind, plain_key};
-use conclave_kernel::error::Error;
-use conclave_kernel::plan::{Plan, Reply};
-use conclave_kernel::view::View;
-use conclave_kernel::{fields, stored};
+use conclave_kernel::crypto::{Kind, plain_key};
+use conclave_kernel::{Barrier, Context, Error, Plan, Reply, View, fields, stored};
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};

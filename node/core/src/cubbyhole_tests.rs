@@ -1,18 +1,16 @@
 //! Cubbyholes: which token has access, and when they end.
 
-use super::*;
 use conclave_access::policy::{Access, authorize};
 use conclave_access::token::{
     self, Creation, Creator, TokenCaches, plan_create, plan_revoke, plan_root_token,
 };
-use conclave_kernel::crypto::Barrier;
 use conclave_kernel::crypto::testing::seeded;
-use conclave_kernel::mount::MountTable;
-use conclave_kernel::query::Query;
 use conclave_kernel::testing::{START_MS as NOW_MS, barrier};
 use conclave_kernel::view::testing::MemoryView;
+use conclave_kernel::{Barrier, MountTable, Query};
 use serde_json::{Map, Value, json};
 
+use super::*;
 use crate::testing::logins::renew;
 
 /// One root token, and tokens made with it.

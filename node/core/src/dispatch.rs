@@ -1,12 +1,8 @@
 //! The two ways to an engine's handlers: with a [`Permit`], or to an endpoint that is open to all (I3).
 
 use conclave_access::policy::Permit;
-use conclave_kernel::backend::{Request, endpoint};
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
-use conclave_kernel::mount::Mount;
-use conclave_kernel::operation::Operation;
-use conclave_kernel::plan::PlanOutcome;
+use conclave_kernel::backend::endpoint;
+use conclave_kernel::{Context, Error, Mount, Operation, PlanOutcome, Request};
 
 /// Plans a request that policies have allowed.
 pub fn permitted(

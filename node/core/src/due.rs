@@ -3,13 +3,11 @@
 use std::collections::BTreeSet;
 
 use conclave_kernel::backend::Engines;
-use conclave_kernel::context::Context;
 use conclave_kernel::due::{Entry, Item, Step};
 use conclave_kernel::effect::EffectResults;
-use conclave_kernel::error::Error;
 use conclave_kernel::hold::Hold;
 use conclave_kernel::lease::secret;
-use conclave_kernel::stored;
+use conclave_kernel::{Context, Error, stored};
 
 use crate::hold;
 use crate::lease::expiry;

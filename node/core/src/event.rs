@@ -3,12 +3,10 @@
 
 use bytes::Bytes;
 use conclave_kernel::backend::Engines;
-use conclave_kernel::crypto::{Barrier, Kind, Opened};
-use conclave_kernel::error::Error;
+use conclave_kernel::crypto::{Kind, Opened};
 use conclave_kernel::event::{ANNOUNCEMENTS, Announcement, ChangedRecord};
-use conclave_kernel::mount::{Mount, MountTable};
-use conclave_kernel::stored;
 use conclave_kernel::time::time_text;
+use conclave_kernel::{Barrier, Error, Mount, MountTable, stored};
 use serde_json::{Map, Value, json};
 
 use crate::alert::{self, Alert};
@@ -142,10 +140,10 @@ fn envelope(cluster: &str, id: &str, time_ms: u64, data: Value) -> Bytes {
 
 #[cfg(test)]
 mod tests {
-    use crate::testing::engines::Harness;
+    use conclave_kernel::View as _;
 
     use super::*;
-    use conclave_kernel::view::View as _;
+    use crate::testing::engines::Harness;
 
     /// The types and paths of the events that requests make, one line each.
     fn events_of(harness: &mut Harness, lines: &str) -> Vec<String> {

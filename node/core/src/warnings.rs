@@ -1,13 +1,9 @@
 //! Warns of policies that a request names and that do not exist.
 
 use conclave_access::policy::{name, store};
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
-use conclave_kernel::fields;
-use conclave_kernel::plan::Reply;
-use serde_json::{Map, Value};
-
 use conclave_kernel::known_fields::KnownFields;
+use conclave_kernel::{Context, Error, Reply, fields};
+use serde_json::{Map, Value};
 
 /// The fields that name policies.
 const POLICY_FIELDS: [&str; 4] = ["policies", "token_policies", "allowed_policies", "disallowed_policies"];

@@ -34,8 +34,7 @@ use arc_swap::ArcSwapOption;
 use conclave_core::audit::{
     AuditedHeaders, AuditedRequest, DeviceTable, Enabled, LogHead, Salt, operation_name,
 };
-use conclave_kernel::crypto::Barrier;
-use conclave_kernel::operation::Operation;
+use conclave_kernel::{Barrier, Operation};
 use conclave_runtime::clock::wall_clock_ns;
 use device::Device;
 use futures::StreamExt as _;

@@ -6,7 +6,8 @@ use std::io::Read;
 use std::sync::LazyLock;
 
 use conclave_core::seal::SealConfig;
-use conclave_kernel::crypto::{Backup, Barrier, Kind, Recipient};
+use conclave_kernel::Barrier;
+use conclave_kernel::crypto::{Backup, Kind, Recipient};
 
 use super::file::{self, FormatError, Meta, Signed};
 use super::slot::Slot;

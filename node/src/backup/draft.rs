@@ -5,7 +5,8 @@ use std::io::{self, BufWriter, Seek as _, Write};
 use std::path::Path;
 use std::sync::Arc;
 
-use conclave_kernel::crypto::{Backup, Barrier, Kind, plain_key};
+use conclave_kernel::Barrier;
+use conclave_kernel::crypto::{Backup, Kind, plain_key};
 use conclave_storage::{StateReader, StorageError};
 use sha2::{Digest as _, Sha256};
 

@@ -2,7 +2,7 @@
 
 use std::io::{self, BufReader, Read, Write};
 
-use conclave_kernel::crypto::Barrier;
+use conclave_kernel::Barrier;
 use conclave_proto::wire::RECORD_BYTES_MAX;
 use flate2::Compression;
 use flate2::read::GzDecoder;

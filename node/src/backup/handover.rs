@@ -8,10 +8,9 @@
 //! unsealed, and this cluster's own key shares undo the restore.
 
 use conclave_core::seal::{self, SealConfig};
-use conclave_kernel::Error;
-use conclave_kernel::context::Context;
 use conclave_kernel::crypto::{Backup, Kind, Recipient, RootKey, plain_key};
 use conclave_kernel::hold::Hold;
+use conclave_kernel::{Context, Error};
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;

@@ -14,9 +14,9 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
-use conclave_kernel::Error;
 use conclave_kernel::crypto::{Backup, Kind, after_prefix, plain_key};
-use conclave_kernel::view::{View, ViewError};
+use conclave_kernel::view::ViewError;
+use conclave_kernel::{Error, View};
 use conclave_proto::counted::{self, SECOND_SLOT};
 use conclave_proto::log::Txn;
 

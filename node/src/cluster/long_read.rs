@@ -8,8 +8,8 @@ use std::cell::Cell;
 use std::sync::Arc;
 use std::time::Duration;
 
-use conclave_kernel::Error;
-use conclave_kernel::view::{Cursor, Folder, OpenValue, ReadFolder, Record, Stamp, Value, View, ViewError};
+use conclave_kernel::view::{Cursor, Folder, OpenValue, ReadFolder, Record, Stamp, Value, ViewError};
+use conclave_kernel::{Error, View};
 use conclave_runtime::blocking::{processors, run_blocking, spare_processors};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;

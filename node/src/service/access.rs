@@ -3,17 +3,15 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use crate::registry::ENGINES;
 use conclave_access::policy::{Access, Acl, Identity, Permit, authorize};
 use conclave_access::rights;
-use conclave_kernel::Error;
-use conclave_kernel::mount::{Mount, MountTable};
-use conclave_kernel::operation::Operation;
+use conclave_kernel::{Error, Mount, MountTable, Operation};
 use serde_json::{Map, Value};
 
 use super::call::Call;
 use super::route::{self, Action, Route, Sent};
 use crate::failure::Failure;
+use crate::registry::ENGINES;
 
 /// The state's data on the target of a request.
 #[derive(Default)]

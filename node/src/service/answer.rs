@@ -3,15 +3,15 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
-use crate::envelope::{self, Shape};
 use bytes::Bytes;
-use conclave_kernel::plan::Reply;
+use conclave_kernel::Reply;
 use conclave_proto::wire::WARNING_NOTHING_CHANGED;
 use serde::Serialize;
 use serde_json::Value;
 use tokio::sync::mpsc;
 
 use super::call::Call;
+use crate::envelope::{self, Shape};
 use crate::failure::Failure;
 use crate::limit::Allowance;
 use crate::metrics;

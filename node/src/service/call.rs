@@ -4,14 +4,10 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use crate::registry::ENGINES;
-use crate::request_syntax;
 use bytes::Bytes;
-use conclave_kernel::backend::Request;
 use conclave_kernel::backend::mfa_codes::Codes;
 use conclave_kernel::effect::EffectResults;
-use conclave_kernel::operation::Operation;
-use conclave_kernel::query::Query;
+use conclave_kernel::{Operation, Query, Request};
 use conclave_proto::path::SecretPath;
 use conclave_proto::secret::Secret;
 use hyper::HeaderMap;
@@ -22,6 +18,8 @@ use super::audited::Trace;
 use super::body::Body;
 use super::unread::Unread;
 use crate::failure::Failure;
+use crate::registry::ENGINES;
+use crate::request_syntax;
 
 /// One request, whichever wire API it came by.
 pub struct Call {

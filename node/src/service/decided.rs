@@ -2,16 +2,16 @@
 
 use std::time::Duration;
 
-use crate::envelope::Shape;
 use conclave_access::policy::api::Form;
 use conclave_access::rights::RightsRequest;
 use conclave_core::seal::ceremony;
 use conclave_kernel::effect::Effect;
-use conclave_kernel::plan::{Plan, PlanOutcome, Reply};
+use conclave_kernel::{Plan, PlanOutcome, Reply};
 
 use super::answer::Answer;
 use super::call::Call;
 use super::route::{Action, AuthMountRequest};
+use crate::envelope::Shape;
 use crate::failure::Failure;
 
 /// A decision: the transaction to commit, and the answer once it is.

@@ -7,11 +7,9 @@
 use std::time::Duration;
 
 use conclave_faults::{Bug, planted};
-use conclave_kernel::Error;
-use conclave_kernel::context::Context;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::plan::RawBody;
-use conclave_kernel::plan::{Plan, Reply};
+use conclave_kernel::{Context, Error, Plan, Reply};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use zeroize::Zeroizing;

@@ -1,7 +1,7 @@
 //! The label under which a request is counted in the metrics.
 
 use conclave_access::token_api::TokenRequest;
-use conclave_kernel::operation::Operation;
+use conclave_kernel::Operation;
 
 use super::route::Action;
 

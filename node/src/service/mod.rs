@@ -40,7 +40,6 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Instant;
 
-use crate::registry::ENGINES;
 pub use answer::{Answer, Body as AnswerBody, Streamed};
 pub use audited::RejectedRequest;
 pub use body::{Body, Budget, Reservation, parse_object};
@@ -49,9 +48,8 @@ use conclave_access::token::Method;
 use conclave_core::lease::LeaseRequest;
 use conclave_drivers::external_client::ExternalClient;
 use conclave_faults::{Bug, planted};
-use conclave_kernel::Error;
 use conclave_kernel::backend::Endpoint;
-use conclave_kernel::mount::MountTable;
+use conclave_kernel::{Error, MountTable};
 use conclave_runtime::yielding::yield_now;
 pub use forward::{forwarded_call, to_wire};
 pub use route::{Action, Route, Scope, routes};
@@ -63,6 +61,7 @@ use crate::failure::Failure;
 use crate::limit::{Allowance, Limits, RateLimited};
 use crate::metrics;
 use crate::node::Node;
+use crate::registry::ENGINES;
 
 /// Answers requests for one node.
 pub struct Service {

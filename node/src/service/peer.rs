@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use conclave_kernel::context::Context;
+use conclave_kernel::Context;
 use conclave_proto::log::Txn;
 use conclave_proto::peer::{
     CheckMembershipRequest, CheckMembershipResponse, ForwardRequest, ForwardResponse, PeerAddress,

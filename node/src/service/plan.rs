@@ -3,6 +3,7 @@
 
 mod logins;
 mod secrets;
+mod trace;
 mod warnings;
 mod watching;
 
@@ -10,29 +11,20 @@ use std::cell::RefCell;
 use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 
-use crate::envelope::Shape;
-use crate::registry::ENGINES;
-use crate::registry::METHODS;
 use conclave_access::identity::oidc::{self, OidcRequest};
 use conclave_access::identity::{self, AuthMounts};
 use conclave_access::policy::{self, Permit};
 use conclave_access::token::{self, Identified};
-use conclave_access::token_api;
-use conclave_access::token_api::TokenRequest;
+use conclave_access::token_api::{self, TokenRequest};
 use conclave_access::wrapping::{self, WrappingRequest};
 use conclave_access::{mfa, rights};
 use conclave_core::audit::{self, DeviceTable};
 use conclave_core::seal::ceremony::{self, Ceremony, Step};
 use conclave_core::{alert, backup_schedule, cors, cubbyhole, quota};
 use conclave_faults::{Bug, planted};
-use conclave_kernel::Error;
-use conclave_kernel::context::Context;
 use conclave_kernel::external_call::Halt;
-use conclave_kernel::mount::{self, MountTable};
-use conclave_kernel::operation::Operation;
 use conclave_kernel::paging::page_of;
-use conclave_kernel::plan::{Plan, PlanOutcome, Reply};
-use conclave_kernel::view::View;
+use conclave_kernel::{Context, Error, MountTable, Operation, Plan, PlanOutcome, Reply, View, mount};
 use conclave_keys::tools;
 use conclave_proto::log::Txn;
 use serde_json::{Map, Value};
@@ -48,7 +40,9 @@ use super::{quotas, sys};
 use crate::backup::slot::RestoreMarker;
 use crate::cluster::Cluster;
 use crate::cluster::long_read::{self, StepLimitedView};
+use crate::envelope::Shape;
 use crate::failure::Failure;
+use crate::registry::{ENGINES, METHODS};
 use crate::seal::Unsealed;
 
 /// A mount table that a decision has loaded. It is cached only afterwards, because an optimistic read may be
@@ -499,40 +493,6 @@ impl Decision<'_> {
         let static_key = own_key.as_deref();
         let ceremony = Ceremony { step, form, operation: self.call.operation, caller, root_key, static_key };
         Ok(ceremony::handle(ctx, &ceremony, body)?)
-    }
-
-    /// Notes the caller, the mounts and the target of this decision for the audit records.
-    fn trace(&self, caller: Option<(&Identified, bool)>, table: &Arc<MountTable>, target: &Target) {
-        if self.call.trace.is_none() {
-            return;
-        }
-        let caller = caller.map(|(caller, allowed)| AuditCaller::of(caller, self.call, allowed, target));
-        let mounts = Some(Arc::clone(table));
-        self.note(AuditContext { caller, mounts, creates: target.creates, proves_identity_in_body: false });
-    }
-
-    fn trace_unauthenticated(&self, failure: &Failure) {
-        if failure.is_denial() {
-            self.note(AuditContext {
-                mounts: self.unsealed.caches.mounts.load_full(),
-                ..AuditContext::default()
-            });
-        }
-    }
-
-    /// Traces a request that needs no token, because its body has the proof.
-    fn trace_open(&self, table: &Arc<MountTable>) {
-        self.note(AuditContext {
-            mounts: Some(Arc::clone(table)),
-            proves_identity_in_body: true,
-            ..AuditContext::default()
-        });
-    }
-
-    fn note(&self, seen: AuditContext) {
-        if let Some(trace) = &self.call.trace {
-            trace.saw(seen);
-        }
     }
 
     /// Whether policies must allow `create`, and the audit record says so.

@@ -1,14 +1,12 @@
 //! The data that quotas need about a request and the mounts.
 
-use crate::registry::METHODS;
 use conclave_access::token::Method;
 use conclave_core::quota::api::QuotaMount;
-use conclave_kernel::Error;
-use conclave_kernel::context::Context;
-use conclave_kernel::mount::MountTable;
+use conclave_kernel::{Context, Error, MountTable};
 
 use super::call::Call;
 use crate::cluster::Cluster;
+use crate::registry::METHODS;
 
 /// The mount at exactly this path.
 pub fn mounted(table: &MountTable, path: &str) -> Option<QuotaMount> {

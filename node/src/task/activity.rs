@@ -8,10 +8,8 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::registry::ENGINES;
 use conclave_core::alert::{Client, Rule, Settings};
-use conclave_kernel::mount::MountTable;
-use conclave_kernel::operation::Operation;
+use conclave_kernel::{MountTable, Operation};
 use conclave_proto::peer::{Act, Activity, ReportActivityRequest};
 use conclave_runtime::blocking::run_blocking;
 use prost::Message as _;
@@ -22,6 +20,7 @@ use crate::cluster::Cluster;
 use crate::cluster::reported::{WAITING_MAX, WHAT};
 use crate::metrics;
 use crate::node::Node;
+use crate::registry::ENGINES;
 use crate::seal::Unsealed;
 use crate::service::known_mounts;
 

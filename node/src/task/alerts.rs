@@ -7,7 +7,7 @@ use std::time::Duration;
 use conclave_core::alert::{Alert, Detector, SINCE_FORMAT, Settings};
 use conclave_core::audit::write_alert;
 use conclave_drivers::external_client::ExternalClient;
-use conclave_kernel::context::Context;
+use conclave_kernel::Context;
 use conclave_kernel::external_call::ExternalRequest;
 use conclave_proto::peer::Activity;
 use conclave_proto::txn::Outcome;

@@ -3,13 +3,10 @@
 
 use std::time::Duration;
 
-use crate::registry::ENGINES;
 use conclave_access::{identity, mfa, token};
 use conclave_core::lease;
-use conclave_kernel::Error;
-use conclave_kernel::context::Context;
 use conclave_kernel::crypto::{Kind, plain_key};
-use conclave_kernel::mount::MountTable;
+use conclave_kernel::{Context, Error, MountTable};
 use conclave_proto::log::Txn;
 use conclave_proto::txn::Outcome;
 use conclave_runtime::blocking::run_blocking;
@@ -18,6 +15,7 @@ use tokio::time::Instant;
 use crate::backup::slot::RestoreMarker;
 use crate::cluster::Cluster;
 use crate::metrics;
+use crate::registry::ENGINES;
 use crate::seal::Unsealed;
 
 /// Pause after a failure. It doubles with each one in a row, up to the longest.

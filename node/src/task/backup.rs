@@ -6,8 +6,7 @@ use std::time::Duration;
 
 use conclave_core::backup_schedule::status::{self, CLAIM_MS, Candidate, Outcome, Run};
 use conclave_core::backup_schedule::{CONFIGURED, Schedule, Schedules};
-use conclave_kernel::context::Context;
-use conclave_kernel::{Error, hold};
+use conclave_kernel::{Context, Error, hold};
 use conclave_proto::log::Txn;
 use conclave_proto::txn;
 use tokio::runtime::Handle;

@@ -4,17 +4,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::failure::Failure;
-use crate::registry::ENGINES;
-use crate::service::effects::EffectRunner;
 use conclave_drivers::ExternalExecutor;
 use conclave_drivers::external_client::ExternalClient;
-use conclave_kernel::Error;
-use conclave_kernel::context::Context;
 use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_kernel::due::{ANSWER_MS_MAX, Entry, Item, Step};
 use conclave_kernel::effect::{Effect, EffectResult, EffectResults};
 use conclave_kernel::external_change::CHANGE_MS_MAX;
+use conclave_kernel::{Context, Error};
 use conclave_proto::txn::Outcome;
 use conclave_runtime::blocking::run_blocking;
 use tokio::task::JoinSet;
@@ -24,7 +20,10 @@ use super::bulk_revocation::{BulkRevocation, Revoked};
 use super::due_queue::DueQueue;
 use crate::backup::slot::RestoreMarker;
 use crate::cluster::Cluster;
+use crate::failure::Failure;
 use crate::metrics;
+use crate::registry::ENGINES;
+use crate::service::effects::EffectRunner;
 
 /// Pause between looks at the index.
 const PAUSE: Duration = Duration::from_millis(200);

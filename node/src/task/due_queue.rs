@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
-use crate::registry::ENGINES;
-use conclave_kernel::Error;
-use conclave_kernel::context::Context;
 use conclave_kernel::due::{self, Entry, Item};
 use conclave_kernel::hold::Hold;
+use conclave_kernel::{Context, Error};
 use conclave_runtime::blocking::run_blocking;
+
+use crate::registry::ENGINES;
 
 /// No new entry is due earlier than this long ago, as a rule. Milliseconds, as below.
 const SETTLED_MS: u64 = 10_000;

@@ -5,9 +5,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use conclave_kernel::Error;
-use conclave_kernel::operation::Operation;
-use conclave_kernel::query::Query;
+use conclave_kernel::{Error, Operation, Query};
 use serde_json::{Value, json};
 
 use super::cluster::TestCluster;

@@ -3,14 +3,11 @@
 //! It stores a certificate in DER, serves it to all, and fetches a challenge from another server.
 
 use conclave_kernel::backend::endpoint::{on, with_effects};
-use conclave_kernel::backend::{Endpoint, Engine, Request};
-use conclave_kernel::context::Context;
+use conclave_kernel::backend::{Endpoint, Engine};
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::external_call::{ExternalRequest, Halt};
-use conclave_kernel::mount::Mount;
 use conclave_kernel::operation::Operation::{Read, Write};
-use conclave_kernel::plan::{Plan, PlanOutcome, Reply};
-use conclave_kernel::{Error, fields, stored};
+use conclave_kernel::{Context, Error, Mount, Plan, PlanOutcome, Reply, Request, fields, stored};
 use serde_json::json;
 
 pub struct Toy;

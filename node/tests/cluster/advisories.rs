@@ -6,8 +6,8 @@ use std::path::Path;
 
 use conclave_access::token::Method;
 use conclave_core::cubbyhole;
+use conclave_kernel::Operation;
 use conclave_kernel::backend::endpoint::example;
-use conclave_kernel::operation::Operation;
 use conclave_node::registry::{ENGINES, METHODS};
 use conclave_node::service::{Action, routes};
 use serde_json::{Value, json};

@@ -3,7 +3,8 @@
 use std::path::Path;
 use std::process::Command;
 
-use conclave_kernel::crypto::{Barrier, Keyring, Kind};
+use conclave_kernel::Barrier;
+use conclave_kernel::crypto::{Keyring, Kind};
 use conclave_node::backup::{self, Meta};
 use conclave_storage::format;
 use serde_json::{Value, json};

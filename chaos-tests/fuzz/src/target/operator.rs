@@ -7,7 +7,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use conclave_core::seal::shamir::check_split;
 use conclave_core::seal::{self, SealConfig, StaticKey};
-use conclave_kernel::context::Context;
+use conclave_kernel::Context;
 use conclave_keys::pgp::Recipient;
 use conclave_node::service::sys::{init, keys};
 use rand::SeedableRng as _;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use conclave_kernel::plan::Reply;
+use conclave_kernel::Reply;
 use conclave_node::envelope::{self, Shape};
 use conclave_node::raft::wire;
 use conclave_node::request_syntax::is_request_id;

@@ -7,7 +7,7 @@ use conclave_access::policy::lint::lint;
 use conclave_access::policy::password::{PASSWORD_CHARACTERS_MAX, PASSWORD_CHARACTERS_MIN, PasswordPolicy};
 use conclave_access::policy::template::{Alias, Entity, Group};
 use conclave_access::policy::{Access, Acl, Named, Policy, Rule, Subject};
-use conclave_kernel::operation::Operation;
+use conclave_kernel::Operation;
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 use serde_json::json;

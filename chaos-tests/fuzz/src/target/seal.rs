@@ -9,9 +9,8 @@ use conclave_core::seal::join_token::JoinToken;
 use conclave_core::seal::{
     self, Initialized, Parameters, Progress, SealConfig, Share, StaticKey, UnsealProgress,
 };
-use conclave_kernel::Error;
-use conclave_kernel::context::Context;
 use conclave_kernel::crypto::{Keyring, Kind, RootKey};
+use conclave_kernel::{Context, Error};
 use conclave_proto::log::Txn;
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;

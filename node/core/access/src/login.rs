@@ -3,10 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
-use conclave_kernel::mount::Mount;
-use conclave_kernel::plan::{Plan, Reply};
+use conclave_kernel::{Context, Error, Mount, Plan, Reply};
 use conclave_proto::duration;
 use conclave_proto::log::Txn;
 use ipnet::IpNet;
@@ -116,9 +113,6 @@ pub fn plan_login(
 }
 
 /// Creates the token of a login that needs no further proof, in the login's own transaction.
-///
-/// # Errors
-/// The active key has reached its limit of encryptions.
 pub(crate) fn issue(ctx: &mut Context<'_>, mut plan: Plan, terms: TokenTerms) -> Result<Plan, Error> {
     let TokenTerms { mut entry, who, is_new, warnings, .. } = terms;
     check_rules(ctx, &entry.policies, &who.policies)?;

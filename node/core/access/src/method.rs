@@ -6,12 +6,9 @@
 //! ```
 
 use bytes::Bytes;
-use conclave_kernel::backend::{Endpoint, Request, endpoint};
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
+use conclave_kernel::backend::{Endpoint, endpoint};
 use conclave_kernel::external_call::{ExternalResponses, Halt};
-use conclave_kernel::mount::Mount;
-use conclave_kernel::plan::PlanOutcome;
+use conclave_kernel::{Context, Error, Mount, PlanOutcome, Request};
 use conclave_proto::log::Precondition;
 
 use crate::params::TokenParams;

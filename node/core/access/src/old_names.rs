@@ -1,8 +1,7 @@
 //! Deprecated names of token settings, such as `policies` for `token_policies`: still accepted, and
 //! returned if a client has used them.
 
-use conclave_kernel::error::Error;
-use conclave_kernel::fields;
+use conclave_kernel::{Error, fields};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 

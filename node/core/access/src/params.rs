@@ -2,9 +2,7 @@
 
 use std::net::IpAddr;
 
-use conclave_kernel::error::Error;
-use conclave_kernel::fields;
-use conclave_kernel::mount::Mount;
+use conclave_kernel::{Error, Mount, fields};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
@@ -81,9 +79,6 @@ impl TokenParams {
     ];
 
     /// Sets the fields that `body` has.
-    ///
-    /// # Errors
-    /// [`Error::Invalid`], naming the field.
     pub fn apply(&mut self, body: &Map<String, Value>) -> Result<(), Error> {
         if let Some(cidrs) = fields::texts(body, "token_bound_cidrs")? {
             self.bound_cidrs = nets(&cidrs, "token_bound_cidrs")?;

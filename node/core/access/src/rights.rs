@@ -3,11 +3,7 @@
 
 use std::sync::Arc;
 
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
-use conclave_kernel::fields;
-use conclave_kernel::operation::Operation;
-use conclave_kernel::plan::{Plan, Reply};
+use conclave_kernel::{Context, Error, Operation, Plan, Reply, fields};
 use serde_json::{Map, Value, json};
 
 use crate::policy::{Access, Acl, Explanation};

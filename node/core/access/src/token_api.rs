@@ -3,15 +3,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
-use conclave_kernel::external_call::ExternalResponses;
-use conclave_kernel::external_call::Halt;
-use conclave_kernel::fields;
-use conclave_kernel::mount::MountTable;
-use conclave_kernel::plan::{Plan, Reply};
-use conclave_kernel::stored::Stored;
+use conclave_kernel::external_call::{ExternalResponses, Halt};
 use conclave_kernel::time::time_text;
+use conclave_kernel::{Context, Error, MountTable, Plan, Reply, Stored, fields};
 use conclave_proto::log::Txn;
 use serde_json::{Map, Value, json};
 use zeroize::Zeroizing;
@@ -283,9 +277,6 @@ fn missing_token() -> Error {
 
 /// Counts a use of a token with a limited number of uses; the last one revokes the token. Does
 /// nothing for other tokens.
-///
-/// # Errors
-/// The active key has reached its limit of encryptions.
 pub fn plan_use(ctx: &mut Context<'_>, caller: &Identified, txn: &mut Txn) -> Result<(), Error> {
     let uses_left = caller.entry.uses_left;
     if uses_left == 0 {

@@ -5,11 +5,9 @@
 //! one client gets the response, even if several ask different nodes at the same time.
 
 use conclave_faults::{Bug, planted};
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
-use conclave_kernel::fields;
-use conclave_kernel::plan::{Plan, Reply, ReplyLease};
+use conclave_kernel::plan::ReplyLease;
 use conclave_kernel::time::time_text;
+use conclave_kernel::{Context, Error, Plan, Reply, fields};
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};

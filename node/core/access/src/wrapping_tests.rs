@@ -1,6 +1,6 @@
 //! Response wrapping: which callers get a wrapped response, and how often.
 
-use conclave_kernel::crypto::Barrier;
+use conclave_kernel::Barrier;
 use conclave_kernel::crypto::testing::seeded;
 use conclave_kernel::testing::{START_MS as NOW_MS, barrier};
 use conclave_kernel::view::testing::MemoryView;

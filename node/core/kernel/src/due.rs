@@ -98,9 +98,6 @@ pub fn key(barrier: &Barrier, due_ms: u64, item: &Item) -> Vec<u8> {
 }
 
 /// Writes an entry.
-///
-/// # Errors
-/// The active key has reached its limit of encryptions.
 pub fn put(ctx: &mut Context<'_>, txn: &mut Txn, due_ms: u64, item: &Item) -> Result<(), Error> {
     let key = key(ctx.barrier, due_ms, item);
     stored::put(ctx, txn, &key, &item.name(), &(), 0)

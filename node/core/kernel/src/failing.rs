@@ -102,9 +102,6 @@ impl Work {
 }
 
 /// Lists work that has failed again, once it has failed often enough.
-///
-/// # Errors
-/// The active key has reached its limit of encryptions.
 pub fn list(
     ctx: &mut Context<'_>,
     txn: &mut Txn,

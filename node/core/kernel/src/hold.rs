@@ -65,9 +65,6 @@ impl Hold {
     }
 
     /// Holds the whole cluster, in the transaction with which another cluster's backup takes effect.
-    ///
-    /// # Errors
-    /// The active key has reached its limit of encryptions.
     pub fn plan_after_restore(ctx: &mut Context<'_>, txn: &mut Txn) -> Result<(), Error> {
         let reason = "a backup of another cluster was restored".to_owned();
         Self { scope: Scope::Cluster, since_ms: ctx.now_ms, reason, revision: 0 }.put(ctx, txn)

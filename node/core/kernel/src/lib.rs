@@ -40,4 +40,14 @@ pub mod time;
 pub mod view;
 pub mod webhook;
 
+// What nearly every rule names.
+pub use backend::Request;
+pub use context::Context;
+pub use crypto::Barrier;
 pub use error::Error;
+pub use mount::{Mount, MountTable};
+pub use operation::Operation;
+pub use plan::{Plan, PlanOutcome, Reply};
+pub use query::Query;
+pub use stored::Stored;
+pub use view::View;

@@ -34,9 +34,6 @@ impl Page {
     }
 
     /// The same, for a list that the caller gives away.
-    ///
-    /// # Errors
-    /// [`Error::NotFound`]: there are none.
     fn cut(self, mut names: Vec<String>) -> Result<Vec<String>, Error> {
         names.retain(|name| self.after.as_deref().is_none_or(|after| name.as_str() > after));
         names.truncate(self.limit.unwrap_or(usize::MAX));

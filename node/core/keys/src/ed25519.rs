@@ -3,7 +3,7 @@
 //! Where the processor allows it, graviola signs: its arithmetic is the formally verified assembler of s2n-bignum, as in
 //! AWS-LC, and takes half the time. Ed25519 is deterministic, so both libraries make the same signatures.
 
-use conclave_kernel::error::Error;
+use conclave_kernel::Error;
 use ed25519_dalek::Signer as _;
 
 use crate::malformed;

@@ -1,7 +1,6 @@
 //! The hashes that signatures, HMACs and the key wrapping of imports are made with.
 
-use conclave_kernel::error::Error;
-use conclave_kernel::fields;
+use conclave_kernel::{Error, fields};
 use hmac::{KeyInit as _, Mac as _, SimpleHmac};
 use serde_json::{Map, Value};
 use sha1::Sha1;
@@ -84,9 +83,6 @@ pub(crate) use with_digest;
 
 impl HashAlgorithm {
     /// The hash algorithm of a request: from the path after the key's name, or else from a field in `names`.
-    ///
-    /// # Errors
-    /// [`Error::Invalid`]: there is none of this name.
     pub fn of(in_path: &str, body: &Map<String, Value>, names: &[&str]) -> Result<Self, Error> {
         let mut named = in_path.to_owned();
         for name in names {

@@ -1,6 +1,6 @@
 //! The types of keys, and what each of them can do.
 
-use conclave_kernel::error::Error;
+use conclave_kernel::Error;
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -87,8 +87,6 @@ impl KeyType {
         }
     }
 
-    /// # Errors
-    /// [`Error::Invalid`]: there is none of this name.
     pub fn named(name: &str) -> Result<Self, Error> {
         let found = Self::ALL.into_iter().find(|key_type| key_type.name() == name);
         found.ok_or_else(|| {

@@ -19,7 +19,7 @@ pub mod tools;
 pub mod totp;
 pub mod x509;
 
-use conclave_kernel::error::Error;
+use conclave_kernel::Error;
 
 fn malformed() -> Error {
     Error::Corrupt("a key is malformed".to_owned())

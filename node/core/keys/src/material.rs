@@ -2,8 +2,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
+use conclave_kernel::{Context, Error};
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 

@@ -1,6 +1,6 @@
 //! A key that is parsed once, for many operations. `signature.rs` signs and verifies with it.
 
-use conclave_kernel::error::Error;
+use conclave_kernel::Error;
 use zeroize::Zeroizing;
 
 use crate::aead::Cipher;

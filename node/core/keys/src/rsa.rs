@@ -6,7 +6,7 @@ use ::rsa::pkcs8::{
 };
 use ::rsa::traits::{PublicKeyParts as _, SignatureScheme as _};
 use ::rsa::{Oaep, Pkcs1v15Encrypt, Pkcs1v15Sign, PrivateKey, Pss, PublicKey};
-use conclave_kernel::error::Error;
+use conclave_kernel::Error;
 use rand::CryptoRng;
 use ring::rand::SystemRandom;
 use ring::signature::{self as tuned, RsaEncoding, RsaKeyPair, RsaParameters, RsaPublicKeyComponents};

@@ -1,7 +1,6 @@
 //! Certificates (RFC 5280): signatures as they have them, and an operator's authority that issues certificates for clients.
 
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
+use conclave_kernel::{Context, Error};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use rand::CryptoRng;
@@ -10,13 +9,12 @@ use x509_cert::spki::{AlgorithmIdentifierOwned, ObjectIdentifier};
 use x509_parser::parse_x509_certificate;
 use zeroize::Zeroizing;
 
-use crate::ec;
 use crate::hash::HashAlgorithm;
 use crate::key_type::{Family, KeyType};
 use crate::material::Material;
 use crate::prepared::PreparedKey;
 use crate::scheme::{Marshaling, Scheme};
-use crate::{pem, rsa};
+use crate::{ec, pem, rsa};
 
 const SEQUENCE: u8 = 0x30;
 const SET: u8 = 0x31;

@@ -2,16 +2,8 @@
 
 use conclave_access::method::subject;
 use conclave_access::token::LoginOrigin;
-use conclave_kernel::backend::Request;
-use conclave_kernel::context::Context;
 use conclave_kernel::crypto::Kind;
-use conclave_kernel::error::Error;
-use conclave_kernel::fields;
-use conclave_kernel::mount::Mount;
-use conclave_kernel::paging;
-use conclave_kernel::plan::{Plan, Reply};
-use conclave_kernel::query::Query;
-use conclave_kernel::stored::{self, Stored};
+use conclave_kernel::{Context, Error, Mount, Plan, Query, Reply, Request, Stored, fields, paging, stored};
 use conclave_proto::log::{Precondition, Txn};
 use serde::Serialize;
 use serde::de::DeserializeOwned;

@@ -2,12 +2,8 @@
 
 use conclave_access::login::AcceptedLogin;
 use conclave_access::mfa;
-use conclave_kernel::backend::Request;
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
 use conclave_kernel::external_call::Halt;
-use conclave_kernel::mount::Mount;
-use conclave_kernel::plan::PlanOutcome;
+use conclave_kernel::{Context, Error, Mount, PlanOutcome, Request};
 
 /// A method's verdict on a login. The method itself creates no token.
 pub enum LoginOutcome {

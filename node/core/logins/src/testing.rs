@@ -4,8 +4,7 @@ use std::ops::{Deref, DerefMut};
 
 use conclave_access::token::TokenEntry;
 use conclave_core::testing::logins;
-use conclave_kernel::Error;
-use conclave_kernel::context::Context;
+use conclave_kernel::{Context, Error};
 
 pub struct World(logins::World);
 

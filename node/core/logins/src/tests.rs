@@ -4,13 +4,11 @@ use conclave_core::mount::housekeeping;
 use conclave_core::testing::logins::renew;
 use conclave_kernel::backend::Engines;
 use conclave_kernel::crypto::Kind;
-use conclave_kernel::error::Error;
-use conclave_kernel::mount;
-use conclave_kernel::operation::Operation;
+use conclave_kernel::{Error, Operation, mount};
+use conclave_keys::jose::testing::Signer;
 use serde_json::{Value, json};
 
 use crate::testing::World;
-use conclave_keys::jose::testing::Signer;
 
 mod every_method;
 mod mfa;

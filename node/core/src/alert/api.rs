@@ -1,10 +1,7 @@
 //! `sys/alerts`: recent alerts, and their rules, silences and webhook.
 
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
-use conclave_kernel::plan::{Plan, Reply};
 use conclave_kernel::time::time_text;
-use conclave_kernel::{fields, webhook};
+use conclave_kernel::{Context, Error, Plan, Reply, fields, webhook};
 use conclave_proto::log::Txn;
 use serde_json::{Map, Value, json};
 

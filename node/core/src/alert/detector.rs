@@ -4,11 +4,7 @@ use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::hash::Hasher as _;
 
 use conclave_access::token;
-use conclave_kernel::context::Context;
-use conclave_kernel::crypto::Barrier;
-use conclave_kernel::error::Error;
-use conclave_kernel::stored;
-use conclave_kernel::view::View;
+use conclave_kernel::{Barrier, Context, Error, View, stored};
 use conclave_proto::log::Txn;
 use conclave_proto::peer::{Act, Activity};
 use siphasher::sip::SipHasher13;

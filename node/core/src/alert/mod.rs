@@ -15,13 +15,11 @@ mod rule;
 mod settings;
 mod usual;
 
-use conclave_kernel::crypto::{Barrier, Kind, plain_key};
-use conclave_kernel::error::Error;
+use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_kernel::external_call::ExternalRequest;
-use conclave_kernel::stored;
 use conclave_kernel::time::time_text;
-use conclave_kernel::view::View;
 use conclave_kernel::webhook::Receiver;
+use conclave_kernel::{Barrier, Error, View, stored};
 use conclave_proto::peer::Activity;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};

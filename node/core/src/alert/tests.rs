@@ -1,8 +1,8 @@
 use std::collections::BTreeMap;
 
+use conclave_kernel::View as _;
 use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_kernel::testing::START_MS;
-use conclave_kernel::view::View as _;
 use conclave_proto::peer::{Act, Activity};
 use serde_json::{Map, Value, json};
 

@@ -7,12 +7,9 @@
 use std::collections::HashMap;
 use std::ops::ControlFlow;
 
-use conclave_kernel::context::Context;
-use conclave_kernel::crypto::{Barrier, Kind, plain_key};
-use conclave_kernel::error::Error;
+use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_kernel::scan::scan;
-use conclave_kernel::stored;
-use conclave_kernel::view::View;
+use conclave_kernel::{Barrier, Context, Error, View, stored};
 use conclave_proto::log::Txn;
 
 /// The most resources of one kind that are tracked per client. A client with more is no longer checked

@@ -1,9 +1,8 @@
 //! Heads of audit logs, kept in the replicated state: changing a node's files does not change the
 //! heads that a majority of the nodes has noted.
 
-use conclave_kernel::context::Context;
 use conclave_kernel::crypto::{Kind, plain_key};
-use conclave_kernel::error::Error;
+use conclave_kernel::{Context, Error};
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 

@@ -8,7 +8,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use conclave_kernel::crypto::Barrier;
+use conclave_kernel::Barrier;
 use hmac::{Hmac, KeyInit as _, Mac as _};
 use sha2::Sha256;
 

@@ -9,8 +9,8 @@ use std::net::SocketAddr;
 use std::ops::Range;
 
 use conclave_access::identity::TOKEN_MOUNT_PATH;
+use conclave_kernel::Operation;
 use conclave_kernel::mount::RUNNING_VERSION;
-use conclave_kernel::operation::Operation;
 
 use super::caller::{Caller, CallerFields};
 use super::granted::{Granted, TokenPosition, Wrapped};

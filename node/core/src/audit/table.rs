@@ -3,11 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use conclave_kernel::context::Context;
-use conclave_kernel::crypto::{Barrier, Kind, plain_key};
-use conclave_kernel::error::Error;
-use conclave_kernel::view::View;
-use conclave_kernel::{fields, stored};
+use conclave_kernel::crypto::{Kind, plain_key};
+use conclave_kernel::{Barrier, Context, Error, View, fields, stored};
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};

@@ -1,11 +1,8 @@
 //! `sys/storage/raft/snapshot-auto`: Vault Enterprise's API, which OpenBao does not have.
 
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
 use conclave_kernel::fields::unknown_warning;
-use conclave_kernel::hold;
-use conclave_kernel::plan::{Plan, Reply};
 use conclave_kernel::time::time_text;
+use conclave_kernel::{Context, Error, Plan, Reply, hold};
 use conclave_proto::log::Txn;
 use serde_json::{Map, Value, json};
 

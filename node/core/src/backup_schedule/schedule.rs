@@ -4,9 +4,8 @@
 use std::fmt;
 use std::net::Ipv6Addr;
 
-use conclave_kernel::error::Error;
 use conclave_kernel::external_call::holds_authorities;
-use conclave_kernel::fields;
+use conclave_kernel::{Error, fields};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use url::{Host, Url};

@@ -5,11 +5,8 @@
 //! change requires the record as it was, so of any number of nodes that want to begin exactly one
 //! does, and one that was cut off meanwhile can no longer change the status.
 
-use conclave_kernel::context::Context;
-use conclave_kernel::crypto::{Barrier, Kind, plain_key};
-use conclave_kernel::error::Error;
-use conclave_kernel::stored;
-use conclave_kernel::view::View;
+use conclave_kernel::crypto::{Kind, plain_key};
+use conclave_kernel::{Barrier, Context, Error, View, stored};
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 

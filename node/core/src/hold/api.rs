@@ -3,14 +3,10 @@
 use std::collections::BTreeSet;
 
 use conclave_kernel::backend::Engines;
-use conclave_kernel::context::Context;
 use conclave_kernel::crypto::{Kind, plain_key};
-use conclave_kernel::error::Error;
-use conclave_kernel::fields;
 use conclave_kernel::hold::{Hold, Scope};
-use conclave_kernel::mount::MountTable;
-use conclave_kernel::plan::{Plan, Reply};
 use conclave_kernel::time::time_text;
+use conclave_kernel::{Context, Error, MountTable, Plan, Reply, fields};
 use conclave_proto::log::Txn;
 use serde_json::{Map, Value, json};
 

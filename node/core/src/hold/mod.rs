@@ -7,11 +7,10 @@ mod tests;
 use std::ops::ControlFlow;
 
 use conclave_kernel::backend::Engines;
-use conclave_kernel::context::Context;
 use conclave_kernel::due::{self, Entry, Item};
-use conclave_kernel::error::Error;
 use conclave_kernel::hold::{Hold, Scope};
 use conclave_kernel::lease::secret;
+use conclave_kernel::{Context, Error};
 
 /// Entries of the index that one call looks at.
 const LOOKS_MAX: usize = 10_000;

@@ -1,27 +1,21 @@
 //! `sys/leases`: looks up, lists, counts and revokes leases, with OpenBao's answers.
 
 use conclave_access::token::{self, StoredToken, plan_revoke, tidy};
-use conclave_kernel::backend::{Engines, Request};
-use conclave_kernel::context::Context;
+use conclave_kernel::backend::Engines;
 use conclave_kernel::crypto::Kind;
-use conclave_kernel::error::Error;
 use conclave_kernel::external_change::ChangeResult;
-use conclave_kernel::fields;
 use conclave_kernel::hold::Hold;
 use conclave_kernel::lease::{record, secret};
 use conclave_kernel::listing::{Listing, keys_reply};
-use conclave_kernel::mount::{Mount, MountTable};
 use conclave_kernel::paging::Page;
-use conclave_kernel::plan::{Plan, PlanOutcome, Reply};
-use conclave_kernel::query::Query;
 use conclave_kernel::time::time_text;
+use conclave_kernel::{Context, Error, Mount, MountTable, Plan, PlanOutcome, Query, Reply, Request, fields};
 use conclave_proto::duration;
 use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
 use serde_json::{Map, Value, json};
 
-use super::failing;
-use super::{expiry, revoke};
+use super::{expiry, failing, revoke};
 
 const MS_PER_S: u64 = 1_000;
 

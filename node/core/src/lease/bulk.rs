@@ -3,14 +3,13 @@
 //! A database drops users faster than the cluster deletes leases, and access should end first. Nothing is written here: each
 //! lease is still due, and a leader that does not know of its revocation repeats it.
 
-use super::expiry;
 use conclave_kernel::backend::Engines;
-use conclave_kernel::context::Context;
 use conclave_kernel::due::{self, Entry, Item};
-use conclave_kernel::error::Error;
 use conclave_kernel::external_change::ExternalChange;
-use conclave_kernel::hold;
 use conclave_kernel::lease::secret::{self, BATCH, SecretLease, State};
+use conclave_kernel::{Context, Error, hold};
+
+use super::expiry;
 
 /// Revocations that can share transactions.
 pub struct Page {

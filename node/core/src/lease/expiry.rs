@@ -2,15 +2,13 @@
 
 use conclave_access::token;
 use conclave_kernel::backend::Engines;
-use conclave_kernel::context::Context;
 use conclave_kernel::due::{Entry, Step};
-use conclave_kernel::error::Error;
 use conclave_kernel::external_change::ExternalChange;
 use conclave_kernel::lease::secret::{
     self, SecretLease, State, StoredLease, change_due, end, find, finish_ending,
 };
 use conclave_kernel::restore::PreRestoreState;
-use conclave_kernel::stored;
+use conclave_kernel::{Context, Error, stored};
 use conclave_proto::log::Txn;
 
 /// The time until which a due lease stays valid, since its token may have been renewed. `None`: it ends now.
@@ -72,9 +70,6 @@ pub fn revocation(
 }
 
 /// Makes a lease last until `expires_ms`.
-///
-/// # Errors
-/// The active key has reached its limit of encryptions.
 pub fn prolong(
     ctx: &mut Context<'_>,
     txn: &mut Txn,

@@ -1,14 +1,9 @@
 //! `sys/failing`: names the revocations, rotations and passwords that keep failing, in one request.
 
 use conclave_kernel::backend::Engines;
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
 use conclave_kernel::failing::{Work, oldest, overview};
-use conclave_kernel::mount::MountTable;
-use conclave_kernel::plan::{Plan, Reply};
-use conclave_kernel::query::Query;
 use conclave_kernel::time::time_text;
-use conclave_kernel::{fields, stored};
+use conclave_kernel::{Context, Error, MountTable, Plan, Query, Reply, fields, stored};
 use serde_json::{Value, json};
 
 use crate::lease::revoke;

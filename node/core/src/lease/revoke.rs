@@ -11,17 +11,12 @@
 
 use std::ops::ControlFlow;
 
-use conclave_access::token;
-use conclave_access::token::{TokenEntry, end_all, store};
+use conclave_access::token::{self, TokenEntry, end_all, store};
 use conclave_faults::{Bug, planted};
-use conclave_kernel::context::Context;
-use conclave_kernel::crypto::{Barrier, Kind};
-use conclave_kernel::error::Error;
+use conclave_kernel::crypto::Kind;
 use conclave_kernel::lease::{record, secret};
-use conclave_kernel::plan::{Plan, Reply};
 use conclave_kernel::scan::{right_after, scan};
-use conclave_kernel::view::View;
-use conclave_kernel::{job_queue, stored};
+use conclave_kernel::{Barrier, Context, Error, Plan, Reply, View, job_queue, stored};
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 

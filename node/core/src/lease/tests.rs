@@ -1,12 +1,8 @@
 //! Leases of tokens that logins made, asked for as the server asks.
 
 use conclave_access::token::{self, plan_root_token, plan_wrapping_token, store, tidy};
-use conclave_kernel::backend::Request;
-use conclave_kernel::error::Error;
 use conclave_kernel::lease::record;
-use conclave_kernel::operation::Operation;
-use conclave_kernel::plan::{Plan, PlanOutcome, Reply};
-use conclave_kernel::query::Query;
+use conclave_kernel::{Error, Operation, Plan, PlanOutcome, Query, Reply, Request};
 use serde_json::{Map, Value, json};
 
 use super::*;

@@ -2,14 +2,11 @@
 
 use conclave_access::policy::Permit;
 use conclave_access::token::{Method, mount_root};
-use conclave_kernel::context::{Context, new_uuid};
-use conclave_kernel::error::Error;
-use conclave_kernel::fields;
+use conclave_kernel::context::new_uuid;
+use conclave_kernel::mount::LockoutConfig;
 use conclave_kernel::mount::auth::{AUTH_PREFIX, TOKEN_PATH, TOKEN_TYPE, TOKEN_TYPE_DEFAULT, is_below};
 use conclave_kernel::mount::record::MountRecord;
-use conclave_kernel::mount::{LockoutConfig, Mount, MountTable};
-use conclave_kernel::operation::Operation;
-use conclave_kernel::plan::{Plan, Reply};
+use conclave_kernel::{Context, Error, Mount, MountTable, Operation, Plan, Reply, fields};
 use conclave_proto::log::Txn;
 use serde_json::{Map, Value};
 

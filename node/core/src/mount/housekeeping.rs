@@ -10,12 +10,10 @@
 //! what is there.
 
 use conclave_kernel::backend::Engines;
-use conclave_kernel::context::Context;
 use conclave_kernel::crypto::{Kind, Owner};
-use conclave_kernel::error::Error;
 use conclave_kernel::lease::secret;
-use conclave_kernel::mount::MountTable;
 use conclave_kernel::scan::delete_below;
+use conclave_kernel::{Context, Error, MountTable};
 use conclave_proto::log::Txn;
 
 /// Most records that one batch deletes. Seeking the first record skips over all earlier deletions, so batches

@@ -2,11 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use conclave_kernel::error::Error;
-use conclave_kernel::fields;
 use conclave_kernel::mount::LEASE_DEFAULT_S;
 use conclave_kernel::mount::auth::{TOKEN_PATH, is_below};
 use conclave_kernel::mount::record::MountRecord;
+use conclave_kernel::{Error, fields};
 use conclave_proto::duration;
 use serde_json::{Map, Value};
 

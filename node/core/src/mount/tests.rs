@@ -1,6 +1,6 @@
 //! The mount table as its clients see it; compared with OpenBao 2.7.2 line by line.
 
-use conclave_kernel::operation::Operation;
+use conclave_kernel::Operation;
 use conclave_kv::BATCH_RECORDS_MAX;
 use serde_json::{Value, json};
 

@@ -1,11 +1,8 @@
 //! `sys/quotas/lease-count`: Vault Enterprise's API, which OpenBao does not have.
 
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
-use conclave_kernel::fields;
 use conclave_kernel::lease::quota::{LeaseQuotas, LeaseRule};
 use conclave_kernel::lease::record;
-use conclave_kernel::plan::{Plan, Reply};
+use conclave_kernel::{Context, Error, Plan, Reply, fields};
 use conclave_proto::counted::LEVELS_MAX;
 use conclave_proto::log::Txn;
 use serde_json::{Map, Value, json};

@@ -1,9 +1,7 @@
 //! Quotas on the number of leases, on logins as the server plans them.
 
 use conclave_access::token::Method;
-use conclave_kernel::mount::Mount;
-use conclave_kernel::operation::Operation;
-use conclave_kernel::plan::PlanOutcome;
+use conclave_kernel::{Mount, Operation, PlanOutcome};
 use serde_json::{Value, json};
 
 use super::*;

@@ -1,9 +1,8 @@
 //! Rules move with their mount, so that moving a mount does not remove its limits.
 
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
 use conclave_kernel::lease::quota::{self, LeaseQuotas, LeaseRule};
 use conclave_kernel::lease::record;
+use conclave_kernel::{Context, Error};
 use conclave_proto::counted::LEVELS_MAX;
 use conclave_proto::log::Txn;
 

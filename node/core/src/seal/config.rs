@@ -6,11 +6,11 @@
 
 use std::fmt;
 
+use conclave_kernel::Error;
 use conclave_kernel::crypto::{
     ClusterId, KEY_BYTES, Kind, NONCE_BYTES, RootKey, TAG_BYTES, cipher, decrypt_in_place, derive_key,
     encrypt_in_place, plain_key, random_key,
 };
-use conclave_kernel::error::Error;
 use conclave_proto::log::Txn;
 use conclave_proto::secret::Secret;
 use rand::CryptoRng;

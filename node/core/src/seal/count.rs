@@ -5,10 +5,8 @@
 //! only means an earlier rotation; too low would mean more random nonces under one key than are
 //! safe.
 
-use conclave_kernel::context::Context;
-use conclave_kernel::crypto::{Barrier, Kind, plain_key};
-use conclave_kernel::error::Error;
-use conclave_kernel::view::View;
+use conclave_kernel::crypto::{Kind, plain_key};
+use conclave_kernel::{Barrier, Context, Error, View};
 use conclave_proto::log::Txn;
 use rand::CryptoRng;
 

@@ -2,7 +2,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use conclave_kernel::error::Error;
+use conclave_kernel::Error;
 use conclave_keys::pgp::Recipient;
 use rand::CryptoRng;
 

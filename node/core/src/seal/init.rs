@@ -3,8 +3,8 @@
 //! Replacing shares or the static key wraps the same root key anew: no record is touched, and the
 //! node stays unsealed.
 
+use conclave_kernel::Error;
 use conclave_kernel::crypto::{ClusterId, Keyring, Kind, RootKey, plain_key};
-use conclave_kernel::error::Error;
 use conclave_proto::log::Txn;
 use rand::CryptoRng;
 

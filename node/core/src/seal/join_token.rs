@@ -21,9 +21,8 @@ use std::fmt;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64URL;
-use conclave_kernel::context::Context;
-use conclave_kernel::crypto::{Barrier, Kind};
-use conclave_kernel::error::Error;
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::{Barrier, Context, Error};
 use conclave_proto::log::Txn;
 use conclave_proto::secret::Secret;
 use hmac::{Hmac, KeyInit as _, Mac as _};

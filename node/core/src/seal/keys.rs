@@ -1,9 +1,8 @@
 //! From the replicated state to a working barrier, and to a new key term.
 
 use bytes::Bytes;
-use conclave_kernel::crypto::{Barrier, Keyring, Kind, RootKey, plain_key};
-use conclave_kernel::error::Error;
-use conclave_kernel::view::View;
+use conclave_kernel::crypto::{Keyring, Kind, RootKey, plain_key};
+use conclave_kernel::{Barrier, Error, View};
 use conclave_proto::log::Txn;
 use rand::CryptoRng;
 

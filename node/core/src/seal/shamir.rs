@@ -16,8 +16,8 @@ use std::fmt;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use conclave_kernel::Error;
 use conclave_kernel::crypto::KEY_BYTES;
-use conclave_kernel::error::Error;
 use conclave_proto::secret::Secret;
 use rand::CryptoRng;
 use sha2::{Digest, Sha256};

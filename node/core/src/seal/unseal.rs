@@ -6,8 +6,8 @@
 
 use std::fmt;
 
+use conclave_kernel::Error;
 use conclave_kernel::crypto::RootKey;
-use conclave_kernel::error::Error;
 use rand::CryptoRng;
 
 use super::config::SealConfig;

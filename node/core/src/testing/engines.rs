@@ -1,33 +1,30 @@
 //! Shared by the engines' tests: one door through which a test sends requests to a state in memory.
 
-use crate::dispatch;
-use conclave_access::policy::Permit;
-use conclave_access::policy::testing::permit;
-use conclave_kernel::backend::Engines;
-use conclave_kernel::backend::Request;
-use conclave_kernel::context::Context;
-use conclave_kernel::crypto::testing::seeded;
-use conclave_kernel::crypto::{Barrier, Keyring};
-use conclave_kernel::due::Entry;
-use conclave_kernel::due::{self, Step};
-use conclave_kernel::effect::{Effect, EffectResult, EffectResults};
-use conclave_kernel::error::Error;
-use conclave_kernel::external_call::{ExternalRequest, ExternalResult};
-use conclave_kernel::external_change::{ChangeResult, ExternalChange};
-use conclave_kernel::mount::{self, MountTable};
-use conclave_kernel::operation::Operation;
-use conclave_kernel::plan::{Plan, PlanOutcome, Reply, ReplyLease, Requester};
-use conclave_kernel::query::Query;
-use conclave_kernel::restore::PreRestoreState;
-use conclave_kernel::testing::START_MS;
-use conclave_kernel::view::testing::MemoryView;
-use conclave_proto::log::Txn;
-use rand::rngs::StdRng;
-use serde_json::{Map, Value};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use conclave_access::policy::Permit;
+use conclave_access::policy::testing::permit;
+use conclave_kernel::backend::Engines;
+use conclave_kernel::crypto::Keyring;
+use conclave_kernel::crypto::testing::seeded;
+use conclave_kernel::due::{self, Entry, Step};
+use conclave_kernel::effect::{Effect, EffectResult, EffectResults};
+use conclave_kernel::external_call::{ExternalRequest, ExternalResult};
+use conclave_kernel::external_change::{ChangeResult, ExternalChange};
+use conclave_kernel::plan::{ReplyLease, Requester};
+use conclave_kernel::restore::PreRestoreState;
+use conclave_kernel::testing::START_MS;
+use conclave_kernel::view::testing::MemoryView;
+use conclave_kernel::{
+    Barrier, Context, Error, MountTable, Operation, Plan, PlanOutcome, Query, Reply, Request, mount,
+};
+use conclave_proto::log::Txn;
+use rand::rngs::StdRng;
+use serde_json::{Map, Value};
+
 use crate::carry_over::{self, Progress};
+use crate::dispatch;
 
 /// A cluster of one, without a log: plans are applied as they are made.
 pub struct Harness {

@@ -7,26 +7,19 @@ use std::sync::Arc;
 use bytes::Bytes;
 use conclave_access::method::{LoginMethod, LoginMethods};
 use conclave_access::policy::testing::permit;
-use conclave_access::token::Method;
-use conclave_access::token::{self, Identified, Renewed, StoredToken, TokenCaches};
-use conclave_kernel::backend::Request;
+use conclave_access::token::{self, Identified, Method, Renewed, StoredToken, TokenCaches};
 use conclave_kernel::backend::mfa_codes::Codes;
-use conclave_kernel::context::Context;
-use conclave_kernel::crypto::Barrier;
 use conclave_kernel::crypto::testing::seeded;
-use conclave_kernel::effect::Effect;
-use conclave_kernel::effect::EffectResults;
-use conclave_kernel::error::Error;
+use conclave_kernel::effect::{Effect, EffectResults};
 use conclave_kernel::external_call::{
     ExternalRequest, ExternalResponse, ExternalResponses, ExternalResult, PodFile, Task,
 };
-use conclave_kernel::mount::{Mount, MountTable};
-use conclave_kernel::operation::Operation;
 use conclave_kernel::password_hash::{PasswordDone, SALT_BYTES};
-use conclave_kernel::plan::{Plan, PlanOutcome, Reply};
-use conclave_kernel::query::Query;
 use conclave_kernel::testing::{START_MS as NOW_MS, barrier};
 use conclave_kernel::view::testing::MemoryView;
+use conclave_kernel::{
+    Barrier, Context, Error, Mount, MountTable, Operation, Plan, PlanOutcome, Query, Reply, Request,
+};
 use serde_json::{Map, Value, json};
 
 /// A cluster of one, without a log.

@@ -1,7 +1,7 @@
 //! Counts an answered request among those of its client: alerts are raised by these.
 
 use conclave_access::token::{self, TOKEN_BYTES_MAX};
-use conclave_kernel::operation::Operation;
+use conclave_kernel::Operation;
 
 use super::Trace;
 use crate::audit::{Observed, RequestKind, Sender};

@@ -1,10 +1,10 @@
 //! The data that an answer's record has, read from the answer itself.
 
-use crate::envelope::{self, Shape};
 use conclave_core::audit::{self, AuditedResponse, Record, Salt};
-use conclave_kernel::plan::Reply;
+use conclave_kernel::Reply;
 use conclave_runtime::clock::wall_clock_ns;
 
+use crate::envelope::{self, Shape};
 use crate::service::answer::{Answer, Body, JSON};
 
 /// The data that an answer's record has.

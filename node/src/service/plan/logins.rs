@@ -1,18 +1,15 @@
 //! Logins, which are their own proof of identity, and the other requests below auth mounts.
 
-use crate::envelope::Shape;
-use crate::registry::METHODS;
 use conclave_access::mfa;
 use conclave_access::policy::Permit;
-use conclave_kernel::backend::Request;
-use conclave_kernel::context::Context;
-use conclave_kernel::mount::MountTable;
-use conclave_kernel::plan::PlanOutcome;
+use conclave_kernel::{Context, MountTable, PlanOutcome, Request};
 use serde_json::{Map, Value};
 
 use super::super::decided::Decided;
 use super::{Decision, mounts, not_wrappable};
+use crate::envelope::Shape;
 use crate::failure::Failure;
+use crate::registry::METHODS;
 
 impl Decision<'_> {
     /// A login, which is its own proof of identity; `None`: it is none.

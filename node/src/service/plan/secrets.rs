@@ -1,26 +1,22 @@
 //! Requests to secrets engines, and about the leases of what they have made.
 
-use crate::envelope::Shape;
-use crate::registry::ENGINES;
+use std::sync::Arc;
+
 use conclave_access::policy::Permit;
 use conclave_access::token::{Identified, TokenKind};
-use conclave_core::cubbyhole;
-use conclave_core::dispatch;
 use conclave_core::lease::{self, LeaseRequest};
-use conclave_kernel::Error;
+use conclave_core::{cubbyhole, dispatch};
 use conclave_kernel::backend::Endpoint;
-use conclave_kernel::backend::Request;
-use conclave_kernel::context::Context;
-use conclave_kernel::mount::MountTable;
-use conclave_kernel::operation::Operation;
-use conclave_kernel::plan::{PlanOutcome, Requester};
+use conclave_kernel::plan::Requester;
+use conclave_kernel::{Context, Error, MountTable, Operation, PlanOutcome, Request};
 use serde_json::{Map, Value};
-use std::sync::Arc;
 
 use super::super::access::{self, Target, permit_read};
 use super::super::decided::Decided;
 use super::{Decision, not_wrappable};
+use crate::envelope::Shape;
 use crate::failure::Failure;
+use crate::registry::ENGINES;
 
 impl Decision<'_> {
     pub(super) fn secret(

@@ -1,20 +1,16 @@
 //! Adds the warnings that all requests to change something have in common.
 
-use crate::registry::ENGINES;
-use crate::registry::METHODS;
 use conclave_core::warnings;
 use conclave_kernel::backend::endpoint;
-use conclave_kernel::context::Context;
-use conclave_kernel::known_fields;
-use conclave_kernel::known_fields::KnownFields;
-use conclave_kernel::mount::MountTable;
-use conclave_kernel::plan::PlanOutcome;
+use conclave_kernel::known_fields::{self, KnownFields};
+use conclave_kernel::{Context, MountTable, PlanOutcome};
 use conclave_proto::wire::WARNING_NOTHING_CHANGED;
 use serde_json::{Map, Value};
 
 use super::super::route::Action;
 use super::Decision;
 use crate::failure::Failure;
+use crate::registry::{ENGINES, METHODS};
 
 impl Decision<'_> {
     /// Warns of unknown fields. A client that asks for all warnings also learns of policies that do not exist and that its

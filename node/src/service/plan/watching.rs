@@ -1,11 +1,8 @@
 //! Turns changes into events, and checks who may see them, on this node's current state.
 
-use crate::registry::ENGINES;
 use conclave_core::event::{Event, SealedChange};
 use conclave_kernel::crypto::{Kind, plain_key};
-use conclave_kernel::mount::MountTable;
-use conclave_kernel::operation::Operation;
-use conclave_kernel::view::View;
+use conclave_kernel::{MountTable, Operation, View};
 use conclave_storage::Change;
 
 use super::{LoadedMounts, identify_token, mounts, with_fresh_keys};
@@ -13,6 +10,7 @@ use crate::backup::slot::RestoreMarker;
 use crate::cluster::Cluster;
 use crate::cluster::watchers::Notification;
 use crate::failure::Failure;
+use crate::registry::ENGINES;
 use crate::seal::Unsealed;
 use crate::service::access::permit_read;
 use crate::service::sys::subscribe::{Subscriber, event_id};

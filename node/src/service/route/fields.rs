@@ -120,7 +120,7 @@ const FIELDS: &[(&str, &[&str])] = &[
 
 #[cfg(test)]
 mod tests {
-    use conclave_kernel::operation::Operation;
+    use conclave_kernel::Operation;
 
     use super::*;
 

@@ -27,7 +27,8 @@ use conclave_core::lease::LeaseRequest;
 use conclave_core::quota::api::QuotaRequest;
 use conclave_core::quota::lease_api::LeaseQuotaRequest;
 use conclave_core::seal::ceremony::{self, Step};
-use conclave_kernel::operation::Operation::{self, Delete, List, Patch, Read, Scan, Write};
+use conclave_kernel::Operation;
+use conclave_kernel::operation::Operation::{Delete, List, Patch, Read, Scan, Write};
 use conclave_keys::tools::ToolRequest;
 
 pub use self::table::routes;

@@ -9,8 +9,7 @@ use std::time::{Duration, SystemTime};
 
 use conclave_core::seal::join_token::{self, Holder, JoinProof, Redemption};
 use conclave_faults::failpoint::{Point, hit};
-use conclave_kernel::Error;
-use conclave_kernel::context::Context;
+use conclave_kernel::{Context, Error};
 use conclave_proto::log::Txn;
 use conclave_proto::txn::Outcome;
 use conclave_storage::format;

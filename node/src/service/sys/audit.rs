@@ -6,15 +6,15 @@
 
 use std::sync::Arc;
 
-use crate::envelope::Shape;
 use conclave_core::audit::{self, Enabled};
-use conclave_kernel::context::Context;
+use conclave_kernel::Context;
 use conclave_proto::log::Txn;
 use conclave_proto::txn::Outcome;
 use serde_json::{Map, Value, json};
 
 use crate::audit::{AuditLog, probe};
 use crate::cluster::Cluster;
+use crate::envelope::Shape;
 use crate::failure::Failure;
 use crate::service::answer::Answer;
 use crate::service::call::Call;

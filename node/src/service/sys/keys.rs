@@ -4,9 +4,8 @@ use std::time::Duration;
 
 use conclave_core::seal;
 use conclave_faults::failpoint::{Point, hit};
-use conclave_kernel::Error;
-use conclave_kernel::context::Context;
 use conclave_kernel::crypto::{Kind, SEALS_PER_TERM_MAX};
+use conclave_kernel::{Context, Error};
 use conclave_proto::duration;
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};

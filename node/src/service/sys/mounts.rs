@@ -1,10 +1,7 @@
 //! `sys/internal/ui/mounts`: the mounts as callers see them before they ask for a secret.
 
 use conclave_access::policy::{Acl, Permit};
-use conclave_kernel::Error;
-use conclave_kernel::context::Context;
-use conclave_kernel::mount::{self, MountTable};
-use conclave_kernel::plan::{Plan, Reply};
+use conclave_kernel::{Context, Error, MountTable, Plan, Reply, mount};
 use serde_json::{Map, Value, json};
 
 use crate::failure::Failure;

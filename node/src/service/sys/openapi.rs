@@ -6,12 +6,11 @@
 
 use std::sync::LazyLock;
 
-use crate::registry::ENGINES;
-use crate::registry::METHODS;
 use conclave_core::cubbyhole;
-use conclave_kernel::operation::Operation;
+use conclave_kernel::Operation;
 use serde_json::{Map, Value, json};
 
+use crate::registry::{ENGINES, METHODS};
 use crate::service::route::routes;
 use crate::version::VERSION;
 

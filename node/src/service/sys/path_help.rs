@@ -2,18 +2,15 @@
 
 use std::fmt::Write as _;
 
-use crate::registry::ENGINES;
-use crate::registry::METHODS;
 use conclave_access::policy::Acl;
 use conclave_core::audit::operation_name;
 use conclave_core::cubbyhole;
 use conclave_kernel::backend::Endpoint;
-use conclave_kernel::mount::{Mount, MountTable};
-use conclave_kernel::operation::Operation;
-use conclave_kernel::plan::Reply;
+use conclave_kernel::{Mount, MountTable, Operation, Reply};
 use serde_json::json;
 
 use crate::failure::Failure;
+use crate::registry::{ENGINES, METHODS};
 use crate::service::route::routes;
 
 struct Row {

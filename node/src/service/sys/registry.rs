@@ -1,8 +1,7 @@
 //! Which Raft ids were given out, in the state: an id stands for one log, so none is ever given to a second.
 
-use conclave_kernel::Error;
-use conclave_kernel::context::Context;
 use conclave_kernel::crypto::Kind;
+use conclave_kernel::{Context, Error};
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 

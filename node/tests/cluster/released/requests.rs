@@ -23,12 +23,12 @@ const CHANCE_BYTES: usize = 14;
 /// A line of the file, with what was recorded below it.
 enum Line<'a> {
     Other(&'a str),
-    Request(&'a str, Option<Found>),
+    Request(&'a str, Option<ResponseShape>),
 }
 
 /// The result of a request.
 #[derive(Clone, PartialEq)]
-struct Found {
+struct ResponseShape {
     status: u16,
     fields: BTreeSet<String>,
 }
@@ -80,7 +80,7 @@ pub async fn recorded(cluster: &Cluster, text: &str) -> String {
     out
 }
 
-impl Found {
+impl ResponseShape {
     fn of(answer: &Answer) -> Self {
         let mut fields = BTreeSet::new();
         if let Ok(body) = serde_json::from_str(&answer.text) {
@@ -141,7 +141,9 @@ fn parse(text: &str) -> Vec<Line<'_>> {
     let mut lines = Vec::new();
     for line in text.lines() {
         match lines.last_mut() {
-            Some(Line::Request(_, found)) if line.starts_with("  ") => *found = Some(Found::parse(line)),
+            Some(Line::Request(_, found)) if line.starts_with("  ") => {
+                *found = Some(ResponseShape::parse(line))
+            }
             _ if line.is_empty() || line.starts_with("let ") => lines.push(Line::Other(line)),
             _ => lines.push(Line::Request(line, None)),
         }
@@ -162,7 +164,11 @@ fn define(line: &str, kept: &mut BTreeMap<String, String>) {
     }
 }
 
-async fn send(cluster: &Cluster, line: &str, kept: &mut BTreeMap<String, String>) -> Result<Found, String> {
+async fn send(
+    cluster: &Cluster,
+    line: &str,
+    kept: &mut BTreeMap<String, String>,
+) -> Result<ResponseShape, String> {
     let mut text = line.to_owned();
     // The longer names first, since others may begin them.
     let mut names: Vec<_> = kept.iter().collect();
@@ -196,5 +202,5 @@ async fn send(cluster: &Cluster, line: &str, kept: &mut BTreeMap<String, String>
         // As JSON spells it: a key in PEM has several lines.
         kept.insert(name.to_owned(), quoted[1..quoted.len() - 1].to_owned());
     }
-    Ok(Found::of(&answer))
+    Ok(ResponseShape::of(&answer))
 }

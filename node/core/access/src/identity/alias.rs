@@ -3,11 +3,7 @@
 //! A name at a mount belongs to one entity, and an entity has one name at a mount: logins by one
 //! name always lead to the same entity, and a template that names the mount has one value.
 
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
-use conclave_kernel::fields;
-use conclave_kernel::plan::{Plan, Reply};
-use conclave_kernel::stored::Stored;
+use conclave_kernel::{Context, Error, Plan, Reply, Stored, fields};
 use conclave_proto::log::Txn;
 use serde_json::{Map, Value, json};
 
@@ -199,8 +195,6 @@ pub fn delete(ctx: &mut Context<'_>, id: &str) -> Result<Plan, Error> {
     Ok(Plan { txn, reply: Reply::no_content() })
 }
 
-/// # Errors
-/// [`Error::NotFound`]: there are none.
 pub fn list(ctx: &Context<'_>, mounts: &AuthMounts) -> Result<Plan, Error> {
     let (mut keys, mut info) = (Vec::new(), Map::new());
     entity::each(ctx, |entity| {

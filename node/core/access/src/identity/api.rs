@@ -1,8 +1,6 @@
 //! `identity/*`: the requests about entities, aliases and groups.
 
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
-use conclave_kernel::plan::Plan;
+use conclave_kernel::{Context, Error, Plan};
 use serde_json::{Map, Value};
 
 use super::entity::{self, Selector};

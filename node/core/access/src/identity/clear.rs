@@ -1,10 +1,8 @@
 //! Removes the memberships of deleted groups. A deleted group grants no rights; only the records of its
 //! memberships are left. The leader deletes them, in batches.
 
-use conclave_kernel::context::Context;
 use conclave_kernel::crypto::Kind;
-use conclave_kernel::error::Error;
-use conclave_kernel::{job_queue, stored};
+use conclave_kernel::{Context, Error, job_queue, stored};
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 
@@ -20,9 +18,6 @@ struct Job {
 }
 
 /// Writes a job, if the group has members.
-///
-/// # Errors
-/// As `stored::put`.
 pub fn put(ctx: &mut Context<'_>, txn: &mut Txn, group: &str) -> Result<(), Error> {
     let key = ctx.barrier.key(Kind::GroupClearing, [group]);
     stored::put(ctx, txn, &key, group, &Job { group: group.to_owned() }, 0)

@@ -1,11 +1,7 @@
 //! `identity/entity`: creates, updates, reads and deletes entities.
 
-use conclave_kernel::context::Context;
 use conclave_kernel::crypto::Kind;
-use conclave_kernel::error::Error;
-use conclave_kernel::fields;
-use conclave_kernel::plan::{Plan, Reply};
-use conclave_kernel::stored::{self, Stored};
+use conclave_kernel::{Context, Error, Plan, Reply, Stored, fields, stored};
 use conclave_proto::log::Txn;
 use serde_json::{Map, Value, json};
 
@@ -145,8 +141,6 @@ fn add_deletion(
     Ok(())
 }
 
-/// # Errors
-/// [`Error::NotFound`]: there are none.
 pub fn list(ctx: &Context<'_>, mounts: &AuthMounts, by_name: bool) -> Result<Plan, Error> {
     let mut keys = Vec::new();
     let mut info = Map::new();
@@ -182,9 +176,6 @@ pub fn bounded(listed: usize) -> Result<(), Error> {
 }
 
 /// A list, in order; without `info` if it is one of names.
-///
-/// # Errors
-/// [`Error::NotFound`]: it is empty.
 pub fn listed(mut keys: Vec<String>, info: Map<String, Value>, by_name: bool) -> Result<Plan, Error> {
     if keys.is_empty() {
         return Err(Error::NotFound);

@@ -2,8 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
+use conclave_kernel::{Context, Error};
 
 use super::record::Group;
 use super::resolved_entity::GROUPS_MAX;

@@ -2,12 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use conclave_kernel::context::Context;
 use conclave_kernel::crypto::Kind;
-use conclave_kernel::error::Error;
-use conclave_kernel::fields;
-use conclave_kernel::plan::{Plan, Reply};
-use conclave_kernel::stored::{self, Stored};
+use conclave_kernel::{Context, Error, Plan, Reply, Stored, fields, stored};
 use conclave_proto::log::Txn;
 use serde_json::{Map, Value, json};
 
@@ -206,8 +202,6 @@ pub fn delete(ctx: &mut Context<'_>, which: Selector<'_>) -> Result<Plan, Error>
     Ok(Plan { txn, reply: Reply::no_content() })
 }
 
-/// # Errors
-/// [`Error::NotFound`]: there are none.
 pub fn list(ctx: &Context<'_>, mounts: &AuthMounts, by_name: bool) -> Result<Plan, Error> {
     let mut keys = Vec::new();
     let mut info = Map::new();

@@ -6,11 +6,8 @@
 //! An alias may name an accessor that no mount has, as it does after its mount was disabled: templates in
 //! policies still read it.
 
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
-use conclave_kernel::fields;
-use conclave_kernel::fields::required_id;
-use conclave_kernel::plan::{Plan, Reply};
+use conclave_kernel::fields::{self, required_id};
+use conclave_kernel::{Context, Error, Plan, Reply};
 use conclave_proto::log::Txn;
 use serde_json::{Map, Value, json};
 

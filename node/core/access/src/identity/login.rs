@@ -2,8 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
+use conclave_kernel::{Context, Error};
 use conclave_proto::log::{Precondition, Txn};
 
 use super::record::{Alias, Entity, Group, GroupKind};

@@ -1,9 +1,6 @@
 //! `identity/lookup`: finds entities and groups by ID, name or alias.
 
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
-use conclave_kernel::fields;
-use conclave_kernel::plan::{Plan, Reply};
+use conclave_kernel::{Context, Error, Plan, Reply, fields};
 use serde_json::{Map, Value};
 
 use super::mounts::AuthMounts;

@@ -4,11 +4,9 @@
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
-use conclave_kernel::context::Context;
-use conclave_kernel::crypto::{Barrier, Kind};
-use conclave_kernel::error::Error;
+use conclave_kernel::crypto::Kind;
 use conclave_kernel::scan::scan;
-use conclave_kernel::stored::{self, Stored};
+use conclave_kernel::{Barrier, Context, Error, Stored, stored};
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 

@@ -6,11 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
-use conclave_kernel::fields;
-use conclave_kernel::plan::{Plan, Reply};
-use conclave_kernel::stored::Stored;
+use conclave_kernel::{Context, Error, Plan, Reply, Stored, fields};
 use conclave_proto::log::Txn;
 use serde_json::{Map, Value};
 

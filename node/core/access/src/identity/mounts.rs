@@ -1,8 +1,7 @@
 //! The properties of login mounts that aliases need.
 
-use conclave_kernel::crypto::Barrier;
-use conclave_kernel::mount::MountTable;
 use conclave_kernel::mount::token_accessor;
+use conclave_kernel::{Barrier, MountTable};
 
 /// The path of the mount of tokens, which every cluster has.
 pub const TOKEN_MOUNT_PATH: &str = "auth/token/";

@@ -2,9 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
-use conclave_kernel::fields;
+use conclave_kernel::{Context, Error, fields};
 use serde_json::{Map, Value};
 
 /// Longest name, in bytes.
@@ -60,9 +58,6 @@ pub fn new_id(ctx: &mut Context<'_>) -> String {
 }
 
 /// The metadata in a body: an object of strings, or strings `key=value`; `None`: the field is missing.
-///
-/// # Errors
-/// [`Error::Invalid`], naming the field.
 pub fn metadata(body: &Map<String, Value>, field: &str) -> Result<Option<BTreeMap<String, String>>, Error> {
     let Some(pairs) = fields::pairs(body, field)? else { return Ok(None) };
     check_metadata(&pairs, field)?;

@@ -4,9 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use conclave_kernel::crypto::Barrier;
-use conclave_kernel::error::Error;
-use conclave_kernel::view::View;
+use conclave_kernel::{Barrier, Error, View};
 use conclave_proto::log::Precondition;
 use quick_cache::sync::Cache;
 

@@ -2,11 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use conclave_kernel::context::Context;
-use conclave_kernel::crypto::{Barrier, Kind, plain_key};
-use conclave_kernel::error::Error;
-use conclave_kernel::stored::{self, Stored};
-use conclave_kernel::view::View;
+use conclave_kernel::crypto::{Kind, plain_key};
+use conclave_kernel::{Barrier, Context, Error, Stored, View, stored};
 use conclave_proto::log::{Precondition, Txn};
 use serde::{Deserialize, Serialize};
 

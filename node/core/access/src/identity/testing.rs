@@ -1,12 +1,9 @@
 //! Shared by the tests of identity: a state, and functions that work on it.
 
-use conclave_kernel::context::Context;
-use conclave_kernel::crypto::Barrier;
 use conclave_kernel::crypto::testing::seeded;
-use conclave_kernel::error::Error;
-use conclave_kernel::plan::Plan;
 use conclave_kernel::testing::{START_MS as NOW_MS, barrier};
 use conclave_kernel::view::testing::MemoryView;
+use conclave_kernel::{Barrier, Context, Error, Plan};
 use conclave_proto::log::Txn;
 use serde_json::{Map, Value};
 

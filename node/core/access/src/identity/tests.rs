@@ -1,5 +1,4 @@
-use conclave_kernel::error::Error;
-use conclave_kernel::view::View as _;
+use conclave_kernel::{Error, View as _};
 use serde_json::json;
 
 use super::api::IdentityRequest as R;

@@ -1,9 +1,6 @@
 //! `identity/mfa/*`: requests about MFA methods, secrets and enforcements.
 
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
-use conclave_kernel::fields;
-use conclave_kernel::plan::Plan;
+use conclave_kernel::{Context, Error, Plan, fields};
 use serde_json::{Map, Value};
 
 use super::{enforcement, method, secret};

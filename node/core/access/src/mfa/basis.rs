@@ -2,9 +2,7 @@
 //! its credential. It can be completed only while all of them are unchanged, so that revoking any
 //! of them also revokes the pending login.
 
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
-use conclave_kernel::stored;
+use conclave_kernel::{Context, Error, stored};
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 

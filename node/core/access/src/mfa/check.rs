@@ -5,10 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use conclave_kernel::backend::mfa_codes::{Codes, passcode};
-use conclave_kernel::context::Context;
-use conclave_kernel::crypto::{Barrier, Kind};
-use conclave_kernel::error::Error;
-use conclave_kernel::stored;
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::{Barrier, Context, Error, stored};
 use conclave_keys::totp::Verdict;
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};

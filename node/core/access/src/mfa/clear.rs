@@ -1,10 +1,8 @@
 //! Deletes the secrets of deleted MFA methods. They are already invalid. Deleting a method queues a
 //! job; the leader processes the jobs in batches.
 
-use conclave_kernel::context::Context;
 use conclave_kernel::crypto::Kind;
-use conclave_kernel::error::Error;
-use conclave_kernel::{job_queue, scan, stored};
+use conclave_kernel::{Context, Error, job_queue, scan, stored};
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 
@@ -20,9 +18,6 @@ struct Job {
 }
 
 /// Queues a job.
-///
-/// # Errors
-/// As `stored::put`.
 pub fn put(ctx: &mut Context<'_>, txn: &mut Txn, method: &str) -> Result<(), Error> {
     let key = ctx.barrier.key(Kind::TotpClearing, [method]);
     stored::put(ctx, txn, &key, method, &Job { method: method.to_owned() }, 0)

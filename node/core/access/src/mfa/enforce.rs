@@ -1,10 +1,6 @@
 //! Completes a login that a method has accepted: issues its token, or asks for a second factor.
 
-use conclave_kernel::backend::Request;
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
-use conclave_kernel::mount::Mount;
-use conclave_kernel::plan::{Plan, PlanOutcome};
+use conclave_kernel::{Context, Error, Mount, Plan, PlanOutcome, Request};
 use conclave_proto::log::Txn;
 use serde_json::{Value, json};
 use zeroize::Zeroizing;

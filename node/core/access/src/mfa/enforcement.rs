@@ -1,10 +1,7 @@
 //! `identity/mfa/login-enforcement`: manages the rules that say which logins need which MFA
 //! methods.
 
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
-use conclave_kernel::fields;
-use conclave_kernel::plan::{Plan, Reply};
+use conclave_kernel::{Context, Error, Plan, Reply, fields};
 use conclave_proto::log::Txn;
 use serde_json::{Map, Value, json};
 
@@ -118,8 +115,6 @@ pub fn read(ctx: &Context<'_>, name: &str) -> Result<Plan, Error> {
     Ok(Reply::json(&table.enforcements.get(name).ok_or(Error::NotFound)?.show()).into())
 }
 
-/// # Errors
-/// [`Error::NotFound`]: there are none.
 pub fn list(ctx: &Context<'_>) -> Result<Plan, Error> {
     let table = Table::load(ctx)?;
     listed(table.enforcements.iter().map(|(name, enforcement)| (name.clone(), enforcement.show())))

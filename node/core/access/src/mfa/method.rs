@@ -1,9 +1,6 @@
 //! `identity/mfa/method`: creates, reads, updates, lists and deletes MFA methods.
 
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
-use conclave_kernel::fields;
-use conclave_kernel::plan::{Plan, Reply};
+use conclave_kernel::{Context, Error, Plan, Reply, fields};
 use conclave_keys::totp::{Algorithm, Scheme};
 use conclave_proto::log::Txn;
 use serde_json::{Map, Value, json};
@@ -161,17 +158,12 @@ pub fn read(ctx: &Context<'_>, id: &str) -> Result<Plan, Error> {
     Ok(Reply::json(&table.methods.get(id).ok_or(Error::NotFound)?.show()).into())
 }
 
-/// # Errors
-/// [`Error::NotFound`]: there are none.
 pub fn list(ctx: &Context<'_>) -> Result<Plan, Error> {
     let table = Table::load(ctx)?;
     listed(table.methods.iter().map(|(id, method)| (id.clone(), method.show())))
 }
 
 /// A list response with the details of each entry.
-///
-/// # Errors
-/// [`Error::NotFound`]: it is empty.
 pub fn listed(found: impl Iterator<Item = (String, Value)>) -> Result<Plan, Error> {
     let info: Map<String, Value> = found.collect();
     if info.is_empty() {

@@ -2,12 +2,8 @@
 //! them, also after a change of leader.
 
 use conclave_kernel::backend::mfa_codes::Codes;
-use conclave_kernel::context::Context;
-use conclave_kernel::crypto::{Barrier, Kind};
-use conclave_kernel::error::Error;
-use conclave_kernel::mount::{Mount, MountTable};
-use conclave_kernel::plan::{Plan, PlanOutcome, Reply};
-use conclave_kernel::{fields, stored};
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::{Barrier, Context, Error, Mount, MountTable, Plan, PlanOutcome, Reply, fields, stored};
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -40,9 +36,6 @@ fn key(barrier: &Barrier, id: &str) -> Vec<u8> {
 }
 
 /// Stores the login under `id`.
-///
-/// # Errors
-/// As `stored::put`.
 pub fn put(
     ctx: &mut Context<'_>,
     txn: &mut Txn,

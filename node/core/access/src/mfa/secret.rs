@@ -4,12 +4,8 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use conclave_faults::{Bug, planted};
-use conclave_kernel::context::Context;
-use conclave_kernel::crypto::{Barrier, Kind};
-use conclave_kernel::error::Error;
-use conclave_kernel::fields;
-use conclave_kernel::plan::{Plan, Reply};
-use conclave_kernel::stored::{self, Stored};
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::{Barrier, Context, Error, Plan, Reply, Stored, fields, stored};
 use conclave_keys::totp::{Scheme, barcode, otpauth};
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
@@ -59,9 +55,6 @@ pub fn load(ctx: &Context<'_>, method: &str, entity: &str) -> Result<Option<Stor
 
 /// Records that the code of `step` was accepted. The transaction conflicts if another one was
 /// accepted meanwhile.
-///
-/// # Errors
-/// As `stored::put`.
 pub fn put_used(
     ctx: &mut Context<'_>,
     txn: &mut Txn,

@@ -3,11 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use conclave_kernel::context::Context;
 use conclave_kernel::crypto::{Kind, plain_key};
-use conclave_kernel::error::Error;
-use conclave_kernel::mount::Mount;
-use conclave_kernel::stored;
+use conclave_kernel::{Context, Error, Mount, stored};
 use conclave_keys::totp::Scheme;
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};

@@ -10,8 +10,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use conclave_kernel::error::Error;
-use conclave_kernel::operation::Operation;
+use conclave_kernel::{Error, Operation};
 
 use super::capability::Capabilities;
 use super::constraint::Constraints;

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use conclave_kernel::operation::Operation;
+use conclave_kernel::Operation;
 
 /// In the order of the alphabet, as they are listed to clients.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -5,9 +5,9 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
+use conclave_kernel::Operation;
 use conclave_kernel::event::TypePattern;
 use conclave_kernel::fields::{self, other_name};
-use conclave_kernel::operation::Operation;
 use conclave_kernel::query::LIMIT;
 use serde_json::{Map, Value};
 

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
+use conclave_kernel::Operation;
 use conclave_kernel::event::TypePattern;
-use conclave_kernel::operation::Operation;
 use serde_json::{Map, Value};
 
 use super::acl::{Acl, Grant};

@@ -3,7 +3,7 @@
 //! It reveals the rules of the caller's own policies. The endpoint decides which callers may ask
 //! about others.
 
-use conclave_kernel::operation::Operation;
+use conclave_kernel::Operation;
 use serde::Serialize;
 
 use super::acl::{Acl, Grant, Source};

@@ -46,8 +46,7 @@ use std::sync::{Arc, LazyLock};
 
 pub use acl::{Acl, CALLER_RULES_MAX, Grant, Named, Source};
 pub use capability::{Capabilities, Capability};
-use conclave_kernel::error::Error;
-use conclave_kernel::operation::Operation;
+use conclave_kernel::{Error, Operation};
 pub use decide::{Access, Allowed, Denial, Reason};
 pub use document::{DOCUMENT_BYTES_MAX, DocumentError};
 pub use explain::Explanation;

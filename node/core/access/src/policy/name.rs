@@ -1,6 +1,6 @@
 //! Names of policies.
 
-use conclave_kernel::error::Error;
+use conclave_kernel::Error;
 
 /// The policy that allows everything. Only `init` and a quorum of key shares can create a token with it.
 pub const ROOT: &str = "root";

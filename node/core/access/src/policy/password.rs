@@ -1,6 +1,6 @@
 //! Password policies: the rules for generated passwords.
 
-use conclave_kernel::error::Error;
+use conclave_kernel::Error;
 use rand::{CryptoRng, RngExt as _};
 use serde_json::Value;
 use zeroize::Zeroizing;

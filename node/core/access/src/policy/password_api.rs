@@ -1,12 +1,7 @@
 //! `sys/policies/password`: manages password policies, and generates passwords by them.
 
-use conclave_kernel::context::Context;
-use conclave_kernel::crypto::{Barrier, Kind};
-use conclave_kernel::error::Error;
-use conclave_kernel::fields;
-use conclave_kernel::plan::{Plan, Reply};
-use conclave_kernel::stored::{self, Stored};
-use conclave_kernel::view::View;
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::{Barrier, Context, Error, Plan, Reply, Stored, View, fields, stored};
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
@@ -77,9 +72,6 @@ pub fn handle(
 }
 
 /// Makes a password by the policy with this name.
-///
-/// # Errors
-/// [`Error::Invalid`]: there is none.
 pub fn generate(ctx: &mut Context<'_>, named: &str) -> Result<Zeroizing<String>, Error> {
     let stored = load(ctx.view, ctx.barrier, name::checked(named)?)?;
     let stored = stored.ok_or_else(|| Error::invalid(format!("there is no password policy {named:?}")))?;

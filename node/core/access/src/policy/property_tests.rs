@@ -1,6 +1,6 @@
 //! Properties of all policies: random ones, on few enough names that patterns meet.
 
-use conclave_kernel::operation::Operation;
+use conclave_kernel::Operation;
 use proptest::prelude::*;
 
 use super::acl::Named;

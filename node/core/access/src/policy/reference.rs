@@ -4,7 +4,7 @@
 
 use std::cmp::Ordering;
 
-use conclave_kernel::operation::Operation;
+use conclave_kernel::Operation;
 
 use super::acl::Named;
 use super::capability::Capabilities;

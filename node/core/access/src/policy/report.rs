@@ -1,7 +1,7 @@
 //! Reports a caller's rights to clients, in Vault's shapes.
 
+use conclave_kernel::Operation;
 use conclave_kernel::event::TypePattern;
-use conclave_kernel::operation::Operation;
 use serde_json::{Map, Value, json};
 
 use super::acl::{Acl, Grant};

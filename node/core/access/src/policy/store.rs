@@ -6,12 +6,9 @@
 
 use std::sync::Arc;
 
-use conclave_kernel::context::Context;
-use conclave_kernel::crypto::{Barrier, Kind, plain_key};
-use conclave_kernel::error::Error;
-use conclave_kernel::stored::{self, Stored};
+use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_kernel::time::time_text;
-use conclave_kernel::view::View;
+use conclave_kernel::{Barrier, Context, Error, Stored, View, stored};
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 

@@ -1,7 +1,6 @@
 //! The conditions of writing a policy: the version that it replaces, and when it expires.
 
-use conclave_kernel::error::Error;
-use conclave_kernel::fields;
+use conclave_kernel::{Error, fields};
 use serde_json::{Map, Value};
 
 /// With these, OpenBao allows special characters in the values of templates. Conclave never does:

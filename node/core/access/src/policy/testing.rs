@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, LazyLock};
 
-use conclave_kernel::operation::Operation;
+use conclave_kernel::Operation;
 use serde_json::{Map, Value};
 
 use super::acl::{Acl, Named};

@@ -5,10 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use conclave_faults::{Bug, planted};
-use conclave_kernel::context::Context;
-use conclave_kernel::crypto::Barrier;
-use conclave_kernel::error::Error;
-use conclave_kernel::view::View;
+use conclave_kernel::{Barrier, Context, Error, View};
 use conclave_proto::log::Precondition;
 use quick_cache::Equivalent;
 use quick_cache::sync::Cache;

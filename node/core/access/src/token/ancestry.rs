@@ -5,8 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use conclave_kernel::crypto::TOKEN_MAC_BYTES;
-use conclave_kernel::error::Error;
-use conclave_kernel::stored;
+use conclave_kernel::{Error, stored};
 use conclave_proto::log::Precondition;
 
 use super::entry::TokenEntry;

@@ -8,9 +8,8 @@ use std::collections::BTreeMap;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
-use conclave_kernel::crypto::{Barrier, Carried};
-use conclave_kernel::error::Error;
-use conclave_kernel::stored;
+use conclave_kernel::crypto::Carried;
+use conclave_kernel::{Barrier, Error, stored};
 use conclave_proto::secret::Secret;
 use ipnet::IpNet;
 use rand::CryptoRng;

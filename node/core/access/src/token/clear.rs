@@ -5,13 +5,10 @@
 
 use std::ops::ControlFlow;
 
-use conclave_kernel::context::Context;
-use conclave_kernel::crypto::{Barrier, Kind};
-use conclave_kernel::error::Error;
+use conclave_kernel::crypto::Kind;
 use conclave_kernel::lease::{record as lease, secret};
 use conclave_kernel::scan::scan;
-use conclave_kernel::view::View;
-use conclave_kernel::{job_queue, stored};
+use conclave_kernel::{Barrier, Context, Error, View, job_queue, stored};
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 
@@ -41,9 +38,6 @@ struct Piece {
 }
 
 /// Queues a job for the children of a token, if it has any, and ends the leases of its secrets.
-///
-/// # Errors
-/// The active key has reached its limit of encryptions.
 pub fn put(ctx: &mut Context<'_>, txn: &mut Txn, hash: &str) -> Result<(), Error> {
     secret::end_all_of(ctx, txn, hash)?;
     if !has_children(ctx.view, ctx.barrier, hash)? {
@@ -54,9 +48,6 @@ pub fn put(ctx: &mut Context<'_>, txn: &mut Txn, hash: &str) -> Result<(), Error
 
 /// Queues a job for the tokens of logins at the mount that was at `path`. `hash` is that of its
 /// mount root.
-///
-/// # Errors
-/// The active key has reached its limit of encryptions.
 pub fn put_for_logins(ctx: &mut Context<'_>, txn: &mut Txn, hash: &str, path: &str) -> Result<(), Error> {
     put_job(ctx, txn, &Job { hash: hash.to_owned(), mount: Some(path.to_owned()), from: String::new() })
 }

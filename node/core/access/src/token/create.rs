@@ -2,11 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
-use conclave_kernel::fields;
-use conclave_kernel::mount::{Mount, token_accessor};
-use conclave_kernel::stored::Stored;
+use conclave_kernel::mount::token_accessor;
+use conclave_kernel::{Context, Error, Mount, Stored, fields};
 use conclave_proto::duration::format_short_s;
 use conclave_proto::log::Txn;
 use conclave_proto::secret::Secret;
@@ -98,8 +95,6 @@ pub(crate) const FIELDS: [&str; 15] = [
 ];
 
 impl Creation {
-    /// # Errors
-    /// [`Error::Invalid`], naming the field.
     pub fn of(body: &Map<String, Value>) -> Result<Self, Error> {
         let kind = match fields::text(body, "type")?.as_deref() {
             None | Some("") => None,

@@ -4,10 +4,8 @@
 
 use std::collections::BTreeMap;
 
-use conclave_kernel::context::Context;
-use conclave_kernel::crypto::{Barrier, Kind};
-use conclave_kernel::error::Error;
-use conclave_kernel::stored::{self, Stored};
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::{Barrier, Context, Error, Stored, stored};
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use conclave_kernel::error::Error;
+use conclave_kernel::Error;
 
 use super::identify::Identified;
 use super::role::{Role, is_listed};

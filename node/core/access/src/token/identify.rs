@@ -9,10 +9,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use conclave_faults::{Bug, planted};
-use conclave_kernel::crypto::Barrier;
-use conclave_kernel::error::Error;
 use conclave_kernel::stored::has_expired;
-use conclave_kernel::view::{Stamp, View};
+use conclave_kernel::view::Stamp;
+use conclave_kernel::{Barrier, Error, View};
 use conclave_proto::log::Precondition;
 use quick_cache::sync::Cache;
 

@@ -3,13 +3,10 @@
 //! It has no state of its own. Its ID names the token (`PATH/h` and the token's keyed hash), and the token's record says whether it
 //! is valid. So nothing has to be kept in memory, and nothing is loaded when leadership changes.
 
-use conclave_kernel::context::Context;
-use conclave_kernel::crypto::{Barrier, Kind};
-use conclave_kernel::error::Error;
+use conclave_kernel::crypto::Kind;
 use conclave_kernel::lease::quota;
 use conclave_kernel::lease::record::{HASH_MARK, key, segments};
-use conclave_kernel::stored;
-use conclave_kernel::view::View;
+use conclave_kernel::{Barrier, Context, Error, View, stored};
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 
@@ -61,9 +58,6 @@ pub fn is_listed(view: &dyn View, barrier: &Barrier, hash: &str, entry: &TokenEn
 }
 
 /// Writes a token's lease.
-///
-/// # Errors
-/// As `stored::put`.
 pub fn put(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -80,9 +74,6 @@ pub fn put(
 }
 
 /// Extends the counting of a token's lease for its role until its new expiry, if it is counted.
-///
-/// # Errors
-/// As `stored::put`.
 pub fn prolong_for_role(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -97,9 +88,6 @@ pub fn prolong_for_role(
 }
 
 /// Counts a lease for its role until it expires.
-///
-/// # Errors
-/// As `stored::put`.
 pub fn put_for_role(
     ctx: &mut Context<'_>,
     txn: &mut Txn,

@@ -2,9 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use conclave_kernel::fields;
-use conclave_kernel::plan::Reply;
 use conclave_kernel::time::time_text;
+use conclave_kernel::{Reply, fields};
 use serde::Serialize;
 use serde_json::{Map, Value};
 use zeroize::Zeroizing;

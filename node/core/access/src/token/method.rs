@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use conclave_kernel::mount::Mount;
+use conclave_kernel::Mount;
 use serde::{Deserialize, Serialize};
 
 /// A login method.

@@ -3,9 +3,7 @@
 //! logins is valid at any node, and the leader deletes their records as it does with the children
 //! of any revoked token.
 
-use conclave_kernel::context::Context;
-use conclave_kernel::crypto::Barrier;
-use conclave_kernel::error::Error;
+use conclave_kernel::{Barrier, Context, Error};
 use conclave_proto::log::Txn;
 use conclave_proto::secret::Secret;
 
@@ -21,18 +19,12 @@ pub fn hash(barrier: &Barrier, root_id: &str) -> String {
 }
 
 /// Creates the mount root, without which logins at the mount cannot create valid tokens.
-///
-/// # Errors
-/// The active key has reached its limit of encryptions.
 pub fn put(ctx: &mut Context<'_>, txn: &mut Txn, root_id: &str) -> Result<(), Error> {
     let hash = hash(ctx.barrier, root_id);
     store::put_again(ctx, txn, &hash, &TokenEntry::mount_root(ctx.now_ms), 0)
 }
 
 /// Revokes all tokens of logins at the mount, which was at `path`.
-///
-/// # Errors
-/// The active key has reached its limit of encryptions.
 pub fn delete(ctx: &mut Context<'_>, txn: &mut Txn, root_id: &str, path: &str) -> Result<(), Error> {
     let hash = hash(ctx.barrier, root_id);
     txn.delete(store::token_key(ctx.barrier, &hash));

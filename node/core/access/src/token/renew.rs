@@ -1,9 +1,7 @@
 //! Renews tokens.
 
 use conclave_faults::{Bug, planted};
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
-use conclave_kernel::mount::{Mount, MountTable};
+use conclave_kernel::{Context, Error, Mount, MountTable};
 use conclave_proto::log::Txn;
 
 use super::create::capped;

@@ -7,16 +7,11 @@
 //! its children live on, and another token with the same custom ID. Both need `sudo`, and both
 //! write one record, whose revision every revocation requires.
 
-use conclave_kernel::context::Context;
 use conclave_kernel::crypto::{Kind, plain_key};
-use conclave_kernel::error::Error;
-use conclave_kernel::stored;
+use conclave_kernel::{Context, Error, stored};
 use conclave_proto::log::Txn;
 
 /// Records that `txn` may replace a token.
-///
-/// # Errors
-/// The active key has reached its limit of encryptions.
 pub fn note(ctx: &mut Context<'_>, txn: &mut Txn) -> Result<(), Error> {
     stored::put(ctx, txn, &plain_key(Kind::TokenReplaced), "replaced tokens", &(), 0)
 }

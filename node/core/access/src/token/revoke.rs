@@ -1,8 +1,7 @@
 //! Revokes tokens, each with its descendants.
 
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
 use conclave_kernel::lease::secret;
+use conclave_kernel::{Context, Error};
 use conclave_proto::log::Txn;
 
 use super::entry::{TokenEntry, TokenKind};

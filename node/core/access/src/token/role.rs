@@ -1,12 +1,8 @@
 //! Token roles: they allow callers to create tokens beyond their own rights, within the role's
 //! limits.
 
-use conclave_kernel::context::Context;
-use conclave_kernel::crypto::{Barrier, Kind};
-use conclave_kernel::error::Error;
-use conclave_kernel::fields;
-use conclave_kernel::stored::{self, Stored};
-use conclave_kernel::view::View;
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::{Barrier, Context, Error, Stored, View, fields, stored};
 use conclave_proto::log::Txn;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
@@ -182,9 +178,6 @@ pub fn names(view: &dyn View, barrier: &Barrier) -> Result<Vec<String>, Error> {
 }
 
 /// Writes a role whose record was at this revision (0: it is new).
-///
-/// # Errors
-/// The active key has reached its limit of encryptions.
 pub fn plan_put(ctx: &mut Context<'_>, role: &Role, revision: u64) -> Result<Txn, Error> {
     let mut txn = Txn::default();
     let key = key(ctx.barrier, &role.name);

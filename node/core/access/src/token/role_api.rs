@@ -1,10 +1,6 @@
 //! `auth/token/roles`: writes, reads, lists and deletes token roles as OpenBao does.
 
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
-use conclave_kernel::fields;
-use conclave_kernel::mount::Mount;
-use conclave_kernel::plan::{Plan, Reply};
+use conclave_kernel::{Context, Error, Mount, Plan, Reply, fields};
 use conclave_proto::log::Txn;
 use ipnet::IpNet;
 use serde_json::{Map, Value, json};
@@ -20,8 +16,6 @@ const PATTERN_BYTES_MAX: usize = 256;
 const SUFFIX_BYTES_MIN: usize = 3;
 const MS_PER_S: u64 = 1_000;
 
-/// # Errors
-/// [`Error::NotFound`]: there are none.
 pub fn list(ctx: &Context<'_>) -> Result<Plan, Error> {
     let keys = role::names(ctx.view, ctx.barrier)?;
     if keys.is_empty() {

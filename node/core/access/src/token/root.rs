@@ -1,7 +1,6 @@
 //! Root tokens: only `init` and the holders of key shares can create them.
 
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
+use conclave_kernel::{Context, Error};
 use conclave_proto::log::Txn;
 use conclave_proto::secret::Secret;
 

@@ -11,11 +11,8 @@
 
 use std::mem;
 
-use conclave_kernel::context::Context;
-use conclave_kernel::crypto::{Barrier, Kind};
-use conclave_kernel::error::Error;
-use conclave_kernel::stored;
-use conclave_kernel::view::View;
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::{Barrier, Context, Error, View, stored};
 use conclave_proto::log::Txn;
 
 use super::entry::TokenEntry;

@@ -4,11 +4,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use conclave_kernel::context::Context;
-use conclave_kernel::crypto::{Barrier, Kind};
-use conclave_kernel::error::Error;
-use conclave_kernel::stored::{self, Stored};
-use conclave_kernel::view::View;
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::{Barrier, Context, Error, Stored, View, stored};
 use conclave_proto::log::{Precondition, Txn};
 use serde::{Deserialize, Serialize};
 

@@ -11,11 +11,8 @@
 //! leader.
 
 use bytes::Bytes;
-use conclave_kernel::context::Context;
 use conclave_kernel::crypto::{Kind, after_prefix, plain_key};
-use conclave_kernel::error::Error;
-use conclave_kernel::plan::{Plan, Reply};
-use conclave_kernel::stored;
+use conclave_kernel::{Context, Error, Plan, Reply, stored};
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 
@@ -32,9 +29,6 @@ struct Progress {
 }
 
 /// Starts tidying, or starts it again from the beginning.
-///
-/// # Errors
-/// The active key has reached its limit of encryptions.
 pub fn plan_start(ctx: &mut Context<'_>) -> Result<Plan, Error> {
     let mut txn = Txn::default();
     put(ctx, &mut txn, &plain_key(Kind::Token))?;

@@ -1,7 +1,6 @@
 //! Wrapping tokens, each of which returns one wrapped response.
 
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
+use conclave_kernel::{Context, Error};
 use conclave_proto::log::Txn;
 use conclave_proto::secret::Secret;
 
@@ -18,9 +17,6 @@ pub struct WrappingToken {
 }
 
 /// Creates a single-use token for the wrapped response of `path`.
-///
-/// # Errors
-/// The active key has reached its limit of encryptions.
 pub fn plan_wrapping_token(
     ctx: &mut Context<'_>,
     txn: &mut Txn,

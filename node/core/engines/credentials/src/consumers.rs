@@ -4,8 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use conclave_kernel::error::Error;
-use conclave_kernel::fields;
+use conclave_kernel::{Error, fields};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 

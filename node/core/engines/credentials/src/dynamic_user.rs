@@ -6,13 +6,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use conclave_kernel::backend::Request;
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
 use conclave_kernel::external_change::{ChangeResult, ExternalChange, ExternalSystem};
 use conclave_kernel::lease::secret;
-use conclave_kernel::plan::{Plan, PlanOutcome, Reply};
-use conclave_kernel::stored;
+use conclave_kernel::{Context, Error, Plan, PlanOutcome, Reply, Request, stored};
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};

@@ -6,15 +6,12 @@
 //! EngineRecord [mount, "followers", role]   which they are. It outlasts the role, which may be created again
 //! ```
 
-use crate::named::record_key;
-use conclave_kernel::context::Context;
 use conclave_kernel::due::{self, Item};
-use conclave_kernel::error::Error;
-use conclave_kernel::stored;
+use conclave_kernel::{Context, Error, stored};
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 
-use crate::named;
+use crate::named::{self, record_key};
 
 const AREA: &str = "followers";
 /// Secrets that can follow one static role: all of them fall due in one transaction.

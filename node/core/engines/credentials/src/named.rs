@@ -1,12 +1,7 @@
 //! Records of an engine that have a name, such as roles: where they lie, and how they are listed.
 
-use conclave_kernel::context::Context;
-use conclave_kernel::crypto::{Barrier, Kind};
-use conclave_kernel::error::Error;
-use conclave_kernel::mount::Mount;
-use conclave_kernel::plan::{Plan, Reply};
-use conclave_kernel::query::Query;
-use conclave_kernel::{fields, paging, stored};
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::{Barrier, Context, Error, Mount, Plan, Query, Reply, fields, paging, stored};
 use serde_json::json;
 
 /// Longest name, in bytes.

@@ -4,8 +4,7 @@ use std::sync::LazyLock;
 
 use conclave_access::policy::password::PasswordPolicy;
 use conclave_access::policy::password_api;
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
+use conclave_kernel::{Context, Error};
 use zeroize::Zeroizing;
 
 /// As Vault's: 20 letters, digits and hyphens, with one of each.
@@ -16,9 +15,6 @@ static STANDARD: LazyLock<PasswordPolicy> = LazyLock::new(|| {
 });
 
 /// Makes a password by the policy with this name; empty: as Vault does without one.
-///
-/// # Errors
-/// [`Error::Invalid`]: there is no such policy.
 pub fn generate(ctx: &mut Context<'_>, policy: &str) -> Result<Zeroizing<String>, Error> {
     if policy.is_empty() {
         return STANDARD.generate(ctx.rng);

@@ -1,8 +1,6 @@
 //! When secrets are replaced: after a period, or at times as cron has them.
 
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
-use conclave_kernel::fields;
+use conclave_kernel::{Context, Error, fields};
 use croner::Cron;
 use croner::parser::{CronParser, Seconds, Year};
 use jiff::Timestamp;

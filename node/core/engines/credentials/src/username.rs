@@ -5,9 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use conclave_kernel::base62;
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
+use conclave_kernel::{Context, Error, base62};
 use conclave_proto::time_layout;
 use gotmpl::{MissingKey, Template, TemplateError, Value};
 use jiff::Timestamp;

@@ -3,21 +3,16 @@
 use std::sync::Arc;
 
 use conclave_credentials::{named, password, username};
-use conclave_kernel::backend::Request;
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
 use conclave_kernel::external_change::connection_url::ConnectionUrl;
 use conclave_kernel::external_change::{
     ChangeResult, ExternalChange, ExternalSystem, NewPassword, Protocol, TlsSettings,
 };
 use conclave_kernel::lease::secret;
-use conclave_kernel::mount::Mount;
-use conclave_kernel::plan::{Plan, PlanOutcome, Reply};
-use conclave_kernel::query::Query;
 use conclave_kernel::restore::{CARRIED_MS_MAX, PreRestoreState};
 use conclave_kernel::scram::ScramPassword;
-use conclave_kernel::stored::{self, Stored};
-use conclave_kernel::{base62, fields};
+use conclave_kernel::{
+    Context, Error, Mount, Plan, PlanOutcome, Query, Reply, Request, Stored, base62, fields, stored,
+};
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
@@ -298,9 +293,6 @@ pub fn load(ctx: &Context<'_>, mount_uuid: &str, name: &str) -> Result<Option<St
 }
 
 /// The database that a lease names: under its name, or where it was kept when it was deleted.
-///
-/// # Errors
-/// [`Error::Invalid`]: there is none.
 pub fn of_lease(
     ctx: &Context<'_>,
     mount_uuid: &str,

@@ -4,9 +4,7 @@ use std::collections::BTreeMap;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
-use conclave_kernel::{fields, stored};
+use conclave_kernel::{Context, Error, fields, stored};
 use conclave_keys::hash::HashAlgorithm;
 use conclave_keys::key_type::KeyType;
 use conclave_keys::material::Material;

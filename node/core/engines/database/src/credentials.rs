@@ -2,15 +2,10 @@
 
 use conclave_credentials::dynamic_user::{self, NewUser};
 use conclave_credentials::username;
-use conclave_kernel::backend::Request;
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
 use conclave_kernel::external_change::{ExternalChange, RevokedUser};
 use conclave_kernel::lease::secret::{self, NewSecret, SecretLease};
-use conclave_kernel::mount::Mount;
-use conclave_kernel::plan::PlanOutcome;
 use conclave_kernel::restore::PreRestoreState;
-use conclave_kernel::stored::{self, Stored};
+use conclave_kernel::{Context, Error, Mount, PlanOutcome, Request, Stored, stored};
 use conclave_proto::log::Txn;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};

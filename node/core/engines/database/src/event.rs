@@ -1,16 +1,12 @@
 //! The events of requests about connections and roles, with Vault's event types.
 
-use conclave_kernel::backend::{Engine as _, Request};
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
-use conclave_kernel::mount::Mount;
+use conclave_kernel::backend::Engine as _;
 use conclave_kernel::operation::Operation::{Delete, Read, Write};
-use conclave_kernel::plan::PlanOutcome;
+use conclave_kernel::{Context, Error, Mount, PlanOutcome, Request};
 
-use crate::Database;
 use crate::announcement::announcement;
-use crate::static_role;
 use crate::static_role::event::established;
+use crate::{Database, static_role};
 
 /// Adds the event of a request to its plan, once the request has done something.
 pub fn announced(

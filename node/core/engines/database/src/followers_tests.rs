@@ -1,3 +1,5 @@
+//! KV secrets that follow a static role.
+
 use crate::static_role::tests::{Fake, send, settle, with_role};
 use conclave_core::testing::engines::Harness;
 use conclave_kernel::failing::Work;

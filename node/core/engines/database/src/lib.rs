@@ -30,17 +30,13 @@ mod tests;
 
 use conclave_credentials::named::record_key;
 use conclave_kernel::backend::endpoint::{self, on, with_effects};
-use conclave_kernel::backend::{Endpoint, Engine, Engines, Leases, Request, Schedule, StaticCredentials};
-use conclave_kernel::context::Context;
+use conclave_kernel::backend::{Endpoint, Engine, Engines, Leases, Schedule, StaticCredentials};
 use conclave_kernel::due::{Entry, Step};
-use conclave_kernel::error::Error;
 use conclave_kernel::external_change::{ChangeResult, ExternalChange};
-use conclave_kernel::fields;
 use conclave_kernel::lease::secret::SecretLease;
-use conclave_kernel::mount::{Mount, MountTable};
 use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
-use conclave_kernel::plan::PlanOutcome;
 use conclave_kernel::restore::PreRestoreState;
+use conclave_kernel::{Context, Error, Mount, MountTable, PlanOutcome, Request, fields};
 use conclave_proto::log::Txn;
 use serde_json::{Map, Value};
 

@@ -14,8 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use conclave_credentials::username::{
     self, NAME_BYTES_MAX, RANDOM_MAX, TemplateInputs, UNKNOWN, harmless, is_harmless,
 };
-use conclave_kernel::error::Error;
-use conclave_kernel::view::View;
+use conclave_kernel::{Error, View};
 
 const DRAWN: char = '\u{1}';
 const DIGIT: char = '\u{2}';

@@ -11,18 +11,15 @@
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
-use conclave_kernel::backend::Request;
-use conclave_kernel::context::Context;
 use conclave_kernel::crypto::Kind;
-use conclave_kernel::error::Error;
 use conclave_kernel::external_change::{ChangeResult, ExternalChange, ExternalUser};
-use conclave_kernel::fields;
 use conclave_kernel::hold::Hold;
 use conclave_kernel::lease::secret::{self, NewSecret};
-use conclave_kernel::mount::{Mount, MountTable};
-use conclave_kernel::plan::{Plan, PlanOutcome, Reply, Requester};
+use conclave_kernel::plan::Requester;
 use conclave_kernel::scan::scan;
-use conclave_kernel::stored::{self, Stored};
+use conclave_kernel::{
+    Context, Error, Mount, MountTable, Plan, PlanOutcome, Reply, Request, Stored, fields, stored,
+};
 use conclave_proto::log::Txn;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};

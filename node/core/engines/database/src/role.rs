@@ -1,13 +1,7 @@
 //! `roles/NAME`: which users can be made, and how.
 
 use conclave_credentials::{named, username};
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
-use conclave_kernel::fields;
-use conclave_kernel::mount::Mount;
-use conclave_kernel::plan::{Plan, Reply};
-use conclave_kernel::query::Query;
-use conclave_kernel::stored::{self, Stored};
+use conclave_kernel::{Context, Error, Mount, Plan, Query, Reply, Stored, fields, stored};
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};

@@ -6,12 +6,8 @@
 //!
 //! Whichever holds after a failure, one of the two does, and both are tried.
 
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
 use conclave_kernel::external_change::{ChangeResult, ExternalChange};
-use conclave_kernel::mount::Mount;
-use conclave_kernel::plan::{Plan, PlanOutcome, Reply};
-use conclave_kernel::stored::{self, Stored};
+use conclave_kernel::{Context, Error, Mount, Plan, PlanOutcome, Reply, Stored, stored};
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;

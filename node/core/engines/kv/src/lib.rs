@@ -10,23 +10,18 @@ mod v2;
 
 use std::collections::BTreeMap;
 
-use conclave_kernel::backend::{Endpoint, Engine, NEWEST_FORMAT, PathRule, Request};
-use conclave_kernel::backend::{Engines, Schedule, endpoint};
-use conclave_kernel::context::Context;
+use conclave_kernel::backend::{Endpoint, Engine, Engines, NEWEST_FORMAT, PathRule, Schedule, endpoint};
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::due::{Entry, Step};
-use conclave_kernel::error::Error;
 use conclave_kernel::event::{ChangeEvent, ChangedRecord};
-use conclave_kernel::external_call::ExternalRequest;
-use conclave_kernel::external_call::ExternalResult;
+use conclave_kernel::external_call::{ExternalRequest, ExternalResult};
 use conclave_kernel::external_change::ChangeResult;
 use conclave_kernel::json_text::JsonText;
 use conclave_kernel::mount::{GENERIC_TYPE, KV_TYPE};
-use conclave_kernel::mount::{Mount, MountTable};
-use conclave_kernel::operation::Operation;
-use conclave_kernel::plan::{Plan, PlanOutcome, Reply};
 use conclave_kernel::restore::PreRestoreState;
-use conclave_kernel::webhook;
+use conclave_kernel::{
+    Context, Error, Mount, MountTable, Operation, Plan, PlanOutcome, Reply, Request, webhook,
+};
 use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
 use serde_json::{Map, Value};

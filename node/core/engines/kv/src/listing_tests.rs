@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use conclave_core::testing::engines::Harness;
-use conclave_kernel::context::Context;
+use conclave_kernel::Context;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::listing::{Listing, Names, keys_reply};
 use conclave_kernel::paging::Page;

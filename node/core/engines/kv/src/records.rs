@@ -3,10 +3,8 @@
 //! All records of a mount lie under its uuid, so that a mount's whole data is unreachable the
 //! moment its uuid is no longer in the mount table.
 
-use conclave_kernel::context::Context;
-use conclave_kernel::crypto::{Barrier, Kind};
-use conclave_kernel::error::Error;
-use conclave_kernel::mount::Mount;
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::{Barrier, Context, Error, Mount};
 use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
 use zeroize::Zeroizing;

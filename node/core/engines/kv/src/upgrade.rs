@@ -1,11 +1,9 @@
 //! Converts the records of an upgraded KV v1 mount to KV v2, in bounded batches for the leader's background
 //! job.
 
-use conclave_kernel::context::Context;
 use conclave_kernel::crypto::Kind;
-use conclave_kernel::error::Error;
-use conclave_kernel::mount::{Mount, MountTable};
 use conclave_kernel::scan::right_after;
+use conclave_kernel::{Context, Error, Mount, MountTable};
 use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
 

@@ -4,18 +4,15 @@
 //! payload = [format: 1][lease in seconds: 8, big endian][JSON text of the map]
 //! ```
 
+use conclave_kernel::backend::Endpoint;
 use conclave_kernel::backend::endpoint::on;
-use conclave_kernel::backend::{Endpoint, Request};
-use conclave_kernel::context::Context;
 use conclave_kernel::crypto::Kind;
-use conclave_kernel::error::Error;
-use conclave_kernel::fields;
 use conclave_kernel::json_text::JsonText;
 use conclave_kernel::listing::{Listing, keys_reply};
-use conclave_kernel::mount::Mount;
-use conclave_kernel::operation::Operation::{self, Delete, List, Read, Scan, Write};
+use conclave_kernel::operation::Operation::{Delete, List, Read, Scan, Write};
 use conclave_kernel::paging::Page;
-use conclave_kernel::plan::{Plan, Reply, ReplyLease};
+use conclave_kernel::plan::ReplyLease;
+use conclave_kernel::{Context, Error, Mount, Operation, Plan, Reply, Request, fields};
 use conclave_proto::duration;
 use conclave_proto::path::SecretPath;
 use serde_json::{Map, Value};

@@ -3,16 +3,13 @@
 use std::sync::Arc;
 
 use conclave_access::policy::password_api;
+use conclave_credentials::named::record_key;
 use conclave_credentials::username;
-use conclave_kernel::backend::Request;
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
 use conclave_kernel::external_change::{ChangeResult, ExternalChange, ExternalSystem, Protocol, TlsSettings};
-use conclave_kernel::mount::Mount;
-use conclave_kernel::plan::{Plan, PlanOutcome, Reply};
 use conclave_kernel::restore::{CARRIED_MS_MAX, PreRestoreState};
-use conclave_kernel::stored::{self, Stored};
-use conclave_kernel::{base62, fields};
+use conclave_kernel::{
+    Context, Error, Mount, Plan, PlanOutcome, Reply, Request, Stored, base62, fields, stored,
+};
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -20,7 +17,6 @@ use url::Url;
 use zeroize::Zeroizing;
 
 use crate::CONFIG;
-use conclave_credentials::named::record_key;
 
 pub const NAME: &str = "connection";
 const RETIRED: &str = "retired";
@@ -92,8 +88,6 @@ impl Connection {
         username::generate(ctx, self.username_template(), display_name, role)
     }
 
-    /// # Errors
-    /// [`Error::Invalid`]: there is no such policy.
     pub fn make_password(&self, ctx: &mut Context<'_>) -> Result<Zeroizing<String>, Error> {
         if self.password_policy.is_empty() {
             return Ok(Zeroizing::new(base62::random(PASSWORD_CHARACTERS, ctx.rng)));
@@ -121,9 +115,6 @@ pub fn load(ctx: &Context<'_>, mount_uuid: &str) -> Result<Option<Stored<Connect
 }
 
 /// The broker that has the users of a mount, which may be gone.
-///
-/// # Errors
-/// [`Error::Invalid`]: there is none.
 pub fn of_lease(ctx: &Context<'_>, mount_uuid: &str) -> Result<Stored<Connection>, Error> {
     if let Some(found) = load(ctx, mount_uuid)? {
         return Ok(found);

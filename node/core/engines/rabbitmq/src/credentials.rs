@@ -1,19 +1,14 @@
 //! `creds/ROLE`: a user for one caller, made at once and deleted with their lease.
 
 use conclave_credentials::dynamic_user::{self, NewUser};
-use conclave_kernel::backend::Request;
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
+use conclave_credentials::named::record_key;
 use conclave_kernel::external_change::ExternalChange;
 use conclave_kernel::lease::secret::{self, NewSecret, SecretLease};
-use conclave_kernel::mount::Mount;
-use conclave_kernel::plan::PlanOutcome;
-use conclave_kernel::stored::{self, Stored};
+use conclave_kernel::{Context, Error, Mount, PlanOutcome, Request, Stored, stored};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use crate::{CONFIG, NAME, connection, lifetime, management, role};
-use conclave_credentials::named::record_key;
 
 pub const AREA: &str = "creds";
 

@@ -19,12 +19,11 @@ mod tests;
 
 use conclave_kernel::backend::endpoint::{on, with_effects};
 use conclave_kernel::backend::{Endpoint, Engine, Leases};
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
 use conclave_kernel::external_change::ExternalChange;
 use conclave_kernel::lease::secret::SecretLease;
 use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
 use conclave_kernel::restore::PreRestoreState;
+use conclave_kernel::{Context, Error};
 use conclave_proto::log::Txn;
 
 pub struct RabbitMq;

@@ -1,16 +1,11 @@
 //! `config/lease`: how long users last.
 
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
-use conclave_kernel::fields;
-use conclave_kernel::mount::Mount;
-use conclave_kernel::plan::{Plan, Reply};
-use conclave_kernel::stored::{self, Stored};
+use conclave_credentials::named::record_key;
+use conclave_kernel::{Context, Error, Mount, Plan, Reply, Stored, fields, stored};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use crate::CONFIG;
-use conclave_credentials::named::record_key;
 
 pub const NAME: &str = "lease";
 

@@ -2,19 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use conclave_credentials::named;
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
-use conclave_kernel::fields;
-use conclave_kernel::mount::Mount;
-use conclave_kernel::plan::{Plan, Reply};
-use conclave_kernel::query::Query;
-use conclave_kernel::stored::{self, Stored};
+use conclave_credentials::named::{self, record_key};
+use conclave_kernel::{Context, Error, Mount, Plan, Query, Reply, Stored, fields, stored};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
-
-use conclave_credentials::named::record_key;
 
 pub const AREA: &str = "roles";
 /// Permissions of one role at most: the broker is asked for each when a user is made.

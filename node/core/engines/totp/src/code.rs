@@ -1,11 +1,7 @@
 //! `code/`: generates the current code, and validates codes. A code is valid only once, whichever nodes it is
 //! sent to.
 
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
-use conclave_kernel::mount::Mount;
-use conclave_kernel::plan::{Plan, Reply};
-use conclave_kernel::{fields, stored};
+use conclave_kernel::{Context, Error, Mount, Plan, Reply, fields, stored};
 use conclave_keys::totp::{STEPS_AHEAD_MAX, Verdict};
 use conclave_proto::duration;
 use serde::{Deserialize, Serialize};
@@ -29,9 +25,6 @@ struct CodeState {
 }
 
 /// `GET code/NAME`.
-///
-/// # Errors
-/// [`Error::Invalid`]: there is no such key.
 pub fn make(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
     let key = expect(ctx, mount, name)?.value;
     let (now_s, period_s) = (ctx.agreed_ms / MS_PER_S, key.scheme.period_s);

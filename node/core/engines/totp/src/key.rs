@@ -2,14 +2,8 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use conclave_kernel::context::Context;
 use conclave_kernel::crypto::Kind;
-use conclave_kernel::error::Error;
-use conclave_kernel::mount::Mount;
-use conclave_kernel::plan::{Plan, Reply};
-use conclave_kernel::query::Query;
-use conclave_kernel::stored::{self, Stored};
-use conclave_kernel::{fields, paging};
+use conclave_kernel::{Context, Error, Mount, Plan, Query, Reply, Stored, fields, paging, stored};
 use conclave_keys::totp::{Algorithm, Scheme, barcode, otpauth};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
@@ -62,8 +56,6 @@ pub fn load(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Option<Store
     }
 }
 
-/// # Errors
-/// [`Error::NotFound`]: there are none.
 pub fn list(ctx: &Context<'_>, mount: &Mount, query: &Query) -> Result<Plan, Error> {
     let below = ctx.barrier.key(Kind::EngineRecord, [mount.uuid(), KEYS]);
     let names = stored::names_below(ctx.view, ctx.barrier, &below, 0)?;

@@ -2,12 +2,9 @@
 
 use std::ops::ControlFlow;
 
-use conclave_kernel::context::Context;
 use conclave_kernel::crypto::Kind;
-use conclave_kernel::error::Error;
-use conclave_kernel::mount::Mount;
 use conclave_kernel::scan::scan;
-use conclave_kernel::stored;
+use conclave_kernel::{Context, Error, Mount, stored};
 use conclave_proto::log::Txn;
 
 use crate::key;

@@ -1,9 +1,6 @@
 //! Batches of items in one request: each item has its own result, in the same order.
 
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
-use conclave_kernel::fields;
-use conclave_kernel::plan::Reply;
+use conclave_kernel::{Context, Error, Reply, fields};
 use serde::Serialize;
 use serde_json::{Map, Value};
 

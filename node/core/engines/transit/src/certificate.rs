@@ -1,10 +1,6 @@
 //! `keys/NAME/csr` and `keys/NAME/set-certificate`: certificates for keys that never leave the cluster.
 
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
-use conclave_kernel::fields;
-use conclave_kernel::mount::Mount;
-use conclave_kernel::plan::{Plan, Reply};
+use conclave_kernel::{Context, Error, Mount, Plan, Reply, fields};
 use conclave_keys::{pem, x509};
 use serde_json::{Map, Value, json};
 use x509_cert::der::asn1::{BitString, SetOfVec};

@@ -1,11 +1,7 @@
 //! `config/keys` and `cache-config`: settings for all keys of a mount.
 
-use conclave_kernel::context::Context;
 use conclave_kernel::crypto::Kind;
-use conclave_kernel::error::Error;
-use conclave_kernel::mount::Mount;
-use conclave_kernel::plan::{Plan, Reply};
-use conclave_kernel::{fields, stored};
+use conclave_kernel::{Context, Error, Mount, Plan, Reply, fields, stored};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 

@@ -1,10 +1,6 @@
 //! `encrypt`, `decrypt`, `rewrap` and `datakey`.
 
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
-use conclave_kernel::fields;
-use conclave_kernel::mount::Mount;
-use conclave_kernel::plan::{Plan, Reply};
+use conclave_kernel::{Context, Error, Mount, Plan, Reply, fields};
 use conclave_keys::aead::Cipher;
 use conclave_keys::hash::HashAlgorithm;
 use conclave_keys::key_type::{Family, KeyType};
@@ -308,9 +304,6 @@ fn associated_data(key: &Key, item: &Map<String, Value>) -> Result<Vec<u8>, Erro
 }
 
 /// The key of one context.
-///
-/// # Errors
-/// [`Error::Invalid`]: there is no context.
 pub fn derive(key: &Key, version: u32, context: &[u8], bytes: usize) -> Result<Zeroizing<Vec<u8>>, Error> {
     if context.is_empty() {
         return Err(Error::invalid(

@@ -1,12 +1,9 @@
 //! The endpoints of `transit`. Those that use a key come first: the table is searched for every request.
 
+use conclave_kernel::backend::Endpoint;
 use conclave_kernel::backend::endpoint::on;
-use conclave_kernel::backend::{Endpoint, Request};
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
-use conclave_kernel::mount::Mount;
 use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
-use conclave_kernel::plan::Plan;
+use conclave_kernel::{Context, Error, Mount, Plan, Request};
 use conclave_keys::tools::{self, HASH_FIELDS, RANDOM_FIELDS, ToolRequest};
 
 use crate::{backup, certificate, config, encryption, export, import, manage, signing};

@@ -1,10 +1,6 @@
 //! `export/` returns exportable keys, and `byok-export/` the same, wrapped for another cluster.
 
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
-use conclave_kernel::mount::Mount;
-use conclave_kernel::plan::{Plan, Reply};
-use conclave_kernel::query::Query;
+use conclave_kernel::{Context, Error, Mount, Plan, Query, Reply};
 use conclave_keys::key_type::Family;
 use conclave_keys::prepared::PreparedKey;
 use conclave_keys::{ec, pem, rsa};

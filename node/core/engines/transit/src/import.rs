@@ -5,11 +5,7 @@ use std::sync::Arc;
 
 use aes_gcm::aes::Aes256;
 use aes_kw::{AesKwp, KeyInit as _};
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
-use conclave_kernel::fields;
-use conclave_kernel::mount::Mount;
-use conclave_kernel::plan::{Plan, Reply};
+use conclave_kernel::{Context, Error, Mount, Plan, Reply, fields};
 use conclave_keys::hash::HashAlgorithm;
 use conclave_keys::key_type::{Family, KeyType};
 use conclave_keys::material::Material;
@@ -45,8 +41,6 @@ fn wrapping_key(ctx: &mut Context<'_>, mount: &Mount) -> Result<(Arc<Loaded>, Tx
     Ok((Arc::new(Loaded::new(made, 0)), txn))
 }
 
-/// # Errors
-/// [`Error::Invalid`]: there is none of this name.
 pub fn hash_function(name: &str) -> Result<HashAlgorithm, Error> {
     match name.to_ascii_uppercase().as_str() {
         "SHA1" => Ok(HashAlgorithm::Sha1),

@@ -30,9 +30,7 @@ mod tests;
 mod text;
 
 use conclave_kernel::backend::{Endpoint, Engine};
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
-use conclave_kernel::mount::{Mount, MountTable};
+use conclave_kernel::{Context, Error, Mount, MountTable};
 use conclave_proto::log::Txn;
 
 pub struct Transit;

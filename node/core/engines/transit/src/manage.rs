@@ -1,12 +1,7 @@
 //! `keys/`: creates, reads, configures, rotates, trims and deletes keys.
 
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
-use conclave_kernel::mount::Mount;
-use conclave_kernel::plan::{Plan, Reply};
-use conclave_kernel::query::Query;
 use conclave_kernel::time::time_text;
-use conclave_kernel::{fields, paging, stored};
+use conclave_kernel::{Context, Error, Mount, Plan, Query, Reply, fields, paging, stored};
 use conclave_keys::key_type::{Family, KeyType};
 use conclave_proto::log::Txn;
 use serde_json::{Map, Value, json};
@@ -19,18 +14,12 @@ const HMAC_KEY_BYTES: std::ops::RangeInclusive<i64> = 32..=512;
 const AUTO_ROTATE_MIN_S: i64 = 60 * 60;
 
 /// `LIST keys`.
-///
-/// # Errors
-/// [`Error::NotFound`]: there are none.
 pub fn list(ctx: &Context<'_>, mount: &Mount, query: &Query) -> Result<Plan, Error> {
     let names = stored::names_below(ctx.view, ctx.barrier, &key::prefix(ctx.barrier, mount), 0)?;
     Ok(Reply::json(&json!({ "keys": paging::page(names, query)? })).into())
 }
 
 /// `GET keys/NAME`. With a `context`, it returns the public key that is derived for it.
-///
-/// # Errors
-/// [`Error::NotFound`]: there is none.
 pub fn read(ctx: &Context<'_>, mount: &Mount, name: &str, query: &Query) -> Result<Plan, Error> {
     let loaded = key::load(ctx, mount, name)?.ok_or(Error::NotFound)?;
     let context = text::bytes(&query.fields(), "context")?;
@@ -276,9 +265,6 @@ pub fn trim(
 }
 
 /// `DELETE keys/NAME/soft-delete` and `POST keys/NAME/soft-delete-restore`.
-///
-/// # Errors
-/// [`Error::NotFound`]: there is no such key.
 pub fn set_soft_deleted(
     ctx: &mut Context<'_>,
     mount: &Mount,

@@ -1,10 +1,7 @@
 //! Automatic rotation of keys: when each key is due, and the earliest of these times.
 
-use conclave_kernel::context::Context;
 use conclave_kernel::crypto::Kind;
-use conclave_kernel::error::Error;
-use conclave_kernel::mount::Mount;
-use conclave_kernel::stored;
+use conclave_kernel::{Context, Error, Mount, stored};
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 

@@ -1,10 +1,6 @@
 //! `sign`, `verify` and `hmac`.
 
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
-use conclave_kernel::fields;
-use conclave_kernel::mount::Mount;
-use conclave_kernel::plan::Plan;
+use conclave_kernel::{Context, Error, Mount, Plan, fields};
 use conclave_keys::ed25519::KeyPair;
 use conclave_keys::hash::HashAlgorithm;
 use conclave_keys::key_type::KeyType;
@@ -133,9 +129,6 @@ fn derived_pair(loaded: &Loaded, version: u32, item: &Map<String, Value>) -> Res
 }
 
 /// The key pair that is derived for a context.
-///
-/// # Errors
-/// [`Error::Invalid`]: there is no context.
 pub fn pair_of_context(loaded: &Loaded, version: u32, context: &[u8]) -> Result<KeyPair, Error> {
     let seed = derive(&loaded.key, version, context, SEED_BYTES)?;
     KeyPair::from_seed(&seed)

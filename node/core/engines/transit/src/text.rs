@@ -2,8 +2,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
-use conclave_kernel::error::Error;
-use conclave_kernel::fields;
+use conclave_kernel::{Error, fields};
 use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 

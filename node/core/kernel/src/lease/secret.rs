@@ -292,9 +292,6 @@ fn note_failure(
 }
 
 /// Ends a lease now: the leader revokes the secret at once. One that is still being made is revoked when that is over.
-///
-/// # Errors
-/// The active key has reached its limit of encryptions.
 pub fn end(ctx: &mut Context<'_>, txn: &mut Txn, mut found: StoredLease) -> Result<(), Error> {
     let due_ms = found.lease.revocable_ms(ctx.now_ms);
     found.lease.state = State::Ending;
@@ -311,9 +308,6 @@ pub fn abandon(ctx: &mut Context<'_>, txn: &mut Txn, id: &str) -> Result<(), Err
 }
 
 /// Ends a lease for a request that waits for the secret's revocation: if that is not completed in time, the leader does it.
-///
-/// # Errors
-/// The active key has reached its limit of encryptions.
 pub fn begin_ending(ctx: &mut Context<'_>, txn: &mut Txn, found: &mut StoredLease) -> Result<(), Error> {
     found.lease.state = State::Ending;
     let due_ms = ctx.now_ms + INTENT_MS;
@@ -321,9 +315,6 @@ pub fn begin_ending(ctx: &mut Context<'_>, txn: &mut Txn, found: &mut StoredLeas
 }
 
 /// Notes the result of a revocation: the lease is gone, or it is tried again.
-///
-/// # Errors
-/// The active key has reached its limit of encryptions.
 pub fn finish_ending(
     ctx: &mut Context<'_>,
     txn: &mut Txn,

@@ -75,9 +75,6 @@ pub fn list_auth(table: &MountTable, visible: impl Fn(&Mount) -> bool) -> Map<St
 }
 
 /// `GET sys/auth/PATH`.
-///
-/// # Errors
-/// [`Error::Invalid`]: there is no such mount.
 pub fn read_auth(table: &MountTable, path: &str) -> Result<Reply, Error> {
     let Some(mount) = table.find_shown(&format!("{AUTH_PREFIX}{path}")) else {
         return Err(Error::invalid(format!("No auth engine at {}", with_slash(path))));

@@ -27,9 +27,6 @@ pub fn list_json(table: &MountTable, visible: impl Fn(&Mount) -> bool) -> Map<St
 }
 
 /// `GET sys/mounts/PATH`.
-///
-/// # Errors
-/// [`Error::Invalid`]: there is no mount.
 pub fn read(table: &MountTable, path: &str) -> Result<Reply, Error> {
     let Some(mount) = table.find_shown(path) else {
         return Err(Error::invalid(format!("No secret engine mount at {}", super::with_slash(path))));
@@ -38,9 +35,6 @@ pub fn read(table: &MountTable, path: &str) -> Result<Reply, Error> {
 }
 
 /// `GET sys/mounts/PATH/tune`.
-///
-/// # Errors
-/// [`Error::Invalid`]: there is no mount.
 pub fn read_tune(table: &MountTable, path: &str) -> Result<Reply, Error> {
     let Some(mount) = table.find_shown(path) else {
         return Err(Error::invalid(format!("cannot fetch sysview for path \"{}\"", super::with_slash(path))));

@@ -5,7 +5,7 @@ pub(crate) mod tuned;
 
 use std::convert::Infallible;
 
-use conclave_kernel::error::Error;
+use conclave_kernel::Error;
 use p256::ecdsa::signature::rand_core::TryCryptoRng;
 use p256::elliptic_curve::Generate as _;
 use p256::elliptic_curve::sec1::ToSec1Point as _;

@@ -1,9 +1,7 @@
 //! Documents that an issuer publishes. The server fetches and caches them for all logins.
 
-use conclave_kernel::error::Error;
-use conclave_kernel::external_call::Halt;
-use conclave_kernel::external_call::{ExternalRequest, ExternalResponses, ExternalResult};
-use conclave_kernel::strict_json as json;
+use conclave_kernel::external_call::{ExternalRequest, ExternalResponses, ExternalResult, Halt};
+use conclave_kernel::{Error, strict_json as json};
 use serde_json::{Map, Value};
 
 use crate::jose::KeySet;

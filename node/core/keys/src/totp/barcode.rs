@@ -2,7 +2,7 @@
 
 use std::io::Write as _;
 
-use conclave_kernel::error::Error;
+use conclave_kernel::Error;
 use flate2::Compression;
 use flate2::write::ZlibEncoder;
 use qrcode::{Color, EcLevel, QrCode};

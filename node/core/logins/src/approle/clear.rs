@@ -1,10 +1,8 @@
 //! Deletes the secret IDs of deleted roles. They are already invalid and only take up space.
 //! Deleting a role queues a job; the leader processes the jobs in batches.
 
-use conclave_kernel::context::Context;
 use conclave_kernel::crypto::Kind;
-use conclave_kernel::error::Error;
-use conclave_kernel::{job_queue, scan, stored};
+use conclave_kernel::{Context, Error, job_queue, scan, stored};
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 

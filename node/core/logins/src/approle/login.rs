@@ -5,14 +5,9 @@ use std::collections::BTreeMap;
 
 use conclave_access::login::{Accepted, AcceptedLogin, plan_login};
 use conclave_access::params::is_within;
-use conclave_access::token::LoginOrigin;
-use conclave_access::token::Method;
-use conclave_kernel::backend::Request;
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
+use conclave_access::token::{LoginOrigin, Method};
 use conclave_kernel::fields::{self, unknown_warning};
-use conclave_kernel::mount::Mount;
-use conclave_kernel::stored;
+use conclave_kernel::{Context, Error, Mount, Request, stored};
 use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 

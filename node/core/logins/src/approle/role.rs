@@ -2,14 +2,9 @@
 
 use conclave_access::old_names::OldNames;
 use conclave_access::params::{TokenParams, lifetime_s};
-use conclave_kernel::context::Context;
 use conclave_kernel::context::new_uuid;
-use conclave_kernel::crypto::{Barrier, Kind};
-use conclave_kernel::error::Error;
-use conclave_kernel::fields;
-use conclave_kernel::mount::Mount;
-use conclave_kernel::plan::{Plan, Reply};
-use conclave_kernel::stored::{self, Stored};
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::{Barrier, Context, Error, Mount, Plan, Reply, Stored, fields, stored};
 use conclave_proto::log::Txn;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
@@ -65,8 +60,6 @@ pub fn id_key(barrier: &Barrier, mount_uuid: &str, role_id: &str) -> Vec<u8> {
     barrier.key(Kind::AppRoleId, [mount_uuid, role_id])
 }
 
-/// # Errors
-/// [`Error::NotFound`]: there is no such role.
 pub fn expect(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Stored<Role>, Error> {
     named::load::<Role>(ctx, mount.uuid(), name)?.ok_or(Error::NotFound)
 }
@@ -100,9 +93,6 @@ impl Role {
     }
 
     /// Sets the fields that `body` has.
-    ///
-    /// # Errors
-    /// [`Error::Invalid`], naming the field.
     pub fn apply(&mut self, body: &Map<String, Value>) -> Result<(), Error> {
         if let Some(bind) = fields::boolean(body, "bind_secret_id")? {
             self.bind_secret_id = bind;

@@ -1,14 +1,7 @@
 //! `role/NAME/FIELD`: one setting of a role.
 
 use conclave_access::params::{TokenParams, net_texts};
-use conclave_kernel::backend::Request;
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
-use conclave_kernel::fields;
-use conclave_kernel::known_fields;
-use conclave_kernel::mount::Mount;
-use conclave_kernel::operation::Operation;
-use conclave_kernel::plan::{Plan, Reply};
+use conclave_kernel::{Context, Error, Mount, Operation, Plan, Reply, Request, fields, known_fields};
 use serde_json::{Map, Value};
 
 use super::role::{self, Role, cidr_value};

@@ -4,13 +4,10 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use conclave_kernel::context::Context;
 use conclave_kernel::context::new_uuid;
-use conclave_kernel::crypto::{Barrier, Kind};
-use conclave_kernel::error::Error;
-use conclave_kernel::mount::Mount;
-use conclave_kernel::stored::{self, Stored};
+use conclave_kernel::crypto::Kind;
 use conclave_kernel::time::time_text;
+use conclave_kernel::{Barrier, Context, Error, Mount, Stored, stored};
 use conclave_proto::log::Txn;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};

@@ -3,14 +3,8 @@
 use std::collections::BTreeMap;
 
 use conclave_access::params::{lifetime_s, nets};
-use conclave_kernel::backend::Request;
-use conclave_kernel::context::Context;
 use conclave_kernel::context::new_uuid;
-use conclave_kernel::error::Error;
-use conclave_kernel::mount::Mount;
-use conclave_kernel::plan::{Plan, Reply};
-use conclave_kernel::stored::Stored;
-use conclave_kernel::{fields, paging};
+use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request, Stored, fields, paging};
 use ipnet::IpNet;
 use serde_json::{Map, Value, json};
 use zeroize::Zeroizing;

@@ -1,7 +1,5 @@
 use conclave_kernel::crypto::Kind;
-use conclave_kernel::error::Error;
-use conclave_kernel::operation::Operation;
-use conclave_kernel::plan::PlanOutcome;
+use conclave_kernel::{Error, Operation, PlanOutcome};
 use serde_json::json;
 
 use super::clear;

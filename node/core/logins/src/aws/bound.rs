@@ -5,10 +5,8 @@
 //! arn:aws:iam::123456789012:role/services/*    all ARNs with this prefix, including their path
 //! ```
 
-use conclave_kernel::error::Error;
-use conclave_kernel::external_call::EXTERNAL_CALLS_MAX;
-use conclave_kernel::external_call::Halt;
-use conclave_kernel::fields;
+use conclave_kernel::external_call::{EXTERNAL_CALLS_MAX, Halt};
+use conclave_kernel::{Error, fields};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 

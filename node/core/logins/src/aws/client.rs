@@ -3,14 +3,9 @@
 
 use std::fmt;
 
-use conclave_kernel::context::Context;
-use conclave_kernel::crypto::{Barrier, Kind};
-use conclave_kernel::error::Error;
+use conclave_kernel::crypto::Kind;
 use conclave_kernel::external_call::{ExternalRequest, Task, is_secret};
-use conclave_kernel::fields;
-use conclave_kernel::mount::Mount;
-use conclave_kernel::plan::{Plan, Reply};
-use conclave_kernel::stored::{self, Stored};
+use conclave_kernel::{Barrier, Context, Error, Mount, Plan, Reply, Stored, fields, stored};
 use conclave_proto::aws_signature::Key;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
@@ -191,9 +186,6 @@ impl ClientConfig {
     }
 
     /// The access key for requests to IAM.
-    ///
-    /// # Errors
-    /// [`Error::Invalid`]: there is none.
     pub fn key(&self) -> Result<Key<'_>, Error> {
         if self.access_key.is_empty() || self.secret_key.is_empty() {
             return Err(Error::invalid(
@@ -321,9 +313,6 @@ fn spelled(name: &str) -> String {
 }
 
 /// Checks unsupported parameters: they may only have their default values.
-///
-/// # Errors
-/// [`Error::Invalid`], naming the field.
 pub fn refuse_unless_default(body: &Map<String, Value>, names: &[&str], why: &str) -> Result<(), Error> {
     let is_default = |value: &Value| match value {
         Value::Null | Value::Bool(false) => true,

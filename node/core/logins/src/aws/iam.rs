@@ -1,9 +1,8 @@
 //! Looks up users and roles in IAM: their unique ID, which AWS never reuses, and the path before
 //! their name, which STS leaves out for assumed roles.
 
-use conclave_kernel::error::Error;
-use conclave_kernel::external_call::Halt;
-use conclave_kernel::external_call::{ExternalRequest, ExternalResponses, ExternalResult, Task};
+use conclave_kernel::Error;
+use conclave_kernel::external_call::{ExternalRequest, ExternalResponses, ExternalResult, Halt, Task};
 use conclave_proto::aws_signature::{self as signature, Scope};
 use url::form_urlencoded::Serializer;
 use zeroize::Zeroizing;

@@ -2,13 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use conclave_kernel::context::Context;
-use conclave_kernel::crypto::{Barrier, Kind};
-use conclave_kernel::error::Error;
-use conclave_kernel::fields;
-use conclave_kernel::mount::Mount;
-use conclave_kernel::plan::{Plan, Reply};
-use conclave_kernel::stored::{self, Stored};
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::{Barrier, Context, Error, Mount, Plan, Reply, Stored, fields, stored};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 

@@ -2,15 +2,11 @@
 //! and checks that the role allows that principal.
 
 use conclave_access::login::{Accepted, AcceptedLogin, plan_login};
-use conclave_access::method::{self};
-use conclave_access::token::LoginOrigin;
-use conclave_access::token::Method;
-use conclave_kernel::backend::Request;
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
+use conclave_access::method;
+use conclave_access::token::{LoginOrigin, Method};
 use conclave_kernel::external_call::Halt;
 use conclave_kernel::fields::{self, unknown_warning};
-use conclave_kernel::mount::Mount;
+use conclave_kernel::{Context, Error, Mount, Request};
 use serde_json::{Map, Value};
 
 use super::arn::Principal;

@@ -28,13 +28,10 @@ mod xml;
 
 use conclave_access::method::{LoginMethod, RenewalTerms};
 use conclave_access::token::{LoginOrigin, Method, TokenEntry};
+use conclave_kernel::backend::Endpoint;
 use conclave_kernel::backend::endpoint::{on, with_effects};
-use conclave_kernel::backend::{Endpoint, Request};
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
-use conclave_kernel::mount::Mount;
 use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
-use conclave_kernel::plan::PlanOutcome;
+use conclave_kernel::{Context, Error, Mount, PlanOutcome, Request};
 
 use self::bound::Holder;
 use self::role::Role;

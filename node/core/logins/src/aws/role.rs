@@ -1,19 +1,14 @@
 //! `role/NAME`: which IAM principals can log in, and the settings of their tokens.
 
-use conclave_access::method::{self};
+use conclave_access::method;
 use conclave_access::old_names::OldNames;
 use conclave_access::params::TokenParams;
 use conclave_access::token::Method;
-use conclave_kernel::backend::Request;
-use conclave_kernel::context::Context;
 use conclave_kernel::context::new_uuid;
 use conclave_kernel::crypto::Kind;
-use conclave_kernel::error::Error;
 use conclave_kernel::external_call::Halt;
 use conclave_kernel::fields::{self, required_id};
-use conclave_kernel::mount::{Mount, MountTable};
-use conclave_kernel::plan::{Plan, Reply};
-use conclave_kernel::stored;
+use conclave_kernel::{Context, Error, Mount, MountTable, Plan, Reply, Request, stored};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 

@@ -5,8 +5,7 @@ use std::fmt;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use conclave_kernel::error::Error;
-use conclave_kernel::{fields, strict_json};
+use conclave_kernel::{Error, fields, strict_json};
 use serde_json::{Map, Value};
 use url::Url;
 

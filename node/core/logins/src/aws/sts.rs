@@ -1,7 +1,7 @@
 //! Reads STS's answer. Only the exact form of an answer to `GetCallerIdentity` is accepted: other
 //! answers of the same server may contain text that the client chose (CVE-2020-16250).
 
-use conclave_kernel::error::Error;
+use conclave_kernel::Error;
 use conclave_kernel::external_call::ExternalResult;
 
 use super::arn;

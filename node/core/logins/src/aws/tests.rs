@@ -3,10 +3,8 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use conclave_core::testing::logins::Answer;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::effect::Effect;
-use conclave_kernel::error::Error;
 use conclave_kernel::external_call::{ExternalResult, Task};
-use conclave_kernel::operation::Operation;
-use conclave_kernel::plan::PlanOutcome;
+use conclave_kernel::{Error, Operation, PlanOutcome};
 use serde_json::{Value, json};
 
 use super::testing::{answer, entry, response, signed};

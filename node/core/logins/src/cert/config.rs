@@ -4,12 +4,8 @@
 
 use std::ops::RangeInclusive;
 
-use conclave_kernel::context::Context;
-use conclave_kernel::crypto::{Barrier, Kind};
-use conclave_kernel::error::Error;
-use conclave_kernel::mount::Mount;
-use conclave_kernel::plan::{Plan, Reply};
-use conclave_kernel::{fields, stored};
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::{Barrier, Context, Error, Mount, Plan, Reply, fields, stored};
 use conclave_proto::log::{Precondition, Txn};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};

@@ -1,16 +1,10 @@
 //! `crls`: certificate revocation lists (CRLs). As in Vault, an operator uploads them, so neither
 //! their signatures nor their age are checked.
 
-use crate::named;
-use conclave_kernel::backend::Request;
-use conclave_kernel::context::Context;
-use conclave_kernel::crypto::{Barrier, Kind};
-use conclave_kernel::error::Error;
-use conclave_kernel::mount::Mount;
-use conclave_kernel::operation::Operation;
-use conclave_kernel::plan::{Plan, Reply};
-use conclave_kernel::query::Query;
-use conclave_kernel::{fields, paging, stored};
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::{
+    Barrier, Context, Error, Mount, Operation, Plan, Query, Reply, Request, fields, paging, stored,
+};
 use rustls_pki_types::CertificateRevocationListDer;
 use rustls_pki_types::pem::PemObject as _;
 use serde::{Deserialize, Serialize};
@@ -18,6 +12,7 @@ use serde_json::{Map, Value, json};
 
 use super::config::{self, Settings};
 use super::parsed::Certificate;
+use crate::named;
 
 /// Version of the record's form: every field that came later has a default.
 const VERSION: u32 = 1;

@@ -3,15 +3,11 @@
 use std::collections::BTreeMap;
 
 use conclave_access::login::{Accepted, AcceptedLogin, plan_login};
-use conclave_access::method::{self};
-use conclave_access::token::LoginOrigin;
-use conclave_access::token::Method;
-use conclave_kernel::backend::Request;
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
+use conclave_access::method;
+use conclave_access::token::{LoginOrigin, Method};
 use conclave_kernel::external_call::Halt;
 use conclave_kernel::fields::{self, unknown_warning};
-use conclave_kernel::mount::Mount;
+use conclave_kernel::{Context, Error, Mount, Request};
 
 use super::parsed::Certificate;
 use super::role::{self, Role};

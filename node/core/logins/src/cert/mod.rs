@@ -19,13 +19,11 @@ use bytes::Bytes;
 use conclave_access::login::policies_of;
 use conclave_access::method::{LoginMethod, RenewalTerms};
 use conclave_access::token::{LoginOrigin, Method, TokenEntry};
+use conclave_kernel::backend::Endpoint;
 use conclave_kernel::backend::endpoint::{on, with_effects};
-use conclave_kernel::backend::{Endpoint, Request};
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
 use conclave_kernel::external_call::{ExternalResponses, Halt};
-use conclave_kernel::mount::Mount;
 use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
+use conclave_kernel::{Context, Error, Mount, Request};
 use conclave_proto::log::Precondition;
 
 use self::role::Role;

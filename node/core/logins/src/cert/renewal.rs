@@ -4,10 +4,8 @@
 
 use bytes::Bytes;
 use conclave_access::token::{LoginOrigin, TokenEntry};
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
-use conclave_kernel::external_call::ExternalResponses;
-use conclave_kernel::external_call::Halt;
+use conclave_kernel::external_call::{ExternalResponses, Halt};
+use conclave_kernel::{Context, Error};
 use conclave_proto::log::Precondition;
 
 use super::trust::PeerChain;

@@ -2,12 +2,8 @@
 
 use conclave_access::old_names::OldNames;
 use conclave_access::params::{TokenParams, lifetime_s};
-use conclave_kernel::context::Context;
 use conclave_kernel::crypto::Kind;
-use conclave_kernel::error::Error;
-use conclave_kernel::fields;
-use conclave_kernel::mount::Mount;
-use conclave_kernel::plan::{Plan, Reply};
+use conclave_kernel::{Context, Error, Mount, Plan, Reply, fields};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 

@@ -1,9 +1,7 @@
 use bytes::Bytes;
 use conclave_kernel::crypto::Kind;
-use conclave_kernel::error::Error;
-use conclave_kernel::external_call::ExternalResponses;
-use conclave_kernel::external_call::Halt;
-use conclave_kernel::operation::Operation;
+use conclave_kernel::external_call::{ExternalResponses, Halt};
+use conclave_kernel::{Error, Operation};
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, CertifiedIssuer, CustomExtension,
     DnType, ExtendedKeyUsagePurpose, IsCa, KeyIdMethod, KeyPair, KeyUsagePurpose, RevokedCertParams, SanType,

@@ -4,11 +4,8 @@
 
 use std::collections::BTreeMap;
 
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
-use conclave_kernel::external_call::Halt;
-use conclave_kernel::external_call::{ExternalRequest, ExternalResponses};
-use conclave_kernel::stored::{self, Stored};
+use conclave_kernel::external_call::{ExternalRequest, ExternalResponses, Halt};
+use conclave_kernel::{Context, Error, Stored, stored};
 use rustls_pki_types::CertificateDer;
 
 use super::config::Settings;

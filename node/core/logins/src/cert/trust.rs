@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use conclave_access::token::matches_glob;
-use conclave_kernel::error::Error;
+use conclave_kernel::Error;
 use rustls_pki_types::{CertificateDer, TrustAnchor, UnixTime};
 use subtle::ConstantTimeEq as _;
 use webpki::{EndEntityCert, KeyUsage, anchor_from_trusted_cert};

@@ -2,22 +2,15 @@
 //! the provider.
 
 use conclave_access::method;
-use conclave_kernel::backend::Request;
-use conclave_kernel::context::Context;
-use conclave_kernel::crypto::{Barrier, Kind};
-use conclave_kernel::error::Error;
-use conclave_kernel::external_call::Halt;
-use conclave_kernel::external_call::{holds_authorities, is_url};
-use conclave_kernel::fields;
-use conclave_kernel::mount::Mount;
-use conclave_kernel::plan::{Plan, Reply};
-use conclave_kernel::stored::{self, Stored};
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::external_call::{Halt, holds_authorities, is_url};
+use conclave_kernel::{Barrier, Context, Error, Mount, Plan, Reply, Request, Stored, fields, stored};
+use conclave_keys::jose::document::{FetchError, Library, WELL_KNOWN};
+use conclave_keys::jose::{Algorithm, Key};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use super::provider::{self, Provider};
-use conclave_keys::jose::document::{FetchError, Library, WELL_KNOWN};
-use conclave_keys::jose::{Algorithm, Key};
 
 /// Version of the record's form: every field that came later has a default.
 const VERSION: u32 = 1;

@@ -3,12 +3,10 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use conclave_kernel::backend::Request;
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
-use conclave_kernel::external_call::Halt;
-use conclave_kernel::external_call::{ExternalRequest, Task};
-use conclave_kernel::strict_json as json;
+use conclave_kernel::external_call::{ExternalRequest, Halt, Task};
+use conclave_kernel::{Context, Error, Request, strict_json as json};
+use conclave_keys::jose::document::{FetchError, body};
+use conclave_keys::jose::{Expected, Unverified, audiences, verify_by};
 use serde_json::{Map, Value};
 use url::form_urlencoded::{Serializer, byte_serialize};
 use zeroize::Zeroizing;
@@ -18,8 +16,6 @@ use super::login::now_s;
 use super::oidc::{Flow, LoginState, failed};
 use super::provider::Provider;
 use super::role::Role;
-use conclave_keys::jose::document::{FetchError, body};
-use conclave_keys::jose::{Expected, Unverified, audiences, verify_by};
 
 /// Begins the error message for a token that is refused; user interfaces look for it.
 const UNVERIFIED: &str = "Token verification failed. ";

@@ -3,12 +3,8 @@
 use std::collections::BTreeMap;
 
 use conclave_access::login::{Accepted, AcceptedLogin, plan_login};
-use conclave_access::token::LoginOrigin;
-use conclave_access::token::Method;
-use conclave_kernel::backend::Request;
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
-use conclave_kernel::mount::Mount;
+use conclave_access::token::{LoginOrigin, Method};
+use conclave_kernel::{Context, Error, Mount, Request};
 use serde_json::Value;
 
 use super::claims::{check_bound, find, listed, metadata};

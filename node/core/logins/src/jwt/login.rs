@@ -1,26 +1,21 @@
 //! A login with a token of a trusted issuer.
 
 use conclave_access::login::AcceptedLogin;
-use conclave_access::method::{self};
+use conclave_access::method;
 use conclave_access::params::is_within;
 use conclave_access::token::Method;
 use conclave_faults::{Bug, planted};
-use conclave_kernel::backend::Request;
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
-use conclave_kernel::external_call::ExternalResponses;
-use conclave_kernel::external_call::Halt;
+use conclave_kernel::external_call::{ExternalResponses, Halt};
 use conclave_kernel::fields::{self, unknown_warning};
-use conclave_kernel::mount::Mount;
-use conclave_kernel::stored::Stored;
+use conclave_kernel::{Context, Error, Mount, Request, Stored};
+use conclave_keys::jose::document::FetchError;
+use conclave_keys::jose::{Expected, Unverified, Verified, audiences, verify_by};
 use serde_json::Value;
 
 use super::config::{self, Config, Signer};
 use super::role::{self, Role, RoleType};
 use super::{identity, provider};
 use crate::named;
-use conclave_keys::jose::document::FetchError;
-use conclave_keys::jose::{Expected, Unverified, Verified, audiences, verify_by};
 
 const FIELDS: [&str; 2] = ["role", "jwt"];
 const MS_PER_S: u64 = 1_000;

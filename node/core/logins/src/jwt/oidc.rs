@@ -7,22 +7,14 @@
 //!
 //! The two requests can be answered by different nodes.
 
-use crate::outcome::LoginOutcome;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use conclave_access::login::AcceptedLogin;
 use conclave_access::token::Method;
-use conclave_kernel::backend::Request;
-use conclave_kernel::context::Context;
 use conclave_kernel::crypto::{Carried, Kind};
-use conclave_kernel::error::Error;
-use conclave_kernel::external_call::Halt;
-use conclave_kernel::external_call::URL_BYTES_MAX;
-use conclave_kernel::fields;
-use conclave_kernel::mount::Mount;
-use conclave_kernel::plan::{Plan, Reply};
-use conclave_kernel::query::Query;
-use conclave_kernel::stored::{self, Stored};
+use conclave_kernel::external_call::{Halt, URL_BYTES_MAX};
+use conclave_kernel::{Context, Error, Mount, Plan, Query, Reply, Request, Stored, fields, stored};
+use conclave_keys::jose::document::{FetchError, Library};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
@@ -36,7 +28,7 @@ use super::provider::Provider;
 use super::role::{self, Role};
 use super::{exchange, identity};
 use crate::named;
-use conclave_keys::jose::document::{FetchError, Library};
+use crate::outcome::LoginOutcome;
 
 /// Version of the record's form.
 const VERSION: u32 = 1;

@@ -4,19 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use conclave_access::old_names::OldNames;
 use conclave_access::params::{TokenParams, lifetime_s};
-use conclave_kernel::context::Context;
 use conclave_kernel::crypto::Kind;
-use conclave_kernel::error::Error;
 use conclave_kernel::external_call::URL_BYTES_MAX;
-use conclave_kernel::fields;
-use conclave_kernel::mount::Mount;
-use conclave_kernel::plan::{Plan, Reply};
+use conclave_kernel::{Context, Error, Mount, Plan, Reply, fields};
+use conclave_keys::jose::{CLOCK_SKEW_S_MAX, LEEWAY_S_MAX, Leeways};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use super::claims::{Comparison, listed};
 use crate::named::{self, Named};
-use conclave_keys::jose::{CLOCK_SKEW_S_MAX, LEEWAY_S_MAX, Leeways};
 
 /// Maximum number of entries in a list or map.
 const ENTRIES_MAX: usize = 256;

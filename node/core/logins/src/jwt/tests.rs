@@ -1,10 +1,9 @@
 use conclave_access::identity::{self, AuthMounts, IdentityRequest};
 use conclave_core::testing::logins::Answer;
-use conclave_kernel::error::Error;
+use conclave_kernel::Error;
 use conclave_kernel::external_call::Task;
-use serde_json::{Value, json};
-
 use conclave_keys::jose::testing::Signer;
+use serde_json::{Value, json};
 
 use crate::testing::World;
 

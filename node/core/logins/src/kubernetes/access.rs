@@ -1,9 +1,8 @@
 //! How to reach a mount's Kubernetes cluster: the certificate authorities of its API server, and
 //! the token for requests to it. Missing settings are taken from the pod that the node runs in.
 
-use conclave_kernel::error::Error;
-use conclave_kernel::external_call::Halt;
-use conclave_kernel::external_call::{ExternalRequest, ExternalResponses, PodFile, holds_authorities};
+use conclave_kernel::Error;
+use conclave_kernel::external_call::{ExternalRequest, ExternalResponses, Halt, PodFile, holds_authorities};
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject as _;
 use zeroize::Zeroizing;

@@ -1,22 +1,15 @@
 //! The settings of a mount: how to reach its Kubernetes cluster, and how to verify tokens.
 
-use conclave_kernel::backend::Request;
-use conclave_kernel::context::Context;
-use conclave_kernel::crypto::{Barrier, Kind};
-use conclave_kernel::error::Error;
-use conclave_kernel::external_call::Halt;
-use conclave_kernel::external_call::{holds_authorities, is_secret, is_url};
-use conclave_kernel::fields;
-use conclave_kernel::mount::Mount;
-use conclave_kernel::plan::{Plan, Reply};
-use conclave_kernel::stored::{self, Stored};
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::external_call::{Halt, holds_authorities, is_secret, is_url};
+use conclave_kernel::{Barrier, Context, Error, Mount, Plan, Reply, Request, Stored, fields, stored};
+use conclave_keys::jose::Key;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use url::Url;
 
 use super::access::Access;
 use super::keys;
-use conclave_keys::jose::Key;
 
 /// Version of the record's form: every field that came later has a default.
 const VERSION: u32 = 1;

@@ -1,13 +1,12 @@
 //! The public keys that verify a cluster's tokens: configured, or published by the cluster.
 
-use conclave_kernel::error::Error;
-use conclave_kernel::external_call::ExternalResponses;
-use conclave_kernel::external_call::Halt;
+use conclave_kernel::Error;
+use conclave_kernel::external_call::{ExternalResponses, Halt};
+use conclave_keys::jose::document::{FetchError, Library};
+use conclave_keys::jose::{Key, KeySet};
 
 use super::access::Access;
 use super::config::Config;
-use conclave_keys::jose::document::{FetchError, Library};
-use conclave_keys::jose::{Key, KeySet};
 
 /// The keys of the mount's cluster. `anew`: cached ones are not enough.
 ///

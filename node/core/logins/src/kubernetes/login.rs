@@ -3,17 +3,13 @@
 use std::collections::BTreeMap;
 
 use conclave_access::login::{Accepted, AcceptedLogin, plan_login};
-use conclave_access::method::{self};
+use conclave_access::method;
 use conclave_access::params::is_within;
-use conclave_access::token::LoginOrigin;
-use conclave_access::token::Method;
-use conclave_kernel::backend::Request;
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
-use conclave_kernel::external_call::ExternalResponses;
-use conclave_kernel::external_call::Halt;
+use conclave_access::token::{LoginOrigin, Method};
+use conclave_kernel::external_call::{ExternalResponses, Halt};
 use conclave_kernel::fields::{self, glob, unknown_warning};
-use conclave_kernel::mount::Mount;
+use conclave_kernel::{Context, Error, Mount, Request};
+use conclave_keys::jose::{Algorithm, Compact, Expected, Leeways, Verified, verify_by};
 use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 
@@ -24,7 +20,6 @@ use super::keys::keys;
 use super::review;
 use super::role::{self, AliasSource, Role};
 use crate::named;
-use conclave_keys::jose::{Algorithm, Compact, Expected, Leeways, Verified, verify_by};
 
 const FIELDS: [&str; 2] = ["role", "jwt"];
 const MS_PER_S: u64 = 1_000;

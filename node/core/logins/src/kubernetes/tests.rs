@@ -1,9 +1,8 @@
 use conclave_core::testing::logins::Answer;
-use conclave_kernel::error::Error;
+use conclave_kernel::Error;
 use conclave_kernel::external_call::{ExternalRequest, Task};
-use serde_json::{Value, json};
-
 use conclave_keys::jose::testing::Signer;
+use serde_json::{Value, json};
 
 use crate::testing::World;
 

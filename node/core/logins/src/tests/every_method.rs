@@ -4,12 +4,12 @@
 use bytes::Bytes;
 use conclave_access::policy::testing::SPELLINGS_OF_ROOT;
 use conclave_access::token::Method;
-use conclave_kernel::error::Error;
+use conclave_kernel::Error;
+use conclave_keys::jose::testing::Signer;
 use serde_json::{Value, json};
 
 use super::{aws_login, aws_says};
 use crate::testing::World;
-use conclave_keys::jose::testing::Signer;
 
 /// Sets up a login by a method, for tokens of these settings: the path to log in at, and the proof
 /// to send.

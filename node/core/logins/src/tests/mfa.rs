@@ -1,13 +1,13 @@
+//! Logins with a second factor.
+
 use conclave_access::identity::{self, AuthMounts, IdentityRequest};
 use conclave_access::mfa::api::{MfaCall, MfaRequest as R, handle};
 use conclave_access::mfa::{clear, validate};
 use conclave_core::testing::logins::Answer;
 use conclave_kernel::backend::mfa_codes::Codes;
 use conclave_kernel::effect::Effect;
-use conclave_kernel::error::Error;
-use conclave_kernel::operation::Operation;
-use conclave_kernel::plan::PlanOutcome;
 use conclave_kernel::testing::START_MS as NOW_MS;
+use conclave_kernel::{Error, Operation, PlanOutcome};
 use serde_json::{Value, json};
 
 use crate::testing::World;

@@ -2,8 +2,7 @@
 //! revoked.
 
 use conclave_access::token::{clear, store};
-use conclave_kernel::error::Error;
-use conclave_kernel::operation::Operation;
+use conclave_kernel::{Error, Operation};
 use serde_json::{Value, json};
 
 use super::{aws_login, aws_says, bob};

@@ -6,9 +6,7 @@ use conclave_access::policy::terms::Terms;
 use conclave_access::policy::testing::access;
 use conclave_access::rights::{PathProperties, RightsRequest, handle};
 use conclave_kernel::crypto::Kind;
-use conclave_kernel::error::Error;
-use conclave_kernel::operation::Operation;
-use conclave_kernel::plan::{Plan, PlanOutcome};
+use conclave_kernel::{Error, Operation, Plan, PlanOutcome};
 use serde_json::{Value, json};
 
 use crate::testing::World;

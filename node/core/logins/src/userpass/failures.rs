@@ -5,11 +5,8 @@
 //! counted like those of users: otherwise a client could learn which names exist.
 
 use conclave_faults::{Bug, planted};
-use conclave_kernel::context::Context;
-use conclave_kernel::crypto::{Barrier, Kind};
-use conclave_kernel::error::Error;
-use conclave_kernel::mount::Mount;
-use conclave_kernel::stored;
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::{Barrier, Context, Error, Mount, stored};
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 

@@ -1,13 +1,8 @@
 //! `sys/locked-users`: lists and unlocks locked-out users.
 
-use conclave_access::method::{self};
+use conclave_access::method;
 use conclave_access::token::Method;
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
-use conclave_kernel::mount::{Mount, MountTable};
-use conclave_kernel::plan::{Plan, Reply};
-use conclave_kernel::query::Query;
-use conclave_kernel::stored;
+use conclave_kernel::{Context, Error, Mount, MountTable, Plan, Query, Reply, stored};
 use serde_json::{Value, json};
 
 use super::failures;

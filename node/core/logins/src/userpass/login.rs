@@ -2,22 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use crate::outcome::LoginOutcome;
 use conclave_access::login::{Accepted, plan_login};
-use conclave_access::method::{self};
-use conclave_access::token::LoginOrigin;
-use conclave_access::token::Method;
-use conclave_kernel::backend::Request;
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
+use conclave_access::method;
+use conclave_access::token::{LoginOrigin, Method};
 use conclave_kernel::fields::{self, unknown_warning};
-use conclave_kernel::mount::Mount;
 use conclave_kernel::password_hash::{PasswordDone, PasswordWork};
-use conclave_kernel::plan::PlanOutcome;
+use conclave_kernel::{Context, Error, Mount, PlanOutcome, Request};
 use zeroize::Zeroizing;
 
 use super::{failures, user};
 use crate::named;
+use crate::outcome::LoginOutcome;
 
 /// Fields of a login. `username` is part of the path; clients may send it in the body too.
 const FIELDS: [&str; 2] = ["username", "password"];

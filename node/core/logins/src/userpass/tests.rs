@@ -1,9 +1,6 @@
 use conclave_kernel::effect::Effect;
-use conclave_kernel::error::Error;
-use conclave_kernel::operation::Operation;
 use conclave_kernel::password_hash::{PasswordDone, SALT_BYTES};
-use conclave_kernel::plan::PlanOutcome;
-use conclave_kernel::query::Query;
+use conclave_kernel::{Error, Operation, PlanOutcome, Query};
 use serde_json::{Value, json};
 
 use super::locked::{locked_users, unlock_user};

@@ -2,14 +2,9 @@
 
 use conclave_access::old_names::OldNames;
 use conclave_access::params::TokenParams;
-use conclave_kernel::backend::Request;
-use conclave_kernel::context::Context;
 use conclave_kernel::crypto::Kind;
-use conclave_kernel::error::Error;
-use conclave_kernel::fields;
-use conclave_kernel::mount::Mount;
 use conclave_kernel::password_hash::{PasswordDone, PasswordWork, StoredHash};
-use conclave_kernel::plan::{Plan, PlanOutcome, Reply};
+use conclave_kernel::{Context, Error, Mount, Plan, PlanOutcome, Reply, Request, fields};
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};

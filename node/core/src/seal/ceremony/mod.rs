@@ -18,13 +18,8 @@ mod static_seal;
 #[cfg(test)]
 mod tests;
 
-use conclave_kernel::context::Context;
 use conclave_kernel::crypto::{Kind, RootKey, plain_key};
-use conclave_kernel::error::Error;
-use conclave_kernel::fields;
-use conclave_kernel::operation::Operation;
-use conclave_kernel::plan::{Plan, Reply};
-use conclave_kernel::stored::{self, Stored};
+use conclave_kernel::{Context, Error, Operation, Plan, Reply, Stored, fields, stored};
 use conclave_keys::pgp;
 use conclave_proto::log::Txn;
 use rand::CryptoRng;

@@ -1,6 +1,6 @@
 //! The key shares that were submitted so far.
 
-use conclave_kernel::error::Error;
+use conclave_kernel::Error;
 use serde::{Deserialize, Serialize};
 
 use super::super::config::SealConfig;
@@ -16,9 +16,6 @@ pub(super) struct SubmittedShares {
 
 impl SubmittedShares {
     /// No share submitted yet, of those that open `config`.
-    ///
-    /// # Errors
-    /// [`Error::Invalid`]: there are no shares.
     pub(super) fn none_of(config: &SealConfig) -> Result<Self, Error> {
         let slot = config.share_slot().ok_or_else(no_shares)?;
         Ok(Self { set_id: slot.set_id, numbers: Vec::new() })

@@ -4,13 +4,8 @@
 //! submitted; until then the old ones are. The seal's configuration is replaced by one write, so
 //! that at any moment exactly one set is valid.
 
-use conclave_kernel::context::Context;
 use conclave_kernel::crypto::{Kind, plain_key};
-use conclave_kernel::error::Error;
-use conclave_kernel::fields;
-use conclave_kernel::operation::Operation;
-use conclave_kernel::plan::{Plan, Reply};
-use conclave_kernel::stored::Stored;
+use conclave_kernel::{Context, Error, Operation, Plan, Reply, Stored, fields};
 use conclave_keys::pgp::{self, Recipient};
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};

@@ -4,12 +4,8 @@
 
 use std::collections::BTreeMap;
 
-use conclave_kernel::context::Context;
 use conclave_kernel::crypto::{Kind, plain_key};
-use conclave_kernel::error::Error;
-use conclave_kernel::operation::Operation;
-use conclave_kernel::plan::{Plan, Reply};
-use conclave_kernel::stored;
+use conclave_kernel::{Context, Error, Operation, Plan, Reply, stored};
 use conclave_keys::pgp::Recipient;
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};

@@ -8,13 +8,8 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
 use conclave_access::token;
-use conclave_kernel::context::Context;
 use conclave_kernel::crypto::Kind;
-use conclave_kernel::error::Error;
-use conclave_kernel::operation::Operation;
-use conclave_kernel::plan::{Plan, Reply};
-use conclave_kernel::stored::Stored;
-use conclave_kernel::{base62, fields};
+use conclave_kernel::{Context, Error, Operation, Plan, Reply, Stored, base62, fields};
 use conclave_keys::pgp::{self, Recipient};
 use conclave_proto::secret::Secret;
 use serde::{Deserialize, Serialize};

@@ -6,13 +6,8 @@
 //! shares already, and operators who take the static key away have shown that the shares still open
 //! the cluster.
 
-use conclave_kernel::context::Context;
 use conclave_kernel::crypto::{Kind, plain_key};
-use conclave_kernel::error::Error;
-use conclave_kernel::fields;
-use conclave_kernel::operation::Operation;
-use conclave_kernel::plan::{Plan, Reply};
-use conclave_kernel::stored::Stored;
+use conclave_kernel::{Context, Error, Operation, Plan, Reply, Stored, fields};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 

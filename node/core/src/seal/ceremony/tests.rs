@@ -1,11 +1,10 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use conclave_access::token::{self, TOKEN_CHARACTERS, TokenCaches};
-use conclave_kernel::crypto::Barrier;
 use conclave_kernel::crypto::testing::seeded;
 use conclave_kernel::testing::START_MS as NOW_MS;
-use conclave_kernel::view::View as _;
 use conclave_kernel::view::testing::MemoryView;
+use conclave_kernel::{Barrier, View as _};
 use conclave_keys::pgp::testing::{CURVE, CURVE_FINGERPRINT, RSA};
 use serde_json::json;
 

@@ -1,8 +1,7 @@
 //! How long tokens last by the settings of `auth/token/`.
 
 use conclave_access::policy::testing::permit;
-use conclave_kernel::mount;
-use conclave_kernel::operation::Operation;
+use conclave_kernel::{Operation, mount};
 use serde_json::{Value, json};
 
 use super::*;

@@ -1,24 +1,23 @@
+//! Tokens: creation, use, renewal and revocation.
+
 mod batch;
 mod lifetimes;
 mod roles;
 
 use std::net::IpAddr;
 
-use crate::testing::logins::renew;
-use conclave_access::token_api::TokenRequest;
-use conclave_kernel::context::Context;
-use conclave_kernel::crypto::testing::seeded;
-use conclave_kernel::crypto::{Barrier, Kind};
-use conclave_kernel::error::Error;
-use conclave_kernel::mount::{Mount, MountTable};
-use conclave_kernel::testing::{START_MS as NOW_MS, barrier};
-use conclave_kernel::view::View as _;
-use conclave_kernel::view::testing::MemoryView;
-use serde_json::json;
-
 use conclave_access::policy::terms::Terms;
 use conclave_access::policy::{Access, authorize, store as policies};
 use conclave_access::token::*;
+use conclave_access::token_api::TokenRequest;
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::crypto::testing::seeded;
+use conclave_kernel::testing::{START_MS as NOW_MS, barrier};
+use conclave_kernel::view::testing::MemoryView;
+use conclave_kernel::{Barrier, Context, Error, Mount, MountTable, View as _};
+use serde_json::json;
+
+use crate::testing::logins::renew;
 
 const HOUR_MS: u64 = 3_600_000;
 

@@ -2,7 +2,8 @@
 
 use conclave_access::token_api::TokenRequest as T;
 use conclave_access::wrapping::WrappingRequest;
-use conclave_kernel::operation::Operation::{self, Delete, List, Read, Write};
+use conclave_kernel::Operation;
+use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
 
 use super::super::{Action, AuthMountRequest, Route, Scope};
 use super::{open, token};

@@ -1,7 +1,8 @@
 //! Scheduled backups.
 
 use conclave_core::backup_schedule::api::BackupRequest as B;
-use conclave_kernel::operation::Operation::{self, Delete, List, Read, Write};
+use conclave_kernel::Operation;
+use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
 
 use super::super::{Action, Route, Scope};
 use super::token;

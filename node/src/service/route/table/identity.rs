@@ -1,7 +1,8 @@
 //! Entities, aliases and groups.
 
 use conclave_access::identity::IdentityRequest as I;
-use conclave_kernel::operation::Operation::{self, Delete, List, Read, Write};
+use conclave_kernel::Operation;
+use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
 
 use super::super::{Action, Route, Scope};
 use super::token;

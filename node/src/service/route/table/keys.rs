@@ -1,7 +1,8 @@
 //! Key rotation, and what a quorum of key shares authorizes: new shares, root tokens and static seal keys.
 
 use conclave_core::seal::ceremony::{self, Step, Target};
-use conclave_kernel::operation::Operation::{self, Delete, Read, Write};
+use conclave_kernel::Operation;
+use conclave_kernel::operation::Operation::{Delete, Read, Write};
 
 use super::super::{Action, Route, Scope};
 use super::token;

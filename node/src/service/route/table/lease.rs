@@ -1,7 +1,8 @@
 //! Leases.
 
 use conclave_core::lease::LeaseRequest as L;
-use conclave_kernel::operation::Operation::{self, List, Read, Write};
+use conclave_kernel::Operation;
+use conclave_kernel::operation::Operation::{List, Read, Write};
 
 use super::super::{Action, Route, Scope};
 use super::token;

@@ -1,7 +1,8 @@
 //! Login MFA: methods, TOTP secrets, enforcements, and completing a login.
 
 use conclave_access::mfa::MfaRequest as M;
-use conclave_kernel::operation::Operation::{self, Delete, List, Read, Write};
+use conclave_kernel::Operation;
+use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
 
 use super::super::{Action, Route, Scope};
 use super::{open, token};

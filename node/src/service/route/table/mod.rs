@@ -14,7 +14,7 @@ mod oidc;
 mod oversight;
 mod policy;
 
-use conclave_kernel::operation::Operation;
+use conclave_kernel::Operation;
 
 use super::{Action, Route, Scope, Sent};
 

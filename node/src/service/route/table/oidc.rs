@@ -1,7 +1,8 @@
 //! Identity tokens, and the OIDC providers through which people log in to other services.
 
 use conclave_access::identity::oidc::{Named, OidcRequest as O, Verb};
-use conclave_kernel::operation::Operation::{self, Delete, List, Read, Write};
+use conclave_kernel::Operation;
+use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
 
 use super::super::{Action, Route, Scope};
 use super::{open, token};

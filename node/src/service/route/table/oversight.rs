@@ -5,7 +5,8 @@ use conclave_core::audit::HeaderRequest as H;
 use conclave_core::cors::CorsRequest as C;
 use conclave_core::quota::api::QuotaRequest as Q;
 use conclave_core::quota::lease_api::LeaseQuotaRequest as L;
-use conclave_kernel::operation::Operation::{self, Delete, List, Read, Write};
+use conclave_kernel::Operation;
+use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
 
 use super::super::{Action, Route, Scope};
 use super::token;

@@ -16,10 +16,9 @@ use std::time::Duration;
 
 use conclave_core::seal::{self, SealConfig};
 use conclave_faults::failpoint::{Point, hit};
-use conclave_kernel::Error;
-use conclave_kernel::context::Context;
 use conclave_kernel::crypto::{Backup, Keyring, Kind, plain_key};
 use conclave_kernel::hold::{self, Hold};
+use conclave_kernel::{Context, Error};
 use conclave_proto::log::Txn;
 use conclave_proto::peer::StatusResponse;
 use conclave_proto::txn::Outcome;

@@ -1,6 +1,6 @@
 //! The signing algorithms of OpenBao, and the type of key that each of them needs.
 
-use conclave_kernel::error::Error;
+use conclave_kernel::Error;
 use conclave_keys::hash::HashAlgorithm;
 use conclave_keys::key_type::KeyType;
 use serde::{Deserialize, Serialize};
@@ -39,8 +39,6 @@ impl SigningAlgorithm {
         }
     }
 
-    /// # Errors
-    /// [`Error::Invalid`]: there is none of this name.
     pub fn named(name: &str) -> Result<Self, Error> {
         let found = Self::ALL.into_iter().find(|algorithm| algorithm.name().eq_ignore_ascii_case(name));
         found.ok_or_else(|| {

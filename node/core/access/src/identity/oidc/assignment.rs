@@ -1,9 +1,6 @@
 //! Assignments: the entities and groups that may log in to a client.
 
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
-use conclave_kernel::fields;
-use conclave_kernel::plan::{Plan, Reply};
+use conclave_kernel::{Context, Error, Plan, Reply, fields};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 

@@ -5,11 +5,8 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
-use conclave_kernel::context::Context;
-use conclave_kernel::crypto::{Barrier, Carried};
-use conclave_kernel::error::Error;
-use conclave_kernel::fields;
-use conclave_kernel::plan::{Plan, Reply};
+use conclave_kernel::crypto::Carried;
+use conclave_kernel::{Barrier, Context, Error, Plan, Reply, fields};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use zeroize::Zeroizing;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use conclave_kernel::error::Error;
+use conclave_kernel::Error;
 use conclave_proto::duration;
 use serde_json::{Map, Value, json};
 

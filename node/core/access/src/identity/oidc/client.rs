@@ -1,10 +1,7 @@
 //! OpenID clients: the services that users log in to.
 
-use conclave_kernel::base62;
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
 use conclave_kernel::fields::{self, required_id};
-use conclave_kernel::plan::{Plan, Reply};
+use conclave_kernel::{Context, Error, Plan, Reply, base62};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use subtle::ConstantTimeEq as _;
@@ -93,9 +90,6 @@ pub fn list(ctx: &Context<'_>) -> Result<Plan, Error> {
 }
 
 /// The names of all clients, with their properties.
-///
-/// # Errors
-/// [`Error::NotFound`]: there are none.
 pub fn listed(info: Map<String, Value>) -> Result<Plan, Error> {
     if info.is_empty() {
         return Err(Error::NotFound);

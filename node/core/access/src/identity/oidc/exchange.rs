@@ -3,11 +3,8 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
-use conclave_kernel::context::Context;
 use conclave_kernel::crypto::{Carried, Kind};
-use conclave_kernel::error::Error;
-use conclave_kernel::plan::{Plan, Reply};
-use conclave_kernel::{fields, stored};
+use conclave_kernel::{Context, Error, Plan, Reply, fields, stored};
 use conclave_proto::log::Txn;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};

@@ -2,10 +2,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
-use conclave_kernel::plan::{Plan, Reply};
-use conclave_kernel::{fields, strict_json};
+use conclave_kernel::{Context, Error, Plan, Reply, fields, strict_json};
 use serde_json::{Map, Value, json};
 
 use super::table::{Loaded, Table};

@@ -3,10 +3,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
-use conclave_kernel::plan::{Plan, Reply};
-use conclave_kernel::{fields, stored};
+use conclave_kernel::{Context, Error, Plan, Reply, fields, stored};
 use conclave_keys::material::Material;
 use conclave_keys::scheme::{Marshaling, Scheme};
 use conclave_proto::log::Txn;
@@ -230,8 +227,6 @@ pub fn delete(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error
     loaded.delete(ctx, |table| table.keys.remove(name).is_some())
 }
 
-/// # Errors
-/// [`Error::Invalid`]: there is no such key.
 pub fn rotate(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     let loaded = Loaded::load(ctx)?;
     let mut table = loaded.table.clone();

@@ -31,10 +31,7 @@ mod table;
 mod tests;
 mod user_info;
 
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
-use conclave_kernel::fields;
-use conclave_kernel::plan::{Plan, Reply};
+use conclave_kernel::{Context, Error, Plan, Reply, fields};
 use conclave_proto::log::Txn;
 use serde_json::{Map, Value};
 

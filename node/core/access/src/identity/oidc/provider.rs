@@ -1,9 +1,6 @@
 //! OpenID providers: each is an issuer with its own clients and scopes.
 
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
-use conclave_kernel::fields;
-use conclave_kernel::plan::{Plan, Reply};
+use conclave_kernel::{Context, Error, Plan, Reply, fields};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
@@ -58,9 +55,6 @@ impl Provider {
 }
 
 /// All providers, or with `allowed_client_id` those that the client may use.
-///
-/// # Errors
-/// [`Error::NotFound`]: there are none.
 pub fn list(ctx: &Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     let client_id = fields::text(asked.body, "allowed_client_id")?.unwrap_or_default();
     let loaded = Loaded::load(ctx)?;

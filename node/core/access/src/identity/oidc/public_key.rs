@@ -2,8 +2,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
-use conclave_kernel::error::Error;
-use conclave_kernel::stored;
+use conclave_kernel::{Error, stored};
 use conclave_keys::key_type::Family;
 use conclave_keys::prepared::PreparedKey;
 use conclave_keys::scheme::{Marshaling, Scheme};

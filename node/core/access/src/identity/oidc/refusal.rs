@@ -1,6 +1,6 @@
 //! OAuth 2.0 errors: a code for programs, and a message for people.
 
-use conclave_kernel::plan::{Plan, Reply};
+use conclave_kernel::{Plan, Reply};
 use serde_json::{Value, json};
 
 /// Codes of RFC 6749 and OpenID Connect, with the status of each.

@@ -1,9 +1,6 @@
 //! Roles, and the identity tokens that they issue.
 
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
-use conclave_kernel::plan::{Plan, Reply};
-use conclave_kernel::{base62, fields};
+use conclave_kernel::{Context, Error, Plan, Reply, base62, fields};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 

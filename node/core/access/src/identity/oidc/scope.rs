@@ -1,9 +1,6 @@
 //! Scopes: the claims about a user that a client can request.
 
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
-use conclave_kernel::fields;
-use conclave_kernel::plan::{Plan, Reply};
+use conclave_kernel::{Context, Error, Plan, Reply, fields};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 

@@ -1,9 +1,6 @@
 //! `config`, and the discovery documents for the tokens of roles: the issuer and the public keys.
 
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
-use conclave_kernel::fields;
-use conclave_kernel::plan::{Plan, Reply};
+use conclave_kernel::{Context, Error, Plan, Reply, fields};
 use serde_json::json;
 use url::Url;
 

@@ -3,11 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
-use conclave_kernel::context::Context;
 use conclave_kernel::crypto::{Kind, plain_key};
-use conclave_kernel::error::Error;
-use conclave_kernel::plan::{Plan, Reply};
-use conclave_kernel::stored;
+use conclave_kernel::{Context, Error, Plan, Reply, stored};
 use conclave_keys::prepared::PreparedKey;
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};

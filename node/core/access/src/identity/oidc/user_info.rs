@@ -1,9 +1,7 @@
 //! The UserInfo endpoint: returns the user's claims for an access token.
 
-use conclave_kernel::context::Context;
 use conclave_kernel::crypto::Carried;
-use conclave_kernel::error::Error;
-use conclave_kernel::plan::{Plan, Reply};
+use conclave_kernel::{Context, Error, Plan, Reply};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 

@@ -1,7 +1,6 @@
 //! `connection_details`: the settings that a dialect interprets.
 
-use conclave_kernel::error::Error;
-use conclave_kernel::fields;
+use conclave_kernel::{Error, fields};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -38,9 +37,6 @@ impl Details {
     }
 
     /// `connection_url` with username and password filled in.
-    ///
-    /// # Errors
-    /// [`Error::Invalid`]: there is none.
     pub fn connection_url(&self) -> Result<Zeroizing<String>, Error> {
         let template = self.text("connection_url");
         if template.is_empty() {

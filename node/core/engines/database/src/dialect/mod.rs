@@ -6,7 +6,7 @@ mod mysql;
 pub mod postgresql;
 pub mod redis;
 
-use conclave_kernel::error::Error;
+use conclave_kernel::Error;
 use conclave_kernel::external_change::{ExternalSystem, Protocol};
 use zeroize::Zeroizing;
 
@@ -97,9 +97,6 @@ pub trait Dialect: Sync {
 }
 
 /// The dialect of a plugin.
-///
-/// # Errors
-/// [`Error::Invalid`]: there is none.
 pub fn of(plugin: &str) -> Result<&'static dyn Dialect, Error> {
     let found = DIALECTS.iter().copied().find(|dialect| dialect.plugins().contains(&plugin));
     found.ok_or_else(|| {

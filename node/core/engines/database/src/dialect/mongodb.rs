@@ -1,6 +1,6 @@
 //! MongoDB. Each statement is a command and its database, in JSON.
 
-use conclave_kernel::error::Error;
+use conclave_kernel::Error;
 use conclave_kernel::external_change::Protocol;
 use conclave_kernel::external_change::connection_url::ConnectionUrl;
 use serde_json::{Map, Value, json};

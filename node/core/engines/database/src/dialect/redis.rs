@@ -1,7 +1,7 @@
 //! Redis and Valkey, from version 6 on: users are rules of their access control lists. Each statement is a command, as a list of
 //! its words in JSON.
 
-use conclave_kernel::error::Error;
+use conclave_kernel::Error;
 use conclave_kernel::external_change::connection_url::ConnectionUrl;
 use conclave_kernel::external_change::{ExternalSystem, Protocol};
 use serde_json::json;

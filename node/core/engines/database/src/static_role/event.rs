@@ -1,7 +1,6 @@
 //! The events of a static role's password.
 
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
+use conclave_kernel::{Context, Error};
 use conclave_proto::log::Txn;
 
 use super::{AREA, StaticRole};

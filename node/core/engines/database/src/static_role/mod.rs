@@ -10,18 +10,13 @@ pub mod verification;
 
 use conclave_credentials::schedule::Schedule;
 use conclave_credentials::{followers, named};
-use conclave_kernel::backend::Request;
 use conclave_kernel::backend::StaticCredentials;
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
 use conclave_kernel::failing::{self, Work};
-use conclave_kernel::mount::Mount;
-use conclave_kernel::plan::{Plan, PlanOutcome, Reply};
-use conclave_kernel::query::Query;
 use conclave_kernel::restore::PreRestoreState;
-use conclave_kernel::stored::{self, Stored};
 use conclave_kernel::time::agreed_time_text;
-use conclave_kernel::{due, fields};
+use conclave_kernel::{
+    Context, Error, Mount, Plan, PlanOutcome, Query, Reply, Request, Stored, due, fields, stored,
+};
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};

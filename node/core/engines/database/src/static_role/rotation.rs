@@ -11,16 +11,10 @@
 
 use conclave_credentials::consumers::{Consumers, Report};
 use conclave_credentials::{followers, password};
-use conclave_kernel::backend::Request;
-use conclave_kernel::context::Context;
-use conclave_kernel::crypto::Barrier;
 use conclave_kernel::due::{Entry, Item, Step};
-use conclave_kernel::error::Error;
 use conclave_kernel::external_change::{CHANGE_MS_MAX, ChangeResult, ExternalChange};
 use conclave_kernel::failing::{self, Failure};
-use conclave_kernel::mount::Mount;
-use conclave_kernel::plan::{Plan, PlanOutcome, Reply};
-use conclave_kernel::stored::{self, Stored};
+use conclave_kernel::{Barrier, Context, Error, Mount, Plan, PlanOutcome, Reply, Request, Stored, stored};
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;

@@ -7,14 +7,10 @@
 
 use std::ops::ControlFlow;
 
-use conclave_kernel::context::Context;
-use conclave_kernel::crypto::{Barrier, Kind};
-use conclave_kernel::error::Error;
+use conclave_kernel::crypto::Kind;
 use conclave_kernel::failing::{self, Failure, Work};
-use conclave_kernel::fields;
-use conclave_kernel::mount::Mount;
 use conclave_kernel::scan::scan;
-use conclave_kernel::stored::{self, Stored};
+use conclave_kernel::{Barrier, Context, Error, Mount, Stored, fields, stored};
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};

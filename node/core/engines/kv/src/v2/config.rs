@@ -1,12 +1,7 @@
 //! `config`: the settings of a mount. They are part of the mount table, so that using them costs no read.
 
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
-use conclave_kernel::fields;
 use conclave_kernel::json_text::JsonText;
-use conclave_kernel::mount::{Mount, MountTable};
-use conclave_kernel::plan::{Plan, Reply};
-use conclave_kernel::query::Query;
+use conclave_kernel::{Context, Error, Mount, MountTable, Plan, Query, Reply, fields};
 use conclave_proto::duration;
 use serde_json::{Map, Value, json};
 

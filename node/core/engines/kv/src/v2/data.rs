@@ -1,12 +1,7 @@
 //! `data/`: reading a version and writing the next one. The hottest paths of the whole server.
 
-use conclave_kernel::backend::Request;
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
-use conclave_kernel::fields;
 use conclave_kernel::json_text::JsonText;
-use conclave_kernel::mount::Mount;
-use conclave_kernel::plan::Plan;
+use conclave_kernel::{Context, Error, Mount, Plan, Request, fields};
 use conclave_proto::path::SecretPath;
 use serde_json::{Map, Value};
 use zeroize::Zeroizing;

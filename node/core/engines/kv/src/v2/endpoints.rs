@@ -1,9 +1,9 @@
 //! The endpoints of KV v2.
 
+use conclave_kernel::backend::Endpoint;
 use conclave_kernel::backend::endpoint::on;
-use conclave_kernel::backend::{Endpoint, Request};
-use conclave_kernel::error::Error;
-use conclave_kernel::operation::Operation::{self, Delete, List, Patch, Read, Scan, Write};
+use conclave_kernel::operation::Operation::{Delete, List, Patch, Read, Scan, Write};
+use conclave_kernel::{Error, Operation, Request};
 use conclave_proto::path::SecretPath;
 
 use super::{config, data, import, metadata, patch, rotation, subkeys, versions};

@@ -3,10 +3,8 @@
 //! The metadata's record changes with everything that happens to a secret, and says what did. A patch is reported as a write, which
 //! it is for all who wait for new versions, and then announced as a patch.
 
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
 use conclave_kernel::event::{Announcement, ChangeEvent, ChangedRecord};
-use conclave_kernel::mount::Mount;
+use conclave_kernel::{Context, Error, Mount};
 use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
 

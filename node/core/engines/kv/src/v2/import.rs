@@ -3,13 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use conclave_kernel::backend::Request;
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
-use conclave_kernel::fields;
 use conclave_kernel::json_text::JsonText;
-use conclave_kernel::mount::Mount;
-use conclave_kernel::plan::{Plan, Reply};
+use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request, fields};
 use conclave_proto::path::SecretPath;
 use serde_json::{Map, Value};
 

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use conclave_kernel::error::Error;
+use conclave_kernel::Error;
 use conclave_kernel::mount::KvConfig;
 use conclave_kernel::time::time_text;
 use conclave_proto::duration;

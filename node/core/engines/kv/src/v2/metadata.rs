@@ -2,17 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use conclave_kernel::backend::Request;
-use conclave_kernel::context::Context;
 use conclave_kernel::crypto::Kind;
-use conclave_kernel::error::Error;
-use conclave_kernel::fields;
 use conclave_kernel::json_text::JsonText;
 use conclave_kernel::listing::{Listing, Names, keys_reply};
-use conclave_kernel::mount::{KvConfig, Mount};
-use conclave_kernel::operation::Operation;
+use conclave_kernel::mount::KvConfig;
 use conclave_kernel::paging::Page;
-use conclave_kernel::plan::{Plan, Reply};
+use conclave_kernel::{Context, Error, Mount, Operation, Plan, Reply, Request, fields};
 use conclave_proto::path::SecretPath;
 use serde::ser::{SerializeMap, Serializer};
 

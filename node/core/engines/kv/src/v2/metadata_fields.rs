@@ -2,8 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use conclave_kernel::error::Error;
-use conclave_kernel::fields;
+use conclave_kernel::{Error, fields};
 use serde_json::{Map, Value};
 
 use super::VERSIONS_MAX;

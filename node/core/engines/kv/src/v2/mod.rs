@@ -24,10 +24,8 @@ mod subkeys;
 mod versions;
 
 use conclave_faults::{Bug, planted};
-use conclave_kernel::context::Context;
 use conclave_kernel::crypto::Kind;
-use conclave_kernel::error::Error;
-use conclave_kernel::mount::Mount;
+use conclave_kernel::{Context, Error, Mount};
 use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
 

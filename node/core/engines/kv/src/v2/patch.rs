@@ -1,12 +1,8 @@
 //! `PATCH data/`: JSON merge patch (RFC 7396) of the current version into the next one. Numbers
 //! keep their digits, because both sides are merged as text of numbers, never as floating point.
 
-use conclave_kernel::backend::Request;
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
 use conclave_kernel::json_text::JsonText;
-use conclave_kernel::mount::Mount;
-use conclave_kernel::plan::Plan;
+use conclave_kernel::{Context, Error, Mount, Plan, Request};
 use conclave_proto::path::SecretPath;
 use serde_json::{Map, Value};
 use zeroize::Zeroize;

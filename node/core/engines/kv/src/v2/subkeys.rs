@@ -1,12 +1,7 @@
 //! `subkeys/`: the names in a secret without their values.
 
-use conclave_kernel::backend::Request;
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
-use conclave_kernel::fields;
 use conclave_kernel::json_text::JsonText;
-use conclave_kernel::mount::Mount;
-use conclave_kernel::plan::Plan;
+use conclave_kernel::{Context, Error, Mount, Plan, Request, fields};
 use conclave_proto::path::SecretPath;
 use serde_json::{Map, Value};
 

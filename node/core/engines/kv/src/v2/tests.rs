@@ -2,12 +2,8 @@
 //! differs, a test says so.
 
 use conclave_core::testing::engines::Harness;
-use conclave_kernel::backend::Request;
-use conclave_kernel::context::Context;
-use conclave_kernel::operation::Operation;
-use conclave_kernel::plan::PlanOutcome;
-use conclave_kernel::query::Query;
 use conclave_kernel::view::testing::CountedView;
+use conclave_kernel::{Context, Operation, PlanOutcome, Query, Request};
 use serde_json::json;
 
 mod model;

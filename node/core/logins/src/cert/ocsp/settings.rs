@@ -1,8 +1,7 @@
 //! A role's settings for OCSP.
 
-use conclave_kernel::error::Error;
 use conclave_kernel::external_call::is_url;
-use conclave_kernel::fields;
+use conclave_kernel::{Error, fields};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
@@ -43,9 +42,6 @@ impl Settings {
     }
 
     /// Sets the fields that `body` has.
-    ///
-    /// # Errors
-    /// [`Error::Invalid`], naming the field.
     pub fn apply(&mut self, body: &Map<String, Value>) -> Result<(), Error> {
         for (name, place) in [
             ("ocsp_enabled", &mut self.is_enabled),

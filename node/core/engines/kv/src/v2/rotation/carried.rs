@@ -1,10 +1,7 @@
 //! After a restored backup: services have the values that were made since then, and not those of the backup.
 
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
-use conclave_kernel::mount::MountTable;
 use conclave_kernel::restore::PreRestoreState;
-use conclave_kernel::stored::Stored;
+use conclave_kernel::{Context, Error, MountTable, Stored};
 use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
 use zeroize::Zeroizing;

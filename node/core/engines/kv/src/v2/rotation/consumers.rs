@@ -1,11 +1,7 @@
 //! `consumers/PATH`: takes the reports of those who have a rotated secret.
 
 use conclave_credentials::consumers::Report;
-use conclave_kernel::backend::Request;
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
-use conclave_kernel::mount::Mount;
-use conclave_kernel::plan::{Plan, Reply};
+use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request};
 use conclave_proto::path::SecretPath;
 
 use super::{load, name_of, put};

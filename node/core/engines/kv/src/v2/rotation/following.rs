@@ -4,16 +4,10 @@
 //! (`conclave_credentials::followers`); then the leader writes the next version of each.
 
 use conclave_credentials::followers;
-use conclave_kernel::backend::Request;
 use conclave_kernel::backend::{Engines, StaticCredentials};
-use conclave_kernel::context::Context;
 use conclave_kernel::due::{self, Entry};
-use conclave_kernel::error::Error;
-use conclave_kernel::fields;
-use conclave_kernel::mount::{Mount, MountTable};
-use conclave_kernel::plan::{Plan, Reply};
-use conclave_kernel::stored::Stored;
 use conclave_kernel::time::agreed_time_text;
+use conclave_kernel::{Context, Error, Mount, MountTable, Plan, Reply, Request, Stored, fields};
 use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
 use serde::{Deserialize, Serialize};

@@ -1,9 +1,7 @@
 //! How a secret is rotated, as it was configured.
 
 use conclave_credentials::schedule::Schedule;
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
-use conclave_kernel::{fields, webhook};
+use conclave_kernel::{Context, Error, fields, webhook};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use zeroize::Zeroizing;

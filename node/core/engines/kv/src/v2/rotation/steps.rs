@@ -2,13 +2,11 @@
 
 use conclave_credentials::password;
 use conclave_kernel::backend::Engines;
-use conclave_kernel::context::{Context, new_uuid};
+use conclave_kernel::context::new_uuid;
 use conclave_kernel::due::{self, Entry};
-use conclave_kernel::error::Error;
 use conclave_kernel::external_call::{ExternalRequest, ExternalResult};
 use conclave_kernel::failing::Failure;
-use conclave_kernel::mount::{Mount, MountTable};
-use conclave_kernel::stored::{self, Stored};
+use conclave_kernel::{Context, Error, Mount, MountTable, Stored, stored};
 use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
 use conclave_proto::wire::RECORD_BYTES_MAX;

@@ -1,11 +1,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use conclave_core::testing::engines::{Answer, Harness};
+use conclave_kernel::Operation;
 use conclave_kernel::due::{self, Entry};
 use conclave_kernel::effect::{Effect, EffectResult};
 use conclave_kernel::external_call::{ExternalRequest, ExternalResponse, ExternalResult, Task};
 use conclave_kernel::failing::{self, Work};
-use conclave_kernel::operation::Operation;
 use conclave_kernel::webhook::ID_HEADER;
 use serde_json::{Value, json};
 

@@ -1,11 +1,10 @@
 //! What a webhook is asked, and what it answers. The body is that of AWS's rotation functions, the headers are those of Standard
 //! Webhooks, so that receivers can take a library for either.
 
-use conclave_kernel::context::Context;
-use conclave_kernel::error::Error;
 use conclave_kernel::external_call::{ExternalRequest, ExternalResult};
 use conclave_kernel::json_text::JsonText;
 use conclave_kernel::webhook::Receiver;
+use conclave_kernel::{Context, Error};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use zeroize::Zeroizing;
