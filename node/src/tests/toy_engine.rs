@@ -33,6 +33,10 @@ impl Engine for Toy {
         "toy"
     }
 
+    fn since_format(&self) -> u32 {
+        7
+    }
+
     fn endpoints(&self) -> &'static [Endpoint] {
         ENDPOINTS
     }

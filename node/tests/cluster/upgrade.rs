@@ -121,6 +121,28 @@ async fn hold(cluster: &Cluster, node: usize) -> u16 {
     cluster.call(node, "POST", "sys/hold", body).await.status
 }
 
+/// A database that nobody can reach, at the mount `unreached`.
+async fn add_database(cluster: &Cluster) {
+    cluster.call(0, "POST", "sys/mounts/unreached", json!({ "type": "database" })).await.expect(204);
+    let connection = json!({
+        "plugin_name": "postgresql-database-plugin",
+        "connection_url": "postgresql://admin:password@127.0.0.1:1/shop",
+        "allowed_roles": "*",
+        "verify_connection": false,
+    });
+    assert!(cluster.call(0, "POST", "unreached/config/shop", connection).await.status < 300);
+}
+
+/// A new static role is stored as an intent, before its password is changed. So the refusal must come before both.
+async fn check_newer_intent_is_refused(cluster: &Cluster, leader: usize) {
+    let path = "unreached/static-roles/app";
+    let role =
+        json!({ "db_name": "shop", "username": "app", "rotation_period": "1h", "verify_password": false });
+    let refusal = cluster.call(leader, "POST", path, role).await.expect(400).errors();
+    assert!(refusal.contains("earlier release"), "{refusal}");
+    cluster.call(leader, "GET", path, Value::Null).await.expect(404);
+}
+
 async fn upgraded(place: usize) {
     let mut cluster = start().await;
     let load = Load::begin(&cluster).await;
@@ -165,6 +187,11 @@ async fn without_a_failed_request_the_leader_last() {
 #[ignore = "needs an earlier program: make upgrade"]
 async fn nodes_of_both_releases_lead_in_turns_and_one_goes_back() {
     let mut cluster = start().await;
+    // The first release has no database engine.
+    let has_databases = format::of(&cluster.nodes[0].data_dir).unwrap().is_some_and(|format| format >= 6);
+    if has_databases {
+        add_database(&cluster).await;
+    }
     let load = Load::begin(&cluster).await;
     let nodes = order(&cluster, 0).await;
     replace(&mut cluster, nodes[0], CONCLAVE.into()).await;
@@ -183,6 +210,9 @@ async fn nodes_of_both_releases_lead_in_turns_and_one_goes_back() {
         let next = is_new(&cluster, cluster.leader().await);
         *moves.entry((last, next)).or_default() += 1;
         last = next;
+        if next && has_databases {
+            check_newer_intent_is_refused(&cluster, nodes[0]).await;
+        }
         assert!(
             began.elapsed() < Duration::from_secs(mixed + 300),
             "leadership moves one way only: {moves:?}"

@@ -210,6 +210,7 @@ impl<'a> PendingWrite<'a> {
         // A plain request counts as no plan: one leads to the next, and they have a bound of their own.
         self.plans += usize::from(!matches!(effect, Effect::Request(_)) || !intent.is_empty());
         if acts_outside || !intent.is_empty() {
+            self.check_format().await?;
             service.record_before_effect(call).await?;
         }
         if self.commit_intent(intent).await? {

@@ -172,6 +172,10 @@ impl Engine for Database {
         NAME
     }
 
+    fn since_format(&self) -> u32 {
+        6
+    }
+
     fn endpoints(&self) -> &'static [Endpoint] {
         ENDPOINTS
     }

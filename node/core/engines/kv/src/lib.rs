@@ -10,7 +10,7 @@ mod v2;
 
 use std::collections::BTreeMap;
 
-use conclave_kernel::backend::{Endpoint, Engine, Engines, NEWEST_FORMAT, PathRule, Schedule, endpoint};
+use conclave_kernel::backend::{Endpoint, Engine, Engines, PathRule, Schedule, endpoint};
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::due::{Entry, Step};
 use conclave_kernel::event::{ChangeEvent, ChangedRecord};
@@ -35,6 +35,8 @@ pub const VERSION: &str = "version";
 
 /// Every release knows it.
 const FIRST_FORMAT: u32 = 3;
+/// The first storage format whose releases rotate secrets.
+const ROTATION_FORMAT: u32 = 6;
 
 /// Without versions.
 pub struct V1;
@@ -168,7 +170,7 @@ impl Engine for V2 {
     }
 
     fn since_format_of_write(&self, path: &str, _: &Map<String, Value>) -> Option<u32> {
-        v2::rotation::is_about(path).then_some(NEWEST_FORMAT)
+        v2::rotation::is_about(path).then_some(ROTATION_FORMAT)
     }
 
     fn api_path(&self, operation: Operation, typed: &str) -> Option<String> {

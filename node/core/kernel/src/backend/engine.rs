@@ -21,10 +21,7 @@ use crate::plan::PlanOutcome;
 use crate::restore::PreRestoreState;
 use crate::stored;
 
-/// The first storage format whose releases know all engines (`conclave_storage::format`).
-pub const NEWEST_FORMAT: u32 = 6;
-
-/// A secrets engine. It needs a name and a table of endpoints; all else has a default. Paths are below the mount.
+/// A secrets engine. It needs a name, a storage format and a table of endpoints; all else has a default. Paths are below the mount.
 pub trait Engine: Sync {
     /// The name that leases and due work store, and that the API description shows.
     fn name(&self) -> &'static str;
@@ -37,9 +34,7 @@ pub trait Engine: Sync {
     }
 
     /// The first storage format whose releases know the engine: it can be mounted once all members have it.
-    fn since_format(&self) -> u32 {
-        NEWEST_FORMAT
-    }
+    fn since_format(&self) -> u32;
 
     /// Checks and completes the options of a new mount, and returns the type that is stored and shown.
     fn configure(
