@@ -102,9 +102,10 @@ sim: setup ## SEEDS (1000) clusters in simulated time, from SEED on; a seed that
 	@$(TARGET_DIR)/release/conclave-sim many --seeds $(SEEDS) --from $(SEED) --out "$(TARGET_DIR)/sim.json" $(SIM_ARGS)
 
 upgrade: setup ## a cluster of the release FROM (c6ea901) becomes today's, node by node, while clients work
-	cargo test --locked --workspace --test cluster --no-run
+	cargo test --locked --workspace --test cluster --no-run --features conclave-node/planted-bugs,conclave-node/fail-points
 	CONCLAVE_FROM=$${CONCLAVE_FROM:-$$(deploy/release "$(FROM)" "$(TARGET_DIR)/releases")} \
-		cargo test --locked --workspace --test cluster upgrade:: -- --ignored --nocapture --test-threads 1
+		cargo test --locked --workspace --test cluster --features conclave-node/planted-bugs,conclave-node/fail-points \
+		upgrade:: -- --ignored --nocapture --test-threads 1
 
 record: setup ## keep what this release stores and offers: RELEASE names its folder below node/tests/released
 	CONCLAVE_RELEASE="$(RELEASE)" cargo test --locked --workspace --test cluster a_release_is_recorded -- --ignored

@@ -6,7 +6,8 @@ use crate::{assert_clean, files, read};
 /// Cargo features that only tests may name.
 const UNFIT: &[&str] = &["planted-bugs", "fail-points"];
 /// The targets of the Makefile that only check. People use the programs of all others, or publish their figures.
-const CHECKS: &[&str] = &["quick", "test", "test-all", "verify", "fix", "chaos-mutants", "chaos-crashes"];
+const CHECKS: &[&str] =
+    &["quick", "test", "test-all", "verify", "fix", "chaos-mutants", "chaos-crashes", "upgrade"];
 
 #[test]
 fn no_crate_has_an_unfit_feature_by_default() {

@@ -4,6 +4,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use conclave_kernel::{Error, Operation, Query};
 use serde_json::{Value, json};
@@ -74,5 +75,12 @@ async fn a_second_wire_api_reads_a_secret_at_a_follower_with_rights_audit_and_li
     cluster
         .write("sys/quotas/rate-limit/one", json!({ "path": "secret/", "rate": 1, "interval": "1h" }))
         .await;
-    assert_eq!([ask("shop", token).await, ask("shop", token).await], ["+s3cret", "-SLOW DOWN"]);
+    // A node looks for new quotas at intervals, not with each request.
+    let limited = async {
+        while ask("shop", token).await == "+s3cret" {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(30), limited).await.expect("the quota takes effect");
+    assert_eq!(ask("shop", token).await, "-SLOW DOWN");
 }

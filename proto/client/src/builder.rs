@@ -214,11 +214,11 @@ impl Builder {
         self
     }
 
-    /// Calls `callback` when a request has waited for a second because nodes cannot serve, and again whenever the
+    /// Calls `tell` when a request has waited for a second because nodes cannot serve, and again whenever the
     /// reason changes. The argument is a message that lists the nodes and what is wrong with each.
     #[must_use]
-    pub fn when_waiting(mut self, callback: impl Fn(&str) + Send + Sync + 'static) -> Self {
-        self.listener = Some(Listener(Arc::new(callback)));
+    pub fn when_waiting(mut self, tell: impl Fn(&str) + Send + Sync + 'static) -> Self {
+        self.listener = Some(Listener(Arc::new(tell)));
         self
     }
 

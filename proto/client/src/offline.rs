@@ -53,22 +53,22 @@ impl OfflineCache {
         Some(self.for_owner(Secret::new(token?.to_owned())))
     }
 
-    /// Stores an answer under `cache_key`. Does nothing if the cache has no owner.
-    pub fn keep(&self, cache_key: &[u8], content: &[u8]) -> std::io::Result<()> {
-        let Some(file) = self.file(cache_key) else { return Ok(()) };
+    /// Stores an answer under `question`. Does nothing if the cache has no owner.
+    pub fn keep(&self, question: &[u8], content: &[u8]) -> std::io::Result<()> {
+        let Some(file) = self.file(question) else { return Ok(()) };
         file.write(&[&now_s().to_be_bytes()[..], content].concat())
     }
 
-    /// The answer under `cache_key`, unless it is too old.
-    pub fn find(&self, cache_key: &[u8]) -> Option<Kept> {
-        let stored = self.file(cache_key)?.read()?;
+    /// The answer under `question`, unless it is too old.
+    pub fn find(&self, question: &[u8]) -> Option<Kept> {
+        let stored = self.file(question)?.read()?;
         let (stored_at, content) = stored.split_first_chunk()?;
         let age = Duration::from_secs(now_s().saturating_sub(u64::from_be_bytes(*stored_at)));
         (age <= self.age_max).then(|| Kept { content: content.to_vec(), age })
     }
 
-    pub fn forget(&self, cache_key: &[u8]) {
-        if let Some(file) = self.file(cache_key) {
+    pub fn forget(&self, question: &[u8]) {
+        if let Some(file) = self.file(question) {
             file.remove();
         }
     }
@@ -88,9 +88,9 @@ impl OfflineCache {
         Some((root, self.folder.join(hex(&name.as_ref()[..16]))))
     }
 
-    fn file(&self, cache_key: &[u8]) -> Option<SealedFile> {
+    fn file(&self, question: &[u8]) -> Option<SealedFile> {
         let (root, folder) = self.owner()?;
-        let name = hmac::sign(&root, &[b"conclave offline cache: question ", cache_key].concat());
+        let name = hmac::sign(&root, &[b"conclave offline cache: question ", question].concat());
         let name = hex(&name.as_ref()[..16]);
         let key = hmac::sign(&root, b"conclave offline cache: answers");
         let key = key.as_ref().try_into().expect("an HMAC has 32 bytes");
@@ -126,7 +126,7 @@ mod tests {
         one.keep(b"b", b"other").unwrap();
         assert_eq!(one.find(b"a").unwrap().content, b"answer");
         assert!(two.find(b"a").is_none() && cache.find(b"a").is_none());
-        let file = |cache_key: &[u8]| one.file(cache_key).unwrap().path().to_owned();
+        let file = |question: &[u8]| one.file(question).unwrap().path().to_owned();
         std::fs::rename(file(b"b"), file(b"a")).unwrap();
         assert!(one.find(b"a").is_none(), "the answer to another question");
         one.keep(b"a", b"answer").unwrap();

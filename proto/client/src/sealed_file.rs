@@ -23,10 +23,10 @@ pub struct SealedFile {
 }
 
 impl SealedFile {
-    /// The file can be read only with the `key` and the `associated_data` that it was written with.
-    pub fn new(path: impl Into<PathBuf>, key: &[u8; 32], associated_data: impl Into<Vec<u8>>) -> Self {
+    /// The file can be read only with the `key` and the `place` that it was written with.
+    pub fn new(path: impl Into<PathBuf>, key: &[u8; 32], place: impl Into<Vec<u8>>) -> Self {
         let key = UnboundKey::new(&AES_256_GCM, key).expect("the key has 32 bytes");
-        Self { path: path.into(), key: LessSafeKey::new(key), associated_data: associated_data.into() }
+        Self { path: path.into(), key: LessSafeKey::new(key), associated_data: place.into() }
     }
 
     pub fn path(&self) -> &Path {
