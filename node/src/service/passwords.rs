@@ -4,8 +4,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use conclave_kernel::password_hash::{PasswordDone, PasswordWork};
+use conclave_kernel::password_hash::{HashMemory, PasswordDone, PasswordWork};
 use conclave_runtime::blocking::spare_processors;
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use crate::failure::Failure;
@@ -21,6 +22,8 @@ const PATIENCE: Duration = Duration::from_secs(30);
 pub struct Passwords {
     hashing: Arc<Semaphore>,
     waiting: Arc<Semaphore>,
+    /// The memory of finished hashes: no more of them than have ever run at once.
+    spare: Arc<Mutex<Vec<HashMemory>>>,
 }
 
 impl Default for Passwords {
@@ -29,6 +32,7 @@ impl Default for Passwords {
         Self {
             hashing: Arc::new(Semaphore::new(at_once)),
             waiting: Arc::new(Semaphore::new(at_once + WAITING_MAX)),
+            spare: Arc::default(),
         }
     }
 }
@@ -42,11 +46,14 @@ impl Passwords {
         let _queue_slot = self.waiting.try_acquire().map_err(|_| overloaded())?;
         let turn = tokio::time::timeout(PATIENCE, Arc::clone(&self.hashing).acquire_owned()).await;
         let turn = turn.map_err(|_| overloaded())?.map_err(|_| Failure::Stopping)?;
-        let salt = rand::random();
+        let (salt, spare) = (rand::random(), Arc::clone(&self.spare));
         let work = tokio::task::spawn_blocking(move || {
             // The work itself holds the permit: a client that disconnects does not make room for another one.
             let _turn = turn;
-            work.run(salt)
+            let mut memory = spare.lock().pop().unwrap_or_default();
+            let done = work.run_in(salt, &mut memory);
+            spare.lock().push(memory);
+            done
         });
         Ok(work.await.map_err(Failure::internal)??)
     }

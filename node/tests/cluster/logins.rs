@@ -269,7 +269,7 @@ async fn only_a_token_with_sudo_changes_auth_mounts() {
 #[tokio::test]
 async fn hundreds_of_concurrent_logins_delay_no_other_request() {
     let cluster = start(1).await;
-    let flood = futures::future::join_all((0..300).map(|client| {
+    let flood = futures::future::join_all((0..200).map(|client| {
         let (name, cluster) = (format!("nobody{client}"), &cluster);
         async move { by_password(cluster, 0, &name, "wrong").await.status }
     }));

@@ -6,7 +6,7 @@
 
 use std::fmt;
 
-use argon2::{Algorithm, Argon2, Params, Version};
+use argon2::{Algorithm, Argon2, Block, Params, Version};
 use bcrypt::HashParts;
 use serde::{Deserialize, Serialize};
 use subtle::ConstantTimeEq as _;
@@ -82,17 +82,22 @@ impl PasswordWork {
     /// # Errors
     /// [`Error::Invalid`]: the password is too long. [`Error::Corrupt`]: the stored hash is malformed.
     pub fn run(&self, salt: [u8; SALT_BYTES]) -> Result<PasswordDone, Error> {
+        self.run_in(salt, &mut HashMemory::default())
+    }
+
+    /// As [`Self::run`], in memory that earlier hashes have used.
+    pub fn run_in(&self, salt: [u8; SALT_BYTES], memory: &mut HashMemory) -> Result<PasswordDone, Error> {
         if self.password.len() > PASSWORD_BYTES_MAX {
             return Err(Error::invalid(format!("a password has at most {PASSWORD_BYTES_MAX} bytes")));
         }
         let password = self.password.as_bytes();
         match &self.task {
-            Task::Hash => Ok(PasswordDone::Hashed(argon2id(password, salt)?)),
+            Task::Hash => Ok(PasswordDone::Hashed(argon2id(password, salt, memory)?)),
             Task::Verify(against) => {
                 let matches = match against {
-                    Some(stored) => stored.matches(password)?,
+                    Some(stored) => stored.matches(password, memory)?,
                     None => {
-                        argon2id(password, salt)?;
+                        argon2id(password, salt, memory)?;
                         false
                     }
                 };
@@ -118,14 +123,14 @@ impl StoredHash {
         if is_of_form { Ok(Self::Bcrypt(text.to_owned())) } else { Err(invalid()) }
     }
 
-    fn matches(&self, password: &[u8]) -> Result<bool, Error> {
+    fn matches(&self, password: &[u8], memory: &mut HashMemory) -> Result<bool, Error> {
         let unknown = || Error::Corrupt("a stored hash of a password cannot be checked".to_owned());
         match self {
             Self::Argon2id { memory_kib, iterations, lanes, salt, hash } => {
                 let params = Params::new(*memory_kib, *iterations, *lanes, Some(hash.len()));
                 let mut made = Zeroizing::new(vec![0; hash.len()]);
-                Argon2::new(Algorithm::Argon2id, Version::V0x13, params.map_err(|_| unknown())?)
-                    .hash_password_into(password, salt, &mut made)
+                params
+                    .and_then(|params| memory.hash(params, password, salt, &mut made))
                     .map_err(|_| unknown())?;
                 Ok(made.ct_eq(hash).into())
             }
@@ -139,13 +144,27 @@ impl StoredHash {
     }
 }
 
-fn argon2id(password: &[u8], salt: [u8; SALT_BYTES]) -> Result<StoredHash, Error> {
+/// The working memory of argon2id. Fresh pages from the system would add half to the time of each hash.
+#[derive(Default)]
+pub struct HashMemory(Vec<Block>);
+
+impl HashMemory {
+    fn hash(&mut self, params: Params, password: &[u8], salt: &[u8], out: &mut [u8]) -> argon2::Result<()> {
+        self.0.resize(params.block_count(), Block::default());
+        Argon2::new(Algorithm::Argon2id, Version::V0x13, params).hash_password_into_with_memory(
+            password,
+            salt,
+            out,
+            self.0.as_mut_slice(),
+        )
+    }
+}
+
+fn argon2id(password: &[u8], salt: [u8; SALT_BYTES], memory: &mut HashMemory) -> Result<StoredHash, Error> {
     let failed = |_| Error::Corrupt("a password cannot be hashed".to_owned());
     let params = Params::new(MEMORY_KIB, ITERATIONS, LANES, Some(HASH_BYTES)).map_err(failed)?;
     let mut hash = vec![0; HASH_BYTES];
-    Argon2::new(Algorithm::Argon2id, Version::V0x13, params)
-        .hash_password_into(password, &salt, &mut hash)
-        .map_err(failed)?;
+    memory.hash(params, password, &salt, &mut hash).map_err(failed)?;
     Ok(StoredHash::Argon2id {
         memory_kib: MEMORY_KIB,
         iterations: ITERATIONS,
@@ -203,6 +222,14 @@ mod tests {
             assert!(!work(wrong, Some(stored.clone())), "{wrong:?}");
         }
         assert!(!work("hunter2", None), "nobody has no password");
+    }
+
+    #[test]
+    fn memory_that_another_password_has_used_gives_the_same_hash() {
+        let mut memory = HashMemory::default();
+        let other = argon2id(b"other", [2; SALT_BYTES], &mut memory).unwrap();
+        assert!(hashed("hunter2").matches(b"hunter2", &mut memory).unwrap());
+        assert!(!other.matches(b"hunter2", &mut memory).unwrap());
     }
 
     #[test]
