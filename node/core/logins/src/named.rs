@@ -57,6 +57,18 @@ pub(crate) fn of_login<T: Named>(
     Ok(found.map(|Stored { value, revision, .. }| (value, Precondition { key, revision })))
 }
 
+/// As [`of_login`], for a renewal: that is refused once the role is gone.
+pub(crate) fn role_of_token<T: Named>(
+    ctx: &Context<'_>,
+    origin: &LoginOrigin,
+) -> Result<(T, Precondition), Error> {
+    of_login(ctx, origin)?.ok_or_else(role_is_gone)
+}
+
+pub(crate) fn role_is_gone() -> Error {
+    Error::invalid("the role of this token no longer exists, cannot renew")
+}
+
 /// Writes the record that stood at `revision` (0: it is new).
 pub(crate) fn put<T: Named>(
     ctx: &mut Context<'_>,

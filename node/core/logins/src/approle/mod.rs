@@ -129,9 +129,7 @@ impl LoginMethod for AppRole {
         origin: &LoginOrigin,
         _: &TokenEntry,
     ) -> Result<RenewalTerms, Error> {
-        let found = named::of_login::<Role>(ctx, origin)?;
-        let (role, unchanged) =
-            found.ok_or_else(|| Error::invalid("the role of this token no longer exists, cannot renew"))?;
+        let (role, unchanged) = named::role_of_token::<Role>(ctx, origin)?;
         Ok(RenewalTerms { unchanged, params: role.params })
     }
 }

@@ -141,11 +141,11 @@ impl LoginMethod for Aws {
         origin: &LoginOrigin,
         entry: &TokenEntry,
     ) -> Result<RenewalTerms, Error> {
-        let found = named::of_login::<Role>(ctx, origin)?;
+        let (role, unchanged) = named::role_of_token::<Role>(ctx, origin)?;
         // The role may have been deleted and created again under the same name.
-        let found = found.filter(|(role, _)| entry.meta.get(login::ROLE_ID) == Some(&role.role_id));
-        let (role, unchanged) =
-            found.ok_or_else(|| Error::invalid("the role of this token no longer exists, cannot renew"))?;
+        if entry.meta.get(login::ROLE_ID) != Some(&role.role_id) {
+            return Err(named::role_is_gone());
+        }
         if role.bound.has(&Holder::of(&origin.principal)) != Some(true) {
             return Err(Error::invalid("the role is no longer bound to this IAM principal, cannot renew"));
         }

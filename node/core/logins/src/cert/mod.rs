@@ -122,9 +122,7 @@ impl LoginMethod for Cert {
         origin: &LoginOrigin,
         entry: &TokenEntry,
     ) -> Result<RenewalTerms, Error> {
-        let found = named::of_login::<Role>(ctx, origin)?;
-        let (role, unchanged) =
-            found.ok_or_else(|| Error::invalid("the role of this token no longer exists, cannot renew"))?;
+        let (role, unchanged) = named::role_of_token::<Role>(ctx, origin)?;
         if policies_of(&role.params)? != entry.policies {
             return Err(Error::invalid("policies have changed, not renewing"));
         }
