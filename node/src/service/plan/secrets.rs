@@ -40,13 +40,14 @@ impl Decision<'_> {
                 "PATCH requires Content-Type of application/merge-patch+json".to_owned(),
             ));
         }
+        let engine = ENGINES.of(mount)?;
         if self.call.operation == Operation::Write
-            && let Some(source) = ENGINES.of(mount)?.source_of(rest, body)?
+            && let Some(source) = engine.source_of(rest, body)?
         {
             permit_read(&caller.identity, source)?;
         }
-        if let Some(what) = ENGINES.of(mount)?.sudo_reason(rest, body) {
-            let creates = ENGINES.of(mount)?.creates(ctx, mount, rest)?;
+        if let Some(what) = engine.sudo_reason(rest, body) {
+            let creates = engine.creates(ctx, mount, rest)?;
             let target = Target { creates, root_protected: true, ..Target::default() };
             access::permit(&caller.identity, self.call, &target)
                 .map_err(|_| Error::refused(format!("permission denied: {what} needs sudo")))?;
