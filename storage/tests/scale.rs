@@ -24,7 +24,7 @@ fn key(number: u64) -> Vec<u8> {
 }
 
 #[tokio::test]
-#[ignore = "takes about a minute; run with --ignored"]
+#[ignore = "takes about a minute; cargo test --release -p conclave-storage --test scale -- --ignored --nocapture"]
 async fn a_million_records_fit_into_a_gibibyte_and_open_in_two_seconds() {
     let directory = tempfile::tempdir().unwrap();
     let mut opened = open(directory.path());
