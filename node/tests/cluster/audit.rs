@@ -435,8 +435,12 @@ async fn where_no_required_device_takes_a_record_nothing_is_done_and_no_answer_g
     assert_eq!(health["reasons"][0]["code"], "audit_blocked", "{health}");
     eventually("the other members know why it does not serve", async || {
         let listed = cluster.call(leader, "GET", "sys/cluster/members", Value::Null).await.json();
-        let member = &listed["data"]["members"][node];
-        member["serving"] == false && member["reasons"] == health["reasons"]
+        // Members are listed in the order in which they joined.
+        listed["data"]["members"].as_array().into_iter().flatten().any(|member| {
+            member["name"] == cluster.nodes[node].id
+                && member["serving"] == false
+                && member["reasons"] == health["reasons"]
+        })
     })
     .await;
     assert!([Some(200), Some(429)].contains(&cluster.health(leader).await), "it has no trouble of its own");

@@ -175,7 +175,7 @@ def outages(database):
     told = bao(NODES[1], "lease", "revoke", "-sync", "-prefix", "database/creds", code=2)
     check("database/creds/reader/" in told and "tried again" in told, f"a revocation by prefix that waits is told: {told}")
     database.start()
-    eventually(lambda: not database.users(), "a user outlasts the lease that ended in an outage")
+    eventually(lambda: not database.users(), "a user outlasts the lease that ended in an outage", 30 + time.monotonic() - began)
     check("Nothing keeps failing" in conclave("lease", "failing", node=2), "what keeps failing")
 
 

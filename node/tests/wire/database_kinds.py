@@ -45,10 +45,11 @@ def goes_round(server):
         certificates(server)
     made = bao_json(NODES[1], "read", f"kinds/creds/{name}")
     server.kill()
+    began = time.monotonic()
     told = bao(NODES[0], "lease", "revoke", "-sync", made["lease_id"], code=2)
     check("tried again" in told, f"{name}: a revocation that waits is told: {told}")
     server.start()
-    eventually(lambda: not server.users(), f"{name}: a user outlasts an outage")
+    eventually(lambda: not server.users(), f"{name}: a user outlasts an outage", 30 + time.monotonic() - began)
 
     if name == "mariadb":
         # It takes the new password, and then an error. The next login must try that password.

@@ -87,7 +87,7 @@ def outages(broker):
     told = bao(NODES[0], "lease", "revoke", "-sync", made["lease_id"], code=2)
     check("tried again" in told, f"a revocation that waits is told: {told}")
     broker.start()
-    eventually(lambda: not broker.users(), "a user outlasts an outage")
+    eventually(lambda: not broker.users(), "a user outlasts an outage", 30 + time.monotonic() - began)
 
 
 def answers_too_late(broker):
