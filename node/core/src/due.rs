@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 
 use conclave_kernel::backend::Engines;
-use conclave_kernel::due::{Entry, Item, Step};
+use conclave_kernel::due::{self, Entry, Item, Step};
 use conclave_kernel::effect::EffectResults;
 use conclave_kernel::hold::Hold;
 use conclave_kernel::lease::secret;
-use conclave_kernel::{Context, Error, stored};
+use conclave_kernel::{Context, Error, MountTable, stored};
+use conclave_proto::log::Txn;
 
 use crate::hold;
 use crate::lease::expiry;
@@ -36,6 +37,15 @@ pub fn decide(
         && hold::applies_to(&hold, ctx, engines, &Entry { revision: stamp.revision, ..entry.clone() })?
     {
         return Ok(Step::Settled);
+    }
+    if let (Item::Record { mount_uuid, .. }, None) = (&entry.item, changed) {
+        let table = MountTable::load(ctx.view, ctx.barrier)?;
+        if table.is_trashed(mount_uuid) {
+            let mut txn = Txn::default();
+            txn.require(MountTable::record_key(ctx.barrier), table.revision());
+            due::park(ctx, &mut txn, entry, mount_uuid)?;
+            return Ok(Step::Commit(txn));
+        }
     }
     match &entry.item {
         Item::Lease(id) => {

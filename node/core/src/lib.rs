@@ -8,6 +8,7 @@ pub mod carry_over;
 pub mod cors;
 pub mod cubbyhole;
 pub mod dispatch;
+pub mod doctor;
 pub mod due;
 pub mod event;
 pub mod hold;

@@ -7,6 +7,7 @@ pub mod mfa;
 pub mod old_names;
 pub mod params;
 pub mod policy;
+pub mod review;
 pub mod rights;
 pub mod token;
 pub mod token_api;

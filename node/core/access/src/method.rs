@@ -5,6 +5,8 @@
 //! others: MountTable::resolve -> policy -> Permit -> handle(...)   users, roles, secret IDs
 //! ```
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use conclave_kernel::backend::{Endpoint, endpoint};
 use conclave_kernel::external_call::{ExternalResponses, Halt};
@@ -21,6 +23,14 @@ pub trait LoginMethod: Sync {
     fn kind(&self) -> Method;
 
     fn endpoints(&self) -> &'static [Endpoint];
+
+    /// The folder below the mount that has its users or roles.
+    fn subject_folder(&self) -> &'static str {
+        "role"
+    }
+
+    /// Calls `visit` with each user or role of a mount.
+    fn each_subject(&self, ctx: &Context<'_>, mount: &Mount, visit: VisitSubject<'_>) -> Result<(), Error>;
 
     /// Whether clients call `path` without a token.
     fn is_login(&self, path: &str) -> bool {
@@ -63,6 +73,24 @@ pub trait LoginMethod: Sync {
         Ok(None)
     }
 }
+
+/// A user or role.
+pub struct LoginSubject {
+    pub name: String,
+    pub params: TokenParams,
+    /// The name and the metadata of the alias that all its logins have; `None`: they depend on who logs in.
+    pub alias: Option<(String, BTreeMap<String, String>)>,
+    /// When the last of the certificates ends that it trusts, in Unix milliseconds.
+    pub trusted_until_ms: Option<u64>,
+}
+
+impl LoginSubject {
+    pub fn new(name: String, params: TokenParams) -> Self {
+        Self { name, params, alias: None, trusted_until_ms: None }
+    }
+}
+
+pub type VisitSubject<'v> = &'v mut dyn FnMut(LoginSubject) -> Result<(), Error>;
 
 impl dyn LoginMethod {
     /// Plans a request without a token.

@@ -139,3 +139,31 @@ pub fn late_ms(view: &dyn View, now_ms: u64) -> Result<u64, Error> {
 pub fn item(barrier: &Barrier, key: &[u8], record: &Record) -> Result<Item, Error> {
     Item::parse(&barrier.open(key, &record.sealed)?.path)
 }
+
+/// Takes an entry of a mount in the trash out of the index, until [`unpark`].
+pub fn park(ctx: &mut Context<'_>, txn: &mut Txn, entry: &Entry, mount_uuid: &str) -> Result<(), Error> {
+    txn.delete(entry.key.clone());
+    let name = entry.item.name();
+    let key = ctx.barrier.key(Kind::ParkedDue, [mount_uuid, &hex::encode(&entry.key)]);
+    stored::put(ctx, txn, &key, &name, &Some(entry.due_ms), 0)?;
+    // No transaction can require a range of keys, so this record changes with every entry.
+    stored::put(ctx, txn, &ctx.barrier.key(Kind::ParkedDue, [mount_uuid]), "", &None::<u64>, 0)
+}
+
+/// Puts the parked entries of a mount back. They keep their times, by which their records know them.
+pub fn unpark(ctx: &mut Context<'_>, txn: &mut Txn, mount_uuid: &str) -> Result<(), Error> {
+    let (view, barrier) = (ctx.view, ctx.barrier);
+    let prefix = barrier.key(Kind::ParkedDue, [mount_uuid]);
+    txn.require(prefix.clone(), view.stamp(&prefix)?.map_or(0, |stamp| stamp.revision));
+    scan(view, &prefix, None, |key, _| {
+        txn.delete(key.to_vec());
+        if let Some((name, parked)) = stored::load_named::<Option<u64>>(view, barrier, key, 0)?
+            && let Some(due_ms) = parked.value
+        {
+            put(ctx, txn, due_ms, &Item::parse(&name)?)?;
+        }
+        Ok(ControlFlow::Continue(()))
+    })?;
+    Ok(())
+}
+

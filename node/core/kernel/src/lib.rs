@@ -32,11 +32,13 @@ pub mod query;
 pub mod restore;
 pub mod scan;
 pub mod scram;
+pub mod sorted_page;
 pub mod stored;
 pub mod strict_json;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 pub mod time;
+pub mod trash;
 pub mod view;
 pub mod webhook;
 

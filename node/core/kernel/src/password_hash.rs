@@ -59,6 +59,8 @@ enum Task {
     Hash,
     /// `None`: there is no such user; it takes as long as if there were.
     Verify(Option<StoredHash>),
+    /// Hashes `new` if the password is the current one.
+    Change { current: StoredHash, new: Zeroizing<String> },
 }
 
 /// The work's result.
@@ -66,6 +68,8 @@ enum Task {
 pub enum PasswordDone {
     Hashed(StoredHash),
     Verified { against: Option<StoredHash>, matches: bool },
+    /// `new` is `None` if the password was not the current one.
+    Changed { from: StoredHash, new: Option<StoredHash> },
 }
 
 impl PasswordWork {
@@ -75,6 +79,10 @@ impl PasswordWork {
 
     pub fn verify(password: Zeroizing<String>, against: Option<StoredHash>) -> Self {
         Self { password, task: Task::Verify(against) }
+    }
+
+    pub fn change(password: Zeroizing<String>, current: StoredHash, new: Zeroizing<String>) -> Self {
+        Self { password, task: Task::Change { current, new } }
     }
 
     /// Hashes or verifies the password: takes 19 MiB and tens of milliseconds.
@@ -87,7 +95,8 @@ impl PasswordWork {
 
     /// As [`Self::run`], in memory that earlier hashes have used.
     pub fn run_in(&self, salt: [u8; SALT_BYTES], memory: &mut HashMemory) -> Result<PasswordDone, Error> {
-        if self.password.len() > PASSWORD_BYTES_MAX {
+        let is_new_too_long = matches!(&self.task, Task::Change { new, .. } if new.len() > PASSWORD_BYTES_MAX);
+        if self.password.len() > PASSWORD_BYTES_MAX || is_new_too_long {
             return Err(Error::invalid(format!("a password has at most {PASSWORD_BYTES_MAX} bytes")));
         }
         let password = self.password.as_bytes();
@@ -102,6 +111,10 @@ impl PasswordWork {
                     }
                 };
                 Ok(PasswordDone::Verified { against: against.clone(), matches })
+            }
+            Task::Change { current, new } => {
+                let new = current.matches(password, memory)?.then(|| argon2id(new.as_bytes(), salt, memory));
+                Ok(PasswordDone::Changed { from: current.clone(), new: new.transpose()? })
             }
         }
     }

@@ -18,6 +18,24 @@ pub struct Requester<'a> {
     /// Unix milliseconds of the cluster's time at which the token ends; 0: never.
     pub expires_at_ms: u64,
     pub is_batch: bool,
+    /// Empty: the token has no entity.
+    pub entity_id: &'a str,
+    /// The uuid of the mount, and the user or role, of the login that made the token.
+    pub login: Option<(&'a str, &'a str)>,
+}
+
+impl Requester<'_> {
+    /// Longest name, in characters: the creator of a token chooses it.
+    const NAME_CHARS_MAX: usize = 128;
+
+    /// A name for people. That of an AppRole login gets the role, since its display name is that of the mount alone.
+    pub fn name(&self) -> String {
+        let name = match self.login {
+            Some((_, role)) if !self.display_name.contains('-') => format!("{}-{role}", self.display_name),
+            _ => self.display_name.to_owned(),
+        };
+        name.chars().take(Self::NAME_CHARS_MAX).collect()
+    }
 }
 
 /// The transaction to commit, and the answer once it is applied. An empty transaction is a read.

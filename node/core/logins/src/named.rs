@@ -1,8 +1,11 @@
 //! Named records of login methods: roles and users. All methods store, list and delete them here.
 
+use std::ops::ControlFlow;
+
 use conclave_access::method::subject;
 use conclave_access::token::LoginOrigin;
 use conclave_kernel::crypto::Kind;
+use conclave_kernel::scan::scan;
 use conclave_kernel::{Context, Error, Mount, Plan, Query, Reply, Request, Stored, fields, paging, stored};
 use conclave_proto::log::{Precondition, Txn};
 use serde::Serialize;
@@ -101,6 +104,21 @@ pub(crate) fn delete<T: Named>(ctx: &Context<'_>, mount: &Mount, name: &str) -> 
 pub(crate) fn list<T: Named>(ctx: &Context<'_>, mount: &Mount, query: &Query) -> Result<Plan, Error> {
     let names = stored::names_below(ctx.view, ctx.barrier, &prefix::<T>(ctx, mount.uuid()), ctx.now_ms)?;
     Ok(Reply::json(&json!({ "keys": paging::page(names, query)? })).into())
+}
+
+/// Calls `visit` with all of a mount, and their names.
+pub(crate) fn each<T: Named>(
+    ctx: &Context<'_>,
+    mount: &Mount,
+    mut visit: impl FnMut(String, T) -> Result<(), Error>,
+) -> Result<(), Error> {
+    scan(ctx.view, &prefix::<T>(ctx, mount.uuid()), None, |key, record| {
+        let opened = ctx.barrier.open(key, &record.sealed)?;
+        let value = serde_json::from_slice(&opened.payload).ok().filter(|value: &T| value.version() == T::VERSION);
+        visit(opened.path.rsplit('/').next().unwrap_or_default().to_owned(), value.ok_or_else(stored::unknown)?)?;
+        Ok(ControlFlow::Continue(()))
+    })?;
+    Ok(())
 }
 
 /// The fields of all users and roles that say what their tokens are like.

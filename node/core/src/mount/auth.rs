@@ -6,6 +6,7 @@ use conclave_kernel::context::new_uuid;
 use conclave_kernel::mount::LockoutConfig;
 use conclave_kernel::mount::auth::{AUTH_PREFIX, TOKEN_PATH, TOKEN_TYPE, TOKEN_TYPE_DEFAULT, is_below};
 use conclave_kernel::mount::record::MountRecord;
+use conclave_kernel::trash::Deletion;
 use conclave_kernel::{Context, Error, Mount, MountTable, Operation, Plan, Reply, fields};
 use conclave_proto::log::Txn;
 use serde_json::{Map, Value};
@@ -84,12 +85,13 @@ pub fn disable_auth(
     permit: &Permit,
     table: &MountTable,
     path: &str,
+    deletion: &Deletion,
 ) -> Result<Plan, Error> {
     let path = mount_path(&format!("{AUTH_PREFIX}{path}"))?;
     if path == TOKEN_PATH {
         return Err(Error::invalid("token credential backend cannot be disabled"));
     }
-    drop_mount(context, permit, table, &path)
+    drop_mount(context, permit, table, &path, deletion)
 }
 
 /// Where an auth mount cannot be moved from or to, whatever is mounted.

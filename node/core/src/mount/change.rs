@@ -12,13 +12,14 @@ use conclave_kernel::json_text::JsonText;
 use conclave_kernel::lease::secret;
 use conclave_kernel::mount::auth::{AUTH_PREFIX, TOKEN_PATH, is_below};
 use conclave_kernel::mount::record::{KvConfig, MountRecord, MoveRecord};
-use conclave_kernel::mount::{DROPPED_MAX, MOVES_KEPT, system, with_slash};
+use conclave_kernel::mount::{MOVES_KEPT, system, with_slash};
+use conclave_kernel::trash::Deletion;
 use conclave_kernel::{Context, Error, Mount, MountTable, Operation, Plan, Reply};
 use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
 use serde_json::{Map, Value, json};
 
-use super::{auth, settings};
+use super::{auth, settings, trash};
 use crate::quota;
 
 /// Paths that belong to the server itself.
@@ -130,12 +131,13 @@ pub(super) fn plan_insert(
     }
     let uuid = mount.uuid.clone();
     let mut table = table.clone();
-    table.mounts.insert(mount.path.clone(), Mount { record: mount, table_revision: table.revision });
+    let mount = table.mount_of(mount);
+    table.mounts.insert(mount.path().to_owned(), mount);
     Ok((table.into_txn(context)?, uuid))
 }
 
-/// `DELETE sys/mounts/PATH`: everything in it is unreachable at once, and deleted later by
-/// [`super::housekeeping`]. It is no error if there is no mount.
+/// `DELETE sys/mounts/PATH`: everything in it is unreachable at once, and deleted by
+/// [`super::housekeeping`] when it leaves the trash. It is no error if there is no mount.
 ///
 /// # Errors
 /// [`Error::Invalid`]: the path is reserved, or too much of disabled mounts is not deleted yet.
@@ -144,12 +146,13 @@ pub fn disable(
     permit: &Permit,
     table: &MountTable,
     path: &str,
+    deletion: &Deletion,
 ) -> Result<Plan, Error> {
     let path = mount_path(path)?;
     if is_reserved(&path) {
         return Err(Error::invalid(format!("cannot unmount \"{path}\"")));
     }
-    drop_mount(context, permit, table, &path)
+    drop_mount(context, permit, table, &path, deletion)
 }
 
 /// Removes a mount from the table; if it is an auth mount, revokes all tokens of its logins.
@@ -158,23 +161,20 @@ pub(super) fn drop_mount(
     permit: &Permit,
     table: &MountTable,
     path: &str,
+    deletion: &Deletion,
 ) -> Result<Plan, Error> {
     expect_operation(permit, Operation::Delete)?;
     let mut table = table.clone();
     let Some(mount) = table.mounts.remove(path) else { return Ok(Reply::no_content().into()) };
-    if table.dropped.len() >= DROPPED_MAX {
-        return Err(Error::invalid(format!(
-            "the data of {DROPPED_MAX} disabled mounts is still being deleted: try again later"
-        )));
-    }
-    table.dropped.push(mount.uuid().to_owned());
+    mount.check_disposable()?;
+    let warnings = trash::dispose(&mut table, &mount, deletion, context.now_ms)?;
     let mut txn = table.into_txn(context)?;
     if mount.is_auth() {
         // Tokens from logins at this mount are refused from here on.
         token::mount_root::delete(context, &mut txn, mount.token_root_id(), path)?;
     }
     secret::end_all_of(context, &mut txn, mount.uuid())?;
-    Ok(Plan { txn, reply: Reply::no_content() })
+    Ok(Plan { txn, reply: Reply { warnings, ..Reply::no_content() } })
 }
 
 /// `POST sys/mounts/PATH/tune`. Setting option `version` to `2` starts the upgrade of a KV v1 mount.
@@ -314,6 +314,6 @@ pub(super) fn mount_path(path: &str) -> Result<String, Error> {
     Ok(with_slash(path))
 }
 
-fn is_reserved(path: &str) -> bool {
+pub(super) fn is_reserved(path: &str) -> bool {
     RESERVED.iter().any(|reserved| path.starts_with(reserved))
 }

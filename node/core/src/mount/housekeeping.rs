@@ -30,6 +30,9 @@ pub fn next_batch(
     engines: Engines,
     table: &MountTable,
 ) -> Result<Option<Txn>, Error> {
+    if let Some(txn) = super::trash::plan_expiry(context, table)? {
+        return Ok(Some(txn));
+    }
     for uuid in &table.dropped {
         // The mount's dynamic secrets are revoked first, because revocation needs its records.
         if !secret::has_any(context.view, context.barrier, uuid, None)? {

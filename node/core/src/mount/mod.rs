@@ -3,9 +3,11 @@
 mod auth;
 mod change;
 pub mod housekeeping;
+pub mod protection;
 mod settings;
 #[cfg(test)]
 mod tests;
+pub mod trash;
 
 pub use self::auth::{disable_auth, enable_auth};
 pub use self::change::{disable, enable, import, remount, tune};

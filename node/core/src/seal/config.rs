@@ -146,6 +146,12 @@ fn is_on(value: &bool) -> bool {
 }
 
 impl SealConfig {
+    /// The number of a key share, if it is one of the current ones. Nothing is unsealed by that.
+    pub fn check_share(&self, text: &str) -> Result<u8, Error> {
+        let slot = self.share_slot().ok_or_else(|| Error::invalid("this cluster has no key shares"))?;
+        Ok(slot.recognise(text)?.number())
+    }
+
     /// A seal that nothing opens yet: give it at least one slot before it is stored.
     pub(super) fn new(cluster_id: ClusterId, root_key: &RootKey, now_ms: u64) -> Self {
         Self {

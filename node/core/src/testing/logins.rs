@@ -118,7 +118,7 @@ impl World {
 
     pub fn disable(&mut self, path: &str) -> Result<Reply, Error> {
         let (table, permit) = (self.table(), permit(Operation::Delete));
-        self.commit(|ctx| crate::mount::disable_auth(ctx, &permit, &table, path))
+        self.commit(|ctx| crate::mount::disable_auth(ctx, &permit, &table, path, &Default::default()))
     }
 
     pub fn plan<T>(&mut self, plan: impl FnOnce(&mut Context<'_>) -> T) -> T {

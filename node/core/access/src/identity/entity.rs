@@ -125,7 +125,7 @@ pub fn delete_all(ctx: &Context<'_>, on_delete: OnDelete, body: &Map<String, Val
     Ok(Plan { txn, reply: Reply::no_content() })
 }
 
-fn add_deletion(
+pub(super) fn add_deletion(
     ctx: &Context<'_>,
     on_delete: OnDelete,
     txn: &mut Txn,

@@ -24,6 +24,7 @@ mod member;
 mod merge;
 pub mod mounts;
 mod name;
+pub(crate) mod offboard;
 pub mod oidc;
 mod policies;
 mod record;
@@ -36,7 +37,10 @@ pub use mounts::{AuthMount, AuthMounts, TOKEN_MOUNT_PATH};
 pub(crate) use name::new_id;
 pub use record::{Alias, Entity, Group, GroupKind};
 pub use resolved_entity::{EntityCache, ResolvedEntity};
-pub(crate) use store::{is_entity, is_group};
+pub use entity::OnDelete;
+pub(crate) use entity::each as each_entity;
+pub(crate) use group::each as each_group;
+pub(crate) use store::{entity, entity_by_alias, entity_by_name, is_entity, is_group};
 
 #[cfg(test)]
 mod testing;

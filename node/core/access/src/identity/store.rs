@@ -337,6 +337,6 @@ fn name_key(barrier: &Barrier, kind: Kind, name: &str) -> Vec<u8> {
     barrier.key(kind, [normal(name).as_str()])
 }
 
-fn alias_key(barrier: &Barrier, kind: Kind, accessor: &str, name: &str) -> Vec<u8> {
+pub fn alias_key(barrier: &Barrier, kind: Kind, accessor: &str, name: &str) -> Vec<u8> {
     barrier.key(kind, [accessor, normal(name).as_str()])
 }

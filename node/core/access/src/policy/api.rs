@@ -103,7 +103,7 @@ pub fn since_format(form: Form, body: &Map<String, Value>) -> Option<u32> {
 }
 
 /// The policy's text, which may be in base64, and warnings for the client.
-fn text_in(form: Form, body: &Map<String, Value>) -> Result<(String, Vec<String>), Error> {
+pub(crate) fn text_in(form: Form, body: &Map<String, Value>) -> Result<(String, Vec<String>), Error> {
     let given = |name| Ok::<_, Error>(fields::text(body, name)?.filter(|text| !text.is_empty()));
     if let Some(text) = given("policy")? {
         return Ok((decoded(text), Vec::new()));

@@ -39,6 +39,16 @@ path "sys/wrapping/unwrap" { capabilities = ["update"] }
 path "sys/tools/hash"   { capabilities = ["update"] }
 path "sys/tools/hash/*" { capabilities = ["update"] }
 
+# Allow tokens to search, compare, copy and move secrets, as far as their other rules let them.
+path "sys/secrets/search" { capabilities = ["read"] }
+path "sys/secrets/report" { capabilities = ["read"] }
+path "sys/secrets/diff/*" { capabilities = ["read"] }
+path "sys/secrets/copy/*" { capabilities = ["update"] }
+path "sys/secrets/move/*" { capabilities = ["update"] }
+
+# Allow users to change their own password, if they know the current one.
+path "auth/+/change-password" { capabilities = ["update"] }
+
 # Allow tokens to log in to other services through this cluster's OpenID providers.
 path "identity/oidc/provider/+/authorize" { capabilities = ["read", "update"] }
 "#;

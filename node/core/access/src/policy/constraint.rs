@@ -46,6 +46,15 @@ pub struct Constraints {
 }
 
 impl Constraints {
+    /// Whether a request can fail by its parameters, or because its response is not wrapped.
+    pub fn restricts(&self) -> bool {
+        let has_any = |parameters: &Option<Parameters>| parameters.as_ref().is_some_and(|all| !all.is_empty());
+        has_any(&self.allowed)
+            || has_any(&self.denied)
+            || !self.required.is_empty()
+            || self.wrap != WrapBounds::default()
+    }
+
     /// Merges the constraints of another rule for the same pattern. The order of the rules does not matter.
     pub fn merge(&mut self, other: &Self) {
         merge_parameters(&mut self.allowed, other.allowed.as_ref());

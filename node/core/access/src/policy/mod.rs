@@ -34,6 +34,7 @@ mod property_tests;
 #[cfg(test)]
 mod reference;
 mod report;
+mod right;
 pub mod store;
 pub mod template;
 pub mod terms;
@@ -52,6 +53,8 @@ pub use document::{DOCUMENT_BYTES_MAX, DocumentError};
 pub use explain::Explanation;
 pub use format::format;
 pub use parse::{Policy, RULES_MAX, Rule};
+pub use pattern::{Pattern, Segment};
+pub use right::Right;
 pub use template::Subject;
 
 /// A caller whose credential was checked against the current view.

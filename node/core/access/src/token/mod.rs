@@ -18,6 +18,7 @@ pub(crate) mod entry;
 mod granted;
 pub(crate) mod identify;
 pub mod lease;
+pub mod live;
 pub(crate) mod lookup;
 mod method;
 pub mod mount_root;

@@ -59,13 +59,19 @@ pub fn join(view: &dyn View, barrier: &Barrier, own: TokenEntry) -> Result<Token
     if own.shared.is_empty() {
         return Ok(own);
     }
-    let key = barrier.key(Kind::TokenShared, [own.shared.as_str()]);
-    let common = stored::load::<TokenEntry>(view, barrier, &key, 0)?;
-    let common = common.ok_or_else(|| Error::Corrupt("a part of a token's record is missing".to_owned()))?;
-    let mut whole = with_own(common.value, &own);
+    Ok(joined(load(view, barrier, &own.shared)?, own))
+}
+
+pub fn load(view: &dyn View, barrier: &Barrier, name: &str) -> Result<TokenEntry, Error> {
+    let common = stored::load(view, barrier, &barrier.key(Kind::TokenShared, [name]), 0)?;
+    Ok(common.ok_or_else(|| Error::Corrupt("a part of a token's record is missing".to_owned()))?.value)
+}
+
+pub fn joined(common: TokenEntry, own: TokenEntry) -> TokenEntry {
+    let mut whole = with_own(common, &own);
     whole.meta.extend(own.meta);
     whole.display_name.push_str(&own.display_name);
-    Ok(whole)
+    whole
 }
 
 /// `entry` with the fields of `own` that are never shared.

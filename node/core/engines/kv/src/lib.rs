@@ -1,12 +1,24 @@
 //! `kv`: secrets as maps, without versions ([`v1`]) or with them ([`v2`]). The option `version` of
 //! a mount says which.
 
+pub mod diff;
+pub mod last_read;
 #[cfg(test)]
 mod listing_tests;
 mod records;
+mod rights;
+pub mod search;
+mod store;
+pub mod transfer;
+#[cfg(test)]
+mod transfer_tests;
+pub mod trash;
+mod trashed;
 mod upgrade;
 mod v1;
 mod v2;
+mod whole;
+mod wiped;
 
 use std::collections::BTreeMap;
 
@@ -26,6 +38,7 @@ use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
 use serde_json::{Map, Value};
 
+pub use self::store::Location;
 pub use self::upgrade::BATCH_RECORDS_MAX;
 pub use self::v2::{CUSTOM_METADATA_KEYS_MAX, VERSIONS_DEFAULT, VERSIONS_MAX};
 use crate::records::Address;

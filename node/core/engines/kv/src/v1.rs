@@ -14,11 +14,15 @@ use conclave_kernel::paging::Page;
 use conclave_kernel::plan::ReplyLease;
 use conclave_kernel::{Context, Error, Mount, Operation, Plan, Reply, Request, fields};
 use conclave_proto::duration;
+use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
 use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 
 use crate::records::{self, Address};
+use crate::whole::WholeSecret;
+use crate::wiped::WipedValue;
+use crate::{last_read, trashed};
 
 const FORMAT: u8 = 1;
 const LEASE_BYTES: usize = 8;
@@ -31,7 +35,7 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[Endpoint::new(
     &[
         on(Read, |ctx, mount, request| read(ctx, mount, request)),
         on(Write, write),
-        on(Delete, |ctx, mount, request| delete(ctx, mount, request)),
+        on(Delete, delete),
         on(List, |ctx, mount, request| list(ctx, mount, request)),
         on(Scan, |ctx, mount, request| list(ctx, mount, request)),
     ],
@@ -108,13 +112,48 @@ fn write(context: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
     Ok(Plan { txn, reply: Reply::no_content() })
 }
 
-fn delete(context: &Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
-    let address = address(context, mount, crate::path_to_change(request.path)?);
-    let Some(record) = context.view.get(&address.key)? else { return Ok(Reply::no_content().into()) };
+fn delete(context: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+    let path = crate::path_to_change(request.path)?;
     let mut txn = records::txn_guarded_by(context, mount);
-    txn.require(address.key.clone(), record.revision);
-    txn.delete(address.key);
-    Ok(Plan { txn, reply: Reply::no_content() })
+    if !remove(context, &mut txn, mount, &path)? {
+        return Ok(Reply::no_content().into());
+    }
+    let load = |context: &Context<'_>| export(context, mount, &path)?.ok_or(Error::NotFound);
+    let reply = trashed::keep(context, &mut txn, (mount, &path), request, load)?;
+    Ok(Plan { txn, reply })
+}
+
+/// Deletes a secret for good. Returns whether there is one.
+pub(crate) fn remove(context: &Context<'_>, txn: &mut Txn, mount: &Mount, path: &SecretPath) -> Result<bool, Error> {
+    let key = address(context, mount, path.clone()).key;
+    let Some(stamp) = context.view.stamp(&key)? else { return Ok(false) };
+    mount.check_deletable(path.as_str())?;
+    txn.require(key.clone(), stamp.revision);
+    txn.delete(key);
+    last_read::forget(context, txn, mount, path)?;
+    Ok(true)
+}
+
+pub(crate) fn export(context: &Context<'_>, mount: &Mount, path: &SecretPath) -> Result<Option<WholeSecret>, Error> {
+    let Some(stored) = records::read(context, &address(context, mount, path.clone()).key)? else { return Ok(None) };
+    let mut whole = WholeSecret::default();
+    whole.add(context, 1, Zeroizing::new(Secret::decode(stored.payload)?.json_text().to_vec()))?;
+    Ok(Some(whole))
+}
+
+/// Writes a secret at a path that must be free.
+pub(crate) fn create(
+    context: &mut Context<'_>,
+    txn: &mut Txn,
+    (mount, path): (&Mount, &SecretPath),
+    json_text: &[u8],
+) -> Result<(), Error> {
+    let parsed = WipedValue::parse(json_text)?;
+    let fields = parsed.0.as_object().filter(|fields| !fields.is_empty());
+    let fields = fields.ok_or_else(|| Error::invalid("a mount without versions cannot have a secret without fields"))?;
+    let address = address(context, mount, path.clone());
+    txn.require(address.key.clone(), 0);
+    records::put(context, txn, &address, &Secret::encode(fields)).map_err(crate::of_secret)
 }
 
 fn list(context: &Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {

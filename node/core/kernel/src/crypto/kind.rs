@@ -83,6 +83,14 @@ kinds! {
     EngineRecord = 0x24,
     /// The same, for data that is valid for one use or a short time.
     EngineMoment = 0x25,
+    /// The hour in which a KV secret was read last. Without a path: since when such hours are noted.
+    KvLastRead = 0x26,
+    /// A KV secret in the trash, below its former path.
+    TrashedSecret = 0x27,
+    /// A version of a secret in the trash, or its metadata.
+    TrashedVersion = 0x28,
+    /// Work of a mount in the trash that has fallen due.
+    ParkedDue = 0x29,
     /// A user of a userpass mount.
     UserpassUser = 0x40,
     /// The recent failed logins of a user name.
@@ -245,6 +253,10 @@ mod tests {
             (Kind::KvData, 0x23),
             (Kind::EngineRecord, 0x24),
             (Kind::EngineMoment, 0x25),
+            (Kind::KvLastRead, 0x26),
+            (Kind::TrashedSecret, 0x27),
+            (Kind::TrashedVersion, 0x28),
+            (Kind::ParkedDue, 0x29),
             (Kind::UserpassUser, 0x40),
             (Kind::UserpassFailures, 0x41),
             (Kind::AppRole, 0x42),

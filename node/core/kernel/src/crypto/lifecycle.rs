@@ -51,6 +51,10 @@ impl Kind {
             Self::KvV1
             | Self::KvMeta
             | Self::KvData
+            | Self::KvLastRead
+            | Self::TrashedSecret
+            | Self::TrashedVersion
+            | Self::ParkedDue
             | Self::EngineRecord
             | Self::EngineMoment
             | Self::UserpassUser
@@ -138,6 +142,7 @@ impl Kind {
         match self {
             Self::KvV1 | Self::KvMeta => Backup::Restored("secrets"),
             Self::KvData => Backup::Restored("versions of secrets"),
+            Self::TrashedSecret => Backup::Restored("secrets in the trash"),
             Self::EngineRecord => Backup::Restored("records of other engines"),
             Self::Mounts => Backup::Restored("tables of mounts"),
             Self::Policy | Self::PasswordPolicy => Backup::Restored("policies"),
@@ -183,6 +188,9 @@ impl Kind {
             | Self::LeaseOfRole
             | Self::LeaseOwner
             | Self::Due
+            | Self::ParkedDue
+            | Self::KvLastRead
+            | Self::TrashedVersion
             | Self::TokenShared
             | Self::TokenChild
             // A change that is repeated was made only if the state has it.

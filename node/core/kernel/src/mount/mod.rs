@@ -7,6 +7,7 @@
 
 pub mod auth;
 mod json;
+mod protection;
 pub mod record;
 pub mod system;
 
@@ -21,7 +22,7 @@ pub use self::auth::{AUTH_PREFIX, list_auth, read_auth, token_accessor};
 pub use self::json::{RUNNING_VERSION, list, list_json, read, read_tune, remount_status, ui_mount};
 pub use self::record::KvConfig;
 pub use self::record::LockoutConfig;
-use self::record::{MountRecord, MoveRecord, TableRecord};
+use self::record::{MountRecord, MoveRecord, TableRecord, TrashedMount};
 use crate::context::Context;
 use crate::crypto::{Barrier, Kind, plain_key};
 use crate::error::Error;
@@ -50,6 +51,10 @@ pub struct MountTable {
     pub mounts: BTreeMap<String, Mount>,
     /// Uuids of disabled mounts that may still have records.
     pub dropped: Vec<String>,
+    /// Disabled mounts that can be restored, the oldest first.
+    pub trashed: Vec<TrashedMount>,
+    /// How long what is deleted stays in the trash; 0: there is no trash.
+    pub trash_retention_s: u64,
     pub moves: Vec<MoveRecord>,
     /// 0: nothing was ever mounted.
     pub revision: u64,
@@ -64,6 +69,8 @@ pub struct MountTable {
 pub struct Mount {
     pub record: MountRecord,
     pub table_revision: u64,
+    /// As the table has it.
+    pub trash_retention_s: u64,
 }
 
 impl MountTable {
@@ -78,23 +85,36 @@ impl MountTable {
     /// [`Error::Corrupt`], [`Error::View`]: the stored table is damaged or cannot be read.
     pub fn load(view: &dyn View, barrier: &Barrier) -> Result<Self, Error> {
         let key = Self::record_key(barrier);
-        let built_in = system::mounts(barrier);
-        let Some(stored) = view.get(&key)? else {
-            let (mounts, dropped, moves) = (BTreeMap::new(), Vec::new(), Vec::new());
-            let token = auth::token_mount(barrier, None, 0);
-            return Ok(Self { mounts, dropped, moves, revision: 0, built_in, token });
+        let (table, revision) = match view.get(&key)? {
+            None => (TableRecord::default(), 0),
+            Some(stored) => {
+                let payload = barrier.open(&key, &stored.sealed)?.payload;
+                let table = TableRecord::decode(payload.as_slice())
+                    .map_err(|_| Error::Corrupt("the mount table is malformed".to_owned()))?;
+                (table, stored.revision)
+            }
         };
-        let payload = barrier.open(&key, &stored.sealed)?.payload;
-        let table = TableRecord::decode(payload.as_slice())
-            .map_err(|_| Error::Corrupt("the mount table is malformed".to_owned()))?;
-        let revision = stored.revision;
-        let mounts = table
-            .mounts
-            .into_iter()
-            .map(|record| (record.path.clone(), Mount { record, table_revision: revision }))
-            .collect();
-        let token = auth::token_mount(barrier, table.token, revision);
-        Ok(Self { mounts, dropped: table.dropped, moves: table.moves, revision, built_in, token })
+        let TableRecord { mounts, dropped, moves, token, trash_retention_s, trashed } = table;
+        let mount = |record| Mount { record, table_revision: revision, trash_retention_s };
+        Ok(Self {
+            mounts: mounts.into_iter().map(|record| (record.path.clone(), mount(record))).collect(),
+            dropped,
+            trashed,
+            trash_retention_s,
+            moves,
+            revision,
+            built_in: system::mounts(barrier),
+            token: auth::token_mount(barrier, token, revision),
+        })
+    }
+
+    /// The mount that a record describes, whether it is in this table or not.
+    pub fn mount_of(&self, record: MountRecord) -> Mount {
+        Mount { record, table_revision: self.revision, trash_retention_s: self.trash_retention_s }
+    }
+
+    pub fn is_trashed(&self, uuid: &str) -> bool {
+        self.trashed.iter().any(|trashed| trashed.record.uuid == uuid)
     }
 
     pub fn revision(&self) -> u64 {
@@ -159,6 +179,8 @@ impl MountTable {
             dropped: self.dropped,
             moves: self.moves,
             token: Some(self.token.record),
+            trash_retention_s: self.trash_retention_s,
+            trashed: self.trashed,
         };
         let payload = Zeroizing::new(record.encode_to_vec());
         let sealed =

@@ -17,6 +17,29 @@ pub struct TableRecord {
     /// The settings of `auth/token/`. Its other fields are ignored when the table is read.
     #[prost(message, optional, tag = "4")]
     pub token: Option<MountRecord>,
+    /// How long what is deleted stays in the trash; 0: there is no trash.
+    #[prost(uint64, tag = "5")]
+    pub trash_retention_s: u64,
+    #[prost(message, repeated, tag = "6")]
+    pub trashed: Vec<TrashedMount>,
+}
+
+/// A disabled mount whose records are kept, so that it can be restored.
+#[derive(Clone, PartialEq, Message)]
+#[prost(skip_debug)]
+pub struct TrashedMount {
+    #[prost(message, required, tag = "1")]
+    pub record: MountRecord,
+    /// Unix milliseconds of the cluster's time, as `purge_ms`.
+    #[prost(uint64, tag = "2")]
+    pub deleted_ms: u64,
+    #[prost(uint64, tag = "3")]
+    pub purge_ms: u64,
+    #[prost(string, tag = "4")]
+    pub deleted_by: String,
+    /// Its records are being read from a backup, or that was interrupted.
+    #[prost(bool, tag = "5")]
+    pub is_incomplete: bool,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -79,6 +102,9 @@ pub struct MountRecord {
     /// did not note it.
     #[prost(uint64, tag = "24")]
     pub upgraded_ms: u64,
+    /// The paths below the mount that are protected from deletion, in order. The empty one stands for the mount itself.
+    #[prost(string, repeated, tag = "25")]
+    pub protected: Vec<String>,
 }
 
 /// When wrong passwords lock a user out. 0: the system's default.
@@ -132,6 +158,12 @@ impl fmt::Debug for TableRecord {
 impl fmt::Debug for MountRecord {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "MountRecord({})", self.uuid)
+    }
+}
+
+impl fmt::Debug for TrashedMount {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "TrashedMount({})", self.record.uuid)
     }
 }
 

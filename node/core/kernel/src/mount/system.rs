@@ -27,7 +27,7 @@ pub fn mounts(barrier: &Barrier) -> [Mount; 3] {
         passthrough_request_headers: vec!["Authorization".to_owned()],
         ..record(barrier, IDENTITY_PATH, "identity")
     };
-    [system, cubbyhole, identity].map(|record| Mount { record, table_revision: 0 })
+    [system, cubbyhole, identity].map(|record| Mount { record, table_revision: 0, trash_retention_s: 0 })
 }
 
 pub fn record(barrier: &Barrier, path: &str, engine_type: &str) -> MountRecord {

@@ -9,7 +9,7 @@ mod secret_id_api;
 #[cfg(test)]
 mod tests;
 
-use conclave_access::method::{LoginMethod, RenewalTerms};
+use conclave_access::method::{LoginMethod, LoginSubject, RenewalTerms, VisitSubject};
 use conclave_access::token::{LoginOrigin, Method, TokenEntry};
 use conclave_kernel::backend::Endpoint;
 use conclave_kernel::backend::endpoint::{on, with_effects};
@@ -107,6 +107,13 @@ impl LoginMethod for AppRole {
 
     fn endpoints(&self) -> &'static [Endpoint] {
         ENDPOINTS
+    }
+
+    fn each_subject(&self, ctx: &Context<'_>, mount: &Mount, visit: VisitSubject<'_>) -> Result<(), Error> {
+        named::each(ctx, mount, |name, role: Role| {
+            let alias = Some((role.role_id, [("role_name".to_owned(), name.clone())].into()));
+            visit(LoginSubject { alias, ..LoginSubject::new(name, role.params) })
+        })
     }
 
     fn role_of(

@@ -26,7 +26,7 @@ pub mod testing;
 mod tests;
 mod xml;
 
-use conclave_access::method::{LoginMethod, RenewalTerms};
+use conclave_access::method::{LoginMethod, LoginSubject, RenewalTerms, VisitSubject};
 use conclave_access::token::{LoginOrigin, Method, TokenEntry};
 use conclave_kernel::backend::Endpoint;
 use conclave_kernel::backend::endpoint::{on, with_effects};
@@ -115,6 +115,10 @@ impl LoginMethod for Aws {
 
     fn endpoints(&self) -> &'static [Endpoint] {
         ENDPOINTS
+    }
+
+    fn each_subject(&self, ctx: &Context<'_>, mount: &Mount, visit: VisitSubject<'_>) -> Result<(), Error> {
+        named::each(ctx, mount, |name, role: Role| visit(LoginSubject::new(name, role.params)))
     }
 
     fn role_of(

@@ -17,7 +17,7 @@ mod trust;
 
 use bytes::Bytes;
 use conclave_access::login::policies_of;
-use conclave_access::method::{LoginMethod, RenewalTerms};
+use conclave_access::method::{LoginMethod, LoginSubject, RenewalTerms, VisitSubject};
 use conclave_access::token::{LoginOrigin, Method, TokenEntry};
 use conclave_kernel::backend::Endpoint;
 use conclave_kernel::backend::endpoint::{on, with_effects};
@@ -93,6 +93,18 @@ impl LoginMethod for Cert {
 
     fn endpoints(&self) -> &'static [Endpoint] {
         ENDPOINTS
+    }
+
+    fn subject_folder(&self) -> &'static str {
+        "certs"
+    }
+
+    fn each_subject(&self, ctx: &Context<'_>, mount: &Mount, visit: VisitSubject<'_>) -> Result<(), Error> {
+        named::each(ctx, mount, |name, role: Role| {
+            let trusted = parsed::all_of_pem(&role.certificate).unwrap_or_default();
+            let trusted_until_ms = trusted.iter().map(parsed::Certificate::ends_ms).max();
+            visit(LoginSubject { trusted_until_ms, ..LoginSubject::new(name, role.params) })
+        })
     }
 
     fn role_of(

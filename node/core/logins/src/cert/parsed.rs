@@ -138,6 +138,11 @@ impl Certificate {
         // The certificate is valid until the end of its last second.
         self.not_before_ms <= now_ms && now_ms < self.not_after_ms.saturating_add(MS_PER_S)
     }
+
+    /// Unix milliseconds.
+    pub fn ends_ms(&self) -> u64 {
+        u64::try_from(self.not_after_ms).unwrap_or(0)
+    }
 }
 
 /// All certificates of a PEM text; `None`: one of them cannot be read.

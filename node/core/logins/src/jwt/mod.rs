@@ -12,7 +12,7 @@ mod role;
 #[cfg(test)]
 mod tests;
 
-use conclave_access::method::{LoginMethod, RenewalTerms};
+use conclave_access::method::{LoginMethod, LoginSubject, RenewalTerms, VisitSubject};
 use conclave_access::token::{LoginOrigin, Method, TokenEntry};
 use conclave_kernel::backend::Endpoint;
 use conclave_kernel::backend::endpoint::{on, with_effects};
@@ -103,6 +103,10 @@ impl LoginMethod for Jwt {
 
     fn endpoints(&self) -> &'static [Endpoint] {
         ENDPOINTS
+    }
+
+    fn each_subject(&self, ctx: &Context<'_>, mount: &Mount, visit: VisitSubject<'_>) -> Result<(), Error> {
+        named::each(ctx, mount, |name, role: Role| visit(LoginSubject::new(name, role.params)))
     }
 
     fn role_of(

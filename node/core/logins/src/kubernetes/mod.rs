@@ -11,7 +11,7 @@ mod role;
 #[cfg(test)]
 mod tests;
 
-use conclave_access::method::{LoginMethod, RenewalTerms};
+use conclave_access::method::{LoginMethod, LoginSubject, RenewalTerms, VisitSubject};
 use conclave_access::token::{LoginOrigin, Method, TokenEntry};
 use conclave_kernel::backend::Endpoint;
 use conclave_kernel::backend::endpoint::{on, with_effects};
@@ -73,6 +73,10 @@ impl LoginMethod for Kubernetes {
 
     fn endpoints(&self) -> &'static [Endpoint] {
         ENDPOINTS
+    }
+
+    fn each_subject(&self, ctx: &Context<'_>, mount: &Mount, visit: VisitSubject<'_>) -> Result<(), Error> {
+        named::each(ctx, mount, |name, role: Role| visit(LoginSubject::new(name, role.params)))
     }
 
     fn role_of(&self, _: &Context<'_>, _: &Mount, request: &Request<'_>) -> Result<Option<String>, Error> {

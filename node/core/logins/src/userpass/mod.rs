@@ -8,7 +8,7 @@ mod tests;
 mod user;
 
 use conclave_access::login::policies_of;
-use conclave_access::method::{LoginMethod, RenewalTerms};
+use conclave_access::method::{LoginMethod, LoginSubject, RenewalTerms, VisitSubject};
 use conclave_access::token::{LoginOrigin, Method, TokenEntry};
 use conclave_kernel::backend::Endpoint;
 use conclave_kernel::backend::endpoint::{on, with_effects};
@@ -29,6 +29,12 @@ const ENDPOINTS: &[Endpoint] = &[
         })],
     )
     .open(),
+    Endpoint::new(
+        "change-password",
+        "Change the caller's own password, given the current one.",
+        &[with_effects(Write, user::change_own_password)],
+    )
+    .fields(&["current_password password"]),
     Endpoint::new(
         "users",
         "List users.",
@@ -71,6 +77,17 @@ impl LoginMethod for Userpass {
 
     fn endpoints(&self) -> &'static [Endpoint] {
         ENDPOINTS
+    }
+
+    fn subject_folder(&self) -> &'static str {
+        "users"
+    }
+
+    fn each_subject(&self, ctx: &Context<'_>, mount: &Mount, visit: VisitSubject<'_>) -> Result<(), Error> {
+        named::each(ctx, mount, |name, user: User| {
+            let alias = Some((name.clone(), Default::default()));
+            visit(LoginSubject { alias, ..LoginSubject::new(name, user.params) })
+        })
     }
 
     /// Also with a name that no user can have: that is "not found", and not a missing token.

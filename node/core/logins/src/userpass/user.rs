@@ -139,6 +139,35 @@ pub fn write_password(
     Ok(done(txn, Vec::new()))
 }
 
+/// Changes the password of the user whose login has made the caller's token. A stolen token must not become a lasting login, so the
+/// current password is needed too, and wrong ones count towards the lockout.
+pub fn change_own_password(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<PlanOutcome, Error> {
+    let name = request.requester.login.filter(|(uuid, _)| *uuid == mount.uuid()).map(|(_, name)| name);
+    let name = name.ok_or_else(|| Error::invalid("this needs the token of a login at this mount: log in first"))?;
+    let field = |field: &str| {
+        let text = fields::text(request.body, field)?.map(Zeroizing::new).filter(|text| !text.is_empty());
+        text.ok_or_else(|| Error::invalid(format!("missing {field}")))
+    };
+    let (current, new) = (field("current_password")?, field("password")?);
+    let counted = failures::load(ctx, mount, name)?;
+    if counted.is_locked {
+        return Err(Error::Denied);
+    }
+    let found = named::load::<User>(ctx, mount.uuid(), name)?.ok_or_else(no_user)?;
+    let hash = match request.password() {
+        Some(PasswordDone::Changed { from, new }) if *from == found.value.hash => new.clone(),
+        _ => return Ok(PlanOutcome::needs(PasswordWork::change(current, found.value.hash, new))),
+    };
+    let Some(hash) = hash else {
+        let mut txn = mount.guarded_txn(ctx);
+        failures::add(ctx, mount, name, &counted, &mut txn)?;
+        return Ok(PlanOutcome::Denied(txn, Error::invalid("the current password is wrong")));
+    };
+    let mut txn = put(ctx, mount, name, found.revision, &User { hash, ..found.value })?;
+    failures::forget(ctx, mount, name, &counted, &mut txn);
+    Ok(done(txn, Vec::new()))
+}
+
 /// Changes a user's policies.
 pub fn write_policies(
     ctx: &mut Context<'_>,

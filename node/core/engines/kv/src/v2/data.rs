@@ -6,7 +6,7 @@ use conclave_proto::path::SecretPath;
 use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 
-use super::Slot;
+use super::{Author, Slot};
 use super::meta::{Meta, VersionJson};
 use crate::records;
 
@@ -77,7 +77,7 @@ pub(super) fn write(
     let slot = Slot::load(context, mount, path)?;
     let current_version = slot.meta.as_ref().map_or(0, |meta| meta.current_version);
     Meta::check_cas(current_version, cas_is_required(mount, slot.meta.as_ref()), cas)?;
-    let mut plan = put_version(context, slot, &JsonText::of(data).into_bytes())?;
+    let mut plan = put_version(context, slot, &JsonText::of(data).into_bytes(), &Author::of(request.requester))?;
     plan.reply.warnings = body_warnings(request);
     Ok(plan)
 }
@@ -114,8 +114,9 @@ pub(super) fn put_version(
     context: &mut Context<'_>,
     slot: Slot<'_>,
     json_text: &[u8],
+    author: &Author,
 ) -> Result<Plan, Error> {
-    next_version(context, slot, json_text).map(|(plan, _)| plan)
+    next_version(context, slot, json_text, author).map(|(plan, _)| plan)
 }
 
 /// As [`put_version`], with the secret's new metadata.
@@ -123,12 +124,14 @@ pub(super) fn next_version(
     context: &mut Context<'_>,
     mut slot: Slot<'_>,
     json_text: &[u8],
+    author: &Author,
 ) -> Result<(Plan, Meta), Error> {
     let mut meta = slot.meta.take().unwrap_or_else(|| Meta::new(context.now_ms));
     let config = slot.mount.kv_config();
     let deletion_ms = meta.deletion_of_version_made(context.now_ms, config);
     let number = meta.push_version(context.now_ms, deletion_ms);
     let dropped = meta.prune(meta.versions_to_keep(config));
+    meta.set_author(number, author);
 
     let mut txn = slot.txn(context)?;
     slot.put_meta(context, &mut txn, &meta)?;

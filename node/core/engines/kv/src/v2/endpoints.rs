@@ -47,7 +47,7 @@ pub const ENDPOINTS: &[Endpoint] = &[
             on(Read, |ctx, mount, request| metadata::read(ctx, mount, &to_read(request)?, request)),
             on(Write, |ctx, mount, request| metadata::write(ctx, mount, &to_change(request)?, request)),
             on(Patch, |ctx, mount, request| metadata::patch(ctx, mount, &to_change(request)?, request)),
-            on(Delete, |ctx, mount, request| metadata::delete(ctx, mount, &to_change(request)?)),
+            on(Delete, |ctx, mount, request| metadata::delete(ctx, mount, &to_change(request)?, request)),
             on(List, |ctx, mount, request| metadata::list(ctx, mount, request.param("path"), request, false)),
             on(Scan, |ctx, mount, request| metadata::list(ctx, mount, request.param("path"), request, false)),
         ],

@@ -10,11 +10,12 @@ use serde_json::{Map, Value};
 
 use super::meta::{Meta, Version};
 use super::metadata_fields::Changes;
-use super::{Slot, VERSIONS_MAX, data};
+use super::{Author, Slot, VERSIONS_MAX, data};
 use crate::records;
 
 /// Maximum size of all versions together, in bytes: they are written in one log entry.
 const BYTES_MAX: usize = 4 * 1024 * 1024;
+const AUTHOR_BYTES_MAX: usize = 1_024;
 
 /// `POST`: the fields `metadata`, as `metadata/` answers it, and `data`, an object of each
 /// version's data by its number. Versions without data there are destroyed here.
@@ -32,6 +33,9 @@ pub(super) fn write(
     let history = History::of(request.body, context.now_ms)?;
     let slot = Slot::load(context, mount, path)?;
     let before = slot.meta.as_ref();
+    if before.is_some() {
+        mount.check_deletable(path.as_str())?;
+    }
     Meta::check_cas(before.map_or(0, |meta| meta.current_version), before.is_some(), cas)?;
     let mut txn = slot.txn(context)?;
     slot.put_meta(context, &mut txn, &history.meta)?;
@@ -66,10 +70,15 @@ impl History {
         let moment =
             |of: &Map<String, Value>, name| Ok::<_, Error>(fields::moment_ms(of, name)?.unwrap_or(now_ms));
         let mut states = Vec::with_capacity(versions.len());
+        let mut authors = Vec::new();
         for (number, state) in versions {
             let state = state
                 .as_object()
                 .ok_or_else(|| Error::invalid("the metadata of a version must be an object"))?;
+            if let Some(Value::Object(author)) = state.get("created_by") {
+                let text = |name| fields::bounded_text(author, name, AUTHOR_BYTES_MAX);
+                authors.push((number, Author { actor: text("actor")?, entity_id: text("entity_id")? }));
+            }
             let deletion = fields::text(state, "deletion_time")?.filter(|text| !text.is_empty());
             states.push(Version {
                 number,
@@ -86,6 +95,7 @@ impl History {
         }
         let created_ms = moment(metadata, "created_time")?;
         let mut meta = Meta::of_history(created_ms, moment(metadata, "updated_time")?, &states);
+        authors.iter().for_each(|(number, author)| meta.set_author(*number, author));
         Changes::of(metadata)?.set(&mut meta)?;
         Ok(Self { meta, data })
     }

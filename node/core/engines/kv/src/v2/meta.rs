@@ -15,6 +15,7 @@ use serde::ser::{Serialize, SerializeMap, SerializeStruct, Serializer};
 use zeroize::Zeroizing;
 
 use super::VERSIONS_DEFAULT;
+use super::authors::{Author, Authors};
 
 #[derive(Clone, PartialEq, Message)]
 #[prost(skip_debug)]
@@ -52,6 +53,9 @@ pub(crate) struct Meta {
     /// Numbers of destroyed versions, rising.
     #[prost(uint64, repeated, tag = "13")]
     destroyed_versions: Vec<u64>,
+    /// [`Authors`], encoded: reads of data do not need them. Earlier releases drop the field.
+    #[prost(bytes = "vec", tag = "14")]
+    authors: Vec<u8>,
 }
 
 /// The metadata of one version.
@@ -111,7 +115,7 @@ impl Meta {
         meta
     }
 
-    pub(super) fn from_payload(payload: &[u8]) -> Result<Self, Error> {
+    pub(crate) fn from_payload(payload: &[u8]) -> Result<Self, Error> {
         let meta =
             Self::decode(payload).map_err(|_| Error::Corrupt("a metadata record is malformed".to_owned()))?;
         let versions = meta.version_created_after_ms.len();
@@ -161,6 +165,19 @@ impl Meta {
         self.version_deleted_after_ms.push(0);
         self.set_deletion(self.current_version, deletion_ms);
         self.current_version
+    }
+
+    pub(super) fn authors(&self) -> Authors {
+        Authors::decode(self.authors.as_slice()).unwrap_or_default()
+    }
+
+    /// `number` must be greater than all that have an author.
+    pub(super) fn set_author(&mut self, number: u64, author: &Author) {
+        if !author.actor.is_empty() {
+            let mut authors = self.authors();
+            authors.push(number, author, self.first_version());
+            self.authors = authors.encode_to_vec();
+        }
     }
 
     /// Marks versions as the oldest that are shown; the upgrade from KV v1 does so from the start.
@@ -287,18 +304,23 @@ struct VersionsJson<'a>(&'a Meta);
 impl Serialize for VersionsJson<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut json = serializer.serialize_map(None)?;
+        let authors = self.0.authors();
         for version in self.0.versions() {
-            json.serialize_entry(&version.number.to_string(), &VersionStateJson(version))?;
+            let state = VersionStateJson(version, authors.of(version.number));
+            json.serialize_entry(&version.number.to_string(), &state)?;
         }
         json.end()
     }
 }
 
-struct VersionStateJson(Version);
+struct VersionStateJson<'a>(Version, Option<&'a Author>);
 
-impl Serialize for VersionStateJson {
+impl Serialize for VersionStateJson<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let mut json = serializer.serialize_struct("VersionStateJson", 3)?;
+        let mut json = serializer.serialize_struct("VersionStateJson", 4)?;
+        if let Some(author) = self.1 {
+            json.serialize_field("created_by", author)?;
+        }
         json.serialize_field("created_time", &time_text(self.0.created_ms))?;
         json.serialize_field("deletion_time", &self.0.deletion_text())?;
         json.serialize_field("destroyed", &self.0.destroyed)?;

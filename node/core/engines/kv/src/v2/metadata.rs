@@ -8,13 +8,17 @@ use conclave_kernel::listing::{Listing, Names, keys_reply};
 use conclave_kernel::mount::KvConfig;
 use conclave_kernel::paging::Page;
 use conclave_kernel::{Context, Error, Mount, Operation, Plan, Reply, Request, fields};
+use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
 use serde::ser::{SerializeMap, Serializer};
 
 use super::meta::{Meta, MetaJson};
 use super::metadata_fields::{Changes, KNOWN_PARAMETERS};
-use super::{Slot, event, rotation};
-use crate::{nothing_listed, prefix_to_list};
+use super::{Slot, event, whole};
+use crate::{nothing_listed, prefix_to_list, trashed};
+
+/// Leaves out the secrets whose newest version cannot be read.
+const EXCLUDE_DELETED: &str = "exclude_deleted";
 
 pub(super) fn read(
     context: &Context<'_>,
@@ -113,17 +117,20 @@ fn overruled_warnings(changes: &Changes, config: &KvConfig) -> Vec<String> {
     .collect()
 }
 
-/// Deletes the secret with all its versions, for good.
-pub(super) fn delete(context: &mut Context<'_>, mount: &Mount, path: &SecretPath) -> Result<Plan, Error> {
-    let slot = Slot::load(context, mount, path)?;
-    let Some(meta) = &slot.meta else { return Ok(Reply::no_content().into()) };
-    let mut txn = slot.txn(context)?;
-    txn.delete(slot.address.key.clone());
-    for version in meta.versions().filter(|version| !version.destroyed) {
-        slot.delete_version(context, &mut txn, version.number);
+/// Deletes the secret with all its versions.
+pub(super) fn delete(
+    context: &mut Context<'_>,
+    mount: &Mount,
+    path: &SecretPath,
+    request: &Request<'_>,
+) -> Result<Plan, Error> {
+    let mut txn = Txn::default();
+    if !whole::remove(context, &mut txn, mount, path)? {
+        return Ok(Reply::no_content().into());
     }
-    rotation::end(context, &mut txn, mount, path)?;
-    Ok(Plan { txn, reply: Reply::no_content() })
+    let load = |context: &Context<'_>| whole::export(context, mount, path)?.ok_or(Error::NotFound);
+    let reply = trashed::keep(context, &mut txn, (mount, path), request, load)?;
+    Ok(Plan { txn, reply })
 }
 
 /// Lists or scans names; with `details` each secret's metadata as well.
@@ -135,13 +142,15 @@ pub(super) fn list(
     details: bool,
 ) -> Result<Plan, Error> {
     let scan = request.operation == Operation::Scan;
+    let excludes_deleted = fields::boolean(&request.query.fields(), EXCLUDE_DELETED)?.unwrap_or(false);
+    let Page { after, limit } = Page::of(request.query)?;
     let names_of = |kind| {
         let listing = Listing {
             kind,
             root: &[mount.uuid()],
             prefix: prefix_to_list(path)?,
-            page: Page::of(request.query)?,
-            with_payloads: details,
+            page: Page { after: after.clone(), limit: limit.filter(|_| !excludes_deleted) },
+            with_payloads: details || excludes_deleted,
         };
         if scan { listing.descendants(context) } else { listing.children(context) }
     };
@@ -151,15 +160,19 @@ pub(super) fn list(
         for (name, payload) in names_of(Kind::KvV1)? {
             names.entry(name).or_insert_with(|| payload.map(|_| meta.clone()));
         }
-        while Page::of(request.query)?.limit.is_some_and(|limit| names.len() > limit) {
-            names.pop_last();
-        }
+    }
+    if excludes_deleted {
+        let is_deleted = |meta: Meta| meta.readable_version(context.now_ms).is_none();
+        names.retain(|_, payload| !payload.as_ref().is_some_and(|meta| Meta::from_payload(meta).is_ok_and(is_deleted)));
+    }
+    while limit.is_some_and(|limit| names.len() > limit) {
+        names.pop_last();
     }
     if names.is_empty() {
         return nothing_listed(scan);
     }
     let mut reply = if details { detailed_reply(&names)? } else { keys_reply(&names) };
-    let known = [&KNOWN_PARAMETERS[..], &Page::PARAMETERS].concat();
+    let known = [&KNOWN_PARAMETERS[..], &Page::PARAMETERS, &[EXCLUDE_DELETED]].concat();
     reply.warnings = fields::unknown_warning(request.query.names(), &known);
     Ok(reply.into())
 }

@@ -9,6 +9,7 @@
 //! the first and seals both. A version's record is never rewritten, only deleted, and always
 //! together with the secret's metadata: so the metadata's revision stands for all of them.
 
+mod authors;
 mod config;
 mod data;
 mod endpoints;
@@ -22,6 +23,7 @@ pub(crate) mod rotation;
 pub(crate) mod rule_warnings;
 mod subkeys;
 mod versions;
+pub(crate) mod whole;
 
 use conclave_faults::{Bug, planted};
 use conclave_kernel::crypto::Kind;
@@ -29,6 +31,7 @@ use conclave_kernel::{Context, Error, Mount};
 use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
 
+pub(crate) use self::authors::Author;
 pub(crate) use self::endpoints::{ENDPOINTS, VERSIONED_FOLDERS, misdirected};
 pub(crate) use self::meta::Meta;
 pub use self::metadata_fields::CUSTOM_METADATA_KEYS_MAX;

@@ -5,8 +5,8 @@ use conclave_kernel::json_text::JsonText;
 use conclave_kernel::{Context, Error, Mount, Plan, Request};
 use conclave_proto::path::SecretPath;
 use serde_json::{Map, Value};
-use zeroize::Zeroize;
 
+use crate::wiped::{WipedValue, wipe};
 use super::meta::{Meta, VersionJson};
 use super::{Slot, data, event};
 
@@ -28,7 +28,7 @@ pub(super) fn patch(
     let stored = data::read_version(context, &slot, current.number)?;
     let mut merged = WipedValue::parse(&stored.payload)?;
     merge(&mut merged.0, patch);
-    let (mut plan, meta) = data::next_version(context, slot, &JsonText::of(&merged.0).into_bytes())?;
+    let (mut plan, meta) = data::next_version(context, slot, &JsonText::of(&merged.0).into_bytes(), &super::Author::of(request.requester))?;
     let versions = (meta.current_version, meta.oldest_version);
     event::announce_patch(context, &mut plan.txn, mount, ("data", path), versions)?;
     plan.reply.warnings = data::body_warnings(request);
@@ -55,32 +55,6 @@ pub(super) fn merge(target: &mut Value, patch: &Value) {
         } else {
             merge(target.entry(name.clone()).or_insert(Value::Null), change);
         }
-    }
-}
-
-/// A parsed secret: its texts are wiped when it is dropped.
-pub(super) struct WipedValue(pub(super) Value);
-
-impl WipedValue {
-    pub(super) fn parse(json_text: &[u8]) -> Result<Self, Error> {
-        serde_json::from_slice(json_text)
-            .map(Self)
-            .map_err(|_| Error::Corrupt("a version's record is not JSON".to_owned()))
-    }
-}
-
-impl Drop for WipedValue {
-    fn drop(&mut self) {
-        wipe(&mut self.0);
-    }
-}
-
-fn wipe(value: &mut Value) {
-    match value {
-        Value::String(text) => text.zeroize(),
-        Value::Array(items) => items.iter_mut().for_each(wipe),
-        Value::Object(fields) => fields.values_mut().for_each(wipe),
-        Value::Null | Value::Bool(_) | Value::Number(_) => {}
     }
 }
 

@@ -6,7 +6,7 @@ use conclave_proto::path::SecretPath;
 use serde_json::{Map, Value};
 
 use super::meta::VersionJson;
-use super::patch::WipedValue;
+use crate::wiped::WipedValue;
 use super::{Slot, data};
 
 const KNOWN_PARAMETERS: [&str; 3] = ["depth", "path", "version"];

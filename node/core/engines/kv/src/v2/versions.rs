@@ -31,6 +31,7 @@ pub(super) fn delete(
 }
 
 fn soft_delete(context: &mut Context<'_>, slot: Slot<'_>, numbers: &[u64]) -> Result<Plan, Error> {
+    slot.mount.check_deletable(slot.path.as_str())?;
     let now_ms = context.now_ms;
     change_each(context, slot, numbers, |meta, number| {
         if meta.version(number).is_some_and(|version| version.is_readable(now_ms)) {
@@ -66,6 +67,7 @@ pub(super) fn destroy(
 ) -> Result<Plan, Error> {
     let numbers = versions_named(request, "no version number provided")?;
     let slot = Slot::load(context, mount, path)?;
+    mount.check_deletable(path.as_str())?;
     change_each(context, slot, &numbers, Meta::destroy)
 }
 

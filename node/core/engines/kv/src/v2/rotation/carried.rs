@@ -39,7 +39,7 @@ pub fn carry_over(
         if before.completed != restored.as_ref().and_then(|restored| restored.completed.clone())
             && let Some(value) = completed_value(ctx, earlier, mount_uuid, &path, &before)?
         {
-            txn.append(data::put_version(ctx, slot, &value)?.txn);
+            txn.append(data::put_version(ctx, slot, &value, &crate::v2::Author::rotation())?.txn);
             version += 1;
         }
         // Versions are counted from the backup's.

@@ -228,7 +228,7 @@ impl Rotation {
         }
         let fields = webhook::merged(&present.text, &given.0).map_err(Error::Invalid)?;
         let slot = Slot::load(ctx, place.mount, path)?;
-        txn.append(data::put_version(ctx, slot, &fields)?.txn);
+        txn.append(data::put_version(ctx, slot, &fields, &crate::v2::Author::rotation())?.txn);
         self.note(ctx.now_ms, Some(present.version + 1), None);
         Ok(())
     }

@@ -264,7 +264,7 @@ impl Rotation {
             return Ok(());
         };
         let slot = Slot::load(ctx, place.mount, path)?;
-        txn.append(data::put_version(ctx, slot, pending.as_bytes())?.txn);
+        txn.append(data::put_version(ctx, slot, pending.as_bytes(), &crate::v2::Author::rotation())?.txn);
         (run.version, run.step) = (run.version + 1, Step::Finish);
         self.completed = Some((run.token.clone(), run.version));
         self.retiring = Some(Retiring {

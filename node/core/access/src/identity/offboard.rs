@@ -1,0 +1,42 @@
+//! The changes of an entity when a person leaves.
+
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::{Context, Error, Stored};
+use conclave_proto::log::Txn;
+
+use super::entity::{self, OnDelete};
+use super::record::{Alias, Entity};
+use super::{name, store};
+
+/// Refuses all tokens and logins of the entity.
+pub fn plan_disable(ctx: &mut Context<'_>, txn: &mut Txn, found: &Stored<Entity>) -> Result<(), Error> {
+    let disabled = Entity { disabled: true, updated_ms: ctx.now_ms, ..found.value.clone() };
+    store::put_entity(ctx, txn, Some(found), &disabled)
+}
+
+/// Deletes the entity. The aliases in `blocked` go to a new entity that is disabled and has no rights, so that they cannot log in
+/// and get a fresh one. Returns its name.
+pub fn plan_delete(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    on_delete: OnDelete,
+    found: &Stored<Entity>,
+    blocked: &[&Alias],
+) -> Result<Option<String>, Error> {
+    entity::add_deletion(ctx, on_delete, txn, found)?;
+    if blocked.is_empty() {
+        return Ok(None);
+    }
+    let name = name::generated(ctx, "offboarded");
+    let mut barred = Entity { disabled: true, ..entity::fresh(ctx, Some(&name))? };
+    for alias in blocked {
+        barred.aliases.push(Alias::new(name::new_id(ctx), &alias.mount_accessor, &alias.name, ctx.now_ms));
+    }
+    store::put_entity(ctx, txn, None, &barred)?;
+    Ok(Some(name))
+}
+
+/// Requires that no first login gives this alias an entity meanwhile.
+pub fn require_no_entity(ctx: &Context<'_>, txn: &mut Txn, mount_accessor: &str, alias: &str) {
+    txn.require(store::alias_key(ctx.barrier, Kind::EntityAlias, mount_accessor, alias), 0);
+}

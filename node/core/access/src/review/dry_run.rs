@@ -1,0 +1,138 @@
+//! `sys/policies/dry-run`: who would gain and who would lose what, if a policy had another text.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use conclave_kernel::backend::PathRule;
+use conclave_kernel::sorted_page::SortedPage;
+use conclave_kernel::{Context, Error, Operation, Reply};
+use serde::Serialize;
+use serde_json::{Map, Value, json};
+
+use super::Review;
+use super::overlap::PathSet;
+use super::policy_set::{Memo, PolicySet};
+use super::principal::PrincipalKind;
+use crate::policy::api::{Form, text_in};
+use crate::policy::{Acl, Capabilities, Grant, Named, Policy, lint, name};
+
+/// How the rights at some paths would change.
+#[derive(Clone, Default, PartialEq, Serialize)]
+struct Change {
+    gains: Vec<&'static str>,
+    loses: Vec<&'static str>,
+    conditions_change: bool,
+}
+
+pub fn answer(
+    ctx: &Context<'_>,
+    review: Review<'_>,
+    policy_name: &str,
+    request: &Map<String, Value>,
+    below_mount: &dyn Fn(&PathRule<'_>) -> Vec<String>,
+) -> Result<Reply, Error> {
+    let mut page = SortedPage::of(request)?;
+    let policy_name = name::normalised(policy_name)?;
+    if name::is_fixed(&policy_name) {
+        return Err(Error::invalid(format!("cannot update {policy_name:?} policy")));
+    }
+    let (text, _) = text_in(Form::Policies, request)?;
+    let policy = Policy::parse(&text).map_err(|error| Error::invalid(format!("failed to parse policy: {error}")))?;
+    let mut warnings = lint::lint(&policy, below_mount, ctx.now_ms);
+    let before = PolicySet::load(ctx, |_| true)?;
+    let mut after = before.clone();
+    after.insert(Named { name: policy_name.as_str().into(), policy: Arc::new(policy), expires_ms: None });
+    let (mut results, mut holders) = (Memo::new(), 0_u64);
+    warnings.extend(review.each_principal(ctx, &PrincipalKind::ALL, &mut |principal| {
+        if principal.is_disabled() || !principal.policies().contains(policy_name.as_str()) {
+            return Ok(());
+        }
+        holders += 1;
+        let compile = |policies: &PolicySet| policies.compile(&principal, ctx.now_ms);
+        let fingerprint = before.fingerprint(&principal) + &after.fingerprint(&principal);
+        let changes = results.result(fingerprint, || changes(&compile(&before), &compile(&after), &policy_name));
+        if !changes.is_empty() {
+            page.add(principal.key(), || {
+                let mut row = principal.to_json();
+                row["changes"] = changes.clone().into();
+                row
+            });
+        }
+        Ok(())
+    })?);
+    let mut data = page.into_json("principals");
+    data["holders"] = holders.into();
+    Ok(Reply { warnings, ..Reply::json(&data) })
+}
+
+/// A decision can change only where a rule of the policy matches. There it depends on which other rules match as well.
+fn changes(before: &Acl, after: &Acl, policy_name: &str) -> Vec<Value> {
+    let grants: Vec<&Grant> = before.grants().iter().chain(after.grants()).collect();
+    let sets: Vec<PathSet<'_>> = grants.iter().map(|grant| PathSet::of(&grant.pattern)).collect();
+    let mut rows = BTreeMap::new();
+    for (grant, set) in grants.iter().zip(&sets) {
+        if !grant.sources.iter().any(|source| *source.policy == *policy_name) {
+            continue;
+        }
+        let (change, mut except) = (change_at(before, after, set), Vec::new());
+        for part in sets.iter().filter_map(|other| set.intersection(other)) {
+            let there = change_at(before, after, &part);
+            if there != change {
+                except.push(part.text());
+                rows.entry(part.text()).or_insert((there, Vec::new()));
+            }
+        }
+        except.sort_unstable();
+        except.dedup();
+        rows.insert(set.text(), (change, except));
+    }
+    let row = |(path, (change, except)): (String, (Change, Vec<String>))| {
+        let mut row = json!(change);
+        (row["path"], row["except"]) = (path.into(), except.into());
+        row
+    };
+    rows.into_iter().filter(|(_, (change, _))| *change != Change::default()).map(row).collect()
+}
+
+fn change_at(before: &Acl, after: &Acl, set: &PathSet<'_>) -> Change {
+    let path = set.example();
+    let operation = if path.ends_with('/') { Operation::List } else { Operation::Read };
+    let [old, new] =
+        [before, after].map(|acl| acl.find(&path, operation).filter(|grant| !grant.capabilities.denies()));
+    let only_in = |one: Option<&Grant>, other: Option<&Grant>| {
+        let [one, other] = [one, other].map(|grant| grant.map_or(Capabilities::NONE, |grant| grant.capabilities));
+        one.iter().filter(|capability| !other.has(*capability)).collect::<Capabilities>().names()
+    };
+    Change {
+        gains: only_in(new, old),
+        loses: only_in(old, new),
+        conditions_change: old.zip(new).is_some_and(|(old, new)| old.constraints != new.constraints),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::policy::testing::acl;
+
+    /// The changes when the second of two policies goes from `old` to `new`.
+    fn shown(other: &str, old: &str, new: &str) -> Vec<String> {
+        let rows = changes(&acl(&[other, old]), &acl(&[other, new]), "p1");
+        rows.iter().map(|row| format!("{} +{} -{} {}", row["path"], row["gains"], row["loses"], row["except"])).collect()
+    }
+
+    #[test]
+    fn a_new_rule_takes_away_what_a_wider_one_has_granted() {
+        let wide = r#"path "kv/*" { capabilities = ["read", "update"] }"#;
+        let narrow = r#"path "kv/prod/*" { capabilities = ["read", "list"] }"#;
+        assert_eq!(shown(wide, "", narrow), [r#""kv/prod/*" +["list"] -["update"] []"#]);
+    }
+
+    #[test]
+    fn nothing_is_gained_where_another_policy_grants_or_denies_it_already() {
+        let rule = r#"path "kv/*" { capabilities = ["read"] }"#;
+        assert!(shown(rule, "", rule).is_empty() && shown(rule, rule, "").is_empty());
+        let denial = r#"path "kv/hr/*" { capabilities = ["deny"] }"#;
+        assert_eq!(shown(denial, "", rule), [r#""kv/*" +["read"] -[] ["kv/hr/*"]"#]);
+    }
+}

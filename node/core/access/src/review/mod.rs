@@ -1,0 +1,66 @@
+//! Access reviews: who may reach a path, what somebody may reach, which tokens they have, and how they leave.
+//!
+//! Answers come from the same [`Acl`] that decides requests. They name users, roles, entities, groups and tokens only where the caller
+//! may list these, and rules only of policies that the caller may read.
+
+pub mod dry_run;
+pub mod offboard;
+mod overlap;
+mod policy_set;
+pub mod principal;
+pub mod reach;
+pub mod tokens;
+pub mod who;
+
+use conclave_kernel::{Mount, MountTable, Operation};
+use serde_json::{Value, json};
+
+use crate::method::{LoginMethod, LoginMethods};
+use crate::policy::explain::ExplainedRule;
+use crate::policy::{Acl, Right, Source};
+
+/// The caller's rights, and where users and roles are.
+#[derive(Clone, Copy)]
+pub struct Review<'a> {
+    pub acl: &'a Acl,
+    pub mounts: &'a MountTable,
+    pub methods: LoginMethods,
+}
+
+impl<'a> Review<'a> {
+    fn login_mounts(&self) -> impl Iterator<Item = (&'a Mount, &'static dyn LoginMethod)> {
+        let methods = self.methods;
+        self.mounts.iter().filter_map(move |mount| Some((mount, methods.of(mount)?)))
+    }
+
+    /// The login mount at a path as people type it: with `auth/` or without.
+    fn login_mount(&self, typed: &str) -> Result<&'a Mount, conclave_kernel::Error> {
+        let path = typed.trim_matches('/');
+        let path = format!("auth/{}", path.strip_prefix("auth/").unwrap_or(path));
+        self.mounts.find(&path).ok_or_else(|| {
+            conclave_kernel::Error::invalid(format!("no login method is mounted at {path:?}"))
+        })
+    }
+
+    fn is_userpass(&self, mount_accessor: &str) -> bool {
+        self.login_mounts()
+            .any(|(mount, method)| mount.accessor() == mount_accessor && !method.kind().has_roles())
+    }
+
+    fn may_list(&self, folder: &str) -> bool {
+        self.acl.judge(&Right::new(Operation::List, folder)).0
+    }
+
+    fn may_list_tokens(&self) -> bool {
+        self.acl.judge(&Right::new(Operation::List, "auth/token/accessors/").with_sudo(true)).0
+    }
+
+    /// A rule, or only the name of its policy if the caller may not read that.
+    fn rule(&self, source: &Source) -> Value {
+        if self.acl.holds(&Right::new(Operation::Read, format!("sys/policies/acl/{}", source.policy))) {
+            json!(ExplainedRule::from(source))
+        } else {
+            json!({ "policy": &*source.policy })
+        }
+    }
+}

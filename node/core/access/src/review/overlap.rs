@@ -1,0 +1,108 @@
+//! The paths that two patterns have in common, and an example of them.
+
+use crate::policy::{Pattern, Segment};
+
+/// Stands for a wildcard in examples. No rule can name it, since it is a control character.
+const FILLER: &str = "\u{1}";
+
+#[derive(Clone, Copy, PartialEq)]
+enum Part<'a> {
+    Literal(&'a str),
+    /// Any one segment that begins so.
+    Segment(&'a str),
+    /// Anything that begins so, with slashes too. Only at the end.
+    Rest(&'a str),
+}
+
+/// A set of paths.
+pub(super) struct PathSet<'a>(Vec<Part<'a>>);
+
+impl<'a> PathSet<'a> {
+    pub(super) fn of(pattern: &'a Pattern) -> Self {
+        let last = pattern.segments().len().saturating_sub(1);
+        let part = |(at, segment): (usize, &'a Segment)| match segment {
+            Segment::Any => Part::Segment(""),
+            Segment::Literal(text) if at == last && pattern.is_glob() => Part::Rest(text),
+            Segment::Literal(text) => Part::Literal(text),
+        };
+        Self(pattern.segments().iter().enumerate().map(part).collect())
+    }
+
+    pub(super) fn intersection(&self, other: &Self) -> Option<Self> {
+        let mut parts = Vec::new();
+        for (at, (own, theirs)) in self.0.iter().zip(&other.0).enumerate() {
+            parts.push(common(*own, *theirs)?);
+            // Behind an open end, the other set decides alone.
+            let longer = match (own, theirs) {
+                (Part::Rest(_), _) => other,
+                (_, Part::Rest(_)) => self,
+                _ => continue,
+            };
+            parts.extend(&longer.0[at + 1..]);
+            return Some(Self(parts));
+        }
+        (self.0.len() == other.0.len()).then_some(Self(parts))
+    }
+
+    /// A path of the set that more specific patterns do not match.
+    pub(super) fn example(&self) -> String {
+        self.joined(FILLER, FILLER)
+    }
+
+    /// As a rule would have it.
+    pub(super) fn text(&self) -> String {
+        self.joined("+", "*")
+    }
+
+    fn joined(&self, any_segment: &str, any_rest: &str) -> String {
+        let text = |part: &Part<'_>| match part {
+            Part::Literal(text) => (*text).to_owned(),
+            Part::Segment(start) => format!("{start}{any_segment}"),
+            Part::Rest(start) => format!("{start}{any_rest}"),
+        };
+        self.0.iter().map(text).collect::<Vec<_>>().join("/")
+    }
+}
+
+fn common<'a>(one: Part<'a>, other: Part<'a>) -> Option<Part<'a>> {
+    let longer = |a: &'a str, b: &'a str| if a.starts_with(b) { Some(a) } else { b.starts_with(a).then_some(b) };
+    match (one, other) {
+        (Part::Literal(a), Part::Literal(b)) => (a == b).then_some(one),
+        (Part::Literal(text), Part::Segment(start) | Part::Rest(start))
+        | (Part::Segment(start) | Part::Rest(start), Part::Literal(text)) => {
+            text.starts_with(start).then_some(Part::Literal(text))
+        }
+        (Part::Rest(a), Part::Rest(b)) => longer(a, b).map(Part::Rest),
+        (Part::Segment(a) | Part::Rest(a), Part::Segment(b) | Part::Rest(b)) => longer(a, b).map(Part::Segment),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::policy::testing::acl;
+
+    #[test]
+    fn two_patterns_have_in_common_what_both_match() {
+        for (one, other, expected) in [
+            ("a/*", "a/b/c", Some("a/b/c")),
+            ("a/+/x", "a/b/*", Some("a/b/x")),
+            ("a/b*", "a/+/x", Some("a/b+/x")),
+            ("a/b*", "a/bc*", Some("a/bc*")),
+            ("*", "+/b", Some("+/b")),
+            ("a/+", "a/b/c", None),
+            ("a/b*", "a/c/*", None),
+            ("a/*", "a", None),
+        ] {
+            let acls = [one, other].map(|path| acl(&[&format!("path {path:?} {{ capabilities = [\"read\"] }}")]));
+            let [left, right] = acls.each_ref().map(|acl| PathSet::of(&acl.grants()[0].pattern));
+            for common in [left.intersection(&right), right.intersection(&left)] {
+                assert_eq!(common.as_ref().map(PathSet::text).as_deref(), expected, "{one} {other}");
+                let matches = |set: &PathSet<'_>| {
+                    acls.iter().all(|acl| acl.find(&set.example(), conclave_kernel::Operation::Read).is_some())
+                };
+                assert!(common.as_ref().is_none_or(matches), "{one} {other}");
+            }
+        }
+    }
+}

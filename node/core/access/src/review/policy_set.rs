@@ -1,0 +1,73 @@
+//! Compiles the rights of many principals. Most of them have the same policies, so each combination is judged once.
+
+use std::collections::HashMap;
+
+use conclave_kernel::{Context, Error};
+
+use super::principal::Principal;
+use crate::policy::{Acl, Named, Policy, Subject, name, store};
+
+/// Results that are remembered.
+const REMEMBERED_MAX: usize = 20_000;
+
+/// The policies that matter to a question, parsed.
+#[derive(Clone)]
+pub(super) struct PolicySet(HashMap<String, (Named, bool)>);
+
+impl PolicySet {
+    pub(super) fn load(ctx: &Context<'_>, matters: impl Fn(&Policy) -> bool) -> Result<Self, Error> {
+        let mut set = Self(HashMap::new());
+        for name in store::names(ctx.view, ctx.barrier, ctx.now_ms)? {
+            let named = store::named(ctx.view, ctx.barrier, &name)?;
+            if let Some(named) = named.filter(|named| name == name::ROOT || matters(&named.policy)) {
+                set.insert(named);
+            }
+        }
+        Ok(set)
+    }
+
+    pub(super) fn insert(&mut self, named: Named) {
+        let is_templated = named.policy.is_templated();
+        self.0.insert(named.name.to_string(), (named, is_templated));
+    }
+
+    /// A principal with more policies or rules than a caller may have is refused everywhere, so it gets no rights.
+    pub(super) fn compile(&self, principal: &Principal, now_ms: u64) -> Acl {
+        let held = principal.policies().into_iter().filter_map(|name| Some(self.0.get(name)?.0.clone()));
+        let nobody = Subject::default();
+        let subject = principal.identity.as_ref().map_or(&nobody, |identity| &identity.subject);
+        Acl::compile(&held.collect::<Vec<_>>(), subject, now_ms).unwrap_or_default()
+    }
+
+    /// Equal for principals that have the same rights.
+    pub(super) fn fingerprint(&self, principal: &Principal) -> String {
+        let (mut fingerprint, mut is_templated) = (String::new(), false);
+        for (named, has_templates) in principal.policies().into_iter().filter_map(|name| self.0.get(name)) {
+            fingerprint.extend([&*named.name, "\n"]);
+            is_templated |= has_templates;
+        }
+        if is_templated {
+            fingerprint.push_str(&match (&principal.token, &principal.identity) {
+                (Some(_), identity) => identity.as_ref().map_or("", |identity| &identity.entity.id).to_owned(),
+                (None, _) => principal.key(),
+            });
+        }
+        fingerprint
+    }
+}
+
+/// Results by [`PolicySet::fingerprint`].
+pub(super) struct Memo<T>(HashMap<String, T>);
+
+impl<T> Memo<T> {
+    pub(super) fn new() -> Self {
+        Self(HashMap::new())
+    }
+
+    pub(super) fn result(&mut self, fingerprint: String, judge: impl FnOnce() -> T) -> &T {
+        if self.0.len() >= REMEMBERED_MAX {
+            self.0.clear();
+        }
+        self.0.entry(fingerprint).or_insert_with(judge)
+    }
+}

@@ -1,0 +1,283 @@
+//! Everything that can have rights: users, roles, groups, entities and tokens, each with the policies that its requests would have.
+
+use std::collections::{BTreeSet, HashMap};
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::{Context, Error, Mount, Stored, stored};
+use serde_json::{Value, json};
+
+use super::Review;
+use crate::identity::{self, Alias, Entity, ResolvedEntity, TOKEN_MOUNT_PATH};
+use crate::login::policies_of;
+use crate::method::LoginSubject;
+use crate::policy::name;
+use crate::token::live::{self, LiveToken};
+use crate::token::role::Role;
+use crate::token::{Method, accessor_of};
+
+/// Stands for the ID and the name of an entity that the first login will create.
+const NEW_ENTITY: &str = "(new)";
+/// Entities that a walk over the tokens remembers.
+const ENTITIES_REMEMBERED_MAX: usize = 20_000;
+
+/// In the order in which answers list them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum PrincipalKind {
+    User,
+    Role,
+    TokenRole,
+    Group,
+    Entity,
+    Token,
+}
+
+impl PrincipalKind {
+    pub const ALL: [Self; 6] = [Self::User, Self::Role, Self::TokenRole, Self::Group, Self::Entity, Self::Token];
+    /// Those that people have named.
+    pub const NAMED: [Self; 5] = [Self::User, Self::Role, Self::TokenRole, Self::Group, Self::Entity];
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::User => "user",
+            Self::Role => "role",
+            Self::TokenRole => "token role",
+            Self::Group => "group",
+            Self::Entity => "entity",
+            Self::Token => "token",
+        }
+    }
+}
+
+pub struct Principal {
+    pub kind: PrincipalKind,
+    /// Of a token: its accessor.
+    pub name: String,
+    /// The login mount of a user or role.
+    pub mount: String,
+    /// Those that it names itself.
+    pub own_policies: Vec<String>,
+    /// Its entity and groups; `None`: it has none, or each of its tokens may have another.
+    pub identity: Option<Arc<ResolvedEntity>>,
+    pub trusted_until_ms: Option<u64>,
+    /// Of a token: the token itself, and its holder in words.
+    pub token: Option<(LiveToken, String)>,
+}
+
+impl Principal {
+    fn new(kind: PrincipalKind, name: String, own_policies: Vec<String>) -> Self {
+        let mount = String::new();
+        Self { kind, name, mount, own_policies, identity: None, trusted_until_ms: None, token: None }
+    }
+
+    pub(super) fn of_entity(resolved: ResolvedEntity) -> Self {
+        let own = Self::new(PrincipalKind::Entity, resolved.entity.name.clone(), resolved.entity.policies.clone());
+        Self { identity: Some(Arc::new(resolved)), ..own }
+    }
+
+    /// Its own policies and those of its entity and groups.
+    pub fn policies(&self) -> BTreeSet<&str> {
+        if self.own_policies.iter().any(|policy| policy == name::ROOT) && self.kind == PrincipalKind::Token {
+            return BTreeSet::from([name::ROOT]);
+        }
+        let further = self.identity.iter().flat_map(|identity| &identity.policies);
+        self.own_policies.iter().chain(further).map(String::as_str).filter(|policy| *policy != name::ROOT).collect()
+    }
+
+    /// Its logins and tokens are refused.
+    pub fn is_disabled(&self) -> bool {
+        self.identity.as_ref().is_some_and(|identity| identity.entity.disabled)
+    }
+
+    /// Whether templates get their values only from the one who logs in, or is a member.
+    pub(super) fn stands_for_many(&self) -> bool {
+        self.kind == PrincipalKind::Group || (self.kind != PrincipalKind::Token && self.identity.is_none())
+    }
+
+    /// Unique, and sorts by kind.
+    pub(super) fn key(&self) -> String {
+        format!("{}/{}{}", self.kind as u8, self.mount, self.name)
+    }
+
+    pub fn to_json(&self) -> Value {
+        let mut row = json!({ "kind": self.kind.name(), "name": self.name });
+        if !self.mount.is_empty() {
+            row["mount"] = self.mount.as_str().into();
+        }
+        if let Some((_, holder)) = &self.token {
+            row["holder"] = holder.as_str().into();
+        }
+        row
+    }
+}
+
+type Visit<'v> = &'v mut dyn FnMut(Principal) -> Result<(), Error>;
+
+impl Review<'_> {
+    /// Calls `visit` with the principals of these kinds that the caller may list. Returns a warning if there may be others.
+    pub fn each_principal(
+        &self,
+        ctx: &Context<'_>,
+        kinds: &[PrincipalKind],
+        visit: Visit<'_>,
+    ) -> Result<Option<String>, Error> {
+        let mut hidden = BTreeSet::new();
+        let mut is_shown = |kind, may_list: bool| {
+            if kinds.contains(&kind) && !may_list {
+                hidden.insert(kind);
+            }
+            kinds.contains(&kind) && may_list
+        };
+        for (mount, method) in self.login_mounts() {
+            let kind = if method.kind().has_roles() { PrincipalKind::Role } else { PrincipalKind::User };
+            if is_shown(kind, self.may_list(&format!("{}{}/", mount.path(), method.subject_folder()))) {
+                method.each_subject(ctx, mount, &mut |subject| visit(of_subject(ctx, kind, mount, subject)?))?;
+            }
+        }
+        if is_shown(PrincipalKind::TokenRole, self.may_list("auth/token/roles/")) {
+            stored::each(ctx.view, ctx.barrier, Kind::TokenRole, 0, |role| visit(of_token_role(role)))?;
+        }
+        if is_shown(PrincipalKind::Group, self.may_list("identity/group/name/")) {
+            identity::each_group(ctx, |group| {
+                let member = Entity { group_ids: vec![group.id], ..new_entity() };
+                let mut resolved = ResolvedEntity::after_login(ctx.view, ctx.barrier, member)?;
+                resolved.subject.entity = None;
+                let own = Principal::new(PrincipalKind::Group, group.name, group.policies);
+                visit(Principal { identity: Some(Arc::new(resolved)), ..own })
+            })?;
+        }
+        if is_shown(PrincipalKind::Entity, self.may_list("identity/entity/name/")) {
+            identity::each_entity(ctx, |entity| {
+                let resolved = ResolvedEntity::load(ctx.view, ctx.barrier, &entity.id)?;
+                resolved.map(Principal::of_entity).map_or(Ok(()), &mut *visit)
+            })?;
+        }
+        if is_shown(PrincipalKind::Token, self.may_list_tokens()) {
+            let mut entities = Entities::default();
+            live::each(ctx, None, |token| {
+                self.of_token(ctx, &mut entities, token)?.map(&mut *visit).transpose()?;
+                Ok(ControlFlow::Continue(()))
+            })?;
+        }
+        let hidden: Vec<_> = hidden.into_iter().map(PrincipalKind::name).collect();
+        let warning = format!("The answer lacks what you may not list, of these kinds: {}", hidden.join(", "));
+        Ok((!hidden.is_empty()).then_some(warning))
+    }
+
+    /// `None`: its entity was deleted, so it is refused for good.
+    pub(super) fn of_token(
+        &self,
+        ctx: &Context<'_>,
+        entities: &mut Entities,
+        token: LiveToken,
+    ) -> Result<Option<Principal>, Error> {
+        let identity = entities.resolve(ctx, &token.entry.entity_id)?;
+        if identity.is_none() && !token.entry.entity_id.is_empty() {
+            return Ok(None);
+        }
+        let (accessor, holder) = (accessor_of(ctx.barrier, &token.hash), self.holder(&token));
+        let own = Principal::new(PrincipalKind::Token, accessor, token.entry.policies.clone());
+        Ok(Some(Principal { identity, token: Some((token, holder)), ..own }))
+    }
+
+    /// Who has a token, in words.
+    pub(super) fn holder(&self, token: &LiveToken) -> String {
+        let Some(login) = &token.lineage.login else {
+            return match token.lineage.token_role.as_str() {
+                "" => token.entry.display_name.clone(),
+                role => format!("token role {role}"),
+            };
+        };
+        let mount = self.mounts.iter().find(|mount| mount.uuid() == login.mount_uuid).map_or("", Mount::path);
+        match login.method {
+            Method::Userpass => format!("user {} at {mount}", login.subject),
+            // Its alias is the role ID, which is half of a credential.
+            Method::AppRole => format!("role {} at {mount}", login.subject),
+            _ => format!("{} with role {} at {mount}", login.alias, login.subject),
+        }
+    }
+}
+
+/// The entities of tokens, of which many have the same.
+#[derive(Default)]
+pub(super) struct Entities(HashMap<String, Option<Arc<ResolvedEntity>>>);
+
+impl Entities {
+    fn resolve(&mut self, ctx: &Context<'_>, id: &str) -> Result<Option<Arc<ResolvedEntity>>, Error> {
+        if id.is_empty() {
+            return Ok(None);
+        }
+        if let Some(known) = self.0.get(id) {
+            return Ok(known.clone());
+        }
+        if self.0.len() >= ENTITIES_REMEMBERED_MAX {
+            self.0.clear();
+        }
+        let resolved = ResolvedEntity::load(ctx.view, ctx.barrier, id)?.map(Arc::new);
+        self.0.insert(id.to_owned(), resolved.clone());
+        Ok(resolved)
+    }
+}
+
+fn new_entity() -> Entity {
+    Entity::new(NEW_ENTITY.to_owned(), NEW_ENTITY.to_owned(), 0)
+}
+
+/// A user or role with the rights that its next login would get.
+pub(super) fn of_subject(
+    ctx: &Context<'_>,
+    kind: PrincipalKind,
+    mount: &Mount,
+    subject: LoginSubject,
+) -> Result<Principal, Error> {
+    let identity = match subject.alias {
+        None => None,
+        Some((alias, metadata)) => {
+            let mut entity = match identity::entity_by_alias(ctx, mount.accessor(), &alias)? {
+                Some(found) => found.value,
+                None => {
+                    let alias = Alias::new(NEW_ENTITY.to_owned(), mount.accessor(), &alias, 0);
+                    Entity { aliases: vec![alias], ..new_entity() }
+                }
+            };
+            if let Some(own) = entity.aliases.iter_mut().find(|own| own.mount_accessor == mount.accessor()) {
+                own.metadata.extend(metadata);
+            }
+            Some(Arc::new(ResolvedEntity::after_login(ctx.view, ctx.barrier, entity)?))
+        }
+    };
+    // Logins of a user or role that names `root` are refused.
+    let own = Principal::new(kind, subject.name, policies_of(&subject.params).unwrap_or_default());
+    Ok(Principal { mount: mount.path().to_owned(), identity, trusted_until_ms: subject.trusted_until_ms, ..own })
+}
+
+/// A token role with the policies that its tokens get unless their creator chooses.
+fn of_token_role(role: Role) -> Principal {
+    let mut policies = role.allowed_policies.clone();
+    if !policies.is_empty() && !role.no_default_policy && !role.disallows(name::DEFAULT) {
+        policies.push(name::DEFAULT.to_owned());
+    }
+    Principal { mount: TOKEN_MOUNT_PATH.to_owned(), ..Principal::new(PrincipalKind::TokenRole, role.name, policies) }
+}
+
+/// The IDs of all entities that a name stands for, with those that were merged into them. The entity of a role counts if it has one.
+pub fn entity_ids(ctx: &Context<'_>, review: Review<'_>, name: &str) -> Result<Vec<String>, Error> {
+    let mut entities = Vec::from_iter(identity::entity(ctx, name)?);
+    entities.extend(identity::entity_by_name(ctx, name)?);
+    for (mount, method) in review.login_mounts() {
+        let mut alias = name.to_owned();
+        if method.kind() == Method::AppRole {
+            method.each_subject(ctx, mount, &mut |role| {
+                if let Some((role_id, _)) = role.alias.filter(|_| role.name.eq_ignore_ascii_case(name)) {
+                    alias = role_id;
+                }
+                Ok(())
+            })?;
+        }
+        entities.extend(identity::entity_by_alias(ctx, mount.accessor(), &alias)?);
+    }
+    let ids = |found: Stored<Entity>| found.value.merged_ids.into_iter().chain([found.value.id]);
+    Ok(entities.into_iter().flat_map(ids).collect())
+}
+

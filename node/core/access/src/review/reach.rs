@@ -1,0 +1,73 @@
+//! `sys/access/of`: all that the users, roles, groups and entities of one name may reach.
+
+use conclave_kernel::{Context, Error};
+use serde_json::{Value, json};
+
+use super::Review;
+use super::policy_set::PolicySet;
+use super::principal::{Principal, PrincipalKind};
+use crate::policy::Acl;
+
+pub struct Reach {
+    /// One for each principal of the name.
+    pub rows: Vec<Value>,
+    /// The rights of those that are not disabled.
+    pub acls: Vec<Acl>,
+    pub warning: Option<String>,
+}
+
+/// `name` may also be the ID of an entity.
+pub fn of(ctx: &Context<'_>, review: Review<'_>, name: &str) -> Result<Reach, Error> {
+    let (mut found, lower_case) = (Vec::new(), name.to_lowercase());
+    let warning = review.each_principal(ctx, &PrincipalKind::NAMED, &mut |principal| {
+        let has_id = principal.kind == PrincipalKind::Entity
+            && principal.identity.as_ref().is_some_and(|identity| identity.entity.id == name);
+        // People who log in through a provider are known by the names of their aliases.
+        let has_alias = principal.kind == PrincipalKind::Entity
+            && principal.identity.iter().flat_map(|identity| &identity.entity.aliases).any(|alias| {
+                alias.name.to_lowercase() == lower_case && !review.is_userpass(&alias.mount_accessor)
+            });
+        if has_id || has_alias || principal.name.to_lowercase() == lower_case {
+            found.push(principal);
+        }
+        Ok(())
+    })?;
+    if found.is_empty() {
+        let hidden = if warning.is_some() { " that you may list" } else { "" };
+        return Err(Error::invalid(format!("there is no user, role, group or entity named {name:?}{hidden}")));
+    }
+    found.sort_by_key(Principal::key);
+    let policies = PolicySet::load(ctx, |_| true)?;
+    let mut reach = Reach { rows: Vec::new(), acls: Vec::new(), warning };
+    for principal in found {
+        let acl = policies.compile(&principal, ctx.now_ms);
+        reach.rows.push(row(review, &principal, &acl));
+        reach.acls.extend((!principal.is_disabled()).then_some(acl));
+    }
+    Ok(reach)
+}
+
+fn row(review: Review<'_>, principal: &Principal, acl: &Acl) -> Value {
+    let mut paths = Vec::new();
+    for grant in acl.grants() {
+        let rules: Vec<Value> = grant.sources.iter().map(|source| review.rule(source)).collect();
+        // The path would reveal a policy that the caller may not read.
+        let is_shown = rules.iter().any(|rule| rule.get("path").is_some());
+        paths.push(json!({
+            "path": is_shown.then(|| grant.pattern.to_string()),
+            "capabilities": grant.capabilities.names(),
+            "conditions": grant.constraints.restricts(),
+            "rules": rules,
+        }));
+    }
+    paths.sort_by_cached_key(|path| path["path"].as_str().map(str::to_owned));
+    let templates = acl.void().iter().filter(|_| principal.stands_for_many());
+    let groups = principal.identity.iter().flat_map(|identity| &identity.subject.groups);
+    let mut row = principal.to_json();
+    row["disabled"] = principal.is_disabled().into();
+    row["policies"] = json!(principal.policies());
+    row["groups"] = groups.map(|group| group.name.as_str()).collect();
+    row["paths"] = paths.into();
+    row["templates"] = templates.map(|source| review.rule(source)).collect();
+    row
+}

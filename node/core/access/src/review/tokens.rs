@@ -1,0 +1,168 @@
+//! Lists and revokes the tokens of a user, a role or an entity, with their descendants.
+
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
+
+use conclave_kernel::sorted_page::SortedPage;
+use conclave_kernel::time::time_text;
+use conclave_kernel::{Context, Error, Mount, Plan, Reply, fields};
+use conclave_proto::log::Txn;
+use serde_json::{Map, Value, json};
+
+use super::Review;
+use super::principal::Entities;
+use crate::identity;
+use crate::token::live::{self, LiveToken};
+use crate::token::{Method, end_all};
+
+/// Tokens that one request revokes.
+const BATCH: usize = 512;
+
+/// Selects the tokens that meet all of its conditions.
+#[derive(Default)]
+struct Filter {
+    /// In lower case, as `role`.
+    user: Option<String>,
+    role: Option<String>,
+    /// With the IDs that were merged into the entity.
+    entity_ids: Option<BTreeSet<String>>,
+    mount_uuid: Option<String>,
+}
+
+impl Filter {
+    fn of(ctx: &Context<'_>, review: Review<'_>, request: &Map<String, Value>) -> Result<Self, Error> {
+        let text = |name| match fields::text(request, name)? {
+            // An unset variable in a script must not select more tokens.
+            Some(text) if text.trim().is_empty() => Err(Error::invalid(format!("{name} is empty"))),
+            text => Ok(text),
+        };
+        let mount = text("mount")?.map(|path| review.login_mount(&path)).transpose()?;
+        Ok(Self {
+            user: text("user")?.map(|name| name.to_lowercase()),
+            role: text("role")?.map(|name| name.to_lowercase()),
+            entity_ids: text("entity")?.map(|name| entity_ids(ctx, &name)).transpose()?,
+            mount_uuid: mount.map(|mount| mount.uuid().to_owned()),
+        })
+    }
+
+    fn selects(&self, token: &LiveToken) -> bool {
+        let login = token.lineage.login.as_deref();
+        let is_user = |user: &String| {
+            login.is_some_and(|login| login.method != Method::AppRole && login.alias.to_lowercase() == *user)
+        };
+        let has_role = |role: &String| {
+            login.is_some_and(|login| login.method.has_roles() && login.subject == *role)
+                || token.lineage.token_role.to_lowercase() == *role
+        };
+        self.user.as_ref().is_none_or(is_user)
+            && self.role.as_ref().is_none_or(has_role)
+            && self.entity_ids.as_ref().is_none_or(|ids| ids.contains(&token.entry.entity_id))
+            && self.mount_uuid.as_ref().is_none_or(|uuid| login.is_some_and(|login| login.mount_uuid == *uuid))
+    }
+
+    fn count(&self, ctx: &Context<'_>) -> Result<u64, Error> {
+        let mut count = 0;
+        live::each(ctx, None, |token| {
+            count += u64::from(self.selects(&token));
+            Ok(ControlFlow::Continue(()))
+        })?;
+        Ok(count)
+    }
+}
+
+/// An ID that no entity has any more still selects its tokens, whose leases live on.
+fn entity_ids(ctx: &Context<'_>, name_or_id: &str) -> Result<BTreeSet<String>, Error> {
+    let found = identity::entity(ctx, name_or_id)?.or(identity::entity_by_name(ctx, name_or_id)?);
+    match found.map(|found| found.value) {
+        Some(entity) => Ok(entity.merged_ids.into_iter().chain([entity.id]).collect()),
+        None if uuid::Uuid::parse_str(name_or_id).is_ok() => Ok(BTreeSet::from([name_or_id.to_owned()])),
+        None => Err(Error::invalid(format!("there is no entity with the name or ID {name_or_id:?}"))),
+    }
+}
+
+pub fn list(ctx: &Context<'_>, review: Review<'_>, request: &Map<String, Value>) -> Result<Reply, Error> {
+    let (filter, mut page) = (Filter::of(ctx, review, request)?, SortedPage::of(request)?);
+    let mut entities = Entities::default();
+    live::each(ctx, None, |token| {
+        if filter.selects(&token)
+            && let Some(principal) = review.of_token(ctx, &mut entities, token)?
+            && let Some((token, holder)) = &principal.token
+        {
+            let entry = &token.entry;
+            page.add(format!("{:020}/{}", entry.created_ms, principal.name), || {
+                json!({
+                    "accessor": principal.name,
+                    "holder": holder,
+                    "display_name": entry.display_name,
+                    "entity_id": entry.entity_id,
+                    "policies": principal.policies(),
+                    "issue_time": time_text(entry.created_ms),
+                    "expire_time": (token.expires_at_ms > 0).then(|| time_text(token.expires_at_ms)),
+                    "child": entry.login.is_none() && entry.parent.is_some(),
+                    "suspended": principal.is_disabled(),
+                })
+            });
+        }
+        Ok(ControlFlow::Continue(()))
+    })?;
+    Ok(Reply::json(&page.into_json("tokens")))
+}
+
+/// Revokes one batch. The first answer has the `total`; `next` is the value of `after` for the next batch.
+pub fn plan_revoke(ctx: &mut Context<'_>, review: Review<'_>, request: &Map<String, Value>) -> Result<Plan, Error> {
+    let filter = Filter::of(ctx, review, request)?;
+    if filter.user.is_none() && filter.role.is_none() && filter.entity_ids.is_none() {
+        return Err(Error::invalid("name the tokens to revoke by user, role or entity"));
+    }
+    let from = fields::cursor(request)?;
+    let total = from.is_none().then(|| filter.count(ctx)).transpose()?;
+    let mut txn = Txn::default();
+    let (tokens, next) = select(ctx, from.as_deref(), BATCH, |token| filter.selects(token))?;
+    revoke(ctx, &mut txn, &tokens)?;
+    let reply = Reply::json(&json!({ "total": total, "revoked": tokens.len(), "next": next.map(hex::encode) }));
+    Ok(Plan { txn, reply })
+}
+
+/// Up to `count_max` tokens, and the key at which there are more.
+pub(super) fn select(
+    ctx: &Context<'_>,
+    from: Option<&[u8]>,
+    count_max: usize,
+    selects: impl Fn(&LiveToken) -> bool,
+) -> Result<(Vec<LiveToken>, Option<Vec<u8>>), Error> {
+    let mut tokens = Vec::new();
+    let next = live::each(ctx, from, |token| {
+        if selects(&token) {
+            if tokens.len() == count_max {
+                return Ok(ControlFlow::Break(()));
+            }
+            tokens.push(token);
+        }
+        Ok(ControlFlow::Continue(()))
+    })?;
+    Ok((tokens, next))
+}
+
+pub(super) fn revoke(ctx: &mut Context<'_>, txn: &mut Txn, tokens: &[LiveToken]) -> Result<(), Error> {
+    if tokens.is_empty() {
+        return Ok(());
+    }
+    end_all(ctx, txn, tokens.iter().map(|token| (token.hash.as_str(), &token.entry)))
+}
+
+/// For the deletion of a user or role, or of a token role if there is no `mount`: says how many of its tokens stay valid.
+pub fn survivors_warning(ctx: &Context<'_>, mount: Option<&Mount>, name: &str) -> Result<Option<String>, Error> {
+    let name = name.to_lowercase();
+    let is_user = mount.and_then(Method::of).is_some_and(|method| !method.has_roles());
+    let mut filter = Filter { mount_uuid: mount.map(|mount| mount.uuid().to_owned()), ..Filter::default() };
+    let (flag, condition) = if is_user { ("user", &mut filter.user) } else { ("role", &mut filter.role) };
+    *condition = Some(name.clone());
+    let at = mount.map(|mount| format!(" -mount={}", mount.own_path().trim_end_matches('/'))).unwrap_or_default();
+    let count = filter.count(ctx)?;
+    let tokens = if count == 1 { "1 token is".to_owned() } else { format!("{count} tokens are") };
+    let mut warning = format!("{tokens} still valid: conclave token revoke -{flag}={name}{at}");
+    if is_user {
+        warning.push_str(&format!(". If this person has left: conclave identity offboard {name}"));
+    }
+    Ok((count > 0).then_some(warning))
+}

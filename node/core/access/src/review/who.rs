@@ -1,0 +1,120 @@
+//! `sys/access/who`: everybody who may do something at a path, and by which rule.
+
+use conclave_kernel::sorted_page::SortedPage;
+use conclave_kernel::{Context, Error, Reply};
+use serde_json::{Map, Value};
+
+use super::Review;
+use super::policy_set::{Memo, PolicySet};
+use super::principal::PrincipalKind;
+use crate::policy::{Acl, Capability, Policy, Right, Source};
+
+/// A way to do something to a path, and the word for that. Several ways may have one word.
+pub struct Probe {
+    pub verb: &'static str,
+    pub right: Right,
+}
+
+pub fn answer(
+    ctx: &Context<'_>,
+    review: Review<'_>,
+    probes: &[Probe],
+    request: &Map<String, Value>,
+) -> Result<Reply, Error> {
+    let mut page = SortedPage::of(request)?;
+    let paths: Vec<String> = probes.iter().map(|probe| probe.right.path.to_lowercase()).collect();
+    let policies = PolicySet::load(ctx, |policy| may_matter(policy, &paths))?;
+    let mut verdicts = Memo::new();
+    let hidden = review.each_principal(ctx, &PrincipalKind::ALL, &mut |principal| {
+        if principal.is_disabled() {
+            return Ok(());
+        }
+        let judge = || verdict(review, &policies.compile(&principal, ctx.now_ms), probes, principal.stands_for_many());
+        if let Some(verdict) = verdicts.result(policies.fingerprint(&principal), judge) {
+            page.add(principal.key(), || {
+                let mut row = principal.to_json();
+                verdict.iter().for_each(|(name, value)| row[name] = value.clone());
+                row
+            });
+        }
+        Ok(())
+    })?;
+    Ok(Reply { warnings: hidden.into_iter().collect(), ..Reply::json(&page.into_json("principals")) })
+}
+
+/// Whether a rule may match one of the paths, whatever its templates stand for. Only a rule that matches can change a decision.
+fn may_matter(policy: &Policy, paths: &[String]) -> bool {
+    policy.rules.iter().any(|rule| {
+        let text = rule.path.text();
+        let head = text[..text.find(['+', '*', '{']).unwrap_or(text.len())].trim_end_matches('/').to_lowercase();
+        paths.iter().any(|path| path.starts_with(&head))
+    })
+}
+
+/// The members of a row; `None`: no rule grants or denies anything at the path.
+fn verdict(review: Review<'_>, acl: &Acl, probes: &[Probe], stands_for_many: bool) -> Option<Map<String, Value>> {
+    let (mut may, mut may_if_template_fits, mut sources) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut is_denied, mut has_conditions) = (false, false);
+    for Probe { verb, right } in probes {
+        let (is_granted, grant) = acl.judge(right);
+        let denies = grant.is_some_and(|grant| grant.capabilities.denies());
+        if is_granted {
+            push_new(&mut may, *verb);
+            has_conditions |= grant.is_some_and(|grant| grant.constraints.restricts());
+        }
+        is_denied |= denies;
+        for source in grant.filter(|_| is_granted || denies).iter().flat_map(|grant| &grant.sources) {
+            push_new(&mut sources, source);
+        }
+        if stands_for_many && !is_granted {
+            for source in acl.void().iter().filter(|source| would_grant(source, right)) {
+                push_new(&mut may_if_template_fits, *verb);
+                push_new(&mut sources, source);
+            }
+        }
+    }
+    if sources.is_empty() && !acl.is_root() {
+        return None;
+    }
+    may_if_template_fits.retain(|verb| !may.contains(verb));
+    let mut rules: Vec<Value> = sources.into_iter().map(|source| review.rule(source)).collect();
+    rules.extend(acl.is_root().then(|| serde_json::json!({ "policy": "root" })));
+    rules.dedup();
+    let members: [(&str, Value); 5] = [
+        ("may", may.into()),
+        ("may_if_template_fits", may_if_template_fits.into()),
+        ("denied", is_denied.into()),
+        ("conditions", has_conditions.into()),
+        ("rules", rules.into()),
+    ];
+    Some(members.into_iter().map(|(name, value)| (name.to_owned(), value)).collect())
+}
+
+fn push_new<T: PartialEq>(list: &mut Vec<T>, item: T) {
+    if !list.contains(&item) {
+        list.push(item);
+    }
+}
+
+/// Whether a rule grants the right for some values of its templates.
+fn would_grant(source: &Source, right: &Right) -> bool {
+    let has = |capability| source.capabilities.has(capability);
+    if !has(Capability::needed(right.operation, right.creates)) || (right.needs_sudo && !has(Capability::Sudo)) {
+        return false;
+    }
+    let (stem, is_glob) = source.path.strip_suffix('*').map_or((source.path.as_str(), false), |stem| (stem, true));
+    let (mut segments, mut parts) = (stem.split('/').peekable(), right.path.split('/'));
+    while let Some(segment) = segments.next() {
+        let Some(part) = parts.next() else { return false };
+        let is_open = is_glob && segments.peek().is_none();
+        let fits = match segment.split_once("{{") {
+            Some((before, _)) => part.starts_with(before),
+            None if is_open => part.starts_with(segment),
+            None => segment == "+" || segment == part,
+        };
+        if !fits {
+            return false;
+        }
+    }
+    is_glob || parts.next().is_none()
+}

@@ -1,0 +1,115 @@
+//! Walks over all valid service tokens. There is no index by user or role, since each login would have to write it.
+
+use std::collections::HashMap;
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use conclave_kernel::crypto::{Kind, plain_key};
+use conclave_kernel::scan::scan;
+use conclave_kernel::{Context, Error, stored};
+
+use super::ancestry::ANCESTORS_MAX;
+use super::entry::{LoginOrigin, TokenEntry};
+use super::{shared, store};
+
+/// Shared records and parents that a walk remembers.
+const REMEMBERED_MAX: usize = 20_000;
+
+/// A token whose ancestors are all valid. Its entity is not checked.
+pub struct LiveToken {
+    pub hash: String,
+    /// Without its accessor.
+    pub entry: TokenEntry,
+    /// 0: never.
+    pub expires_at_ms: u64,
+    pub lineage: Lineage,
+}
+
+/// Where a token comes from: by its own record, or by that of its nearest ancestor that says so.
+#[derive(Clone, Default)]
+pub struct Lineage {
+    pub login: Option<Arc<LoginOrigin>>,
+    /// Empty: none.
+    pub token_role: String,
+}
+
+impl Lineage {
+    fn passed_to(self, entry: &TokenEntry) -> Self {
+        Self {
+            login: entry.login.clone().map(Arc::new).or(self.login),
+            token_role: if entry.role.is_empty() { self.token_role } else { entry.role.clone() },
+        }
+    }
+}
+
+/// Calls `visit` with the tokens from the key `from` on, in an arbitrary order, until it breaks. Returns the key at which it did.
+pub fn each(
+    ctx: &Context<'_>,
+    from: Option<&[u8]>,
+    mut visit: impl FnMut(LiveToken) -> Result<ControlFlow<()>, Error>,
+) -> Result<Option<Vec<u8>>, Error> {
+    let mut walk = Walk { ctx, shared: HashMap::new(), parents: HashMap::new() };
+    scan(ctx.view, &plain_key(Kind::Token), from, |key, record| {
+        if stored::has_expired(record.expires_at_ms, ctx.now_ms) {
+            return Ok(ControlFlow::Continue(()));
+        }
+        let opened = ctx.barrier.open(key, &record.sealed)?;
+        let own = serde_json::from_slice(&opened.payload).ok().filter(TokenEntry::is_known_version);
+        let entry = walk.join(own.ok_or_else(stored::unknown)?)?;
+        match walk.lineage(&entry, 0)? {
+            Some(lineage) if !entry.released => {
+                visit(LiveToken { hash: opened.path, entry, expires_at_ms: record.expires_at_ms, lineage })
+            }
+            _ => Ok(ControlFlow::Continue(())),
+        }
+    })
+}
+
+struct Walk<'a> {
+    ctx: &'a Context<'a>,
+    shared: HashMap<String, TokenEntry>,
+    /// By hash; `None`: it is not valid.
+    parents: HashMap<String, Option<Lineage>>,
+}
+
+impl Walk<'_> {
+    fn join(&mut self, own: TokenEntry) -> Result<TokenEntry, Error> {
+        if own.shared.is_empty() {
+            return Ok(own);
+        }
+        let load = || shared::load(self.ctx.view, self.ctx.barrier, &own.shared);
+        let common = match self.shared.get(&own.shared) {
+            Some(common) => common.clone(),
+            None => remember(&mut self.shared, &own.shared, load()?),
+        };
+        Ok(shared::joined(common, own))
+    }
+
+    /// `None`: an ancestor is not valid.
+    fn lineage(&mut self, entry: &TokenEntry, depth: usize) -> Result<Option<Lineage>, Error> {
+        let Some(parent) = &entry.parent else { return Ok(Some(Lineage::default().passed_to(entry))) };
+        if depth > ANCESTORS_MAX {
+            return Err(Error::Corrupt("a token has more ancestors than the limit allows".to_owned()));
+        }
+        let inherited = match self.parents.get(parent) {
+            Some(known) => known.clone(),
+            None => {
+                let Context { view, barrier, now_ms, .. } = *self.ctx;
+                let inherited = match store::load(view, barrier, &store::token_key(barrier, parent), now_ms)? {
+                    Some(found) => self.lineage(&found.value, depth + 1)?,
+                    None => None,
+                };
+                remember(&mut self.parents, parent, inherited)
+            }
+        };
+        Ok(inherited.map(|inherited| inherited.passed_to(entry)))
+    }
+}
+
+fn remember<T: Clone>(known: &mut HashMap<String, T>, name: &str, value: T) -> T {
+    if known.len() >= REMEMBERED_MAX {
+        known.clear();
+    }
+    known.insert(name.to_owned(), value.clone());
+    value
+}

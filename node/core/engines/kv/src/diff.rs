@@ -1,0 +1,142 @@
+//! `sys/secrets/diff`: which fields differ between two versions, two secrets or two folders. It names fields, and never a value.
+
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
+
+use conclave_access::policy::Acl;
+use conclave_kernel::sorted_page::SortedPage;
+use conclave_kernel::{Context, Error, MountTable, Reply, fields};
+use serde_json::{Map, Value, json};
+
+use crate::rights;
+use crate::store::{Location, Secret};
+use crate::wiped::WipedValue;
+
+/// One side of a comparison: a secret, and a version of it that can be read.
+type Side<'s, 'm> = Option<(&'s Secret<'m>, u64)>;
+
+pub fn handle(
+    ctx: &Context<'_>,
+    acl: &Acl,
+    table: &MountTable,
+    path: &str,
+    request: &Map<String, Value>,
+) -> Result<Reply, Error> {
+    let left = Location::find(table, path)?;
+    let right = fields::text(request, "with")?.map(|path| Location::find(table, &path)).transpose()?;
+    let mut page = SortedPage::of(request)?;
+    let mut warnings = Vec::new();
+    if fields::boolean(request, "recursive")?.unwrap_or(false) {
+        let right = right.ok_or_else(|| Error::invalid("name a second folder to compare with"))?;
+        warnings.extend(folders(ctx, acl, [&left, &right], &mut page)?);
+    } else {
+        secrets(ctx, acl, (&left, right.as_ref()), request, &mut page)?;
+    }
+    Ok(Reply { warnings, ..Reply::json(&page.into_json("differences")) })
+}
+
+/// Without a second secret, a version is compared with the one before it.
+fn secrets(
+    ctx: &Context<'_>,
+    acl: &Acl,
+    (left, right): (&Location<'_>, Option<&Location<'_>>),
+    request: &Map<String, Value>,
+    page: &mut SortedPage,
+) -> Result<(), Error> {
+    let number = |name| fields::integer(request, name)?.map(|given| fields::not_negative(name, given)).transpose();
+    let (old, new) = (find(ctx, acl, left)?, find(ctx, acl, right.unwrap_or(left))?);
+    let newest = |secret: &Secret<'_>| secret.meta.as_ref().map_or(1, |meta| meta.newest_version());
+    let new_number = number("with_version")?.unwrap_or_else(|| newest(&new));
+    let old_number = match (number("version")?, right) {
+        (Some(number), _) => number,
+        (None, Some(_)) => newest(&old),
+        (None, None) if new_number > 1 => new_number - 1,
+        (None, None) => return Err(Error::invalid(format!("{} has no earlier version to compare with", old.shown()))),
+    };
+    for (secret, number) in [(&old, old_number), (&new, new_number)] {
+        if !secret.is_readable(number, ctx.now_ms) {
+            let message = format!("version {number} of {} is deleted or destroyed, or never existed", secret.shown());
+            return Err(Error::invalid(message));
+        }
+    }
+    compare(ctx, acl, "", [Some((&old, old_number)), Some((&new, new_number))], page)
+}
+
+fn find<'m>(ctx: &Context<'_>, acl: &Acl, location: &Location<'m>) -> Result<Secret<'m>, Error> {
+    let path = location.join("")?;
+    rights::require_read(acl, location.mount, &path)?;
+    Secret::find(ctx, location.mount, path)?.ok_or_else(|| {
+        Error::invalid(format!("there is no secret at {}: for folders, use -recursive", location.shown()))
+    })
+}
+
+/// Returns a warning if some secrets could not be compared.
+fn folders(
+    ctx: &Context<'_>,
+    acl: &Acl,
+    locations: [&Location<'_>; 2],
+    page: &mut SortedPage,
+) -> Result<Option<String>, Error> {
+    let mut unreadable = 0_u64;
+    for (side, location) in locations.into_iter().enumerate() {
+        let (other, mut is_empty) = (locations[1 - side], true);
+        location.each(ctx, None, |secret| {
+            let name = location.relative(&secret.path).unwrap_or_default();
+            if name.is_empty() || !rights::may_name(acl, secret.mount, &secret.path) {
+                return Ok(ControlFlow::Continue(()));
+            }
+            is_empty = false;
+            let other_path = other.join(name)?;
+            let twin = Secret::find(ctx, other.mount, other_path.clone())?;
+            let twin = twin.filter(|twin| rights::may_name(acl, twin.mount, &twin.path));
+            // Those that both have were compared in the first round.
+            if side == 1 && twin.is_some() {
+                return Ok(ControlFlow::Continue(()));
+            }
+            if !rights::may_read(acl, secret.mount, "data", &secret.path)
+                || !rights::may_read(acl, other.mount, "data", &other_path)
+            {
+                unreadable += 1;
+                return Ok(ControlFlow::Continue(()));
+            }
+            let mut sides = [Some(&secret), twin.as_ref()].map(|one| Some((one?, one?.readable_version(ctx.now_ms)?)));
+            sides.swap(0, side);
+            compare(ctx, acl, name, sides, page)?;
+            Ok(ControlFlow::Continue(()))
+        })?;
+        if is_empty {
+            return Err(Error::invalid(format!("{} is no folder with secrets that you may list", location.shown())));
+        }
+    }
+    Ok((unreadable > 0).then(|| format!("Secrets that you may not read on both sides are left out: {unreadable}")))
+}
+
+fn compare(ctx: &Context<'_>, acl: &Acl, name: &str, sides: [Side<'_, '_>; 2], page: &mut SortedPage) -> Result<(), Error> {
+    let parse = |side: Side<'_, '_>| match side {
+        Some((secret, number)) => WipedValue::parse(&secret.read(ctx, number)?),
+        None => Ok(WipedValue(Value::Null)),
+    };
+    let (old, new) = (parse(sides[0])?, parse(sides[1])?);
+    let names: BTreeSet<&String> = [&old, &new].into_iter().filter_map(|side| side.0.as_object()).flat_map(Map::keys).collect();
+    let (mut added, mut removed, mut changed) = (Vec::new(), Vec::new(), Vec::new());
+    for field in names {
+        match (old.0.get(field), new.0.get(field)) {
+            (None, _) => added.push(field),
+            (_, None) => removed.push(field),
+            (Some(old), Some(new)) if old != new => changed.push(field),
+            _ => {}
+        }
+    }
+    if added.is_empty() && removed.is_empty() && changed.is_empty() && sides[0].is_some() == sides[1].is_some() {
+        return Ok(());
+    }
+    let [from, to] = sides.map(|side| {
+        let (secret, number) = side?;
+        let meta = secret.meta.as_ref();
+        let author = meta.filter(|_| rights::may_read(acl, secret.mount, "metadata", &secret.path)).and_then(|meta| meta.author(number));
+        Some(json!({ "path": secret.shown(), "version": meta.map(|_| number), "written_by": author.map(|author| author.actor) }))
+    });
+    // The first page begins after the empty key.
+    page.add(format!("/{name}"), || json!({ "from": from, "to": to, "added": added, "removed": removed, "changed": changed }));
+    Ok(())
+}

@@ -1,0 +1,239 @@
+//! Questions about all secrets: by a text, by age and use, by a value, and by who may read them. No answer has a value.
+
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+
+use conclave_access::policy::Acl;
+use conclave_kernel::sorted_page::SortedPage;
+use conclave_kernel::time::time_text;
+use conclave_kernel::{Context, Error, Mount, MountTable, Reply, fields};
+use serde::de::IgnoredAny;
+use serde_json::{Map, Value, json};
+use zeroize::Zeroizing;
+
+use crate::last_read::{self, HOUR_MS};
+use crate::store::{Location, Secret};
+use crate::v2::Meta;
+use crate::wiped::WipedValue;
+use crate::{rights, trashed};
+
+/// Longest text that is searched for, in bytes.
+const TEXT_BYTES_MAX: usize = 1_024;
+/// A shorter value is found only as a whole field: it would be a part of too many.
+const PART_BYTES_MIN: usize = 8;
+
+/// The secrets that a caller may list: all, or those at and below the field `path`.
+pub struct Scope<'a> {
+    acl: &'a Acl,
+    table: &'a MountTable,
+    only: Option<Location<'a>>,
+}
+
+impl<'a> Scope<'a> {
+    pub fn of(acl: &'a Acl, table: &'a MountTable, request: &Map<String, Value>) -> Result<Self, Error> {
+        let path = fields::text(request, "path")?.filter(|path| !path.is_empty());
+        Ok(Self { acl, table, only: path.map(|path| Location::find(table, &path)).transpose()? })
+    }
+
+    fn locations(&self) -> Vec<Location<'a>> {
+        let all = || self.table.iter().filter(|mount| mount.is_kv()).map(|mount| Location { mount, path: None }).collect();
+        let mut locations: Vec<_> = self.only.clone().map_or_else(all, |only| vec![only]);
+        locations.retain(|location| self.acl.reaches_below(location.mount.path()));
+        locations
+    }
+
+    fn each(&self, ctx: &Context<'_>, mut visit: impl FnMut(Secret<'_>) -> Result<(), Error>) -> Result<(), Error> {
+        self.locations().iter().try_for_each(|location| self.each_at(ctx, location, &mut visit))
+    }
+
+    fn each_at(
+        &self,
+        ctx: &Context<'_>,
+        location: &Location<'_>,
+        mut visit: impl FnMut(Secret<'_>) -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        let visit = |secret: Secret<'_>| {
+            if rights::may_name(self.acl, secret.mount, &secret.path) {
+                visit(secret)?;
+            }
+            Ok(ControlFlow::Continue(()))
+        };
+        location.each(ctx, None, visit).map(drop)
+    }
+
+    fn may_read(&self, secret: &Secret<'_>, folders: &[&str]) -> bool {
+        folders.iter().any(|folder| rights::may_read(self.acl, secret.mount, folder, &secret.path))
+    }
+
+    /// `sys/secrets/search`: by names, names of fields, and custom metadata, in upper or lower case.
+    pub fn search(&self, ctx: &Context<'_>, request: &Map<String, Value>) -> Result<Reply, Error> {
+        let text = fields::bounded_text(request, "text", TEXT_BYTES_MAX)?.to_lowercase();
+        if text.is_empty() {
+            return Err(Error::invalid("missing text"));
+        }
+        let (mut page, has_text) = (SortedPage::of(request)?, |found: &str| found.to_lowercase().contains(&text));
+        self.each(ctx, |secret| {
+            let mut field_names = Vec::new();
+            let version = secret.readable_version(ctx.now_ms);
+            if let Some(number) = version.filter(|_| self.may_read(&secret, &["data", "subkeys"])) {
+                let names: Option<BTreeMap<String, IgnoredAny>> =
+                    serde_json::from_slice(&secret.read(ctx, number)?).unwrap_or_default();
+                field_names.extend(names.unwrap_or_default().into_keys().filter(|name| has_text(name)));
+            }
+            let labels = secret.meta.iter().flat_map(Meta::labels);
+            let labels = labels.filter(|(name, label)| has_text(name) || has_text(label));
+            // A read of the data returns custom metadata too.
+            let labels: BTreeMap<_, _> = labels.filter(|_| self.may_read(&secret, &["metadata", "data"])).collect();
+            let in_name = has_text(secret.path.as_str());
+            if in_name || !field_names.is_empty() || !labels.is_empty() {
+                let path = secret.shown();
+                page.add(path.clone(), || {
+                    json!({
+                        "path": path, "in_name": in_name, "fields": field_names, "custom_metadata": labels,
+                        "deleted": version.is_none(),
+                    })
+                });
+            }
+            Ok(())
+        })?;
+        Ok(Reply::json(&page.into_json("secrets")))
+    }
+
+    /// `sys/secrets/report`: when secrets were written and read last.
+    pub fn report(&self, ctx: &Context<'_>, request: &Map<String, Value>) -> Result<Reply, Error> {
+        let before_ms = |name| {
+            let age_s = fields::seconds(request, name)?;
+            Ok::<_, Error>(age_s.map(|age_s| ctx.now_ms.saturating_sub(age_s.saturating_mul(1_000))))
+        };
+        let (written_before_ms, read_before_ms) = (before_ms("older_than")?, before_ms("unread_for")?);
+        let noted_since_ms = last_read::noted_since_ms(ctx)?.unwrap_or(ctx.now_ms);
+        let (mut page, mut ageless) = (SortedPage::of(request)?, 0_u64);
+        self.each(ctx, |secret| {
+            if secret.meta.is_some() && !self.may_read(&secret, &["metadata", "data"]) {
+                return Ok(());
+            }
+            let written_ms = secret.meta.as_ref().map(Meta::written_ms);
+            ageless += u64::from(written_ms.is_none());
+            if written_before_ms.is_some_and(|before_ms| written_ms.is_none_or(|written_ms| written_ms > before_ms)) {
+                return Ok(());
+            }
+            let read_ms = last_read::of(ctx, secret.mount, &secret.path)?;
+            // People delete what this lists, so every doubt counts as a read: the rest of its hour, and all before reads were noted.
+            let may_be_read_ms = read_ms.map_or(noted_since_ms, |hour_ms| hour_ms + HOUR_MS);
+            let created_ms = secret.meta.as_ref().map_or(0, Meta::first_written_ms);
+            if read_before_ms.is_some_and(|before_ms| may_be_read_ms.max(created_ms) > before_ms) {
+                return Ok(());
+            }
+            let path = secret.shown();
+            page.add(path.clone(), || {
+                let meta = secret.meta.as_ref();
+                let author = meta.filter(|_| self.may_read(&secret, &["metadata"])).and_then(|meta| meta.author(meta.newest_version()));
+                json!({
+                    "path": path,
+                    "version": meta.map(Meta::newest_version),
+                    "deleted": secret.readable_version(ctx.now_ms).is_none(),
+                    "written_time": written_ms.map(time_text),
+                    "written_by": author.map(|author| author.actor),
+                    "last_read_hour": read_ms.map(time_text),
+                })
+            });
+            Ok(())
+        })?;
+        let (mut data, mut warnings) = (page.into_json("secrets"), Vec::new());
+        let since = time_text(noted_since_ms / 1_000 * 1_000);
+        if read_before_ms.is_some_and(|before_ms| before_ms < noted_since_ms) {
+            warnings.push(format!("Reads are noted only since {since}, so no secret is known to be unread for that long"));
+        }
+        if written_before_ms.is_some() && ageless > 0 {
+            warnings.push(format!("Secrets in mounts without versions have no age, and are left out: {ageless}"));
+        }
+        data["reads_noted_since"] = since.into();
+        Ok(Reply { warnings, ..Reply::json(&data) })
+    }
+
+    /// The secrets that one of `acls` lets read.
+    pub fn readable_by(&self, ctx: &Context<'_>, acls: &[Acl], request: &Map<String, Value>) -> Result<Value, Error> {
+        let mut page = SortedPage::of(request)?;
+        self.each(ctx, |secret| {
+            if acls.iter().any(|acl| rights::could_read(acl, secret.mount, &secret.path)) {
+                page.add(secret.shown(), || secret.shown().into());
+            }
+            Ok(())
+        })?;
+        Ok(page.into_json("paths"))
+    }
+
+    /// `sys/secrets/find-value`: the versions that hold a value, also deleted ones and those in the trash.
+    pub fn find_value(&self, ctx: &Context<'_>, request: &Map<String, Value>) -> Result<Reply, Error> {
+        let given = Zeroizing::new(fields::text(request, "value")?.unwrap_or_default());
+        let wanted = given.trim();
+        if wanted.is_empty() {
+            return Err(Error::invalid("missing value"));
+        }
+        let (mut page, mac) = (SortedPage::of(request)?, ctx.barrier.token_mac(wanted.as_bytes()));
+        let mut look = |secret: &Secret<'_>, number: u64, text: &[u8], trash_id: Option<&str>| {
+            let is_readable = secret.is_readable(number, ctx.now_ms);
+            // Parts would let a caller who may not read a secret guess it piece by piece. So would a comparison that ends early.
+            let finds_parts = wanted.len() >= PART_BYTES_MIN && self.may_read(secret, &["data"]);
+            let holds = |found: &str| match finds_parts {
+                true => found.contains(wanted),
+                false => ctx.barrier.token_mac(found.trim().as_bytes()) == mac,
+            };
+            let parsed = WipedValue::parse(text)?;
+            let fields = parsed.0.as_object().into_iter().flatten().filter(|(_, field)| has_text(field, &holds));
+            let names: Vec<&String> = fields.map(|(name, _)| name).collect();
+            if !names.is_empty() {
+                let state = match (trash_id, is_readable) {
+                    (Some(_), _) => "in the trash",
+                    (None, false) => "deleted",
+                    (None, true) if secret.readable_version(ctx.now_ms) == Some(number) => "current",
+                    (None, true) => "older",
+                };
+                let path = secret.shown();
+                page.add(format!("{path} {number:020} {}", trash_id.unwrap_or_default()), || {
+                    let version = secret.meta.as_ref().map(|_| number);
+                    json!({ "path": path, "version": version, "fields": names, "state": state })
+                });
+            }
+            Ok::<_, Error>(())
+        };
+        let trashed_mounts = self.table.trashed.iter().map(|trashed| self.table.mount_of(trashed.record.clone()));
+        let trashed_mounts: Vec<Mount> = trashed_mounts.filter(|mount| mount.is_kv() && self.only.is_none()).collect();
+        let of_trash = trashed_mounts.iter().map(|mount| (Location { mount, path: None }, Some(mount.uuid())));
+        for (location, trash_id) in self.locations().into_iter().map(|location| (location, None)).chain(of_trash) {
+            self.each_at(ctx, &location, |secret| {
+                let mut versions = secret.stored_versions().into_iter();
+                versions.try_for_each(|number| look(&secret, number, &secret.read(ctx, number)?, trash_id))
+            })?;
+            trashed::each(ctx, (location.mount, location.path.as_ref()), None, |path, entries| {
+                for entry in entries.iter().filter(|_| rights::may_name(self.acl, location.mount, &path)) {
+                    let whole = entry.value.load(ctx, location.mount)?;
+                    let secret = Secret::of_whole(location.mount, path.clone(), &whole)?;
+                    for (number, text) in &whole.versions {
+                        look(&secret, *number, text, Some(&entry.value.id))?;
+                    }
+                }
+                Ok(ControlFlow::Continue(()))
+            })?;
+        }
+        Ok(Reply::json(&page.into_json("versions")))
+    }
+}
+
+/// As deep as a request's body may be.
+fn has_text(value: &Value, holds: &dyn Fn(&str) -> bool) -> bool {
+    match value {
+        Value::String(text) => holds(text),
+        Value::Number(number) => holds(number.as_str()),
+        Value::Array(items) => items.iter().any(|item| has_text(item, holds)),
+        Value::Object(members) => members.values().any(|member| has_text(member, holds)),
+        Value::Null | Value::Bool(_) => false,
+    }
+}
+
+/// Whether an answer may name an API path: any but that of a secret which the caller may not list.
+pub fn may_name(acl: &Acl, table: &MountTable, api_path: &str) -> bool {
+    let Some((mount, rest)) = table.resolve(api_path).filter(|(mount, _)| mount.is_kv()) else { return true };
+    let path = if mount.is_versioned() { rest.split_once('/').map_or("", |(_, path)| path) } else { rest };
+    crate::prefix_to_list(path).ok().flatten().is_none_or(|path| rights::may_name(acl, mount, &path))
+}

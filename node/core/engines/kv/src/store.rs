@@ -1,0 +1,184 @@
+//! Secrets of both versions of the engine behind one set of functions, for the routes that work across mounts.
+
+use std::ops::ControlFlow;
+
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::scan::scan;
+use conclave_kernel::{Context, Error, Mount, MountTable, stored};
+use conclave_proto::log::Txn;
+use conclave_proto::path::SecretPath;
+use zeroize::Zeroizing;
+
+use crate::records::{self, Address};
+use crate::v2::{Author, Meta};
+use crate::whole::WholeSecret;
+use crate::{v1, v2};
+
+/// A secret, a folder or a whole mount.
+#[derive(Clone)]
+pub struct Location<'a> {
+    pub mount: &'a Mount,
+    /// `None`: the mount itself.
+    pub path: Option<SecretPath>,
+}
+
+impl<'a> Location<'a> {
+    /// Finds a path as people type it, without `data/`. The refusal does not say whether something else is mounted there.
+    pub fn find(table: &'a MountTable, typed: &str) -> Result<Self, Error> {
+        let found = table.resolve(typed.trim_start_matches('/')).filter(|(mount, _)| mount.is_kv());
+        let (mount, rest) = found.ok_or_else(|| Error::invalid(format!("{typed:?} is not in a key-value mount")))?;
+        Ok(Self { mount, path: crate::prefix_to_list(rest)? })
+    }
+
+    pub fn shown(&self) -> String {
+        format!("{}{}", self.mount.path(), self.path.as_ref().map_or("", SecretPath::as_str))
+    }
+
+    pub fn has_secrets(&self, ctx: &Context<'_>) -> Result<bool, Error> {
+        Ok(self.each(ctx, None, |_| Ok(ControlFlow::Break(())))?.is_some())
+    }
+
+    /// The rest of a path at or below this one, without a leading slash.
+    pub(crate) fn relative<'p>(&self, path: &'p SecretPath) -> Option<&'p str> {
+        let Some(own) = &self.path else { return Some(path.as_str()) };
+        let rest = path.as_str().strip_prefix(own.as_str())?;
+        if rest.is_empty() { Some(rest) } else { rest.strip_prefix('/') }
+    }
+
+    /// The reverse of [`Location::relative`].
+    pub(crate) fn join(&self, relative: &str) -> Result<SecretPath, Error> {
+        match (&self.path, relative) {
+            (None, "") => Err(Error::invalid(format!("{} is a mount: add the secret's name", self.mount.path()))),
+            (None, _) => crate::path_to_change(relative),
+            (Some(own), "") => Ok(own.clone()),
+            (Some(own), _) => crate::path_to_change(&format!("{}/{relative}", own.as_str())),
+        }
+    }
+
+    /// Calls `visit` with the secrets at and below it. As [`scan`] otherwise.
+    pub(crate) fn each(
+        &self,
+        ctx: &Context<'_>,
+        from: Option<&[u8]>,
+        mut visit: impl FnMut(Secret<'a>) -> Result<ControlFlow<()>, Error>,
+    ) -> Result<Option<Vec<u8>>, Error> {
+        let mount = self.mount;
+        // In the order of their keys. A mount that is being upgraded has both.
+        for kind in [Kind::KvV1, Kind::KvMeta] {
+            let below = self.path.iter().flat_map(SecretPath::segments);
+            let prefix = ctx.barrier.key(kind, std::iter::once(mount.uuid()).chain(below));
+            let from = from.filter(|from| **from > *prefix);
+            let stopped = scan(ctx.view, &prefix, from, |key, record| {
+                let opened = ctx.barrier.open(key, &record.sealed)?;
+                let path = opened.path.split_once('/').and_then(|(_, path)| SecretPath::parse(path).ok());
+                let meta = match kind {
+                    Kind::KvMeta => Some(Meta::from_payload(&opened.payload)?),
+                    _ => mount.is_versioned().then(|| Meta::of_one(mount.upgraded_ms())),
+                };
+                visit(Secret { mount, path: path.ok_or_else(stored::unknown)?, meta })
+            })?;
+            if stopped.is_some() {
+                return Ok(stopped);
+            }
+        }
+        Ok(None)
+    }
+}
+
+/// A secret that exists, without its data.
+pub(crate) struct Secret<'a> {
+    pub(crate) mount: &'a Mount,
+    pub(crate) path: SecretPath,
+    /// `None`: it has no versions.
+    pub(crate) meta: Option<Meta>,
+}
+
+impl<'a> Secret<'a> {
+    pub(crate) fn find(ctx: &Context<'_>, mount: &'a Mount, path: SecretPath) -> Result<Option<Self>, Error> {
+        if mount.is_versioned() {
+            return Ok(v2::whole::meta(ctx, mount, &path)?.map(|meta| Self { mount, path, meta: Some(meta) }));
+        }
+        let key = Address::of(ctx.barrier, Kind::KvV1, mount.uuid(), &path).key;
+        Ok(ctx.view.stamp(&key)?.map(|_| Self { mount, path, meta: None }))
+    }
+
+    /// A secret of the trash, which was at `path`.
+    pub(crate) fn of_whole(mount: &'a Mount, path: SecretPath, whole: &WholeSecret) -> Result<Self, Error> {
+        let meta = whole.metadata.as_ref().map(|payload| Meta::from_payload(payload)).transpose()?;
+        Ok(Self { mount, path, meta })
+    }
+
+    pub(crate) fn shown(&self) -> String {
+        format!("{}{}", self.mount.path(), self.path.as_str())
+    }
+
+    /// The version that a read returns.
+    pub(crate) fn readable_version(&self, now_ms: u64) -> Option<u64> {
+        self.meta.as_ref().map_or(Some(Meta::FIRST), |meta| meta.readable_version(now_ms))
+    }
+
+    /// Those that are not destroyed.
+    pub(crate) fn stored_versions(&self) -> Vec<u64> {
+        self.meta.as_ref().map_or_else(|| vec![Meta::FIRST], |meta| meta.stored_versions().collect())
+    }
+
+    pub(crate) fn is_readable(&self, number: u64, now_ms: u64) -> bool {
+        self.meta.as_ref().map_or(number == Meta::FIRST, |meta| meta.is_readable(number, now_ms))
+    }
+
+    /// The JSON text of one of its stored versions.
+    pub(crate) fn read(&self, ctx: &Context<'_>, number: u64) -> Result<Zeroizing<Vec<u8>>, Error> {
+        if self.meta.is_some() {
+            let address = Address::of_version(ctx.barrier, self.mount.uuid(), &self.path, number);
+            if let Some(stored) = records::read(ctx, &address.key)? {
+                return Ok(stored.payload);
+            }
+        }
+        let found = v1::export(ctx, self.mount, &self.path)?.and_then(|mut whole| whole.versions.remove(&number));
+        found.ok_or_else(|| Error::Corrupt("a version that the metadata lists has no record".to_owned()))
+    }
+
+    pub(crate) fn export(&self, ctx: &Context<'_>) -> Result<WholeSecret, Error> {
+        let export = if self.mount.is_versioned() { v2::whole::export } else { v1::export };
+        export(ctx, self.mount, &self.path)?.ok_or(Error::NotFound)
+    }
+
+    /// Requires that the secret stays as it is.
+    pub(crate) fn require(&self, ctx: &Context<'_>, txn: &mut Txn) -> Result<(), Error> {
+        for kind in [Kind::KvMeta, Kind::KvV1] {
+            let key = Address::of(ctx.barrier, kind, self.mount.uuid(), &self.path).key;
+            if let Some(stamp) = ctx.view.stamp(&key)? {
+                txn.require(key, stamp.revision);
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) fn remove(&self, ctx: &mut Context<'_>, txn: &mut Txn) -> Result<(), Error> {
+        if self.mount.is_versioned() {
+            v2::whole::remove(ctx, txn, self.mount, &self.path).map(drop)
+        } else {
+            v1::remove(ctx, txn, self.mount, &self.path).map(drop)
+        }
+    }
+
+    /// Writes `whole`, which is this secret's content, at a path that must be free. A mount without versions gets the newest.
+    pub(crate) fn copy_to(
+        &self,
+        ctx: &mut Context<'_>,
+        txn: &mut Txn,
+        target: (&Mount, &SecretPath),
+        whole: &WholeSecret,
+        author: &Author,
+    ) -> Result<(), Error> {
+        if target.0.is_versioned() {
+            return v2::whole::create(ctx, txn, target, whole, author);
+        }
+        let newest = self.readable_version(ctx.now_ms).and_then(|number| whole.versions.get(&number));
+        let newest = newest.ok_or_else(|| {
+            Error::invalid(format!("the newest version of {} is deleted, and the target keeps no versions", self.shown()))
+        })?;
+        v1::create(ctx, txn, target, newest)
+    }
+}

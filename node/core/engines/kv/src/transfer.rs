@@ -1,0 +1,281 @@
+//! Copies and moves secrets with their versions and metadata, within a mount, between mounts, and out of a backup.
+//!
+//! A folder is checked as a whole first, and then transferred in batches. Each secret is in one transaction, so after an interruption it
+//! is at its old path or at its new one, and the same request does the rest.
+
+use std::ops::ControlFlow;
+
+use conclave_access::policy::Acl;
+use conclave_kernel::plan::Requester;
+use conclave_kernel::{Context, Error, MountTable, Plan, Reply, View, fields};
+use conclave_proto::log::Txn;
+use conclave_proto::path::SecretPath;
+use serde::Serialize;
+use serde_json::{Map, Value, json};
+
+use crate::store::{Location, Secret};
+use crate::v2::{self, Author, Meta};
+use crate::{last_read, rights};
+
+/// A batch ends with so many secrets, or with the one that brings it to so many bytes.
+const BATCH_SECRETS: usize = 256;
+const BATCH_BYTES: usize = 1024 * 1024;
+/// Targets that a survey names.
+const NAMED_MAX: usize = 1_000;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Selection {
+    Secret,
+    /// All below the path.
+    Folder,
+    /// The secret at the path and all below it.
+    Tree,
+}
+
+pub struct Transfer<'a> {
+    pub acl: &'a Acl,
+    pub requester: Requester<'a>,
+    pub source: Location<'a>,
+    /// The state that has the source; `None`: the cluster's.
+    pub backup: Option<&'a dyn View>,
+    pub target: Location<'a>,
+    pub selection: Selection,
+    pub moves: bool,
+}
+
+/// What a transfer would do.
+#[derive(Default, Serialize)]
+pub struct Survey {
+    /// Secrets to write.
+    pub total: u64,
+    /// Secrets that the target has already, with the same versions.
+    pub unchanged: u64,
+    /// The first of the secrets to write, by their new paths.
+    pub paths: Vec<String>,
+}
+
+pub struct Batch {
+    pub txn: Txn,
+    pub written: u64,
+    /// Where the next one begins.
+    pub next: Option<Vec<u8>>,
+}
+
+/// `sys/secrets/copy/PATH` and `move/PATH`: one batch. The first answer has the survey as well.
+pub fn handle(
+    ctx: &mut Context<'_>,
+    (acl, requester): (&Acl, Requester<'_>),
+    table: &MountTable,
+    path: &str,
+    request: &Map<String, Value>,
+    moves: bool,
+) -> Result<Plan, Error> {
+    let flag = |name| Ok::<_, Error>(fields::boolean(request, name)?.unwrap_or(false));
+    let to = fields::text(request, "to")?.filter(|to| !to.is_empty()).ok_or_else(|| Error::invalid("missing to"))?;
+    let selection = match (flag("recursive")?, flag("folder_only")?) {
+        (false, _) => Selection::Secret,
+        (true, true) => Selection::Folder,
+        (true, false) => Selection::Tree,
+    };
+    let (source, mut target) = (Location::find(table, path)?, Location::find(table, &to)?);
+    // As `cp` does, if the target is a folder.
+    if selection == Selection::Secret && (to.ends_with('/') || target.path.is_none()) {
+        target.path = Some(target.join(source.join("")?.segments().last().unwrap_or_default())?);
+    }
+    let shown_target = target.shown();
+    let transfer = Transfer { acl, requester, source, backup: None, target, selection, moves };
+    let from = fields::cursor(request)?;
+    let mut data = match from {
+        None => json!(transfer.survey(ctx)?),
+        Some(_) => json!({}),
+    };
+    data["to"] = shown_target.into();
+    let warnings = Vec::from_iter(transfer.warning());
+    if flag("dry_run")? {
+        return Ok(Reply { warnings, ..Reply::json(&data) }.into());
+    }
+    let Batch { txn, written, next } = transfer.next_batch(ctx, from.as_deref())?;
+    (data["written"], data["next"]) = (written.into(), next.map(hex::encode).into());
+    Ok(Plan { txn, reply: Reply { warnings, ..Reply::json(&data) } })
+}
+
+impl<'a> Transfer<'a> {
+    /// Checks every secret, so that a transfer that would stop halfway does not begin.
+    pub fn survey(&self, ctx: &mut Context<'_>) -> Result<Survey, Error> {
+        let (mut survey, mut from) = (Survey::default(), None);
+        loop {
+            let (secrets, next) = self.sources(ctx, from.as_deref(), BATCH_SECRETS)?;
+            for secret in &secrets {
+                let Some(path) = self.check(ctx, secret)? else {
+                    survey.unchanged += 1;
+                    continue;
+                };
+                survey.total += 1;
+                if survey.paths.len() < NAMED_MAX {
+                    survey.paths.push(format!("{}{}", self.target.mount.path(), path.as_str()));
+                }
+            }
+            from = next;
+            if from.is_none() {
+                break;
+            }
+        }
+        if survey.total + survey.unchanged == 0 {
+            return Err(self.nothing_there());
+        }
+        survey.paths.sort_unstable();
+        Ok(survey)
+    }
+
+    pub fn next_batch(&self, ctx: &mut Context<'_>, from: Option<&[u8]>) -> Result<Batch, Error> {
+        let (secrets, mut next) = self.sources(ctx, from, BATCH_SECRETS)?;
+        let (mut txn, mut written, mut bytes) = (Txn::default(), 0, 0);
+        let author = Author::of(self.requester);
+        for (done, secret) in secrets.iter().enumerate() {
+            if bytes >= BATCH_BYTES {
+                next = self.sources(ctx, from, done)?.1;
+                break;
+            }
+            let Some(path) = self.check(ctx, secret)? else { continue };
+            let whole = self.at_source(ctx, |ctx| secret.export(ctx))?;
+            secret.copy_to(ctx, &mut txn, (self.target.mount, &path), &whole, &author)?;
+            if self.moves {
+                if let Some(hour_ms) = last_read::of(ctx, secret.mount, &secret.path)? {
+                    last_read::put(ctx, &mut txn, self.target.mount, &path, hour_ms)?;
+                }
+                secret.remove(ctx, &mut txn)?;
+            } else if self.backup.is_none() {
+                secret.require(ctx, &mut txn)?;
+            }
+            (written, bytes) = (written + 1, bytes + whole.bytes);
+        }
+        if written > 0 {
+            txn.append(self.target.mount.guarded_txn(ctx));
+        }
+        Ok(Batch { txn, written, next })
+    }
+
+    pub fn warning(&self) -> Option<String> {
+        let loses_history = self.source.mount.is_versioned() && !self.target.mount.is_versioned() && !self.moves;
+        loses_history.then(|| format!("{} keeps no versions: it gets only the newest", self.target.mount.path()))
+    }
+
+    fn at_source<T>(&self, ctx: &mut Context<'_>, read: impl FnOnce(&Context<'_>) -> T) -> T {
+        let Context { barrier, now_ms, agreed_ms, .. } = *ctx;
+        read(&Context { view: self.backup.unwrap_or(ctx.view), barrier, now_ms, agreed_ms, rng: &mut *ctx.rng })
+    }
+
+    /// Up to `count_max` of the selected secrets, and the key at which there are more.
+    fn sources(
+        &self,
+        ctx: &mut Context<'_>,
+        from: Option<&[u8]>,
+        count_max: usize,
+    ) -> Result<(Vec<Secret<'a>>, Option<Vec<u8>>), Error> {
+        let Location { mount, path } = &self.source;
+        // Before anything is looked up: the answer must not tell others whether it exists.
+        let may_browse = rights::may_name(self.acl, mount, &self.source.join("-")?);
+        match path {
+            Some(path) if self.selection == Selection::Secret || (self.selection == Selection::Tree && !may_browse) => {
+                rights::require_read(self.acl, mount, path)?;
+                let found = self.at_source(ctx, |ctx| Secret::find(ctx, mount, path.clone()))?;
+                if found.is_some() || self.selection == Selection::Secret {
+                    return Ok((Vec::from_iter(found), None));
+                }
+            }
+            _ => {}
+        }
+        let hidden = || Error::refused(format!("permission denied: this needs list on all folders of {}", self.source.shown()));
+        if !may_browse {
+            return Err(hidden());
+        }
+        let mut secrets = Vec::new();
+        let visit = |secret: Secret<'a>| {
+            let is_own = Some(&secret.path) == path.as_ref();
+            if secrets.len() == count_max {
+                return Ok(ControlFlow::Break(()));
+            }
+            if !is_own && !rights::may_name(self.acl, mount, &secret.path) {
+                return Err(hidden());
+            }
+            if !is_own || self.selection == Selection::Tree {
+                secrets.push(secret);
+            }
+            Ok(ControlFlow::Continue(()))
+        };
+        let next = self.at_source(ctx, |ctx| self.source.each(ctx, from, visit))?;
+        Ok((secrets, next))
+    }
+
+    /// The new path of a secret; `None`: the target has it already.
+    fn check(&self, ctx: &mut Context<'_>, secret: &Secret<'_>) -> Result<Option<SecretPath>, Error> {
+        let mount = self.target.mount;
+        let path = self.target.join(self.source.relative(&secret.path).unwrap_or_default())?;
+        let is_inside = match self.selection {
+            Selection::Secret => path == secret.path,
+            _ => self.source.relative(&path).is_some(),
+        };
+        if is_inside && self.backup.is_none() && mount.uuid() == secret.mount.uuid() {
+            return Err(Error::invalid(format!("{} cannot go into itself: choose another target", self.source.shown())));
+        }
+        rights::require_copy(self.acl, secret, (mount, &path), ctx.now_ms)?;
+        if self.moves {
+            self.check_move(ctx, secret)?;
+        }
+        let Some(existing) = Secret::find(ctx, mount, path.clone())? else { return Ok(Some(path)) };
+        if !self.moves && rights::may_read(self.acl, mount, "data", &path) && self.is_same(ctx, secret, &existing)? {
+            return Ok(None);
+        }
+        Err(Error::invalid(format!(
+            "{} exists already, and nothing is overwritten: delete it first, or choose another target",
+            existing.shown()
+        )))
+    }
+
+    fn check_move(&self, ctx: &Context<'_>, secret: &Secret<'_>) -> Result<(), Error> {
+        rights::require_delete(self.acl, secret.mount, &secret.path)?;
+        secret.mount.check_deletable(secret.path.as_str())?;
+        let Some(meta) = &secret.meta else { return Ok(()) };
+        if v2::whole::is_rotated(ctx, secret.mount, &secret.path)? {
+            return Err(Error::invalid(format!(
+                "{} is rotated, and its rotation knows it by its path: delete the rotation first",
+                secret.shown()
+            )));
+        }
+        if !self.target.mount.is_versioned() && (Meta::has_settings(meta) || meta.stored_versions().count() != 1) {
+            return Err(Error::invalid(format!(
+                "{} would lose its older versions or its metadata, since {} keeps none: copy it, and then delete it",
+                secret.shown(),
+                self.target.mount.path()
+            )));
+        }
+        Ok(())
+    }
+
+    /// Whether both have the same data, in as many versions as both mounts keep.
+    fn is_same(&self, ctx: &mut Context<'_>, source: &Secret<'_>, target: &Secret<'_>) -> Result<bool, Error> {
+        let now_ms = ctx.now_ms;
+        let compared = |secret: &Secret<'_>| match source.meta.is_some() && target.meta.is_some() {
+            true => secret.stored_versions(),
+            false => Vec::from_iter(secret.readable_version(now_ms)),
+        };
+        let (ours, theirs) = (compared(source), compared(target));
+        for (our, their) in ours.iter().zip(&theirs) {
+            if source.is_readable(*our, now_ms) != target.is_readable(*their, now_ms)
+                || self.at_source(ctx, |ctx| source.read(ctx, *our))? != target.read(ctx, *their)?
+            {
+                return Ok(false);
+            }
+        }
+        Ok(ours.len() == theirs.len())
+    }
+
+    fn nothing_there(&self) -> Error {
+        let shown = self.source.shown();
+        Error::invalid(match (self.backup, self.selection) {
+            (Some(_), _) => format!("the backup has no secret at or below {shown}"),
+            (None, Selection::Secret) => format!("there is no secret at {shown}: for a folder, use -recursive"),
+            (None, _) => format!("there is no secret at or below {shown}"),
+        })
+    }
+}

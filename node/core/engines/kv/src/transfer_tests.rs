@@ -1,0 +1,1 @@
+//! Tests of copies, moves, the trash and questions.

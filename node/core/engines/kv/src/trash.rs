@@ -1,0 +1,171 @@
+//! Lists, restores and purges the secrets in the trash.
+
+use std::ops::ControlFlow;
+
+use conclave_access::policy::Acl;
+use conclave_kernel::plan::Requester;
+use conclave_kernel::sorted_page::SortedPage;
+use conclave_kernel::time::time_text;
+use conclave_kernel::{Context, Error, MountTable, Plan, Reply, Stored, fields};
+use conclave_proto::log::Txn;
+use conclave_proto::path::SecretPath;
+use serde_json::{Map, Value, json};
+
+use crate::store::{Location, Secret};
+use crate::trashed::{self, Entry};
+use crate::v2::Author;
+use crate::rights;
+
+/// A batch ends with so many paths, or with the one that brings it to so many bytes.
+const BATCH_PATHS: usize = 256;
+const BATCH_BYTES: usize = 1024 * 1024;
+
+type Selected = Vec<(SecretPath, Vec<Stored<Entry>>)>;
+
+/// Adds the secrets whose paths begin with `prefix`.
+pub fn list(
+    ctx: &Context<'_>,
+    acl: &Acl,
+    table: &MountTable,
+    prefix: &str,
+    page: &mut SortedPage,
+) -> Result<(), Error> {
+    let may_match = |path: &str| path.starts_with(prefix) || prefix.starts_with(path);
+    for mount in table.iter().filter(|mount| mount.is_kv() && may_match(mount.path())) {
+        trashed::each(ctx, (mount, None), None, |path, entries| {
+            let shown = format!("{}{}", mount.path(), path.as_str());
+            if shown.starts_with(prefix) && rights::may_name(acl, mount, &path) {
+                for Stored { value: entry, expires_at_ms, .. } in entries {
+                    page.add(format!("{shown} {:020} {}", entry.deleted_ms, entry.id), || {
+                        json!({
+                            "path": shown,
+                            "type": "secret",
+                            "id": entry.id,
+                            "versions": entry.version_count(),
+                            "deleted_by": entry.deleted_by,
+                            "deleted_time": time_text(entry.deleted_ms),
+                            "purge_time": time_text(expires_at_ms),
+                        })
+                    });
+                }
+            }
+            Ok(ControlFlow::Continue(()))
+        })?;
+    }
+    Ok(())
+}
+
+/// One batch of a request to restore or purge.
+pub struct Selection<'a> {
+    acl: &'a Acl,
+    source: Location<'a>,
+    is_recursive: bool,
+    id: Option<String>,
+    from: Option<Vec<u8>>,
+    is_dry_run: bool,
+}
+
+impl<'a> Selection<'a> {
+    pub fn of(acl: &'a Acl, source: Location<'a>, request: &Map<String, Value>) -> Result<Self, Error> {
+        let flag = |name| Ok::<_, Error>(fields::boolean(request, name)?.unwrap_or(false));
+        Ok(Self {
+            acl,
+            source,
+            is_recursive: flag("recursive")?,
+            id: fields::text(request, "id")?,
+            from: fields::cursor(request)?,
+            is_dry_run: flag("dry_run")?,
+        })
+    }
+
+    /// Restores the newest entry of each path. In a folder, those whose path is in use stay in the trash, and are counted.
+    pub fn plan_restore(
+        &self,
+        ctx: &mut Context<'_>,
+        requester: Requester<'_>,
+        target: Option<Location<'_>>,
+    ) -> Result<Plan, Error> {
+        let target = target.unwrap_or_else(|| self.source.clone());
+        let (selected, mut next) = self.select(ctx, BATCH_PATHS, rights::require_read)?;
+        let mut txn = target.mount.guarded_txn(ctx);
+        let (mut restored, mut in_use, mut bytes) = (0_u64, 0_u64, 0);
+        for (done, (path, entries)) in selected.iter().enumerate() {
+            if bytes >= BATCH_BYTES {
+                next = self.select(ctx, done, rights::require_read)?.1;
+                break;
+            }
+            let Some(entry) = entries.last() else { continue };
+            let whole = entry.value.load(ctx, self.source.mount)?;
+            let secret = Secret::of_whole(self.source.mount, path.clone(), &whole)?;
+            let new_path = target.join(self.source.relative(path).unwrap_or_default())?;
+            rights::require_copy(self.acl, &secret, (target.mount, &new_path), ctx.now_ms)?;
+            if secret.meta.is_some() && !target.mount.is_versioned() {
+                return Err(Error::invalid(format!("{} keeps no versions: choose another target", target.mount.path())));
+            }
+            match Secret::find(ctx, target.mount, new_path.clone())? {
+                Some(_) if self.is_recursive => in_use += 1,
+                Some(existing) => {
+                    let message = format!("{} is in use: restore it to another path, with -to", existing.shown());
+                    return Err(Error::invalid(message));
+                }
+                None => {
+                    secret.copy_to(ctx, &mut txn, (target.mount, &new_path), &whole, &Author::of(requester))?;
+                    trashed::remove(ctx, &mut txn, self.source.mount, path, entry);
+                    (restored, bytes) = (restored + 1, bytes + whole.bytes);
+                }
+            }
+        }
+        Ok(self.answer(txn, json!({ "secrets": restored, "in_use": in_use }), next))
+    }
+
+    /// Purges all entries of each path.
+    pub fn plan_purge(&self, ctx: &Context<'_>) -> Result<Plan, Error> {
+        let (selected, next) = self.select(ctx, BATCH_PATHS, rights::require_delete)?;
+        let mut txn = Txn::default();
+        for (path, entries) in &selected {
+            entries.iter().for_each(|entry| trashed::remove(ctx, &mut txn, self.source.mount, path, entry));
+        }
+        let purged: usize = selected.iter().map(|(_, entries)| entries.len()).sum();
+        Ok(self.answer(txn, json!({ "secrets": purged }), next))
+    }
+
+    fn answer(&self, txn: Txn, mut data: Value, next: Option<Vec<u8>>) -> Plan {
+        data["next"] = next.map(hex::encode).into();
+        let txn = if self.is_dry_run || txn.writes.is_empty() { Txn::default() } else { txn };
+        Plan { txn, reply: Reply::json(&data) }
+    }
+
+    /// Up to `count_max` paths with their entries, and the key at which there are more.
+    fn select(
+        &self,
+        ctx: &Context<'_>,
+        count_max: usize,
+        require: fn(&Acl, &conclave_kernel::Mount, &SecretPath) -> Result<(), Error>,
+    ) -> Result<(Selected, Option<Vec<u8>>), Error> {
+        let (mount, mut selected, mut next) = (self.source.mount, Vec::new(), None);
+        let mut add = |path: SecretPath, mut entries: Vec<Stored<Entry>>| {
+            if selected.len() == count_max {
+                return Ok(ControlFlow::Break(()));
+            }
+            require(self.acl, mount, &path)?;
+            entries.retain(|entry| self.id.as_ref().is_none_or(|id| entry.value.id == *id));
+            selected.extend((!entries.is_empty()).then_some((path, entries)));
+            Ok(ControlFlow::Continue(()))
+        };
+        match &self.source.path {
+            _ if self.is_recursive => {
+                let folder = (mount, self.source.path.as_ref());
+                next = trashed::each(ctx, folder, self.from.as_deref(), |path, entries| {
+                    if rights::may_name(self.acl, mount, &path) { add(path, entries) } else { Ok(ControlFlow::Continue(())) }
+                })?;
+            }
+            Some(path) => drop(add(path.clone(), trashed::at(ctx, mount, path)?)?),
+            None => {}
+        }
+        if selected.is_empty() && self.from.is_none() {
+            let (shown, hint) = (self.source.shown(), if self.is_recursive { "" } else { ". For a folder, use -recursive" });
+            return Err(Error::invalid(format!("the trash has nothing at {shown}: see 'conclave trash list'{hint}")));
+        }
+        Ok((selected, next))
+    }
+}

@@ -1,0 +1,137 @@
+//! The records of secrets in the trash. They expire when their retention ends.
+//!
+//! ```text
+//! TrashedSecret   [mount uuid, path..., \, id]   who deleted it, and when
+//! TrashedVersion  [mount uuid, id, version]      its JSON text; version 0 is KV v2's metadata
+//! ```
+//!
+//! No path has a backslash, so the entries of one path lie side by side, apart from those of the paths below it.
+
+use std::ops::ControlFlow;
+
+use conclave_kernel::context::new_uuid;
+use conclave_kernel::crypto::{Kind, after_prefix, parent_key};
+use conclave_kernel::scan::scan;
+use conclave_kernel::trash::{Deletion, undo_hint};
+use conclave_kernel::{Context, Error, Mount, Reply, Request, Stored, stored};
+use conclave_proto::log::Txn;
+use conclave_proto::path::SecretPath;
+use serde::{Deserialize, Serialize};
+
+use crate::records;
+use crate::whole::WholeSecret;
+
+const MARK: &str = "\\";
+const METADATA: u64 = 0;
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Entry {
+    pub(crate) id: String,
+    pub(crate) deleted_ms: u64,
+    pub(crate) deleted_by: String,
+    /// The numbers of its `TrashedVersion` records.
+    records: Vec<u64>,
+}
+
+/// Moves what `load` returns into the trash, if there is one and the request does not skip it. The caller deletes the secret.
+pub(crate) fn keep(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    (mount, path): (&Mount, &SecretPath),
+    request: &Request<'_>,
+    load: impl FnOnce(&Context<'_>) -> Result<WholeSecret, Error>,
+) -> Result<Reply, Error> {
+    let deletion = Deletion::of(request.query, request.requester)?;
+    let Some(purge_ms) = deletion.purge_ms(mount.trash_retention_s, ctx.now_ms) else {
+        return Ok(Reply::no_content());
+    };
+    let (secret, id) = (load(ctx)?, new_uuid(ctx));
+    let mut records = Vec::new();
+    for (number, payload) in secret.metadata.iter().map(|payload| (&METADATA, payload)).chain(&secret.versions) {
+        let key = version_key(ctx, mount, &id, *number);
+        let sealed = ctx.barrier.seal(&key, "", payload, ctx.rng)?;
+        txn.put_until(key, sealed, purge_ms);
+        records.push(*number);
+    }
+    let key = entry_key(ctx, mount, path, &id);
+    let entry = Entry { id, deleted_ms: ctx.now_ms, deleted_by: deletion.by, records };
+    stored::put(ctx, txn, &key, path.as_str(), &entry, purge_ms)?;
+    let hint = undo_hint(&format!("{}{}", mount.path(), path.as_str()), purge_ms);
+    Ok(Reply { warnings: vec![hint], ..Reply::no_content() })
+}
+
+/// Calls `visit` with each path at or below `folder` that has entries, and those, the newest last. As [`scan`] otherwise.
+pub(crate) fn each(
+    ctx: &Context<'_>,
+    (mount, folder): (&Mount, Option<&SecretPath>),
+    from: Option<&[u8]>,
+    mut visit: impl FnMut(SecretPath, Vec<Stored<Entry>>) -> Result<ControlFlow<()>, Error>,
+) -> Result<Option<Vec<u8>>, Error> {
+    let below = folder.into_iter().flat_map(SecretPath::segments);
+    let prefix = ctx.barrier.key(Kind::TrashedSecret, std::iter::once(mount.uuid()).chain(below));
+    let mut from = from.map_or_else(|| prefix.clone(), <[u8]>::to_vec);
+    let mut cursor = ctx.view.cursor();
+    while let Some((key, record)) = cursor.seek(&from)?.filter(|(key, _)| key.starts_with(&prefix)) {
+        let of_path = parent_key(&key).ok_or_else(stored::unknown)?;
+        let path = SecretPath::parse(&ctx.barrier.open(&key, &record.sealed)?.path).map_err(|_| stored::unknown())?;
+        let entries = entries_below(ctx, of_path)?;
+        if !entries.is_empty() && visit(path, entries)?.is_break() {
+            return Ok(Some(of_path.to_vec()));
+        }
+        let Some(beyond) = after_prefix(of_path) else { break };
+        from = beyond;
+    }
+    Ok(None)
+}
+
+/// The entries of one path, the newest last.
+pub(crate) fn at(ctx: &Context<'_>, mount: &Mount, path: &SecretPath) -> Result<Vec<Stored<Entry>>, Error> {
+    let segments = std::iter::once(mount.uuid()).chain(path.segments()).chain([MARK]);
+    entries_below(ctx, &ctx.barrier.key(Kind::TrashedSecret, segments))
+}
+
+fn entries_below(ctx: &Context<'_>, prefix: &[u8]) -> Result<Vec<Stored<Entry>>, Error> {
+    let mut entries: Vec<Stored<Entry>> = Vec::new();
+    scan(ctx.view, prefix, None, |key, _| {
+        entries.extend(stored::load(ctx.view, ctx.barrier, key, ctx.now_ms)?);
+        Ok(ControlFlow::Continue(()))
+    })?;
+    entries.sort_by_key(|entry| (entry.value.deleted_ms, entry.revision));
+    Ok(entries)
+}
+
+impl Entry {
+    /// Versions that are not destroyed.
+    pub(crate) fn version_count(&self) -> usize {
+        self.records.iter().filter(|number| **number != METADATA).count()
+    }
+
+    pub(crate) fn load(&self, ctx: &Context<'_>, mount: &Mount) -> Result<WholeSecret, Error> {
+        let mut secret = WholeSecret::default();
+        for number in &self.records {
+            let found = records::read(ctx, &version_key(ctx, mount, &self.id, *number))?;
+            let found = found.ok_or_else(|| Error::Corrupt("a version in the trash has no record".to_owned()))?;
+            match *number {
+                METADATA => secret.metadata = Some(found.payload),
+                number => secret.add(ctx, number, found.payload)?,
+            }
+        }
+        Ok(secret)
+    }
+}
+
+pub(crate) fn remove(ctx: &Context<'_>, txn: &mut Txn, mount: &Mount, path: &SecretPath, entry: &Stored<Entry>) {
+    let Entry { id, records, .. } = &entry.value;
+    let key = entry_key(ctx, mount, path, id);
+    txn.require(key.clone(), entry.revision);
+    txn.delete(key);
+    records.iter().for_each(|number| txn.delete(version_key(ctx, mount, id, *number)));
+}
+
+fn entry_key(ctx: &Context<'_>, mount: &Mount, path: &SecretPath, id: &str) -> Vec<u8> {
+    ctx.barrier.key(Kind::TrashedSecret, std::iter::once(mount.uuid()).chain(path.segments()).chain([MARK, id]))
+}
+
+fn version_key(ctx: &Context<'_>, mount: &Mount, id: &str, number: u64) -> Vec<u8> {
+    ctx.barrier.key(Kind::TrashedVersion, [mount.uuid(), id, &number.to_string()])
+}

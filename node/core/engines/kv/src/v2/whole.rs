@@ -1,0 +1,121 @@
+//! A secret of KV v2 as a whole: reads, creates and removes it with all its versions, and describes it.
+
+use std::collections::BTreeMap;
+
+use conclave_kernel::{Context, Error, Mount};
+use conclave_proto::log::Txn;
+use conclave_proto::path::SecretPath;
+
+use super::{Author, Meta, Slot, data, rotation};
+use crate::whole::WholeSecret;
+use crate::{last_read, records};
+
+pub(crate) fn meta(ctx: &Context<'_>, mount: &Mount, path: &SecretPath) -> Result<Option<Meta>, Error> {
+    Ok(Slot::load(ctx, mount, path)?.meta)
+}
+
+pub(crate) fn export(ctx: &Context<'_>, mount: &Mount, path: &SecretPath) -> Result<Option<WholeSecret>, Error> {
+    let slot = Slot::load(ctx, mount, path)?;
+    let Some(meta) = &slot.meta else { return Ok(None) };
+    let mut whole = WholeSecret { metadata: Some(meta.to_payload()), ..WholeSecret::default() };
+    for number in meta.stored_versions() {
+        whole.add(ctx, number, data::read_version(ctx, &slot, number)?.payload)?;
+    }
+    Ok(Some(whole))
+}
+
+/// Writes a secret at a path that must be free. `author` counts for one that had no versions.
+pub(crate) fn create(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    (mount, path): (&Mount, &SecretPath),
+    secret: &WholeSecret,
+    author: &Author,
+) -> Result<(), Error> {
+    let slot = Slot::load(ctx, mount, path)?;
+    let mut meta = match &secret.metadata {
+        Some(payload) => Meta::from_payload(payload)?,
+        None => {
+            let mut meta = Meta::new(ctx.now_ms);
+            let number = meta.push_version(ctx.now_ms, None);
+            meta.set_author(number, author);
+            meta
+        }
+    };
+    // A copy must not escape the mount's automatic deletion.
+    if mount.kv_config().delete_version_after_s > 0 {
+        let deletion_ms = meta.deletion_of_version_made(ctx.now_ms, mount.kv_config());
+        let lasting: Vec<_> = meta.versions().filter(|version| version.deletion_ms.is_none()).collect();
+        lasting.iter().for_each(|version| meta.set_deletion(version.number, deletion_ms));
+    }
+    txn.require(slot.address.key.clone(), 0);
+    slot.put_meta(ctx, txn, &meta)?;
+    for (number, text) in &secret.versions {
+        records::put(ctx, txn, &slot.version_address(ctx, *number), text).map_err(crate::of_secret)?;
+    }
+    Ok(())
+}
+
+/// Deletes a secret for good. Returns whether there is one.
+pub(crate) fn remove(ctx: &mut Context<'_>, txn: &mut Txn, mount: &Mount, path: &SecretPath) -> Result<bool, Error> {
+    let slot = Slot::load(ctx, mount, path)?;
+    let Some(meta) = &slot.meta else { return Ok(false) };
+    mount.check_deletable(path.as_str())?;
+    let mut own = slot.txn(ctx)?;
+    own.delete(slot.address.key.clone());
+    meta.stored_versions().for_each(|number| slot.delete_version(ctx, &mut own, number));
+    rotation::end(ctx, &mut own, mount, path)?;
+    last_read::forget(ctx, &mut own, mount, path)?;
+    txn.append(own);
+    Ok(true)
+}
+
+pub(crate) fn is_rotated(ctx: &Context<'_>, mount: &Mount, path: &SecretPath) -> Result<bool, Error> {
+    rotation::is_there(ctx, mount, &format!("{}/{}", rotation::AREA, path.as_str()))
+}
+
+impl Meta {
+    pub(crate) fn newest_version(&self) -> u64 {
+        self.current_version
+    }
+
+    /// The newest version, unless it is deleted or destroyed.
+    pub(crate) fn readable_version(&self, now_ms: u64) -> Option<u64> {
+        Some(self.current_version).filter(|number| self.is_readable(*number, now_ms))
+    }
+
+    pub(crate) fn is_readable(&self, number: u64, now_ms: u64) -> bool {
+        self.version(number).is_some_and(|version| version.is_readable(now_ms))
+    }
+
+    /// Those that are not destroyed.
+    pub(crate) fn stored_versions(&self) -> impl Iterator<Item = u64> {
+        self.versions().filter(|version| !version.destroyed).map(|version| version.number)
+    }
+
+    pub(crate) fn first_written_ms(&self) -> u64 {
+        self.created_ms
+    }
+
+    /// When the newest version was written.
+    pub(crate) fn written_ms(&self) -> u64 {
+        self.version(self.current_version).map_or(self.created_ms, |version| version.created_ms)
+    }
+
+    pub(crate) fn author(&self, number: u64) -> Option<Author> {
+        self.authors().of(number).cloned()
+    }
+
+    pub(crate) fn labels(&self) -> &BTreeMap<String, String> {
+        &self.custom_metadata
+    }
+
+    /// Whether it has anything that only `metadata/` sets.
+    pub(crate) fn has_settings(&self) -> bool {
+        self.max_versions > 0
+            || self.cas_required
+            || self.metadata_cas_required
+            || self.delete_version_after_s != 0
+            || !self.custom_metadata.is_empty()
+    }
+}

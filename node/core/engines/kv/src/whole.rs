@@ -1,0 +1,36 @@
+//! A secret with all its versions, as it is copied, moved and kept in the trash.
+
+use std::collections::BTreeMap;
+
+use conclave_kernel::{Context, Error};
+use zeroize::Zeroizing;
+
+/// Bytes of all versions together at most: they are written in one transaction.
+const BYTES_MAX: usize = 16 * 1024 * 1024;
+/// Bytes that take as long to decrypt and encrypt as a record takes to read.
+const BYTES_PER_STEP: usize = 1_024;
+
+#[derive(Default)]
+pub(crate) struct WholeSecret {
+    /// The payload of KV v2's metadata record; `None`: it is of KV v1, and has the one version 1.
+    pub(crate) metadata: Option<Zeroizing<Vec<u8>>>,
+    /// The JSON text of each version that is not destroyed.
+    pub(crate) versions: BTreeMap<u64, Zeroizing<Vec<u8>>>,
+    pub(crate) bytes: usize,
+}
+
+impl WholeSecret {
+    pub(crate) fn add(&mut self, ctx: &Context<'_>, number: u64, text: Zeroizing<Vec<u8>>) -> Result<(), Error> {
+        self.bytes += text.len();
+        if self.bytes > BYTES_MAX {
+            return Err(Error::TooLarge(format!(
+                "the versions of a secret have more than {} MiB together, which is too much to copy or move, also \
+                 into the trash: destroy old versions first, or delete it with -purge",
+                BYTES_MAX >> 20
+            )));
+        }
+        ctx.view.spend(1 + text.len() / BYTES_PER_STEP)?;
+        self.versions.insert(number, text);
+        Ok(())
+    }
+}

@@ -1,0 +1,31 @@
+//! Secrets as parsed JSON, which is wiped from memory after use.
+
+use conclave_kernel::Error;
+use serde_json::Value;
+use zeroize::Zeroize as _;
+
+/// A parsed secret: its texts are wiped when it is dropped.
+pub(crate) struct WipedValue(pub(crate) Value);
+
+impl WipedValue {
+    pub(crate) fn parse(json_text: &[u8]) -> Result<Self, Error> {
+        serde_json::from_slice(json_text)
+            .map(Self)
+            .map_err(|_| Error::Corrupt("a version's record is not JSON".to_owned()))
+    }
+}
+
+impl Drop for WipedValue {
+    fn drop(&mut self) {
+        wipe(&mut self.0);
+    }
+}
+
+pub(crate) fn wipe(value: &mut Value) {
+    match value {
+        Value::String(text) => text.zeroize(),
+        Value::Array(items) => items.iter_mut().for_each(wipe),
+        Value::Object(fields) => fields.values_mut().for_each(wipe),
+        Value::Null | Value::Bool(_) | Value::Number(_) => {}
+    }
+}

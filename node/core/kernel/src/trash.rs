@@ -1,0 +1,38 @@
+//! What mounts and secrets have in common when they are deleted: they move to the trash, if the cluster has one.
+
+use crate::error::Error;
+use crate::fields;
+use crate::plan::Requester;
+use crate::query::Query;
+use crate::time::time_text;
+
+/// The first storage format whose releases know the trash, protected paths and last reads.
+pub const SINCE_FORMAT: u32 = 7;
+/// The retention of a new cluster.
+pub const RETENTION_DEFAULT_S: u64 = 7 * 86_400;
+/// The query parameter by which a deletion skips the trash.
+pub const PURGE: &str = "purge";
+
+/// How something is deleted, and by whom.
+#[derive(Default)]
+pub struct Deletion {
+    pub skips_trash: bool,
+    pub by: String,
+}
+
+impl Deletion {
+    pub fn of(query: &Query, requester: Requester<'_>) -> Result<Self, Error> {
+        let skips_trash = fields::boolean(&query.fields(), PURGE)?.unwrap_or(false);
+        Ok(Self { skips_trash, by: requester.name() })
+    }
+
+    /// Until when the trash keeps what is deleted now, in Unix milliseconds; `None`: not at all.
+    pub fn purge_ms(&self, retention_s: u64, now_ms: u64) -> Option<u64> {
+        (retention_s > 0 && !self.skips_trash).then(|| now_ms.saturating_add(retention_s.saturating_mul(1_000)))
+    }
+}
+
+/// Tells the client how to undo a deletion.
+pub fn undo_hint(path: &str, purge_ms: u64) -> String {
+    format!("It is in the trash until {}: conclave trash restore {path}", time_text(purge_ms / 1_000 * 1_000))
+}

@@ -1,0 +1,199 @@
+//! Mounts in the trash, and its settings. Such a mount has only left the table's list of paths: its records stay where they are.
+
+use conclave_access::policy::{Acl, Right};
+use conclave_access::token::mount_root;
+use conclave_kernel::context::new_uuid;
+use conclave_kernel::mount::auth::{AUTH_PREFIX, TOKEN_PATH, is_below};
+use conclave_kernel::mount::record::{MountRecord, TrashedMount};
+use conclave_kernel::mount::{DROPPED_MAX, with_slash};
+use conclave_kernel::sorted_page::SortedPage;
+use conclave_kernel::time::time_text;
+use conclave_kernel::trash::{Deletion, undo_hint};
+use conclave_kernel::{Context, Error, Mount, MountTable, Operation, Plan, Reply, due, fields};
+use conclave_proto::log::Txn;
+use serde_json::{Map, Value, json};
+
+use super::change::{is_reserved, mount_path, plan_insert};
+
+/// Mounts in the trash at most: they are in the mount table.
+const TRASHED_MAX: usize = 256;
+const RETENTION_S_MAX: u64 = 366 * 86_400;
+/// How long the records of a mount stay whose restore from a backup was interrupted.
+const INCOMPLETE_MS: u64 = 86_400_000;
+
+/// Puts a mount that was taken out of the table into the trash, or has its records deleted. Returns what the client should know.
+pub(super) fn dispose(
+    table: &mut MountTable,
+    mount: &Mount,
+    deletion: &Deletion,
+    now_ms: u64,
+) -> Result<Vec<String>, Error> {
+    let Some(purge_ms) = deletion.purge_ms(table.trash_retention_s, now_ms) else {
+        return drop_records(table, mount.uuid().to_owned()).map(|()| Vec::new());
+    };
+    let mut warnings = vec![undo_hint(mount.path(), purge_ms)];
+    if table.trashed.len() >= TRASHED_MAX {
+        let oldest = table.trashed.remove(0);
+        drop_records(table, oldest.record.uuid)?;
+        warnings.push(format!("The trash holds at most {TRASHED_MAX} mounts: the oldest was purged"));
+    }
+    let (record, deleted_by) = (mount.record.clone(), deletion.by.clone());
+    table.trashed.push(TrashedMount { record, deleted_ms: now_ms, purge_ms, deleted_by, is_incomplete: false });
+    Ok(warnings)
+}
+
+fn drop_records(table: &mut MountTable, uuid: String) -> Result<(), Error> {
+    if table.dropped.len() >= DROPPED_MAX {
+        return Err(Error::invalid(format!(
+            "the data of {DROPPED_MAX} disabled mounts is still being deleted: try again later"
+        )));
+    }
+    table.dropped.push(uuid);
+    Ok(())
+}
+
+/// Purges a mount whose retention is over.
+pub(super) fn plan_expiry(ctx: &mut Context<'_>, table: &MountTable) -> Result<Option<Txn>, Error> {
+    let due = table.trashed.iter().find(|trashed| trashed.purge_ms <= ctx.now_ms);
+    due.filter(|_| table.dropped.len() < DROPPED_MAX).map(|due| plan_drop(ctx, table, &[due])).transpose()
+}
+
+fn plan_drop(ctx: &mut Context<'_>, table: &MountTable, purged: &[&TrashedMount]) -> Result<Txn, Error> {
+    let mut table = table.clone();
+    for TrashedMount { record, .. } in purged {
+        table.trashed.retain(|other| other.record.uuid != record.uuid);
+        drop_records(&mut table, record.uuid.clone())?;
+    }
+    table.into_txn(ctx)
+}
+
+pub fn read_config(table: &MountTable) -> Reply {
+    Reply::json(&json!({ "retention": table.trash_retention_s }))
+}
+
+/// What is in the trash already keeps its time.
+pub fn plan_config(ctx: &mut Context<'_>, table: &MountTable, body: &Map<String, Value>) -> Result<Plan, Error> {
+    let retention_s = fields::seconds(body, "retention")?.filter(|seconds| *seconds <= RETENTION_S_MAX);
+    let trash_retention_s = retention_s.ok_or_else(|| Error::invalid("retention must be a duration from 0 to 366d"))?;
+    if trash_retention_s == table.trash_retention_s {
+        return Ok(Reply::no_content().into());
+    }
+    Ok(Plan { txn: MountTable { trash_retention_s, ..table.clone() }.into_txn(ctx)?, reply: Reply::no_content() })
+}
+
+/// As the lists of mounts decide it.
+pub(super) fn may_see(acl: &Acl, mount: &Mount) -> bool {
+    let list = if mount.is_auth() { "sys/auth" } else { "sys/mounts" };
+    acl.reaches_below(mount.path()) || acl.holds(&Right::new(Operation::Read, list))
+}
+
+/// Adds the mounts whose paths begin with `prefix`.
+pub fn list(acl: &Acl, table: &MountTable, now_ms: u64, prefix: &str, page: &mut SortedPage) {
+    for trashed in table.trashed.iter().filter(|trashed| trashed.purge_ms > now_ms) {
+        let record = &trashed.record;
+        if record.path.starts_with(prefix) && may_see(acl, &table.mount_of(record.clone())) {
+            page.add(format!("{} {:020} {}", record.path, trashed.deleted_ms, record.uuid), || {
+                json!({
+                    "path": record.path,
+                    "type": if trashed.is_incomplete { "incomplete mount" } else { "mount" },
+                    "engine": record.engine_type,
+                    "id": record.uuid,
+                    "deleted_by": trashed.deleted_by,
+                    "deleted_time": time_text(trashed.deleted_ms),
+                    "purge_time": time_text(trashed.purge_ms),
+                })
+            });
+        }
+    }
+}
+
+/// The mounts that were at a path, the newest last; or the one with this `id`.
+pub fn find<'t>(table: &'t MountTable, now_ms: u64, path: &str, id: Option<&str>) -> Vec<&'t TrashedMount> {
+    let path = with_slash(path);
+    let is_meant = |trashed: &&TrashedMount| {
+        trashed.record.path == path && trashed.purge_ms > now_ms && id.is_none_or(|id| trashed.record.uuid == id)
+    };
+    table.trashed.iter().filter(is_meant).collect()
+}
+
+/// The right to enable or disable a mount.
+fn mount_right(operation: Operation, path: &str) -> Right {
+    let path = path.trim_end_matches('/');
+    match path.strip_prefix(AUTH_PREFIX) {
+        Some(own) => Right::new(operation, format!("sys/auth/{own}")).with_sudo(true),
+        None => Right::new(operation, format!("sys/mounts/{path}")),
+    }
+}
+
+pub fn plan_purge(ctx: &mut Context<'_>, acl: &Acl, table: &MountTable, purged: &[&TrashedMount]) -> Result<Txn, Error> {
+    purged.iter().try_for_each(|trashed| acl.require(&mount_right(Operation::Delete, &trashed.record.path)))?;
+    plan_drop(ctx, table, purged)
+}
+
+/// Checks that the caller may bring a mount back at `to`, and that it is free. Returns it with its slash.
+pub fn check_target(acl: &Acl, table: &MountTable, record: &MountRecord, to: Option<&str>) -> Result<String, Error> {
+    let path = to.map_or_else(|| Ok(record.path.clone()), |to| mount_path(to.trim_start_matches('/')))?;
+    acl.require(&mount_right(Operation::Write, &path))?;
+    if path != record.path {
+        // Other policies apply there, as after a move.
+        acl.require(&Right::new(Operation::Write, "sys/remount").with_sudo(true))?;
+    }
+    let is_allowed = match is_below(&record.path) {
+        true => is_below(&path) && path != AUTH_PREFIX && !path.starts_with(TOKEN_PATH),
+        false => !is_reserved(&path),
+    };
+    if !is_allowed {
+        return Err(Error::invalid(format!("cannot mount {} at {path}", record.path)));
+    }
+    match table.conflict(&path) {
+        Some(conflict) => Err(Error::invalid(format!(
+            "path is already in use at {}: restore it to another path, with -to",
+            conflict.path()
+        ))),
+        None => Ok(path),
+    }
+}
+
+/// Brings a mount of the trash back at a path that [`check_target`] has accepted.
+pub fn plan_restore(ctx: &mut Context<'_>, table: &MountTable, record: &MountRecord, path: String) -> Result<Txn, Error> {
+    if let Some(other) = table.iter().find(|other| other.accessor() == record.accessor) {
+        return Err(Error::invalid(format!("{} has the same accessor: disable it first", other.path())));
+    }
+    let mut mount = table.mount_of(MountRecord { path, ..record.clone() });
+    let mut txn = Txn::default();
+    if mount.is_auth() {
+        // With the old root, revoked tokens that are not deleted yet would be valid again.
+        mount.record.token_root_id = new_uuid(ctx);
+        mount_root::put(ctx, &mut txn, mount.token_root_id())?;
+    }
+    due::unpark(ctx, &mut txn, mount.uuid())?;
+    let mut table = table.clone();
+    table.trashed.retain(|trashed| trashed.record.uuid != mount.uuid());
+    table.mounts.insert(mount.path().to_owned(), mount);
+    txn.append(table.into_txn(ctx)?);
+    Ok(txn)
+}
+
+/// Puts a mount of a backup into the trash, while its records are written. If that never ends, they are deleted with it.
+pub fn plan_incomplete(ctx: &mut Context<'_>, table: &MountTable, record: &MountRecord, by: &str) -> Result<Txn, Error> {
+    let mut table = table.clone();
+    table.trashed.push(TrashedMount {
+        record: record.clone(),
+        deleted_ms: ctx.now_ms,
+        purge_ms: ctx.now_ms + INCOMPLETE_MS,
+        deleted_by: by.to_owned(),
+        is_incomplete: true,
+    });
+    table.into_txn(ctx)
+}
+
+/// The record of an empty mount at `path` with the settings of another.
+pub fn empty_like(record: &MountRecord, path: String, now_ms: u64) -> MountRecord {
+    let (uuid, accessor, protected) = Default::default();
+    MountRecord { path, uuid, accessor, protected, created_ms: now_ms, upgrading: false, upgraded_ms: 0, ..record.clone() }
+}
+
+/// Mounts what [`empty_like`] has made.
+pub fn plan_enable(ctx: &mut Context<'_>, table: &MountTable, record: &MountRecord) -> Result<Txn, Error> {
+    Ok(plan_insert(ctx, table, record.clone(), &record.engine_type)?.0)
+}
