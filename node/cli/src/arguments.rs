@@ -7,18 +7,24 @@ use std::sync::LazyLock;
 use clap::{ArgAction, CommandFactory as _, Parser, Subcommand};
 use conclave_agent::{Agent, Run};
 
+use crate::command::access::Access;
 use crate::command::audit::Audit;
 use crate::command::auth::Auth;
 use crate::command::cluster::{Join, JoinToken};
+use crate::command::doctor::Doctor;
+use crate::command::identity::Identity;
 use crate::command::kv::Kv;
 use crate::command::lease::Lease;
 use crate::command::logical::{List, Path, Read, Unwrap, Write};
 use crate::command::login::Login;
+use crate::command::logout::Logout;
 use crate::command::operator::Operator;
 use crate::command::policy::Policy;
 use crate::command::print::Print;
+use crate::command::protect::{Protect, Unprotect};
 use crate::command::secrets::Secrets;
 use crate::command::token::Token;
+use crate::command::trash::Trash;
 use crate::command::watch::Watch;
 use crate::dev::Dev;
 use crate::import::Import;
@@ -52,6 +58,13 @@ pub enum Command {
     /// Read and write secrets in a key-value engine
     #[command(subcommand)]
     Kv(Kv),
+    /// List, restore and purge disabled mounts and deleted secrets
+    #[command(subcommand)]
+    Trash(Trash),
+    /// Protect a mount, folder or secret from deletion, or list what is protected
+    Protect(Protect),
+    /// Allow the deletion of a protected path again
+    Unprotect(Unprotect),
     /// Import a secret from a file, or everything from a running Vault or OpenBao
     Import(Import),
     /// List, enable and configure secrets engines
@@ -62,7 +75,9 @@ pub enum Command {
     Auth(Auth),
     /// Log in, and store the token for later commands
     Login(Login),
-    /// Create, look up, renew and revoke tokens
+    /// Revoke the token that a login has stored, and forget it
+    Logout(Logout),
+    /// Create, list, look up, renew and revoke tokens
     #[command(subcommand)]
     Token(Token),
     /// Inspect, renew and revoke leases
@@ -71,6 +86,12 @@ pub enum Command {
     /// Manage access policies
     #[command(subcommand)]
     Policy(Policy),
+    /// Show who may reach a path, and what somebody may reach
+    #[command(subcommand)]
+    Access(Access),
+    /// End all access of a person who leaves
+    #[command(subcommand)]
+    Identity(Identity),
     /// Print the current token, shell completions or manual pages
     #[command(subcommand)]
     Print(Print),
@@ -82,6 +103,8 @@ pub enum Command {
     Audit(Audit),
     /// Show the seal status and the leader of a node (exit code 2: sealed, 1: no response)
     Status,
+    /// Find what would hurt on a bad day, with the remedies (exit code 2: findings, 1: no answer)
+    Doctor(Doctor),
     /// List the cluster's nodes
     Members,
     /// Create a single-use token that lets a new node join the cluster

@@ -4,8 +4,10 @@ use clap::CommandFactory as _;
 use conclave_toolkit::failure::Failure;
 
 use crate::arguments::{Arguments, Command};
+use crate::command::{access, identity, logout};
 use crate::command::{
-    audit, auth, cluster, kv, lease, logical, login, operator, policy, print, secrets, status, token, watch,
+    audit, auth, cluster, doctor, kv, lease, logical, login, operator, policy, print, protect, secrets,
+    status, token, trash, watch,
 };
 use crate::local::Local;
 use crate::output::Report;
@@ -19,10 +21,16 @@ pub async fn run(command: Command, session: &Session, local: &Local) -> Result<R
     match command {
         Command::Server { .. } => Err(Failure::usage("flags of the server must follow the word \"server\"")),
         Command::Dev(dev) => dev::run(dev, session.format).await,
-        Command::Kv(kv) => kv::run(kv, &session.client()?).await,
+        Command::Kv(kv) => kv::run(kv, session).await,
+        Command::Trash(args) => trash::run(args, &session.client()?).await,
+        Command::Protect(args) => protect::protect(args, &session.client()?).await,
+        Command::Unprotect(args) => protect::unprotect(args, &session.client()?).await,
         Command::Secrets(secrets) => secrets::run(secrets, &session.client()?).await,
         Command::Auth(auth) => auth::run(auth, &session.client()?).await,
         Command::Login(login) => login::run(login, session).await,
+        Command::Logout(args) => logout::run(args, session).await,
+        Command::Access(access) => access::run(access, &session.client()?).await,
+        Command::Identity(identity) => identity::run(identity, &session.client()?).await,
         Command::Token(token) => token::run(token, &session.client()?).await,
         Command::Lease(lease) => lease::run(lease, &session.client()?).await,
         Command::Policy(policy) => policy::run(policy, session, local.policy_format).await,
@@ -31,8 +39,9 @@ pub async fn run(command: Command, session: &Session, local: &Local) -> Result<R
         Command::Unwrap(args) => logical::unwrap(args, session).await,
         Command::Patch(patch) => logical::patch(patch, &session.client()?).await,
         Command::Version => Ok(Report::text(format!("Conclave v{}\n", local.version))),
-        Command::Audit(audit) => audit::run(audit, session, local.audit_verify).await,
+        Command::Audit(audit) => audit::run(audit, session, local).await,
         Command::Status => status::run(&session.client()?).await,
+        Command::Doctor(args) => doctor::run(args, &session.client()?).await,
         Command::Members => cluster::members(&session.client()?).await,
         Command::JoinToken(join_token) => cluster::join_token(join_token, &session.client()?).await,
         Command::Join(join) => cluster::join(join, &session.client_of_new_node()?).await,

@@ -89,6 +89,16 @@ fn prompt_for(key: &str) -> Result<String, Failure> {
         .map_err(|error| Failure::local(format!("cannot read the {key}: {error}")))
 }
 
+/// A value from standard input, or at a terminal from a prompt that hides it.
+pub fn hidden_value() -> Result<String, Failure> {
+    let stdin = std::io::stdin();
+    let text = if stdin.is_terminal() { prompt_for("value")? } else { read(stdin, "standard input")? };
+    match without_bom(&text).trim() {
+        "" => Err(Failure::usage("the value is empty: give it on standard input")),
+        value => Ok(value.to_owned()),
+    }
+}
+
 /// Parses `key=value` pairs with literal values, such as mount options.
 pub fn pairs(arguments: &[String]) -> Result<BTreeMap<String, String>, Failure> {
     let pair = |argument: &String| {
@@ -146,7 +156,8 @@ fn read(source: impl Read, name: &str) -> Result<String, Failure> {
     })
 }
 
-fn object(text: &str, name: &str) -> Result<Map<String, Value>, Failure> {
+/// Parses a JSON object. `name` says in an error where the text is from.
+pub fn object(text: &str, name: &str) -> Result<Map<String, Value>, Failure> {
     // Without the parser's own message, which may quote the input.
     serde_json::from_str(without_bom(text)).map_err(|error| {
         Failure::usage(format!(

@@ -13,12 +13,14 @@ mod arguments;
 mod command;
 mod dev;
 mod dispatch;
+mod editor;
 mod import;
 mod input;
 mod local;
 mod output;
 pub mod ports;
 mod session;
+mod terminal;
 #[cfg(test)]
 mod tests;
 mod token_file;
@@ -76,7 +78,7 @@ pub fn run(args: impl IntoIterator<Item = OsString>, local: &Local) -> ExitCode 
     match outcome {
         Ok(code) => ExitCode::from(code),
         Err(failure) => {
-            eprintln!("{failure}");
+            eprintln!("{}", terminal::printable_lines(&failure.to_string()));
             ExitCode::from(failure.code())
         }
     }
@@ -91,11 +93,17 @@ fn evaluate(command: Command, session: &Session, local: &Local) -> Result<Report
 }
 
 fn print(report: &Report, session: &Session) -> Result<(), Failure> {
-    let text = report.render(session.format, session.field.as_deref())?;
+    let mut text = report.render(session.format, session.field.as_deref())?;
+    if session.shows_tables_to_a_person() {
+        text = terminal::printable_lines(&text);
+    }
     let mut stdout = std::io::stdout().lock();
     let written = stdout.write_all(text.as_bytes()).and_then(|()| stdout.flush());
     for warning in report.warnings() {
-        eprintln!("Warning: {warning}");
+        eprintln!("Warning: {}", terminal::printable_lines(warning));
+    }
+    for hint in report.hints() {
+        eprintln!("{}", terminal::printable_lines(hint));
     }
     match written {
         // The reader of a pipe has exited.

@@ -1,5 +1,6 @@
 //! The settings that all commands share: the connection to the cluster, and the output format.
 
+use std::io::IsTerminal as _;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -100,6 +101,11 @@ impl Session {
         };
         let field = global.field.take();
         Ok(Self { format, field, global })
+    }
+
+    /// Whether the output is a table at a terminal, which no script parses.
+    pub fn shows_tables_to_a_person(&self) -> bool {
+        self.format == Format::Table && self.field.is_none() && std::io::stdout().is_terminal()
     }
 
     /// Whether wrapped responses are requested.

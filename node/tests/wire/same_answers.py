@@ -204,7 +204,8 @@ def kind(value):
 def plain(value, key=None):
     """Returns the value with each part that may differ replaced by its type. Versions of secrets are compared as they are."""
     if isinstance(value, dict):
-        return {name: plain(member, name) for name, member in sorted(value.items())}
+        is_version = "destroyed" in value  # only Conclave knows its author
+        return {name: plain(member, name) for name, member in sorted(value.items()) if not (is_version and name == "created_by")}
     if isinstance(value, list):
         # Conclave adds the remedy to OpenBao's message.
         return value[:1] if key == "errors" and value[:1] == ["permission denied"] else [plain(member) for member in value]

@@ -52,6 +52,7 @@ struct Prepared {
     body: Option<Bytes>,
     any_status: bool,
     unwrapped: bool,
+    long_running: bool,
     idempotency_key: Option<String>,
 }
 
@@ -220,6 +221,7 @@ impl Client {
             body: request.body.map(|body| body.to_string().into()),
             any_status: request.any_status,
             unwrapped: request.unwrapped,
+            long_running: request.long_running,
             idempotency_key,
         })
     }
@@ -232,7 +234,7 @@ impl Client {
         left: Duration,
     ) -> Result<Answer, Failure> {
         let address = &self.addresses[node];
-        let others = repeatable && self.addresses.len() > 1;
+        let others = repeatable && !request.long_running && self.addresses.len() > 1;
         let attempt = Attempt {
             address: address.as_str(),
             changes: request.method.changes(),

@@ -41,6 +41,7 @@ pub struct Request {
     pub(crate) body: Option<Value>,
     pub(crate) any_status: bool,
     pub(crate) unwrapped: bool,
+    pub(crate) long_running: bool,
     pub(crate) repeat: Repeat,
 }
 
@@ -63,6 +64,7 @@ impl Request {
             body: None,
             any_status: false,
             unwrapped: false,
+            long_running: false,
             repeat: Repeat::WithNewKey,
         }
     }
@@ -119,6 +121,13 @@ impl Request {
     #[must_use]
     pub fn unwrapped(mut self) -> Self {
         self.unwrapped = true;
+        self
+    }
+
+    /// Lets one node take the client's whole time limit, as a search may. Otherwise the next node is asked after 10 seconds.
+    #[must_use]
+    pub fn long_running(mut self) -> Self {
+        self.long_running = true;
         self
     }
 

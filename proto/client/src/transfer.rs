@@ -7,6 +7,7 @@ use tokio::fs::File;
 use tokio::io::{AsyncWrite, AsyncWriteExt as _};
 
 use crate::address::{Address, EncodedPath};
+use crate::answer::Answer;
 use crate::attempt::Attempt;
 use crate::client::Client;
 use crate::error::Error;
@@ -45,8 +46,33 @@ impl Client {
 
     /// Sends a file as the body of a POST, once.
     pub async fn upload(&self, path: &str, file: File) -> Result<(), Error> {
+        let response = self.post_file(path, &[], file).await?;
+        if response.status().is_success() {
+            Ok(())
+        } else {
+            Err(refusal(&self.transfer_attempt(true), response).await)
+        }
+    }
+
+    /// As [`Client::upload`], with the parameters of a query, and returns the answer.
+    pub async fn upload_with_query(
+        &self,
+        path: &str,
+        query: &[(String, String)],
+        file: File,
+    ) -> Result<Answer, Error> {
+        let response = self.post_file(path, query, file).await?;
+        self.transfer_attempt(true).read(response).await.map_err(|failure| failure.error)
+    }
+
+    async fn post_file(
+        &self,
+        path: &str,
+        query: &[(String, String)],
+        file: File,
+    ) -> Result<reqwest::Response, Error> {
         let attempt = self.transfer_attempt(true);
-        let url = self.addresses[0].endpoint(&EncodedPath::parse(path)?, &[]);
+        let url = self.addresses[0].endpoint(&EncodedPath::parse(path)?, query);
         let request = self
             .http
             .request(Method::Post.http(), url)
@@ -54,11 +80,7 @@ impl Client {
             .header(CONTENT_TYPE, "application/octet-stream")
             .timeout(attempt.timeout)
             .body(file);
-        let response = self
-            .reporting_waits(request.send())
-            .await
-            .map_err(|error| attempt.transport_failure(error).error)?;
-        if response.status().is_success() { Ok(()) } else { Err(refusal(&attempt, response).await) }
+        self.reporting_waits(request.send()).await.map_err(|error| attempt.transport_failure(error).error)
     }
 
     fn transfer_attempt(&self, changes: bool) -> Attempt<'_> {
@@ -110,6 +132,16 @@ mod tests {
         for error in errors {
             assert_eq!((error.status(), error.to_string()), (Some(400), "not a snapshot".to_owned()));
         }
+    }
+
+    #[tokio::test]
+    async fn an_upload_can_have_a_query_and_an_answer() {
+        let server = Server::start([Reply::json(200, r#"{"data":{"secrets":2}}"#)]).await;
+        let client = Client::builder().address(server.address()).build().unwrap();
+        let file = File::from_std(tempfile::tempfile().unwrap());
+        let answer = client.upload_with_query("part", &[("to".into(), "a&b".into())], file).await.unwrap();
+        assert_eq!(answer.data()["secrets"], 2);
+        assert_eq!(server.seen()[0].line, "POST /v1/part?to=a%26b HTTP/1.1");
     }
 
     #[tokio::test]

@@ -5,6 +5,8 @@ use conclave_client::{Client, Request};
 use conclave_toolkit::failure::Failure;
 use serde_json::{Map, Value, json};
 
+use super::change_password::{self, ChangePassword};
+use super::deletion::Deletion;
 use super::secrets::{Settings, detailed_mounts, relocate, short_mounts};
 use super::totp::Totp;
 use super::{change, trimmed};
@@ -20,10 +22,12 @@ pub enum Auth {
     },
     /// Mount a login method
     Enable(Enable),
-    /// Unmount a login method and revoke all tokens that it issued
+    /// Unmount a login method, revoke all tokens that it issued, and move its users and roles to the trash
     Disable {
         /// Where the method is mounted, such as userpass/
         path: String,
+        #[command(flatten)]
+        deletion: Deletion,
     },
     /// Move a login method to another path, and revoke all tokens that it issued
     Move {
@@ -36,6 +40,8 @@ pub enum Auth {
     Tune(Tune),
     /// Set up a second factor for a user: prints a QR code for an authenticator app
     Totp(Totp),
+    /// Change your own password, given the current one
+    ChangePassword(ChangePassword),
 }
 
 #[derive(Args)]
@@ -137,9 +143,10 @@ pub async fn run(auth: Auth, client: &Client) -> Result<Report, Failure> {
             client.send(Request::post(format!("sys/auth/{path}"), args.body()?)).await?;
             Ok(Report::done(format!("Success! Enabled {} auth method at: {path}/", args.method)))
         }
-        Auth::Disable { path } => {
+        Auth::Disable { path, deletion } => {
             let path = trimmed(&path);
-            let answer = change::send(client, Request::delete(format!("sys/auth/{path}"))).await?;
+            deletion.confirm_disable(&format!("auth/{path}"), client).await?;
+            let answer = change::send(client, deletion.request(format!("sys/auth/{path}"))).await?;
             let done = format!("Success! Disabled the auth method (if it existed) at: {path}/");
             let nothing = format!("Nothing was disabled: no auth method is mounted at auth/{path}/");
             Ok(change::report(&answer, &done, &nothing))
@@ -151,6 +158,7 @@ pub async fn run(auth: Auth, client: &Client) -> Result<Report, Failure> {
             relocate(&format!("auth/{from}"), &format!("auth/{to}"), client).await?;
             Ok(Report::done(format!("Success! Moved the auth method {from}/ to {to}/")))
         }
+        Auth::ChangePassword(args) => change_password::run(args, client).await,
         Auth::Totp(args) => super::totp::run(args, client).await,
         Auth::Tune(args) => {
             let path = trimmed(&args.path);

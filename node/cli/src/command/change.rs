@@ -28,11 +28,16 @@ pub fn report(answer: &Answer, success: &str, nothing: &str) -> Report {
 
 /// The message of a success, with the server's warnings.
 pub fn done(answer: &Answer, message: &str) -> Report {
-    if answer.warnings().is_empty() {
-        Report::done(message)
-    } else {
-        Report::answer(answer, format!("{message}\n"))
+    match (undo_hint(answer), answer.warnings().len()) {
+        (None, 0) => Report::done(message),
+        (Some(hint), 1) => Report::done(message).with_hint(hint),
+        _ => Report::answer(answer, format!("{message}\n")),
     }
+}
+
+/// How to undo a deletion, if the trash has taken it. The API has no other place for that than the warnings.
+pub fn undo_hint(answer: &Answer) -> Option<&str> {
+    warnings(answer).find(|warning| warning.contains("conclave trash restore"))
 }
 
 /// Says why nothing changed. The exit code is 0, as Vault's: scripts repeat such commands.

@@ -6,11 +6,18 @@ use conclave_toolkit::failure::Failure;
 use conclave_toolkit::mount::{Kind, Location, Version};
 use serde_json::{Map, Value, json};
 
+use super::deletion::{Deletion, FINAL};
+use super::kv_diff::{self, Diff};
 use super::kv_metadata::Metadata;
 use super::kv_patch::{self, Patch};
-use super::{change, kv_delete, logical};
+use super::kv_search::{self, AgeReport, FindValue, Search};
+use super::kv_transfer::{self, Transfer};
+use super::pages::counted;
+use super::{change, kv_delete, kv_edit, logical, trimmed};
 use crate::input;
 use crate::output::{Report, table};
+use crate::session::Session;
+use crate::terminal::{self, printable};
 
 #[derive(Subcommand)]
 pub enum Kv {
@@ -20,18 +27,34 @@ pub enum Kv {
     Put(Put),
     /// Update some fields of a secret
     Patch(Patch),
+    /// Change a secret in $VISUAL or $EDITOR, with check-and-set; nothing is written to a disk
+    Edit(SecretPath),
     /// Delete the newest version of a secret, or the given ones; undelete restores them
     Delete(Delete),
     /// Restore deleted versions
-    Undelete(Versions),
+    Undelete(Undelete),
     /// Permanently remove versions
-    Destroy(Versions),
+    Destroy(Destroy),
     /// List the names below a path
-    List(SecretPath),
+    List(Names),
     /// List the names below a path recursively
-    Scan(SecretPath),
+    Scan(Names),
     /// Write an old version's data as the newest
     Rollback(Rollback),
+    /// Copy a secret or folder with its versions and metadata, also to another mount
+    #[command(alias = "copy")]
+    Cp(Transfer),
+    /// Move or rename a secret or folder with its versions and metadata, also to another mount
+    #[command(alias = "move")]
+    Mv(Transfer),
+    /// Show which fields differ between two versions, two secrets or two folders
+    Diff(Diff),
+    /// Find secrets in all mounts by their names, field names and custom metadata
+    Search(Search),
+    /// List secrets with their age and their last read
+    Report(AgeReport),
+    /// Find the versions that hold the value on standard input, and who has read them; needs sudo
+    FindValue(FindValue),
     /// Read and write the metadata of a secret
     #[command(subcommand)]
     Metadata(Metadata),
@@ -87,15 +110,41 @@ pub struct Delete {
     /// KEY is a folder: delete the newest version of every secret in it
     #[arg(long, short, conflicts_with = "versions")]
     recursive: bool,
+    #[command(flatten)]
+    deletion: Deletion,
 }
 
 #[derive(Args)]
-pub struct Versions {
+pub struct Undelete {
+    #[command(flatten)]
+    target: SecretPath,
+    /// Versions, separated by commas
+    #[arg(long, value_name = "NUMBERS", value_delimiter = ',', required_unless_present = "recursive")]
+    versions: Vec<u64>,
+    /// KEY is a folder: restore the newest version of every secret in it
+    #[arg(long, short, conflicts_with = "versions")]
+    recursive: bool,
+}
+
+#[derive(Args)]
+pub struct Names {
+    #[command(flatten)]
+    target: SecretPath,
+    /// Leave out secrets whose newest version is deleted or destroyed
+    #[arg(long)]
+    exclude_deleted: bool,
+}
+
+#[derive(Args)]
+pub struct Destroy {
     #[command(flatten)]
     target: SecretPath,
     /// Versions, separated by commas
     #[arg(long, value_name = "NUMBERS", value_delimiter = ',', required = true)]
     versions: Vec<u64>,
+    /// Do not ask for confirmation at a terminal
+    #[arg(long, short)]
+    yes: bool,
 }
 
 #[derive(Args)]
@@ -107,16 +156,25 @@ pub struct Rollback {
     version: u64,
 }
 
-pub async fn run(kv: Kv, client: &Client) -> Result<Report, Failure> {
+pub async fn run(kv: Kv, session: &Session) -> Result<Report, Failure> {
+    let client = &session.client()?;
     match kv {
-        Kv::Get(args) => get(args, client).await,
+        Kv::Get(args) => get(args, session.shows_tables_to_a_person(), client).await,
         Kv::Put(args) => put(args, client).await,
         Kv::Patch(args) => kv_patch::run(args, client).await,
         Kv::Delete(args) => delete(args, client).await,
-        Kv::Undelete(args) => change_versions(args, Kind::Undelete, client).await,
-        Kv::Destroy(args) => change_versions(args, Kind::Destroy, client).await,
-        Kv::List(target) => names(target, client, Request::list).await,
-        Kv::Scan(target) => names(target, client, Request::scan).await,
+        Kv::Edit(target) => kv_edit::run(target, client).await,
+        Kv::Undelete(args) if args.recursive => kv_delete::undelete_folder(&args.target, client).await,
+        Kv::Undelete(args) => change_versions(&args.target, &args.versions, Kind::Undelete, client).await,
+        Kv::Destroy(args) => destroy(args, client).await,
+        Kv::List(args) => names(args, client, Request::list).await,
+        Kv::Scan(args) => names(args, client, Request::scan).await,
+        Kv::Cp(args) => kv_transfer::run(args, kv_transfer::COPY, client).await,
+        Kv::Mv(args) => kv_transfer::run(args, kv_transfer::MOVE, client).await,
+        Kv::Diff(args) => kv_diff::run(args, client).await,
+        Kv::Search(args) => kv_search::search(args, client).await,
+        Kv::Report(args) => kv_search::report(args, client).await,
+        Kv::FindValue(args) => kv_search::find_value(args, client).await,
         Kv::Rollback(args) => rollback(args, client).await,
         Kv::Metadata(metadata) => super::kv_metadata::run(metadata, client).await,
     }
@@ -125,6 +183,20 @@ pub async fn run(kv: Kv, client: &Client) -> Result<Report, Failure> {
 impl SecretPath {
     pub async fn find(&self, client: &Client) -> Result<Location, Failure> {
         Location::find(client, self.mount.as_deref(), &self.path).await
+    }
+
+    /// The path with its mount, for the routes that find the mount themselves.
+    pub fn full(&self) -> Result<String, Failure> {
+        match trimmed(&self.beside(&self.path)) {
+            "" => Err(Failure::usage("the path is empty: give a mount and a key, such as secret/payment")),
+            path => Ok(path.to_owned()),
+        }
+    }
+
+    /// A second path of the same command line: `--mount` counts for it too.
+    pub fn beside(&self, other: &str) -> String {
+        let other = other.trim_start_matches('/');
+        self.mount.as_ref().map_or_else(|| other.to_owned(), |mount| format!("{}/{other}", trimmed(mount)))
     }
 
     pub fn names_a_folder(&self) -> bool {
@@ -136,7 +208,8 @@ impl SecretPath {
     }
 }
 
-async fn get(args: Get, client: &Client) -> Result<Report, Failure> {
+/// `with_author` costs a second request, which scripts are spared: their tokens may have a limit of uses.
+async fn get(args: Get, with_author: bool, client: &Client) -> Result<Report, Failure> {
     let location = args.target.find_key(client).await?;
     let path = location.path(Kind::Data);
     let mut request = Request::get(&path);
@@ -156,11 +229,14 @@ async fn get(args: Get, client: &Client) -> Result<Report, Failure> {
         }
         (Version::Two, Ok(mut answer)) => {
             decrypt(client, location.key(), &mut answer, "/data/data").await?;
-            Ok(secret(&path, &answer))
+            let version = answer.data()["metadata"]["version"].to_string();
+            let metadata = Request::get(location.path(Kind::Metadata));
+            let metadata = if with_author { client.send(metadata).await.ok() } else { None };
+            Ok(secret(&path, &answer, metadata.and_then(|found| author(&found.data()["versions"][version]))))
         }
         // The response for a deleted version is a 404 with the version's metadata.
         (Version::Two, Err(error)) => match error.refusal().map(|refusal| refusal.answer()) {
-            Some(answer) if answer.data()["metadata"].is_object() => Ok(secret(&path, answer)),
+            Some(answer) if answer.data()["metadata"].is_object() => Ok(secret(&path, answer, None)),
             _ => Err(Failure::at(&path, error)),
         },
     }
@@ -176,11 +252,18 @@ async fn decrypt(client: &Client, key: &str, answer: &mut Answer, at: &str) -> R
     Ok(())
 }
 
-fn secret(path: &str, answer: &Answer) -> Report {
-    let (data, metadata) = (&answer.data()["data"], &answer.data()["metadata"]);
+/// The row of a table that names who has written a version, if that is known.
+pub fn author(version: &Value) -> Option<(String, Value)> {
+    let actor = version["created_by"]["actor"].as_str()?;
+    Some(("created_by".to_owned(), printable(actor).into()))
+}
+
+fn secret(path: &str, answer: &Answer, author: Option<(String, Value)>) -> Report {
+    let (data, mut metadata) = (&answer.data()["data"], object(&answer.data()["metadata"]).clone());
+    metadata.extend(author);
     let mut shown = table::titled_path("Secret Path", path);
     shown.push('\n');
-    shown.push_str(&table::titled("Metadata", object(metadata)));
+    shown.push_str(&table::titled("Metadata", &metadata));
     let mut fields = Map::new();
     if let Some(data) = data.as_object() {
         shown.push('\n');
@@ -242,14 +325,28 @@ pub fn written(path: &str, answer: &Answer) -> Report {
 
 async fn delete(args: Delete, client: &Client) -> Result<Report, Failure> {
     if args.versions.is_empty() {
-        return kv_delete::run(&args.target, Kind::Data, args.recursive, client).await;
+        return kv_delete::run(&args.target, Kind::Data, args.recursive, &args.deletion, client).await;
     }
-    change_versions(Versions { target: args.target, versions: args.versions }, Kind::Delete, client).await
+    if args.deletion.purge {
+        return Err(Failure::usage(kv_delete::NOTHING_TO_PURGE));
+    }
+    change_versions(&args.target, &args.versions, Kind::Delete, client).await
 }
 
-async fn change_versions(args: Versions, kind: Kind, client: &Client) -> Result<Report, Failure> {
-    let location = args.target.find_key(client).await?.versioned()?;
-    let (path, body) = (location.path(kind), versions_body(&args.versions));
+async fn destroy(args: Destroy, client: &Client) -> Result<Report, Failure> {
+    let (versions, path) = (counted(args.versions.len() as u64, "version"), printable(&args.target.full()?));
+    terminal::confirm(&format!("Destroy {versions} of {path}? {FINAL}"), args.yes)?;
+    change_versions(&args.target, &args.versions, Kind::Destroy, client).await
+}
+
+async fn change_versions(
+    target: &SecretPath,
+    versions: &[u64],
+    kind: Kind,
+    client: &Client,
+) -> Result<Report, Failure> {
+    let location = target.find_key(client).await?.versioned()?;
+    let (path, body) = (location.path(kind), versions_body(versions));
     let written = format!("Success! Data written to: {path}");
     let (request, done, success) = match kind {
         Kind::Undelete => (Request::put(path, body), "restored", written),
@@ -263,22 +360,28 @@ async fn change_versions(args: Versions, kind: Kind, client: &Client) -> Result<
     if change::changed_nothing(&answer) {
         return Ok(kv_delete::unchanged(&answer, done, &location, None, client).await);
     }
-    Ok(change::done(&answer, &success))
+    let report = change::done(&answer, &success);
+    if !matches!(kind, Kind::Delete) {
+        return Ok(report);
+    }
+    let numbers = versions.iter().map(u64::to_string).collect::<Vec<_>>().join(",");
+    Ok(report.with_hint(format!("To undo it: conclave kv undelete -versions={numbers} {}", location.shown())))
 }
 
 /// Vault's clients send the numbers as text.
-fn versions_body(versions: &[u64]) -> Value {
+pub fn versions_body(versions: &[u64]) -> Value {
     let versions: Vec<_> = versions.iter().map(u64::to_string).collect();
     json!({ "versions": versions })
 }
 
-async fn names(
-    target: SecretPath,
-    client: &Client,
-    request: fn(String) -> Request,
-) -> Result<Report, Failure> {
-    let path = target.find(client).await?.path(Kind::Metadata);
-    let answer = client.send(request(path.clone())).await.map_err(|error| Failure::of_list(&path, error))?;
+async fn names(args: Names, client: &Client, request: fn(String) -> Request) -> Result<Report, Failure> {
+    let location = args.target.find(client).await?;
+    let path = location.path(Kind::Metadata);
+    let mut request = request(path.clone());
+    if args.exclude_deleted && location.version() == Version::Two {
+        request = request.query("exclude_deleted", "true");
+    }
+    let answer = client.send(request).await.map_err(|error| Failure::of_list(&path, error))?;
     Ok(Report::names(&answer))
 }
 

@@ -6,7 +6,8 @@ use conclave_toolkit::failure::Failure;
 use conclave_toolkit::mount::Kind;
 use serde_json::{Map, Value, json};
 
-use super::kv::{SecretPath, object};
+use super::deletion::Deletion;
+use super::kv::{SecretPath, author, object};
 use super::{change, kv_delete};
 use crate::input;
 use crate::output::{Report, table};
@@ -19,7 +20,7 @@ pub enum Metadata {
     Put(Put),
     /// Update some of a secret's settings
     Patch(Patch),
-    /// Permanently remove a secret with all its versions
+    /// Move a secret with all its versions to the trash
     Delete(Delete),
 }
 
@@ -27,9 +28,11 @@ pub enum Metadata {
 pub struct Delete {
     #[command(flatten)]
     target: SecretPath,
-    /// KEY is a folder: permanently remove every secret in it
+    /// KEY is a folder: delete every secret in it
     #[arg(long, short)]
     recursive: bool,
+    #[command(flatten)]
+    deletion: Deletion,
 }
 
 #[derive(Args)]
@@ -77,7 +80,9 @@ pub async fn run(metadata: Metadata, client: &Client) -> Result<Report, Failure>
             Ok(change::written(&answer, &path))
         }
         Metadata::Patch(args) => patch(args, client).await,
-        Metadata::Delete(args) => kv_delete::run(&args.target, Kind::Metadata, args.recursive, client).await,
+        Metadata::Delete(args) => {
+            kv_delete::run(&args.target, Kind::Metadata, args.recursive, &args.deletion, client).await
+        }
     }
 }
 
@@ -99,8 +104,10 @@ fn render(path: &str, metadata: &Map<String, Value>) -> String {
     let mut versions: Vec<_> = object(&versions).iter().collect();
     versions.sort_by_key(|(number, _)| number.parse::<u64>().unwrap_or(u64::MAX));
     for (number, version) in versions {
+        let mut state = object(version).clone();
+        state.extend(author(version));
         text.push('\n');
-        text.push_str(&table::titled(&format!("Version {number}"), object(version)));
+        text.push_str(&table::titled(&format!("Version {number}"), &state));
     }
     text
 }

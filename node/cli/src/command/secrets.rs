@@ -9,6 +9,7 @@ use conclave_toolkit::failure::Failure;
 use conclave_toolkit::mount::{Location, Version};
 use serde_json::{Map, Value, json};
 
+use super::deletion::Deletion;
 use super::kv::object;
 use super::{change, kv_delete, trimmed};
 use crate::input;
@@ -28,10 +29,12 @@ pub enum Secrets {
     },
     /// Mount a secrets engine
     Enable(Enable),
-    /// Unmount a secrets engine and destroy its secrets
+    /// Unmount a secrets engine, revoke its leases, and move its secrets to the trash
     Disable {
         /// Where the engine is mounted, such as secret/
         path: String,
+        #[command(flatten)]
+        deletion: Deletion,
     },
     /// Change a secrets engine's settings
     Tune(Tune),
@@ -102,7 +105,7 @@ pub async fn run(secrets: Secrets, client: &Client) -> Result<Report, Failure> {
             client.send(Request::post(format!("sys/mounts/{path}"), body)).await?;
             Ok(Report::done(format!("Success! Enabled the {} secrets engine at: {path}/", args.engine)))
         }
-        Secrets::Disable { path } => disable(trimmed(&path), client).await,
+        Secrets::Disable { path, deletion } => disable(trimmed(&path), &deletion, client).await,
         Secrets::Tune(args) => {
             let path = trimmed(&args.path);
             let mut body = args.settings.config();
@@ -123,8 +126,9 @@ pub async fn run(secrets: Secrets, client: &Client) -> Result<Report, Failure> {
     }
 }
 
-async fn disable(path: &str, client: &Client) -> Result<Report, Failure> {
-    let answer = change::send(client, Request::delete(format!("sys/mounts/{path}"))).await?;
+async fn disable(path: &str, deletion: &Deletion, client: &Client) -> Result<Report, Failure> {
+    deletion.confirm_disable(path, client).await?;
+    let answer = change::send(client, deletion.request(format!("sys/mounts/{path}"))).await?;
     if !change::changed_nothing(&answer) {
         return Ok(change::done(
             &answer,

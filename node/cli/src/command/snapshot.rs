@@ -12,12 +12,16 @@ use serde_json::Value;
 
 use super::backup_now::{self, Backup};
 use super::backup_source::BackupFile;
+use super::pages::{cell, count, counted};
+use super::trimmed;
 use crate::local::BackupVerify;
 use crate::output::{Report, table};
 use crate::session::Session;
+use crate::terminal::{self, Progress};
 
 const PATH: &str = "sys/storage/raft/snapshot";
 const PATH_FORCE: &str = "sys/storage/raft/snapshot-force";
+const PATH_PART: &str = "sys/storage/raft/snapshot-part";
 const HELD: &str = "\n\n\
     This cluster is held. It serves, but revocations of restored leases, scheduled rotations and scheduled\n\
     backups wait, so that it does no harm to the cluster that made the backup. If that one is gone and this\n\
@@ -39,7 +43,7 @@ pub enum Snapshot {
         /// The backup: a file, s3://BUCKET/KEY, or the URL that a schedule's status shows
         file: PathBuf,
     },
-    /// Replace all data with a backup
+    /// Replace all data with a backup, or with --only bring back a part of it
     Restore(Restore),
 }
 
@@ -49,6 +53,18 @@ pub struct Restore {
     /// until "operator activate"
     #[arg(long)]
     force: bool,
+    /// Bring back only this secret, folder or mount, with its versions; nothing is overwritten
+    #[arg(long, value_name = "PATH", conflicts_with = "force")]
+    only: Option<String>,
+    /// Restore the part to this path [default: where it was]
+    #[arg(long, value_name = "PATH", requires = "only")]
+    to: Option<String>,
+    /// Only say what would come back
+    #[arg(long, requires = "only")]
+    dry_run: bool,
+    /// Do not ask for confirmation at a terminal
+    #[arg(long, short)]
+    yes: bool,
     /// The backup: a file, s3://BUCKET/KEY, or the URL that a schedule's status shows
     file: PathBuf,
 }
@@ -149,12 +165,25 @@ async fn save(path: &Path, client: &Client) -> Result<Report, Failure> {
 }
 
 async fn restore(args: Restore, client: &Client) -> Result<Report, Failure> {
+    if args.only.iter().chain(&args.to).any(|path| trimmed(path).is_empty()) {
+        return Err(Failure::usage("the path is empty: give a secret, a folder or a mount"));
+    }
+    let progress = Progress::start("Fetching the backup");
     let backup = BackupFile::of(&args.file).await?;
+    drop(progress);
     let file = tokio::fs::File::open(backup.path()).await.map_err(|error| {
         let hint = if error.kind() == ErrorKind::NotFound { " (is the path right?)" } else { "" };
         Failure::usage(format!("cannot read {}: {error}{hint}", args.file.display()))
     })?;
+    if let Some(only) = &args.only {
+        return restore_part(&args, trimmed(only), file, client).await;
+    }
+    let question = "Replace all secrets, policies and tokens of the cluster with the backup? Whatever was written \
+        since is lost; -only=PATH restores a part instead.";
+    terminal::confirm(question, args.yes)?;
+    let progress = Progress::start("Restoring the backup");
     client.upload(if args.force { PATH_FORCE } else { PATH }, file).await?;
+    drop(progress);
     let mut done = format!("Success! Restored the snapshot {}", args.file.display());
     let status = client.first_node().send(Request::get("sys/seal-status")).await;
     let status = status.map(conclave_client::Answer::into_body).unwrap_or_default();
@@ -170,6 +199,37 @@ async fn restore(args: Restore, client: &Client) -> Result<Report, Failure> {
         done.push_str(HELD);
     }
     Ok(Report::done(done))
+}
+
+async fn restore_part(
+    args: &Restore,
+    only: &str,
+    file: tokio::fs::File,
+    client: &Client,
+) -> Result<Report, Failure> {
+    let mut query = Vec::from_iter(args.to.clone().map(|to| ("to".to_owned(), to)));
+    query.extend(args.dry_run.then(|| ("dry_run".to_owned(), "true".to_owned())));
+    let _progress = Progress::start("Reading the backup");
+    let answer = client.upload_with_query(&format!("{PATH_PART}/{only}"), &query, file).await?;
+    let part = answer.data();
+    let (secrets, versions) = (count(&part["secrets"]), count(&part["versions"]));
+    let contents = format!("{} with {}", counted(secrets, "secret"), counted(versions, "version"));
+    let what = match (part["mount"] == true, secrets) {
+        (true, 0) => "the mount".to_owned(),
+        (true, _) => format!("the mount and its {contents}"),
+        (false, _) => contents,
+    };
+    let to = cell(&part["to"]);
+    let shown = match args.dry_run {
+        _ if secrets == 0 && part["mount"] != true => {
+            format!("Nothing to restore: {to} has all of it already\n")
+        }
+        true => format!("Would restore {what} at: {to}\n"),
+        false => format!("Success! Restored {what} at: {to}\n"),
+    };
+    let mut report = Report::new(shown, part);
+    answer.warnings().into_iter().for_each(|warning| report.warn(warning));
+    Ok(report)
 }
 
 #[cfg(test)]

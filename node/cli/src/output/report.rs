@@ -16,6 +16,7 @@ pub struct Report {
     /// The fields of a secret that was read, for the format `env`.
     secret: Option<Map<String, Value>>,
     warnings: Vec<String>,
+    hints: Vec<String>,
     code: u8,
 }
 
@@ -27,6 +28,7 @@ impl Report {
             fields: json.as_object().cloned().unwrap_or_default(),
             secret: None,
             warnings: Vec::new(),
+            hints: Vec::new(),
             code: 0,
         }
     }
@@ -55,6 +57,7 @@ impl Report {
             fields: answer.data().as_object().cloned().unwrap_or_default(),
             secret: None,
             warnings: answer.warnings().into_iter().map(str::to_owned).collect(),
+            hints: Vec::new(),
             code: 0,
         }
     }
@@ -87,6 +90,17 @@ impl Report {
     /// Adds a warning, which is printed to standard error.
     pub fn warn(&mut self, message: impl Into<String>) {
         self.warnings.push(message.into());
+    }
+
+    /// Adds a line that says what can be done next. It is printed to standard error, since scripts parse the output.
+    #[must_use]
+    pub fn with_hint(mut self, hint: impl Into<String>) -> Self {
+        self.hints.push(hint.into());
+        self
+    }
+
+    pub fn hints(&self) -> &[String] {
+        &self.hints
     }
 
     #[must_use]

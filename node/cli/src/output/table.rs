@@ -3,6 +3,7 @@
 use serde_json::{Map, Value};
 
 use super::value::cell;
+use crate::terminal::printable;
 
 /// Spaces between two columns.
 const GAP: usize = 4;
@@ -33,13 +34,13 @@ pub fn columns<const N: usize>(headings: [&str; N], rows: &[[String; N]]) -> Str
 
 /// A map as two columns, `Key` and `Value`.
 pub fn map(map: &Map<String, Value>) -> String {
-    let rows: Vec<_> = map.iter().map(|(key, value)| [key.clone(), cell(key, value)]).collect();
+    let rows: Vec<_> = map.iter().map(|(key, value)| [printable(key), cell(key, value)]).collect();
     columns(["Key", "Value"], &rows)
 }
 
 /// Names in one column.
 pub fn names<'a>(names: impl IntoIterator<Item = &'a str>) -> String {
-    let rows: Vec<_> = names.into_iter().map(|name| [name.to_owned()]).collect();
+    let rows: Vec<_> = names.into_iter().map(|name| [printable(name)]).collect();
     columns(["Keys"], &rows)
 }
 

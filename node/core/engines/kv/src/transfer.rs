@@ -3,6 +3,7 @@
 //! A folder is checked as a whole first, and then transferred in batches. Each secret is in one transaction, so after an interruption it
 //! is at its old path or at its new one, and the same request does the rest.
 
+use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use conclave_access::policy::Acl;
@@ -11,6 +12,7 @@ use conclave_kernel::{Context, Error, MountTable, Plan, Reply, View, fields};
 use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
 use serde::Serialize;
+use serde::de::IgnoredAny;
 use serde_json::{Map, Value, json};
 
 use crate::store::{Location, Secret};
@@ -48,6 +50,8 @@ pub struct Transfer<'a> {
 pub struct Survey {
     /// Secrets to write.
     pub total: u64,
+    /// Their versions that are not destroyed.
+    pub versions: u64,
     /// Secrets that the target has already, with the same versions.
     pub unchanged: u64,
     /// The first of the secrets to write, by their new paths.
@@ -71,7 +75,9 @@ pub fn handle(
     moves: bool,
 ) -> Result<Plan, Error> {
     let flag = |name| Ok::<_, Error>(fields::boolean(request, name)?.unwrap_or(false));
-    let to = fields::text(request, "to")?.filter(|to| !to.is_empty()).ok_or_else(|| Error::invalid("missing to"))?;
+    let to = fields::text(request, "to")?
+        .filter(|to| !to.is_empty())
+        .ok_or_else(|| Error::invalid("missing to"))?;
     let selection = match (flag("recursive")?, flag("folder_only")?) {
         (false, _) => Selection::Secret,
         (true, true) => Selection::Folder,
@@ -99,6 +105,14 @@ pub fn handle(
     Ok(Plan { txn, reply: Reply { warnings, ..Reply::json(&data) } })
 }
 
+/// Whether the newest version has the fields of the client library's encryption, which binds it to its path below the mount.
+fn is_client_encrypted(ctx: &Context<'_>, secret: &Secret<'_>) -> Result<bool, Error> {
+    let Some(newest) = secret.stored_versions().pop() else { return Ok(false) };
+    let names: BTreeMap<String, IgnoredAny> =
+        serde_json::from_slice(&secret.read(ctx, newest)?).unwrap_or_default();
+    Ok(names.contains_key("conclave_encrypted") && names.contains_key("ciphertext"))
+}
+
 impl<'a> Transfer<'a> {
     /// Checks every secret, so that a transfer that would stop halfway does not begin.
     pub fn survey(&self, ctx: &mut Context<'_>) -> Result<Survey, Error> {
@@ -111,6 +125,7 @@ impl<'a> Transfer<'a> {
                     continue;
                 };
                 survey.total += 1;
+                survey.versions += secret.stored_versions().len() as u64;
                 if survey.paths.len() < NAMED_MAX {
                     survey.paths.push(format!("{}{}", self.target.mount.path(), path.as_str()));
                 }
@@ -156,13 +171,21 @@ impl<'a> Transfer<'a> {
     }
 
     pub fn warning(&self) -> Option<String> {
-        let loses_history = self.source.mount.is_versioned() && !self.target.mount.is_versioned() && !self.moves;
-        loses_history.then(|| format!("{} keeps no versions: it gets only the newest", self.target.mount.path()))
+        let loses_history =
+            self.source.mount.is_versioned() && !self.target.mount.is_versioned() && !self.moves;
+        loses_history
+            .then(|| format!("{} keeps no versions: it gets only the newest", self.target.mount.path()))
     }
 
     fn at_source<T>(&self, ctx: &mut Context<'_>, read: impl FnOnce(&Context<'_>) -> T) -> T {
         let Context { barrier, now_ms, agreed_ms, .. } = *ctx;
-        read(&Context { view: self.backup.unwrap_or(ctx.view), barrier, now_ms, agreed_ms, rng: &mut *ctx.rng })
+        read(&Context {
+            view: self.backup.unwrap_or(ctx.view),
+            barrier,
+            now_ms,
+            agreed_ms,
+            rng: &mut *ctx.rng,
+        })
     }
 
     /// Up to `count_max` of the selected secrets, and the key at which there are more.
@@ -176,7 +199,10 @@ impl<'a> Transfer<'a> {
         // Before anything is looked up: the answer must not tell others whether it exists.
         let may_browse = rights::may_name(self.acl, mount, &self.source.join("-")?);
         match path {
-            Some(path) if self.selection == Selection::Secret || (self.selection == Selection::Tree && !may_browse) => {
+            Some(path)
+                if self.selection == Selection::Secret
+                    || (self.selection == Selection::Tree && !may_browse) =>
+            {
                 rights::require_read(self.acl, mount, path)?;
                 let found = self.at_source(ctx, |ctx| Secret::find(ctx, mount, path.clone()))?;
                 if found.is_some() || self.selection == Selection::Secret {
@@ -185,7 +211,12 @@ impl<'a> Transfer<'a> {
             }
             _ => {}
         }
-        let hidden = || Error::refused(format!("permission denied: this needs list on all folders of {}", self.source.shown()));
+        let hidden = || {
+            Error::refused(format!(
+                "permission denied: this needs list on all folders of {}",
+                self.source.shown()
+            ))
+        };
         if !may_browse {
             return Err(hidden());
         }
@@ -216,14 +247,20 @@ impl<'a> Transfer<'a> {
             _ => self.source.relative(&path).is_some(),
         };
         if is_inside && self.backup.is_none() && mount.uuid() == secret.mount.uuid() {
-            return Err(Error::invalid(format!("{} cannot go into itself: choose another target", self.source.shown())));
+            return Err(Error::invalid(format!(
+                "{} cannot go into itself: choose another target",
+                self.source.shown()
+            )));
         }
         rights::require_copy(self.acl, secret, (mount, &path), ctx.now_ms)?;
         if self.moves {
-            self.check_move(ctx, secret)?;
+            self.check_move(ctx, secret, &path)?;
         }
         let Some(existing) = Secret::find(ctx, mount, path.clone())? else { return Ok(Some(path)) };
-        if !self.moves && rights::may_read(self.acl, mount, "data", &path) && self.is_same(ctx, secret, &existing)? {
+        if !self.moves
+            && rights::may_read(self.acl, mount, "data", &path)
+            && self.is_same(ctx, secret, &existing)?
+        {
             return Ok(None);
         }
         Err(Error::invalid(format!(
@@ -232,9 +269,16 @@ impl<'a> Transfer<'a> {
         )))
     }
 
-    fn check_move(&self, ctx: &Context<'_>, secret: &Secret<'_>) -> Result<(), Error> {
+    fn check_move(&self, ctx: &Context<'_>, secret: &Secret<'_>, new_path: &SecretPath) -> Result<(), Error> {
         rights::require_delete(self.acl, secret.mount, &secret.path)?;
         secret.mount.check_deletable(secret.path.as_str())?;
+        if *new_path != secret.path && is_client_encrypted(ctx, secret)? {
+            return Err(Error::invalid(format!(
+                "{} is encrypted by its client, and cannot be decrypted under another name: write it there with \
+                 'kv put -encrypt', and then delete it",
+                secret.shown()
+            )));
+        }
         let Some(meta) = &secret.meta else { return Ok(()) };
         if v2::whole::is_rotated(ctx, secret.mount, &secret.path)? {
             return Err(Error::invalid(format!(
@@ -242,7 +286,9 @@ impl<'a> Transfer<'a> {
                 secret.shown()
             )));
         }
-        if !self.target.mount.is_versioned() && (Meta::has_settings(meta) || meta.stored_versions().count() != 1) {
+        if !self.target.mount.is_versioned()
+            && (Meta::has_settings(meta) || meta.stored_versions().count() != 1)
+        {
             return Err(Error::invalid(format!(
                 "{} would lose its older versions or its metadata, since {} keeps none: copy it, and then delete it",
                 secret.shown(),
@@ -253,7 +299,12 @@ impl<'a> Transfer<'a> {
     }
 
     /// Whether both have the same data, in as many versions as both mounts keep.
-    fn is_same(&self, ctx: &mut Context<'_>, source: &Secret<'_>, target: &Secret<'_>) -> Result<bool, Error> {
+    fn is_same(
+        &self,
+        ctx: &mut Context<'_>,
+        source: &Secret<'_>,
+        target: &Secret<'_>,
+    ) -> Result<bool, Error> {
         let now_ms = ctx.now_ms;
         let compared = |secret: &Secret<'_>| match source.meta.is_some() && target.meta.is_some() {
             true => secret.stored_versions(),
@@ -274,7 +325,9 @@ impl<'a> Transfer<'a> {
         let shown = self.source.shown();
         Error::invalid(match (self.backup, self.selection) {
             (Some(_), _) => format!("the backup has no secret at or below {shown}"),
-            (None, Selection::Secret) => format!("there is no secret at {shown}: for a folder, use -recursive"),
+            (None, Selection::Secret) => {
+                format!("there is no secret at {shown}: for a folder, use -recursive")
+            }
             (None, _) => format!("there is no secret at or below {shown}"),
         })
     }

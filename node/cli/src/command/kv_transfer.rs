@@ -1,0 +1,94 @@
+//! `conclave kv cp` and `mv`: has the server copy or move secrets, one batch after the other.
+
+use clap::Args;
+use conclave_client::{Client, Request};
+use conclave_toolkit::failure::Failure;
+use serde_json::{Value, json};
+
+use super::change;
+use super::kv::SecretPath;
+use super::pages::{cell, count, counted, items};
+use crate::output::Report;
+use crate::terminal::{Progress, printable};
+
+#[derive(Args)]
+pub struct Transfer {
+    #[command(flatten)]
+    source: SecretPath,
+    /// The new path, in any key-value mount; it must be free
+    target: String,
+    /// KEY is a folder: TARGET gets every secret in it
+    #[arg(long, short)]
+    recursive: bool,
+    /// Only check, and list the paths that would be written
+    #[arg(long)]
+    dry_run: bool,
+}
+
+/// The name of a route, and what it has done.
+pub type Verb = (&'static str, &'static str);
+pub const COPY: Verb = ("copy", "Copied");
+pub const MOVE: Verb = ("move", "Moved");
+
+pub async fn run(args: Transfer, (verb, done): Verb, client: &Client) -> Result<Report, Failure> {
+    let source = args.source.full()?;
+    let mut body = json!({
+        "to": args.source.beside(&args.target),
+        "recursive": args.recursive,
+        "folder_only": args.source.names_a_folder(),
+        "dry_run": args.dry_run,
+    });
+    let request =
+        |body: &Value| Request::post(format!("sys/secrets/{verb}/{source}"), body.clone()).long_running();
+    let stopped = |failure: Failure, written: u64| match written {
+        0 if !failure.is_outage() => failure,
+        _ => failure.with_hint(&format!(
+            "Stopped after at least {}. No secret is lost, and the same command does the rest",
+            counted(written, "secret")
+        )),
+    };
+    let progress = Progress::start("Checking the secrets");
+    let first = client.send(request(&body)).await.map_err(|error| stopped(error.into(), 0))?;
+    let survey = first.data();
+    let (mut written, total, unchanged) =
+        (count(&survey["written"]), count(&survey["total"]), count(&survey["unchanged"]));
+    body["after"] = survey["next"].clone();
+    while !body["after"].is_null() {
+        progress.set(format!("{done} {written} of {}", counted(total, "secret")));
+        let batch = client.send(request(&body)).await.map_err(|error| stopped(error.into(), written))?;
+        written += count(&batch.data()["written"]);
+        body["after"] = batch.data()["next"].clone();
+    }
+    let route = format!("from {} to {}", printable(&source), cell(&survey["to"]));
+    let mut data =
+        json!({ "to": survey["to"], "secrets": written, "unchanged": unchanged, "dry_run": args.dry_run });
+    let mut shown = if args.dry_run {
+        (data["secrets"], data["paths"]) = (total.into(), survey["paths"].clone());
+        format!(
+            "Would {verb} {} {route}\n{}",
+            counted(total, "secret"),
+            listed(items(&survey["paths"]), total)
+        )
+    } else if written == 0 {
+        format!("Nothing was {} {route}\n", done.to_lowercase())
+    } else {
+        format!("Success! {done} {} {route}\n", counted(written, "secret"))
+    };
+    if unchanged > 0 {
+        shown.push_str(&format!(
+            "The target has {} already, with the same versions\n",
+            counted(unchanged, "secret")
+        ));
+    }
+    let mut report = Report::new(shown, &data);
+    change::warnings(&first).for_each(|warning| report.warn(warning));
+    Ok(report)
+}
+
+/// The server names only the first of many paths.
+fn listed(paths: &[Value], total: u64) -> String {
+    let mut lines: Vec<_> = paths.iter().map(|path| format!("  {}\n", cell(path))).collect();
+    let more = total.saturating_sub(paths.len() as u64);
+    lines.extend((more > 0).then(|| format!("  and {more} more\n")));
+    lines.concat()
+}

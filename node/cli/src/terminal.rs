@@ -1,0 +1,122 @@
+//! What commands need for a person at a terminal: names that are safe to print, confirmations, and progress.
+
+use std::io::{BufRead as _, IsTerminal as _, stderr, stdin, stdout};
+use std::sync::mpsc::{RecvTimeoutError, SyncSender, sync_channel};
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+use conclave_toolkit::failure::Failure;
+
+/// Work that ends sooner shows no progress.
+const PROGRESS_DELAY: Duration = Duration::from_millis(500);
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
+/// Characters of a line of progress: a line that wraps cannot be erased.
+const PROGRESS_CHARS_MAX: usize = 68;
+const ERASE_LINE: &str = "\r\x1b[K";
+
+/// `text` with escapes for the characters that control a terminal or reorder its text. Others choose the names that we print.
+pub fn printable(text: &str) -> String {
+    let mut shown = String::with_capacity(text.len());
+    for c in text.chars() {
+        let reorders =
+            matches!(c, '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+        if c.is_control() || reorders {
+            shown.extend(c.escape_default());
+        } else {
+            shown.push(c);
+        }
+    }
+    shown
+}
+
+/// As [`printable`], for a message of several lines.
+pub fn printable_lines(text: &str) -> String {
+    let lines = text.split('\n').map(|line| line.split('\t').map(printable).collect::<Vec<_>>().join("\t"));
+    lines.collect::<Vec<_>>().join("\n")
+}
+
+/// Whether [`confirm`] would ask. A command with any stream redirected is taken for part of a script.
+pub fn asks(yes: bool) -> bool {
+    !yes && stdin().is_terminal() && stdout().is_terminal() && stderr().is_terminal()
+}
+
+/// Asks a person at a terminal, and fails unless they agree. `yes`: the flag `-yes`.
+pub fn confirm(question: &str, yes: bool) -> Result<(), Failure> {
+    if !asks(yes) {
+        return Ok(());
+    }
+    eprint!("{} [y/N] ", printable_lines(question));
+    let mut answer = String::new();
+    stdin()
+        .lock()
+        .read_line(&mut answer)
+        .map_err(|error| Failure::local(format!("cannot read the answer: {error}")))?;
+    match answer.trim().to_lowercase().as_str() {
+        "y" | "yes" => Ok(()),
+        _ => Err(Failure::local("Cancelled: nothing was changed")),
+    }
+}
+
+/// A line on standard error that says what is being done and for how long, if that is a terminal. It is erased when dropped.
+pub struct Progress(Option<(SyncSender<String>, JoinHandle<()>)>);
+
+impl Progress {
+    /// `doing`: such as "Searching".
+    pub fn start(doing: &str) -> Self {
+        if !stderr().is_terminal() {
+            return Self(None);
+        }
+        let (sender, updates) = sync_channel::<String>(1);
+        let (mut doing, started) = (doing.to_owned(), Instant::now());
+        // A thread, so that the seconds go on while the command waits or computes.
+        let draw = move || {
+            let mut drawn: Option<Instant> = None;
+            loop {
+                match updates.recv_timeout(PROGRESS_INTERVAL) {
+                    Ok(update) => doing = update,
+                    Err(RecvTimeoutError::Timeout) => {}
+                    Err(RecvTimeoutError::Disconnected) => break,
+                }
+                if drawn.map_or(started.elapsed() >= PROGRESS_DELAY, |at| at.elapsed() >= PROGRESS_INTERVAL) {
+                    let line: String = printable(&doing).chars().take(PROGRESS_CHARS_MAX).collect();
+                    eprint!("{ERASE_LINE}{line} ({} s) ", started.elapsed().as_secs());
+                    drawn = Some(Instant::now());
+                }
+            }
+            if drawn.is_some() {
+                eprint!("{ERASE_LINE}");
+            }
+        };
+        Self(std::thread::Builder::new().spawn(draw).ok().map(|thread| (sender, thread)))
+    }
+
+    /// Replaces the text, such as with "Moved 200 secrets".
+    pub fn set(&self, doing: impl Into<String>) {
+        if let Some((sender, _)) = &self.0 {
+            // The thread only ends with the sender.
+            let _ = sender.send(doing.into());
+        }
+    }
+}
+
+impl Drop for Progress {
+    fn drop(&mut self) {
+        if let Some((sender, thread)) = self.0.take() {
+            drop(sender);
+            // The line must be gone before the result is printed.
+            let _ = thread.join();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_controls_a_terminal_is_escaped() {
+        assert_eq!(printable("a\x1b[2J\r\n\u{9b}\u{202e}b"), r"a\u{1b}[2J\r\n\u{9b}\u{202e}b");
+        assert_eq!(printable("größe/鍵 'a' \\"), "größe/鍵 'a' \\");
+        assert_eq!(printable_lines("a\x07\n\tb\r"), "a\\u{7}\n\tb\\r");
+    }
+}
