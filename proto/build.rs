@@ -9,6 +9,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .skip_debug([
             "conclave.log.Write",
             "conclave.peer.Activity",
+            "conclave.peer.AskRequest",
+            "conclave.peer.AskResponse",
             "conclave.peer.ForwardRequest",
             "conclave.peer.ForwardResponse",
             "conclave.peer.Header",

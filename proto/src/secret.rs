@@ -67,6 +67,18 @@ impl fmt::Debug for crate::peer::ForwardResponse {
     }
 }
 
+impl fmt::Debug for crate::peer::AskRequest {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "AskRequest({} bytes)", self.question.len())
+    }
+}
+
+impl fmt::Debug for crate::peer::AskResponse {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "AskResponse({} bytes)", self.answer.len())
+    }
+}
+
 impl fmt::Debug for crate::peer::Header {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Header({})", self.name)

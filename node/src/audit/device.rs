@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use conclave_core::audit::{Chain, Head, LogHead};
+use conclave_core::audit::{Chain, Head, LogHead, members};
 use conclave_faults::{Bug, planted};
 use metrics::gauge;
 use tokio::runtime::Handle;
@@ -24,12 +24,14 @@ use super::socket::SocketSink;
 use super::syslog::SyslogSink;
 use super::timers::Timers;
 use super::writer::{State, Writer};
-use crate::config::audit::{DeviceSettings, Settings, Target};
+use crate::config::audit::{DeviceSettings, Filter, Settings, Target};
 
 pub struct Device {
     name: Arc<str>,
     type_name: &'static str,
+    file_name: Option<String>,
     required: bool,
+    filter: Option<Filter>,
     limit: Duration,
     timers: Timers,
     record_bytes_max: usize,
@@ -76,7 +78,12 @@ impl Device {
         Ok(Self {
             name: settings.name.as_str().into(),
             type_name: settings.target.type_name(),
+            file_name: match &settings.target {
+                Target::File { name, .. } => Some(name.clone()),
+                _ => None,
+            },
             required: settings.required,
+            filter: settings.filter.clone(),
             limit: settings.limit,
             timers: Timers::default(),
             record_bytes_max: settings.target.record_bytes_max(),
@@ -95,8 +102,28 @@ impl Device {
         self.type_name
     }
 
+    /// The name of its file in the audit folder, if it has one.
+    pub fn file_name(&self) -> Option<&str> {
+        self.file_name.as_deref()
+    }
+
     pub fn is_required(&self) -> bool {
         self.required
+    }
+
+    pub fn has_filter(&self) -> bool {
+        self.filter.is_some()
+    }
+
+    /// Whether its filter selects the request that these records are about. An alert is about none, and is always recorded.
+    pub fn wants(&self, records: &Records) -> bool {
+        let Some(filter) = &self.filter else { return true };
+        let Some(request) = records.iter().next().and_then(|record| members(record, ["request"])[0]) else {
+            return true;
+        };
+        let text =
+            |json: Option<&[u8]>| json.and_then(|json| serde_json::from_slice(json).ok()).unwrap_or_default();
+        filter.selects(&members(request, Filter::PROPERTIES).map(text))
     }
 
     /// Whether it accepts records, judged by the last ones.
@@ -197,8 +224,8 @@ type Opened = (Box<dyn Sink>, Option<Head>, bool);
 /// The sink, the head of its audit log, and whether that can be read from the log itself.
 fn open_sink(settings: &DeviceSettings, folder: &Path, node: &str, heads: &HeadFile) -> io::Result<Opened> {
     Ok(match &settings.target {
-        Target::File { name, mode, sync } => {
-            let sink = FileSink::open(folder.join(name), *mode, *sync)?;
+        Target::File { name, mode, sync, rotation } => {
+            let mut sink = FileSink::open(folder.join(name), *mode, *sync, *rotation)?;
             let head = match sink.head() {
                 Ok(head) => head.or_else(|| heads.read()),
                 Err(error) => {
@@ -267,6 +294,7 @@ mod tests {
         let settings = DeviceSettings {
             name: "a".to_owned(),
             required: true,
+            filter: None,
             limit,
             target: Target::Socket { endpoint: Endpoint::Tcp("nowhere:1".to_owned()) },
         };

@@ -1,5 +1,5 @@
 //! The `file` device: lines appended to one file in the audit folder. Only its owner may read it, and its
-//! group if so configured.
+//! group if so configured. It is rotated between two writes, so the lines that share a hash are in one file.
 
 use std::fs::{self, DirBuilder, File, Permissions};
 use std::io::{self, Write as _};
@@ -9,12 +9,17 @@ use std::os::unix::fs::{
 };
 use std::path::{Path, PathBuf};
 use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
 
 use conclave_core::audit::{Head, newest};
+use conclave_runtime::clock::wall_clock_ns;
+use jiff::Timestamp;
 use rustix::fs::{Advice, OFlags, fadvise};
 
+use super::lines::Stamp;
+use super::rotation::{self, Surplus};
 use super::sink::Sink;
-use crate::config::audit::FILE_MODE;
+use crate::config::audit::{FILE_MODE, Rotation};
 
 const FOLDER_MODE: u32 = 0o700;
 /// No name in the audit folder may lead out of it.
@@ -25,12 +30,19 @@ const END_BYTES: u64 = 16 * 1024 * 1024;
 const RELEASED_BYTES: u64 = 8 * 1024 * 1024;
 /// How often each part is released: until it is on disk, that only has it written.
 const RELEASES: u64 = 3;
+/// How long a file goes on growing after its rotation has failed.
+const ROTATION_RETRY_PAUSE: Duration = Duration::from_secs(10);
 
 pub struct FileSink {
     path: PathBuf,
     mode: u32,
     sync: bool,
+    rotation: Rotation,
     file: File,
+    length: u64,
+    /// When the first line was written, in Unix nanoseconds.
+    begun_ns: Option<i128>,
+    rotation_failed_at: Option<Instant>,
     /// Length of the complete lines, if an incomplete one behind them could not be removed.
     torn_at: Option<u64>,
     /// A sync failed: its writes may be lost, and no later sync would report it.
@@ -43,16 +55,32 @@ pub struct FileSink {
 
 impl FileSink {
     /// Opens the file and removes a line that a crash left torn, which was never acknowledged.
-    pub fn open(path: PathBuf, mode: u32, sync: bool) -> io::Result<Self> {
+    pub fn open(path: PathBuf, mode: u32, sync: bool, rotation: Rotation) -> io::Result<Self> {
         let file = open_file(&path, mode)?;
-        Ok(Self { path, mode, sync, file, torn_at: None, lost: false, undone: true, releasing: None })
+        let length = file.metadata()?.len();
+        // If its first line cannot be read, its age counts from the next write.
+        let begun_ns = Stamp::first_in(&file).ok().flatten().map(|first| first.time.as_nanosecond());
+        Ok(Self {
+            path,
+            mode,
+            sync,
+            rotation,
+            file,
+            length,
+            begun_ns,
+            rotation_failed_at: None,
+            torn_at: None,
+            lost: false,
+            undone: true,
+            releasing: None,
+        })
     }
 
     /// The head of the audit log, as the newest line has it. `None`: the file is empty.
     ///
     /// # Errors
     /// The file cannot be read, or its newest line is none of an audit log.
-    pub fn head(&self) -> io::Result<Option<Head>> {
+    pub fn head(&mut self) -> io::Result<Option<Head>> {
         let length = self.file.metadata()?.len();
         let begin = length.saturating_sub(END_BYTES);
         let mut end = vec![0; usize::try_from(length - begin).map_err(io::Error::other)?];
@@ -63,7 +91,8 @@ impl FileSink {
                 bytes = end.len() - whole,
                 "removed incomplete audit records, which were never acknowledged"
             );
-            self.file.set_len(begin + whole as u64)?;
+            self.length = begin + whole as u64;
+            self.file.set_len(self.length)?;
         }
         if whole == 0 {
             return Ok(None);
@@ -79,7 +108,7 @@ impl FileSink {
             tracing::error!("the file of an audit device was removed: writing to a new one");
             self.file = open_file(&self.path, self.mode)?;
             status = self.file.metadata()?;
-            self.torn_at = None;
+            (self.torn_at, self.begun_ns) = (None, None);
         }
         let mut length = status.len();
         if let Some(whole) = self.torn_at {
@@ -100,8 +129,23 @@ impl FileSink {
             (self.lost, self.undone) = (true, false);
             return Err(error);
         }
-        self.release_cache(length, length + lines.len() as u64);
+        self.length = length + lines.len() as u64;
+        self.begun_ns.get_or_insert_with(wall_clock_ns);
+        self.release_cache(length, self.length);
         Ok(())
+    }
+
+    /// A crash between the two steps leaves no file at the path, and the next start makes one.
+    fn rename_and_reopen(&mut self) -> io::Result<()> {
+        let now = Timestamp::from_nanosecond(wall_clock_ns()).unwrap_or_default();
+        let rotated = rotation::next_path(&self.path, now)?;
+        match fs::rename(&self.path, &rotated) {
+            // Another program has just rotated it.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return self.reopen(),
+            renamed => renamed?,
+        }
+        // If the lines go on in the old file, the next start must find them.
+        self.reopen().or_else(|error| fs::rename(&rotated, &self.path).and(Err(error)))
     }
 
     /// Lets the system free the memory of older lines, now that the file has grown. Else a busy audit log displaces the
@@ -135,8 +179,26 @@ impl Sink for FileSink {
         self.undone
     }
 
+    fn is_rotation_due(&self) -> bool {
+        let Rotation { bytes, age, .. } = self.rotation;
+        let is_old = |(age, begun_ns): (Duration, i128)| wall_clock_ns() - begun_ns >= age.as_nanos() as i128;
+        (bytes.is_some_and(|bytes| self.length >= bytes) || age.zip(self.begun_ns).is_some_and(is_old))
+            && self.length > 0
+            && !self.lost
+            && self.torn_at.is_none()
+            && self.rotation_failed_at.is_none_or(|at| at.elapsed() >= ROTATION_RETRY_PAUSE)
+    }
+
+    fn rotate(&mut self, save_head: &dyn Fn() -> io::Result<()>) -> io::Result<Option<Surplus>> {
+        // The new file starts without this.
+        self.rotation_failed_at = Some(Instant::now());
+        save_head()?;
+        self.rename_and_reopen()?;
+        self.rotation.files_max.map_or(Ok(None), |files_max| Surplus::of(&self.path, files_max))
+    }
+
     fn reopen(&mut self) -> io::Result<()> {
-        *self = Self::open(self.path.clone(), self.mode, self.sync)?;
+        *self = Self::open(self.path.clone(), self.mode, self.sync, self.rotation)?;
         Ok(())
     }
 }
@@ -178,7 +240,8 @@ mod tests {
     #[test]
     fn what_is_refused_after_a_failed_sync_uses_up_no_number() {
         let folder = tempfile::tempdir().unwrap();
-        let mut sink = FileSink::open(folder.path().join("a.log"), FILE_MODE, true).unwrap();
+        let mut sink =
+            FileSink::open(folder.path().join("a.log"), FILE_MODE, true, Rotation::default()).unwrap();
         // As a sync leaves it that fails.
         (sink.lost, sink.undone) = (true, false);
         assert!(!sink.undoes());

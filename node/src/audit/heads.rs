@@ -32,8 +32,8 @@ fn lock(file: &File) -> io::Result<()> {
     }
 }
 
-/// The file that holds one device's head, and whose lock is the audit log's. It is not synced: after a loss of power the chain
-/// may go back, and verification then says so.
+/// The file that holds one device's head, and whose lock is the audit log's. It is synced only before a rotation: after a loss of
+/// power the chain may go back, and verification then says so.
 pub struct HeadFile {
     file: File,
 }
@@ -67,5 +67,11 @@ impl HeadFile {
         }
         text.resize(HEAD_BYTES, b' ');
         self.file.write_all_at(&text, 0)
+    }
+
+    /// As [`HeadFile::write`], and it survives a loss of power.
+    pub fn write_synced(&self, head: &Head) -> io::Result<()> {
+        self.write(head)?;
+        self.file.sync_data()
     }
 }

@@ -14,9 +14,12 @@ mod headers;
 mod heads;
 mod http;
 mod idle;
+mod lines;
 mod options;
 mod queue;
 mod records;
+mod rotation;
+pub mod search;
 mod sink;
 mod socket;
 mod syslog;
@@ -40,6 +43,7 @@ use device::Device;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 pub use idle::before_sleep;
+pub use options::since_format;
 use parking_lot::Mutex;
 pub use records::Records;
 use tokio::sync::oneshot;
@@ -261,6 +265,17 @@ impl AuditLog {
         self.devices.load_full()
     }
 
+    /// Where this node's audit files are.
+    pub fn folder(&self) -> search::Folder {
+        let mut folder = search::Folder { path: self.settings.folder.clone(), ..Default::default() };
+        self.each(|device| {
+            let Some(name) = device.file_name() else { return };
+            folder.current.push(name.to_owned());
+            folder.filtered.extend(device.has_filter().then(|| device.name().to_owned()));
+        });
+        folder
+    }
+
     /// Has every device reopen its target: after a rotation.
     pub fn reopen(&self) {
         self.each(Device::reopen);
@@ -320,7 +335,8 @@ impl Devices {
         let offered = self.list.iter().enumerate().map(|(position, device)| {
             let is_only = required == 1 && device.is_required();
             let offer = if is_only { Device::offer_as_only } else { Device::offer };
-            let taken = offer(device, records(position));
+            let records = records(position);
+            let taken = if device.wants(&records) { offer(device, records) } else { None };
             (&**device, taken)
         });
         let waits: Vec<_> = offered.filter(|(device, _)| device.is_required()).collect();
@@ -369,6 +385,8 @@ mod enabled_tests;
 mod idle_tests;
 #[cfg(test)]
 mod restart_tests;
+#[cfg(test)]
+mod rotation_tests;
 #[cfg(test)]
 mod tests;
 #[cfg(test)]

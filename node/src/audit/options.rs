@@ -14,6 +14,7 @@ use crate::config::audit::{DeviceHeaders, DeviceSection, DeviceSettings, Setting
 
 /// The option whose values are secrets.
 const HEADERS: &str = "headers";
+const FILTER: &str = "filter";
 
 /// Options of Vault that accept only these values here, because audit records are the same for all devices;
 /// and what the error message says about other values.
@@ -36,10 +37,12 @@ const FIXED: [(&str, &[&str], &str); 5] = [
 /// The options of a device of this type.
 fn known(r#type: Type) -> &'static str {
     match r#type {
-        Type::File => "file_path, mode, sync, required, limit_ms",
-        Type::Syslog => "facility, tag, address, ca_pem, message_max_bytes, required, limit_ms",
-        Type::Socket => "address, socket_type, write_timeout, ca_pem, required, limit_ms",
-        Type::Http => "uri, headers, ca_pem, required, limit_ms",
+        Type::File => {
+            "file_path, mode, sync, rotate_bytes, rotate_duration, rotate_max_files, filter, required, limit_ms"
+        }
+        Type::Syslog => "facility, tag, address, ca_pem, message_max_bytes, filter, required, limit_ms",
+        Type::Socket => "address, socket_type, write_timeout, ca_pem, filter, required, limit_ms",
+        Type::Http => "uri, headers, ca_pem, filter, required, limit_ms",
     }
 }
 
@@ -63,6 +66,9 @@ pub fn settings(enabled: &Enabled, folder: &Path) -> Result<DeviceSettings, Sett
             ("file_path" | "path", Type::File) => written.path = Some(within(folder, value)),
             ("mode", Type::File) => written.mode = Some(value.clone()),
             ("sync", Type::File) => written.sync = Some(boolean(name, option, value)?),
+            ("rotate_bytes", Type::File) => written.rotate_bytes = Some(number(name, option, value)?),
+            ("rotate_duration", Type::File) => written.rotate_duration = Some(value.clone()),
+            ("rotate_max_files", Type::File) => written.rotate_max_files = Some(number(name, option, value)?),
             ("tag", Type::Syslog) => written.tag = Some(value.clone()),
             ("facility", Type::Syslog) => written.facility = Some(value.clone()),
             ("socket_type", Type::Socket) => socket_type = Some(value.as_str()),
@@ -76,6 +82,7 @@ pub fn settings(enabled: &Enabled, folder: &Path) -> Result<DeviceSettings, Sett
             ("ca_pem", Type::Syslog | Type::Socket | Type::Http) => {
                 written.ca_pem = Some(trusted(name, value)?);
             }
+            (FILTER, _) => written.filter = Some(value.clone()),
             ("required", _) => written.required = Some(boolean(name, option, value)?),
             ("message_max_bytes", Type::Syslog) => {
                 written.message_max_bytes = Some(number(name, option, value)?);
@@ -96,9 +103,17 @@ pub fn settings(enabled: &Enabled, folder: &Path) -> Result<DeviceSettings, Sett
     written.complete()
 }
 
+/// The storage format since which releases know all options of `enabled`, unless all releases do.
+pub fn since_format(enabled: &Enabled) -> Option<u32> {
+    enabled.options.keys().any(|option| option.starts_with("rotate_") || option == FILTER).then_some(7)
+}
+
 /// The options as a client that lists the devices sees them.
 pub fn shown(enabled: &Enabled) -> BTreeMap<String, String> {
     let mut options = enabled.options.clone();
+    if options.contains_key(FILTER) {
+        options.insert("required".to_owned(), "false".to_owned());
+    }
     if let Some(headers) = options.get_mut(HEADERS) {
         // They were parsed when the device was enabled, so this does not fail.
         *headers = DeviceHeaders::parse(headers).map(|headers| headers.shown()).unwrap_or_default();
@@ -194,7 +209,12 @@ mod tests {
     fn options_mean_what_the_configuration_means() {
         for path in ["a.log", "/var/log/audit/a.log"] {
             let file = read("file", &[("file_path", path), ("sync", "false"), ("mode", "0640")]).unwrap();
-            let expected = Target::File { name: "a.log".to_owned(), mode: 0o640, sync: false };
+            let expected = Target::File {
+                name: "a.log".to_owned(),
+                mode: 0o640,
+                sync: false,
+                rotation: Default::default(),
+            };
             assert_eq!(file.target, expected);
             assert!(file.required);
         }
@@ -259,6 +279,8 @@ mod tests {
             ("file", ("log_raw", "true"), "sys/audit-hash"),
             ("file", ("mode", "0644"), "0640"),
             ("file", ("facility", "AUTH"), "are file_path"),
+            ("file", ("rotate_bytes", "100MB"), "whole number"),
+            ("syslog", ("rotate_bytes", "100000"), "unknown option"),
             ("syslog", ("facility", "x"), "one of kern"),
             ("socket", ("write_timeout", "10ms"), "limit_ms"),
             ("http", ("headers", "canary-5d1f"), "JSON object"),

@@ -15,7 +15,7 @@ use crate::config::audit::{DeviceHeaders, Endpoint, Target};
 const MOMENT: Duration = Duration::from_millis(200);
 
 fn device(required: bool, target: Target) -> Vec<DeviceSettings> {
-    vec![DeviceSettings { name: "far".to_owned(), required, limit: PATIENCE, target }]
+    vec![DeviceSettings { name: "far".to_owned(), required, limit: PATIENCE, target, filter: None }]
 }
 
 fn http(address: SocketAddr) -> Target {

@@ -2,6 +2,8 @@
 
 use std::io;
 
+use super::rotation::Surplus;
+
 /// Each line, with its newline.
 pub fn each(lines: &[u8]) -> impl Iterator<Item = &[u8]> {
     lines.split_inclusive(|byte| *byte == b'\n')
@@ -36,6 +38,20 @@ pub trait Sink: Send {
     /// The system's error; they are not given up.
     fn settle(&mut self) -> io::Result<()> {
         Ok(())
+    }
+
+    /// Whether [`Sink::rotate`] should be called before more lines are written.
+    fn is_rotation_due(&self) -> bool {
+        false
+    }
+
+    /// Begins a new file, once `save_head` has succeeded: an empty file does not say where the hash chain goes on. Returns the old files
+    /// that are too many now.
+    ///
+    /// # Errors
+    /// The system's error; then it goes on as before.
+    fn rotate(&mut self, _save_head: &dyn Fn() -> io::Result<()>) -> io::Result<Option<Surplus>> {
+        Ok(None)
     }
 
     /// Reopens its target.

@@ -18,15 +18,35 @@ pub(super) const PATIENCE: Duration = Duration::from_secs(30);
 const SHORT: Duration = Duration::from_millis(200);
 
 fn device(name: &str, required: bool, limit: Duration, target: Target) -> DeviceSettings {
-    DeviceSettings { name: name.to_owned(), required, limit, target }
+    DeviceSettings { name: name.to_owned(), required, limit, target, filter: None }
 }
 
 pub(super) fn file_device(name: &str) -> DeviceSettings {
-    device(name, true, PATIENCE, Target::File { name: format!("{name}.log"), mode: FILE_MODE, sync: true })
+    device(
+        name,
+        true,
+        PATIENCE,
+        Target::File {
+            name: format!("{name}.log"),
+            mode: FILE_MODE,
+            sync: true,
+            rotation: Default::default(),
+        },
+    )
 }
 
 pub(super) fn unsynced_file_device(name: &str) -> DeviceSettings {
-    device(name, true, PATIENCE, Target::File { name: format!("{name}.log"), mode: FILE_MODE, sync: false })
+    device(
+        name,
+        true,
+        PATIENCE,
+        Target::File {
+            name: format!("{name}.log"),
+            mode: FILE_MODE,
+            sync: false,
+            rotation: Default::default(),
+        },
+    )
 }
 
 fn socket_device(name: &str, required: bool, limit: Duration, endpoint: Endpoint) -> DeviceSettings {

@@ -57,7 +57,7 @@ fn open(folder: &Path, target: Target) -> Arc<AuditLog> {
 }
 
 fn open_for(limit: Duration, folder: &Path, target: Target) -> Arc<AuditLog> {
-    let device = DeviceSettings { name: "far".to_owned(), required: true, limit, target };
+    let device = DeviceSettings { name: "far".to_owned(), required: true, limit, target, filter: None };
     AuditLog::open(
         &Settings { folder: folder.to_owned(), data_dir: folder.to_owned(), devices: vec![device] },
         "n1",

@@ -8,8 +8,8 @@ use conclave_core::audit::{Head, LinePosition, Verifier};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-/// Longest line that is read, in bytes: twice the limit of a record.
-const LINE_BYTES_MAX: u64 = 8 * 1024 * 1024;
+use super::lines::LINE_BYTES_MAX;
+
 /// Maximum size of the file with anchors, in bytes.
 const ANCHORS_BYTES_MAX: u64 = 64 * 1024 * 1024;
 

@@ -6,7 +6,8 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use conclave_core::audit::{Chain, Head};
+use conclave_core::audit::{Chain, Head, write_retention};
+use conclave_runtime::clock::wall_clock_ns;
 use conclave_runtime::yielding::yield_now;
 use metrics::{Counter, Histogram, counter, histogram};
 use parking_lot::{Mutex, MutexGuard};
@@ -101,6 +102,9 @@ fn run(writer: &Mutex<Writer>, queue: &Queue, runtime: &Handle, outcomes: &mpsc:
             // Tried again by itself, and by the next lines.
             let _later = writer.sink.settle();
         }
+        if !group.is_empty() && writer.sink.is_rotation_due() {
+            writer.rotate();
+        }
         let written = writer.write(&mut group);
         queue.done(group);
         is_unsettled = writer.sink.is_unsettled();
@@ -136,7 +140,8 @@ async fn serve(writer: Weak<Mutex<Writer>>, queue: Arc<Queue>, mut outcomes: mps
                 // Requests that are ready to run leave their records first.
                 yield_now().await;
                 let Some(writer) = writer.upgrade() else { continue };
-                let written = writer.try_lock().map(|mut writer| writer.write_in_place());
+                // A rotation waits for the disk, so it is left to the device's thread.
+                let written = writer.try_lock().filter(|writer| !writer.sink.is_rotation_due()).map(|mut writer| writer.write_in_place());
                 match written {
                     Some(written) => written.notify(),
                     None => queue.wake_for_jobs(),
@@ -169,9 +174,13 @@ impl Writer {
             return WriteOutcome::default();
         }
         let before = self.chain.clone();
+        self.chain.link(group.requests(), &mut self.lines);
+        WriteOutcome { waits: group.clear(), taken: self.write_lines(before) }
+    }
+
+    /// Writes the lines that were linked since the chain was `before`. Returns whether the device took them.
+    fn write_lines(&mut self, before: Chain) -> bool {
         let mut lines = std::mem::take(&mut self.lines);
-        self.chain.link(group.requests(), &mut lines);
-        let waits = group.clear();
         let count = self.chain.number() - before.number();
         let began = Instant::now();
         let written = self.write_with_retries(&lines, count);
@@ -194,7 +203,27 @@ impl Writer {
         lines.clear();
         lines.shrink_to(GROUP_BYTES);
         self.lines = lines;
-        WriteOutcome { waits, taken: written.is_ok() }
+        written.is_ok()
+    }
+
+    fn rotate(&mut self) {
+        let surplus = match self.sink.rotate(&|| self.heads.write_synced(&self.chain.head())) {
+            Ok(Some(surplus)) => surplus,
+            Ok(None) => return,
+            Err(error) => {
+                return tracing::error!(device = self.name, %error, "an audit file cannot be rotated");
+            }
+        };
+        // No file is deleted before the log says so.
+        if let Some(first_kept) = surplus.first_kept {
+            let (before, mut record) = (self.chain.clone(), Vec::new());
+            write_retention(first_kept, wall_clock_ns(), &mut record);
+            self.chain.link([[record.as_slice()]], &mut self.lines);
+            if !self.write_lines(before) {
+                return;
+            }
+        }
+        surplus.delete();
     }
 
     /// Writes the lines, and retries while the device may accept them later, so that a collector that

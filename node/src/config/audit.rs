@@ -1,7 +1,9 @@
 //! The settings of audit devices, and their form in the configuration file. `audit/options.rs` reads those of
 //! devices that were enabled through the API.
 
+mod filter;
 mod headers;
+mod rotation;
 mod syslog;
 
 use std::net::Ipv6Addr;
@@ -11,7 +13,9 @@ use std::{fs, io};
 
 use serde::Deserialize;
 
+pub use self::filter::Filter;
 pub use self::headers::DeviceHeaders;
+pub use self::rotation::Rotation;
 pub use self::syslog::SyslogSender;
 
 /// How long a request waits for a device, by default and at most, in milliseconds.
@@ -59,6 +63,8 @@ pub struct DeviceSettings {
     /// How long a request waits for the device at most.
     pub limit: Duration,
     pub target: Target,
+    /// `None`: it records all requests.
+    pub filter: Option<Filter>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -69,6 +75,7 @@ pub enum Target {
         /// The file's permissions, as for `chmod`.
         mode: u32,
         sync: bool,
+        rotation: Rotation,
     },
     Syslog {
         endpoint: Endpoint,
@@ -174,8 +181,15 @@ pub struct DeviceSection {
     #[serde(skip)]
     pub(crate) ca_pem: Option<String>,
     pub(crate) required: Option<bool>,
+    /// Selects the requests that it records. Such a device is never required.
+    pub(crate) filter: Option<String>,
     pub(crate) limit_ms: Option<u64>,
     pub(crate) sync: Option<bool>,
+    /// A file is rotated when it has this size, or when its first record has this age, such as `24h`.
+    pub(crate) rotate_bytes: Option<u64>,
+    pub(crate) rotate_duration: Option<String>,
+    /// The rotated files that are kept.
+    pub(crate) rotate_max_files: Option<usize>,
     /// The sender's name in `syslog`, by default `conclave`.
     pub(crate) tag: Option<String>,
     pub(crate) facility: Option<String>,
@@ -208,8 +222,9 @@ impl Settings {
         let short = file.map(|name| DeviceSettings {
             name: FILE_DEVICE.to_owned(),
             required: true,
+            filter: None,
             limit: Duration::from_millis(LIMIT_MS),
-            target: Target::File { name, mode: FILE_MODE, sync: true },
+            target: Target::File { name, mode: FILE_MODE, sync: true, rotation: Rotation::default() },
         });
         let devices = short.map(Ok).into_iter().chain(written.into_iter().map(DeviceSection::complete));
         let devices: Vec<_> = devices.collect::<Result<_, _>>()?;
@@ -250,8 +265,12 @@ impl DeviceSection {
             ca_file: None,
             ca_pem: None,
             required: None,
+            filter: None,
             limit_ms: None,
             sync: None,
+            rotate_bytes: None,
+            rotate_duration: None,
+            rotate_max_files: None,
             tag: None,
             facility: None,
             message_max_bytes: None,
@@ -265,8 +284,17 @@ impl DeviceSection {
         if !(1..=LIMIT_MS_MAX).contains(&limit_ms) {
             return Err(fault(&name, &format!("limit_ms must be 1 to {LIMIT_MS_MAX}")));
         }
+        let filter =
+            self.filter.as_deref().map(Filter::parse).transpose().map_err(|error| fault(&name, &error))?;
+        if filter.is_some() && self.required == Some(true) {
+            return Err(fault(
+                &name,
+                "a device with a filter cannot be required: add another one without a filter",
+            ));
+        }
         Ok(DeviceSettings {
-            required: self.required.unwrap_or(true),
+            required: self.required.unwrap_or(filter.is_none()),
+            filter,
             limit: Duration::from_millis(limit_ms),
             target: self.target(&name)?,
             name,
@@ -281,6 +309,9 @@ impl DeviceSection {
             ("path", self.path.is_some(), is_file),
             ("mode", self.mode.is_some(), is_file),
             ("sync", self.sync.is_some(), is_file),
+            ("rotate_bytes", self.rotate_bytes.is_some(), is_file),
+            ("rotate_duration", self.rotate_duration.is_some(), is_file),
+            ("rotate_max_files", self.rotate_max_files.is_some(), is_file),
             ("address", self.address.is_some(), !is_file),
             ("ca_file", self.ca_file.is_some(), !is_file),
             ("ca_pem", self.ca_pem.is_some(), !is_file),
@@ -310,7 +341,10 @@ impl DeviceSection {
             let path = self
                 .path
                 .ok_or_else(|| fault(name, "path is not set: set it to the file's name in audit_dir"))?;
-            return Ok(Target::File { name: path, mode, sync: self.sync.unwrap_or(true) });
+            let rotation =
+                Rotation::new(self.rotate_bytes, self.rotate_duration.as_deref(), self.rotate_max_files)
+                    .map_err(|error| fault(name, &error))?;
+            return Ok(Target::File { name: path, mode, sync: self.sync.unwrap_or(true), rotation });
         }
         let named = self.ca_file.map(Authorities::File).or(self.ca_pem.map(Authorities::Text));
         let sender =
@@ -441,8 +475,35 @@ mod tests {
         assert_eq!(settings.folder, Path::new("/d/audit"));
         let [file, syslog] = &settings.devices[..] else { panic!("two devices") };
         assert!(file.required && !syslog.required);
-        assert_eq!(file.target, Target::File { name: "a.log".to_owned(), mode: FILE_MODE, sync: true });
+        assert_eq!(
+            file.target,
+            Target::File {
+                name: "a.log".to_owned(),
+                mode: FILE_MODE,
+                sync: true,
+                rotation: Rotation::default()
+            }
+        );
         assert_eq!((syslog.name.as_str(), syslog.limit), ("syslog", Duration::from_millis(50)));
+    }
+
+    #[test]
+    fn a_rotation_needs_a_sensible_size_or_age_and_a_filter_is_never_required() {
+        let file = |more: &str| settings(&format!("[[audit]]\ntype = 'file'\npath = 'a.log'\n{more}"));
+        let all = file("rotate_bytes = 100000\nrotate_duration = '1d'\nrotate_max_files = 3").unwrap();
+        let Target::File { rotation, .. } = all.devices[0].target else { panic!("it is a file") };
+        let age = Some(Duration::from_secs(86_400));
+        assert_eq!(rotation, Rotation { bytes: Some(100_000), age, files_max: Some(3) });
+        assert!(!file("filter = 'operation == read'").unwrap().devices[0].required);
+        for (more, words) in [
+            ("rotate_bytes = 100", "at least 65536"),
+            ("rotate_duration = 'daily'", "such as 24h"),
+            ("rotate_duration = '5ms'", "one second"),
+            ("rotate_max_files = 3", "no effect alone"),
+            ("filter = 'operation == read'\nrequired = true", "cannot be required"),
+        ] {
+            assert!(file(more).unwrap_err().contains(words), "{more}");
+        }
     }
 
     #[test]

@@ -1,11 +1,11 @@
 //! This node's answers to other nodes besides Raft itself: implemented by the node, called by the cluster port.
 
 use conclave_proto::peer::{
-    CheckMembershipRequest, CheckMembershipResponse, ForwardRequest, ForwardResponse, ProposeRequest,
-    ProposeResponse, ReadIndexRequest, ReadIndexResponse, RejoinRequest, RejoinResponse,
-    RenewCertificateRequest, RenewCertificateResponse, ReportActivityRequest, ReportActivityResponse,
-    StatusRequest, StatusResponse, UnsealRequest, UnsealResponse, UpdateAddressRequest,
-    UpdateAddressResponse,
+    AskRequest, AskResponse, CheckMembershipRequest, CheckMembershipResponse, ForwardRequest,
+    ForwardResponse, ProposeRequest, ProposeResponse, ReadIndexRequest, ReadIndexResponse, RejoinRequest,
+    RejoinResponse, RenewCertificateRequest, RenewCertificateResponse, ReportActivityRequest,
+    ReportActivityResponse, StatusRequest, StatusResponse, UnsealRequest, UnsealResponse,
+    UpdateAddressRequest, UpdateAddressResponse,
 };
 use tonic::Status;
 
@@ -55,6 +55,9 @@ pub trait ClusterHandler: Send + Sync + 'static {
         peer: u64,
         request: ReportActivityRequest,
     ) -> Result<ReportActivityResponse, Status>;
+
+    /// Answers a question that only this node can answer.
+    async fn ask(&self, peer: u64, request: AskRequest) -> Result<AskResponse, Status>;
 
     /// Takes back a node that lost its stored data, if this node leads. `peer` may be no member: the handler decides.
     async fn rejoin(&self, peer: u64, request: RejoinRequest) -> Result<RejoinResponse, Status>;

@@ -8,11 +8,11 @@ use std::sync::Arc;
 
 use conclave_proto::peer::cluster_client::ClusterClient;
 use conclave_proto::peer::{
-    CheckMembershipRequest, CheckMembershipResponse, ForwardRequest, ForwardResponse, KnownAddresses,
-    ProposeRequest, ProposeResponse, ReadIndexRequest, ReadIndexResponse, RecallRequest, RecallResponse,
-    RejoinRequest, RejoinResponse, RenewCertificateRequest, RenewCertificateResponse, ReportActivityRequest,
-    ReportActivityResponse, StatusRequest, StatusResponse, UnsealRequest, UnsealResponse,
-    UpdateAddressRequest, UpdateAddressResponse,
+    AskRequest, AskResponse, CheckMembershipRequest, CheckMembershipResponse, ForwardRequest,
+    ForwardResponse, KnownAddresses, ProposeRequest, ProposeResponse, ReadIndexRequest, ReadIndexResponse,
+    RecallRequest, RecallResponse, RejoinRequest, RejoinResponse, RenewCertificateRequest,
+    RenewCertificateResponse, ReportActivityRequest, ReportActivityResponse, StatusRequest, StatusResponse,
+    UnsealRequest, UnsealResponse, UpdateAddressRequest, UpdateAddressResponse,
 };
 use conclave_storage::types::Node;
 use tokio::sync::mpsc;
@@ -134,6 +134,23 @@ impl Peers {
     ) -> Result<ReportActivityResponse, PeerError> {
         let mut client = self.client(node_id, Purpose::Calls);
         Ok(self.answer(node_id, deadline, client.report_activity(request)).await?.into_inner())
+    }
+
+    /// Asks a node for something that only it knows. A node of an earlier release refuses.
+    pub async fn ask(
+        &self,
+        node_id: u64,
+        request: AskRequest,
+        deadline: Instant,
+    ) -> Result<AskResponse, PeerError> {
+        let mut client = self.client(node_id, Purpose::Calls);
+        let call = async {
+            client.ask(request).await.map_err(|status| match status.code() {
+                Code::Unimplemented => Status::unimplemented("it runs an earlier release: upgrade it"),
+                _ => status,
+            })
+        };
+        Ok(self.answer(node_id, deadline, call).await?.into_inner())
     }
 
     /// Reports this node's start to a member, and returns that member's record of it.

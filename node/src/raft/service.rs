@@ -10,9 +10,9 @@ use conclave_proto::log;
 use conclave_proto::peer::cluster_server::Cluster;
 use conclave_proto::peer::raft_server::Raft as RaftRpc;
 use conclave_proto::peer::{
-    AppendRequest, AppendResponse, CheckMembershipRequest, CheckMembershipResponse, ForwardRequest,
-    ForwardResponse, KnownAddresses, ProposeRequest, ProposeResponse, ReadIndexRequest, ReadIndexResponse,
-    RecallRequest, RecallResponse, RejoinRequest, RejoinResponse, RenewCertificateRequest,
+    AppendRequest, AppendResponse, AskRequest, AskResponse, CheckMembershipRequest, CheckMembershipResponse,
+    ForwardRequest, ForwardResponse, KnownAddresses, ProposeRequest, ProposeResponse, ReadIndexRequest,
+    ReadIndexResponse, RecallRequest, RecallResponse, RejoinRequest, RejoinResponse, RenewCertificateRequest,
     RenewCertificateResponse, ReportActivityRequest, ReportActivityResponse, SnapshotPart, SnapshotResponse,
     StatusRequest, StatusResponse, TransferLeaderRequest, TransferLeaderResponse, UnsealRequest,
     UnsealResponse, UpdateAddressRequest, UpdateAddressResponse, VoteRequest, VoteResponse,
@@ -315,6 +315,11 @@ impl Cluster for PeerService {
     ) -> Result<Response<ReportActivityResponse>, Status> {
         let peer = self.member(&request)?;
         Ok(Response::new(self.handler.report_activity(peer, request.into_inner()).await?))
+    }
+
+    async fn ask(&self, request: Request<AskRequest>) -> Result<Response<AskResponse>, Status> {
+        let peer = self.member(&request)?;
+        Ok(Response::new(self.handler.ask(peer, request.into_inner()).await?))
     }
 
     /// Answered also before this node takes part: all of a cluster may start at once.

@@ -8,11 +8,11 @@ use bytes::Bytes;
 use conclave_kernel::Context;
 use conclave_proto::log::Txn;
 use conclave_proto::peer::{
-    CheckMembershipRequest, CheckMembershipResponse, ForwardRequest, ForwardResponse, PeerAddress,
-    ProposeRequest, ProposeResponse, ReadIndexRequest, ReadIndexResponse, RejoinRequest, RejoinResponse,
-    RenewCertificateRequest, RenewCertificateResponse, ReportActivityRequest, ReportActivityResponse,
-    StatusRequest, StatusResponse, UnsealRequest, UnsealResponse, UpdateAddressRequest,
-    UpdateAddressResponse,
+    AskRequest, AskResponse, CheckMembershipRequest, CheckMembershipResponse, ForwardRequest,
+    ForwardResponse, PeerAddress, ProposeRequest, ProposeResponse, ReadIndexRequest, ReadIndexResponse,
+    RejoinRequest, RejoinResponse, RenewCertificateRequest, RenewCertificateResponse, ReportActivityRequest,
+    ReportActivityResponse, StatusRequest, StatusResponse, UnsealRequest, UnsealResponse,
+    UpdateAddressRequest, UpdateAddressResponse,
 };
 use conclave_storage::types::Node as Member;
 use tokio::time::Instant;
@@ -149,6 +149,13 @@ impl ClusterHandler for PeerService {
         }
         cluster.reported.add(request.activities);
         Ok(ReportActivityResponse {})
+    }
+
+    async fn ask(&self, _peer: u64, request: AskRequest) -> Result<AskResponse, Status> {
+        let question = serde_json::from_slice(&request.question)
+            .map_err(|_| Status::unimplemented("this node does not know the question"))?;
+        let answer = self.0.answer_question(question).await.map_err(Status::failed_precondition)?;
+        Ok(AskResponse { answer: answer.to_string().into() })
     }
 
     async fn rejoin(&self, peer: u64, request: RejoinRequest) -> Result<RejoinResponse, Status> {

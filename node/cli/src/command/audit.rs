@@ -1,4 +1,4 @@
-//! `conclave audit`: manages audit devices, and searches and verifies audit logs on this machine's disk.
+//! `conclave audit`: manages audit devices, searches audit logs, and verifies those on this machine's disk.
 
 use std::path::PathBuf;
 
@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::audit_query::Query;
 use super::trimmed;
 use crate::input;
-use crate::local::AuditVerify;
+use crate::local::{AuditVerify, Local};
 use crate::output::{Report, table};
 use crate::session::Session;
 
@@ -32,7 +32,7 @@ pub enum Audit {
         /// The device's name
         path: String,
     },
-    /// Search audit logs for the requests to a path
+    /// Search the audit logs of all nodes, or the given files, for the requests to a path
     Query(Query),
     /// List the recent alerts about unusual requests
     Alerts,
@@ -51,8 +51,8 @@ pub struct Enable {
     /// Type of the device: file, syslog, socket or http
     #[arg(value_name = "TYPE")]
     device: String,
-    /// Options, such as file_path=audit.log (a file name in the nodes' audit directory), tag=vault,
-    /// address=host:port or required=false; KEY=@FILE and KEY=- read the value from a file or standard input,
+    /// Options, such as file_path=audit.log (a file name in the nodes' audit directory), rotate_bytes=100000000,
+    /// tag=vault, address=host:port or required=false; KEY=@FILE and KEY=- read the value from a file or standard input,
     /// as in headers=@headers.json
     #[arg(value_name = "KEY=VALUE")]
     options: Vec<String>,
@@ -72,7 +72,7 @@ pub struct Verify {
     anchors: Option<PathBuf>,
 }
 
-pub async fn run(audit: Audit, session: &Session, verify: AuditVerify) -> Result<Report, Failure> {
+pub async fn run(audit: Audit, session: &Session, local: &Local) -> Result<Report, Failure> {
     match audit {
         Audit::List { detailed } => list(&session.client()?, detailed).await,
         Audit::Enable(args) => enable(args, &session.client()?).await,
@@ -88,8 +88,8 @@ pub async fn run(audit: Audit, session: &Session, verify: AuditVerify) -> Result
             ))
         }
         Audit::Alerts => super::alerts::run(&session.client()?).await,
-        Audit::Query(query) => super::audit_query::run(&query),
-        Audit::Verify(args) => check(args, verify).await,
+        Audit::Query(query) => super::audit_query::run(query, session, local.audit_search).await,
+        Audit::Verify(args) => check(args, local.audit_verify).await,
     }
 }
 

@@ -1,38 +1,20 @@
-//! `conclave audit query`: searches the audit logs of any number of nodes for the requests to a path.
-//!
-//! The node that receives a request logs it twice: before it acts, and with the response. Without the
-//! second record there was no response: the node stopped, or the client had disconnected.
-
-use std::collections::{BTreeMap, HashSet};
-use std::fs::File;
-use std::io::{BufRead, BufReader, Read};
+//! `conclave audit query`: the requests to a path, from the audit logs of all nodes or from files on this machine.
 
 use clap::Args;
+use conclave_client::{Client, Request};
 use conclave_toolkit::failure::Failure;
-use flate2::bufread::MultiGzDecoder;
 use jiff::{SignedDuration, Timestamp};
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
+use crate::local::AuditSearch;
 use crate::output::{Report, table};
+use crate::session::Session;
+use crate::terminal::{Progress, printable};
 
-/// The path segments between a versioned mount and the path of a secret.
-const FOLDERS: [&str; 12] = [
-    "data",
-    "metadata",
-    "delete",
-    "undelete",
-    "destroy",
-    "subkeys",
-    "detailed-metadata",
-    "import",
-    "rotation",
-    "rotate",
-    "confirm-rotation",
-    "consumers",
-];
-const GZIP: [u8; 2] = [0x1f, 0x8b];
-/// Most records to hold in memory beyond those that are shown.
-const EXTRA_RECORDS_MAX: usize = 100_000;
+/// The members of a request in the JSON that a search of files prints.
+const FILE_MEMBERS: [&str; 8] =
+    ["time", "who", "entity_id", "operation", "path", "from", "result", "request_id"];
+const TRUNCATED: &str = "older requests are not shown: raise -limit, or narrow the search with -since";
 
 #[derive(Args)]
 pub struct Query {
@@ -40,10 +22,10 @@ pub struct Query {
     /// all below it
     #[arg(value_name = "PATH")]
     path: String,
-    /// Audit log files of any nodes, plain or gzip; - for standard input
-    #[arg(required = true, value_name = "FILE")]
+    /// Audit log files of any nodes, plain or gzip; - for standard input. Without files, all nodes search their own
+    #[arg(value_name = "FILE")]
     files: Vec<String>,
-    /// Only requests by this user, role or entity
+    /// Only requests by this user, role or entity, and by their child tokens
     #[arg(long, value_name = "NAME")]
     by: Option<String>,
     /// Only requests with this operation; write means create and update
@@ -55,187 +37,149 @@ pub struct Query {
     /// Only requests that were refused
     #[arg(long)]
     refused: bool,
+    /// Only requests that got the values of a key/value secret, or copied them
+    #[arg(long, conflicts_with = "refused")]
+    reads: bool,
+    /// One row for each secret, version and caller, with the number of requests
+    #[arg(long)]
+    summary: bool,
     /// Show at most this many requests, the newest
     #[arg(long, value_name = "NUMBER", default_value_t = 1_000)]
     limit: usize,
 }
 
-pub fn run(query: &Query) -> Result<Report, Failure> {
+pub async fn run(query: Query, session: &Session, search: AuditSearch) -> Result<Report, Failure> {
     let since = query.since.as_deref().map(|text| since(text, Timestamp::now())).transpose()?;
-    let mut found = Search::default();
-    for name in &query.files {
-        let unreadable = |error| Failure::local(format!("cannot read {name}: {error}"));
-        if name == "-" {
-            found.read(query, since, std::io::stdin().lock()).map_err(unreadable)?;
-        } else {
-            found
-                .read(query, since, BufReader::new(File::open(name).map_err(unreadable)?))
-                .map_err(unreadable)?;
-        }
+    let request = json!({
+        "paths": [query.path], "by": query.by, "operation": query.operation, "since": since.map(|time| time.to_string()),
+        "refused": query.refused, "reads": query.reads, "summary": query.summary,
+        "limit": i64::try_from(query.limit).unwrap_or(i64::MAX),
+    });
+    let _progress = Progress::start("Searching the audit logs");
+    if query.files.is_empty() {
+        return of_cluster(&ask(&session.client()?, &request).await?);
     }
-    Ok(found.report(query.limit))
+    let data = tokio::task::spawn_blocking(move || search(&query.files, &request)).await;
+    let data = data.map_err(|error| Failure::local(format!("the search stopped early: {error}")))?;
+    Ok(of_files(&data.map_err(Failure::local)?, query.by.is_some()))
 }
 
-/// The parts of a record that are shown.
-struct Row {
-    who: String,
-    entity_id: Value,
-    operation: String,
-    path: String,
-    from: String,
-    /// `None`: the record was written before the request was answered.
-    result: Option<String>,
+/// The `data` of the answer of `sys/audit-query`.
+pub async fn ask(client: &Client, request: &Value) -> Result<Value, Failure> {
+    let request = Request::post("sys/audit-query", request.clone()).unwrapped().long_running();
+    Ok(client.send(request).await?.data().clone())
 }
 
-/// When a record was written, the request's id, and whether the record is that of the response.
-type RecordKey = (Timestamp, String, bool);
-
-/// The records that match, in order of time.
-#[derive(Default)]
-struct Search {
-    /// Both records of a request are kept until all files are read: they may be in different files.
-    rows: BTreeMap<RecordKey, Row>,
-    /// Older records were dropped.
-    has_older: bool,
-    /// Number of lines that are not audit records.
-    invalid_lines: u64,
-}
-
-impl Search {
-    fn read(
-        &mut self,
-        query: &Query,
-        since: Option<Timestamp>,
-        mut file: impl BufRead,
-    ) -> std::io::Result<()> {
-        let is_compressed = file.fill_buf()?.starts_with(&GZIP);
-        let file: Box<dyn Read + '_> =
-            if is_compressed { Box::new(MultiGzDecoder::new(file)) } else { Box::new(file) };
-        let mut file = BufReader::new(file);
-        let mut line = Vec::new();
-        while file.read_until(b'\n', &mut line)? > 0 {
-            let record: Option<Value> = serde_json::from_slice(&line).ok();
-            line.clear();
-            let time = record.as_ref().and_then(|record| record["time"].as_str()?.parse::<Timestamp>().ok());
-            let (Some(record), Some(time)) = (record, time) else {
-                self.invalid_lines += 1;
-                continue;
-            };
-            // An alert is about no single request.
-            let is_request = record["type"] != "alert";
-            if !is_request || since.is_some_and(|since| time < since) || !is_match(query, &record) {
-                continue;
-            }
-            let row = Row::of(&record);
-            let id = record["request"]["id"].as_str().unwrap_or_default().to_owned();
-            self.rows.insert((time, id, row.result.is_some()), row);
-            // Two records a request, and some more for those whose response is in another file.
-            if self.rows.len() > query.limit.saturating_mul(4).saturating_add(EXTRA_RECORDS_MAX) {
-                self.rows.pop_first();
-                self.has_older = true;
-            }
-        }
-        Ok(())
-    }
-
-    fn report(self, limit: usize) -> Report {
-        let answered: HashSet<_> =
-            self.rows.iter().filter(|(key, _)| key.2).map(|(key, row)| row.request(&key.1)).collect();
-        let rows = self.rows.iter().filter(|(key, row)| key.2 || !answered.contains(&row.request(&key.1)));
-        let rows: Vec<_> = rows.collect();
-        let older = rows.len().saturating_sub(limit);
-        let (mut records, mut shown) = (Vec::new(), Vec::new());
-        for ((time, id, _), row) in &rows[older..] {
-            let result = row.result.as_deref().unwrap_or("no answer");
-            records.push(json!({
-                "time": time.to_string(), "who": row.who, "entity_id": row.entity_id, "operation": row.operation,
-                "path": row.path, "from": row.from, "result": result, "request_id": id,
-            }));
-            let time = time.strftime("%Y-%m-%d %H:%M:%S").to_string();
-            shown.push([&time, &row.who, &row.operation, &row.path, &row.from, result].map(str::to_owned));
-        }
-        let text = if shown.is_empty() {
-            "These files contain no such requests.\n".to_owned()
-        } else {
-            table::columns(["Time (UTC)", "Who", "Operation", "Path", "From", "Result"], &shown)
-        };
-        let mut report = Report::new(text, &json!(records));
-        if older > 0 || self.has_older {
-            report.warn("older requests are not shown: raise -limit, or narrow the search with -since");
-        }
-        if self.invalid_lines > 0 {
-            report.warn(format!("{} lines are not audit records", self.invalid_lines));
-        }
-        report
-    }
-}
-
-impl Row {
-    fn of(record: &Value) -> Self {
-        let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-        let request = &record["request"];
-        let result = match (&record["type"], &record["error"]) {
-            (kind, _) if kind == "request" => None,
-            (_, Value::String(error)) => Some(error.clone()),
-            _ => Some("done".to_owned()),
-        };
-        Self {
-            who: who(&record["auth"]),
-            entity_id: record["auth"]["entity_id"].clone(),
-            operation: text(&request["operation"]),
-            path: text(&request["path"]),
-            from: text(&request["remote_address"]),
-            result,
-        }
-    }
-
-    /// Identifies the two records of one request. The id alone does not: clients may choose it, and reuse it.
-    fn request(&self, id: &str) -> [String; 3] {
-        [id, &self.operation, &self.path].map(str::to_owned)
-    }
-}
-
-fn who(auth: &Value) -> String {
-    let name = auth["display_name"].as_str().filter(|name| !name.is_empty()).unwrap_or("-");
-    // The display name of an AppRole login is that of the mount alone.
-    match auth["metadata"]["role_name"].as_str() {
-        Some(role) if !name.contains('-') => format!("{name}-{role}"),
-        _ => name.to_owned(),
-    }
-}
-
-fn is_match(query: &Query, record: &Value) -> bool {
-    let (auth, request) = (&record["auth"], &record["request"]);
-    let is_by = |name: &String| {
-        let metadata = auth["metadata"].as_object().into_iter().flat_map(serde_json::Map::values);
-        let names = [&auth["display_name"], &auth["entity_id"]].into_iter().chain(metadata);
-        // A display name begins with the name of the mount.
-        let is_selected =
-            |known: &str| known == name || known.split_once('-').is_some_and(|(_, own)| own == name);
-        names.filter_map(Value::as_str).any(is_selected)
+/// What an answer covers, as lines of text; and a warning for each thing that it lacks.
+pub fn coverage(data: &Value) -> (String, Vec<String>) {
+    let covered = |node: &Value| match &node["from"] {
+        Value::Null => format!("Searched {}: no records\n", text(&node["name"])),
+        from => format!("Searched {}: {} to {} UTC\n", text(&node["name"]), time(from), time(&node["to"])),
     };
-    let mount = request["mount_point"].as_str().unwrap_or_default();
-    matches_path(&query.path, request["path"].as_str().unwrap_or_default(), mount)
-        && query.by.as_ref().is_none_or(is_by)
-        && query.operation.as_deref().is_none_or(|operation| match operation {
-            "write" => request["operation"] == "create" || request["operation"] == "update",
-            operation => request["operation"] == operation,
-        })
-        && (!query.refused || record["error"].is_string())
+    let lacks = |node: &Value| {
+        format!("the answer is incomplete for {}: {}", text(&node["name"]), text(&node["reason"]))
+    };
+    let truncated =
+        (data["truncated"] == true).then(|| "the audit logs have more rows than are shown".to_owned());
+    (
+        list(&data["nodes"]).iter().map(covered).collect(),
+        list(&data["lacking"]).iter().map(lacks).chain(truncated).collect(),
+    )
 }
 
-/// Whether an API path matches a path as users type it: `secret/a` matches `secret/data/a`.
-fn matches_path(pattern: &str, path: &str, mount: &str) -> bool {
-    let pattern = pattern.trim_start_matches('/');
-    let is_selected =
-        |path: &str| match pattern.strip_suffix('*').or_else(|| pattern.ends_with('/').then_some(pattern)) {
-            Some(start) => path.starts_with(start) || path == start.trim_end_matches('/'),
-            None => path.trim_end_matches('/') == pattern,
-        };
-    let below = path.strip_prefix(mount).and_then(|rest| rest.split_once('/'));
-    let typed =
-        below.filter(|(folder, _)| FOLDERS.contains(folder)).map(|(_, rest)| format!("{mount}{rest}"));
-    is_selected(path) || typed.is_some_and(|typed| is_selected(&typed))
+fn of_cluster(data: &Value) -> Result<Report, Failure> {
+    let (covered, mut warnings) = coverage(data);
+    // An empty table would read as "nobody".
+    if covered.is_empty() && list(&data["requests"]).is_empty() && list(&data["summary"]).is_empty() {
+        return Err(Failure::refused(format!("no audit log could be searched:\n{}", warnings.join("\n"))));
+    }
+    let row = |row: &Value| {
+        let [node, operation, path, version, from, result] =
+            ["node", "operation", "path", "version", "from", "result"].map(|name| text(&row[name]));
+        [time(&row["time"]), node, who(row), operation, path, version, from, result]
+    };
+    let rows: Vec<_> = list(&data["requests"]).iter().map(row).collect();
+    let shown = match summary(data) {
+        Some(summary) => summary,
+        None if rows.is_empty() => "No such requests were found.\n".to_owned(),
+        None => table::columns(
+            ["Time (UTC)", "Node", "Who", "Operation", "Path", "Version", "From", "Result"],
+            &rows,
+        ),
+    };
+    let mut report = Report::new(format!("{shown}\n{covered}"), data);
+    if data["truncated"] == true {
+        warnings.pop();
+        warnings.push(TRUNCATED.to_owned());
+    }
+    warnings.into_iter().for_each(|warning| report.warn(warning));
+    Ok(report)
+}
+
+fn of_files(data: &Value, has_name: bool) -> Report {
+    let requests = list(&data["requests"]);
+    let row = |row: &Value| {
+        let [who, operation, path, from, result] = ["who", "operation", "path", "from", "result"]
+            .map(|name| printable(row[name].as_str().unwrap_or_default()));
+        [time(&row["time"]), who, operation, path, from, result]
+    };
+    let members = |row: &Value| Map::from_iter(FILE_MEMBERS.map(|name| (name.to_owned(), row[name].clone())));
+    let mut report = match summary(data) {
+        Some(summary) => Report::new(summary, &data["summary"]),
+        None if requests.is_empty() => Report::new("These files contain no such requests.\n", &json!([])),
+        None => {
+            let rows: Vec<_> = requests.iter().map(row).collect();
+            let shown = table::columns(["Time (UTC)", "Who", "Operation", "Path", "From", "Result"], &rows);
+            Report::new(shown, &requests.iter().map(members).collect())
+        }
+    };
+    if data["truncated"] == true {
+        report.warn(TRUNCATED);
+    }
+    if data["invalid_lines"] != 0 {
+        report.warn(format!("{} lines are not audit records", data["invalid_lines"]));
+    }
+    if has_name && data["followed"] == false {
+        report
+            .warn("requests of child tokens are left out, since a pipe cannot be read twice: name the files");
+    }
+    report
+}
+
+/// The table of a summary that has rows.
+fn summary(data: &Value) -> Option<String> {
+    let row = |row: &Value| {
+        let [path, version, count] = ["path", "version", "count"].map(|name| text(&row[name]));
+        [path, version, who(row), count, time(&row["first"]), time(&row["last"])]
+    };
+    let rows: Vec<_> = list(&data["summary"]).iter().map(row).collect();
+    (!rows.is_empty())
+        .then(|| table::columns(["Path", "Version", "Who", "Requests", "First (UTC)", "Last (UTC)"], &rows))
+}
+
+/// The caller of a row, with the owner of a child token.
+pub fn who(row: &Value) -> String {
+    match &row["owner"] {
+        Value::Null => text(&row["who"]),
+        owner => format!("{} ({})", text(&row["who"]), text(owner)),
+    }
+}
+
+fn list(value: &Value) -> &[Value] {
+    value.as_array().map_or(&[], Vec::as_slice)
+}
+
+fn text(value: &Value) -> String {
+    match value {
+        Value::String(text) => printable(text),
+        Value::Null => "-".to_owned(),
+        other => other.to_string(),
+    }
+}
+
+fn time(value: &Value) -> String {
+    let time = value.as_str().and_then(|time| time.parse::<Timestamp>().ok());
+    time.map_or_else(|| text(value), |time| time.strftime("%Y-%m-%d %H:%M:%S").to_string())
 }
 
 fn since(text: &str, now: Timestamp) -> Result<Timestamp, Failure> {
@@ -261,93 +205,28 @@ fn since(text: &str, now: Timestamp) -> Result<Timestamp, Failure> {
 
 #[cfg(test)]
 mod tests {
-    use std::io::Write as _;
-
     use super::*;
+    use crate::output::Format;
 
-    fn query(path: &str) -> Query {
-        Query {
-            path: path.to_owned(),
-            files: Vec::new(),
-            by: None,
-            operation: None,
-            since: None,
-            refused: false,
-            limit: 1_000,
-        }
-    }
-
-    fn line(kind: &str, second: u32, id: &str, who: &str, path: &str, error: Option<&str>) -> String {
-        let mut record = json!({
-            "time": format!("2026-12-24T08:00:{second:02}Z"), "type": kind, "auth": { "display_name": who, "metadata": { "username": "ann" } },
-            "request": { "id": id, "operation": "read", "path": path, "mount_point": "secret/", "remote_address": "10.0.0.1" },
+    #[test]
+    fn an_answer_says_what_it_covers_and_lacks_and_controls_no_terminal() {
+        let mut data = json!({
+            "requests": [{ "time": "2026-12-24T08:00:01.5Z", "node": "n1", "who": "token-ci", "owner": "b\x1b[2Job",
+                "operation": "read", "path": "secret/data/a", "version": 3, "from": "10.0.0.1", "result": "done" }],
+            "nodes": [{ "name": "n1", "from": "2026-12-01T00:00:00Z", "to": "2026-12-24T09:00:00Z" }],
+            "lacking": [{ "name": "n2", "reason": "the node does not respond" }], "truncated": true,
         });
-        if let Some(error) = error {
-            record["error"] = error.into();
-        }
-        format!("{record}\n")
-    }
-
-    fn found(query: &Query, files: &[&[u8]]) -> Vec<String> {
-        let mut found = Search::default();
-        for file in files {
-            found.read(query, None, *file).unwrap();
-        }
-        let json = found.report(query.limit).render(crate::output::Format::Json, None).unwrap();
-        let records: Value = serde_json::from_str(&json).unwrap();
-        let rows = records.as_array().unwrap().iter();
-        rows.map(|row| format!("{} {}", row["request_id"].as_str().unwrap(), row["result"].as_str().unwrap()))
-            .collect()
-    }
-
-    #[test]
-    fn a_request_is_listed_once_with_its_result_in_order_of_time() {
-        // The answer to "e" is in a newer file, after a rotation.
-        let newer = line("response", 9, "e", "root", "secret/data/x", None);
-        let one = [
-            line("request", 8, "e", "root", "secret/data/x", None),
-            line("request", 1, "a", "userpass-ann", "secret/data/x", None),
-            line("response", 2, "a", "userpass-ann", "secret/data/x", None),
-            line("request", 7, "c", "root", "secret/data/x", None),
-            "torn {\n".to_owned(),
-        ]
-        .concat();
-        let other = [
-            line("request", 3, "b", "approle", "secret/metadata/x", None),
-            line("response", 4, "b", "approle", "secret/metadata/x", Some("permission denied")),
-            line("response", 5, "d", "root", "secret/data/y", None),
-        ]
-        .concat();
-        let mut packed = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
-        packed.write_all(other.as_bytes()).unwrap();
-        let files = [newer.as_bytes(), &packed.finish().unwrap()[..], one.as_bytes()];
+        let report = of_cluster(&data).unwrap();
+        let shown = report.render(Format::Table, None).unwrap();
+        let row = shown.lines().nth(2).unwrap().split_whitespace().collect::<Vec<_>>().join(" ");
+        assert_eq!(row, r"2026-12-24 08:00:01 n1 token-ci (b\u{1b}[2Job) read secret/data/a 3 10.0.0.1 done");
+        assert!(shown.ends_with("Searched n1: 2026-12-01 00:00:00 to 2026-12-24 09:00:00 UTC\n"), "{shown}");
         assert_eq!(
-            found(&query("secret/x"), &files),
-            ["a done", "b permission denied", "c no answer", "e done"]
+            report.warnings(),
+            ["the answer is incomplete for n2: the node does not respond", TRUNCATED]
         );
-        assert_eq!(found(&query("secret/data/x"), &files), ["a done", "c no answer", "e done"]);
-        assert_eq!(found(&query("secret/*"), &files).len(), 5);
-        assert_eq!(found(&Query { refused: true, ..query("secret/") }, &files), ["b permission denied"]);
-        assert_eq!(found(&Query { limit: 1, ..query("secret/") }, &files), ["e done"]);
-        let by = |name: &str| found(&Query { by: Some(name.to_owned()), ..query("secret/") }, &files).len();
-        assert_eq!((by("root"), by("ann"), by("nobody")), (3, 5, 0));
-    }
-
-    #[test]
-    fn a_secret_is_meant_as_people_type_it() {
-        for (pattern, path, is_match) in [
-            ("secret/a", "secret/data/a", true),
-            ("/secret/a", "secret/metadata/a", true),
-            ("secret/a", "secret/data/ab", false),
-            ("secret/a", "secret/data/a/b", false),
-            ("secret/a/", "secret/data/a/b", true),
-            ("secret/a*", "secret/data/ab", true),
-            ("secret/data/a", "secret/data/a", true),
-            ("secret/", "secret/metadata/", true),
-            ("auth/userpass/login/ann", "auth/userpass/login/ann", true),
-        ] {
-            assert_eq!(matches_path(pattern, path, "secret/"), is_match, "{pattern} {path}");
-        }
+        (data["nodes"], data["requests"]) = (json!([]), json!([]));
+        assert!(of_cluster(&data).is_err_and(|failure| failure.to_string().contains("n2")));
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! The record of an alert: the only one that is not about one request.
+//! The record of an alert, which is not about one request.
 
 use serde_json::{Value, json};
 

@@ -11,6 +11,7 @@ use std::ops::RangeInclusive;
 use serde::Serialize;
 
 use super::chain::{self, HASH_BYTES, Hasher, Hashes, Head, Link};
+use super::retention;
 
 /// Findings reported at most; further ones are only counted.
 const FINDINGS_MAX: usize = 100;
@@ -61,6 +62,10 @@ pub struct Verifier {
     last: Option<LastHashedLine>,
     together: UnhashedLines,
     end: LinePosition,
+    /// The node has deleted the lines before this number itself, by its own records.
+    first_kept: u64,
+    /// The position of the finding that lines are missing before the first one.
+    missing_begin: Option<usize>,
     verdict: Verdict,
 }
 
@@ -104,6 +109,8 @@ impl Verifier {
             last: None,
             together: UnhashedLines::new(),
             end: LinePosition { file: 1, line: 0 },
+            first_kept: 0,
+            missing_begin: None,
             verdict: Verdict {
                 lines: 0,
                 first: None,
@@ -129,6 +136,7 @@ impl Verifier {
             self.together.unreadable += 1;
             return;
         };
+        self.first_kept = self.first_kept.max(retention::first_kept(line).unwrap_or(0));
         let mut together = std::mem::replace(&mut self.together, UnhashedLines::new());
         let first = *together.first.get_or_insert(place);
         together.lines += 1;
@@ -200,6 +208,9 @@ impl Verifier {
         }
         let missing = number.saturating_sub(expected).saturating_sub(unreadable);
         if missing > 0 && !follows {
+            if self.last.is_none() {
+                self.missing_begin = Some(self.verdict.findings.len());
+            }
             self.find(place, missing_message(missing, self.last.is_none()));
         } else if let Some(last) = &self.last {
             if follows && !last.hashes.contains(&hashes.previous) {
@@ -234,6 +245,12 @@ impl Verifier {
     }
 
     pub fn end(mut self) -> Verdict {
+        let begins_as_kept = self.verdict.first.is_some_and(|first| first <= self.first_kept);
+        if let Some(position) =
+            self.missing_begin.filter(|at| begins_as_kept && *at < self.verdict.findings.len())
+        {
+            self.verdict.findings.remove(position);
+        }
         if let Some(first) = self.together.first {
             self.find(first, "the audit log ends before the hash that covers this line: its end is missing");
         }

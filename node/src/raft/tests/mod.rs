@@ -12,11 +12,11 @@ use std::time::{Duration, SystemTime};
 
 use conclave_proto::log::Txn;
 use conclave_proto::peer::{
-    CheckMembershipRequest, CheckMembershipResponse, ForwardRequest, ForwardResponse, ProposeRequest,
-    ProposeResponse, ReadIndexRequest, ReadIndexResponse, RejoinRequest, RejoinResponse,
-    RenewCertificateRequest, RenewCertificateResponse, ReportActivityRequest, ReportActivityResponse,
-    StatusRequest, StatusResponse, UnsealRequest, UnsealResponse, UpdateAddressRequest,
-    UpdateAddressResponse,
+    AskRequest, AskResponse, CheckMembershipRequest, CheckMembershipResponse, ForwardRequest,
+    ForwardResponse, ProposeRequest, ProposeResponse, ReadIndexRequest, ReadIndexResponse, RejoinRequest,
+    RejoinResponse, RenewCertificateRequest, RenewCertificateResponse, ReportActivityRequest,
+    ReportActivityResponse, StatusRequest, StatusResponse, UnsealRequest, UnsealResponse,
+    UpdateAddressRequest, UpdateAddressResponse,
 };
 use conclave_proto::txn::Outcome;
 use conclave_storage::types::{Entry, EntryPayload, LogId, Node};
@@ -385,6 +385,10 @@ impl ClusterHandler for TestHandler {
         _request: ReportActivityRequest,
     ) -> Result<ReportActivityResponse, Status> {
         Err(Status::failed_precondition("this node is not the leader"))
+    }
+
+    async fn ask(&self, _peer: u64, _request: AskRequest) -> Result<AskResponse, Status> {
+        Err(Status::unimplemented(""))
     }
 
     async fn rejoin(&self, _peer: u64, _request: RejoinRequest) -> Result<RejoinResponse, Status> {

@@ -12,7 +12,7 @@ use conclave_proto::log::Txn;
 use conclave_proto::txn::Outcome;
 use serde_json::{Map, Value, json};
 
-use crate::audit::{AuditLog, probe};
+use crate::audit::{AuditLog, probe, since_format};
 use crate::cluster::Cluster;
 use crate::envelope::Shape;
 use crate::failure::Failure;
@@ -58,6 +58,15 @@ pub async fn enable(service: &Arc<Service>, cluster: &Cluster, call: &Call) -> R
     let table = plan::audit_devices(cluster, None)?.unwrap_or_default();
     if table.devices.iter().any(|other| other.name == name) {
         return Err(audit::in_use(name).into());
+    }
+    // A node that does not know an option cannot open the device, and would refuse all requests.
+    if let Some(since) = since_format(&enabled)
+        && !cluster.all_support_format(&service.node().config.data_dir, since).await
+    {
+        return Err(Failure::invalid(
+            "a member of the cluster runs an earlier release, which does not know these options, or cannot be \
+             reached: upgrade or start all nodes first",
+        ));
     }
     audit_log.prepare(enabled.clone(), table, probe(&call.request_id)).await.map_err(Failure::invalid)?;
     let changed = change(cluster, |ctx| audit::plan_enable(ctx, &enabled).map(Some)).await;

@@ -1,6 +1,8 @@
 //! `identity/lookup`: finds entities and groups by ID, name or alias.
 
-use conclave_kernel::{Context, Error, Plan, Reply, fields};
+use std::collections::BTreeSet;
+
+use conclave_kernel::{Context, Error, MountTable, Plan, Reply, fields};
 use serde_json::{Map, Value};
 
 use super::mounts::AuthMounts;
@@ -35,6 +37,20 @@ impl LookupKey {
             )),
         }
     }
+}
+
+/// The IDs of all entities with this name, ID or alias, and of those that were merged into them.
+///
+/// # Errors
+/// A record cannot be read.
+pub fn entity_ids(ctx: &Context<'_>, mounts: &MountTable, name: &str) -> Result<BTreeSet<String>, Error> {
+    let mut found = vec![store::entity(ctx, name)?, store::entity_by_name(ctx, name)?];
+    for mount in mounts.iter().chain([mounts.token_mount()]).filter(|mount| mount.path().starts_with("auth/"))
+    {
+        found.push(store::entity_by_alias(ctx, mount.accessor(), name)?);
+    }
+    let entities = found.into_iter().flatten().map(|entity| entity.value);
+    Ok(entities.flat_map(|entity| entity.merged_ids.into_iter().chain([entity.id])).collect())
 }
 
 /// # Errors

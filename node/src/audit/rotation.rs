@@ -1,0 +1,99 @@
+//! The rotated files of a `file` device: their names, and which of them are one too many.
+//!
+//! `audit.log` becomes `audit.log-20261227T050711.123Z`. The names sort in the order of the log, also if the clock went back.
+
+use std::path::{Path, PathBuf};
+use std::{fs, io, thread};
+
+use jiff::civil::DateTime;
+use jiff::tz::TimeZone;
+use jiff::{SignedDuration, Timestamp};
+
+use super::lines::{self, Stamp};
+
+const SUFFIX: &str = "%Y%m%dT%H%M%S%.3fZ";
+
+/// Rotated files that are to be deleted.
+pub struct Surplus {
+    files: Vec<PathBuf>,
+    /// The number of the oldest line that stays, if it can be read.
+    pub first_kept: Option<u64>,
+}
+
+impl Surplus {
+    /// The oldest rotated files of the log at `path`, beyond `files_max`.
+    pub fn of(path: &Path, files_max: usize) -> io::Result<Option<Self>> {
+        let mut files: Vec<_> = rotated(path)?.into_iter().map(|(_, file)| file).collect();
+        let kept = files.split_off(files.len().saturating_sub(files_max));
+        let first = kept.first().and_then(|oldest| Stamp::first_in(lines::open(oldest).ok()?).ok()?);
+        Ok((!files.is_empty()).then(|| Self { files, first_kept: first.map(|first| first.number) }))
+    }
+
+    /// On a thread of its own: freeing a large file takes long, and requests wait for the caller.
+    pub fn delete(self) {
+        let delete = move || {
+            for file in self.files {
+                match fs::remove_file(file) {
+                    Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                        tracing::error!(%error, "an old audit file cannot be deleted");
+                    }
+                    _ => {}
+                }
+            }
+        };
+        if let Err(error) = thread::Builder::new().name("audit-delete".to_owned()).spawn(delete) {
+            tracing::warn!(%error, "old audit files stay until the next rotation");
+        }
+    }
+}
+
+/// The path that the file at `path` gets when it is rotated at `now`.
+pub fn next_path(path: &Path, now: Timestamp) -> io::Result<PathBuf> {
+    let newest = rotated(path)?.pop().map(|(time, _)| time);
+    let earliest = newest.and_then(|newest| newest.checked_add(SignedDuration::from_millis(1)).ok());
+    let mut next = path.as_os_str().to_owned();
+    next.push(format!("-{}", now.max(earliest.unwrap_or(now)).strftime(SUFFIX)));
+    Ok(next.into())
+}
+
+/// The rotated files, the oldest first; also those that an operator has compressed. Files of other names are never touched.
+fn rotated(path: &Path) -> io::Result<Vec<(Timestamp, PathBuf)>> {
+    let (Some(folder), Some(name)) = (path.parent(), path.file_name().and_then(|name| name.to_str())) else {
+        return Ok(Vec::new());
+    };
+    let time_of = |other: &str| {
+        let suffix = other.strip_prefix(name)?.strip_prefix('-')?;
+        let time = DateTime::strptime(SUFFIX, suffix.strip_suffix(".gz").unwrap_or(suffix)).ok()?;
+        TimeZone::UTC.to_timestamp(time).ok()
+    };
+    let mut files = Vec::new();
+    for entry in fs::read_dir(folder)? {
+        let entry = entry?;
+        files.extend(entry.file_name().to_str().and_then(time_of).map(|time| (time, entry.path())));
+    }
+    files.sort();
+    Ok(files)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_keep_their_order_when_the_clock_goes_back_and_only_ours_are_surplus() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("a.log");
+        let mut names = Vec::new();
+        for now in ["2026-12-27T05:07:11Z", "2026-12-27T05:07:11.0009Z", "2020-01-01T00:00:00Z"] {
+            let next = next_path(&path, now.parse().unwrap()).unwrap();
+            fs::write(&next, "").unwrap();
+            names.push(next.file_name().unwrap().to_str().unwrap().to_owned());
+        }
+        assert_eq!(names, [0, 1, 2].map(|ms| format!("a.log-20261227T050711.00{ms}Z")));
+        for other in ["a.log", "a.log-20261217", "a.log.1", "b.log-20200101T000000.000Z"] {
+            fs::write(folder.path().join(other), "").unwrap();
+        }
+        assert_eq!(Surplus::of(&path, 2).unwrap().unwrap().files, [folder.path().join(&names[0])]);
+        assert!(Surplus::of(&path, 3).unwrap().is_none());
+    }
+}

@@ -1,0 +1,264 @@
+//! Selects the requests that a query asks for, and merges what several nodes have found.
+//!
+//! The node that receives a request logs it twice: before it acts, and with the response. Without the second record there was no
+//! response: the node stopped, or the client had disconnected.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, HashSet};
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::paths::Paths;
+use super::query::{Query, time_text};
+use super::record::{Auth, Record, Subject, is_created, quick_path};
+
+/// Records that are kept for each row of the answer: two for a request, and some to spare.
+const RECORDS_PER_ROW: usize = 4;
+
+/// A search that is under way.
+pub struct Findings<'q> {
+    query: &'q Query,
+    paths: Paths,
+    /// The newest records by their time, request ID, and whether they are responses. Both records of a request are kept until the
+    /// end, since they may be in different files.
+    records: BTreeMap<(i64, String, bool), Row>,
+    /// For each log: two devices of a node have the same requests.
+    tallies: BTreeMap<usize, BTreeMap<Access, Tally>>,
+    truncated: bool,
+    invalid_lines: u64,
+}
+
+/// The result of a search.
+#[derive(Default, Serialize, Deserialize)]
+pub struct Found {
+    requests: Vec<Row>,
+    summary: Vec<(Access, Tally)>,
+    truncated: bool,
+    /// Lines that are not audit records.
+    pub invalid_lines: u64,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Row {
+    time_ns: i64,
+    id: String,
+    node: Option<String>,
+    access: Access,
+    operation: String,
+    from: String,
+    /// `None`: the record was written before the request was answered.
+    result: Option<String>,
+}
+
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+struct Access {
+    path: String,
+    version: Option<u64>,
+    who: String,
+    entity_id: Option<String>,
+}
+
+#[derive(Clone, Copy, Serialize, Deserialize)]
+struct Tally {
+    count: u64,
+    first_ns: i64,
+    last_ns: i64,
+}
+
+impl<'q> Findings<'q> {
+    pub fn new(query: &'q Query) -> Self {
+        let (records, tallies) = Default::default();
+        Self { query, paths: Paths::of(&query.paths), records, tallies, truncated: false, invalid_lines: 0 }
+    }
+
+    /// Looks at one line of the log that the caller has numbered `log`.
+    pub fn add(&mut self, log: usize, line: &[u8]) {
+        if quick_path(line).is_some_and(|path| !self.paths.may_select(path)) {
+            return;
+        }
+        let Some(record) = Record::parse(line) else {
+            self.invalid_lines += 1;
+            return;
+        };
+        let query = self.query;
+        if !self.is_wanted(&record) {
+            return;
+        }
+        let subject = record.subject(query.unversioned.contains(&*record.request.mount_accessor));
+        let mut paths = self.selected_paths(&record, &subject);
+        if paths.is_empty() || !self.has_operation(&record, &subject) {
+            return;
+        }
+        let version = (subject.has_versions && record.has_succeeded()).then(|| record.version()).flatten();
+        if version.zip(query.versions.get(&*subject.path)).is_some_and(|(one, all)| !all.contains(&one)) {
+            return;
+        }
+        let access =
+            |path| Access { path, version, who: record.auth.who(), entity_id: record.auth.entity_id.clone() };
+        if query.summary {
+            paths.drain(..).for_each(|path| self.count(log, access(path), record.time_ns));
+        } else {
+            self.keep(&record, access(record.request.path.to_string()));
+        }
+    }
+
+    fn is_wanted(&self, record: &Record<'_>) -> bool {
+        let query = self.query;
+        record.is_about_a_request()
+            && (record.is_response() || !query.summary)
+            && query.since_ns.is_none_or(|since_ns| record.time_ns >= since_ns)
+            && (!query.refused || record.error.is_some())
+            && (!query.reads || record.has_succeeded())
+            && self.is_by(&record.auth)
+    }
+
+    fn is_by(&self, auth: &Auth<'_>) -> bool {
+        let Query { by, entity_ids, tokens, .. } = self.query;
+        by.as_ref().is_none_or(|name| auth.is_named(name))
+            || auth.entity_id.as_ref().is_some_and(|id| entity_ids.contains(id))
+            || tokens.contains(&*auth.client_token)
+    }
+
+    /// The paths by which a summary names a request; none: it is not selected.
+    fn selected_paths(&self, record: &Record<'_>, subject: &Subject<'_>) -> Vec<String> {
+        let within = if subject.is_recursive { self.paths.within(&subject.path) } else { Vec::new() };
+        if within.is_empty()
+            && (self.paths.selects(&subject.path) || self.paths.selects(&record.request.path))
+        {
+            return vec![subject.path.to_string()];
+        }
+        within
+    }
+
+    fn has_operation(&self, record: &Record<'_>, subject: &Subject<'_>) -> bool {
+        let done = &*record.request.operation;
+        let is_it = |wanted: &str| match wanted {
+            "write" => done == "create" || done == "update",
+            "read" => done == "read" || subject.reads,
+            _ => done == wanted,
+        };
+        (subject.reads || !self.query.reads) && self.query.operation.as_deref().is_none_or(is_it)
+    }
+
+    fn keep(&mut self, record: &Record<'_>, access: Access) {
+        let request = &record.request;
+        let row = Row {
+            time_ns: record.time_ns,
+            id: request.id.to_string(),
+            node: None,
+            access,
+            operation: request.operation.to_string(),
+            from: request.remote_address.to_string(),
+            result: record.is_response().then(|| record.error.clone().unwrap_or_else(|| "done".to_owned())),
+        };
+        self.records.insert((row.time_ns, row.id.clone(), row.result.is_some()), row);
+        if self.records.len() > self.query.limit.saturating_mul(RECORDS_PER_ROW) {
+            self.records.pop_first();
+            self.truncated = true;
+        }
+    }
+
+    fn count(&mut self, log: usize, access: Access, time_ns: i64) {
+        let tallies = self.tallies.entry(log).or_default();
+        let one = Tally { count: 1, first_ns: time_ns, last_ns: time_ns };
+        if let Some(tally) = tallies.get_mut(&access) {
+            *tally = tally.plus(one);
+        } else if tallies.len() < self.query.limit {
+            tallies.insert(access, one);
+        } else {
+            self.truncated = true;
+        }
+    }
+
+    pub fn end(self) -> Found {
+        // The ID alone does not identify a request: clients may choose it, and reuse it.
+        let request = |row: &Row| [&row.id, &row.operation, &row.access.path].map(String::clone);
+        let answered: HashSet<_> =
+            self.records.values().filter(|row| row.result.is_some()).map(request).collect();
+        let rows = self.records.into_values();
+        let requests = rows.filter(|row| row.result.is_some() || !answered.contains(&request(row))).collect();
+        let summary = combined(self.tallies.into_values().flatten(), Tally::with_other_device);
+        Found { requests, summary, truncated: self.truncated, invalid_lines: self.invalid_lines }
+            .cut(self.query.limit)
+    }
+}
+
+impl Tally {
+    fn plus(self, other: Self) -> Self {
+        Self {
+            count: self.count + other.count,
+            first_ns: self.first_ns.min(other.first_ns),
+            last_ns: self.last_ns.max(other.last_ns),
+        }
+    }
+
+    /// Devices that were enabled at the same time have counted the same requests.
+    fn with_other_device(self, other: Self) -> Self {
+        let overlaps = self.first_ns <= other.last_ns && other.first_ns <= self.last_ns;
+        let both = self.plus(other);
+        if overlaps { Self { count: self.count.max(other.count), ..both } } else { both }
+    }
+}
+
+fn combined(
+    all: impl Iterator<Item = (Access, Tally)>,
+    combine: fn(Tally, Tally) -> Tally,
+) -> Vec<(Access, Tally)> {
+    let mut tallies = BTreeMap::new();
+    for (access, tally) in all {
+        tallies.entry(access).and_modify(|known| *known = combine(*known, tally)).or_insert(tally);
+    }
+    tallies.into_iter().collect()
+}
+
+impl Found {
+    /// Adds what `node` has found.
+    pub fn merge(mut self, node: &str, other: Self, limit: usize) -> Self {
+        self.requests
+            .extend(other.requests.into_iter().map(|row| Row { node: Some(node.to_owned()), ..row }));
+        self.requests.sort_by_key(|row| row.time_ns);
+        self.summary = combined(self.summary.into_iter().chain(other.summary), Tally::plus);
+        self.truncated |= other.truncated;
+        self.cut(limit)
+    }
+
+    /// Keeps the newest rows.
+    fn cut(mut self, limit: usize) -> Self {
+        self.truncated |= self.requests.len().max(self.summary.len()) > limit;
+        self.requests.drain(..self.requests.len().saturating_sub(limit));
+        self.summary.sort_by_key(|(_, tally)| Reverse(tally.last_ns));
+        self.summary.truncate(limit);
+        self.summary.sort_by(|one, other| one.0.cmp(&other.0));
+        self
+    }
+
+    /// The members `requests` or `summary`, and `truncated`. `owner` names the entity with an ID: the display name of a child token
+    /// does not say whose it is.
+    pub fn into_json(self, query: &Query, mut owner: impl FnMut(&str) -> Option<String>) -> Value {
+        let mut shown = |access: Access| {
+            let owner = access.entity_id.as_deref().filter(|_| is_created(&access.who)).and_then(&mut owner);
+            let mut row = json!(access);
+            row["owner"] = owner.into();
+            row
+        };
+        let mut rows = Vec::new();
+        for Row { time_ns, id, node, access, operation, from, result } in self.requests {
+            let mut row = shown(access);
+            (row["time"], row["node"], row["request_id"]) =
+                (time_text(time_ns).into(), node.into(), id.into());
+            (row["operation"], row["from"]) = (operation.into(), from.into());
+            row["result"] = result.as_deref().unwrap_or("no answer").into();
+            rows.push(row);
+        }
+        for (access, Tally { count, first_ns, last_ns }) in self.summary {
+            let mut row = shown(access);
+            (row["first"], row["last"]) = (time_text(first_ns).into(), time_text(last_ns).into());
+            row["count"] = count.into();
+            rows.push(row);
+        }
+        let mut data = json!({ "truncated": self.truncated, "entity_ids": query.entity_ids });
+        data[if query.summary { "summary" } else { "requests" }] = rows.into();
+        data
+    }
+}

@@ -1,0 +1,71 @@
+//! Paths as people type them: `secret/a` stands for `secret/data/a`, `secret/metadata/a` and so on.
+
+use std::collections::BTreeSet;
+use std::ops::Bound;
+
+/// The path segments between a versioned mount and the path of a secret.
+pub(super) const FOLDERS: [&str; 12] = [
+    "data",
+    "metadata",
+    "delete",
+    "undelete",
+    "destroy",
+    "subkeys",
+    "detailed-metadata",
+    "import",
+    "rotation",
+    "rotate",
+    "confirm-rotation",
+    "consumers",
+];
+
+#[derive(Default)]
+pub(super) struct Paths {
+    exact: BTreeSet<String>,
+    prefixes: Vec<String>,
+}
+
+impl Paths {
+    /// No pattern selects all paths.
+    pub(super) fn of(patterns: &[String]) -> Self {
+        let mut paths = Self::default();
+        for pattern in patterns.iter().map(|pattern| pattern.trim_start_matches('/')) {
+            match pattern.strip_suffix('*').or_else(|| pattern.ends_with('/').then_some(pattern)) {
+                Some(prefix) => paths.prefixes.push(prefix.to_owned()),
+                None => _ = paths.exact.insert(pattern.to_owned()),
+            }
+        }
+        paths.prefixes.extend(patterns.is_empty().then(String::new));
+        paths
+    }
+
+    pub(super) fn selects(&self, path: &str) -> bool {
+        self.exact.contains(path.trim_end_matches('/'))
+            || self
+                .prefixes
+                .iter()
+                .any(|prefix| path.starts_with(prefix) || path == prefix.trim_end_matches('/'))
+    }
+
+    /// Whether a request to this path of the API can be selected, whatever its mount is.
+    pub(super) fn may_select(&self, path: &str) -> bool {
+        let without_folder = |(slash, _)| {
+            let (mount, below) = path.split_at(slash + 1);
+            let below = below.split_once('/').filter(|(folder, _)| FOLDERS.contains(folder));
+            below.is_some_and(|(_, rest)| self.selects(&[mount, rest].concat()))
+        };
+        path.starts_with("sys/") || self.selects(path) || path.match_indices('/').any(without_folder)
+    }
+
+    /// What is selected of all that is at and below `path`: single secrets, and folders with their slash.
+    pub(super) fn within(&self, path: &str) -> Vec<String> {
+        let path = path.trim_end_matches('/');
+        let folder = format!("{path}/");
+        if self.prefixes.iter().any(|prefix| folder.starts_with(prefix)) {
+            return vec![folder];
+        }
+        let from = self.exact.range::<str, _>((Bound::Included(folder.as_str()), Bound::Unbounded));
+        let secrets = from.take_while(|other| other.starts_with(&folder)).chain(self.exact.get(path));
+        secrets.chain(self.prefixes.iter().filter(|prefix| prefix.starts_with(&folder))).cloned().collect()
+    }
+}

@@ -1,0 +1,85 @@
+//! What a search is for.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use conclave_kernel::{Error, fields};
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+
+const LIMIT: u64 = 1_000;
+const PATHS_MAX: usize = 10_000;
+const OPERATIONS: [&str; 8] = ["create", "read", "update", "write", "delete", "list", "patch", "scan"];
+
+/// The fields of a request to `sys/audit-query`, and what the node that was asked adds to them.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Query {
+    pub paths: Vec<String>,
+    pub versions: BTreeMap<String, BTreeSet<u64>>,
+    pub by: Option<String>,
+    pub operation: Option<String>,
+    pub since_ns: Option<i64>,
+    pub refused: bool,
+    pub reads: bool,
+    pub summary: bool,
+    pub limit: usize,
+    /// The entities that `by` stands for.
+    pub entity_ids: BTreeSet<String>,
+    /// The hashes of tokens that descend from those of `by`, and have none of these entities.
+    pub tokens: BTreeSet<String>,
+    /// The accessors of key/value mounts without versions, in which `data/` is a folder like any other.
+    pub unversioned: BTreeSet<String>,
+}
+
+impl Query {
+    /// # Errors
+    /// [`Error::Invalid`]: a field has a value that it cannot have.
+    pub fn of(request: &Map<String, Value>) -> Result<Self, Error> {
+        let request = &request.clone().into_iter().filter(|(_, value)| !value.is_null()).collect();
+        let flag = |name| Ok::<_, Error>(fields::boolean(request, name)?.unwrap_or(false));
+        let paths = fields::texts(request, "paths")?.unwrap_or_default();
+        if paths.len() > PATHS_MAX {
+            return Err(Error::invalid(format!("a query has at most {PATHS_MAX} paths: name their folder")));
+        }
+        let versions = request.get("versions").map(BTreeMap::deserialize).transpose().map_err(|_| {
+            Error::invalid(
+                "versions must have a list of numbers for each secret, such as {\"secret/a\": [3]}",
+            )
+        })?;
+        let by = fields::text(request, "by")?;
+        // An unset variable in a script must not look like a person who did nothing.
+        if by.as_ref().is_some_and(String::is_empty) {
+            return Err(Error::invalid("by is empty: name a user, a role or an entity"));
+        }
+        let operation = fields::text(request, "operation")?;
+        if operation.as_deref().is_some_and(|operation| !OPERATIONS.contains(&operation)) {
+            return Err(Error::invalid(format!("operation must be one of {}", OPERATIONS.join(", "))));
+        }
+        let since = fields::text(request, "since")?.map(|text| text.parse::<Timestamp>()).transpose();
+        let since = since.map_err(|_| Error::invalid("since must be a time such as 2026-12-24T08:00:00Z"))?;
+        let limit = fields::integer(request, "limit")?.map(|limit| fields::not_negative("limit", limit));
+        Ok(Self {
+            paths,
+            versions: versions.unwrap_or_default(),
+            by,
+            operation,
+            since_ns: since.map(nanoseconds),
+            refused: flag("refused")?,
+            reads: flag("reads")?,
+            summary: flag("summary")?,
+            limit: usize::try_from(limit.transpose()?.unwrap_or(LIMIT)).unwrap_or(usize::MAX),
+            ..Self::default()
+        })
+    }
+}
+
+/// Unix nanoseconds, as nodes exchange times.
+pub(super) fn nanoseconds(time: Timestamp) -> i64 {
+    time.as_nanosecond().clamp(i64::MIN.into(), i64::MAX.into()) as i64
+}
+
+/// As RFC 3339.
+pub(super) fn time_text(unix_ns: i64) -> String {
+    Timestamp::from_nanosecond(unix_ns.into()).unwrap_or_default().to_string()
+}

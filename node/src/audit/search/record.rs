@@ -1,0 +1,194 @@
+//! The parts of an audit record that a search looks at, and what they mean.
+
+use std::borrow::Cow;
+use std::sync::LazyLock;
+
+use conclave_core::audit::{RETENTION, members};
+use memchr::memmem::Finder;
+use serde::Deserialize;
+use serde_json::Value;
+
+use super::paths::FOLDERS;
+use super::query::nanoseconds;
+
+/// Routes that have the path of a secret behind them: those that copy its values, and others.
+const COPYING_ROUTES: [&str; 3] = ["sys/secrets/copy/", "sys/secrets/move/", RESTORING_ROUTE];
+const RESTORING_ROUTE: &str = "sys/storage/raft/snapshot-part/";
+const OTHER_ROUTES: [&str; 4] =
+    ["sys/secrets/diff/", "sys/trash/restore/", "sys/trash/purge/", "sys/protected/"];
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Record<'l> {
+    #[serde(skip)]
+    line: &'l [u8],
+    #[serde(skip)]
+    pub time_ns: i64,
+    #[serde(borrow)]
+    time: Cow<'l, str>,
+    #[serde(borrow)]
+    r#type: Cow<'l, str>,
+    #[serde(borrow)]
+    pub auth: Auth<'l>,
+    #[serde(borrow)]
+    pub request: Request<'l>,
+    pub error: Option<String>,
+    status: Option<u16>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Auth<'l> {
+    /// A keyed hash.
+    #[serde(borrow)]
+    pub client_token: Cow<'l, str>,
+    #[serde(borrow)]
+    pub display_name: Cow<'l, str>,
+    pub entity_id: Option<String>,
+    metadata: Value,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Request<'l> {
+    #[serde(borrow)]
+    pub id: Cow<'l, str>,
+    #[serde(borrow)]
+    pub operation: Cow<'l, str>,
+    #[serde(borrow)]
+    pub path: Cow<'l, str>,
+    #[serde(borrow)]
+    pub remote_address: Cow<'l, str>,
+    #[serde(borrow)]
+    mount_point: Cow<'l, str>,
+    #[serde(borrow)]
+    mount_type: Cow<'l, str>,
+    #[serde(borrow)]
+    pub mount_accessor: Cow<'l, str>,
+}
+
+/// What a request is about.
+pub(super) struct Subject<'r> {
+    /// As `kv get` takes it.
+    pub path: Cow<'r, str>,
+    /// It is about all below the path as well.
+    pub is_recursive: bool,
+    /// It asks for the values of a key/value secret.
+    pub reads: bool,
+    pub has_versions: bool,
+}
+
+/// The path of the request in a line, if that is found without parsing. No caller can put these bytes earlier into a line: all
+/// that they choose there is text, in which quotes are escaped.
+pub(super) fn quick_path(line: &[u8]) -> Option<&str> {
+    const BEFORE: &[u8] = br#","namespace":{"id":"root"},"path":""#;
+    static FINDER: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(BEFORE));
+    let rest = &line[FINDER.find(line)? + BEFORE.len()..];
+    let end =
+        memchr::memchr2(b'"', b'\\', rest).filter(|end| rest[*end] == b'"' && line.ends_with(b"}\n"))?;
+    str::from_utf8(&rest[..end]).ok()
+}
+
+impl<'l> Record<'l> {
+    /// `None`: the line is no audit record.
+    pub(super) fn parse(line: &'l [u8]) -> Option<Self> {
+        // Checked at once, the text is parsed faster than string by string.
+        let record: Self = serde_json::from_str(str::from_utf8(line).ok()?).ok()?;
+        Some(Self { line, time_ns: nanoseconds(record.time.parse().ok()?), ..record })
+    }
+
+    pub(super) fn is_about_a_request(&self) -> bool {
+        !["alert", RETENTION].contains(&&*self.r#type)
+    }
+
+    /// Else it was written before the request was answered.
+    pub(super) fn is_response(&self) -> bool {
+        self.r#type != "request"
+    }
+
+    /// A path with nothing there has no error, but a status.
+    pub(super) fn has_succeeded(&self) -> bool {
+        self.is_response() && self.error.is_none() && self.status.is_none_or(|status| status < 300)
+    }
+
+    /// `is_unversioned`: the mount is known to keep no versions.
+    pub(super) fn subject(&self, is_unversioned: bool) -> Subject<'_> {
+        let Request { path, operation, mount_point, mount_type, .. } = &self.request;
+        let plain = |path, reads| Subject {
+            path: Cow::Borrowed(path),
+            is_recursive: false,
+            reads,
+            has_versions: false,
+        };
+        if let Some(source) = COPYING_ROUTES.iter().find_map(|route| path.strip_prefix(route)) {
+            // A flag that was sent as text is hashed, and a long body is omitted.
+            let is_recursive = path.starts_with(RESTORING_ROUTE)
+                || self.member(&["request", "data", "omitted"]).is_some()
+                || self.member(&["request", "data", "recursive"]).is_some_and(|flag| flag != b"false");
+            let is_dry_run =
+                |part| self.member(&[part, "data", "dry_run"]).is_some_and(|flag| flag == b"true");
+            return Subject {
+                is_recursive,
+                ..plain(source, !is_dry_run("request") && !is_dry_run("response"))
+            };
+        }
+        if let Some(secret) = OTHER_ROUTES.iter().find_map(|route| path.strip_prefix(route)) {
+            return plain(secret, false);
+        }
+        let is_kv = mount_type == "kv" || mount_type == "generic";
+        let reads = is_kv && operation == "read";
+        let below = path.strip_prefix(&**mount_point).filter(|_| !is_unversioned).unwrap_or_default();
+        match below.split_once('/').filter(|(folder, _)| FOLDERS.contains(folder)) {
+            Some((folder, rest)) => Subject {
+                path: format!("{mount_point}{rest}").into(),
+                is_recursive: false,
+                reads: reads && folder == "data",
+                has_versions: is_kv && folder == "data",
+            },
+            None => plain(path, reads && below != "config"),
+        }
+    }
+
+    /// The version of a secret that was read or written.
+    pub(super) fn version(&self) -> Option<u64> {
+        let names: &[&str] = match &*self.request.operation {
+            "read" => &["response", "data", "metadata", "version"],
+            _ => &["response", "data", "version"],
+        };
+        serde_json::from_slice(self.member(names)?).ok()
+    }
+
+    /// The token that the response hands out.
+    pub(super) fn granted(&self) -> Option<Auth<'l>> {
+        serde_json::from_slice(self.member(&["response", "auth"])?).ok()
+    }
+
+    fn member(&self, names: &[&str]) -> Option<&'l [u8]> {
+        names.iter().try_fold(self.line, |object, name| members(object, [name])[0])
+    }
+}
+
+impl Auth<'_> {
+    pub(super) fn who(&self) -> String {
+        let name = if self.display_name.is_empty() { "-" } else { &self.display_name };
+        // The display name of an AppRole login is that of the mount alone.
+        match self.metadata["role_name"].as_str() {
+            Some(role) if !name.contains('-') => format!("{name}-{role}"),
+            _ => name.to_owned(),
+        }
+    }
+
+    /// Whether the token itself has this name.
+    pub(super) fn is_named(&self, name: &str) -> bool {
+        let metadata =
+            self.metadata.as_object().into_iter().flatten().filter_map(|(_, value)| value.as_str());
+        let mut names = [&*self.display_name].into_iter().chain(self.entity_id.as_deref()).chain(metadata);
+        // A display name begins with the name of the mount.
+        names.any(|known| known == name || known.split_once('-').is_some_and(|(_, own)| own == name))
+    }
+}
+
+/// Whether a display name is that of a token that another token made, and not a login.
+pub(super) fn is_created(display_name: &str) -> bool {
+    display_name == "token" || display_name.starts_with("token-")
+}

@@ -1,0 +1,66 @@
+//! Runs the searches of a node's own files: one at a time, and apart from the threads that answer requests.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::Serialize;
+use serde_json::{Value, json};
+use tokio::sync::{Mutex, oneshot};
+use tokio::time::{Instant, timeout_at};
+
+use super::findings::Findings;
+use super::folder::Folder;
+use super::identities::Identities;
+use super::query::Query;
+
+#[derive(Default)]
+pub struct Searcher {
+    turn: Arc<Mutex<()>>,
+}
+
+impl Searcher {
+    /// What is found within `time`, and its coverage, as a pair.
+    ///
+    /// # Errors
+    /// The reason why there was no search.
+    pub async fn requests(&self, folder: Folder, query: Query, time: Duration) -> Result<Value, String> {
+        self.run(time, move |must_stop| {
+            let mut findings = Findings::new(&query);
+            let coverage = folder.scan(query.since_ns, must_stop, |log, line| findings.add(log, line));
+            (findings.end(), coverage)
+        })
+        .await
+    }
+
+    /// What is learned about `name` within `time`, and its coverage, as a pair.
+    ///
+    /// # Errors
+    /// The reason why there was no search.
+    pub async fn identities(&self, folder: Folder, name: String, time: Duration) -> Result<Value, String> {
+        self.run(time, move |must_stop| {
+            let mut identities = Identities::default();
+            let mut learn = identities.learner(&name);
+            let coverage = folder.scan(None, must_stop, move |_, line| learn(line));
+            (identities, coverage)
+        })
+        .await
+    }
+
+    async fn run<T: Serialize>(
+        &self,
+        time: Duration,
+        search: impl FnOnce(&dyn Fn() -> bool) -> T + Send + 'static,
+    ) -> Result<Value, String> {
+        let deadline = Instant::now() + time;
+        let turn = timeout_at(deadline, Arc::clone(&self.turn).lock_owned()).await;
+        let turn = turn.map_err(|_| "it is busy with other queries: try again".to_owned())?;
+        let (sender, result) = oneshot::channel();
+        tokio::task::spawn_blocking(move || {
+            // It also stops if nobody waits any more: the client has gone, or the node stops.
+            let found = search(&|| sender.is_closed() || Instant::now() >= deadline);
+            let _nobody_waits = sender.send(json!(found));
+            drop(turn);
+        });
+        result.await.map_err(|_| "its search has failed: see its log".to_owned())
+    }
+}

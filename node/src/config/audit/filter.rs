@@ -1,0 +1,173 @@
+//! The `filter` of an audit device: an expression in Vault's syntax that selects the requests which the device records.
+
+use std::iter::Peekable;
+use std::sync::LazyLock;
+use std::vec::IntoIter;
+
+use regex::{Regex, RegexBuilder, escape};
+
+const BYTES_MAX: usize = 1024;
+/// They bound the depth of the parser's recursion.
+const PARENTHESES_MAX: usize = 32;
+/// Longest compiled pattern, in bytes: each request is compared with it.
+const PATTERN_BYTES_MAX: usize = 256 * 1024;
+const EXAMPLE: &str = "mount_type == kv and not path matches \"^secret/metadata/\"";
+
+#[derive(Debug, Clone)]
+pub enum Filter {
+    /// Every comparison is a pattern for the property at this position of [`Filter::PROPERTIES`].
+    Matches(usize, Regex),
+    Not(Box<Self>),
+    All(Vec<Self>),
+    Any(Vec<Self>),
+}
+
+impl Filter {
+    /// Members of a record's `request`.
+    pub const PROPERTIES: [&str; 4] = ["mount_point", "mount_type", "operation", "path"];
+
+    pub(super) fn parse(text: &str) -> Result<Self, String> {
+        // Any other character is a word by itself, which the parser refuses.
+        static WORD: LazyLock<Result<Regex, regex::Error>> =
+            LazyLock::new(|| Regex::new(r#""(?:[^"\\]|\\.)*"|`[^`]*`|[=!]=|[\w/.-]+|\S"#));
+        if text.len() > BYTES_MAX || text.matches('(').count() > PARENTHESES_MAX {
+            return Err(format!(
+                "filter must have at most {BYTES_MAX} bytes and {PARENTHESES_MAX} parentheses"
+            ));
+        }
+        let words = WORD.as_ref().map_err(ToString::to_string)?.find_iter(text).map(|word| word.as_str());
+        let mut parser = Parser(words.collect::<Vec<_>>().into_iter().peekable());
+        let parsed = parser.any().and_then(|filter| match parser.0.next() {
+            None => Ok(filter),
+            other => Err(expected("and, or, or the end", other)),
+        });
+        parsed.map_err(|error| format!("filter: {error}. An example: {EXAMPLE}"))
+    }
+
+    pub fn selects(&self, properties: &[String; 4]) -> bool {
+        match self {
+            Self::Matches(property, pattern) => pattern.is_match(&properties[*property]),
+            Self::Not(filter) => !filter.selects(properties),
+            Self::All(filters) => filters.iter().all(|filter| filter.selects(properties)),
+            Self::Any(filters) => filters.iter().any(|filter| filter.selects(properties)),
+        }
+    }
+}
+
+struct Parser<'t>(Peekable<IntoIter<&'t str>>);
+
+impl Parser<'_> {
+    fn any(&mut self) -> Result<Filter, String> {
+        self.joined("or", |parser| parser.joined("and", Self::term).map(Filter::All)).map(Filter::Any)
+    }
+
+    fn joined(
+        &mut self,
+        by: &str,
+        part: fn(&mut Self) -> Result<Filter, String>,
+    ) -> Result<Vec<Filter>, String> {
+        let mut parts = vec![part(self)?];
+        while self.takes(by) {
+            parts.push(part(self)?);
+        }
+        Ok(parts)
+    }
+
+    fn term(&mut self) -> Result<Filter, String> {
+        if self.takes("not") {
+            return Ok(Filter::Not(Box::new(self.term()?)));
+        }
+        if self.takes("(") {
+            let inner = self.any()?;
+            return if self.takes(")") { Ok(inner) } else { Err(expected(")", self.0.next())) };
+        }
+        let first = self.0.next();
+        let negated = self.takes("not");
+        let (property, negated, pattern) = match self.0.next() {
+            Some("in") => (self.0.next(), negated, escape(&value(first)?)),
+            Some("contains") => (first, negated, escape(&value(self.0.next())?)),
+            Some("matches") => (first, negated, value(self.0.next())?),
+            Some(sign @ ("==" | "!=")) if !negated => {
+                (first, sign == "!=", format!("^{}$", escape(&value(self.0.next())?)))
+            }
+            Some("is") if !negated => match (self.takes("not"), self.0.next()) {
+                (negated, Some("empty")) => (first, negated, "^$".to_owned()),
+                (_, other) => return Err(expected("empty", other)),
+            },
+            other => return Err(expected("==, !=, contains, in, matches or is empty", other)),
+        };
+        let position = Filter::PROPERTIES.iter().position(|known| Some(*known) == property);
+        let position = position
+            .ok_or_else(|| expected(&format!("one of {}", Filter::PROPERTIES.join(", ")), property))?;
+        let compiled = RegexBuilder::new(&pattern).size_limit(PATTERN_BYTES_MAX).build();
+        let compiled =
+            compiled.map_err(|_| format!("{pattern:?} is no regular expression, or too large a one"))?;
+        let filter = Filter::Matches(position, compiled);
+        Ok(if negated { Filter::Not(Box::new(filter)) } else { filter })
+    }
+
+    fn takes(&mut self, word: &str) -> bool {
+        self.0.next_if_eq(&word).is_some()
+    }
+}
+
+/// A word, or a text in quotes (with escapes) or backquotes (without).
+fn value(word: Option<&str>) -> Result<String, String> {
+    let text = word.and_then(|word| match word.chars().next()? {
+        '"' => serde_json::from_str(word).ok(),
+        '`' => word[1..].strip_suffix('`').map(str::to_owned),
+        first => first.is_alphanumeric().then(|| word.to_owned()),
+    });
+    text.ok_or_else(|| expected("a value", word))
+}
+
+fn expected(what: &str, found: Option<&str>) -> String {
+    format!("expected {what}, found {}", found.map_or("the end".to_owned(), |word| format!("{word:?}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn expressions_mean_what_they_mean_in_vault() {
+        let request = ["secret/", "kv", "read", "secret/data/a.b"].map(str::to_owned);
+        for (text, selects) in [
+            (EXAMPLE, true),
+            ("mount_type==\"kv\"", true),
+            ("mount_type == k", false),
+            ("mount_point != secret/", false),
+            ("path contains \"data/a\"", true),
+            ("path contains \"data.a\"", false),
+            ("path not contains data", false),
+            ("\"data\" in path and x not in path", true),
+            (r"path matches `a\.b$` and path not matches `^sys/`", true),
+            ("mount_point is empty", false),
+            ("mount_point is not empty", true),
+            ("operation == read or operation == list and mount_type == totp", true),
+            ("(operation == read or operation == list) and mount_type == totp", false),
+            ("not operation == list and mount_type == totp", false),
+        ] {
+            assert_eq!(Filter::parse(text).unwrap().selects(&request), selects, "{text}");
+        }
+    }
+
+    #[test]
+    fn a_mistake_is_named() {
+        for (text, words) in [
+            ("", "found the end"),
+            ("mount == kv", "one of mount_point"),
+            ("path = a", "found \"=\""),
+            ("path == \"a", "expected a value"),
+            ("path == `", "expected a value"),
+            ("path == a b", "found \"b\""),
+            ("(path == a", "expected )"),
+            ("path matches \"(\"", "no regular expression"),
+            (&"not ".repeat(BYTES_MAX / 4), "found the end"),
+            (&"(".repeat(PARENTHESES_MAX + 1), "at most"),
+        ] {
+            let message = Filter::parse(text).unwrap_err();
+            assert!(message.contains(words), "{text}: {message}");
+        }
+    }
+}

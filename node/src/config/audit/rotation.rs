@@ -1,0 +1,47 @@
+//! When the file of an audit device is rotated, and how many rotated files are kept. The names are those of Vault's server log.
+
+use std::time::Duration;
+
+use conclave_proto::duration;
+
+/// A smaller size is taken for a number of megabytes.
+const BYTES_MIN: u64 = 64 * 1024;
+
+/// `None` is no limit.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Rotation {
+    pub bytes: Option<u64>,
+    pub age: Option<Duration>,
+    pub files_max: Option<usize>,
+}
+
+impl Rotation {
+    /// 0 is the same as no value.
+    pub(super) fn new(
+        bytes: Option<u64>,
+        age: Option<&str>,
+        files_max: Option<usize>,
+    ) -> Result<Self, String> {
+        let age = age
+            .map(duration::parse)
+            .transpose()
+            .map_err(|_| "rotate_duration must be a duration such as 24h")?;
+        let rotation = Self {
+            bytes: bytes.filter(|bytes| *bytes > 0),
+            age: age.filter(|age| !age.is_zero()),
+            files_max: files_max.filter(|files| *files > 0),
+        };
+        if rotation.bytes.is_some_and(|bytes| bytes < BYTES_MIN) {
+            return Err(format!("rotate_bytes must be at least {BYTES_MIN}, such as 100000000 for 100 MB"));
+        }
+        if rotation.age.is_some_and(|age| age.as_secs() == 0) {
+            return Err("rotate_duration must be at least one second".to_owned());
+        }
+        if rotation.files_max.is_some() && rotation.bytes.is_none() && rotation.age.is_none() {
+            return Err(
+                "rotate_max_files has no effect alone: set rotate_bytes or rotate_duration".to_owned()
+            );
+        }
+        Ok(rotation)
+    }
+}

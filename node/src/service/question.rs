@@ -1,0 +1,108 @@
+//! Questions that a node puts to all members, itself included, about what only each of them knows.
+//!
+//! The node that asks has checked the client's rights. A member that does not answer is named with the reason, and never fails the
+//! whole.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use conclave_proto::peer::AskRequest;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::{Service, sys};
+use crate::audit::search::{Folder, Query};
+use crate::cluster::Cluster;
+
+/// How often a member is checked while it works on an answer, and how long it may take to respond to that check.
+const CHECK_PERIOD: Duration = Duration::from_secs(1);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// Sent as JSON. A member that does not know the kind says that it runs an earlier release.
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(tag = "kind", content = "question", rename_all = "snake_case")]
+pub enum Question {
+    /// The entities and tokens that a name stands for in the member's audit files. `time`: how long it may search.
+    AuditIdentities {
+        name: String,
+        time: Duration,
+    },
+    /// The requests in the member's audit files.
+    AuditQuery {
+        query: Box<Query>,
+        time: Duration,
+    },
+    Doctor,
+}
+
+impl Service {
+    /// Each member's name with its answer, or with the reason why there is none within `wait`. In order of the names.
+    pub(super) async fn ask_members(
+        self: &Arc<Self>,
+        cluster: &Cluster,
+        question: &Question,
+        wait: Duration,
+    ) -> Vec<(String, Result<Value, String>)> {
+        let deadline = Instant::now() + wait;
+        let asked = cluster.members().into_iter().map(|member| async move {
+            let answer = if member.node_id == cluster.node_id {
+                let answer = timeout_at(deadline, self.answer_question(question.clone())).await;
+                answer.unwrap_or_else(|_| Err("the node did not answer in time".to_owned()))
+            } else {
+                tokio::select! {
+                    answer = ask_peer(cluster, member.node_id, question, deadline) => answer,
+                    () = silence(cluster, member.node_id) => Err("the node does not respond".to_owned()),
+                }
+            };
+            (member.node.name, answer)
+        });
+        let mut answers = futures::future::join_all(asked).await;
+        answers.sort_by(|one, other| one.0.cmp(&other.0));
+        answers
+    }
+
+    /// This node's own answer, or the reason why it has none.
+    pub(super) async fn answer_question(self: &Arc<Self>, question: Question) -> Result<Value, String> {
+        self.unsealed_cluster().map_err(|failure| failure.messages().concat())?;
+        match question {
+            Question::AuditIdentities { name, time } => {
+                self.searcher.identities(self.audit_folder().await, name, time).await
+            }
+            Question::AuditQuery { query, time } => {
+                self.searcher.requests(self.audit_folder().await, *query, time).await
+            }
+            Question::Doctor => sys::doctor::examine_here(self).await,
+        }
+    }
+
+    async fn audit_folder(&self) -> Folder {
+        // A node that has had no request since a device was enabled has not opened it yet.
+        self.adopt_audit_devices().await;
+        self.node.audit().folder()
+    }
+}
+
+async fn ask_peer(
+    cluster: &Cluster,
+    node_id: u64,
+    question: &Question,
+    deadline: Instant,
+) -> Result<Value, String> {
+    let question = serde_json::to_vec(question).map_err(|error| error.to_string())?.into();
+    let response = cluster.peers.ask(node_id, AskRequest { question }, deadline).await;
+    let answer = response.map_err(|error| error.to_string())?.answer;
+    // It may have megabytes.
+    let parsed = tokio::task::spawn_blocking(move || serde_json::from_slice(&answer).ok()).await;
+    parsed.ok().flatten().ok_or_else(|| "the node's answer is not JSON".to_owned())
+}
+
+/// Ends when a member stops responding. An answer may take long, but a frozen node must not cost the whole wait.
+async fn silence(cluster: &Cluster, node_id: u64) {
+    loop {
+        sleep(CHECK_PERIOD).await;
+        if cluster.peers.status(node_id, Instant::now() + CHECK_TIMEOUT).await.is_err() {
+            return;
+        }
+    }
+}
