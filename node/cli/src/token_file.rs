@@ -29,6 +29,13 @@ pub fn store(token: &str) -> Result<(), Failure> {
     store_at(&path, token)
 }
 
+/// Forgets the stored token.
+pub fn remove() -> Result<(), Failure> {
+    let Some(path) = path() else { return Ok(()) };
+    std::fs::remove_file(&path)
+        .map_err(|error| Failure::local(format!("cannot remove {}: {error}", path.display())))
+}
+
 fn read_at(path: &Path) -> Result<Option<Secret<String>>, Failure> {
     let fault = |error: std::io::Error| Failure::local(format!("cannot read {}: {error}", path.display()));
     let mut text = String::new();

@@ -1,5 +1,6 @@
 //! The label under which a request is counted in the metrics.
 
+use conclave_access::review::ReviewRequest;
 use conclave_access::token_api::TokenRequest;
 use conclave_kernel::Operation;
 
@@ -35,9 +36,11 @@ pub fn operation_label(action: Action, operation: Operation) -> &'static str {
             ),
             _,
         ) => "token_role",
-        (Action::Identity(_) | Action::Mfa(_), _) => "identity",
+        (Action::Review(ReviewRequest::SearchTokens), _) => "token_lookup",
+        (Action::Review(ReviewRequest::RevokeTokens), _) => "token_revoke",
+        (Action::Identity(_) | Action::Mfa(_) | Action::Review(ReviewRequest::Offboard), _) => "identity",
         (Action::Token(_), _) => "token_revoke",
-        (Action::Policy(..) | Action::Rights(_) | Action::Password(_), _) => "policy",
+        (Action::Policy(..) | Action::Rights(_) | Action::Password(_) | Action::Review(_), _) => "policy",
         (Action::Auth, Operation::Write) | (Action::MfaValidate, _) => "auth_write",
         (Action::Auth, _) => "auth_read",
         (Action::Quota(_) | Action::LeaseQuota(_), _) => "quota",

@@ -13,28 +13,28 @@ use super::jwt_logins::{self, Provider, pairs};
 use super::login_mfa;
 
 /// A person with a home directory, in which the program keeps the token.
-struct Person<'a> {
+pub struct Person<'a> {
     cluster: &'a Cluster,
     home: tempfile::TempDir,
 }
 
 /// The result of a command.
-struct Ended {
+pub struct Ended {
     code: Option<i32>,
-    text: String,
-    complaint: String,
+    pub text: String,
+    pub complaint: String,
 }
 
 impl Ended {
     #[track_caller]
-    fn expect(self, code: i32) -> Self {
+    pub fn expect(self, code: i32) -> Self {
         assert_eq!(self.code, Some(code), "{}{}", self.text, self.complaint);
         self
     }
 }
 
 impl<'a> Person<'a> {
-    fn new(cluster: &'a Cluster) -> Self {
+    pub fn new(cluster: &'a Cluster) -> Self {
         Self { cluster, home: tempfile::tempdir().expect("a temporary folder") }
     }
 
@@ -52,22 +52,22 @@ impl<'a> Person<'a> {
         command
     }
 
-    async fn run(&self, node: usize, line: &str) -> Ended {
+    pub async fn run(&self, node: usize, line: &str) -> Ended {
         Ended::of(self.command(node, line)).await
     }
 
     /// With the root token.
-    async fn run_as_root(&self, node: usize, line: &str) -> Ended {
+    pub async fn run_as_root(&self, node: usize, line: &str) -> Ended {
         let mut command = self.command(node, line);
         command.env("CONCLAVE_TOKEN", &self.cluster.root_token);
         Ended::of(command).await
     }
 
-    fn token_file(&self) -> PathBuf {
+    pub fn token_file(&self) -> PathBuf {
         self.home.path().join(".vault-token")
     }
 
-    fn token(&self) -> String {
+    pub fn token(&self) -> String {
         std::fs::read_to_string(self.token_file()).expect("a login has left a token")
     }
 

@@ -8,7 +8,7 @@ use conclave_toolkit::failure::Failure;
 use serde_json::json;
 
 use super::explain::{self, Explain};
-use super::{change, trimmed};
+use super::{access, change, trimmed};
 use crate::local::PolicyFormat;
 use crate::output::Report;
 use crate::session::Session;
@@ -31,6 +31,9 @@ pub enum Policy {
         name: String,
         /// File with the policy in HCL or JSON; - for standard input
         file: String,
+        /// Write nothing: show who would gain and who would lose what
+        #[arg(long)]
+        dry_run: bool,
     },
     /// Delete a policy
     Delete {
@@ -66,7 +69,10 @@ pub async fn run(policy: Policy, session: &Session, format: PolicyFormat) -> Res
             let text = format!("{}\n", text.trim_end_matches('\n'));
             Ok(Report::new(text, &json!({ "policy": answer.data()["policy"] })))
         }
-        Policy::Write { name, file } => {
+        Policy::Write { name, file, dry_run: true } => {
+            access::dry_run(&client()?, trimmed(&name), text_in(&file)?).await
+        }
+        Policy::Write { name, file, dry_run: false } => {
             let name = trimmed(&name).to_owned();
             let body = json!({ "policy": text_in(&file)? });
             let answer = client()?.send(Request::put(format!("sys/policies/acl/{name}"), body)).await?;

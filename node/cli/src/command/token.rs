@@ -1,4 +1,4 @@
-//! `conclave token`: creates, looks up, renews and revokes tokens.
+//! `conclave token`: creates, lists, looks up, renews and revokes tokens.
 
 use clap::{Args, Subcommand};
 use conclave_client::{Client, Request};
@@ -6,6 +6,7 @@ use conclave_toolkit::failure::Failure;
 use serde_json::{Map, Value, json};
 
 use super::kv::object;
+use super::token_search::{self, Selection};
 use super::{change, logical, trimmed};
 use crate::input;
 use crate::output::{Report, table, value};
@@ -17,11 +18,13 @@ const NO_SUCH_ACCESSOR: &str = "No token found with this accessor";
 pub enum Token {
     /// Create a token
     Create(Create),
+    /// List all tokens, or those of a user, a role or an entity (needs sudo)
+    List(Selection),
     /// Show the properties of a token, by default the current one
     Lookup(TokenRef),
     /// Renew a token, by default the current one
     Renew(Renew),
-    /// Revoke a token and all its child tokens
+    /// Revoke a token, or all of a user, a role or an entity, with all child tokens
     Revoke(Revoke),
     /// Show the capabilities of a token at a path, by default of the current one
     Capabilities(Capabilities),
@@ -102,6 +105,8 @@ pub struct Revoke {
     /// such as auth/userpass, that is given instead of a token
     #[arg(long, value_name = "MODE", value_parser = ["orphan", "path"])]
     mode: Option<String>,
+    #[command(flatten)]
+    selection: Selection,
 }
 
 #[derive(Args)]
@@ -134,11 +139,20 @@ pub async fn run(token: Token, client: &Client) -> Result<Report, Failure> {
             let answer = client.send(which.request("renew", increment.into_iter().collect())?).await?;
             Ok(logical::report(&answer))
         }
+        Token::List(selection) => token_search::list(&selection, client).await,
+        Token::Revoke(Revoke { which, own, mode, selection }) if !selection.is_empty() => {
+            if which.token.is_some() || which.accessor || own || mode.is_some() {
+                return Err(Failure::usage(
+                    "--user, --role, --entity and --mount exclude a token, --accessor, --self and --mode",
+                ));
+            }
+            token_search::revoke(&selection, client).await
+        }
         Token::Revoke(revoke) => {
             let nothing = match (revoke.mode.as_deref(), &revoke.which.token) {
                 (Some("path"), Some(path)) => format!(
                     "Nothing was revoked: there is no token of a login below {path}. The tokens of all roles of a \
-                     login method share the path auth/MOUNT/login"
+                     login method share the path auth/MOUNT/login: use -role=NAME"
                 ),
                 _ => "Nothing was revoked: there is no such token".to_owned(),
             };
@@ -219,9 +233,9 @@ impl TokenRef {
 impl Revoke {
     fn request(self) -> Result<Request, Failure> {
         match (self.which, self.own, self.mode.as_deref()) {
-            (TokenRef { token: None, .. }, false, _) => {
-                Err(Failure::usage("Must give a token, an accessor or a path, or --self"))
-            }
+            (TokenRef { token: None, .. }, false, _) => Err(Failure::usage(
+                "Must give a token, an accessor or a path, or --self, --user, --role or --entity",
+            )),
             (which, _, None) => which.request("revoke", Map::new()),
             (TokenRef { token: Some(path), accessor: false }, false, Some("path")) => {
                 let path = trimmed(&path);

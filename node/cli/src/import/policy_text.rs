@@ -34,11 +34,17 @@ const DEFAULT_RULES: [(&str, &str); 13] = [
     ("sys/wrapping/wrap", "update"),
 ];
 /// Those that only some of them have.
-const OPTIONAL_DEFAULT_RULES: [(&str, &str); 6] = [
+const OPTIONAL_DEFAULT_RULES: [(&str, &str); 12] = [
+    ("auth/+/change-password", "update"),
     ("sys/control-group/request", "update"),
     ("sys/internal/ui/resultant-acl", "read"),
     ("sys/policies/explain", "update"),
     ("sys/renew", "update"),
+    ("sys/secrets/copy/*", "update"),
+    ("sys/secrets/diff/*", "read"),
+    ("sys/secrets/move/*", "update"),
+    ("sys/secrets/report", "read"),
+    ("sys/secrets/search", "read"),
     ("sys/tools/hash", "update"),
     ("sys/tools/hash/*", "update"),
 ];

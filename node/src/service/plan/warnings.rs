@@ -1,9 +1,10 @@
 //! Adds the warnings that all requests to change something have in common.
 
+use conclave_access::policy::{Acl, Right};
 use conclave_core::warnings;
 use conclave_kernel::backend::endpoint;
 use conclave_kernel::known_fields::{self, KnownFields};
-use conclave_kernel::{Context, MountTable, PlanOutcome};
+use conclave_kernel::{Context, MountTable, Operation, PlanOutcome};
 use conclave_proto::wire::WARNING_NOTHING_CHANGED;
 use serde_json::{Map, Value};
 
@@ -13,11 +14,12 @@ use crate::failure::Failure;
 use crate::registry::{ENGINES, METHODS};
 
 impl Decision<'_> {
-    /// Warns of unknown fields. A client that asks for all warnings also learns of policies that do not exist and that its
-    /// request changed nothing, and gets a body with them where others get the status 204.
+    /// Warns of unknown fields. A client that asks for all warnings also learns of policies that do not exist, of tokens
+    /// that outlive their user or role, and that its request changed nothing, and gets a body with them where others get the status 204.
     pub(super) fn warn(
         &self,
         ctx: &Context<'_>,
+        acl: &Acl,
         table: &MountTable,
         body: &Map<String, Value>,
         outcome: &mut PlanOutcome,
@@ -37,10 +39,12 @@ impl Decision<'_> {
         {
             known_fields::warn_of_unknown(&mut plan.reply, body, known);
             if wants_all {
-                warnings::of_policies(ctx, &mut plan.reply, body, known)?;
+                let may_list = acl.holds(&Right::new(Operation::List, "sys/policies/acl/"));
+                warnings::of_policies(ctx, &mut plan.reply, body, known, may_list)?;
             }
         }
         if wants_all {
+            plan.reply.warnings.extend(self.survivors_warning(ctx, table)?);
             plan.reply.show_warnings();
         }
         Ok(())

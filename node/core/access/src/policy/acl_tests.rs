@@ -322,6 +322,10 @@ fn the_policies_of_every_cluster_say_what_they_should() {
         ("sys/wrapping/unwrap", vec!["update"]),
         ("sys/policies/explain", vec!["update"]),
         ("identity/oidc/provider/p/authorize", vec!["read", "update"]),
+        ("auth/people/change-password", vec!["update"]),
+        ("sys/secrets/search", vec!["read"]),
+        ("sys/secrets/find-value", vec!["deny"]),
+        ("sys/access/who/secret/x", vec!["deny"]),
         ("sys/mounts", vec!["deny"]),
         ("secret/x", vec!["deny"]),
     ] {

@@ -68,7 +68,8 @@ impl Acl {
         }
         let capability = Capability::needed(right.operation, right.creates).name();
         let sudo = if right.needs_sudo { " and sudo" } else { "" };
-        let conditions = if self.judge(right).0 { ", without conditions on parameters or wrapping" } else { "" };
+        let conditions =
+            if self.judge(right).0 { ", without conditions on parameters or wrapping" } else { "" };
         Err(Error::refused(format!(
             "permission denied: this needs {capability}{sudo} on {}{conditions}",
             right.path
@@ -115,7 +116,11 @@ mod tests {
             ("team/hr/pay/", false),
             ("merger/public/", false),
         ] {
-            assert_eq!(acl.may_browse("kv/metadata/", &format!("kv/metadata/{folder}")), expected, "{folder}");
+            assert_eq!(
+                acl.may_browse("kv/metadata/", &format!("kv/metadata/{folder}")),
+                expected,
+                "{folder}"
+            );
         }
         assert!(Acl::root().may_browse("kv/metadata/", "kv/metadata/a/"));
     }
@@ -131,6 +136,9 @@ mod tests {
         for right in [Right::new(Operation::Read, "b"), Right::create("c")] {
             assert!(acl.require(&right).unwrap_err().to_string().contains("without conditions"));
         }
-        assert_eq!(acl.require(&Right::create("a")).unwrap_err().to_string(), "permission denied: this needs create on a");
+        assert_eq!(
+            acl.require(&Right::create("a")).unwrap_err().to_string(),
+            "permission denied: this needs create on a"
+        );
     }
 }

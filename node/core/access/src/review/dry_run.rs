@@ -9,12 +9,15 @@ use conclave_kernel::{Context, Error, Operation, Reply};
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 
-use super::Review;
 use super::overlap::PathSet;
 use super::policy_set::{Memo, PolicySet};
 use super::principal::PrincipalKind;
+use super::{Review, reading_policy};
 use crate::policy::api::{Form, text_in};
-use crate::policy::{Acl, Capabilities, Grant, Named, Policy, lint, name};
+use crate::policy::{Acl, Capabilities, Capability, Grant, Named, Policy, lint, name};
+
+/// In place of a path from a policy that the caller may not read.
+const HIDDEN: &str = "(hidden)";
 
 /// How the rights at some paths would change.
 #[derive(Clone, Default, PartialEq, Serialize)]
@@ -36,8 +39,11 @@ pub fn answer(
     if name::is_fixed(&policy_name) {
         return Err(Error::invalid(format!("cannot update {policy_name:?} policy")));
     }
+    // The answer shows the policy's present rules.
+    review.acl.require(&reading_policy(&policy_name))?;
     let (text, _) = text_in(Form::Policies, request)?;
-    let policy = Policy::parse(&text).map_err(|error| Error::invalid(format!("failed to parse policy: {error}")))?;
+    let policy =
+        Policy::parse(&text).map_err(|error| Error::invalid(format!("failed to parse policy: {error}")))?;
     let mut warnings = lint::lint(&policy, below_mount, ctx.now_ms);
     let before = PolicySet::load(ctx, |_| true)?;
     let mut after = before.clone();
@@ -50,7 +56,14 @@ pub fn answer(
         holders += 1;
         let compile = |policies: &PolicySet| policies.compile(&principal, ctx.now_ms);
         let fingerprint = before.fingerprint(&principal) + &after.fingerprint(&principal);
-        let changes = results.result(fingerprint, || changes(&compile(&before), &compile(&after), &policy_name));
+        let changes = results.result(fingerprint, || {
+            let (before, after) = (compile(&before), compile(&after));
+            let mut changes = changes(&before, &after, &policy_name, &|grant| review.may_show(grant));
+            if principal.stands_for_many() {
+                changes.extend(changes_of_templates(&before, &after, &policy_name));
+            }
+            changes
+        });
         if !changes.is_empty() {
             page.add(principal.key(), || {
                 let mut row = principal.to_json();
@@ -66,7 +79,7 @@ pub fn answer(
 }
 
 /// A decision can change only where a rule of the policy matches. There it depends on which other rules match as well.
-fn changes(before: &Acl, after: &Acl, policy_name: &str) -> Vec<Value> {
+fn changes(before: &Acl, after: &Acl, policy_name: &str, may_show: &dyn Fn(&Grant) -> bool) -> Vec<Value> {
     let grants: Vec<&Grant> = before.grants().iter().chain(after.grants()).collect();
     let sets: Vec<PathSet<'_>> = grants.iter().map(|grant| PathSet::of(&grant.pattern)).collect();
     let mut rows = BTreeMap::new();
@@ -75,23 +88,52 @@ fn changes(before: &Acl, after: &Acl, policy_name: &str) -> Vec<Value> {
             continue;
         }
         let (change, mut except) = (change_at(before, after, set), Vec::new());
-        for part in sets.iter().filter_map(|other| set.intersection(other)) {
+        for (other, other_set) in grants.iter().zip(&sets) {
+            let Some(part) = set.intersection(other_set) else { continue };
             let there = change_at(before, after, &part);
             if there != change {
-                except.push(part.text());
-                rows.entry(part.text()).or_insert((there, Vec::new()));
+                let path = if may_show(other) { part.text() } else { HIDDEN.to_owned() };
+                except.push(path.clone());
+                rows.entry(part.text()).or_insert((path, there, Vec::new()));
             }
         }
         except.sort_unstable();
         except.dedup();
-        rows.insert(set.text(), (change, except));
+        rows.insert(set.text(), (set.text(), change, except));
     }
-    let row = |(path, (change, except)): (String, (Change, Vec<String>))| {
-        let mut row = json!(change);
+    rows.into_values().filter_map(|(path, change, except)| change.into_row(path, except)).collect()
+}
+
+/// Templates of a role or group get their values only from the one who logs in, so their rules are compared as they are written.
+fn changes_of_templates(before: &Acl, after: &Acl, policy_name: &str) -> Vec<Value> {
+    let mut by_path = BTreeMap::new();
+    for (side, acl) in [before, after].into_iter().enumerate() {
+        for source in acl.void().iter().filter(|source| *source.policy == *policy_name) {
+            let sides = by_path.entry(source.path.clone()).or_insert([Capabilities::NONE; 2]);
+            sides[side] = sides[side].united(source.capabilities);
+        }
+    }
+    by_path
+        .into_iter()
+        .filter_map(|(path, [old, new])| Change::between(old, new).into_row(path, Vec::new()))
+        .collect()
+}
+
+impl Change {
+    fn between(old: Capabilities, new: Capabilities) -> Self {
+        let only_in = |one: Capabilities, other: Capabilities| {
+            let only = one.iter().filter(|capability| !other.has(*capability));
+            only.map(Capability::name).collect()
+        };
+        Self { gains: only_in(new, old), loses: only_in(old, new), conditions_change: false }
+    }
+
+    /// `None`: nothing changes.
+    fn into_row(self, path: String, except: Vec<String>) -> Option<Value> {
+        let mut row = json!(self);
         (row["path"], row["except"]) = (path.into(), except.into());
-        row
-    };
-    rows.into_iter().filter(|(_, (change, _))| *change != Change::default()).map(row).collect()
+        (self != Self::default()).then_some(row)
+    }
 }
 
 fn change_at(before: &Acl, after: &Acl, set: &PathSet<'_>) -> Change {
@@ -99,14 +141,10 @@ fn change_at(before: &Acl, after: &Acl, set: &PathSet<'_>) -> Change {
     let operation = if path.ends_with('/') { Operation::List } else { Operation::Read };
     let [old, new] =
         [before, after].map(|acl| acl.find(&path, operation).filter(|grant| !grant.capabilities.denies()));
-    let only_in = |one: Option<&Grant>, other: Option<&Grant>| {
-        let [one, other] = [one, other].map(|grant| grant.map_or(Capabilities::NONE, |grant| grant.capabilities));
-        one.iter().filter(|capability| !other.has(*capability)).collect::<Capabilities>().names()
-    };
+    let capabilities = |grant: Option<&Grant>| grant.map_or(Capabilities::NONE, |grant| grant.capabilities);
     Change {
-        gains: only_in(new, old),
-        loses: only_in(old, new),
         conditions_change: old.zip(new).is_some_and(|(old, new)| old.constraints != new.constraints),
+        ..Change::between(capabilities(old), capabilities(new))
     }
 }
 
@@ -117,8 +155,10 @@ mod tests {
 
     /// The changes when the second of two policies goes from `old` to `new`.
     fn shown(other: &str, old: &str, new: &str) -> Vec<String> {
-        let rows = changes(&acl(&[other, old]), &acl(&[other, new]), "p1");
-        rows.iter().map(|row| format!("{} +{} -{} {}", row["path"], row["gains"], row["loses"], row["except"])).collect()
+        let rows = changes(&acl(&[other, old]), &acl(&[other, new]), "p1", &|_| true);
+        rows.iter()
+            .map(|row| format!("{} +{} -{} {}", row["path"], row["gains"], row["loses"], row["except"]))
+            .collect()
     }
 
     #[test]
@@ -134,5 +174,21 @@ mod tests {
         assert!(shown(rule, "", rule).is_empty() && shown(rule, rule, "").is_empty());
         let denial = r#"path "kv/hr/*" { capabilities = ["deny"] }"#;
         assert_eq!(shown(denial, "", rule), [r#""kv/*" +["read"] -[] ["kv/hr/*"]"#]);
+        let rows = changes(&acl(&[denial, ""]), &acl(&[denial, rule]), "p1", &|_| false);
+        assert_eq!(rows[0]["except"], json!([HIDDEN]), "the caller may not read the other policy");
+    }
+
+    #[test]
+    fn templates_without_a_value_are_compared_as_written() {
+        let rule = |capabilities| {
+            format!(r#"path "kv/{{{{identity.entity.name}}}}" {{ capabilities = {capabilities} }}"#)
+        };
+        let (old, new) = (acl(&[&rule(r#"["read", "list"]"#)]), acl(&[&rule(r#"["read", "update"]"#)]));
+        let rows = changes_of_templates(&old, &new, "p0");
+        assert_eq!(
+            (rows.len(), &rows[0]["gains"], &rows[0]["loses"]),
+            (1, &json!(["update"]), &json!(["list"]))
+        );
+        assert!(changes_of_templates(&old, &old, "p0").is_empty());
     }
 }

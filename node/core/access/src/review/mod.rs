@@ -17,7 +17,20 @@ use serde_json::{Value, json};
 
 use crate::method::{LoginMethod, LoginMethods};
 use crate::policy::explain::ExplainedRule;
-use crate::policy::{Acl, Right, Source};
+use crate::policy::{Acl, Grant, Right, Source};
+
+const GROUPS: &str = "identity/group/name/";
+
+/// The requests of reviews.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum ReviewRequest {
+    Who,
+    Of,
+    DryRun,
+    SearchTokens,
+    RevokeTokens,
+    Offboard,
+}
 
 /// The caller's rights, and where users and roles are.
 #[derive(Clone, Copy)]
@@ -37,9 +50,9 @@ impl<'a> Review<'a> {
     fn login_mount(&self, typed: &str) -> Result<&'a Mount, conclave_kernel::Error> {
         let path = typed.trim_matches('/');
         let path = format!("auth/{}", path.strip_prefix("auth/").unwrap_or(path));
-        self.mounts.find(&path).ok_or_else(|| {
-            conclave_kernel::Error::invalid(format!("no login method is mounted at {path:?}"))
-        })
+        self.mounts
+            .find(&path)
+            .ok_or_else(|| conclave_kernel::Error::invalid(format!("no login method is mounted at {path:?}")))
     }
 
     fn is_userpass(&self, mount_accessor: &str) -> bool {
@@ -57,10 +70,19 @@ impl<'a> Review<'a> {
 
     /// A rule, or only the name of its policy if the caller may not read that.
     fn rule(&self, source: &Source) -> Value {
-        if self.acl.holds(&Right::new(Operation::Read, format!("sys/policies/acl/{}", source.policy))) {
+        if self.acl.holds(&reading_policy(&source.policy)) {
             json!(ExplainedRule::from(source))
         } else {
             json!({ "policy": &*source.policy })
         }
     }
+
+    /// Whether an answer may have the path of a grant: one of its policies must be readable.
+    fn may_show(&self, grant: &Grant) -> bool {
+        grant.sources.iter().any(|source| self.acl.holds(&reading_policy(&source.policy)))
+    }
+}
+
+fn reading_policy(name: &str) -> Right {
+    Right::new(Operation::Read, format!("sys/policies/acl/{name}"))
 }

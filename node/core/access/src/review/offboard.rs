@@ -43,7 +43,12 @@ struct User<'a> {
 
 impl<'a> Person<'a> {
     /// Finds a person by the name of a user, an alias or an entity, or by an entity's ID. `mount` limits that to one login mount.
-    pub fn find(ctx: &Context<'_>, review: Review<'a>, name: &str, mount: Option<&str>) -> Result<Self, Error> {
+    pub fn find(
+        ctx: &Context<'_>,
+        review: Review<'a>,
+        name: &str,
+        mount: Option<&str>,
+    ) -> Result<Self, Error> {
         let only = mount.map(|path| review.login_mount(path)).transpose()?;
         let is_meant = |mount: &Mount| only.is_none_or(|only| only.uuid() == mount.uuid());
         let entity = find_entity(ctx, review, name, only)?;
@@ -51,7 +56,8 @@ impl<'a> Person<'a> {
         let mut users = Vec::new();
         for (mount, method) in review.login_mounts().filter(|(_, method)| !method.kind().has_roles()) {
             let alias = aliases.iter().find(|alias| alias.mount_accessor == mount.accessor());
-            let Some(wanted) = alias.map(|alias| alias.name.as_str()).or(is_meant(mount).then_some(name)) else {
+            let Some(wanted) = alias.map(|alias| alias.name.as_str()).or(is_meant(mount).then_some(name))
+            else {
                 continue;
             };
             method.each_subject(ctx, mount, &mut |subject: LoginSubject| {
@@ -113,7 +119,12 @@ impl<'a> Person<'a> {
 
     /// The aliases whose logins do not end with a user here: the provider, or a role, would let them in again.
     fn external_aliases(&self) -> Vec<&Alias> {
-        self.aliases().filter(|alias| !self.review.is_userpass(&alias.mount_accessor)).collect()
+        let has_roles = |accessor: &str| {
+            self.review
+                .login_mounts()
+                .any(|(mount, method)| mount.accessor() == accessor && method.kind().has_roles())
+        };
+        self.aliases().filter(|alias| has_roles(&alias.mount_accessor)).collect()
     }
 
     /// What offboarding removes.
@@ -123,6 +134,7 @@ impl<'a> Person<'a> {
         };
         json!({
             "entity_id": self.entity.as_ref().map(|entity| &entity.value.id),
+            "merged_entity_ids": self.entity.iter().flat_map(|entity| &entity.value.merged_ids).collect::<Vec<_>>(),
             "entity_name": self.entity.as_ref().map(|entity| &entity.value.name),
             "users": self.users.iter().map(|user| user.principal.to_json()).collect::<Vec<_>>(),
             "blocked_logins": self.external_aliases().into_iter().filter_map(mount_of).collect::<Vec<_>>(),
@@ -145,13 +157,19 @@ impl<'a> Person<'a> {
         for user in &self.users {
             txn.append(user.plan_delete(ctx)?);
             if !self.aliases().any(|alias| alias.mount_accessor == user.mount.accessor()) {
-                identity::offboard::require_no_entity(ctx, &mut txn, user.mount.accessor(), &user.principal.name);
+                identity::offboard::require_no_entity(
+                    ctx,
+                    &mut txn,
+                    user.mount.accessor(),
+                    &user.principal.name,
+                );
             }
         }
         let mut summary = self.to_json();
         if let Some(entity) = &self.entity {
             let blocked = self.external_aliases();
-            summary["blocked_by"] = identity::offboard::plan_delete(ctx, &mut txn, on_delete, entity, &blocked)?.into();
+            summary["blocked_by"] =
+                identity::offboard::plan_delete(ctx, &mut txn, on_delete, entity, &blocked)?.into();
         }
         Ok(Step::Last { txn, summary })
     }
@@ -164,7 +182,8 @@ pub enum Step {
 
 impl Step {
     fn unfinished(txn: Txn) -> Self {
-        let reply = Reply { has_more_steps: true, warnings: vec![UNFINISHED.to_owned()], ..Reply::empty(202) };
+        let reply =
+            Reply { has_more_steps: true, warnings: vec![UNFINISHED.to_owned()], ..Reply::empty(202) };
         Self::Unfinished(Box::new(Plan { txn, reply }))
     }
 }

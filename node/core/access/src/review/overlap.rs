@@ -65,7 +65,8 @@ impl<'a> PathSet<'a> {
 }
 
 fn common<'a>(one: Part<'a>, other: Part<'a>) -> Option<Part<'a>> {
-    let longer = |a: &'a str, b: &'a str| if a.starts_with(b) { Some(a) } else { b.starts_with(a).then_some(b) };
+    let longer =
+        |a: &'a str, b: &'a str| if a.starts_with(b) { Some(a) } else { b.starts_with(a).then_some(b) };
     match (one, other) {
         (Part::Literal(a), Part::Literal(b)) => (a == b).then_some(one),
         (Part::Literal(text), Part::Segment(start) | Part::Rest(start))
@@ -73,7 +74,9 @@ fn common<'a>(one: Part<'a>, other: Part<'a>) -> Option<Part<'a>> {
             text.starts_with(start).then_some(Part::Literal(text))
         }
         (Part::Rest(a), Part::Rest(b)) => longer(a, b).map(Part::Rest),
-        (Part::Segment(a) | Part::Rest(a), Part::Segment(b) | Part::Rest(b)) => longer(a, b).map(Part::Segment),
+        (Part::Segment(a) | Part::Rest(a), Part::Segment(b) | Part::Rest(b)) => {
+            longer(a, b).map(Part::Segment)
+        }
     }
 }
 
@@ -94,12 +97,14 @@ mod tests {
             ("a/b*", "a/c/*", None),
             ("a/*", "a", None),
         ] {
-            let acls = [one, other].map(|path| acl(&[&format!("path {path:?} {{ capabilities = [\"read\"] }}")]));
+            let acls =
+                [one, other].map(|path| acl(&[&format!("path {path:?} {{ capabilities = [\"read\"] }}")]));
             let [left, right] = acls.each_ref().map(|acl| PathSet::of(&acl.grants()[0].pattern));
             for common in [left.intersection(&right), right.intersection(&left)] {
                 assert_eq!(common.as_ref().map(PathSet::text).as_deref(), expected, "{one} {other}");
                 let matches = |set: &PathSet<'_>| {
-                    acls.iter().all(|acl| acl.find(&set.example(), conclave_kernel::Operation::Read).is_some())
+                    acls.iter()
+                        .all(|acl| acl.find(&set.example(), conclave_kernel::Operation::Read).is_some())
                 };
                 assert!(common.as_ref().is_none_or(matches), "{one} {other}");
             }

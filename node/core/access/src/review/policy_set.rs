@@ -48,7 +48,9 @@ impl PolicySet {
         }
         if is_templated {
             fingerprint.push_str(&match (&principal.token, &principal.identity) {
-                (Some(_), identity) => identity.as_ref().map_or("", |identity| &identity.entity.id).to_owned(),
+                (Some(_), identity) => {
+                    identity.as_ref().map_or("", |identity| &identity.entity.id).to_owned()
+                }
                 (None, _) => principal.key(),
             });
         }

@@ -8,7 +8,7 @@ use conclave_kernel::crypto::Kind;
 use conclave_kernel::{Context, Error, Mount, Stored, stored};
 use serde_json::{Value, json};
 
-use super::Review;
+use super::{GROUPS, Review};
 use crate::identity::{self, Alias, Entity, ResolvedEntity, TOKEN_MOUNT_PATH};
 use crate::login::policies_of;
 use crate::method::LoginSubject;
@@ -34,7 +34,8 @@ pub enum PrincipalKind {
 }
 
 impl PrincipalKind {
-    pub const ALL: [Self; 6] = [Self::User, Self::Role, Self::TokenRole, Self::Group, Self::Entity, Self::Token];
+    pub const ALL: [Self; 6] =
+        [Self::User, Self::Role, Self::TokenRole, Self::Group, Self::Entity, Self::Token];
     /// Those that people have named.
     pub const NAMED: [Self; 5] = [Self::User, Self::Role, Self::TokenRole, Self::Group, Self::Entity];
 
@@ -72,7 +73,8 @@ impl Principal {
     }
 
     pub(super) fn of_entity(resolved: ResolvedEntity) -> Self {
-        let own = Self::new(PrincipalKind::Entity, resolved.entity.name.clone(), resolved.entity.policies.clone());
+        let own =
+            Self::new(PrincipalKind::Entity, resolved.entity.name.clone(), resolved.entity.policies.clone());
         Self { identity: Some(Arc::new(resolved)), ..own }
     }
 
@@ -82,7 +84,12 @@ impl Principal {
             return BTreeSet::from([name::ROOT]);
         }
         let further = self.identity.iter().flat_map(|identity| &identity.policies);
-        self.own_policies.iter().chain(further).map(String::as_str).filter(|policy| *policy != name::ROOT).collect()
+        self.own_policies
+            .iter()
+            .chain(further)
+            .map(String::as_str)
+            .filter(|policy| *policy != name::ROOT)
+            .collect()
     }
 
     /// Its logins and tokens are refused.
@@ -132,13 +139,14 @@ impl Review<'_> {
         for (mount, method) in self.login_mounts() {
             let kind = if method.kind().has_roles() { PrincipalKind::Role } else { PrincipalKind::User };
             if is_shown(kind, self.may_list(&format!("{}{}/", mount.path(), method.subject_folder()))) {
-                method.each_subject(ctx, mount, &mut |subject| visit(of_subject(ctx, kind, mount, subject)?))?;
+                method
+                    .each_subject(ctx, mount, &mut |subject| visit(of_subject(ctx, kind, mount, subject)?))?;
             }
         }
         if is_shown(PrincipalKind::TokenRole, self.may_list("auth/token/roles/")) {
             stored::each(ctx.view, ctx.barrier, Kind::TokenRole, 0, |role| visit(of_token_role(role)))?;
         }
-        if is_shown(PrincipalKind::Group, self.may_list("identity/group/name/")) {
+        if is_shown(PrincipalKind::Group, self.may_list(GROUPS)) {
             identity::each_group(ctx, |group| {
                 let member = Entity { group_ids: vec![group.id], ..new_entity() };
                 let mut resolved = ResolvedEntity::after_login(ctx.view, ctx.barrier, member)?;
@@ -161,7 +169,8 @@ impl Review<'_> {
             })?;
         }
         let hidden: Vec<_> = hidden.into_iter().map(PrincipalKind::name).collect();
-        let warning = format!("The answer lacks what you may not list, of these kinds: {}", hidden.join(", "));
+        let warning =
+            format!("The answer lacks what you may not list, of these kinds: {}", hidden.join(", "));
         Ok((!hidden.is_empty()).then_some(warning))
     }
 
@@ -249,7 +258,12 @@ pub(super) fn of_subject(
     };
     // Logins of a user or role that names `root` are refused.
     let own = Principal::new(kind, subject.name, policies_of(&subject.params).unwrap_or_default());
-    Ok(Principal { mount: mount.path().to_owned(), identity, trusted_until_ms: subject.trusted_until_ms, ..own })
+    Ok(Principal {
+        mount: mount.path().to_owned(),
+        identity,
+        trusted_until_ms: subject.trusted_until_ms,
+        ..own
+    })
 }
 
 /// A token role with the policies that its tokens get unless their creator chooses.
@@ -258,7 +272,10 @@ fn of_token_role(role: Role) -> Principal {
     if !policies.is_empty() && !role.no_default_policy && !role.disallows(name::DEFAULT) {
         policies.push(name::DEFAULT.to_owned());
     }
-    Principal { mount: TOKEN_MOUNT_PATH.to_owned(), ..Principal::new(PrincipalKind::TokenRole, role.name, policies) }
+    Principal {
+        mount: TOKEN_MOUNT_PATH.to_owned(),
+        ..Principal::new(PrincipalKind::TokenRole, role.name, policies)
+    }
 }
 
 /// The IDs of all entities that a name stands for, with those that were merged into them. The entity of a role counts if it has one.
@@ -280,4 +297,3 @@ pub fn entity_ids(ctx: &Context<'_>, review: Review<'_>, name: &str) -> Result<V
     let ids = |found: Stored<Entity>| found.value.merged_ids.into_iter().chain([found.value.id]);
     Ok(entities.into_iter().flat_map(ids).collect())
 }
-

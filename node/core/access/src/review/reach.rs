@@ -3,9 +3,9 @@
 use conclave_kernel::{Context, Error};
 use serde_json::{Value, json};
 
-use super::Review;
 use super::policy_set::PolicySet;
 use super::principal::{Principal, PrincipalKind};
+use super::{GROUPS, Review};
 use crate::policy::Acl;
 
 pub struct Reach {
@@ -34,7 +34,9 @@ pub fn of(ctx: &Context<'_>, review: Review<'_>, name: &str) -> Result<Reach, Er
     })?;
     if found.is_empty() {
         let hidden = if warning.is_some() { " that you may list" } else { "" };
-        return Err(Error::invalid(format!("there is no user, role, group or entity named {name:?}{hidden}")));
+        return Err(Error::invalid(format!(
+            "there is no user, role, group or entity named {name:?}{hidden}"
+        )));
     }
     found.sort_by_key(Principal::key);
     let policies = PolicySet::load(ctx, |_| true)?;
@@ -51,10 +53,8 @@ fn row(review: Review<'_>, principal: &Principal, acl: &Acl) -> Value {
     let mut paths = Vec::new();
     for grant in acl.grants() {
         let rules: Vec<Value> = grant.sources.iter().map(|source| review.rule(source)).collect();
-        // The path would reveal a policy that the caller may not read.
-        let is_shown = rules.iter().any(|rule| rule.get("path").is_some());
         paths.push(json!({
-            "path": is_shown.then(|| grant.pattern.to_string()),
+            "path": review.may_show(grant).then(|| grant.pattern.to_string()),
             "capabilities": grant.capabilities.names(),
             "conditions": grant.constraints.restricts(),
             "rules": rules,
@@ -66,7 +66,9 @@ fn row(review: Review<'_>, principal: &Principal, acl: &Acl) -> Value {
     let mut row = principal.to_json();
     row["disabled"] = principal.is_disabled().into();
     row["policies"] = json!(principal.policies());
-    row["groups"] = groups.map(|group| group.name.as_str()).collect();
+    if review.may_list(GROUPS) {
+        row["groups"] = groups.map(|group| group.name.as_str()).collect();
+    }
     row["paths"] = paths.into();
     row["templates"] = templates.map(|source| review.rule(source)).collect();
     row

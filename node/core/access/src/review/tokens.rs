@@ -26,7 +26,17 @@ struct Filter {
     role: Option<String>,
     /// With the IDs that were merged into the entity.
     entity_ids: Option<BTreeSet<String>>,
-    mount_uuid: Option<String>,
+    origin: Origin,
+}
+
+/// Where tokens come from. Roles of two mounts may have one name.
+#[derive(Default)]
+enum Origin {
+    #[default]
+    Any,
+    TokenRole,
+    /// The login mount with this uuid.
+    Mount(String),
 }
 
 impl Filter {
@@ -36,12 +46,16 @@ impl Filter {
             Some(text) if text.trim().is_empty() => Err(Error::invalid(format!("{name} is empty"))),
             text => Ok(text),
         };
-        let mount = text("mount")?.map(|path| review.login_mount(&path)).transpose()?;
+        let origin = match text("mount")?.as_deref().map(|path| path.trim_matches('/')) {
+            None => Origin::Any,
+            Some("token" | "auth/token") => Origin::TokenRole,
+            Some(path) => Origin::Mount(review.login_mount(path)?.uuid().to_owned()),
+        };
         Ok(Self {
             user: text("user")?.map(|name| name.to_lowercase()),
             role: text("role")?.map(|name| name.to_lowercase()),
             entity_ids: text("entity")?.map(|name| entity_ids(ctx, &name)).transpose()?,
-            mount_uuid: mount.map(|mount| mount.uuid().to_owned()),
+            origin,
         })
     }
 
@@ -50,14 +64,18 @@ impl Filter {
         let is_user = |user: &String| {
             login.is_some_and(|login| login.method != Method::AppRole && login.alias.to_lowercase() == *user)
         };
-        let has_role = |role: &String| {
-            login.is_some_and(|login| login.method.has_roles() && login.subject == *role)
-                || token.lineage.token_role.to_lowercase() == *role
+        let role = self.role.as_ref();
+        let has_login_role = role
+            .is_none_or(|role| login.is_some_and(|login| login.method.has_roles() && login.subject == *role));
+        let has_token_role = role.is_none_or(|role| token.lineage.token_role.eq_ignore_ascii_case(role));
+        let has_origin = match &self.origin {
+            Origin::Any => has_login_role || has_token_role,
+            Origin::TokenRole => has_token_role && !token.lineage.token_role.is_empty(),
+            Origin::Mount(uuid) => has_login_role && login.is_some_and(|login| login.mount_uuid == *uuid),
         };
-        self.user.as_ref().is_none_or(is_user)
-            && self.role.as_ref().is_none_or(has_role)
+        has_origin
+            && self.user.as_ref().is_none_or(is_user)
             && self.entity_ids.as_ref().is_none_or(|ids| ids.contains(&token.entry.entity_id))
-            && self.mount_uuid.as_ref().is_none_or(|uuid| login.is_some_and(|login| login.mount_uuid == *uuid))
     }
 
     fn count(&self, ctx: &Context<'_>) -> Result<u64, Error> {
@@ -109,7 +127,11 @@ pub fn list(ctx: &Context<'_>, review: Review<'_>, request: &Map<String, Value>)
 }
 
 /// Revokes one batch. The first answer has the `total`; `next` is the value of `after` for the next batch.
-pub fn plan_revoke(ctx: &mut Context<'_>, review: Review<'_>, request: &Map<String, Value>) -> Result<Plan, Error> {
+pub fn plan_revoke(
+    ctx: &mut Context<'_>,
+    review: Review<'_>,
+    request: &Map<String, Value>,
+) -> Result<Plan, Error> {
     let filter = Filter::of(ctx, review, request)?;
     if filter.user.is_none() && filter.role.is_none() && filter.entity_ids.is_none() {
         return Err(Error::invalid("name the tokens to revoke by user, role or entity"));
@@ -119,7 +141,8 @@ pub fn plan_revoke(ctx: &mut Context<'_>, review: Review<'_>, request: &Map<Stri
     let mut txn = Txn::default();
     let (tokens, next) = select(ctx, from.as_deref(), BATCH, |token| filter.selects(token))?;
     revoke(ctx, &mut txn, &tokens)?;
-    let reply = Reply::json(&json!({ "total": total, "revoked": tokens.len(), "next": next.map(hex::encode) }));
+    let reply =
+        Reply::json(&json!({ "total": total, "revoked": tokens.len(), "next": next.map(hex::encode) }));
     Ok(Plan { txn, reply })
 }
 
@@ -151,16 +174,21 @@ pub(super) fn revoke(ctx: &mut Context<'_>, txn: &mut Txn, tokens: &[LiveToken])
 }
 
 /// For the deletion of a user or role, or of a token role if there is no `mount`: says how many of its tokens stay valid.
-pub fn survivors_warning(ctx: &Context<'_>, mount: Option<&Mount>, name: &str) -> Result<Option<String>, Error> {
+pub fn survivors_warning(
+    ctx: &Context<'_>,
+    mount: Option<&Mount>,
+    name: &str,
+) -> Result<Option<String>, Error> {
     let name = name.to_lowercase();
     let is_user = mount.and_then(Method::of).is_some_and(|method| !method.has_roles());
-    let mut filter = Filter { mount_uuid: mount.map(|mount| mount.uuid().to_owned()), ..Filter::default() };
+    let origin = mount.map_or(Origin::TokenRole, |mount| Origin::Mount(mount.uuid().to_owned()));
+    let mut filter = Filter { origin, ..Filter::default() };
     let (flag, condition) = if is_user { ("user", &mut filter.user) } else { ("role", &mut filter.role) };
     *condition = Some(name.clone());
-    let at = mount.map(|mount| format!(" -mount={}", mount.own_path().trim_end_matches('/'))).unwrap_or_default();
+    let at = mount.map_or("token", |mount| mount.own_path().trim_end_matches('/'));
     let count = filter.count(ctx)?;
     let tokens = if count == 1 { "1 token is".to_owned() } else { format!("{count} tokens are") };
-    let mut warning = format!("{tokens} still valid: conclave token revoke -{flag}={name}{at}");
+    let mut warning = format!("{tokens} still valid: conclave token revoke -{flag}={name} -mount={at}");
     if is_user {
         warning.push_str(&format!(". If this person has left: conclave identity offboard {name}"));
     }

@@ -29,7 +29,9 @@ pub fn answer(
         if principal.is_disabled() {
             return Ok(());
         }
-        let judge = || verdict(review, &policies.compile(&principal, ctx.now_ms), probes, principal.stands_for_many());
+        let judge = || {
+            verdict(review, &policies.compile(&principal, ctx.now_ms), probes, principal.stands_for_many())
+        };
         if let Some(verdict) = verdicts.result(policies.fingerprint(&principal), judge) {
             page.add(principal.key(), || {
                 let mut row = principal.to_json();
@@ -46,13 +48,19 @@ pub fn answer(
 fn may_matter(policy: &Policy, paths: &[String]) -> bool {
     policy.rules.iter().any(|rule| {
         let text = rule.path.text();
-        let head = text[..text.find(['+', '*', '{']).unwrap_or(text.len())].trim_end_matches('/').to_lowercase();
+        let head =
+            text[..text.find(['+', '*', '{']).unwrap_or(text.len())].trim_end_matches('/').to_lowercase();
         paths.iter().any(|path| path.starts_with(&head))
     })
 }
 
 /// The members of a row; `None`: no rule grants or denies anything at the path.
-fn verdict(review: Review<'_>, acl: &Acl, probes: &[Probe], stands_for_many: bool) -> Option<Map<String, Value>> {
+fn verdict(
+    review: Review<'_>,
+    acl: &Acl,
+    probes: &[Probe],
+    stands_for_many: bool,
+) -> Option<Map<String, Value>> {
     let (mut may, mut may_if_template_fits, mut sources) = (Vec::new(), Vec::new(), Vec::new());
     let (mut is_denied, mut has_conditions) = (false, false);
     for Probe { verb, right } in probes {
@@ -99,10 +107,13 @@ fn push_new<T: PartialEq>(list: &mut Vec<T>, item: T) {
 /// Whether a rule grants the right for some values of its templates.
 fn would_grant(source: &Source, right: &Right) -> bool {
     let has = |capability| source.capabilities.has(capability);
-    if !has(Capability::needed(right.operation, right.creates)) || (right.needs_sudo && !has(Capability::Sudo)) {
+    if !has(Capability::needed(right.operation, right.creates))
+        || (right.needs_sudo && !has(Capability::Sudo))
+    {
         return false;
     }
-    let (stem, is_glob) = source.path.strip_suffix('*').map_or((source.path.as_str(), false), |stem| (stem, true));
+    let (stem, is_glob) =
+        source.path.strip_suffix('*').map_or((source.path.as_str(), false), |stem| (stem, true));
     let (mut segments, mut parts) = (stem.split('/').peekable(), right.path.split('/'));
     while let Some(segment) = segments.next() {
         let Some(part) = parts.next() else { return false };
@@ -117,4 +128,23 @@ fn would_grant(source: &Source, right: &Right) -> bool {
         }
     }
     is_glob || parts.next().is_none()
+}
+
+#[cfg(test)]
+mod tests {
+    use conclave_kernel::Operation;
+
+    use super::*;
+    use crate::policy::testing::acl;
+
+    #[test]
+    fn a_template_may_fit_only_where_the_rest_of_its_rule_matches() {
+        let acl = acl(&[r#"path "kv/+/team-{{identity.entity.name}}/*" { capabilities = ["read"] }"#]);
+        let fits = |operation, path: &str| would_grant(&acl.void()[0], &Right::new(operation, path));
+        assert!(fits(Operation::Read, "kv/data/team-a/db") && fits(Operation::Read, "kv/x/team-b/c/d"));
+        for path in ["kv/data/team-a", "kv/data/hr/db", "other/data/team-a/db"] {
+            assert!(!fits(Operation::Read, path), "{path}");
+        }
+        assert!(!fits(Operation::Delete, "kv/data/team-a/db"));
+    }
 }

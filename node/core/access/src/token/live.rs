@@ -65,14 +65,14 @@ pub fn each(
     })
 }
 
-struct Walk<'a> {
-    ctx: &'a Context<'a>,
+struct Walk<'a, 'c> {
+    ctx: &'a Context<'c>,
     shared: HashMap<String, TokenEntry>,
     /// By hash; `None`: it is not valid.
     parents: HashMap<String, Option<Lineage>>,
 }
 
-impl Walk<'_> {
+impl Walk<'_, '_> {
     fn join(&mut self, own: TokenEntry) -> Result<TokenEntry, Error> {
         if own.shared.is_empty() {
             return Ok(own);
@@ -95,7 +95,8 @@ impl Walk<'_> {
             Some(known) => known.clone(),
             None => {
                 let Context { view, barrier, now_ms, .. } = *self.ctx;
-                let inherited = match store::load(view, barrier, &store::token_key(barrier, parent), now_ms)? {
+                let inherited = match store::load(view, barrier, &store::token_key(barrier, parent), now_ms)?
+                {
                     Some(found) => self.lineage(&found.value, depth + 1)?,
                     None => None,
                 };

@@ -141,9 +141,14 @@ pub fn write_password(
 
 /// Changes the password of the user whose login has made the caller's token. A stolen token must not become a lasting login, so the
 /// current password is needed too, and wrong ones count towards the lockout.
-pub fn change_own_password(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<PlanOutcome, Error> {
+pub fn change_own_password(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+) -> Result<PlanOutcome, Error> {
     let name = request.requester.login.filter(|(uuid, _)| *uuid == mount.uuid()).map(|(_, name)| name);
-    let name = name.ok_or_else(|| Error::invalid("this needs the token of a login at this mount: log in first"))?;
+    let name =
+        name.ok_or_else(|| Error::invalid("this needs the token of a login at this mount: log in first"))?;
     let field = |field: &str| {
         let text = fields::text(request.body, field)?.map(Zeroizing::new).filter(|text| !text.is_empty());
         text.ok_or_else(|| Error::invalid(format!("missing {field}")))

@@ -1,0 +1,52 @@
+//! `conclave auth change-password`: a user changes their own password.
+
+use clap::Args;
+use conclave_client::{Client, Request};
+use conclave_toolkit::failure::Failure;
+
+use crate::input;
+use crate::output::Report;
+use crate::terminal::printable;
+
+#[derive(Args)]
+pub struct ChangePassword {
+    /// current_password= and password=, each with a value, @file or -; the command prompts for those that are missing
+    #[arg(value_name = "DATA")]
+    data: Vec<String>,
+}
+
+pub async fn run(args: ChangePassword, client: &Client) -> Result<Report, Failure> {
+    let mut data = input::data(&args.data)?;
+    if !data.keys().all(|name| ["current_password", "password"].contains(&name.as_str())) {
+        return Err(Failure::usage("the command takes only current_password= and password="));
+    }
+    let own = client.send(Request::get("auth/token/lookup-self")).await?;
+    let Some((mount, user)) = own.data()["path"].as_str().and_then(|path| path.rsplit_once("/login/")) else {
+        return Err(Failure::usage(
+            "the current token is not from a login with a password: conclave login -method=userpass username=NAME",
+        ));
+    };
+    if !data.contains_key("current_password") {
+        data.insert("current_password".to_owned(), prompt("Current password")?.into());
+    }
+    if !data.contains_key("password") {
+        let password = prompt("New password")?;
+        if password != prompt("New password again")? {
+            return Err(Failure::usage("the two new passwords differ: nothing was changed"));
+        }
+        data.insert("password".to_owned(), password.into());
+    }
+    let path = format!("{mount}/change-password");
+    let hint = format!("Either the user is locked out, or their policies lack update on {path}");
+    let sent = client.send(Request::post(path, data.into())).await;
+    sent.map_err(|error| Failure::with_permission_hint(error, &hint))?;
+    Ok(Report::done(format!("Success! Changed the password of {}", printable(user))))
+}
+
+fn prompt(what: &str) -> Result<String, Failure> {
+    rpassword::prompt_password(format!("{what} (will be hidden): ")).map_err(|error| {
+        Failure::usage(format!(
+            "cannot prompt on this terminal: {error}: give current_password=@FILE password=-"
+        ))
+    })
+}

@@ -1,0 +1,154 @@
+//! `conclave identity offboard`: ends everything that a person has, and lists the secrets to rotate.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use clap::{Args, Subcommand};
+use conclave_client::{Client, Method, Request};
+use conclave_toolkit::failure::Failure;
+use serde_json::{Value, json};
+
+use super::access::principal_name;
+use super::pages::{Pages, cell, items, time_cell};
+use super::{audit_query, trimmed};
+use crate::output::{Report, table};
+use crate::terminal::{self, Progress};
+
+/// The server has locked the person out, and has more to remove.
+const STATUS_UNFINISHED: u16 = 202;
+/// The most rows that an audit query returns.
+const READS_MAX: u64 = 50_000;
+
+#[derive(Subcommand)]
+pub enum Identity {
+    /// End a person's logins, tokens, leases, second factors and entity, and list the secrets to rotate (needs sudo)
+    Offboard(Offboard),
+}
+
+#[derive(Args)]
+pub struct Offboard {
+    /// The name of a user, an alias or an entity, or the ID of an entity
+    name: String,
+    /// The login method at which NAME is the person, if it stands for several people
+    #[arg(long, value_name = "PATH")]
+    mount: Option<String>,
+    /// Only show what would end, and the secrets
+    #[arg(long)]
+    dry_run: bool,
+    /// Do not ask for confirmation at a terminal
+    #[arg(long)]
+    yes: bool,
+}
+
+pub async fn run(Identity::Offboard(args): Identity, client: &Client) -> Result<Report, Failure> {
+    let name = trimmed(&args.name);
+    let (path, fields) =
+        (format!("identity/offboard/{name}"), json!({ "dry_run": true, "mount": args.mount }));
+    // Always first: once the person is gone, there is no second page of what they could read.
+    let mut answer = Pages::ask(client, (Method::Post, &path), fields, "could_read").await?;
+    let shown_name = terminal::printable(name);
+    let mut shown = if args.dry_run {
+        format!("Nothing was changed: this is a dry run. Offboarding {shown_name} would end:\n\n")
+    } else {
+        terminal::confirm(&format!("{}\nEnd all of this for good?", belongings(&answer.data)), args.yes)?;
+        answer.data["blocked_by"] =
+            offboard(&path, args.mount.as_deref(), client).await?["blocked_by"].clone();
+        answer.data["dry_run"] = false.into();
+        format!("Success! Offboarded {shown_name}. This has ended:\n\n")
+    };
+    shown.push_str(&belongings(&answer.data));
+    // Only now, so that it delays nothing and misses no read.
+    let coverage = add_reads(&mut answer, name, client).await;
+    let shown = format!("{shown}\n{}{coverage}", secrets_table(&answer.data));
+    Ok(answer.report(shown))
+}
+
+async fn offboard(path: &str, mount: Option<&str>, client: &Client) -> Result<Value, Failure> {
+    let _progress = Progress::start("Offboarding");
+    let mut fields = json!({ "limit": 1 });
+    if let Some(mount) = mount {
+        fields["mount"] = mount.into();
+    }
+    loop {
+        let sent = client.send(Request::post(path, fields.clone()).long_running()).await;
+        let answer = sent.map_err(|error| {
+            Failure::from(error)
+                .with_hint("The person may be locked out already: repeat the command to finish")
+        })?;
+        if answer.status() != STATUS_UNFINISHED {
+            return Ok(answer.data().clone());
+        }
+    }
+}
+
+/// Adds `has_read` from the audit log, and returns what that covers. A failure is a warning: the person is gone all the same.
+async fn add_reads(answer: &mut Pages, name: &str, client: &Client) -> String {
+    let entity = answer.data["entity_id"].as_str().unwrap_or(name);
+    let merged = items(&answer.data["merged_entity_ids"]).iter().filter_map(Value::as_str);
+    let callers: Vec<String> = [entity].into_iter().chain(merged).map(str::to_owned).collect();
+    let (mut reads, mut seen, mut covered) = (Vec::new(), BTreeSet::new(), String::new());
+    for by in callers {
+        let request = json!({ "by": by, "reads": true, "summary": true, "limit": READS_MAX });
+        let data = match audit_query::ask(client, &request).await {
+            Ok(data) => data,
+            Err(failure) => {
+                answer.warnings.push(format!("What this person has read is not known. {failure}"));
+                answer.data["has_read"] = Value::Null;
+                return String::new();
+            }
+        };
+        // As long as the entity exists, each of its IDs finds the reads of all.
+        reads.extend(items(&data["summary"]).iter().filter(|row| seen.insert(row.to_string())).cloned());
+        let (coverage, warnings) = audit_query::coverage(&data);
+        answer.warnings.extend(warnings);
+        answer.data["audit"] = json!({ "nodes": data["nodes"], "lacking": data["lacking"] });
+        covered = format!("\n{coverage}");
+    }
+    answer.warnings.sort();
+    answer.warnings.dedup();
+    answer.data["has_read"] = reads.into();
+    covered
+}
+
+fn belongings(data: &Value) -> String {
+    let mut rows: Vec<_> =
+        items(&data["users"]).iter().map(|user| ["Login".to_owned(), principal_name(user)]).collect();
+    if !items(&data["blocked_logins"]).is_empty() {
+        let mut blocked = cell(&data["blocked_logins"]);
+        if data["blocked_by"].is_string() {
+            blocked.push_str(&format!(" (by the disabled entity {})", cell(&data["blocked_by"])));
+        }
+        rows.push(["Blocked logins".to_owned(), blocked]);
+    }
+    if data["entity_id"].is_string() {
+        let entity = format!("{} ({})", cell(&data["entity_name"]), cell(&data["entity_id"]));
+        rows.push(["Entity".to_owned(), entity + ", with its memberships and second factors"]);
+    }
+    let more = if data["more_tokens"] == true { "more than " } else { "" };
+    rows.push(["Tokens".to_owned(), format!("{more}{}, with their leases", data["tokens"])]);
+    table::columns(["What", "Which"], &rows)
+}
+
+/// Those that were read come first.
+fn secrets_table(data: &Value) -> String {
+    let mut read: BTreeMap<&str, (BTreeSet<u64>, &str)> = BTreeMap::new();
+    for row in items(&data["has_read"]) {
+        let (versions, last) = read.entry(row["path"].as_str().unwrap_or_default()).or_default();
+        versions.extend(row["version"].as_u64());
+        *last = (*last).max(row["last"].as_str().unwrap_or_default());
+    }
+    let row = |(path, (versions, last)): (&&str, &(BTreeSet<u64>, &str))| {
+        let versions: Vec<_> = versions.iter().map(u64::to_string).collect();
+        let versions =
+            if versions.is_empty() { String::new() } else { format!(" version {}", versions.join(", ")) };
+        [terminal::printable(path), format!("has read{versions}, last at {}", time_cell(&json!(last)))]
+    };
+    let mut rows: Vec<_> = read.iter().map(row).collect();
+    let others = items(&data["could_read"])
+        .iter()
+        .filter(|path| !read.contains_key(path.as_str().unwrap_or_default()));
+    rows.extend(others.map(|path| [cell(path), "could read".to_owned()]));
+    if rows.is_empty() {
+        return "No secret was found that this person has read or could read.\n".to_owned();
+    }
+    table::columns(["Secret to rotate", "Why"], &rows)
+}
