@@ -2,6 +2,7 @@
 
 pub mod contacts;
 mod format;
+pub mod last_reads;
 pub mod long_read;
 pub mod reported;
 pub mod sweep;
@@ -71,6 +72,7 @@ pub struct Cluster {
     pub admitting: tokio::sync::Mutex<()>,
     /// For decisions that read very many records.
     pub long_reads: LongReads,
+    pub last_reads: last_reads::LastReads,
     /// The subscriptions to events at this node.
     pub watchers: Watchers,
     /// At the leader: client activity that the members have reported.
@@ -95,23 +97,11 @@ impl Cluster {
         faults: Faults,
     ) -> Result<Arc<Self>, RaftError> {
         let peer = tls.peer()?;
-        let defaults = RaftOptions::default();
-        let options = RaftOptions {
-            snapshot_after_entries: config.snapshot_after_entries.unwrap_or(defaults.snapshot_after_entries),
-            entries_kept: environment
-                .as_ref()
-                .map(|given| given.entries_kept)
-                .or(config.entries_kept)
-                .unwrap_or(defaults.entries_kept),
-            read_proof: config.read_proof,
-            ..defaults
-        };
+        let mut options = RaftOptions::of(config);
+        if let Some(given) = &environment {
+            options.entries_kept = given.entries_kept;
+        }
         let wall_clock = environment.as_ref().map_or_else(system_clock, |given| given.clock.clone());
-        let options = options.with_timeouts(
-            config.heartbeat_ms,
-            config.election_timeout_min_ms,
-            config.election_timeout_max_ms,
-        );
         let raft_config = RaftNodeConfig {
             data_dir: config.data_dir.clone(),
             options,
@@ -144,6 +134,7 @@ impl Cluster {
             contacts: Contacts::default(),
             admitting: tokio::sync::Mutex::default(),
             long_reads: LongReads::default(),
+            last_reads: last_reads::LastReads::default(),
             watchers: Watchers::default(),
             reported: Reported::default(),
             backup: config.backup.clone(),

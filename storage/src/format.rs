@@ -6,7 +6,7 @@
 //! | 4 | the same; every member of the cluster reads 4 |
 //! | 5 | the same, with mounts of `transit` and `totp`, and identity tokens; every member reads 5 |
 //! | 6 | the same, with leases of secrets that are made on demand, and alerts; every member reads 6 |
-//! | 7 | the same, with holds, CORS settings and further settings of engines; every member reads 7 |
+//! | 7 | the same, with holds, the trash, CORS settings and further settings of engines; every member reads 7 |
 //!
 //! A release reads every format since 3. As long as a member may run an earlier release, it writes
 //! no format that this release cannot read: so a node that was upgraded too early can be

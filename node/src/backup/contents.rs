@@ -36,6 +36,8 @@ pub struct Contents {
     pub recipient: Option<Recipient>,
     /// As the cluster wraps it.
     pub keyring: Option<Vec<u8>>,
+    /// The sealed table of mounts.
+    pub mounts: Option<Vec<u8>>,
     pub signed: Signed,
 }
 
@@ -64,9 +66,12 @@ impl Contents {
 pub fn verify(file: impl Read) -> Result<Contents, FormatError> {
     let malformed = |error: conclave_kernel::Error| FormatError::Malformed(error.to_string());
     let (mut records, mut seal, mut keyring) = (BTreeMap::new(), None, None);
-    let mut is_misplaced = false;
+    let (mut is_misplaced, mut mounts) = (false, None);
     let (meta, signed) = file::read(file, &mut |record| {
         is_misplaced |= Slot::First.key_at(&record.key).is_none();
+        if record.key == [Kind::Mounts.byte()] {
+            mounts = Some(record.sealed.clone());
+        }
         match part_of(&record.key) {
             Some(Backup::Restored(name)) => *records.entry(name).or_default() += 1,
             _ if record.key == [Kind::SealConfig.byte()] => seal = Some(record.sealed),
@@ -83,7 +88,7 @@ pub fn verify(file: impl Read) -> Result<Contents, FormatError> {
         Recipient::from_bytes(&hex::decode(text).map_err(|_| FormatError::Malformed(NO_KEY.to_owned()))?)
             .map_err(malformed)
     });
-    Ok(Contents { recipient: recipient.transpose()?, meta, records, seal, keyring, signed })
+    Ok(Contents { recipient: recipient.transpose()?, meta, records, seal, keyring, mounts, signed })
 }
 
 const NO_KEY: &str = "its public key cannot be read";

@@ -13,6 +13,7 @@
 
 mod contents;
 mod draft;
+mod excerpt;
 mod file;
 pub mod handover;
 mod report;
@@ -21,5 +22,6 @@ pub mod slot;
 
 pub use contents::{Contents, part_of, verify};
 pub use draft::{Draft, DraftError};
+pub use excerpt::Excerpt;
 pub use file::{FormatError, Meta, Record, Signed, read, read_record, write, write_record};
 pub use report::run;

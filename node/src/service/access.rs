@@ -5,6 +5,8 @@ use std::sync::Arc;
 
 use conclave_access::policy::{Access, Acl, Identity, Permit, authorize};
 use conclave_access::rights;
+use conclave_access::token::{Identified, TokenKind};
+use conclave_kernel::plan::Requester;
 use conclave_kernel::{Error, Mount, MountTable, Operation};
 use serde_json::{Map, Value};
 
@@ -125,6 +127,19 @@ fn access<'c>(call: &'c Call, target: &'c Target, parameters: &'c Map<String, Va
 fn query(call: &Call) -> Map<String, Value> {
     let pairs = call.query.0.iter().rev();
     pairs.map(|(name, value)| (name.clone(), Value::from(value.as_str()))).collect()
+}
+
+/// The caller as engines know them. Nothing is stored of a batch token: its leases end with the token that made it.
+pub fn requester<'a>(caller: &'a Identified, hash: &'a str) -> Requester<'a> {
+    let is_batch = caller.entry.kind == TokenKind::Batch;
+    Requester {
+        owner: if is_batch { caller.entry.parent.as_deref().unwrap_or_default() } else { hash },
+        display_name: &caller.entry.display_name,
+        expires_at_ms: caller.expires_at_ms,
+        is_batch,
+        entity_id: &caller.entry.entity_id,
+        login: caller.entry.login.as_ref().map(|login| (login.mount_uuid.as_str(), login.subject.as_str())),
+    }
 }
 
 #[cfg(test)]

@@ -2,7 +2,10 @@
 //! Everything here is synchronous and reads nothing but the view; a plan names the records it was decided from (I7).
 
 mod logins;
+mod probes;
+mod review;
 mod secrets;
+mod system;
 mod trace;
 mod warnings;
 mod watching;
@@ -11,35 +14,31 @@ use std::cell::RefCell;
 use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 
-use conclave_access::identity::oidc::{self, OidcRequest};
-use conclave_access::identity::{self, AuthMounts};
-use conclave_access::policy::{self, Permit};
+use conclave_access::identity::oidc::OidcRequest;
+use conclave_access::policy::Permit;
 use conclave_access::token::{self, Identified};
 use conclave_access::token_api::{self, TokenRequest};
 use conclave_access::wrapping::{self, WrappingRequest};
-use conclave_access::{mfa, rights};
 use conclave_core::audit::{self, DeviceTable};
-use conclave_core::seal::ceremony::{self, Ceremony, Step};
-use conclave_core::{alert, backup_schedule, cors, cubbyhole, quota};
+use conclave_core::cubbyhole;
+use conclave_core::seal::ceremony::{self, Step};
 use conclave_faults::{Bug, planted};
-use conclave_kernel::external_call::Halt;
 use conclave_kernel::paging::page_of;
-use conclave_kernel::{Context, Error, MountTable, Operation, Plan, PlanOutcome, Reply, View, mount};
-use conclave_keys::tools;
+use conclave_kernel::{Context, Error, MountTable, Operation, PlanOutcome, Reply, View};
 use conclave_proto::log::Txn;
 use serde_json::{Map, Value};
 
 pub use self::watching::{may_see, notification, watched_path};
-use super::access::{Target, kept, permit, place_of};
+use super::access::{Target, kept, permit};
 use super::audited::{AuditCaller, AuditContext};
 use super::call::Call;
 use super::decided::{Decided, envelope};
 use super::idempotency::Name;
 use super::route::{Action, Route};
-use super::{quotas, sys};
+use super::sys;
 use crate::backup::slot::RestoreMarker;
 use crate::cluster::Cluster;
-use crate::cluster::long_read::{self, StepLimitedView};
+use crate::cluster::long_read::{self, StepLimitedView, Workload};
 use crate::envelope::Shape;
 use crate::failure::Failure;
 use crate::registry::{ENGINES, METHODS};
@@ -107,10 +106,10 @@ pub async fn decide(
                 decided.plan.txn = map_to_slot(view, decided.plan.txn)?;
                 Ok(decided)
             };
-            let decided = match call.operation {
-                // A list reads so much that an optimistic read would often have to be repeated.
-                Operation::List | Operation::Scan => cluster.view_at(read_at_ms, make),
-                _ => cluster.optimistic_at(read_at_ms, make),
+            // A list reads so much that an optimistic read would often have to be repeated.
+            let decided = match route.scans || matches!(call.operation, Operation::List | Operation::Scan) {
+                true => cluster.view_at(read_at_ms, make),
+                false => cluster.optimistic_at(read_at_ms, make),
             };
             if let Some(table) = loaded_mounts.take() {
                 unsealed.caches.mounts.store(Some(table));
@@ -118,12 +117,33 @@ pub async fn decide(
             decided
         })
     };
+    if route.scans {
+        return cluster.long_reads.run(Workload::Records, || attempt(usize::MAX)).await;
+    }
     // Nearly all decisions are short, so each starts on this thread. One that exceeds its steps is run again
     // off it.
     let decided = attempt(long_read::STEPS_MAX);
     let Some(&excess) = excess.get() else { return decided };
     drop(decided);
     cluster.long_reads.run(excess, || attempt(usize::MAX)).await
+}
+
+/// Runs one step of a request that has several, apart from the threads that answer, with the caller's rights as they are now.
+pub async fn as_caller<T>(
+    cluster: &Cluster,
+    call: &Call,
+    step: impl Fn(&mut Context<'_>, &Identified, &MountTable) -> Result<T, Error>,
+) -> Result<T, Failure> {
+    cluster.refresh_keys()?;
+    let run = |unsealed: &Unsealed| {
+        cluster.plan(unsealed, |ctx| {
+            let caller = identify(ctx.view, unsealed, ctx.now_ms, call)?;
+            permit(&caller.identity, call, &Target::default())?;
+            let table = mounts(ctx.view, unsealed, &LoadedMounts::default())?;
+            Ok(step(ctx, &caller, &table)?)
+        })
+    };
+    cluster.long_reads.run(Workload::Records, || with_fresh_keys(cluster, run)).await
 }
 
 /// Maps a transaction to the slot in use in this view. It conflicts if a restore has switched slots.
@@ -439,13 +459,6 @@ impl Decision<'_> {
         Ok(wrapping::wrap(ctx, &mut decided.plan, ttl_s, &format!("{path}{slash}"))?)
     }
 
-    fn wrapping(&self, ctx: &mut Context<'_>, request: WrappingRequest) -> Result<Plan, Failure> {
-        let asked = self.call.query.fields();
-        let body = if self.call.changes() { self.call.json()? } else { &asked };
-        let own = self.call.token().unwrap_or_default();
-        Ok(wrapping::handle(ctx, request, own, self.call.headers.wrap_ttl_s.is_some(), body)?)
-    }
-
     /// Decides the OIDC requests that need no token: they are public, or bring credentials of their own.
     fn open_oidc(&self, ctx: &mut Context<'_>, request: OidcRequest) -> Result<Decided, Failure> {
         if self.call.headers.wrap_ttl_s.is_some() {
@@ -457,42 +470,6 @@ impl Decision<'_> {
             Ok(Decided::new(plan, Shape::of(self.route.action)))
         };
         self.with_fields(ctx, false, decide)
-    }
-
-    fn oidc(
-        &self,
-        ctx: &mut Context<'_>,
-        request: OidcRequest,
-        caller: Option<&Identified>,
-        body: &Map<String, Value>,
-    ) -> Result<Plan, Failure> {
-        let own = self.cluster.node(self.cluster.node_id);
-        let client = self.call.headers.client.as_ref().and_then(|client| client.expose().split_once(':'));
-        let asked = oidc::OidcCall {
-            captured: self.route.capture(&self.call.path).unwrap_or_default(),
-            body,
-            address: own.as_ref().map_or("", |node| node.api_addr.trim_end_matches('/')),
-            entity_id: caller.map_or("", |caller| caller.entry.entity_id.as_str()),
-            logged_in_ms: caller.map_or(0, |caller| caller.entry.created_ms),
-            client,
-            bearer: self.call.token().ok(),
-        };
-        Ok(oidc::handle(ctx, request, &asked)?)
-    }
-
-    fn ceremony(
-        &self,
-        ctx: &mut Context<'_>,
-        step: Step,
-        form: ceremony::Form,
-        caller: ceremony::Caller,
-        body: &Map<String, Value>,
-    ) -> Result<Plan, Failure> {
-        let root_key = &self.unsealed.root_key;
-        let own_key = self.cluster.seal.own_static_key();
-        let static_key = own_key.as_deref();
-        let ceremony = Ceremony { step, form, operation: self.call.operation, caller, root_key, static_key };
-        Ok(ceremony::handle(ctx, &ceremony, body)?)
     }
 
     /// Whether policies must allow `create`, and the audit record says so.
@@ -527,126 +504,13 @@ impl Decision<'_> {
     ) -> Result<Decided, Failure> {
         let mut outcome = match self.route.action {
             Action::Secret => self.secret(ctx, permit, caller, table, body)?,
-            Action::Auth => self.below_auth(ctx, permit, table, body)?,
+            Action::Auth => self.below_auth(ctx, permit, caller, table, body)?,
             Action::Token(request) => PlanOutcome::of(self.token(ctx, request, caller, table, body))?,
             Action::Lease(request) => self.lease(ctx, request, permit, table, body)?,
             _ => self.plan(ctx, permit, caller, table, body)?.into(),
         };
-        self.warn(ctx, table, body, &mut outcome)?;
+        self.warn(ctx, caller.identity.acl(), table, body, &mut outcome)?;
         self.completed(ctx, permit, outcome)
-    }
-
-    fn token(
-        &self,
-        ctx: &mut Context<'_>,
-        request: TokenRequest,
-        caller: &Identified,
-        table: &MountTable,
-        body: &Map<String, Value>,
-    ) -> Result<Plan, Halt> {
-        let token = self.call.token().map_err(|_| Error::Denied)?;
-        let asked_by = token_api::Caller {
-            methods: METHODS,
-            identified: caller,
-            token,
-            path: &self.call.path,
-            captured: self.route.capture(&self.call.path).unwrap_or_default(),
-            mounts: table,
-            certificates: self.call.certificates.as_deref(),
-            responses: &self.call.results.lock().responses.clone(),
-        };
-        token_api::handle(ctx, request, &asked_by, body)
-    }
-
-    /// Decides the requests that no engine and no login method answers.
-    fn plan(
-        &self,
-        ctx: &mut Context<'_>,
-        permit: &Permit,
-        caller: &Identified,
-        table: &MountTable,
-        body: &Map<String, Value>,
-    ) -> Result<Plan, Failure> {
-        let captured = self.route.capture(&self.call.path).unwrap_or_default();
-        Ok(match self.route.action {
-            Action::Wrapping(request) => self.wrapping(ctx, request)?,
-            Action::AuthMount(request) => sys::mounts::auth(ctx, permit, table, request, captured, body)?,
-            Action::LockedUsers => conclave_logins::locked_users(ctx, table, &self.call.query)?,
-            Action::UnlockUser => conclave_logins::unlock_user(ctx, table, captured)?,
-            Action::Policy(request, form) => {
-                policy::api::handle(ctx, request, form, captured, body, &|rule| {
-                    ENGINES.rule_warnings(table, rule)
-                })?
-            }
-            Action::Password(request) => policy::password_api::handle(ctx, request, captured, body)?,
-            Action::AuditHeader(request) => audit::handle_headers(ctx, request, captured, body)?,
-            Action::Quota(request) => {
-                quota::api::handle(ctx, request, captured, body, &|path| quotas::mounted(table, path))?
-            }
-            Action::LeaseQuota(request) => {
-                quota::lease_api::handle(ctx, request, captured, body, &|path| quotas::mounted(table, path))?
-            }
-            Action::Backup(request) => {
-                backup_schedule::api::handle(ctx, request, captured, body, self.cluster.backup.as_ref())?
-            }
-            Action::Alert(request) => {
-                let api_path = |typed: &str| {
-                    let known = ENGINES.api_path(table, Operation::Read, typed);
-                    known.map_or_else(|| typed.to_owned(), |(_, path)| path)
-                };
-                alert::api::handle(ctx, request, captured, body, &api_path)?
-            }
-            Action::Hold(request) => conclave_core::hold::api::handle(ctx, ENGINES, request, table, body)?,
-            Action::Cors(request) => cors::handle(ctx, request, body)?,
-            Action::Tool(request) => tools::handle(ctx, request, captured, body)?,
-            Action::Rights(request) => {
-                let acl = caller.identity.acl();
-                let place_of = |operation, path: &str| place_of(operation, path, table, acl);
-                rights::handle(ctx, request, caller, body, &place_of)?
-            }
-            Action::Ceremony(step, form) => {
-                let may_sudo = caller.identity.acl().may_sudo(&self.call.path);
-                let caller = ceremony::Caller::Token { hash: caller.hash(), may_sudo };
-                self.ceremony(ctx, step, form, caller, body)?
-            }
-            Action::Identity(request) => {
-                let mounts = AuthMounts::of(ctx.barrier, table);
-                identity::handle(ctx, request, &mounts, mfa::forget_entity, captured, body)?
-            }
-            Action::Mfa(request) => {
-                let mounts = &AuthMounts::of(ctx.barrier, table);
-                let entity_id = caller.entry.entity_id.as_str();
-                mfa::handle(ctx, request, &mfa::MfaCall { mounts, entity_id, captured, body })?
-            }
-            Action::Oidc(request) => self.oidc(ctx, request, Some(caller), body)?,
-            Action::ListMounts => mount::list(table).into(),
-            Action::ReadMount => mount::read(table, captured)?.into(),
-            Action::ReadMountTune => mount::read_tune(table, captured)?.into(),
-            Action::RemountStatus => mount::remount_status(table, captured)?.into(),
-            Action::EnableMount => conclave_core::mount::enable(ctx, ENGINES, permit, table, captured, body)?,
-            Action::ImportMount => conclave_core::mount::import(ctx, ENGINES, permit, table, captured, body)?,
-            Action::ImportRoleId => conclave_logins::import_role_id(ctx, table, captured, body)?,
-            Action::DisableMount => conclave_core::mount::disable(ctx, permit, table, captured)?,
-            Action::TuneMount => conclave_core::mount::tune(ctx, permit, table, captured, body)?,
-            Action::Remount => conclave_core::mount::remount(ctx, permit, table, body)?,
-            Action::JoinToken => {
-                let (txn, data) = sys::membership::plan_join_token(self.cluster, ctx, body)?;
-                Plan { txn, reply: Reply::json(&data) }
-            }
-            Action::Members => Reply::json(&sys::membership::members(self.cluster)).into(),
-            Action::RaftConfiguration => {
-                Reply::json(&sys::membership::raft_configuration(self.cluster)).into()
-            }
-            Action::HaStatus => Reply::json(&sys::membership::ha_status(self.cluster)).into(),
-            Action::KeyStatus => Reply::json(&sys::keys::status(self.unsealed)).into(),
-            Action::ReadRotateConfig => {
-                Reply::json(&sys::keys::config(&sys::keys::Rotation::load(ctx)?.0)).into()
-            }
-            Action::WriteRotateConfig => change(sys::keys::plan_config(ctx, body)?),
-            Action::RotateKeyring => change(sys::keys::plan_rotation(self.cluster, self.unsealed, ctx)?),
-            Action::OpenApi => Reply::json(&*sys::openapi::DOCUMENT).into(),
-            _ => return Err(Failure::Unsupported),
-        })
     }
 
     /// The common end of all decisions that are made within policies.
@@ -672,9 +536,4 @@ impl Decision<'_> {
 /// The refusal to wrap an answer that is not made from the replicated state alone.
 pub fn not_wrappable() -> Failure {
     Failure::invalid("this response cannot be wrapped: remove the header X-Vault-Wrap-TTL")
-}
-
-/// A change that is answered without content.
-fn change(txn: Txn) -> Plan {
-    Plan { txn, reply: Reply::no_content() }
 }

@@ -16,6 +16,7 @@ mod due;
 mod due_queue;
 mod failing;
 mod format;
+mod last_reads;
 mod leader;
 mod replica;
 mod static_key;
@@ -80,6 +81,7 @@ fn begin(service: &Arc<Service>, cluster: Arc<Cluster>) -> JoinSet<()> {
     tasks.spawn(format::run(Arc::clone(&node), Arc::clone(&cluster)));
     tasks.spawn(audit::run(Arc::clone(service), Arc::clone(&cluster)));
     tasks.spawn(due::run(Arc::clone(&cluster), Arc::clone(&node.executor)));
+    tasks.spawn(last_reads::run(Arc::clone(&node), Arc::clone(&cluster)));
     tasks.spawn(failing::run(Arc::clone(&cluster)));
     tasks.spawn(certificates::run(node, cluster));
     tasks

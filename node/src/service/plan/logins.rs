@@ -2,9 +2,11 @@
 
 use conclave_access::mfa;
 use conclave_access::policy::Permit;
+use conclave_access::token::Identified;
 use conclave_kernel::{Context, MountTable, PlanOutcome, Request};
 use serde_json::{Map, Value};
 
+use super::super::access::requester;
 use super::super::decided::Decided;
 use super::{Decision, mounts, not_wrappable};
 use crate::envelope::Shape;
@@ -61,6 +63,7 @@ impl Decision<'_> {
         &self,
         ctx: &mut Context<'_>,
         permit: &Permit,
+        caller: &Identified,
         table: &MountTable,
         body: &Map<String, Value>,
     ) -> Result<PlanOutcome, Failure> {
@@ -69,7 +72,12 @@ impl Decision<'_> {
         let (method, mount, rest) = found.ok_or_else(|| Failure::NoRoute { path: self.call.path.clone() })?;
         let results = self.call.results.lock().clone();
         let query = self.call.query.paged(permit.page());
-        let request = Request { query: &query, ..self.call.to_request(rest, body, &results) };
+        let hash = caller.hash();
+        let request = Request {
+            query: &query,
+            requester: requester(caller, &hash),
+            ..self.call.to_request(rest, body, &results)
+        };
         Ok(method.handle(ctx, permit, mount, &request)?)
     }
 }

@@ -3,15 +3,14 @@
 use std::sync::Arc;
 
 use conclave_access::policy::Permit;
-use conclave_access::token::{Identified, TokenKind};
+use conclave_access::token::Identified;
 use conclave_core::lease::{self, LeaseRequest};
 use conclave_core::{cubbyhole, dispatch};
 use conclave_kernel::backend::Endpoint;
-use conclave_kernel::plan::Requester;
 use conclave_kernel::{Context, Error, MountTable, Operation, PlanOutcome, Request};
 use serde_json::{Map, Value};
 
-use super::super::access::{self, Target, permit_read};
+use super::super::access::{self, Target, permit_read, requester};
 use super::super::decided::Decided;
 use super::{Decision, not_wrappable};
 use crate::envelope::Shape;
@@ -56,7 +55,16 @@ impl Decision<'_> {
         let endpoint = ENGINES.endpoint(table, self.call.operation, &self.call.path);
         self.with_request(endpoint, rest, body, |request| {
             let request = Request { query: &query, requester: requester(caller, &hash), ..request };
-            Ok(dispatch::permitted(ctx, permit, mount, &request)?)
+            let outcome = dispatch::permitted(ctx, permit, mount, &request)?;
+            if self.call.operation == Operation::Read && mount.is_kv() {
+                let path = if mount.is_versioned() { rest.strip_prefix("data/") } else { Some(rest) };
+                if let (Some(path), PlanOutcome::Ready(plan)) = (path, &outcome)
+                    && plan.reply.status == 200
+                {
+                    self.cluster.last_reads.note(mount.uuid(), path, ctx.now_ms);
+                }
+            }
+            Ok(outcome)
         })
     }
 
@@ -114,16 +122,5 @@ impl Decision<'_> {
         let results = self.call.results.lock().clone();
         let request = Request { query: &query, ..self.call.to_request(captured, body, &results) };
         Ok(lease::handle(ctx, table, action, &request)?)
-    }
-}
-
-/// The caller as engines know them. Nothing is stored of a batch token: its leases end with the token that made it.
-fn requester<'a>(caller: &'a Identified, hash: &'a str) -> Requester<'a> {
-    let is_batch = caller.entry.kind == TokenKind::Batch;
-    Requester {
-        owner: if is_batch { caller.entry.parent.as_deref().unwrap_or_default() } else { hash },
-        display_name: &caller.entry.display_name,
-        expires_at_ms: caller.expires_at_ms,
-        is_batch,
     }
 }

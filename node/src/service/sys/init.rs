@@ -10,7 +10,7 @@ use conclave_core::seal::handout::Handout;
 use conclave_core::seal::{self, Initialized, Parameters};
 use conclave_faults::failpoint::{Point, hit};
 use conclave_kernel::crypto::Kind;
-use conclave_kernel::{Barrier, Context};
+use conclave_kernel::{Barrier, Context, MountTable, trash};
 use conclave_keys::pgp::{self, Recipient};
 use conclave_proto::log::Txn;
 use conclave_proto::secret::Secret;
@@ -224,6 +224,10 @@ fn first_records(
         let key = barrier.key(Kind::ClusterCa, []);
         txn.put(key.clone(), barrier.seal(&key, "", payload.as_bytes(), ctx.rng)?);
         Registry::new(FIRST_NODE_ID).put(ctx, &mut txn)?;
+        // Only a new cluster begins with a trash: the users of an upgraded one rely on deletion being final.
+        let mut mounts = MountTable::load(ctx.view, ctx.barrier)?;
+        mounts.trash_retention_s = trash::RETENTION_DEFAULT_S;
+        txn.append(mounts.into_txn(ctx)?);
         Ok((root_token, txn))
     };
     cluster.view_now(|view, now_ms| cluster.plan_on(view, now_ms, &barrier, plan))

@@ -1,6 +1,7 @@
 //! `sys/internal/ui/mounts`: the mounts as callers see them before they ask for a secret.
 
 use conclave_access::policy::{Acl, Permit};
+use conclave_kernel::trash::Deletion;
 use conclave_kernel::{Context, Error, MountTable, Plan, Reply, mount};
 use serde_json::{Map, Value, json};
 
@@ -45,6 +46,7 @@ pub fn auth(
     request: AuthMountRequest,
     path: &str,
     body: &Map<String, Value>,
+    deletion: &Deletion,
 ) -> Result<Plan, Error> {
     let full_path = format!("{}{path}", mount::AUTH_PREFIX);
     match request {
@@ -52,7 +54,7 @@ pub fn auth(
         AuthMountRequest::Read => mount::read_auth(table, path).map(Plan::from),
         AuthMountRequest::ReadTune => mount::read_tune(table, &full_path).map(Plan::from),
         AuthMountRequest::Enable => conclave_core::mount::enable_auth(ctx, permit, table, path, body),
-        AuthMountRequest::Disable => conclave_core::mount::disable_auth(ctx, permit, table, path),
+        AuthMountRequest::Disable => conclave_core::mount::disable_auth(ctx, permit, table, path, deletion),
         AuthMountRequest::Tune => conclave_core::mount::tune(ctx, permit, table, &full_path, body),
     }
 }

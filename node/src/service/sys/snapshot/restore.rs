@@ -9,43 +9,35 @@
 //! ([`conclave_kernel::hold`]), even if an earlier restore has brought these keys already.
 
 use std::fs::File;
-use std::io::{BufReader, Seek as _};
+use std::io::BufReader;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use conclave_core::seal::{self, SealConfig};
 use conclave_faults::failpoint::{Point, hit};
-use conclave_kernel::crypto::{Backup, Keyring, Kind, plain_key};
+use conclave_kernel::crypto::{Backup, Kind, plain_key};
 use conclave_kernel::hold::{self, Hold};
 use conclave_kernel::{Context, Error};
 use conclave_proto::log::Txn;
 use conclave_proto::peer::StatusResponse;
 use conclave_proto::txn::Outcome;
 use conclave_storage::format;
-use http_body_util::BodyExt as _;
-use tokio::io::{AsyncSeekExt as _, AsyncWriteExt as _};
 use tokio::sync::mpsc;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
+use super::upload::{self, is_own, newest_keys};
 use crate::backup::handover::Handover;
 use crate::backup::slot::{self, RestoreMarker, Slot};
 use crate::backup::{self, Contents, FormatError, Record, part_of, room};
 use crate::cluster::{Cluster, sweep};
 use crate::failure::Failure;
-use crate::seal::Unsealed;
 use crate::service::answer::Answer;
 use crate::service::call::Call;
-use crate::service::unread::Unread;
 use crate::service::{Service, plan};
 
-/// Largest file that is taken.
-const FILE_BYTES_MAX: u64 = 64 * 1024 * 1024 * 1024;
 /// Bytes of records in one transaction, about: other writes wait while one is applied.
 const PIECE_BYTES: usize = 256 * 1024;
-/// Longest pause of an upload, and bytes that are written at a time.
-const UPLOAD_PAUSE_MAX: Duration = Duration::from_secs(60);
-const WRITE_BYTES: usize = 256 * 1024;
 /// Copies of the state that must fit on the disk: the restored records, and their log entries.
 const COPIES: u64 = 2;
 /// Records that one transaction deletes.
@@ -67,18 +59,9 @@ const MEMBER_PATIENCE: Duration = Duration::from_secs(10);
 const MEMBER_PAUSE: Duration = Duration::from_millis(200);
 
 pub async fn restore(service: &Service, cluster: &Arc<Cluster>, call: &Call) -> Result<Answer, Failure> {
-    let upload =
-        call.take_unread().ok_or_else(|| Failure::invalid("the request has no body: send a backup file"))?;
     // Checked again after the upload, unless this very request has used the token up.
     let was_allowed = is_still_authorized(cluster, call);
-    let mut file = receive(service, upload).await?;
-    let read = tokio::task::spawn_blocking(move || {
-        let contents = backup::verify(BufReader::new(&file))?;
-        file.rewind()?;
-        Ok::<_, FormatError>((file, contents))
-    });
-    let (file, contents) =
-        read.await.map_err(Failure::internal)?.map_err(|error| Failure::invalid(error.to_string()))?;
+    let (file, contents) = upload::take(service, call).await?;
     // The upload may have taken hours.
     service.read_index(cluster).await?;
     if was_allowed && !is_still_authorized(cluster, call) {
@@ -147,43 +130,6 @@ fn nothing_changed(failure: Failure) -> Failure {
         ),
         failure => failure,
     }
-}
-
-/// This node's keys, with a term that another one may just have added.
-fn newest_keys(cluster: &Cluster) -> Result<Arc<Unsealed>, Failure> {
-    cluster.refresh_keys()?;
-    cluster.seal.unsealed().ok_or(Failure::Sealed)
-}
-
-/// Takes the upload to a file that has no name, so that nothing of it stays behind.
-async fn receive(service: &Service, mut upload: Unread) -> Result<File, Failure> {
-    let disk = |error: std::io::Error| Failure::Internal(format!("the backup could not be stored: {error}"));
-    let file = tempfile::tempfile_in(&service.node().config.data_dir).map_err(disk)?;
-    let mut file = tokio::io::BufWriter::with_capacity(WRITE_BYTES, tokio::fs::File::from_std(file));
-    let mut received = 0_u64;
-    let too_slow = |_| Failure::TooSlow { waited: UPLOAD_PAUSE_MAX };
-    while let Some(frame) = timeout(UPLOAD_PAUSE_MAX, upload.frame()).await.map_err(too_slow)? {
-        let frame = frame.map_err(|_| Failure::invalid("the backup's upload ended early"))?;
-        let Ok(piece) = frame.into_data() else { continue };
-        received += piece.len() as u64;
-        if received > FILE_BYTES_MAX {
-            return Err(Failure::TooLarge("the backup is larger than 64 GiB".to_owned()));
-        }
-        file.write_all(&piece).await.map_err(disk)?;
-    }
-    file.flush().await.map_err(disk)?;
-    file.rewind().await.map_err(disk)?;
-    Ok(file.into_inner().into_std().await)
-}
-
-/// Whether this cluster's keys made the backup and open all of it: after a backup of another cluster was restored here, that
-/// one may have gone on and made keys that this one has never had.
-fn is_own(contents: &Contents, unsealed: &Unsealed) -> bool {
-    let has_all_terms = |wrapped: &Vec<u8>| {
-        Keyring::unwrap(&unsealed.root_key, unsealed.barrier.cluster_id(), wrapped)
-            .is_ok_and(|theirs| unsealed.barrier.keyring().has_all_of(&theirs))
-    };
-    contents.is_by(&unsealed.barrier) && contents.keyring.as_ref().is_none_or(has_all_terms)
 }
 
 /// Refuses a backup that cannot be restored into another cluster than the one that made it, or was not meant to be.

@@ -1,0 +1,75 @@
+//! Receives a backup and verifies it.
+
+use std::fs::File;
+use std::io::{BufReader, Seek as _};
+use std::sync::Arc;
+use std::time::Duration;
+
+use conclave_kernel::crypto::Keyring;
+use http_body_util::BodyExt as _;
+use tokio::io::{AsyncSeekExt as _, AsyncWriteExt as _};
+use tokio::time::timeout;
+
+use crate::backup::{self, Contents, FormatError};
+use crate::cluster::Cluster;
+use crate::failure::Failure;
+use crate::seal::Unsealed;
+use crate::service::Service;
+use crate::service::call::Call;
+use crate::service::unread::Unread;
+
+/// Largest file that is taken.
+const FILE_BYTES_MAX: u64 = 64 * 1024 * 1024 * 1024;
+/// Longest pause of an upload, and bytes that are written at a time.
+const UPLOAD_PAUSE_MAX: Duration = Duration::from_secs(60);
+const WRITE_BYTES: usize = 256 * 1024;
+
+/// The request's body as a verified file, to be read from its beginning.
+pub(super) async fn take(service: &Service, call: &Call) -> Result<(File, Contents), Failure> {
+    let upload =
+        call.take_unread().ok_or_else(|| Failure::invalid("the request has no body: send a backup file"))?;
+    let mut file = receive(service, upload).await?;
+    let read = tokio::task::spawn_blocking(move || {
+        let contents = backup::verify(BufReader::new(&file))?;
+        file.rewind()?;
+        Ok::<_, FormatError>((file, contents))
+    });
+    read.await.map_err(Failure::internal)?.map_err(|error| Failure::invalid(error.to_string()))
+}
+
+/// Takes the upload to a file that has no name, so that nothing of it stays behind.
+async fn receive(service: &Service, mut upload: Unread) -> Result<File, Failure> {
+    let disk = |error: std::io::Error| Failure::Internal(format!("the backup could not be stored: {error}"));
+    let file = tempfile::tempfile_in(&service.node().config.data_dir).map_err(disk)?;
+    let mut file = tokio::io::BufWriter::with_capacity(WRITE_BYTES, tokio::fs::File::from_std(file));
+    let mut received = 0_u64;
+    let too_slow = |_| Failure::TooSlow { waited: UPLOAD_PAUSE_MAX };
+    while let Some(frame) = timeout(UPLOAD_PAUSE_MAX, upload.frame()).await.map_err(too_slow)? {
+        let frame = frame.map_err(|_| Failure::invalid("the backup's upload ended early"))?;
+        let Ok(piece) = frame.into_data() else { continue };
+        received += piece.len() as u64;
+        if received > FILE_BYTES_MAX {
+            return Err(Failure::TooLarge("the backup is larger than 64 GiB".to_owned()));
+        }
+        file.write_all(&piece).await.map_err(disk)?;
+    }
+    file.flush().await.map_err(disk)?;
+    file.rewind().await.map_err(disk)?;
+    Ok(file.into_inner().into_std().await)
+}
+
+/// This node's keys, with a term that another one may just have added.
+pub(super) fn newest_keys(cluster: &Cluster) -> Result<Arc<Unsealed>, Failure> {
+    cluster.refresh_keys()?;
+    cluster.seal.unsealed().ok_or(Failure::Sealed)
+}
+
+/// Whether this cluster's keys made the backup and open all of it: after a backup of another cluster was restored here, that
+/// one may have gone on and made keys that this one has never had.
+pub(super) fn is_own(contents: &Contents, unsealed: &Unsealed) -> bool {
+    let has_all_terms = |wrapped: &Vec<u8>| {
+        Keyring::unwrap(&unsealed.root_key, unsealed.barrier.cluster_id(), wrapped)
+            .is_ok_and(|theirs| unsealed.barrier.keyring().has_all_of(&theirs))
+    };
+    contents.is_by(&unsealed.barrier) && contents.keyring.as_ref().is_none_or(has_all_terms)
+}
