@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use conclave_core::lease::revoke::{Irrevocable, Progress, progress};
-use conclave_core::lease::waits;
+use conclave_core::lease::{LeaseRequest, waits};
 use conclave_kernel::Error;
 use conclave_runtime::blocking::run_blocking;
 use tokio::time::Instant;
@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use super::Service;
 use super::answer::Answer;
 use super::call::Call;
-use super::route::Route;
+use super::route::{Action, Route};
 use crate::cluster::Cluster;
 use crate::failure::Failure;
 
@@ -38,11 +38,14 @@ impl Service {
             return Ok(answer);
         }
         let prefix = route.capture(&call.path).unwrap_or_default();
+        let is_forced = route.action == Action::Lease(LeaseRequest::RevokeForce);
         while Instant::now() < deadline {
             let Some(unsealed) = cluster.seal.unsealed() else { break };
             let look = || cluster.view_now(|view, now_ms| progress(view, &unsealed.barrier, now_ms, prefix));
             match run_blocking(look)? {
                 Progress::Done => return Ok(Answer { index: answer.index, ..Answer::no_content() }),
+                // The leader has yet to forget this lease.
+                Progress::Failed(_) if is_forced => tokio::time::sleep(PAUSE).await,
                 Progress::Failed(Irrevocable { id, error }) => {
                     let message = format!("failed to revoke {id:?}, which is tried again: {error}");
                     return Err(Error::Upstream(message).into());

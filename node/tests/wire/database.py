@@ -297,8 +297,13 @@ def restores(database):
 
 def reconciles(database):
     """Users without a lease are found and dropped, and one who owns something holds up no others."""
-    names = [creds(NODES[0])["data"]["username"] for _ in range(3)]
+    creds(NODES[0])
     bao(NODES[0], "lease", "revoke", "-force", "-prefix", "database/creds/reader")
+    check(not database.users(), "users outlast a forced revocation in a database that works")
+    names = [creds(NODES[0])["data"]["username"] for _ in range(3)]
+    database.kill()
+    bao(NODES[0], "lease", "revoke", "-force", "-prefix", "database/creds/reader")
+    database.start()
     kept = creds(NODES[2])
     database.add_user("v-somebody")
     database.ask(f'CREATE TABLE own (name text); ALTER TABLE own OWNER TO "{names[1]}"')

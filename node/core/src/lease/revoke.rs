@@ -7,13 +7,14 @@
 //! A lease can fail to be revoked only if its record or that of its token cannot be read here, as
 //! after a return to an earlier program. It does not block the others, is listed by
 //! `sys/leases?type=irrevocable`, and is tried again for as long as it is there, with ever longer
-//! pauses. `revoke-force` deletes records that it cannot read.
+//! pauses. `revoke-force` deletes records that it cannot read, and leases whose secret could not be revoked.
 
 use std::ops::ControlFlow;
 
 use conclave_access::token::{self, TokenEntry, end_all, store};
 use conclave_faults::{Bug, planted};
 use conclave_kernel::crypto::Kind;
+use conclave_kernel::hold::Hold;
 use conclave_kernel::lease::{record, secret};
 use conclave_kernel::scan::{right_after, scan};
 use conclave_kernel::{Barrier, Context, Error, Plan, Reply, View, job_queue, stored};
@@ -79,7 +80,7 @@ impl Job {
 
 /// Revokes all current leases below a path. `waits`: the answer is sent after they are revoked. A
 /// transaction cannot prove that none is left, so the view must be linearizable. `force`:
-/// unreadable records are deleted.
+/// unreadable records are deleted, and a secret's revocation is not retried.
 ///
 /// # Errors
 /// [`Error::View`]. [`Error::Invalid`]: the keyring must be rotated first.
@@ -291,10 +292,21 @@ fn sweep(
     } else if !tokens.is_empty() {
         end_all(ctx, txn, tokens.iter().map(|(hash, entry)| (hash.as_str(), entry)))?;
     }
-    let are_ending = !force && !secrets.is_empty();
-    for secret in secrets {
+    // A held copy must not reach the users of the cluster that it was copied from.
+    let hold = if force { Hold::load(view, barrier)? } else { None };
+    let mut are_ending = false;
+    for mut secret in secrets {
+        if force && (secret.lease.failure.is_some() || hold.as_ref().is_some_and(|hold| hold.keeps(&secret)))
+        {
+            secret::forget(ctx, txn, &secret);
+            continue;
+        }
+        are_ending = true;
         match secret.lease.state {
-            _ if force => secret::forget(ctx, txn, &secret),
+            _ if force && !secret.lease.is_forced => {
+                secret.lease.is_forced = true;
+                secret::end(ctx, txn, secret)?;
+            }
             // One that has failed is tried again now, and not after a pause.
             secret::State::Ending if secret.lease.failure.is_none() || secret.lease.due_ms <= now_ms => {}
             _ => secret::end(ctx, txn, secret)?,

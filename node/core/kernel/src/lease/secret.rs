@@ -66,6 +66,9 @@ pub struct SecretLease {
     /// How often its revocation has failed, and why it did the last time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failure: Option<Failure>,
+    /// Its revocation is tried once, and the lease is forgotten even if that fails.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_forced: bool,
     /// What the engine has to know of the secret. Never the secret itself.
     pub data: Value,
 }
@@ -198,6 +201,7 @@ pub fn intend(
             state: State::Intended,
             due_ms: ctx.now_ms + INTENT_MS,
             failure: None,
+            is_forced: false,
             data: new.data,
         },
     };
@@ -322,7 +326,7 @@ pub fn finish_ending(
     result: &Result<(), String>,
 ) -> Result<(), Error> {
     match result {
-        Err(message) if !planted::is(Bug::LeaseDroppedFirst) => {
+        Err(message) if !found.lease.is_forced && !planted::is(Bug::LeaseDroppedFirst) => {
             note_failure(ctx, txn, &mut found, message.clone())
         }
         _ => {
