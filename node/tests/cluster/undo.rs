@@ -74,10 +74,11 @@ fn expect(line: &str, (ended, text): (Option<i32>, String), code: i32, texts: &[
     text
 }
 
-/// A cluster, and root's shell at a follower.
-async fn start() -> (Cluster, Shell) {
-    let cluster = Cluster::start(3);
-    let root = Shell::new(&cluster, cluster.follower().await, &cluster.root_token);
+/// A cluster, and root's shell at a follower if there is one.
+async fn start(nodes: usize) -> (Cluster, Shell) {
+    let cluster = Cluster::start(nodes);
+    let node = if nodes > 1 { cluster.follower().await } else { 0 };
+    let root = Shell::new(&cluster, node, &cluster.root_token);
     (cluster, root)
 }
 
@@ -94,7 +95,7 @@ async fn shell_with(cluster: &Cluster, name: &str, policy: &str) -> Shell {
 
 #[tokio::test]
 async fn what_was_deleted_comes_back_unless_it_was_purged() {
-    let (cluster, root) = start().await;
+    let (cluster, root) = start(3).await;
     for (path, value) in [("f/a", "one"), ("f/a", "two"), ("f/b", "b"), ("g", "g")] {
         cluster.put(0, path, value).await.expect(200);
     }
@@ -156,7 +157,7 @@ async fn what_was_deleted_comes_back_unless_it_was_purged() {
 
 #[tokio::test]
 async fn a_person_is_asked_first_and_told_how_much() {
-    let (cluster, root) = start().await;
+    let (cluster, root) = start(1).await;
     for path in ["f/a", "f/a", "f/b"] {
         cluster.put(0, path, "x").await.expect(200);
     }
@@ -193,7 +194,7 @@ async fn a_person_is_asked_first_and_told_how_much() {
 
 #[tokio::test]
 async fn daily_questions_take_one_command() {
-    let (cluster, root) = start().await;
+    let (cluster, root) = start(3).await;
     root.run("conclave audit enable file file_path=audit.log").await;
     let policy = r#"
         path "secret/data/team/*" { capabilities = ["create", "update", "read"] }
@@ -256,7 +257,7 @@ async fn daily_questions_take_one_command() {
 
 #[tokio::test]
 async fn an_edit_leaves_no_file_and_overwrites_no_other_writer() {
-    let (cluster, mut root) = start().await;
+    let (cluster, mut root) = start(1).await;
     cluster.put(0, "a", "one").await.expect(200);
     let notes = r#"dirname "$1" >> folders; stat -f -c %T "$1" > kind; stat -c %a "$(dirname "$1")" >> kind; touch "$1.swp";"#;
     for (script, code, text) in [
@@ -300,7 +301,7 @@ async fn an_edit_leaves_no_file_and_overwrites_no_other_writer() {
 
 #[tokio::test]
 async fn a_move_loses_nothing_when_the_leader_dies() {
-    let (mut cluster, root) = start().await;
+    let (mut cluster, root) = start(3).await;
     let (leader, follower) = (cluster.leader().await, cluster.follower().await);
     for number in 0..40 {
         cluster.put(leader, &format!("seed/{number}"), &number.to_string()).await.expect(200);
@@ -331,7 +332,7 @@ async fn a_move_loses_nothing_when_the_leader_dies() {
 
 #[tokio::test]
 async fn a_part_of_a_backup_overwrites_nothing() {
-    let (cluster, root) = start().await;
+    let (cluster, root) = start(3).await;
     for (path, value) in [("f/a", "one"), ("f/a", "two"), ("f/b", "b")] {
         cluster.put(0, path, value).await.expect(200);
     }

@@ -181,6 +181,10 @@ pub async fn run(kv: Kv, session: &Session) -> Result<Report, Failure> {
 }
 
 impl SecretPath {
+    pub fn new(mount: Option<String>, path: String) -> Self {
+        Self { mount, path }
+    }
+
     pub async fn find(&self, client: &Client) -> Result<Location, Failure> {
         Location::find(client, self.mount.as_deref(), &self.path).await
     }

@@ -13,11 +13,14 @@ use crate::terminal::{Progress, printable};
 
 #[derive(Args)]
 pub struct Transfer {
-    #[command(flatten)]
-    source: SecretPath,
+    /// Path of the mount of both; without this flag each path begins with its mount
+    #[arg(long, value_name = "PATH")]
+    mount: Option<String>,
+    /// The secret or folder, such as secret/payment
+    source: String,
     /// The new path, in any key-value mount; it must be free
     target: String,
-    /// KEY is a folder: TARGET gets every secret in it
+    /// SOURCE is a folder: TARGET gets every secret in it
     #[arg(long, short)]
     recursive: bool,
     /// Only check, and list the paths that would be written
@@ -31,11 +34,12 @@ pub const COPY: Verb = ("copy", "Copied");
 pub const MOVE: Verb = ("move", "Moved");
 
 pub async fn run(args: Transfer, (verb, done): Verb, client: &Client) -> Result<Report, Failure> {
-    let source = args.source.full()?;
+    let typed = SecretPath::new(args.mount, args.source);
+    let source = typed.full()?;
     let mut body = json!({
-        "to": args.source.beside(&args.target),
+        "to": typed.beside(&args.target),
         "recursive": args.recursive,
-        "folder_only": args.source.names_a_folder(),
+        "folder_only": typed.names_a_folder(),
         "dry_run": args.dry_run,
     });
     let request =
