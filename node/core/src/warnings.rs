@@ -1,7 +1,7 @@
 //! Warns of policies that a request names and that do not exist.
 
 use conclave_access::policy::{name, store};
-use conclave_kernel::known_fields::KnownFields;
+use conclave_kernel::known_fields::{KnownFields, nearest};
 use conclave_kernel::{Context, Error, Reply, fields};
 use serde_json::{Map, Value};
 
@@ -9,24 +9,44 @@ use serde_json::{Map, Value};
 const POLICY_FIELDS: [&str; 4] = ["policies", "token_policies", "allowed_policies", "disallowed_policies"];
 /// Policies of one field that are looked up.
 const POLICIES_MAX: usize = 256;
+/// Missing policies of one request that are compared with those that exist.
+const COMPARED_MAX: usize = 16;
 
 /// Warns of the policies that `body` names and that do not exist. They may be written later, so that is no error.
+///
+/// `may_list`: the caller may know the names of all policies, and so gets the one that was probably meant.
 pub fn of_policies(
     ctx: &Context<'_>,
     reply: &mut Reply,
     body: &Map<String, Value>,
     known: KnownFields,
+    may_list: bool,
 ) -> Result<(), Error> {
+    let mut missing = Vec::new();
     for field in POLICY_FIELDS.into_iter().filter(|field| body.contains_key(*field) && known.has(field)) {
         let named = fields::texts(body, field).ok().flatten().unwrap_or_default();
         for policy in
             named.iter().take(POLICIES_MAX).filter_map(|policy| name::normalised(policy.trim()).ok())
         {
-            let warning = format!("Policy {policy:?} does not exist");
-            let is_missing = store::text(ctx.view, ctx.barrier, ctx.now_ms, &policy)?.is_none();
-            if is_missing && !reply.warnings.contains(&warning) {
-                reply.warnings.push(warning);
+            if !missing.contains(&policy)
+                && store::text(ctx.view, ctx.barrier, ctx.now_ms, &policy)?.is_none()
+            {
+                missing.push(policy);
             }
+        }
+    }
+    let names = match may_list && !missing.is_empty() {
+        true => store::names(ctx.view, ctx.barrier, ctx.now_ms)?,
+        false => Vec::new(),
+    };
+    // No role can give the root policy, and no slip should suggest it.
+    let names: Vec<&str> = names.iter().map(String::as_str).filter(|known| *known != name::ROOT).collect();
+    for (number, policy) in missing.iter().enumerate() {
+        let meant = (number < COMPARED_MAX).then(|| nearest(policy, &names)).flatten();
+        let hint = meant.map(|meant| format!(": did you mean {meant:?}?")).unwrap_or_default();
+        let warning = format!("Policy {policy:?} does not exist");
+        if !reply.warnings.contains(&warning) {
+            reply.warnings.push(warning + &hint);
         }
     }
     Ok(())
@@ -91,16 +111,17 @@ mod tests {
 
     #[test]
     fn policies_that_do_not_exist_are_named_once() {
+        let warnings = |body: Value, may_list| {
+            let (mut harness, mut reply) = (Harness::new(crate::tests::ENGINES), Reply::no_content());
+            of_policies(&harness.context(), &mut reply, body.as_object().unwrap(), role(), may_list).unwrap();
+            reply.warnings
+        };
         let body =
             json!({"token_policies": "default, Paymnet", "policies": ["paymnet"], "allowed_policies": "x"});
-        let mut reply = Reply::no_content();
-        of_policies(
-            &Harness::new(crate::tests::ENGINES).context(),
-            &mut reply,
-            body.as_object().unwrap(),
-            role(),
-        )
-        .unwrap();
-        assert_eq!(reply.warnings, ["Policy \"paymnet\" does not exist"]);
+        assert_eq!(warnings(body, true), ["Policy \"paymnet\" does not exist"]);
+        let [to_admin, to_others] =
+            [true, false].map(|may_list| warnings(json!({"policies": "defualt"}), may_list));
+        assert_eq!(to_admin, ["Policy \"defualt\" does not exist: did you mean \"default\"?"]);
+        assert_eq!(to_others, ["Policy \"defualt\" does not exist"]);
     }
 }

@@ -64,7 +64,7 @@ pub fn unknown_warning<'a>(names: impl Iterator<Item = &'a str>, known: &[&str])
 }
 
 /// The known name that `name` is a misspelling of.
-fn nearest<'k>(name: &str, known: &[&'k str]) -> Option<&'k str> {
+pub fn nearest<'k>(name: &str, known: &[&'k str]) -> Option<&'k str> {
     let name = name.trim();
     let edits_max = if name.len() <= SHORT_NAME_BYTES { 1 } else { 2 };
     let of_its_length = known.iter().filter(|known| known.len().abs_diff(name.len()) <= edits_max);
