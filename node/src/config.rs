@@ -123,8 +123,22 @@ pub struct ServerArgs {
     /// The configuration file (TOML).
     #[arg(long, env = "CONCLAVE_CONFIG")]
     config: Option<PathBuf>,
+    /// Only check the settings and the files that they name, and change nothing (exit code 2: there are errors).
+    #[arg(long)]
+    pub check: bool,
+    /// Output format of --check [default: table].
+    #[arg(long, value_enum, requires = "check")]
+    pub format: Option<CheckFormat>,
     #[command(flatten)]
     settings: Settings,
+}
+
+/// Named as for the other commands.
+#[derive(Clone, Copy, PartialEq, Eq, Default, clap::ValueEnum)]
+pub enum CheckFormat {
+    #[default]
+    Table,
+    Json,
 }
 
 /// Every setting, as it may stand in the file, in a flag or in the environment.

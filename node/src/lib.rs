@@ -4,6 +4,7 @@
 //!
 //! ```text
 //! server                            starts and stops the process
+//! check                             `server --check`
 //! http                              Vault's wire API
 //! task                              background work
 //! service                           the request pipeline
@@ -19,6 +20,7 @@
 pub mod audit;
 pub mod backup;
 mod backup_schedule;
+mod check;
 pub mod cluster;
 pub mod config;
 mod discovery;

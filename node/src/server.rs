@@ -13,6 +13,7 @@ use rustix::fs::Mode;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
 
+use crate::check::Verdict;
 use crate::config::{ApiTls, Config, ServerArgs};
 use crate::fault::Fault;
 use crate::http::Listener;
@@ -49,6 +50,12 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
             return ExitCode::from(code);
         }
     };
+    if args.check {
+        let format = args.format.unwrap_or_default();
+        let verdict = Verdict::of(Config::load(args));
+        print!("{}", verdict.render(format));
+        return ExitCode::from(if verdict.is_valid() { 0 } else { EXIT_USAGE });
+    }
     let run = || -> Result<(), Box<dyn std::error::Error>> {
         let config = Config::load(args)?;
         let _armed = failpoint::arm()?;

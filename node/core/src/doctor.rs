@@ -15,7 +15,7 @@ use crate::backup_schedule::{CONFIGURED, Schedule, Schedules, status};
 
 const DAY_MS: u64 = 86_400_000;
 /// How long before its end a certificate is a finding.
-pub const CERTIFICATE_WARNING_MS: u64 = 14 * DAY_MS;
+const CERTIFICATE_WARNING_MS: u64 = 14 * DAY_MS;
 /// The same for a token, if it was made to last at least four times as long: its holder does not seem to renew it.
 const TOKEN_WARNING_MS: u64 = 7 * DAY_MS;
 /// The last backup may be so many intervals old, and so much more while the next one is made.
@@ -27,48 +27,79 @@ const NAMED_MAX: usize = 5;
 #[derive(Serialize, Deserialize)]
 pub struct Finding {
     /// Stays the same, so that scripts can ignore it.
-    pub check: String,
+    pub code: String,
     pub problem: String,
+    /// The nodes that it concerns; empty: the cluster.
+    pub nodes: Vec<String>,
     pub remedy: String,
+    /// The remedy for a shell. A word in capitals stands for the operator's choice.
+    pub commands: Vec<String>,
 }
 
 impl Finding {
-    pub fn new(check: &str, problem: impl Into<String>, remedy: impl Into<String>) -> Self {
-        Self { check: check.to_owned(), problem: problem.into(), remedy: remedy.into() }
+    pub fn new(code: &str, problem: impl Into<String>, remedy: impl Into<String>) -> Self {
+        let (code, problem, remedy) = (code.to_owned(), problem.into(), remedy.into());
+        Self { code, problem, nodes: Vec::new(), remedy, commands: Vec::new() }
+    }
+
+    #[must_use]
+    pub fn with_command(mut self, command: impl Into<String>) -> Self {
+        self.commands.push(command.into());
+        self
     }
 }
 
-/// The findings, and a warning if the caller may not list everything that was to be checked.
+/// One word of a command. People paste commands into a shell, and somebody else may have chosen the name.
+pub fn quoted(word: &str) -> String {
+    match word.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_./=:".contains(&byte)) {
+        true => word.to_owned(),
+        false => format!("'{}'", word.replace('\'', r"'\''")),
+    }
+}
+
+/// A time without its fraction of a second.
+pub fn shown(time_ms: u64) -> String {
+    time_text(time_ms / 1_000 * 1_000)
+}
+
+/// `configured`: the backup schedule of the node's configuration.
 pub fn examine(
     ctx: &Context<'_>,
     review: Review<'_>,
     configured: Option<&Schedule>,
-) -> Result<(Vec<Finding>, Option<String>), Error> {
+) -> Result<Vec<Finding>, Error> {
     let mut findings = backups(ctx, configured)?;
     if Hold::load(ctx.view, ctx.barrier)?.is_some() {
-        let remedy = "If no other cluster does this work: conclave operator activate";
-        findings.push(Finding::new("hold", "The cluster is held: rotations or revocations wait", remedy));
+        let problem = "The cluster is held: rotations, revocations or backups wait";
+        let finding = Finding::new("hold", problem, "If no other cluster does this work, activate this one");
+        findings.push(finding.with_command("conclave operator activate"));
     }
     if review.mounts.trash_retention_s == 0 {
         let problem = "There is no trash: one command deletes a mount or a secret for good";
-        findings.push(Finding::new("trash", problem, "conclave trash retention 7d"));
+        let finding = Finding::new("trash", problem, "Keep what is deleted for some days");
+        findings.push(finding.with_command("conclave write sys/trash/config retention=168h"));
     }
     let mut failures = 0;
     for work in [Work::Revocation, Work::Rotation, Work::Password] {
         failures += failing::overview(ctx.view, ctx.barrier, work, ctx.now_ms)?.count;
     }
     if failures > 0 {
-        let problem = format!("Revocations, rotations or passwords keep failing in other systems: {failures}");
-        findings.push(Finding::new("failing", problem, "conclave lease failing"));
+        let problem =
+            format!("Revocations, rotations or passwords keep failing in other systems: {failures}");
+        let finding = Finding::new("failing", problem, "List them, and repair the connections that they use");
+        findings.push(finding.with_command("conclave lease failing"));
     }
     let policies = store::names(ctx.view, ctx.barrier, ctx.now_ms)?.into_iter().collect();
     let mut access = AccessFindings::default();
-    let warning = review.each_principal(ctx, &PrincipalKind::ALL, &mut |principal| {
+    let hidden = review.each_principal(ctx, &PrincipalKind::ALL, &mut |principal| {
         access.examine(&principal, &policies, ctx.now_ms);
         Ok(())
     })?;
     findings.extend(access.into_findings());
-    Ok((findings, warning))
+    // A finding and not a warning: a scheduled job looks at the exit code only.
+    let remedy = "Let this token list users, roles, groups, entities and token accessors";
+    findings.extend(hidden.map(|hidden| Finding::new("incomplete", hidden, remedy)));
+    Ok(findings)
 }
 
 fn backups(ctx: &Context<'_>, configured: Option<&Schedule>) -> Result<Vec<Finding>, Error> {
@@ -76,31 +107,32 @@ fn backups(ctx: &Context<'_>, configured: Option<&Schedule>) -> Result<Vec<Findi
     let named = schedules.by_name.iter().map(|(name, schedule)| (name.as_str(), schedule));
     let all: Vec<_> = named.chain(configured.map(|schedule| (CONFIGURED, schedule))).collect();
     if all.is_empty() {
-        let remedy = "conclave write sys/storage/raft/snapshot-auto/config/daily interval=24h retain=7 \
-                      storage_type=local path_prefix=FOLDER";
-        return Ok(vec![Finding::new("backup", "No backups are scheduled", remedy)]);
+        let remedy = "Schedule them, to a folder on shared storage or to a bucket";
+        let command = "conclave write sys/storage/raft/snapshot-auto/config/daily interval=24h retain=7 \
+                       storage_type=local path_prefix=FOLDER";
+        return Ok(vec![Finding::new("backup", "No backups are scheduled", remedy).with_command(command)]);
     }
     let mut findings = Vec::new();
     for (name, schedule) in all {
         let status = status::load(ctx.view, ctx.barrier, name)?.0.unwrap_or_default();
-        let age_ms_max = schedule.interval_s.saturating_mul(1_000 * BACKUP_INTERVALS_MAX) + BACKUP_GRACE_MS;
-        let problem = match (&status.last, &status.failure) {
-            (_, Some(failure)) => format!("The backups of the schedule {name} fail since {}", shown(failure.since_ms)),
-            (None, None) => format!("The schedule {name} has no verified backup yet"),
-            (Some(last), None) if status.age_ms(ctx.now_ms) > age_ms_max => {
-                format!("The last verified backup of the schedule {name} is from {}", shown(last.began_ms))
-            }
-            (Some(_), None) => continue,
-        };
-        let remedy = format!("conclave read sys/storage/raft/snapshot-auto/status/{name}, and conclave operator snapshot backup");
-        findings.push(Finding::new("backup", problem, remedy));
+        if let Some(problem) = backup_problem(&status, schedule.interval_s, ctx.now_ms) {
+            let remedy = "Make a backup now. If that fails, the command says why";
+            let finding = Finding::new("backup", format!("The backup schedule {name} {problem}"), remedy);
+            findings
+                .push(finding.with_command(format!("conclave operator snapshot backup {}", quoted(name))));
+        }
     }
     Ok(findings)
 }
 
-/// A time without its fraction of a second.
-pub fn shown(time_ms: u64) -> String {
-    time_text(time_ms / 1_000 * 1_000)
+fn backup_problem(status: &status::Status, interval_s: u64, now_ms: u64) -> Option<String> {
+    let age_ms_max = interval_s.saturating_mul(1_000 * BACKUP_INTERVALS_MAX).saturating_add(BACKUP_GRACE_MS);
+    match (&status.last, &status.failure) {
+        (_, Some(failure)) => Some(format!("has been failing since {}", shown(failure.since_ms))),
+        (None, None) => Some("has no verified backup yet".to_owned()),
+        (Some(last), None) => (now_ms.saturating_sub(last.began_ms) > age_ms_max)
+            .then(|| format!("made its last verified backup at {}", shown(last.began_ms))),
+    }
 }
 
 #[derive(Default)]
@@ -113,24 +145,35 @@ struct AccessFindings {
 
 impl AccessFindings {
     fn examine(&mut self, principal: &Principal, policies: &BTreeSet<String>, now_ms: u64) {
-        let who = || format!("{} {}{}", principal.kind.name(), principal.mount, principal.name);
+        let Principal { name, mount, .. } = principal;
         if let Some((token, holder)) = &principal.token {
             if token.entry.is_root() {
-                self.root_tokens.add(|| principal.name.clone());
+                self.root_tokens.add(name.clone(), format!("conclave token revoke -accessor {name}"));
             }
             let is_ending = token.expires_at_ms > 0 && token.expires_at_ms < now_ms + TOKEN_WARNING_MS;
             // A client that has logged in can log in again.
             if is_ending && token.entry.login.is_none() && token.entry.ttl_ms >= 4 * TOKEN_WARNING_MS {
-                self.ending_tokens.add(|| format!("{} ({holder}) at {}", principal.name, shown(token.expires_at_ms)));
+                let case = format!("{name} ({holder}) at {}", shown(token.expires_at_ms));
+                let lifetime_s = token.entry.ttl_ms / 1_000;
+                let command = format!("conclave token renew -increment={lifetime_s}s -accessor {name}");
+                self.ending_tokens.add(case, command);
             }
             return;
         }
-        if let Some(end_ms) = principal.trusted_until_ms.filter(|end_ms| *end_ms < now_ms + CERTIFICATE_WARNING_MS) {
-            self.ending_certificates.add(|| format!("{} at {}", who(), shown(end_ms)));
+        let who = || {
+            format!("{} {name}{}{mount}", principal.kind.name(), if mount.is_empty() { "" } else { " at " })
+        };
+        if let Some(end_ms) =
+            principal.trusted_until_ms.filter(|end_ms| *end_ms < now_ms + CERTIFICATE_WARNING_MS)
+        {
+            let command =
+                format!("conclave write {} certificate=@FILE", quoted(&format!("{mount}certs/{name}")));
+            self.ending_certificates.add(format!("{} at {}", who(), shown(end_ms)), command);
         }
         let exists = |policy: &str| name::normalised(policy).is_ok_and(|policy| policies.contains(&policy));
         for policy in principal.own_policies.iter().filter(|policy| !exists(policy)) {
-            self.missing_policies.add(|| format!("{policy} (of {})", who()));
+            let command = format!("conclave policy write {} FILE", quoted(policy));
+            self.missing_policies.add(format!("{policy} (by {})", who()), command);
         }
     }
 
@@ -139,22 +182,23 @@ impl AccessFindings {
             self.root_tokens.into_finding(
                 "root-token",
                 "Root tokens are valid, with these accessors",
-                "conclave token revoke -accessor ACCESSOR. 'conclave operator generate-root' makes one when it is needed",
+                "Give administrators logins of their own, then revoke these tokens, which ends their children \
+                 too. 'conclave operator generate-root' makes a new one when it is needed",
             ),
             self.ending_tokens.into_finding(
                 "token-expiry",
-                "Long-lived tokens end within 7 days",
-                "conclave token renew -accessor ACCESSOR, or give their holders a login",
+                "Long-lived tokens expire within 7 days",
+                "Renew them. If one has reached its maximum lifetime, give its holder a new token or a login",
             ),
             self.ending_certificates.into_finding(
-                "certificate-expiry",
-                "The certificates that these roles trust end within 14 days",
-                "Write each role with a new certificate",
+                "role-certificate",
+                "The certificates that these roles trust expire within 14 days",
+                "Give each role a new certificate",
             ),
             self.missing_policies.into_finding(
                 "missing-policy",
                 "Policies are named that do not exist",
-                "conclave policy write NAME FILE, or correct the name: a new policy of that name would apply at once",
+                "Correct the name where it is used, or write the policy, which then applies at once",
             ),
         ]
         .into_iter()
@@ -162,26 +206,64 @@ impl AccessFindings {
     }
 }
 
-/// The first of many cases, and their number.
+/// The first of many cases with their remedies, and the number of all.
 #[derive(Default)]
 struct Examples {
     named: Vec<String>,
+    commands: Vec<String>,
     count: usize,
 }
 
 impl Examples {
-    fn add(&mut self, describe: impl FnOnce() -> String) {
+    fn add(&mut self, case: String, command: String) {
         self.count += 1;
         if self.named.len() < NAMED_MAX {
-            self.named.push(describe());
+            self.named.push(case);
+            if !self.commands.contains(&command) {
+                self.commands.push(command);
+            }
         }
     }
 
-    fn into_finding(self, check: &str, problem: &str, remedy: &str) -> Option<Finding> {
+    fn into_finding(self, code: &str, problem: &str, remedy: &str) -> Option<Finding> {
         let more = match self.count - self.named.len() {
             0 => String::new(),
             more => format!(", and {more} more"),
         };
-        (self.count > 0).then(|| Finding::new(check, format!("{problem}: {}{more}", self.named.join(", ")), remedy))
+        let finding = Finding::new(code, format!("{problem}: {}{more}", self.named.join(", ")), remedy);
+        (self.count > 0).then_some(Finding { commands: self.commands, ..finding })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_cannot_add_to_a_command() {
+        assert_eq!(quoted("auth/cert/certs/web-1"), "auth/cert/certs/web-1");
+        assert_eq!(quoted("a b;$(c)'d"), r"'a b;$(c)'\''d'");
+    }
+
+    #[test]
+    fn a_backup_is_too_old_after_two_intervals_and_the_time_to_make_one() {
+        let (node, url) = (String::new(), String::new());
+        let last =
+            status::Good { node_id: 1, node, began_ms: DAY_MS, ended_ms: DAY_MS, url, bytes: 1, index: 1 };
+        let status = status::Status { last: Some(last), ..Default::default() };
+        assert_eq!(backup_problem(&status, 86_400, 3 * DAY_MS + BACKUP_GRACE_MS), None);
+        let problem = backup_problem(&status, 86_400, 3 * DAY_MS + BACKUP_GRACE_MS + 1).unwrap();
+        assert!(problem.contains("1970-01-02"), "{problem}");
+        assert!(backup_problem(&status::Status::default(), 86_400, 0).is_some());
+    }
+
+    #[test]
+    fn a_finding_names_a_few_cases_and_counts_the_others() {
+        let mut examples = Examples::default();
+        (0..7).for_each(|number| examples.add(number.to_string(), "same".to_owned()));
+        let finding = examples.into_finding("code", "Cases", "").unwrap();
+        assert_eq!(finding.problem, "Cases: 0, 1, 2, 3, 4, and 2 more");
+        assert_eq!(finding.commands, ["same"]);
+        assert!(Examples::default().into_finding("code", "Cases", "").is_none());
     }
 }

@@ -10,10 +10,11 @@ use conclave_kernel::time::time_text;
 use conclave_runtime::clock::wall_clock_ms;
 use parking_lot::Mutex;
 use rustls::ServerConfig;
-use rustls::server::{ClientHello, ResolvesServerCert};
+use rustls::client::verify_server_name;
+use rustls::server::{ClientHello, ParsedCertificate, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use rustls_pki_types::pem::PemObject as _;
-use rustls_pki_types::{CertificateDer, PrivateKeyDer};
+use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 
 use super::any_client::AnyClient;
 
@@ -77,10 +78,26 @@ impl FileCertificate {
 
     /// Says that the certificate in use is not valid, or soon will not be.
     pub fn warning(&self) -> Option<String> {
+        warning(self.validity_ms()?, wall_clock_ms())
+    }
+
+    pub fn is_valid_now(&self) -> bool {
+        self.validity_ms().is_some_and(|valid| valid.contains(&wall_clock_ms()))
+    }
+
+    /// Whether clients accept the certificate for this host name or address.
+    pub fn covers(&self, host: &str) -> bool {
+        let certified = self.current();
+        let parsed = certified.cert.first().and_then(|leaf| ParsedCertificate::try_from(leaf).ok());
+        let name = ServerName::try_from(host).ok();
+        parsed.zip(name).is_some_and(|(parsed, name)| verify_server_name(&parsed, &name).is_ok())
+    }
+
+    fn validity_ms(&self) -> Option<Range<u64>> {
         let certified = self.current();
         let (_, parsed) = x509_parser::parse_x509_certificate(certified.cert.first()?).ok()?;
         let ms = |time: x509_parser::time::ASN1Time| u64::try_from(time.timestamp()).unwrap_or(0) * 1_000;
-        warning(ms(parsed.validity().not_before)..ms(parsed.validity().not_after), wall_clock_ms())
+        Some(ms(parsed.validity().not_before)..ms(parsed.validity().not_after))
     }
 
     /// Writes [`FileCertificate::warning`] to the log: when it changes, and every hour.

@@ -273,6 +273,11 @@ impl IdentityStore {
         Ok(store)
     }
 
+    /// The identity in `data_dir`, read without changing any file.
+    pub fn peek(data_dir: &Path) -> Result<Option<Identity>, IdentityError> {
+        Self { dir: data_dir.join(TLS_DIR) }.load()
+    }
+
     /// The path of the trusted authority's certificate, for clients on this machine.
     pub fn ca_path(&self) -> PathBuf {
         self.dir.join(CA_FILE)

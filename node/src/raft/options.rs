@@ -75,6 +75,22 @@ fn default_threads() -> usize {
 pub struct RaftOptionsError(String);
 
 impl RaftOptions {
+    /// As a node's configuration has them.
+    pub fn of(config: &crate::config::Config) -> Self {
+        let defaults = Self::default();
+        let options = Self {
+            snapshot_after_entries: config.snapshot_after_entries.unwrap_or(defaults.snapshot_after_entries),
+            entries_kept: config.entries_kept.unwrap_or(defaults.entries_kept),
+            read_proof: config.read_proof,
+            ..defaults
+        };
+        options.with_timeouts(
+            config.heartbeat_ms,
+            config.election_timeout_min_ms,
+            config.election_timeout_max_ms,
+        )
+    }
+
     /// With the timeouts, in milliseconds, that an operator has set: the heartbeats' interval, the shortest and the longest
     /// election timeout.
     pub fn with_timeouts(self, heartbeat: Option<u64>, shortest: Option<u64>, longest: Option<u64>) -> Self {

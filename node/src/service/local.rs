@@ -29,6 +29,7 @@ impl Service {
             Action::InitStatus => Ok(sys::init::status(self)),
             Action::Init => sys::init::init(self, call).await,
             Action::Unseal => sys::unseal::unseal(self, call).await,
+            Action::CheckShare => sys::unseal::check_share(self, call).await,
             Action::JoinCluster => sys::join::join(self, call).await,
             Action::Metrics => {
                 self.authorize_allowing_stale(call).await?;
@@ -43,6 +44,7 @@ impl Service {
                     Action::EnableAudit => sys::audit::enable(self, &cluster, call).await,
                     Action::DisableAudit => sys::audit::disable(self, &cluster, call).await,
                     Action::AuditHash => sys::audit::hash(self, &cluster, call),
+                    Action::AuditQuery => sys::audit_query::handle(self, &cluster, call).await,
                     Action::AuditAnchors => sys::audit::anchors(&cluster),
                     Action::Subscribe => sys::subscribe::subscribe(
                         &cluster,
@@ -51,6 +53,10 @@ impl Service {
                     ),
                     Action::HostInfo => sys::host::host_info(self).await,
                     Action::SaveSnapshot => sys::snapshot::save(self, &cluster).await,
+                    Action::RestorePart => {
+                        let path = route.capture(&call.path).unwrap_or_default();
+                        sys::snapshot::restore_part(self, &cluster, call, path).await
+                    }
                     Action::RestoreSnapshot => sys::snapshot::restore(self, &cluster, call).await,
                     _ => Err(Failure::Unsupported),
                 }

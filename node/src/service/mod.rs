@@ -26,6 +26,7 @@ mod metric_label;
 mod passwords;
 pub mod peer;
 pub mod plan;
+mod question;
 mod quotas;
 mod read;
 mod revocation;
@@ -45,7 +46,6 @@ pub use audited::RejectedRequest;
 pub use body::{Body, Budget, Reservation, parse_object};
 pub use call::{Call, CallHeaders, Consistency};
 use conclave_access::token::Method;
-use conclave_core::lease::LeaseRequest;
 use conclave_drivers::external_client::ExternalClient;
 use conclave_faults::{Bug, planted};
 use conclave_kernel::backend::Endpoint;
@@ -71,6 +71,7 @@ pub struct Service {
     body_budget: Arc<Budget>,
     effects: EffectRunner,
     limits: Limits,
+    searcher: crate::audit::search::Searcher,
     /// The last read that accepts stale data timed out at the read barrier.
     cut_off: AtomicBool,
 }
@@ -108,6 +109,7 @@ impl Service {
             body_budget: Arc::default(),
             effects,
             limits: Limits::default(),
+            searcher: Default::default(),
             cut_off: AtomicBool::new(false),
         }
     }
@@ -197,6 +199,8 @@ impl Service {
         client: Option<SocketAddr>,
         role_of: impl Fn(&Cluster) -> Option<String>,
     ) -> Result<Option<Allowance>, RateLimited> {
+        // Both tell whether a key share is right, so they share their limits and their exemption.
+        let path = if path == "sys/check-share" { "sys/unseal" } else { path };
         // A request without a client address was made by this node itself.
         match (&*self.node.borrow_cluster(), client) {
             (Some(cluster), Some(client)) => {
@@ -267,9 +271,15 @@ impl Service {
             // The response does not come from the replicated state, so it cannot be wrapped there.
             return Err(plan::not_wrappable());
         }
+        if route.action == Action::Secrets(route::SecretsRequest::Report) {
+            Box::pin(cluster.commit_last_reads(&self.node.config.data_dir)).await;
+        }
         let endpoint = known_endpoint(&cluster, call);
         match route.scope {
             Scope::Node => Box::pin(self.local(route, call)).await,
+            _ if route.action == Action::Doctor => {
+                Box::pin(sys::doctor::answer(self, &cluster, route, call)).await
+            }
             Scope::Replicated
                 if endpoint.is_some_and(|endpoint| endpoint.at_leader)
                     && cluster.leader() != Some(cluster.node_id) =>
@@ -279,9 +289,7 @@ impl Service {
             Scope::Replicated if !call.changes() || endpoint.is_some_and(|endpoint| endpoint.only_reads) => {
                 self.read(&cluster, route, call).await
             }
-            _ if route.action == Action::Lease(LeaseRequest::RevokePrefix) => {
-                Box::pin(self.revoke_below(&cluster, route, call)).await
-            }
+            _ if route.revokes_by_prefix() => Box::pin(self.revoke_below(&cluster, route, call)).await,
             _ => Box::pin(self.write(&cluster, route, call, None)).await,
         }
     }

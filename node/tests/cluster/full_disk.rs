@@ -174,6 +174,12 @@ async fn a_node_without_space_reports_it_before_it_ends_and_no_other_does() {
     for node in [0, 1] {
         assert_eq!(health(node).await.unwrap().status, 200);
     }
+    let doctor = cluster.call(0, "GET", "sys/doctor", Value::Null).await.expect(200).json();
+    for code in ["disk", "not-serving"] {
+        let is_found =
+            |found: &Value| found["code"] == code && found["nodes"] == json!([cluster.nodes[2].id]);
+        assert!(doctor["data"]["findings"].as_array().unwrap().iter().any(is_found), "{code}: {doctor}");
+    }
     disk.empty();
     cluster.wait_for_health(2, &[200, 429]).await;
 }

@@ -42,7 +42,8 @@ The flags of `conclave server` are in the [configuration reference](configuratio
 
 CONFIGURATION_INTRODUCTION = """\
 `conclave server --config FILE` (or `CONCLAVE_CONFIG`) reads a TOML file, such as [this sample](../operating/sample-configuration.md).
-Each setting is also a flag and a variable. A flag wins over a variable, and a variable over the file. An unknown key is an error."""
+Each setting is also a flag and a variable. A flag wins over a variable, and a variable over the file. An unknown key is an error.
+`--check` [judges the settings without starting the node](../operating/doctor.md#check-a-configuration)."""
 
 
 @dataclass
@@ -198,7 +199,7 @@ def configuration_page() -> str:
     flags = {name.split()[0]: text for name, text in parse_help("server").sections["Options"].items()}
     server = settings_table([key for key in file_keys("") if key not in ("audit", "backup")], "--", flags)
     backup = settings_table(file_keys("[backup]"), "--backup-", flags)
-    if list(flags) != ["--config"]:
+    if list(flags) != ["--config", "--check", "--format"]:
         sys.exit(f"flags of the server without a key in the file: {list(flags)}")
     # Audit devices have no flags, and so no `--help`: their keys are described by hand.
     audit_keys = [f"`{key}`" for key in file_keys("[[audit]]")]

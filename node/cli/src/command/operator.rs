@@ -27,6 +27,8 @@ pub enum Operator {
     Init(Init),
     /// Provide an unseal key to the addressed node
     Unseal(Unseal),
+    /// Check that an unseal or recovery key is a current one, without using it (exit code 2: it is not)
+    CheckShare(CheckShare),
     /// Seal the addressed node
     Seal,
     /// Show the seal status and the leader of the addressed node
@@ -97,11 +99,18 @@ pub struct Unseal {
     key: Option<String>,
 }
 
+#[derive(Args)]
+pub struct CheckShare {
+    /// The key; "-" reads it from standard input, and without it the command prompts for it
+    key: Option<String>,
+}
+
 pub async fn run(operator: Operator, session: &Session, local: &Local) -> Result<Report, Failure> {
     let client = || session.client();
     match operator {
         Operator::Init(args) => init(args, &client()?).await,
         Operator::Unseal(args) => unseal(args, &client()?).await,
+        Operator::CheckShare(args) => check_share(args, &client()?).await,
         Operator::Seal => {
             send_to_node(&client()?, Method::Put, "sys/seal", json!({})).await?;
             Ok(Report::done("Success! The node is sealed."))
@@ -221,6 +230,18 @@ async fn unseal(args: Unseal, client: &Client) -> Result<Report, Failure> {
     };
     let answer = send_to_node(client, Method::Put, "sys/unseal", body).await?;
     Ok(Report::new(status::render(object(&answer)), &answer))
+}
+
+async fn check_share(args: CheckShare, client: &Client) -> Result<Report, Failure> {
+    let body = json!({ "key": quorum::key(args.key)? });
+    // An outage or a rate limit says nothing about the key.
+    let answer = client.send(Request::post("sys/check-share", body)).await.map_err(|error| {
+        if error.status() == Some(400) { Failure::from(error) } else { Failure::from(error).into_local() }
+    })?;
+    let [number, shares, threshold] = ["number", "shares", "threshold"].map(|name| &answer.data()[name]);
+    let text =
+        format!("The key is valid: it is share {number} of {shares}, with a threshold of {threshold}.\n");
+    Ok(Report::answer(&answer, text))
 }
 
 async fn rotate(client: &Client) -> Result<Report, Failure> {

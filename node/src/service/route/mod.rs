@@ -15,6 +15,7 @@ use conclave_access::identity::oidc::OidcRequest;
 use conclave_access::mfa::MfaRequest;
 use conclave_access::policy::api::{Form, PolicyRequest};
 use conclave_access::policy::password_api::PasswordRequest;
+use conclave_access::review::ReviewRequest;
 use conclave_access::rights::RightsRequest;
 use conclave_access::token_api::TokenRequest;
 use conclave_access::wrapping::WrappingRequest;
@@ -42,6 +43,7 @@ pub enum Action {
     Leader,
     SealStatus,
     Unseal,
+    CheckShare,
     Seal,
     InitStatus,
     Init,
@@ -74,10 +76,14 @@ pub enum Action {
     AutopilotState,
     SaveSnapshot,
     RestoreSnapshot,
+    RestorePart,
+    Secrets(SecretsRequest),
+    Trash(TrashRequest),
     Backup(BackupRequest),
     Hold(HoldRequest),
     Cors(CorsRequest),
     HostInfo,
+    Doctor,
     Subscribe,
     Metrics,
     OpenApi,
@@ -86,6 +92,7 @@ pub enum Action {
     Token(TokenRequest),
     Policy(PolicyRequest, Form),
     Rights(RightsRequest),
+    Review(ReviewRequest),
     Password(PasswordRequest),
     Ceremony(Step, ceremony::Form),
     Wrapping(WrappingRequest),
@@ -107,6 +114,7 @@ pub enum Action {
     DisableAudit,
     AuditHash,
     AuditAnchors,
+    AuditQuery,
     AuditHeader(HeaderRequest),
     Alert(AlertRequest),
     /// Below a mount: the engine decides.
@@ -122,6 +130,30 @@ pub enum AuthMountRequest {
     Enable,
     Disable,
     Tune,
+}
+
+/// The requests about secrets in all key-value mounts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum SecretsRequest {
+    Search,
+    Report,
+    FindValue,
+    Diff,
+    Copy,
+    Move,
+}
+
+/// The requests about the trash, and about protection from deletion.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum TrashRequest {
+    List,
+    ReadConfig,
+    WriteConfig,
+    Restore,
+    Purge,
+    ListProtected,
+    Protect,
+    Unprotect,
 }
 
 /// Where a request is decided.
@@ -167,6 +199,8 @@ pub struct Route {
     /// Requests are written to the audit log. Polls of a node's state need no token and would only fill the
     /// log.
     pub recorded: bool,
+    /// Reads very many records: it is decided apart from the threads that answer, on a view that does not change.
+    pub scans: bool,
     pub scope: Scope,
     /// One line for the API's description and for `?help=1`.
     pub summary: &'static str,
@@ -242,6 +276,10 @@ impl Route {
     /// Whether a write depends on all records below a path. A transaction cannot require that no further
     /// record was added there, so the state on which it is planned is confirmed with a read index first.
     pub fn depends_on_key_range(&self) -> bool {
+        self.scans || self.revokes_by_prefix()
+    }
+
+    pub fn revokes_by_prefix(&self) -> bool {
         matches!(self.action, Action::Lease(LeaseRequest::RevokePrefix | LeaseRequest::RevokeForce))
     }
 
@@ -352,6 +390,7 @@ mod tests {
             open,
             [
                 "AdmitNode",
+                "CheckShare",
                 "ClusterAddress",
                 "Health",
                 "Init",
@@ -400,6 +439,7 @@ mod tests {
                 "AuditHeader(List)",
                 "AuditHeader(Read)",
                 "AuditHeader(Write)",
+                "AuditQuery",
                 "AuthMount(Disable)",
                 "AuthMount(Enable)",
                 "AuthMount(Read)",
@@ -414,6 +454,7 @@ mod tests {
                 "Cors(Read)",
                 "Cors(Write)",
                 "DisableAudit",
+                "Doctor",
                 "EnableAudit",
                 "Hold(Activate)",
                 "Hold(Write)",
@@ -434,11 +475,17 @@ mod tests {
                 "Oidc(ClientImport)",
                 "Remount",
                 "RemovePeer",
+                "Review(Offboard)",
+                "Review(RevokeTokens)",
+                "Review(SearchTokens)",
                 "RotateKeyring",
                 "Seal",
+                "Secrets(FindValue)",
                 "StepDown",
                 "Token(Accessors)",
-                "Token(RevokeOrphan)"
+                "Token(RevokeOrphan)",
+                "Trash(Unprotect)",
+                "Trash(WriteConfig)"
             ]
         );
     }
@@ -449,6 +496,7 @@ mod tests {
             routes().filter(|route| route.when_sealed).map(|route| format!("{:?}", route.action)).collect();
         answered.sort();
         let expected = [
+            "CheckShare",
             "ClusterAddress",
             "Health",
             "Init",
@@ -477,7 +525,7 @@ mod tests {
     fn only_a_backup_is_sent_without_the_bounds_of_other_bodies() {
         let uploads: Vec<_> =
             routes().filter(|route| route.sends == Sent::Upload).map(|route| route.action).collect();
-        assert_eq!(uploads, [Action::RestoreSnapshot; 2], "by both of its names");
+        assert_eq!(uploads, [Action::RestoreSnapshot, Action::RestoreSnapshot, Action::RestorePart]);
         let path = "sys/storage/raft/snapshot";
         assert!(takes_upload(Write, path) && !takes_upload(Read, path) && !takes_upload(Write, "sys/seal"));
     }

@@ -2,6 +2,8 @@
 
 pub mod admission;
 pub mod audit;
+pub mod audit_query;
+pub mod doctor;
 pub mod host;
 pub mod init;
 pub mod join;
@@ -13,9 +15,11 @@ pub mod openapi;
 pub mod path_help;
 pub mod readmission;
 pub mod registry;
+pub mod secrets;
 pub mod snapshot;
 pub mod status;
 pub mod subscribe;
+pub mod trash;
 pub mod unseal;
 
 use std::sync::Arc;

@@ -1,16 +1,17 @@
-//! Unsealing this node share by share, and sealing it.
+//! Unsealing this node share by share, checking a share, and sealing the node.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use conclave_core::seal::{SealType, load_config};
-use conclave_kernel::Error;
-use serde_json::Value;
+use conclave_kernel::{Error, Reply};
+use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::status::seal_status;
 use crate::backup::slot::RestoreMarker;
 use crate::cluster::Cluster;
+use crate::envelope::Shape;
 use crate::failure::Failure;
 use crate::seal::AttemptStatus;
 use crate::service::Service;
@@ -58,6 +59,27 @@ pub async fn unseal(service: &Service, call: &Call) -> Result<Answer, Failure> {
         tracing::info!(progress = attempt.progress, threshold = config.threshold(), "accepted a key share");
     }
     Ok(seal_status(service))
+}
+
+/// `sys/check-share`: only compares hashes, so an attempt to unseal stays as it is.
+pub async fn check_share(service: &Service, call: &Call) -> Result<Answer, Failure> {
+    let share = call.json()?.get("key").and_then(Value::as_str).filter(|share| !share.is_empty());
+    let share = share.ok_or_else(|| Failure::invalid("'key' must be the key share to check"))?;
+    let cluster = service.cluster()?;
+    // A node that lags would still accept the shares that a rekey has replaced.
+    let is_current = service.try_read_index(&cluster).await?.is_some();
+    let config = cluster.seal_config().ok_or(Failure::NotInitialized)?;
+    let mut reply = Reply::json(&json!({
+        "number": config.check_share(share)?,
+        "shares": config.shares(),
+        "threshold": config.threshold(),
+    }));
+    if !is_current {
+        let warning =
+            "this node reaches no majority: the key shares may have been replaced without its knowledge";
+        reply.warnings.push(warning.to_owned());
+    }
+    Ok(Answer::of(reply, Shape::Envelope, None))
 }
 
 fn submit(cluster: &Cluster, share: &str) -> Result<AttemptStatus, Failure> {

@@ -14,6 +14,13 @@ pub(super) const ROUTES: &[Route] = &[
         .unrecorded(),
     open(Action::Unseal, &[Write], "sys/unseal", Scope::Node, "Submit a key share to unseal this node."),
     open(
+        Action::CheckShare,
+        &[Write],
+        "sys/check-share",
+        Scope::Node,
+        "Check that a key share is a current one, without using it.",
+    ),
+    open(
         Action::InitStatus,
         &[Read],
         "sys/init",
@@ -101,6 +108,15 @@ pub(super) const ROUTES: &[Route] = &[
         Scope::Node,
         "Report the CPU, memory and disk of the node's host.",
     ),
+    token(
+        Action::Doctor,
+        &[Read],
+        "sys/doctor",
+        Scope::Replicated,
+        "Find what would hurt, with the remedies.",
+    )
+    .with_sudo()
+    .scanning(),
     token(Action::Metrics, &[Read], "sys/metrics", Scope::Node, "Report the node's metrics."),
     token(
         Action::OpenApi,

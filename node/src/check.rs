@@ -1,0 +1,202 @@
+//! `conclave server --check`: judges the settings and the files that they name.
+//!
+//! It only reads: it takes no lock, binds no port and connects nowhere, so it can run beside the node.
+
+use std::fmt::Display;
+use std::fs;
+use std::io::ErrorKind;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
+use std::path::Path;
+
+use conclave_core::backup_schedule::Destination;
+use conclave_core::seal::join_token::JoinToken;
+use conclave_drivers::outbound::{self, Trust};
+use rustix::fs::Access;
+use serde_json::json;
+
+use crate::config::audit::{Authorities, DeviceSettings, Endpoint, Target};
+use crate::config::{ApiTls, CheckFormat, Config, ConfigError, SealSetting};
+use crate::identity::{FileCertificate, IdentityStore};
+use crate::raft::RaftOptions;
+
+/// Each message begins with the setting that it concerns.
+#[derive(Default)]
+pub struct Verdict {
+    /// The node would not start, or a part that is configured would not work.
+    errors: Vec<String>,
+    warnings: Vec<String>,
+}
+
+impl Verdict {
+    pub fn of(loaded: Result<Config, ConfigError>) -> Self {
+        let config = match loaded {
+            Ok(config) => config,
+            Err(error) => return Self { errors: vec![error.to_string()], ..Self::default() },
+        };
+        let mut verdict = Self::default();
+        let is_member = verdict.data_dir(&config.data_dir);
+        verdict.addresses(&config);
+        verdict.certificate(&config);
+        verdict.join(&config, is_member);
+        verdict.require("timeouts", RaftOptions::of(&config).config(config.node_name.as_str()));
+        if let SealSetting::Static { key_file } = &config.seal {
+            verdict.require("seal_key_file", crate::seal::static_key(&config.seal));
+            verdict.private("seal_key_file", key_file);
+        }
+        // Only a device needs the folder, and one can be enabled at any time.
+        match writable_folder(&config.audit.folder) {
+            Err(reason) if config.audit.devices.is_empty() => verdict.warn("audit_dir", reason),
+            judged => drop(verdict.require("audit_dir", judged)),
+        }
+        for device in &config.audit.devices {
+            verdict.audit_device(device, &config.audit.folder);
+        }
+        if let Some(backup) = config.backup.filter(|backup| matches!(backup.place, Destination::Local { .. }))
+        {
+            verdict.require("backup.path_prefix", writable_folder(Path::new(&backup.path_prefix)));
+        }
+        verdict
+    }
+
+    pub fn is_valid(&self) -> bool {
+        self.errors.is_empty()
+    }
+
+    pub fn render(&self, format: CheckFormat) -> String {
+        let Self { errors, warnings } = self;
+        if format == CheckFormat::Json {
+            return format!(
+                "{:#}\n",
+                json!({ "valid": self.is_valid(), "errors": errors, "warnings": warnings })
+            );
+        }
+        let errors = errors.iter().map(|error| format!("Error: {error}\n"));
+        let warnings = warnings.iter().map(|warning| format!("Warning: {warning}\n"));
+        let result =
+            format!("The configuration is {}.\n", if self.is_valid() { "valid" } else { "not valid" });
+        errors.chain(warnings).chain([result]).collect()
+    }
+
+    fn fail(&mut self, setting: &str, reason: impl Display) {
+        self.errors.push(format!("{setting}: {reason}"));
+    }
+
+    fn warn(&mut self, setting: &str, reason: impl Display) {
+        self.warnings.push(format!("{setting}: {reason}"));
+    }
+
+    fn require<T>(&mut self, setting: &str, judged: Result<T, impl Display>) -> Option<T> {
+        judged.map_err(|reason| self.fail(setting, reason)).ok()
+    }
+
+    fn private(&mut self, setting: &str, file: &Path) {
+        if fs::metadata(file).is_ok_and(|status| status.permissions().mode() & 0o004 != 0) {
+            self.warn(setting, format!("every user may read this key: chmod o-r {}", file.display()));
+        }
+    }
+
+    /// Returns whether the node is a member of a cluster; `None`: that cannot be told.
+    fn data_dir(&mut self, data_dir: &Path) -> Option<bool> {
+        if fs::metadata(data_dir).is_ok_and(|status| status.uid() != rustix::process::geteuid().as_raw()) {
+            let reason = "belongs to another user: permissions are judged rightly only for the server's own";
+            self.warn("data_dir", format!("{} {reason}", data_dir.display()));
+        }
+        self.require("data_dir", writable_folder(data_dir))?;
+        let identity = self.require("data_dir", IdentityStore::peek(data_dir))?;
+        Some(identity.is_some_and(|identity| identity.peer().is_some()))
+    }
+
+    fn addresses(&mut self, config: &Config) {
+        let (api, cluster) = (config.api_listen, config.cluster_listen);
+        let share_host =
+            api.ip() == cluster.ip() || api.ip().is_unspecified() || cluster.ip().is_unspecified();
+        if share_host && api.port() == cluster.port() && api.port() != 0 {
+            self.fail(
+                "cluster_listen",
+                format!("api_listen has the port {} too: choose another", api.port()),
+            );
+        }
+        let has_tls = !matches!(config.tls, ApiTls::Disabled);
+        if has_tls && config.api_addr.starts_with("http://") {
+            self.warn("api_addr", "it begins with http://, and the API is served with TLS: use https://");
+        }
+        if !has_tls && !api.ip().is_loopback() {
+            self.warn("tls_disable", format!("tokens and secrets reach {api} unencrypted: enable TLS"));
+        }
+    }
+
+    fn certificate(&mut self, config: &Config) {
+        let ApiTls::Files { certificate, key } = &config.tls else { return };
+        let Some(loaded) = self.require("tls_cert_file", FileCertificate::load(certificate, key)) else {
+            return;
+        };
+        match loaded.warning() {
+            Some(warning) if loaded.is_valid_now() => self.warn("tls_cert_file", warning),
+            Some(warning) => self.fail("tls_cert_file", warning),
+            None => {}
+        }
+        // Clients may expect another name than the one that they connect to.
+        if !loaded.covers(config.api_host()) {
+            let reason = format!("the certificate does not name {}, the host of api_addr", config.api_host());
+            self.warn("tls_cert_file", reason);
+        }
+        self.private("tls_key_file", key);
+    }
+
+    /// A member does not need these settings to start.
+    fn join(&mut self, config: &Config, is_member: Option<bool>) {
+        let Some(join) = config.join.as_ref().filter(|_| is_member == Some(false)) else { return };
+        match &join.token {
+            Some(token) => drop(self.require("join_token", JoinToken::parse(token.expose()))),
+            None => self.warn("join_token", "it is not set, so this new node waits for 'conclave join'"),
+        }
+        if join.addr.starts_with("http://") && !matches!(config.tls, ApiTls::Disabled) {
+            self.fail("join_addr", "it must begin with https://");
+        }
+    }
+
+    fn audit_device(&mut self, device: &DeviceSettings, folder: &Path) {
+        let setting = format!("audit device \"{}\"", device.name);
+        self.require(&setting, writable_file(&folder.join(format!("{}.head", device.name))));
+        let judged = match &device.target {
+            Target::File { name, .. } => writable_file(&folder.join(name)),
+            Target::Http { authorities, .. } => authorities.as_ref().map_or(Ok(()), usable),
+            Target::Syslog { endpoint, .. } | Target::Socket { endpoint } => match endpoint {
+                Endpoint::Tls { authorities, .. } => usable(authorities),
+                // Its daemon may start later.
+                Endpoint::Unix(path) if !path.exists() => {
+                    return self.warn(&setting, format!("there is no socket at {}", path.display()));
+                }
+                Endpoint::Unix(_) | Endpoint::Udp(_) | Endpoint::Tcp(_) => Ok(()),
+            },
+        };
+        self.require(&setting, judged);
+    }
+}
+
+fn usable(authorities: &Authorities) -> Result<(), String> {
+    let pem = authorities.read().map_err(|error| format!("ca_file cannot be read: {error}"))?;
+    let roots = outbound::roots(pem.as_deref().map_or(Trust::System, Trust::Authorities));
+    roots.map(drop).map_err(|error| error.to_string())
+}
+
+/// A folder that is missing is made at the start, in the nearest one that exists.
+fn writable_folder(folder: &Path) -> Result<(), String> {
+    let folder = std::path::absolute(folder).map_err(|error| error.to_string())?;
+    let nearest = folder.ancestors().find(|path| path.symlink_metadata().is_ok()).unwrap_or(&folder);
+    if !nearest.is_dir() {
+        return Err(format!("{} is not a directory", nearest.display()));
+    }
+    let permitted = rustix::fs::access(nearest, Access::WRITE_OK | Access::EXEC_OK);
+    permitted.map_err(|error| format!("cannot write to {}: {error}", nearest.display()))
+}
+
+/// Audit devices make a missing file, and follow no link.
+fn writable_file(file: &Path) -> Result<(), String> {
+    let judged = match file.symlink_metadata() {
+        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => Ok(()),
+        Ok(status) if !status.is_file() => return Err(format!("{} is not a regular file", file.display())),
+        _ => rustix::fs::access(file, Access::READ_OK | Access::WRITE_OK),
+    };
+    judged.map_err(|error| format!("cannot write to {}: {error}", file.display()))
+}

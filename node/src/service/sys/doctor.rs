@@ -1,0 +1,313 @@
+//! `sys/doctor`: adds what the members know about themselves to the findings from the state ([`conclave_core::doctor`]).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::{Duration, UNIX_EPOCH};
+
+use conclave_access::review::Review;
+use conclave_access::token::Identified;
+use conclave_core::doctor::{Finding, examine, quoted, shown};
+use conclave_kernel::{Context, Error, MountTable, Reply};
+use conclave_runtime::clock::wall_clock_ms;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::cluster::Cluster;
+use crate::config::audit::Target;
+use crate::envelope::Shape;
+use crate::failure::Failure;
+use crate::health;
+use crate::node::Node;
+use crate::raft::{Member, Role};
+use crate::registry::METHODS;
+use crate::seal::StaticKeyStatus;
+use crate::service::answer::Answer;
+use crate::service::call::Call;
+use crate::service::question::Question;
+use crate::service::route::Route;
+use crate::service::{Service, plan};
+
+/// How long the members may take to answer.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+/// The thresholds of the alert rules that are shipped.
+const DAY_MS: u64 = 86_400_000;
+const NODE_CERTIFICATE_MS: u64 = 7 * DAY_MS;
+const AUTHORITY_CERTIFICATE_MS: u64 = 90 * DAY_MS;
+const FREE_PERCENT_MIN: u64 = 10;
+const CLOCK_OFFSET_MS_MAX: u64 = 2_000;
+
+/// The data of the answer, and of a member's.
+#[derive(Serialize, Deserialize)]
+struct Findings {
+    findings: Vec<Finding>,
+}
+
+impl Findings {
+    /// What several nodes have in common is one finding.
+    fn add_of(&mut self, node: &str, finding: Finding) {
+        let is_same =
+            |known: &&mut Finding| known.problem == finding.problem && known.commands == finding.commands;
+        match self.findings.iter_mut().find(is_same) {
+            Some(known) => known.nodes.push(node.to_owned()),
+            None => self.findings.push(Finding { nodes: vec![node.to_owned()], ..finding }),
+        }
+    }
+}
+
+pub async fn answer(
+    service: &Arc<Service>,
+    cluster: &Arc<Cluster>,
+    route: &'static Route,
+    call: &Call,
+) -> Result<Answer, Failure> {
+    if call.headers.wrap_ttl_s.is_some() {
+        return Err(plan::not_wrappable());
+    }
+    // This checks the caller's rights, so it comes before any member is asked.
+    let of_state = service.read(cluster, route, call).await?;
+    if of_state.status != 200 {
+        return Ok(of_state);
+    }
+    let (index, stale_for) = (of_state.index, of_state.stale_for);
+    let reply = of_state.into_reply()?;
+    let data = reply.data.as_deref().map_or(&[][..], Vec::as_slice);
+    let of_state: Findings = serde_json::from_slice(data).map_err(Failure::internal)?;
+    let mut all = of_members(service, cluster).await;
+    all.findings.extend(of_state.findings);
+    Ok(Answer { index, ..Answer::of(Reply::json(&all), Shape::Envelope, stale_for) })
+}
+
+/// The part of the answer that is decided as any other read.
+pub fn of_state(
+    ctx: &Context<'_>,
+    cluster: &Cluster,
+    caller: &Identified,
+    mounts: &MountTable,
+) -> Result<Reply, Error> {
+    let review = Review { acl: caller.identity.acl(), mounts, methods: METHODS };
+    Ok(Reply::json(&Findings { findings: examine(ctx, review, cluster.backup.as_ref())? }))
+}
+
+async fn of_members(service: &Arc<Service>, cluster: &Cluster) -> Findings {
+    let members = cluster.members();
+    let voters = members.iter().filter(|member| member.role != Role::Learner).count();
+    let mut all = Findings { findings: Vec::from_iter(of_voters(voters)) };
+    for (name, answer) in service.ask_members(cluster, &Question::Doctor, ANSWER_TIMEOUT).await {
+        let Some(member) = members.iter().find(|member| member.node.name == name) else { continue };
+        match answer.and_then(|answer| Findings::deserialize(answer).map_err(|error| error.to_string())) {
+            Ok(own) => own.findings.into_iter().for_each(|finding| all.add_of(&name, finding)),
+            Err(reason) => all.add_of(&name, unanswered(cluster, member, &reason).await),
+        }
+    }
+    let contacts = members.iter().filter_map(|member| cluster.contacts.of(member.node_id));
+    let others = contacts.filter(|contact| contact.is_reached()).map(|contact| contact.version);
+    let versions: BTreeSet<_> = others.chain([crate::version::VERSION.to_owned()]).collect();
+    if versions.len() > 1 {
+        let problem = format!("The nodes run different versions: {}", Vec::from_iter(versions).join(", "));
+        let finding = Finding::new("versions", problem, "Finish the upgrade. This shows each node's version");
+        all.findings.push(finding.with_command("conclave read -format=json sys/ha-status"));
+    }
+    all
+}
+
+fn of_voters(voters: usize) -> Option<Finding> {
+    let problem = match voters {
+        1 => "The cluster has one voter: it stops when that node does".to_owned(),
+        _ if voters.is_multiple_of(2) => {
+            format!(
+                "The cluster has {voters} voters: it tolerates no more failures than one of {}",
+                voters - 1
+            )
+        }
+        _ => return None,
+    };
+    let remedy = "Add nodes until there are three or five. This prints the command for a new node";
+    Some(Finding::new("voters", problem, remedy).with_command("conclave join-token"))
+}
+
+/// Why a member did not examine itself. The last contact may be seconds old, so it is asked again.
+async fn unanswered(cluster: &Cluster, member: &Member, reason: &str) -> Finding {
+    let deadline = tokio::time::Instant::now() + Duration::from_secs(1);
+    match cluster.status_of(member.node_id, deadline).await {
+        None => {
+            let remedy = "Start it. If it is lost for good, remove it, and add another node";
+            let command = format!("conclave operator raft remove-peer {}", quoted(&member.node.name));
+            Finding::new("node-down", "The node does not respond", remedy).with_command(command)
+        }
+        Some(status) if status.sealed => {
+            let command = format!("conclave operator unseal -address={}", quoted(&member.node.api_addr));
+            let remedy = "Run this once for each key share that is needed";
+            Finding::new("node-sealed", "The node is sealed", remedy).with_command(command)
+        }
+        Some(_) => {
+            let remedy = "Upgrade it if it runs an earlier release; else see its log";
+            Finding::new("incomplete", format!("The node was not examined: {reason}"), remedy)
+        }
+    }
+}
+
+/// This node's answer to [`Question::Doctor`].
+pub async fn examine_here(service: &Arc<Service>) -> Result<Value, String> {
+    let cluster = service.cluster().map_err(|failure| failure.messages().concat())?;
+    // A device that was enabled a moment ago must count. A node without a leader has a finding for that.
+    let _unconfirmed = service.try_read_index(&cluster).await;
+    service.adopt_audit_devices().await;
+    let node = Arc::clone(service.node());
+    // Certificates are read from files.
+    let examine = move || {
+        let mut findings = of_condition(&node, &cluster);
+        findings.extend(of_audit(&node, &cluster).map_err(|failure| failure.messages().concat())?);
+        findings.extend(of_certificates(&node));
+        Ok(json!(Findings { findings }))
+    };
+    tokio::task::spawn_blocking(examine).await.map_err(|error| error.to_string())?
+}
+
+fn of_condition(node: &Node, cluster: &Cluster) -> Vec<Finding> {
+    let not_serving = |problem: health::Problem| {
+        let problem = format!("The node does not serve: {}", problem.message());
+        Finding::new("not-serving", problem, "Remove the cause, which its log names. It then serves again")
+    };
+    let mut findings: Vec<_> = health::problems(node).into_iter().map(not_serving).collect();
+    findings.extend(of_disk("data_dir", node.disk.bytes()));
+    // The audit folder is measured only if it exists.
+    findings.extend(of_disk("audit_dir", node.audit_disk.bytes()));
+    let offset_ms = cluster.contacts.clock_ahead_ms().unsigned_abs();
+    if offset_ms > CLOCK_OFFSET_MS_MAX {
+        let problem = format!("The node's clock differs from the others' by {} s", offset_ms / 1_000);
+        let finding = Finding::new("clock", problem, "Let its machine follow a time server");
+        findings.push(finding.with_command("timedatectl set-ntp true"));
+    }
+    if matches!(cluster.seal.static_key_status(), StaticKeyStatus::Missing | StaticKeyStatus::Wrong) {
+        let problem = "The node lacks the key file that unseals the cluster, so it cannot unseal by itself";
+        findings.push(Finding::new(
+            "seal-key",
+            problem,
+            "Set its seal_key_file to the key file of the other nodes",
+        ));
+    }
+    findings
+}
+
+fn of_disk(setting: &str, bytes: Option<(u64, u64)>) -> Option<Finding> {
+    let (free, size) = bytes.filter(|(free, size)| *free < size / 100 * FREE_PERCENT_MIN)?;
+    let problem = format!("The disk of {setting} has {} of {} MiB free", free >> 20, size >> 20);
+    Some(Finding::new(
+        "disk",
+        problem,
+        "Free some space, or enlarge the disk: the node stops serving when it is full",
+    ))
+}
+
+fn of_audit(node: &Node, cluster: &Cluster) -> Result<Vec<Finding>, Failure> {
+    if node.audit().devices().is_none() {
+        let problem = "There is no audit device: nobody can tell who has read or changed a secret";
+        let options = BTreeMap::from([("file_path".to_owned(), "audit.log".to_owned())]);
+        let command = format!("conclave audit enable file {}", with_rotation(options));
+        return Ok(vec![Finding::new("audit", problem, "Enable one").with_command(command)]);
+    }
+    let unbounded = |name: &str, remedy: &str| {
+        let problem = format!("The files of the audit device {name} grow until their disk is full");
+        Finding::new("audit-rotation", problem, remedy)
+    };
+    let mut findings = Vec::new();
+    // A number of files cannot be set without a size or an age.
+    for device in &node.config.audit.devices {
+        if matches!(&device.target, Target::File { rotation, .. } if rotation.files_max.is_none()) {
+            let remedy = "Configure it as a section [[audit]] with rotate_bytes and rotate_max_files, and restart the node";
+            findings.push(unbounded(&device.name, remedy));
+        }
+    }
+    for device in plan::audit_devices(cluster, None)?.unwrap_or_default().devices {
+        if device.r#type == "file" && !is_set(&device.options, "rotate_max_files") {
+            let remedy = "Enable it again with rotation, which deletes the oldest records. It misses the requests between the two commands";
+            let (name, options) = (quoted(&device.name), with_rotation(device.options));
+            let description = match device.description.as_str() {
+                "" => String::new(),
+                text => format!(" -description={}", quoted(text)),
+            };
+            findings.push(
+                unbounded(&device.name, remedy)
+                    .with_command(format!("conclave audit disable {name}"))
+                    .with_command(format!("conclave audit enable -path={name}{description} file {options}")),
+            );
+        }
+    }
+    Ok(findings)
+}
+
+fn is_set(options: &BTreeMap<String, String>, name: &str) -> bool {
+    options.get(name).is_some_and(|number| number.parse::<u64>().is_ok_and(|number| number > 0))
+}
+
+/// The options of a file device as arguments, with those that limit its files.
+fn with_rotation(mut options: BTreeMap<String, String>) -> String {
+    for (name, suggested) in [("rotate_bytes", 1_u64 << 30), ("rotate_max_files", 10)] {
+        if !is_set(&options, name) {
+            options.insert(name.to_owned(), suggested.to_string());
+        }
+    }
+    let arguments: Vec<_> = options.iter().map(|(name, text)| quoted(&format!("{name}={text}"))).collect();
+    arguments.join(" ")
+}
+
+fn of_certificates(node: &Node) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    // The certificate in use, which may not be the one in the files.
+    if let Some(warning) = node.api_certificate().and_then(|certificate| certificate.warning()) {
+        let remedy = "The node loads new files by itself. Then check them on its machine";
+        let finding =
+            Finding::new("certificate", format!("Clients may be refused, because {warning}"), remedy);
+        findings.push(finding.with_command("conclave server --check --config FILE"));
+    }
+    let of_expiry = |(purpose, end): (&str, std::time::SystemTime)| {
+        let end_ms = end.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
+        of_own_certificate(purpose, end_ms, wall_clock_ms())
+    };
+    findings.extend(node.certificate_expiries().into_iter().filter_map(of_expiry));
+    findings
+}
+
+/// Of a certificate that the cluster has issued.
+fn of_own_certificate(purpose: &str, end_ms: u64, now_ms: u64) -> Option<Finding> {
+    let (whose, remedy) = match (purpose, end_ms.saturating_sub(now_ms)) {
+        ("node", ..NODE_CERTIFICATE_MS) => (
+            "The node's",
+            "The leader renews it, and must be unsealed for that. The node's log says what fails",
+        ),
+        ("authority", ..AUTHORITY_CERTIFICATE_MS) => {
+            ("The cluster's CA", "Start a new cluster, and restore a backup there")
+        }
+        _ => return None,
+    };
+    Some(Finding::new("certificate", format!("{whose} certificate expires at {}", shown(end_ms)), remedy))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_odd_number_of_voters_above_one_is_no_finding() {
+        assert_eq!(
+            [1, 2, 3, 4, 5].map(|voters| of_voters(voters).is_some()),
+            [true, true, false, true, false]
+        );
+    }
+
+    #[test]
+    fn a_disk_is_a_finding_with_less_than_a_tenth_free() {
+        let size = 1_000 << 20;
+        assert!(of_disk("data_dir", None).or(of_disk("data_dir", Some((100 << 20, size)))).is_none());
+        let finding = of_disk("data_dir", Some((99 << 20, size))).unwrap();
+        assert_eq!(finding.problem, "The disk of data_dir has 99 of 1000 MiB free");
+    }
+
+    #[test]
+    fn a_nodes_certificate_is_a_finding_only_after_its_renewal_was_due() {
+        let is_finding = |purpose, days: u64| of_own_certificate(purpose, days * DAY_MS, 0).is_some();
+        assert!(is_finding("node", 6) && !is_finding("node", 10));
+        assert!(is_finding("authority", 89) && !is_finding("authority", 90));
+        assert!(of_own_certificate("node", 0, DAY_MS).is_some(), "it has expired");
+    }
+}
