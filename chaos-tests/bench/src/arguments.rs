@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use clap::{Parser, ValueEnum};
+use clap::{Args, Parser, ValueEnum};
 
 #[derive(Parser)]
 #[command(about = "Benchmark Conclave against OpenBao and against the limits of this machine")]
@@ -52,6 +52,24 @@ pub struct Arguments {
     /// Number of static roles of a database.
     #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u64).range(100..=1_000_000))]
     pub static_roles: u64,
+    #[command(flatten)]
+    pub questions: QuestionSizes,
+}
+
+#[derive(Args, Clone, Copy)]
+pub struct QuestionSizes {
+    /// Number of secrets in the part `questions`.
+    #[arg(id = "question-secrets", long = "question-secrets", default_value_t = 100_000, value_parser = clap::value_parser!(u64).range(1..=10_000_000))]
+    pub secrets: u64,
+    /// Number of its policies, each with a role.
+    #[arg(id = "question-policies", long = "question-policies", default_value_t = 3_000, value_parser = clap::value_parser!(u64).range(1..=100_000))]
+    pub policies: u64,
+    /// Number of its tokens.
+    #[arg(id = "question-tokens", long = "question-tokens", default_value_t = 100_000, value_parser = clap::value_parser!(u64).range(1..=10_000_000))]
+    pub tokens: u64,
+    /// Least size of each of its three audit logs, in MiB.
+    #[arg(id = "question-audit-mib", long = "question-audit-mib", default_value_t = 1_024, value_parser = clap::value_parser!(u64).range(1..=20_480))]
+    pub audit_mib: u64,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -78,6 +96,8 @@ pub enum Part {
     Million,
     /// Operations that become slower with ten times as much data: lists, pages, policies.
     Growth,
+    /// Search, who may read a secret, a service's tokens and an audit query, and how long they hold up other requests.
+    Questions,
     /// A cluster with very many leases of tokens, and one with none: memory, takeover.
     Leases,
     /// Very many database users, each with a lease: memory, takeover, and the revocation of many at once.

@@ -25,6 +25,7 @@ mod logins;
 mod measured;
 mod million;
 mod process;
+mod questions;
 mod report;
 mod returning_agents;
 mod static_roles;
@@ -121,6 +122,9 @@ async fn run_on_all_cores(arguments: &Arguments, report: &mut Report) -> anyhow:
     }
     if arguments.measures(Part::Growth) {
         growth::measure(arguments, report).await?;
+    }
+    if arguments.measures(Part::Questions) {
+        questions::measure(arguments, report).await?;
     }
     if arguments.measures(Part::Leases) {
         leases::measure(arguments, report).await?;
