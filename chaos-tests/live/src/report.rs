@@ -61,6 +61,8 @@ pub struct Compared {
     pub trail_anchors: u64,
     /// Users in a database that were compared with the cluster's leases.
     pub external_users: u64,
+    /// Folders that were read back after a move, a restore from the trash, and a restore from a backup.
+    pub transfers: [u64; 3],
 }
 
 impl Compared {
@@ -70,15 +72,20 @@ impl Compared {
         self.trail_lines += other.trail_lines;
         self.trail_anchors += other.trail_anchors;
         self.external_users += other.external_users;
+        self.transfers.iter_mut().zip(other.transfers).for_each(|(own, other)| *own += other);
     }
 
     fn write_markdown(&self, text: &mut String) -> std::fmt::Result {
-        let Self { state_hashes, bytes_searched, trail_lines, trail_anchors, external_users } = self;
+        let Self { state_hashes, bytes_searched, trail_lines, trail_anchors, external_users, transfers } =
+            self;
+        let [moves, undeletions, restores] = transfers;
         writeln!(
             text,
             "{state_hashes} pairs of state hashes were compared, {bytes_searched} bytes of data, logs and reports \
              searched for secrets, {external_users} database users with their leases, and {trail_lines} lines of \
-             audit logs verified, against {trail_anchors} heads that the clusters had recorded.\n"
+             audit logs verified, against {trail_anchors} heads that the clusters had recorded. All versions of a \
+             folder were read back after {moves} moves, {undeletions} restores from the trash and {restores} from a \
+             backup.\n"
         )
     }
 }

@@ -11,7 +11,9 @@ use tokio::task::JoinSet;
 
 use crate::agents::Agents;
 use crate::calm::Calm;
-use crate::client::{Agent, Application, Client, Consumer, Holder, KeyOwner, Shared, Watcher, Witness as _};
+use crate::client::{
+    Agent, Application, Client, Consumer, Holder, KeyOwner, Mover, Shared, Watcher, Witness as _,
+};
 use crate::cluster::{Cluster, Way};
 use crate::crash::{self, Hits};
 use crate::database::Database;
@@ -133,6 +135,7 @@ pub async fn run(
     violations.extend(found);
     let (bytes, found) = canary.search(folder)?;
     compared.bytes_searched = bytes;
+    compared.transfers = shared.transfers.each_ref().map(|count| count.load(Ordering::Relaxed));
     violations.extend(found);
     let crashed_us: Vec<u64> =
         cluster.crashed().into_iter().map(|moment| shared.recorder.at(moment)).collect();
@@ -160,6 +163,7 @@ async fn start_clients(
         }
         clients.spawn(Holder::new(u32::try_from(home)?, shared.clone(), settings.seed)?.run());
         clients.spawn(KeyOwner::new(u32::try_from(home)?, shared.clone(), settings.seed)?.run());
+        clients.spawn(Mover::new(u32::try_from(home)?, shared.clone(), settings.seed)?.run());
         let (id, agent) = (u32::try_from(home)?, agent.clone());
         clients.spawn(Application::new(id, shared.clone(), agent, settings.seed)?.run());
         clients.spawn(Watcher::new(u32::try_from(home)?, shared.clone(), settings.seed)?.run());

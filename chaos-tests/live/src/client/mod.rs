@@ -6,6 +6,7 @@ mod consumer;
 mod gate;
 mod indexes;
 mod mounts;
+mod mover;
 mod recent;
 mod request;
 mod rights;
@@ -17,6 +18,7 @@ mod workload;
 pub use application::{Agent, Application};
 pub use consumer::Consumer;
 pub use mounts::create_mounts;
+pub use mover::Mover;
 pub use rights::Holder;
 pub use transit::KeyOwner;
 pub use watcher::Watcher;
@@ -90,6 +92,8 @@ pub struct Shared {
     rights: Pool,
     values: AtomicU64,
     pub indexes: Indexes,
+    /// Folders that were read back whole after a move, a restore from the trash, and a restore from a backup.
+    pub transfers: [AtomicU64; 3],
     /// Violations found by clients that check the answers themselves.
     pub violations: Mutex<Vec<String>>,
 }
@@ -118,6 +122,7 @@ impl Shared {
             rights: Pool::default(),
             values: AtomicU64::new(1),
             indexes: Indexes::default(),
+            transfers: Default::default(),
             violations: Mutex::default(),
         }
     }

@@ -4,8 +4,8 @@ use conclave_oracle::location::{FLEETING, PLAIN};
 use reqwest::Method;
 use serde_json::json;
 
-use super::LASTS_MS;
 use super::rights::{HELD, LOCK_MS, LOCK_THRESHOLD, enable_codes, locks};
+use super::{LASTS_MS, mover};
 use crate::cluster::Api;
 
 /// How long wrong passwords are counted: longer than any run.
@@ -15,10 +15,12 @@ const MS_PER_S: u64 = 1_000;
 /// A mount for each kind of secret that clients work with.
 pub async fn create_mounts(api: &Api) -> anyhow::Result<()> {
     let fleeting = format!("{FLEETING}{LASTS_MS}");
-    for (path, version) in [("secret", "2"), (PLAIN, "1"), (&fleeting, "2")] {
+    for (path, version) in [("secret", "2"), (PLAIN, "1"), (&fleeting, "2"), (mover::MOUNT, "2")] {
         let body = json!({"type": "kv", "options": {"version": version}});
         api.call(Method::POST, &format!("sys/mounts/{path}"), Some(&body)).await?;
     }
+    // Longer than all jumps of the clocks together.
+    api.call(Method::POST, "sys/trash/config", Some(&json!({"retention": "8760h"}))).await?;
     api.call(Method::POST, "sys/mounts/transit", Some(&json!({"type": "transit"}))).await?;
     let body = json!({"delete_version_after": format!("{LASTS_MS}ms")});
     api.call(Method::POST, &format!("{fleeting}/config"), Some(&body)).await?;

@@ -14,7 +14,7 @@ use crate::random::Random;
 pub struct Connection {
     pub shared: Arc<Shared>,
     pub random: Random,
-    http: reqwest::Client,
+    pub http: reqwest::Client,
     timeout: Duration,
     /// The era that the client's knowledge is of.
     pub era: u64,
@@ -92,6 +92,15 @@ impl Connection {
         if let Some(body) = body {
             request = request.body(body.to_string());
         }
+        self.answer(request).await
+    }
+
+    /// As [`Connection::ask`], for a POST of a file.
+    pub async fn upload(&self, node: usize, path: &str, file: Vec<u8>) -> Option<(u16, Value)> {
+        self.answer(self.http.post(format!("{}/v1/{path}", self.shared.urls[node])).body(file)).await
+    }
+
+    async fn answer(&self, request: reqwest::RequestBuilder) -> Option<(u16, Value)> {
         let answer = send(request.header("X-Vault-Token", &self.shared.token).timeout(self.timeout)).await;
         answer.ok().filter(|raw| raw.status < 500).map(|raw| (raw.status, raw.body))
     }

@@ -63,10 +63,12 @@ fn checked(report: &str) -> Result<String, String> {
     let answered = report["operations"]["ok"].as_u64().unwrap_or(0);
     let verified = report["compared"]["trail_lines"].as_u64().unwrap_or(0);
     let tried = report["rights"]["uses"].as_u64().unwrap_or(0);
+    let undeleted = report["compared"]["transfers"][1].as_u64().unwrap_or(0);
     let summary = format!(
-        "{counted} faults, {answered} requests answered, tokens used {tried} times, {verified} lines of audit logs"
+        "{counted} faults, {answered} requests answered, tokens used {tried} times, {verified} lines of audit logs, \
+         {undeleted} folders moved and restored from the trash"
     );
-    if counted == 0 || answered == 0 || verified == 0 || tried == 0 {
+    if counted == 0 || answered == 0 || verified == 0 || tried == 0 || undeleted == 0 {
         return Err(summary);
     }
     Ok(summary)
