@@ -103,7 +103,10 @@ struct Folder {
 impl Folder {
     async fn list(location: Location, typed: &SecretPath, client: &Client) -> Result<Self, Failure> {
         let _progress = Progress::start("Listing the secrets");
-        let below = secrets_below(&location, usize::MAX, client).await?;
+        let below = match scanned(&location, client).await {
+            Some(secrets) => secrets,
+            None => secrets_below(&location, usize::MAX, client).await?,
+        };
         Ok(Self { location, below, with_own: !typed.names_a_folder() })
     }
 
@@ -179,7 +182,7 @@ impl Folder {
             if let Some((path, error)) = stopped {
                 return Err(Failure::from(error).with_hint(&format!("Stopped at {path}, after {done}")));
             }
-            progress.set(format!("Done with {done} of {}", self.below.len()));
+            progress.set(format!("Working: {changed} of {} secrets", self.below.len()));
         }
         Ok((changed, is_in_trash))
     }
@@ -225,17 +228,26 @@ pub async fn describe_folder(location: &Location, command: Option<&str>, client:
 /// Such as "2 secrets". `None`: the caller may not list the folder.
 pub async fn counted_below(location: &Location, client: &Client) -> Option<String> {
     let _progress = Progress::start("Counting the secrets");
+    if let Some(secrets) = scanned(location, client).await {
+        return Some(counted(secrets.len() as u64, "secret"));
+    }
     Some(match secrets_below(location, COUNTED_MAX, client).await.ok()?.len() {
         count if count > COUNTED_MAX => format!("more than {COUNTED_MAX} secrets"),
         count => counted(count as u64, "secret"),
     })
 }
 
-/// The secrets in a folder and in its folders, until there are more than `count_max`. It lists, since few policies allow a scan.
+/// All secrets below a folder, without a request for each folder in it. `None`: there are none, or policies or Vault allow no scan.
+async fn scanned(top: &Location, client: &Client) -> Option<Vec<Location>> {
+    let names = names(top, Request::scan, client).await.ok().filter(|names| !names.is_empty())?;
+    Some(names.iter().map(|name| top.at(format!("{}/{name}", top.key()).trim_matches('/'))).collect())
+}
+
+/// The secrets in a folder and in its folders by lists, until there are more than `count_max`.
 async fn secrets_below(top: &Location, count_max: usize, client: &Client) -> Result<Vec<Location>, Error> {
     let (mut folders, mut secrets) = (vec![top.clone()], Vec::new());
     while let Some(folder) = folders.pop().filter(|_| secrets.len() <= count_max) {
-        for name in names(&folder, client).await? {
+        for name in names(&folder, Request::list, client).await? {
             let below = folder.at(format!("{}/{name}", folder.key()).trim_matches('/'));
             let found = if name.ends_with('/') { &mut folders } else { &mut secrets };
             found.push(below);
@@ -245,10 +257,14 @@ async fn secrets_below(top: &Location, count_max: usize, client: &Client) -> Res
 }
 
 /// All names in a folder: a policy may limit the size of a page.
-async fn names(folder: &Location, client: &Client) -> Result<BTreeSet<String>, Error> {
+async fn names(
+    folder: &Location,
+    request: fn(String) -> Request,
+    client: &Client,
+) -> Result<BTreeSet<String>, Error> {
     let mut names = BTreeSet::<String>::new();
     loop {
-        let mut request = Request::list(folder.path(Kind::Metadata));
+        let mut request = request(folder.path(Kind::Metadata));
         if let Some(last) = names.last() {
             request = request.query("after", last);
         }
