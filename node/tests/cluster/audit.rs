@@ -437,7 +437,7 @@ async fn where_no_required_device_takes_a_record_nothing_is_done_and_no_answer_g
         let listed = cluster.call(leader, "GET", "sys/cluster/members", Value::Null).await.json();
         // Members are listed in the order in which they joined.
         listed["data"]["members"].as_array().into_iter().flatten().any(|member| {
-            member["name"] == cluster.nodes[node].id
+            member["id"] == cluster.nodes[node].id
                 && member["serving"] == false
                 && member["reasons"] == health["reasons"]
         })
