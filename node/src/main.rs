@@ -15,6 +15,7 @@ fn main() -> ExitCode {
         version: conclave_node::version::VERSION,
         server: conclave_node::server::main,
         recover: conclave_node::recover::run,
+        audit_search: conclave_node::audit::search::run,
         audit_verify: conclave_node::audit::verify::run,
         backup_verify: conclave_node::backup::run,
         policy_format: |text| conclave_access::policy::format(text).map_err(|error| error.to_string()),

@@ -18,6 +18,8 @@ pub struct Local {
     /// `conclave audit verify`: reports the changes of an audit log in these files. Also takes the number of
     /// the first line, and a file of heads that were recorded elsewhere. `Err` is an error message.
     pub audit_verify: AuditVerify,
+    /// `conclave audit query` with files: answers a request of `sys/audit-query` from them. `Err` is an error message.
+    pub audit_search: AuditSearch,
     /// `conclave operator snapshot verify`: reports the contents of the backup at this path. `Err`
     /// says why it is invalid or incomplete.
     pub backup_verify: BackupVerify,
@@ -28,4 +30,5 @@ pub struct Local {
 pub type Recover = fn(&Path, bool) -> Result<Value, String>;
 pub type BackupVerify = fn(&Path) -> Result<Value, String>;
 pub type PolicyFormat = fn(&str) -> Result<String, String>;
+pub type AuditSearch = fn(&[String], &Value) -> Result<Value, String>;
 pub type AuditVerify = fn(&[PathBuf], u64, Option<&Path>) -> Result<Value, String>;

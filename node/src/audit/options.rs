@@ -228,6 +228,12 @@ mod tests {
     }
 
     #[test]
+    fn options_that_earlier_releases_refuse_need_their_upgrade() {
+        let since = |option| since_format(&enabled("file", &[("file_path", "a"), (option, "1")]));
+        assert_eq!(["sync", "rotate_bytes", "filter"].map(since), [None, Some(7), Some(7)]);
+    }
+
+    #[test]
     fn devices_are_enabled_as_people_are_used_to() {
         let unix = |path: &str| Endpoint::Unix(path.into());
         let syslog = |sender: SyslogSender, message_max_bytes: usize| Target::Syslog {

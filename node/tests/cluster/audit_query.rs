@@ -145,7 +145,8 @@ async fn a_query_finds_the_reads_at_all_nodes_and_names_the_nodes_that_it_lacks(
     let expected = ["null root 1", "1 token 1", "1 userpass-bob 1", "2 token-ci 1"];
     assert_eq!(rows(&readers["summary"], &["version", "who", "count"]), expected);
 
-    let (asked, away) = (cluster.leader().await, cluster.follower().await);
+    let asked = cluster.leader().await;
+    let away = (asked + 1) % 3;
     let lacks = |cluster: &Cluster, words: &str| {
         let found = query(cluster, asked, "-reads secret/prod/key");
         let lacking = rows(&found["lacking"], &["name", "reason"]);
@@ -159,10 +160,6 @@ async fn a_query_finds_the_reads_at_all_nodes_and_names_the_nodes_that_it_lacks(
     cluster.kill(away).await;
     lacks(&cluster, "the node ");
     assert!(succeeds(&cluster, asked, "audit query secret/prod/key").1.contains("incomplete for"));
-    // It may be of an earlier release, which could not open this device.
-    let refused =
-        conclave(&cluster, asked, "audit enable -path=more file file_path=more.log rotate_duration=24h");
-    assert!(String::from_utf8_lossy(&refused.stderr).contains("start all nodes first"));
 }
 
 #[tokio::test]

@@ -229,7 +229,7 @@ fn scanned(path: &Path, must_stop: &dyn Fn() -> bool) -> (Value, Coverage) {
     let coverage = folder.scan(None, must_stop, |log, line| findings.add(log, line));
     let found = findings.end();
     assert_eq!(found.invalid_lines, 0);
-    (found.into_json(&query, |_| None)["summary"][0]["count"].take(), coverage)
+    (found.into_json(&query, |_| None)["summary"][0]["count"].clone(), coverage)
 }
 
 #[test]

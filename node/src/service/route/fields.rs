@@ -42,6 +42,7 @@ const POLICY: &[&str] =
     &["name policy rules cas cas_required expiration ttl allow_slashes_in_identity_templates \
     allow_wildcards_in_identity_templates"];
 const RENEWAL: &[&str] = &["lease_id url_lease_id increment"];
+const TRANSFER: &[&str] = &["to recursive folder_only dry_run after"];
 const KEY_ROTATION: &[&str] = &["enabled interval max_operations"];
 
 /// By [`Route::template`].
@@ -55,6 +56,9 @@ const FIELDS: &[(&str, &[&str])] = &[
            disallowed_policies_glob bound_cidrs explicit_max_ttl orphan path_suffix period renewable \
            token_bound_cidrs token_explicit_max_ttl token_no_default_policy token_num_uses token_period token_type"],
     ),
+    ("auth/token/revoke-matching", &["user role entity mount after"]),
+    ("identity/offboard/{path}", &["dry_run mount after limit"]),
+    ("sys/policies/dry-run/{path}", &["policy after limit"]),
     ("identity/entity", ENTITY),
     ("identity/entity/id/{id}", ENTITY),
     ("identity/entity/name/{path}", ENTITY),
@@ -87,6 +91,7 @@ const FIELDS: &[(&str, &[&str])] = &[
     ("identity/oidc/role/{name}", &["name key client_id template ttl"]),
     ("identity/oidc/scope/{name}", &["name description template"]),
     ("sys/alerts/silences/{name}", &["name rule accessor entity_id path comment ttl"]),
+    ("sys/audit-query", &["paths versions by operation since refused reads summary limit"]),
     ("sys/auth/{path}", MOUNT),
     ("sys/auth/{path}/tune", TUNE),
     ("sys/mounts/{path}", MOUNT),
@@ -112,6 +117,12 @@ const FIELDS: &[(&str, &[&str])] = &[
     ("sys/quotas/lease-count/{name}", &["name type path role inheritable max_leases"]),
     ("sys/rotate/config", KEY_ROTATION),
     ("sys/rotate/keyring/config", KEY_ROTATION),
+    ("sys/secrets/copy/{path}", TRANSFER),
+    ("sys/secrets/move/{path}", TRANSFER),
+    ("sys/secrets/find-value", &["value path after limit"]),
+    ("sys/trash/config", &["retention"]),
+    ("sys/trash/restore/{path}", &["to recursive id dry_run after"]),
+    ("sys/trash/purge/{path}", &["recursive id dry_run after"]),
     ("sys/tools/hash", &[HASH_FIELDS]),
     ("sys/tools/hash/{path}", &[HASH_FIELDS]),
     ("sys/tools/random", &[RANDOM_FIELDS]),

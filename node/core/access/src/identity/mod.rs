@@ -32,14 +32,15 @@ pub mod resolved_entity;
 mod store;
 
 pub use api::{IdentityRequest, handle};
+pub use entity::OnDelete;
+pub(crate) use entity::each as each_entity;
+pub(crate) use group::each as each_group;
 pub use login::{LoggedIn, LoginAlias, plan_login};
+pub use lookup::entity_ids;
 pub use mounts::{AuthMount, AuthMounts, TOKEN_MOUNT_PATH};
 pub(crate) use name::new_id;
 pub use record::{Alias, Entity, Group, GroupKind};
 pub use resolved_entity::{EntityCache, ResolvedEntity};
-pub use entity::OnDelete;
-pub(crate) use entity::each as each_entity;
-pub(crate) use group::each as each_group;
 pub(crate) use store::{entity, entity_by_alias, entity_by_name, is_entity, is_group};
 
 #[cfg(test)]

@@ -84,6 +84,14 @@ pub(super) const ROUTES: &[Route] = &[
         "Return the hash that stands for a text in an audit device's log.",
     ),
     token(
+        Action::AuditQuery,
+        &[Write],
+        "sys/audit-query",
+        Scope::Node,
+        "Search the audit files of all nodes for requests.",
+    )
+    .with_sudo(),
+    token(
         Action::AuditAnchors,
         &[Read],
         "sys/audit-anchors",
