@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use super::harness::Cluster;
 use super::program::Person;
 
-/// Each round has its number as its seed. `CONCLAVE_REVIEW_ROUNDS` asks for more.
+/// Each round has its number as its seed. `RIGHTS_REVIEW_ROUNDS` asks for more.
 const ROUNDS: u64 = 10;
 const POLICIES: [&str; 5] = ["p0", "p1", "p2", "p3", "p4"];
 /// Also the names of entities, a role and teams, so that templates match.
@@ -232,7 +232,7 @@ async fn reviews_never_differ_from_real_requests() {
         post(&cluster, "auth/token/create", json!({ "policies": ["replay"] })).await["auth"].take();
     let auths = actors.iter().map(|actor| &actor.auth).chain([&replayer]);
     let tokens: Vec<String> = auths.map(|auth| text(&auth["client_token"])).collect();
-    let rounds = std::env::var("CONCLAVE_REVIEW_ROUNDS").map_or(ROUNDS, |rounds| rounds.parse().unwrap());
+    let rounds = std::env::var("RIGHTS_REVIEW_ROUNDS").map_or(ROUNDS, |rounds| rounds.parse().unwrap());
     let (mut granted, mut denied, mut by_template, mut changed) = (0, 0, 0, 0);
     for seed in 0..rounds {
         let rng = &mut StdRng::seed_from_u64(seed);
