@@ -18,7 +18,7 @@ use conclave_core::{alert, cors, cubbyhole};
 use conclave_kernel::effect::Effect;
 use conclave_kernel::effect::EffectResult;
 use conclave_kernel::external_change::CHANGE_MS_MAX;
-use conclave_kernel::hold;
+use conclave_kernel::{Operation, hold, trash};
 use conclave_proto::log::Txn;
 use conclave_proto::txn::Outcome;
 use serde_json::Map;
@@ -139,7 +139,12 @@ impl<'a> PendingWrite<'a> {
     /// Whether a plan on a stale state is of no use: it depends on all records below a path, which no precondition covers, or
     /// it will send a secret to another system.
     fn needs_current_state(&self) -> bool {
+        // The warning about a deleted user or role counts their tokens.
+        let counts_tokens = self.call.headers.all_warnings
+            && self.call.operation == Operation::Delete
+            && matches!(self.route.action, Action::Auth | Action::Token(_));
         self.route.depends_on_key_range()
+            || counts_tokens
             || known_endpoint(self.cluster, self.call).is_some_and(|endpoint| endpoint.at_leader)
     }
 
@@ -299,6 +304,7 @@ fn since_format(cluster: &Cluster, route: &Route, call: &Call) -> Result<Option<
         Action::Auth => Ok(call.json().ok().and_then(conclave_logins::since_format)),
         Action::Alert(_) => Ok(Some(alert::SINCE_FORMAT)),
         Action::Hold(_) => Ok(Some(hold::SINCE_FORMAT)),
+        Action::Trash(_) | Action::Secrets(_) => Ok(Some(trash::SINCE_FORMAT)),
         Action::Cors(_) => Ok(Some(cors::SINCE_FORMAT)),
         Action::Ceremony(step, _) => Ok(ceremony::since_format(step, call.json()?)),
         Action::Policy(PolicyRequest::Write, form) => Ok(policy::api::since_format(form, call.json()?)),

@@ -13,6 +13,8 @@ mod node;
 mod oidc;
 mod oversight;
 mod policy;
+mod review;
+mod secrets;
 
 use conclave_kernel::Operation;
 
@@ -20,7 +22,7 @@ use super::{Action, Route, Scope, Sent};
 
 /// All routes of `sys`, `auth` and `identity`.
 pub fn routes() -> impl Iterator<Item = &'static Route> {
-    const TABLES: [&[Route]; 12] = [
+    const TABLES: &[&[Route]] = &[
         node::ROUTES,
         backup::ROUTES,
         hold::ROUTES,
@@ -28,13 +30,15 @@ pub fn routes() -> impl Iterator<Item = &'static Route> {
         keys::ROUTES,
         auth::ROUTES,
         policy::ROUTES,
+        review::ROUTES,
         identity::ROUTES,
         mfa::ROUTES,
         oidc::ROUTES,
         oversight::ROUTES,
         lease::ROUTES,
+        secrets::ROUTES,
     ];
-    TABLES.into_iter().flatten()
+    TABLES.iter().copied().flatten()
 }
 
 const fn open(
@@ -66,6 +70,7 @@ pub(super) const fn token(
         lower_case: false,
         when_sealed: false,
         recorded: true,
+        scans: false,
         scope,
         summary,
     }
@@ -82,6 +87,10 @@ const fn fixed_bytes(pattern: &str) -> usize {
 impl Route {
     const fn with_sudo(self) -> Self {
         Self { sudo: true, ..self }
+    }
+
+    const fn scanning(self) -> Self {
+        Self { scans: true, ..self }
     }
 
     const fn taking_upload(self) -> Self {
