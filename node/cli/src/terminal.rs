@@ -35,6 +35,16 @@ pub fn printable_lines(text: &str) -> String {
     lines.collect::<Vec<_>>().join("\n")
 }
 
+/// `word` for a command that people paste into a shell.
+pub fn quoted(word: &str) -> String {
+    let is_plain = |c: char| c.is_alphanumeric() || "/._-@:+,=".contains(c);
+    if word.chars().all(is_plain) {
+        word.to_owned()
+    } else {
+        format!("'{}'", printable(word).replace('\'', r"'\''"))
+    }
+}
+
 /// Whether [`confirm`] would ask. A command with any stream redirected is taken for part of a script.
 pub fn asks(yes: bool) -> bool {
     !yes && stdin().is_terminal() && stdout().is_terminal() && stderr().is_terminal()
@@ -117,6 +127,7 @@ mod tests {
     fn what_controls_a_terminal_is_escaped() {
         assert_eq!(printable("a\x1b[2J\r\n\u{9b}\u{202e}b"), r"a\u{1b}[2J\r\n\u{9b}\u{202e}b");
         assert_eq!(printable("größe/鍵 'a' \\"), "größe/鍵 'a' \\");
+        assert_eq!([quoted("a/b-1"), quoted("it's $(b);")], ["a/b-1", r"'it'\''s $(b);'"]);
         assert_eq!(printable_lines("a\x07\n\tb\r"), "a\\u{7}\n\tb\\r");
     }
 }

@@ -117,14 +117,12 @@ pub async fn decide(
             decided
         })
     };
-    if route.scans {
-        return cluster.long_reads.run(Workload::Records, || attempt(usize::MAX)).await;
-    }
     // Nearly all decisions are short, so each starts on this thread. One that exceeds its steps is run again
     // off it.
     let decided = attempt(long_read::STEPS_MAX);
     let Some(&excess) = excess.get() else { return decided };
     drop(decided);
+    let excess = if route.scans { Workload::Records } else { excess };
     cluster.long_reads.run(excess, || attempt(usize::MAX)).await
 }
 
@@ -381,6 +379,10 @@ impl Decision<'_> {
         let permit = permit(&caller.identity, self.call, &target);
         self.trace(Some((caller, permit.is_ok())), table, &target);
         let permit = permit?;
+        if self.route.scans {
+            // Leaves this thread, and only now: callers without rights must not take the turns for long reads.
+            ctx.view.spend(long_read::STEPS_MAX)?;
+        }
         // Only now: the body of an unauthorized client is not worth parsing.
         self.with_fields(ctx, target.has_raw_body, |ctx, fields| {
             self.decide(ctx, &permit, caller, table, fields)

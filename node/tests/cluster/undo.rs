@@ -361,3 +361,68 @@ async fn a_part_of_a_backup_overwrites_nothing() {
         assert_eq!(cluster.get(2, path).await.as_deref(), Some(value));
     }
 }
+
+#[tokio::test]
+async fn neither_settings_nor_moves_nor_the_trash_undo_a_safeguard() {
+    let cluster = Cluster::start(1);
+    let shell = Shell::new(&cluster, 0, &cluster.root_token);
+    shell.run("conclave audit enable file file_path=$PWD/audit.log").await;
+
+    shell.run("conclave kv put secret/kept/a v=1; conclave protect secret/kept").await;
+    for tightening in [
+        "kv metadata put -max-versions=1 secret/kept/a",
+        "kv metadata put -delete-version-after=1s secret/kept/a",
+        "write secret/config max_versions=1",
+        "write secret/config delete_version_after=1s",
+    ] {
+        shell.check(&format!("conclave {tightening}"), 2, &["protected from deletion"]).await;
+    }
+    shell.run("conclave kv metadata put -max-versions=20 secret/kept/a").await;
+
+    let setup = r#"
+        echo 'path "secret/data/pay/*" { capabilities = ["read"] }
+              path "auth/token/create-orphan" { capabilities = ["update"] }' | conclave policy write pay -
+        conclave kv put secret/pay/key v=leaked-value
+        conclave auth enable userpass
+        conclave write auth/userpass/users/carl password=pw policies=pay
+        carl=$(conclave write -field=token auth/userpass/login/carl password=pw)
+        CONCLAVE_TOKEN=$carl conclave kv get secret/pay/key
+        CONCLAVE_TOKEN=$carl conclave write -f auth/token/create-orphan
+        conclave kv mv secret/pay/key secret/billing/key
+        conclave auth disable userpass"#;
+    shell.run(setup).await;
+    shell
+        .check("echo leaked-value | conclave kv find-value", 0, &["secret/billing/key", "userpass-carl"])
+        .await;
+    shell
+        .check(
+            "conclave audit query secret/billing/",
+            0,
+            &["userpass-carl", "sys/secrets/move/secret/pay/key"],
+        )
+        .await;
+    shell
+        .check(
+            "conclave identity offboard carl",
+            0,
+            &["moved to secret/billing/key", "auth/token/create-orphan"],
+        )
+        .await;
+    shell.run("conclave trash restore auth/userpass/").await;
+    shell
+        .check("conclave write auth/userpass/login/carl password=pw", 2, &["invalid username or password"])
+        .await;
+
+    let odd = "'secret/a $(touch ran);b'";
+    let said = shell.run(&format!("conclave kv put {odd} v=1; conclave kv metadata delete {odd}")).await;
+    let hint =
+        said.lines().find_map(|line| line.find("conclave trash restore").map(|at| &line[at..])).unwrap();
+    shell.run(&format!("{hint}; test ! -e ran; conclave kv get {odd}")).await;
+
+    shell
+        .run("conclave secrets enable -path=brief kv-v2; conclave write brief/config delete_version_after=2m")
+        .await;
+    shell
+        .check("conclave kv mv -dry-run secret/billing/key brief/key", 0, &["deletes versions after 2m"])
+        .await;
+}

@@ -197,7 +197,9 @@ impl Script {
             Action::EnableMount => {
                 conclave_core::mount::enable(context, ENGINES, &permit, &table, captured, body)?
             }
-            Action::DisableMount => conclave_core::mount::disable(context, &permit, &table, captured, &Default::default())?,
+            Action::DisableMount => {
+                conclave_core::mount::disable(context, &permit, &table, captured, &Default::default())?
+            }
             Action::TuneMount => conclave_core::mount::tune(context, &permit, &table, captured, body)?,
             Action::Remount => conclave_core::mount::remount(context, &permit, &table, body)?,
             _ => return Err(Failure::Unsupported),

@@ -120,7 +120,7 @@ fn who_table(data: &Value) -> String {
     let rows = grouped(data, |principal| (may(principal), rules(&principal["rules"])));
     let rows: Vec<_> = rows.into_iter().map(|(who, (may, rules))| [who, may, rules]).collect();
     if rows.is_empty() {
-        return "No rule of anybody matches this path\n".to_owned();
+        return "No rule that you may see matches this path\n".to_owned();
     }
     table::columns(["Who", "May", "By rule"], &rows)
 }

@@ -81,8 +81,16 @@ pub fn coverage(data: &Value) -> (String, Vec<String>) {
     };
     let truncated =
         (data["truncated"] == true).then(|| "the audit logs have more rows than are shown".to_owned());
+    let moved = match list(&data["former_paths"]) {
+        _ if list(&data["nodes"]).is_empty() => None,
+        [] => None,
+        [only] => Some(format!("Searched the former path too: {}\n", text(only))),
+        [first, others @ ..] => {
+            Some(format!("Searched former paths too: {} and {} more\n", text(first), others.len()))
+        }
+    };
     (
-        list(&data["nodes"]).iter().map(covered).collect(),
+        list(&data["nodes"]).iter().map(covered).chain(moved).collect(),
         list(&data["lacking"]).iter().map(lacks).chain(truncated).collect(),
     )
 }

@@ -36,8 +36,10 @@ pub fn done(answer: &Answer, message: &str) -> Report {
 }
 
 /// How to undo a deletion, if the trash has taken it. The API has no other place for that than the warnings.
-pub fn undo_hint(answer: &Answer) -> Option<&str> {
-    warnings(answer).find(|warning| warning.contains("conclave trash restore"))
+pub fn undo_hint(answer: &Answer) -> Option<String> {
+    const COMMAND: &str = "conclave trash restore ";
+    let (before, path) = warnings(answer).find_map(|warning| warning.split_once(COMMAND))?;
+    Some(format!("{before}{COMMAND}{}", crate::terminal::quoted(path)))
 }
 
 /// Says why nothing changed. The exit code is 0, as Vault's: scripts repeat such commands.

@@ -58,6 +58,8 @@ pub async fn run(Identity::Offboard(args): Identity, client: &Client) -> Result<
     shown.push_str(&belongings(&answer.data));
     // Only now, so that it delays nothing and misses no read.
     let coverage = add_reads(&mut answer, name, client).await;
+    let made = credentials_warning(&answer.data, name, client).await;
+    answer.warnings.extend(made);
     let shown = format!("{shown}\n{}{coverage}", secrets_table(&answer.data));
     Ok(answer.report(shown))
 }
@@ -109,6 +111,25 @@ async fn add_reads(answer: &mut Pages, name: &str, client: &Client) -> String {
     covered
 }
 
+/// Nothing ties orphan tokens and secret IDs to who made them, so only the audit log knows. Its failure was reported already.
+async fn credentials_warning(data: &Value, name: &str, client: &Client) -> Option<String> {
+    let by = data["entity_id"].as_str().unwrap_or(name);
+    let request =
+        json!({ "by": by, "paths": ["auth/"], "operation": "write", "summary": true, "limit": READS_MAX });
+    let found = audit_query::ask(client, &request).await.ok()?;
+    let paths = items(&found["summary"]).iter().filter_map(|row| row["path"].as_str());
+    let paths: BTreeSet<_> =
+        paths.filter(|path| path.starts_with("auth/token/create") || path.ends_with("secret-id")).collect();
+    (!paths.is_empty()).then(|| {
+        format!(
+            "This person has asked for credentials at {}. Child tokens end with the person, but orphan tokens and secret IDs stay \
+             valid: see conclave audit query -by={} auth/",
+            terminal::printable(&Vec::from_iter(paths).join(", ")),
+            terminal::quoted(by)
+        )
+    })
+}
+
 fn belongings(data: &Value) -> String {
     let mut rows: Vec<_> =
         items(&data["users"]).iter().map(|user| ["Login".to_owned(), principal_name(user)]).collect();
@@ -140,7 +161,11 @@ fn secrets_table(data: &Value) -> String {
         let versions: Vec<_> = versions.iter().map(u64::to_string).collect();
         let versions =
             if versions.is_empty() { String::new() } else { format!(" version {}", versions.join(", ")) };
-        [terminal::printable(path), format!("has read{versions}, last at {}", time_cell(&json!(last)))]
+        let why = format!("has read{versions}, last at {}", time_cell(&json!(last)));
+        match &data["moved"][*path] {
+            Value::Null => [terminal::printable(path), why],
+            present => [terminal::printable(path), format!("{why}; moved to {}", cell(present))],
+        }
     };
     let mut rows: Vec<_> = read.iter().map(row).collect();
     let others = items(&data["could_read"])

@@ -369,7 +369,10 @@ async fn change_versions(
         return Ok(report);
     }
     let numbers = versions.iter().map(u64::to_string).collect::<Vec<_>>().join(",");
-    Ok(report.with_hint(format!("To undo it: conclave kv undelete -versions={numbers} {}", location.shown())))
+    Ok(report.with_hint(format!(
+        "To undo it: conclave kv undelete -versions={numbers} {}",
+        crate::terminal::quoted(&location.shown())
+    )))
 }
 
 /// Vault's clients send the numbers as text.

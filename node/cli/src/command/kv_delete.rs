@@ -12,7 +12,7 @@ use super::kv::{SecretPath, object, versions_body};
 use super::pages::counted;
 use super::{change, protect};
 use crate::output::Report;
-use crate::terminal::{self, Progress, printable};
+use crate::terminal::{self, Progress, printable, quoted};
 
 /// Secrets of a folder that are counted for a message.
 const COUNTED_MAX: usize = 1_000;
@@ -55,7 +55,7 @@ pub async fn run(
     if !only_hides {
         return Ok(report);
     }
-    let shown = location.shown();
+    let shown = quoted(&location.shown());
     Ok(report.with_hint(format!("To undo it: conclave kv undelete -versions=N {shown} (kv get shows N)")))
 }
 
@@ -146,9 +146,9 @@ impl Folder {
         let done = format!("Success! Deleted {} at: {shown}\n", counted(deleted, "secret"));
         let report = Report::new(done, &json!({ "deleted": deleted }));
         let undo = if only_hides { Some("kv undelete") } else { is_in_trash.then_some("trash restore") };
-        let slash = if self.with_own { "" } else { "/" };
+        let folder = quoted(&if self.with_own { shown } else { shown + "/" });
         Ok(match undo {
-            Some(undo) => report.with_hint(format!("To undo it: conclave {undo} -recursive {shown}{slash}")),
+            Some(undo) => report.with_hint(format!("To undo it: conclave {undo} -recursive {folder}")),
             None => report,
         })
     }
@@ -220,8 +220,9 @@ pub async fn describe_folder(location: &Location, command: Option<&str>, client:
     let count = counted_below(location, client).await.filter(|count| *count != counted(0, "secret"))?;
     let shown = location.shown();
     let how = command.filter(|_| !location.key().is_empty());
+    let folder = quoted(&format!("{shown}/"));
     let how =
-        how.map(|command| format!("\nTo delete all secrets in it: conclave {command} -recursive {shown}/"));
+        how.map(|command| format!("\nTo delete all secrets in it: conclave {command} -recursive {folder}"));
     Some(format!("{shown}/ is a folder with {count}{}", how.unwrap_or_default()))
 }
 

@@ -30,10 +30,10 @@ pub struct AgeReport {
     /// Only this mount or folder [default: all mounts]
     path: Option<String>,
     /// Only secrets whose newest version is older than this, such as 90d
-    #[arg(long, value_name = "DURATION")]
+    #[arg(long, value_name = "DURATION", value_parser = with_unit)]
     older_than: Option<String>,
     /// Only secrets that nobody has read for this long, such as 30d
-    #[arg(long, value_name = "DURATION")]
+    #[arg(long, value_name = "DURATION", value_parser = with_unit)]
     unread_for: Option<String>,
 }
 
@@ -45,6 +45,14 @@ pub struct FindValue {
     /// Hidden, so that a value that is given by mistake is not repeated in an error.
     #[arg(hide = true)]
     misplaced: Vec<String>,
+}
+
+/// The API takes a number for seconds, but who types 90 here means days.
+fn with_unit(duration: &str) -> Result<String, String> {
+    match duration.parse::<u64>() {
+        Ok(1..) => Err(format!("add a unit, such as {duration}d")),
+        _ => Ok(duration.to_owned()),
+    }
 }
 
 pub async fn search(args: Search, client: &Client) -> Result<Report, Failure> {

@@ -166,4 +166,3 @@ pub fn unpark(ctx: &mut Context<'_>, txn: &mut Txn, mount_uuid: &str) -> Result<
     })?;
     Ok(())
 }
-

@@ -283,7 +283,10 @@ pub fn other_name(name: &str) -> Option<String> {
 /// The field `after` of a request that works in batches: the key at which the last one has stopped.
 pub fn cursor(body: &Map<String, Value>) -> Result<Option<Vec<u8>>, Error> {
     let refuse = |_| Error::invalid("after must be the value of next in the previous answer");
-    text(body, "after")?.filter(|text| !text.is_empty()).map(|text| hex::decode(text).map_err(refuse)).transpose()
+    text(body, "after")?
+        .filter(|text| !text.is_empty())
+        .map(|text| hex::decode(text).map_err(refuse))
+        .transpose()
 }
 
 #[cfg(test)]

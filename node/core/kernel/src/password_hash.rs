@@ -60,16 +60,25 @@ enum Task {
     /// `None`: there is no such user; it takes as long as if there were.
     Verify(Option<StoredHash>),
     /// Hashes `new` if the password is the current one.
-    Change { current: StoredHash, new: Zeroizing<String> },
+    Change {
+        current: StoredHash,
+        new: Zeroizing<String>,
+    },
 }
 
 /// The work's result.
 #[derive(Clone, PartialEq, Eq)]
 pub enum PasswordDone {
     Hashed(StoredHash),
-    Verified { against: Option<StoredHash>, matches: bool },
+    Verified {
+        against: Option<StoredHash>,
+        matches: bool,
+    },
     /// `new` is `None` if the password was not the current one.
-    Changed { from: StoredHash, new: Option<StoredHash> },
+    Changed {
+        from: StoredHash,
+        new: Option<StoredHash>,
+    },
 }
 
 impl PasswordWork {
@@ -95,7 +104,8 @@ impl PasswordWork {
 
     /// As [`Self::run`], in memory that earlier hashes have used.
     pub fn run_in(&self, salt: [u8; SALT_BYTES], memory: &mut HashMemory) -> Result<PasswordDone, Error> {
-        let is_new_too_long = matches!(&self.task, Task::Change { new, .. } if new.len() > PASSWORD_BYTES_MAX);
+        let is_new_too_long =
+            matches!(&self.task, Task::Change { new, .. } if new.len() > PASSWORD_BYTES_MAX);
         if self.password.len() > PASSWORD_BYTES_MAX || is_new_too_long {
             return Err(Error::invalid(format!("a password has at most {PASSWORD_BYTES_MAX} bytes")));
         }
@@ -216,14 +226,14 @@ mod tests {
         let work = PasswordWork::verify(Zeroizing::new(password.to_owned()), against);
         match work.run([9; SALT_BYTES]).unwrap() {
             PasswordDone::Verified { matches, .. } => matches,
-            PasswordDone::Hashed(_) => panic!("it was to be checked"),
+            _ => panic!("it was to be checked"),
         }
     }
 
     fn hashed(password: &str) -> StoredHash {
         match PasswordWork::hash(Zeroizing::new(password.to_owned())).run([1; SALT_BYTES]).unwrap() {
             PasswordDone::Hashed(stored) => stored,
-            PasswordDone::Verified { .. } => panic!("it was to be hashed"),
+            _ => panic!("it was to be hashed"),
         }
     }
 

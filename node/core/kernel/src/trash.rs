@@ -28,7 +28,8 @@ impl Deletion {
 
     /// Until when the trash keeps what is deleted now, in Unix milliseconds; `None`: not at all.
     pub fn purge_ms(&self, retention_s: u64, now_ms: u64) -> Option<u64> {
-        (retention_s > 0 && !self.skips_trash).then(|| now_ms.saturating_add(retention_s.saturating_mul(1_000)))
+        (retention_s > 0 && !self.skips_trash)
+            .then(|| now_ms.saturating_add(retention_s.saturating_mul(1_000)))
     }
 }
 

@@ -114,8 +114,12 @@ pub(crate) fn each<T: Named>(
 ) -> Result<(), Error> {
     scan(ctx.view, &prefix::<T>(ctx, mount.uuid()), None, |key, record| {
         let opened = ctx.barrier.open(key, &record.sealed)?;
-        let value = serde_json::from_slice(&opened.payload).ok().filter(|value: &T| value.version() == T::VERSION);
-        visit(opened.path.rsplit('/').next().unwrap_or_default().to_owned(), value.ok_or_else(stored::unknown)?)?;
+        let value =
+            serde_json::from_slice(&opened.payload).ok().filter(|value: &T| value.version() == T::VERSION);
+        visit(
+            opened.path.rsplit('/').next().unwrap_or_default().to_owned(),
+            value.ok_or_else(stored::unknown)?,
+        )?;
         Ok(ControlFlow::Continue(()))
     })?;
     Ok(())

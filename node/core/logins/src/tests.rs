@@ -353,7 +353,9 @@ fn auth_mounts_are_no_engines_and_engines_no_auth_mounts() {
     for path in ["auth/userpass", "auth/token"] {
         let permit = permit(Operation::Delete);
         let refusal = world
-            .plan(|ctx| conclave_core::mount::disable(ctx, &permit, &table, path, &Default::default()).map(drop))
+            .plan(|ctx| {
+                conclave_core::mount::disable(ctx, &permit, &table, path, &Default::default()).map(drop)
+            })
             .unwrap_err();
         assert_eq!(refusal, Error::invalid(format!("cannot unmount \"{path}/\"")), "it needs no sudo there");
     }

@@ -26,7 +26,8 @@ pub fn plan_set(
     is_protected: bool,
     exists: impl Fn(&Context<'_>) -> Result<bool, Error>,
 ) -> Result<Plan, Error> {
-    let found = table.resolve(path).ok_or_else(|| Error::invalid(format!("nothing is mounted at {path:?}")))?;
+    let found =
+        table.resolve(path).ok_or_else(|| Error::invalid(format!("nothing is mounted at {path:?}")))?;
     let (mount, below) = found;
     SecretPath::parse_prefix(below).map_err(|error| Error::invalid(error.to_string()))?;
     let mut protected = mount.record.protected.clone();
@@ -40,7 +41,9 @@ pub fn plan_set(
             return Err(Error::invalid(format!("there is no secret at or below {path}")));
         }
         (Err(_), true) if protected.len() >= PATHS_MAX => {
-            return Err(Error::invalid(format!("a mount has at most {PATHS_MAX} protected paths: protect folders")));
+            return Err(Error::invalid(format!(
+                "a mount has at most {PATHS_MAX} protected paths: protect folders"
+            )));
         }
         (Err(at), true) => protected.insert(at, below.to_owned()),
     }

@@ -38,7 +38,13 @@ pub(super) fn dispose(
         warnings.push(format!("The trash holds at most {TRASHED_MAX} mounts: the oldest was purged"));
     }
     let (record, deleted_by) = (mount.record.clone(), deletion.by.clone());
-    table.trashed.push(TrashedMount { record, deleted_ms: now_ms, purge_ms, deleted_by, is_incomplete: false });
+    table.trashed.push(TrashedMount {
+        record,
+        deleted_ms: now_ms,
+        purge_ms,
+        deleted_by,
+        is_incomplete: false,
+    });
     Ok(warnings)
 }
 
@@ -58,7 +64,8 @@ pub(super) fn plan_expiry(ctx: &mut Context<'_>, table: &MountTable) -> Result<O
     due.filter(|_| table.dropped.len() < DROPPED_MAX).map(|due| plan_drop(ctx, table, &[due])).transpose()
 }
 
-fn plan_drop(ctx: &mut Context<'_>, table: &MountTable, purged: &[&TrashedMount]) -> Result<Txn, Error> {
+/// Purges mounts, without a check of rights.
+pub fn plan_drop(ctx: &mut Context<'_>, table: &MountTable, purged: &[&TrashedMount]) -> Result<Txn, Error> {
     let mut table = table.clone();
     for TrashedMount { record, .. } in purged {
         table.trashed.retain(|other| other.record.uuid != record.uuid);
@@ -72,13 +79,21 @@ pub fn read_config(table: &MountTable) -> Reply {
 }
 
 /// What is in the trash already keeps its time.
-pub fn plan_config(ctx: &mut Context<'_>, table: &MountTable, body: &Map<String, Value>) -> Result<Plan, Error> {
+pub fn plan_config(
+    ctx: &mut Context<'_>,
+    table: &MountTable,
+    body: &Map<String, Value>,
+) -> Result<Plan, Error> {
     let retention_s = fields::seconds(body, "retention")?.filter(|seconds| *seconds <= RETENTION_S_MAX);
-    let trash_retention_s = retention_s.ok_or_else(|| Error::invalid("retention must be a duration from 0 to 366d"))?;
+    let trash_retention_s =
+        retention_s.ok_or_else(|| Error::invalid("retention must be a duration from 0 to 366d"))?;
     if trash_retention_s == table.trash_retention_s {
         return Ok(Reply::no_content().into());
     }
-    Ok(Plan { txn: MountTable { trash_retention_s, ..table.clone() }.into_txn(ctx)?, reply: Reply::no_content() })
+    Ok(Plan {
+        txn: MountTable { trash_retention_s, ..table.clone() }.into_txn(ctx)?,
+        reply: Reply::no_content(),
+    })
 }
 
 /// As the lists of mounts decide it.
@@ -111,7 +126,9 @@ pub fn list(acl: &Acl, table: &MountTable, now_ms: u64, prefix: &str, page: &mut
 pub fn find<'t>(table: &'t MountTable, now_ms: u64, path: &str, id: Option<&str>) -> Vec<&'t TrashedMount> {
     let path = with_slash(path);
     let is_meant = |trashed: &&TrashedMount| {
-        trashed.record.path == path && trashed.purge_ms > now_ms && id.is_none_or(|id| trashed.record.uuid == id)
+        trashed.record.path == path
+            && trashed.purge_ms > now_ms
+            && id.is_none_or(|id| trashed.record.uuid == id)
     };
     table.trashed.iter().filter(is_meant).collect()
 }
@@ -125,13 +142,25 @@ fn mount_right(operation: Operation, path: &str) -> Right {
     }
 }
 
-pub fn plan_purge(ctx: &mut Context<'_>, acl: &Acl, table: &MountTable, purged: &[&TrashedMount]) -> Result<Txn, Error> {
-    purged.iter().try_for_each(|trashed| acl.require(&mount_right(Operation::Delete, &trashed.record.path)))?;
+pub fn plan_purge(
+    ctx: &mut Context<'_>,
+    acl: &Acl,
+    table: &MountTable,
+    purged: &[&TrashedMount],
+) -> Result<Txn, Error> {
+    purged
+        .iter()
+        .try_for_each(|trashed| acl.require(&mount_right(Operation::Delete, &trashed.record.path)))?;
     plan_drop(ctx, table, purged)
 }
 
 /// Checks that the caller may bring a mount back at `to`, and that it is free. Returns it with its slash.
-pub fn check_target(acl: &Acl, table: &MountTable, record: &MountRecord, to: Option<&str>) -> Result<String, Error> {
+pub fn check_target(
+    acl: &Acl,
+    table: &MountTable,
+    record: &MountRecord,
+    to: Option<&str>,
+) -> Result<String, Error> {
     let path = to.map_or_else(|| Ok(record.path.clone()), |to| mount_path(to.trim_start_matches('/')))?;
     acl.require(&mount_right(Operation::Write, &path))?;
     if path != record.path {
@@ -155,7 +184,12 @@ pub fn check_target(acl: &Acl, table: &MountTable, record: &MountRecord, to: Opt
 }
 
 /// Brings a mount of the trash back at a path that [`check_target`] has accepted.
-pub fn plan_restore(ctx: &mut Context<'_>, table: &MountTable, record: &MountRecord, path: String) -> Result<Txn, Error> {
+pub fn plan_restore(
+    ctx: &mut Context<'_>,
+    table: &MountTable,
+    record: &MountRecord,
+    path: String,
+) -> Result<Txn, Error> {
     if let Some(other) = table.iter().find(|other| other.accessor() == record.accessor) {
         return Err(Error::invalid(format!("{} has the same accessor: disable it first", other.path())));
     }
@@ -175,7 +209,12 @@ pub fn plan_restore(ctx: &mut Context<'_>, table: &MountTable, record: &MountRec
 }
 
 /// Puts a mount of a backup into the trash, while its records are written. If that never ends, they are deleted with it.
-pub fn plan_incomplete(ctx: &mut Context<'_>, table: &MountTable, record: &MountRecord, by: &str) -> Result<Txn, Error> {
+pub fn plan_incomplete(
+    ctx: &mut Context<'_>,
+    table: &MountTable,
+    record: &MountRecord,
+    by: &str,
+) -> Result<Txn, Error> {
     let mut table = table.clone();
     table.trashed.push(TrashedMount {
         record: record.clone(),
@@ -190,7 +229,16 @@ pub fn plan_incomplete(ctx: &mut Context<'_>, table: &MountTable, record: &Mount
 /// The record of an empty mount at `path` with the settings of another.
 pub fn empty_like(record: &MountRecord, path: String, now_ms: u64) -> MountRecord {
     let (uuid, accessor, protected) = Default::default();
-    MountRecord { path, uuid, accessor, protected, created_ms: now_ms, upgrading: false, upgraded_ms: 0, ..record.clone() }
+    MountRecord {
+        path,
+        uuid,
+        accessor,
+        protected,
+        created_ms: now_ms,
+        upgrading: false,
+        upgraded_ms: 0,
+        ..record.clone()
+    }
 }
 
 /// Mounts what [`empty_like`] has made.

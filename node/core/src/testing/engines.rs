@@ -279,7 +279,9 @@ impl Harness {
             (Operation::Read, None) => mount::read(table, path).map(Plan::from),
             (Operation::Write, Some(path)) => crate::mount::tune(context, permit, table, path, body),
             (Operation::Write, None) => crate::mount::enable(context, engines, permit, table, path, body),
-            (Operation::Delete, None) => crate::mount::disable(context, permit, table, path, &Default::default()),
+            (Operation::Delete, None) => {
+                crate::mount::disable(context, permit, table, path, &Default::default())
+            }
             _ => Err(Error::Unsupported),
         }
     }

@@ -7,7 +7,7 @@ use conclave_access::review::{Review, ReviewRequest, dry_run, reach, tokens, who
 use conclave_access::token::Identified;
 use conclave_access::token_api::TokenRequest;
 use conclave_kernel::sorted_page::SortedPage;
-use conclave_kernel::{Context, Error, MountTable, Operation, Plan, Reply, fields};
+use conclave_kernel::{Context, Error, Mount, MountTable, Operation, Plan, Reply, fields};
 use conclave_kv::Location;
 use conclave_kv::search::Scope;
 use conclave_proto::log::Txn;
@@ -48,7 +48,13 @@ impl Decision<'_> {
             }
             ReviewRequest::Offboard => {
                 self.refuse_unknown_fields(body)?;
-                offboard(ctx, review, caller, captured, body)
+                offboard(
+                    ctx,
+                    Review { mounts: &with_trashed_logins(table), ..review },
+                    caller,
+                    captured,
+                    body,
+                )
             }
         }
     }
@@ -128,6 +134,21 @@ fn access_of(
     Ok(Reply { warnings, ..Reply::json(&data) })
 }
 
+/// The table as if the login methods in the trash were mounted: a restore must not let a person in again who has left.
+fn with_trashed_logins(table: &MountTable) -> MountTable {
+    let mut all = table.clone();
+    for mount in
+        table.trashed.iter().map(|trashed| table.mount_of(trashed.record.clone())).filter(Mount::is_auth)
+    {
+        let key = match all.mounts.contains_key(mount.path()) {
+            true => format!("{}{}", mount.path(), mount.uuid()),
+            false => mount.path().to_owned(),
+        };
+        all.mounts.insert(key, mount);
+    }
+    all
+}
+
 fn offboard(
     ctx: &mut Context<'_>,
     review: Review<'_>,
@@ -153,6 +174,9 @@ fn offboard(
     };
     let everywhere = Scope::of(review.acl, review.mounts, &Map::new())?;
     add_page(&mut data, "could_read", everywhere.readable_by(ctx, &person.into_acls(ctx)?, request)?);
+    if is_dry_run {
+        data["moved"] = json!(everywhere.moved(ctx)?);
+    }
     data["dry_run"] = is_dry_run.into();
     let warnings = Vec::from_iter((!review.acl.is_root()).then(|| ONLY_LISTED.to_owned()));
     Ok(Plan { txn, reply: Reply { warnings, ..Reply::json(&data) } })

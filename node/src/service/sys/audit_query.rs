@@ -19,18 +19,20 @@
 //! summary     [{path, version, who, entity_id, owner, count, first, last}]     by path, which is as `kv get` takes it; with `summary`
 //! truncated   there are more rows than `limit`
 //! entity_ids  the entities that `by` was followed to
+//! former_paths  those that the secrets were moved from, which were searched too
 //! nodes       [{name, from, to, files, bytes}]     the times that each node's files cover
 //! lacking     [{name, reason}]                     nodes that were not searched, or not completely
 //! ```
 //!
 //! `version`, `entity_id` and `owner`, who holds a child token, may be null. A cluster without a file device has all nodes in `lacking`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use conclave_access::identity::{self, ResolvedEntity};
-use conclave_kernel::{Context, MountTable};
+use conclave_kernel::{Context, Error, MountTable};
+use conclave_kv::Location;
 use conclave_runtime::blocking::run_blocking;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -38,6 +40,7 @@ use tokio::time::Instant;
 
 use crate::audit::search::{Coverage, Found, Identities, Query};
 use crate::cluster::Cluster;
+use crate::cluster::long_read::Workload;
 use crate::envelope::Shape;
 use crate::failure::Failure;
 use crate::service::Service;
@@ -52,6 +55,7 @@ const FOLLOWING_TIME: Duration = Duration::from_secs(20);
 const ANSWER_TIME: Duration = Duration::from_secs(5);
 /// So many rows fit into a message between nodes.
 const LIMIT_MAX: usize = 50_000;
+const FORMER_PATHS_MAX: usize = 50_000;
 
 /// What the answer lacks: the names of nodes, each with a reason.
 type Lacking = Vec<(String, String)>;
@@ -65,7 +69,8 @@ pub async fn handle(service: &Arc<Service>, cluster: &Cluster, call: &Call) -> R
         )));
     }
     let unsealed = cluster.seal.unsealed().ok_or(Failure::Sealed)?;
-    cluster.plan(&unsealed, |ctx| complete(ctx, &mut query))?;
+    let complete = || Ok(cluster.plan(&unsealed, |ctx| complete(ctx, &mut query))?);
+    let former_paths = cluster.long_reads.run(Workload::Records, complete).await?;
     let mut unfollowed = Lacking::new();
     if let Some(name) = query.by.clone() {
         let question = Question::AuditIdentities { name, time: FOLLOWING_TIME };
@@ -87,22 +92,46 @@ pub async fn handle(service: &Arc<Service>, cluster: &Cluster, call: &Call) -> R
                 .or_insert_with(|| cluster.plan(&unsealed, |ctx| owner(ctx, id)))
                 .clone()
         });
-        data["nodes"] = nodes.into();
+        (data["nodes"], data["former_paths"]) = (nodes.into(), json!(former_paths));
         data["lacking"] =
             lacking.iter().map(|(name, reason)| json!({ "name": name, "reason": reason })).collect();
         Answer::data(&data, Shape::Envelope)
     }))
 }
 
-/// Adds what the state knows and the logs do not.
-fn complete(ctx: &Context<'_>, query: &mut Query) -> Result<(), conclave_kernel::Error> {
+/// Adds what the state knows and the logs do not. Returns the former paths of moved secrets, which are searched as well.
+fn complete(ctx: &Context<'_>, query: &mut Query) -> Result<BTreeSet<String>, Error> {
     let mounts = MountTable::load(ctx.view, ctx.barrier)?;
     let unversioned = mounts.iter().filter(|mount| mount.is_kv() && !mount.is_versioned());
     query.unversioned = unversioned.map(|mount| mount.accessor().to_owned()).collect();
     if let Some(name) = &query.by {
         query.entity_ids = identity::entity_ids(ctx, &mounts, name)?;
     }
-    Ok(())
+    let mut former_paths = BTreeSet::new();
+    for typed in &query.paths {
+        let folder = typed.strip_suffix("/*").or(typed.strip_suffix('/'));
+        let Ok(location) = Location::find(&mounts, folder.unwrap_or(typed)) else { continue };
+        let shown = location.shown();
+        location.each_former_path(ctx, |present, former| {
+            if (folder.is_none() && present != shown) || former_paths.len() > FORMER_PATHS_MAX {
+                return;
+            }
+            // A path that is asked about for all its versions stays so.
+            let is_unlimited =
+                !query.versions.contains_key(former) && query.paths.iter().any(|path| path == former);
+            if let Some(versions) = query.versions.get(present).filter(|_| !is_unlimited).cloned() {
+                query.versions.entry(former.to_owned()).or_default().extend(versions);
+            }
+            former_paths.insert(former.to_owned());
+        })?;
+    }
+    if former_paths.len() > FORMER_PATHS_MAX {
+        return Err(Error::invalid(format!(
+            "more than {FORMER_PATHS_MAX} of these secrets were moved: name a smaller folder"
+        )));
+    }
+    query.paths.extend(former_paths.iter().cloned());
+    Ok(former_paths)
 }
 
 fn follow(answers: Vec<(String, Result<Value, String>)>, query: &mut Query) -> Lacking {

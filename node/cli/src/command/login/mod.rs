@@ -189,6 +189,9 @@ async fn by_aws(mount: &str, mut options: Options) -> Result<Request, Failure> {
 }
 
 fn read_hidden(prompt: &str) -> Result<String, Failure> {
-    rpassword::prompt_password(prompt)
-        .map_err(|error| Failure::usage(format!("cannot prompt on this terminal: {error}")))
+    rpassword::prompt_password(prompt).map_err(|error| {
+        Failure::usage(format!(
+            "cannot prompt on this terminal: {error}: give password= or passcode= as arguments"
+        ))
+    })
 }

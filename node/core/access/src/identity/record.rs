@@ -22,7 +22,7 @@ pub(super) enum EntityRecord {
 /// A person or a machine.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entity {
-    pub(super) version: u32,
+    pub(crate) version: u32,
     pub id: String,
     pub name: String,
     #[serde(default)]

@@ -48,7 +48,8 @@ pub struct Constraints {
 impl Constraints {
     /// Whether a request can fail by its parameters, or because its response is not wrapped.
     pub fn restricts(&self) -> bool {
-        let has_any = |parameters: &Option<Parameters>| parameters.as_ref().is_some_and(|all| !all.is_empty());
+        let has_any =
+            |parameters: &Option<Parameters>| parameters.as_ref().is_some_and(|all| !all.is_empty());
         has_any(&self.allowed)
             || has_any(&self.denied)
             || !self.required.is_empty()

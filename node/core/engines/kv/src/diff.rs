@@ -43,7 +43,8 @@ fn secrets(
     request: &Map<String, Value>,
     page: &mut SortedPage,
 ) -> Result<(), Error> {
-    let number = |name| fields::integer(request, name)?.map(|given| fields::not_negative(name, given)).transpose();
+    let number =
+        |name| fields::integer(request, name)?.map(|given| fields::not_negative(name, given)).transpose();
     let (old, new) = (find(ctx, acl, left)?, find(ctx, acl, right.unwrap_or(left))?);
     let newest = |secret: &Secret<'_>| secret.meta.as_ref().map_or(1, |meta| meta.newest_version());
     let new_number = number("with_version")?.unwrap_or_else(|| newest(&new));
@@ -51,11 +52,14 @@ fn secrets(
         (Some(number), _) => number,
         (None, Some(_)) => newest(&old),
         (None, None) if new_number > 1 => new_number - 1,
-        (None, None) => return Err(Error::invalid(format!("{} has no earlier version to compare with", old.shown()))),
+        (None, None) => {
+            return Err(Error::invalid(format!("{} has no earlier version to compare with", old.shown())));
+        }
     };
     for (secret, number) in [(&old, old_number), (&new, new_number)] {
         if !secret.is_readable(number, ctx.now_ms) {
-            let message = format!("version {number} of {} is deleted or destroyed, or never existed", secret.shown());
+            let message =
+                format!("version {number} of {} is deleted or destroyed, or never existed", secret.shown());
             return Err(Error::invalid(message));
         }
     }
@@ -99,25 +103,37 @@ fn folders(
                 unreadable += 1;
                 return Ok(ControlFlow::Continue(()));
             }
-            let mut sides = [Some(&secret), twin.as_ref()].map(|one| Some((one?, one?.readable_version(ctx.now_ms)?)));
+            let mut sides =
+                [Some(&secret), twin.as_ref()].map(|one| Some((one?, one?.readable_version(ctx.now_ms)?)));
             sides.swap(0, side);
             compare(ctx, acl, name, sides, page)?;
             Ok(ControlFlow::Continue(()))
         })?;
         if is_empty {
-            return Err(Error::invalid(format!("{} is no folder with secrets that you may list", location.shown())));
+            return Err(Error::invalid(format!(
+                "{} is no folder with secrets that you may list",
+                location.shown()
+            )));
         }
     }
-    Ok((unreadable > 0).then(|| format!("Secrets that you may not read on both sides are left out: {unreadable}")))
+    Ok((unreadable > 0)
+        .then(|| format!("Secrets that you may not read on both sides are left out: {unreadable}")))
 }
 
-fn compare(ctx: &Context<'_>, acl: &Acl, name: &str, sides: [Side<'_, '_>; 2], page: &mut SortedPage) -> Result<(), Error> {
+fn compare(
+    ctx: &Context<'_>,
+    acl: &Acl,
+    name: &str,
+    sides: [Side<'_, '_>; 2],
+    page: &mut SortedPage,
+) -> Result<(), Error> {
     let parse = |side: Side<'_, '_>| match side {
         Some((secret, number)) => WipedValue::parse(&secret.read(ctx, number)?),
         None => Ok(WipedValue(Value::Null)),
     };
     let (old, new) = (parse(sides[0])?, parse(sides[1])?);
-    let names: BTreeSet<&String> = [&old, &new].into_iter().filter_map(|side| side.0.as_object()).flat_map(Map::keys).collect();
+    let names: BTreeSet<&String> =
+        [&old, &new].into_iter().filter_map(|side| side.0.as_object()).flat_map(Map::keys).collect();
     let (mut added, mut removed, mut changed) = (Vec::new(), Vec::new(), Vec::new());
     for field in names {
         match (old.0.get(field), new.0.get(field)) {
@@ -127,7 +143,11 @@ fn compare(ctx: &Context<'_>, acl: &Acl, name: &str, sides: [Side<'_, '_>; 2], p
             _ => {}
         }
     }
-    if added.is_empty() && removed.is_empty() && changed.is_empty() && sides[0].is_some() == sides[1].is_some() {
+    if added.is_empty()
+        && removed.is_empty()
+        && changed.is_empty()
+        && sides[0].is_some() == sides[1].is_some()
+    {
         return Ok(());
     }
     let [from, to] = sides.map(|side| {
@@ -137,6 +157,9 @@ fn compare(ctx: &Context<'_>, acl: &Acl, name: &str, sides: [Side<'_, '_>; 2], p
         Some(json!({ "path": secret.shown(), "version": meta.map(|_| number), "written_by": author.map(|author| author.actor) }))
     });
     // The first page begins after the empty key.
-    page.add(format!("/{name}"), || json!({ "from": from, "to": to, "added": added, "removed": removed, "changed": changed }));
+    page.add(
+        format!("/{name}"),
+        || json!({ "from": from, "to": to, "added": added, "removed": removed, "changed": changed }),
+    );
     Ok(())
 }

@@ -61,7 +61,12 @@ pub(crate) fn put(
     stored::put(ctx, txn, &key(ctx, mount, path), "", &hour_ms, 0)
 }
 
-pub(crate) fn forget(ctx: &Context<'_>, txn: &mut Txn, mount: &Mount, path: &SecretPath) -> Result<(), Error> {
+pub(crate) fn forget(
+    ctx: &Context<'_>,
+    txn: &mut Txn,
+    mount: &Mount,
+    path: &SecretPath,
+) -> Result<(), Error> {
     let key = key(ctx, mount, path);
     if ctx.view.stamp(&key)?.is_some() {
         txn.delete(key);

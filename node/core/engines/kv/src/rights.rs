@@ -9,7 +9,11 @@ use crate::v2::Meta;
 
 /// `folder` is one of KV v2, such as `data`. KV v1 has one path for everything.
 fn api_path(mount: &Mount, folder: &str, path: &str) -> String {
-    if mount.is_versioned() { format!("{}{folder}/{path}", mount.path()) } else { format!("{}{path}", mount.path()) }
+    if mount.is_versioned() {
+        format!("{}{folder}/{path}", mount.path())
+    } else {
+        format!("{}{path}", mount.path())
+    }
 }
 
 fn right(operation: Operation, mount: &Mount, folder: &str, path: &SecretPath) -> Right {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use conclave_access::policy::Acl;
-use conclave_kernel::sorted_page::SortedPage;
+use conclave_kernel::sorted_page::{ROWS_MAX, SortedPage};
 use conclave_kernel::time::time_text;
 use conclave_kernel::{Context, Error, Mount, MountTable, Reply, fields};
 use serde::de::IgnoredAny;
@@ -36,13 +36,23 @@ impl<'a> Scope<'a> {
     }
 
     fn locations(&self) -> Vec<Location<'a>> {
-        let all = || self.table.iter().filter(|mount| mount.is_kv()).map(|mount| Location { mount, path: None }).collect();
+        let all = || {
+            self.table
+                .iter()
+                .filter(|mount| mount.is_kv())
+                .map(|mount| Location { mount, path: None })
+                .collect()
+        };
         let mut locations: Vec<_> = self.only.clone().map_or_else(all, |only| vec![only]);
         locations.retain(|location| self.acl.reaches_below(location.mount.path()));
         locations
     }
 
-    fn each(&self, ctx: &Context<'_>, mut visit: impl FnMut(Secret<'_>) -> Result<(), Error>) -> Result<(), Error> {
+    fn each(
+        &self,
+        ctx: &Context<'_>,
+        mut visit: impl FnMut(Secret<'_>) -> Result<(), Error>,
+    ) -> Result<(), Error> {
         self.locations().iter().try_for_each(|location| self.each_at(ctx, location, &mut visit))
     }
 
@@ -71,7 +81,8 @@ impl<'a> Scope<'a> {
         if text.is_empty() {
             return Err(Error::invalid("missing text"));
         }
-        let (mut page, has_text) = (SortedPage::of(request)?, |found: &str| found.to_lowercase().contains(&text));
+        let (mut page, has_text) =
+            (SortedPage::of(request)?, |found: &str| found.to_lowercase().contains(&text));
         self.each(ctx, |secret| {
             let mut field_names = Vec::new();
             let version = secret.readable_version(ctx.now_ms);
@@ -83,7 +94,8 @@ impl<'a> Scope<'a> {
             let labels = secret.meta.iter().flat_map(Meta::labels);
             let labels = labels.filter(|(name, label)| has_text(name) || has_text(label));
             // A read of the data returns custom metadata too.
-            let labels: BTreeMap<_, _> = labels.filter(|_| self.may_read(&secret, &["metadata", "data"])).collect();
+            let labels: BTreeMap<_, _> =
+                labels.filter(|_| self.may_read(&secret, &["metadata", "data"])).collect();
             let in_name = has_text(secret.path.as_str());
             if in_name || !field_names.is_empty() || !labels.is_empty() {
                 let path = secret.shown();
@@ -114,7 +126,9 @@ impl<'a> Scope<'a> {
             }
             let written_ms = secret.meta.as_ref().map(Meta::written_ms);
             ageless += u64::from(written_ms.is_none());
-            if written_before_ms.is_some_and(|before_ms| written_ms.is_none_or(|written_ms| written_ms > before_ms)) {
+            if written_before_ms
+                .is_some_and(|before_ms| written_ms.is_none_or(|written_ms| written_ms > before_ms))
+            {
                 return Ok(());
             }
             let read_ms = last_read::of(ctx, secret.mount, &secret.path)?;
@@ -127,7 +141,9 @@ impl<'a> Scope<'a> {
             let path = secret.shown();
             page.add(path.clone(), || {
                 let meta = secret.meta.as_ref();
-                let author = meta.filter(|_| self.may_read(&secret, &["metadata"])).and_then(|meta| meta.author(meta.newest_version()));
+                let author = meta
+                    .filter(|_| self.may_read(&secret, &["metadata"]))
+                    .and_then(|meta| meta.author(meta.newest_version()));
                 json!({
                     "path": path,
                     "version": meta.map(Meta::newest_version),
@@ -142,17 +158,25 @@ impl<'a> Scope<'a> {
         let (mut data, mut warnings) = (page.into_json("secrets"), Vec::new());
         let since = time_text(noted_since_ms / 1_000 * 1_000);
         if read_before_ms.is_some_and(|before_ms| before_ms < noted_since_ms) {
-            warnings.push(format!("Reads are noted only since {since}, so no secret is known to be unread for that long"));
+            warnings.push(format!(
+                "Reads are noted only since {since}, so no secret is known to be unread for that long"
+            ));
         }
         if written_before_ms.is_some() && ageless > 0 {
-            warnings.push(format!("Secrets in mounts without versions have no age, and are left out: {ageless}"));
+            warnings
+                .push(format!("Secrets in mounts without versions have no age, and are left out: {ageless}"));
         }
         data["reads_noted_since"] = since.into();
         Ok(Reply { warnings, ..Reply::json(&data) })
     }
 
     /// The secrets that one of `acls` lets read.
-    pub fn readable_by(&self, ctx: &Context<'_>, acls: &[Acl], request: &Map<String, Value>) -> Result<Value, Error> {
+    pub fn readable_by(
+        &self,
+        ctx: &Context<'_>,
+        acls: &[Acl],
+        request: &Map<String, Value>,
+    ) -> Result<Value, Error> {
         let mut page = SortedPage::of(request)?;
         self.each(ctx, |secret| {
             if acls.iter().any(|acl| rights::could_read(acl, secret.mount, &secret.path)) {
@@ -161,6 +185,18 @@ impl<'a> Scope<'a> {
             Ok(())
         })?;
         Ok(page.into_json("paths"))
+    }
+
+    /// The present paths of secrets that were moved, by each of their former ones.
+    pub fn moved(&self, ctx: &Context<'_>) -> Result<BTreeMap<String, Vec<String>>, Error> {
+        let (mut moved, mut rows) = (BTreeMap::<_, Vec<_>>::new(), 0..ROWS_MAX);
+        self.each(ctx, |secret| {
+            for (former, _) in secret.former_paths().iter().zip(&mut rows) {
+                moved.entry(former.clone()).or_default().push(secret.shown());
+            }
+            Ok(())
+        })?;
+        Ok(moved)
     }
 
     /// `sys/secrets/find-value`: the versions that hold a value, also deleted ones and those in the trash.
@@ -180,7 +216,8 @@ impl<'a> Scope<'a> {
                 false => ctx.barrier.token_mac(found.trim().as_bytes()) == mac,
             };
             let parsed = WipedValue::parse(text)?;
-            let fields = parsed.0.as_object().into_iter().flatten().filter(|(_, field)| has_text(field, &holds));
+            let fields =
+                parsed.0.as_object().into_iter().flatten().filter(|(_, field)| has_text(field, &holds));
             let names: Vec<&String> = fields.map(|(name, _)| name).collect();
             if !names.is_empty() {
                 let state = match (trash_id, is_readable) {
@@ -197,10 +234,15 @@ impl<'a> Scope<'a> {
             }
             Ok::<_, Error>(())
         };
-        let trashed_mounts = self.table.trashed.iter().map(|trashed| self.table.mount_of(trashed.record.clone()));
-        let trashed_mounts: Vec<Mount> = trashed_mounts.filter(|mount| mount.is_kv() && self.only.is_none()).collect();
-        let of_trash = trashed_mounts.iter().map(|mount| (Location { mount, path: None }, Some(mount.uuid())));
-        for (location, trash_id) in self.locations().into_iter().map(|location| (location, None)).chain(of_trash) {
+        let trashed_mounts =
+            self.table.trashed.iter().map(|trashed| self.table.mount_of(trashed.record.clone()));
+        let trashed_mounts: Vec<Mount> =
+            trashed_mounts.filter(|mount| mount.is_kv() && self.only.is_none()).collect();
+        let of_trash =
+            trashed_mounts.iter().map(|mount| (Location { mount, path: None }, Some(mount.uuid())));
+        for (location, trash_id) in
+            self.locations().into_iter().map(|location| (location, None)).chain(of_trash)
+        {
             self.each_at(ctx, &location, |secret| {
                 let mut versions = secret.stored_versions().into_iter();
                 versions.try_for_each(|number| look(&secret, number, &secret.read(ctx, number)?, trash_id))

@@ -14,6 +14,9 @@ use crate::v2::{Author, Meta};
 use crate::whole::WholeSecret;
 use crate::{v1, v2};
 
+/// Paths that a secret remembers having been moved from.
+const FORMER_PATHS_MAX: usize = 8;
+
 /// A secret, a folder or a whole mount.
 #[derive(Clone)]
 pub struct Location<'a> {
@@ -26,7 +29,8 @@ impl<'a> Location<'a> {
     /// Finds a path as people type it, without `data/`. The refusal does not say whether something else is mounted there.
     pub fn find(table: &'a MountTable, typed: &str) -> Result<Self, Error> {
         let found = table.resolve(typed.trim_start_matches('/')).filter(|(mount, _)| mount.is_kv());
-        let (mount, rest) = found.ok_or_else(|| Error::invalid(format!("{typed:?} is not in a key-value mount")))?;
+        let (mount, rest) =
+            found.ok_or_else(|| Error::invalid(format!("{typed:?} is not in a key-value mount")))?;
         Ok(Self { mount, path: crate::prefix_to_list(rest)? })
     }
 
@@ -36,6 +40,19 @@ impl<'a> Location<'a> {
 
     pub fn has_secrets(&self, ctx: &Context<'_>) -> Result<bool, Error> {
         Ok(self.each(ctx, None, |_| Ok(ControlFlow::Break(())))?.is_some())
+    }
+
+    /// Calls `visit` with the present path and each former one of the secrets at and below it that were moved.
+    pub fn each_former_path(
+        &self,
+        ctx: &Context<'_>,
+        mut visit: impl FnMut(&str, &str),
+    ) -> Result<(), Error> {
+        let moved = |secret: Secret<'_>| {
+            secret.former_paths().iter().for_each(|former| visit(&secret.shown(), former));
+            Ok(ControlFlow::Continue(()))
+        };
+        self.each(ctx, None, moved).map(drop)
     }
 
     /// The rest of a path at or below this one, without a leading slash.
@@ -48,7 +65,9 @@ impl<'a> Location<'a> {
     /// The reverse of [`Location::relative`].
     pub(crate) fn join(&self, relative: &str) -> Result<SecretPath, Error> {
         match (&self.path, relative) {
-            (None, "") => Err(Error::invalid(format!("{} is a mount: add the secret's name", self.mount.path()))),
+            (None, "") => {
+                Err(Error::invalid(format!("{} is a mount: add the secret's name", self.mount.path())))
+            }
             (None, _) => crate::path_to_change(relative),
             (Some(own), "") => Ok(own.clone()),
             (Some(own), _) => crate::path_to_change(&format!("{}/{relative}", own.as_str())),
@@ -96,7 +115,11 @@ pub(crate) struct Secret<'a> {
 impl<'a> Secret<'a> {
     pub(crate) fn find(ctx: &Context<'_>, mount: &'a Mount, path: SecretPath) -> Result<Option<Self>, Error> {
         if mount.is_versioned() {
-            return Ok(v2::whole::meta(ctx, mount, &path)?.map(|meta| Self { mount, path, meta: Some(meta) }));
+            return Ok(v2::whole::meta(ctx, mount, &path)?.map(|meta| Self {
+                mount,
+                path,
+                meta: Some(meta),
+            }));
         }
         let key = Address::of(ctx.barrier, Kind::KvV1, mount.uuid(), &path).key;
         Ok(ctx.view.stamp(&key)?.map(|_| Self { mount, path, meta: None }))
@@ -110,6 +133,19 @@ impl<'a> Secret<'a> {
 
     pub(crate) fn shown(&self) -> String {
         format!("{}{}", self.mount.path(), self.path.as_str())
+    }
+
+    pub(crate) fn former_paths(&self) -> &[String] {
+        self.meta.as_ref().map_or(&[], |meta| &meta.former_paths)
+    }
+
+    /// Notes in `whole`, which is this secret's content, that it leaves this path.
+    pub(crate) fn note_move(&self, whole: &mut WholeSecret) {
+        let (Some(mut meta), shown) = (self.meta.clone(), self.shown()) else { return };
+        meta.former_paths.retain(|former| *former != shown);
+        meta.former_paths.push(shown);
+        meta.former_paths.drain(..meta.former_paths.len().saturating_sub(FORMER_PATHS_MAX));
+        whole.metadata = Some(meta.to_payload());
     }
 
     /// The version that a read returns.
@@ -134,7 +170,8 @@ impl<'a> Secret<'a> {
                 return Ok(stored.payload);
             }
         }
-        let found = v1::export(ctx, self.mount, &self.path)?.and_then(|mut whole| whole.versions.remove(&number));
+        let found =
+            v1::export(ctx, self.mount, &self.path)?.and_then(|mut whole| whole.versions.remove(&number));
         found.ok_or_else(|| Error::Corrupt("a version that the metadata lists has no record".to_owned()))
     }
 
@@ -177,7 +214,10 @@ impl<'a> Secret<'a> {
         }
         let newest = self.readable_version(ctx.now_ms).and_then(|number| whole.versions.get(&number));
         let newest = newest.ok_or_else(|| {
-            Error::invalid(format!("the newest version of {} is deleted, and the target keeps no versions", self.shown()))
+            Error::invalid(format!(
+                "the newest version of {} is deleted, and the target keeps no versions",
+                self.shown()
+            ))
         })?;
         v1::create(ctx, txn, target, newest)
     }

@@ -9,6 +9,7 @@ use std::ops::ControlFlow;
 use conclave_access::policy::Acl;
 use conclave_kernel::plan::Requester;
 use conclave_kernel::{Context, Error, MountTable, Plan, Reply, View, fields};
+use conclave_proto::duration;
 use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
 use serde::Serialize;
@@ -152,7 +153,10 @@ impl<'a> Transfer<'a> {
                 break;
             }
             let Some(path) = self.check(ctx, secret)? else { continue };
-            let whole = self.at_source(ctx, |ctx| secret.export(ctx))?;
+            let mut whole = self.at_source(ctx, |ctx| secret.export(ctx))?;
+            if self.moves {
+                secret.note_move(&mut whole);
+            }
             secret.copy_to(ctx, &mut txn, (self.target.mount, &path), &whole, &author)?;
             if self.moves {
                 if let Some(hour_ms) = last_read::of(ctx, secret.mount, &secret.path)? {
@@ -173,8 +177,14 @@ impl<'a> Transfer<'a> {
     pub fn warning(&self) -> Option<String> {
         let loses_history =
             self.source.mount.is_versioned() && !self.target.mount.is_versioned() && !self.moves;
-        loses_history
-            .then(|| format!("{} keeps no versions: it gets only the newest", self.target.mount.path()))
+        let target = self.target.mount;
+        if loses_history {
+            return Some(format!("{} keeps no versions: it gets only the newest", target.path()));
+        }
+        let after_s = target.kv_config().delete_version_after_s;
+        (target.is_versioned() && after_s > 0).then(|| {
+            format!("{} deletes versions after {}: these as well", target.path(), duration::format_s(after_s))
+        })
     }
 
     fn at_source<T>(&self, ctx: &mut Context<'_>, read: impl FnOnce(&Context<'_>) -> T) -> T {
@@ -325,6 +335,9 @@ impl<'a> Transfer<'a> {
         let shown = self.source.shown();
         Error::invalid(match (self.backup, self.selection) {
             (Some(_), _) => format!("the backup has no secret at or below {shown}"),
+            (None, _) if self.source.path.as_ref().is_some_and(|path| path.as_str().starts_with("data/")) => {
+                format!("there is no secret at {shown}: write its path without data/")
+            }
             (None, Selection::Secret) => {
                 format!("there is no secret at {shown}: for a folder, use -recursive")
             }

@@ -11,10 +11,10 @@ use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
 use serde_json::{Map, Value, json};
 
+use crate::rights;
 use crate::store::{Location, Secret};
 use crate::trashed::{self, Entry};
 use crate::v2::Author;
-use crate::rights;
 
 /// A batch ends with so many paths, or with the one that brings it to so many bytes.
 const BATCH_PATHS: usize = 256;
@@ -95,21 +95,34 @@ impl<'a> Selection<'a> {
                 break;
             }
             let Some(entry) = entries.last() else { continue };
-            let whole = entry.value.load(ctx, self.source.mount)?;
+            let mut whole = entry.value.load(ctx, self.source.mount)?;
             let secret = Secret::of_whole(self.source.mount, path.clone(), &whole)?;
             let new_path = target.join(self.source.relative(path).unwrap_or_default())?;
+            if target.mount.uuid() != self.source.mount.uuid() || new_path != *path {
+                secret.note_move(&mut whole);
+            }
             rights::require_copy(self.acl, &secret, (target.mount, &new_path), ctx.now_ms)?;
             if secret.meta.is_some() && !target.mount.is_versioned() {
-                return Err(Error::invalid(format!("{} keeps no versions: choose another target", target.mount.path())));
+                return Err(Error::invalid(format!(
+                    "{} keeps no versions: choose another target",
+                    target.mount.path()
+                )));
             }
             match Secret::find(ctx, target.mount, new_path.clone())? {
                 Some(_) if self.is_recursive => in_use += 1,
                 Some(existing) => {
-                    let message = format!("{} is in use: restore it to another path, with -to", existing.shown());
+                    let message =
+                        format!("{} is in use: restore it to another path, with -to", existing.shown());
                     return Err(Error::invalid(message));
                 }
                 None => {
-                    secret.copy_to(ctx, &mut txn, (target.mount, &new_path), &whole, &Author::of(requester))?;
+                    secret.copy_to(
+                        ctx,
+                        &mut txn,
+                        (target.mount, &new_path),
+                        &whole,
+                        &Author::of(requester),
+                    )?;
                     trashed::remove(ctx, &mut txn, self.source.mount, path, entry);
                     (restored, bytes) = (restored + 1, bytes + whole.bytes);
                 }
@@ -156,15 +169,22 @@ impl<'a> Selection<'a> {
             _ if self.is_recursive => {
                 let folder = (mount, self.source.path.as_ref());
                 next = trashed::each(ctx, folder, self.from.as_deref(), |path, entries| {
-                    if rights::may_name(self.acl, mount, &path) { add(path, entries) } else { Ok(ControlFlow::Continue(())) }
+                    if rights::may_name(self.acl, mount, &path) {
+                        add(path, entries)
+                    } else {
+                        Ok(ControlFlow::Continue(()))
+                    }
                 })?;
             }
             Some(path) => drop(add(path.clone(), trashed::at(ctx, mount, path)?)?),
             None => {}
         }
         if selected.is_empty() && self.from.is_none() {
-            let (shown, hint) = (self.source.shown(), if self.is_recursive { "" } else { ". For a folder, use -recursive" });
-            return Err(Error::invalid(format!("the trash has nothing at {shown}: see 'conclave trash list'{hint}")));
+            let (shown, hint) =
+                (self.source.shown(), if self.is_recursive { "" } else { ". For a folder, use -recursive" });
+            return Err(Error::invalid(format!(
+                "the trash has nothing at {shown}: see 'conclave trash list'{hint}"
+            )));
         }
         Ok((selected, next))
     }

@@ -47,7 +47,9 @@ pub(crate) fn keep(
     };
     let (secret, id) = (load(ctx)?, new_uuid(ctx));
     let mut records = Vec::new();
-    for (number, payload) in secret.metadata.iter().map(|payload| (&METADATA, payload)).chain(&secret.versions) {
+    for (number, payload) in
+        secret.metadata.iter().map(|payload| (&METADATA, payload)).chain(&secret.versions)
+    {
         let key = version_key(ctx, mount, &id, *number);
         let sealed = ctx.barrier.seal(&key, "", payload, ctx.rng)?;
         txn.put_until(key, sealed, purge_ms);
@@ -73,7 +75,8 @@ pub(crate) fn each(
     let mut cursor = ctx.view.cursor();
     while let Some((key, record)) = cursor.seek(&from)?.filter(|(key, _)| key.starts_with(&prefix)) {
         let of_path = parent_key(&key).ok_or_else(stored::unknown)?;
-        let path = SecretPath::parse(&ctx.barrier.open(&key, &record.sealed)?.path).map_err(|_| stored::unknown())?;
+        let path = SecretPath::parse(&ctx.barrier.open(&key, &record.sealed)?.path)
+            .map_err(|_| stored::unknown())?;
         let entries = entries_below(ctx, of_path)?;
         if !entries.is_empty() && visit(path, entries)?.is_break() {
             return Ok(Some(of_path.to_vec()));
@@ -110,7 +113,8 @@ impl Entry {
         let mut secret = WholeSecret::default();
         for number in &self.records {
             let found = records::read(ctx, &version_key(ctx, mount, &self.id, *number))?;
-            let found = found.ok_or_else(|| Error::Corrupt("a version in the trash has no record".to_owned()))?;
+            let found =
+                found.ok_or_else(|| Error::Corrupt("a version in the trash has no record".to_owned()))?;
             match *number {
                 METADATA => secret.metadata = Some(found.payload),
                 number => secret.add(ctx, number, found.payload)?,
@@ -120,7 +124,13 @@ impl Entry {
     }
 }
 
-pub(crate) fn remove(ctx: &Context<'_>, txn: &mut Txn, mount: &Mount, path: &SecretPath, entry: &Stored<Entry>) {
+pub(crate) fn remove(
+    ctx: &Context<'_>,
+    txn: &mut Txn,
+    mount: &Mount,
+    path: &SecretPath,
+    entry: &Stored<Entry>,
+) {
     let Entry { id, records, .. } = &entry.value;
     let key = entry_key(ctx, mount, path, id);
     txn.require(key.clone(), entry.revision);
@@ -129,7 +139,8 @@ pub(crate) fn remove(ctx: &Context<'_>, txn: &mut Txn, mount: &Mount, path: &Sec
 }
 
 fn entry_key(ctx: &Context<'_>, mount: &Mount, path: &SecretPath, id: &str) -> Vec<u8> {
-    ctx.barrier.key(Kind::TrashedSecret, std::iter::once(mount.uuid()).chain(path.segments()).chain([MARK, id]))
+    ctx.barrier
+        .key(Kind::TrashedSecret, std::iter::once(mount.uuid()).chain(path.segments()).chain([MARK, id]))
 }
 
 fn version_key(ctx: &Context<'_>, mount: &Mount, id: &str, number: u64) -> Vec<u8> {

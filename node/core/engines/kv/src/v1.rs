@@ -124,7 +124,12 @@ fn delete(context: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
 }
 
 /// Deletes a secret for good. Returns whether there is one.
-pub(crate) fn remove(context: &Context<'_>, txn: &mut Txn, mount: &Mount, path: &SecretPath) -> Result<bool, Error> {
+pub(crate) fn remove(
+    context: &Context<'_>,
+    txn: &mut Txn,
+    mount: &Mount,
+    path: &SecretPath,
+) -> Result<bool, Error> {
     let key = address(context, mount, path.clone()).key;
     let Some(stamp) = context.view.stamp(&key)? else { return Ok(false) };
     mount.check_deletable(path.as_str())?;
@@ -134,8 +139,14 @@ pub(crate) fn remove(context: &Context<'_>, txn: &mut Txn, mount: &Mount, path: 
     Ok(true)
 }
 
-pub(crate) fn export(context: &Context<'_>, mount: &Mount, path: &SecretPath) -> Result<Option<WholeSecret>, Error> {
-    let Some(stored) = records::read(context, &address(context, mount, path.clone()).key)? else { return Ok(None) };
+pub(crate) fn export(
+    context: &Context<'_>,
+    mount: &Mount,
+    path: &SecretPath,
+) -> Result<Option<WholeSecret>, Error> {
+    let Some(stored) = records::read(context, &address(context, mount, path.clone()).key)? else {
+        return Ok(None);
+    };
     let mut whole = WholeSecret::default();
     whole.add(context, 1, Zeroizing::new(Secret::decode(stored.payload)?.json_text().to_vec()))?;
     Ok(Some(whole))
@@ -150,7 +161,8 @@ pub(crate) fn create(
 ) -> Result<(), Error> {
     let parsed = WipedValue::parse(json_text)?;
     let fields = parsed.0.as_object().filter(|fields| !fields.is_empty());
-    let fields = fields.ok_or_else(|| Error::invalid("a mount without versions cannot have a secret without fields"))?;
+    let fields = fields
+        .ok_or_else(|| Error::invalid("a mount without versions cannot have a secret without fields"))?;
     let address = address(context, mount, path.clone());
     txn.require(address.key.clone(), 0);
     records::put(context, txn, &address, &Secret::encode(fields)).map_err(crate::of_secret)

@@ -20,7 +20,12 @@ pub(crate) struct WholeSecret {
 }
 
 impl WholeSecret {
-    pub(crate) fn add(&mut self, ctx: &Context<'_>, number: u64, text: Zeroizing<Vec<u8>>) -> Result<(), Error> {
+    pub(crate) fn add(
+        &mut self,
+        ctx: &Context<'_>,
+        number: u64,
+        text: Zeroizing<Vec<u8>>,
+    ) -> Result<(), Error> {
         self.bytes += text.len();
         if self.bytes > BYTES_MAX {
             return Err(Error::TooLarge(format!(

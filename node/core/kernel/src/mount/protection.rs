@@ -8,7 +8,9 @@ impl Mount {
     pub fn check_deletable(&self, secret: &str) -> Result<(), Error> {
         let covers = |protected: &&String| {
             !protected.is_empty()
-                && secret.strip_prefix(*protected).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+                && secret
+                    .strip_prefix(*protected)
+                    .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
         };
         self.record.protected.iter().find(covers).map_or(Ok(()), |protected| {
             let path = format!("{}{protected}", self.path());

@@ -282,7 +282,7 @@ impl Part<'_> {
             })
             .await?;
         }
-        let warning = "The mount is as it was in the backup: what was changed or used up since, such as passwords and secret IDs, \
+        let warning = "The mount is as it was in the backup: what was changed or used up since, such as users, passwords and secret IDs, \
                        is as it was then. Its leases and tokens stay ended";
         let warnings = Vec::from_iter((!self.mount.is_kv()).then(|| warning.to_owned()));
         Ok(Restored {

@@ -5,7 +5,7 @@ use conclave_kernel::{Context, Error, Mount, MountTable, Plan, Query, Reply, fie
 use conclave_proto::duration;
 use serde_json::{Map, Value, json};
 
-use super::{event, metadata_fields};
+use super::{Meta, event, metadata_fields};
 
 const KNOWN_PARAMETERS: [&str; 4] =
     ["cas_required", "delete_version_after", "max_versions", "metadata_cas_required"];
@@ -38,6 +38,12 @@ pub(super) fn write(
     }
     if config == *mount.kv_config() {
         return Ok(Reply::no_content().into());
+    }
+    let (earlier, plain) = (mount.kv_config(), Meta::new(0));
+    // A negative duration has overruled those of all secrets, which would count again.
+    let lifts_overruling = earlier.delete_version_after_s < 0 && config.delete_version_after_s >= 0;
+    if lifts_overruling || plain.keeps_less(&config, (&plain, earlier)) {
+        mount.record.protected.iter().try_for_each(|path| mount.check_deletable(path))?;
     }
     let mut table = MountTable::load(context.view, context.barrier)?;
     table.change(mount.uuid(), |mount| mount.set_kv_config(config))?;

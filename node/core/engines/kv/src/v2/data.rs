@@ -6,8 +6,8 @@ use conclave_proto::path::SecretPath;
 use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 
-use super::{Author, Slot};
 use super::meta::{Meta, VersionJson};
+use super::{Author, Slot};
 use crate::records;
 
 /// The parameters that all methods of `data/` know: Vault describes the fields of a path once for
@@ -77,7 +77,8 @@ pub(super) fn write(
     let slot = Slot::load(context, mount, path)?;
     let current_version = slot.meta.as_ref().map_or(0, |meta| meta.current_version);
     Meta::check_cas(current_version, cas_is_required(mount, slot.meta.as_ref()), cas)?;
-    let mut plan = put_version(context, slot, &JsonText::of(data).into_bytes(), &Author::of(request.requester))?;
+    let mut plan =
+        put_version(context, slot, &JsonText::of(data).into_bytes(), &Author::of(request.requester))?;
     plan.reply.warnings = body_warnings(request);
     Ok(plan)
 }

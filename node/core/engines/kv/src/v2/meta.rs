@@ -56,6 +56,9 @@ pub(crate) struct Meta {
     /// [`Authors`], encoded: reads of data do not need them. Earlier releases drop the field.
     #[prost(bytes = "vec", tag = "14")]
     authors: Vec<u8>,
+    /// The paths that it was moved from, each with its mount, the newest last: the audit log knows earlier readers by these.
+    #[prost(string, repeated, tag = "15")]
+    pub(crate) former_paths: Vec<String>,
 }
 
 /// The metadata of one version.
@@ -235,6 +238,13 @@ impl Meta {
             (own_s, mount_s) => own_s.min(mount_s),
         };
         Some(now_ms.saturating_add(u64::try_from(after_s).ok()?.saturating_mul(1_000)))
+    }
+
+    /// Whether versions would go sooner than with the `earlier` settings.
+    pub(super) fn keeps_less(&self, config: &KvConfig, earlier: (&Self, &KvConfig)) -> bool {
+        let lasts_ms = |meta: &Self, config| meta.deletion_of_version_made(0, config).unwrap_or(u64::MAX);
+        self.versions_to_keep(config) < earlier.0.versions_to_keep(earlier.1)
+            || lasts_ms(self, config) < lasts_ms(earlier.0, earlier.1)
     }
 
     /// Checks a caller's expectation of the current version; a new secret has version 0.

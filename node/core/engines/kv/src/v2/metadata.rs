@@ -75,8 +75,12 @@ fn change(
 ) -> Result<Plan, Error> {
     let config = slot.mount.kv_config();
     check_metadata_cas(slot.meta.as_ref(), config, changes.metadata_cas)?;
-    let mut meta = slot.meta.take().unwrap_or_else(|| Meta::new(context.now_ms));
+    let earlier = slot.meta.take();
+    let mut meta = earlier.clone().unwrap_or_else(|| Meta::new(context.now_ms));
     apply(changes, &mut meta)?;
+    if earlier.is_some_and(|earlier| meta.keeps_less(config, (&earlier, config))) {
+        slot.mount.check_deletable(slot.path.as_str())?;
+    }
     meta.metadata_version += 1;
     meta.updated_ms = context.now_ms;
     let mut txn = slot.txn(context)?;
@@ -163,7 +167,9 @@ pub(super) fn list(
     }
     if excludes_deleted {
         let is_deleted = |meta: Meta| meta.readable_version(context.now_ms).is_none();
-        names.retain(|_, payload| !payload.as_ref().is_some_and(|meta| Meta::from_payload(meta).is_ok_and(is_deleted)));
+        names.retain(|_, payload| {
+            !payload.as_ref().is_some_and(|meta| Meta::from_payload(meta).is_ok_and(is_deleted))
+        });
     }
     while limit.is_some_and(|limit| names.len() > limit) {
         names.pop_last();

@@ -6,9 +6,9 @@ use conclave_kernel::{Context, Error, Mount, Plan, Request};
 use conclave_proto::path::SecretPath;
 use serde_json::{Map, Value};
 
-use crate::wiped::{WipedValue, wipe};
 use super::meta::{Meta, VersionJson};
 use super::{Slot, data, event};
+use crate::wiped::{WipedValue, wipe};
 
 pub(super) fn patch(
     context: &mut Context<'_>,
@@ -28,7 +28,12 @@ pub(super) fn patch(
     let stored = data::read_version(context, &slot, current.number)?;
     let mut merged = WipedValue::parse(&stored.payload)?;
     merge(&mut merged.0, patch);
-    let (mut plan, meta) = data::next_version(context, slot, &JsonText::of(&merged.0).into_bytes(), &super::Author::of(request.requester))?;
+    let (mut plan, meta) = data::next_version(
+        context,
+        slot,
+        &JsonText::of(&merged.0).into_bytes(),
+        &super::Author::of(request.requester),
+    )?;
     let versions = (meta.current_version, meta.oldest_version);
     event::announce_patch(context, &mut plan.txn, mount, ("data", path), versions)?;
     plan.reply.warnings = data::body_warnings(request);

@@ -6,8 +6,8 @@ use conclave_proto::path::SecretPath;
 use serde_json::{Map, Value};
 
 use super::meta::VersionJson;
-use crate::wiped::WipedValue;
 use super::{Slot, data};
+use crate::wiped::WipedValue;
 
 const KNOWN_PARAMETERS: [&str; 3] = ["depth", "path", "version"];
 

@@ -14,7 +14,11 @@ pub(crate) fn meta(ctx: &Context<'_>, mount: &Mount, path: &SecretPath) -> Resul
     Ok(Slot::load(ctx, mount, path)?.meta)
 }
 
-pub(crate) fn export(ctx: &Context<'_>, mount: &Mount, path: &SecretPath) -> Result<Option<WholeSecret>, Error> {
+pub(crate) fn export(
+    ctx: &Context<'_>,
+    mount: &Mount,
+    path: &SecretPath,
+) -> Result<Option<WholeSecret>, Error> {
     let slot = Slot::load(ctx, mount, path)?;
     let Some(meta) = &slot.meta else { return Ok(None) };
     let mut whole = WholeSecret { metadata: Some(meta.to_payload()), ..WholeSecret::default() };
@@ -57,7 +61,12 @@ pub(crate) fn create(
 }
 
 /// Deletes a secret for good. Returns whether there is one.
-pub(crate) fn remove(ctx: &mut Context<'_>, txn: &mut Txn, mount: &Mount, path: &SecretPath) -> Result<bool, Error> {
+pub(crate) fn remove(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    mount: &Mount,
+    path: &SecretPath,
+) -> Result<bool, Error> {
     let slot = Slot::load(ctx, mount, path)?;
     let Some(meta) = &slot.meta else { return Ok(false) };
     mount.check_deletable(path.as_str())?;

@@ -15,8 +15,8 @@ use serde_json::{Map, Value, json};
 
 use super::steps::Target;
 use super::{NOT_THERE, Rotation, item, load, name_of, put, webhook};
-use crate::v2::patch::WipedValue;
 use crate::v2::{Slot, data};
+use crate::wiped::WipedValue;
 
 /// The rotator's name.
 const DATABASE: &str = "database";

@@ -10,7 +10,8 @@ use serde_json::{Map, Value, json};
 use zeroize::Zeroizing;
 
 use super::settings::Settings;
-use crate::v2::patch::{WipedValue, merge};
+use crate::v2::patch::merge;
+use crate::wiped::WipedValue;
 
 /// Longest reason of a receiver that is kept, in characters.
 const REASON_CHARACTERS_MAX: usize = 300;
