@@ -6,7 +6,6 @@ use std::process::Command;
 use conclave_kernel::Barrier;
 use conclave_kernel::crypto::{Keyring, Kind};
 use conclave_node::backup::{self, Meta};
-use conclave_storage::format;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
@@ -75,14 +74,7 @@ async fn a_lost_cluster_comes_back_in_a_new_one_and_all_its_nodes_serve() {
     assert!(status == 400 && errors.contains("snapshot-force"), "{status} {errors}");
     assert_eq!(cluster.get(1, "own").await.as_deref(), Some("new"), "nothing was changed");
 
-    // All nodes must be present until all are known to run this release.
-    eventually("the data is marked as this release's", async || {
-        let stored =
-            |node: usize| std::fs::read_to_string(cluster.nodes[node].data_dir.join("FORMAT")).unwrap();
-        let newest = format!("storage {}", format::READ.end());
-        (0..3).all(|node| stored(node).contains(&newest))
-    })
-    .await;
+    cluster.wait_for_newest_format().await;
     // One node is away during the restore, and one ends before it has the keys.
     let away = cluster.follower().await;
     cluster.kill(away).await;

@@ -369,6 +369,15 @@ impl Cluster {
     }
 
     /// The node's log, for a failing test and for looking for what must not be in it.
+    /// Until a node knows that all run this release, it refuses what is new in it while one of them is away.
+    pub async fn wait_for_newest_format(&self) {
+        let newest = format!("storage {}", conclave_storage::format::READ.end());
+        let is_marked = |node: &Node| {
+            std::fs::read_to_string(node.data_dir.join("FORMAT")).is_ok_and(|text| text.contains(&newest))
+        };
+        eventually("the data is marked as this release's", async || self.nodes.iter().all(is_marked)).await;
+    }
+
     pub fn log_of(&self, node: usize) -> String {
         std::fs::read_to_string(&self.nodes[node].log).unwrap_or_default()
     }

@@ -311,6 +311,7 @@ async fn a_move_loses_nothing_when_the_leader_dies() {
         cluster.call(leader, "POST", "sys/secrets/copy/secret/seed", request).await.expect(200);
     }
     let all = root.json("conclave kv scan secret/from").await;
+    cluster.wait_for_newest_format().await;
     let line = "conclave kv mv -recursive secret/from secret/to";
     let kill = async {
         let has_begun = async || {
@@ -366,7 +367,7 @@ async fn a_part_of_a_backup_overwrites_nothing() {
 async fn neither_settings_nor_moves_nor_the_trash_undo_a_safeguard() {
     let cluster = Cluster::start(1);
     let shell = Shell::new(&cluster, 0, &cluster.root_token);
-    shell.run("conclave audit enable file file_path=$PWD/audit.log").await;
+    shell.run("conclave audit enable file file_path=audit.log").await;
 
     shell.run("conclave kv put secret/kept/a v=1; conclave protect secret/kept").await;
     for tightening in [
