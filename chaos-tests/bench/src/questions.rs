@@ -151,7 +151,11 @@ async fn fill(cluster: &Cluster, sizes: QuestionSizes) -> anyhow::Result<u64> {
         );
         (format!("sys/policies/acl/team-{team}"), json!({ "policy": rules }))
     };
-    put_at_all(cluster, "policies", teams, policy).await?;
+    // All writes of policies change one record, so many at once would only conflict with each other.
+    say(format_args!("Conclave: creating {teams} policies"));
+    for (path, body) in (0..teams).map(policy) {
+        api.put(&path, &body).await?;
+    }
     let role = |team: u64| {
         let name = format!("team-{team}");
         let role = json!({
