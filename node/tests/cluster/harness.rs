@@ -368,7 +368,6 @@ impl Cluster {
         .await;
     }
 
-    /// The node's log, for a failing test and for looking for what must not be in it.
     /// Until a node knows that all run this release, it refuses what is new in it while one of them is away.
     pub async fn wait_for_newest_format(&self) {
         let newest = format!("storage {}", conclave_storage::format::READ.end());
@@ -378,6 +377,7 @@ impl Cluster {
         eventually("the data is marked as this release's", async || self.nodes.iter().all(is_marked)).await;
     }
 
+    /// The node's log, for a failing test and for looking for what must not be in it.
     pub fn log_of(&self, node: usize) -> String {
         std::fs::read_to_string(&self.nodes[node].log).unwrap_or_default()
     }

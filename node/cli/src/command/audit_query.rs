@@ -6,6 +6,7 @@ use conclave_toolkit::failure::Failure;
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Map, Value, json};
 
+use super::pages::items;
 use crate::local::AuditSearch;
 use crate::output::{Report, table};
 use crate::session::Session;
@@ -14,6 +15,8 @@ use crate::terminal::{Progress, printable};
 /// The members of a request in the JSON that a search of files prints.
 const FILE_MEMBERS: [&str; 8] =
     ["time", "who", "entity_id", "operation", "path", "from", "result", "request_id"];
+/// The most rows that the server returns.
+pub const ROWS_MAX: u64 = 50_000;
 const TRUNCATED: &str = "older requests are not shown: raise -limit, or narrow the search with -since";
 
 #[derive(Args)]
@@ -81,8 +84,8 @@ pub fn coverage(data: &Value) -> (String, Vec<String>) {
     };
     let truncated =
         (data["truncated"] == true).then(|| "the audit logs have more rows than are shown".to_owned());
-    let moved = match list(&data["former_paths"]) {
-        _ if list(&data["nodes"]).is_empty() => None,
+    let moved = match items(&data["former_paths"]) {
+        _ if items(&data["nodes"]).is_empty() => None,
         [] => None,
         [only] => Some(format!("Searched the former path too: {}\n", text(only))),
         [first, others @ ..] => {
@@ -90,15 +93,15 @@ pub fn coverage(data: &Value) -> (String, Vec<String>) {
         }
     };
     (
-        list(&data["nodes"]).iter().map(covered).chain(moved).collect(),
-        list(&data["lacking"]).iter().map(lacks).chain(truncated).collect(),
+        items(&data["nodes"]).iter().map(covered).chain(moved).collect(),
+        items(&data["lacking"]).iter().map(lacks).chain(truncated).collect(),
     )
 }
 
 fn of_cluster(data: &Value) -> Result<Report, Failure> {
     let (covered, mut warnings) = coverage(data);
     // An empty table would read as "nobody".
-    if covered.is_empty() && list(&data["requests"]).is_empty() && list(&data["summary"]).is_empty() {
+    if covered.is_empty() && items(&data["requests"]).is_empty() && items(&data["summary"]).is_empty() {
         return Err(Failure::refused(format!("no audit log could be searched:\n{}", warnings.join("\n"))));
     }
     let row = |row: &Value| {
@@ -106,7 +109,7 @@ fn of_cluster(data: &Value) -> Result<Report, Failure> {
             ["node", "operation", "path", "version", "from", "result"].map(|name| text(&row[name]));
         [time(&row["time"]), node, who(row), operation, path, version, from, result]
     };
-    let rows: Vec<_> = list(&data["requests"]).iter().map(row).collect();
+    let rows: Vec<_> = items(&data["requests"]).iter().map(row).collect();
     let shown = match summary(data) {
         Some(summary) => summary,
         None if rows.is_empty() => "No such requests were found.\n".to_owned(),
@@ -125,7 +128,7 @@ fn of_cluster(data: &Value) -> Result<Report, Failure> {
 }
 
 fn of_files(data: &Value, has_name: bool) -> Report {
-    let requests = list(&data["requests"]);
+    let requests = items(&data["requests"]);
     let row = |row: &Value| {
         let [who, operation, path, from, result] = ["who", "operation", "path", "from", "result"]
             .map(|name| printable(row[name].as_str().unwrap_or_default()));
@@ -160,7 +163,7 @@ fn summary(data: &Value) -> Option<String> {
         let [path, version, count] = ["path", "version", "count"].map(|name| text(&row[name]));
         [path, version, who(row), count, time(&row["first"]), time(&row["last"])]
     };
-    let rows: Vec<_> = list(&data["summary"]).iter().map(row).collect();
+    let rows: Vec<_> = items(&data["summary"]).iter().map(row).collect();
     (!rows.is_empty())
         .then(|| table::columns(["Path", "Version", "Who", "Requests", "First (UTC)", "Last (UTC)"], &rows))
 }
@@ -171,10 +174,6 @@ pub fn who(row: &Value) -> String {
         Value::Null => text(&row["who"]),
         owner => format!("{} ({})", text(&row["who"]), text(owner)),
     }
-}
-
-fn list(value: &Value) -> &[Value] {
-    value.as_array().map_or(&[], Vec::as_slice)
 }
 
 fn text(value: &Value) -> String {

@@ -15,8 +15,6 @@ use crate::terminal::{self, Progress};
 
 /// The server has locked the person out, and has more to remove.
 const STATUS_UNFINISHED: u16 = 202;
-/// The most rows that an audit query returns.
-const READS_MAX: u64 = 50_000;
 
 #[derive(Subcommand)]
 pub enum Identity {
@@ -89,7 +87,7 @@ async fn add_reads(answer: &mut Pages, name: &str, client: &Client) -> String {
     let callers: Vec<String> = [entity].into_iter().chain(merged).map(str::to_owned).collect();
     let (mut reads, mut seen, mut covered) = (Vec::new(), BTreeSet::new(), String::new());
     for by in callers {
-        let request = json!({ "by": by, "reads": true, "summary": true, "limit": READS_MAX });
+        let request = json!({ "by": by, "reads": true, "summary": true, "limit": audit_query::ROWS_MAX });
         let data = match audit_query::ask(client, &request).await {
             Ok(data) => data,
             Err(failure) => {
@@ -114,8 +112,7 @@ async fn add_reads(answer: &mut Pages, name: &str, client: &Client) -> String {
 /// Nothing ties orphan tokens and secret IDs to who made them, so only the audit log knows. Its failure was reported already.
 async fn credentials_warning(data: &Value, name: &str, client: &Client) -> Option<String> {
     let by = data["entity_id"].as_str().unwrap_or(name);
-    let request =
-        json!({ "by": by, "paths": ["auth/"], "operation": "write", "summary": true, "limit": READS_MAX });
+    let request = json!({ "by": by, "paths": ["auth/"], "operation": "write", "summary": true, "limit": audit_query::ROWS_MAX });
     let found = audit_query::ask(client, &request).await.ok()?;
     let paths = items(&found["summary"]).iter().filter_map(|row| row["path"].as_str());
     let paths: BTreeSet<_> =

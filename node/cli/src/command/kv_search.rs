@@ -14,9 +14,6 @@ use crate::input;
 use crate::output::{Report, table};
 use crate::terminal::printable;
 
-/// Rows of the audit query: the server's maximum.
-const READERS_MAX: u64 = 50_000;
-
 #[derive(Args)]
 pub struct Search {
     /// Text to look for, in upper or lower case
@@ -151,7 +148,7 @@ fn readers_request(rows: &[Value]) -> Value {
     let paths: Vec<&str> = versions.keys().copied().collect();
     // In a mount without versions, every read counts.
     versions.retain(|_, numbers| !numbers.is_empty());
-    json!({ "paths": paths, "versions": versions, "reads": true, "summary": true, "limit": READERS_MAX })
+    json!({ "paths": paths, "versions": versions, "reads": true, "summary": true, "limit": audit_query::ROWS_MAX })
 }
 
 fn readers_table(readers: &[Value]) -> String {

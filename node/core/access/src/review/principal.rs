@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use conclave_kernel::crypto::Kind;
-use conclave_kernel::{Context, Error, Mount, Stored, stored};
+use conclave_kernel::{Context, Error, Mount, stored};
 use serde_json::{Value, json};
 
 use super::{GROUPS, Review};
@@ -276,24 +276,4 @@ fn of_token_role(role: Role) -> Principal {
         mount: TOKEN_MOUNT_PATH.to_owned(),
         ..Principal::new(PrincipalKind::TokenRole, role.name, policies)
     }
-}
-
-/// The IDs of all entities that a name stands for, with those that were merged into them. The entity of a role counts if it has one.
-pub fn entity_ids(ctx: &Context<'_>, review: Review<'_>, name: &str) -> Result<Vec<String>, Error> {
-    let mut entities = Vec::from_iter(identity::entity(ctx, name)?);
-    entities.extend(identity::entity_by_name(ctx, name)?);
-    for (mount, method) in review.login_mounts() {
-        let mut alias = name.to_owned();
-        if method.kind() == Method::AppRole {
-            method.each_subject(ctx, mount, &mut |role| {
-                if let Some((role_id, _)) = role.alias.filter(|_| role.name.eq_ignore_ascii_case(name)) {
-                    alias = role_id;
-                }
-                Ok(())
-            })?;
-        }
-        entities.extend(identity::entity_by_alias(ctx, mount.accessor(), &alias)?);
-    }
-    let ids = |found: Stored<Entity>| found.value.merged_ids.into_iter().chain([found.value.id]);
-    Ok(entities.into_iter().flat_map(ids).collect())
 }

@@ -122,7 +122,6 @@ fn records_of(file: File, barrier: &Barrier, mount: &Mount, scratch: File) -> Re
     .map_err(|error| Failure::Internal(format!("the verified backup could not be read again: {error}")))
 }
 
-#[derive(Default)]
 struct Restored {
     to: String,
     secrets: u64,
