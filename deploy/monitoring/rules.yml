@@ -29,6 +29,14 @@ groups:
           summary: "{{ $labels.job }}: {{ $labels.member }} is down"
           description: "No other member hears {{ $labels.member }}. The cluster keeps serving while a majority is up."
 
+      - alert: ConclaveForeignPeer
+        expr: conclave_foreign_peers > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} lists a node of another cluster"
+          description: "Clients that use both addresses see two sets of secrets. The node's log names the other one."
+
       - alert: ConclaveSealed
         expr: conclave_sealed == 1 and conclave_initialized == 1
         for: 2m
@@ -36,6 +44,22 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is sealed"
           description: "Peers unseal a restarted node within seconds. This node is still sealed."
+
+      - alert: ConclaveSealFails
+        expr: conclave_seal_working == 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The seal {{ $labels.seal }} does not work at {{ $labels.instance }}"
+          description: "It would not unseal this node after a restart. 'conclave operator seals list' says why."
+
+      - alert: ConclaveNoColdStart
+        expr: max by (job) (conclave_cold_start_ready) == 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }}: no seal works at any node"
+          description: "If all nodes stop now, the cluster stays sealed until a seal works or recovery keys are given."
 
       - alert: ConclaveAuditBlocked
         expr: conclave_not_serving{reason="audit_blocked"} == 1

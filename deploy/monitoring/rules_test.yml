@@ -17,6 +17,8 @@ tests:
       - {series: 'conclave_member_reachable{job="conclave", instance="n2", member="n1"}', values: 1x200}
       - {series: 'conclave_initialized{job="conclave", instance="n1"}', values: 1x200}
       - {series: 'conclave_sealed{job="conclave", instance="n1"}', values: 0x200}
+      - {series: 'conclave_seal_working{job="conclave", instance="n1", seal="removed"}', values: NaN+0x200}
+      - {series: 'conclave_cold_start_ready{job="conclave", instance="n1"}', values: NaN+0x200}
       - {series: 'conclave_not_serving{job="conclave", instance="n1", reason="audit_blocked"}', values: 0x200}
       - {series: 'conclave_not_serving{job="conclave", instance="n1", reason="disk_full"}', values: 0x200}
       - {series: 'conclave_disk_free_bytes{job="conclave", instance="n1"}', values: 50x200}
@@ -47,7 +49,10 @@ tests:
       - {eval_time: 1h, alertname: ConclaveDown}
       - {eval_time: 1h, alertname: ConclaveNoMajority}
       - {eval_time: 1h, alertname: ConclaveMemberDown}
+      - {eval_time: 1h, alertname: ConclaveForeignPeer}
       - {eval_time: 1h, alertname: ConclaveSealed}
+      - {eval_time: 1h, alertname: ConclaveSealFails}
+      - {eval_time: 1h, alertname: ConclaveNoColdStart}
       - {eval_time: 1h, alertname: ConclaveAuditBlocked}
       - {eval_time: 1h, alertname: ConclaveNotServing}
       - {eval_time: 1h, alertname: ConclaveDiskNearlyFull}
@@ -129,6 +134,20 @@ tests:
               summary: "conclave: no node responds"
               description: "No node gives Prometheus its metrics: all nodes are down, the network to them is, or Prometheus' token has expired."
 
+  - name: a listed node is of another cluster
+    interval: 30s
+    input_series:
+      - {series: 'conclave_foreign_peers{job="conclave", instance="n1"}', values: 1x20}
+      - {series: 'conclave_foreign_peers{job="conclave", instance="n2"}', values: 0x20}
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: ConclaveForeignPeer
+        exp_alerts:
+          - exp_labels: {severity: critical, job: conclave, instance: n1}
+            exp_annotations:
+              summary: "n1 lists a node of another cluster"
+              description: "Clients that use both addresses see two sets of secrets. The node's log names the other one."
+
   - name: a node is sealed
     interval: 30s
     input_series:
@@ -145,6 +164,30 @@ tests:
             exp_annotations:
               summary: "n1 is sealed"
               description: "Peers unseal a restarted node within seconds. This node is still sealed."
+
+  - name: a seal fails at one node, and later at both
+    interval: 1m
+    input_series:
+      - {series: 'conclave_seal_working{job="conclave", instance="n1", seal="transit"}', values: 0x40}
+      - {series: 'conclave_cold_start_ready{job="conclave", instance="n1"}', values: 0x40}
+      - {series: 'conclave_seal_working{job="conclave", instance="n2", seal="transit"}', values: 1x20 0x19}
+      - {series: 'conclave_cold_start_ready{job="conclave", instance="n2"}', values: 1x20 0x19}
+    alert_rule_test:
+      - {eval_time: 20m, alertname: ConclaveNoColdStart}
+      - eval_time: 20m
+        alertname: ConclaveSealFails
+        exp_alerts:
+          - exp_labels: {severity: warning, job: conclave, instance: n1, seal: transit}
+            exp_annotations:
+              summary: "The seal transit does not work at n1"
+              description: "It would not unseal this node after a restart. 'conclave operator seals list' says why."
+      - eval_time: 30m
+        alertname: ConclaveNoColdStart
+        exp_alerts:
+          - exp_labels: {severity: critical, job: conclave}
+            exp_annotations:
+              summary: "conclave: no seal works at any node"
+              description: "If all nodes stop now, the cluster stays sealed until a seal works or recovery keys are given."
 
   - name: nodes that are up and do not serve
     interval: 30s

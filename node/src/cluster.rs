@@ -130,7 +130,7 @@ impl Cluster {
             membership: raft.membership.clone(),
             fence: Arc::clone(&raft.fence),
             book: Arc::clone(&raft.book),
-            seal: SealState::new(&config.data_dir),
+            seal: SealState::new(&config.data_dir, config.seals.clone()),
             contacts: Contacts::default(),
             admitting: tokio::sync::Mutex::default(),
             long_reads: LongReads::default(),
@@ -244,6 +244,12 @@ impl Cluster {
         let config =
             config.inspect_err(|error| tracing::error!(%error, "the seal's configuration cannot be read"));
         config.ok()?.map(|(config, _)| config)
+    }
+
+    /// Whether this node is sealed, and may unseal by itself.
+    pub fn waits_for_keys(&self) -> bool {
+        let is_barred = self.seal.stays_sealed() || self.fence.is_fenced();
+        self.seal.is_sealed() && !is_barred && self.seal.pending_keys().is_none()
     }
 
     /// Whether the cluster has its keys: between the start of `init` and its end it has not.

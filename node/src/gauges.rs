@@ -26,6 +26,7 @@ pub fn observe(node: &Node) {
     gauge!("conclave_initialized").set(flag(!has(&["not_initialized"])));
     gauge!("conclave_sealed").set(flag(cluster.as_ref().is_none_or(|cluster| cluster.seal.is_sealed())));
     gauge!("conclave_serving").set(flag(problems.is_empty()));
+    gauge!("conclave_foreign_peers").set(node.formation.findings.lock().foreign_peers as f64);
     for code in Problem::CODES {
         gauge!("conclave_not_serving", "reason" => code).set(flag(has(&[code])));
     }
@@ -41,6 +42,7 @@ pub fn observe(node: &Node) {
     if let Some(cluster) = cluster {
         observe_audit_devices(node, &cluster);
         observe_members(&cluster);
+        observe_seals(&cluster);
         observe_cluster(&cluster);
     }
 }
@@ -71,6 +73,17 @@ fn observe_members(cluster: &Cluster) {
         gauge!("conclave_member_reachable", "member" => member.node.name).set(reached);
     }
     gauge!("conclave_clock_ahead_seconds").set(cluster.contacts.clock_ahead_ms() as f64 / 1000.0);
+}
+
+/// NaN stands for a seal that was removed, and for a cluster that only key shares unseal.
+fn observe_seals(cluster: &Cluster) {
+    let proofs = cluster.seal.proofs.all();
+    let any_works = proofs.values().flatten().map(Result::is_ok).max();
+    gauge!("conclave_cold_start_ready").set(any_works.map_or(f64::NAN, flag));
+    for (name, proof) in proofs {
+        gauge!("conclave_seal_working", "seal" => name)
+            .set(proof.map_or(f64::NAN, |proof| flag(proof.is_ok())));
+    }
 }
 
 /// Reads how many leases there are and may be.

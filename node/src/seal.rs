@@ -1,9 +1,10 @@
-//! Whether this node is sealed, and how it becomes unsealed: by shares, by a static key, or by a peer.
+//! Whether this node is sealed, and how it becomes unsealed: by shares, by an automatic seal, or by a peer.
 //!
 //! The root key and the keyring live here, in memory, while the node is unsealed, and nowhere else. A node that an
 //! operator sealed stays sealed over restarts until an operator unseals it: peers must not undo that.
 
 mod folders;
+mod proofs;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -23,14 +24,13 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use self::folders::Folders;
+pub use self::proofs::{Proof, Proofs};
 use crate::audit::Salts;
+use crate::auto_seal::Seal;
 use crate::backup::slot::RestoreMarker;
-use crate::config::SealSetting;
 
 /// Marks, in the data directory, that an operator sealed this node.
 pub const MARKER: &str = "sealed-by-operator";
-/// The name under which the static key is known.
-const STATIC_KEY_ID: &str = "static";
 
 /// The keys and caches of an unsealed node.
 pub struct Unsealed {
@@ -77,31 +77,9 @@ pub struct SealState {
     gate: Mutex<()>,
     /// As the marker says, whether or not it could be written.
     by_operator: AtomicBool,
-    /// This node's own, by its settings.
-    static_key: ArcSwapOption<StaticKey>,
-    static_key_status: Mutex<StaticKeyStatus>,
-}
-
-/// Whether this node has the static key that the cluster is sealed by.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum StaticKeyStatus {
-    /// The cluster is not sealed by one.
-    NotNeeded,
-    Present,
-    Missing,
-    Wrong,
-}
-
-impl StaticKeyStatus {
-    /// As the API spells it, if there is anything to say.
-    pub fn as_str(self) -> Option<&'static str> {
-        match self {
-            Self::NotNeeded => None,
-            Self::Present => Some("present"),
-            Self::Missing => Some("missing"),
-            Self::Wrong => Some("wrong"),
-        }
-    }
+    /// The automatic seals of this node's settings.
+    pub configured: Vec<Seal>,
+    pub proofs: Proofs,
 }
 
 /// The keys of another cluster's backup, after an operator has supplied them ([`crate::backup::handover`]).
@@ -113,7 +91,7 @@ pub struct PendingKeys {
 /// Why keys are set.
 enum Unsealer<'a> {
     Operator,
-    /// The static key or a peer, neither of which may undo an operator's seal.
+    /// An automatic seal or a peer, neither of which may undo an operator's seal.
     Itself,
     /// A newer keyring, which may only replace these keys.
     Refresh(&'a Arc<Unsealed>),
@@ -127,7 +105,7 @@ pub struct AttemptStatus {
 }
 
 impl SealState {
-    pub fn new(data_dir: &Path) -> Self {
+    pub fn new(data_dir: &Path, configured: Vec<Seal>) -> Self {
         Self {
             unsealed: ArcSwapOption::empty(),
             attempt: Mutex::new(None),
@@ -136,23 +114,14 @@ impl SealState {
             marker: data_dir.join(MARKER),
             gate: Mutex::new(()),
             by_operator: AtomicBool::new(data_dir.join(MARKER).exists()),
-            static_key: ArcSwapOption::empty(),
-            static_key_status: Mutex::new(StaticKeyStatus::NotNeeded),
+            configured,
+            proofs: Proofs::default(),
         }
     }
 
-    /// Notes the static key of this node's settings, and its standing in the cluster.
-    pub fn note_static_key(&self, key: Option<StaticKey>, key_status: StaticKeyStatus) {
-        self.static_key.store(key.map(Arc::new));
-        *self.static_key_status.lock() = key_status;
-    }
-
-    pub fn own_static_key(&self) -> Option<Arc<StaticKey>> {
-        self.static_key.load_full()
-    }
-
-    pub fn static_key_status(&self) -> StaticKeyStatus {
-        *self.static_key_status.lock()
+    /// The key of this node's `seal_key_file`.
+    pub fn key_of_file(&self) -> Option<StaticKey> {
+        self.configured.iter().find_map(Seal::key_of_file)
     }
 
     pub fn is_sealed(&self) -> bool {
@@ -235,7 +204,7 @@ impl SealState {
         })
     }
 
-    /// Unseals by itself, with the root key that a peer or the static key gave; it is checked against the cluster's
+    /// Unseals by itself, with the root key that a peer or an automatic seal gave; it is checked against the cluster's
     /// commitment. Does nothing if an operator has sealed the node.
     pub fn open(&self, view: &dyn View, config: &SealConfig, root_key: Arc<RootKey>) -> Result<(), Error> {
         self.open_for(&Unsealer::Itself, view, config, root_key)
@@ -323,19 +292,6 @@ impl SealState {
         Ok(true)
     }
 
-    /// Tries the static key of `setting`. `Ok(false)`: there is none.
-    pub fn unseal_by_setting(
-        &self,
-        setting: &SealSetting,
-        view: &dyn View,
-        config: &SealConfig,
-    ) -> Result<bool, Error> {
-        let Some(key) = static_key(setting)? else { return Ok(false) };
-        let root_key = config.unseal_with(&key)?;
-        self.open(view, config, Arc::new(root_key))?;
-        Ok(true)
-    }
-
     fn allow_self_unseal(&self) {
         self.by_operator.store(false, Ordering::Relaxed);
         hit(Point::UnsealMark);
@@ -348,32 +304,6 @@ impl SealState {
         }
         hit(Point::UnsealMarked);
     }
-}
-
-/// The static key that the settings name, read from its file.
-pub fn static_key(setting: &SealSetting) -> Result<Option<StaticKey>, Error> {
-    let SealSetting::Static { key_file } = setting else { return Ok(None) };
-    let content = zeroize::Zeroizing::new(std::fs::read(key_file).map_err(|error| {
-        Error::Invalid(format!("the static seal key {} cannot be read: {error}", key_file.display()))
-    })?);
-    let key = decode_key(&content).ok_or_else(|| {
-        Error::Invalid(format!(
-            "the static seal key {} must be 32 bytes, raw, hex or base64",
-            key_file.display()
-        ))
-    })?;
-    StaticKey::new(STATIC_KEY_ID, &key).map(Some)
-}
-
-fn decode_key(content: &[u8]) -> Option<zeroize::Zeroizing<Vec<u8>>> {
-    use base64::Engine as _;
-    if content.len() == 32 {
-        return Some(zeroize::Zeroizing::new(content.to_vec()));
-    }
-    let text = content.trim_ascii();
-    let decoded =
-        hex::decode(text).or_else(|_| base64::engine::general_purpose::STANDARD.decode(text)).ok()?;
-    (decoded.len() == 32).then(|| zeroize::Zeroizing::new(decoded))
 }
 
 fn load_config(view: &dyn View) -> Result<(SealConfig, u64), Error> {
@@ -389,24 +319,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_static_key_may_be_raw_hex_or_base64() {
-        use base64::Engine as _;
-        let key = [7; 32];
-        assert_eq!(decode_key(&key).unwrap().as_slice(), key);
-        assert_eq!(decode_key(format!("{}\n", hex::encode(key)).as_bytes()).unwrap().as_slice(), key);
-        let base64 = base64::engine::general_purpose::STANDARD.encode(key);
-        assert_eq!(decode_key(base64.as_bytes()).unwrap().as_slice(), key);
-        assert!(decode_key(b"short").is_none());
-    }
-
-    #[test]
     fn an_operators_seal_outlives_the_process() {
         let dir = tempfile::tempdir().unwrap();
-        let seal = SealState::new(dir.path());
+        let seal = SealState::new(dir.path(), Vec::new());
         assert!(!seal.stays_sealed());
         seal.seal().unwrap();
-        assert!(SealState::new(dir.path()).stays_sealed());
+        assert!(SealState::new(dir.path(), Vec::new()).stays_sealed());
         seal.allow_self_unseal();
-        assert!(!SealState::new(dir.path()).stays_sealed());
+        assert!(!SealState::new(dir.path(), Vec::new()).stays_sealed());
     }
 }

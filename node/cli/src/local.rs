@@ -10,6 +10,8 @@ use serde_json::Value;
 pub struct Local {
     /// The version of the binary.
     pub version: &'static str,
+    /// The version of the OpenBao whose API the server has.
+    pub api_version: &'static str,
     /// `conclave server ...`: receives the arguments after the word `server`, unparsed.
     pub server: fn(Vec<OsString>) -> ExitCode,
     /// `conclave operator recover`: reports the effect of recovering the member in this data directory, and
@@ -20,15 +22,15 @@ pub struct Local {
     pub audit_verify: AuditVerify,
     /// `conclave audit query` with files: answers a request of `sys/audit-query` from them. `Err` is an error message.
     pub audit_search: AuditSearch,
-    /// `conclave operator snapshot verify`: reports the contents of the backup at this path. `Err`
-    /// says why it is invalid or incomplete.
+    /// `conclave operator snapshot verify`: reports the contents of the backup at this path, and opens it with
+    /// the seals of a server's configuration, if one is given. `Err` says why it is invalid or incomplete.
     pub backup_verify: BackupVerify,
     /// `conclave policy fmt`: formats the text of a policy. `Err` says why it is invalid.
     pub policy_format: PolicyFormat,
 }
 
 pub type Recover = fn(&Path, bool) -> Result<Value, String>;
-pub type BackupVerify = fn(&Path) -> Result<Value, String>;
+pub type BackupVerify = fn(&Path, Option<&Path>) -> Result<Value, String>;
 pub type PolicyFormat = fn(&str) -> Result<String, String>;
 pub type AuditSearch = fn(&[String], &Value) -> Result<Value, String>;
 pub type AuditVerify = fn(&[PathBuf], u64, Option<&Path>) -> Result<Value, String>;

@@ -42,12 +42,13 @@ fn run_at(address: &str, line: &str) -> Outcome {
     // Not what the environment of the tests says.
     session.format = format.unwrap_or(session.format);
     let local = crate::Local {
+        api_version: "2.0.0",
         version: "0",
         server: |_| std::process::ExitCode::FAILURE,
         recover: |_, _| Err("not asked for".to_owned()),
         audit_search: |_, _| Err("not asked for".to_owned()),
         audit_verify: |_, _, _| Err("not asked for".to_owned()),
-        backup_verify: |path| Err(format!("{}: the file is empty", path.display())),
+        backup_verify: |path, _| Err(format!("{}: the file is empty", path.display())),
         policy_format: |text| Ok(format!("formatted {text}")),
     };
     let printed = crate::evaluate(arguments.command, &session, &local)

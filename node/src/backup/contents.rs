@@ -7,10 +7,11 @@ use std::sync::LazyLock;
 
 use conclave_core::seal::SealConfig;
 use conclave_kernel::Barrier;
-use conclave_kernel::crypto::{Backup, Kind, Recipient};
+use conclave_kernel::crypto::{Backup, Keyring, Kind, Recipient};
 
 use super::file::{self, FormatError, Meta, Signed};
 use super::slot::Slot;
+use crate::auto_seal::{self, Seal};
 
 /// How a backup treats the record at `key`. `None`: not at all, as for counts, which are computed from the
 /// counted records.
@@ -45,6 +46,22 @@ impl Contents {
     /// Whether the cluster with these keys created it, and it was not modified since.
     pub fn is_by(&self, barrier: &Barrier) -> bool {
         self.signed.is_by(barrier)
+    }
+
+    /// The name of one of its automatic seals that `seals` open.
+    ///
+    /// # Errors
+    /// Why none opens, or that the backup was modified.
+    pub async fn opening_seal(&self, seals: &[Seal]) -> Result<String, String> {
+        let (Some(config), Some(keyring)) = (&self.seal, &self.keyring) else {
+            return Err("it lacks the keyring and the seal".to_owned());
+        };
+        let (name, root_key) = auto_seal::open_any(seals, config).await?;
+        let keyring = Keyring::unwrap(&root_key, &config.cluster_id, keyring);
+        match keyring.map(|keyring| Barrier::new(config.cluster_id, keyring)) {
+            Ok(barrier) if self.is_by(&barrier) => Ok(name),
+            _ => Err("it was modified after its cluster created it".to_owned()),
+        }
     }
 
     /// Whether another cluster than its own can restore it.

@@ -2,7 +2,7 @@
 //!
 //! The cluster keeps its nodes, its certificate authority and its monitoring. Their records are encrypted
 //! with its own keys, which the restore replaces; the backup's keys become available only when an operator
-//! submits the key shares of the backup's cluster, or its static key. In between, no node has any keys. So
+//! submits the key shares of the backup's cluster, or one of its seals opens. In between, no node has any keys. So
 //! the restore encrypts these records to a public key that the backup contains, and the first node that gets
 //! the backup's root key encrypts them with the new keys. Until that is committed, no node counts as
 //! unsealed, and this cluster's own key shares undo the restore.

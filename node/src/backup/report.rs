@@ -4,21 +4,30 @@ use std::fs::File;
 use std::io::BufReader;
 use std::path::Path;
 
-use conclave_core::seal::SealConfig;
+use conclave_core::seal::{SealConfig, Slot};
 use conclave_kernel::time::time_text;
 use serde_json::{Value, json};
 
 use super::contents::{Contents, verify};
+use crate::config;
 
-/// The contents of the backup at `path`.
+/// The contents of the backup at `path`. With a server's `configuration`, one of its seals must open the backup. Runs on a
+/// thread of the runtime that may block.
 ///
 /// # Errors
-/// Why it is none, or not whole.
-pub fn run(path: &Path) -> Result<Value, String> {
+/// Why it is none, not whole, or does not open.
+pub fn run(path: &Path, configuration: Option<&Path>) -> Result<Value, String> {
     let fault = |error: &dyn std::fmt::Display| format!("{}: {error}", path.display());
     let file = File::open(path).map_err(|error| fault(&error))?;
     let contents = verify(BufReader::new(file)).map_err(|error| fault(&error))?;
-    Ok(report(&contents))
+    let mut report = report(&contents);
+    if let Some(configuration) = configuration {
+        let seals = config::seals_in(configuration).map_err(|error| error.to_string())?;
+        let opened = tokio::runtime::Handle::current().block_on(contents.opening_seal(&seals));
+        report["opened_by"] =
+            opened.map_err(|why| fault(&format!("the backup does not open: {why}")))?.into();
+    }
+    Ok(report)
 }
 
 fn report(contents: &Contents) -> Value {
@@ -37,8 +46,10 @@ fn report(contents: &Contents) -> Value {
 
 /// The seal that opens the backup, as far as that is no secret.
 fn describe_seal(seal: &SealConfig) -> Value {
+    let describe = |slot: Slot| json!({ "name": slot.name, "type": slot.kind, "key_name": slot.key_name, "key_version": slot.key_version });
     json!({
-        "type": seal.seal_type().as_str(),
+        "type": seal.seal_type(),
+        "seals": seal.slots().into_iter().map(describe).collect::<Vec<_>>(),
         "shares": seal.shares(),
         "threshold": seal.threshold(),
         "shares_made_at": seal.shares_created_ms().map(time_text),

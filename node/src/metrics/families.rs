@@ -55,6 +55,7 @@ const GAUGES: &[(&str, &str)] = &[
     ("conclave_members", "Members of the cluster."),
     ("conclave_members_reachable", "Members that answer this node, itself included."),
     ("conclave_member_reachable", "1 while the member answers this node, by the member's name."),
+    ("conclave_foreign_peers", "Nodes in this node's retry_join that belong to another cluster."),
     ("conclave_disk_free_bytes", "Free space for this node on the disk of its data directory."),
     ("conclave_disk_size_bytes", "Size of the disk of the data directory."),
     (
@@ -86,6 +87,8 @@ const GAUGES: &[(&str, &str)] = &[
         super::LATE_SECONDS,
         "How late the leader is with leases that have ended and passwords to be replaced. Told by the leader.",
     ),
+    ("conclave_seal_working", "1 if this automatic seal opened the root key when this node tried it last."),
+    ("conclave_cold_start_ready", "1 if some automatic seal works at this node. NaN if the cluster has none."),
     ("conclave_held", "1 while due work waits for 'conclave operator activate'."),
     (
         super::HELD_WORK,

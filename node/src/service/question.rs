@@ -34,6 +34,13 @@ pub enum Question {
         time: Duration,
     },
     Doctor,
+    /// To the leader: a node's request to join, whose proof the member that asks has checked.
+    Admit(Value),
+    /// Whether the member opens the slots of a seal configuration, which is in its stored form; or the slot `only`.
+    ProveSeals {
+        config: String,
+        only: Option<String>,
+    },
 }
 
 impl Service {
@@ -72,7 +79,12 @@ impl Service {
             Question::AuditQuery { query, time } => {
                 self.searcher.requests(self.audit_folder().await, *query, time).await
             }
+            Question::Admit(request) => sys::seal_admission::decide(&self.node, request).await,
             Question::Doctor => sys::doctor::examine_here(self).await,
+            Question::ProveSeals { config, only } => {
+                let cluster = self.cluster().map_err(|failure| failure.messages().concat())?;
+                sys::seals::prove_here(&cluster, &config, only.as_deref()).await
+            }
         }
     }
 
@@ -83,7 +95,7 @@ impl Service {
     }
 }
 
-async fn ask_peer(
+pub(super) async fn ask_peer(
     cluster: &Cluster,
     node_id: u64,
     question: &Question,

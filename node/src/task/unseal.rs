@@ -1,4 +1,4 @@
-//! Unseals this node by itself: with the static key of its settings, or with the help of an unsealed peer.
+//! Unseals this node with the help of an unsealed peer. Its automatic seals are tried meanwhile (`seals.rs`).
 //!
 //! A peer hands the root key to a current member over mTLS, so anyone who holds a member's certificate and key file
 //! can unseal that member while its peers are up. `peer_unseal = false` switches both sides off.
@@ -20,14 +20,12 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 
 pub async fn run(node: Arc<Node>, cluster: Arc<Cluster>) {
     let mut sealed = cluster.seal.watch();
-    let mut last_logged = String::new();
     loop {
         if sealed.wait_for(|sealed| *sealed).await.is_err() {
             return;
         }
-        if !cluster.seal.stays_sealed() && !cluster.fence.is_fenced() && cluster.seal.pending_keys().is_none()
-        {
-            attempt(&node, &cluster, &mut last_logged).await;
+        if cluster.waits_for_keys() {
+            attempt(&node, &cluster).await;
         }
         if let Err(error) = cluster.take_over().await {
             tracing::warn!(%error, "the keys of the restored backup have not taken over yet");
@@ -36,24 +34,12 @@ pub async fn run(node: Arc<Node>, cluster: Arc<Cluster>) {
     }
 }
 
-/// `last_logged`: why the static key did not open it, as it was said last.
-async fn attempt(node: &Node, cluster: &Cluster, last_logged: &mut String) {
+async fn attempt(node: &Node, cluster: &Cluster) {
     let config = match cluster.view(|view| seal::load_config(view)) {
         Ok(Some((config, _))) => config,
         Ok(None) => return,
         Err(error) => return tracing::error!(%error, "the seal's configuration cannot be read"),
     };
-    match cluster.view(|view| cluster.seal.unseal_by_setting(&node.config.seal, view, &config)) {
-        Ok(true) => return tracing::info!("unsealed with the static key"),
-        Ok(false) => {}
-        Err(error) => {
-            let error = error.to_string();
-            if error != *last_logged {
-                tracing::warn!(error, "the static key did not unseal this node");
-                *last_logged = error;
-            }
-        }
-    }
     if !node.config.peer_unseal || !config.peer_unseal {
         return;
     }

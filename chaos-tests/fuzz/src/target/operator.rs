@@ -40,11 +40,12 @@ pub fn bodies(input: &[u8]) {
 /// Every body that the endpoint accepts must be one that the rules can apply.
 fn initialize(body: &Map<String, Value>, static_key: Option<StaticKey>) {
     let automatic = static_key.is_some();
-    let parameters = match init::parameters(body, static_key) {
+    let mut parameters = match init::parameters(body, automatic) {
         Ok(parameters) => parameters,
         Err(failure) => return check_refusal(&failure),
     };
-    if let Err(failure) = init::Recipients::of(body, &parameters, START_MS) {
+    parameters.slots.extend(static_key.map(Into::into));
+    if let Err(failure) = init::Recipients::of(body, parameters.shares, automatic, START_MS) {
         return check_refusal(&failure);
     }
     let (shares, threshold) = (parameters.shares, parameters.threshold);

@@ -27,7 +27,7 @@ const THRESHOLD: u8 = 3;
 
 /// A cluster of five shares, three of which open it.
 static SHARED: LazyLock<Initialized> = LazyLock::new(|| {
-    let parameters = Parameters { shares: 5, threshold: THRESHOLD, static_key: None };
+    let parameters = Parameters { shares: 5, threshold: THRESHOLD, slots: Vec::new() };
     let mut rng = StdRng::seed_from_u64(3);
     seal::initialize(&parameters, CLUSTER, START_MS, &mut rng).expect("five and three fit")
 });

@@ -11,6 +11,7 @@ use super::kv::object;
 use super::raft::{self, Raft};
 use super::recover::{self, Recovery};
 use super::rekey::{self, Rekey};
+use super::seals::{self, Seals};
 use super::snapshot::{self, Snapshot};
 use super::static_seal::{self, StaticSeal};
 use super::{pgp_keys, quorum, send_to_node, status};
@@ -40,6 +41,9 @@ pub enum Operator {
     /// Generate new unseal keys with a quorum of the old ones
     #[command(alias = "rotate-keys")]
     Rekey(Rekey),
+    /// Prove, add and remove the seals that unseal the cluster automatically: keys in a KMS, and static keys
+    #[command(subcommand)]
+    Seals(Seals),
     /// Add or remove a key file that unseals the cluster automatically, with a quorum of unseal keys
     StaticSeal(StaticSeal),
     /// Rotate the encryption key: new writes use a new key
@@ -94,6 +98,9 @@ pub struct Unseal {
     /// Discard the unseal keys provided so far
     #[arg(long)]
     reset: bool,
+    /// Vault's flag for a change of the seal; the node answers what to do instead
+    #[arg(long, hide = true)]
+    migrate: bool,
     /// The unseal key; "-" reads it from standard input, and without it the command prompts for it,
     /// which keeps it out of the shell's history
     key: Option<String>,
@@ -122,6 +129,7 @@ pub async fn run(operator: Operator, session: &Session, local: &Local) -> Result
         }
         Operator::GenerateRoot(args) => generate_root::run(args, &client()?).await,
         Operator::Rekey(args) => rekey::run(args, &client()?).await,
+        Operator::Seals(command) => seals::run(command, &client()?).await,
         Operator::StaticSeal(args) => static_seal::run(args, &client()?).await,
         Operator::Activate(args) => activate::run(args, &client()?).await,
         Operator::Rotate => rotate(&client()?).await,
@@ -226,6 +234,7 @@ fn initialized(answer: &Value, shares: u32, threshold: u32, is_encrypted: bool) 
 async fn unseal(args: Unseal, client: &Client) -> Result<Report, Failure> {
     let body = match (args.reset, args.key) {
         (true, _) => json!({"reset": true}),
+        (false, key) if args.migrate => json!({ "key": quorum::key(key)?, "migrate": true }),
         (false, key) => json!({ "key": quorum::key(key)? }),
     };
     let answer = send_to_node(client, Method::Put, "sys/unseal", body).await?;

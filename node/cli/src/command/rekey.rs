@@ -111,6 +111,10 @@ pub async fn run(args: Rekey, client: &Client) -> Result<Report, Failure> {
             body["pgp_keys"] = pgp_keys::read_all(&args.pgp_keys)?;
             body["backup"] = args.backup.into();
         }
+        if matches!(args.target, Target::Recovery) && has_no_keys(client).await? {
+            let answer = client.first_node().send(Request::put("sys/rotate/recovery/init", body)).await?;
+            return Ok(first_keys(answer.data()));
+        }
         return Ok(report(&client.send(Request::put(path, body)).await?.into_body(), false));
     }
     if args.status {
@@ -152,8 +156,28 @@ fn report(answer: &Value, verify: bool) -> Report {
     quorum::report(answer, required, titles)
 }
 
-/// The new keys are shown here and never again.
-fn new_keys(answer: &Value) -> Report {
+async fn has_no_keys(client: &Client) -> Result<bool, Failure> {
+    let status = client.send(Request::get("sys/seal-status")).await?.into_body();
+    Ok(status["recovery_seal"] == true && status["n"] == 0)
+}
+
+/// Of a cluster that had no recovery keys.
+fn first_keys(answer: &Value) -> Report {
+    let mut text = key_lines(answer);
+    text.push_str("\nThese recovery keys are shown only now: distribute them to different people.\n");
+    if let Some(nonce) = answer["verification_nonce"].as_str().filter(|nonce| !nonce.is_empty()) {
+        text.push_str(&format!(
+            "They are valid once a quorum of them is verified:\n\
+             conclave operator rekey --target=recovery --verify --nonce={nonce}\n"
+        ));
+    }
+    if answer["pgp_fingerprints"].is_array() {
+        text.push_str(pgp_keys::HOW_TO_DECRYPT);
+    }
+    Report::new(text, answer)
+}
+
+fn key_lines(answer: &Value) -> String {
     let mut text = String::new();
     for (index, key) in answer["keys_base64"].as_array().into_iter().flatten().enumerate() {
         let holder = answer["pgp_fingerprints"][index].as_str();
@@ -161,6 +185,12 @@ fn new_keys(answer: &Value) -> Report {
             holder.map(|fingerprint| format!(" fingerprint: {fingerprint}; value")).unwrap_or_default();
         text.push_str(&format!("Key {}{holder}: {}\n", index + 1, key.as_str().unwrap_or_default()));
     }
+    text
+}
+
+/// The new keys are shown here and never again.
+fn new_keys(answer: &Value) -> Report {
+    let mut text = key_lines(answer);
     match answer["verification_nonce"].as_str() {
         Some(nonce) => text.push_str(&format!(
             "\nThe old keys stay valid until a quorum of the new ones is verified:\n\

@@ -40,6 +40,9 @@ pub enum Snapshot {
     Backup(Backup),
     /// Verify a backup offline, and show what it contains (exit code 1: it is damaged)
     Verify {
+        /// A server's configuration, a file or a folder: open the backup with its seals, which also detects tampering
+        #[arg(long, value_name = "PATH")]
+        config: Option<PathBuf>,
         /// The backup: a file, s3://BUCKET/KEY, or the URL that a schedule's status shows
         file: PathBuf,
     },
@@ -73,9 +76,9 @@ pub async fn run(snapshot: Snapshot, session: &Session, verify: BackupVerify) ->
     match snapshot {
         Snapshot::Save { file } => save(&file, &session.client()?).await,
         Snapshot::Backup(args) => backup_now::run(args, &session.client()?).await,
-        Snapshot::Verify { file } => {
+        Snapshot::Verify { config, file } => {
             let file = BackupFile::of(&file).await?;
-            let done = tokio::task::spawn_blocking(move || verify(file.path())).await;
+            let done = tokio::task::spawn_blocking(move || verify(file.path(), config.as_deref())).await;
             let report =
                 done.map_err(|error| Failure::local(format!("the verification stopped early: {error}")))?;
             let report = report.map_err(Failure::local)?;
@@ -104,11 +107,16 @@ fn render(report: &Value) -> String {
         rows.push([capitalized(name), text(number)]);
     }
     let mut shown = table::columns(["Key", "Value"], &rows);
+    if let Some(seal) = report["opened_by"].as_str() {
+        return format!(
+            "{shown}\nThe backup is complete, the seal {seal} opens it, and it was not modified.\n"
+        );
+    }
     shown.push_str(match report["restores_anywhere"] == true {
         true => {
             "\nThe backup is complete. It can be restored to its own cluster, and with -force to any other,\n\
-             which the backup's keys then unseal. Tampering is detected only by a restore, because that check\n\
-             requires the keys.\n"
+             which the backup's keys then unseal. Tampering is detected only by a restore, or with -config,\n\
+             because that check requires the keys.\n"
         }
         false => {
             "\nThe backup is complete. It can be restored only to the cluster that created it, because it lacks\n\
@@ -128,11 +136,15 @@ fn opened_by(seal: &Value) -> String {
         }
     };
     let key = seal["static_key"].as_str().map(|name| format!("the static key {name:?}"));
-    match (key, shares) {
-        (Some(key), Some(shares)) => format!("{key}, or {shares}"),
-        (Some(one), None) | (None, Some(one)) => one,
-        (None, None) => "the keys of its cluster".to_owned(),
-    }
+    let others = seal["seals"].as_array().into_iter().flatten();
+    let others = others.filter(|other| key.is_none() || other["name"] != "static").map(|other| {
+        let parts =
+            ["type", "key_name", "key_version"].map(|field| other[field].as_str().unwrap_or_default());
+        let parts: Vec<_> = parts.into_iter().filter(|part| !part.is_empty()).collect();
+        format!("the seal {} ({})", cell(&other["name"]), parts.join(", "))
+    });
+    let ways: Vec<_> = key.clone().into_iter().chain(others).chain(shares).collect();
+    if ways.is_empty() { "the keys of its cluster".to_owned() } else { ways.join(", or ") }
 }
 
 fn capitalized(name: &str) -> String {
@@ -188,10 +200,15 @@ async fn restore(args: Restore, client: &Client) -> Result<Report, Failure> {
     let status = client.first_node().send(Request::get("sys/seal-status")).await;
     let status = status.map(conclave_client::Answer::into_body).unwrap_or_default();
     if status["sealed"] == true {
-        done.push_str(&format!(
+        done.push_str(
             "\n\nThe backup is from another cluster, whose keys unseal this one from now on. Nodes with a copy\n\
-             of its key file unseal automatically. Otherwise unseal one node with {} of the {} key shares that\n\
-             were valid when the backup was created, and the others follow.",
+             of its key file or of one of its seal blocks unseal automatically.",
+        );
+    }
+    if status["sealed"] == true && status["n"] != 0 {
+        done.push_str(&format!(
+            "\nOtherwise unseal one node with {} of the {} key shares that were valid when the backup was\n\
+             created, and the others follow.",
             status["t"], status["n"]
         ));
     }

@@ -4,6 +4,8 @@
 //! that reveal nothing about their inputs. Stored as JSON, so that it can be read in an emergency, with a
 //! version.
 
+pub mod share_lock;
+
 use std::fmt;
 
 use conclave_kernel::Error;
@@ -19,6 +21,7 @@ use subtle::ConstantTimeEq;
 use zeroize::Zeroizing;
 
 use super::shamir::{self, SetId, Share};
+use super::slot::{NewSlot, SLOTS_MAX, STATIC, Slot};
 
 /// Longest name of a static key, in bytes.
 pub const KEY_ID_BYTES_MAX: usize = 128;
@@ -27,25 +30,6 @@ const VERSION: u32 = 1;
 const WRAP_DOMAIN: &[u8] = b"conclave/root-key/";
 const WRAP_FORMAT: u8 = 1;
 const WRAPPED_BYTES: usize = 1 + NONCE_BYTES + KEY_BYTES + TAG_BYTES;
-
-/// The keys that open the cluster after a start.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum SealType {
-    /// Operators submit key shares.
-    Shamir,
-    /// Each node has a key file.
-    Static,
-}
-
-impl SealType {
-    /// As Vault's API spells it.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Shamir => "shamir",
-            Self::Static => "static",
-        }
-    }
-}
 
 /// A key that the operator configures on every node, for automatic unsealing.
 #[derive(Clone)]
@@ -77,6 +61,16 @@ impl StaticKey {
     pub fn id(&self) -> &str {
         &self.id
     }
+
+    pub fn key(&self) -> &Secret<[u8; KEY_BYTES]> {
+        &self.key
+    }
+}
+
+impl From<StaticKey> for NewSlot {
+    fn from(static_key: StaticKey) -> Self {
+        Self { slot: Slot::direct(&static_key.id, Vec::new()), key: static_key.key }
+    }
 }
 
 impl fmt::Debug for StaticKey {
@@ -97,6 +91,8 @@ pub struct SealConfig {
     root_key_commitment: [u8; 32],
     shares: Option<ShareSlot>,
     static_key: Option<StaticSlot>,
+    /// Those that are not direct.
+    slots: Vec<Slot>,
 }
 
 /// The root key, wrapped by a key that is split into shares.
@@ -135,6 +131,8 @@ struct Stored {
     root_key_commitment: [u8; 32],
     shares: Option<ShareSlot>,
     static_key: Option<StaticSlot>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    slots: Vec<Slot>,
 }
 
 fn on() -> bool {
@@ -161,12 +159,38 @@ impl SealConfig {
             root_key_commitment: root_key.commitment(&cluster_id),
             shares: None,
             static_key: None,
+            slots: Vec::new(),
         }
     }
 
-    /// The method to unseal after a start: a static key if there is one, else key shares.
-    pub fn seal_type(&self) -> SealType {
-        if self.static_key.is_some() { SealType::Static } else { SealType::Shamir }
+    /// As Vault's API spells it: the type of the first automatic seal, or `shamir`.
+    pub fn seal_type(&self) -> &str {
+        match (&self.static_key, self.slots.first()) {
+            (Some(_), _) => STATIC,
+            (None, Some(slot)) => &slot.kind,
+            (None, None) => "shamir",
+        }
+    }
+
+    /// Whether it has an automatic seal. Its key shares are then called recovery keys.
+    pub fn is_automatic(&self) -> bool {
+        self.static_key.is_some() || !self.slots.is_empty()
+    }
+
+    /// The slots of all automatic seals.
+    pub fn slots(&self) -> Vec<Slot> {
+        let direct =
+            self.static_key.iter().map(|slot| Slot::direct(&slot.key_id, slot.wrapped_root_key.clone()));
+        direct.chain(self.slots.iter().cloned()).collect()
+    }
+
+    pub fn slot(&self, name: &str) -> Option<Slot> {
+        self.slots().into_iter().find(|slot| slot.name == name)
+    }
+
+    /// The root key, verified against the commitment. `None`: `key` is not the slot's.
+    pub fn open_slot(&self, slot: &Slot, key: &Secret<[u8; KEY_BYTES]>) -> Option<RootKey> {
+        self.unwrap(key.expose(), &slot_context(&self.cluster_id, slot), &slot.wrapped_root_key)
     }
 
     /// Key shares that exist; 0: none.
@@ -212,8 +236,7 @@ impl SealConfig {
                 slot.key_id, static_key.id
             )));
         }
-        let context = static_context(&self.cluster_id, &slot.key_id);
-        self.unwrap(static_key.key.expose(), &context, &slot.wrapped_root_key)
+        self.open_slot(&Slot::direct(&slot.key_id, slot.wrapped_root_key.clone()), &static_key.key)
             .ok_or_else(|| Error::invalid("the static key is wrong: this cluster is sealed by another one"))
     }
 
@@ -253,23 +276,47 @@ impl SealConfig {
         Ok(dealt)
     }
 
-    /// Replaces the static key: the old one opens nothing any more.
-    pub(super) fn set_static_key(
-        &mut self,
-        root_key: &RootKey,
-        static_key: &StaticKey,
-        rng: &mut dyn CryptoRng,
-    ) {
-        let context = static_context(&self.cluster_id, &static_key.id);
-        self.static_key = Some(StaticSlot {
-            key_id: static_key.id.clone(),
-            wrapped_root_key: wrap_root_key(root_key, static_key.key.expose(), &context, rng),
-        });
+    /// Takes over the shares of a configuration that was prepared earlier. The automatic seals may have changed since.
+    pub(super) fn with_shares_of(&self, prepared: &Self) -> Self {
+        Self { shares: prepared.shares.clone(), ..self.clone() }
     }
 
-    /// The static key opens nothing any more.
-    pub(super) fn clear_static_key(&mut self) {
-        self.static_key = None;
+    /// Adds a slot, or replaces the one of its name.
+    pub(super) fn set_slot(
+        &mut self,
+        root_key: &RootKey,
+        new: &NewSlot,
+        rng: &mut dyn CryptoRng,
+    ) -> Result<(), Error> {
+        let context = slot_context(&self.cluster_id, &new.slot);
+        let wrapped_root_key = wrap_root_key(root_key, new.key.expose(), &context, rng);
+        self.put_slot(Slot { wrapped_root_key, ..new.slot.clone() })
+    }
+
+    pub(super) fn put_slot(&mut self, slot: Slot) -> Result<(), Error> {
+        if self.slot(&slot.name).is_none() && self.slots().len() >= SLOTS_MAX {
+            return Err(Error::Invalid(format!("a cluster has {SLOTS_MAX} seals at most: remove one first")));
+        }
+        if slot.is_direct() {
+            self.clear_slot(STATIC);
+            self.static_key =
+                Some(StaticSlot { key_id: slot.key_version, wrapped_root_key: slot.wrapped_root_key });
+            return Ok(());
+        }
+        slot.check()?;
+        match self.slots.iter_mut().find(|known| known.name == slot.name) {
+            Some(known) => *known = slot,
+            None => {
+                self.clear_slot(&slot.name);
+                self.slots.push(slot);
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn clear_slot(&mut self, name: &str) {
+        self.static_key.take_if(|_| name == STATIC);
+        self.slots.retain(|slot| slot.name != name);
     }
 
     /// The record's content.
@@ -282,6 +329,7 @@ impl SealConfig {
             root_key_commitment: self.root_key_commitment,
             shares: self.shares.clone(),
             static_key: self.static_key.clone(),
+            slots: self.slots.clone(),
         };
         serde_json::to_vec(&stored).expect("numbers and text always become JSON")
     }
@@ -314,17 +362,25 @@ impl SealConfig {
         if stored.static_key.as_ref().is_some_and(|slot| slot.wrapped_root_key.len() != WRAPPED_BYTES) {
             return Err(corrupt("its static key is not complete"));
         }
-        if stored.shares.is_none() && stored.static_key.is_none() {
+        if stored.shares.is_none() && stored.static_key.is_none() && stored.slots.is_empty() {
             return Err(corrupt("nothing opens it"));
         }
-        Ok(Self {
+        let mut config = Self {
             cluster_id: stored.cluster_id,
             created_ms: stored.created_ms,
             peer_unseal: stored.peer_unseal,
             root_key_commitment: stored.root_key_commitment,
             shares: stored.shares,
             static_key: stored.static_key,
-        })
+            slots: Vec::new(),
+        };
+        for slot in stored.slots {
+            let is_whole = !slot.is_direct() && slot.wrapped_root_key.len() == WRAPPED_BYTES;
+            if !is_whole || config.slot(&slot.name).is_some() || config.put_slot(slot).is_err() {
+                return Err(corrupt("one of its seals is malformed"));
+            }
+        }
+        Ok(config)
     }
 }
 
@@ -368,8 +424,9 @@ fn share_context(cluster_id: &ClusterId, slot: &ShareSlot) -> Vec<u8> {
         .concat()
 }
 
-fn static_context(cluster_id: &ClusterId, key_id: &str) -> Vec<u8> {
-    [WRAP_DOMAIN, &[WRAP_FORMAT], b"static/", cluster_id, key_id.as_bytes()].concat()
+fn slot_context(cluster_id: &ClusterId, slot: &Slot) -> Vec<u8> {
+    let (form, name) = if slot.is_direct() { ("static/", &slot.key_version) } else { ("slot/", &slot.name) };
+    [WRAP_DOMAIN, &[WRAP_FORMAT], form.as_bytes(), cluster_id, name.as_bytes()].concat()
 }
 
 /// `[format][nonce][ciphertext and tag]`.

@@ -1,6 +1,6 @@
-//! Generates a new cluster's keys, and replaces the key shares or the static key that wrap them.
+//! Generates a new cluster's keys, and replaces the key shares or the automatic seals that wrap them.
 //!
-//! Replacing shares or the static key wraps the same root key anew: no record is touched, and the
+//! Replacing shares or a seal wraps the same root key anew: no record is touched, and the
 //! node stays unsealed.
 
 use conclave_kernel::Error;
@@ -8,17 +8,18 @@ use conclave_kernel::crypto::{ClusterId, Keyring, Kind, RootKey, plain_key};
 use conclave_proto::log::Txn;
 use rand::CryptoRng;
 
-use super::config::{SealConfig, StaticKey};
+use super::config::SealConfig;
 use super::shamir::{self, Share};
+use super::slot::NewSlot;
 
 /// How a new cluster is to be sealed.
 pub struct Parameters {
-    /// Key shares to make; 0 only with a static key.
+    /// Key shares to make; 0 only with an automatic seal.
     pub shares: u8,
-    /// Key shares that unseal; 0 only with a static key.
+    /// Key shares that unseal; 0 only with an automatic seal.
     pub threshold: u8,
-    /// With a static key the nodes unseal themselves; shares, if any, are the way in without it.
-    pub static_key: Option<StaticKey>,
+    /// With these the nodes unseal themselves; shares, if any, are the way in without them.
+    pub slots: Vec<NewSlot>,
 }
 
 /// A new cluster's keys. The shares are shown once and stored nowhere.
@@ -54,12 +55,12 @@ pub fn initialize(
     let root_key = RootKey::generate(rng);
     let keyring = Keyring::generate(rng, now_ms);
     let mut config = SealConfig::new(cluster_id, &root_key, now_ms);
-    let shares = match (&parameters.static_key, parameters.shares, parameters.threshold) {
-        (Some(_), 0, 0) => Vec::new(),
-        (_, shares, threshold) => config.set_shares(&root_key, shares, threshold, now_ms, rng)?,
+    let shares = match (parameters.shares, parameters.threshold) {
+        (0, 0) if !parameters.slots.is_empty() => Vec::new(),
+        (shares, threshold) => config.set_shares(&root_key, shares, threshold, now_ms, rng)?,
     };
-    if let Some(static_key) = &parameters.static_key {
-        config.set_static_key(&root_key, static_key, rng);
+    for slot in &parameters.slots {
+        config.set_slot(&root_key, slot, rng)?;
     }
     let wrapped_keyring = keyring.wrap(&root_key, &cluster_id, rng);
     Ok(Initialized { config, wrapped_keyring, root_key, keyring, shares })
@@ -83,38 +84,39 @@ pub fn replace_shares(
     Ok((config, shares))
 }
 
-/// Another static key for the same root key, or the first one. Give it to every node before the
-/// result is stored.
+/// With one more automatic seal for the same root key, or with this one in the place of that of its name.
 ///
 /// # Errors
-/// [`Error::Invalid`]: `root_key` is not this cluster's.
-pub fn replace_static_key(
+/// [`Error::Invalid`]: `root_key` is not this cluster's, or there are too many seals.
+pub fn with_slot(
     config: &SealConfig,
     root_key: &RootKey,
-    static_key: &StaticKey,
+    slot: &NewSlot,
     rng: &mut dyn CryptoRng,
 ) -> Result<SealConfig, Error> {
     let mut config = checked(config, root_key)?;
-    config.set_static_key(root_key, static_key, rng);
+    config.set_slot(root_key, slot, rng)?;
     Ok(config)
 }
 
-/// Without the static key: from then on key shares alone open the cluster.
+/// Without the automatic seal `name`.
 ///
 /// # Errors
-/// [`Error::Invalid`]: there is none, or nothing else opens the cluster.
-pub fn remove_static_key(config: &SealConfig) -> Result<SealConfig, Error> {
-    if config.static_key_id().is_none() {
-        return Err(Error::invalid("this cluster has no static key: it unseals by key shares"));
-    }
-    if config.shares() == 0 {
+/// [`Error::Invalid`]: there is none of that name, or nothing else opens the cluster.
+pub fn without_slot(config: &SealConfig, name: &str) -> Result<SealConfig, Error> {
+    if config.slot(name).is_none() {
         return Err(Error::invalid(
-            "the static key is the only way to unseal this cluster, which has no key shares: without it no \
-             node could be unsealed again",
+            "this cluster has no seal of that name: 'conclave operator seals list' shows its seals",
         ));
     }
     let mut config = config.clone();
-    config.clear_static_key();
+    config.clear_slot(name);
+    if config.shares() == 0 && !config.is_automatic() {
+        return Err(Error::Invalid(format!(
+            "the seal {name} is the only way to unseal this cluster, which has no key shares: without it no \
+             node could be unsealed again. Add another seal first, or make recovery keys"
+        )));
+    }
     Ok(config)
 }
 

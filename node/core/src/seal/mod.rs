@@ -3,12 +3,12 @@
 //!
 //! ```text
 //! shares (Shamir) ─┐
-//!                  ├─> slot key ─ wraps ─> root key ─ wraps ─> keyring
-//! static key ──────┘
+//! static key ──────┼─> slot key ─ wraps ─> root key ─ wraps ─> keyring
+//! KMS ─────────────┘
 //! ```
 //!
-//! A cluster has one root key and one or two slots that wrap it: shares, a static key, or both,
-//! when the shares are the way in after the static key is lost. All wraps are records of the
+//! A cluster has one root key and slots that wrap it: one for shares, and one for each automatic
+//! seal. Beside automatic seals, the shares are the last resort. All wraps are records of the
 //! replicated state, so a node that was away unseals with what is current. Nothing here keeps a key
 //! longer than its caller does.
 
@@ -20,13 +20,15 @@ pub mod init;
 pub mod join_token;
 pub mod keys;
 pub mod shamir;
+pub mod slot;
 #[cfg(test)]
 pub(crate) mod testing;
 pub mod unseal;
 
-pub use config::{SealConfig, SealType, StaticKey};
+pub use config::{SealConfig, StaticKey};
 pub use count::{Reservation, SEALS_RESERVED_AT_ONCE, plan_reservation};
-pub use init::{Initialized, Parameters, initialize, replace_shares, replace_static_key};
+pub use init::{Initialized, Parameters, initialize, replace_shares, with_slot, without_slot};
 pub use keys::{load_config, open_barrier, plan_rotation};
 pub use shamir::Share;
+pub use slot::{NewSlot, Slot};
 pub use unseal::{Progress, UnsealProgress};

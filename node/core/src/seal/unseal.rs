@@ -71,7 +71,7 @@ impl UnsealProgress {
         let slot = self
             .config
             .share_slot()
-            .ok_or_else(|| Error::invalid("this cluster has no key shares: it is sealed by a static key"))?;
+            .ok_or_else(|| Error::invalid("this cluster has no key shares: it unseals automatically"))?;
         let share = slot.recognise(text)?;
         let threshold = slot.threshold;
         if self.shares.is_empty() {

@@ -59,7 +59,7 @@ impl Decision<'_> {
         Ok(match self.route.action {
             Action::Wrapping(request) => self.wrapping(ctx, request)?,
             Action::AuthMount(request) => {
-                sys::mounts::auth(ctx, permit, table, request, captured, body, &deletion()?)?
+                sys::mounts::auth(ctx, permit, table, request, captured, body, deletion)?
             }
             Action::Secrets(request) => sys::secrets::handle(ctx, request, caller, table, captured, body)?,
             Action::Trash(request) => sys::trash::handle(ctx, request, caller, table, captured, body)?,
@@ -154,8 +154,8 @@ impl Decision<'_> {
         body: &Map<String, Value>,
     ) -> Result<Plan, Failure> {
         let root_key = &self.unsealed.root_key;
-        let own_key = self.cluster.seal.own_static_key();
-        let static_key = own_key.as_deref();
+        let own_key = (step == Step::SealChangeInit).then(|| self.cluster.seal.key_of_file()).flatten();
+        let static_key = own_key.as_ref();
         let ceremony = Ceremony { step, form, operation: self.call.operation, caller, root_key, static_key };
         Ok(ceremony::handle(ctx, &ceremony, body)?)
     }

@@ -20,7 +20,6 @@ use crate::health;
 use crate::node::Node;
 use crate::raft::{Member, Role};
 use crate::registry::METHODS;
-use crate::seal::StaticKeyStatus;
 use crate::service::answer::Answer;
 use crate::service::call::Call;
 use crate::service::question::Question;
@@ -150,12 +149,14 @@ async fn unanswered(cluster: &Cluster, member: &Member, reason: &str) -> Finding
 pub async fn examine_here(service: &Arc<Service>) -> Result<Value, String> {
     let cluster = service.cluster().map_err(|failure| failure.messages().concat())?;
     // A device that was enabled a moment ago must count. A node without a leader has a finding for that.
-    let _unconfirmed = service.try_read_index(&cluster).await;
+    let (_unconfirmed, of_seals) =
+        tokio::join!(service.try_read_index(&cluster), super::seals::examine(&cluster));
     service.adopt_audit_devices().await;
     let node = Arc::clone(service.node());
     // Certificates are read from files.
     let examine = move || {
         let mut findings = of_condition(&node, &cluster);
+        findings.extend(of_seals);
         findings.extend(of_audit(&node, &cluster).map_err(|failure| failure.messages().concat())?);
         findings.extend(of_certificates(&node));
         Ok(json!(Findings { findings }))
@@ -177,14 +178,6 @@ fn of_condition(node: &Node, cluster: &Cluster) -> Vec<Finding> {
         let problem = format!("The node's clock differs from the others' by {} s", offset_ms / 1_000);
         let finding = Finding::new("clock", problem, "Let its machine follow a time server");
         findings.push(finding.with_command("timedatectl set-ntp true"));
-    }
-    if matches!(cluster.seal.static_key_status(), StaticKeyStatus::Missing | StaticKeyStatus::Wrong) {
-        let problem = "The node lacks the key file that unseals the cluster, so it cannot unseal by itself";
-        findings.push(Finding::new(
-            "seal-key",
-            problem,
-            "Set its seal_key_file to the key file of the other nodes",
-        ));
     }
     findings
 }
@@ -254,7 +247,7 @@ fn with_rotation(mut options: BTreeMap<String, String>) -> String {
 fn of_certificates(node: &Node) -> Vec<Finding> {
     let mut findings = Vec::new();
     // The certificate in use, which may not be the one in the files.
-    if let Some(warning) = node.api_certificate().and_then(|certificate| certificate.warning()) {
+    if let Some(warning) = node.api_certificates().iter().find_map(|certificate| certificate.warning()) {
         let remedy = "The node loads new files by itself. Then check them on its machine";
         let finding =
             Finding::new("certificate", format!("Clients may be refused, because {warning}"), remedy);

@@ -7,10 +7,10 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use conclave_access::token::plan_root_token;
 use conclave_core::seal::handout::Handout;
-use conclave_core::seal::{self, Initialized, Parameters};
+use conclave_core::seal::{self, Initialized, NewSlot, Parameters};
 use conclave_faults::failpoint::{Point, hit};
 use conclave_kernel::crypto::Kind;
-use conclave_kernel::{Barrier, Context, MountTable, trash};
+use conclave_kernel::{Barrier, Context, Error, MountTable, trash};
 use conclave_keys::pgp::{self, Recipient};
 use conclave_proto::log::Txn;
 use conclave_proto::secret::Secret;
@@ -24,28 +24,30 @@ use tokio::time::Instant;
 use crate::cluster::Cluster;
 use crate::failure::Failure;
 use crate::identity::{ClusterCa, ClusterId, Identity, NodeKey, PeerIdentity};
-use crate::node::{Node, certificate_names};
+use crate::node::{Bootstrap, Node, certificate_names};
 use crate::service::Service;
 use crate::service::answer::Answer;
 use crate::service::call::Call;
 use crate::service::sys::registry::Registry;
+use crate::service::sys::seals::refusal;
 
 /// The founding node's id in the Raft group.
-const FIRST_NODE_ID: u64 = 1;
+pub const FIRST_NODE_ID: u64 = 1;
 /// How long a single node may take to elect itself.
 const ELECTION_WAIT: Duration = Duration::from_secs(10);
 
 pub fn status(service: &Service) -> Answer {
     let node = service.node();
     let initialized = node.is_starting() || node.cluster().is_some_and(|cluster| cluster.is_initialized());
+    let initialized = initialized || super::seal_join::awaited_shares(node).is_some();
     Answer::bare(200, &json!({ "initialized": initialized }))
 }
 
 pub async fn init(service: &Service, call: &Call) -> Result<Answer, Failure> {
     let body = call.json()?;
     let node = service.node();
-    let static_key = crate::seal::static_key(&node.config.seal)?;
-    let parameters = parameters(body, static_key)?;
+    let automatic = node.config.seals.iter().any(|seal| !seal.is_disabled());
+    let mut parameters = parameters(body, automatic)?;
     let peer_unseal = match body.get("peer_unseal") {
         None | Some(Value::Null) => true,
         Some(choice) => {
@@ -53,20 +55,74 @@ pub async fn init(service: &Service, call: &Call) -> Result<Answer, Failure> {
         }
     };
     let mut bootstrap = node.lock_bootstrap().await;
-    if node.cluster().is_some_and(|cluster| cluster.is_initialized()) {
-        return Err(Failure::AlreadyInitialized);
-    }
-    // A node that joined and has not caught up yet is not a new cluster, though it has no keys so far.
-    if node.tls.identity().peer().is_some_and(|peer| peer.node_id != FIRST_NODE_ID) {
-        return Err(Failure::AlreadyInitialized);
-    }
+    check_is_new(node)?;
+    super::seal_join::check_init(node)?;
     // Only now, since it takes long and anybody may ask; and before anything is made that a refusal would leave behind.
-    let recipients = run_blocking(|| Recipients::of(body, &parameters, wall_clock_ms()))?;
+    let recipients = run_blocking(|| Recipients::of(body, parameters.shares, automatic, wall_clock_ms()))?;
     // An earlier attempt may have died after the node became a member: then its cluster is finished, not replaced.
     let cluster_id = node.tls.identity().peer().map_or_else(ClusterId::random, |peer| peer.cluster_id);
+    parameters.slots = new_slots(node, cluster_id).await?;
+    let (cluster, ca) = start_alone(node, &mut bootstrap, cluster_id).await?;
+    let mut keys = seal::initialize(&parameters, *cluster_id.as_bytes(), wall_clock_ms(), &mut rand::rng())?;
+    keys.config.peer_unseal = peer_unseal;
+    let (root_token, txn) = first_records(node, &cluster, &keys, &ca, |_, _| Ok(Txn::default()))?;
+    let answer = run_blocking(|| answer(&keys, &root_token, &recipients, automatic))?;
+    commit(&cluster, keys, txn).await?;
+    Ok(Answer::bare(200, &answer))
+}
+
+/// Initializes a cluster that has this node's automatic seals and no key shares, and returns its root token, with the node
+/// unsealed. `extra` is committed with the first records. An attempt that failed can be repeated under the same id.
+pub async fn initialize_unattended(
+    node: &Arc<Node>,
+    cluster_id: ClusterId,
+    extra: impl Fn(&mut Context<'_>, &Secret<String>) -> Result<Txn, Error>,
+) -> Result<Secret<String>, Failure> {
+    let mut bootstrap = node.lock_bootstrap().await;
+    check_is_new(node)?;
+    if node.tls.identity().peer().is_some_and(|peer| peer.cluster_id != cluster_id) {
+        return Err(Failure::AlreadyInitialized);
+    }
+    let parameters = Parameters { shares: 0, threshold: 0, slots: new_slots(node, cluster_id).await? };
+    if parameters.slots.is_empty() {
+        return Err(Failure::invalid(
+            "without an operator, only an automatic seal can seal a cluster: configure one",
+        ));
+    }
+    let (cluster, ca) = start_alone(node, &mut bootstrap, cluster_id).await?;
+    let keys = seal::initialize(&parameters, *cluster_id.as_bytes(), wall_clock_ms(), &mut rand::rng())?;
+    let (root_token, txn) = first_records(node, &cluster, &keys, &ca, extra)?;
+    commit(&cluster, keys, txn).await?;
+    Ok(root_token)
+}
+
+fn check_is_new(node: &Node) -> Result<(), Failure> {
+    // A node that joined and has not caught up yet is not a new cluster, though it has no keys so far.
+    let has_joined = node.tls.identity().peer().is_some_and(|peer| peer.node_id != FIRST_NODE_ID);
+    if has_joined || node.cluster().is_some_and(|cluster| cluster.is_initialized()) {
+        return Err(Failure::AlreadyInitialized);
+    }
+    Ok(())
+}
+
+/// A slot of each enabled seal. All must work: nobody would notice that a cluster began without one.
+async fn new_slots(node: &Node, cluster_id: ClusterId) -> Result<Vec<NewSlot>, Failure> {
+    let mut slots = Vec::new();
+    for seal in node.config.seals.iter().filter(|seal| !seal.is_disabled()) {
+        slots.push(seal.new_slot(cluster_id.as_bytes()).await.map_err(|error| refusal(seal, &error))?);
+    }
+    Ok(slots)
+}
+
+/// Makes this node the only member and the leader of a cluster that has no records yet.
+async fn start_alone(
+    node: &Arc<Node>,
+    bootstrap: &mut Bootstrap,
+    cluster_id: ClusterId,
+) -> Result<(Arc<Cluster>, ClusterCa), Failure> {
     let ca = become_first_member(node, cluster_id)?;
     hit(Point::InitIdentity);
-    let cluster = node.start_cluster(&mut bootstrap).await.map_err(Failure::internal)?;
+    let cluster = node.start_cluster(bootstrap).await.map_err(Failure::internal)?;
     hit(Point::InitRaft);
     let address = Address {
         name: node.config.node_name.clone(),
@@ -76,11 +132,11 @@ pub async fn init(service: &Service, call: &Call) -> Result<Answer, Failure> {
     cluster.membership.initialize(address).await.map_err(Failure::internal)?;
     wait_for_leadership(&cluster).await?;
     hit(Point::InitMembership);
+    Ok((cluster, ca))
+}
 
-    let mut keys = seal::initialize(&parameters, *cluster_id.as_bytes(), wall_clock_ms(), &mut rand::rng())?;
-    keys.config.peer_unseal = peer_unseal;
-    let (root_token, txn) = first_records(node, &cluster, &keys, &ca)?;
-    let answer = run_blocking(|| answer(&keys, &root_token, &recipients, parameters.static_key.is_some()))?;
+/// Commits the first records, and unseals the node if the cluster has an automatic seal.
+async fn commit(cluster: &Cluster, keys: Initialized, txn: Txn) -> Result<(), Failure> {
     hit(Point::InitRecords);
     match cluster.propose_with_retries(txn).await {
         Ok(Outcome::Applied { .. }) => {}
@@ -90,11 +146,16 @@ pub async fn init(service: &Service, call: &Call) -> Result<Answer, Failure> {
         }
     }
     hit(Point::InitCommitted);
-    if parameters.static_key.is_some() {
-        cluster.view(|view| cluster.seal.unseal_by_setting(&node.config.seal, view, &keys.config))?;
+    let Initialized { config, root_key, .. } = keys;
+    if config.is_automatic() {
+        // Each was read back a moment ago.
+        for slot in config.slots() {
+            cluster.seal.proofs.note(&slot.name, Ok(slot.name.clone()));
+        }
+        cluster.view(|view| cluster.seal.open(view, &config, Arc::new(root_key)))?;
     }
-    tracing::info!(shares = parameters.shares, threshold = parameters.threshold, "initialised a new cluster");
-    Ok(Answer::bare(200, &answer))
+    tracing::info!(shares = config.shares(), threshold = config.threshold(), "initialised a new cluster");
+    Ok(())
 }
 
 /// Whom the new secrets are encrypted to, if anybody.
@@ -106,8 +167,8 @@ pub struct Recipients {
 impl Recipients {
     /// Reads them from the body of `init`. A list of keys that does not apply is refused, not ignored: the
     /// shares would be returned in clear.
-    pub fn of(body: &Map<String, Value>, parameters: &Parameters, now_ms: u64) -> Result<Self, Failure> {
-        let field = match (pgp::is_given(body, "recovery_pgp_keys"), parameters.static_key.is_some()) {
+    pub fn of(body: &Map<String, Value>, shares: u8, automatic: bool, now_ms: u64) -> Result<Self, Failure> {
+        let field = match (pgp::is_given(body, "recovery_pgp_keys"), automatic) {
             // Like `secret_shares`, it stands for the recovery keys of a cluster that unseals itself.
             (false, _) => "pgp_keys",
             (true, false) => {
@@ -123,17 +184,14 @@ impl Recipients {
             (true, true) => "recovery_pgp_keys",
         };
         Ok(Self {
-            of_shares: Recipient::for_shares(body, field, parameters.shares, now_ms)?,
+            of_shares: Recipient::for_shares(body, field, shares, now_ms)?,
             of_root_token: Recipient::in_field(body, "root_token_pgp_key", now_ms)?,
         })
     }
 }
 
-/// How the cluster is to be sealed, by the body of `init` and the node's setting.
-pub fn parameters(
-    body: &Map<String, Value>,
-    static_key: Option<seal::StaticKey>,
-) -> Result<Parameters, Failure> {
+/// How the cluster is to be sealed, by the body of `init`. If the node has `automatic` seals, their slots are still to be added.
+pub fn parameters(body: &Map<String, Value>, automatic: bool) -> Result<Parameters, Failure> {
     let number = |name: &str| match body.get(name) {
         None | Some(Value::Null) => Ok(0),
         Some(value) => value
@@ -141,7 +199,6 @@ pub fn parameters(
             .or_else(|| value.as_str()?.parse().ok())
             .ok_or_else(|| Failure::invalid(format!("'{name}' must be a number"))),
     };
-    let automatic = static_key.is_some();
     let (shares, threshold) = if automatic {
         // Not every client knows that a cluster which unseals itself has keys of another name: without any, a lost root token
         // could never be replaced.
@@ -169,7 +226,7 @@ pub fn parameters(
     }
     let byte =
         |number: i64| u8::try_from(number).map_err(|_| Failure::invalid("shares must be less than 256"));
-    Ok(Parameters { shares: byte(shares)?, threshold: byte(threshold)?, static_key })
+    Ok(Parameters { shares: byte(shares)?, threshold: byte(threshold)?, slots: Vec::new() })
 }
 
 fn become_first_member(node: &Arc<Node>, cluster_id: ClusterId) -> Result<ClusterCa, Failure> {
@@ -211,6 +268,7 @@ fn first_records(
     cluster: &Cluster,
     keys: &Initialized,
     ca: &ClusterCa,
+    extra: impl Fn(&mut Context<'_>, &Secret<String>) -> Result<Txn, Error>,
 ) -> Result<(Secret<String>, Txn), Failure> {
     let barrier = Barrier::new(keys.config.cluster_id, keys.keyring.clone());
     let plan = |ctx: &mut Context<'_>| {
@@ -227,7 +285,9 @@ fn first_records(
         // Only a new cluster begins with a trash: the users of an upgraded one rely on deletion being final.
         let mut mounts = MountTable::load(ctx.view, ctx.barrier)?;
         mounts.trash_retention_s = trash::RETENTION_DEFAULT_S;
+        mounts.defaults = node.config.mount_defaults;
         txn.append(mounts.into_txn(ctx)?);
+        txn.append(extra(ctx, &root_token)?);
         Ok((root_token, txn))
     };
     cluster.view_now(|view, now_ms| cluster.plan_on(view, now_ms, &barrier, plan))

@@ -1,23 +1,21 @@
 //! Health, seal status and leader: open to all, without an envelope, about this node only.
 
-use conclave_core::seal::{SealConfig, SealType};
+use conclave_core::seal::SealConfig;
+use conclave_core::seal::slot::STATIC;
 use conclave_runtime::clock::wall_clock_ms;
 use serde_json::{Map, Value, json};
 
+use crate::auto_seal::{Seal, SealError};
 use crate::cluster::Cluster;
-use crate::config::SealSetting;
 use crate::failure::{Failure, STATUS_REMOVED};
 use crate::health::{self, Problem};
 use crate::service::Service;
 use crate::service::answer::Answer;
 use crate::service::call::Call;
-use crate::version::VERSION;
-
-/// The version of the OpenBao whose API this one is.
-const API_VERSION: &str = "2.7.2";
+use crate::version::{API_VERSION, VERSION};
 
 /// For clients that choose their requests by the server's version: the version of the API, and that of the build.
-fn version() -> String {
+pub fn version() -> String {
     format!("{API_VERSION}+conclave.{}", VERSION.replace('+', "."))
 }
 
@@ -49,6 +47,7 @@ pub fn health(service: &Service, call: &Call) -> Result<Answer, Failure> {
     let not_serving = code("haunhealthycode", STATUS_NOT_SERVING)?;
     let problems = health::problems(service.node());
     let (rejoining, is_starting) = (service.node().rejoining(), service.node().is_starting());
+    let is_starting = is_starting || super::seal_join::awaited_shares(service.node()).is_some();
     let status = match &cluster {
         None if rejoining.is_some() || is_starting => sealed_code,
         None => uninitialized,
@@ -81,7 +80,7 @@ pub fn health(service: &Service, call: &Call) -> Result<Answer, Failure> {
         fields.insert("rejoining".to_owned(), json!(*reason));
     }
     if let Some(cluster) = cluster.filter(|_| !sealed) {
-        add_cluster_name(fields, &cluster);
+        add_cluster_name(fields, service, &cluster);
     }
     Ok(Answer::bare(status, &body))
 }
@@ -92,12 +91,10 @@ pub fn seal_status(service: &Service) -> Answer {
     let attempt = cluster.as_ref().map(|cluster| cluster.seal.attempt()).unwrap_or_default();
     let sealed = cluster.as_ref().is_none_or(|cluster| cluster.seal.is_sealed());
     // Clients that make a cluster ask for recovery keys then, and not for keys that unseal.
-    let unseals_itself = match &config {
-        Some(config) => config.seal_type() == SealType::Static,
-        None => matches!(service.node().config.seal, SealSetting::Static { .. }),
-    };
+    let own = service.node().config.seals.iter().find(|seal| !seal.is_disabled());
+    let unseals_itself = config.as_ref().map_or(own.is_some(), SealConfig::is_automatic);
     let mut body = json!({
-        "type": config.as_ref().map_or("shamir", |config| config.seal_type().as_str()),
+        "type": config.as_ref().map_or(own.map_or("shamir", Seal::kind), SealConfig::seal_type),
         "initialized": config.is_some(),
         "sealed": sealed,
         "t": config.as_ref().map_or(0, SealConfig::threshold),
@@ -110,16 +107,24 @@ pub fn seal_status(service: &Service) -> Answer {
         "storage_type": "raft",
     });
     let fields = body.as_object_mut().expect("built as an object");
-    if let Some(key_status) = cluster.as_ref().and_then(|cluster| cluster.seal.static_key_status().as_str()) {
-        fields.insert("static_key".to_owned(), key_status.into());
+    if unseals_itself {
+        fields.insert("recovery_seal_type".to_owned(), "shamir".into());
+    }
+    if let Some((shares, threshold, given)) = super::seal_join::awaited_shares(service.node()) {
+        let joining =
+            json!({ "initialized": true, "sealed": true, "n": shares, "t": threshold, "progress": given });
+        fields.extend(joining.as_object().cloned().unwrap_or_default());
     }
     if let Some(hold) = cluster.as_ref().and_then(|cluster| cluster.hold()) {
         fields.insert("hold".to_owned(), hold.status());
     }
     add_warnings(fields, service);
+    if let (Some(cluster), Some(config)) = (&cluster, &config) {
+        add_seals(fields, cluster, config);
+    }
     add_problems(fields, &health::problems(service.node()));
     if let Some(cluster) = cluster.filter(|_| !sealed) {
-        add_cluster_name(fields, &cluster);
+        add_cluster_name(fields, service, &cluster);
     }
     Answer::bare(200, &body)
 }
@@ -153,7 +158,7 @@ pub fn leader(service: &Service) -> Result<Answer, Failure> {
 }
 
 /// Whether this node leads, and not only believes it.
-fn leads(cluster: &Cluster) -> bool {
+pub fn leads(cluster: &Cluster) -> bool {
     cluster.leader() == Some(cluster.node_id) && !cluster.is_cut_off()
 }
 
@@ -167,12 +172,43 @@ fn add_problems(fields: &mut Map<String, Value>, problems: &[Problem]) {
 
 /// Adds what needs an operator's attention, although the node serves.
 fn add_warnings(fields: &mut Map<String, Value>, service: &Service) {
-    if let Some(warning) = service.node().api_certificate().and_then(|certificate| certificate.warning()) {
+    if let Some(warning) =
+        service.node().api_certificates().iter().find_map(|certificate| certificate.warning())
+    {
         fields.insert("warnings".to_owned(), json!([warning]));
     }
 }
 
-fn add_cluster_name(fields: &mut Map<String, Value>, cluster: &Cluster) {
-    fields.insert("cluster_name".to_owned(), json!(cluster.name()));
+/// Adds which automatic seals do not work. Anybody may read this, so the reasons are given only while the node waits: then
+/// nobody can show a token.
+fn add_seals(fields: &mut Map<String, Value>, cluster: &Cluster, config: &SealConfig) {
+    let waits = cluster.waits_for_keys();
+    for slot in config.slots() {
+        let (name, proof) = (&slot.name, cluster.seal.proofs.of(&slot.name));
+        if let Some(proof) = proof.as_ref().filter(|_| slot.is_direct()) {
+            let status = match proof {
+                Ok(_) => "present",
+                Err(SealError::WrongKey(_)) => "wrong",
+                Err(_) => "missing",
+            };
+            fields.insert("static_key".to_owned(), status.into());
+        }
+        let warning = match proof {
+            Some(Err(error)) if waits => format!("this node waits for the seal {name}: {error}"),
+            None if waits && slot.kind != STATIC => {
+                format!("this node waits for the seal {name}: it has not answered yet")
+            }
+            Some(Err(_)) => format!("the seal {name} does not work: 'conclave operator seals list' says why"),
+            _ => continue,
+        };
+        if let Value::Array(warnings) = fields.entry("warnings").or_insert_with(|| json!([])) {
+            warnings.push(warning.into());
+        }
+    }
+}
+
+fn add_cluster_name(fields: &mut Map<String, Value>, service: &Service, cluster: &Cluster) {
+    let name = service.node().config.cluster_name.clone().unwrap_or_else(|| cluster.name());
+    fields.insert("cluster_name".to_owned(), json!(name));
     fields.insert("cluster_id".to_owned(), json!(cluster.uuid()));
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use conclave_core::seal::{SealType, load_config};
+use conclave_core::seal::load_config;
 use conclave_kernel::{Error, Reply};
 use serde_json::{Value, json};
 use tokio::time::Instant;
@@ -31,6 +31,16 @@ pub async fn unseal(service: &Service, call: &Call) -> Result<Answer, Failure> {
         return Err(Failure::invalid(
             "'key' must be specified in request body as JSON, or 'reset' set to true",
         ));
+    }
+    if body.get("migrate").and_then(Value::as_bool) == Some(true) {
+        return Err(Failure::invalid(
+            "seals are changed while the cluster serves, so this key was not used. Unseal without -migrate if \
+             the node is sealed; then run 'conclave operator seals add NAME' for the new seal, and 'conclave \
+             operator seals remove NAME' for the old one",
+        ));
+    }
+    if super::seal_join::unseal(service.node(), share, reset).await? {
+        return Ok(seal_status(service));
     }
     let cluster = service.cluster()?;
     let config = cluster.seal_config().ok_or(Failure::NotInitialized)?;
@@ -98,13 +108,9 @@ fn submit_former(cluster: &Cluster, share: &str) -> Option<Result<AttemptStatus,
 }
 
 pub fn seal(cluster: &Arc<Cluster>) -> Result<Answer, Failure> {
-    if let Some(config) = cluster.seal_config()
-        && config.seal_type() == SealType::Static
-        && config.shares() == 0
-    {
+    if cluster.seal_config().is_some_and(|config| config.shares() == 0) {
         return Err(Failure::invalid(
-            "this cluster is unsealed only with a static key, so a sealed node could not be unsealed again: \
-             stop it instead",
+            "this cluster has no recovery keys, so a sealed node could not be unsealed again: stop it instead",
         ));
     }
     cluster

@@ -1,5 +1,5 @@
-//! Operations that need a quorum of key shares: a new root token, new key shares, and a static key
-//! that opens the cluster as well.
+//! Operations that need a quorum of key shares: a new root token, new key shares, and a change of
+//! the automatic seals.
 //!
 //! A ceremony is a record of the replicated state, so it goes on under another leader and at any
 //! node. Nothing of a share is kept in it: each share is checked by itself against the hash that
@@ -14,7 +14,7 @@ mod quorum;
 mod rekey;
 mod rekey_backup;
 mod root_generation;
-mod static_seal;
+mod seal_change;
 #[cfg(test)]
 mod tests;
 
@@ -28,7 +28,8 @@ use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
 use self::quorum::SubmittedShares;
-use super::config::{SealConfig, SealType, StaticKey};
+pub use self::seal_change::plan_seal_change;
+use super::config::{SealConfig, StaticKey};
 use super::keys::load_config;
 
 /// How long a ceremony may take, in milliseconds: the share holders may be in different places.
@@ -53,10 +54,10 @@ pub enum Step {
     RekeyVerify(Target),
     /// Read or delete the encrypted copy of the new shares. A cluster has one set of shares, whatever they are called.
     RekeyBackup,
-    /// Read, begin or cancel a change of the static key.
-    StaticSealInit,
+    /// Read, begin or cancel a change of the automatic seals. One that begins here is about the key file.
+    SealChangeInit,
     /// Submit a share for it.
-    StaticSealUpdate,
+    SealChangeUpdate,
 }
 
 /// Which shares are replaced.
@@ -109,9 +110,7 @@ pub fn handle(
     ceremony: &Ceremony<'_>,
     body: &Map<String, Value>,
 ) -> Result<Plan, Error> {
-    let (config, revision) =
-        load_config(ctx.view)?.ok_or_else(|| Error::Corrupt("the seal is missing".to_owned()))?;
-    let seal = Seal { config, revision };
+    let seal = Seal::load(ctx)?;
     if matches!(ceremony.caller, Caller::Keeper) {
         let share = key_in(body)?.ok_or(Error::Denied)?;
         let takes_new_shares = matches!(ceremony.step, Step::RekeyVerify(_));
@@ -122,13 +121,13 @@ pub fn handle(
     }
     match ceremony.step {
         Step::RootAttempt | Step::RootUpdate => root_generation::handle(ctx, ceremony, &seal, body),
-        Step::StaticSealInit | Step::StaticSealUpdate => static_seal::handle(ctx, ceremony, &seal, body),
+        Step::SealChangeInit | Step::SealChangeUpdate => seal_change::handle(ctx, ceremony, &seal, body),
         Step::RekeyBackup => rekey_backup::handle(ctx, ceremony, rekey::unverified_backup(ctx, &seal)?),
         Step::RekeyInit(target) | Step::RekeyUpdate(target) | Step::RekeyVerify(target) => {
-            let is_recovery = seal.config.seal_type() == SealType::Static;
+            let is_recovery = seal.config.is_automatic();
             match target {
                 Target::Unseal if is_recovery => Err(Error::invalid(
-                    "this cluster unseals by a static key: its recovery keys are replaced at \
+                    "this cluster unseals automatically: its recovery keys are replaced at \
                      sys/rekey-recovery-key",
                 )),
                 Target::Recovery if !is_recovery => Err(Error::invalid("recovery rekeying not supported")),
@@ -153,6 +152,14 @@ pub fn since_format(step: Step, body: &Map<String, Value>) -> Option<u32> {
 struct Seal {
     config: SealConfig,
     revision: u64,
+}
+
+impl Seal {
+    fn load(ctx: &Context<'_>) -> Result<Self, Error> {
+        let (config, revision) =
+            load_config(ctx.view)?.ok_or_else(|| Error::Corrupt("the seal is missing".to_owned()))?;
+        Ok(Self { config, revision })
+    }
 }
 
 /// A ceremony that is under way, as its record keeps it.

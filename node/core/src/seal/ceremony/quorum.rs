@@ -7,7 +7,9 @@ use super::super::config::SealConfig;
 use super::super::shamir::{SetId, Share};
 
 /// The numbers of the submitted shares of one split. Holds no share.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+///
+/// The default stands for a cluster that has no shares.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct SubmittedShares {
     #[serde(with = "hex")]
     set_id: SetId,
@@ -27,7 +29,7 @@ impl SubmittedShares {
 
     /// Whether these are shares of the split that opens `config`, and not of an earlier one.
     pub(super) fn is_of(&self, config: &SealConfig) -> bool {
-        config.share_slot().is_some_and(|slot| slot.set_id == self.set_id)
+        config.share_slot().map(|slot| slot.set_id).unwrap_or_default() == self.set_id
     }
 
     /// Takes one share of those that open `config`; `repeated` is the error message for one that
@@ -54,5 +56,8 @@ pub(super) fn recognise(config: &SealConfig, text: &str) -> Result<Share, Error>
 }
 
 fn no_shares() -> Error {
-    Error::invalid("this cluster has no key shares: it is sealed by a static key")
+    Error::invalid(
+        "this cluster has no key shares: it unseals automatically. A token with sudo makes recovery keys: \
+         conclave operator rekey -target=recovery -init -verify",
+    )
 }

@@ -3,6 +3,8 @@
 //! If verification was requested, the new shares are not valid until a quorum of them was
 //! submitted; until then the old ones are. The seal's configuration is replaced by one write, so
 //! that at any moment exactly one set is valid.
+//!
+//! A cluster without shares has no quorum to ask: a token with `sudo` gets its first recovery keys at once.
 
 use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_kernel::{Context, Error, Operation, Plan, Reply, Stored, fields};
@@ -152,22 +154,40 @@ fn begin(
     if is_running {
         return Err(ErrorMessages(ceremony.form).already());
     }
+    let is_first = seal.config.shares() == 0;
     let rekey = Rekey {
         nonce: new_nonce(ctx.rng),
         shares,
         threshold,
         verify: fields::boolean(body, "require_verification")?.unwrap_or_default(),
         begun_by: begun_by(&ceremony.caller),
-        shown: SubmittedShares::none_of(&seal.config)?,
+        shown: if is_first { SubmittedShares::default() } else { SubmittedShares::none_of(&seal.config)? },
         made: None,
         holders,
         backup,
     };
+    if is_first {
+        check_first(ceremony)?;
+        let Plan { txn, reply } = make_shares(ctx, ceremony, seal, rekey, ctx.now_ms + CEREMONY_MS)?;
+        return Ok(Plan { txn, reply: warned(reply, ceremony.form, body, &INIT_FIELDS) });
+    }
     let txn = plan_keep(ctx, seal, &rekey, ctx.now_ms + CEREMONY_MS)?;
     Ok(Plan {
         txn,
         reply: warned(status(Some(&rekey), ceremony.form, seal), ceremony.form, body, &INIT_FIELDS),
     })
+}
+
+fn check_first(ceremony: &Ceremony<'_>) -> Result<(), Error> {
+    match (&ceremony.caller, ceremony.form) {
+        (Caller::Token { may_sudo: true, .. }, Form::OpenBao) => Ok(()),
+        // Vault's clients expect no keys in this answer, and would drop them unseen.
+        (Caller::Token { may_sudo: true, .. }, Form::Vault) => Err(Error::invalid(
+            "this cluster has no recovery keys yet. Make the first ones at sys/rotate/recovery/init: \
+             conclave operator rekey -target=recovery -init -verify",
+        )),
+        _ => Err(Error::Denied),
+    }
 }
 
 fn split_in(body: &Map<String, Value>) -> Result<(u8, u8), Error> {
@@ -206,6 +226,17 @@ fn update(
         let reply = status(Some(&rekey), ceremony.form, seal);
         return Ok(Plan { txn, reply: warned(reply, ceremony.form, body, &UPDATE_FIELDS) });
     }
+    let Plan { txn, reply } = make_shares(ctx, ceremony, seal, rekey, current.expires_at_ms)?;
+    Ok(Plan { txn, reply: warned(reply, ceremony.form, body, &UPDATE_FIELDS) })
+}
+
+fn make_shares(
+    ctx: &mut Context<'_>,
+    ceremony: &Ceremony<'_>,
+    seal: &Seal,
+    mut rekey: Rekey,
+    ends_ms: u64,
+) -> Result<Plan, Error> {
     ctx.view.spend(rekey.holders.len() * pgp::STEPS)?;
     let (config, shares) =
         replace_shares(&seal.config, ceremony.root_key, rekey.shares, rekey.threshold, ctx.now_ms, ctx.rng)?;
@@ -215,12 +246,11 @@ fn update(
         let shown = SubmittedShares::none_of(&config)?;
         let config = String::from_utf8(config.to_bytes()).expect("JSON is text");
         rekey.made = Some(PendingShares { nonce: new_nonce(ctx.rng), config, shown, backup });
-        plan_keep(ctx, seal, &rekey, current.expires_at_ms)?
+        plan_keep(ctx, seal, &rekey, ends_ms)?
     } else {
-        plan_seal(ctx, seal, config.to_bytes(), backup.as_ref())?
+        plan_seal(ctx, seal, &config, backup.as_ref())?
     };
-    let reply = handed_out(&rekey, &handout, ceremony.form);
-    Ok(Plan { txn, reply: warned(reply, ceremony.form, body, &UPDATE_FIELDS) })
+    Ok(Plan { txn, reply: handed_out(&rekey, &handout, ceremony.form) })
 }
 
 fn verify(
@@ -249,7 +279,7 @@ fn verify(
     let repeated = "given key has already been provided during this verify operation";
     let (txn, reply) = if made.shown.take(&config, &share, repeated)? {
         let reply = Reply::json(&json!({ "nonce": made.nonce, "complete": true }));
-        (plan_seal(ctx, seal, made.config.as_bytes().to_vec(), made.backup.as_ref())?, reply)
+        (plan_seal(ctx, seal, &config, made.backup.as_ref())?, reply)
     } else {
         (plan_keep(ctx, seal, &rekey, current.expires_at_ms)?, verify_status(&rekey))
     };
@@ -260,11 +290,11 @@ fn verify(
 fn plan_seal(
     ctx: &mut Context<'_>,
     seal: &Seal,
-    config: Vec<u8>,
+    prepared: &SealConfig,
     backup: Option<&Backup>,
 ) -> Result<Txn, Error> {
     let mut txn = plan_end::<Rekey>(ctx, seal)?;
-    txn.put(plain_key(Kind::SealConfig), config);
+    txn.put(plain_key(Kind::SealConfig), seal.config.with_shares_of(prepared).to_bytes());
     if let Some(backup) = backup {
         backup.put(ctx, &mut txn)?;
     }

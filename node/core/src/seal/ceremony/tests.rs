@@ -9,8 +9,8 @@ use conclave_keys::pgp::testing::{CURVE, CURVE_FINGERPRINT, RSA};
 use serde_json::json;
 
 use super::*;
-use crate::seal::testing::{CLUSTER, shamir, static_key};
-use crate::seal::{Initialized, Parameters, Progress, UnsealProgress, initialize, open_barrier};
+use crate::seal::testing::{CLUSTER, kms_slot, shamir, static_key};
+use crate::seal::{Initialized, Parameters, Progress, UnsealProgress, initialize, open_barrier, with_slot};
 
 const ATTEMPT: Step = Step::RootAttempt;
 const INIT: Step = Step::RekeyInit(Target::Unseal);
@@ -170,7 +170,7 @@ fn a_wrong_share_is_named_and_costs_nothing() {
 }
 
 fn other_cluster() -> Initialized {
-    let parameters = Parameters { shares: 5, threshold: 3, static_key: None };
+    let parameters = Parameters { shares: 5, threshold: 3, slots: Vec::new() };
     initialize(&parameters, CLUSTER, NOW_MS, &mut seeded(99)).unwrap()
 }
 
@@ -389,7 +389,7 @@ fn replaced_shares_make_no_root_token() {
 
 #[test]
 fn recovery_shares_of_a_cluster_that_unseals_by_itself_are_replaced_under_their_own_name() {
-    let parameters = Parameters { shares: 3, threshold: 2, static_key: Some(static_key(1)) };
+    let parameters = Parameters { shares: 3, threshold: 2, slots: vec![static_key(1).into()] };
     let mut world = World::new(initialize(&parameters, CLUSTER, NOW_MS, &mut seeded(7)).unwrap());
     let body = json!({"secret_shares": 2, "secret_threshold": 2});
     assert!(refusal(world.write(INIT, body.clone())).contains("sys/rekey-recovery-key"));
@@ -398,7 +398,7 @@ fn recovery_shares_of_a_cluster_that_unseals_by_itself_are_replaced_under_their_
     let (config, _) = load_config(&world.state).unwrap().unwrap();
     assert!(world.opens(&new) && config.unseal_with(&static_key(1)).is_ok());
 
-    let parameters = Parameters { shares: 0, threshold: 0, static_key: Some(static_key(1)) };
+    let parameters = Parameters { shares: 0, threshold: 0, slots: vec![static_key(1).into()] };
     let mut world = World::new(initialize(&parameters, CLUSTER, NOW_MS, &mut seeded(7)).unwrap());
     assert!(refusal(world.write(ATTEMPT, json!({}))).contains("no key shares"));
 }
@@ -422,14 +422,14 @@ fn openbao_has_the_same_in_its_own_words() {
 
 /// Gives all shares but the last of a quorum of three, and then that.
 fn change_static_key(world: &mut World, action: &str) -> Result<Value, Error> {
-    let begun = world.write(Step::StaticSealInit, json!({ "action": action }))?;
+    let begun = world.write(Step::SealChangeInit, json!({ "action": action }))?;
     assert_eq!((&begun["started"], &begun["required"]), (&json!(true), &json!(3)));
     for index in [0, 4] {
         let told = world
-            .write(Step::StaticSealUpdate, json!({"key": world.share(index), "nonce": begun["nonce"]}))?;
+            .write(Step::SealChangeUpdate, json!({"key": world.share(index), "nonce": begun["nonce"]}))?;
         assert!(told["complete"].is_null());
     }
-    world.write(Step::StaticSealUpdate, json!({"key": world.share(1), "nonce": begun["nonce"]}))
+    world.write(Step::SealChangeUpdate, json!({"key": world.share(1), "nonce": begun["nonce"]}))
 }
 
 fn config(world: &World) -> SealConfig {
@@ -439,9 +439,9 @@ fn config(world: &World) -> SealConfig {
 #[test]
 fn a_static_key_is_added_beside_the_shares_and_taken_away_again() {
     let mut world = World::new(shamir(5, 3));
-    let refused = world.write(Step::StaticSealInit, json!({"action": "add"}));
+    let refused = world.write(Step::SealChangeInit, json!({"action": "add"}));
     assert!(refusal(refused).contains("--seal-key-file"));
-    let refused = world.write(Step::StaticSealInit, json!({"action": "remove"}));
+    let refused = world.write(Step::SealChangeInit, json!({"action": "remove"}));
     assert!(refusal(refused).contains("no static key"));
     let key = static_key(3);
     world.static_key = Some(key.clone());
@@ -457,17 +457,59 @@ fn a_static_key_is_added_beside_the_shares_and_taken_away_again() {
     assert!(config(&world).unseal_with(&key).is_err() && config(&world).unseal_with(&static_key(4)).is_ok());
     let told = change_static_key(&mut world, "remove").unwrap();
     assert_eq!(told["static_key"], false);
-    assert_eq!(config(&world).seal_type(), SealType::Shamir);
+    assert_eq!(config(&world).seal_type(), "shamir");
     assert!(world.opens(&world.old_shares()));
 }
 
 #[test]
 fn the_last_way_in_is_not_taken_away() {
     let key = static_key(3);
-    let alone = Parameters { shares: 0, threshold: 0, static_key: Some(key) };
+    let alone = Parameters { shares: 0, threshold: 0, slots: vec![key.into()] };
     let mut world = World::new(initialize(&alone, CLUSTER, NOW_MS, &mut seeded(3)).unwrap());
-    let refused = world.write(Step::StaticSealInit, json!({"action": "remove"}));
+    let refused = world.write(Step::SealChangeInit, json!({"action": "remove"}));
     assert!(refusal(refused).contains("the only way to unseal this cluster"));
+}
+
+/// Stores one more seal, as the leader does when it wraps one again.
+fn store_slot(world: &mut World, name: &str) {
+    let (config, revision) = load_config(&world.state).unwrap().unwrap();
+    let config = with_slot(&config, &world.made.root_key, &kms_slot(name), &mut seeded(9)).unwrap();
+    world.state.apply(&config.txn(revision)).unwrap();
+}
+
+#[test]
+fn a_seal_that_is_stored_during_a_ceremony_outlasts_it() {
+    let mut world = World::new(shamir(5, 3));
+    world.static_key = Some(static_key(3));
+    let begun = world.write(Step::SealChangeInit, json!({"action": "add"})).unwrap();
+    store_slot(&mut world, "one");
+    give_quorum(&mut world, &begun["nonce"], Step::SealChangeUpdate);
+
+    let body = json!({"secret_shares": 1, "secret_threshold": 1, "require_verification": true});
+    let begun = world.write(Step::RekeyInit(Target::Recovery), body).unwrap();
+    let made = give_quorum(&mut world, &begun["nonce"], Step::RekeyUpdate(Target::Recovery));
+    store_slot(&mut world, "two");
+    let body = json!({"key": made["keys"][0], "nonce": made["verification_nonce"]});
+    world.write(Step::RekeyVerify(Target::Recovery), body).unwrap();
+    let names: Vec<_> = config(&world).slots().into_iter().map(|slot| slot.name).collect();
+    assert_eq!((names.join(" ").as_str(), config(&world).shares()), ("static one two", 1));
+}
+
+#[test]
+fn only_sudo_makes_the_first_recovery_keys() {
+    let parameters = Parameters { shares: 0, threshold: 0, slots: vec![kms_slot("one")] };
+    let mut world = World::new(initialize(&parameters, CLUSTER, NOW_MS, &mut seeded(3)).unwrap());
+    let (step, body) =
+        (Step::RekeyInit(Target::Recovery), json!({"secret_shares": 1, "secret_threshold": 1}));
+    assert!(
+        refusal(world.ask_as(sudo(), Operation::Write, step, body.clone())).contains("sys/rotate/recovery")
+    );
+    world.form = Form::OpenBao;
+    assert_eq!(world.ask_as(owner(), Operation::Write, step, body.clone()), Err(Error::Denied));
+    let made = world.ask_as(sudo(), Operation::Write, step, body.clone()).unwrap();
+    assert!(world.opens(&[made["keys"][0].as_str().unwrap().to_owned()]));
+    let again = world.ask_as(sudo(), Operation::Write, step, body).unwrap();
+    assert!(again["keys"].is_null() && again["required"] == 1, "from now on it takes a quorum: {again}");
 }
 
 #[test]
@@ -481,8 +523,8 @@ fn a_static_key_is_not_lost_to_new_shares_that_wait_to_be_shown() {
     assert!(config(&world).static_key_id().is_none());
     // Once that is over, the same share ends it.
     world.ask_as(owner(), Operation::Delete, INIT, json!({})).unwrap();
-    let nonce = world.read(Step::StaticSealInit).unwrap()["nonce"].clone();
-    let told = world.write(Step::StaticSealUpdate, json!({"key": world.share(1), "nonce": nonce})).unwrap();
+    let nonce = world.read(Step::SealChangeInit).unwrap()["nonce"].clone();
+    let told = world.write(Step::SealChangeUpdate, json!({"key": world.share(1), "nonce": nonce})).unwrap();
     assert_eq!(told["complete"], true);
 }
 

@@ -2,11 +2,11 @@ use conclave_kernel::crypto::testing::seeded;
 use conclave_kernel::testing::START_MS as NOW_MS;
 
 use super::*;
-use crate::seal::testing::{CLUSTER, shamir, static_key};
-use crate::seal::{Parameters, Progress, UnsealProgress, initialize, replace_static_key};
+use crate::seal::testing::{CLUSTER, kms_slot, shamir, static_key};
+use crate::seal::{Parameters, Progress, UnsealProgress, initialize, with_slot};
 
 fn both() -> (SealConfig, RootKey) {
-    let parameters = Parameters { shares: 3, threshold: 2, static_key: Some(static_key(1)) };
+    let parameters = Parameters { shares: 3, threshold: 2, slots: vec![static_key(1).into()] };
     let made = initialize(&parameters, CLUSTER, NOW_MS, &mut seeded(1)).unwrap();
     (made.config, made.root_key)
 }
@@ -29,7 +29,7 @@ fn a_stored_configuration_reads_back_the_same() {
 #[test]
 fn a_configuration_of_version_1_stays_readable() {
     let config = SealConfig::from_bytes(include_bytes!("vectors/config-1.json")).unwrap();
-    assert_eq!((config.seal_type(), config.shares(), config.threshold()), (SealType::Static, 3, 2));
+    assert_eq!((config.seal_type(), config.shares(), config.threshold()), ("static", 3, 2));
     assert_eq!((config.cluster_id, config.created_ms), (CLUSTER, NOW_MS));
     let root_key = config.unseal_with(&static_key(1)).unwrap();
 
@@ -67,7 +67,7 @@ fn a_configuration_that_makes_no_sense_is_refused() {
 
 #[test]
 fn a_configuration_holds_no_secret() {
-    let parameters = Parameters { shares: 3, threshold: 2, static_key: Some(static_key(0xab)) };
+    let parameters = Parameters { shares: 3, threshold: 2, slots: vec![static_key(0xab).into()] };
     let made = initialize(&parameters, CLUSTER, NOW_MS, &mut seeded(2)).unwrap();
     let stored = String::from_utf8(made.config.to_bytes()).unwrap();
     let debug = format!("{:?}", made.config);
@@ -109,7 +109,7 @@ fn a_root_key_that_is_not_the_committed_one_is_refused() {
     let (config, _) = both();
     let (mut other, other_root_key) = (both().0, RootKey::generate(&mut seeded(9)));
     other.root_key_commitment = other_root_key.commitment(&CLUSTER);
-    let other = replace_static_key(&other, &other_root_key, &static_key(1), &mut seeded(3)).unwrap();
+    let other = with_slot(&other, &other_root_key, &static_key(1).into(), &mut seeded(3)).unwrap();
     let mixed = SealConfig { static_key: other.static_key, ..config };
     assert!(mixed.unseal_with(&static_key(1)).is_err());
 }
@@ -122,6 +122,29 @@ fn a_flipped_bit_in_a_wrapped_root_key_is_found() {
         damaged.static_key.as_mut().unwrap().wrapped_root_key[position] ^= 1;
         damaged.unseal_with(&static_key(1)).unwrap_err();
     }
+}
+
+#[test]
+fn slots_are_stored_only_if_there_are_any_and_are_checked_when_read() {
+    let (config, root_key) = both();
+    assert!(!String::from_utf8(config.to_bytes()).unwrap().contains("slots"));
+    let config = with_slot(&config, &root_key, &kms_slot("one"), &mut seeded(1)).unwrap();
+    assert_eq!(SealConfig::from_bytes(&config.to_bytes()).unwrap(), config);
+    let slot = config.slot("one").unwrap();
+    assert_eq!(config.open_slot(&slot, &[5; 32].into()).unwrap().expose(), root_key.expose());
+    assert!(config.open_slot(&slot, &[6; 32].into()).is_none());
+    assert!(config.open_slot(&Slot { name: "two".to_owned(), ..slot }, &[5; 32].into()).is_none());
+
+    for (field, wrong) in [("name", "static"), ("name", "a b"), ("key_name", "\u{1b}[2J"), ("ciphertext", "")]
+    {
+        let mut stored: serde_json::Value = serde_json::from_slice(&config.to_bytes()).unwrap();
+        stored["slots"][0][field] = wrong.into();
+        assert!(SealConfig::from_bytes(stored.to_string().as_bytes()).is_err(), "{field}");
+    }
+    let add =
+        |config, number: usize| with_slot(&config, &root_key, &kms_slot(&number.to_string()), &mut seeded(2));
+    let full = (2..SLOTS_MAX).try_fold(config, add).unwrap();
+    assert!(add(full, 99).unwrap_err().to_string().contains("at most"));
 }
 
 #[test]

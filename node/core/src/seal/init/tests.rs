@@ -4,7 +4,7 @@ use conclave_kernel::view::testing::MemoryView;
 
 use super::*;
 use crate::seal::testing::{CLUSTER, shamir, static_key};
-use crate::seal::{SealType, load_config, open_barrier};
+use crate::seal::{StaticKey, load_config, open_barrier};
 
 #[test]
 fn a_new_cluster_stores_its_seal_and_keyring_once() {
@@ -33,20 +33,25 @@ fn what_is_stored_holds_no_key() {
 #[test]
 fn the_seal_is_what_was_asked_for() {
     let made = |shares, threshold, key: Option<StaticKey>| {
-        initialize(&Parameters { shares, threshold, static_key: key }, CLUSTER, NOW_MS, &mut seeded(1))
+        initialize(
+            &Parameters { shares, threshold, slots: key.into_iter().map(Into::into).collect() },
+            CLUSTER,
+            NOW_MS,
+            &mut seeded(1),
+        )
     };
     let shamir = made(5, 3, None).unwrap();
-    assert_eq!(shamir.config.seal_type(), SealType::Shamir);
+    assert_eq!(shamir.config.seal_type(), "shamir");
     assert_eq!((shamir.config.shares(), shamir.config.threshold(), shamir.shares.len()), (5, 3, 5));
     assert_eq!(shamir.config.static_key_id(), None);
 
     let auto = made(0, 0, Some(static_key(1))).unwrap();
-    assert_eq!(auto.config.seal_type(), SealType::Static);
+    assert_eq!(auto.config.seal_type(), "static");
     assert_eq!((auto.config.shares(), auto.config.threshold(), auto.shares.len()), (0, 0, 0));
     assert_eq!(auto.config.static_key_id(), Some("key-1"));
 
     let both = made(3, 2, Some(static_key(1))).unwrap();
-    assert_eq!((both.config.seal_type(), both.shares.len()), (SealType::Static, 3));
+    assert_eq!((both.config.seal_type(), both.shares.len()), ("static", 3));
 
     for (shares, threshold, key) in
         [(0, 0, None), (3, 0, Some(static_key(1))), (0, 3, Some(static_key(1))), (3, 1, None)]
@@ -58,7 +63,7 @@ fn the_seal_is_what_was_asked_for() {
 #[test]
 fn two_clusters_share_no_key() {
     let made = |seed| {
-        let parameters = Parameters { shares: 1, threshold: 1, static_key: None };
+        let parameters = Parameters { shares: 1, threshold: 1, slots: Vec::new() };
         initialize(&parameters, CLUSTER, NOW_MS, &mut seeded(seed)).unwrap()
     };
     let (one, other) = (made(1), made(2));
@@ -69,10 +74,10 @@ fn two_clusters_share_no_key() {
 
 #[test]
 fn another_static_key_replaces_the_first() {
-    let parameters = Parameters { shares: 0, threshold: 0, static_key: Some(static_key(1)) };
+    let parameters = Parameters { shares: 0, threshold: 0, slots: vec![static_key(1).into()] };
     let made = initialize(&parameters, CLUSTER, NOW_MS, &mut seeded(1)).unwrap();
     let next = StaticKey::new("key-2", &[2; 32]).unwrap();
-    let config = replace_static_key(&made.config, &made.root_key, &next, &mut seeded(2)).unwrap();
+    let config = with_slot(&made.config, &made.root_key, &next.clone().into(), &mut seeded(2)).unwrap();
     assert_eq!(config.unseal_with(&next).unwrap().expose(), made.root_key.expose());
     config.unseal_with(&static_key(1)).unwrap_err();
 }
@@ -96,5 +101,5 @@ fn a_wrong_root_key_is_never_wrapped() {
     let rng = &mut seeded(3);
     let wrong = RootKey::generate(rng);
     assert!(replace_shares(&made.config, &wrong, 3, 2, NOW_MS, rng).is_err());
-    assert!(replace_static_key(&made.config, &wrong, &static_key(1), rng).is_err());
+    assert!(with_slot(&made.config, &wrong, &static_key(1).into(), rng).is_err());
 }

@@ -80,7 +80,7 @@ fn a_wrong_share_is_named_and_the_others_stay() {
     assert!(refusal(attempt.submit(&mistyped, rng)).contains("mistyped"));
 
     let other_cluster = initialize(
-        &Parameters { shares: 5, threshold: 3, static_key: None },
+        &Parameters { shares: 5, threshold: 3, slots: Vec::new() },
         [0xc2; 16],
         NOW_MS,
         &mut seeded(99),
@@ -169,7 +169,7 @@ fn an_attempt_can_be_forgotten_and_then_has_another_name() {
 
 #[test]
 fn shares_beside_a_static_key_unseal_without_it() {
-    let parameters = Parameters { shares: 3, threshold: 2, static_key: Some(static_key(1)) };
+    let parameters = Parameters { shares: 3, threshold: 2, slots: vec![static_key(1).into()] };
     let made = initialize(&parameters, CLUSTER, NOW_MS, &mut seeded(8)).unwrap();
     let rng = &mut seeded(9);
     let mut attempt = UnsealProgress::new(made.config);
@@ -180,10 +180,10 @@ fn shares_beside_a_static_key_unseal_without_it() {
 
 #[test]
 fn a_cluster_without_shares_says_so() {
-    let parameters = Parameters { shares: 0, threshold: 0, static_key: Some(static_key(1)) };
+    let parameters = Parameters { shares: 0, threshold: 0, slots: vec![static_key(1).into()] };
     let made = initialize(&parameters, CLUSTER, NOW_MS, &mut seeded(10)).unwrap();
     let mut attempt = UnsealProgress::new(made.config);
-    assert!(refusal(attempt.submit("AAAA", &mut seeded(11))).contains("static key"));
+    assert!(refusal(attempt.submit("AAAA", &mut seeded(11))).contains("unseals automatically"));
 }
 
 #[test]

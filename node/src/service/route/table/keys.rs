@@ -1,10 +1,10 @@
-//! Key rotation, and what a quorum of key shares authorizes: new shares, root tokens and static seal keys.
+//! Key rotation, and what a quorum of key shares authorizes: new shares, root tokens and automatic seals.
 
 use conclave_core::seal::ceremony::{self, Step, Target};
 use conclave_kernel::Operation;
 use conclave_kernel::operation::Operation::{Delete, Read, Write};
 
-use super::super::{Action, Route, Scope};
+use super::super::{Action, Route, Scope, SealsRequest};
 use super::token;
 
 /// A path that key shares authorize. A client without a token submits a share instead; the handler decides.
@@ -18,6 +18,15 @@ const fn shares(
     token(Action::Ceremony(step, form), operations, pattern, Scope::Replicated, summary)
 }
 
+const fn seals(
+    request: SealsRequest,
+    operations: &'static [Operation],
+    pattern: &'static str,
+    summary: &'static str,
+) -> Route {
+    token(Action::Seals(request), operations, pattern, Scope::Node, summary).with_sudo()
+}
+
 const VAULT: ceremony::Form = ceremony::Form::Vault;
 const OPENBAO: ceremony::Form = ceremony::Form::OpenBao;
 const RWD: &[Operation] = &[Read, Write, Delete];
@@ -25,6 +34,7 @@ const MAKE_ROOT: &str = "Start, inspect or cancel the generation of a root token
 const GIVE_SHARE: &str = "Submit a key share.";
 const REKEY: &str = "Start, inspect or cancel the replacement of the key shares.";
 const STATIC_SEAL: &str = "Start, inspect or cancel adding or removing a static seal key.";
+const SEAL_CHANGE: &str = "Inspect or cancel the change of a seal that waits for key shares.";
 const BACKUP: &str = "Read or delete the PGP-encrypted backup of the key shares.";
 const VERIFY: &str = "Verify the new key shares before they replace the old ones.";
 
@@ -88,8 +98,13 @@ pub(super) const ROUTES: &[Route] = &[
     shares(Step::RekeyBackup, VAULT, &[Read, Delete], "sys/rekey/recovery-key-backup", BACKUP),
     shares(Step::RekeyBackup, OPENBAO, &[Read, Delete], "sys/rotate/root/backup", BACKUP),
     shares(Step::RekeyBackup, OPENBAO, &[Read, Delete], "sys/rotate/recovery/backup", BACKUP),
-    shares(Step::StaticSealInit, VAULT, RWD, "sys/static-seal/init", STATIC_SEAL),
-    shares(Step::StaticSealUpdate, VAULT, &[Write], "sys/static-seal/update", GIVE_SHARE),
+    shares(Step::SealChangeInit, VAULT, RWD, "sys/static-seal/init", STATIC_SEAL),
+    shares(Step::SealChangeUpdate, VAULT, &[Write], "sys/static-seal/update", GIVE_SHARE),
+    seals(SealsRequest::List, &[Read], "sys/seals", "Try every automatic seal at every node."),
+    seals(SealsRequest::Add, &[Write], "sys/seals/add", "Add a seal of the nodes' configuration."),
+    seals(SealsRequest::Remove, &[Write], "sys/seals/remove", "Remove an automatic seal."),
+    shares(Step::SealChangeInit, VAULT, &[Read, Delete], "sys/seals/change", SEAL_CHANGE),
+    shares(Step::SealChangeUpdate, VAULT, &[Write], "sys/seals/approve", GIVE_SHARE),
     shares(Step::RekeyInit(Target::Unseal), OPENBAO, RWD, "sys/rotate/root/init", REKEY),
     shares(Step::RekeyUpdate(Target::Unseal), OPENBAO, &[Write], "sys/rotate/root/update", GIVE_SHARE),
     shares(Step::RekeyVerify(Target::Unseal), OPENBAO, RWD, "sys/rotate/root/verify", VERIFY),

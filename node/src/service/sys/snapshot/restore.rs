@@ -14,7 +14,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use conclave_core::seal::{self, SealConfig};
+use conclave_core::seal;
 use conclave_faults::failpoint::{Point, hit};
 use conclave_kernel::crypto::{Backup, Kind, plain_key};
 use conclave_kernel::hold::{self, Hold};
@@ -71,7 +71,7 @@ pub async fn restore(service: &Service, cluster: &Arc<Cluster>, call: &Call) -> 
     let is_own = is_own(&contents, &unsealed);
     if !is_own {
         check_foreign(&contents, call.path.ends_with("-force"))?;
-        check_reversible(cluster, &contents)?;
+        check_reversible(cluster, &contents).await?;
     }
     let data_dir = &service.node().config.data_dir;
     room::check(&cluster.reader, data_dir, COPIES).map_err(|error| Failure::invalid(error.to_string()))?;
@@ -155,19 +155,17 @@ fn check_foreign(contents: &Contents, is_forced: bool) -> Result<(), Failure> {
 
 /// Refuses a restore that no operator could undo: with keys that do not open the backup, only key shares of this cluster take
 /// a restore back.
-fn check_reversible(cluster: &Cluster, contents: &Contents) -> Result<(), Failure> {
-    let config = cluster.view(|view| seal::load_config(view))?.map(|(config, _)| config);
-    let has_shares = config.is_some_and(|config| config.shares() > 0);
-    let own_key = cluster.seal.own_static_key();
-    let opens = |seal: &SealConfig| own_key.as_ref().is_some_and(|key| seal.unseal_with(key).is_ok());
-    if has_shares || contents.seal.as_ref().is_some_and(opens) {
+async fn check_reversible(cluster: &Cluster, contents: &Contents) -> Result<(), Failure> {
+    if cluster.seal_config().is_some_and(|config| config.shares() > 0) {
         return Ok(());
     }
-    Err(Failure::invalid(
-        "this cluster has no key shares, which would be needed to undo the restore if the backup cannot be \
-         unsealed: start its nodes with a copy of the key file that unseals the backup, or restore into a \
-         new cluster that has key shares",
-    ))
+    contents.opening_seal(&cluster.seal.configured).await.map(drop).map_err(|why| {
+        Failure::invalid(format!(
+            "this cluster has no key shares, which would be needed to undo the restore if the backup cannot \
+             be unsealed ({why}): start its nodes with a copy of the key file or of the seal block that \
+             unseals the backup, or restore into a cluster that has key shares"
+        ))
+    })
 }
 
 /// Refuses while a member may run a release that would not find the restored records. Once the data is marked as this release's,

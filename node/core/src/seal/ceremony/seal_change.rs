@@ -1,9 +1,10 @@
-//! Adds a static key to the seal, or removes it, while the cluster serves requests: `sys/static-seal`.
+//! Adds an automatic seal, or removes one, while the cluster serves requests: `sys/seals`, and `sys/static-seal`
+//! for the key file.
 //!
 //! The key is that of the node at which it begins, by that node's settings; it never travels. What
 //! is kept is the seal as it will be: the root key wrapped by that key, which is no secret. Only
 //! the last of enough key shares puts it in force. So operators who add a key of their own had the
-//! shares already, and operators who take the static key away have shown that the shares still open
+//! shares already, and operators who take a seal away have shown that the shares still open
 //! the cluster.
 
 use conclave_kernel::crypto::{Kind, plain_key};
@@ -12,7 +13,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use super::super::config::SealConfig;
-use super::super::init::{remove_static_key, replace_static_key};
+use super::super::init::{with_slot, without_slot};
+use super::super::slot::STATIC;
 use super::quorum::SubmittedShares;
 use super::{
     CEREMONY_MS, Ceremony, Running, Seal, Step, begun_by, cancel, key_in, load, new_nonce, nonce_in,
@@ -31,6 +33,15 @@ struct Change {
     shown: SubmittedShares,
     /// The future seal configuration, in its stored form. Holds no secret.
     config: String,
+    /// The seal that it is about; `None`: the key file.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    name: Option<String>,
+}
+
+impl Change {
+    fn name(&self) -> &str {
+        self.name.as_deref().unwrap_or(STATIC)
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -60,21 +71,48 @@ pub(super) fn handle(
 ) -> Result<Plan, Error> {
     let current = load::<Change>(ctx, seal)?;
     match (ceremony.step, ceremony.operation) {
-        (Step::StaticSealInit, Operation::Read) => {
+        (Step::SealChangeInit, Operation::Read) => {
             Ok(status(current.as_ref().map(|found| &found.value), &seal.config).into())
         }
-        (Step::StaticSealInit, Operation::Write) => begin(ctx, ceremony, seal, current.is_some(), body),
-        (Step::StaticSealInit, Operation::Delete) => cancel(ctx, ceremony, seal, current.as_ref()),
-        (Step::StaticSealUpdate, Operation::Write) => update(ctx, seal, current, body),
+        (Step::SealChangeInit, Operation::Write) => begin_for_key_file(ctx, ceremony, seal, body),
+        (Step::SealChangeInit, Operation::Delete) => cancel(ctx, ceremony, seal, current.as_ref()),
+        (Step::SealChangeUpdate, Operation::Write) => update(ctx, seal, current, body),
         _ => Err(Error::Unsupported),
     }
 }
 
-fn begin(
+/// Changes the seal `name` to what `future` has of it. `future` was made from the record at `revision`, and the
+/// caller has `sudo`. Where the cluster has key shares, this only begins the ceremony.
+///
+/// # Errors
+/// [`Error::Invalid`]: another change is in progress, or the seal has changed since `revision`.
+pub fn plan_seal_change(
+    ctx: &mut Context<'_>,
+    name: &str,
+    future: &SealConfig,
+    revision: u64,
+) -> Result<Plan, Error> {
+    let seal = Seal::load(ctx)?;
+    if seal.revision != revision {
+        return Err(Error::invalid(
+            "the seals were changed meanwhile, and this change was not made: try again",
+        ));
+    }
+    let action = if future.slot(name).is_some() { Action::Add } else { Action::Remove };
+    if seal.config.shares() > 0 {
+        return begin(ctx, &seal, action, Some(name.to_owned()), future, None);
+    }
+    let mut told = opened_by(future);
+    told["complete"] = true.into();
+    told["action"] = json!(action);
+    told["name"] = name.into();
+    Ok(Plan { txn: future.txn(revision), reply: Reply::json(&told) })
+}
+
+fn begin_for_key_file(
     ctx: &mut Context<'_>,
     ceremony: &Ceremony<'_>,
     seal: &Seal,
-    is_running: bool,
     body: &Map<String, Value>,
 ) -> Result<Plan, Error> {
     let (action, config) = match fields::text(body, "action")?.as_deref() {
@@ -82,24 +120,41 @@ fn begin(
             let key = ceremony.static_key.ok_or_else(|| {
                 Error::invalid(
                     "this node has no static key: configure the same --seal-key-file for every node, \
-                     restart them one by one, and try again",
+                     restart them one by one, and try again. For a seal block, use 'conclave operator seals add'",
                 )
             })?;
             if seal.config.unseal_with(key).is_ok() {
                 return Err(Error::invalid("this cluster already unseals with this node's static key"));
             }
-            (Action::Add, replace_static_key(&seal.config, ceremony.root_key, key, ctx.rng)?)
+            (Action::Add, with_slot(&seal.config, ceremony.root_key, &key.clone().into(), ctx.rng)?)
         }
-        Some("remove") => (Action::Remove, remove_static_key(&seal.config)?),
+        Some("remove") if seal.config.slot(STATIC).is_none() => {
+            return Err(Error::invalid(
+                "this cluster has no static key: 'conclave operator seals list' shows what unseals it",
+            ));
+        }
+        Some("remove") => (Action::Remove, without_slot(&seal.config, STATIC)?),
         _ => return Err(Error::invalid("'action' must be \"add\" or \"remove\"")),
     };
-    if is_running {
-        return Err(Error::invalid("a change of the static key is already in progress: finish or cancel it"));
+    begin(ctx, seal, action, None, &config, begun_by(&ceremony.caller))
+}
+
+fn begin(
+    ctx: &mut Context<'_>,
+    seal: &Seal,
+    action: Action,
+    name: Option<String>,
+    config: &SealConfig,
+    begun_by: Option<String>,
+) -> Result<Plan, Error> {
+    if load::<Change>(ctx, seal)?.is_some() {
+        return Err(Error::invalid("a change of the seals is already in progress: finish or cancel it"));
     }
     let change = Change {
         nonce: new_nonce(ctx.rng),
         action,
-        begun_by: begun_by(&ceremony.caller),
+        name,
+        begun_by,
         shown: SubmittedShares::none_of(&seal.config)?,
         config: String::from_utf8(config.to_bytes()).expect("JSON is text"),
     };
@@ -115,7 +170,7 @@ fn update(
 ) -> Result<Plan, Error> {
     let share =
         key_in(body)?.ok_or_else(|| Error::invalid("'key' must be specified in request body as JSON"))?;
-    let current = current.ok_or_else(|| Error::invalid("no change of the static key is in progress"))?;
+    let current = current.ok_or_else(|| Error::invalid("no change of the seals is in progress"))?;
     let mut change = current.value;
     if nonce_in(body)?.unwrap_or_default() != change.nonce {
         return Err(Error::Invalid(format!(
@@ -128,11 +183,20 @@ fn update(
         return Ok(Plan { txn, reply: status(Some(&change), &seal.config) });
     }
     let mut txn = plan_end::<Change>(ctx, seal)?;
-    // New shares that wait for verification have a seal configuration of their own, without this change.
+    // An earlier release would verify new shares by storing their seal configuration whole, without this change.
     rekey::require_none(ctx, seal, &mut txn)?;
-    let config = SealConfig::from_bytes(change.config.as_bytes())?;
+    // Only this slot: another may have been wrapped again since the change began.
+    let mut config = seal.config.clone();
+    match SealConfig::from_bytes(change.config.as_bytes())?.slot(change.name()) {
+        Some(slot) => config.put_slot(slot)?,
+        None => config.clear_slot(change.name()),
+    }
     txn.put(plain_key(Kind::SealConfig), config.to_bytes());
     let mut told = opened_by(&config);
+    if let Some(name) = change.name {
+        told["action"] = json!(change.action);
+        told["name"] = name.into();
+    }
     told["nonce"] = change.nonce.into();
     told["complete"] = true.into();
     Ok(Plan { txn, reply: Reply::json(&told) })
@@ -143,6 +207,9 @@ fn status(change: Option<&Change>, config: &SealConfig) -> Reply {
     told["nonce"] = change.map_or("", |change| &change.nonce).into();
     told["started"] = change.is_some().into();
     told["action"] = change.map_or(json!(""), |change| json!(change.action));
+    if let Some(name) = change.and_then(|change| change.name.as_deref()) {
+        told["name"] = name.into();
+    }
     told["progress"] = change.map_or(0, |change| change.shown.count()).into();
     told["required"] = config.threshold().into();
     Reply::json(&told)

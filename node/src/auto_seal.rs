@@ -1,0 +1,395 @@
+//! The automatic seals of a node's configuration: static keys, and keys in a KMS.
+//!
+//! Each wraps and unwraps a key of 32 bytes. Nothing that a KMS returns is believed: a new slot key is read back, and
+//! an unwrapped one must open a root key that matches the cluster's commitment.
+
+use std::fs::File;
+use std::io::Read as _;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::{STANDARD_NO_PAD, URL_SAFE_NO_PAD};
+use conclave_core::seal::slot::STATIC;
+use conclave_core::seal::{NewSlot, SealConfig, Slot, StaticKey};
+use conclave_kernel::crypto::{
+    ClusterId, KEY_BYTES, NONCE_BYTES, RootKey, cipher, decrypt_in_place, derive_key, encrypt_in_place,
+    random_key,
+};
+use conclave_kms::{Kms, Wrapped};
+use conclave_proto::secret::Secret;
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
+use zeroize::Zeroizing;
+
+/// More than any spelling of a key takes.
+const KEY_FILE_BYTES_MAX: usize = 4096;
+
+type Key = Secret<[u8; KEY_BYTES]>;
+
+/// Why a seal does not work. Holds no secret.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum SealError {
+    #[error("it is not in this node's configuration: add its seal block or key file, and restart the node")]
+    NotConfigured,
+    /// The key file cannot be read, or the KMS fails or refuses.
+    #[error("{0}")]
+    Unavailable(String),
+    #[error("{0}")]
+    WrongKey(&'static str),
+}
+
+const WRONG_STATIC_KEY: SealError =
+    SealError::WrongKey("the static key is wrong: this cluster is sealed by another one");
+const WRONG_ANSWER: SealError =
+    SealError::WrongKey("the KMS returned another key than it was given: check the seal's address and key");
+
+/// A static key or a key in a KMS.
+#[derive(Debug, Clone)]
+pub struct Seal {
+    name: String,
+    is_disabled: bool,
+    keys: Arc<Keys>,
+}
+
+#[derive(Debug)]
+enum Keys {
+    /// `seal_key_file`, whose slot is direct.
+    File(KeySource),
+    Static {
+        id: String,
+        current: KeySource,
+        previous: Option<KeySource>,
+    },
+    Kms(Box<Kms>),
+}
+
+/// Where a static key is.
+#[derive(Debug)]
+pub enum KeySource {
+    Given(StaticKey),
+    /// Read for each use, so that it may be mounted late or replaced.
+    File(PathBuf),
+}
+
+impl KeySource {
+    /// `None`: `text` is not 32 bytes, raw, hex or base64, or they are all zero.
+    pub fn given(text: &[u8]) -> Option<Self> {
+        decode_key(text).map(Self::Given)
+    }
+
+    fn read(&self) -> Result<StaticKey, SealError> {
+        let path = match self {
+            Self::Given(key) => return Ok(key.clone()),
+            Self::File(path) => path,
+        };
+        let fault =
+            |why: &str| SealError::Unavailable(format!("the static seal key {} {why}", path.display()));
+        // With room for all: a buffer that grows leaves copies behind.
+        let mut content = Zeroizing::new(Vec::with_capacity(KEY_FILE_BYTES_MAX + 1));
+        let read =
+            File::open(path).and_then(|file| file.take(KEY_FILE_BYTES_MAX as u64).read_to_end(&mut content));
+        read.map_err(|error| fault(&format!("cannot be read: {error}")))?;
+        decode_key(&content).ok_or_else(|| fault("must be 32 bytes, raw, hex or base64, and not all zero"))
+    }
+}
+
+fn decode_key(content: &[u8]) -> Option<StaticKey> {
+    if content.len() == KEY_BYTES {
+        return StaticKey::new(STATIC, content).ok();
+    }
+    let text = content.trim_ascii();
+    let unpadded = text.strip_suffix(b"=").unwrap_or(text);
+    let base64 = || STANDARD_NO_PAD.decode(unpadded).or_else(|_| URL_SAFE_NO_PAD.decode(unpadded));
+    StaticKey::new(STATIC, &Zeroizing::new(hex::decode(text).or_else(|_| base64()).ok()?)).ok()
+}
+
+impl Seal {
+    /// The seal of the setting `seal_key_file`.
+    pub fn key_file(path: PathBuf) -> Self {
+        Self::new(STATIC, Keys::File(KeySource::File(path)))
+    }
+
+    /// `previous` only unwraps.
+    pub fn static_key(name: &str, id: String, current: KeySource, previous: Option<KeySource>) -> Self {
+        Self::new(name, Keys::Static { id, current, previous })
+    }
+
+    pub fn kms(name: &str, kms: Kms) -> Self {
+        Self::new(name, Keys::Kms(Box::new(kms)))
+    }
+
+    fn new(name: &str, keys: Keys) -> Self {
+        Self { name: name.to_owned(), is_disabled: false, keys: Arc::new(keys) }
+    }
+
+    pub fn with_disabled(self, is_disabled: bool) -> Self {
+        Self { is_disabled, ..self }
+    }
+
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    pub fn kind(&self) -> &'static str {
+        match &*self.keys {
+            Keys::File(_) | Keys::Static { .. } => STATIC,
+            Keys::Kms(kms) => kms.kind(),
+        }
+    }
+
+    /// A disabled seal is on its way out: it still opens what it has wrapped, and gets no new slot.
+    pub fn is_disabled(&self) -> bool {
+        self.is_disabled
+    }
+
+    pub fn is_key_file(&self) -> bool {
+        matches!(*self.keys, Keys::File(_))
+    }
+
+    /// The static keys, the current one first.
+    fn sources(&self) -> Vec<&KeySource> {
+        match &*self.keys {
+            Keys::File(source) => vec![source],
+            Keys::Static { current, previous, .. } => [current].into_iter().chain(previous).collect(),
+            Keys::Kms(_) => Vec::new(),
+        }
+    }
+
+    /// The files of its static keys, each with the reason why it cannot be used, if there is one.
+    pub fn files(&self) -> Vec<(&Path, Result<(), SealError>)> {
+        let files = self.sources().into_iter().filter_map(|source| match source {
+            KeySource::File(path) => Some((path.as_path(), source.read().map(drop))),
+            KeySource::Given(_) => None,
+        });
+        files.collect()
+    }
+
+    /// The key of `seal_key_file`, if this is that seal and the file can be read.
+    pub fn key_of_file(&self) -> Option<StaticKey> {
+        let Keys::File(source) = &*self.keys else { return None };
+        source.read().ok()
+    }
+
+    /// Keeps the KMS's token alive.
+    pub async fn renew(&self) {
+        if let Keys::Kms(kms) = &*self.keys {
+            kms.renew().await;
+        }
+    }
+
+    /// What a KMS has wrapped was read back.
+    pub async fn wrap(&self, context: &[u8], key: &Key) -> Result<Wrapped, SealError> {
+        let (id, source) = match &*self.keys {
+            Keys::Kms(kms) => return kms.wrap(context, key).await.map_err(unavailable),
+            Keys::File(source) => (STATIC, source),
+            Keys::Static { id, current, .. } => (id.as_str(), current),
+        };
+        let wrapping_key = wrapping_key(&source.read()?);
+        let nonce: [u8; NONCE_BYTES] = rand::random();
+        let mut ciphertext = Vec::with_capacity(NONCE_BYTES + 2 * KEY_BYTES);
+        ciphertext.extend_from_slice(&nonce);
+        ciphertext.extend_from_slice(key.expose());
+        encrypt_in_place(&cipher(&wrapping_key), &nonce, context, &mut ciphertext, NONCE_BYTES);
+        Ok(Wrapped { key_version: id.to_owned(), ciphertext })
+    }
+
+    /// Static keys are tried whatever their ids, so that a key may move between `seal_key_file` and a block.
+    pub async fn unwrap(&self, context: &[u8], wrapped: &Wrapped) -> Result<Key, SealError> {
+        match &*self.keys {
+            Keys::Kms(kms) => kms.unwrap(context, wrapped).await.map_err(unavailable),
+            _ => self.try_static_keys(|key| unwrap_static(key, context, &wrapped.ciphertext)),
+        }
+    }
+
+    fn try_static_keys<T>(&self, attempt: impl Fn(&StaticKey) -> Option<T>) -> Result<T, SealError> {
+        let mut unreadable = None;
+        for source in self.sources() {
+            match source.read().map(|key| attempt(&key)) {
+                Ok(Some(opened)) => return Ok(opened),
+                Ok(None) => {}
+                Err(error) => unreadable = unreadable.or(Some(error)),
+            }
+        }
+        Err(unreadable.unwrap_or(WRONG_STATIC_KEY))
+    }
+
+    /// A new slot key, and its wrapped form.
+    pub async fn new_slot(&self, cluster_id: &ClusterId) -> Result<NewSlot, SealError> {
+        let key_name = match &*self.keys {
+            Keys::File(source) => return Ok(source.read()?.into()),
+            Keys::Static { .. } => String::new(),
+            Keys::Kms(kms) => kms.key_name(),
+        };
+        let (context, key) = (context(cluster_id), random_key(&mut rand::rng()));
+        let Wrapped { key_version, ciphertext } = self.wrap(&context, &key).await?;
+        let (name, kind) = (self.name.clone(), self.kind().to_owned());
+        let slot = Slot { name, kind, key_name, key_version, ciphertext, ..Slot::default() };
+        slot.check().map_err(unavailable)?;
+        Ok(NewSlot { slot, key })
+    }
+
+    /// The root key in `slot`.
+    pub async fn open(&self, config: &SealConfig, slot: &Slot) -> Result<RootKey, SealError> {
+        let Keys::Kms(_) = &*self.keys else {
+            return self.try_static_keys(|key| open_static(key, config, slot));
+        };
+        let wrapped = Wrapped { key_version: slot.key_version.clone(), ciphertext: slot.ciphertext.clone() };
+        let key = self.unwrap(&context(&config.cluster_id), &wrapped).await?;
+        config.open_slot(slot, &key).ok_or(WRONG_ANSWER)
+    }
+
+    /// A replacement for `slot`, if this seal opens it with a key version that is not the current one.
+    pub async fn newer_slot(&self, config: &SealConfig, slot: &Slot) -> Result<Option<NewSlot>, SealError> {
+        let is_current = match &*self.keys {
+            Keys::File(_) => true,
+            Keys::Static { current, .. } => open_static(&current.read()?, config, slot).is_some(),
+            // Only wrapping shows the current version: the seal's rights need not include reading the key's description.
+            Keys::Kms(_) => {
+                let probe = random_key(&mut rand::rng());
+                self.wrap(&context(&config.cluster_id), &probe).await?.key_version == slot.key_version
+            }
+        };
+        if is_current {
+            return Ok(None);
+        }
+        // Else whoever edits the configuration could put in a key of their own, without the key shares.
+        self.open(config, slot).await?;
+        self.new_slot(&config.cluster_id).await.map(Some)
+    }
+}
+
+/// The root key in `slot`, and the seal that opened it: that of its name, or one of its type that has no slot of its
+/// own, since the seal of another cluster's backup has the name that was given there. None waits for another.
+pub async fn open_slot<'s>(
+    seals: &'s [Seal],
+    config: &SealConfig,
+    slot: &Slot,
+) -> Result<(&'s Seal, RootKey), SealError> {
+    let fits = |seal: &&Seal| {
+        seal.kind() == slot.kind && (seal.name == slot.name || config.slot(&seal.name).is_none())
+    };
+    let mut attempts: FuturesUnordered<_> =
+        seals.iter().filter(fits).map(|seal| async move { (seal, seal.open(config, slot).await) }).collect();
+    let mut failure = SealError::NotConfigured;
+    while let Some((seal, opened)) = attempts.next().await {
+        match opened {
+            Ok(root_key) => return Ok((seal, root_key)),
+            Err(error) if seal.name == slot.name => failure = error,
+            Err(_) => {}
+        }
+    }
+    Err(failure)
+}
+
+/// The root key, with the name of the first slot that opens.
+///
+/// # Errors
+/// Why each slot does not.
+pub async fn open_any(seals: &[Seal], config: &SealConfig) -> Result<(String, RootKey), String> {
+    let attempt = |slot: Slot| async move { (open_slot(seals, config, &slot).await, slot.name) };
+    let mut attempts: FuturesUnordered<_> = config.slots().into_iter().map(attempt).collect();
+    let mut reasons = Vec::new();
+    while let Some((opened, name)) = attempts.next().await {
+        match opened {
+            Ok((_, root_key)) => return Ok((name, root_key)),
+            Err(error) => reasons.push(format!("the seal {name}: {error}")),
+        }
+    }
+    reasons.sort();
+    Err(if reasons.is_empty() { "only key shares open it".to_owned() } else { reasons.join("; ") })
+}
+
+fn context(cluster_id: &ClusterId) -> Vec<u8> {
+    format!("conclave/slot-key/{}", hex::encode(cluster_id)).into_bytes()
+}
+
+fn unavailable(error: impl std::fmt::Display) -> SealError {
+    SealError::Unavailable(error.to_string())
+}
+
+fn wrapping_key(key: &StaticKey) -> Zeroizing<[u8; KEY_BYTES]> {
+    derive_key(key.key().expose(), "static-seal-wrap", b"")
+}
+
+fn unwrap_static(key: &StaticKey, context: &[u8], ciphertext: &[u8]) -> Option<Key> {
+    let (nonce, text) = ciphertext.split_first_chunk::<NONCE_BYTES>()?;
+    let mut plain = Zeroizing::new(text.to_vec());
+    decrypt_in_place(&cipher(&wrapping_key(key)), nonce, context, &mut plain).ok()?;
+    plain.as_slice().try_into().ok().map(Secret::new)
+}
+
+fn open_static(key: &StaticKey, config: &SealConfig, slot: &Slot) -> Option<RootKey> {
+    if slot.is_direct() {
+        return config.open_slot(slot, key.key());
+    }
+    config.open_slot(slot, &unwrap_static(key, &context(&config.cluster_id), &slot.ciphertext)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use base64::engine::general_purpose::STANDARD;
+    use conclave_core::seal::{Initialized, Parameters, initialize};
+
+    use super::*;
+
+    const CLUSTER: ClusterId = [1; 16];
+
+    fn block(name: &str, current: u8, previous: Option<u8>) -> Seal {
+        let source = |byte: u8| KeySource::given(&[byte; 32]).unwrap();
+        Seal::static_key(name, format!("key-{current}"), source(current), previous.map(source))
+    }
+
+    async fn sealed_by(seal: &Seal) -> Initialized {
+        let parameters =
+            Parameters { shares: 0, threshold: 0, slots: vec![seal.new_slot(&CLUSTER).await.unwrap()] };
+        initialize(&parameters, CLUSTER, 0, &mut rand::rng()).unwrap()
+    }
+
+    #[test]
+    fn a_static_key_may_be_raw_hex_or_base64() {
+        let key = [0xfb; 32];
+        let spellings =
+            [format!("{}\r\n", hex::encode(key)), STANDARD.encode(key), URL_SAFE_NO_PAD.encode(key)];
+        for text in spellings.iter().map(String::as_bytes).chain([&key[..]]) {
+            assert!(decode_key(text).unwrap().key().matches(&key));
+        }
+        assert!(decode_key(b"short").is_none() && decode_key(&[0; 32]).is_none());
+    }
+
+    #[tokio::test]
+    async fn a_static_key_unwraps_only_in_the_context_in_which_it_wrapped() {
+        let seal = block("a", 1, None);
+        let wrapped = seal.wrap(b"one", &Secret::new([5; 32])).await.unwrap();
+        assert!(seal.unwrap(b"one", &wrapped).await.unwrap().matches(&[5; 32]));
+        assert_eq!(seal.unwrap(b"two", &wrapped).await.unwrap_err(), WRONG_STATIC_KEY);
+    }
+
+    #[tokio::test]
+    async fn a_key_opens_its_slot_as_a_file_and_as_a_block_of_any_name() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(file.path(), [1; 32]).unwrap();
+        let forms =
+            [Seal::key_file(file.path().to_owned()), block("static", 1, None), block("other", 1, None)];
+        for maker in &forms {
+            let made = sealed_by(maker).await;
+            assert_eq!(made.config.static_key_id().is_some(), maker.is_key_file());
+            for opener in &forms {
+                let (_, root_key) = open_any(std::slice::from_ref(opener), &made.config).await.unwrap();
+                assert_eq!(root_key.expose(), made.root_key.expose());
+            }
+            let wrong = open_any(&[block(maker.name(), 2, None)], &made.config).await.unwrap_err();
+            assert!(wrong.contains("static key is wrong"), "{wrong}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_slot_is_replaced_only_by_a_seal_that_has_its_key_as_the_previous_one() {
+        let config = sealed_by(&block("a", 1, None)).await.config;
+        let slot = config.slot("a").unwrap();
+        assert!(block("a", 1, Some(2)).newer_slot(&config, &slot).await.unwrap().is_none());
+        assert!(block("a", 2, None).newer_slot(&config, &slot).await.is_err());
+        let newer = block("a", 2, Some(1)).newer_slot(&config, &slot).await.unwrap().unwrap();
+        assert_eq!(newer.slot.key_version, "key-2");
+    }
+}

@@ -1,0 +1,56 @@
+//! Whether each automatic seal of the cluster worked at this node when it was tried last.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use conclave_core::seal::Slot;
+use parking_lot::Mutex;
+
+use crate::auto_seal::SealError;
+
+/// The name of the configured seal that opened a slot, or why none did.
+pub type Proof = Result<String, SealError>;
+
+#[derive(Default)]
+pub struct Proofs {
+    /// By the slot's name; `None`: it was not tried yet, or is gone. Gauges cannot be taken back, so names stay.
+    by_slot: Mutex<BTreeMap<String, Option<Proof>>>,
+    round: AtomicU64,
+}
+
+impl Proofs {
+    /// Returns whether that is news.
+    pub fn note(&self, slot: &str, proof: Proof) -> bool {
+        let proof = Some(proof);
+        self.by_slot.lock().insert(slot.to_owned(), proof.clone()) != Some(proof)
+    }
+
+    /// Forgets the proofs of all other slots.
+    pub fn keep(&self, slots: &[Slot]) {
+        for (name, proof) in self.by_slot.lock().iter_mut() {
+            proof.take_if(|_| slots.iter().all(|slot| slot.name != *name));
+        }
+    }
+
+    pub fn of(&self, slot: &str) -> Option<Proof> {
+        self.by_slot.lock().get(slot).cloned().flatten()
+    }
+
+    pub fn all(&self) -> BTreeMap<String, Option<Proof>> {
+        self.by_slot.lock().clone()
+    }
+
+    /// Whether the configured seal of this name opens the cluster.
+    pub fn opens(&self, seal: &str) -> bool {
+        self.by_slot.lock().values().flatten().flatten().any(|opener| opener == seal)
+    }
+
+    /// Has the background task try all seals now.
+    pub fn begin_round(&self) {
+        self.round.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub fn round(&self) -> u64 {
+        self.round.load(Ordering::Relaxed)
+    }
+}

@@ -1,0 +1,321 @@
+//! `sys/seals`: proves, adds and removes automatic seals while the cluster serves.
+//!
+//! The seals are those of the nodes' configurations: no request carries a key, an address or credentials. Before
+//! the stored seals change, every member that answers has opened the root key with what will be stored.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use conclave_core::doctor::Finding;
+use conclave_core::seal::ceremony::plan_seal_change;
+use conclave_core::seal::slot::SINCE_FORMAT;
+use conclave_core::seal::{self, NewSlot, SealConfig, Slot};
+use conclave_kernel::{Plan, Reply};
+use conclave_proto::log::Txn;
+use conclave_proto::txn::Outcome;
+use futures::future::join_all;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::auto_seal::{self, Seal, SealError};
+use crate::cluster::Cluster;
+use crate::envelope::Shape;
+use crate::failure::Failure;
+use crate::seal::Proof;
+use crate::service::Service;
+use crate::service::answer::Answer;
+use crate::service::call::Call;
+use crate::service::question::Question;
+use crate::service::route::SealsRequest;
+
+/// How long a member waits for its KMS, which has ten seconds itself; and how long the members may take to answer.
+const PATIENCE: Duration = Duration::from_secs(11);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(13);
+/// The doctor has other things to report in its time.
+const DOCTOR_PATIENCE: Duration = Duration::from_secs(3);
+
+/// A member's answer to [`Question::ProveSeals`].
+#[derive(Serialize, Deserialize)]
+struct Proven {
+    /// By the slot's name; `None`: it opens.
+    failures: BTreeMap<String, Option<String>>,
+    /// The types of the member's seals that could be added, by their names.
+    unused: BTreeMap<String, String>,
+}
+
+/// By the member's name. `Err`: why it gave no answer.
+type Answers = Vec<(String, Result<Proven, String>)>;
+
+pub async fn handle(
+    service: &Arc<Service>,
+    cluster: &Cluster,
+    request: SealsRequest,
+    call: &Call,
+) -> Result<Answer, Failure> {
+    let (config, revision) = load(cluster)?;
+    if request == SealsRequest::List {
+        return Ok(Answer::of(list(service, cluster, &config).await, Shape::Envelope, None));
+    }
+    let name = call.json()?.get("name").and_then(Value::as_str);
+    let name = name.ok_or_else(|| Failure::invalid("'name' must be the name of a seal"))?;
+    check_format(service, cluster).await?;
+    service.record_before_effect(call).await?;
+    let (future, warnings) = if request == SealsRequest::Add {
+        let slot = new_slot(cluster, &config, name).await?;
+        with_proven_slot(service, cluster, &config, &slot).await?
+    } else {
+        let future = seal::without_slot(&config, name)?;
+        // A quorum of key shares will show that they open the cluster.
+        let has_shares = future.shares() > 0;
+        let warnings =
+            if has_shares { Vec::new() } else { require_way_in(service, cluster, &future, None).await? };
+        (future, warnings)
+    };
+    let unsealed = cluster.seal.unsealed().ok_or(Failure::Sealed)?;
+    let Plan { txn, reply } =
+        cluster.plan(&unsealed, |ctx| plan_seal_change(ctx, name, &future, revision))?;
+    commit(cluster, txn).await?;
+    Ok(Answer::of(Reply { warnings, ..reply }, Shape::Envelope, None))
+}
+
+/// Wraps `slot` again, if its key has a new version: a KMS may destroy the old one. For the leader.
+pub async fn wrap_again(service: &Arc<Service>, cluster: &Cluster, slot: &Slot) -> Result<(), Failure> {
+    let (config, revision) = load(cluster)?;
+    let is_its_seal =
+        |seal: &&Seal| seal.name() == slot.name && seal.kind() == slot.kind && !seal.is_disabled();
+    let Some(seal) = cluster.seal.configured.iter().find(is_its_seal) else { return Ok(()) };
+    // One that was removed meanwhile must not come back.
+    if config.slot(&slot.name).as_ref() != Some(slot) {
+        return Ok(());
+    }
+    let Some(newer) = seal.newer_slot(&config, slot).await.map_err(|error| refusal(seal, &error))? else {
+        return Ok(());
+    };
+    check_format(service, cluster).await?;
+    let (future, _) = with_proven_slot(service, cluster, &config, &newer).await?;
+    let version = newer.slot.key_version;
+    tracing::info!(seal = slot.name, version, "wrapping the seal again, by its key's current version");
+    commit(cluster, future.txn(revision)).await
+}
+
+pub(super) fn refusal(seal: &Seal, error: &SealError) -> Failure {
+    Failure::invalid(format!("the seal {} does not work, and nothing was changed: {error}", seal.name()))
+}
+
+fn load(cluster: &Cluster) -> Result<(SealConfig, u64), Failure> {
+    cluster.view(|view| seal::load_config(view))?.ok_or(Failure::NotInitialized)
+}
+
+async fn commit(cluster: &Cluster, txn: Txn) -> Result<(), Failure> {
+    match cluster.propose_with_retries(txn).await? {
+        Outcome::Applied { .. } => Ok(()),
+        Outcome::Conflict { .. } => {
+            Err(Failure::invalid("the seals were changed meanwhile, and this change was not made: try again"))
+        }
+    }
+}
+
+async fn check_format(service: &Service, cluster: &Cluster) -> Result<(), Failure> {
+    if cluster.all_support_format(&service.node().config.data_dir, SINCE_FORMAT).await {
+        return Ok(());
+    }
+    Err(Failure::invalid(
+        "a member of the cluster runs an earlier release, which does not support this, or cannot be reached: \
+         upgrade or start all nodes first",
+    ))
+}
+
+async fn new_slot(cluster: &Cluster, config: &SealConfig, name: &str) -> Result<NewSlot, Failure> {
+    let seal = cluster.seal.configured.iter().find(|seal| seal.name() == name && !seal.is_disabled());
+    let seal = seal.ok_or_else(|| {
+        Failure::invalid(
+            "this node has no seal of that name, or it is disabled: add its seal block to the configuration \
+             of every node, restart them one by one, and try again. A seal without a name is named as its type",
+        )
+    })?;
+    let new = seal.new_slot(&config.cluster_id).await.map_err(|error| refusal(seal, &error))?;
+    match config.slot(name).filter(|slot| slot.kind == seal.kind()) {
+        Some(slot) if seal.open(config, &slot).await.is_ok() => {
+            Err(Failure::invalid(format!("this cluster already unseals with the seal {name}")))
+        }
+        _ => Ok(new),
+    }
+}
+
+/// `config` with `new`, once every member that answers has opened it; and warnings about the others.
+async fn with_proven_slot(
+    service: &Arc<Service>,
+    cluster: &Cluster,
+    config: &SealConfig,
+    new: &NewSlot,
+) -> Result<(SealConfig, Vec<String>), Failure> {
+    let unsealed = cluster.seal.unsealed().ok_or(Failure::Sealed)?;
+    let future = seal::with_slot(config, &unsealed.root_key, new, &mut rand::rng())?;
+    let warnings = require_way_in(service, cluster, &future, Some(&new.slot.name)).await?;
+    Ok((future, warnings))
+}
+
+/// Requires that every member that answers opens `future`, by the seal `only` or else by any. Returns warnings about the others.
+async fn require_way_in(
+    service: &Arc<Service>,
+    cluster: &Cluster,
+    future: &SealConfig,
+    only: Option<&str>,
+) -> Result<Vec<String>, Failure> {
+    let mut warnings = Vec::new();
+    for (member, answer) in ask(service, cluster, future, only).await {
+        match answer {
+            Ok(proven) if proven.failures.values().any(Option::is_none) => {}
+            Ok(proven) => {
+                let reasons =
+                    proven.failures.into_iter().filter_map(|(name, why)| Some(format!("{name}: {}", why?)));
+                let what = if only.is_some() { "the seal does not work" } else { "no other seal works" };
+                let reasons = Vec::from_iter(reasons).join("; ");
+                return Err(Failure::invalid(format!(
+                    "{what} at {member}, and nothing was changed: {reasons}"
+                )));
+            }
+            // At least one proof is needed.
+            Err(reason) if member == service.node_name() => return Err(Failure::Overloaded(reason)),
+            Err(reason) => warnings.push(format!("the seals were not tried at {member}: {reason}")),
+        }
+    }
+    Ok(warnings)
+}
+
+async fn ask(service: &Arc<Service>, cluster: &Cluster, config: &SealConfig, only: Option<&str>) -> Answers {
+    let config = String::from_utf8_lossy(&config.to_bytes()).into_owned();
+    let question = Question::ProveSeals { config, only: only.map(str::to_owned) };
+    let answers = service.ask_members(cluster, &question, ANSWER_TIMEOUT).await;
+    let parse = |answer: Value| Proven::deserialize(answer).map_err(|error| error.to_string());
+    answers.into_iter().map(|(member, answer)| (member, answer.and_then(parse))).collect()
+}
+
+/// This node's answer to [`Question::ProveSeals`].
+pub async fn prove_here(cluster: &Cluster, config: &str, only: Option<&str>) -> Result<Value, String> {
+    let config = SealConfig::from_bytes(config.as_bytes()).map_err(|error| error.to_string())?;
+    let proofs = prove(cluster, &config, only, PATIENCE).await;
+    if cluster.seal_config().as_ref() == Some(&config) {
+        // So the metrics follow, and the leader looks for new key versions.
+        cluster.seal.proofs.begin_round();
+    }
+    let unused =
+        unused(cluster, &config, &proofs).map(|seal| (seal.name().to_owned(), seal.kind().to_owned()));
+    let failure =
+        |(slot, proof): &(Slot, Proof)| (slot.name.clone(), proof.as_ref().err().map(ToString::to_string));
+    Ok(json!(Proven { unused: unused.collect(), failures: proofs.iter().map(failure).collect() }))
+}
+
+async fn prove(
+    cluster: &Cluster,
+    config: &SealConfig,
+    only: Option<&str>,
+    patience: Duration,
+) -> Vec<(Slot, Proof)> {
+    let slots = config.slots().into_iter().filter(|slot| only.is_none_or(|name| name == slot.name));
+    let attempt = |slot: Slot| async move {
+        let opening = auto_seal::open_slot(&cluster.seal.configured, config, &slot);
+        let proof = match tokio::time::timeout(patience, opening).await {
+            Ok(opened) => opened.map(|(opener, _)| opener.name().to_owned()),
+            Err(_) => {
+                Err(SealError::Unavailable(format!("it did not answer within {} s", patience.as_secs())))
+            }
+        };
+        (slot, proof)
+    };
+    join_all(slots.map(attempt)).await
+}
+
+/// The enabled seals of this node that the cluster does not have.
+fn unused<'a>(
+    cluster: &'a Cluster,
+    config: &'a SealConfig,
+    proofs: &'a [(Slot, Proof)],
+) -> impl Iterator<Item = &'a Seal> {
+    cluster.seal.configured.iter().filter(|seal| {
+        let opens = proofs.iter().any(|(_, proof)| proof.as_deref() == Ok(seal.name()));
+        !seal.is_disabled() && !opens && config.slot(seal.name()).is_none()
+    })
+}
+
+async fn list(service: &Arc<Service>, cluster: &Cluster, config: &SealConfig) -> Reply {
+    let answers = ask(service, cluster, config, None).await;
+    let proven = || answers.iter().filter_map(|(member, answer)| Some((member, answer.as_ref().ok()?)));
+    let describe = |slot: &Slot| {
+        let results =
+            proven().filter_map(|(member, proven)| Some((member, proven.failures.get(&slot.name)?)));
+        let failures: BTreeMap<_, _> = results.clone().filter(|(_, failure)| failure.is_some()).collect();
+        let works_at: Vec<_> =
+            results.filter(|(_, failure)| failure.is_none()).map(|(member, _)| member).collect();
+        json!({
+            "name": slot.name,
+            "type": slot.kind,
+            "key_name": slot.key_name,
+            "key_version": slot.key_version,
+            "works_at": works_at,
+            "failures": failures,
+        })
+    };
+    let unused: BTreeMap<_, _> = proven().flat_map(|(_, proven)| &proven.unused).collect();
+    let mut reply = Reply::json(&json!({
+        "seals": config.slots().iter().map(describe).collect::<Vec<_>>(),
+        "not_added": unused,
+        "key_shares": config.shares(),
+        "key_threshold": config.threshold(),
+        "cold_start": proven().any(|(_, proven)| proven.failures.values().any(Option::is_none)),
+    }));
+    for (member, answer) in &answers {
+        let reason = answer.as_ref().err();
+        reply.warnings.extend(reason.map(|reason| format!("the seals were not tried at {member}: {reason}")));
+    }
+    reply
+}
+
+/// The doctor's findings about this node's seals, which it tries now.
+pub(super) async fn examine(cluster: &Cluster) -> Vec<Finding> {
+    let Some(config) = cluster.seal_config() else { return Vec::new() };
+    let proofs = prove(cluster, &config, None, DOCTOR_PATIENCE).await;
+    let working = proofs.iter().find(|(_, proof)| proof.is_ok()).map(|(slot, _)| &slot.name);
+    let cold_start = match working {
+        Some(name) => format!("After a cold start the seal {name} would unseal the node"),
+        None => "After a cold start the node would not unseal by itself".to_owned(),
+    };
+    let mut findings = Vec::new();
+    for (slot, proof) in &proofs {
+        let name = &slot.name;
+        let is_disabled =
+            cluster.seal.configured.iter().any(|seal| seal.name() == name && seal.is_disabled());
+        findings.push(match proof {
+            Err(_) if slot.is_direct() => {
+                let problem = format!("The node lacks the key file that unseals the cluster. {cold_start}");
+                Finding::new("seal-key", problem, "Set its seal_key_file to the key file of the other nodes")
+            }
+            Err(error) => {
+                let problem = format!("The seal {name} does not work: {error}. {cold_start}");
+                Finding::new("seal", problem, "Repair it, or add another seal. This tries all seals again")
+                    .with_command("conclave operator seals list")
+            }
+            Ok(_) if is_disabled => {
+                let problem = format!("The seal {name} is disabled, but still opens the cluster");
+                Finding::new("seal-disabled", problem, "Remove it, once another seal or key shares are there")
+                    .with_command(format!("conclave operator seals remove {name}"))
+            }
+            Ok(_) => continue,
+        });
+    }
+    findings.extend(unused(cluster, &config, &proofs).map(|seal| {
+        let problem = format!("The seal {} is configured, but does not open the cluster", seal.name());
+        Finding::new("seal-unused", problem, "Add it, or take it out of the configuration")
+            .with_command(format!("conclave operator seals add {}", seal.name()))
+    }));
+    if config.shares() == 0 {
+        let problem =
+            "The cluster has no recovery keys: if its seals are lost, so are all secrets and backups";
+        findings.push(
+            Finding::new("recovery-keys", problem, "Make them, and distribute them to different people")
+                .with_command("conclave operator rekey -target=recovery -init -verify"),
+        );
+    }
+    findings
+}

@@ -1,0 +1,127 @@
+//! Tries each automatic seal, again and again: that unseals a sealed node, and proves at an unsealed one that it would.
+//!
+//! Each seal has a loop of its own, so one that hangs delays no other, nor unsealing by peers. A failure is only
+//! noted: it never ends or seals the node. The leader also wraps a slot again when its key has a new version.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use conclave_core::seal::slot::STATIC;
+use conclave_core::seal::{SealConfig, Slot};
+use futures::future::join_all;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::auto_seal::{self, Seal};
+use crate::cluster::Cluster;
+use crate::node::Node;
+use crate::service::Service;
+use crate::service::sys::seals::wrap_again;
+
+/// How often a sealed node, and an unsealed one, looks at the stored seals and at static keys.
+const TICK_SEALED: Duration = Duration::from_millis(250);
+const TICK: Duration = Duration::from_secs(2);
+/// Pauses between calls to a KMS: while it works, while it fails, and while the node waits to be unsealed.
+const PAUSE_WORKING: Duration = Duration::from_secs(600);
+const PAUSE_FAILING: Duration = Duration::from_secs(60);
+const PAUSE_WAITING: Duration = Duration::from_secs(2);
+const RENEWAL_PAUSE: Duration = Duration::from_secs(60);
+
+/// Also before the node is a member: it may wait long for its cluster.
+pub async fn renew_tokens(node: Arc<Node>) {
+    while node.config.seals.iter().any(|seal| seal.kind() != STATIC) {
+        join_all(node.config.seals.iter().map(Seal::renew)).await;
+        sleep(RENEWAL_PAUSE).await;
+    }
+}
+
+pub async fn run(service: Arc<Service>, cluster: Arc<Cluster>) {
+    loop {
+        let config = cluster.seal_config();
+        let slots = config.as_ref().map(SealConfig::slots).unwrap_or_default();
+        cluster.seal.proofs.keep(&slots);
+        let changed = async {
+            while cluster.seal_config() == config {
+                tick(&cluster).await;
+            }
+        };
+        let Some(config) = config.as_ref().filter(|config| config.is_automatic()) else {
+            changed.await;
+            continue;
+        };
+        tokio::select! {
+            biased;
+            () = changed => {}
+            _ = join_all(slots.iter().map(|slot| watch_slot(&service, &cluster, config, slot))) => {}
+        }
+    }
+}
+
+async fn tick(cluster: &Cluster) {
+    if cluster.seal.is_sealed() {
+        return sleep(TICK_SEALED).await;
+    }
+    let mut sealed = cluster.seal.watch();
+    let _is_sealed = timeout(TICK, sealed.wait_for(|sealed| *sealed)).await.is_ok();
+}
+
+async fn watch_slot(service: &Arc<Service>, cluster: &Cluster, config: &SealConfig, slot: &Slot) {
+    let mut last_logged = None;
+    loop {
+        let round = cluster.seal.proofs.round();
+        let mut works = try_slot(cluster, config, slot).await;
+        if works && cluster.leader() == Some(cluster.node_id) && !cluster.seal.is_sealed() {
+            let failure =
+                wrap_again(service, cluster, slot).await.err().map(|failure| failure.messages().concat());
+            if let Some(error) = failure.as_ref().filter(|_| failure != last_logged) {
+                tracing::warn!(
+                    seal = slot.name,
+                    error,
+                    "the seal could not be brought to its key's current version"
+                );
+            }
+            works = failure.is_none();
+            last_logged = failure;
+        }
+        let tried = Instant::now();
+        loop {
+            tick(cluster).await;
+            let pause = match works {
+                _ if slot.kind == STATIC => Duration::ZERO,
+                _ if cluster.waits_for_keys() => PAUSE_WAITING,
+                true => PAUSE_WORKING,
+                false => PAUSE_FAILING,
+            };
+            if tried.elapsed() >= pause || cluster.seal.proofs.round() != round {
+                break;
+            }
+        }
+    }
+}
+
+/// Returns whether the slot opens.
+async fn try_slot(cluster: &Cluster, config: &SealConfig, slot: &Slot) -> bool {
+    let opened = auto_seal::open_slot(&cluster.seal.configured, config, slot).await;
+    let (seal, waits) = (slot.name.as_str(), cluster.waits_for_keys());
+    let proof = opened.as_ref().map(|(opener, _)| opener.name().to_owned()).map_err(Clone::clone);
+    let is_news = cluster.seal.proofs.note(seal, proof);
+    match opened {
+        Ok((_, root_key)) if waits => {
+            match cluster.view(|view| cluster.seal.open(view, config, Arc::new(root_key))) {
+                Ok(()) => tracing::info!(seal, "unsealed automatically"),
+                Err(error) if is_news => tracing::warn!(seal, %error, "the seal did not unseal this node"),
+                Err(_) => {}
+            }
+        }
+        Ok(_) if is_news => tracing::info!(seal, "the seal works"),
+        Ok(_) => {}
+        Err(error) => {
+            if is_news && waits {
+                tracing::warn!(seal, %error, "the seal does not work: this node waits for it, or for another way to unseal");
+            } else if is_news {
+                tracing::warn!(seal, %error, "the seal does not work: it would not unseal this node after a restart");
+            }
+            return false;
+        }
+    }
+    true
+}
