@@ -21,6 +21,7 @@ const ENGINE: &[&str] = &[BASE, FLOORS, "conclave-credentials"];
 const EDGES: &[(&str, &[&str], &[&str])] = &[
     ("conclave-proto", &[], &[]),
     ("conclave-client", &["conclave-proto"], &[]),
+    ("conclave-tls", &[], &[]),
     ("conclave-faults", &[], &[]),
     ("conclave-hcl", &[], &[]),
     ("conclave-storage", &["conclave-proto", "conclave-faults"], &[]),
@@ -36,9 +37,11 @@ const EDGES: &[(&str, &[&str], &[&str])] = &[
     ("conclave-totp", ENGINE, &["conclave-core"]),
     ("conclave-database", ENGINE, &["conclave-core", "conclave-kv"]),
     ("conclave-rabbitmq", ENGINE, &["conclave-core"]),
-    ("conclave-toolkit", &["conclave-client", "conclave-proto"], &[]),
+    ("conclave-cloud", &["conclave-proto"], &[]),
+    ("conclave-kms", &["conclave-cloud", "conclave-proto"], &[]),
+    ("conclave-toolkit", &["conclave-client", "conclave-cloud", "conclave-proto"], &[]),
     ("conclave-agent", &["conclave-toolkit", "conclave-client", "conclave-proto", "conclave-hcl"], &[]),
-    ("conclave-cli", &["conclave-agent", "conclave-toolkit", "conclave-client", "conclave-proto"], &[]),
+    ("conclave-cli", &["conclave-agent", "conclave-toolkit", "conclave-client conclave-cloud", "conclave-proto"], &[]),
     ("conclave-runtime", &["conclave-faults"], &[]),
     ("conclave-drivers", &["conclave-kernel", "conclave-faults", "conclave-runtime"], &[]),
     // The one binary dispatches to the programs, so node names the CLI; only its tests speak as a client.
@@ -52,6 +55,9 @@ const EDGES: &[(&str, &[&str], &[&str])] = &[
             "conclave-proto",
             "conclave-faults",
             "conclave-cli",
+            "conclave-hcl",
+            "conclave-cloud",
+            "conclave-kms",
             "conclave-drivers",
             "conclave-runtime",
         ],
@@ -87,6 +93,7 @@ const EDGES: &[(&str, &[&str], &[&str])] = &[
 /// Libraries with restricted use: only the crates listed may name them.
 const DOORS: &[(&str, &[&str])] = &[
     ("rocksdb", &["conclave-storage"]),
+    ("cryptoki", &["conclave-kms"]),
     ("mongodb", &["conclave-drivers"]),
     ("mysql_async", &["conclave-drivers"]),
     ("redis", &["conclave-drivers"]),
@@ -138,7 +145,10 @@ fn our_crates_depend_only_on_whom_they_may() {
             let name = dependency.name.as_str();
             let is_in = |groups: &[&str]| groups.iter().any(|group| group.split(' ').any(|one| one == name));
             let for_tests = dependency.kind.as_deref() == Some("dev") && is_in(tests);
-            if !is_in(program) && !for_tests {
+            // It stands in the place of rustls's own provider, for all who speak TLS.
+            let speaks_tls =
+                package.dependencies.iter().any(|other| ["rustls", "reqwest"].contains(&other.name.as_str()));
+            if !(is_in(program) || for_tests || name == "conclave-tls" && speaks_tls) {
                 findings.push(format!("{} must not depend on {name}", package.name));
             }
         }

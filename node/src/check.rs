@@ -5,6 +5,7 @@
 use std::fmt::Display;
 use std::fs;
 use std::io::ErrorKind;
+use std::net::SocketAddr;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::Path;
 
@@ -15,7 +16,8 @@ use rustix::fs::Access;
 use serde_json::json;
 
 use crate::config::audit::{Authorities, DeviceSettings, Endpoint, Target};
-use crate::config::{ApiTls, CheckFormat, Config, ConfigError, SealSetting};
+use crate::config::listener::ListenerSettings;
+use crate::config::{ApiTls, CheckFormat, Config, ConfigError};
 use crate::identity::{FileCertificate, IdentityStore};
 use crate::raft::RaftOptions;
 
@@ -33,15 +35,24 @@ impl Verdict {
             Ok(config) => config,
             Err(error) => return Self { errors: vec![error.to_string()], ..Self::default() },
         };
-        let mut verdict = Self::default();
+        let mut verdict = Self { warnings: config.warnings.clone(), ..Self::default() };
         let is_member = verdict.data_dir(&config.data_dir);
         verdict.addresses(&config);
-        verdict.certificate(&config);
+        for (index, listener) in config.listeners.iter().enumerate() {
+            verdict.certificate(listener, Some(config.api_host()).filter(|_| index == 0));
+        }
+        if let Some(file) = &config.pid_file {
+            verdict.require("pid_file", writable_file(file));
+        }
         verdict.join(&config, is_member);
         verdict.require("timeouts", RaftOptions::of(&config).config(config.node_name.as_str()));
-        if let SealSetting::Static { key_file } = &config.seal {
-            verdict.require("seal_key_file", crate::seal::static_key(&config.seal));
-            verdict.private("seal_key_file", key_file);
+        for seal in &config.seals {
+            let setting =
+                if seal.is_key_file() { "seal_key_file".to_owned() } else { format!("seal {}", seal.name()) };
+            for (file, judged) in seal.files() {
+                verdict.require(&setting, judged);
+                verdict.private(&setting, file);
+            }
         }
         // Only a device needs the folder, and one can be enabled at any time.
         match writable_folder(&config.audit.folder) {
@@ -64,11 +75,11 @@ impl Verdict {
 
     pub fn render(&self, format: CheckFormat) -> String {
         let Self { errors, warnings } = self;
-        if format == CheckFormat::Json {
-            return format!(
-                "{:#}\n",
-                json!({ "valid": self.is_valid(), "errors": errors, "warnings": warnings })
-            );
+        let data = json!({ "valid": self.is_valid(), "errors": errors, "warnings": warnings });
+        match format {
+            CheckFormat::Json => return format!("{data:#}\n"),
+            CheckFormat::Yaml => return conclave_cli::yaml::write(&data) + "\n",
+            CheckFormat::Table => {}
         }
         let errors = errors.iter().map(|error| format!("Error: {error}\n"));
         let warnings = warnings.iter().map(|warning| format!("Warning: {warning}\n"));
@@ -107,26 +118,38 @@ impl Verdict {
     }
 
     fn addresses(&mut self, config: &Config) {
-        let (api, cluster) = (config.api_listen, config.cluster_listen);
-        let share_host =
-            api.ip() == cluster.ip() || api.ip().is_unspecified() || cluster.ip().is_unspecified();
-        if share_host && api.port() == cluster.port() && api.port() != 0 {
-            self.fail(
-                "cluster_listen",
-                format!("api_listen has the port {} too: choose another", api.port()),
-            );
+        let collide = |one: SocketAddr, other: SocketAddr| {
+            let covers = |all: SocketAddr, one: SocketAddr| {
+                all.ip().is_unspecified() && (all.is_ipv6() || one.is_ipv4())
+            };
+            one.port() == other.port()
+                && one.port() != 0
+                && (one == other || covers(one, other) || covers(other, one))
+        };
+        for (index, listener) in config.listeners.iter().enumerate() {
+            let api = listener.address;
+            if collide(api, config.cluster_listen) {
+                self.fail(
+                    "cluster_listen",
+                    format!("api_listen has the port {} too: choose another", api.port()),
+                );
+            }
+            if config.listeners[..index].iter().any(|other| collide(api, other.address)) {
+                self.fail("listener", format!("another one also listens at {api}: choose another port"));
+            }
+            if listener.tls == ApiTls::Disabled && !api.ip().is_loopback() {
+                self.warn("tls_disable", format!("tokens and secrets reach {api} unencrypted: enable TLS"));
+            }
         }
-        let has_tls = !matches!(config.tls, ApiTls::Disabled);
-        if has_tls && config.api_addr.starts_with("http://") {
+        if config.tls != ApiTls::Disabled && config.api_addr.starts_with("http://") {
             self.warn("api_addr", "it begins with http://, and the API is served with TLS: use https://");
-        }
-        if !has_tls && !api.ip().is_loopback() {
-            self.warn("tls_disable", format!("tokens and secrets reach {api} unencrypted: enable TLS"));
         }
     }
 
-    fn certificate(&mut self, config: &Config) {
-        let ApiTls::Files { certificate, key } = &config.tls else { return };
+    /// `host`: that of `api_addr`, if it leads to this listener.
+    fn certificate(&mut self, listener: &ListenerSettings, host: Option<&str>) {
+        self.require("tls_client_ca_file", listener.handshake.verifier());
+        let ApiTls::Files { certificate, key } = &listener.tls else { return };
         let Some(loaded) = self.require("tls_cert_file", FileCertificate::load(certificate, key)) else {
             return;
         };
@@ -136,8 +159,8 @@ impl Verdict {
             None => {}
         }
         // Clients may expect another name than the one that they connect to.
-        if !loaded.covers(config.api_host()) {
-            let reason = format!("the certificate does not name {}, the host of api_addr", config.api_host());
+        if let Some(host) = host.filter(|host| !loaded.covers(host)) {
+            let reason = format!("the certificate does not name {host}, the host of api_addr");
             self.warn("tls_cert_file", reason);
         }
         self.private("tls_key_file", key);

@@ -4,6 +4,8 @@
 //! already reports the loss once. So repeated lines of openraft are suppressed unless the log level asks for
 //! them.
 
+pub mod monitor;
+
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -12,10 +14,13 @@ use parking_lot::Mutex;
 use serde::Deserialize;
 use tracing::callsite::Identifier;
 use tracing::level_filters::LevelFilter;
-use tracing::{Event, Subscriber};
+use tracing::subscriber::Interest;
+use tracing::{Event, Metadata, Subscriber};
+use tracing_subscriber::filter::Targets;
+use tracing_subscriber::fmt::writer::MakeWriterExt as _;
 use tracing_subscriber::layer::{Context, SubscriberExt as _};
 use tracing_subscriber::util::SubscriberInitExt as _;
-use tracing_subscriber::{EnvFilter, Layer, fmt};
+use tracing_subscriber::{Layer, fmt};
 
 /// How often one line of openraft's is written within [`WINDOW`].
 const LINES_MAX: u32 = 2;
@@ -28,6 +33,8 @@ static SUPPRESSED: AtomicU64 = AtomicU64::new(0);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub enum LogFormat {
+    #[serde(alias = "standard")]
+    #[value(alias = "standard")]
     Text,
     Json,
 }
@@ -35,7 +42,7 @@ pub enum LogFormat {
 /// The filter that the setting `log_level` stands for. Vault's names of levels are taken, in any case.
 ///
 /// # Errors
-/// The setting is neither a level nor a filter. `EnvFilter` would take any word for a module's name, and log
+/// The setting is neither a level nor a filter. `Targets` would take any word for a module's name, and log
 /// nothing else.
 pub fn filter_of(setting: &str) -> Result<String, String> {
     let refuse = || {
@@ -65,7 +72,7 @@ pub fn filter_of(setting: &str) -> Result<String, String> {
     let general = general.unwrap_or(if modules.is_empty() { LevelFilter::INFO } else { LevelFilter::WARN });
     modules.insert(0, general.to_string());
     let filter = modules.join(",");
-    EnvFilter::try_new(&filter).map(|_| filter.clone()).map_err(|_| refuse())
+    filter.parse::<Targets>().map(|_| filter.clone()).map_err(|_| refuse())
 }
 
 /// Begins the log of this process, by its settings.
@@ -80,14 +87,21 @@ pub fn start(level: &str, format: LogFormat) -> Result<(), Box<dyn std::error::E
     let quiet = format!("{OPENRAFT}=warn,{OPENRAFT}::raft::stream_append=off,{level}");
     let filter = if names_openraft { level.to_owned() } else { quiet };
     let is_for_engineers = names_openraft || ["debug", "trace"].iter().any(|more| level.contains(more));
+    let filter: Targets = filter.parse()?;
+    let enabled = Enabled(filter.clone());
+    // What is enabled only for a monitor does not go into the log.
+    let output = std::io::stdout.with_filter(move |event| {
+        !monitor::is_own(event) || filter.would_enable(event.target(), event.level())
+    });
     let lines = match format {
-        LogFormat::Text => fmt::layer().with_ansi(false).boxed(),
-        LogFormat::Json => fmt::layer().json().boxed(),
+        LogFormat::Text => fmt::layer().with_ansi(false).with_writer(output).boxed(),
+        LogFormat::Json => fmt::layer().json().with_writer(output).boxed(),
     };
     tracing_subscriber::registry()
-        .with(EnvFilter::try_new(filter)?)
+        .with(enabled)
         .with((!is_for_engineers).then(RepeatLimiter::default))
         .with(lines)
+        .with(monitor::layers())
         .try_init()?;
     // A panic must reach the log like any other fault, without the arguments that a debug print would add.
     std::panic::set_hook(Box::new(|panic| {
@@ -95,6 +109,30 @@ pub fn start(level: &str, format: LogFormat) -> Result<(), Box<dyn std::error::E
         tracing::error!(place, "a task panicked: this is a bug");
     }));
     Ok(())
+}
+
+/// Enables the events of the configured filter, and those that a monitor wants.
+struct Enabled(Targets);
+
+impl Enabled {
+    fn allows(&self, event: &Metadata<'_>) -> bool {
+        self.0.would_enable(event.target(), event.level())
+            || monitor::is_own(event) && *event.level() <= monitor::level()
+    }
+}
+
+impl<S: Subscriber> Layer<S> for Enabled {
+    fn register_callsite(&self, event: &'static Metadata<'static>) -> Interest {
+        if self.allows(event) { Interest::always() } else { Interest::never() }
+    }
+
+    fn enabled(&self, event: &Metadata<'_>, _context: Context<'_, S>) -> bool {
+        self.allows(event)
+    }
+
+    fn max_level_hint(&self) -> Option<LevelFilter> {
+        Layer::<S>::max_level_hint(&self.0).map(|level| level.max(monitor::level()))
+    }
 }
 
 /// Logs periodically how many lines were suppressed.

@@ -13,6 +13,7 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 fn main() -> ExitCode {
     let local = conclave_cli::Local {
         version: conclave_node::version::VERSION,
+        api_version: conclave_node::version::API_VERSION,
         server: conclave_node::server::main,
         recover: conclave_node::recover::run,
         audit_search: conclave_node::audit::search::run,

@@ -23,9 +23,11 @@ pub use self::loss::Loss;
 use self::loss::{LOSS_FILE, may_rejoin, open_storage};
 use crate::audit::{Activities, AuditLog};
 use crate::cluster::Cluster;
+use crate::config::listener::ListenerSettings;
 use crate::config::{ApiTls, Config};
 use crate::discovery;
 use crate::fault::Faults;
+use crate::formation::FormationState;
 use crate::identity::{
     FileCertificate, Identity, IdentityError, IdentityStore, LiveTls, PeerIdentity, validity_of,
 };
@@ -68,8 +70,9 @@ pub struct Node {
     audit: Arc<AuditLog>,
     /// What clients did at this node, until it is reported.
     pub activities: Activities,
-    /// The operator's own certificate of the API, if there is one.
-    api_certificate: OnceLock<Arc<FileCertificate>>,
+    /// The operator's own certificates of the API, in the order of the listeners.
+    api_certificates: parking_lot::Mutex<Vec<Arc<FileCertificate>>>,
+    pub formation: FormationState,
     /// Why this node cannot go on.
     pub faults: Faults,
     /// The disk of the data directory.
@@ -142,10 +145,11 @@ impl Node {
             rejoining: ArcSwapOption::from_pointee(loss.as_ref().map(|_| NOT_ASKED_YET.to_owned())),
             loss: parking_lot::Mutex::new(loss),
             faults: Faults::default(),
+            formation: FormationState::default(),
             has_moved: has_moved(&config, own_id)?,
             disk,
             audit_disk: Disk::default(),
-            api_certificate: OnceLock::new(),
+            api_certificates: parking_lot::Mutex::default(),
             activities: Activities::default(),
             audit: AuditLog::open(&config.audit, &config.node_name)?,
             config,
@@ -177,9 +181,9 @@ impl Node {
         own.into_iter().filter_map(|(name, pem)| Some((name, validity_of(&pem?).ok()?.1))).collect()
     }
 
-    /// The operator's own certificate for the API, if there is one.
-    pub fn api_certificate(&self) -> Option<Arc<FileCertificate>> {
-        self.api_certificate.get().cloned()
+    /// The operator's own certificates for the API.
+    pub fn api_certificates(&self) -> Vec<Arc<FileCertificate>> {
+        self.api_certificates.lock().clone()
     }
 
     /// The audit log.
@@ -197,24 +201,27 @@ impl Node {
         let _already_set = self.peer_service.set(handler);
     }
 
-    /// The API's TLS, by the settings.
-    pub fn api_tls(&self) -> Result<Option<Arc<rustls::ServerConfig>>, StartError> {
-        Ok(match &self.config.tls {
-            ApiTls::Disabled => None,
-            ApiTls::Cluster => Some(self.tls.api_server()?),
+    /// The TLS of a listener of the API.
+    pub fn api_tls(
+        &self,
+        listener: &ListenerSettings,
+    ) -> Result<Option<Arc<rustls::ServerConfig>>, StartError> {
+        let open = match &listener.tls {
+            ApiTls::Disabled => return Ok(None),
+            ApiTls::Cluster => self.tls.api_server()?,
             ApiTls::Files { certificate, key } => {
                 let loaded = FileCertificate::load(certificate, key).map_err(StartError::Certificate)?;
-                let files = Arc::clone(self.api_certificate.get_or_init(|| loaded)).server_config();
-                let files = files.map_err(StartError::Certificate)?;
-                Some(self.tls.beside(&files))
+                self.api_certificates.lock().push(Arc::clone(&loaded));
+                self.tls.beside(&*loaded.server_config().map_err(StartError::Certificate)?)
             }
-        })
+        };
+        listener.handshake.restrict(open).map(Some).map_err(StartError::ClientAuthorities)
     }
 
     /// Reads files again that the operator may have replaced: for operators who rotate files or renew certificates.
     pub fn reload(&self) {
         self.audit.reopen();
-        if let Some(certificate) = self.api_certificate.get() {
+        for certificate in self.api_certificates() {
             certificate.reload();
         }
     }
@@ -453,9 +460,9 @@ fn finish_leaving(config: &Config) -> Result<(), StartError> {
 /// The names under which API clients may reach this node.
 pub fn certificate_names(config: &Config) -> Vec<String> {
     let mut names = vec![config.api_host().to_owned(), "localhost".to_owned(), "127.0.0.1".to_owned()];
-    if !config.api_listen.ip().is_unspecified() {
-        names.push(config.api_listen.ip().to_string());
-    }
+    let bound = config.listeners.iter().map(|listener| listener.address.ip());
+    names.extend(bound.filter(|address| !address.is_unspecified()).map(|address| address.to_string()));
+    names.extend(config.tls_names.iter().cloned());
     names.push(config.node_name.clone());
     names.sort();
     names.dedup();

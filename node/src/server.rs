@@ -1,6 +1,9 @@
 //! Starting and stopping `conclave server`: settings, logging, runtimes, listeners, signals.
 
+mod dev;
+
 use std::ffi::OsString;
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,8 +16,9 @@ use rustix::fs::Mode;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
 
+use self::dev::Dev;
 use crate::check::Verdict;
-use crate::config::{ApiTls, Config, ServerArgs};
+use crate::config::{ApiTls, Config, ServerArgs, with_two_dashes};
 use crate::fault::Fault;
 use crate::http::Listener;
 use crate::metrics;
@@ -27,6 +31,8 @@ use crate::{audit, logging, recover, task};
 
 /// Exit code for settings that cannot be used, or a node that cannot start.
 const EXIT_USAGE: u8 = 2;
+/// The same for a node that was started in the way of Vault, which has this code.
+const EXIT_USAGE_OF_VAULT: u8 = 1;
 /// Exit code of a node that stopped because its storage failed.
 const EXIT_FAULT: u8 = 3;
 /// How long handing leadership over may take when the node stops.
@@ -41,15 +47,22 @@ const REMOVAL_HEARD: Duration = Duration::from_secs(10);
 
 /// Runs a node until a signal stops it.
 pub fn main(args: Vec<OsString>) -> ExitCode {
-    let args = match ServerArgs::try_parse_from(std::iter::once("conclave server".into()).chain(args)) {
+    let respelt: Vec<_> = args.iter().map(|argument| with_two_dashes(argument)).collect();
+    let is_vaults = respelt != args || conclave_cli::called_as().is_some();
+    let exit_usage = if is_vaults { EXIT_USAGE_OF_VAULT } else { EXIT_USAGE };
+    let args = match ServerArgs::try_parse_from(std::iter::once("conclave server".into()).chain(respelt)) {
         Ok(args) => args,
         Err(error) => {
             // Help and version go to stdout with success; anything else is a mistake of the caller.
-            let code = if error.use_stderr() { EXIT_USAGE } else { 0 };
+            let code = if error.use_stderr() { exit_usage } else { 0 };
             drop(error.print());
             return ExitCode::from(code);
         }
     };
+    if args.check && args.dev.is_on() {
+        eprintln!("conclave server: --check judges a configuration for production: leave --dev out");
+        return ExitCode::from(exit_usage);
+    }
     if args.check {
         let format = args.format.unwrap_or_default();
         let verdict = Verdict::of(Config::load(args));
@@ -57,12 +70,16 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
         return ExitCode::from(if verdict.is_valid() { 0 } else { EXIT_USAGE });
     }
     let run = || -> Result<(), Box<dyn std::error::Error>> {
-        let config = Config::load(args)?;
+        let dev = args.dev.is_on().then(|| Dev::prepare(&args.dev)).transpose()?;
+        let config = Config::load_with(args, dev.as_ref().map(Dev::files))?;
         let _armed = failpoint::arm()?;
         let planted = planted::active()?;
         logging::start(&config.log_level, config.log_format)?;
         if let Some(bug) = planted {
             tracing::warn!(?bug, "this server has a planted bug: it loses and shows secrets");
+        }
+        for warning in &config.warnings {
+            tracing::warn!("{warning}");
         }
         protect_memory();
         restrict_file_modes();
@@ -71,7 +88,7 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
             .enable_all()
             .on_thread_park(audit::before_sleep)
             .build()?;
-        let served = runtime.block_on(serve(config));
+        let served = runtime.block_on(serve(config, dev.as_ref()));
         runtime.shutdown_timeout(Duration::from_secs(1));
         Ok(served?)
     };
@@ -81,7 +98,7 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
             tracing::error!(%error, "the node cannot run");
             eprintln!("conclave server: {error}");
             let failed = matches!(error.downcast_ref(), Some(StartError::Fault(_)));
-            ExitCode::from(if failed { EXIT_FAULT } else { EXIT_USAGE })
+            ExitCode::from(if failed { EXIT_FAULT } else { exit_usage })
         }
     }
 }
@@ -108,15 +125,24 @@ fn protect_memory() {
     }
 }
 
-async fn serve(config: Config) -> Result<(), StartError> {
+async fn serve(config: Config, dev: Option<&Dev>) -> Result<(), StartError> {
+    // First of all: until then a signal ends the process, or is lost if it is the first of a container.
+    let (stop_signal, hangup) = (wait_for_signal(), listen_for(SignalKind::hangup()));
+    // Vault writes a profile of itself on these.
+    let _ignored = [SignalKind::user_defined1(), SignalKind::user_defined2()].map(listen_for);
     // One provider for every TLS user in the process, the HTTP client included.
-    drop(rustls::crypto::ring::default_provider().install_default());
+    conclave_tls::install();
     let recorded = metrics::install()?;
     tokio::spawn(metrics::keep_up(recorded.clone()));
     tokio::spawn(logging::report_suppressed());
     let node = Node::open(config, recorded)?;
     recover::log_recoveries(&node.config.data_dir);
-    let listener = Listener::bind(node.config.api_listen, node.api_tls()?).await?;
+    let mut listeners = Vec::new();
+    for settings in &node.config.listeners {
+        listeners.push(Listener::bind(settings, node.api_tls(settings)?).await?);
+    }
+    let api = listeners.first().map_or(node.config.api_listen, Listener::address);
+    let _pid_file = node.config.pid_file.clone().map(PidFile::write).transpose()?;
     let service = Arc::new(Service::new(Arc::clone(&node)));
     node.serve_peers(Arc::new(PeerService(Arc::clone(&service))));
     let (stop, stopping) = watch::channel(false);
@@ -127,7 +153,8 @@ async fn serve(config: Config) -> Result<(), StartError> {
         let (service, stopping) = (Arc::clone(&service), stopping.clone());
         async move {
             if opened.wait_for(|open| *open).await.is_ok() {
-                listener.serve(service, stopping).await;
+                let serve = |listener: Listener| listener.serve(Arc::clone(&service), stopping.clone());
+                futures::future::join_all(listeners.into_iter().map(serve)).await;
             }
         }
     });
@@ -142,20 +169,23 @@ async fn serve(config: Config) -> Result<(), StartError> {
     tracing::info!(
         version = VERSION,
         name = %node.config.node_name,
-        api = %node.config.api_listen,
+        %api,
         cluster = %node.config.cluster_listen,
         tls = !matches!(node.config.tls, ApiTls::Disabled),
         "the node is up"
     );
     tokio::spawn(join_if_configured(Arc::clone(&node)));
-    let hangup = signal(SignalKind::hangup()).expect("the signal handler can be installed");
     tokio::spawn(reload_on_hangup(Arc::clone(&node), hangup));
+    let tasks = tokio::spawn(task::run(Arc::clone(&service), stopping));
+    if let Some(dev) = dev {
+        dev.set_up(&service, api).await?;
+    }
+    drop(service);
     open.send_replace(true);
-    let tasks = tokio::spawn(task::run(service, stopping));
     notify(State::Ready);
     let rejoining = readmit(Arc::clone(&node), loss);
     let stopped_by = tokio::select! {
-        () = wait_for_signal() => Ok(()),
+        () = stop_signal => Ok(()),
         fault = node.faults.first() => Err(fault),
         Err(error) = rejoining => return Err(error),
     };
@@ -169,6 +199,7 @@ async fn serve(config: Config) -> Result<(), StartError> {
     if let Some(cluster) = node.cluster() {
         // Their streams would keep the connections open.
         cluster.watchers.close();
+        logging::monitor::close_all();
     }
     drop(serving.await);
     drop(tasks.await);
@@ -179,13 +210,37 @@ async fn serve(config: Config) -> Result<(), StartError> {
     Ok(())
 }
 
-async fn wait_for_signal() {
-    let handler = "the signal handler can be installed";
-    let mut terminate = signal(SignalKind::terminate()).expect(handler);
-    let mut interrupt = signal(SignalKind::interrupt()).expect(handler);
-    tokio::select! {
-        _ = terminate.recv() => {}
-        _ = interrupt.recv() => {}
+/// The file goes with it.
+struct PidFile(PathBuf);
+
+impl PidFile {
+    fn write(path: PathBuf) -> Result<Self, StartError> {
+        std::fs::write(&path, std::process::id().to_string()).map_err(StartError::PidFile)?;
+        Ok(Self(path))
+    }
+}
+
+impl Drop for PidFile {
+    fn drop(&mut self) {
+        if let Err(error) = std::fs::remove_file(&self.0) {
+            tracing::warn!(%error, "pid_file could not be removed");
+        }
+    }
+}
+
+fn listen_for(kind: SignalKind) -> Signal {
+    signal(kind).expect("the signal handler can be installed")
+}
+
+/// Signals count from this call on, not only once its future is awaited.
+fn wait_for_signal() -> impl Future<Output = ()> {
+    let (mut terminate, mut interrupt) =
+        (listen_for(SignalKind::terminate()), listen_for(SignalKind::interrupt()));
+    async move {
+        tokio::select! {
+            _ = terminate.recv() => {}
+            _ = interrupt.recv() => {}
+        }
     }
 }
 

@@ -2,6 +2,9 @@
 
 use conclave_faults::{failpoint, planted};
 
+/// The version of the OpenBao whose API this one is.
+pub const API_VERSION: &str = "2.7.2";
+
 /// The version. Builds for tests only have a suffix that says so.
 pub const VERSION: &str = match (planted::BUILT_IN, failpoint::BUILT_IN) {
     (false, false) => env!("CARGO_PKG_VERSION"),

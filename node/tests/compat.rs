@@ -20,9 +20,35 @@ fn bao_makes_root_tokens_replaces_keys_and_unwraps() {
     run(&["bao_roots.py"]);
 }
 
+/// The KMS is the transit engine of a real OpenBao, and of another cluster.
+#[test]
+fn seals_in_a_kms_unseal_and_are_changed_while_it_fails() {
+    run(&["seals.py"]);
+}
+
+#[test]
+fn nodes_with_one_configuration_form_a_cluster_that_grows_shrinks_and_heals() {
+    run(&["forming.py grows_and_heals is_marked"]);
+}
+
+#[test]
+fn founding_is_resumed_after_crashes_and_strangers_are_not_admitted() {
+    run(&["forming.py resumes refuses_and_waits"]);
+}
+
+#[test]
+fn bao_joins_nodes_by_key_shares_and_by_the_seal() {
+    run(&["forming.py joins"]);
+}
+
 #[test]
 fn everything_readable_in_a_running_openbao_is_imported() {
     run(&["moving_in.py"]);
+}
+
+#[test]
+fn the_server_starts_as_vault_does_from_its_files_and_in_development_mode() {
+    run_alone("in_vaults_place.py");
 }
 
 #[test]
@@ -58,6 +84,17 @@ fn bao_and_hvac_go_through_policies_leases_wrapping_and_audit_at_every_node() {
 #[test]
 fn bao_and_hvac_do_with_tokens_at_every_node_all_that_there_is_to_do() {
     run(&["token_rounds.py"]);
+}
+
+#[test]
+fn seals_in_an_hsm_and_in_stand_ins_of_google_and_azure_unseal_only_with_the_right_key() {
+    run(&["cloud_seals.py"]);
+}
+
+/// Against moto, which creates AWS keys and checks signatures.
+#[test]
+fn each_source_of_aws_credentials_serves_seal_backup_and_login() {
+    run(&["cloud_credentials.py"]);
 }
 
 /// Against moto, which creates AWS keys and checks signatures.
@@ -232,6 +269,28 @@ fn a_restored_copy_changes_nothing_outside_until_it_is_activated() {
     run(&["rehearsal.py"]);
 }
 
+#[test]
+fn the_image_the_chart_and_the_compose_file_are_well_formed() {
+    run_alone("containers.py");
+}
+
+/// It stops a node.
+#[test]
+fn operators_look_into_a_cluster_with_bao_as_with_conclave() {
+    run(&["operator_commands.py"]);
+}
+
+/// It adds a node.
+#[test]
+fn clients_nodes_and_other_servers_agree_on_a_post_quantum_key_exchange() {
+    run(&["key_exchange.py"]);
+}
+
+#[test]
+fn nodes_keep_the_labels_of_their_pods_current() {
+    run(&["pod_labels.py"]);
+}
+
 /// Only `make test-all` runs these, and installs what they need (`.config/nextest.toml`).
 mod extended {
     use super::run;
@@ -254,6 +313,26 @@ mod extended {
     #[test]
     fn pods_of_a_real_kubernetes_get_secrets_also_without_any_node() {
         run(&["in_kubernetes.py"]);
+    }
+
+    #[test]
+    fn the_charts_pods_form_a_cluster_and_serve_through_upgrades_and_scaling() {
+        super::run_alone("in_pods.py serving");
+    }
+
+    #[test]
+    fn the_charts_pods_lose_volumes_and_their_network_and_never_found_a_second_cluster() {
+        super::run_alone("in_pods.py losses");
+    }
+
+    #[test]
+    fn the_image_starts_as_that_of_vault_and_runs_the_compose_example() {
+        super::run_alone("in_pods.py image compose");
+    }
+
+    #[test]
+    fn a_real_kubernetes_takes_the_labels_of_pods() {
+        run(&["pod_labels.py real"]);
     }
 
     #[test]
@@ -316,6 +395,21 @@ fn run_on(cluster: &DevCluster, script: &str) {
     for said in [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes)) {
         said.lines().filter(|line| line.starts_with("SKIPPED: ")).for_each(|line| println!("{line}"));
     }
+}
+
+/// Runs a script that needs no cluster, and passes on what it says: its skips, and the times that it has taken.
+#[track_caller]
+fn run_alone(script: &str) {
+    let venv = venv();
+    let status = Command::new(venv.join("bin/python"))
+        .current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/wire"))
+        .args(script.split(' '))
+        .env("BAO", venv.join("bin/bao"))
+        .env("CONCLAVE", env!("CARGO_BIN_EXE_conclave"))
+        .env("PYTHONDONTWRITEBYTECODE", "1")
+        .status()
+        .expect("the virtual environment has a Python");
+    assert!(status.success(), "{script}");
 }
 
 /// Where `make setup` installs the clients: beside the folder that cargo gives tests.

@@ -13,6 +13,9 @@ pub struct Arguments {
     /// The virtual environment in which `make setup` installed OpenBao.
     #[arg(long)]
     pub venv: PathBuf,
+    /// The `vault` program for the part `dev` [default: the one on the PATH, if there is one].
+    #[arg(long)]
+    pub vault: Option<PathBuf>,
     /// Measure only these parts.
     #[arg(long, value_enum)]
     pub only: Vec<Part>,
@@ -88,6 +91,8 @@ pub enum Part {
     Database,
     /// Reads through an agent a second, beside a server that does nothing else; and an agent with nothing to do.
     Agent,
+    /// `server -dev`: the time until it is ready, and its memory; also beside Vault.
+    Dev,
     /// Memory and disk space that very many logins use.
     Logins,
     /// Time without acknowledged writes after the leader is killed.

@@ -99,6 +99,7 @@ impl Cluster {
         let output = Command::new(program)
             .args(["dev", "--nodes", "3", "--base-port", "0", "--detach", "--json", "--dir"])
             .arg(&dir)
+            .envs(crate::process::NO_METADATA)
             .args((tls == Tls::Off).then_some("--no-tls"))
             .output()
             .with_context(|| format!("cannot run {}", program.display()))?;
@@ -386,7 +387,7 @@ fn openbao_node(
     Ok(Node { name: name.to_owned(), address, process })
 }
 
-fn free_port() -> anyhow::Result<u16> {
+pub fn free_port() -> anyhow::Result<u16> {
     Ok(TcpListener::bind("127.0.0.1:0")?.local_addr()?.port())
 }
 

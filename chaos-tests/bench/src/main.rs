@@ -15,6 +15,7 @@ mod cluster;
 mod cores;
 mod database;
 mod database_leases;
+mod dev_mode;
 mod failover;
 mod growth;
 mod http;
@@ -107,6 +108,9 @@ fn run(arguments: &Arguments) -> anyhow::Result<Report> {
 
 /// Measurements that are not rates: the load decides how long they take, not their result.
 async fn run_on_all_cores(arguments: &Arguments, report: &mut Report) -> anyhow::Result<()> {
+    if arguments.measures(Part::Dev) {
+        dev_mode::measure(arguments, report).await?;
+    }
     if arguments.measures(Part::Logins) {
         logins::measure(arguments, report).await?;
     }

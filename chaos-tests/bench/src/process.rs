@@ -10,6 +10,13 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 use rustix::process::{Pid, Signal, kill_process};
 
+/// These keep a program from a cloud's metadata service.
+pub const NO_METADATA: [(&str, &str); 3] = [
+    ("AWS_EC2_METADATA_DISABLED", "true"),
+    ("GCE_METADATA_HOST", "127.0.0.1:1"),
+    ("AZURE_POD_IDENTITY_AUTHORITY_HOST", "http://127.0.0.1:1"),
+];
+
 /// Longest wait for a process to end after a signal.
 const END: Duration = Duration::from_secs(15);
 /// Lines of a log that are shown when something went wrong.
@@ -116,6 +123,7 @@ impl Running {
         let (program, rest) = arguments.split_first().context("a command line has a program")?;
         let child = Command::new(program)
             .args(rest)
+            .envs(NO_METADATA)
             .stdin(Stdio::null())
             .stdout(output.try_clone()?)
             .stderr(output)

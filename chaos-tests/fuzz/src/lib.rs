@@ -25,6 +25,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "batch_token", run: login::batch_token },
     Target { name: "certificate", run: identity::certificate },
     Target { name: "certificate_request", run: identity::request },
+    Target { name: "configuration", run: target::configuration::file },
     Target { name: "duration", run: http::duration },
     Target { name: "forwarded", run: peer::forwarded },
     Target { name: "http_head", run: http::head },

@@ -4,7 +4,7 @@ use clap::CommandFactory as _;
 use conclave_toolkit::failure::Failure;
 
 use crate::arguments::{Arguments, Command};
-use crate::command::{access, identity, logout};
+use crate::command::{access, debug, identity, logout, monitor};
 use crate::command::{
     audit, auth, cluster, doctor, kv, lease, logical, login, operator, policy, print, protect, secrets,
     status, token, trash, watch,
@@ -38,10 +38,12 @@ pub async fn run(command: Command, session: &Session, local: &Local) -> Result<R
         Command::Print(print) => print::run(&print, Arguments::command),
         Command::Unwrap(args) => logical::unwrap(args, session).await,
         Command::Patch(patch) => logical::patch(patch, &session.client()?).await,
-        Command::Version => Ok(Report::text(format!("Conclave v{}\n", local.version))),
+        Command::Version => Ok(Report::text(version(local))),
         Command::Audit(audit) => audit::run(audit, session, local).await,
         Command::Status => status::run(&session.client()?).await,
         Command::Doctor(args) => doctor::run(args, &session.client()?).await,
+        Command::Monitor(args) => monitor::run(args, &session.client()?).await,
+        Command::Debug(args) => debug::run(args, &session.client()?, local.version).await,
         Command::Members => cluster::members(&session.client()?).await,
         Command::JoinToken(join_token) => cluster::join_token(join_token, &session.client()?).await,
         Command::Join(join) => cluster::join(join, &session.client_of_new_node()?).await,
@@ -76,4 +78,14 @@ pub fn can_be_wrapped(command: &Command) -> bool {
 /// Whether the command shows the fields of one secret.
 pub fn has_fields(command: &Command) -> bool {
     matches!(command, Command::Kv(kv::Kv::Get(_)))
+}
+
+/// Under another name it begins as that program's line does, with the version of the API: scripts read the second word.
+fn version(local: &Local) -> String {
+    let (own, api) = (local.version, local.api_version);
+    match crate::called_as() {
+        None => format!("Conclave v{own}\n"),
+        Some("bao") => format!("OpenBao v{api} (Conclave v{own})\n"),
+        Some(_) => format!("Vault v{api} (Conclave v{own})\n"),
+    }
 }

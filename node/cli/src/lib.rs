@@ -1,7 +1,7 @@
 //! The `conclave` program's commands. The server is passed in, and `agent` and `run` are those of `conclave-agent`.
 //!
 //! A command sends requests through `conclave-client` and returns a `Report`, which is printed as a
-//! table or as JSON in one place. Commands have Vault's names and flags. Exit codes, which are Vault's:
+//! table, JSON or YAML in one place. Commands have Vault's names and flags. Exit codes, which are Vault's:
 //! 0 success, 1 usage or local error, 2 the server refused the request or did not respond.
 //!
 //! This crate must never decide anything that the server decides, or print a secret that was not
@@ -31,16 +31,29 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory as _, FromArgMatches as _};
 use conclave_toolkit::failure::{self, Failure};
-pub use conclave_toolkit::service_manager;
+pub use conclave_toolkit::{service_manager, yaml};
 
 use self::arguments::{Arguments, Command};
 pub use self::local::Local;
 use self::output::{Format, Report};
 use self::session::Session;
+pub use self::token_file::store as store_token;
+
+/// `vault` or `bao`, if the program was started by a link of that name.
+pub fn called_as() -> Option<&'static str> {
+    let program = std::path::PathBuf::from(std::env::args_os().next()?);
+    ["vault", "bao"].into_iter().find(|name| program.file_name().is_some_and(|own| own == *name))
+}
 
 /// Runs the program. `args` begins with the program's name.
 pub fn run(args: impl IntoIterator<Item = OsString>, local: &Local) -> ExitCode {
-    let args: Vec<OsString> = args.into_iter().collect();
+    let mut args: Vec<OsString> = args.into_iter().collect();
+    // Vault's other spellings of the command `version`.
+    if let [_, word] = &mut args[..]
+        && (word == "-v" || (called_as().is_some() && (word == "-version" || word == "--version")))
+    {
+        *word = "version".into();
+    }
     // Before clap parses them: the server parses its own flags.
     if args.get(1).is_some_and(|word| word == "server") {
         return (local.server)(args.into_iter().skip(2).collect());
@@ -68,7 +81,7 @@ pub fn run(args: impl IntoIterator<Item = OsString>, local: &Local) -> ExitCode 
             ));
         }
         let report = evaluate(command, &session, local).inspect_err(|failure| {
-            if let (Format::Json, Some(json)) = (session.format, failure.json()) {
+            if let (Format::Json | Format::Yaml, Some(json)) = (session.format, failure.json()) {
                 println!("{json}");
             }
         })?;

@@ -15,7 +15,6 @@ mod heads;
 mod http;
 mod idle;
 mod lines;
-mod options;
 mod queue;
 mod records;
 mod rotation;
@@ -32,6 +31,8 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
+use crate::config::audit::options;
+pub use crate::config::audit::options::since_format;
 pub use activity::{Activities, ClientActivity, Observed, Reads, RequestKind, Sender};
 use arc_swap::ArcSwapOption;
 use conclave_core::audit::{
@@ -43,7 +44,6 @@ use device::Device;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 pub use idle::before_sleep;
-pub use options::since_format;
 use parking_lot::Mutex;
 pub use records::Records;
 use tokio::sync::oneshot;

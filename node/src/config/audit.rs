@@ -1,8 +1,10 @@
 //! The settings of audit devices, and their form in the configuration file. `audit/options.rs` reads those of
 //! devices that were enabled through the API.
 
+pub(super) mod block;
 mod filter;
 mod headers;
+pub mod options;
 mod rotation;
 mod syslog;
 

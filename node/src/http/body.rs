@@ -23,13 +23,13 @@ const FORM_FIELDS_MAX: usize = 1_000;
 
 /// Reads a request's body, and counts it in `budget` until it is answered. An upload is left to its handler,
 /// which reads it after the client has been authorized.
-pub async fn receive(call: &mut Call, budget: &Arc<Budget>) -> Result<(), Failure> {
+pub async fn receive(call: &mut Call, bytes_max: usize, budget: &Arc<Budget>) -> Result<(), Failure> {
     if route::takes_upload(call.operation, &call.path) {
         return Ok(());
     }
     if let Some(body) = call.take_unread().filter(|body| !body.is_end_stream()) {
         // Boxed, so that the future stays small for requests without a body, which are most.
-        let body = Box::pin(read_within(BODY_TIMEOUT, body, budget)).await?;
+        let body = Box::pin(read_within(BODY_TIMEOUT, body, bytes_max, budget)).await?;
         call.body = if is_form(&call.headers.sent, &body) { fields_of_form(&body, budget)? } else { body };
     }
     Ok(())
@@ -71,25 +71,33 @@ fn fields_of_form(form: &[u8], budget: &Arc<Budget>) -> Result<Body, Failure> {
 }
 
 /// Reads a body that has to come within `limit`.
-async fn read_within<B>(limit: Duration, body: B, budget: &Arc<Budget>) -> Result<Body, Failure>
+async fn read_within<B>(
+    limit: Duration,
+    body: B,
+    bytes_max: usize,
+    budget: &Arc<Budget>,
+) -> Result<Body, Failure>
 where
     B: hyper::body::Body<Data = Bytes> + Unpin,
 {
-    let read = tokio::time::timeout(limit, read_body(body, budget)).await;
+    let read = tokio::time::timeout(limit, read_body(body, bytes_max, budget)).await;
     read.map_err(|_| Failure::TooSlow { waited: limit })?
 }
 
 /// Reads a body, refusing it at the first byte that is too much.
-async fn read_body<B>(mut body: B, budget: &Arc<Budget>) -> Result<Body, Failure>
+async fn read_body<B>(mut body: B, bytes_max: usize, budget: &Arc<Budget>) -> Result<Body, Failure>
 where
     B: hyper::body::Body<Data = Bytes> + Unpin,
 {
     let too_large = || {
-        let max = wire::BODY_BYTES_MAX / (1024 * 1024);
-        Failure::TooLarge(format!("the request's body is larger than {max} MiB"))
+        let max = match bytes_max {
+            wire::BODY_BYTES_MAX => format!("{} MiB", bytes_max / (1024 * 1024)),
+            _ => format!("the listener's max_request_size of {bytes_max} bytes"),
+        };
+        Failure::TooLarge(format!("the request's body is larger than {max}"))
     };
     let announced = body.size_hint().lower();
-    if announced > wire::BODY_BYTES_MAX as u64 {
+    if announced > bytes_max as u64 {
         return Err(too_large());
     }
     let mut whole = BytesMut::new();
@@ -97,7 +105,7 @@ where
     while let Some(frame) = body.frame().await {
         let frame = frame.map_err(|_| Failure::invalid("the request's body ended early"))?;
         let Ok(chunk) = frame.into_data() else { continue };
-        if whole.len() + chunk.len() > wire::BODY_BYTES_MAX {
+        if whole.len() + chunk.len() > bytes_max {
             return Err(too_large());
         }
         reservation.grow(chunk.len())?;
@@ -142,8 +150,12 @@ mod tests {
         for _ in 0..12 {
             let begun = futures::stream::iter([Ok::<_, Infallible>(hyper::body::Frame::data(part.clone()))]);
             let stopped = futures::StreamExt::chain(begun, futures::stream::pending());
-            let read =
-                read_within(Duration::from_millis(5), http_body_util::StreamBody::new(stopped), &budget);
+            let read = read_within(
+                Duration::from_millis(5),
+                http_body_util::StreamBody::new(stopped),
+                wire::BODY_BYTES_MAX,
+                &budget,
+            );
             let failure = read.await.map(|_| ()).unwrap_err();
             assert_eq!((failure.status(), failure.bound()), (408, Some("time")));
         }
@@ -157,12 +169,23 @@ mod tests {
             let frames = (0..count).map(move |_| Ok::<_, Infallible>(hyper::body::Frame::data(part.clone())));
             http_body_util::StreamBody::new(futures::stream::iter(frames))
         };
-        assert_eq!(read_body(parts(3), &budget).await.unwrap().len(), 3 * 1024 * 1024);
-        assert_eq!(read_body(parts(33), &budget).await.map(|_| ()).unwrap_err().status(), 413);
-        let kept: Vec<_> = futures::future::join_all((0..6).map(|_| read_body(parts(32), &budget))).await;
+        assert_eq!(read_body(parts(3), wire::BODY_BYTES_MAX, &budget).await.unwrap().len(), 3 * 1024 * 1024);
+        assert_eq!(
+            read_body(parts(33), wire::BODY_BYTES_MAX, &budget).await.map(|_| ()).unwrap_err().status(),
+            413
+        );
+        let kept: Vec<_> =
+            futures::future::join_all((0..6).map(|_| read_body(parts(32), wire::BODY_BYTES_MAX, &budget)))
+                .await;
         assert!(kept.iter().all(Result::is_ok));
-        assert_eq!(read_body(parts(1), &budget).await.map(|_| ()).unwrap_err().status(), 503);
+        assert_eq!(
+            read_body(parts(1), wire::BODY_BYTES_MAX, &budget).await.map(|_| ()).unwrap_err().status(),
+            503
+        );
         drop(kept);
-        assert!(read_body(parts(1), &budget).await.is_ok(), "what was answered is still counted");
+        assert!(
+            read_body(parts(1), wire::BODY_BYTES_MAX, &budget).await.is_ok(),
+            "what was answered is still counted"
+        );
     }
 }

@@ -6,8 +6,8 @@ use std::net::{IpAddr, SocketAddr};
 
 use hyper::HeaderMap;
 use hyper::header::HeaderName;
-use ipnet::IpNet;
 
+use crate::config::listener::Proxies;
 use crate::failure::Failure;
 
 /// Each proxy appends the address of its own client.
@@ -16,29 +16,42 @@ const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 /// The client's address; the port is that of the connection. Only `proxies` may name another address.
 ///
 /// # Errors
-/// [`Failure`]: a proxy names an invalid address.
-pub fn address(peer: SocketAddr, headers: &HeaderMap, proxies: &[IpNet]) -> Result<SocketAddr, Failure> {
+/// [`Failure`]: a proxy names an invalid address, or the listener rejects such a request.
+pub fn address(peer: SocketAddr, headers: &HeaderMap, proxies: &Proxies) -> Result<SocketAddr, Failure> {
+    if proxies.reject_not_present && !headers.contains_key(FORWARDED_FOR) {
+        return Err(Failure::invalid("this listener needs the header X-Forwarded-For: go through its proxy"));
+    }
     if !is_proxy(peer.ip(), proxies) {
+        if proxies.reject_not_authorized && headers.contains_key(FORWARDED_FOR) {
+            return Err(Failure::invalid("this client's address may not send X-Forwarded-For"));
+        }
         return Ok(peer);
     }
+    let mut hops = 0;
     let mut client = peer.ip().to_canonical();
     // Read from the end: the first address that is not a proxy's is the client's. Anything before it was sent
     // by the client itself and cannot be trusted.
     for header in headers.get_all(FORWARDED_FOR).iter().rev() {
         for named in header.to_str().map_err(|_| unreadable())?.rsplit(',') {
             client = parse(named.trim()).ok_or_else(unreadable)?;
-            if !is_proxy(client, proxies) {
+            if proxies.hop_skips.map_or_else(|| !is_proxy(client, proxies), |skips| hops == skips) {
                 return Ok(SocketAddr::new(client, peer.port()));
             }
+            hops += 1;
         }
+    }
+    if proxies.hop_skips.is_some() && hops > 0 {
+        return Err(Failure::invalid(
+            "X-Forwarded-For has fewer addresses than x_forwarded_for_hop_skips needs",
+        ));
     }
     Ok(SocketAddr::new(client, peer.port()))
 }
 
 /// Whether this is the address of a trusted proxy.
-pub fn is_proxy(address: IpAddr, proxies: &[IpNet]) -> bool {
+pub fn is_proxy(address: IpAddr, proxies: &Proxies) -> bool {
     let address = address.to_canonical();
-    proxies.iter().any(|proxies| proxies.contains(&address))
+    proxies.trusted.iter().any(|proxies| proxies.contains(&address))
 }
 
 /// Some proxies add the port.
@@ -56,10 +69,30 @@ mod tests {
     use super::*;
 
     fn client(peer: &str, forwarded: &[&str], proxies: &[&str]) -> Option<String> {
+        let trusted = proxies.iter().map(|proxies| proxies.parse().unwrap()).collect();
+        client_of(peer, forwarded, &Proxies { trusted, ..Proxies::default() })
+    }
+
+    fn client_of(peer: &str, forwarded: &[&str], proxies: &Proxies) -> Option<String> {
         let headers = forwarded.iter().map(|value| (FORWARDED_FOR, value.parse().unwrap())).collect();
-        let proxies: Vec<IpNet> = proxies.iter().map(|proxies| proxies.parse().unwrap()).collect();
         let peer = SocketAddr::new(peer.parse().unwrap(), 7);
-        address(peer, &headers, &proxies).ok().map(|client| client.ip().to_string())
+        address(peer, &headers, proxies).ok().map(|client| client.ip().to_string())
+    }
+
+    #[test]
+    fn a_listener_may_count_hops_and_reject_those_who_go_around_its_proxy() {
+        let trusted = vec!["10.0.0.0/8".parse().unwrap()];
+        let lenient = Proxies { trusted, hop_skips: Some(1), ..Proxies::default() };
+        let strict = Proxies { reject_not_authorized: true, reject_not_present: true, ..lenient.clone() };
+        for (peer, forwarded, by_lenient, by_strict) in [
+            ("10.0.0.1", &["192.0.2.9, 10.0.0.3", "192.0.2.2"][..], Some("10.0.0.3"), Some("10.0.0.3")),
+            ("10.0.0.1", &["192.0.2.2"], None, None),
+            ("10.0.0.1", &[], Some("10.0.0.1"), None),
+            ("192.0.2.1", &["10.0.0.3, 10.0.0.2"], Some("192.0.2.1"), None),
+        ] {
+            assert_eq!(client_of(peer, forwarded, &lenient).as_deref(), by_lenient, "{peer} {forwarded:?}");
+            assert_eq!(client_of(peer, forwarded, &strict).as_deref(), by_strict, "{peer} {forwarded:?}");
+        }
     }
 
     #[test]

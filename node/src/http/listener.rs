@@ -17,6 +17,7 @@ use super::connection::{Bounds, Server, stopped};
 use super::cors::CrossOrigin;
 use super::request::MalformedRequest;
 use super::{body, client, events, login_page, request, response};
+use crate::config::listener::ListenerSettings;
 use crate::node::StartError;
 use crate::service::{Answer, AnswerBody, RejectedRequest, Service};
 
@@ -33,13 +34,23 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 pub struct Listener {
     tcp: TcpListener,
     tls: Option<TlsAcceptor>,
+    settings: Arc<ListenerSettings>,
 }
 
 impl Listener {
-    pub async fn bind(addr: SocketAddr, tls: Option<Arc<rustls::ServerConfig>>) -> Result<Self, StartError> {
+    pub async fn bind(
+        settings: &ListenerSettings,
+        tls: Option<Arc<rustls::ServerConfig>>,
+    ) -> Result<Self, StartError> {
+        let addr = settings.address;
         let tcp =
             TcpListener::bind(addr).await.map_err(|source| StartError::Bind { port: "API", addr, source })?;
-        Ok(Self { tcp, tls: tls.map(TlsAcceptor::from) })
+        Ok(Self { tcp, tls: tls.map(TlsAcceptor::from), settings: Arc::new(settings.clone()) })
+    }
+
+    /// With the port that the system has chosen, if the settings left that to it.
+    pub fn address(&self) -> SocketAddr {
+        self.tcp.local_addr().unwrap_or(self.settings.address)
     }
 
     /// Serves until `stop` turns true, then lets requests under way finish.
@@ -70,6 +81,7 @@ impl Listener {
             let connection = Connection {
                 service: Arc::clone(&service),
                 server: Arc::clone(&server),
+                settings: Arc::clone(&self.settings),
                 stop: stop.clone(),
                 client,
                 _permit: permit,
@@ -93,6 +105,7 @@ impl Listener {
 struct Connection {
     service: Arc<Service>,
     server: Arc<Server>,
+    settings: Arc<ListenerSettings>,
     stop: watch::Receiver<bool>,
     client: SocketAddr,
     _permit: OwnedSemaphorePermit,
@@ -118,10 +131,14 @@ impl Connection {
         shown: Option<Arc<[Bytes]>>,
     ) {
         let client = self.client;
-        let session = Arc::new(Session { service: self.service, peer: client, shown });
+        let session =
+            Arc::new(Session { service: self.service, settings: self.settings, peer: client, shown });
         let handler = move |request: hyper::Request<Incoming>| {
             if login_page::is_requested(request.method(), request.uri().path()) {
-                Either::Left(Box::pin(login_page::answer(request)))
+                let settings = Arc::clone(&session.settings);
+                Either::Left(Box::pin(async move {
+                    with_custom_headers(login_page::answer(request).await, &settings)
+                }))
             } else {
                 Either::Right(handle(Arc::clone(&session), request))
             }
@@ -135,6 +152,7 @@ impl Connection {
 /// What the requests of one connection have in common.
 struct Session {
     service: Arc<Service>,
+    settings: Arc<ListenerSettings>,
     peer: SocketAddr,
     /// The client's certificates, if there was a handshake.
     shown: Option<Arc<[Bytes]>>,
@@ -149,9 +167,10 @@ fn handle(
     let peer = session.peer;
     let cross_origin = CrossOrigin::of(&request, &session.service);
     let websocket = events::WebSocketRequest::of(&mut request);
-    let proxies = &session.service.node().config.trusted_proxies;
+    let proxies = &session.settings.proxies;
     let mut parsed = request::parse(request, peer, proxies);
     if let Ok(call) = &mut parsed {
+        call.opens_metrics = session.settings.unauthenticated_metrics_access;
         // A trusted proxy speaks for others: its client certificate must not authenticate the clients behind it.
         let is_proxys = client::is_proxy(peer.ip(), proxies);
         call.certificates = session.shown.clone().map(|shown| if is_proxys { Arc::default() } else { shown });
@@ -166,7 +185,9 @@ fn handle(
             // No route takes its method.
             (Err(malformed), Some(CrossOrigin::Preflight(_))) => (Answer::new(200, ""), true, &malformed.id),
             (Ok(call), _) => {
-                let answer = match body::receive(call, service.body_budget()).await {
+                let answer = match body::receive(call, session.settings.body_bytes_max, service.body_budget())
+                    .await
+                {
                     Ok(()) => service.answer(call).await,
                     Err(failure) => Box::pin(service.refuse(&RejectedRequest::from(&*call), &failure)).await,
                 };
@@ -190,9 +211,24 @@ fn handle(
         {
             response.headers_mut().extend(headers);
         }
-        match events {
+        let response = match events {
             Some(events) => events::send(response, events, websocket),
             None => response,
-        }
+        };
+        with_custom_headers(response, &session.settings)
     })
+}
+
+/// The operator's headers never replace those of the answer itself, such as the policy of a page.
+fn with_custom_headers<B>(
+    mut response: hyper::Response<B>,
+    settings: &ListenerSettings,
+) -> hyper::Response<B> {
+    let status = response.status().as_u16();
+    for (_, name, value) in
+        settings.response_headers.iter().filter(|(statuses, ..)| statuses.contains(&status))
+    {
+        response.headers_mut().entry(name).or_insert_with(|| value.clone());
+    }
+    response
 }

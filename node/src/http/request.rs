@@ -15,10 +15,10 @@ use hyper::body::Incoming;
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderName};
 use hyper::http::uri::PathAndQuery;
 use hyper::{HeaderMap, Method, Request, Uri};
-use ipnet::IpNet;
 use parking_lot::Mutex;
 
 use super::client;
+use crate::config::listener::Proxies;
 use crate::failure::Failure;
 use crate::request_syntax::{
     self, canonical_path, idempotency_key, is_request_id, parse_query, target, wrap_ttl_s,
@@ -57,7 +57,7 @@ pub struct MalformedRequest {
 pub fn parse(
     request: Request<Incoming>,
     peer: SocketAddr,
-    proxies: &[IpNet],
+    proxies: &Proxies,
 ) -> Result<Call, Box<MalformedRequest>> {
     let (head, body) = request.into_parts();
     let body = Unread::new(body, &head.headers);
@@ -116,6 +116,7 @@ pub fn parse_head(
         unread: Mutex::default(),
         client: None,
         certificates: None,
+        opens_metrics: false,
         request_id,
         attempt: OnceLock::new(),
         results: Default::default(),

@@ -13,12 +13,14 @@
 pub mod any_client;
 pub mod ca;
 mod file_certificate;
+mod handshake;
 pub mod peer;
 pub mod store;
 pub mod tls;
 
 pub use ca::{CaFingerprint, ClusterCa, certificate_der, public_key_of_request, validity_of};
 pub use file_certificate::FileCertificate;
+pub use handshake::{ClientCertificates, Handshake};
 pub use peer::{ClusterId, PeerIdentity};
 pub use store::{Identity, IdentityStore, NodeKey};
 pub use tls::{Link, LiveTls};

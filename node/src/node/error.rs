@@ -21,6 +21,12 @@ pub enum StartError {
     Bind { port: &'static str, addr: SocketAddr, source: io::Error },
     #[error("the API's certificate: {0}")]
     Certificate(String),
+    #[error("the authorities of tls_client_ca_file cannot be used: {0}")]
+    ClientAuthorities(String),
+    #[error("pid_file cannot be written: {0}")]
+    PidFile(io::Error),
+    #[error("development mode cannot start: {0}")]
+    Dev(String),
     #[error(
         "{0} holds the data of a cluster, but the node's identity (tls/) is missing: restore it, or empty \
          the directory to start over"

@@ -38,6 +38,8 @@ pub struct Call {
     pub client: Option<SocketAddr>,
     /// The certificates that the client has shown in the TLS handshake, its own first; `None`: there was none.
     pub certificates: Option<Arc<[Bytes]>>,
+    /// It came by a listener at which the metrics need no token.
+    pub opens_metrics: bool,
     pub request_id: String,
     /// Names a write that may be repeated, so that it is applied at most once: set when it is forwarded.
     pub attempt: OnceLock<Bytes>,
@@ -98,6 +100,7 @@ impl Call {
             unread: Mutex::default(),
             client: None,
             certificates: None,
+            opens_metrics: false,
             request_id,
             attempt: OnceLock::new(),
             results: Mutex::default(),

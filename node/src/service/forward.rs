@@ -142,6 +142,7 @@ pub fn forwarded_call(
         unread: Default::default(),
         client: request.client_addr.parse().ok(),
         certificates: certificates.map(Into::into),
+        opens_metrics: false,
         request_id: request.request_id,
         attempt: OnceLock::from(request.attempt_id),
         results: Default::default(),

@@ -16,10 +16,14 @@ mod due;
 mod due_queue;
 mod failing;
 mod format;
+mod formation;
+mod initialize;
 mod last_reads;
 mod leader;
+mod mount_defaults;
 mod replica;
-mod static_key;
+mod service_registration;
+mod seals;
 mod unseal;
 
 use std::sync::Arc;
@@ -31,8 +35,15 @@ use crate::cluster::Cluster;
 use crate::discovery;
 use crate::service::Service;
 
-/// Runs all tasks whenever the node is a member, until `stopping` turns true.
-pub async fn run(service: Arc<Service>, mut stopping: watch::Receiver<bool>) {
+/// Runs all tasks, until `stopping` turns true.
+pub async fn run(service: Arc<Service>, stopping: watch::Receiver<bool>) {
+    let (node, stop) = (Arc::clone(service.node()), stopping.clone());
+    // It has a request to make when the node stops, so it is not just dropped as the others are.
+    tokio::join!(service_registration::run(&node, stop), run_until_stopped(service, stopping));
+}
+
+/// Most tasks run only while the node is a member.
+async fn run_until_stopped(service: Arc<Service>, mut stopping: watch::Receiver<bool>) {
     let mut always = JoinSet::new();
     if service.node().prometheus.is_some() {
         // A simulated node has another disk.
@@ -40,9 +51,11 @@ pub async fn run(service: Arc<Service>, mut stopping: watch::Receiver<bool>) {
             always.spawn(disk::run(Arc::clone(service.node()), volume));
         }
     }
-    if let Some(certificate) = service.node().api_certificate() {
+    for certificate in service.node().api_certificates() {
         always.spawn(certificate.warn_of_expiry());
     }
+    always.spawn(seals::renew_tokens(Arc::clone(service.node())));
+    always.spawn(formation::run(Arc::clone(service.node())));
     let mut joined = service.node().joined();
     loop {
         tokio::select! {
@@ -76,12 +89,15 @@ fn begin(service: &Arc<Service>, cluster: Arc<Cluster>) -> JoinSet<()> {
     });
     tasks.spawn(replica::run(Arc::clone(&node), Arc::clone(&cluster)));
     tasks.spawn(backup::run(Arc::clone(&node), Arc::clone(&cluster)));
-    tasks.spawn(static_key::run(Arc::clone(&node), Arc::clone(&cluster)));
+    tasks.spawn(seals::run(Arc::clone(service), Arc::clone(&cluster)));
     tasks.spawn(contact::run(Arc::clone(&node), Arc::clone(&cluster)));
     tasks.spawn(format::run(Arc::clone(&node), Arc::clone(&cluster)));
     tasks.spawn(audit::run(Arc::clone(service), Arc::clone(&cluster)));
     tasks.spawn(due::run(Arc::clone(&cluster), Arc::clone(&node.executor)));
     tasks.spawn(last_reads::run(Arc::clone(&node), Arc::clone(&cluster)));
+    tasks.spawn(mount_defaults::run(Arc::clone(&node), Arc::clone(&cluster)));
+    tasks.spawn(initialize::run(Arc::clone(service), Arc::clone(&cluster)));
+    tasks.spawn(initialize::keep_mark(Arc::clone(&node), Arc::clone(&cluster)));
     tasks.spawn(failing::run(Arc::clone(&cluster)));
     tasks.spawn(certificates::run(node, cluster));
     tasks

@@ -47,7 +47,7 @@ impl TestNode {
         );
         let config = Config::load(ServerArgs::parse_from(flags.split(' '))).unwrap();
         let node = Node::open(config, PrometheusBuilder::new().build_recorder().handle()).unwrap();
-        let listener = Listener::bind(api, None).await.unwrap();
+        let listener = Listener::bind(&node.config.listeners[0], None).await.unwrap();
         let service = Arc::new(Service::new(Arc::clone(&node)));
         node.serve_peers(Arc::new(PeerService(Arc::clone(&service))));
         let (stop, stopping) = watch::channel(false);

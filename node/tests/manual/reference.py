@@ -43,6 +43,7 @@ The flags of `conclave server` are in the [configuration reference](configuratio
 CONFIGURATION_INTRODUCTION = """\
 `conclave server --config FILE` (or `CONCLAVE_CONFIG`) reads a TOML file, such as [this sample](../operating/sample-configuration.md).
 Each setting is also a flag and a variable. A flag wins over a variable, and a variable over the file. An unknown key is an error.
+It also reads [Vault's HCL and JSON](../operating/vault-configuration.md); that page has the blocks, and the flags of `--dev`.
 `--check` [judges the settings without starting the node](../operating/doctor.md#check-a-configuration)."""
 
 
@@ -62,7 +63,7 @@ def conclave(*arguments: str, code: int = 0, **variables: str) -> str:
     done = subprocess.run(
         ["conclave", *arguments],
         executable=os.environ["CONCLAVE"],
-        env={"PATH": os.environ["PATH"], **variables},
+        env={"PATH": os.environ["PATH"], "AWS_EC2_METADATA_DISABLED": "true", **variables},
         capture_output=True,
         text=True,
         timeout=120,

@@ -3,7 +3,7 @@
 import os
 import subprocess
 
-from wire import check
+from basics import check
 
 _NEW_KEY = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes"]
 _DAYS = ["-days", "2"]

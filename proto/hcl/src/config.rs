@@ -1,4 +1,4 @@
-//! The dialect of Vault Agent's configuration files, in HCL or JSON.
+//! The dialect of the configuration files of Vault and its agent, in HCL or JSON.
 
 use serde_json::{Map, Value};
 
@@ -12,6 +12,14 @@ pub fn parse(text: &str) -> Result<Map<String, Value>, Error> {
     let is_json = parser.next_is("{");
     let entries = if is_json { parser.json_document()? } else { parser.document()? };
     Ok(to_map(entries, is_json))
+}
+
+/// Parses a configuration into its entries, with their order and lines. Its errors never quote the input.
+pub fn parse_entries(text: &str) -> Result<Vec<Entry>, Error> {
+    let mut lexer = Lexer::new(text, Dialect::Config);
+    lexer.may_quote = false;
+    let mut parser = Parser::new(lexer)?;
+    if parser.next_is("{") { parser.json_document() } else { parser.document() }
 }
 
 /// Adds a value to those that its key has already.

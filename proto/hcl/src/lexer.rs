@@ -40,12 +40,19 @@ pub struct Lexer<'a> {
     pub skipped: &'a str,
     pub(crate) dialect: Dialect,
     pub(crate) line: u32,
+    /// Whether the errors of a configuration may quote a word.
+    pub(crate) may_quote: bool,
     rest: &'a str,
 }
 
 impl<'a> Lexer<'a> {
     pub(crate) fn new(source: &'a str, dialect: Dialect) -> Self {
-        Self { skipped: "", dialect, line: 1, rest: source }
+        Self { skipped: "", dialect, line: 1, may_quote: true, rest: source }
+    }
+
+    /// A part of an error message: `quoted`, or `instead` if that might show a secret.
+    pub(crate) fn quote(&self, quoted: String, instead: &str) -> String {
+        if self.may_quote { quoted } else { instead.to_owned() }
     }
 
     pub fn next_token(&mut self) -> Result<Option<Token<'a>>, Error> {
@@ -69,7 +76,10 @@ impl<'a> Lexer<'a> {
                 self.take_while(is_in_word);
                 Kind::Word
             }
-            _ => return Err(self.dialect.error(line, "unexpected character", &format!("{first:?}"))),
+            _ => {
+                let hint = self.quote(format!("{first:?}"), "a text must stand in straight double quotes");
+                return Err(self.dialect.error(line, "unexpected character", &hint));
+            }
         };
         Ok(Some(Token { text: &start[..start.len() - self.rest.len()], kind, line }))
     }
@@ -170,7 +180,10 @@ impl<'a> Lexer<'a> {
         decoded.ok_or_else(|| match is_policy {
             true => self
                 .error("a backslash must be followed by one of \\ \" / b f n r t, or by u or U and digits"),
-            false => self.error(format!("\\{letter} begins no valid escape: write \\\\ for a single \\")),
+            false => {
+                let escape = self.quote(format!("\\{letter}"), "a backslash");
+                self.error(format!("{escape} begins no valid escape: write \\\\ for a single \\"))
+            }
         })
     }
 
@@ -204,6 +217,7 @@ impl<'a> Lexer<'a> {
             let cut = if lines.iter().all(|line| line.starts_with(indent)) { indent.len() } else { 0 };
             return Ok(lines.into_iter().map(|line| &line[cut..]).collect());
         }
+        let marker = self.quote(marker.to_owned(), "the marker that follows <<");
         Err(self.error(format!("{marker} is missing at the end, alone on its line")))
     }
 }

@@ -9,7 +9,7 @@
 //! | heredocs, octal and hexadecimal numbers | no | yes |
 //! | `${...}` in a string | ordinary text | copied unchanged, with any quotes in it |
 //! | JSON form | strict | with comments, repeated keys and trailing commas |
-//! | error messages | never quote the input | may quote a word |
+//! | error messages | never quote the input | may quote a word, except in [`config::parse_entries`] |
 //!
 //! Policies are stored as text and parsed again by every node, so a text must never change its meaning in that dialect.
 

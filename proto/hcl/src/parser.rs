@@ -143,11 +143,12 @@ impl<'a> Parser<'a> {
             return self.value();
         }
         if dialect == Dialect::ConfigJson || !self.next_is("{") {
+            let name = self.lexer.quote(format!("{name:?}"), "a name");
             return Err(match dialect {
                 Dialect::Policy if self.next.is_none() => self.error("a name has no value"),
                 Dialect::Policy => self.error("`=` or `{` is missing after a name"),
-                Dialect::Config => self.error(format!("after {name:?}, there must be = or {{")),
-                Dialect::ConfigJson => self.error(format!("after {name:?}, there must be :")),
+                Dialect::Config => self.error(format!("after {name}, there must be = or {{")),
+                Dialect::ConfigJson => self.error(format!("after {name}, there must be :")),
             });
         }
         self.advance()?;
@@ -161,7 +162,8 @@ impl<'a> Parser<'a> {
             (Kind::String(text) | Kind::Heredoc(text), _) => Ok(Node::Scalar(text.into())),
             (Kind::Word, word) => scalar(word, self.lexer.dialect).map(Node::Scalar).ok_or_else(|| {
                 let message = "a value is a text in quotes, a number, true, false, a list or a map";
-                self.lexer.dialect.error(self.line, message, &format!("{word:?} is none of these"))
+                let word = self.lexer.quote(format!("{word:?}"), "this");
+                self.lexer.dialect.error(self.line, message, &format!("{word} is none of these"))
             }),
             (_, "{") => self.nested(|parser| parser.entries(Context::Map)).map(Node::Map),
             (_, "[") => self.nested(Self::list).map(Node::List),

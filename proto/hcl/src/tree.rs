@@ -46,7 +46,7 @@ pub enum Node {
 #[derive(Debug, Clone, PartialEq)]
 pub struct Entry {
     pub name: String,
-    /// Counted from 1; 0 in JSON, where it is not known.
+    /// Counted from 1; 0 in the JSON of a policy, where it is not known.
     pub line: u32,
     pub node: Node,
 }

@@ -1,5 +1,6 @@
 //! The targets, by the source of their input: a client's request, another node's message, a file, the disk.
 
+pub mod configuration;
 pub mod engine;
 pub mod http;
 pub mod identity;

@@ -65,7 +65,7 @@ pub(super) fn plan_method(
                 "user_lockout_config cannot be set here: tune the mount after it is enabled",
             ));
         }
-        settings::apply_to_new(&mut mount, config)?;
+        settings::apply_to_new(table, &mut mount, config)?;
     }
     let conflict = if path.starts_with(TOKEN_PATH) { Some(&table.token) } else { table.conflict(&path) };
     if let Some(conflict) = conflict {

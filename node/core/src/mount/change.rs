@@ -94,7 +94,7 @@ fn plan_engine(
     };
     describe(&mut mount, body)?;
     if let Some(config) = fields::object(body, "config")? {
-        settings::apply_to_new(&mut mount, config)?;
+        settings::apply_to_new(table, &mut mount, config)?;
     }
     if is_reserved(&path) {
         return Err(Error::invalid(format!("cannot mount \"{path}\"")));

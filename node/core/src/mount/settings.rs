@@ -2,17 +2,20 @@
 
 use std::collections::BTreeMap;
 
-use conclave_kernel::mount::LEASE_DEFAULT_S;
 use conclave_kernel::mount::auth::{TOKEN_PATH, is_below};
 use conclave_kernel::mount::record::MountRecord;
-use conclave_kernel::{Error, fields};
+use conclave_kernel::{Error, MountTable, fields};
 use conclave_proto::duration;
 use serde_json::{Map, Value};
 
 use super::auth;
 
 /// Applies the `config` field of a new mount.
-pub(super) fn apply_to_new(mount: &mut MountRecord, config: &Map<String, Value>) -> Result<(), Error> {
+pub(super) fn apply_to_new(
+    table: &MountTable,
+    mount: &mut MountRecord,
+    config: &Map<String, Value>,
+) -> Result<(), Error> {
     if let Some(seconds) = lease_s(config, "default_lease_ttl", "unable to parse default TTL")? {
         mount.default_lease_s = seconds;
     }
@@ -22,9 +25,10 @@ pub(super) fn apply_to_new(mount: &mut MountRecord, config: &Map<String, Value>)
     if mount.max_lease_s > 0 && mount.default_lease_s > mount.max_lease_s {
         return Err(Error::invalid("given default lease TTL greater than given max lease TTL"));
     }
-    if mount.max_lease_s == 0 && mount.default_lease_s > LEASE_DEFAULT_S {
+    let max_s = table.defaults.effective_max_lease_s();
+    if mount.max_lease_s == 0 && mount.default_lease_s > max_s {
         return Err(Error::invalid(format!(
-            "given default lease TTL greater than system max lease TTL of {LEASE_DEFAULT_S}"
+            "given default lease TTL greater than system max lease TTL of {max_s}"
         )));
     }
     apply_plain(mount, config)

@@ -23,6 +23,7 @@ use crate::envelope::Shape;
 use crate::failure::Failure;
 use crate::health::Problem;
 use crate::identity::ClusterCa;
+use crate::raft::membership::{PROMOTION_CONTACT_MAX, PROMOTION_LAG_ENTRIES_MAX};
 use crate::raft::{Member, MembershipError, Role};
 use crate::service::Service;
 use crate::service::answer::Answer;
@@ -132,6 +133,7 @@ pub async fn leave(service: &Arc<Service>, call: &Call) -> Result<Answer, Failur
         unread: Default::default(),
         client: call.client,
         certificates: None,
+        opens_metrics: false,
         request_id: call.request_id.clone(),
         attempt: Default::default(),
         results: Default::default(),
@@ -296,12 +298,14 @@ pub async fn autopilot_state(cluster: &Arc<Cluster>) -> Answer {
         let status = cluster.status_of(member.node_id, deadline).await;
         (member, status)
     });
-    let mut servers = Map::new();
+    let (mut servers, mut non_voters) = (Map::new(), Vec::new());
     let (mut voters, mut healthy_voters, mut leader) = (Vec::new(), BTreeSet::new(), None);
     for (member, status) in futures::future::join_all(asked).await {
         let name = member.node.name.clone();
         let healthy = status.is_some();
-        if member.role != Role::Learner {
+        if member.role == Role::Learner {
+            non_voters.push(name.clone());
+        } else {
             voters.push(name.clone());
             healthy_voters.extend(healthy.then_some(member.node_id));
         }
@@ -315,7 +319,21 @@ pub async fn autopilot_state(cluster: &Arc<Cluster>) -> Answer {
         "failure_tolerance": failure_tolerance(&cluster.membership.quorum_sets(), &healthy_voters),
         "leader": leader,
         "voters": voters,
+        "non_voters": non_voters,
         "servers": servers,
+    });
+    Answer::data(&data, Shape::Envelope)
+}
+
+/// `sys/storage/raft/autopilot/configuration`: the fixed rules of membership, in Vault's terms.
+pub fn autopilot_configuration() -> Answer {
+    let data = json!({
+        "cleanup_dead_servers": false,
+        "dead_server_last_contact_threshold": "0s",
+        "last_contact_threshold": format!("{}s", PROMOTION_CONTACT_MAX.as_secs()),
+        "max_trailing_logs": PROMOTION_LAG_ENTRIES_MAX,
+        "min_quorum": 0,
+        "server_stabilization_time": "0s",
     });
     Answer::data(&data, Shape::Envelope)
 }

@@ -21,7 +21,7 @@ pub async fn answer(
     lookup: &Result<&'static Route, Failure>,
     call: &mut Call,
 ) -> Answer {
-    if service.node().config.unauthenticated_metrics_access {
+    if call.opens_metrics || service.node().config.unauthenticated_metrics_access {
         return all(service, call).unwrap_or_else(|failure| Answer::failure(&failure));
     }
     call.trace = service.trace(lookup).await;

@@ -36,7 +36,7 @@ pub fn token_mount(barrier: &Barrier, stored: Option<MountRecord>, table_revisio
         engine_type: own.engine_type,
         ..settings
     };
-    Mount { record, table_revision, trash_retention_s: 0 }
+    Mount { record, table_revision, trash_retention_s: 0, defaults: Default::default() }
 }
 
 impl Mount {

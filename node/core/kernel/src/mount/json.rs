@@ -2,7 +2,7 @@
 
 use serde_json::{Map, Value, json};
 
-use super::{GENERIC_TYPE, LEASE_DEFAULT_S, Mount, MountTable, auth, system};
+use super::{GENERIC_TYPE, Mount, MountTable, auth, system};
 use crate::error::Error;
 use crate::json_text::JsonText;
 use crate::plan::Reply;
@@ -41,9 +41,8 @@ pub fn read_tune(table: &MountTable, path: &str) -> Result<Reply, Error> {
     };
     let mut tuned = config_json(mount);
     let record = &mount.record;
-    let max_s = if record.max_lease_s == 0 { LEASE_DEFAULT_S } else { record.max_lease_s };
     tuned.insert("default_lease_ttl".to_owned(), mount.effective_default_lease_s().into());
-    tuned.insert("max_lease_ttl".to_owned(), max_s.into());
+    tuned.insert("max_lease_ttl".to_owned(), mount.effective_max_lease_s().into());
     tuned.insert("description".to_owned(), record.description.clone().into());
     if record.external_entropy_access {
         tuned.insert("external_entropy_access".to_owned(), true.into());

@@ -21,7 +21,7 @@ use zeroize::Zeroizing;
 pub use self::auth::{AUTH_PREFIX, list_auth, read_auth, token_accessor};
 pub use self::json::{RUNNING_VERSION, list, list_json, read, read_tune, remount_status, ui_mount};
 pub use self::record::KvConfig;
-pub use self::record::LockoutConfig;
+pub use self::record::{LockoutConfig, MountDefaults};
 use self::record::{MountRecord, MoveRecord, TableRecord, TrashedMount};
 use crate::context::Context;
 use crate::crypto::{Barrier, Kind, plain_key};
@@ -55,6 +55,7 @@ pub struct MountTable {
     pub trashed: Vec<TrashedMount>,
     /// How long what is deleted stays in the trash; 0: there is no trash.
     pub trash_retention_s: u64,
+    pub defaults: MountDefaults,
     pub moves: Vec<MoveRecord>,
     /// 0: nothing was ever mounted.
     pub revision: u64,
@@ -71,6 +72,7 @@ pub struct Mount {
     pub table_revision: u64,
     /// As the table has it.
     pub trash_retention_s: u64,
+    pub defaults: MountDefaults,
 }
 
 impl MountTable {
@@ -94,23 +96,26 @@ impl MountTable {
                 (table, stored.revision)
             }
         };
-        let TableRecord { mounts, dropped, moves, token, trash_retention_s, trashed } = table;
-        let mount = |record| Mount { record, table_revision: revision, trash_retention_s };
+        let TableRecord { mounts, dropped, moves, token, trash_retention_s, trashed, defaults } = table;
+        let defaults = defaults.unwrap_or_default();
+        let mount = |record| Mount { record, table_revision: revision, trash_retention_s, defaults };
         Ok(Self {
             mounts: mounts.into_iter().map(|record| (record.path.clone(), mount(record))).collect(),
             dropped,
             trashed,
             trash_retention_s,
+            defaults,
             moves,
             revision,
-            built_in: system::mounts(barrier),
-            token: auth::token_mount(barrier, token, revision),
+            built_in: system::mounts(barrier, defaults),
+            token: Mount { defaults, ..auth::token_mount(barrier, token, revision) },
         })
     }
 
     /// The mount that a record describes, whether it is in this table or not.
     pub fn mount_of(&self, record: MountRecord) -> Mount {
-        Mount { record, table_revision: self.revision, trash_retention_s: self.trash_retention_s }
+        let Self { revision, trash_retention_s, defaults, .. } = *self;
+        Mount { record, table_revision: revision, trash_retention_s, defaults }
     }
 
     pub fn is_trashed(&self, uuid: &str) -> bool {
@@ -181,6 +186,7 @@ impl MountTable {
             token: Some(self.token.record),
             trash_retention_s: self.trash_retention_s,
             trashed: self.trashed,
+            defaults: Some(self.defaults).filter(|defaults| *defaults != MountDefaults::default()),
         };
         let payload = Zeroizing::new(record.encode_to_vec());
         let sealed =
@@ -259,23 +265,23 @@ impl Mount {
 
     /// Lease duration of its secrets and lifetime of its tokens, in seconds.
     pub fn effective_default_lease_s(&self) -> u64 {
-        match self.record.default_lease_s {
-            0 => LEASE_DEFAULT_S,
-            seconds => seconds,
-        }
+        or_default(self.record.default_lease_s, or_default(self.defaults.default_lease_s, LEASE_DEFAULT_S))
     }
 
     /// The longest lifetime of a token or lease of it, in seconds.
     pub fn effective_max_lease_s(&self) -> u64 {
-        match self.record.max_lease_s {
-            0 => LEASE_DEFAULT_S,
-            seconds => seconds,
-        }
+        or_default(self.record.max_lease_s, self.defaults.effective_max_lease_s())
     }
 
     /// When wrong passwords lock a user out.
     pub fn lockout(&self) -> LockoutConfig {
-        self.record.lockout.unwrap_or_default()
+        let (own, defaults) = (self.record.lockout.unwrap_or_default(), self.defaults.lockout);
+        LockoutConfig {
+            threshold: or_default(own.threshold, defaults.threshold),
+            duration_s: or_default(own.duration_s, defaults.duration_s),
+            counter_reset_s: or_default(own.counter_reset_s, defaults.counter_reset_s),
+            disabled: self.record.lockout.unwrap_or(defaults).disabled,
+        }
     }
 
     /// A transaction that fails if the mount is disabled, moved or set differently in between (I7).
@@ -296,6 +302,17 @@ impl Mount {
     pub fn set_kv_config(&mut self, config: KvConfig) {
         self.record.kv_config = config;
     }
+}
+
+impl MountDefaults {
+    pub fn effective_max_lease_s(&self) -> u64 {
+        or_default(self.max_lease_s, LEASE_DEFAULT_S)
+    }
+}
+
+/// In the records of mounts, 0 stands for the default.
+fn or_default(value: u64, default: u64) -> u64 {
+    if value == 0 { default } else { value }
 }
 
 pub fn with_slash(path: &str) -> String {

@@ -2,6 +2,7 @@
 
 use super::Mount;
 use crate::error::Error;
+use crate::shell::quoted;
 
 impl Mount {
     /// Refuses to delete a secret that is protected, or lies in a folder that is.
@@ -14,9 +15,12 @@ impl Mount {
         };
         self.record.protected.iter().find(covers).map_or(Ok(()), |protected| {
             let path = format!("{}{protected}", self.path());
-            Err(Error::invalid(format!(
-                "{path} is protected from deletion: 'conclave unprotect {path}' allows it"
-            )))
+            // Within quotation marks, the quotes of a name would be taken for their end.
+            let remedy = match quoted(&path) {
+                word if word == path => format!("'conclave unprotect {path}' allows it"),
+                word => format!("to allow it, run: conclave unprotect {word}"),
+            };
+            Err(Error::invalid(format!("{path} is protected from deletion: {remedy}")))
         })
     }
 

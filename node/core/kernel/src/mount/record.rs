@@ -22,6 +22,20 @@ pub struct TableRecord {
     pub trash_retention_s: u64,
     #[prost(message, repeated, tag = "6")]
     pub trashed: Vec<TrashedMount>,
+    /// Since format 7.
+    #[prost(message, optional, tag = "7")]
+    pub defaults: Option<MountDefaults>,
+}
+
+/// For the mounts that do not say otherwise, as the leader's configuration has it. 0: the built-in default.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct MountDefaults {
+    #[prost(uint64, tag = "1")]
+    pub default_lease_s: u64,
+    #[prost(uint64, tag = "2")]
+    pub max_lease_s: u64,
+    #[prost(message, required, tag = "3")]
+    pub lockout: LockoutConfig,
 }
 
 /// A disabled mount whose records are kept, so that it can be restored.

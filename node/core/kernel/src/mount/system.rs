@@ -10,7 +10,7 @@ const PATH: &str = "sys/";
 const IDENTITY_PATH: &str = "identity/";
 
 /// The rows of what is built in. Their ids are the cluster's own and the same at every node.
-pub fn mounts(barrier: &Barrier) -> [Mount; 3] {
+pub fn mounts(barrier: &Barrier, defaults: super::MountDefaults) -> [Mount; 3] {
     let system = MountRecord {
         description: "system endpoints used for control, policy and debugging".to_owned(),
         passthrough_request_headers: vec!["Accept".to_owned()],
@@ -27,7 +27,12 @@ pub fn mounts(barrier: &Barrier) -> [Mount; 3] {
         passthrough_request_headers: vec!["Authorization".to_owned()],
         ..record(barrier, IDENTITY_PATH, "identity")
     };
-    [system, cubbyhole, identity].map(|record| Mount { record, table_revision: 0, trash_retention_s: 0 })
+    [system, cubbyhole, identity].map(|record| Mount {
+        record,
+        table_revision: 0,
+        trash_retention_s: 0,
+        defaults,
+    })
 }
 
 pub fn record(barrier: &Barrier, path: &str, engine_type: &str) -> MountRecord {

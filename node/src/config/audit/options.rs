@@ -1,4 +1,4 @@
-//! A device that was enabled through the API: its options, named as Vault names them, as settings. An option that would
+//! A device of the API or of an `audit` block: its options, named as Vault names them, as settings. An option that would
 //! let a client choose a file outside the audit folder, read a file of the node, or weaken the audit log is refused.
 
 use std::collections::BTreeMap;
@@ -51,6 +51,11 @@ fn known(r#type: Type) -> &'static str {
 /// # Errors
 /// [`SettingsError`]: an option is unknown, unsupported or invalid.
 pub fn settings(enabled: &Enabled, folder: &Path) -> Result<DeviceSettings, SettingsError> {
+    section(enabled, folder)?.complete()
+}
+
+/// The section of a TOML file that says the same.
+pub(crate) fn section(enabled: &Enabled, folder: &Path) -> Result<DeviceSection, SettingsError> {
     let name = enabled.name.as_str();
     let r#type = match enabled.r#type.as_str() {
         "file" => Type::File,
@@ -100,7 +105,7 @@ pub fn settings(enabled: &Enabled, folder: &Path) -> Result<DeviceSettings, Sett
             "the audit log must be kept: set a file name, such as audit.log, or use syslog, socket or http",
         ));
     }
-    written.complete()
+    Ok(written)
 }
 
 /// The storage format since which releases know all options of `enabled`, unless all releases do.

@@ -1,0 +1,286 @@
+//! What the configuration files say together: their top-level keys, and the blocks that have no module of their own.
+//!
+//! Blocks add up over the files. Of a key that several files set, the last one counts.
+
+use std::mem::take;
+use std::path::PathBuf;
+
+use clap::Args as _;
+use conclave_kernel::mount::{LockoutConfig, MountDefaults};
+use serde::Deserialize as _;
+use serde_json::{Value, json};
+use toml::de::{DeTable, Deserializer};
+
+use super::ServiceRegistration;
+use super::block::{Block, ConfigError, toml_error, without_value};
+use super::listener::{self, ListenerSettings};
+use super::settings::Settings;
+use super::sockaddr::Network;
+use crate::logging;
+
+pub const NO_LOG_FILE: &str = "it has no effect: the log goes to standard output";
+
+/// Keys that change nothing here, and open nothing by that. A `*` stands for any ending.
+const UNUSED: &str = "disable_mlock disable_cache cache_size disable_clustering plugin* license_path reporting \
+    default_max_request_duration disable_sealwrap disable_performance_standby disable_standby_reads \
+    disable_printable_check disable_sentinel_trace enable_response_header_* log_requests_level detect_deadlocks \
+    imprecise_lease_role_tracking enable_multiseal experiments introspection_endpoint allow_audit_log_prefixing";
+const UNUSED_OF_STORAGE: &str = "performance_multiplier trailing_logs snapshot_* max_entry_size \
+    max_mount_and_namespace_table_entry_size max_transaction_size autopilot_*";
+
+/// The longest lifetime that can be configured, in seconds: 200 years, so that no time overflows.
+const TTL_S_MAX: u64 = 200 * 365 * 86_400;
+
+#[derive(Default)]
+pub struct Declared {
+    pub network: Network,
+    /// Those of TOML files.
+    own: Settings,
+    /// Those of Vault's files and variables.
+    pub vaults: Settings,
+    pub has_storage: bool,
+    pub listeners: Vec<ListenerSettings>,
+    pub seals: Vec<Block>,
+    pub retry_join: Vec<Block>,
+    pub initialize: Vec<Block>,
+    pub founding: Vec<Block>,
+    pub audit: Vec<Block>,
+    pub service_registration: Option<ServiceRegistration>,
+    pub non_voter: bool,
+    pub ui: bool,
+    pub cluster_name: Option<String>,
+    pub pid_file: Option<PathBuf>,
+    pub mount_defaults: MountDefaults,
+    /// Of `user_lockout "all"`, and of `user_lockout "userpass"`, which wins.
+    lockouts: [Option<LockoutConfig>; 2],
+    pub warnings: Vec<String>,
+}
+
+/// Judges the text of one file by itself, without reading anything else, and returns its warnings.
+pub fn check_text(name: &str, text: &str) -> Result<Vec<String>, ConfigError> {
+    let mut declared = Declared { network: Network::EXAMPLE, ..Declared::default() };
+    declared.add_file(name, text)?;
+    super::audit::block::read(declared.audit, &mut None, &mut declared.warnings)?;
+    Ok(declared.warnings)
+}
+
+impl Declared {
+    /// Reads these files and folders.
+    pub fn of(paths: &[PathBuf], network: Network) -> Result<Self, ConfigError> {
+        let mut declared = Self { network, ..Self::default() };
+        for (name, text) in super::files::read(paths)? {
+            declared.add_file(&name, &text)?;
+        }
+        Ok(declared)
+    }
+
+    pub fn take_settings(&mut self) -> Settings {
+        let sections = [self.own.audit.take(), self.vaults.audit.take()];
+        let audit = Some(sections.into_iter().flatten().flatten().collect());
+        Settings { audit, ..take(&mut self.own).or(take(&mut self.vaults)) }
+    }
+
+    /// Both we and Vault have always read a file of any name, so only `.toml` settles the language.
+    fn add_file(&mut self, name: &str, text: &str) -> Result<(), ConfigError> {
+        let is_vaults_name = name.ends_with(".hcl") || name.ends_with(".json");
+        let has_block = || text.lines().any(|line| line.trim_end().ends_with('{'));
+        match (Block::from_toml(name, text), Block::from_hcl(name, text)) {
+            (own, _) if name.ends_with(".toml") => self.add_toml(own?, name, text),
+            (_, Ok(file)) if is_vaults_name => self.add_vaults(file),
+            (Ok(own), _) => self.add_toml(own, name, text),
+            (_, Ok(file)) => self.add_vaults(file),
+            (Err(own), Err(vaults)) => Err(if is_vaults_name || has_block() { vaults } else { own }),
+        }
+    }
+
+    fn add_toml(&mut self, mut file: Block, name: &str, text: &str) -> Result<(), ConfigError> {
+        self.add_common(&mut file)?;
+        let left = file.keys();
+        let error = |error| toml_error(name, text, &error);
+        let mut table = DeTable::parse(text).map_err(error)?;
+        let rest = take(table.get_mut()).into_iter();
+        *table.get_mut() = rest.filter(|(key, _)| left.iter().any(|left| left == key.get_ref())).collect();
+        let mut settings = Settings::deserialize(Deserializer::from(table)).map_err(error)?;
+        let sections = [self.own.audit.take(), settings.audit.take()];
+        settings.audit = Some(sections.into_iter().flatten().flatten().collect());
+        self.own = settings.or(take(&mut self.own));
+        Ok(())
+    }
+
+    /// What is read alike in all languages.
+    fn add_common(&mut self, file: &mut Block) -> Result<(), ConfigError> {
+        for block in file.blocks("listener")? {
+            self.listeners.push(listener::read(block, self.network, &mut self.warnings)?);
+        }
+        self.seals.extend(file.blocks("seal")?);
+        self.retry_join.extend(file.blocks("retry_join")?);
+        self.initialize.extend(file.blocks("initialize")?);
+        self.founding.extend(file.blocks("founding")?);
+        for mut block in file.blocks("service_registration")? {
+            if block.label() != Some("kubernetes") {
+                return Err(block.error("", "only \"kubernetes\" is supported: remove this block"));
+            }
+            let (namespace, pod_name) = (filled(&mut block, "namespace")?, filled(&mut block, "pod_name")?);
+            self.service_registration = Some(ServiceRegistration { namespace, pod_name });
+            block.finish(&mut self.warnings);
+        }
+        for block in file.blocks("user_lockout")? {
+            self.add_lockout(block)?;
+        }
+        self.non_voter = file.flag("retry_join_as_non_voter")?.unwrap_or(self.non_voter);
+        self.ui = file.flag("ui")?.unwrap_or(self.ui);
+        self.cluster_name = filled(file, "cluster_name")?.or(self.cluster_name.take());
+        self.pid_file = filled(file, "pid_file")?.map(PathBuf::from).or(self.pid_file.take());
+        let defaults = &mut self.mount_defaults;
+        defaults.default_lease_s = seconds(file, "default_lease_ttl")?.unwrap_or(defaults.default_lease_s);
+        defaults.max_lease_s = seconds(file, "max_lease_ttl")?.unwrap_or(defaults.max_lease_s);
+        Ok(())
+    }
+
+    fn add_vaults(&mut self, mut file: Block) -> Result<(), ConfigError> {
+        for block in [file.blocks("storage")?, file.blocks("backend")?].concat() {
+            self.add_storage(block)?;
+        }
+        self.add_common(&mut file)?;
+        self.audit.extend(file.blocks("audit")?);
+        for mut block in file.blocks("telemetry")? {
+            if block.flag("unauthenticated_metrics_access")? == Some(true) {
+                let message = "it has no effect here: move it to the telemetry block of a listener";
+                self.warnings.push(block.error("unauthenticated_metrics_access", message).0);
+            }
+            // Charts set these two in order to get what is always so here.
+            drop((block.json("prometheus_retention_time")?, block.json("disable_hostname")?));
+            block.warn_of("*", "it has no effect: sys/metrics serves the metrics", &mut self.warnings);
+        }
+        file.refuse("ha_storage ha_backend", "the nodes agree by Raft: use storage \"raft\" alone")?;
+        file.refuse("raw_storage_endpoint", "there is no sys/raw: remove it")?;
+        file.refuse(
+            "entropy kms_library hsm administrative_namespace_path",
+            "it is not supported: remove it",
+        )?;
+        if file.flag("unsafe_allow_api_audit_creation")? == Some(false) {
+            let message = "it cannot be turned off: remove it, and let no policy allow sys/audit/*";
+            return Err(file.error("unsafe_allow_api_audit_creation", message));
+        }
+        self.add_addresses(&mut file)?;
+        self.add_log(&mut file)?;
+        file.warn_of(UNUSED, "it has no effect in Conclave", &mut self.warnings);
+        self.add_own_settings(&mut file)?;
+        file.finish(&mut self.warnings);
+        Ok(())
+    }
+
+    fn add_storage(&mut self, mut block: Block) -> Result<(), ConfigError> {
+        match block.label() {
+            Some("raft" | "file") => {}
+            Some("inmem") => return Err(block.error("", "use 'server -dev' for a node that keeps nothing")),
+            _ => {
+                let message = "Conclave keeps its data itself: use storage \"raft\", and copy the secrets \
+                               with 'conclave import vault'";
+                return Err(block.error("", message));
+            }
+        }
+        self.has_storage = true;
+        self.vaults.data_dir = filled(&mut block, "path")?.map(PathBuf::from).or(self.vaults.data_dir.take());
+        if let Some(name) = filled(&mut block, "node_id")? {
+            if !super::is_node_name(&name) {
+                return Err(block.error("node_id", "it must be 1 to 64 letters, digits, '-', '_' or '.'"));
+            }
+            self.vaults.node_name = Some(name);
+        }
+        self.retry_join.extend(block.blocks("retry_join")?);
+        self.non_voter = block.flag("retry_join_as_non_voter")?.unwrap_or(self.non_voter);
+        self.add_addresses(&mut block)?;
+        block.warn_of(UNUSED_OF_STORAGE, "it has no effect in Conclave", &mut self.warnings);
+        block.finish(&mut self.warnings);
+        Ok(())
+    }
+
+    /// Old configurations have them in the block of the storage.
+    fn add_addresses(&mut self, block: &mut Block) -> Result<(), ConfigError> {
+        for key in ["redirect_addr", "api_addr", "cluster_addr"] {
+            let Some(text) = filled(block, key)? else { continue };
+            let address = self.network.expand(&text).map_err(|reason| block.error(key, reason))?;
+            let is_url = address.starts_with("http://") || address.starts_with("https://");
+            match key {
+                "cluster_addr" if is_url || address.contains(':') => self.vaults.cluster_addr = Some(address),
+                _ if is_url => self.vaults.api_addr = Some(address),
+                _ => return Err(block.error(key, "it must be a URL, such as https://HOST:PORT")),
+            }
+        }
+        Ok(())
+    }
+
+    fn add_log(&mut self, file: &mut Block) -> Result<(), ConfigError> {
+        if let Some(level) = filled(file, "log_level")? {
+            let wrong = |_| file.error("log_level", "it must be error, warn, info, debug or trace");
+            self.vaults.log_level = Some(logging::filter_of(&level).map_err(wrong)?);
+        }
+        if let Some(format) = filled(file, "log_format")? {
+            let wrong = |_| file.error("log_format", "it must be standard or json");
+            self.vaults.log_format = Some(clap::ValueEnum::from_str(format.trim(), true).map_err(wrong)?);
+        }
+        file.warn_of("log_file log_rotate_*", NO_LOG_FILE, &mut self.warnings);
+        Ok(())
+    }
+
+    /// The keys of our TOML, such as `peer_unseal`, work in Vault's files too.
+    fn add_own_settings(&mut self, file: &mut Block) -> Result<(), ConfigError> {
+        let flags = Settings::augment_args(clap::Command::new(""));
+        let is_setting = |key: &String| {
+            let flag = key.replace('_', "-");
+            key == "backup" || flags.get_arguments().any(|known| known.get_long() == Some(&flag))
+        };
+        for key in file.keys().into_iter().filter(is_setting) {
+            let Some(value) = file.json(&key)? else { continue };
+            let read = |value: &Value| Settings::deserialize(json!({ &key: value }));
+            let unquoted = value.as_str().and_then(|text| text.to_ascii_lowercase().parse().ok());
+            let settings = read(&value).or_else(|error| read(&unquoted.ok_or(error)?));
+            let settings = settings.map_err(|error| file.error(&key, without_value(&error.to_string())))?;
+            self.vaults = settings.or(take(&mut self.vaults));
+        }
+        Ok(())
+    }
+
+    fn add_lockout(&mut self, mut block: Block) -> Result<(), ConfigError> {
+        let lockout = LockoutConfig {
+            threshold: block.number("lockout_threshold")?.unwrap_or(0),
+            duration_s: seconds(&mut block, "lockout_duration")?.unwrap_or(0),
+            counter_reset_s: seconds(&mut block, "lockout_counter_reset")?.unwrap_or(0),
+            disabled: block.flag("disable_lockout")?.unwrap_or(false),
+        };
+        match block.label() {
+            Some("all") => self.lockouts[0] = Some(lockout),
+            Some("userpass") => self.lockouts[1] = Some(lockout),
+            Some("ldap") => self.warnings.push(block.error("", "it has no effect: there is no such login").0),
+            Some("approle") if lockout.disabled => {}
+            _ => return Err(block.error("", "only userpass locks users out: use \"userpass\" or \"all\"")),
+        }
+        let all = self.lockouts[0].unwrap_or_default();
+        let own = self.lockouts[1].unwrap_or(all);
+        let or = |own: u64, all: u64| if own == 0 { all } else { own };
+        self.mount_defaults.lockout = LockoutConfig {
+            threshold: or(own.threshold, all.threshold),
+            duration_s: or(own.duration_s, all.duration_s),
+            counter_reset_s: or(own.counter_reset_s, all.counter_reset_s),
+            disabled: own.disabled,
+        };
+        block.finish(&mut self.warnings);
+        Ok(())
+    }
+}
+
+/// Templates leave a text empty where they have no value.
+pub fn filled(block: &mut Block, key: &str) -> Result<Option<String>, ConfigError> {
+    Ok(block.text(key)?.filter(|text| !text.is_empty()))
+}
+
+/// Rounded up, since 0 stands for the default.
+fn seconds(block: &mut Block, key: &str) -> Result<Option<u64>, ConfigError> {
+    match block.duration(key)? {
+        Some(duration) if duration.as_secs() > TTL_S_MAX => {
+            Err(block.error(key, "it must be 200 years or less"))
+        }
+        duration => Ok(duration.map(|duration| duration.as_secs() + u64::from(duration.subsec_nanos() > 0))),
+    }
+}

@@ -1,0 +1,55 @@
+//! Finds and reads the configuration files that `--config` names.
+
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::io::{self, Read as _};
+use std::path::{Path, PathBuf};
+
+use zeroize::Zeroizing;
+
+use super::ConfigError;
+
+const FILE_BYTES_MAX: u64 = 4 * 1024 * 1024;
+/// The files of a folder that are read.
+const EXTENSIONS: [&str; 3] = ["hcl", "json", "toml"];
+
+/// The name and text of each file, those of a folder in the order of their names. A file that is named twice counts
+/// once, as when an entry script adds the folder that it lies in.
+pub fn read(paths: &[PathBuf]) -> Result<Vec<(String, Zeroizing<String>)>, ConfigError> {
+    let unreadable = |path: &Path, error: io::Error| {
+        ConfigError(format!("cannot read the configuration file {}: {error}", path.display()))
+    };
+    let (mut seen, mut files) = (BTreeSet::new(), Vec::new());
+    for path in paths {
+        for file in files_at(path).map_err(|error| unreadable(path, error))? {
+            if seen.insert(fs::canonicalize(&file).unwrap_or_else(|_| file.clone())) {
+                let text = text_of(&file).map_err(|error| unreadable(&file, error))?;
+                files.push((file.display().to_string(), text));
+            }
+        }
+    }
+    Ok(files)
+}
+
+fn files_at(path: &Path) -> io::Result<Vec<PathBuf>> {
+    if !path.is_dir() {
+        return Ok(vec![path.to_owned()]);
+    }
+    let mut files: Vec<_> = fs::read_dir(path)?.map(|entry| Ok(entry?.path())).collect::<io::Result<_>>()?;
+    files.retain(|file| {
+        // Editors keep their locks and copies under such names.
+        let is_hidden = file.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"."));
+        let is_read = file.extension().is_some_and(|own| EXTENSIONS.iter().any(|known| own == *known));
+        is_read && !is_hidden && !file.is_dir()
+    });
+    files.sort();
+    Ok(files)
+}
+
+fn text_of(file: &Path) -> io::Result<Zeroizing<String>> {
+    let mut text = Zeroizing::new(String::new());
+    if File::open(file)?.take(FILE_BYTES_MAX + 1).read_to_string(&mut text)? as u64 > FILE_BYTES_MAX {
+        return Err(io::Error::other(format!("it is larger than {FILE_BYTES_MAX} bytes")));
+    }
+    Ok(text)
+}

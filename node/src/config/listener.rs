@@ -1,0 +1,299 @@
+//! The listeners of the API: `listener "tcp"` blocks, or the one that `api_listen` and the `tls_*` settings describe.
+
+use std::net::{IpAddr, SocketAddr};
+use std::ops::RangeInclusive;
+use std::path::PathBuf;
+
+use conclave_proto::wire::BODY_BYTES_MAX;
+use hyper::header::{HeaderName, HeaderValue};
+use ipnet::IpNet;
+use serde_json::Value;
+
+use super::block::{Block, ConfigError};
+use super::declared::filled;
+use super::settings::Settings;
+use super::sockaddr::Network;
+use super::{ApiTls, fault};
+use crate::identity::{ClientCertificates, Handshake};
+
+/// Keys that change nothing here, and open nothing by that. A `*` stands for any ending.
+const UNUSED: &str = "http_* max_request_duration max_json_* max_request_json_* disable_request_limiter \
+    tls_prefer_server_cipher_suites disable_replication_status_endpoints profiling inflight_requests_logging";
+/// Keys that restrict access in ways that are not built.
+const REFUSED: &str = "proxy_protocol_* tls_acme_* tls_key_exchange_* tls_require* x_forwarded_for_* redact_* \
+    disable_unauthed_* require_request_header chroot_namespace";
+const NOT_SUPPORTED: &str =
+    "it is not supported, and ignoring it could let in more than you meant: remove it";
+/// Headers that the server alone may set.
+const RESERVED_HEADERS: &str = "x-vault- x-conclave- content-length transfer-encoding connection upgrade";
+
+#[derive(Debug, Clone)]
+pub struct ListenerSettings {
+    pub address: SocketAddr,
+    pub tls: ApiTls,
+    pub handshake: Handshake,
+    pub proxies: Proxies,
+    pub body_bytes_max: usize,
+    /// Headers for the answers with these statuses. Of those with one name, the first counts.
+    pub response_headers: Vec<(RangeInclusive<u16>, HeaderName, HeaderValue)>,
+    /// The metrics need no token here.
+    pub unauthenticated_metrics_access: bool,
+    /// The address for the other nodes, if the block names one.
+    pub(super) cluster_address: Option<SocketAddr>,
+    /// It comes from a block, so the port for the other nodes is by default the next one.
+    pub(super) is_block: bool,
+    pub(super) is_dev: bool,
+}
+
+/// Whose X-Forwarded-For header is trusted: see `http/client.rs`.
+#[derive(Debug, Clone, Default)]
+pub struct Proxies {
+    pub trusted: Vec<IpNet>,
+    /// The client's address stands before so many others. `None`: it is the last that is not a proxy's.
+    pub hop_skips: Option<usize>,
+    pub reject_not_authorized: bool,
+    pub reject_not_present: bool,
+}
+
+impl ListenerSettings {
+    pub fn new(address: SocketAddr, tls: ApiTls) -> Self {
+        Self {
+            address,
+            tls,
+            handshake: Handshake::default(),
+            proxies: Proxies::default(),
+            body_bytes_max: BODY_BYTES_MAX,
+            response_headers: Vec::new(),
+            unauthenticated_metrics_access: false,
+            cluster_address: None,
+            is_block: false,
+            is_dev: false,
+        }
+    }
+}
+
+/// All listeners, and first the one that `api_addr` leads to. `api_listen` and the `tls_*` settings change that one.
+pub(super) fn complete(
+    mut listeners: Vec<ListenerSettings>,
+    settings: &Settings,
+    api_addr: Option<&str>,
+) -> Result<Vec<ListenerSettings>, ConfigError> {
+    let url = api_addr.and_then(|address| url::Url::parse(address).ok());
+    listeners.sort_by_key(|listener| {
+        let scheme = if listener.tls == ApiTls::Disabled { "http" } else { "https" };
+        let differs = url.as_ref().map(|url| {
+            (url.port_or_known_default() != Some(listener.address.port()), url.scheme() != scheme)
+        });
+        (!listener.is_dev, differs, listener.address.ip().is_loopback())
+    });
+    if listeners.is_empty() {
+        listeners.push(ListenerSettings::new(SocketAddr::from(([0, 0, 0, 0], 8200)), ApiTls::Cluster));
+    }
+    let main = &mut listeners[0];
+    main.address = settings.api_listen.unwrap_or(main.address);
+    match (settings.tls_disable, settings.tls_cert_file.clone(), settings.tls_key_file.clone()) {
+        (Some(true), None, None) if main.handshake.requires_certificate() => {
+            return Err(fault("tls_disable contradicts the listener's tls_require_and_verify_client_cert"));
+        }
+        (Some(true), None, None) => main.tls = ApiTls::Disabled,
+        (Some(true), _, _) => {
+            return Err(fault("tls_disable contradicts tls_cert_file: set only one of them"));
+        }
+        (_, Some(certificate), Some(key)) => main.tls = ApiTls::Files { certificate, key },
+        (Some(false), None, None) if main.tls == ApiTls::Disabled => main.tls = ApiTls::Cluster,
+        (_, None, None) => {}
+        _ => return Err(fault("tls_cert_file and tls_key_file belong together: set both or neither")),
+    }
+    for listener in listeners.iter_mut().filter(|listener| listener.proxies.trusted.is_empty()) {
+        listener.proxies.trusted = settings.trusted_proxies.clone().unwrap_or_default();
+    }
+    Ok(listeners)
+}
+
+/// Where to listen for the other nodes, unless `cluster_listen` says it. There is one such port for all listeners.
+pub(super) fn cluster_address(listeners: &[ListenerSettings]) -> SocketAddr {
+    let next_port = |listener: &ListenerSettings| {
+        let port = listener.address.port();
+        SocketAddr::new(listener.address.ip(), if port == 0 { 0 } else { port.wrapping_add(1) })
+    };
+    let blocks = listeners.iter().filter(|listener| listener.is_block);
+    let addresses = blocks.map(|listener| {
+        let address = listener.cluster_address.unwrap_or_else(|| next_port(listener));
+        ((address.ip().is_loopback(), listener.cluster_address.is_none()), address)
+    });
+    addresses
+        .min_by_key(|(rank, _)| *rank)
+        .map_or(SocketAddr::from(([0, 0, 0, 0], 8201)), |(_, address)| address)
+}
+
+pub(super) fn read(
+    mut block: Block,
+    network: Network,
+    warnings: &mut Vec<String>,
+) -> Result<ListenerSettings, ConfigError> {
+    if block.label() != Some("tcp") {
+        return Err(block.error("", "only \"tcp\" is supported: listen on 127.0.0.1 for local clients"));
+    }
+    let mut address = |key: &str| {
+        let address = filled(&mut block, key)?.map(|text| network.listen_address(&text));
+        address.transpose().map_err(|reason| block.error(key, reason))
+    };
+    let (address, cluster_address) = (address("address")?, address("cluster_address")?);
+    let address = address.unwrap_or(SocketAddr::from(([127, 0, 0, 1], 8200)));
+    let (tls, handshake) = tls(&mut block, warnings)?;
+    let mut listener = ListenerSettings {
+        handshake,
+        proxies: proxies(&mut block)?,
+        body_bytes_max: body_bytes_max(&mut block, warnings)?,
+        response_headers: response_headers(&mut block)?,
+        cluster_address,
+        is_block: true,
+        ..ListenerSettings::new(address, tls)
+    };
+    for mut telemetry in block.blocks("telemetry")? {
+        listener.unauthenticated_metrics_access =
+            telemetry.flag("unauthenticated_metrics_access")? == Some(true);
+        telemetry.refuse("disallow_metrics metrics_only metrics_path", NOT_SUPPORTED)?;
+        telemetry.finish(warnings);
+    }
+    if filled(&mut block, "role")?.is_some_and(|role| role != "default") {
+        return Err(block.error("role", NOT_SUPPORTED));
+    }
+    block.refuse(REFUSED, NOT_SUPPORTED)?;
+    block.warn_of(UNUSED, "it has no effect in Conclave", warnings);
+    block.finish(warnings);
+    Ok(listener)
+}
+
+fn tls(block: &mut Block, warnings: &mut Vec<String>) -> Result<(ApiTls, Handshake), ConfigError> {
+    const REQUIRE: &str = "tls_require_and_verify_client_cert";
+    let is_disabled = block.flag("tls_disable")? == Some(true);
+    let mut path = |key: &str| Ok::<_, ConfigError>(filled(block, key)?.map(PathBuf::from));
+    let (certificate, key, ca_file) =
+        (path("tls_cert_file")?, path("tls_key_file")?, path("tls_client_ca_file")?);
+    let tls = match (certificate, key) {
+        _ if is_disabled => ApiTls::Disabled,
+        (Some(certificate), Some(key)) => ApiTls::Files { certificate, key },
+        (None, None) => ApiTls::Cluster,
+        _ => {
+            return Err(
+                block.error("", "tls_cert_file and tls_key_file belong together: set both or neither")
+            );
+        }
+    };
+    let refuses = block.flag("tls_disable_client_certs")? == Some(true);
+    let clients = match block.flag(REQUIRE)? == Some(true) {
+        true if is_disabled || refuses => {
+            return Err(block.error(REQUIRE, "it contradicts tls_disable and tls_disable_client_certs"));
+        }
+        true => ClientCertificates::Required { ca_file },
+        false if refuses => ClientCertificates::NotAsked,
+        false => {
+            if ca_file.is_some() && !is_disabled {
+                warnings
+                    .push(block.error("tls_client_ca_file", format!("it has no effect without {REQUIRE}")).0);
+            }
+            ClientCertificates::Optional
+        }
+    };
+    let mut version = |key: &str| match filled(block, key)?.as_deref() {
+        None => Ok(None),
+        Some("tls10" | "tls11") => Ok(Some(11)),
+        Some("tls12") => Ok(Some(12)),
+        Some("tls13") => Ok(Some(13)),
+        Some(_) => Err(block.error(key, "it must be tls12 or tls13")),
+    };
+    let versions = version("tls_min_version")?.unwrap_or(12)..=version("tls_max_version")?.unwrap_or(13);
+    if *versions.start() < 12 {
+        warnings.push(block.error("tls_min_version", "versions before TLS 1.2 are never offered").0);
+    }
+    let handshake = Handshake { tls12: versions.contains(&12), tls13: versions.contains(&13), clients };
+    if !handshake.tls12 && !handshake.tls13 {
+        return Err(block.error("tls_max_version", "it leaves neither TLS 1.2 nor TLS 1.3: raise it"));
+    }
+    let suites =
+        "it has no effect: all suites that are offered have forward secrecy and authenticated encryption";
+    block.warn_of("tls_cipher_suites", suites, warnings);
+    Ok((tls, handshake))
+}
+
+/// Vault's manual says that both rejections are on by default, but its server leaves them off.
+fn proxies(block: &mut Block) -> Result<Proxies, ConfigError> {
+    const ADDRESSES: &str = "x_forwarded_for_authorized_addrs";
+    let network = |text: &String| text.parse().or_else(|_| text.parse::<IpAddr>().map(IpNet::from)).ok();
+    let trusted: Option<Vec<_>> = block.texts(ADDRESSES)?.unwrap_or_default().iter().map(network).collect();
+    let trusted = trusted
+        .ok_or_else(|| block.error(ADDRESSES, "it must be addresses or networks such as 10.0.0.0/8"))?;
+    let hop_skips = block.number("x_forwarded_for_hop_skips")?.unwrap_or(0);
+    let proxies = Proxies {
+        hop_skips: (!trusted.is_empty()).then(|| usize::try_from(hop_skips).unwrap_or(usize::MAX)),
+        trusted,
+        reject_not_authorized: block.flag("x_forwarded_for_reject_not_authorized")? == Some(true),
+        reject_not_present: block.flag("x_forwarded_for_reject_not_present")? == Some(true),
+    };
+    if proxies.trusted.is_empty() && (proxies.reject_not_authorized || proxies.reject_not_present) {
+        return Err(
+            block.error(ADDRESSES, "it is not set: name the proxies, or remove x_forwarded_for_reject_*")
+        );
+    }
+    Ok(proxies)
+}
+
+fn body_bytes_max(block: &mut Block, warnings: &mut Vec<String>) -> Result<usize, ConfigError> {
+    const KEY: &str = "max_request_size";
+    let bytes = filled(block, KEY)?.map(|text| text.trim().parse::<i64>()).transpose();
+    match bytes.map_err(|_| block.error(KEY, "it must be a number of bytes"))?.map(usize::try_from) {
+        None | Some(Ok(0)) => Ok(BODY_BYTES_MAX),
+        Some(Ok(bytes)) if bytes <= BODY_BYTES_MAX => Ok(bytes),
+        _ => {
+            warnings.push(block.error(KEY, format!("a request has at most {BODY_BYTES_MAX} bytes")).0);
+            Ok(BODY_BYTES_MAX)
+        }
+    }
+}
+
+/// The headers for one status, then those for a class such as `4xx`, then those for `default`.
+fn response_headers(
+    listener: &mut Block,
+) -> Result<Vec<(RangeInclusive<u16>, HeaderName, HeaderValue)>, ConfigError> {
+    let mut headers = Vec::new();
+    for mut by_status in listener.blocks("custom_response_headers")? {
+        for status in by_status.keys() {
+            let statuses = match (status.strip_suffix("xx").map(str::parse::<u16>), status.parse()) {
+                _ if status == "default" => 100..=599,
+                (Some(Ok(class @ 1..=5)), _) => class * 100..=class * 100 + 99,
+                (_, Ok(status @ 100..=599)) => status..=status,
+                _ => {
+                    return Err(
+                        by_status.error(&status, "it must be default, a status, or a class such as 4xx")
+                    );
+                }
+            };
+            for mut block in by_status.blocks(&status)? {
+                for key in block.keys() {
+                    let (name, value) = header(&key, block.json(&key)?).ok_or_else(|| {
+                        block.error(
+                            &key,
+                            "it must be a header that the server leaves free, with a list of texts",
+                        )
+                    })?;
+                    headers.push((statuses.clone(), name, value));
+                }
+            }
+        }
+    }
+    headers.sort_by_key(|(statuses, ..)| statuses.len());
+    Ok(headers)
+}
+
+fn header(name: &str, values: Option<Value>) -> Option<(HeaderName, HeaderValue)> {
+    let name = HeaderName::try_from(name).ok()?;
+    let is_reserved =
+        |reserved: &str| name == reserved || (reserved.ends_with('-') && name.as_str().starts_with(reserved));
+    let values: Vec<String> = match values? {
+        Value::String(value) => vec![value],
+        values => serde_json::from_value(values).ok()?,
+    };
+    let value = HeaderValue::try_from(values.join("; ")).ok()?;
+    (!RESERVED_HEADERS.split(' ').any(is_reserved)).then_some((name, value))
+}

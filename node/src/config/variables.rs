@@ -1,0 +1,114 @@
+//! The variables of Vault's and OpenBao's servers, and what development mode changes in a configuration.
+
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::PathBuf;
+
+use super::DevFiles;
+use super::block::{ConfigError, flag_of};
+use super::declared::Declared;
+use super::listener::ListenerSettings;
+use super::settings::{DevArgs, Settings};
+
+/// In order of precedence.
+const PREFIXES: [&str; 3] = ["CONCLAVE_", "VAULT_", "BAO_"];
+const DEV_ADDRESS: &str = "127.0.0.1:8200";
+
+/// A source of variables. An empty one counts as unset.
+#[derive(Clone, Copy)]
+pub struct Variables<'a>(pub &'a dyn Fn(&str) -> Option<String>);
+
+impl Variables<'_> {
+    /// The name and value of the strongest variable with this ending.
+    fn named(self, suffix: &str) -> Option<(String, String)> {
+        PREFIXES.iter().find_map(|prefix| {
+            let name = format!("{prefix}{suffix}");
+            let value = self.0(&name).filter(|value| !value.is_empty())?;
+            Some((name, value))
+        })
+    }
+
+    fn text(self, suffix: &str) -> Option<String> {
+        self.named(suffix).map(|(_, value)| value)
+    }
+
+    fn flag(self, suffix: &str) -> Result<Option<bool>, ConfigError> {
+        let Some((name, value)) = self.named(suffix) else { return Ok(None) };
+        flag_of(&value).map(Some).ok_or_else(|| ConfigError(format!("{name} must be true or false")))
+    }
+
+    /// They win over Vault's files.
+    pub fn apply(self, declared: &mut Declared) -> Result<(), ConfigError> {
+        let log_format = self.named("LOG_FORMAT").map(|(name, format)| {
+            let format = clap::ValueEnum::from_str(format.trim(), true);
+            format.map_err(|_| ConfigError(format!("{name} must be standard or json")))
+        });
+        let settings = Settings {
+            api_addr: self.text("API_ADDR").or_else(|| self.text("REDIRECT_ADDR")),
+            cluster_addr: self.text("CLUSTER_ADDR"),
+            node_name: self.text("RAFT_NODE_ID"),
+            data_dir: self.text("RAFT_PATH").map(PathBuf::from),
+            log_level: self.text("LOG_LEVEL"),
+            log_format: log_format.transpose()?,
+            ..Settings::default()
+        };
+        declared.vaults = settings.or(std::mem::take(&mut declared.vaults));
+        declared.ui = self.flag("UI")?.unwrap_or(declared.ui);
+        if let Some(pod) = &mut declared.service_registration {
+            pod.namespace = self.text("K8S_NAMESPACE").or(pod.namespace.take());
+            pod.pod_name = self.text("K8S_POD_NAME").or(pod.pod_name.take());
+        }
+        // Any value turns it on, as in Vault.
+        declared.non_voter |= self.text("RAFT_RETRY_JOIN_AS_NON_VOTER").is_some();
+        let lockout = &mut declared.mount_defaults.lockout;
+        lockout.disabled = self.flag("DISABLE_USER_LOCKOUT")?.unwrap_or(lockout.disabled);
+        Ok(())
+    }
+
+    /// One node that stays alone, with one more listener.
+    pub fn apply_dev(
+        self,
+        args: &DevArgs,
+        files: DevFiles,
+        settings: &mut Settings,
+        declared: &mut Declared,
+    ) -> Result<(), ConfigError> {
+        let given = |flag: &Option<String>, suffix| {
+            flag.clone().filter(|text| !text.is_empty()).or_else(|| self.text(suffix))
+        };
+        let address = given(&args.dev_listen_address, "DEV_LISTEN_ADDRESS");
+        let address = declared.network.listen_address(address.as_deref().unwrap_or(DEV_ADDRESS));
+        let address = address.map_err(|reason| ConfigError(format!("-dev-listen-address: {reason}")))?;
+        declared
+            .listeners
+            .insert(0, ListenerSettings { is_dev: true, ..ListenerSettings::new(address, files.tls) });
+
+        let blocks =
+            [&mut declared.seals, &mut declared.retry_join, &mut declared.initialize, &mut declared.founding];
+        let dropped: usize = blocks.into_iter().map(|blocks| std::mem::take(blocks).len()).sum();
+        if dropped > 0 || declared.has_storage {
+            let warning =
+                "development mode keeps nothing: storage, seal, retry_join and initialize have no effect";
+            declared.warnings.push(warning.to_owned());
+        }
+        declared.non_voter = false;
+        // No other node ever calls, and servers on neighbouring ports must not collide.
+        let unused = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
+        *settings = Settings {
+            data_dir: Some(files.data_dir),
+            cluster_listen: Some(unused),
+            cluster_addr: None,
+            api_listen: None,
+            tls_disable: None,
+            tls_cert_file: None,
+            tls_key_file: None,
+            join_addr: None,
+            join_token: None,
+            seal_key_file: None,
+            // Its backups would push out those of a real cluster.
+            backup: Default::default(),
+            dev_root_token: given(&args.dev_root_token_id, "DEV_ROOT_TOKEN_ID"),
+            ..std::mem::take(settings)
+        };
+        Ok(())
+    }
+}

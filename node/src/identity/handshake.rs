@@ -1,0 +1,74 @@
+//! What a listener of the API demands in the TLS handshake: versions, and certificates of clients.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use conclave_drivers::outbound::{self, Trust};
+use rustls::ServerConfig;
+use rustls::server::danger::ClientCertVerifier;
+use rustls::server::{NoClientAuth, WebPkiClientVerifier};
+use rustls::version::{TLS12, TLS13};
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Handshake {
+    pub tls12: bool,
+    pub tls13: bool,
+    pub clients: ClientCertificates,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ClientCertificates {
+    /// Any is accepted, and so is none: only a login judges it.
+    Optional,
+    NotAsked,
+    /// Only clients with a certificate of these authorities (PEM) get in; `None`: those of the system.
+    Required {
+        ca_file: Option<PathBuf>,
+    },
+}
+
+impl Default for Handshake {
+    fn default() -> Self {
+        Self { tls12: true, tls13: true, clients: ClientCertificates::Optional }
+    }
+}
+
+impl Handshake {
+    pub fn requires_certificate(&self) -> bool {
+        matches!(self.clients, ClientCertificates::Required { .. })
+    }
+
+    /// Shows the certificates of `open`, and demands what this says.
+    pub fn restrict(&self, open: Arc<ServerConfig>) -> Result<Arc<ServerConfig>, String> {
+        if *self == Self::default() {
+            return Ok(open);
+        }
+        let versions = [self.tls13.then_some(&TLS13), self.tls12.then_some(&TLS12)];
+        let mut config = ServerConfig::builder_with_provider(Arc::clone(open.crypto_provider()))
+            .with_protocol_versions(&versions.into_iter().flatten().collect::<Vec<_>>())
+            .map_err(|error| error.to_string())?
+            .with_client_cert_verifier(self.verifier()?)
+            .with_cert_resolver(Arc::clone(&open.cert_resolver));
+        config.alpn_protocols.clone_from(&open.alpn_protocols);
+        Ok(Arc::new(config))
+    }
+
+    /// It reads the file of the authorities.
+    pub fn verifier(&self) -> Result<Arc<dyn ClientCertVerifier>, String> {
+        let provider = conclave_tls::provider();
+        let ca_file = match &self.clients {
+            ClientCertificates::Optional => return Ok(super::any_client::AnyClient::new(&provider)),
+            ClientCertificates::NotAsked => return Ok(Arc::new(NoClientAuth)),
+            ClientCertificates::Required { ca_file } => ca_file.as_ref(),
+        };
+        let named = |error: String| match ca_file {
+            Some(file) => format!("{}: {error}", file.display()),
+            None => error,
+        };
+        let pem = ca_file.map(std::fs::read).transpose().map_err(|error| named(error.to_string()))?;
+        let roots = outbound::roots(pem.as_deref().map_or(Trust::System, Trust::Authorities));
+        let roots = roots.map_err(|error| named(error.to_string()))?;
+        let verifier = WebPkiClientVerifier::builder_with_provider(roots.into(), provider.into()).build();
+        verifier.map_err(|error| named(error.to_string()))
+    }
+}

@@ -1,0 +1,170 @@
+//! `server -dev`: one node that initialises and unseals itself before it answers, and keeps nothing.
+//!
+//! It is the ordinary server on a temporary folder. Tests wait for the lines that it prints, so they are Vault's.
+
+mod certificates;
+
+use std::fs::{self, File};
+use std::io::{self, Write as _};
+use std::net::SocketAddr;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use conclave_kernel::{Operation, Query};
+use conclave_proto::secret::Secret;
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use self::certificates::Certificates;
+use crate::config::{ApiTls, DevArgs, DevFiles};
+use crate::node::StartError;
+use crate::service::{Call, Service};
+use crate::version::VERSION;
+
+const FOLDER_PREFIX: &str = "conclave-server-dev-";
+/// Locked while the server runs. It gets this name only then, so a folder in which it is free has no server.
+const LOCK_FILE: &str = "running";
+/// For containers whose own file system is read-only.
+const SHARED_MEMORY: &str = "/dev/shm";
+const READY_TIMEOUT: Duration = Duration::from_secs(30);
+const READY_PAUSE: Duration = Duration::from_millis(2);
+
+/// Its files go with it.
+pub struct Dev {
+    args: DevArgs,
+    certificates: Option<Certificates>,
+    folder: TempDir,
+    _lock: File,
+}
+
+impl Dev {
+    pub fn prepare(args: &DevArgs) -> Result<Self, StartError> {
+        let in_folder = |parent: &Path| {
+            remove_abandoned(parent);
+            let folder = TempDir::with_prefix_in(FOLDER_PREFIX, parent)?;
+            let lock = tempfile::NamedTempFile::new_in(&folder)?;
+            lock.as_file().lock()?;
+            io::Result::Ok((lock.persist(folder.path().join(LOCK_FILE))?, folder))
+        };
+        let made = in_folder(&std::env::temp_dir())
+            .or_else(|error| in_folder(Path::new(SHARED_MEMORY)).or(Err(error)));
+        let (lock, folder) = made.map_err(|error| {
+            StartError::Dev(format!("no temporary folder can be made: {error}. Set TMPDIR to a writable one"))
+        })?;
+        let certificates = (args.dev_tls == Some(true)).then(|| {
+            let place = args.dev_tls_cert_dir.as_deref().unwrap_or(folder.path());
+            Certificates::write(place, &args.dev_tls_san)
+                .map_err(|error| StartError::Dev(format!("no certificates in {}: {error}", place.display())))
+        });
+        Ok(Self { args: args.clone(), certificates: certificates.transpose()?, folder, _lock: lock })
+    }
+
+    pub fn files(&self) -> DevFiles {
+        let tls = self.certificates.as_ref().map_or(ApiTls::Disabled, Certificates::tls);
+        DevFiles { data_dir: self.folder.path().join("data"), tls }
+    }
+
+    /// Returns when the node is healthy, and the root token and `secret/` exist.
+    pub async fn set_up(&self, service: &Arc<Service>, address: SocketAddr) -> Result<(), StartError> {
+        let write = async |path, token, body| send(service, Operation::Write, path, token, body).await;
+        let made = write("sys/init", None, json!({ "secret_shares": 1, "secret_threshold": 1 })).await?;
+        let text = |value: &Value| Secret::new(value.as_str().unwrap_or_default().to_owned());
+        let (share, token) = (text(&made["keys_base64"][0]), text(&made["root_token"]));
+        write("sys/unseal", None, json!({ "key": share.expose() })).await?;
+        let version = if self.args.dev_kv_v1 == Some(true) { "1" } else { "2" };
+        let mount = json!({ "type": "kv", "description": "key/value secret storage", "options": { "version": version } });
+        write("sys/mounts/secret", Some(&token), mount).await?;
+        let deadline = tokio::time::Instant::now() + READY_TIMEOUT;
+        while let Err(error) = send(service, Operation::Read, "sys/health", None, Value::Null).await {
+            if tokio::time::Instant::now() >= deadline {
+                return Err(error);
+            }
+            tokio::time::sleep(READY_PAUSE).await;
+        }
+        let is_stored = self.args.dev_no_store_token != Some(true)
+            && conclave_cli::store_token(token.expose())
+                .inspect_err(|error| tracing::warn!(%error, "the root token is not stored"))
+                .is_ok();
+        // Nobody may be reading.
+        drop(io::stdout().write_all(self.banner(address, &share, &token, is_stored).as_bytes()));
+        Ok(())
+    }
+
+    fn banner(
+        &self,
+        address: SocketAddr,
+        share: &Secret<String>,
+        token: &Secret<String>,
+        is_stored: bool,
+    ) -> String {
+        let url = format!("{}://{address}", if self.certificates.is_some() { "https" } else { "http" });
+        let (product, prefix) = match conclave_cli::called_as() {
+            Some("bao") => ("OpenBao", "BAO"),
+            _ => ("Vault", "VAULT"),
+        };
+        let authority = self.certificates.as_ref().map(|files| files.authority().display());
+        let authority =
+            authority.map(|file| format!("    $ export {prefix}_CACERT='{file}'\n")).unwrap_or_default();
+        let stored = if is_stored { " The root token is in ~/.vault-token." } else { "" };
+        format!(
+            "==> {product} server configuration:\n\n\
+             \x20            Api Address: {url}\n\
+             \x20                Version: Conclave v{VERSION}\n\n\
+             ==> {product} server started! Log data will stream in below:\n\n\
+             WARNING! dev mode is enabled! This node is unsealed, has a single unseal key,\n\
+             and loses all data when it stops.{stored}\n\n\
+             You may need to set the following environment variables:\n\n\
+             \x20   $ export {prefix}_ADDR='{url}'\n{authority}\n\
+             Unseal Key: {}\nRoot Token: {}\n\n\
+             Development mode should NOT be used in production installations!\n\n",
+            share.expose(),
+            token.expose(),
+        )
+    }
+}
+
+/// A request as a client would send it, before any listener accepts one.
+async fn send(
+    service: &Arc<Service>,
+    operation: Operation,
+    path: &str,
+    token: Option<&Secret<String>>,
+    body: Value,
+) -> Result<Value, StartError> {
+    let failed = |reason: String| StartError::Dev(format!("{path}: {reason}"));
+    let call = Call::new(operation, path.to_owned(), Query::default(), uuid::Uuid::new_v4().to_string());
+    let mut call = call.map_err(|failure| failed(failure.to_string()))?;
+    call.headers.token = token.cloned();
+    call.body = body.to_string().into();
+    let answer = service.answer(&mut call).await;
+    let body: Value = serde_json::from_slice(&answer.body.into_vault_bytes("")).unwrap_or_default();
+    match answer.status {
+        200 | 204 => Ok(body),
+        _ => Err(failed(body.get("errors").unwrap_or(&body).to_string())),
+    }
+}
+
+/// Test suites often kill their server, which then cannot remove its folder.
+fn remove_abandoned(parent: &Path) {
+    let is_ours = |entry: &fs::DirEntry| {
+        entry.file_name().as_encoded_bytes().starts_with(FOLDER_PREFIX.as_bytes())
+            && entry
+                .metadata()
+                .is_ok_and(|status| status.is_dir() && status.uid() == rustix::process::geteuid().as_raw())
+    };
+    let folders: Vec<PathBuf> = fs::read_dir(parent)
+        .into_iter()
+        .flatten()
+        .flatten()
+        .filter(is_ours)
+        .map(|entry| entry.path())
+        .collect();
+    for folder in folders {
+        if File::open(folder.join(LOCK_FILE)).is_ok_and(|lock| lock.try_lock().is_ok()) {
+            // Another server may be removing it too.
+            drop(fs::remove_dir_all(folder));
+        }
+    }
+}

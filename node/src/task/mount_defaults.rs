@@ -1,0 +1,39 @@
+//! Stores the leader's `default_lease_ttl`, `max_lease_ttl` and `user_lockout` in the mount table, so that all nodes
+//! decide by the same ones.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use conclave_kernel::{Context, MountTable};
+
+use super::background_job::commit;
+use crate::backup::slot::RestoreMarker;
+use crate::cluster::Cluster;
+use crate::node::Node;
+
+/// Pause between two looks at the table.
+const PAUSE: Duration = Duration::from_millis(500);
+/// Earlier releases would neither follow the defaults nor keep them.
+const SINCE_FORMAT: u32 = 7;
+
+pub async fn run(node: Arc<Node>, cluster: Arc<Cluster>) {
+    let defaults = node.config.mount_defaults;
+    let plan = |ctx: &mut Context<'_>| {
+        let table = MountTable::load(ctx.view, ctx.barrier)?;
+        let is_due = table.defaults != defaults && RestoreMarker::load(ctx.view)?.is_whole();
+        is_due.then(|| MountTable { defaults, ..table }.into_txn(ctx)).transpose()
+    };
+    loop {
+        tokio::time::sleep(PAUSE).await;
+        if cluster.leader() == Some(cluster.node_id)
+            && let Some(unsealed) = cluster.seal.unsealed()
+            && let Ok(Some(txn)) = cluster.plan(&unsealed, plan)
+            && cluster.all_support_format(&node.config.data_dir, SINCE_FORMAT).await
+            && commit(&cluster, Ok(Some(txn)), "storing the mounts' defaults").await == Ok(true)
+        {
+            tracing::info!(
+                "the cluster now has this node's default_lease_ttl, max_lease_ttl and user_lockout"
+            );
+        }
+    }
+}
