@@ -1,7 +1,7 @@
 //! Finding the others again when this node's addresses have changed, and perhaps all of theirs.
 //!
 //! The node sends its address to every member that it reaches, and gets theirs. If some have moved too, any
-//! one member at its new address is enough: `join_addr` names it. Once there is a leader, each node has its
+//! one member at its new address is enough: `join_addr` or `retry_join` names it. Once there is a leader, each node has its
 //! addresses written into the membership (`task/replica.rs`), and this task falls idle.
 
 use std::convert::Infallible;
@@ -14,6 +14,7 @@ use tokio::time::Instant;
 
 use crate::cluster::Cluster;
 use crate::config::Config;
+use crate::config::formation::Target;
 use crate::identity::LiveTls;
 use crate::identity::ca::fingerprint_of_pem;
 use crate::member_api::{self, MemberApiError};
@@ -80,22 +81,26 @@ async fn round(config: &Config, tls: &LiveTls, cluster: &Cluster) -> Result<(), 
     if join_all(exchanges).await.into_iter().all(|answered| answered) {
         return Ok(());
     }
-    let Some(join) = &config.join else {
-        return Err(
-            "set join_addr to the API URL of any member at its new address, and restart this node".to_owned()
-        );
-    };
-    let found = ask(config, tls, &join.addr).await.map_err(|error| format!("{}: {error}", join.addr))?;
+    let listed = config.formation.listed.iter().map(Target::url);
+    let urls = config.join.iter().map(|join| join.addr.as_str()).chain(listed);
+    let found = join_all(urls.map(|url| find(config, tls, cluster, url))).await;
+    found.into_iter().reduce(Result::or).unwrap_or_else(|| {
+        Err("set join_addr to the API URL of any member at its new address, and restart this node".to_owned())
+    })
+}
+
+/// Learns the cluster address of the member whose API is at `url`.
+async fn find(config: &Config, tls: &LiveTls, cluster: &Cluster, url: &str) -> Result<(), String> {
+    let (this_node, roster) = (cluster.node_id, cluster.raft().roster());
+    let found = ask(config, tls, url).await.map_err(|error| format!("{url}: {error}"))?;
     if found.node_id == this_node {
         return Err(format!(
-            "{} is this node itself: the others must find it, or join_addr must name one of them",
-            join.addr
+            "{url} is this node itself: the others must find it, or join_addr must name one of them"
         ));
     }
     if roster.access(found.node_id) != Access::Member {
         return Err(format!(
-            "{}: the node there is not a member that this node knows: set another address",
-            join.addr
+            "{url}: the node there is not a member that this node knows: set another address"
         ));
     }
     let address = KnownAddress { node_id: found.node_id, cluster_addr: found.cluster_addr, starts: 0 };

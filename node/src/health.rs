@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 use crate::backup::slot;
 use crate::cluster::Cluster;
+use crate::formation::progress::Progress;
 use crate::node::Node;
 use crate::raft::Role;
 
@@ -32,12 +33,16 @@ pub enum Problem {
     Restoring,
     AuditBlocked,
     DiskFull,
+    /// The requests of its `initialize` blocks are not done; the message says what keeps them.
+    Initializing(Option<String>),
+    /// Beside another problem: what the node waits for to become a member.
+    Waiting(String),
 }
 
 impl Problem {
     /// All codes that can come together with an unsealed member: labels of metrics.
-    pub const CODES: [&'static str; 5] =
-        ["no_majority", "no_leader", "restoring", "audit_blocked", "disk_full"];
+    pub const CODES: [&'static str; 6] =
+        ["no_majority", "no_leader", "restoring", "audit_blocked", "disk_full", "initializing"];
 
     pub fn code(&self) -> &'static str {
         match self {
@@ -51,10 +56,12 @@ impl Problem {
             Self::Restoring => "restoring",
             Self::AuditBlocked => "audit_blocked",
             Self::DiskFull => "disk_full",
+            Self::Initializing(_) => "initializing",
+            Self::Waiting(_) => "waiting",
         }
     }
 
-    /// Unauthenticated clients may read the message, so it contains no names.
+    /// Unauthenticated clients may read the message, so it contains no names but those of nodes that it waits for.
     pub fn message(&self) -> String {
         match self {
             Self::NotInitialized => "this node does not belong to a cluster yet".to_owned(),
@@ -79,6 +86,9 @@ impl Problem {
                 "audit blocked: no required audit device of this node accepts records".to_owned()
             }
             Self::DiskFull => "disk full: this node has no room for more data".to_owned(),
+            Self::Initializing(None) => "the requests of the initialize blocks are being made".to_owned(),
+            Self::Initializing(Some(trouble)) => format!("the cluster is not initialized yet: {trouble}"),
+            Self::Waiting(reason) => format!("waiting: {reason}"),
         }
     }
 
@@ -93,6 +103,15 @@ impl Problem {
 
 /// Everything that keeps this node from serving, the worst first; empty: it serves.
 pub fn problems(node: &Node) -> Vec<Problem> {
+    let mut problems = own_problems(node);
+    // It is from the last look at the other nodes, so it explains problems and never is one.
+    if !problems.is_empty() {
+        problems.extend(node.formation.waiting().map(Problem::Waiting));
+    }
+    problems
+}
+
+fn own_problems(node: &Node) -> Vec<Problem> {
     let Some(cluster) = node.cluster().filter(|cluster| cluster.is_initialized()) else {
         return vec![match node.rejoining() {
             Some(reason) => Problem::Rejoining(reason.to_string()),
@@ -116,6 +135,9 @@ pub fn problems(node: &Node) -> Vec<Problem> {
     }
     if node.disk.is_full() {
         problems.push(Problem::DiskFull);
+    }
+    if let Ok(Some(progress)) = Progress::load(&cluster) {
+        problems.push(Problem::Initializing(progress.value.trouble.clone()));
     }
     problems
 }
@@ -164,6 +186,7 @@ mod tests {
             Problem::Restoring,
             Problem::AuditBlocked,
             Problem::DiskFull,
+            Problem::Initializing(None),
         ];
         assert_eq!(all.map(|problem| problem.code()), Problem::CODES);
     }

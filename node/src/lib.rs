@@ -10,14 +10,17 @@
 //! service                           the request pipeline
 //! gauges, health, rejoin            a node's metrics and health; its return after a data loss
 //! node                              settings, identity and, once it is a member, the cluster
+//! formation                         proofs, votes and marks by which nodes form a cluster
 //! backup_schedule, discovery, limit scheduled backups; members that moved; rate limits
 //! cluster                           a member's replica: views, proposals, peers
 //! raft, seal, audit, backup         consensus; keys; the audit log; backup files and slots (`recover` is a tool on `raft`)
 //! config, identity, member_api      settings; certificates and TLS; calls to a member's API
-//! envelope, failure, fault, logging, metrics, registry, request_syntax, version
+//! auto_seal                         static keys and keys in a KMS
+//! envelope, failure, fault, kubernetes, logging, metrics, registry, request_syntax, version
 //! ```
 
 pub mod audit;
+pub mod auto_seal;
 pub mod backup;
 mod backup_schedule;
 mod check;
@@ -27,10 +30,12 @@ mod discovery;
 pub mod envelope;
 pub mod failure;
 pub mod fault;
+pub mod formation;
 mod gauges;
 pub mod health;
 pub mod http;
 pub mod identity;
+mod kubernetes;
 mod limit;
 pub mod logging;
 mod member_api;

@@ -283,6 +283,9 @@ fn cluster(bug: Bug) -> Vec<Way> {
             ),
             chaos(CALM),
         ],
+        Bug::SilenceTakenForEmpty => {
+            vec![test("cluster", "founding::an_emptied_first_node_founds_no_second_cluster"), Way::Sim]
+        }
         // Only plans that were overtaken are forwarded, and hardly ever to a leader that dies right
         // then: chaos meets it in every second run of two minutes.
         Bug::AttemptIgnored => {

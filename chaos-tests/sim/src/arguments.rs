@@ -28,6 +28,9 @@ pub struct Trouble {
     /// A bug to plant in the simulated disk.
     #[arg(long, value_enum)]
     pub bug: Option<Bug>,
+    /// Simulate only the first start, in which the nodes form a cluster by themselves.
+    #[arg(long)]
+    pub only_first_start: bool,
 }
 
 #[derive(Debug, clap::Args)]

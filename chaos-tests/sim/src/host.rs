@@ -9,8 +9,11 @@ use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, Result, ensure};
 use conclave_drivers::ExternalExecutor;
+use conclave_node::auto_seal::Seal;
 use conclave_node::cluster::Cluster;
-use conclave_node::config::{ApiTls, Config, ReadProof, SealSetting};
+use conclave_node::config::formation::Formation;
+use conclave_node::config::{ApiTls, Config, ReadProof};
+use conclave_node::formation::transport::Transport;
 use conclave_node::identity::{ClusterCa, Identity, NodeKey, PeerIdentity};
 use conclave_node::logging::LogFormat;
 use conclave_node::node::{Node, StartError};
@@ -32,6 +35,8 @@ use crate::net::Net;
 
 /// The root token of every simulated cluster.
 pub const ROOT_TOKEN: &str = "simulated-root-token";
+/// The key that unseals the simulated nodes.
+pub const SEAL_KEY: [u8; 32] = [7; 32];
 /// When simulated time begins, Unix milliseconds.
 pub const EPOCH_MS: u64 = 1_800_000_000_000;
 /// How long a server waits for a leader before it says that there is none.
@@ -64,6 +69,8 @@ pub struct Host {
     /// The server judged its stored data to be lost. It would have to come back under another id,
     /// which is not simulated, so it stays away.
     pub lost: bool,
+    /// How it forms a cluster by itself, and its way to the others' APIs.
+    pub formation: Option<(Formation, Arc<dyn Transport>)>,
 }
 
 struct Running {
@@ -101,6 +108,7 @@ impl Host {
             lives: 0,
             paused: false,
             lost: false,
+            formation: None,
         }
     }
 
@@ -124,6 +132,29 @@ impl Host {
 
     pub fn cluster(&self) -> Option<Arc<Cluster>> {
         self.running.as_ref()?.service.node().cluster()
+    }
+
+    pub fn node(&self) -> Option<&Arc<Node>> {
+        Some(self.running.as_ref()?.service.node())
+    }
+
+    /// Looks at the node by its own clock.
+    pub fn inside<T>(&self, look: impl FnOnce(&Node) -> T) -> Option<T> {
+        let running = self.running.as_ref()?;
+        let _entered = running.runtime.enter();
+        Some(look(running.service.node()))
+    }
+
+    /// Ends the server, and gives the machine an empty disk.
+    ///
+    /// # Errors
+    /// Its folder cannot be emptied.
+    pub fn empty(&mut self, disk: Arc<SimDisk>) -> Result<()> {
+        self.crash(false);
+        std::fs::remove_dir_all(&self.directory)?;
+        std::fs::create_dir(&self.directory)?;
+        (self.disk, self.lives, self.lost) = (disk, 0, false);
+        Ok(())
     }
 
     /// Starts the server on what the disk holds. It takes part in its cluster when it has asked the others.
@@ -154,6 +185,9 @@ impl Host {
         let (service, base) = runtime.block_on(async {
             let executor = Arc::clone(&self.database) as Arc<dyn ExternalExecutor>;
             let node = Node::open_in(self.environment(settings), executor, self.config(settings), opened)?;
+            if let Some((_, transport)) = &self.formation {
+                node.formation.use_transport(Arc::clone(transport));
+            }
             let service = Arc::new(Service::new(Arc::clone(&node)));
             node.serve_peers(Arc::new(PeerService(Arc::clone(&service))));
             if node.tls.identity().peer().is_some() {
@@ -283,10 +317,18 @@ impl Host {
             cluster_listen: nowhere,
             cluster_addr: format!("{}:1", name(self.node_id)),
             tls: ApiTls::Disabled,
-            trusted_proxies: Vec::new(),
+            listeners: Vec::new(),
+            tls_names: Vec::new(),
+            service_registration: None,
+            ui: false,
+            cluster_name: None,
+            pid_file: None,
+            mount_defaults: Default::default(),
+            warnings: Vec::new(),
             service_account_dir: self.directory.clone(),
             join: None,
-            seal: SealSetting::Static { key_file: self.directory.with_file_name("seal-key") },
+            formation: self.formation.as_ref().map(|(formation, _)| formation.clone()).unwrap_or_default(),
+            seals: vec![Seal::key_file(self.directory.with_file_name("seal-key"))],
             peer_unseal: true,
             request_wait: REQUEST_WAIT,
             stale_max: Duration::MAX,

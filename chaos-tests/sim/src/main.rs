@@ -5,12 +5,14 @@
 //! (`chance.c`): so a seed gives the same run wherever it stands among others, and a run that
 //! failed is repeated by its number.
 
+mod api;
 mod arguments;
 mod borrowers;
 mod clients;
 mod database;
 mod disk;
 mod faults;
+mod founding;
 mod host;
 mod invariants;
 mod net;

@@ -81,6 +81,8 @@ struct State {
     frames: u64,
     broken: u64,
     snapshots: u64,
+    /// By machine, where the cluster gives out the Raft ids. Otherwise each is its machine's number.
+    raft_ids: Option<BTreeMap<u64, u64>>,
 }
 
 #[derive(Clone)]
@@ -150,6 +152,7 @@ impl Net {
             frames: 0,
             broken: 0,
             snapshots: 0,
+            raft_ids: None,
         })))
     }
 
@@ -164,6 +167,21 @@ impl Net {
 
     pub fn block(&self, from: u64, to: u64) {
         self.0.lock().blocked.insert((from, to));
+    }
+
+    pub fn passes(&self, from: u64, to: u64) -> bool {
+        self.0.lock().passes(from, to)
+    }
+
+    pub fn set_raft_ids(&self, raft_ids: BTreeMap<u64, u64>) {
+        self.0.lock().raft_ids = Some(raft_ids);
+    }
+
+    /// The machine of a Raft id; 0, where nobody listens, if no machine has it.
+    fn machine_of(&self, raft_id: u64) -> u64 {
+        let find =
+            |ids: &BTreeMap<u64, u64>| ids.iter().find(|(_, id)| **id == raft_id).map_or(0, |(at, _)| *at);
+        self.0.lock().raft_ids.as_ref().map_or(raft_id, find)
     }
 
     pub fn heal(&self) {
@@ -410,7 +428,11 @@ impl State {
                 };
                 let body = Body::new(PipeBody::new(call.request.clone(), ()));
                 let request = Request::from_parts(*parts, body);
-                acts.push(Act::Spawn { up, from: call.from, call: id, request });
+                let caller = self.raft_ids.as_ref().map_or(Some(from), |ids| ids.get(&from).copied());
+                match caller {
+                    Some(from) => acts.push(Act::Spawn { up, from, call: id, request }),
+                    None => call.breaks_at = Some(now_us),
+                }
             }
             (Direction::There, Packet::Data(frame)) => call.request.push(frame),
             (Direction::There, Packet::End) => call.request.finish(),
@@ -477,7 +499,7 @@ impl conclave_node::raft::Transport for Transport {
         purpose: Purpose,
         request: Request<Body>,
     ) -> BoxFuture<'static, Result<Response<Body>, BoxError>> {
-        let (net, from) = (Arc::clone(&self.net), self.node_id);
+        let (net, from, to) = (Arc::clone(&self.net), self.node_id, self.net.machine_of(to));
         async move {
             net.connect(from, to, purpose).await?;
             let (parts, body) = request.into_parts();

@@ -19,7 +19,8 @@ use crate::clients::Clients;
 use crate::database::{self, SimDatabase};
 use crate::disk::{Bug, SimDisk};
 use crate::faults::{Faults, Schedule};
-use crate::host::{Host, Settings, name};
+use crate::founding;
+use crate::host::{Host, SEAL_KEY, Settings, name};
 use crate::invariants::{Checked, Invariants};
 use crate::net::Net;
 use crate::random::Dice;
@@ -34,8 +35,9 @@ const HEALING_US: u64 = 60_000_000;
 const REVOKING_US: u64 = 300_000_000;
 /// Clients that have database users made.
 const BORROWERS: usize = 2;
-/// The key that unseals the simulated nodes.
-const SEAL_KEY: [u8; 32] = [7; 32];
+
+/// Every so many seeds also simulate a first start.
+const FIRST_START_EVERY: u64 = 4;
 
 /// The parameters of one seed's run.
 #[derive(Debug, Clone, Copy)]
@@ -44,6 +46,7 @@ pub struct Plan {
     /// How long faults go on, in milliseconds of simulated time.
     pub trouble_ms: u64,
     pub bug: Option<Bug>,
+    pub only_first_start: bool,
 }
 
 /// The result of a seed. Two runs of one plan give the same.
@@ -66,6 +69,7 @@ pub struct Report {
     pub syncs: u64,
     pub faults: Faults,
     pub checked: Checked,
+    pub founding: founding::Counts,
 }
 
 struct World {
@@ -84,6 +88,18 @@ struct World {
 /// # Errors
 /// The simulation itself failed.
 pub fn run(plan: Plan, directory: &Path) -> Result<Report> {
+    let mut report = match plan.only_first_start {
+        true => Report { seed: plan.seed, ..Report::default() },
+        false => run_with_clients(plan, directory)?,
+    };
+    if plan.only_first_start || report.violation.is_none() && plan.seed.is_multiple_of(FIRST_START_EVERY) {
+        let violation = founding::run(plan.seed, &directory.join("first-start"), &mut report.founding).err();
+        report.violation = violation.map(|error| format!("at the first start: {error:#}"));
+    }
+    Ok(report)
+}
+
+fn run_with_clients(plan: Plan, directory: &Path) -> Result<Report> {
     let mut world = World::new(plan, directory)?;
     let mut report = Report { seed: plan.seed, nodes: world.hosts.len() as u64, ..Report::default() };
     let mut clients = Clients::new(5, 4, &mut world.dice);

@@ -43,6 +43,15 @@ fn a_seed_gives_the_same_run_each_time() {
     assert_ne!(run(1, TROUBLE_MS, &[])["trace"], run(2, TROUBLE_MS, &[])["trace"]);
 }
 
+#[test]
+fn first_starts_never_make_two_clusters() {
+    let reports: Vec<_> = (1..=20).map(|seed| run(seed, TROUBLE_MS, &["--only-first-start"])).collect();
+    let sum =
+        |name: &str| reports.iter().map(|report| report["founding"][name].as_u64().unwrap()).sum::<u64>();
+    assert!(reports.iter().all(|report| report["violation"].is_null()), "{reports:?}");
+    assert!(sum("formed") >= 10 && sum("emptied_disks") >= 10, "hardly anything happened: {reports:?}");
+}
+
 #[track_caller]
 fn is_found(bug: &str) {
     let violated =

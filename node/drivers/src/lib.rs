@@ -21,7 +21,7 @@ mod redis;
 mod server_clock;
 mod session;
 mod tls_files;
-mod trust;
+pub mod trust;
 
 pub use executor::{ChangeError, ExternalExecutor, execute};
 pub use pool::PooledExecutor;

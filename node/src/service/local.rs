@@ -10,6 +10,7 @@ use super::read::age;
 use super::route::{Action, Route};
 use super::{Service, plan, sys};
 use crate::cluster::Cluster;
+use crate::envelope::Shape;
 use crate::failure::Failure;
 
 impl Service {
@@ -31,14 +32,29 @@ impl Service {
             Action::Unseal => sys::unseal::unseal(self, call).await,
             Action::CheckShare => sys::unseal::check_share(self, call).await,
             Action::JoinCluster => sys::join::join(self, call).await,
+            Action::Challenge => Ok(sys::handshake::challenge(&self.node).await),
+            Action::Handshake => sys::handshake::state(&self.node, call).await,
+            Action::AdmitBySeal => sys::seal_admission::admit(self, call).await,
             Action::Metrics => {
                 self.authorize_allowing_stale(call).await?;
                 sys::metrics::all(self, call)
+            }
+            // They are needed most when the node has no leader.
+            Action::Monitor | Action::ConfigState | Action::InFlight | Action::ReplicationStatus => {
+                self.authorize_allowing_stale(call).await?;
+                let data = |data| Ok(Answer::data(&data, Shape::Envelope));
+                match route.action {
+                    Action::Monitor => sys::monitor::stream(self, call),
+                    Action::ConfigState => data(sys::config_state::sanitized(&self.node.config)),
+                    Action::InFlight => Ok(Answer::bare(200, &self.in_flight.list())),
+                    _ => data(serde_json::json!({ "mode": "disabled" })),
+                }
             }
             action => {
                 let cluster = self.authorized(call).await?;
                 match action {
                     Action::Seal => sys::unseal::seal(&cluster),
+                    Action::Seals(request) => sys::seals::handle(self, &cluster, request, call).await,
                     Action::Leave => sys::membership::leave(self, call).await,
                     Action::ListAudit => sys::audit::list(self, &cluster),
                     Action::EnableAudit => sys::audit::enable(self, &cluster, call).await,
@@ -51,6 +67,7 @@ impl Service {
                         call,
                         route.capture(&call.path).unwrap_or_default(),
                     ),
+                    Action::AutopilotConfiguration => Ok(sys::membership::autopilot_configuration()),
                     Action::HostInfo => sys::host::host_info(self).await,
                     Action::SaveSnapshot => sys::snapshot::save(self, &cluster).await,
                     Action::RestorePart => {

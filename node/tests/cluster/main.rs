@@ -19,6 +19,7 @@ mod damage;
 mod doctor;
 mod elsewhere;
 mod failover;
+mod founding;
 mod full_disk;
 mod harness;
 mod identity;

@@ -47,6 +47,8 @@ pub enum Checker {
     Events,
     /// The hash chains of audit logs are intact.
     Trail,
+    /// Nodes with one configuration never form two clusters.
+    OneCluster,
 }
 
 impl Checker {
@@ -74,6 +76,7 @@ impl Checker {
             Self::ExternalUsers => "external-users",
             Self::Events => "events",
             Self::Trail => "audit-log",
+            Self::OneCluster => "one-cluster",
         }
     }
 }
@@ -396,6 +399,12 @@ bugs! {
         needs "a restart"
         breaks "A restarted node begins a new hash chain in its audit log, as if the log had been empty (I9)."
         caught by Trail;
+
+    // Founding.
+    SilenceTakenForEmpty "silence-taken-for-empty" on Cluster
+        needs "a first node whose disk is emptied while the others cannot be reached"
+        breaks "The first listed node founds a cluster although other listed nodes have not answered."
+        caught by OneCluster;
 }
 
 #[cfg(test)]

@@ -209,6 +209,16 @@ points! {
         leaves Nothing proves "keys that were not returned unseal nothing";
     InitCommitted "init-committed" at "The cluster has its records, the keys were not answered."
         leaves All proves "a cluster whose keys nobody received reports that it is initialised";
+    FoundingVoted "founding-voted" at "A node has recorded the founder's cluster id, and has not answered."
+        leaves All proves "it is still bound to that id, and the founder goes on under it";
+    FoundingAgreed "founding-agreed" at "All listed nodes have agreed to a founding, and its mark exists."
+        leaves All proves "the founding is resumed under the same id";
+    InitializeAnswered "initialize-answered" at "A request of an initialize block is applied, but not \
+        recorded as done."
+        leaves All proves "the request takes effect once";
+    InitializeFinish "initialize-finish" at "All requests of the initialize blocks are done, the root \
+        token is still valid."
+        leaves All proves "the root token is revoked after the restart";
     JoinAsk "join-ask" at "A node is about to send its join token."
         leaves Nothing proves "the token is unused";
     JoinAnswered "join-answered" at "A node was admitted and has stored nothing."

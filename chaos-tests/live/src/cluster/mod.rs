@@ -163,6 +163,11 @@ impl Cluster {
         self.launch(node, None)
     }
 
+    /// A configuration that the node starts with, if the file exists.
+    pub fn config_file(&self, node: usize) -> PathBuf {
+        self.log(node).with_extension("hcl")
+    }
+
     fn launch(&self, node: usize, join: Option<(&str, &str)>) -> anyhow::Result<()> {
         let mut process = self.processes[node].lock();
         if process.is_some() {
@@ -186,6 +191,9 @@ impl Cluster {
         }
         if self.has_points {
             command.env(crash::POINTS_FILE, self.points_file(node));
+        }
+        if self.config_file(node).exists() {
+            command.arg("--config").arg(self.config_file(node));
         }
         if let Some((member, token)) = join {
             command.env("CONCLAVE_JOIN_ADDR", member);

@@ -22,13 +22,28 @@ const POLL: Duration = Duration::from_millis(20);
 /// How often a new node is asked for its health.
 const POLLS_MAX: u32 = 1500;
 
+/// A mount cannot be made twice, so a node whose request took effect twice would never serve.
+const FOUNDING: &str = r#"
+seal "static" {
+  current_key_id = "chaos"
+  current_key = "0707070707070707070707070707070707070707070707070707070707070707"
+}
+initialize "first" {
+  request "mount" {
+    operation = "update"
+    path = "sys/mounts/founded"
+    data = { type = "kv" }
+  }
+}
+"#;
+
 /// Restores and inits together may take this part of the time that crashes under load take.
 const SHARE: u32 = 4;
 
 /// Ends nodes at such points, each once at least and then as often as the others. Returns the
 /// violations found afterwards. The cluster is of no use then.
 pub async fn play(cluster: &Cluster, plan: &mut Plan, lasts: Duration) -> Vec<String> {
-    for wanted in [Trigger::Restore, Trigger::Init] {
+    for wanted in [Trigger::Restore, Trigger::Init, Trigger::Found] {
         let began = Instant::now();
         for count in 0.. {
             let level = plan.lowest(|trigger| !trigger.needs_quiet());
@@ -42,6 +57,7 @@ pub async fn play(cluster: &Cluster, plan: &mut Plan, lasts: Duration) -> Vec<St
             let began = Instant::now();
             let played = match wanted {
                 Trigger::Restore => stage.restore(count).await,
+                Trigger::Found => stage.found().await,
                 _ => stage.init().await,
             };
             match played {
@@ -132,6 +148,22 @@ impl Stage<'_> {
         }
         self.await_health(|health| health == Health::Leads).await?;
         Ok(hit)
+    }
+
+    async fn found(&self) -> anyhow::Result<bool> {
+        for node in 0..self.cluster.nodes() {
+            self.cluster.kill(node).await?;
+        }
+        self.cluster.wipe(self.node).await?;
+        self.arm().await?;
+        let file = self.cluster.config_file(self.node);
+        std::fs::write(&file, FOUNDING)?;
+        self.cluster.start(self.node, None)?;
+        let hit = self.ends().await?;
+        self.cluster.start(self.node, None)?;
+        let founded = self.await_health(|health| health == Health::Leads).await;
+        std::fs::remove_file(file)?;
+        founded.map(|()| hit)
     }
 
     async fn ask_init(&self) -> anyhow::Result<(u16, Value)> {

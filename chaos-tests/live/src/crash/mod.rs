@@ -58,12 +58,14 @@ enum Trigger {
     Restore,
     /// A new cluster is made.
     Init,
+    /// A node founds a cluster by itself, and makes the requests of its `initialize` block.
+    Found,
 }
 
 impl Trigger {
     /// No client may work meanwhile, since it undoes acknowledged writes.
     fn needs_quiet(self) -> bool {
-        matches!(self, Self::Restore | Self::Init)
+        matches!(self, Self::Restore | Self::Init | Self::Found)
     }
 }
 
@@ -97,6 +99,7 @@ fn trigger(point: Point) -> Trigger {
         P::ExternalChange | P::ExternalChanged => Trigger::Database,
         P::SealMark | P::SealMarked | P::UnsealMark | P::UnsealMarked => Trigger::Seal,
         P::RestoreMarked | P::RestoreDeleted | P::RestoreFinish | P::RestoreFinished => Trigger::Restore,
+        P::FoundingVoted | P::FoundingAgreed | P::InitializeAnswered | P::InitializeFinish => Trigger::Found,
         P::InitIdentity | P::InitRaft | P::InitMembership | P::InitRecords | P::InitCommitted => {
             Trigger::Init
         }

@@ -5,6 +5,8 @@ use conclave_client::Request;
 use conclave_toolkit::failure::Failure;
 use serde_json::{Value, json};
 
+use super::autopilot::{self, Autopilot};
+use super::raft_join;
 use super::snapshot::{self, Snapshot};
 use crate::local::BackupVerify;
 use crate::output::{Report, table};
@@ -12,10 +14,21 @@ use crate::session::Session;
 
 #[derive(Subcommand)]
 pub enum Raft {
+    /// Join the addressed node, which must be new, to a cluster, by the seal or by key shares
+    Join(raft_join::Join),
+    /// Refuse every node that asks to be admitted under this name; a member stays one until it is removed
+    Bar(raft_join::Name),
+    /// Admit nodes under a barred name again
+    Unbar(raft_join::Name),
+    /// List the barred names
+    ListBarred,
     /// List the nodes that replicate the log
     ListPeers,
     /// Permanently remove a node from the cluster
     RemovePeer(RemovePeer),
+    /// Show the health of the nodes
+    #[command(subcommand)]
+    Autopilot(Autopilot),
     /// Save, verify and restore backups
     #[command(subcommand)]
     Snapshot(Snapshot),
@@ -29,6 +42,10 @@ pub struct RemovePeer {
 
 pub async fn run(raft: Raft, session: &Session, verify: BackupVerify) -> Result<Report, Failure> {
     match raft {
+        Raft::Join(args) => raft_join::join(args, &session.client_of_new_node()?).await,
+        Raft::Bar(args) => raft_join::bar(&args, &session.client()?).await,
+        Raft::Unbar(args) => raft_join::unbar(&args, &session.client()?).await,
+        Raft::ListBarred => raft_join::list_barred(&session.client()?).await,
         Raft::ListPeers => {
             let answer = session.client()?.send(Request::get("sys/storage/raft/configuration")).await?;
             let shown = peers(&answer.data()["config"]["servers"]);
@@ -45,6 +62,7 @@ pub async fn run(raft: Raft, session: &Session, verify: BackupVerify) -> Result<
                 "Nothing was removed: no member has this name",
             ))
         }
+        Raft::Autopilot(command) => autopilot::run(command, &session.client()?).await,
         Raft::Snapshot(snapshot) => snapshot::run(snapshot, session, verify).await,
     }
 }

@@ -58,6 +58,8 @@ const FIELDS: &[(&str, &[&str])] = &[
     ),
     ("auth/token/revoke-matching", &["user role entity mount after"]),
     ("identity/offboard/{path}", &["dry_run mount after limit"]),
+    ("sys/seals/add", &["name"]),
+    ("sys/seals/remove", &["name"]),
     ("sys/policies/dry-run/{path}", &["policy after limit"]),
     ("identity/entity", ENTITY),
     ("identity/entity/id/{id}", ENTITY),

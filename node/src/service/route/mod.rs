@@ -45,10 +45,15 @@ pub enum Action {
     Unseal,
     CheckShare,
     Seal,
+    Seals(SealsRequest),
     InitStatus,
     Init,
     JoinCluster,
     AdmitNode,
+    Challenge,
+    Handshake,
+    AdmitBySeal,
+    BarredNames,
     ClusterAddress,
     JoinToken,
     Members,
@@ -74,6 +79,7 @@ pub enum Action {
     RaftConfiguration,
     RemovePeer,
     AutopilotState,
+    AutopilotConfiguration,
     SaveSnapshot,
     RestoreSnapshot,
     RestorePart,
@@ -83,6 +89,10 @@ pub enum Action {
     Hold(HoldRequest),
     Cors(CorsRequest),
     HostInfo,
+    Monitor,
+    ConfigState,
+    InFlight,
+    ReplicationStatus,
     Doctor,
     Subscribe,
     Metrics,
@@ -141,6 +151,14 @@ pub enum SecretsRequest {
     Diff,
     Copy,
     Move,
+}
+
+/// The requests about automatic seals that the nodes must try first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum SealsRequest {
+    List,
+    Add,
+    Remove,
 }
 
 /// The requests about the trash, and about protection from deletion.
@@ -389,9 +407,12 @@ mod tests {
         assert_eq!(
             open,
             [
+                "AdmitBySeal",
                 "AdmitNode",
+                "Challenge",
                 "CheckShare",
                 "ClusterAddress",
+                "Handshake",
                 "Health",
                 "Init",
                 "InitStatus",
@@ -450,6 +471,7 @@ mod tests {
                 "Backup(Read)",
                 "Backup(Start)",
                 "Backup(Write)",
+                "BarredNames",
                 "Cors(Delete)",
                 "Cors(Read)",
                 "Cors(Write)",
@@ -472,6 +494,7 @@ mod tests {
                 "Lease(RevokePrefix)",
                 "Leave",
                 "ListAudit",
+                "Monitor",
                 "Oidc(ClientImport)",
                 "Remount",
                 "RemovePeer",
@@ -480,6 +503,9 @@ mod tests {
                 "Review(SearchTokens)",
                 "RotateKeyring",
                 "Seal",
+                "Seals(Add)",
+                "Seals(List)",
+                "Seals(Remove)",
                 "Secrets(FindValue)",
                 "StepDown",
                 "Token(Accessors)",
@@ -496,8 +522,11 @@ mod tests {
             routes().filter(|route| route.when_sealed).map(|route| format!("{:?}", route.action)).collect();
         answered.sort();
         let expected = [
+            "AdmitBySeal",
+            "Challenge",
             "CheckShare",
             "ClusterAddress",
+            "Handshake",
             "Health",
             "Init",
             "InitStatus",
@@ -517,7 +546,7 @@ mod tests {
         let unrecorded: Vec<_> =
             routes().filter(|route| !route.recorded).map(|route| (route.action, route.open)).collect();
         let polled =
-            [Action::Health, Action::Leader, Action::SealStatus, Action::InitStatus, Action::ClusterAddress];
+            [Action::Health, Action::Leader, Action::SealStatus, Action::InitStatus, Action::ClusterAddress, Action::Challenge, Action::Handshake];
         assert_eq!(unrecorded, polled.map(|action| (action, true)));
     }
 

@@ -24,7 +24,7 @@ use super::registry::{Registry, name_is_taken};
 use crate::cluster::Cluster;
 use crate::config::is_node_name;
 use crate::failure::Failure;
-use crate::identity::public_key_of_request;
+use crate::identity::{ClusterCa, public_key_of_request};
 use crate::seal::Unsealed;
 use crate::service::answer::Answer;
 use crate::service::call::Call;
@@ -142,7 +142,7 @@ pub async fn admit(cluster: &Arc<Cluster>, data_dir: &Path, call: &Call) -> Resu
 
 /// Frees the names of the members that a recovery has left out. It could not: the register is encrypted. The recovered node is the
 /// only member afterwards, so the next admission is its own.
-async fn forget_excluded(
+pub(super) async fn forget_excluded(
     cluster: &Cluster,
     unsealed: &Unsealed,
     data_dir: &Path,
@@ -167,7 +167,7 @@ async fn forget_excluded(
 }
 
 /// Refuses a node of a release that may not know records that the cluster has stored since all its members run a later one.
-fn check_release(data_dir: &Path, request: &JoinRequest) -> Result<(), Failure> {
+pub(super) fn check_release(data_dir: &Path, request: &JoinRequest) -> Result<(), Failure> {
     let stored = format::of(data_dir).map_err(Failure::internal)?.unwrap_or_default();
     if stored == *format::READ.end() && request.storage_format < stored {
         return Err(Failure::invalid(
@@ -250,13 +250,21 @@ fn plan_admission(
     cluster.plan(unsealed, |ctx| {
         let is_member = cluster.find_member(&request.name).is_some();
         let (txn, node_id) = plan_id(ctx, token, holder, request, is_member)?;
-        let ca = load_ca(cluster, ctx)?;
-        let certificate = ca
-            .issue(&request.csr, node_id, &request.names, SystemTime::now())
-            .map_err(|error| Failure::invalid(error.to_string()))?;
-        let (cluster_id, ca) = (cluster.cluster_id.to_string(), ca.certificate_pem().to_owned());
-        Ok((txn, JoinResponse { node_id, cluster_id, certificate, ca }))
+        Ok((txn, certify(cluster, &load_ca(cluster, ctx)?, request, node_id)?))
     })
+}
+
+pub(super) fn certify(
+    cluster: &Cluster,
+    ca: &ClusterCa,
+    request: &JoinRequest,
+    node_id: u64,
+) -> Result<JoinResponse, Failure> {
+    let certificate = ca
+        .issue(&request.csr, node_id, &request.names, SystemTime::now())
+        .map_err(|error| Failure::invalid(error.to_string()))?;
+    let (cluster_id, ca) = (cluster.cluster_id.to_string(), ca.certificate_pem().to_owned());
+    Ok(JoinResponse { node_id, cluster_id, certificate, ca })
 }
 
 /// The id for the node that shows `token`, and the transaction that must be committed before the node has it.

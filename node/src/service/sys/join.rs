@@ -33,6 +33,7 @@ pub async fn join(service: &Service, call: &Call) -> Result<Answer, Failure> {
     let body = call.json()?;
     let text = |name: &str| body.get(name).and_then(Value::as_str).filter(|text| !text.is_empty());
     let node = service.node();
+    super::seal_join::check_options(body)?;
     let token = text("token").map(JoinToken::parse).transpose()?;
     if let Some(cluster) = node.cluster()
         && is_member_of_its_cluster(node, &cluster, token.as_ref()).await?
@@ -43,6 +44,10 @@ pub async fn join(service: &Service, call: &Call) -> Result<Answer, Failure> {
     let addr = text("leader_api_addr").ok_or_else(|| {
         Failure::invalid("'leader_api_addr' must be the URL of a member, such as https://node1:8200")
     })?;
+    // Anybody may send this, so it takes a token to bring back a node that an operator has removed.
+    if token.is_none() && node.tls.peer().is_err() {
+        return super::seal_join::raft_join(node, addr, body).await;
+    }
     let token = token.ok_or_else(|| {
         Failure::invalid("'token' must be a join token, from 'conclave join-token' on a member")
     })?;
@@ -129,7 +134,7 @@ pub async fn join_at(node: &Arc<Node>, addr: &str, token: &JoinToken) -> Result<
 }
 
 /// Waits until the leader has reached this node: before that it has nothing of the cluster but a name.
-async fn wait_for_leader(node: &Node, cluster: &Cluster) -> Result<(), Failure> {
+pub(super) async fn wait_for_leader(node: &Node, cluster: &Cluster) -> Result<(), Failure> {
     let deadline = Instant::now() + CONTACT_TIMEOUT;
     while cluster.leader().is_none() {
         if Instant::now() >= deadline {

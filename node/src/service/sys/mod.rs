@@ -3,18 +3,24 @@
 pub mod admission;
 pub mod audit;
 pub mod audit_query;
+pub mod config_state;
 pub mod doctor;
+pub mod handshake;
 pub mod host;
 pub mod init;
 pub mod join;
 pub mod keys;
 pub mod membership;
 pub mod metrics;
+pub mod monitor;
 pub mod mounts;
 pub mod openapi;
 pub mod path_help;
 pub mod readmission;
 pub mod registry;
+pub mod seal_admission;
+pub mod seal_join;
+pub mod seals;
 pub mod secrets;
 pub mod snapshot;
 pub mod status;
@@ -48,6 +54,10 @@ pub async fn act(
     }
     match route.action {
         Action::AdmitNode => admission::admit(cluster, &service.node().config.data_dir, call).await,
+        Action::BarredNames => {
+            let name = route.capture(&call.path).unwrap_or_default();
+            seal_admission::bars(service.node(), cluster, call, name).await
+        }
         Action::RemovePeer => membership::remove_peer(cluster, call).await,
         Action::StepDown => membership::step_down(cluster).await,
         Action::AutopilotState => Ok(membership::autopilot_state(cluster).await),

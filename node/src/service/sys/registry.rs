@@ -1,5 +1,7 @@
 //! Which Raft ids were given out, in the state: an id stands for one log, so none is ever given to a second.
 
+use std::collections::BTreeSet;
+
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::{Context, Error};
 use conclave_proto::log::Txn;
@@ -13,6 +15,8 @@ const ADMISSIONS_MAX: usize = 1000;
 const REPLACEMENTS_MAX: usize = 100;
 /// Former ids by which a node that lost its data is known; of more, the oldest are forgotten and refused.
 const FORMER_IDS_MAX: usize = 16;
+/// Most names that are barred.
+const BARRED_MAX: usize = 1000;
 
 /// A wiped node that joins again is another node to Raft, so that no vote of its former life counts.
 #[derive(Default, Serialize, Deserialize)]
@@ -26,6 +30,9 @@ pub struct Registry {
     /// Join tokens that let in a node in the place of a member.
     #[serde(default)]
     replacements: Vec<Replacement>,
+    /// Names under which no node is admitted, whatever it proves.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    barred: BTreeSet<String>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -87,6 +94,11 @@ impl Registry {
 
     /// Gives out the next id under `name`.
     pub fn admit(&mut self, name: &str, now_ms: u64, until_ms: u64) -> Result<u64, Failure> {
+        if self.barred.contains(name) {
+            return Err(Failure::invalid(format!(
+                "an operator has barred the name {name}: 'conclave operator raft unbar {name}' admits it again"
+            )));
+        }
         self.admissions.retain(|admission| admission.until_ms > now_ms);
         if self.admissions.iter().any(|admission| admission.name == name) {
             return Err(name_is_taken());
@@ -99,6 +111,18 @@ impl Registry {
         let node_id = self.take_id();
         self.admissions.push(Admission { node_id, name: name.to_owned(), until_ms });
         Ok(node_id)
+    }
+
+    pub fn barred(&self) -> &BTreeSet<String> {
+        &self.barred
+    }
+
+    /// Returns whether that changes anything.
+    pub fn set_barred(&mut self, name: &str, is_barred: bool) -> Result<bool, Failure> {
+        if is_barred && self.barred.len() >= BARRED_MAX {
+            return Err(Failure::invalid(format!("at most {BARRED_MAX} names can be barred")));
+        }
+        Ok(if is_barred { self.barred.insert(name.to_owned()) } else { self.barred.remove(name) })
     }
 
     /// Forgets everything by which the node `name` could come in without a new token. Returns whether there was anything.

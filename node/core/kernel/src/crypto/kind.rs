@@ -36,6 +36,8 @@ kinds! {
     RotateConfig = 0x08,
     /// The due work that waits until an operator activates the cluster.
     Hold = 0x09,
+    /// How far the requests of a new cluster's `initialize` blocks are done.
+    Initialization = 0x0f,
     /// The table of mounts.
     Mounts = 0x10,
     /// A token, under its accessor, which follows from its keyed hash.
@@ -232,6 +234,7 @@ mod tests {
             (Kind::JoinToken, 0x07),
             (Kind::RotateConfig, 0x08),
             (Kind::Hold, 0x09),
+            (Kind::Initialization, 0x0f),
             (Kind::Mounts, 0x10),
             (Kind::Token, 0x11),
             (Kind::Dedup, 0x12),

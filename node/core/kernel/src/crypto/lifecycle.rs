@@ -82,6 +82,7 @@ impl Kind {
             | Self::ClusterCa
             | Self::NodeRegistry
             | Self::JoinToken
+            | Self::Initialization
             | Self::RotateConfig
             | Self::Hold
             | Self::Cors
@@ -206,6 +207,7 @@ impl Kind {
             | Self::BackupSchedules
             | Self::AlertSettings => Backup::Own,
             Self::JoinToken
+            | Self::Initialization
             | Self::UserpassFailures
             | Self::RootGeneration
             | Self::Rekey

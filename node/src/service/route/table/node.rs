@@ -1,6 +1,6 @@
 //! A node, its cluster, and its backups.
 
-use conclave_kernel::operation::Operation::{Read, Write};
+use conclave_kernel::operation::Operation::{Delete, Read, Write};
 use conclave_keys::tools::ToolRequest;
 
 use super::super::{Action, Route, Scope};
@@ -45,6 +45,45 @@ pub(super) const ROUTES: &[Route] = &[
         "Report the address at which other members reach this node.",
     )
     .unrecorded(),
+    open(
+        Action::Challenge,
+        &[Read],
+        "sys/cluster/handshake",
+        Scope::Node,
+        "Give another node a challenge, with which it proves the seal.",
+    )
+    .unrecorded(),
+    open(
+        Action::Handshake,
+        &[Write],
+        "sys/cluster/handshake",
+        Scope::Node,
+        "Tell a node that proves the seal whether this one is empty.",
+    )
+    .unrecorded(),
+    open(
+        Action::AdmitBySeal,
+        &[Write],
+        "sys/cluster/admit/:name",
+        Scope::Node,
+        "Admit a node that proves the seal or the key shares.",
+    ),
+    token(
+        Action::BarredNames,
+        &[Read],
+        "sys/cluster/barred",
+        Scope::Leader,
+        "List the names under which no node is admitted.",
+    )
+    .with_sudo(),
+    token(
+        Action::BarredNames,
+        &[Write, Delete],
+        "sys/cluster/barred/:name",
+        Scope::Leader,
+        "Bar a node's name from admission, or lift that.",
+    )
+    .with_sudo(),
     token(Action::JoinToken, &[Write], "sys/cluster/join-token", Scope::Replicated, "Create a join token.")
         .with_sudo(),
     token(Action::Members, &[Read], "sys/cluster/members", Scope::Replicated, "List the cluster's nodes."),
@@ -82,6 +121,13 @@ pub(super) const ROUTES: &[Route] = &[
         Scope::Leader,
         "Report the health of all nodes.",
     ),
+    token(
+        Action::AutopilotConfiguration,
+        &[Read],
+        "sys/storage/raft/autopilot/configuration",
+        Scope::Node,
+        "Report when a new node becomes a voter.",
+    ),
     token(Action::SaveSnapshot, &[Read], "sys/storage/raft/snapshot", Scope::Node, "Download a backup."),
     token(Action::RestoreSnapshot, &[Write], "sys/storage/raft/snapshot", Scope::Node, "Restore a backup.")
         .taking_upload(),
@@ -117,6 +163,22 @@ pub(super) const ROUTES: &[Route] = &[
     )
     .with_sudo()
     .scanning(),
+    token(Action::Monitor, &[Read], "sys/monitor", Scope::Node, "Stream the node's log.").with_sudo(),
+    token(
+        Action::ConfigState,
+        &[Read],
+        "sys/config/state/sanitized",
+        Scope::Node,
+        "Report the node's settings, without secrets.",
+    ),
+    token(Action::InFlight, &[Read], "sys/in-flight-req", Scope::Node, "List the node's running requests."),
+    token(
+        Action::ReplicationStatus,
+        &[Read],
+        "sys/replication/status",
+        Scope::Node,
+        "Report that there is no replication to other clusters.",
+    ),
     token(Action::Metrics, &[Read], "sys/metrics", Scope::Node, "Report the node's metrics."),
     token(
         Action::OpenApi,

@@ -1,0 +1,168 @@
+//! `initialize "NAME" { request "NAME" { ... } }`: the requests that set up a new cluster, as OpenBao writes them.
+
+use std::fmt;
+
+use conclave_kernel::Operation;
+use conclave_proto::secret::Secret;
+use serde_json::{Value, json};
+
+pub use super::source::History;
+use super::source::{self, Source, Type};
+use crate::config::block::{Block, ConfigError};
+
+const OPERATIONS: &str = "operation must be create, update, patch, read, list, scan or delete";
+
+/// One request. Its fields may hold sources, which are read when its turn has come.
+#[derive(Clone)]
+pub struct Step {
+    /// `BLOCK.REQUEST`.
+    pub name: String,
+    /// A later request refers to it, so it and its response are kept until all are done.
+    pub is_referred_to: bool,
+    /// Those of its block and its own.
+    conditions: Vec<Value>,
+    operation: Value,
+    path: Value,
+    token: Option<Value>,
+    data: Value,
+    allow_failure: Value,
+}
+
+impl fmt::Debug for Step {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Step({})", self.name)
+    }
+}
+
+/// A request with its sources read.
+pub struct Evaluated {
+    pub operation: Operation,
+    pub path: String,
+    /// `None`: the root token.
+    pub token: Option<Secret<String>>,
+    pub data: Value,
+    pub allows_failure: bool,
+    /// As later requests can refer to it.
+    pub kept: Value,
+}
+
+impl Step {
+    /// `None`: it is skipped. May block on files.
+    pub fn evaluate(&self, history: &History) -> Result<Option<Evaluated>, String> {
+        let field = |name: &str, value: &Value, wanted| {
+            source::evaluate(value, history, wanted).map_err(|error| format!("{name}: {error}"))
+        };
+        let text =
+            |name, value| Ok::<_, String>(field(name, value, Type::Text)?.as_str().unwrap_or("").to_owned());
+        for condition in &self.conditions {
+            if field("when", condition, Type::Flag)? == false {
+                return Ok(None);
+            }
+        }
+        let (operation, path) = (text("operation", &self.operation)?, text("path", &self.path)?);
+        let data = field("data", &self.data, Type::Object)?;
+        Ok(Some(Evaluated {
+            kept: json!({ "operation": operation, "path": path, "data": data }),
+            operation: operation_of(&operation).ok_or(OPERATIONS)?,
+            path: path.trim_start_matches('/').to_owned(),
+            token: self.token.as_ref().map(|token| text("token", token)).transpose()?.map(Secret::new),
+            data,
+            allows_failure: field("allow_failure", &self.allow_failure, Type::Flag)? == true,
+        }))
+    }
+}
+
+fn operation_of(name: &str) -> Option<Operation> {
+    Some(match name {
+        "create" | "update" => Operation::Write,
+        "patch" => Operation::Patch,
+        "read" => Operation::Read,
+        "list" => Operation::List,
+        "scan" => Operation::Scan,
+        "delete" => Operation::Delete,
+        _ => return None,
+    })
+}
+
+/// Checks all that can be known before the first request is made: afterwards the cluster exists.
+pub fn read(blocks: Vec<Block>) -> Result<Vec<Step>, ConfigError> {
+    let (mut steps, mut names) = (Vec::new(), Vec::new());
+    for mut block in blocks {
+        let name = name_of(&block)?;
+        if names.contains(&name) {
+            return Err(block.error("", "another block has this name"));
+        }
+        let condition = field(&mut block, "when", &mut steps)?;
+        let requests = block.blocks("request")?;
+        super::refuse_the_rest(&block)?;
+        if requests.is_empty() {
+            return Err(block.error("", "it has no request block"));
+        }
+        for request in requests {
+            let step = read_request(request, &name, condition.clone(), &mut steps)?;
+            steps.push(step);
+        }
+        names.push(name);
+    }
+    Ok(steps)
+}
+
+fn read_request(
+    mut block: Block,
+    outer: &str,
+    condition: Option<Value>,
+    earlier: &mut [Step],
+) -> Result<Step, ConfigError> {
+    let name = format!("{outer}.{}", name_of(&block)?);
+    if earlier.iter().any(|step| step.name == name) {
+        return Err(block.error("", "another request of its block has this name"));
+    }
+    let mut required =
+        |key| field(&mut block, key, earlier)?.ok_or_else(|| block.error(key, "it is not set"));
+    let (operation, path) = (required("operation")?, required("path")?);
+    if !operation.is_object() && operation.as_str().and_then(operation_of).is_none() {
+        return Err(block.error("operation", OPERATIONS.trim_start_matches("operation ")));
+    }
+    let data = field(&mut block, "data", earlier)?.unwrap_or_default();
+    if !data.is_object() && !data.is_null() {
+        return Err(block.error("data", "it must be an object"));
+    }
+    let step = Step {
+        name,
+        is_referred_to: false,
+        conditions: condition.into_iter().chain(field(&mut block, "when", earlier)?).collect(),
+        operation,
+        path,
+        token: field(&mut block, "token", earlier)?,
+        data,
+        allow_failure: field(&mut block, "allow_failure", earlier)?.unwrap_or_default(),
+    };
+    super::refuse_the_rest(&block)?;
+    Ok(step)
+}
+
+/// Takes a field, checks its sources, and marks the requests that they refer to.
+fn field(block: &mut Block, key: &str, earlier: &mut [Step]) -> Result<Option<Value>, ConfigError> {
+    let Some(value) = block.json(key)? else { return Ok(None) };
+    let checked = source::replace(&value, &mut |source, _| {
+        if let Source::Earlier { step: name, .. } = source {
+            let step = earlier.iter_mut().find(|step| step.name == name);
+            step.ok_or_else(|| format!("no request {name} comes before this one"))?.is_referred_to = true;
+        }
+        Ok(Value::Null)
+    });
+    checked.map(|_| Some(value)).map_err(|error| block.error(key, error))
+}
+
+fn name_of(block: &Block) -> Result<String, ConfigError> {
+    let name = block.label().unwrap_or_default();
+    let is_name = name.starts_with(|first: char| first.is_ascii_alphabetic() || first == '_')
+        && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-'));
+    match is_name {
+        true => Ok(name.to_owned()),
+        false => {
+            Err(block
+                .error("", "its name must be letters, digits, '_' and '-', and begin with a letter or '_'"))
+        }
+    }
+}

@@ -1,0 +1,77 @@
+//! What a node keeps while it forms a cluster with others: proofs, its vote, and what it waits for.
+//!
+//! The nodes' requests to each other are in `service/sys/handshake.rs`, the decisions in `task/formation.rs`.
+//! `docs/internals/founding.md` has the rules.
+
+pub mod mark;
+pub mod progress;
+pub mod proof;
+pub mod transport;
+pub mod vote;
+
+use std::sync::{Arc, OnceLock};
+
+use conclave_core::seal::config::share_lock::Opening;
+use parking_lot::Mutex;
+
+use self::proof::Prover;
+use self::transport::{Http, Transport};
+use crate::config::formation::Target;
+use crate::identity::PeerIdentity;
+
+#[derive(Default)]
+pub struct FormationState {
+    pub prover: Prover,
+    pub findings: Mutex<Findings>,
+    /// The member that `operator raft join -retry` has named.
+    pub retried: Mutex<Option<Target>>,
+    pub pending: Mutex<Option<PendingJoin>>,
+    transport: OnceLock<Arc<dyn Transport>>,
+}
+
+/// The result of the last look at the listed nodes.
+#[derive(Default, Clone)]
+pub struct Findings {
+    /// What this node waits for.
+    pub waiting: Option<String>,
+    /// The listed address at which this node itself answers.
+    pub own_url: Option<String>,
+    /// Listed nodes that belong to another cluster.
+    pub foreign_peers: usize,
+    /// A listed node has proven that it is a member of a cluster with this node's seal.
+    pub has_seen_cluster: bool,
+}
+
+/// A join that waits for key shares.
+pub struct PendingJoin {
+    /// Who this node was when it began: once it is somebody else, the join is over.
+    pub former: Option<PeerIdentity>,
+    pub member: Target,
+    pub opening: Opening,
+}
+
+impl FormationState {
+    /// For a simulation. The first call counts.
+    pub fn use_transport(&self, transport: Arc<dyn Transport>) {
+        let _already_set = self.transport.set(transport);
+    }
+
+    pub fn transport(&self) -> &dyn Transport {
+        self.transport.get().map_or(&Http as &dyn Transport, Arc::as_ref)
+    }
+
+    pub fn waiting(&self) -> Option<String> {
+        self.findings.lock().waiting.clone()
+    }
+
+    /// Runs `look` on the join that waits for key shares, if the node that is now `own` has one.
+    pub fn with_pending<T>(
+        &self,
+        own: Option<PeerIdentity>,
+        look: impl FnOnce(&mut PendingJoin) -> T,
+    ) -> Option<T> {
+        let mut pending = self.pending.lock();
+        pending.take_if(|pending| pending.former != own);
+        pending.as_mut().map(look)
+    }
+}

@@ -1,0 +1,308 @@
+//! Requests between nodes that share no certificate authority yet, proven by a MAC ([`crate::formation::proof`]).
+//!
+//! The caller fetches a [`Challenge`], which proves nothing. Its request then has a MAC over the challenge's nonce, one of
+//! its own, the path and the message. The answer has a MAC over all that and its own message. Nothing in either is secret,
+//! so this works over plain HTTP.
+
+use std::time::Duration;
+
+use conclave_core::seal::config::share_lock::ShareLock;
+use futures::future::join_all;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use tokio::time::{Instant, timeout};
+
+use crate::auto_seal::Seal;
+use crate::config::formation::Target;
+use crate::config::is_node_name;
+use crate::failure::Failure;
+use crate::formation::proof::{MESSAGE_BYTES_MAX, Offer, Role, SharedKey, random_text};
+use crate::formation::vote::Vote;
+use crate::identity::ClusterId;
+use crate::node::Node;
+use crate::service::answer::Answer;
+use crate::service::call::Call;
+
+const PATH: &str = "sys/cluster/handshake";
+/// How long a node may take to answer: longer than its KMS may.
+const TIMEOUT: Duration = Duration::from_secs(15);
+/// How long a member may take to confirm that it has a majority, and a node to be free to vote.
+const LOOK_TIMEOUT: Duration = Duration::from_secs(1);
+/// Offers of one challenge that are looked at.
+const OFFERS_MAX: usize = 8;
+/// Characters of another node's refusal that are repeated.
+const REFUSAL_CHARS_MAX: usize = 400;
+
+/// What a node says to anybody.
+#[derive(Serialize, Deserialize)]
+pub struct Challenge {
+    nonce: String,
+    pub instance: String,
+    pub cluster_id: Option<ClusterId>,
+    offers: Vec<Offer>,
+    /// Of an unsealed member.
+    pub share_lock: Option<ShareLock>,
+}
+
+/// Where the key of a MAC comes from.
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Basis {
+    /// The caller's own offer.
+    Seal(Offer),
+    /// The numbers of the key shares that it was given.
+    Shares(Vec<u8>),
+}
+
+#[derive(Serialize, Deserialize)]
+pub struct Signed {
+    nonce: String,
+    own_nonce: String,
+    basis: Basis,
+    message: String,
+    mac: String,
+}
+
+#[derive(Serialize, Deserialize)]
+struct SignedAnswer {
+    message: String,
+    mac: String,
+}
+
+/// Asks a node for its [`State`].
+#[derive(Serialize, Deserialize)]
+struct Greeting {
+    name: String,
+    /// The caller founds this cluster, and asks for the node's vote.
+    proposal: Option<ClusterId>,
+}
+
+/// What a node says of itself under its MAC.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct State {
+    pub name: String,
+    pub instance: String,
+    /// `None`: it is empty.
+    pub cluster_id: Option<ClusterId>,
+    pub vote: Option<Vote>,
+    /// The Raft ids of all members, if a majority has just confirmed this node's state.
+    pub members: Option<Vec<u64>>,
+}
+
+/// The result of greeting an address.
+pub struct Peer {
+    pub target: Target,
+    pub challenge: Option<Challenge>,
+    /// Or why nothing is known for sure.
+    pub state: Result<State, String>,
+}
+
+pub async fn greet(node: &Node, target: &Target, proposal: Option<ClusterId>) -> Peer {
+    let challenge = match fetch_challenge(node, target).await {
+        Ok(challenge) => challenge,
+        Err(reason) => return Peer { target: target.clone(), challenge: None, state: Err(reason) },
+    };
+    let state = async {
+        let credential = Credential::by_seal(node, &challenge).await?;
+        let greeting = Greeting { name: node.config.node_name.clone(), proposal };
+        credential.call::<State>(node, target, &challenge, PATH, &greeting, TIMEOUT).await
+    };
+    Peer { state: state.await, target: target.clone(), challenge: Some(challenge) }
+}
+
+pub async fn fetch_challenge(node: &Node, target: &Target) -> Result<Challenge, String> {
+    send(node, target, PATH, None, TIMEOUT).await
+}
+
+/// The means of a caller to prove itself to one node.
+pub struct Credential {
+    pub basis: Basis,
+    pub key: SharedKey,
+}
+
+impl Credential {
+    pub async fn by_seal(node: &Node, challenge: &Challenge) -> Result<Self, String> {
+        let prover = &node.formation.prover;
+        let mut reason =
+            "it offers none of this node's seals: all nodes need the same, and a KMS must answer \
+                          (see that node's log)"
+                .to_owned();
+        for theirs in challenge.offers.iter().take(OFFERS_MAX) {
+            let Some(seal) = enabled_seals(node).find(|seal| seal.name() == theirs.seal) else { continue };
+            let credential = async {
+                let key = prover.shared_key(Role::Caller, seal, theirs).await;
+                let key =
+                    key.map_err(|error| format!("it has not proven the seal {}: {error}", seal.name()))?;
+                Ok(Self { basis: Basis::Seal(prover.offer(seal).await?), key })
+            };
+            match credential.await {
+                Ok(credential) => return Ok(credential),
+                Err(error) => reason = error,
+            }
+        }
+        Err(reason)
+    }
+
+    pub async fn call<T: DeserializeOwned>(
+        &self,
+        node: &Node,
+        target: &Target,
+        challenge: &Challenge,
+        path: &str,
+        message: &impl Serialize,
+        wait: Duration,
+    ) -> Result<T, String> {
+        let message = serde_json::to_string(message).map_err(|error| error.to_string())?;
+        let (nonce, own_nonce) = (challenge.nonce.clone(), random_text());
+        let mac = self.key.mac(Role::Caller, &[&nonce, &own_nonce, path, &message]);
+        let signed = Signed { nonce, own_nonce, basis: self.basis.clone(), message, mac };
+        let body = serde_json::to_vec(&signed).map_err(|error| error.to_string())?;
+        let answer: SignedAnswer = send(node, target, path, Some(body), wait).await?;
+        if !self.key.verifies(Role::Callee, &[&signed.mac, &answer.message], &answer.mac) {
+            return Err("its answer does not prove that it has the cluster's seal".to_owned());
+        }
+        serde_json::from_str(&answer.message).map_err(|_| "its answer cannot be read".to_owned())
+    }
+}
+
+async fn send<T: DeserializeOwned>(
+    node: &Node,
+    target: &Target,
+    path: &str,
+    body: Option<Vec<u8>>,
+    wait: Duration,
+) -> Result<T, String> {
+    let sent = timeout(wait, node.formation.transport().send(target, path, body.map(Into::into))).await;
+    let sent = sent.unwrap_or_else(|_| Err("timed out".to_owned()));
+    let (status, body) = sent.map_err(|error| format!("it does not answer ({error})"))?;
+    let stranger =
+        || format!("it answers with status {status}, and not as a Conclave node of this release does");
+    if status == 200 {
+        return serde_json::from_slice(&body).map_err(|_| stranger());
+    }
+    let refusal: Value = serde_json::from_slice(&body).unwrap_or_default();
+    let reason = refusal["errors"][0].as_str().ok_or_else(stranger)?;
+    let reason: String = reason.chars().filter(|sign| !sign.is_control()).take(REFUSAL_CHARS_MAX).collect();
+    Err(format!("it refuses ({status}): {reason}"))
+}
+
+pub fn enabled_seals(node: &Node) -> impl Iterator<Item = &Seal> {
+    node.config.seals.iter().filter(|seal| !seal.is_disabled())
+}
+
+/// `GET sys/cluster/handshake`.
+pub async fn challenge(node: &Node) -> Answer {
+    let (cluster, prover) = (node.cluster(), &node.formation.prover);
+    let opens = |seal: &Seal| cluster.as_ref().is_some_and(|cluster| cluster.seal.proofs.opens(seal.name()));
+    // A caller takes the first that works, and is admitted only by one of the cluster's own.
+    let mut seals: Vec<_> = enabled_seals(node).collect();
+    seals.sort_by_key(|seal| !opens(seal));
+    let offers = join_all(seals.into_iter().map(|seal| prover.offer(seal))).await;
+    let serving = cluster.as_ref().filter(|cluster| !cluster.seal.is_sealed() && !cluster.fence.is_fenced());
+    let challenge = Challenge {
+        nonce: prover.nonce(),
+        instance: prover.instance.clone(),
+        cluster_id: node.tls.peer().ok().map(|peer| peer.cluster_id),
+        offers: offers.into_iter().flatten().collect(),
+        share_lock: serving.and_then(|cluster| cluster.seal_config()?.share_lock()),
+    };
+    Answer::bare(200, &challenge)
+}
+
+/// A request whose MAC is right.
+pub struct Verified<'a> {
+    /// `None`: the caller was given key shares.
+    pub seal: Option<&'a Seal>,
+    key: SharedKey,
+    signed: Signed,
+}
+
+impl Signed {
+    pub fn parse(body: &[u8]) -> Result<Self, Failure> {
+        if body.len() > MESSAGE_BYTES_MAX {
+            return Err(Failure::TooLarge(format!("such a request has at most {MESSAGE_BYTES_MAX} bytes")));
+        }
+        serde_json::from_slice(body)
+            .map_err(|_| Failure::invalid("only nodes send this request, to each other"))
+    }
+}
+
+impl<'a> Verified<'a> {
+    /// Whatever is wrong with the proof, the refusal is the same: a stranger learns nothing of what was unwrapped.
+    pub async fn of(node: &'a Node, call: &Call) -> Result<Self, Failure> {
+        let (signed, prover) = (Signed::parse(&call.body)?, &node.formation.prover);
+        if !prover.is_fresh(&signed.nonce) {
+            return Err(Failure::Denied);
+        }
+        let (seal, key) = match &signed.basis {
+            Basis::Seal(offer) => {
+                let seal =
+                    enabled_seals(node).find(|seal| seal.name() == offer.seal).ok_or(Failure::Denied)?;
+                (Some(seal), prover.shared_key(Role::Callee, seal, offer).await.ok())
+            }
+            Basis::Shares(numbers) => (None, key_by_shares(node, numbers).await),
+        };
+        let parts = [signed.nonce.as_str(), &signed.own_nonce, &call.path, &signed.message];
+        let key = key
+            .filter(|key| key.verifies(Role::Caller, &parts, &signed.mac) && prover.use_nonce(&signed.nonce));
+        Ok(Self { seal, key: key.ok_or(Failure::Denied)?, signed })
+    }
+
+    pub fn message<T: DeserializeOwned>(&self) -> Result<T, Failure> {
+        serde_json::from_str(&self.signed.message).map_err(|_| Failure::invalid("the message cannot be read"))
+    }
+
+    pub fn answer(&self, message: &impl Serialize) -> Result<Answer, Failure> {
+        let message = serde_json::to_string(message).map_err(Failure::internal)?;
+        let mac = self.key.mac(Role::Callee, &[&self.signed.mac, &message]);
+        Ok(Answer::bare(200, &SignedAnswer { message, mac }))
+    }
+}
+
+async fn key_by_shares(node: &Node, numbers: &[u8]) -> Option<SharedKey> {
+    let cluster = node.cluster()?;
+    // A member that lags would still take the shares that a rekey has replaced.
+    cluster.read_index.catch_up(Instant::now() + node.config.request_wait).await.ok()?;
+    cluster.seal_config()?.proof_key(&cluster.seal.unsealed()?.root_key, numbers).map(SharedKey)
+}
+
+/// `POST sys/cluster/handshake`.
+pub async fn state(node: &Node, call: &Call) -> Result<Answer, Failure> {
+    let verified = Verified::of(node, call).await?;
+    let Greeting { name, proposal } = verified.message()?;
+    if !is_node_name(&name) {
+        return Err(Failure::invalid("the caller's name is not a node's"));
+    }
+    let vote = match proposal {
+        Some(_) if node.config.formation.listed.is_empty() => {
+            return Err(Failure::invalid("it has no retry_join, so it would never join"));
+        }
+        Some(cluster_id) => cast_vote(node, Vote { cluster_id, founder: name }).await,
+        None => Vote::load(&node.config.data_dir),
+    };
+    let mut state = State {
+        name: node.config.node_name.clone(),
+        instance: node.formation.prover.instance.clone(),
+        vote: vote.map_err(Failure::invalid)?,
+        // After the vote, which is forgotten only once the node is a member.
+        cluster_id: node.tls.peer().ok().map(|peer| peer.cluster_id),
+        members: None,
+    };
+    if let Some(cluster) = node.cluster()
+        && cluster.read_index.catch_up(Instant::now() + LOOK_TIMEOUT).await.is_ok()
+    {
+        state.members = Some(cluster.members().iter().map(|member| member.node_id).collect());
+    }
+    verified.answer(&state)
+}
+
+/// The vote that stands afterwards; `None`: this node is not empty.
+pub async fn cast_vote(node: &Node, vote: Vote) -> Result<Option<Vote>, String> {
+    let bootstrap = timeout(LOOK_TIMEOUT, node.lock_bootstrap()).await;
+    let _no_join_meanwhile = bootstrap.map_err(|_| "it is joining a cluster, or being initialized")?;
+    if node.tls.peer().is_ok() {
+        return Ok(None);
+    }
+    vote.cast(&node.config.data_dir).map(Some)
+}

@@ -1,0 +1,197 @@
+//! Admitting a node that proves the cluster's seal or its key shares, and barring names from admission.
+//!
+//! The member that was asked checks the proof and the node's address; the leader does the rest. Each admission gives a
+//! new Raft id, in place of a silent member of that name. So a node that lost the answer simply asks again.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use conclave_kernel::Operation;
+use conclave_proto::log::Txn;
+use conclave_storage::types::Node as Address;
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use tokio::time::Instant;
+
+use super::admission::{self, JoinRequest, JoinResponse, commit};
+use super::handshake::{Verified, greet};
+use super::membership::{change_failed, load_ca};
+use super::registry::Registry;
+use crate::auto_seal::Seal;
+use crate::cluster::Cluster;
+use crate::config::is_node_name;
+use crate::envelope::Shape;
+use crate::failure::Failure;
+use crate::identity::ClusterId;
+use crate::node::Node;
+use crate::service::Service;
+use crate::service::answer::Answer;
+use crate::service::call::Call;
+use crate::service::question::{Question, ask_peer};
+use crate::service::write::{AttemptError, read_barrier};
+
+/// The name of the node follows, so that the audit log has it in clear.
+pub const PATH: &str = "sys/cluster/admit/";
+/// How long the leader may take: two changes of the membership.
+pub const LEADER_TIMEOUT: Duration = Duration::from_secs(25);
+/// How long a member that is to be replaced may take to say that it runs.
+const ALIVE_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long the name is reserved in the register, in milliseconds: until the node is in the membership.
+const RESERVED_MS: u64 = 30_000;
+/// Earlier releases would drop the barred names from the register.
+const BARS_SINCE_FORMAT: u32 = 7;
+
+#[derive(Serialize, Deserialize)]
+pub struct Application {
+    pub cluster_id: ClusterId,
+    pub instance: String,
+    /// The address under which its own configuration lists it.
+    pub own_url: Option<String>,
+    /// A [`JoinRequest`] without a token.
+    pub request: Value,
+}
+
+/// `POST sys/cluster/admit/NAME`.
+pub async fn admit(service: &Arc<Service>, call: &Call) -> Result<Answer, Failure> {
+    let (node, cluster) = (service.node(), service.unsealed_cluster()?);
+    let verified = Verified::of(node, call).await?;
+    let application: Application = verified.message()?;
+    let request = JoinRequest::parse(application.request.to_string().as_bytes())?;
+    if application.cluster_id != cluster.cluster_id || call.path.strip_prefix(PATH) != Some(&request.name) {
+        return Err(Failure::invalid("the request is for another cluster or name"));
+    }
+    if let Some(seal) = verified.seal {
+        if !cluster.seal.proofs.opens(seal.name()) {
+            return Err(Failure::invalid(format!(
+                "the seal {} is not known to open this cluster",
+                seal.name()
+            )));
+        }
+        check_address(node, seal, &application, &request).await?;
+    }
+    let decided = match cluster.leader() {
+        Some(leader) if leader == cluster.node_id => decide(node, application.request).await,
+        Some(leader) => {
+            let question = Question::Admit(application.request);
+            ask_peer(&cluster, leader, &question, Instant::now() + LEADER_TIMEOUT).await
+        }
+        None => Err("there is no leader".to_owned()),
+    };
+    let decided: Result<JoinResponse, String> =
+        serde_json::from_value(decided.map_err(Failure::Overloaded)?).map_err(Failure::internal)?;
+    verified.answer(&decided.map_err(Failure::invalid)?)
+}
+
+/// The seal alone does not give membership: the node must answer at an address that this one's configuration names.
+async fn check_address(
+    node: &Node,
+    seal: &Seal,
+    application: &Application,
+    request: &JoinRequest,
+) -> Result<(), Failure> {
+    let formation = &node.config.formation;
+    // As in Vault, a seal block without any list admits any node that has the seal. A key file never has.
+    if formation.listed.is_empty() && formation.admitted.is_empty() && !seal.is_key_file() {
+        return Ok(());
+    }
+    let claimed = application.own_url.iter().chain([&request.api_addr]);
+    let admitted: Vec<_> = claimed.filter_map(|url| formation.admitted_at(url)).collect();
+    let targets = formation.listed.iter().chain(&admitted);
+    let mut peers: FuturesUnordered<_> = targets.map(|target| greet(node, target, None)).collect();
+    while let Some(peer) = peers.next().await {
+        if peer.state.is_ok_and(|state| state.instance == application.instance && state.name == request.name)
+        {
+            return Ok(());
+        }
+    }
+    Err(Failure::invalid(format!(
+        "{} does not answer at any address in this member's retry_join: list it there on all members, or join \
+         it with a token from 'conclave join-token'",
+        request.name
+    )))
+}
+
+/// The leader's part. The value is a `Result<JoinResponse, String>`; an error means that it was not decided.
+pub async fn decide(node: &Arc<Node>, request: Value) -> Result<Value, String> {
+    let cluster = node.cluster().ok_or("the leader is starting")?;
+    let node = Arc::clone(node);
+    // In a task of its own, so that a caller that disconnects does not leave the change half made.
+    let decided = tokio::spawn(async move { replace_and_add(&node, &cluster, &request).await }).await;
+    match decided.map_err(|error| error.to_string())? {
+        Ok(response) => Ok(json!({ "Ok": response })),
+        Err(AttemptError::Failed(failure)) => Ok(json!({ "Err": failure.messages().concat() })),
+        Err(_) => Err("the leader has changed, or has no majority".to_owned()),
+    }
+}
+
+async fn replace_and_add(
+    node: &Node,
+    cluster: &Arc<Cluster>,
+    request: &Value,
+) -> Result<JoinResponse, AttemptError> {
+    let request = JoinRequest::parse(request.to_string().as_bytes())?;
+    let (name, data_dir) = (request.name.as_str(), &node.config.data_dir);
+    let _no_other_change = cluster.admitting.lock().await;
+    read_barrier(cluster, Instant::now() + node.config.request_wait).await?;
+    let unsealed = cluster.seal.unsealed().filter(|_| cluster.leader() == Some(cluster.node_id));
+    let unsealed = unsealed.ok_or(AttemptError::NotLeader)?;
+    admission::check_release(data_dir, &request)?;
+    admission::forget_excluded(cluster, &unsealed, data_dir).await?;
+    let former = cluster.find_member(name).map(|member| member.node_id);
+    if let Some(former) = former {
+        if cluster.status_of(former, Instant::now() + ALIVE_TIMEOUT).await.is_some() {
+            let message =
+                format!("a running member is named {name}: each node needs a name (node_id) of its own");
+            return Err(Failure::invalid(message).into());
+        }
+        cluster.membership.can_do_without(former).map_err(change_failed)?;
+    }
+    let plan = || {
+        cluster.plan(&unsealed, |ctx| {
+            let (mut registry, mut txn) = Registry::load(ctx)?;
+            registry.forget(name);
+            let node_id = registry.admit(name, ctx.now_ms, ctx.now_ms + RESERVED_MS)?;
+            registry.put(ctx, &mut txn)?;
+            Ok((txn, admission::certify(cluster, &load_ca(cluster, ctx)?, &request, node_id)?))
+        })
+    };
+    let response = commit(cluster, plan).await?;
+    if let Some(former) = former {
+        cluster.membership.remove_lost(former).await.map_err(change_failed)?;
+    }
+    tracing::info!(node_id = response.node_id, name, former, "admitting a node that has proven the seal");
+    let JoinRequest { name, api_addr, cluster_addr, .. } = request;
+    let address = Address { name, api_addr, cluster_addr };
+    cluster.membership.add_learner(response.node_id, address).await.map_err(change_failed)?;
+    Ok(response)
+}
+
+/// `sys/cluster/barred`, at the leader.
+pub async fn bars(node: &Node, cluster: &Cluster, call: &Call, name: &str) -> Result<Answer, AttemptError> {
+    let unsealed = cluster.seal.unsealed().ok_or(AttemptError::NotLeader)?;
+    if !call.changes() {
+        let (registry, _) = cluster.plan(&unsealed, |ctx| Registry::load(ctx))?;
+        return Ok(Answer::data(&json!({ "names": registry.barred() }), Shape::Envelope));
+    }
+    if !is_node_name(name) {
+        return Err(Failure::invalid("a node's name is 1 to 64 letters, digits, '-', '_' or '.'").into());
+    }
+    if !cluster.all_support_format(&node.config.data_dir, BARS_SINCE_FORMAT).await {
+        let message = "a member of the cluster runs an earlier release, which does not support this, or cannot \
+                       be reached: upgrade or start all nodes first";
+        return Err(Failure::invalid(message).into());
+    }
+    let plan = || {
+        cluster.plan(&unsealed, |ctx| {
+            let (mut registry, mut txn) = Registry::load(ctx)?;
+            if !registry.set_barred(name, call.operation != Operation::Delete)? {
+                return Ok((Txn::default(), false));
+            }
+            registry.put(ctx, &mut txn)?;
+            Ok((txn, true))
+        })
+    };
+    Ok(if commit(cluster, plan).await? { Answer::no_content() } else { Answer::unchanged(call) })
+}

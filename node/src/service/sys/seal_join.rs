@@ -1,0 +1,213 @@
+//! Making this node a member without a join token: by its seal, or by key shares that are given to it.
+//!
+//! `retry_join` and `operator raft join` both lead here. The members' side is [`super::seal_admission`].
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use conclave_core::seal::config::share_lock::{Opened, Opening};
+use conclave_storage::format;
+use serde_json::{Map, Value, json};
+use tokio::time::Instant;
+
+use super::admission::{JoinRequest, JoinResponse};
+use super::handshake::{Basis, Challenge, Credential, enabled_seals, fetch_challenge};
+use super::seal_admission::{self, Application, LEADER_TIMEOUT};
+use crate::cluster::Cluster;
+use crate::config::formation::{NO_AUTO_JOIN, NO_NON_VOTERS, Pem, Target};
+use crate::failure::Failure;
+use crate::formation::PendingJoin;
+use crate::formation::proof::SharedKey;
+use crate::formation::vote::Vote;
+use crate::identity::{ClusterId, Identity, PeerIdentity};
+use crate::node::{Node, certificate_names};
+use crate::service::answer::Answer;
+
+/// How long a member may take to admit: it greets this node, and then asks the leader.
+const ADMISSION_TIMEOUT: Duration = LEADER_TIMEOUT.saturating_mul(2);
+/// How long the last key share waits for this node to have the cluster's state.
+const CATCH_UP: Duration = Duration::from_secs(20);
+
+/// Asks `member` to admit this node, which was `former` when that was decided, and becomes that member. Old data is set
+/// aside only once the node is admitted. `opened`: key shares, in place of the seal.
+pub async fn apply(
+    node: &Arc<Node>,
+    member: &Target,
+    cluster_id: ClusterId,
+    former: Option<PeerIdentity>,
+    opened: Option<&Opened>,
+) -> Result<Arc<Cluster>, String> {
+    let mut bootstrap = node.lock_bootstrap().await;
+    if node.tls.peer().ok() != former {
+        return Err("this node has become a member in another way meanwhile".to_owned());
+    }
+    if let Some(vote) = Vote::load(&node.config.data_dir)?.filter(|vote| vote.cluster_id != cluster_id) {
+        return Err(format!("it is of cluster {cluster_id}, and {}", bound_by(&vote)));
+    }
+    let challenge = fetch_challenge(node, member).await?;
+    let credential = match opened {
+        Some(opened) => Credential {
+            basis: Basis::Shares(opened.numbers.clone()),
+            key: SharedKey(opened.proof_key.clone()),
+        },
+        None => Credential::by_seal(node, &challenge).await?,
+    };
+    let (name, key) = (&node.config.node_name, node.tls.identity().key().clone());
+    let request = JoinRequest {
+        token: String::new(),
+        csr: key.csr_pem().map_err(|error| error.to_string())?,
+        name: name.clone(),
+        api_addr: node.config.api_addr.clone(),
+        cluster_addr: node.config.cluster_addr.clone(),
+        names: certificate_names(&node.config),
+        storage_format: *format::READ.end(),
+    };
+    let own_url = node.formation.findings.lock().own_url.clone();
+    let instance = node.formation.prover.instance.clone();
+    let application = Application { cluster_id, instance, own_url, request: json!(request) };
+    let path = format!("{}{name}", seal_admission::PATH);
+    let JoinResponse { node_id, certificate, ca, .. } =
+        credential.call(node, member, &challenge, &path, &application, ADMISSION_TIMEOUT).await?;
+    let identity = Identity::member(name, PeerIdentity { cluster_id, node_id }, key, certificate, ca);
+    let joined = node.join_as(&mut bootstrap, identity.map_err(|error| error.to_string())?).await;
+    let cluster = joined.map_err(|error| error.to_string())?;
+    tracing::info!(node_id, member = member.url(), "joined the cluster as a learner");
+    Ok(cluster)
+}
+
+/// Why a node that has voted takes part in no other cluster, and the way out.
+pub fn bound_by(Vote { cluster_id, founder }: &Vote) -> String {
+    format!(
+        "this node has agreed to be part of cluster {cluster_id}, which {founder} was founding. If that cluster is \
+         gone or never held data, stop this node and empty its data directory"
+    )
+}
+
+/// Has `sys/unseal` take key shares for joining at `member`. Those that were given for the same lock stay.
+pub fn await_shares(
+    node: &Node,
+    member: &Target,
+    challenge: &Challenge,
+    former: Option<PeerIdentity>,
+) -> bool {
+    let Some(lock) = &challenge.share_lock else { return false };
+    let mut pending = node.formation.pending.lock();
+    let same = pending.take().filter(|pending| pending.former == former && pending.opening.lock() == lock);
+    let opening = same.map_or_else(|| Opening::new(lock.clone()), |pending| pending.opening);
+    *pending = Some(PendingJoin { former, member: member.clone(), opening });
+    true
+}
+
+/// `sys/storage/raft/join` as Vault's clients send it, to an empty node.
+pub async fn raft_join(
+    node: &Arc<Node>,
+    address: &str,
+    body: &Map<String, Value>,
+) -> Result<Answer, Failure> {
+    let text = |name: &str| body.get(name).and_then(Value::as_str).filter(|text| !text.is_empty());
+    let pem = |name: &str| text(name).map(|pem| Pem::Text(pem.to_owned().into()));
+    let mut member =
+        Target::at(address).map_err(|error| Failure::invalid(format!("'leader_api_addr': {error}")))?;
+    member.tls.server_name = text("leader_tls_servername").map(str::to_owned);
+    member.tls.authorities = pem("leader_ca_cert");
+    (member.tls.certificate, member.tls.key) = (pem("leader_client_cert"), pem("leader_client_key"));
+    member.tls_client().map_err(Failure::invalid)?;
+    // In a task of its own, so that a caller that disconnects does not leave the node between two states.
+    let attempt = tokio::spawn(join_once(Arc::clone(node), member.clone()));
+    let joined = match attempt.await.map_err(Failure::internal)? {
+        Ok(Some(cluster)) => super::join::wait_for_leader(node, &cluster).await.map(|()| true)?,
+        Ok(None) => true,
+        Err(_) if body.get("retry") == Some(&Value::Bool(true)) => {
+            *node.formation.retried.lock() = Some(member);
+            false
+        }
+        Err(reason) => {
+            return Err(Failure::invalid(format!("this node cannot join {}: {reason}", member.url())));
+        }
+    };
+    Ok(Answer::bare(200, &json!({ "joined": joined })))
+}
+
+/// Refuses what Vault's clients may ask for and is not done here.
+pub fn check_options(body: &Map<String, Value>) -> Result<(), Failure> {
+    if body.get("non_voter") == Some(&Value::Bool(true)) {
+        return Err(Failure::invalid(NO_NON_VOTERS));
+    }
+    match body.get("auto_join").and_then(Value::as_str) {
+        Some(provider) if !provider.is_empty() => Err(Failure::invalid(NO_AUTO_JOIN)),
+        _ => Ok(()),
+    }
+}
+
+/// `None`: key shares are needed next.
+async fn join_once(node: Arc<Node>, member: Target) -> Result<Option<Arc<Cluster>>, String> {
+    let challenge = fetch_challenge(&node, &member).await?;
+    let cluster_id = challenge.cluster_id.ok_or("it is not initialized")?;
+    if enabled_seals(&node).next().is_some() {
+        return apply(&node, &member, cluster_id, None, None).await.map(Some);
+    }
+    match await_shares(&node, &member, &challenge, None) {
+        true => Ok(None),
+        false => {
+            Err("it is sealed, or has no key shares: unseal it, or give this node the cluster's seal"
+                .to_owned())
+        }
+    }
+}
+
+/// Takes a key share if a join waits for one, and joins with the last. `false`: none waits.
+pub async fn unseal(node: &Arc<Node>, share: &str, reset: bool) -> Result<bool, Failure> {
+    let submitted = node.formation.with_pending(node.tls.peer().ok(), |pending| {
+        if reset {
+            pending.opening.reset();
+            return Ok(None);
+        }
+        let opened = pending.opening.submit(share, &mut rand::rng())?;
+        Ok::<_, Failure>(opened.map(|opened| (opened, pending.member.clone(), pending.former)))
+    });
+    let Some(submitted) = submitted else { return Ok(false) };
+    if let Some((opened, member, former)) = submitted? {
+        let joining = tokio::spawn(join_and_unseal(Arc::clone(node), member, former, opened));
+        joining.await.map_err(Failure::internal)??;
+    }
+    Ok(true)
+}
+
+async fn join_and_unseal(
+    node: Arc<Node>,
+    member: Target,
+    former: Option<PeerIdentity>,
+    opened: Opened,
+) -> Result<(), Failure> {
+    let cluster = apply(&node, &member, ClusterId::new(opened.cluster_id), former, Some(&opened)).await;
+    let cluster = cluster.map_err(|reason| {
+        Failure::invalid(format!(
+            "this node cannot join {}: {reason}. Give the key shares again",
+            member.url()
+        ))
+    })?;
+    super::join::wait_for_leader(&node, &cluster).await?;
+    // The shares are not asked for twice where peers do not unseal each other.
+    let is_current = cluster.read_index.catch_up(Instant::now() + CATCH_UP).await.is_ok();
+    if let Some(config) = cluster.seal_config().filter(|_| is_current) {
+        cluster.view(|view| cluster.seal.open(view, &config, Arc::new(opened.root_key)))?;
+    }
+    Ok(())
+}
+
+/// The key shares of a join that waits for them: how many exist, are needed, and were given. As in Vault, such a node
+/// reports that it is initialized and sealed.
+pub fn awaited_shares(node: &Node) -> Option<(u8, u8, usize)> {
+    node.formation.with_pending(node.tls.peer().ok(), |pending| pending.opening.counts())
+}
+
+/// Refuses `operator init` where it would make a second cluster. The caller holds the bootstrap lock.
+pub fn check_init(node: &Node) -> Result<(), Failure> {
+    if let Some(vote) = Vote::load(&node.config.data_dir).map_err(Failure::Internal)? {
+        return Err(Failure::invalid(bound_by(&vote)));
+    }
+    if awaited_shares(node).is_some() || node.formation.findings.lock().has_seen_cluster {
+        return Err(Failure::AlreadyInitialized);
+    }
+    Ok(())
+}

@@ -1,0 +1,238 @@
+//! Looks at the nodes that `retry_join` lists, and joins their cluster, founds one, or says what this node waits for.
+
+mod founding;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use futures::future::join_all;
+use tokio::time::{Instant, sleep};
+
+use crate::config::formation::Target;
+use crate::formation::Findings;
+use crate::formation::vote::Vote;
+use crate::identity::{ClusterId, PeerIdentity};
+use crate::node::Node;
+use crate::service::sys::handshake::{Peer, enabled_seals, greet};
+use crate::service::sys::init::FIRST_NODE_ID;
+use crate::service::sys::seal_join::{apply, await_shares, bound_by};
+
+/// Pause between rounds.
+const PAUSE: Duration = Duration::from_millis(300);
+/// The pause once a node has waited for the same thing for [`PATIENCE`]: each round makes new TLS connections.
+const SLOW_PAUSE: Duration = Duration::from_millis(1500);
+const PATIENCE: Duration = Duration::from_secs(10);
+/// The longest pause after refused applications: each leaves audit records.
+const REFUSED_PAUSE_MAX: Duration = Duration::from_secs(10);
+/// How often a member looks for nodes of another cluster.
+const WATCH_PERIOD: Duration = Duration::from_secs(10);
+
+const REMOVED: &str =
+    "it was removed while it ran, so it does not ask to be admitted again before it is restarted";
+
+struct Rounds {
+    node: Arc<Node>,
+    next_watch: Instant,
+    /// Applications that were refused in a row.
+    refusals: u32,
+    has_forgotten_vote: bool,
+}
+
+pub async fn run(node: Arc<Node>) {
+    let mut rounds = Rounds { node, next_watch: Instant::now(), refusals: 0, has_forgotten_vote: false };
+    let mut last_news = Instant::now();
+    loop {
+        let waiting = rounds.round().await.err();
+        let last = std::mem::replace(&mut rounds.node.formation.findings.lock().waiting, waiting.clone());
+        if let Some(reason) = waiting.filter(|reason| Some(reason) != last.as_ref()) {
+            tracing::warn!(reason, "this node is waiting");
+            last_news = Instant::now();
+        }
+        let pause = if last_news.elapsed() < PATIENCE { PAUSE } else { SLOW_PAUSE };
+        sleep((PAUSE * rounds.refusals).clamp(pause, REFUSED_PAUSE_MAX)).await;
+    }
+}
+
+impl Rounds {
+    /// The error says what the node waits for.
+    async fn round(&mut self) -> Result<(), String> {
+        let node = Arc::clone(&self.node);
+        let formation = &node.config.formation;
+        let own = node.tls.peer().ok();
+        let mut targets = formation.listed.clone();
+        targets.extend(node.formation.retried.lock().clone().filter(|_| own.is_none()));
+        let Some(own) = own else {
+            if targets.is_empty() && !formation.founds {
+                return Ok(());
+            }
+            let peers = survey(&node, &targets, None).await;
+            return self.round_of_empty_node(&peers).await;
+        };
+        if !self.has_forgotten_vote && founding::finish(&node, own).await? {
+            Vote::forget(&node.config.data_dir)?;
+            self.has_forgotten_vote = true;
+        }
+        if targets.is_empty() {
+            return Ok(());
+        }
+        let cluster = node.cluster();
+        let is_fenced = cluster.as_ref().is_some_and(|cluster| cluster.fence.is_fenced());
+        if cluster.is_some_and(|cluster| cluster.read_index.age().is_some()) {
+            // It has been a member since its start.
+            if is_fenced {
+                return Err(REMOVED.to_owned());
+            }
+            if self.next_watch <= Instant::now() {
+                survey(&node, &targets, Some(own.cluster_id)).await;
+                self.next_watch = Instant::now() + WATCH_PERIOD;
+            }
+            node.formation.pending.lock().take();
+            return Ok(());
+        }
+        let peers = survey(&node, &targets, Some(own.cluster_id)).await;
+        let has_expired = node.tls.identity().validity().is_ok_and(|(_, until)| until < SystemTime::now());
+        let mut states = peers.iter().filter_map(|peer| peer.state.as_ref().ok());
+        let is_left_out = states.any(|state| {
+            state.cluster_id == Some(own.cluster_id)
+                && state.members.as_ref().is_some_and(|members| !members.contains(&own.node_id))
+        });
+        // It may have been confirmed, and removed, while the others were asked.
+        let was_confirmed = node.cluster().is_some_and(|cluster| cluster.read_index.age().is_some());
+        if !was_confirmed && (is_fenced || has_expired || is_left_out) {
+            return self.join(&peers, own.cluster_id, Some(own)).await;
+        }
+        if own.node_id != FIRST_NODE_ID && node.cluster().is_some_and(|cluster| cluster.members().is_empty())
+        {
+            return Err(format!("for the leader to reach it at {}", node.config.cluster_addr));
+        }
+        Ok(())
+    }
+
+    async fn round_of_empty_node(&mut self, peers: &[Peer]) -> Result<(), String> {
+        let node = Arc::clone(&self.node);
+        let vote = Vote::load(&node.config.data_dir)?;
+        let has_seal = enabled_seals(&node).next().is_some();
+        // Without a seal nothing is proven yet: the key shares will do that.
+        let cluster_of = |peer: &Peer| match has_seal {
+            true => peer.state.as_ref().ok()?.cluster_id,
+            false => peer.challenge.as_ref()?.cluster_id,
+        };
+        let clusters: BTreeSet<_> = peers.iter().filter_map(cluster_of).collect();
+        match (clusters.first(), &vote) {
+            (Some(_), Some(vote)) if clusters.contains(&vote.cluster_id) => {
+                self.join(peers, vote.cluster_id, None).await
+            }
+            (Some(_), Some(vote)) => Err(format!("{}; {}", describe(&node, peers), bound_by(vote))),
+            (Some(cluster_id), None) if clusters.len() == 1 => self.join(peers, *cluster_id, None).await,
+            (Some(_), None) => {
+                Err(format!("the listed nodes are of several clusters: {}", describe(&node, peers)))
+            }
+            (None, _) if !node.config.formation.founds => Err(format!(
+                "for 'operator init' at one node, or a member to join: {}",
+                describe(&node, peers)
+            )),
+            (None, _) if !has_seal => {
+                Err("founding needs an automatic seal: configure one, or run 'operator init'".to_owned())
+            }
+            (None, _) => founding::found(&node, peers, vote).await,
+        }
+    }
+
+    async fn join(
+        &mut self,
+        peers: &[Peer],
+        cluster_id: ClusterId,
+        former: Option<PeerIdentity>,
+    ) -> Result<(), String> {
+        let node = &self.node;
+        let mut others = peers.iter().filter(|peer| !is_this_node(node, peer));
+        if enabled_seals(node).next().is_none() {
+            let awaits = others.any(|peer| {
+                let challenge = peer.challenge.as_ref().filter(|found| found.cluster_id == Some(cluster_id));
+                challenge.is_some_and(|challenge| await_shares(node, &peer.target, challenge, former))
+            });
+            return Err(match awaits {
+                true => format!(
+                    "for key shares, to join cluster {cluster_id}: run 'operator unseal' at this node"
+                ),
+                false => format!("for an unsealed member of cluster {cluster_id}: {}", describe(node, peers)),
+            });
+        }
+        let has_majority = |peer: &&Peer| {
+            peer.state
+                .as_ref()
+                .is_ok_and(|state| state.cluster_id == Some(cluster_id) && state.members.is_some())
+        };
+        let members: Vec<_> = others.filter(has_majority).collect();
+        if members.is_empty() {
+            return Err(format!(
+                "cluster {cluster_id} has no majority that could admit this node. Start its other nodes; if their \
+                 data is lost, run 'conclave operator recover' at a node that still has its own. {}",
+                describe(node, peers)
+            ));
+        }
+        // In turns: one member may be sealed, or have an older list.
+        let member = &members[self.refusals as usize % members.len()].target;
+        let applied = apply(node, member, cluster_id, former, None).await;
+        self.refusals = if applied.is_ok() { 0 } else { self.refusals.saturating_add(1) };
+        applied.map(drop).map_err(|reason| format!("to be admitted by {}: {reason}", member.url()))
+    }
+}
+
+/// Greets all `targets`, and notes what others need to know of that. `own`: this node's cluster.
+async fn survey(node: &Node, targets: &[Target], own: Option<ClusterId>) -> Vec<Peer> {
+    let peers = join_all(targets.iter().map(|target| greet(node, target, None))).await;
+    let proven = |peer: &Peer| peer.state.as_ref().ok()?.cluster_id;
+    let has_seal = enabled_seals(node).next().is_some();
+    let ours = own.or_else(|| peers.iter().find_map(proven));
+    let is_foreign = |peer: &&Peer| {
+        let claimed = peer.challenge.as_ref().and_then(|challenge| challenge.cluster_id);
+        claimed.is_some() && claimed != ours && (has_seal || own.is_some())
+    };
+    let foreign: Vec<_> = peers.iter().filter(is_foreign).map(|peer| peer.target.url()).collect();
+    let mut findings = node.formation.findings.lock();
+    if !foreign.is_empty() && foreign.len() != findings.foreign_peers {
+        tracing::error!(
+            peers = foreign.join(", "),
+            "a listed node belongs to another cluster, and is refused: correct retry_join, or stop that node and \
+             empty its data directory"
+        );
+    }
+    *findings = Findings {
+        waiting: findings.waiting.take(),
+        own_url: peers.iter().find(|peer| is_this_node(node, peer)).map(|peer| peer.target.url().to_owned()),
+        foreign_peers: foreign.len(),
+        has_seen_cluster: own.is_none() && ours.is_some(),
+    };
+    drop(findings);
+    peers
+}
+
+fn is_this_node(node: &Node, peer: &Peer) -> bool {
+    let instance = match &peer.state {
+        Ok(state) => Some(&state.instance),
+        Err(_) => peer.challenge.as_ref().map(|challenge| &challenge.instance),
+    };
+    instance == Some(&node.formation.prover.instance)
+}
+
+/// How each of the others stands, for people.
+fn describe<'a>(node: &Node, peers: impl IntoIterator<Item = &'a Peer>) -> String {
+    let has_seal = enabled_seals(node).next().is_some();
+    let one = |peer: &Peer| {
+        let claimed = peer.challenge.as_ref().map(|challenge| challenge.cluster_id);
+        let said = match (&peer.state, claimed) {
+            (Ok(_), _) if is_this_node(node, peer) => return None,
+            (Err(reason), Some(Some(id))) if has_seal => {
+                format!("it says that it is of cluster {id}, and {reason}")
+            }
+            (Err(reason), _) if has_seal || claimed.is_none() => reason.clone(),
+            (_, Some(Some(id))) => format!("it is of cluster {id}"),
+            _ => "it is empty".to_owned(),
+        };
+        Some(format!("{}: {said}", peer.target.url()))
+    };
+    let all: Vec<_> = peers.into_iter().filter_map(one).collect();
+    if all.is_empty() { "no other node is listed".to_owned() } else { all.join("; ") }
+}

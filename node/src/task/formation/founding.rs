@@ -1,0 +1,134 @@
+//! Founding a cluster: only by the first listed node, and only when all listed nodes are empty and have voted for it.
+//!
+//! Silence never shows that there is no cluster, so there is no timeout here, and no majority.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use conclave_faults::failpoint::{Point, hit};
+use conclave_faults::{Bug, planted};
+use futures::future::join_all;
+use tokio::time::Instant;
+
+use super::{describe, is_this_node};
+use crate::formation::mark::Mark;
+use crate::formation::progress::Progress;
+use crate::formation::vote::Vote;
+use crate::identity::{ClusterId, PeerIdentity};
+use crate::node::Node;
+use crate::service::sys::handshake::{Peer, cast_vote, greet};
+use crate::service::sys::init::{FIRST_NODE_ID, initialize_unattended};
+use crate::service::sys::seal_join::bound_by;
+
+/// `peers`: the listed nodes, of which none has proven to be a member. `vote`: this node's own.
+pub async fn found(node: &Arc<Node>, peers: &[Peer], vote: Option<Vote>) -> Result<(), String> {
+    let (config, name) = (&node.config, &node.config.node_name);
+    let peers = &peers[..config.formation.listed.len()];
+    if let Some(first) = peers.first().filter(|first| !is_this_node(node, first)) {
+        let (first, others) = (first.target.url(), describe(node, peers));
+        return Err(format!(
+            "for the first listed node, {first}, to found the cluster, or a member to join: {others}"
+        ));
+    }
+    if let Some(vote) = vote.as_ref().filter(|vote| vote.founder != *name) {
+        return Err(bound_by(vote));
+    }
+    let resumed = vote.map(|vote| vote.cluster_id);
+    // Nobody is bound to a founding that cannot succeed: `operator init` stays possible until now.
+    all_agree(node, peers, resumed, false)?;
+    let mark =
+        config.formation.config_map.as_deref().map(|name| Mark::new(name, &config.service_account_dir));
+    let mark = mark.transpose()?;
+    if let Some(mark) = &mark {
+        mark.check(resumed).await?;
+    }
+    let proposal = Vote { cluster_id: resumed.unwrap_or_else(ClusterId::random), founder: name.clone() };
+    if cast_vote(node, proposal.clone()).await?.as_ref() != Some(&proposal) {
+        return Err("this node has become part of another cluster meanwhile".to_owned());
+    }
+    let cluster_id = proposal.cluster_id;
+    let voters = join_all(peers.iter().map(|peer| greet(node, &peer.target, Some(cluster_id)))).await;
+    all_agree(node, &voters, Some(cluster_id), true)?;
+    if let Some(mark) = &mark {
+        mark.claim(cluster_id).await?;
+    }
+    hit(Point::FoundingAgreed);
+    initialize(node, cluster_id).await
+}
+
+/// Whether all are different nodes, empty, and bound to no other cluster than `cluster_id`.
+fn all_agree(
+    node: &Node,
+    peers: &[Peer],
+    cluster_id: Option<ClusterId>,
+    must_vote: bool,
+) -> Result<(), String> {
+    let mut names = BTreeSet::new();
+    for (url, state) in peers.iter().filter_map(|peer| Some((peer.target.url(), peer.state.as_ref().ok()?))) {
+        if !names.insert(&state.name) {
+            return Err(format!(
+                "{url} is named {} as another listed node is: list each node once, and give each a name (node_id) \
+                 of its own",
+                state.name
+            ));
+        }
+        match (state.cluster_id, &state.vote) {
+            (Some(other), _) => return Err(format!("{url} is of cluster {other}")),
+            (None, Some(vote)) if Some(vote.cluster_id) != cluster_id => {
+                return Err(format!(
+                    "{url} has agreed to be part of cluster {}, which {} was founding, and of which this node knows \
+                     nothing. If that cluster is gone or never held data, stop all nodes and empty their data \
+                     directories",
+                    vote.cluster_id, vote.founder
+                ));
+            }
+            (None, None) if must_vote => return Err(format!("{url} has not agreed to the founding")),
+            (None, _) => {}
+        }
+    }
+    let unknown: Vec<_> = peers.iter().filter(|peer| peer.state.is_err()).collect();
+    if !unknown.is_empty() && !planted::is(Bug::SilenceTakenForEmpty) {
+        return Err(format!(
+            "for all listed nodes to prove that they are empty, before it founds a cluster: {}",
+            describe(node, unknown)
+        ));
+    }
+    Ok(())
+}
+
+async fn initialize(node: &Arc<Node>, cluster_id: ClusterId) -> Result<(), String> {
+    let has_steps = !node.config.formation.steps.is_empty();
+    let founded = initialize_unattended(node, cluster_id, |ctx, root_token| {
+        Progress {
+            root_token: root_token.expose().clone(),
+            has_steps,
+            done: Default::default(),
+            trouble: None,
+        }
+        .txn(ctx, 0)
+    });
+    founded
+        .await
+        .map_err(|failure| format!("to found cluster {cluster_id}: {}", failure.messages().concat()))?;
+    tracing::info!(%cluster_id, "founded the cluster");
+    Ok(())
+}
+
+/// Completes a founding that was interrupted after this node had become `own`. Returns whether its vote has done its work.
+pub async fn finish(node: &Arc<Node>, own: PeerIdentity) -> Result<bool, String> {
+    let Some(vote) = Vote::load(&node.config.data_dir)? else { return Ok(true) };
+    if own != (PeerIdentity { cluster_id: vote.cluster_id, node_id: FIRST_NODE_ID }) {
+        return Ok(true);
+    }
+    let Some(cluster) = node.cluster() else { return Ok(false) };
+    // After a power cut the first records may be in the log and not in the state: they must not be made again.
+    let has_log = cluster.raft().raft().is_initialized().await.map_err(|error| error.to_string())?;
+    let deadline = Instant::now() + node.config.request_wait;
+    if !cluster.is_initialized() && has_log && cluster.read_index.catch_up(deadline).await.is_err() {
+        return Ok(false);
+    }
+    if !cluster.is_initialized() {
+        initialize(node, own.cluster_id).await?;
+    }
+    Ok(true)
+}

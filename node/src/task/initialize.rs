@@ -1,0 +1,215 @@
+//! The leader's work for a cluster that has founded itself: the requests of its `initialize` blocks, and its mark.
+//!
+//! Each request goes through the pipeline as a client's does, so it is audited. It has an idempotency key, and is recorded
+//! as done afterwards: whichever leader comes next makes it take effect once. In the end the root token is revoked.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use conclave_faults::failpoint::{Point, hit};
+use conclave_kernel::stored::Stored;
+use conclave_kernel::{Operation, Query};
+use conclave_proto::secret::Secret;
+use conclave_runtime::blocking::run_blocking;
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep};
+
+use crate::cluster::Cluster;
+use crate::config::formation::Step;
+use crate::config::formation::initialize::Evaluated;
+use crate::failure::Failure;
+use crate::formation::mark::Mark;
+use crate::formation::progress::Progress;
+use crate::node::Node;
+use crate::service::{Call, Service};
+
+/// Pause between looks at the record.
+const PAUSE: Duration = Duration::from_millis(100);
+/// Pause after a failure.
+const RETRY: Duration = Duration::from_secs(2);
+/// How often the mark is compared with the cluster.
+const MARK_PERIOD: Duration = Duration::from_secs(60);
+
+/// A request has not succeeded.
+struct Trouble {
+    /// For everybody: without the server's message, which may name what the request has sent.
+    summary: String,
+    message: String,
+}
+
+impl From<Failure> for Trouble {
+    fn from(failure: Failure) -> Self {
+        Self { summary: String::new(), message: failure.messages().concat() }
+    }
+}
+
+pub async fn run(service: Arc<Service>, cluster: Arc<Cluster>) {
+    let mut last_logged = String::new();
+    loop {
+        // Only a new cluster has the record, from its first transaction on.
+        let has_keys = cluster.is_initialized() && !cluster.seal.is_sealed();
+        let outcome = match Progress::load(&cluster) {
+            Ok(None) if has_keys && cluster.read_index.age().is_some() && !cluster.seal.is_sealed() => return,
+            Ok(Some(_)) if cluster.leader() == Some(cluster.node_id) => advance(&service, &cluster).await,
+            Ok(_) => {
+                sleep(PAUSE).await;
+                continue;
+            }
+            Err(error) => Err(Failure::from(error).into()),
+        };
+        if let Err(Trouble { summary, message }) = outcome {
+            let reason = if summary.is_empty() { message } else { format!("{summary}: {message}") };
+            if reason != last_logged {
+                tracing::error!(reason, "the cluster is not initialized yet: this is tried again");
+                last_logged = reason;
+            }
+            sleep(RETRY).await;
+        }
+    }
+}
+
+/// Makes the next request, or finishes.
+async fn advance(service: &Arc<Service>, cluster: &Cluster) -> Result<(), Trouble> {
+    let config = &service.node().config;
+    let waited = config.request_wait;
+    cluster.read_index.catch_up(Instant::now() + waited).await.map_err(|_| Failure::NoLeader { waited })?;
+    let Some(Stored { value: mut progress, revision, .. }) =
+        Progress::load(cluster).map_err(Failure::from)?
+    else {
+        return Ok(());
+    };
+    let steps = &config.formation.steps;
+    let outcome = match steps.iter().find(|step| !progress.done.contains_key(&step.name)) {
+        Some(step) => perform(service, step, &progress).await.map(|kept| {
+            hit(Point::InitializeAnswered);
+            progress.done.insert(step.name.clone(), if step.is_referred_to { kept } else { Value::Null });
+        }),
+        None if steps.is_empty() && progress.has_steps => Err(Trouble {
+            summary: format!("the leader, {}, has no initialize blocks", config.node_name),
+            message: "give all nodes the same configuration".to_owned(),
+        }),
+        None => return finish(service, cluster, &progress, revision).await,
+    };
+    let trouble = outcome.as_ref().err().map(|trouble| trouble.summary.clone());
+    if outcome.is_ok() || trouble != progress.trouble {
+        progress.trouble = trouble;
+        let unsealed = cluster.seal.unsealed().ok_or(Failure::Sealed)?;
+        let txn = cluster.plan(&unsealed, |ctx| progress.txn(ctx, revision)).map_err(Failure::from)?;
+        // After a conflict, the next round goes on from what another leader has recorded.
+        cluster.propose_with_retries(txn).await?;
+    }
+    outcome
+}
+
+/// Returns what later requests can refer to.
+async fn perform(service: &Arc<Service>, step: &Step, progress: &Progress) -> Result<Value, Trouble> {
+    let (name, node) = (step.name.as_str(), service.node_name());
+    let unmade = |message| Trouble {
+        summary: format!("the request {name} cannot be made (see the log of {node})"),
+        message,
+    };
+    let Some(request) = run_blocking(|| step.evaluate(&progress.done)).map_err(unmade)? else {
+        return Ok(Value::Null);
+    };
+    let mut call = call_of(&request, progress).map_err(|failure| unmade(failure.messages().concat()))?;
+    call.headers.idempotency_key = call.changes().then(|| format!("initialize-{:016x}", name_hash(name)));
+    let (status, response) = send(service, call).await;
+    let errors = response["errors"].as_array().into_iter().flatten().filter_map(Value::as_str);
+    let message = errors.collect::<Vec<_>>().join("; ");
+    let is_absent = status == 404 && message.is_empty();
+    // An earlier leader made it: with other files or variables, or at the one route that knows no idempotency key.
+    let was_made = message.contains("Idempotency-Key was used")
+        || request.path.starts_with("sys/audit/") && message.contains("already in use");
+    if status < 300 || is_absent {
+        tracing::info!(name, "made a request of an initialize block");
+        return Ok(json!({ "request": request.kept, "response": response }));
+    }
+    // Trouble of the cluster itself says nothing about the request, so it is never skipped for that.
+    if was_made || request.allows_failure && (status < 500 || status == 502) {
+        tracing::warn!(name, status, error = message, "a request of an initialize block is passed over");
+        return Ok(json!({ "request": request.kept }));
+    }
+    Err(Trouble {
+        summary: format!("the request {name} fails with status {status} (see the log of {node})"),
+        message,
+    })
+}
+
+/// Names may be longer than an idempotency key.
+fn name_hash(name: &str) -> u64 {
+    use sha2::Digest as _;
+    sha2::Sha256::digest(name).iter().take(8).fold(0, |hash, byte| hash << 8 | u64::from(*byte))
+}
+
+fn call_of(request: &Evaluated, progress: &Progress) -> Result<Call, Failure> {
+    let sends_body = matches!(request.operation, Operation::Write | Operation::Patch);
+    let parameter = |(name, value): (&String, &Value)| {
+        (name.clone(), value.as_str().map_or_else(|| value.to_string(), str::to_owned))
+    };
+    let fields = request.data.as_object().into_iter().flatten();
+    let query = Query(fields.filter(|_| !sends_body).map(parameter).collect());
+    let mut call = Call::new(request.operation, request.path.clone(), query, request_id())?;
+    let token = request.token.clone().unwrap_or_else(|| Secret::new(progress.root_token.clone()));
+    call.headers.token = Some(token).filter(|token| !token.expose().is_empty());
+    call.headers.merge_patch = request.operation == Operation::Patch;
+    if sends_body {
+        call.body = request.data.to_string().into();
+    }
+    Ok(call)
+}
+
+fn request_id() -> String {
+    uuid::Builder::from_random_bytes(rand::random()).into_uuid().to_string()
+}
+
+async fn send(service: &Arc<Service>, mut call: Call) -> (u16, Value) {
+    let answer = service.answer(&mut call).await;
+    (
+        answer.status,
+        serde_json::from_slice(&answer.body.into_vault_bytes(&call.request_id)).unwrap_or_default(),
+    )
+}
+
+async fn finish(
+    service: &Arc<Service>,
+    cluster: &Cluster,
+    progress: &Progress,
+    revision: u64,
+) -> Result<(), Trouble> {
+    hit(Point::InitializeFinish);
+    let with_root_token = async |operation, path: &str| {
+        let mut call = Call::new(operation, path.to_owned(), Query::default(), request_id())?;
+        call.headers.token = Some(Secret::new(progress.root_token.clone()));
+        Ok::<_, Failure>(send(service, call).await.0)
+    };
+    let revoked = with_root_token(Operation::Write, "auth/token/revoke-self").await?;
+    // A refusal: an earlier leader has revoked it.
+    if !matches!(revoked, 200..300 | 403) {
+        return Err(Failure::Internal(format!("revoking the root token fails with status {revoked}")).into());
+    }
+    cluster.propose_with_retries(Progress::finish(revision)).await?;
+    tracing::info!("initialized the cluster, and revoked the root token");
+    Ok(())
+}
+
+/// Gives the mark the cluster's CA certificate, and makes it again if it is deleted.
+pub async fn keep_mark(node: Arc<Node>, cluster: Arc<Cluster>) {
+    let Some(name) = &node.config.formation.config_map else { return };
+    let mut last_logged = String::new();
+    loop {
+        if cluster.leader() != Some(cluster.node_id) || cluster.is_cut_off() || !cluster.is_initialized() {
+            sleep(PAUSE).await;
+            continue;
+        }
+        let published = async {
+            let mark = Mark::new(name, &node.config.service_account_dir)?;
+            mark.publish(cluster.cluster_id, node.tls.identity().ca_pem()).await
+        };
+        let reason = published.await.err().unwrap_or_default();
+        if !reason.is_empty() && reason != last_logged {
+            tracing::warn!(reason, "this cluster is not recorded in its ConfigMap");
+        }
+        sleep(if reason.is_empty() { MARK_PERIOD } else { RETRY }).await;
+        last_logged = reason;
+    }
+}
