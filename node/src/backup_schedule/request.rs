@@ -4,10 +4,12 @@
 use std::io;
 use std::time::Duration;
 
-use conclave_core::backup_schedule::{Keys, S3};
+use conclave_cloud::aws::{Chain, Credentials, Options};
+use conclave_cloud::http::authority;
+use conclave_cloud::{ErrorKind, Variables};
+use conclave_core::backup_schedule::S3;
 use conclave_drivers::outbound::{ANSWER_BYTES_MAX, HttpResponse, Outbound, OutboundError, Settings, Trust};
-use conclave_proto::aws_signature::{self, Header, Key, Scope, Unsigned, encode};
-use conclave_runtime::clock::wall_clock_ms;
+use conclave_proto::aws_signature::{self, Header, Scope, Unsigned, encode};
 use reqwest::Method;
 use reqwest::header::{HeaderMap, HeaderName, HeaderValue};
 use tokio::runtime::Handle;
@@ -23,14 +25,13 @@ const ATTEMPTS_MAX: u32 = 3;
 const PAUSE: Duration = Duration::from_secs(1);
 /// Longest code of an error that is repeated, in bytes.
 const CODE_BYTES_MAX: usize = 64;
-const ENVIRONMENT: [&str; 3] = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"];
 
 /// A bucket, and the credentials to ask it with.
 pub struct Bucket {
     /// Without a slash at its end.
     url: Url,
     region: String,
-    keys: Keys,
+    chain: Chain,
     outbound: Outbound,
     slow_outbound: Outbound,
     runtime: Handle,
@@ -63,14 +64,18 @@ impl Bucket {
         };
         let outbound = Outbound::new(&Settings { trust, limit: LIMIT, redirects_max: 0 })?;
         let slow_outbound = Outbound::new(&Settings { trust, limit: SLOW_LIMIT, redirects_max: 0 })?;
-        let keys = settings.keys.clone().or_else(|| keys_of(|name| std::env::var(name).ok()));
-        let keys = keys.ok_or_else(|| {
-            io::Error::other(
-                "there are no credentials for the bucket: set aws_access_key_id and aws_secret_access_key, or \
-                 AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY in the environment of each node",
-            )
+        let keys = settings.keys.as_ref().map(|keys| {
+            Credentials::new(keys.id.clone(), keys.secret.clone(), Some(keys.session_token.clone()))
+        });
+        let chain = Chain::new(Options { keys, ..Options::default() }, Variables::of_process());
+        runtime.block_on(chain.credentials()).map_err(|error| match error.kind {
+            ErrorKind::Missing => io::Error::other(format!(
+                "there are no credentials for the bucket: set aws_access_key_id and aws_secret_access_key, since this \
+                 node has {error}"
+            )),
+            _ => io::Error::other(format!("there are no credentials for the bucket: {error}")),
         })?;
-        Ok(Self { url, region: settings.region.clone(), keys, outbound, slow_outbound, runtime })
+        Ok(Self { url, region: settings.region.clone(), chain, outbound, slow_outbound, runtime })
     }
 
     /// Sends the request until the store answers with a success.
@@ -114,13 +119,8 @@ impl Bucket {
         let body_sha256 = aws_signature::hash(request.body);
         let mut headers = request.headers.to_vec();
         headers.push(("x-amz-content-sha256", &body_sha256));
-        if !self.keys.session_token.is_empty() {
-            headers.push(("x-amz-security-token", &self.keys.session_token));
-        }
-        let host = self.url.host_str().unwrap_or_default();
-        let host = self.url.port().map_or_else(|| host.to_owned(), |port| format!("{host}:{port}"));
-        let key = Key { id: &self.keys.id, secret: &self.keys.secret };
-        let scope = Scope { service: SERVICE, region: &self.region, host: &host };
+        let host = authority(&self.url);
+        let scope = Scope { service: SERVICE, region: &self.region, host };
         let unsigned = Unsigned {
             method: method.as_str(),
             path: &path,
@@ -128,9 +128,10 @@ impl Bucket {
             headers: &headers,
             body_sha256: &body_sha256,
         };
-        let signed = aws_signature::sign(&key, scope, unsigned, wall_clock_ms());
-        let headers = header_map(&signed.ok_or_else(|| unusable("a request of this time"))?);
-        let headers = headers.ok_or_else(|| unusable("a header"))?;
+        // For each request: a large backup may outlast temporary credentials.
+        let credentials = self.runtime.block_on(self.chain.credentials());
+        let credentials = credentials.map_err(|error| OutboundError::Setup(error.to_string()))?;
+        let headers = header_map(&credentials.sign(scope, unsigned)).ok_or_else(|| unusable("a header"))?;
         let url =
             format!("{}://{host}{path}{}{query}", self.url.scheme(), if query.is_empty() { "" } else { "?" });
         let answer_bytes_max = request.answer_bytes_max.max(ANSWER_BYTES_MAX);
@@ -143,12 +144,6 @@ impl Bucket {
         }
         Ok(response)
     }
-}
-
-/// The usual variables; an empty one counts as unset.
-fn keys_of(variable: impl Fn(&str) -> Option<String>) -> Option<Keys> {
-    let [id, secret, session_token] = ENVIRONMENT.map(|name| variable(name).unwrap_or_default());
-    (!id.is_empty() && !secret.is_empty()).then_some(Keys { id, secret, session_token })
 }
 
 fn header_map(signed: &[Header]) -> Option<HeaderMap> {
@@ -209,19 +204,6 @@ pub fn texts(xml: &[u8], name: &str) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn the_usual_variables_count_if_both_are_set() {
-        let keys = |id: &str, secret: &str| {
-            keys_of(|name| match name {
-                "AWS_ACCESS_KEY_ID" => Some(id.to_owned()),
-                "AWS_SECRET_ACCESS_KEY" => Some(secret.to_owned()),
-                _ => None,
-            })
-        };
-        assert_eq!(keys("a", "b").unwrap().id, "a");
-        assert!(keys("a", "").is_none() && keys("", "b").is_none());
-    }
 
     #[test]
     fn a_refusal_says_what_to_do_and_repeats_nothing_secret() {

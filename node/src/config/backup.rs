@@ -72,8 +72,8 @@ settings! {
     aws_s3_kms_key: "backup-aws-s3-kms-key", "CONCLAVE_BACKUP_AWS_S3_KMS_KEY";
     /// Certificate authorities (PEM) to trust for the store [default: those of the system].
     aws_s3_ca_certificate: "backup-aws-s3-ca-certificate", "CONCLAVE_BACKUP_AWS_S3_CA_CERTIFICATE";
-    /// Access key ID for the bucket [default: AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and
-    /// AWS_SESSION_TOKEN].
+    /// Access key ID for the bucket [default: the node's own credentials: AWS_ACCESS_KEY_ID, a web identity, a profile,
+    /// or the container's or instance's role].
     aws_access_key_id: "backup-aws-access-key-id", "CONCLAVE_BACKUP_AWS_ACCESS_KEY_ID", hide_env_values = true;
     /// Secret access key.
     aws_secret_access_key: "backup-aws-secret-access-key", "CONCLAVE_BACKUP_AWS_SECRET_ACCESS_KEY", hide_env_values = true;

@@ -31,7 +31,12 @@ impl Shell {
     /// The exit code, the output, and what it has written to standard error.
     fn try_run(&self, line: &str) -> (i32, String, String) {
         let mut command = Command::new("/bin/sh");
-        command.args(["-c", line]).env_clear().envs(self.variables.clone()).stdin(Stdio::null());
+        command
+            .args(["-c", line])
+            .env_clear()
+            .envs(crate::harness::NO_METADATA)
+            .envs(self.variables.clone())
+            .stdin(Stdio::null());
         let output = command.output().unwrap();
         let text = |bytes| String::from_utf8(bytes).unwrap();
         (output.status.code().unwrap(), text(output.stdout), text(output.stderr))
@@ -254,7 +259,7 @@ fn check(folder: &Path, text: &str) -> (String, String) {
     fs::write(folder.join("conclave.toml"), text).unwrap();
     let mut command = Command::new(CONCLAVE);
     command.args(["server", "--check", "--format=json", "--config", "conclave.toml"]);
-    let output = command.current_dir(folder).env_clear().output().unwrap();
+    let output = command.current_dir(folder).env_clear().envs(crate::harness::NO_METADATA).output().unwrap();
     let verdict: Value = serde_json::from_slice(&output.stdout).unwrap();
     assert_eq!(output.status.code(), Some(if verdict["errors"] == json!([]) { 0 } else { 2 }), "{verdict}");
     (verdict["errors"].to_string(), verdict["warnings"].to_string())

@@ -17,6 +17,12 @@ use tokio_rustls::client::TlsStream;
 
 /// The program under test.
 pub const CONCLAVE: &str = env!("CARGO_BIN_EXE_conclave");
+/// For a cleared environment: as `deploy/isolate` does, these keep a program from a cloud's metadata service.
+pub const NO_METADATA: [(&str, &str); 3] = [
+    ("AWS_EC2_METADATA_DISABLED", "true"),
+    ("GCE_METADATA_HOST", "127.0.0.1:1"),
+    ("AZURE_POD_IDENTITY_AUTHORITY_HOST", "http://127.0.0.1:1"),
+];
 /// Longest wait for an expected event on a busy machine.
 pub const PATIENCE: Duration = Duration::from_secs(60);
 

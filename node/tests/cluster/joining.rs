@@ -14,7 +14,13 @@ async fn token(cluster: &Cluster) -> String {
 
 /// Runs the program with these variables and no others that it reads.
 fn run(arguments: &[&str], variables: &[(&str, &str)]) -> Output {
-    Command::new(CONCLAVE).args(arguments).env_clear().envs(variables.iter().copied()).output().unwrap()
+    Command::new(CONCLAVE)
+        .args(arguments)
+        .env_clear()
+        .envs(crate::harness::NO_METADATA)
+        .envs(variables.iter().copied())
+        .output()
+        .unwrap()
 }
 
 fn text(output: &Output) -> String {

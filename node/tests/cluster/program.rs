@@ -44,6 +44,7 @@ impl<'a> Person<'a> {
         command
             .args(line.split(' '))
             .env_clear()
+            .envs(crate::harness::NO_METADATA)
             .env("HOME", self.home.path())
             .env("CONCLAVE_ADDR", &self.cluster.nodes[node].api_addr)
             .env("CONCLAVE_CACERT", self.cluster.ca_cert())

@@ -34,7 +34,12 @@ impl Shell {
     /// Returns the exit code, and the output followed by the errors.
     async fn spawn(&self, program: &[&str], input: &str) -> (Option<i32>, String) {
         let mut command = Command::new(program[0]);
-        command.args(&program[1..]).env_clear().envs(self.variables.clone()).current_dir(self.folder.path());
+        command
+            .args(&program[1..])
+            .env_clear()
+            .envs(crate::harness::NO_METADATA)
+            .envs(self.variables.clone())
+            .current_dir(self.folder.path());
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
         let mut child = command.spawn().unwrap();
         child.stdin.take().unwrap().write_all(input.as_bytes()).await.unwrap();

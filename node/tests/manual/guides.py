@@ -131,6 +131,8 @@ def new_sandbox() -> Iterator[Sandbox]:
         (folder / ".bin").mkdir()
         (folder / ".bin/conclave").symlink_to(Path(os.environ["CONCLAVE"]).resolve())
         environment = {"PATH": f"{folder}/.bin:{os.environ['PATH']}", "HOME": name, "LC_ALL": "C.UTF-8"}
+        environment |= {"AWS_EC2_METADATA_DISABLED": "true", "GCE_METADATA_HOST": "127.0.0.1:1",
+                        "AZURE_POD_IDENTITY_AUTHORITY_HOST": "http://127.0.0.1:1"}
         # The usual ports may be those of a developer's own cluster.
         sandbox = Sandbox(folder, environment, cleanup, {"conclave dev --detach": "conclave dev --base-port 0 --detach"})
         cleanup.callback(stop_cluster, sandbox)

@@ -37,7 +37,7 @@ class Run:
 
     def start(self, words: list[str], variables: dict[str, str]) -> None:
         """Without a terminal, as a service."""
-        variables = {"PATH": os.environ["PATH"], "HOME": str(self.folder), **variables}
+        variables = {"PATH": os.environ["PATH"], "HOME": str(self.folder), "AWS_EC2_METADATA_DISABLED": "true", **variables}
         with (self.folder / "log").open("wb") as log:
             self.process = subprocess.Popen(words, cwd=self.folder, env=variables, stdin=subprocess.DEVNULL, stdout=log, stderr=log,
                                             start_new_session=True)

@@ -34,7 +34,7 @@ FOLDER = tempfile.TemporaryDirectory(prefix="conclave-recovering-")
 ROOT = pathlib.Path(FOLDER.name)
 ENVIRONMENT = {
     "PATH": os.environ["PATH"], "HOME": str(ROOT), "VAULT_ADDR": ",".join(node["api_addr"] for node in NODES),
-    "VAULT_CACERT_BYTES": pathlib.Path(CA_CERT).read_text(),
+    "VAULT_CACERT_BYTES": pathlib.Path(CA_CERT).read_text(), "AWS_EC2_METADATA_DISABLED": "true",
 }
 SHOP = '{{ with secret "secret/shop" }}{{ .Data.data.value }}{{ end }}'
 CARD = '{{ with secret "secret/pay/card" }}{{ .Data.data.value }}{{ end }}'

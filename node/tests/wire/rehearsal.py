@@ -33,7 +33,7 @@ LOOKS_S = 3
 def typed(line: str, folder: str, **variables: str) -> str:
     """Runs a command of the manual, without production's address or token."""
     program = os.path.dirname(os.environ["CONCLAVE"])
-    environment = {"PATH": f"{program}:{os.environ['PATH']}", "HOME": folder, **variables}
+    environment = {"PATH": f"{program}:{os.environ['PATH']}", "HOME": folder, "AWS_EC2_METADATA_DISABLED": "true", **variables}
     done = subprocess.run(["bash", "-c", line], cwd=folder, env=environment, capture_output=True, text=True, timeout=120, check=False)
     equal(done.returncode, 0, f"{line}: {done.stdout}{done.stderr}")
     return done.stdout + done.stderr

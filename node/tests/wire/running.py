@@ -106,7 +106,8 @@ def as_documented():
         equal(command[-1], "/usr/bin/shop", "the program of the example")
         command = [os.environ["CONCLAVE"], *command[1:-1], "sh", "-c", 'echo "$other"; exec sleep 1000']
         variables = {**variables, "CONCLAVE_TOKEN": TOKEN, "CONCLAVE_ADDR": VARIABLES["BAO_ADDR"], "XDG_CACHE_HOME": VARIABLES["XDG_CACHE_HOME"]}
-        process = subprocess.Popen(command, env={"PATH": os.environ["PATH"], "CONCLAVE_CACERT": CA_CERT or "", **variables}, stdout=subprocess.PIPE, text=True)
+        process = subprocess.Popen(command, env={"PATH": os.environ["PATH"], "CONCLAVE_CACERT": CA_CERT or "", "AWS_EC2_METADATA_DISABLED": "true", **variables},
+                                   stdout=subprocess.PIPE, text=True)
         equal(process.stdout.readline(), "documented\n", "the program has its secret")
         process.terminate()
         process.wait(timeout=30)

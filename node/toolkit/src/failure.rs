@@ -123,6 +123,16 @@ impl fmt::Display for Failure {
     }
 }
 
+/// A failure that may pass counts as a refusal, so that an agent tries again.
+impl From<conclave_cloud::Error> for Failure {
+    fn from(error: conclave_cloud::Error) -> Self {
+        match error.kind {
+            conclave_cloud::ErrorKind::Failed => Self::refused(error.to_string()),
+            _ => Self::usage(error.to_string()),
+        }
+    }
+}
+
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
         let Some(refusal) = error.refusal() else {

@@ -8,6 +8,13 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 use rustix::process::{Pid, Signal, kill_process};
 
+/// These keep a program from a cloud's metadata service.
+const NO_METADATA: [(&str, &str); 3] = [
+    ("AWS_EC2_METADATA_DISABLED", "true"),
+    ("GCE_METADATA_HOST", "127.0.0.1:1"),
+    ("AZURE_POD_IDENTITY_AUTHORITY_HOST", "http://127.0.0.1:1"),
+];
+
 /// Longest wait for a killed process to be gone.
 const GONE: Duration = Duration::from_secs(15);
 const POLL: Duration = Duration::from_millis(2);
@@ -22,6 +29,7 @@ impl Process {
     pub fn start(mut command: Command, log: &PathBuf) -> anyhow::Result<Self> {
         let output = OpenOptions::new().create(true).append(true).open(log)?;
         let child = command
+            .envs(NO_METADATA)
             .stdin(Stdio::null())
             .stdout(output.try_clone()?)
             .stderr(output)

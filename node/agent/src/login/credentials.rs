@@ -206,7 +206,7 @@ impl<'c> Credentials<'c> {
             session_token: option("session_token"),
         };
         let mount = self.method.mount.strip_prefix("auth/").unwrap_or(&self.method.mount);
-        aws_login::request(mount, options, |name| std::env::var(name).ok()).await
+        aws_login::request(mount, options).await
     }
 }
 

@@ -127,6 +127,7 @@ fn settings(folder: &Path) -> List {
             .args(["server", "--config"])
             .arg(file)
             .env_clear()
+            .envs(crate::harness::NO_METADATA)
             .output()
             .expect("it runs");
         let answer = String::from_utf8(output.stderr).expect("text");

@@ -47,8 +47,8 @@ Methods and their data:
   kubernetes  role= jwt=
   oidc        role= port=8250 listenaddress=127.0.0.1 callbackhost=localhost callbackport= callbackmethod=http
               skip_browser=false: logs in with a browser, which returns to this machine
-  aws         role= header_value= region=us-east-1 (auto: from AWS_REGION), signed with AWS_ACCESS_KEY_ID,
-              AWS_SECRET_ACCESS_KEY and AWS_SESSION_TOKEN
+  aws         role= header_value= region=us-east-1 (auto: from AWS_REGION), signed with AWS_ACCESS_KEY_ID and
+              AWS_SECRET_ACCESS_KEY, or a web identity, a profile, or the container's or instance's role
 All but token also take mount= (same as --path) and passcode=, the code of a second factor.";
 
 #[derive(Args)]
@@ -185,7 +185,7 @@ async fn by_aws(mount: &str, mut options: Options) -> Result<Request, Failure> {
         names.map(|name| options.text(name));
     let settings =
         aws_login::Options { role, header_value, region, access_key_id, secret_access_key, session_token };
-    aws_login::request(mount, settings, |name| std::env::var(name).ok()).await
+    aws_login::request(mount, settings).await
 }
 
 fn read_hidden(prompt: &str) -> Result<String, Failure> {

@@ -1,0 +1,169 @@
+//! Azure's access tokens: by an application's client secret, a workload identity, or a managed identity.
+
+use conclave_proto::secret::Secret;
+
+use crate::cache::{Cache, Expiring, access_token};
+use crate::http::{Request, below, plain_url, secure_url};
+use crate::{Error, Variables, read_file};
+
+const TOKEN_FILE: &str = "AZURE_FEDERATED_TOKEN_FILE";
+
+type Token = Expiring<Secret<String>>;
+
+/// One of Azure's clouds.
+#[derive(Debug, Clone, Copy)]
+pub struct Cloud {
+    authority: &'static str,
+    /// The domain of its key vaults.
+    pub vault_domain: &'static str,
+}
+
+impl Cloud {
+    pub const PUBLIC: Self =
+        Self { authority: "https://login.microsoftonline.com", vault_domain: "vault.azure.net" };
+
+    /// By the names of Azure's libraries, such as `AzurePublicCloud`.
+    pub fn named(name: &str) -> Option<Self> {
+        let (authority, vault_domain) = match name.to_ascii_lowercase().as_str() {
+            "azurepubliccloud" | "azurecloud" => return Some(Self::PUBLIC),
+            "azureusgovernmentcloud" | "azureusgovernment" => {
+                ("https://login.microsoftonline.us", "vault.usgovcloudapi.net")
+            }
+            "azurechinacloud" => ("https://login.chinacloudapi.cn", "vault.azure.cn"),
+            _ => return None,
+        };
+        Some(Self { authority, vault_domain })
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Method {
+    ClientSecret,
+    WorkloadIdentity,
+    ManagedIdentity,
+}
+
+/// What a caller's own settings say. They come before the environment.
+pub struct Options {
+    pub cloud: Cloud,
+    /// What the token is for, such as `https://vault.azure.net`.
+    pub resource: String,
+    /// Without one, the first that is configured is used.
+    pub method: Option<Method>,
+    pub tenant_id: Option<String>,
+    pub client_id: Option<String>,
+    pub client_secret: Option<Secret<String>>,
+    /// Names a managed identity, instead of `client_id`.
+    pub resource_id: Option<String>,
+}
+
+pub struct Chain {
+    options: Options,
+    variables: Variables,
+    cache: Cache<Secret<String>>,
+}
+
+impl Chain {
+    pub fn new(mut options: Options, variables: Variables) -> Self {
+        options.tenant_id = options.tenant_id.or_else(|| variables.get("AZURE_TENANT_ID"));
+        options.client_id = options.client_id.or_else(|| variables.get("AZURE_CLIENT_ID"));
+        options.client_secret =
+            options.client_secret.or_else(|| variables.get("AZURE_CLIENT_SECRET").map(Secret::new));
+        Self { options, variables, cache: Cache::default() }
+    }
+
+    pub async fn token(&self) -> Result<Secret<String>, Error> {
+        self.cache.get(Box::pin(self.fetch())).await
+    }
+
+    /// Drops a token that a service has refused, so that the next call fetches another.
+    pub async fn forget(&self) {
+        self.cache.forget().await;
+    }
+
+    async fn fetch(&self) -> Result<Token, Error> {
+        match (self.options.method, &self.options.client_secret, self.variables.get(TOKEN_FILE)) {
+            (None | Some(Method::ClientSecret), Some(secret), _) => {
+                self.of_application(&[("client_secret", secret.expose())]).await
+            }
+            (None | Some(Method::WorkloadIdentity), _, Some(file)) => {
+                let assertion = read_file(TOKEN_FILE, file).await?;
+                let kind =
+                    ("client_assertion_type", "urn:ietf:params:oauth:client-assertion-type:jwt-bearer");
+                self.of_application(&[kind, ("client_assertion", assertion.expose())]).await
+            }
+            (None | Some(Method::ManagedIdentity), ..) => self.of_managed_identity().await,
+            (Some(Method::ClientSecret), ..) => {
+                Err(Error::invalid("set client_secret or AZURE_CLIENT_SECRET"))
+            }
+            (Some(Method::WorkloadIdentity), ..) => Err(Error::invalid(format!(
+                "{TOKEN_FILE} is not set: give the pod the label azure.workload.identity/use"
+            ))),
+        }
+    }
+
+    async fn of_application(&self, proof: &[(&str, &str)]) -> Result<Token, Error> {
+        let Options { tenant_id: Some(tenant), client_id: Some(client), cloud, resource, .. } = &self.options
+        else {
+            return Err(Error::invalid(
+                "Azure's credentials are incomplete: set AZURE_TENANT_ID and AZURE_CLIENT_ID",
+            ));
+        };
+        let setting = "AZURE_AUTHORITY_HOST";
+        let authority =
+            secure_url(setting, self.variables.get(setting).as_deref().unwrap_or(cloud.authority))?;
+        let scope = format!("{resource}/.default");
+        let mut fields = vec![("grant_type", "client_credentials"), ("client_id", client), ("scope", &scope)];
+        fields.extend(proof);
+        let url = below(&authority, [tenant, "oauth2", "v2.0", "token"]);
+        let answer = Request::form("Microsoft Entra ID", url, &fields).send().await?;
+        // Microsoft's documents explain errors by this number.
+        match answer.text("/error_codes/0") {
+            Some(number) => Err(answer.without("access token", Some(format!("AADSTS{number}")))),
+            None => access_token(&answer),
+        }
+    }
+
+    async fn of_managed_identity(&self) -> Result<Token, Error> {
+        let variables = &self.variables;
+        // App Service and Container Apps have an endpoint of their own.
+        let own = variables.get("IDENTITY_ENDPOINT").zip(variables.get("IDENTITY_HEADER"));
+        let (mut url, version, by_resource, (header, value)) = match &own {
+            Some((url, secret)) => (
+                plain_url("IDENTITY_ENDPOINT", url)?,
+                "2019-08-01",
+                "mi_res_id",
+                ("x-identity-header", secret.as_str()),
+            ),
+            None => {
+                let setting = "AZURE_POD_IDENTITY_AUTHORITY_HOST";
+                let base = plain_url(
+                    setting,
+                    variables.get(setting).as_deref().unwrap_or("http://169.254.169.254"),
+                )?;
+                (
+                    below(&base, ["metadata", "identity", "oauth2", "token"]),
+                    "2018-02-01",
+                    "msi_res_id",
+                    ("metadata", "true"),
+                )
+            }
+        };
+        let Options { resource, resource_id, client_id, .. } = &self.options;
+        let identity = resource_id
+            .as_ref()
+            .map(|id| (by_resource, id))
+            .or(client_id.as_ref().map(|id| ("client_id", id)));
+        url.query_pairs_mut()
+            .append_pair("api-version", version)
+            .append_pair("resource", resource)
+            .extend_pairs(identity);
+        let request = Request::get("Azure's metadata service", url).for_metadata().header(header, value);
+        request.send().await.and_then(|answer| access_token(&answer)).map_err(|error| {
+            Error::missing(format!(
+                "no Azure credentials: set AZURE_TENANT_ID, AZURE_CLIENT_ID, and AZURE_CLIENT_SECRET or {TOKEN_FILE}. \
+                 Also tried: a managed identity ({error})"
+            ))
+        })
+    }
+}

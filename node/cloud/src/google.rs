@@ -1,0 +1,201 @@
+//! Google Cloud's access tokens, from its Application Default Credentials: a credentials file, or the metadata server.
+
+use std::path::PathBuf;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use conclave_proto::secret::Secret;
+use ring::signature::{RSA_PKCS1_SHA256, RsaKeyPair};
+use rustls_pki_types::PrivateKeyDer;
+use rustls_pki_types::pem::PemObject as _;
+use serde_json::{Value, json};
+
+use crate::cache::{Cache, Expiring, access_token, now_s, time};
+use crate::http::{Request, plain_url, secure_url};
+use crate::{Error, Variables, read_file};
+
+const SERVER: &str = "Google's token service";
+const SCOPE: &str = "https://www.googleapis.com/auth/cloud-platform";
+const TOKEN_URI: &str = "https://oauth2.googleapis.com/token";
+const FILE_VARIABLE: &str = "GOOGLE_APPLICATION_CREDENTIALS";
+const GCLOUD_FILE: &str = ".config/gcloud/application_default_credentials.json";
+
+type Token = Expiring<Secret<String>>;
+
+pub struct Chain {
+    given: Option<Secret<String>>,
+    variables: Variables,
+    cache: Cache<Secret<String>>,
+}
+
+impl Chain {
+    /// `given`: the path of a credentials file, or its JSON.
+    pub fn new(given: Option<Secret<String>>, variables: Variables) -> Self {
+        Self { given, variables, cache: Cache::default() }
+    }
+
+    pub async fn token(&self) -> Result<Secret<String>, Error> {
+        self.cache.get(Box::pin(self.fetch())).await
+    }
+
+    /// Drops a token that a service has refused, so that the next call fetches another.
+    pub async fn forget(&self) {
+        self.cache.forget().await;
+    }
+
+    async fn fetch(&self) -> Result<Token, Error> {
+        let text = if let Some(given) = &self.given {
+            match given.expose() {
+                json if json.trim_start().starts_with('{') => given.clone(),
+                // Without the path: it may be a key that was pasted in another form.
+                path => read_file("", path).await.map_err(|_| {
+                    Error::failed(
+                        "Google's `credentials` are neither JSON nor the path of a file that can be read",
+                    )
+                })?,
+            }
+        } else if let Some(path) = self.variables.get(FILE_VARIABLE) {
+            read_file(FILE_VARIABLE, path).await?
+        } else if let Some(path) =
+            self.variables.get("HOME").map(|home| PathBuf::from(home).join(GCLOUD_FILE))
+            && tokio::fs::try_exists(&path).await.unwrap_or(false)
+        {
+            read_file("gcloud's file", path).await?
+        } else {
+            return self.of_metadata().await;
+        };
+        let file = serde_json::from_str(text.expose());
+        let file = File(file.map_err(|_| Error::invalid("Google's credentials file is not valid JSON"))?);
+        match file.text("/type")? {
+            "service_account" => file.service_account().await,
+            "external_account" => file.external_account().await,
+            "authorized_user" => file.authorized_user().await,
+            _ => Err(Error::invalid(
+                "Google's credentials file must be of the type service_account, external_account or authorized_user",
+            )),
+        }
+    }
+
+    async fn of_metadata(&self) -> Result<Token, Error> {
+        let setting = "GCE_METADATA_HOST";
+        let host = self.variables.get(setting).unwrap_or_else(|| "169.254.169.254".to_owned());
+        let url = plain_url(
+            setting,
+            &format!("http://{host}/computeMetadata/v1/instance/service-accounts/default/token"),
+        )?;
+        let request =
+            Request::get("Google's metadata server", url).for_metadata().header("metadata-flavor", "Google");
+        request.send().await.and_then(|answer| access_token(&answer)).map_err(|error| {
+            Error::missing(format!(
+                "no Google credentials: set {FILE_VARIABLE}, or give the machine or pod a service account. Also tried: \
+                 ~/{GCLOUD_FILE}; the metadata server ({error})"
+            ))
+        })
+    }
+}
+
+/// A credentials file.
+struct File(Value);
+
+impl File {
+    fn text(&self, pointer: &str) -> Result<&str, Error> {
+        let text = self.0.pointer(pointer).and_then(Value::as_str);
+        text.ok_or_else(|| Error::invalid(format!("Google's credentials file has no {}", &pointer[1..])))
+    }
+
+    fn token_uri(&self) -> &str {
+        self.text("/token_uri").unwrap_or(TOKEN_URI)
+    }
+
+    /// RFC 7523: an assertion that is signed with the account's key.
+    async fn service_account(&self) -> Result<Token, Error> {
+        let unusable = || Error::invalid("the private_key of Google's credentials file is no RSA key in PEM");
+        let key = match PrivateKeyDer::from_pem_slice(self.text("/private_key")?.as_bytes()) {
+            Ok(PrivateKeyDer::Pkcs8(der)) => RsaKeyPair::from_pkcs8(der.secret_pkcs8_der()).ok(),
+            Ok(PrivateKeyDer::Pkcs1(der)) => RsaKeyPair::from_der(der.secret_pkcs1_der()).ok(),
+            _ => None,
+        };
+        let (key, now) = (key.ok_or_else(unusable)?, now_s());
+        let header =
+            json!({ "alg": "RS256", "typ": "JWT", "kid": self.text("/private_key_id").unwrap_or_default() });
+        let account = self.text("/client_email")?;
+        // A clock that is a little ahead would make an assertion from the future.
+        let claims = json!({ "iss": account, "scope": SCOPE, "aud": self.token_uri(), "iat": now - 10, "exp": now + 600 });
+        let signed = [header, claims].map(|part| URL_SAFE_NO_PAD.encode(part.to_string())).join(".");
+        let mut signature = vec![0; key.public().modulus_len()];
+        let random = ring::rand::SystemRandom::new();
+        key.sign(&RSA_PKCS1_SHA256, &random, signed.as_bytes(), &mut signature).map_err(|_| unusable())?;
+        let assertion = format!("{signed}.{}", URL_SAFE_NO_PAD.encode(signature));
+        let fields =
+            [("grant_type", "urn:ietf:params:oauth:grant-type:jwt-bearer"), ("assertion", &assertion)];
+        exchange("token_uri", self.token_uri(), &fields).await
+    }
+
+    async fn authorized_user(&self) -> Result<Token, Error> {
+        let fields = [
+            ("grant_type", "refresh_token"),
+            ("client_id", self.text("/client_id")?),
+            ("client_secret", self.text("/client_secret")?),
+            ("refresh_token", self.text("/refresh_token")?),
+        ];
+        exchange("token_uri", self.token_uri(), &fields).await
+    }
+
+    /// Workload identity federation (RFC 8693), with a token from a file.
+    async fn external_account(&self) -> Result<Token, Error> {
+        let path = self.text("/credential_source/file").map_err(|_| {
+            Error::invalid(
+                "of Google's external accounts, only those whose credential_source is a file are supported",
+            )
+        })?;
+        let mut subject = read_file("credential_source.file", path).await?;
+        if let Ok(field) = self.text("/credential_source/format/subject_token_field_name") {
+            let fields: Value = serde_json::from_str(subject.expose()).unwrap_or_default();
+            let token = fields[field]
+                .as_str()
+                .ok_or_else(|| Error::failed(format!("{path} has no field {field}")))?;
+            subject = Secret::new(token.to_owned());
+        }
+        let fields = [
+            ("grant_type", "urn:ietf:params:oauth:grant-type:token-exchange"),
+            ("requested_token_type", "urn:ietf:params:oauth:token-type:access_token"),
+            ("scope", SCOPE),
+            ("audience", self.text("/audience")?),
+            ("subject_token_type", self.text("/subject_token_type")?),
+            ("subject_token", subject.expose()),
+        ];
+        let federated = exchange("token_url", self.text("/token_url")?, &fields).await?;
+        let Ok(url) = self.text("/service_account_impersonation_url") else { return Ok(federated) };
+        let url = secure_url("service_account_impersonation_url", url)?;
+        let request = Request::json("Google's IAM", url, &json!({ "scope": [SCOPE] }));
+        let answer = request.bearer(federated.0.expose()).send().await?;
+        match answer.text("/accessToken").filter(|_| answer.is_success()) {
+            Some(token) => Ok((Secret::new(token), time(answer.text("/expireTime")))),
+            None => Err(answer.without("token of the service account", answer.text("/error/status"))),
+        }
+    }
+}
+
+async fn exchange(setting: &str, url: &str, fields: &[(&str, &str)]) -> Result<Token, Error> {
+    access_token(&Request::form(SERVER, secure_url(setting, url)?, fields).send().await?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn unusable_credentials_are_refused_without_being_repeated() {
+        for (given, expected) in [
+            ("canary", "neither JSON nor the path"),
+            ("{canary", "not valid JSON"),
+            (r#"{"type": "canary"}"#, "must be of the type"),
+            (r#"{"type": "service_account", "private_key": "canary"}"#, "no RSA key"),
+            (r#"{"type": "external_account", "credential_source": {"executable": "canary"}}"#, "is a file"),
+        ] {
+            let chain = Chain::new(Some(Secret::new(given.to_owned())), Variables::only(&[]));
+            let message = chain.token().await.unwrap_err().to_string();
+            assert!(message.contains(expected) && !message.contains("canary"), "{message}");
+        }
+    }
+}

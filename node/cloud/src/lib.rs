@@ -1,0 +1,114 @@
+//! Credentials of AWS, Google Cloud and Azure, found where their own libraries look for them.
+//!
+//! ```text
+//! aws, google, azure:  a `Chain` each: the first source that is configured gives the credentials, or the error
+//! cache:               keeps temporary credentials, and replaces them before they expire
+//! http:                the requests: bounded in time and bytes, and never redirected
+//! ```
+//!
+//! A source that is configured and fails ends the search: the next one would be another identity. No error contains a secret.
+
+pub mod aws;
+pub mod azure;
+mod cache;
+pub mod google;
+pub mod http;
+
+use std::fmt;
+use std::path::Path;
+use std::sync::Arc;
+
+use conclave_proto::secret::Secret;
+use tokio::io::AsyncReadExt as _;
+use zeroize::Zeroizing;
+
+const FILE_BYTES_MAX: u64 = 1024 * 1024;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ErrorKind {
+    /// No source has credentials. The message lists what was tried.
+    Missing,
+    /// A setting or variable is invalid.
+    Invalid,
+    /// A file or a server failed: another attempt may succeed.
+    Failed,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Error {
+    pub kind: ErrorKind,
+    message: String,
+}
+
+impl Error {
+    fn missing(message: impl Into<String>) -> Self {
+        Self { kind: ErrorKind::Missing, message: message.into() }
+    }
+
+    fn invalid(message: impl Into<String>) -> Self {
+        Self { kind: ErrorKind::Invalid, message: message.into() }
+    }
+
+    fn failed(message: impl Into<String>) -> Self {
+        Self { kind: ErrorKind::Failed, message: message.into() }
+    }
+}
+
+impl fmt::Display for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.message)
+    }
+}
+
+impl std::error::Error for Error {}
+
+type Lookup = dyn Fn(&str) -> Option<String> + Send + Sync;
+
+/// Environment variables. An empty one counts as unset.
+#[derive(Clone)]
+pub struct Variables(Arc<Lookup>);
+
+impl Variables {
+    pub fn of_process() -> Self {
+        Self(Arc::new(|name| std::env::var(name).ok()))
+    }
+
+    /// Only these. Metadata services are off or at a closed local port, unless `pairs` names them.
+    pub fn only(pairs: &[(&str, &str)]) -> Self {
+        let local = [
+            ("AWS_EC2_METADATA_DISABLED", "true"),
+            ("GCE_METADATA_HOST", "127.0.0.1:1"),
+            ("AZURE_POD_IDENTITY_AUTHORITY_HOST", "http://127.0.0.1:1"),
+        ];
+        let pairs: Vec<_> = pairs
+            .iter()
+            .chain(&local)
+            .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
+            .collect();
+        Self(Arc::new(move |wanted| {
+            pairs.iter().find(|(name, _)| name == wanted).map(|(_, value)| value.clone())
+        }))
+    }
+
+    pub fn get(&self, name: &str) -> Option<String> {
+        Some(self.0(name)?.trim().to_owned()).filter(|value| !value.is_empty())
+    }
+
+    fn is_true(&self, name: &str) -> bool {
+        self.get(name).is_some_and(|value| value.eq_ignore_ascii_case("true"))
+    }
+}
+
+/// Reads a small file, without surrounding white space or a byte order mark. `setting` is what has named it.
+///
+/// Callers read a file each time that they need it: Kubernetes and agents replace tokens.
+pub async fn read_file(setting: &str, path: impl AsRef<Path>) -> Result<Secret<String>, Error> {
+    let path = path.as_ref();
+    let fault = |error| Error::failed(format!("cannot read {setting} {}: {error}", path.display()));
+    let file = tokio::fs::File::open(path).await.map_err(fault)?;
+    let mut text = Zeroizing::new(String::new());
+    if file.take(FILE_BYTES_MAX).read_to_string(&mut text).await.map_err(fault)? as u64 == FILE_BYTES_MAX {
+        return Err(fault(std::io::ErrorKind::FileTooLarge.into()));
+    }
+    Ok(Secret::new(text.trim_start_matches('\u{feff}').trim().to_owned()))
+}

@@ -1,0 +1,162 @@
+//! Wraps and unwraps a key with a key that stays in a key management service (KMS) or a hardware security module.
+//!
+//! ```text
+//! transit, aws, google, azure, pkcs11:  one kind of service each: its settings, and how it encrypts a data key
+//! envelope:                             the caller's key, encrypted with that data key and bound to a context
+//! settings:                             Vault's keys and variables
+//! ```
+//!
+//! The service sees only a random data key. So every kind binds the context, and a service that returns other bytes is noticed.
+
+mod aws;
+mod azure;
+mod envelope;
+mod error;
+mod google;
+mod pkcs11;
+mod settings;
+mod transit;
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use conclave_cloud::Variables;
+use conclave_proto::secret::Secret;
+use zeroize::Zeroizing;
+
+pub use crate::envelope::Wrapped;
+pub use crate::error::{KmsError, SettingError};
+use crate::settings::Settings;
+
+/// The kinds of services, as a `seal` block names them.
+pub const KINDS: [&str; 5] = ["transit", "awskms", "pkcs11", "gcpckms", "azurekeyvault"];
+/// How long a call may take, with the search for credentials.
+const LIMIT: Duration = Duration::from_secs(10);
+
+#[allow(clippy::large_enum_variant, reason = "a seal has one, behind an `Arc`")]
+enum Service {
+    Transit(transit::Transit),
+    Aws(aws::AwsKms),
+    Pkcs11(pkcs11::Pkcs11Key),
+    Google(google::CloudKms),
+    Azure(azure::KeyVault),
+}
+
+/// One key of one service. Cheap to clone.
+#[derive(Clone)]
+pub struct Kms {
+    kind: &'static str,
+    service: Arc<Service>,
+    warnings: Vec<String>,
+}
+
+impl fmt::Debug for Kms {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Kms({} {})", self.kind, self.key_name())
+    }
+}
+
+impl Kms {
+    /// Checks the settings of a `seal` block, and the variables that stand for them. It does no IO.
+    pub fn new(kind: &str, settings: BTreeMap<String, Secret<String>>) -> Result<Self, SettingError> {
+        Self::with_variables(kind, settings, Variables::of_process())
+    }
+
+    fn with_variables(
+        kind: &str,
+        values: BTreeMap<String, Secret<String>>,
+        variables: Variables,
+    ) -> Result<Self, SettingError> {
+        let mut settings = Settings::new(values, variables);
+        let (kind, service) = match kind {
+            "transit" => ("transit", Service::Transit(transit::Transit::new(&mut settings)?)),
+            "awskms" => ("awskms", Service::Aws(aws::AwsKms::new(&mut settings)?)),
+            "pkcs11" => ("pkcs11", Service::Pkcs11(pkcs11::Pkcs11Key::new(&mut settings)?)),
+            "gcpckms" => ("gcpckms", Service::Google(google::CloudKms::new(&mut settings)?)),
+            "azurekeyvault" => ("azurekeyvault", Service::Azure(azure::KeyVault::new(&mut settings)?)),
+            _ => return Err(SettingError::new("type", format!("must be one of {}", KINDS.join(", ")))),
+        };
+        let warnings =
+            settings.finish().into_iter().map(|warning| format!("seal \"{kind}\": {warning}")).collect();
+        Ok(Self { kind, service: Arc::new(service), warnings })
+    }
+
+    pub fn kind(&self) -> &'static str {
+        self.kind
+    }
+
+    /// The key's name within its service. It has no address, so nodes that reach the service differently agree on it.
+    pub fn key_name(&self) -> String {
+        match &*self.service {
+            Service::Transit(service) => service.key_name(),
+            Service::Aws(service) => service.key_name(),
+            Service::Pkcs11(service) => service.key_name(),
+            Service::Google(service) => service.key_name(),
+            Service::Azure(service) => service.key_name(),
+        }
+    }
+
+    /// Settings that have no effect, or are unsafe.
+    pub fn warnings(&self) -> &[String] {
+        &self.warnings
+    }
+
+    /// Wraps `key`, and unwraps the result again to see that it opens.
+    ///
+    /// With an RSA key, wrapping takes only its public half. So only unwrapping proves access to the service.
+    pub async fn wrap(&self, context: &[u8], key: &Secret<[u8; 32]>) -> Result<Wrapped, KmsError> {
+        within_limit(async {
+            let data_key = envelope::data_key()?;
+            let plaintext = data_key.expose();
+            let encrypted = match &*self.service {
+                Service::Transit(service) => service.encrypt(plaintext).await?,
+                Service::Aws(service) => service.encrypt(context, plaintext).await?,
+                Service::Pkcs11(service) => service.encrypt(plaintext).await?,
+                Service::Google(service) => service.encrypt(context, plaintext).await?,
+                Service::Azure(service) => service.encrypt(plaintext).await?,
+            };
+            let wrapped = envelope::seal(&data_key, context, key, encrypted)?;
+            self.unwrap(context, &wrapped).await.map(|_| wrapped)
+        })
+        .await
+    }
+
+    /// `wrapped` may come from a stranger: it chooses no host and no key, at most a version of the configured key.
+    pub async fn unwrap(&self, context: &[u8], wrapped: &Wrapped) -> Result<Secret<[u8; 32]>, KmsError> {
+        within_limit(async {
+            let (sealed, encrypted) = envelope::parts(wrapped)?;
+            let data_key: Zeroizing<Vec<u8>> = match &*self.service {
+                Service::Transit(service) => service.decrypt(encrypted).await?,
+                Service::Aws(service) => service.decrypt(context, encrypted).await?,
+                Service::Pkcs11(service) => service.decrypt(encrypted).await?,
+                Service::Google(service) => service.decrypt(context, encrypted).await?,
+                Service::Azure(service) => service.decrypt(&wrapped.key_version, encrypted).await?,
+            };
+            envelope::open(&data_key, context, sealed)
+        })
+        .await
+    }
+
+    /// Keeps a transit token alive; call it every minute. A failure is logged.
+    pub async fn renew(&self) {
+        if let Service::Transit(service) = &*self.service
+            && let Err(error) = within_limit(service.renew()).await
+        {
+            tracing::warn!(%error, "the token of the transit seal was not renewed");
+        }
+    }
+}
+
+async fn within_limit<T>(call: impl Future<Output = Result<T, KmsError>>) -> Result<T, KmsError> {
+    tokio::time::timeout(LIMIT, Box::pin(call)).await.unwrap_or_else(|_| {
+        Err(KmsError::new(format!(
+            "the KMS did not answer within {} s: check that it and the source of its credentials can be reached",
+            LIMIT.as_secs()
+        )))
+    })
+}
+
+#[cfg(test)]
+mod tests;

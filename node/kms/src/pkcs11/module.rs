@@ -1,0 +1,78 @@
+//! The thread of a PKCS#11 module. A module is a vendor's library, which may block for ever: that costs this thread and no other.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use cryptoki::context::{CInitializeArgs, CInitializeFlags, Pkcs11};
+use cryptoki::error::{Error, RvError};
+use parking_lot::Mutex;
+use tokio::sync::{mpsc, oneshot};
+use zeroize::Zeroizing;
+
+use crate::error::KmsError;
+
+const WAITING_MAX: usize = 16;
+
+type Work = Box<dyn FnOnce(&Pkcs11) -> Result<Vec<u8>, KmsError> + Send>;
+type Job = (Work, oneshot::Sender<Result<Zeroizing<Vec<u8>>, KmsError>>);
+
+/// A module has one state for the whole process, so all seals that name it share its thread.
+static THREADS: Mutex<BTreeMap<PathBuf, mpsc::Sender<Job>>> = Mutex::new(BTreeMap::new());
+
+pub async fn run(library: &str, work: Work) -> Result<Zeroizing<Vec<u8>>, KmsError> {
+    // A name without a folder is for the system's loader to find.
+    let library = tokio::fs::canonicalize(library).await.unwrap_or_else(|_| library.into());
+    let (reply, answer) = oneshot::channel();
+    let ended = || KmsError::new("the thread of the PKCS#11 module has ended: restart this node");
+    thread_of(library)?.send((work, reply)).await.map_err(|_| ended())?;
+    answer.await.map_err(|_| ended())?
+}
+
+fn thread_of(library: PathBuf) -> Result<mpsc::Sender<Job>, KmsError> {
+    let mut threads = THREADS.lock();
+    if let Some(sender) = threads.get(&library) {
+        return Ok(sender.clone());
+    }
+    let ((sender, jobs), path) = (mpsc::channel(WAITING_MAX), library.clone());
+    let started = std::thread::Builder::new().name("pkcs11".to_owned()).spawn(move || serve(&path, jobs));
+    started
+        .map_err(|error| KmsError::new(format!("cannot start a thread for the PKCS#11 module: {error}")))?;
+    threads.insert(library, sender.clone());
+    Ok(sender)
+}
+
+fn serve(library: &Path, mut jobs: mpsc::Receiver<Job>) {
+    // Never unloaded: it may have started threads.
+    let mut loaded = None;
+    while let Some((work, reply)) = jobs.blocking_recv() {
+        if reply.is_closed() {
+            continue;
+        }
+        let result = initialized(library, &mut loaded).and_then(|module| work(&module));
+        // Many modules find a token again, or connect to it again, only when they are initialized.
+        if result.is_err()
+            && let Some(module) = loaded.clone()
+        {
+            drop(module.finalize());
+        }
+        drop(reply.send(result.map(Zeroizing::new)));
+    }
+}
+
+fn initialized(library: &Path, loaded: &mut Option<Pkcs11>) -> Result<Pkcs11, KmsError> {
+    let unloadable = |error| KmsError::new(format!("cannot load the PKCS#11 module: {error}: check lib"));
+    let module = loaded.take().map_or_else(|| Pkcs11::new(library).map_err(unloadable), Ok)?;
+    *loaded = Some(module.clone());
+    match module.initialize(CInitializeArgs::new(CInitializeFlags::OS_LOCKING_OK)) {
+        Ok(()) | Err(Error::Pkcs11(RvError::CryptokiAlreadyInitialized, _)) => Ok(module),
+        Err(error) => Err(KmsError::new(format!("{}: check the module's own configuration", failed(error)))),
+    }
+}
+
+pub fn failed(error: Error) -> KmsError {
+    KmsError::new(match error {
+        // The library's own texts are whole paragraphs of the standard.
+        Error::Pkcs11(code, function) => format!("the HSM failed in C_{function:?} with {code:?}"),
+        error => format!("the PKCS#11 module failed: {error}"),
+    })
+}

@@ -1,0 +1,144 @@
+//! A key of the transit engine of Vault, OpenBao or another Conclave.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use conclave_cloud::http::{Answer, Request, Tls, below, code};
+use conclave_proto::secret::Secret;
+use serde_json::{Value, json};
+use url::Url;
+use zeroize::Zeroizing;
+
+use crate::envelope::Encrypted;
+use crate::error::{KmsError, SettingError, decoded};
+use crate::settings::{Settings, Source, missing};
+
+const SERVER: &str = "the transit server";
+
+pub struct Transit {
+    address: Url,
+    mount_path: String,
+    key_name: String,
+    namespace: Option<String>,
+    /// A proxy may add one instead.
+    token: Option<Source>,
+    renews: bool,
+    tls: Tls,
+}
+
+/// A variable of Vault's client, which counts if the block says nothing.
+fn of_client(settings: &Settings, name: &str) -> Option<String> {
+    ["BAO", "VAULT"].iter().find_map(|prefix| settings.variables.get(&format!("{prefix}_{name}")))
+}
+
+fn tls(settings: &mut Settings) -> Result<Tls, SettingError> {
+    let mut text = |key, variable| settings.text(key, &[]).or_else(|| of_client(settings, variable));
+    let (file, folder) = (text("tls_ca_cert", "CACERT"), text("tls_ca_path", "CAPATH"));
+    let identity = match (text("tls_client_cert", "CLIENT_CERT"), text("tls_client_key", "CLIENT_KEY")) {
+        (Some(certificate), Some(key)) => Some((certificate.into(), key.into())),
+        (None, None) => None,
+        _ => return Err(SettingError::new("tls_client_cert", "and tls_client_key must be set together")),
+    };
+    let server_name = text("tls_server_name", "TLS_SERVER_NAME");
+    // Ignoring these would trust other authorities than were asked for.
+    for key in ["tls_ca_cert_bytes", "tls_client_cert_bytes", "tls_client_key_bytes"] {
+        if settings.text(key, &[]).is_some() {
+            return Err(SettingError::new(key, "is not supported: name a file, by the key without _bytes"));
+        }
+    }
+    // Not from VAULT_SKIP_VERIFY, which is usually set for a health check of the node itself.
+    let skip_verify = settings.flag("tls_skip_verify", &[])?;
+    if skip_verify {
+        settings
+            .warnings
+            .push("tls_skip_verify lets anybody on the network take the token: set tls_ca_cert".to_owned());
+    }
+    let authorities =
+        file.map(|file| ("tls_ca_cert", file.into())).or(folder.map(|folder| ("tls_ca_path", folder.into())));
+    Ok(Tls { authorities, identity, server_name, skip_verify })
+}
+
+impl Transit {
+    pub fn new(settings: &mut Settings) -> Result<Self, SettingError> {
+        let address = settings.text("address", &["TRANSIT_WRAPPER_ADDR", "VAULT_TRANSIT_SEAL_ADDR"]);
+        let address = address
+            .or_else(|| of_client(settings, "ADDR"))
+            .ok_or_else(|| missing("address", &["VAULT_ADDR"]))?;
+        let mount_path = settings
+            .required("mount_path", &["TRANSIT_WRAPPER_MOUNT_PATH", "VAULT_TRANSIT_SEAL_MOUNT_PATH"])?;
+        let file = settings.text("token_file", &[]).map(|path| Source::File("token_file", path));
+        let token = settings.source("token", &["TRANSIT_WRAPPER_TOKEN", "VAULT_TRANSIT_SEAL_TOKEN"])?;
+        if file.is_some() && token.is_some() {
+            return Err(SettingError::new("token_file", "and token cannot both be set"));
+        }
+        let renewal = ["TRANSIT_WRAPPER_DISABLE_RENEWAL", "VAULT_TRANSIT_SEAL_DISABLE_RENEWAL"];
+        Ok(Self {
+            address: settings.url("address", &address)?,
+            mount_path: mount_path.trim_matches('/').to_owned(),
+            key_name: settings
+                .name("key_name", &["TRANSIT_WRAPPER_KEY_NAME", "VAULT_TRANSIT_SEAL_KEY_NAME"])?,
+            namespace: settings.text("namespace", &["VAULT_NAMESPACE"]),
+            token: token
+                .or(file)
+                .or_else(|| of_client(settings, "TOKEN").map(Secret::new).map(Source::Given)),
+            renews: !settings.flag("disable_renewal", &renewal)?,
+            tls: tls(settings)?,
+        })
+    }
+
+    pub fn key_name(&self) -> String {
+        let namespace = self.namespace.as_ref().map(|name| format!("{}/", name.trim_matches('/')));
+        format!("{}{}/{}", namespace.unwrap_or_default(), self.mount_path, self.key_name)
+    }
+
+    async fn post(&self, path: &str, body: Value) -> Result<Answer, KmsError> {
+        let url = below(&self.address, ["v1"].into_iter().chain(path.split('/')));
+        let mut request =
+            Request::json(SERVER, url, &body).header("x-vault-request", "true").tls(self.tls.clone());
+        if let Some(token) = &self.token {
+            request = request.header("x-vault-token", token.read().await?.expose());
+        }
+        if let Some(namespace) = &self.namespace {
+            request = request.header("x-vault-namespace", namespace);
+        }
+        Ok(request.send().await?)
+    }
+
+    async fn call(&self, operation: &str, body: Value) -> Result<Answer, KmsError> {
+        let path = format!("{}/{operation}/{}", self.mount_path, self.key_name);
+        let answer = self.post(&path, body).await?;
+        let hint = match answer.status {
+            _ if answer.is_success() => return Ok(answer),
+            401 | 403 => format!("permission denied: the seal needs a valid token that may update {path}"),
+            404 => "check mount_path and namespace".to_owned(),
+            _ => "check that key_name is the key that wrapped it, and that its min_decryption_version allows it".to_owned(),
+        };
+        Err(KmsError::refused(SERVER, operation, &answer, None, &hint))
+    }
+
+    pub async fn encrypt(&self, plaintext: &[u8]) -> Result<Encrypted, KmsError> {
+        let answer = self.call("encrypt", json!({ "plaintext": STANDARD.encode(plaintext) })).await?;
+        // It reads vault:v1:BASE64.
+        let ciphertext = answer.text("/data/ciphertext").unwrap_or_default();
+        let key_version = code(ciphertext.split(':').nth(1).map(str::to_owned));
+        let key_version = key_version.ok_or_else(|| KmsError::malformed(SERVER, "ciphertext"))?;
+        Ok(Encrypted { key_version, bytes: ciphertext.into_bytes() })
+    }
+
+    pub async fn decrypt(&self, encrypted: &[u8]) -> Result<Zeroizing<Vec<u8>>, KmsError> {
+        let ciphertext = std::str::from_utf8(encrypted).map_err(|_| KmsError::damaged())?;
+        decoded(SERVER, &self.call("decrypt", json!({ "ciphertext": ciphertext })).await?, "/data/plaintext")
+    }
+
+    pub async fn renew(&self) -> Result<(), KmsError> {
+        if !self.renews || self.token.is_none() {
+            return Ok(());
+        }
+        let answer = self.post("auth/token/renew-self", json!({})).await?;
+        // 400: the token is not renewable, as one that never expires.
+        if answer.is_success() || answer.status == 400 {
+            return Ok(());
+        }
+        let hint = "replace the token if it has ended, or set disable_renewal if it may not renew itself";
+        Err(KmsError::refused(SERVER, "renew the token", &answer, None, hint))
+    }
+}
