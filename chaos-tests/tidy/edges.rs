@@ -41,7 +41,11 @@ const EDGES: &[(&str, &[&str], &[&str])] = &[
     ("conclave-kms", &["conclave-cloud", "conclave-proto"], &[]),
     ("conclave-toolkit", &["conclave-client", "conclave-cloud", "conclave-proto"], &[]),
     ("conclave-agent", &["conclave-toolkit", "conclave-client", "conclave-proto", "conclave-hcl"], &[]),
-    ("conclave-cli", &["conclave-agent", "conclave-toolkit", "conclave-client conclave-cloud", "conclave-proto"], &[]),
+    (
+        "conclave-cli",
+        &["conclave-agent", "conclave-toolkit", "conclave-client conclave-cloud", "conclave-proto"],
+        &[],
+    ),
     ("conclave-runtime", &["conclave-faults"], &[]),
     ("conclave-drivers", &["conclave-kernel", "conclave-faults", "conclave-runtime"], &[]),
     // The one binary dispatches to the programs, so node names the CLI; only its tests speak as a client.

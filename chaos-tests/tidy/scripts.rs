@@ -39,7 +39,9 @@ fn a_test_gets_none_of_the_developers_settings_and_a_program_all() {
     let test = seen("deps");
     assert!(!test.contains("theirs") && !test.contains(".vault-token"), "{test}");
     assert!(test.contains("RIGHTS_SEED=3\n") && test.contains("WANTED=two words\n"), "{test}");
-    for guard in ["AWS_EC2_METADATA_DISABLED=true", "GCE_METADATA_HOST=127.", "IDENTITY_AUTHORITY_HOST=http://127."] {
+    for guard in
+        ["AWS_EC2_METADATA_DISABLED=true", "GCE_METADATA_HOST=127.", "IDENTITY_AUTHORITY_HOST=http://127."]
+    {
         assert!(test.contains(guard), "{test}");
     }
     let program = seen("debug");
