@@ -134,7 +134,7 @@ impl Outbound {
 /// [`OutboundError::Authorities`]: they cannot be read, or there is none. [`OutboundError::Setup`].
 pub fn tls(trust: Trust<'_>) -> Result<ClientConfig, OutboundError> {
     let roots = roots(trust)?;
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(conclave_tls::provider());
     let config = ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&rustls::version::TLS13, &rustls::version::TLS12])
         .map_err(|error| OutboundError::Setup(error.to_string()))?;

@@ -28,7 +28,7 @@ pub enum Check {
 /// # Errors
 /// An error message: authorities, certificate or key cannot be read.
 pub fn client_config(settings: &TlsSettings, check: Check) -> Result<ClientConfig, String> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(conclave_tls::provider());
     let has_own = !settings.authorities.is_empty();
     let check = if has_own && check == Check::Nothing { Check::Authority } else { check };
     let trust = if has_own { Trust::Authorities(settings.authorities.as_bytes()) } else { Trust::System };

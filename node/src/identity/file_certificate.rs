@@ -58,7 +58,7 @@ impl FileCertificate {
     }
 
     pub fn server_config(self: Arc<Self>) -> Result<Arc<ServerConfig>, String> {
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(conclave_tls::provider());
         let clients = AnyClient::new(&provider);
         let mut config = ServerConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&rustls::version::TLS13, &rustls::version::TLS12])
@@ -184,7 +184,7 @@ fn read(certificate: &Path, key: &Path) -> Result<Arc<CertifiedKey>, String> {
         return Err(format!("{}: there is no certificate in it", certificate.display()));
     }
     let private = PrivateKeyDer::from_pem_file(key).map_err(|error| format!("{}: {error}", key.display()))?;
-    let provider = rustls::crypto::ring::default_provider();
+    let provider = conclave_tls::provider();
     CertifiedKey::from_der(chain, private, &provider).map(Arc::new).map_err(|error| match error {
         rustls::Error::InconsistentKeys(_) => {
             format!(

@@ -83,7 +83,7 @@ impl LiveTls {
     /// # Errors
     /// [`IdentityError::Tls`] if the key or a certificate is not usable.
     pub fn new(identity: Identity) -> Result<Arc<Self>, IdentityError> {
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(conclave_tls::provider());
         let material = Material::new(&provider, identity)?;
         Ok(Arc::new(Self { provider, current: ArcSwap::from_pointee(material) }))
     }
@@ -178,7 +178,7 @@ impl fmt::Debug for LiveTls {
 /// # Errors
 /// [`IdentityError::Tls`] if the provider lacks a protocol version.
 pub fn pinned_client(pin: CaFingerprint) -> Result<ClientConfig, IdentityError> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(conclave_tls::provider());
     let expectation = AnyNodeOf(pin);
     let verifier = Verifier { expectation, algorithms: provider.signature_verification_algorithms };
     let mut config = ClientConfig::builder_with_provider(provider)
@@ -536,7 +536,7 @@ mod tests {
         let tls = LiveTls::new(member(&ca, 1)).unwrap();
         let mut roots = RootCertStore::empty();
         roots.add(CertificateDer::from_pem_slice(ca.certificate_pem().as_bytes()).unwrap()).unwrap();
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(conclave_tls::provider());
         for version in [&rustls::version::TLS12, &rustls::version::TLS13] {
             let client = ClientConfig::builder_with_provider(provider.clone())
                 .with_protocol_versions(&[version])

@@ -304,8 +304,7 @@ fn http_client(
     skip_verify: bool,
     local: bool,
 ) -> Result<reqwest::Client, Error> {
-    // This fails if the program has already installed a provider, which works as well.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    conclave_tls::install();
     let mut builder = reqwest::Client::builder()
         .user_agent(concat!("conclave-client/", env!("CARGO_PKG_VERSION")))
         // A redirect would send the token to another host.

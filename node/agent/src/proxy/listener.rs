@@ -108,6 +108,7 @@ fn acceptor(certificate: &Path, key: &Path) -> Result<TlsAcceptor, Failure> {
     let chain = CertificateDer::pem_file_iter(certificate).and_then(Iterator::collect::<Result<Vec<_>, _>>);
     let chain = chain.map_err(|error| fault(certificate, &error))?;
     let key = PrivateKeyDer::from_pem_file(key).map_err(|error| fault(key, &error))?;
+    conclave_tls::install();
     let config = rustls::ServerConfig::builder().with_no_client_auth().with_single_cert(chain, key);
     Ok(TlsAcceptor::from(Arc::new(config.map_err(|error| fault(certificate, &error))?)))
 }
