@@ -1,0 +1,137 @@
+//! `service_registration "kubernetes"`: keeps labels on this node's pod that say how it is. Services select pods by them.
+
+use std::time::Duration;
+
+use serde_json::{Map, Value, json};
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use crate::config::ServiceRegistration;
+use crate::kubernetes::{Kubernetes, Method};
+use crate::node::Node;
+use crate::service::sys::status;
+
+/// How often the node's state is looked at, which costs no request.
+const CHECK_INTERVAL: Duration = Duration::from_millis(200);
+/// How often labels that have not changed are set again, in case somebody has removed them.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(5);
+/// How long a node that stops waits for Kubernetes.
+const STOP_TIMEOUT: Duration = Duration::from_secs(1);
+/// Kubernetes' limit for the value of a label.
+const LABEL_BYTES_MAX: usize = 63;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct State {
+    initialized: bool,
+    sealed: bool,
+    active: bool,
+}
+
+impl State {
+    /// As `sys/health` reports it.
+    fn of(node: &Node) -> Self {
+        let cluster = node.cluster().filter(|cluster| cluster.is_initialized());
+        let unsealed = cluster.as_ref().filter(|cluster| !cluster.seal.is_sealed());
+        Self {
+            initialized: cluster.is_some() || node.rejoining().is_some() || node.is_starting(),
+            sealed: unsealed.is_none(),
+            active: unsealed.is_some_and(|cluster| status::leads(cluster) && !cluster.fence.is_fenced()),
+        }
+    }
+
+    /// Those of Vault's chart, and those of OpenBao's.
+    fn labels(self) -> Map<String, Value> {
+        let mut version = status::version().replace('+', "-");
+        version.truncate(LABEL_BYTES_MAX);
+        let labels = [
+            ("active", self.active.to_string()),
+            ("initialized", self.initialized.to_string()),
+            ("perf-standby", false.to_string()),
+            ("sealed", self.sealed.to_string()),
+            ("version", version),
+        ];
+        let of = |product| labels.clone().map(|(name, text)| (format!("{product}-{name}"), text.into()));
+        ["vault", "openbao"].into_iter().flat_map(of).collect()
+    }
+}
+
+/// Runs until `stopping` turns true. No failure ends it, or the node.
+pub async fn run(node: &Node, mut stopping: watch::Receiver<bool>) {
+    let Some(settings) = &node.config.service_registration else { return };
+    let mut pod = Pod { node, settings, kubernetes: None };
+    tokio::select! {
+        _ = stopping.wait_for(|stop| *stop) => {}
+        () = pod.keep_labelled() => {}
+    }
+    // A container that is started again in this pod must not count as the active node meanwhile.
+    let stopped = State { sealed: true, active: false, ..State::of(node) };
+    if !matches!(tokio::time::timeout(STOP_TIMEOUT, pod.label(stopped)).await, Ok(Ok(()))) {
+        tracing::warn!("the pod's labels could not be made to say that this node has stopped");
+    }
+}
+
+struct Pod<'a> {
+    node: &'a Node,
+    settings: &'a ServiceRegistration,
+    kubernetes: Option<Kubernetes>,
+}
+
+impl Pod<'_> {
+    async fn keep_labelled(&mut self) {
+        let (mut pause, mut last_failure) = (CHECK_INTERVAL, None);
+        loop {
+            let state = State::of(self.node);
+            let wait = match self.label(state).await {
+                Ok(()) => {
+                    if last_failure.take().is_some() {
+                        tracing::info!("the pod's labels are current again");
+                    }
+                    pause = CHECK_INTERVAL;
+                    REFRESH_INTERVAL
+                }
+                Err(reason) => {
+                    if last_failure.as_ref() != Some(&reason) {
+                        tracing::warn!(reason, "the pod's labels cannot be set; trying again");
+                    }
+                    last_failure = Some(reason);
+                    pause = (pause * 2).min(RETRY_PAUSE_MAX);
+                    pause
+                }
+            };
+            let again = Instant::now() + wait;
+            while Instant::now() < again && State::of(self.node) == state {
+                tokio::time::sleep(CHECK_INTERVAL).await;
+            }
+        }
+    }
+
+    /// `Err` is an error message.
+    async fn label(&mut self, state: State) -> Result<(), String> {
+        // Made anew after a failure: the pod's files may have been missing or outdated.
+        let kubernetes = match self.kubernetes.take() {
+            Some(kubernetes) => kubernetes,
+            None => Kubernetes::in_pod(&self.node.config.service_account_dir)
+                .map_err(|error| error.to_string())?,
+        };
+        let namespace = self.settings.namespace.as_deref().unwrap_or(kubernetes.namespace());
+        let host_name = rustix::system::uname().nodename().to_string_lossy().into_owned();
+        let name = self.settings.pod_name.as_deref().unwrap_or(&host_name);
+        let (path, labels) = (format!("/api/v1/namespaces/{namespace}/pods/{name}"), state.labels());
+        let patch = json!({ "metadata": { "labels": labels } });
+        let answer = kubernetes.request(Method::PATCH, &path, Some(&patch)).await;
+        match answer.map_err(|error| error.to_string())? {
+            (200, pod) if labels.iter().all(|(name, text)| pod["metadata"]["labels"][name] == *text) => {}
+            (200, _) => return Err("Kubernetes took the change, but the pod has other labels".to_owned()),
+            (403, _) => {
+                return Err(format!("the service account needs the right to patch pods in {namespace}"));
+            }
+            (404, _) => {
+                return Err(format!("there is no pod {name} in {namespace}: set pod_name and namespace"));
+            }
+            (status, _) => return Err(format!("Kubernetes answered with the status {status}")),
+        }
+        self.kubernetes = Some(kubernetes);
+        Ok(())
+    }
+}
