@@ -7,6 +7,7 @@ use conclave_access::review::Review;
 use conclave_access::review::principal::{Principal, PrincipalKind};
 use conclave_kernel::failing::{self, Work};
 use conclave_kernel::hold::Hold;
+pub use conclave_kernel::shell::quoted;
 use conclave_kernel::time::time_text;
 use conclave_kernel::{Context, Error};
 use serde::{Deserialize, Serialize};
@@ -46,14 +47,6 @@ impl Finding {
     pub fn with_command(mut self, command: impl Into<String>) -> Self {
         self.commands.push(command.into());
         self
-    }
-}
-
-/// One word of a command. People paste commands into a shell, and somebody else may have chosen the name.
-pub fn quoted(word: &str) -> String {
-    match word.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_./=:".contains(&byte)) {
-        true => word.to_owned(),
-        false => format!("'{}'", word.replace('\'', r"'\''")),
     }
 }
 

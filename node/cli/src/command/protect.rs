@@ -66,8 +66,15 @@ pub async fn check(secrets: &[String], client: &Client) -> Result<(), Failure> {
     };
     match items(&answer.data()["paths"]).iter().filter_map(|path| path.as_str()).find(covers) {
         None => Ok(()),
-        Some(path) => Err(Failure::refused(format!(
-            "Error: {path} is protected from deletion, so nothing was deleted: 'conclave unprotect {path}' allows it"
-        ))),
+        Some(path) => {
+            // Within quotation marks, the quotes of a name would be taken for their end.
+            let remedy = match crate::terminal::quoted(path) {
+                word if word == path => format!("'conclave unprotect {path}' allows it"),
+                word => format!("to allow it, run: conclave unprotect {word}"),
+            };
+            let message =
+                format!("Error: {path} is protected from deletion, so nothing was deleted: {remedy}");
+            Err(Failure::refused(message))
+        }
     }
 }

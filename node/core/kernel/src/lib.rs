@@ -32,6 +32,7 @@ pub mod query;
 pub mod restore;
 pub mod scan;
 pub mod scram;
+pub mod shell;
 pub mod sorted_page;
 pub mod stored;
 pub mod strict_json;

@@ -46,7 +46,7 @@ pub fn auth(
     request: AuthMountRequest,
     path: &str,
     body: &Map<String, Value>,
-    deletion: &Deletion,
+    deletion: impl FnOnce() -> Result<Deletion, Error>,
 ) -> Result<Plan, Error> {
     let full_path = format!("{}{path}", mount::AUTH_PREFIX);
     match request {
@@ -54,7 +54,9 @@ pub fn auth(
         AuthMountRequest::Read => mount::read_auth(table, path).map(Plan::from),
         AuthMountRequest::ReadTune => mount::read_tune(table, &full_path).map(Plan::from),
         AuthMountRequest::Enable => conclave_core::mount::enable_auth(ctx, permit, table, path, body),
-        AuthMountRequest::Disable => conclave_core::mount::disable_auth(ctx, permit, table, path, deletion),
+        AuthMountRequest::Disable => {
+            conclave_core::mount::disable_auth(ctx, permit, table, path, &deletion()?)
+        }
         AuthMountRequest::Tune => conclave_core::mount::tune(ctx, permit, table, &full_path, body),
     }
 }
