@@ -11,6 +11,7 @@ use crate::command::access::Access;
 use crate::command::audit::Audit;
 use crate::command::auth::Auth;
 use crate::command::cluster::{Join, JoinToken};
+use crate::command::debug::Debug;
 use crate::command::doctor::Doctor;
 use crate::command::identity::Identity;
 use crate::command::kv::Kv;
@@ -18,6 +19,7 @@ use crate::command::lease::Lease;
 use crate::command::logical::{List, Path, Read, Unwrap, Write};
 use crate::command::login::Login;
 use crate::command::logout::Logout;
+use crate::command::monitor::Monitor;
 use crate::command::operator::Operator;
 use crate::command::policy::Policy;
 use crate::command::print::Print;
@@ -105,6 +107,10 @@ pub enum Command {
     Status,
     /// Find what would hurt on a bad day, with the remedies (exit code 2: findings, 1: no answer)
     Doctor(Doctor),
+    /// Print the log of a node, as it is written
+    Monitor(Monitor),
+    /// Write an archive with a node's state, metrics and log, and without secrets
+    Debug(Debug),
     /// List the cluster's nodes
     Members,
     /// Create a single-use token that lets a new node join the cluster

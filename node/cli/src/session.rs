@@ -218,7 +218,7 @@ fn format_from(variable: impl Fn(&str) -> Option<String>) -> Result<Format, Fail
     match first_of(FORMAT_VARIABLES, variable) {
         None => Ok(Format::Table),
         Some((name, value)) => <Format as clap::ValueEnum>::from_str(&value, true)
-            .map_err(|_| Failure::usage(format!("{name} must be \"table\" or \"json\""))),
+            .map_err(|_| Failure::usage(format!("{name} must be \"table\", \"json\" or \"yaml\""))),
     }
 }
 

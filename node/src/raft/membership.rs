@@ -19,14 +19,14 @@ use super::follower_lease::Grants;
 use super::leader_lease::LeaderLease;
 
 /// A learner that is at most this many entries behind can become a voter.
-const PROMOTION_LAG_ENTRIES_MAX: u64 = 1_000;
+pub const PROMOTION_LAG_ENTRIES_MAX: u64 = 1_000;
 /// How long a change may wait for a quorum.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long another node may take to become leader.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How long ago a node may have answered last that a change counts on.
-const PROMOTION_CONTACT_MAX: Duration = Duration::from_secs(2);
+pub const PROMOTION_CONTACT_MAX: Duration = Duration::from_secs(2);
 
 /// A membership change was not made, or not certainly.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

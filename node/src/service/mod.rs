@@ -21,6 +21,7 @@ mod decided;
 pub mod effects;
 mod forward;
 mod idempotency;
+mod in_flight;
 mod local;
 mod metric_label;
 mod passwords;
@@ -71,6 +72,7 @@ pub struct Service {
     body_budget: Arc<Budget>,
     effects: EffectRunner,
     limits: Limits,
+    in_flight: in_flight::InFlight,
     searcher: crate::audit::search::Searcher,
     /// The last read that accepts stale data timed out at the read barrier.
     cut_off: AtomicBool,
@@ -109,6 +111,7 @@ impl Service {
             body_budget: Arc::default(),
             effects,
             limits: Limits::default(),
+            in_flight: Default::default(),
             searcher: Default::default(),
             cut_off: AtomicBool::new(false),
         }
@@ -155,6 +158,7 @@ impl Service {
             tracing::info!(path = %call.path, "asked");
         }
         let lookup = route::find(call.operation, &call.path);
+        let _listed = lookup.as_ref().ok().map(|route| self.in_flight.add(route, call, began));
         let role_of = |cluster: &Cluster| quotas::role_of_login(cluster, call);
         let answer = match self.limit(&call.path, call.client, role_of) {
             Ok(allowance) => {
@@ -258,6 +262,13 @@ impl Service {
         }
     }
 
+    /// Whether the caller may make this request, without counting a use of the token. The request's own decision says why not.
+    async fn is_allowed(&self, cluster: &Cluster, call: &Call) -> bool {
+        // The token may be newer than this node's state.
+        matches!(Box::pin(self.try_read_index(cluster)).await, Ok(Some(_)))
+            && matches!(plan::authorize(cluster, call), Ok((_, Ok(()))))
+    }
+
     async fn dispatch(self: &Arc<Self>, route: &'static Route, call: &Call) -> Result<Answer, Failure> {
         // Here and below, the rarer paths are boxed, so that the future of a plain read stays small.
         if route.when_sealed {
@@ -271,7 +282,9 @@ impl Service {
             // The response does not come from the replicated state, so it cannot be wrapped there.
             return Err(plan::not_wrappable());
         }
-        if route.action == Action::Secrets(route::SecretsRequest::Report) {
+        if route.action == Action::Secrets(route::SecretsRequest::Report)
+            && self.is_allowed(&cluster, call).await
+        {
             Box::pin(cluster.commit_last_reads(&self.node.config.data_dir)).await;
         }
         let endpoint = known_endpoint(&cluster, call);

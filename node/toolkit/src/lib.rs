@@ -10,3 +10,4 @@ pub mod login;
 pub mod mount;
 pub mod service_manager;
 pub mod text_file;
+pub mod yaml;

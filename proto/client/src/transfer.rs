@@ -23,8 +23,18 @@ impl Client {
     /// # Errors
     /// As [`Client::send`]. [`Error::File`]: the sink cannot be written.
     pub async fn download(&self, path: &str, sink: &mut (impl AsyncWrite + Unpin)) -> Result<u64, Error> {
+        self.download_with_query(path, &[], sink).await
+    }
+
+    /// As [`Client::download`], with the parameters of a query.
+    pub async fn download_with_query(
+        &self,
+        path: &str,
+        query: &[(String, String)],
+        sink: &mut (impl AsyncWrite + Unpin),
+    ) -> Result<u64, Error> {
         let attempt = self.transfer_attempt(false);
-        let url = self.addresses[0].endpoint(&EncodedPath::parse(path)?, &[]);
+        let url = self.addresses[0].endpoint(&EncodedPath::parse(path)?, query);
         let request = self.http.get(url).headers(self.headers.clone()).timeout(attempt.timeout);
         let mut response = self
             .reporting_waits(request.send())

@@ -12,7 +12,7 @@ use super::nested::Nested;
 use super::plain::{PLAIN, exec_error, one, text, texts};
 use super::sprig::{ALIASES, SPRIG};
 use super::value::{NativeNumbers, Numbers, TemplateData};
-use super::{ExtraFile, Query, SecretMap, SideEffects, absent, bytes, included, scratch, yaml};
+use super::{ExtraFile, Query, SecretMap, SideEffects, absent, bytes, included, scratch};
 use crate::config::Content;
 use crate::file::Destination;
 
@@ -67,7 +67,7 @@ pub fn all(
         ("toJSONPretty", |value| Ok(escaped(&format!("{value:#}")))),
         ("toUnescapedJSON", |value| Ok(value.to_string())),
         ("toUnescapedJSONPretty", |value| Ok(format!("{value:#}"))),
-        ("toYAML", |value| Ok(yaml::write(value))),
+        ("toYAML", |value| Ok(conclave_toolkit::yaml::write(value))),
         ("toTOML", |value| {
             toml::to_string(&NativeNumbers(value)).map_err(|_| exec_error("it does not become TOML"))
         }),

@@ -16,7 +16,6 @@ mod sprig;
 mod timestamp;
 mod tree;
 mod value;
-mod yaml;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;

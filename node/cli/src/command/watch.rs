@@ -5,6 +5,7 @@ use std::io::Write as _;
 use clap::Args;
 use conclave_client::{Error, Event};
 use conclave_toolkit::failure::Failure;
+use conclave_toolkit::yaml;
 
 use crate::output::{Format, Report};
 use crate::session::Session;
@@ -39,6 +40,7 @@ pub async fn run(args: Watch, session: &Session) -> Result<Report, Failure> {
         is_cut_off = false;
         let line = match (&event, session.format) {
             (Event::Changed(changed), Format::Json) => changed.body.to_string(),
+            (Event::Changed(changed), Format::Yaml) => format!("---\n{}", yaml::write(&changed.body)),
             (Event::Changed(changed), _) => {
                 let version =
                     changed.version.map(|version| format!("  version {version}")).unwrap_or_default();

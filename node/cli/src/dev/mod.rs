@@ -70,7 +70,7 @@ pub async fn run(dev: Dev, format: Format) -> Result<Report, Failure> {
         return stop(dir).await;
     }
     let folder = Folder::of(&dev)?;
-    let json = dev.json || format == Format::Json;
+    let format = if dev.json { Format::Json } else { format };
     // Listen before anything runs: an interrupt must not leave servers behind.
     let mut interrupt = Interrupt::listen()?;
     let mut servers = Servers::default();
@@ -87,7 +87,7 @@ pub async fn run(dev: Dev, format: Format) -> Result<Report, Failure> {
             return Err(failure);
         }
     };
-    let report = summary::report(folder.path(), &file, json);
+    let report = summary::report(folder.path(), &file, format);
     if dev.detach {
         servers.release();
         return Ok(report);

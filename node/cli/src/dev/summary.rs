@@ -3,10 +3,14 @@
 use std::path::Path;
 
 use super::cluster_file::ClusterFile;
-use crate::output::Report;
+use crate::output::{Format, Report};
 
-pub fn report(folder: &Path, file: &ClusterFile, json: bool) -> Report {
-    Report::text(if json { file.to_json() } else { summary(folder, file) })
+pub fn report(folder: &Path, file: &ClusterFile, format: Format) -> Report {
+    Report::text(match format {
+        Format::Json => file.to_json(),
+        Format::Yaml => conclave_toolkit::yaml::write(&serde_json::json!(file)) + "\n",
+        Format::Table | Format::Env => summary(folder, file),
+    })
 }
 
 fn summary(folder: &Path, file: &ClusterFile) -> String {

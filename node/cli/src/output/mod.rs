@@ -10,9 +10,9 @@ pub use report::Report;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum Format {
     Table,
-    /// JSON, which is also valid YAML.
-    #[value(aliases = ["yaml", "yml"])]
     Json,
+    #[value(alias = "yml")]
+    Yaml,
     /// `NAME=value` lines, for `kv get`.
     Env,
 }

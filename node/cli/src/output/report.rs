@@ -1,8 +1,8 @@
-//! The result of a command: as a table, as JSON, and by field.
+//! The result of a command: as a table, as JSON or YAML, and by field.
 
 use conclave_client::Answer;
-use conclave_toolkit::env_file;
 use conclave_toolkit::failure::Failure;
+use conclave_toolkit::{env_file, yaml};
 use serde_json::{Map, Value, json};
 
 use super::envelope::{envelope, pretty};
@@ -12,6 +12,8 @@ use super::{Format, table, value};
 pub struct Report {
     table: String,
     json: String,
+    /// `json` is a text that is the same in every format, even if it looks like JSON.
+    is_text: bool,
     fields: Map<String, Value>,
     /// The fields of a secret that was read, for the format `env`.
     secret: Option<Map<String, Value>>,
@@ -25,6 +27,7 @@ impl Report {
         Self {
             table: table.into(),
             json: pretty(json),
+            is_text: false,
             fields: json.as_object().cloned().unwrap_or_default(),
             secret: None,
             warnings: Vec::new(),
@@ -41,7 +44,7 @@ impl Report {
     /// Text that is the same in every format.
     pub fn text(text: impl Into<String>) -> Self {
         let text = text.into();
-        Self { json: text.trim_end().to_owned(), ..Self::new(text, &Value::Null) }
+        Self { json: text.trim_end().to_owned(), is_text: true, ..Self::new(text, &Value::Null) }
     }
 
     /// No output.
@@ -54,6 +57,7 @@ impl Report {
         Self {
             table: table.into(),
             json: envelope(answer.body()),
+            is_text: false,
             fields: answer.data().as_object().cloned().unwrap_or_default(),
             secret: None,
             warnings: answer.warnings().into_iter().map(str::to_owned).collect(),
@@ -127,13 +131,22 @@ impl Report {
                     "no fields to print: the version is deleted, or the response is wrapped",
                 )),
             },
-            (None, Format::Json) if self.json.is_empty() => Ok(String::new()),
-            (None, Format::Json) => Ok(format!("{}\n", self.json)),
+            (None, Format::Json | Format::Yaml) if self.json.is_empty() => Ok(String::new()),
+            (None, Format::Yaml) if !self.is_text => match serde_json::from_str(&self.json) {
+                Ok(result) => Ok(yaml::write(&result) + "\n"),
+                Err(_) => Err(Failure::local("the result is nested too deeply for YAML: use -format=json")),
+            },
+            (None, Format::Json | Format::Yaml) => Ok(format!("{}\n", self.json)),
             (Some(name), _) => {
                 let found = self.fields.get(name).filter(|found| !found.is_null());
                 let found = found
                     .ok_or_else(|| Failure::local(format!("Field \"{name}\" not present in the answer")))?;
-                Ok(if format == Format::Json { pretty(found) } else { value::plain(found) })
+                Ok(match format {
+                    Format::Json => pretty(found),
+                    // As in Vault. Without the newline, a text of several lines would lose its last one.
+                    Format::Yaml => yaml::write(found) + "\n",
+                    Format::Table | Format::Env => value::plain(found),
+                })
             }
         }
     }
@@ -153,6 +166,15 @@ mod tests {
         assert_eq!(report().render(Format::Table, Some("map")).unwrap(), "map[k:1]");
         assert_eq!(report().render(Format::Json, Some("text")).unwrap(), "\"a\\nb\"");
         assert_eq!(report().render(Format::Json, Some("map")).unwrap(), "{\n  \"k\": 1\n}");
+    }
+
+    #[test]
+    fn yaml_has_the_data_of_json_and_leaves_texts_alone() {
+        let yaml = |report: Report, field| report.render(Format::Yaml, field).unwrap();
+        assert_eq!(yaml(report(), None), "map:\n  k: 1\nnothing: null\ntext: |-\n  a\n  b\n");
+        assert_eq!(yaml(report(), Some("map")), "k: 1\n");
+        assert_eq!(yaml(Report::text("{\"path\": {}}"), None), "{\"path\": {}}\n");
+        assert_eq!(yaml(Report::silent(), None), "");
     }
 
     #[test]

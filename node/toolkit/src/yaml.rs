@@ -1,18 +1,24 @@
-//! Writes YAML with the layout of Go's library, so that rendered files equal those of Vault Agent.
+//! Writes YAML with the layout of Go's library, as Vault's commands and its agent do. Numbers keep their digits.
 
 use serde_json::Value as Json;
 
 /// Words that YAML 1.1 reads as something else than a text.
-const WORDS: [&str; 16] = [
-    "", "~", "null", "true", "false", "yes", "no", "on", "off", "y", "n", "<<", ".inf", "-.inf", "+.inf",
-    ".nan",
+const WORDS: [&str; 17] = [
+    "", "~", "=", "null", "true", "false", "yes", "no", "on", "off", "y", "n", "<<", ".inf", "-.inf",
+    "+.inf", ".nan",
 ];
+
+/// YAML 1.1 ends a line at these too.
+const OTHER_LINE_BREAKS: [char; 3] = ['\u{85}', '\u{2028}', '\u{2029}'];
+/// Longer keys must be marked as keys: readers look only so far for the colon. The limit is that of Go's library.
+const SIMPLE_KEY_BYTES_MAX: usize = 128;
 
 /// Without the newline at its end.
 pub fn write(value: &Json) -> String {
     let mut out = String::new();
     node(value, 0, &mut out);
-    out.trim().to_owned()
+    // Other white space belongs to a text.
+    out.trim_matches([' ', '\n']).to_owned()
 }
 
 /// Follows `key:` or `-`, or begins the text.
@@ -21,7 +27,13 @@ fn node(value: &Json, depth: usize, out: &mut String) {
         Json::Object(fields) if !fields.is_empty() => {
             for (name, value) in fields {
                 start_line(depth, out);
-                out.push_str(&scalar(name, depth));
+                let key = if name.contains('\n') { escaped(name) } else { scalar(name, depth) };
+                if key.len() > SIMPLE_KEY_BYTES_MAX {
+                    out.push_str(&format!("? {key}\n"));
+                    start_line(depth, out);
+                } else {
+                    out.push_str(&key);
+                }
                 out.push(':');
                 let is_list = matches!(value, Json::Array(items) if !items.is_empty());
                 // Lists stand below their name, not further in.
@@ -74,9 +86,10 @@ fn scalar(text: &str, depth: usize) -> String {
     if needs_quotes(text) {
         return format!("\"{text}\"");
     }
-    if text.contains('\n') && (text.starts_with(char::is_whitespace) || text.ends_with("\n\n")) {
+    let is_padded = text.starts_with(char::is_whitespace) || text.ends_with("\n\n");
+    if text.contains('\n') && is_padded || text.contains(OTHER_LINE_BREAKS) {
         // As a block scalar, its white space would depend on the surrounding text.
-        return Json::from(text).to_string();
+        return escaped(text);
     }
     let written = yaml_serde::to_string(text).unwrap_or_default();
     let mut lines = written.trim_end_matches('\n').split('\n');
@@ -86,17 +99,30 @@ fn scalar(text: &str, depth: usize) -> String {
     lines.fold(first, |text, line| if line.is_empty() { text + "\n" } else { text + "\n" + &indent + line })
 }
 
+/// In double quotes, on one line. YAML has JSON's escapes, and needs them for more characters.
+fn escaped(text: &str) -> String {
+    let needs_escape =
+        |c: char| c.is_control() || OTHER_LINE_BREAKS.contains(&c) || "\u{feff}\u{fffe}\u{ffff}".contains(c);
+    let escape = |c: char| if needs_escape(c) { format!("\\u{:04X}", c as u32) } else { c.to_string() };
+    Json::from(text).to_string().chars().map(escape).collect()
+}
+
 /// Whether YAML would read the string as a number, a time or a keyword.
 fn needs_quotes(text: &str) -> bool {
     let digits = text.replace('_', "");
     let is_time = text.len() >= 8 && text.as_bytes()[4] == b'-' && text.parse::<jiff::civil::Date>().is_ok()
         || text.parse::<jiff::Timestamp>().is_ok();
     // 1:30 is a number in base 60.
-    let is_sexagesimal = text.contains(':') && text.split(':').all(|part| part.parse::<u32>().is_ok());
+    let is_sexagesimal = digits.rsplit_once(':').is_some_and(|(whole, last)| {
+        let is_digits = |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit());
+        whole.trim_start_matches(['+', '-']).split(':').all(is_digits)
+            && is_digits(&last.replacen('.', "", 1))
+    });
     let is_number = digits.starts_with(|first: char| first.is_ascii_digit() || "+-.".contains(first))
         && (digits.parse::<f64>().is_ok()
             || ["0x", "0o", "0b"].iter().any(|prefix| {
-                digits.strip_prefix(prefix).is_some_and(|rest| i128::from_str_radix(rest, 16).is_ok())
+                let rest = digits.trim_start_matches(['+', '-']).strip_prefix(prefix);
+                rest.is_some_and(|rest| !rest.is_empty() && rest.bytes().all(|byte| byte.is_ascii_hexdigit()))
             }));
     WORDS.contains(&text.to_lowercase().as_str()) || is_number || is_sexagesimal || is_time
 }
@@ -124,11 +150,12 @@ mod tests {
             any::<bool>().prop_map(Json::from),
             any::<i64>().prop_map(Json::from),
             "[-a:# '\"\n0-9{}*&!|>%@`,\\[\\]?~]{0,8}|\\PC{0,6}".prop_map(Json::from),
+            "[a \n\t\r\u{7f}\u{85}\u{a0}\u{2028}\u{feff}]{0,5}".prop_map(Json::from),
         ];
         leaf.prop_recursive(3, 20, 4, |inner| {
             prop_oneof![
                 prop::collection::vec(inner.clone(), 0..4).prop_map(Json::from),
-                prop::collection::btree_map("[a-z: 0-9']{0,5}", inner, 0..4)
+                prop::collection::btree_map("[a-z: 0-9'\n]{0,5}|k{1100}", inner, 0..4)
                     .prop_map(|fields| Json::Object(fields.into_iter().collect())),
             ]
         })

@@ -1,0 +1,51 @@
+//! `conclave monitor`: prints the log of a node until it is ended.
+
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use conclave_client::{Client, Error};
+use conclave_toolkit::failure::Failure;
+use tokio::io::AsyncWrite;
+
+use crate::output::Report;
+
+const RIGHTS: &str = "The token's policies must allow \"read\" and \"sudo\" at sys/monitor.";
+/// A stream that breaks after this long has met a limit for idle or long connections, and is opened again.
+const STREAM_LONG: Duration = Duration::from_secs(30);
+const REOPEN_PAUSE: Duration = Duration::from_millis(250);
+
+#[derive(Args)]
+pub struct Monitor {
+    /// The least severe lines to print, whatever the node's own level is: trace, debug, info, warn or error
+    #[arg(long, value_name = "LEVEL", default_value = "info")]
+    log_level: String,
+    /// The format of the lines: standard or json
+    #[arg(long, value_name = "FORMAT", default_value = "standard")]
+    log_format: String,
+}
+
+pub async fn run(args: Monitor, client: &Client) -> Result<Report, Failure> {
+    match follow(client, &args.log_level, &args.log_format, &mut tokio::io::stdout()).await {
+        // The reader of the output has gone.
+        Error::File(error) if error.kind() == std::io::ErrorKind::BrokenPipe => Ok(Report::silent()),
+        error => Err(Failure::with_permission_hint(error, RIGHTS)),
+    }
+}
+
+/// Writes the first node's log to `sink`, until that fails.
+pub async fn follow(
+    client: &Client,
+    level: &str,
+    format: &str,
+    sink: &mut (impl AsyncWrite + Unpin),
+) -> Error {
+    let query = [("log_level", level), ("log_format", format)].map(|(name, text)| (name.into(), text.into()));
+    loop {
+        let began = Instant::now();
+        match client.download_with_query("sys/monitor", &query, sink).await {
+            Err(error) if matches!(error, Error::File(_)) || began.elapsed() < STREAM_LONG => return error,
+            // If the node has ended the stream, the next request learns why.
+            _ => tokio::time::sleep(REOPEN_PAUSE).await,
+        }
+    }
+}

@@ -1,0 +1,84 @@
+//! The requests that this node is answering, for `sys/in-flight-req`.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::time::Instant;
+
+use conclave_kernel::Operation;
+use conclave_kernel::time::time_text;
+use conclave_runtime::clock::wall_clock_ms;
+use conclave_runtime::per_cpu::PerCpu;
+use parking_lot::Mutex;
+use serde_json::{Value, json};
+
+use super::call::Call;
+use super::route::Route;
+
+/// Requests in one answer at most: those that began first.
+const LISTED_MAX: usize = 1_000;
+
+#[derive(Default)]
+pub struct InFlight(PerCpu<Mutex<Shard>>);
+
+#[derive(Default)]
+struct Shard {
+    next_number: u64,
+    requests: BTreeMap<u64, Running>,
+}
+
+#[derive(Clone)]
+struct Running {
+    id: String,
+    began: Instant,
+    client: Option<SocketAddr>,
+    operation: Operation,
+    route: &'static Route,
+}
+
+/// A request is listed until this is dropped.
+pub struct Listed<'a>(&'a Mutex<Shard>, u64);
+
+impl Drop for Listed<'_> {
+    fn drop(&mut self) {
+        self.0.lock().requests.remove(&self.1);
+    }
+}
+
+impl InFlight {
+    pub fn add(&self, route: &'static Route, call: &Call, began: Instant) -> Listed<'_> {
+        let (id, client, operation) = (call.request_id.clone(), call.client, call.operation);
+        let own = self.0.local();
+        let mut shard = own.lock();
+        let number = shard.next_number;
+        shard.next_number += 1;
+        shard.requests.insert(number, Running { id, began, client, operation, route });
+        Listed(own, number)
+    }
+
+    /// By the requests' ids. The route's pattern stands for the path: people send this list to others, and names are secret.
+    pub fn list(&self) -> Value {
+        let mut all = Vec::new();
+        for shard in self.0.iter() {
+            all.extend(shard.lock().requests.values().take(LISTED_MAX).cloned());
+        }
+        all.sort_by_key(|running| running.began);
+        let describe = |running: Running| {
+            let began_ms = wall_clock_ms().saturating_sub(running.began.elapsed().as_millis() as u64);
+            let described = json!({
+                "start_time": time_text(began_ms),
+                "client_remote_address": running.client.map(|client| client.to_string()),
+                "request_path": format!("/v1/{}", running.route.template()),
+                "request_method": match running.operation {
+                    Operation::Read => "GET",
+                    Operation::Write => "POST",
+                    Operation::Patch => "PATCH",
+                    Operation::Delete => "DELETE",
+                    Operation::List => "LIST",
+                    Operation::Scan => "SCAN",
+                },
+            });
+            (running.id, described)
+        };
+        all.into_iter().take(LISTED_MAX).map(describe).collect()
+    }
+}

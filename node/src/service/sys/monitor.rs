@@ -1,0 +1,75 @@
+//! `sys/monitor`: streams this node's log.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use conclave_kernel::Operation;
+use tokio::sync::mpsc;
+use tracing::level_filters::LevelFilter;
+
+use crate::cluster::Cluster;
+use crate::failure::Failure;
+use crate::logging::LogFormat;
+use crate::logging::monitor::{MONITORS_MAX, Monitor};
+use crate::service::answer::Body;
+use crate::service::read::age;
+use crate::service::{Answer, Call, Service, plan};
+
+/// How often it is checked that the caller may still read the log.
+const RIGHTS_CHECKED_EVERY: Duration = Duration::from_secs(1);
+
+/// Answers with the lines from now on, for as long as the caller reads them and may.
+pub fn stream(service: &Service, call: &Call) -> Result<Answer, Failure> {
+    let level = match call.query.first("log_level").unwrap_or_default().to_ascii_lowercase().as_str() {
+        "trace" => LevelFilter::TRACE,
+        "debug" => LevelFilter::DEBUG,
+        "" | "info" | "notice" => LevelFilter::INFO,
+        "warn" | "warning" => LevelFilter::WARN,
+        "error" | "err" => LevelFilter::ERROR,
+        _ => return Err(Failure::invalid("log_level must be trace, debug, info, warn or error")),
+    };
+    let format = match call.query.first("log_format").unwrap_or_default().to_ascii_lowercase().as_str() {
+        "" | "standard" => LogFormat::Text,
+        "json" => LogFormat::Json,
+        _ => return Err(Failure::invalid("log_format must be standard or json")),
+    };
+    let mut kept =
+        Call::new(Operation::Read, call.path.clone(), call.query.clone(), call.request_id.clone())?;
+    (kept.headers.token, kept.client) = (call.headers.token.clone(), call.client);
+    let (cluster, stale_max) = (service.cluster()?, service.node().config.stale_max);
+    let monitor = Monitor::open(level, format).ok_or_else(|| {
+        Failure::Overloaded(format!("this node has {MONITORS_MAX} monitors already: end one of them"))
+    })?;
+    tracing::info!(request_id = %call.request_id, %level, "a client monitors the log");
+    let (sender, lines) = mpsc::channel(1);
+    tokio::spawn(async move {
+        tokio::select! {
+            () = forward(monitor, &sender) => {}
+            () = sender.closed() => {}
+            () = rights_end(cluster, kept, stale_max) => {}
+        }
+    });
+    let content_type = "text/plain; charset=utf-8".into();
+    Ok(Answer { body: Body::Stream(lines), content_type, ..Answer::new(200, Bytes::new()) })
+}
+
+async fn forward(mut monitor: Monitor, sender: &mpsc::Sender<io::Result<Bytes>>) {
+    while let Some(line) = monitor.next().await {
+        if sender.send(Ok(line)).await.is_err() {
+            return;
+        }
+    }
+}
+
+/// Returns when the caller has lost the right, or this node cannot tell any more.
+async fn rights_end(cluster: Arc<Cluster>, call: Call, stale_max: Duration) {
+    loop {
+        tokio::time::sleep(RIGHTS_CHECKED_EVERY).await;
+        let knows = !cluster.fence.is_fenced() && (!cluster.is_cut_off() || age(&cluster, stale_max).is_ok());
+        if !knows || !matches!(plan::authorize(&cluster, &call), Ok((_, Ok(())))) {
+            return;
+        }
+    }
+}
