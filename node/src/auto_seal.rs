@@ -253,7 +253,7 @@ impl Seal {
         if is_current {
             return Ok(None);
         }
-        // Else whoever edits the configuration could put in a key of their own, without the key shares.
+        // Else an operator who edits the configuration could put in a key of their own, without the key shares.
         self.open(config, slot).await?;
         self.new_slot(&config.cluster_id).await.map(Some)
     }

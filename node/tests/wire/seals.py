@@ -182,7 +182,7 @@ def found(nodes: list[Node], kms: Transit) -> list[str]:
     first.command("secrets", "enable", "kv")
     first.command("write", "kv/shop", "password=one")
     for node in nodes[1:]:
-        token = json.loads(first.command("join-token", "-format=json"))["token"]
+        token = json.loads(first.command("join-token", "-format=json"))["data"]["token"]
         node.start(kms.block("bao"), f"--join-addr={first.address}", f"--join-token={token}")
         node.wait()
     eventually(lambda: "voters" not in first.findings(), "the nodes do not become voters")
@@ -210,10 +210,11 @@ def refused_and_lied_to(nodes: list[Node], kms: Transit, keys: list[str]) -> Non
     check("permission denied" in first.command("status", code=2) and "permission denied" in first.log(), "status and log say why")
     kms.issue_token()
     serving(nodes)
+    first.operator("seals", "list")
     first.shows('conclave_seal_working{seal="bao"} 1')
     with liar() as address:
         cold_start(nodes, kms.block("bao").replace(kms.address, address))
-        first.waits_for("another key")
+        first.waits_for("returned a wrong key")
         for key in keys[:3]:
             first.operator("unseal", key)
         serving(nodes)

@@ -96,11 +96,11 @@ fn progress(change: &Value) -> Report {
              as safe as before, or destroy it.\n"
         ),
         (false, true) => format!(
-            "The seal {name} is {} once {} key shares were given; {} so far. For each, run:\n\
+            "The seal {name} will be {} after a quorum of key shares: {} of {} so far. For each, run:\n\
              conclave operator seals approve -nonce={}\n",
             if is_added { "added" } else { "removed" },
-            change["required"],
             change["progress"],
+            change["required"],
             cell(&change["nonce"]),
         ),
         (false, false) => "No change of the seals is in progress\n".to_owned(),
