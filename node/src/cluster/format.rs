@@ -7,6 +7,7 @@ use conclave_storage::{blocking, format};
 use tokio::time::Instant;
 
 use super::Cluster;
+use crate::failure::Failure;
 
 /// How long a member may take to answer.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -18,6 +19,17 @@ impl Cluster {
         let stored = blocking(move || format::of(&directory)).await;
         let is_known = matches!(stored, Ok(Ok(Some(stored))) if stored >= since);
         is_known || since == *format::READ.start() || self.all_support_newest_format().await
+    }
+
+    /// Refuses a request that would store what came with the format `since`, unless all members know that.
+    pub async fn require_format(&self, directory: &Path, since: u32) -> Result<(), Failure> {
+        if self.all_support_format(directory, since).await {
+            return Ok(());
+        }
+        Err(Failure::invalid(
+            "a member of the cluster runs an earlier release, which does not support this, or cannot be \
+             reached: upgrade or start all nodes first",
+        ))
     }
 
     /// Whether no member runs a release that knows less than this one.

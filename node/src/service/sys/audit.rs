@@ -60,13 +60,8 @@ pub async fn enable(service: &Arc<Service>, cluster: &Cluster, call: &Call) -> R
         return Err(audit::in_use(name).into());
     }
     // A node that does not know an option cannot open the device, and would refuse all requests.
-    if let Some(since) = since_format(&enabled)
-        && !cluster.all_support_format(&service.node().config.data_dir, since).await
-    {
-        return Err(Failure::invalid(
-            "a member of the cluster runs an earlier release, which does not know these options, or cannot be \
-             reached: upgrade or start all nodes first",
-        ));
+    if let Some(since) = since_format(&enabled) {
+        cluster.require_format(&service.node().config.data_dir, since).await?;
     }
     audit_log.prepare(enabled.clone(), table, probe(&call.request_id)).await.map_err(Failure::invalid)?;
     let changed = change(cluster, |ctx| audit::plan_enable(ctx, &enabled).map(Some)).await;

@@ -178,11 +178,7 @@ pub async fn bars(node: &Node, cluster: &Cluster, call: &Call, name: &str) -> Re
     if !is_node_name(name) {
         return Err(Failure::invalid("a node's name is 1 to 64 letters, digits, '-', '_' or '.'").into());
     }
-    if !cluster.all_support_format(&node.config.data_dir, BARS_SINCE_FORMAT).await {
-        let message = "a member of the cluster runs an earlier release, which does not support this, or cannot \
-                       be reached: upgrade or start all nodes first";
-        return Err(Failure::invalid(message).into());
-    }
+    cluster.require_format(&node.config.data_dir, BARS_SINCE_FORMAT).await?;
     let plan = || {
         cluster.plan(&unsealed, |ctx| {
             let (mut registry, mut txn) = Registry::load(ctx)?;

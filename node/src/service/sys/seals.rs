@@ -59,7 +59,7 @@ pub async fn handle(
     }
     let name = call.json()?.get("name").and_then(Value::as_str);
     let name = name.ok_or_else(|| Failure::invalid("'name' must be the name of a seal"))?;
-    check_format(service, cluster).await?;
+    cluster.require_format(&service.node().config.data_dir, SINCE_FORMAT).await?;
     service.record_before_effect(call).await?;
     let (future, warnings) = if request == SealsRequest::Add {
         let slot = new_slot(cluster, &config, name).await?;
@@ -92,7 +92,7 @@ pub async fn wrap_again(service: &Arc<Service>, cluster: &Cluster, slot: &Slot) 
     let Some(newer) = seal.newer_slot(&config, slot).await.map_err(|error| refusal(seal, &error))? else {
         return Ok(());
     };
-    check_format(service, cluster).await?;
+    cluster.require_format(&service.node().config.data_dir, SINCE_FORMAT).await?;
     let (future, _) = with_proven_slot(service, cluster, &config, &newer).await?;
     let version = newer.slot.key_version;
     tracing::info!(seal = slot.name, version, "wrapping the seal again, by its key's current version");
@@ -114,16 +114,6 @@ async fn commit(cluster: &Cluster, txn: Txn) -> Result<(), Failure> {
             Err(Failure::invalid("the seals were changed meanwhile, and this change was not made: try again"))
         }
     }
-}
-
-async fn check_format(service: &Service, cluster: &Cluster) -> Result<(), Failure> {
-    if cluster.all_support_format(&service.node().config.data_dir, SINCE_FORMAT).await {
-        return Ok(());
-    }
-    Err(Failure::invalid(
-        "a member of the cluster runs an earlier release, which does not support this, or cannot be reached: \
-         upgrade or start all nodes first",
-    ))
 }
 
 async fn new_slot(cluster: &Cluster, config: &SealConfig, name: &str) -> Result<NewSlot, Failure> {

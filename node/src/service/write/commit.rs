@@ -184,13 +184,7 @@ impl<'a> PendingWrite<'a> {
     /// Refuses records of a kind that some member does not know: it would misread or lose them.
     async fn check_format(&self) -> Result<(), Failure> {
         let Some(since) = since_format(self.cluster, self.route, self.call)? else { return Ok(()) };
-        if self.cluster.all_support_format(&self.service.node.config.data_dir, since).await {
-            return Ok(());
-        }
-        Err(Failure::invalid(
-            "a member of the cluster runs an earlier release, which does not support this, or cannot be \
-             reached: upgrade or start all nodes first",
-        ))
+        self.cluster.require_format(&self.service.node.config.data_dir, since).await
     }
 
     /// Commits the intent and then runs the effect (I8), unless the intent conflicts.

@@ -62,11 +62,7 @@ pub async fn restore_part(
             contents.cluster_id()
         )));
     }
-    if !cluster.all_support_format(data_dir, SINCE_FORMAT).await {
-        return Err(Failure::invalid(
-            "a member runs an earlier release, or cannot be reached: upgrade or start all nodes first",
-        ));
-    }
+    cluster.require_format(data_dir, SINCE_FORMAT).await?;
     room::check(&cluster.reader, data_dir, 1).map_err(|error| Failure::invalid(error.to_string()))?;
     let scratch = || tempfile::tempfile_in(data_dir).map_err(Failure::internal);
     let mounts = run_blocking(|| mounts_of(&contents, &unsealed.barrier, scratch()?))?;
