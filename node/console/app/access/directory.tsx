@@ -1,0 +1,168 @@
+//! The lists of people, roles and groups. Each name leads to what it reaches.
+
+import { list, read, unless, write } from "../lib/api.ts";
+import { items } from "../lib/format.ts";
+import { POLLED, useLoad, useRights } from "../lib/load.ts";
+import { me } from "../lib/session.ts";
+import { Await, Button, Card, Empty } from "../ui/basics.tsx";
+import { prompt } from "../ui/dialog.tsx";
+import { optionsOf } from "../ui/form.tsx";
+import { Enable } from "../ui/mounts.tsx";
+import { ACTIONS, Table } from "../ui/table.tsx";
+import { Offboard } from "./offboard.tsx";
+import { Policies, ReachLink } from "./principals.tsx";
+
+/** `path` is where its policies can be read. */
+type Entry = { name: string; at: string; path: string };
+type Entity = { name: string; aliases?: { name: string; mount_path: string; mount_type: string }[] | null };
+type Holder = { token_policies?: string[] | null; policies?: string[] | null; allowed_policies?: string[] | null };
+
+const ROLE_LISTS: Record<string, string> = { token: "roles", cert: "certs" };
+/** The aliases at these are services, which stand among the roles. */
+const OF_SERVICES = ["approle", "kubernetes", "aws", "cert", "token"];
+const POLICIES = { label: "Policies", optional: true, hint: "Names, with commas between them." };
+
+const userMounts = () =>
+  me()
+    .logins.filter((mount) => mount.type === "userpass")
+    .map((mount) => `auth/${mount.path}`);
+
+async function entriesAt(at: string, below: string): Promise<Entry[]> {
+  return (await list(at + below).catch(unless([], 403))).map((name) => ({ name, at, path: `${at}${below}/${name}` }));
+}
+
+async function described<T>(path: string): Promise<[string, T][]> {
+  const found = await read<{ key_info?: Record<string, T> }>(path, { list: true }).catch(unless(null, 403, 404));
+  return Object.entries(found?.key_info ?? {});
+}
+
+export async function people(): Promise<Entry[]> {
+  const users = (await Promise.all(userMounts().map((at) => entriesAt(at, "users")))).flat();
+  const others = (await described<Entity>("identity/entity/id")).flatMap(([id, { name, aliases }]) => {
+    const path = `identity/entity/id/${id}`;
+    if (!aliases?.length) return [{ name, at: "", path }];
+    const isListed = (alias: { name: string; mount_path: string }) =>
+      users.some((user) => user.name === alias.name && user.at === alias.mount_path);
+    return aliases
+      .filter((alias) => !OF_SERVICES.includes(alias.mount_type) && !isListed(alias))
+      .map((alias) => ({ name: alias.name, at: alias.mount_path, path }));
+  });
+  return [...users, ...others].toSorted((one, other) => one.name.localeCompare(other.name));
+}
+
+function OwnPolicies({ path }: { path: string }) {
+  const { data } = useLoad(path, () => read<Holder>(path));
+  return data ? <Policies names={data.token_policies ?? data.policies ?? data.allowed_policies ?? []} /> : null;
+}
+
+function AddUser() {
+  const mounts = userMounts();
+  const may = useRights(...mounts.map((at) => `${at}users/*`));
+  const allowed = mounts.filter((at) => may(`${at}users/*`, "create"));
+  if (mounts.length === 0) return <Enable table="auth" type="userpass" path="userpass" name="Enable passwords" />;
+  const open = () =>
+    prompt("New user", {
+      inputs: {
+        name: { label: "Username" },
+        password: { label: "Password", type: "password", autocomplete: "new-password" },
+        policies: POLICIES,
+        at: { label: "Login method", options: optionsOf(allowed) },
+      },
+      verb: "Create",
+      submit: async ({ name, password, policies, at }) => {
+        const path = `${at}users/${name.trim()}`;
+        if (await read(path).catch(unless(null, 403, 404))) throw new Error(`There is a user ${name} already.`);
+        await write(path, { password, token_policies: items(policies) });
+        return `Created ${name}`;
+      },
+    });
+  return allowed.length > 0 ? (
+    <Button icon="plus" onClick={open}>
+      New user
+    </Button>
+  ) : null;
+}
+
+export function People() {
+  const loaded = useLoad(["people", userMounts()], people, POLLED);
+  return (
+    <Card title="People" actions={<AddUser />}>
+      <Await of={loaded}>
+        {(rows) => (
+          <Table
+            rows={rows}
+            keyOf={(row) => row.at + row.name}
+            textOf={(row) => row.name}
+            empty={
+              <Empty icon="people" title="Nobody yet">
+                Users with a password stand here, and all who have logged in by OIDC.
+              </Empty>
+            }
+            columns={[
+              ["Name", (row) => <ReachLink name={row.name} />],
+              ["Logs in at", (row) => row.at || <span class="muted">no login yet</span>],
+              ["Own policies", (row) => <OwnPolicies path={row.path} />],
+              me().may("identity/offboard/*", "sudo") && [ACTIONS, (row) => <Offboard name={row.name} mount={row.at} />],
+            ]}
+          />
+        )}
+      </Await>
+    </Card>
+  );
+}
+
+export function Roles() {
+  const mounts = me().logins.filter((mount) => mount.type !== "userpass");
+  const load = async () =>
+    (await Promise.all(mounts.map(({ path, type }) => entriesAt(`auth/${path}`, ROLE_LISTS[type] ?? "role")))).flat();
+  return (
+    <Card title="Roles">
+      <Await of={useLoad("roles", load, POLLED)}>
+        {(rows) => (
+          <Table
+            rows={rows}
+            keyOf={(row) => row.path}
+            textOf={(row) => row.path}
+            empty={
+              <Empty icon="people" title="No roles that you may list">
+                Services log in with a role: by AppRole, Kubernetes, JWT, AWS or a certificate.
+              </Empty>
+            }
+            columns={[
+              ["Name", (row) => <ReachLink name={row.name} />],
+              ["Login method", (row) => row.at],
+              ["Policies", (row) => <OwnPolicies path={row.path} />],
+            ]}
+          />
+        )}
+      </Await>
+    </Card>
+  );
+}
+
+export function Groups() {
+  const loaded = useLoad("groups", () => described<{ name: string; num_member_entities: number }>("identity/group/id"), POLLED);
+  return (
+    <Card title="Groups">
+      <Await of={loaded}>
+        {(rows) => (
+          <Table
+            rows={rows}
+            keyOf={([id]) => id}
+            textOf={([, group]) => group.name}
+            empty={
+              <Empty icon="people" title="No groups yet">
+                A group gives its policies to all its members.
+              </Empty>
+            }
+            columns={[
+              ["Name", ([, group]) => <ReachLink name={group.name} />],
+              ["Members", ([, group]) => group.num_member_entities],
+              ["Policies", ([id]) => <OwnPolicies path={`identity/group/id/${id}`} />],
+            ]}
+          />
+        )}
+      </Await>
+    </Card>
+  );
+}

@@ -1,0 +1,99 @@
+//! Which rule decides a request, and what would allow it.
+
+import { useState } from "preact/hooks";
+import { write } from "../lib/api.ts";
+import { messageOf } from "../lib/format.ts";
+import { useLoad } from "../lib/load.ts";
+import { go, link } from "../lib/router.ts";
+import { me } from "../lib/session.ts";
+import { Await, Card, Copyable, Facts, Notice } from "../ui/basics.tsx";
+import { Form, type Input, optionsOf } from "../ui/form.tsx";
+import { type PolicyRule, Rules } from "./principals.tsx";
+
+type Grant = { rules: PolicyRule[] };
+type Verdict = {
+  allowed: boolean;
+  reason: string;
+  path?: string;
+  decided_by?: Grant;
+  outranked?: Grant[];
+  without_value?: PolicyRule[];
+  would_allow?: string;
+};
+
+const OPERATIONS = ["read", "list", "write", "create", "update", "patch", "delete", "scan"];
+
+function Explanation({ verdict }: { verdict: Verdict }) {
+  const { allowed, reason, path, decided_by: decided, outranked, without_value: ignored, would_allow: remedy } = verdict;
+  return (
+    <>
+      <Notice tone={allowed ? "good" : "warn"}>
+        <strong>{allowed ? "Allowed." : "Denied."}</strong> {messageOf(reason)}.
+      </Notice>
+      {(decided || remedy) && (
+        <Card>
+          <Facts
+            of={[
+              !!path && ["Path in the API", <code key="path">{path}</code>],
+              decided && ["Decided by", <Rules key="decided" rules={decided.rules} />],
+              !!outranked?.length && [
+                "Would allow it, but are less specific",
+                <Rules key="outranked" rules={outranked.flatMap((grant) => grant.rules)} />,
+              ],
+              !!ignored?.length && ["Ignored: a template has no value", <Rules key="ignored" rules={ignored} />],
+              !!remedy && ["This rule would allow it", <Copyable key="rule" name="rule" text={remedy.trim()} />],
+            ]}
+          />
+        </Card>
+      )}
+    </>
+  );
+}
+
+function Question({ query, ask }: { query: URLSearchParams; ask: (values: Record<string, string>) => void }) {
+  const asked = { path: query.get("path"), operation: query.get("operation") ?? "read", accessor: query.get("accessor") || undefined };
+  const loaded = useLoad(asked, async () => (asked.path ? write<Verdict>("sys/policies/explain", asked) : null));
+  const inputs: Record<string, Input> = {
+    path: { label: "Path", value: asked.path, placeholder: "secret/shop/db" },
+    operation: { label: "Operation", value: asked.operation, options: optionsOf(OPERATIONS) },
+    ...(me().may("sys/policies/explain", "sudo") && {
+      accessor: { label: "Token's accessor", value: asked.accessor, optional: true, placeholder: "your own token" },
+    }),
+  };
+  const submit = (values: Record<string, string>) => {
+    // A token in place of its accessor must not get into the address.
+    if (values.accessor?.includes(".")) throw new Error("That looks like a token. Give its accessor, which the list of tokens shows.");
+    ask(values);
+    loaded.reload();
+  };
+  return (
+    <>
+      <Form isRow inputs={inputs} verb="Explain" submit={submit} />
+      <Await of={loaded}>
+        {(verdict) =>
+          verdict ? (
+            <Explanation verdict={verdict} />
+          ) : (
+            <p class="muted">See which saved rule allows or denies a request. The request is not made.</p>
+          )
+        }
+      </Await>
+    </>
+  );
+}
+
+export function Explain({ query }: { query: URLSearchParams }) {
+  return <Question query={query} ask={(values) => go(link("access/explain", values))} />;
+}
+
+/** For the policy editor, whose address must stay. */
+export function ExplainBeside() {
+  const [query, setQuery] = useState(new URLSearchParams());
+  return (
+    <Card title="Explain a request">
+      <div class="stack padded">
+        <Question query={query} ask={(values) => setQuery(new URLSearchParams(values))} />
+      </div>
+    </Card>
+  );
+}

@@ -1,0 +1,95 @@
+//! Ending everything that a person has, with the list of the secrets to rotate.
+
+import { call, write } from "../lib/api.ts";
+import { counted } from "../lib/format.ts";
+import { me } from "../lib/session.ts";
+import { download } from "../lib/transfer.ts";
+import { Badge, Button, Card, Facts, Notice, Warnings } from "../ui/basics.tsx";
+import { DialogForm, show } from "../ui/dialog.tsx";
+import { Table } from "../ui/table.tsx";
+import type { Principal } from "./principals.tsx";
+
+type Plan = {
+  users: Principal[];
+  entity_name: string | null;
+  tokens: number;
+  could_read: string[];
+  next: string | null;
+  more_tokens: boolean;
+};
+type Reads = { summary: { path: string }[]; lacking: unknown[]; truncated: boolean };
+
+/** It is made first: once the person is gone, what they could read cannot be worked out. */
+async function survey(name: string, mount: string | undefined) {
+  const page = (after: string | null) =>
+    call<Plan>("POST", `identity/offboard/${name}`, { body: { dry_run: true, limit: 50_000, mount, ...(after && { after }) } });
+  const { data: plan, warnings } = await page(null);
+  let couldRead = plan.could_read;
+  for (let { next } = plan; next;) {
+    const { data } = await page(next);
+    [couldRead, next] = [couldRead.concat(data.could_read), data.next];
+  }
+  const query = { paths: ["*"], by: name, reads: true, summary: true, limit: 50_000 };
+  const reads = me().may("sys/audit-query", "sudo") ? await write<Reads>("sys/audit-query", query).catch(() => null) : null;
+  const hasRead = new Set(reads?.summary.map((row) => row.path));
+  const secrets = [...new Set([...hasRead, ...couldRead])].map((path) => ({ path, why: hasRead.has(path) ? "has read" : "could read" }));
+  const isCovered = reads && reads.lacking.length === 0 && !reads.truncated;
+  return {
+    plan,
+    secrets,
+    warnings: [...(warnings ?? []), ...(isCovered ? [] : ["The audit log could not be searched in full, so “has read” may lack secrets."])],
+  };
+}
+
+async function offboard(name: string, mount: string | undefined): Promise<void> {
+  const { plan, secrets, warnings } = await survey(name, mount);
+  const save = () => download(`rotate-after-${name}.txt`, new Blob(secrets.map(({ path, why }) => `${path}\t${why}\n`)));
+  const toRotate = secrets.length > 0 && (
+    <Card title={`${counted(secrets.length, "secret")} to rotate`} actions={<Button onClick={save}>Download the list</Button>}>
+      <Table
+        rows={secrets}
+        columns={[
+          ["Secret", ({ path }) => <code>{path}</code>],
+          ["Why", ({ why }) => <Badge tone={why === "has read" ? "bad" : "warn"}>{why}</Badge>],
+        ]}
+      />
+    </Card>
+  );
+  const submit = async () => {
+    let answer;
+    do answer = await call<Plan>("POST", `identity/offboard/${name}`, { body: { mount } });
+    while (answer.data.more_tokens);
+    return (
+      <>
+        <Notice tone="good">
+          {name} is offboarded. {toRotate && "Keep this list: it cannot be made again."}
+        </Notice>
+        <Warnings texts={answer.warnings} />
+        {toRotate}
+      </>
+    );
+  };
+  const form = (
+    <DialogForm isDanger verb="Offboard" submit={submit}>
+      <p>This ends at once, and cannot be undone:</p>
+      <Facts
+        of={[
+          plan.users.length > 0 && ["Logins", plan.users.map((user) => `${user.name} at ${user.mount}`).join(", ")],
+          !!plan.entity_name && ["Entity", `${plan.entity_name}, with its memberships and second factors`],
+          ["Tokens", `${plan.tokens}, with their leases`],
+        ]}
+      />
+      <Warnings texts={warnings} />
+      {toRotate}
+    </DialogForm>
+  );
+  show(`Offboard ${name}`, form, "wide");
+}
+
+export function Offboard({ name, mount = "" }: { name: string; mount?: string | undefined }) {
+  return (
+    <Button label={`Offboard ${name}`} onClick={() => offboard(name, mount.replace(/^auth\/|\/$/g, "") || undefined)}>
+      Offboard
+    </Button>
+  );
+}

@@ -1,0 +1,239 @@
+//! The policies, and their editor. While one is typed, the server checks it, and tells who would gain or lose by it.
+
+import { useState } from "preact/hooks";
+import { call, hasStatus, list, read, remove, unless } from "../lib/api.ts";
+import { counted, messageOf } from "../lib/format.ts";
+import { placeOf, stores } from "../lib/kv.ts";
+import { POLLED, useAction, useLoad, useRights, useSettled } from "../lib/load.ts";
+import { go, link, useUnsaved } from "../lib/router.ts";
+import { me, refreshSession } from "../lib/session.ts";
+import { Await, Badges, Button, Card, Copyable, Empty, Failure, Menu, Notice, PRIVATE, tell, Warnings } from "../ui/basics.tsx";
+import { confirmThen, prompt } from "../ui/dialog.tsx";
+import { Page } from "../ui/page.tsx";
+import { Table } from "../ui/table.tsx";
+import { ExplainBeside } from "./explain.tsx";
+import { folded, Named, PolicyLink, type Principal } from "./principals.tsx";
+
+/** The version of a new policy is -1, which is what check-and-set takes for it. */
+type Stored = { policy: string; version: number };
+type Affected = Principal & { changes: { path: string; gains: string[]; loses: string[]; except: string[]; conditions_change: boolean }[] };
+type Trial = { holders: number; total: number; principals: Affected[] };
+
+const load = (name: string) => read<Stored>(`sys/policies/acl/${name}`).catch(unless({ policy: "", version: -1 }, 404));
+
+export function PolicyList() {
+  const loaded = useLoad("policies", () => list("sys/policies/acl"), POLLED);
+  const add = () =>
+    prompt("New policy", {
+      inputs: { name: { label: "Name" } },
+      verb: "Write it",
+      submit: ({ name }) => go(link(`access/policies/${name.trim().toLowerCase()}`)),
+    });
+  return (
+    <Card
+      title="Policies"
+      actions={
+        me().may("sys/policies/acl/*", "create", "update") && (
+          <Button icon="plus" onClick={add}>
+            New policy
+          </Button>
+        )
+      }
+    >
+      <Await of={loaded}>
+        {(names) => <Table rows={names} textOf={(name) => name} columns={[["Name", (name) => <PolicyLink name={name} />]]} />}
+      </Await>
+    </Card>
+  );
+}
+
+/** Rules for secrets need `data/` and `metadata/`, which people forget. */
+function askForRules(add: (text: string) => void): void {
+  prompt("Grant access to secrets", {
+    inputs: {
+      path: { label: "Folder", value: stores()[0]?.path },
+      level: {
+        label: "They may",
+        options: [
+          ["read", "list and read"],
+          ["write", "list, read, write and delete"],
+        ],
+      },
+    },
+    verb: "Add the rules",
+    submit: ({ path, level }) => {
+      const place = placeOf(path.trim().replace(/\/?$/, "/"));
+      const data = level === "read" ? ["read"] : ["read", "create", "update", "patch", "delete"];
+      const versioned = { data, metadata: ["list", "read"], "detailed-metadata": ["list"], subkeys: ["read"] };
+      const rule = ([endpoint, granted]: [string, string[]]) =>
+        `path ${JSON.stringify(`${place.api(endpoint)}*`)} {\n  capabilities = ${JSON.stringify(granted).replaceAll(",", ", ")}\n}\n`;
+      add(
+        Object.entries(place.isVersioned ? versioned : { data: ["list", ...data] })
+          .map(rule)
+          .join(""),
+      );
+    },
+  });
+}
+
+function Effects({ trial }: { trial: Trial }) {
+  const rows = folded(trial.principals);
+  const none = (
+    <Empty icon="people" title={trial.holders === 0 ? "Nobody has this policy" : "Nobody gains or loses"}>
+      {trial.holders > 0 && `It is held by ${counted(trial.holders, "user, role, group or token", "users, roles, groups and tokens")}.`}
+    </Empty>
+  );
+  const effect = ({ path, gains, loses, except, conditions_change: isConditional }: Affected["changes"][number]) => (
+    <div key={path} class="effect">
+      <code>{path}</code> <Badges names={gains.map((one) => `gains ${one}`)} tone="good" />{" "}
+      <Badges names={loses.map((one) => `loses ${one}`)} tone="bad" />
+      {except.length > 0 && <small>except {except.join(", ")}</small>}
+      {isConditional && <small>the conditions change</small>}
+    </div>
+  );
+  return (
+    <Card
+      title={`Who gains or loses${trial.total > trial.principals.length ? `: the first ${trial.principals.length} of ${trial.total}` : ""}`}
+    >
+      <Table
+        rows={rows}
+        empty={none}
+        columns={[
+          ["Who", ({ row, count }) => <Named principal={row} count={count} />],
+          ["Change", ({ row }) => row.changes.map(effect)],
+        ]}
+      />
+    </Card>
+  );
+}
+
+function Source({
+  text,
+  marked,
+  isReadOnly,
+  change,
+}: {
+  text: string;
+  marked: number[];
+  isReadOnly: boolean;
+  change: (text: string) => void;
+}) {
+  const lines = text.split("\n");
+  return (
+    <div class="code">
+      <div aria-hidden="true">
+        {lines.map((_, at) => (
+          <div key={at} class={marked.includes(at + 1) ? "marked" : ""}>
+            {at + 1}
+          </div>
+        ))}
+      </div>
+      <textarea
+        {...PRIVATE}
+        aria-label="Text of the policy"
+        wrap="off"
+        rows={Math.max(14, lines.length + 1)}
+        readOnly={isReadOnly}
+        value={text}
+        onInput={(event) => change(event.currentTarget.value)}
+      />
+    </div>
+  );
+}
+
+function Editor({ name, first }: { name: string; first: Stored }) {
+  const [path, dryRun] = [`sys/policies/acl/${name}`, `sys/policies/dry-run/${name}`];
+  const may = useRights(path, dryRun);
+  const [stored, setStored] = useState(first);
+  const [text, setText] = useState(first.policy);
+  const [theirs, setTheirs] = useState<string | null>(null);
+  const action = useAction();
+  useUnsaved(text !== stored.policy);
+  const tried = useSettled(text, 400);
+  const mayTry = may(dryRun, "update") && tried.trim() !== "";
+  const trial = useLoad([tried, mayTry, stored.version], async () =>
+    mayTry ? call<Trial>("POST", dryRun, { body: { policy: tried } }) : null,
+  );
+  const findings = hasStatus(trial.error, 400) ? [messageOf(trial.error)] : (trial.data?.warnings ?? []);
+  const mayWrite = may(path, "create", "update");
+  const save = async () => {
+    try {
+      await call("POST", path, { body: { policy: text, cas: stored.version } });
+    } catch (error) {
+      if (!String(error).includes("check-and-set")) throw error;
+    }
+    const now = await load(name);
+    setStored(now);
+    setTheirs(now.policy === text ? null : now.policy);
+    if (now.policy === text) tell(`Saved the policy ${name}`);
+    await refreshSession();
+  };
+  const discard = () =>
+    confirmThen(
+      `Delete the policy ${name}`,
+      "All who have it lose its rights at once. This cannot be undone.",
+      "Delete",
+      () => remove(path).then(() => go(link("access/policies"))),
+      `Deleted ${name}`,
+    );
+  const actions = (
+    <>
+      {mayWrite && stores().length > 0 && (
+        <Button icon="plus" onClick={() => askForRules((rules) => setText(text ? `${text.trimEnd()}\n\n${rules}` : rules))}>
+          Grant secrets
+        </Button>
+      )}
+      {mayWrite && (
+        <Button kind="primary" busy={action.busy} disabled={text === stored.policy} onClick={() => action.run(save)}>
+          Save
+        </Button>
+      )}
+      <Menu
+        label="More actions"
+        items={[stored.version > 0 && name !== "default" && may(path, "delete") && { name: "Delete…", isDanger: true, run: discard }]}
+      />
+    </>
+  );
+  return (
+    <>
+      <Failure error={action.error} />
+      {theirs !== null && (
+        <Notice tone="warn">
+          Somebody else has saved this text meanwhile, so yours is not saved. Take over what should stay, and save again.
+          <Copyable name="their text" text={theirs} />
+        </Notice>
+      )}
+      <div class="split even">
+        <Card title={text === stored.policy ? "Rules" : "Rules, not saved"} actions={actions}>
+          <Source
+            text={text}
+            isReadOnly={!mayWrite}
+            change={setText}
+            marked={findings.map((one) => Number(/line (\d+)/i.exec(one)?.[1]))}
+          />
+        </Card>
+        <div class="stack">
+          <Failure error={trial.error} />
+          <Warnings texts={trial.data?.warnings} />
+          {trial.data && findings.length === 0 && <Notice tone="good">The check finds no mistake.</Notice>}
+          {trial.data && <Effects trial={trial.data.data} />}
+          {me().may("sys/policies/explain", "update") && <ExplainBeside />}
+        </div>
+      </div>
+    </>
+  );
+}
+
+export function Policy({ name }: { name: string }) {
+  return (
+    <Page
+      title={name}
+      above={[
+        { name: "Access", href: link("access") },
+        { name: "Policies", href: link("access/policies") },
+      ]}
+    >
+      <Await of={useLoad(name, () => load(name), { once: true })}>{(first) => <Editor name={name} first={first} />}</Await>
+    </Page>
+  );
+}

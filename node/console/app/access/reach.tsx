@@ -1,0 +1,106 @@
+//! All that a person, role or group may reach.
+
+import { useState } from "preact/hooks";
+import { call } from "../lib/api.ts";
+import { counted } from "../lib/format.ts";
+import { secretLink } from "../lib/kv.ts";
+import { useLoad } from "../lib/load.ts";
+import { link } from "../lib/router.ts";
+import { me } from "../lib/session.ts";
+import { Await, Badge, Badges, Button, Card, Check, Empty, Facts, Warnings } from "../ui/basics.tsx";
+import { Page } from "../ui/page.tsx";
+import { Table } from "../ui/table.tsx";
+import { Offboard } from "./offboard.tsx";
+import { Policies, type PolicyRule, type Principal, Rules } from "./principals.tsx";
+
+type Reached = { path: string; capabilities: string[]; conditions: boolean; rules: PolicyRule[] };
+type Holder = Principal & { disabled: boolean; policies: string[]; groups?: string[]; paths: Reached[]; templates: PolicyRule[] };
+type Answer = { principals: Holder[]; secrets: string[]; total: number };
+
+function Paths({ holder }: { holder: Holder }) {
+  const [showsDefault, setShowsDefault] = useState(false);
+  const rows = holder.paths.filter((row) => showsDefault || row.rules.some((rule) => rule.policy !== "default"));
+  const title = (
+    <>
+      The {holder.kind} {holder.name}
+      {holder.mount && ` at ${holder.mount}`} {holder.disabled && <Badge tone="bad">disabled</Badge>}
+    </>
+  );
+  return (
+    <Card
+      title={title}
+      actions={
+        holder.policies.includes("default") && (
+          <Check checked={showsDefault} onChange={setShowsDefault}>
+            Rules of the default policy
+          </Check>
+        )
+      }
+    >
+      <Facts
+        of={[
+          ["Policies", <Policies key="policies" names={holder.policies} />],
+          !!holder.groups?.length && ["Groups", <Badges key="groups" names={holder.groups} />],
+          holder.templates.length > 0 && ["Depends on who logs in", <Rules key="templates" rules={holder.templates} />],
+        ]}
+      />
+      <Table
+        rows={rows}
+        textOf={(row) => row.path}
+        columns={[
+          ["Path", (row) => <code>{row.path}</code>],
+          [
+            "May",
+            (row) => (
+              <>
+                <Badges names={row.capabilities} tone={row.capabilities.includes("deny") ? "bad" : "accent"} />
+                {row.conditions && <small>with conditions</small>}
+              </>
+            ),
+          ],
+          ["By rule", (row) => <Rules rules={row.rules} />],
+        ]}
+      />
+    </Card>
+  );
+}
+
+export function Reach({ name }: { name: string }) {
+  const loaded = useLoad(name, () => call<Answer>("GET", `sys/access/of/${name}`, { query: { secrets: true, limit: 5000 } }));
+  const holders = loaded.data?.data.principals ?? [];
+  const person = holders.find((holder) => !["role", "token role", "group"].includes(holder.kind));
+  const filter = person
+    ? { [person.kind === "entity" ? "entity" : "user"]: name }
+    : holders.some((holder) => holder.kind !== "group") && { role: name };
+  const actions = (
+    <>
+      {filter && me().may("auth/token/search", "sudo") && <Button href={link("access/tokens", filter)}>Tokens</Button>}
+      {filter && me().may("sys/audit-query", "sudo") && <Button href={link("cluster/audit", { by: name })}>Activity</Button>}
+      {person && me().may("identity/offboard/*", "sudo") && <Offboard name={name} />}
+    </>
+  );
+  return (
+    <Page title={name} above={[{ name: "Access", href: link("access") }]} actions={actions}>
+      <Await of={loaded}>
+        {({ data: { secrets, total }, warnings }) => (
+          <>
+            <Warnings texts={warnings} />
+            {holders.map((holder) => (
+              <Paths key={`${holder.kind} ${holder.mount}`} holder={holder} />
+            ))}
+            <Card
+              title={`May read ${counted(total, "secret")}${total > secrets.length ? `, of which these are the first ${secrets.length}` : ""}`}
+            >
+              <Table
+                rows={secrets}
+                textOf={(path) => path}
+                columns={[["Secret", (path) => <a href={secretLink(path)}>{path}</a>]]}
+                empty={<Empty icon="lock" title="None that you may list" />}
+              />
+            </Card>
+          </>
+        )}
+      </Await>
+    </Page>
+  );
+}

@@ -1,0 +1,114 @@
+//! The tokens that are valid: find, create and revoke them.
+
+import { ask, call, write } from "../lib/api.ts";
+import { counted, items } from "../lib/format.ts";
+import { POLLED, useLoad } from "../lib/load.ts";
+import { go, link } from "../lib/router.ts";
+import { me } from "../lib/session.ts";
+import { Await, Badge, Button, Card, Copyable, Empty, Menu, Time, Warnings } from "../ui/basics.tsx";
+import { confirmThen, prompt } from "../ui/dialog.tsx";
+import { ACTIONS, Table } from "../ui/table.tsx";
+import { Policies } from "./principals.tsx";
+
+type Token = {
+  accessor: string;
+  holder: string;
+  display_name: string;
+  policies: string[];
+  issue_time: string;
+  expire_time: string | null;
+  suspended: boolean;
+};
+
+function create(): void {
+  prompt("New token", {
+    inputs: {
+      name: { label: "Name", hint: "The audit log shows it." },
+      policies: { label: "Policies", hint: "Names, with commas between them." },
+      ttl: { label: "Valid for", value: "24h", hint: "It also ends when your own token does." },
+    },
+    verb: "Create",
+    submit: async ({ name, policies, ttl }) => {
+      // Without any, the token would get all policies of its parent.
+      if (items(policies).length === 0) throw new Error("Name at least one policy.");
+      const { auth, warnings } = await call("POST", "auth/token/create", { body: { display_name: name, policies: items(policies), ttl } });
+      return (
+        <>
+          <p>It is shown only now.</p>
+          <Copyable secret name="token" text={auth.client_token} />
+          <Warnings texts={warnings} />
+        </>
+      );
+    },
+  });
+}
+
+function Actions({ token: { accessor, holder } }: { token: Token }) {
+  const revoke = () =>
+    confirmThen(
+      "Revoke this token",
+      `The token of ${holder} ends, with its child tokens and leases.`,
+      "Revoke",
+      () => write("auth/token/revoke-accessor", { accessor }),
+      "Revoked the token",
+    );
+  return (
+    <Menu
+      label={`Actions for the token ${accessor}`}
+      items={[
+        me().may("sys/policies/explain", "sudo") && { name: "Explain a request", run: () => go(link("access/explain", { accessor })) },
+        me().may("auth/token/revoke-accessor", "update") && { name: "Revoke…", isDanger: true, run: revoke },
+      ]}
+    />
+  );
+}
+
+export function Tokens({ query }: { query: URLSearchParams }) {
+  const filter = { user: query.get("user"), role: query.get("role"), entity: query.get("entity") };
+  const holder = filter.user ?? filter.role ?? filter.entity;
+  const loaded = useLoad(filter, () => ask<Token>("auth/token/search", "tokens", filter), POLLED);
+  const title = `${loaded.data ? counted(loaded.data.total, "token") : "Tokens"}${holder ? ` of ${holder}` : ""}`;
+  return (
+    <>
+      <Warnings texts={loaded.data?.warnings} />
+      <Card
+        title={title}
+        actions={
+          me().may("auth/token/create", "update") && (
+            <Button icon="plus" onClick={create}>
+              New token
+            </Button>
+          )
+        }
+      >
+        <Await of={loaded}>
+          {({ rows }) => (
+            <Table
+              rows={rows}
+              keyOf={(row) => row.accessor}
+              textOf={(row) => [row.holder, row.display_name, row.accessor, ...row.policies].join(" ")}
+              empty={<Empty icon="key" title="No valid tokens" />}
+              columns={[
+                [
+                  "Holder",
+                  (row) => (
+                    <>
+                      {row.holder} {row.suspended && <Badge tone="warn">suspended</Badge>}
+                      <small>
+                        <code>{row.accessor}</code>
+                      </small>
+                    </>
+                  ),
+                ],
+                ["Policies", (row) => <Policies names={row.policies} />],
+                ["Issued", (row) => <Time at={row.issue_time} />],
+                ["Expires", (row) => <Time at={row.expire_time} otherwise="never" />],
+                [ACTIONS, (row) => <Actions token={row} />],
+              ]}
+            />
+          )}
+        </Await>
+      </Card>
+    </>
+  );
+}

@@ -1,0 +1,98 @@
+//! The recent alerts about unusual requests.
+
+import { read, write } from "../lib/api.ts";
+import { counted } from "../lib/format.ts";
+import { POLLED, useLoad } from "../lib/load.ts";
+import { go, link } from "../lib/router.ts";
+import { me } from "../lib/session.ts";
+import { Await, Badge, Card, Empty, Menu, Time } from "../ui/basics.tsx";
+import { confirmThen, prompt } from "../ui/dialog.tsx";
+import { ACTIONS, Table } from "../ui/table.tsx";
+
+type Alert = {
+  id: string;
+  rule: string;
+  summary: string;
+  display_name: string;
+  entity_id: string;
+  accessor: string;
+  count: number;
+  last_time: string;
+  paths: string[];
+  networks: string[];
+};
+
+function Actions({ alert: { id, rule, accessor, entity_id: entity, display_name: name } }: { alert: Alert }) {
+  const silence = () =>
+    prompt(`Silence ${rule} for ${name}`, {
+      inputs: { ttl: { label: "For", value: "8h" }, comment: { label: "Why" } },
+      verb: "Silence",
+      submit: (values) =>
+        write(`sys/alerts/silences/alert-${id}`, { rule, ...(entity ? { entity_id: entity } : { accessor }), ...values }).then(
+          () => "Silenced",
+        ),
+    });
+  const revoke = () =>
+    confirmThen(
+      "Revoke this token",
+      `The token of ${name} ends, with its child tokens and leases.`,
+      "Revoke",
+      () => write("auth/token/revoke-accessor", { accessor }),
+      "Revoked the token",
+    );
+  const { may } = me();
+  return (
+    <Menu
+      label={`Actions for alert ${id}`}
+      items={[
+        !!entity && may("sys/audit-query", "sudo") && { name: "Show their requests", run: () => go(link("cluster/audit", { by: entity })) },
+        !!(entity || accessor) && may("sys/alerts/silences/*", "sudo") && { name: "Silence…", run: silence },
+        !!accessor && may("auth/token/revoke-accessor", "update") && { name: "Revoke the token…", isDanger: true, run: revoke },
+      ]}
+    />
+  );
+}
+
+export function Alerts() {
+  return (
+    <Card title="Unusual requests">
+      <Await of={useLoad("alerts", () => read<{ alerts: Alert[] }>("sys/alerts"), POLLED)}>
+        {({ alerts }) => (
+          <Table
+            rows={alerts}
+            keyOf={({ id }) => id}
+            textOf={(alert) => [alert.rule, alert.display_name, ...alert.paths].join(" ")}
+            empty={
+              <Empty icon="check" title="No alerts">
+                Only nodes with an audit device raise them.
+              </Empty>
+            }
+            columns={[
+              [
+                "What",
+                (alert) => (
+                  <>
+                    {alert.summary}
+                    <small>{[...alert.paths, ...alert.networks].join(", ")}</small>
+                  </>
+                ),
+              ],
+              ["Rule", (alert) => <Badge tone="warn">{alert.rule}</Badge>],
+              ["Who", (alert) => alert.display_name],
+              [
+                "Last",
+                (alert) => (
+                  <>
+                    <Time at={alert.last_time} />
+                    <small>{counted(alert.count, "time")}</small>
+                  </>
+                ),
+              ],
+              [ACTIONS, (alert) => <Actions alert={alert} />],
+            ]}
+          />
+        )}
+      </Await>
+    </Card>
+  );
+}

@@ -1,0 +1,140 @@
+//! The schedules of backups and how they do, and a backup to download.
+
+import { list, read, remove, send, unless, write } from "../lib/api.ts";
+import { bytes, duration } from "../lib/format.ts";
+import { useLoad, useRights } from "../lib/load.ts";
+import { me } from "../lib/session.ts";
+import { download } from "../lib/transfer.ts";
+import { Await, Badge, Button, Card, Empty, Menu, Time } from "../ui/basics.tsx";
+import { confirmThen, prompt, succeed } from "../ui/dialog.tsx";
+import { ACTIONS, Table } from "../ui/table.tsx";
+
+type Settings = { interval: number; retain: number; storage_type: string; path_prefix: string };
+type Status = {
+  last_snapshot_end: string;
+  last_snapshot_size: number;
+  last_snapshot_error: string;
+  consecutive_errors: number;
+  next_snapshot_start: string;
+};
+type Schedule = { name: string; settings: Settings | null; status: Status | null };
+
+const AUTO = "sys/storage/raft/snapshot-auto";
+
+async function schedule(name: string): Promise<Schedule> {
+  const part = <T,>(kind: string) => read<T>(`${AUTO}/${kind}/${name}`).catch(unless(null, 403, 404));
+  const [settings, status] = await Promise.all([part<Settings>("config"), part<Status>("status")]);
+  return { name, settings, status };
+}
+
+async function save(): Promise<void> {
+  const response = await send("GET", "sys/storage/raft/snapshot", { signal: null });
+  download(`conclave-${new Date().toISOString().replace(/[-:]|\.\d+/g, "")}.snap`, await response.blob());
+}
+
+function add(taken: string[]): void {
+  prompt("New schedule", {
+    inputs: {
+      name: { label: "Name", value: "daily" },
+      path_prefix: {
+        label: "Folder",
+        placeholder: "/mnt/backups",
+        hint: "On storage that all nodes share. For a bucket, use the command line.",
+      },
+      interval: { label: "Interval", value: "24h" },
+      retain: { label: "Backups to keep", type: "number", value: "7" },
+    },
+    verb: "Create",
+    submit: async ({ name, retain, ...settings }) => {
+      if (taken.includes(name)) throw new Error(`There is a schedule ${name} already.`);
+      await write(`${AUTO}/config/${name}`, { storage_type: "local", retain: Number(retain), ...settings });
+      return `Created ${name}`;
+    },
+  });
+}
+
+function Actions({ name }: { name: string }) {
+  const [start, config] = [`${AUTO}/start/${name}`, `${AUTO}/config/${name}`];
+  const may = useRights(start, config);
+  const discard = () =>
+    confirmThen(`Delete the schedule ${name}`, "The backups that it has made stay.", "Delete", () => remove(config), `Deleted ${name}`);
+  return (
+    <>
+      {may(start, "update") && <Button onClick={() => write(start).then(() => succeed("The backup has begun"))}>Back up now</Button>}
+      <Menu label={`More for ${name}`} items={[may(config, "delete") && { name: "Delete…", isDanger: true, run: discard }]} />
+    </>
+  );
+}
+
+function Last({ status }: { status: Status }) {
+  return (
+    <>
+      <Time at={status.last_snapshot_end} otherwise="none yet" /> {status.consecutive_errors > 0 && <Badge tone="bad">failing</Badge>}
+      <small>
+        {status.consecutive_errors > 0 ? status.last_snapshot_error : status.last_snapshot_size > 0 && bytes(status.last_snapshot_size)}
+      </small>
+    </>
+  );
+}
+
+export function Backups() {
+  const { may } = me();
+  const loaded = useLoad("backups", async () => Promise.all((await list(`${AUTO}/config`).catch(unless([], 403))).map(schedule)), {
+    everyMs: 5000,
+  });
+  const actions = (
+    <>
+      {may("sys/storage/raft/snapshot", "read") && <Button onClick={save}>Download a backup</Button>}
+      {may(`${AUTO}/config/*`, "create", "update") && (
+        <Button icon="plus" onClick={() => add(loaded.data?.map(({ name }) => name) ?? [])}>
+          New schedule
+        </Button>
+      )}
+    </>
+  );
+  return (
+    <Card title="Schedules" actions={actions}>
+      <Await of={loaded}>
+        {(rows) => (
+          <Table
+            rows={rows}
+            keyOf={({ name }) => name}
+            empty={
+              <Empty icon="clock" title="No schedule that you may list">
+                Replication does not protect from mistakes, or from the loss of all nodes.
+              </Empty>
+            }
+            columns={[
+              [
+                "Name",
+                ({ name, settings }) => (
+                  <>
+                    {name}
+                    {settings && (
+                      <small>
+                        {settings.storage_type}: {settings.path_prefix}
+                      </small>
+                    )}
+                  </>
+                ),
+              ],
+              [
+                "Every",
+                ({ settings }) =>
+                  settings && (
+                    <>
+                      {duration(settings.interval)}
+                      <small>keeps {settings.retain}</small>
+                    </>
+                  ),
+              ],
+              ["Last backup", ({ status }) => status && <Last status={status} />],
+              ["Next", ({ status }) => <Time at={status?.next_snapshot_start} />],
+              [ACTIONS, ({ name }) => <Actions name={name} />],
+            ]}
+          />
+        )}
+      </Await>
+    </Card>
+  );
+}

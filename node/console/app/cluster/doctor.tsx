@@ -1,0 +1,37 @@
+//! What `conclave doctor` finds, with the remedies.
+
+import { read } from "../lib/api.ts";
+import { counted } from "../lib/format.ts";
+import { useLoad } from "../lib/load.ts";
+import { Await, Badges, Button, Card, Copyable, Empty } from "../ui/basics.tsx";
+import { Icon } from "../ui/icon.tsx";
+
+type Finding = { code: string; problem: string; remedy: string; nodes: string[]; commands: string[] };
+
+export function Doctor() {
+  const loaded = useLoad("doctor", () => read<{ findings: Finding[] }>("sys/doctor"));
+  const finding = ({ problem, remedy, nodes, commands }: Finding) => (
+    <li key={problem + nodes.join()}>
+      <Icon name="warning" />
+      <div>
+        <h3>
+          {problem} <Badges names={nodes} />
+        </h3>
+        <p class="muted">{remedy}.</p>
+        {commands.length > 0 && <Copyable name="commands" text={commands.join("\n")} />}
+      </div>
+    </li>
+  );
+  return (
+    <Card
+      title={loaded.data ? counted(loaded.data.findings.length, "finding") : "Findings"}
+      actions={<Button onClick={loaded.reload}>Check again</Button>}
+    >
+      <Await of={loaded}>
+        {({ findings }) =>
+          findings.length > 0 ? <ul class="findings">{findings.map(finding)}</ul> : <Empty icon="check" title="Nothing that would hurt" />
+        }
+      </Await>
+    </Card>
+  );
+}

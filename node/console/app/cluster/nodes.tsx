@@ -1,0 +1,221 @@
+//! The nodes as a live picture: who leads, who follows how closely, and who is sealed or gone.
+
+import { read, unless, write } from "../lib/api.ts";
+import { counted, shellWord } from "../lib/format.ts";
+import { health, type Reason } from "../lib/live.ts";
+import { POLLED, useLoad } from "../lib/load.ts";
+import { me } from "../lib/session.ts";
+import { useStore } from "../lib/store.ts";
+import { Await, Badge, Button, Card, Copyable, Facts, Menu, Notice, Time, type Tone } from "../ui/basics.tsx";
+import { confirmThen, prompt } from "../ui/dialog.tsx";
+import { ACTIONS, Table } from "../ui/table.tsx";
+import { Traffic } from "./traffic.tsx";
+
+type Member = {
+  id: string;
+  api_addr: string;
+  role: string;
+  status: string;
+  sealed: boolean | null;
+  serving: boolean | null;
+  reasons: Reason[];
+  dead_since: string | null;
+};
+type Progress = { leader: string; failure_tolerance: number; servers: Record<string, { last_index: number; version: string } | undefined> };
+type Node = Member & { lag: number | null; version: string; state: string; tone: Tone };
+
+async function load(): Promise<{ nodes: Node[]; tolerance: number | undefined }> {
+  const mayAsk = me().may("sys/storage/raft/autopilot/state", "read");
+  const [{ members }, progress] = await Promise.all([
+    read<{ members: Member[] }>("sys/cluster/members"),
+    mayAsk ? read<Progress>("sys/storage/raft/autopilot/state").catch(() => null) : null,
+  ]);
+  const newest = progress?.servers[progress.leader]?.last_index;
+  const nodes = members.map((member): Node => {
+    const server = progress?.servers[member.id];
+    const [state, tone] = stateOf(member);
+    const lag = server && newest !== undefined && member.status === "alive" ? Math.max(0, newest - server.last_index) : null;
+    return Object.assign({ lag, version: server?.version ?? "", state, tone }, member);
+  });
+  return { nodes, tolerance: progress?.failure_tolerance };
+}
+
+function stateOf({ status, sealed, serving }: Member): [string, Tone] {
+  if (status !== "alive") return [status, "bad"];
+  if (sealed) return ["sealed", "warn"];
+  return serving ? ["serving", "good"] : ["not serving", "warn"];
+}
+
+function Picture({ nodes }: { nodes: Node[] }) {
+  const placed = nodes.map((node, at) => {
+    const angle = (2 * Math.PI * at) / nodes.length;
+    const radius = nodes.length > 1 ? 1 : 0;
+    return {
+      node,
+      x: 150 + radius * 105 * Math.sin(angle),
+      y: (nodes.length === 3 ? 135 : 115) - radius * (nodes.length === 3 ? 88 : 72) * Math.cos(angle),
+    };
+  });
+  const leader = placed.find(({ node }) => node.role === "leader");
+  return (
+    <svg class="picture" viewBox="0 0 300 240" aria-hidden="true">
+      {leader && placed.map(({ node, x, y }) => <line key={node.id} class={node.tone} x1={leader.x} y1={leader.y} x2={x} y2={y} />)}
+      {placed.map(({ node, x, y }) => (
+        <g key={node.id} class={`${node.tone} ${node.role}`} transform={`translate(${x} ${y})`}>
+          <circle r={27} />
+          <text y={node.role === "leader" || node.tone !== "good" ? 0 : 5}>{node.id.length > 7 ? `…${node.id.slice(-6)}` : node.id}</text>
+          <text y={12} class="role">
+            {node.tone === "good" ? node.role === "leader" && "leader" : node.state}
+          </text>
+        </g>
+      ))}
+    </svg>
+  );
+}
+
+function addNode(): void {
+  prompt("Add a node", {
+    text: "A join token admits one node. The others unseal it, and it votes once it has caught up.",
+    verb: "Create a join token",
+    submit: async () => {
+      const made = await write<{ api_addr: string; token: string; expire_time: string }>("sys/cluster/join-token");
+      return (
+        <>
+          <p>
+            Start <code>conclave server</code> on the new machine, and run this there. The token ends <Time at={made.expire_time} />.
+          </p>
+          <Copyable name="command" text={`conclave join --addr ${shellWord(made.api_addr)} --token ${made.token}`} />
+        </>
+      );
+    },
+  });
+}
+
+function Actions({ node: { id, role }, isAlone }: { node: Node; isAlone: boolean }) {
+  const stepDown = () =>
+    confirmThen(
+      `Have ${id} step down`,
+      "Another node takes the lead. Requests wait for a moment.",
+      "Step down",
+      () => write("sys/step-down"),
+      `${id} has stepped down`,
+    );
+  const removeNode = () =>
+    confirmThen(
+      `Remove ${id}`,
+      "It leaves the cluster, and needs a new join token to come back.",
+      "Remove",
+      () => write("sys/storage/raft/remove-peer", { server_id: id }),
+      `Removed ${id}`,
+    );
+  return (
+    <Menu
+      label={`Actions for ${id}`}
+      items={
+        isAlone
+          ? []
+          : [
+              role === "leader" && me().may("sys/step-down", "sudo") && { name: "Step down…", run: stepDown },
+              me().may("sys/storage/raft/remove-peer", "update") && { name: "Remove…", isDanger: true, run: removeNode },
+            ]
+      }
+    />
+  );
+}
+
+function Hold() {
+  const { data } = useLoad("hold", () => read<{ held: boolean }>("sys/hold").catch(unless(null, 403)), POLLED);
+  return data?.held ? (
+    <Notice tone="warn">
+      This cluster is held: revocations, rotations and backups wait until somebody runs <code>conclave operator activate</code>.
+    </Notice>
+  ) : null;
+}
+
+export function Nodes() {
+  const loaded = useLoad("nodes", load, { everyMs: 2000 });
+  const { status, node: here } = useStore(health);
+  const { may } = me();
+  return (
+    <>
+      {may("sys/hold", "read") && <Hold />}
+      <Await of={loaded}>
+        {({ nodes, tolerance }) => (
+          <>
+            {!!loaded.error && <Notice tone="warn">This is the last picture that could be fetched.</Notice>}
+            <Card
+              title={`${nodes.filter((node) => node.tone === "good").length} of ${counted(nodes.length, "node")} serving`}
+              actions={
+                may("sys/cluster/join-token", "update") && (
+                  <Button icon="plus" onClick={addNode}>
+                    Add a node
+                  </Button>
+                )
+              }
+            >
+              <div class="overview">
+                <Picture nodes={nodes} />
+                <Facts
+                  of={[
+                    ["Leader", nodes.find((node) => node.role === "leader")?.id ?? "none"],
+                    tolerance !== undefined && [
+                      "Survives the loss of",
+                      tolerance > 0 ? (
+                        counted(tolerance, "node")
+                      ) : (
+                        <Badge key="none" tone="warn">
+                          no node
+                        </Badge>
+                      ),
+                    ],
+                    status && [
+                      "Seal",
+                      `${status.type === "shamir" ? "Key" : `${status.type}; recovery`} shares: ${status.t} of ${status.n} needed`,
+                    ],
+                    !!status?.cluster_name && ["Cluster", status.cluster_name],
+                  ]}
+                />
+              </div>
+              <Table
+                rows={nodes}
+                keyOf={(node) => node.id}
+                columns={[
+                  [
+                    "Node",
+                    (node) => (
+                      <>
+                        <strong>{node.id}</strong> {node.id === here && <Badge>serves this page</Badge>}
+                        <small>{node.api_addr}</small>
+                      </>
+                    ),
+                  ],
+                  ["Role", (node) => node.role],
+                  [
+                    "State",
+                    (node) => (
+                      <>
+                        <Badge tone={node.tone}>{node.state}</Badge>
+                        <small>
+                          {node.dead_since ? <Time at={node.dead_since} /> : node.reasons.map(({ message }) => message).join("; ")}
+                        </small>
+                      </>
+                    ),
+                  ],
+                  ["Lag", (node) => (node.lag === null ? "–" : node.lag === 0 ? "none" : counted(node.lag, "entry", "entries"))],
+                  ["Release", (node) => node.version || "–"],
+                  [ACTIONS, (node) => <Actions node={node} isAlone={nodes.length === 1} />],
+                ]}
+              />
+            </Card>
+          </>
+        )}
+      </Await>
+      {may("sys/metrics", "read") && (
+        <>
+          <h2>Now at {here}</h2>
+          <Traffic />
+        </>
+      )}
+    </>
+  );
+}

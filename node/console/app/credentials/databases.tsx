@@ -1,0 +1,141 @@
+//! Users of databases and message brokers: new ones with a lease, and static roles whose passwords are rotated.
+
+import { call, read, write } from "../lib/api.ts";
+import { duration } from "../lib/format.ts";
+import { type JsonObject, plain } from "../lib/json.ts";
+import { POLLED, useLoad, useRights } from "../lib/load.ts";
+import type { Mount } from "../lib/session.ts";
+import { type Rotation, RotationState } from "../secrets/rotation.tsx";
+import { Await, Badge, Button, Card, Copyable, Empty, Facts, Menu, Notice, Time } from "../ui/basics.tsx";
+import { confirmThen, Outcome, show } from "../ui/dialog.tsx";
+import { ACTIONS, Table } from "../ui/table.tsx";
+import { mountsOf, namesIn } from "./engines.ts";
+
+type Role = { mount: string; name: string; isStatic: boolean };
+
+const CREDENTIALS = ["username", "password", "rsa_private_key", "private_key", "client_certificate"];
+
+async function fetchUser(path: string, name: string): Promise<void> {
+  const { data, lease_id: lease, lease_duration: seconds } = await call<JsonObject>("GET", path);
+  const parts = CREDENTIALS.filter((field) => data[field]);
+  const content = (
+    <Outcome>
+      <Facts
+        of={parts.map((field) => [
+          field,
+          <Copyable key={field} name={field} secret={field !== "username"} text={plain(data[field] ?? "")} />,
+        ])}
+      />
+      {lease && (
+        <Notice>
+          This user is yours alone, and its password is shown only now. It is dropped in {duration(seconds)}, or when your token ends, as by
+          logging out.
+        </Notice>
+      )}
+    </Outcome>
+  );
+  show(`Credentials of ${name}`, content);
+}
+
+function State({ role: { mount, name, isStatic } }: { role: Role }) {
+  const path = `${mount}${isStatic ? "static-roles" : "roles"}/${name}`;
+  const { data } = useLoad(path, () => read<Rotation & { default_ttl?: number }>(path), isStatic ? POLLED : {});
+  if (!isStatic) return <>A new user each time{!!data?.default_ttl && <small>for {duration(data.default_ttl)}</small>}</>;
+  return (
+    <>
+      One rotated password {data?.failure && <Badge tone="bad">failing</Badge>}
+      {data?.next_rotation && (
+        <small>
+          next <Time at={data.next_rotation} />
+        </small>
+      )}
+    </>
+  );
+}
+
+function Actions({ role: { mount, name, isStatic } }: { role: Role }) {
+  const at = (endpoint: string) => `${mount}${endpoint}/${name}`;
+  const credentials = at(isStatic ? "static-creds" : "creds");
+  const may = useRights(credentials, at("rotate-role"), at("static-roles"));
+  const showRotation = async () => {
+    const rotation = await read<Rotation & { version?: number }>(at("static-roles"));
+    show(
+      `Rotation of ${name}`,
+      <Outcome>
+        <RotationState rotation={rotation} newest={rotation.version} />
+      </Outcome>,
+      "wide",
+    );
+  };
+  const rotate = () =>
+    confirmThen(`Rotate ${name}`, "The user gets a new password now.", "Rotate", () => write(at("rotate-role")), "The rotation has begun");
+  const verb = isStatic ? "Get the password" : "Get a user";
+  return (
+    <>
+      {may(credentials, "read") && (
+        <Button label={`${verb} of ${name}`} onClick={() => fetchUser(credentials, name)}>
+          {verb}
+        </Button>
+      )}
+      <Menu
+        label={`More for ${name}`}
+        items={[
+          isStatic && may(at("static-roles"), "read") && { name: "Rotation and consumers", run: showRotation },
+          isStatic && may(at("rotate-role"), "update") && { name: "Rotate now…", run: rotate },
+        ]}
+      />
+    </>
+  );
+}
+
+function Roles({ mount: { path: mount, type } }: { mount: Mount }) {
+  const load = async (): Promise<Role[]> => {
+    const [dynamic, rotated] = await Promise.all([
+      namesIn(mount, "roles", "creds"),
+      type === "database" ? namesIn(mount, "static-roles", "static-creds") : [],
+    ]);
+    return [...dynamic.map((name) => ({ mount, name, isStatic: false })), ...rotated.map((name) => ({ mount, name, isStatic: true }))];
+  };
+  return (
+    <Card title={mount}>
+      <Await of={useLoad(mount, load, POLLED)}>
+        {(roles) => (
+          <Table
+            rows={roles}
+            keyOf={(role) => `${role.isStatic} ${role.name}`}
+            textOf={(role) => role.name}
+            empty={
+              <Empty icon="database" title="No roles that you may list">
+                An operator connects a database, and says in a role what its users may do.
+              </Empty>
+            }
+            columns={[
+              ["Role", (role) => role.name],
+              ["Gives", (role) => <State role={role} />],
+              [ACTIONS, (role) => <Actions role={role} />],
+            ]}
+          />
+        )}
+      </Await>
+    </Card>
+  );
+}
+
+export function Databases() {
+  const mounts = mountsOf("database", "rabbitmq");
+  if (mounts.length > 0)
+    return (
+      <>
+        {mounts.map((mount) => (
+          <Roles key={mount.path} mount={mount} />
+        ))}
+      </>
+    );
+  return (
+    <Card>
+      <Empty icon="database" title="No database is connected" action={<Copyable name="command" text="conclave secrets enable database" />}>
+        With one, each person and service gets a user of their own, which ends by itself.
+      </Empty>
+    </Card>
+  );
+}

@@ -1,0 +1,75 @@
+//! The endpoints in the OpenAPI description, and a request to one as a command line.
+
+import { queryText, encodePath, send } from "../lib/api.ts";
+import { type Fields, toJson } from "../lib/fields.ts";
+import { shellWord } from "../lib/format.ts";
+import { plain } from "../lib/json.ts";
+import { me, type Mount } from "../lib/session.ts";
+
+type Operation = { summary?: string; parameters?: { name: string }[]; security?: unknown[] };
+type Description = { paths: Record<string, Partial<Record<"get" | "post" | "patch" | "delete", Operation>>> };
+/** `mounts` are the paths that `{mount}` can stand for. `isNamed`: a rule of the caller's policies may be about it. */
+export type Endpoint = { path: string; methods: Map<string, string>; mounts: string[]; isNamed: boolean };
+export type Request = { method: string; path: string; fields: Fields };
+
+const COMMANDS: Record<string, string> = { GET: "read", LIST: "list", POST: "write", PATCH: "patch", DELETE: "delete" };
+
+export const hasBody = (method: string): boolean => method === "POST" || method === "PATCH";
+export const queryOf = ({ method, fields }: Request): Record<string, string> => ({
+  ...(method === "LIST" && { list: "true" }),
+  ...(!hasBody(method) && Object.fromEntries([...fields].map(([name, value]) => [name, plain(value, 0)]))),
+});
+
+/** The summary of an engine's endpoint begins with the types that have it. */
+function mountsFor(path: string, summaries: string): string[] {
+  const typeOf = ({ type, options }: Mount) => (type === "kv" || type === "generic" ? `kv-v${options?.version === "2" ? 2 : 1}` : type);
+  const mounts = path.startsWith("auth/") ? me().logins : me().engines;
+  return mounts.filter((mount) => summaries.match(/[\w-]+(?=[:,] )/g)?.includes(typeOf(mount))).map((mount) => mount.path.slice(0, -1));
+}
+
+function isNamed(path: string): boolean {
+  const fixed = path.replace(/\{.*/, "");
+  return me().rules.some(
+    (rule) =>
+      (fixed !== path && rule.path.startsWith(fixed)) ||
+      rule.path === path ||
+      (rule.path.endsWith("*") && fixed.startsWith(rule.path.slice(0, -1))),
+  );
+}
+
+export async function loadEndpoints(): Promise<Endpoint[]> {
+  const description: Description = await (await send("GET", "sys/internal/specs/openapi")).json();
+  return Object.entries(description.paths).map(([template, operations]) => {
+    const path = template.slice(1);
+    const methods = new Map<string, string>();
+    for (const method of ["get", "post", "patch", "delete"] as const) {
+      const operation = operations[method];
+      if (operation?.parameters?.some(({ name }) => name === "list")) methods.set("LIST", operation.summary ?? "");
+      if (operation) methods.set(method.toUpperCase(), operation.summary ?? "");
+    }
+    const mounts = path.includes("{mount}") ? mountsFor(path, [...methods.values()].join(" ")) : [];
+    const paths = path.includes("{mount}") ? mounts.map((mount) => path.replace("{mount}", () => mount)) : [path];
+    return { path, methods, mounts, isNamed: paths.some(isNamed) };
+  });
+}
+
+/** Fields go through standard input, which keeps their types. No line of JSON can be `EOF`. */
+const piped = (fields: Fields) => `<<'EOF'\n${toJson(fields)}\nEOF`;
+
+export function asCommand(request: Request): string {
+  const { method, path, fields } = request;
+  const start = `conclave ${COMMANDS[method]}`;
+  if (hasBody(method)) return fields.size > 0 ? `${start} ${shellWord(path)} - ${piped(fields)}` : `${start} -f ${shellWord(path)}`;
+  if (method === "LIST" && fields.size > 0) return asCommand({ method: "GET", path, fields: new Map([...fields, ["list", "true"]]) });
+  return [start, ...[path, ...[...fields].map(([name, value]) => `${name}=${plain(value, 0).replace(/^@/, "\\@")}`)].map(shellWord)].join(
+    " ",
+  );
+}
+
+export function asCurl(request: Request): string {
+  const { method, path, fields } = request;
+  const url = shellWord(`${location.origin}/v1/${encodePath(path)}${queryText(queryOf(request))}`);
+  const type = method === "PATCH" ? " -H 'Content-Type: application/merge-patch+json'" : "";
+  const start = `curl -H "X-Vault-Token: $VAULT_TOKEN"${type}${method === "GET" || method === "LIST" ? "" : ` -X ${method}`} ${url}`;
+  return hasBody(method) && fields.size > 0 ? `${start} --data-binary @- ${piped(fields)}` : start;
+}

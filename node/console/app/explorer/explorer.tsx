@@ -1,0 +1,178 @@
+//! One form for any endpoint of the API, with the same request as a command line.
+
+import { useState } from "preact/hooks";
+import { send } from "../lib/api.ts";
+import { messageOf } from "../lib/format.ts";
+import { parse, stringify } from "../lib/json.ts";
+import { useAction, useLoad } from "../lib/load.ts";
+import { link } from "../lib/router.ts";
+import { refreshSession } from "../lib/session.ts";
+import { download } from "../lib/transfer.ts";
+import { draftOf, fieldsOf } from "../secrets/draft.ts";
+import { DraftInput } from "../secrets/editor.tsx";
+import { Await, Button, Card, Check, Choice, Copyable, Empty, Failure, Filter, Notice, PRIVATE } from "../ui/basics.tsx";
+import { confirmThen } from "../ui/dialog.tsx";
+import { Page } from "../ui/page.tsx";
+import { asCommand, asCurl, type Endpoint, hasBody, loadEndpoints, queryOf, type Request } from "./endpoints.ts";
+
+type Result = { status: number; text: string };
+
+async function perform(request: Request): Promise<Result> {
+  const { method, path, fields } = request;
+  const headers: Record<string, string> = method === "PATCH" ? { "Content-Type": "application/merge-patch+json" } : {};
+  if (path.startsWith("sys/events/subscribe")) throw new Error("This endpoint streams without an end. Use conclave watch.");
+  const response = await send(method === "LIST" ? "GET" : method, path, {
+    headers,
+    query: queryOf(request),
+    ...(hasBody(method) && { body: Object.fromEntries(fields) }),
+  });
+  if (method !== "GET" && method !== "LIST") void refreshSession().catch(() => null);
+  const [status, type] = [response.status, response.headers.get("Content-Type") ?? ""];
+  if (!/json|text/.test(type)) {
+    download(path.replace(/.*\//, ""), await response.blob());
+    return { status, text: "" };
+  }
+  const text = await response.text();
+  return { status, text: text && type.includes("json") ? stringify(parse(text), 2) : text };
+}
+
+function RequestForm({ endpoint }: { endpoint: Endpoint }) {
+  const [method, setMethod] = useState([...endpoint.methods.keys()][0] ?? "GET");
+  const [parts, setParts] = useState<Record<string, string>>({ mount: endpoint.mounts[0] ?? "" });
+  const [draft, setDraft] = useState(() => draftOf(new Map(), "Fields"));
+  const [program, setProgram] = useState<"conclave" | "curl">("conclave");
+  const [result, setResult] = useState<Result | null>(null);
+  const action = useAction();
+  const names = [...endpoint.path.matchAll(/\{(\w+)\}/g)].map(([, name = ""]) => name);
+  const request = (): Request => ({
+    method,
+    path: endpoint.path.replace(/\{(\w+)\}/g, (_, name: string) => parts[name] ?? ""),
+    fields: fieldsOf(draft),
+  });
+  let command;
+  try {
+    command = <Copyable name="command" text={(program === "curl" ? asCurl : asCommand)(request())} />;
+  } catch (error) {
+    command = <p class="muted">{messageOf(error)}</p>;
+  }
+  const run = () =>
+    action.run(async () => {
+      setResult(null);
+      const asked = request();
+      const lacking = names.find((name) => !parts[name] && !(method === "LIST" && name === "path"));
+      if (lacking) throw new Error(`Fill in the ${lacking}.`);
+      if (method === "DELETE")
+        confirmThen(`Delete ${asked.path}`, "This may not be undoable.", "Delete", () => perform(asked).then(setResult));
+      else setResult(await perform(asked));
+    });
+  return (
+    <div class="stack">
+      <Card
+        title={<code>{endpoint.path}</code>}
+        actions={<Choice label="Method" options={[...endpoint.methods.keys()]} value={method} onChange={setMethod} />}
+      >
+        <div class="stack padded">
+          <p>{endpoint.methods.get(method)}</p>
+          {names.map((name) => (
+            <label key={name} class="named">
+              <span>{name}</span>
+              <input
+                {...PRIVATE}
+                list={name}
+                value={parts[name] ?? ""}
+                onInput={(event) => setParts({ ...parts, [name]: event.currentTarget.value })}
+              />
+            </label>
+          ))}
+          <datalist id="mount">
+            {endpoint.mounts.map((mount) => (
+              <option key={mount}>{mount}</option>
+            ))}
+          </datalist>
+        </div>
+        <div class="toolbar">
+          <h3>{hasBody(method) ? "Fields" : "Parameters"}</h3>
+          <Choice
+            label="Edit as"
+            options={["Fields", "JSON"]}
+            value={draft.mode}
+            onChange={(mode) => action.run(() => setDraft(draftOf(fieldsOf(draft), mode)))}
+          />
+        </div>
+        <DraftInput isOpen draft={draft} change={setDraft} />
+      </Card>
+      <Failure error={action.error} />
+      <div class="actions">
+        <Button kind="primary" busy={action.busy} onClick={run}>
+          Send
+        </Button>
+      </div>
+      {result && (
+        <Notice tone="good">
+          The answer has the status {result.status}
+          {result.text ? "." : ", and nothing to show."}
+        </Notice>
+      )}
+      {result?.text && <Copyable name="answer" text={result.text} />}
+      <Card title="In a terminal" actions={<Choice label="Program" options={["conclave", "curl"]} value={program} onChange={setProgram} />}>
+        <div class="padded">{command}</div>
+      </Card>
+    </div>
+  );
+}
+
+function Endpoints({ endpoints, chosen }: { endpoints: Endpoint[]; chosen: string | null }) {
+  const [filter, setFilter] = useState("");
+  const [showsAll, setShowsAll] = useState(false);
+  const words = filter.toLowerCase().split(" ");
+  const matches = ({ path, methods }: Endpoint) =>
+    words.every((word) => `${path} ${[...methods.values()].join(" ")}`.toLowerCase().includes(word));
+  const found = endpoints.filter((endpoint) => (showsAll || endpoint.isNamed) && matches(endpoint));
+  return (
+    <Card>
+      <div class="toolbar">
+        <Filter label="Find an endpoint" value={filter} onChange={setFilter} />
+      </div>
+      <nav class="endpoints" aria-label="Endpoints">
+        {found.map(({ path }) => (
+          <a key={path} href={link("api", { path })} aria-current={path === chosen ? "page" : undefined}>
+            {path}
+          </a>
+        ))}
+        {found.length === 0 && <Empty icon="search" title="No endpoint matches" />}
+      </nav>
+      <div class="toolbar below">
+        <Check checked={showsAll} onChange={setShowsAll}>
+          Also those that you cannot use
+        </Check>
+      </div>
+    </Card>
+  );
+}
+
+export function Explorer({ query }: { query: URLSearchParams }) {
+  const chosen = query.get("path");
+  return (
+    <Page title="API">
+      <Await of={useLoad("endpoints", loadEndpoints)}>
+        {(endpoints) => {
+          const endpoint = endpoints.find(({ path }) => path === chosen);
+          return (
+            <div class="split listed">
+              <Endpoints endpoints={endpoints} chosen={chosen} />
+              {endpoint ? (
+                <RequestForm key={chosen} endpoint={endpoint} />
+              ) : (
+                <Card>
+                  <Empty icon="terminal" title="Choose an endpoint">
+                    All that the API does can be sent from here, or copied as a command.
+                  </Empty>
+                </Card>
+              )}
+            </div>
+          );
+        }}
+      </Await>
+    </Page>
+  );
+}

@@ -1,0 +1,123 @@
+//! Requests to the API of the node that has served this page.
+
+import { parse, stringify } from "./json.ts";
+import { Store } from "./store.ts";
+
+export type Query = Record<string, string | number | boolean | null | undefined>;
+export type Auth = {
+  client_token: string;
+  lease_duration: number;
+  mfa_requirement: { mfa_request_id: string; mfa_constraints: Record<string, { any: { id: string; name?: string }[] }> } | null;
+};
+export type Answer<T> = {
+  data: T;
+  auth: Auth;
+  wrap_info: { token: string };
+  warnings?: string[] | null;
+  lease_id: string;
+  lease_duration: number;
+};
+type Options = {
+  body?: unknown;
+  query?: Query;
+  token?: string;
+  headers?: Record<string, string>;
+  /** In place of the time limit. */
+  signal?: AbortSignal | null;
+  /** A status that counts as a success. */
+  accepts?: number;
+};
+
+const TIMEOUT_MS = 60_000;
+
+/** The token of this tab's session; empty without one. */
+export const token = new Store("");
+/** Set when a request finds the node gone or out of service, or the session's token dead. */
+export const trouble = new Store<"node" | "token" | null>(null);
+
+export class ApiError extends Error {
+  /** 0: there was no answer. */
+  readonly status: number;
+  readonly path: string;
+  constructor(status: number, path: string, message: string) {
+    super(message);
+    this.status = status;
+    this.path = path;
+  }
+}
+
+export const hasStatus = (error: unknown, ...statuses: number[]): boolean => error instanceof ApiError && statuses.includes(error.status);
+
+/** For `catch`: these statuses are no failure. */
+export const unless =
+  <T>(fallback: T, ...statuses: number[]) =>
+  (error: unknown): T => {
+    if (hasStatus(error, ...statuses)) return fallback;
+    throw error;
+  };
+
+export const encodePath = (path: string): string => path.split("/").map(encodeURIComponent).join("/");
+
+export function queryText(query: Query = {}): string {
+  const given = Object.entries(query).filter(([, value]) => value !== undefined && value !== null && value !== "");
+  return given.length > 0 ? `?${new URLSearchParams(given.map(([name, value]) => [name, String(value)]))}` : "";
+}
+
+/** Returns the response if it is a success. */
+export async function send(method: string, path: string, options: Options = {}): Promise<Response> {
+  // The browser would resolve them, and so send the request to another path.
+  if (/(^|\/)\.\.?(\/|$)/.test(path)) throw new ApiError(400, path, "A path cannot have “.” or “..” as a part.");
+  const sent = options.token ?? token.value;
+  if (/[^ -~]/.test(sent)) throw new ApiError(400, path, "This is not a token: it has signs that no token has.");
+  const headers = { "X-Vault-Request": "true", "X-Conclave-Warnings": "all", ...(sent && { "X-Vault-Token": sent }), ...options.headers };
+  const body = options.body === undefined ? null : stringify(options.body);
+  const signal = options.signal === undefined ? AbortSignal.timeout(TIMEOUT_MS) : options.signal;
+  const url = `/v1/${encodePath(path)}${queryText(options.query)}`;
+  const request = { method, headers, signal, cache: "no-store", redirect: "error", ...(body && { body }) } as const;
+  const response = await fetch(url, request).catch(() => null);
+  if (response && (response.ok || response.status === options.accepts)) return response;
+  const error = response ? await refusal(response, path) : new ApiError(0, path, "The node does not answer.");
+  if (!options.signal && (error.status === 0 || error.status >= 502)) trouble.set("node");
+  if (sent && sent === token.value && error.status === 403 && error.message.includes("invalid token")) trouble.set("token");
+  throw error;
+}
+
+async function refusal(response: Response, path: string): Promise<ApiError> {
+  const body: { errors?: string[] } | null = await response.json().catch(() => null);
+  const fallback = response.status === 404 ? `There is nothing at ${path}.` : `The answer has the status ${response.status}.`;
+  return new ApiError(response.status, path, body?.errors?.join(": ") || fallback);
+}
+
+export async function call<T = unknown>(method: string, path: string, options?: Options): Promise<Answer<T>> {
+  const text = await (await send(method, path, options)).text();
+  return parse(text || "{}") as unknown as Answer<T>;
+}
+
+export const read = async <T>(path: string, query: Query = {}): Promise<T> => (await call<T>("GET", path, { query })).data;
+export const write = async <T = unknown>(path: string, body: object = {}): Promise<T> => (await call<T>("POST", path, { body })).data;
+export const remove = (path: string): Promise<Answer<unknown>> => call("DELETE", path);
+
+export async function list(path: string, query: Query = {}): Promise<string[]> {
+  return (await read<{ keys?: string[] }>(path, { list: true, ...query }).catch(unless(null, 404)))?.keys ?? [];
+}
+
+/** The rows of a question, which are in its field `name`. `total` is larger if there are more than `limit`. */
+export async function ask<T>(path: string, name: string, query: Query = {}): Promise<Rows<T>> {
+  const { data, warnings } = await call<Record<string, T[]> & { total: number }>("GET", path, { query: { limit: 5000, ...query } });
+  const rows = data[name] ?? [];
+  const cut = data.total > rows.length ? [`Only the first ${rows.length} of ${data.total} rows are shown.`] : [];
+  return { rows, total: data.total, warnings: [...(warnings ?? []), ...cut] };
+}
+export type Rows<T> = { rows: T[]; total: number; warnings: string[] };
+
+/** Repeats a write that works in batches, and returns the sum of the answers' field `counted`. */
+export async function writeAll(path: string, body: object, counted: string): Promise<number> {
+  let sum = 0;
+  let after: string | null = null;
+  do {
+    const batch: Record<string, number> & { next?: string | null } = await write(path, after ? { ...body, after } : body);
+    sum += batch[counted] ?? 0;
+    after = batch.next ?? null;
+  } while (after);
+  return sum;
+}

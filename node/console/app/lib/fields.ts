@@ -1,0 +1,108 @@
+//! The fields of a secret: as JSON and `.env` text, their differences, and the merge of two edits.
+
+import { isObject, type Json, parse, plain, stringify } from "./json.ts";
+
+/** A map, since a field may be named `__proto__` or `constructor`. */
+export type Fields = Map<string, Json>;
+export type Change = { name: string; before: Json | undefined; after: Json | undefined };
+
+const SECRET_BYTES_MAX = 1 << 20;
+const ENV_NAME = /^[^\s=#"']+$/;
+const ENV_SKIPPED = /(?:\s+|#.*)*/y;
+const ENV_ENTRY = /(?:export[ \t]+)?([^\s=#"']+)[ \t]*=(?:[ \t]*(?:"((?:[^"\\]|\\[^])*)"|'([^']*)')[ \t]*(?:#.*)?|(?![ \t]*["'])(.*))$/my;
+const ESCAPES: Record<string, string> = { n: "\n", r: "\r", t: "\t", '"': '"', "\\": "\\", $: "$" };
+
+export function fromJson(text: string): Fields {
+  const value = parse(text);
+  if (!isObject(value)) throw new Error('A secret is a JSON object, such as {"password": "…"}.');
+  return new Map(Object.entries(value));
+}
+
+export const toJson = (fields: Fields): string => stringify(Object.fromEntries(fields), 2);
+
+/** `.env` has only strings: a value that reads as it does in `typed` keeps the type that it has there. */
+export function fromEnv(text: string, typed: Fields = new Map()): Fields {
+  const fields: Fields = new Map();
+  for (let at = 0; ; at = ENV_ENTRY.lastIndex) {
+    ENV_SKIPPED.lastIndex = at;
+    const start = at + (ENV_SKIPPED.exec(text)?.[0].length ?? 0);
+    if (start === text.length) return fields;
+    ENV_ENTRY.lastIndex = start;
+    const [, name, double, single, bare = ""] = ENV_ENTRY.exec(text) ?? [];
+    const line = () => text.slice(0, start).split("\n").length;
+    if (name === undefined) throw new Error(`Line ${line()} is not NAME=value, or a quote in it is not closed.`);
+    if (fields.has(name)) throw new Error(`Line ${line()} sets ${name} a second time.`);
+    const value = double?.replace(/\\([^])/g, (all, sign: string) => ESCAPES[sign] ?? all) ?? single ?? bare.replace(/\s#.*/, "").trim();
+    const known = typed.get(name);
+    fields.set(name, known !== undefined && plain(known, 0) === value ? known : value);
+  }
+}
+
+export function toEnv(fields: Fields): string {
+  const lines = [...fields].map(([name, value]) => {
+    if (!ENV_NAME.test(name)) throw new Error(`A .env file cannot have the name “${name}”.`);
+    const text = plain(value, 0);
+    if (/^[\w@%+=:,./-]*$/.test(text)) return `${name}=${text}\n`;
+    if (!/['\r\n]/.test(text)) return `${name}='${text}'\n`;
+    const escaped = text
+      .replace(/["\\$]/g, "\\$&")
+      .replaceAll("\n", "\\n")
+      .replaceAll("\r", "\\r");
+    return `${name}="${escaped}"\n`;
+  });
+  return lines.join("");
+}
+
+/** JSON and `.env` files give their fields. Any other text, such as a key, is one field with the file's name. */
+export async function fromFile(file: File): Promise<Fields> {
+  if (file.size > SECRET_BYTES_MAX) throw new Error(`${file.name} is too large: a secret has at most 1 MiB.`);
+  const bytes = await file.arrayBuffer();
+  let text;
+  try {
+    text = new TextDecoder("utf-8", { fatal: true }).decode(bytes);
+  } catch {
+    throw new Error(`${file.name} is not text. Encode it first, for example in Base64.`);
+  }
+  if (/\.json$/i.test(file.name)) return fromJson(text);
+  return /(^|\.)env(\.|$)/i.test(file.name) ? fromEnv(text) : new Map([[file.name, text]]);
+}
+
+/** The server sorts the names in objects, so their order is no difference. */
+function same(one: Json | undefined, other: Json | undefined): boolean {
+  if (one === undefined || other === undefined) return one === other;
+  if (isObject(one) && isObject(other)) return changes(new Map(Object.entries(one)), new Map(Object.entries(other))).length === 0;
+  if (Array.isArray(one) && Array.isArray(other)) return one.length === other.length && one.every((item, at) => same(item, other[at]));
+  return stringify(one) === stringify(other);
+}
+
+export function changes(before: Fields, after: Fields): Change[] {
+  const names = [...new Set([...before.keys(), ...after.keys()])];
+  const all = names.map((name) => ({ name, before: before.get(name), after: after.get(name) }));
+  return all.filter((change) => !same(change.before, change.after));
+}
+
+/** Puts my changes of `base` on top of `theirs`. `conflicts` are the fields that both have changed, in different ways. */
+export function merge(base: Fields, mine: Fields, theirs: Fields): { merged: Fields; conflicts: string[] } {
+  const merged = new Map(theirs);
+  const conflicts = [];
+  for (const { name, before, after } of changes(base, mine)) {
+    if (!same(theirs.get(name), before) && !same(theirs.get(name), after)) conflicts.push(name);
+    assign(merged, name, after);
+  }
+  return { merged, conflicts };
+}
+
+export function assign(fields: Fields, name: string, value: Json | undefined): void {
+  if (value === undefined) fields.delete(name);
+  else fields.set(name, value);
+}
+
+/** 32 signs of 62, which need no quoting anywhere: 190 bits. */
+export function randomPassword(): string {
+  let password = "";
+  while (password.length < 32) {
+    // Dropping the other bytes leaves each sign equally likely.
+    password += String.fromCharCode(...crypto.getRandomValues(new Uint8Array(128))).replace(/[^A-Za-z0-9]/g, "");
+  }
+  return password.slice(0, 32);
+}

@@ -1,0 +1,98 @@
+//! Secrets in both versions of the key-value engine, by the paths that people use: `secret/shop/db`, without `data/`.
+
+import { call, hasStatus, list, read, unless, write } from "./api.ts";
+import type { Fields } from "./fields.ts";
+import type { JsonObject } from "./json.ts";
+import { link } from "./router.ts";
+import { me, type Mount } from "./session.ts";
+
+/** A secret, or a folder if `path` ends in a slash. `api` gives its path at one of the engine's endpoints. */
+export type Place = { path: string; mount: string; name: string; isVersioned: boolean; api: (endpoint: string) => string };
+export type Version = { created_time: string; deletion_time: string; destroyed: boolean; created_by?: { actor: string } };
+export type Metadata = {
+  current_version: number;
+  updated_time: string;
+  max_versions: number;
+  custom_metadata: Record<string, string> | null;
+  versions: Record<string, Version>;
+};
+/** `version` is for check-and-set: 0 if the secret is new, and missing if it is not known. */
+export type Snapshot = { fields: Fields; version: number | undefined };
+
+const FIRST_PAGE = 1000;
+const LATER_PAGES = 50_000;
+
+export const stores = (): Mount[] => me().engines.filter((mount) => ["kv", "generic"].includes(mount.type));
+export const secretLink = (path: string, query?: Parameters<typeof link>[1]): string => link(`secrets/${path}`, query);
+export const parentOf = (path: string): string => path.replace(/[^/]*\/?$/, "");
+export const isDeleted = (version: Version): boolean =>
+  version.deletion_time !== "" && Date.parse(version.deletion_time) <= Date.now() + 5000;
+
+export function findPlace(path: string): Place | null {
+  const found = stores().find((mount) => path.startsWith(mount.path));
+  if (!found) return null;
+  const [mount, name, isVersioned] = [found.path, path.slice(found.path.length), found.options?.version === "2"];
+  return { path, mount, name, isVersioned, api: (endpoint) => (isVersioned ? `${mount}${endpoint}/${name}` : path) };
+}
+
+export function placeOf(path: string): Place {
+  const place = findPlace(path);
+  if (!place) throw new Error(`“${path}” is in no store of secrets that you may use. A path begins with its store, such as secret/.`);
+  return place;
+}
+
+export async function readSecret(place: Place, version?: number): Promise<Snapshot> {
+  if (!place.isVersioned) return { fields: new Map(Object.entries(await read<JsonObject>(place.path))), version: undefined };
+  const { data, metadata } = await read<{ data: JsonObject; metadata: { version: number } }>(place.api("data"), { version });
+  return { fields: new Map(Object.entries(data)), version: metadata.version };
+}
+
+/** What a write would replace. That has no fields if the secret is new, or its newest version deleted. */
+export async function readNewest(place: Place): Promise<Snapshot> {
+  if (!place.isVersioned) return readSecret(place).catch(unless({ fields: new Map(), version: undefined }, 404));
+  // The answer 404 for a deleted version has its number.
+  type Found = { data: JsonObject | null; metadata: { version: number } } | undefined;
+  const { data } = await call<Found>("GET", place.api("data"), { accepts: 404 });
+  return { fields: new Map(Object.entries(data?.data ?? {})), version: data?.metadata.version ?? 0 };
+}
+
+/** Returns the new version, if the engine has versions. */
+export async function writeSecret(place: Place, fields: Fields, cas: number | undefined): Promise<number | undefined> {
+  const data = Object.fromEntries(fields);
+  if (!place.isVersioned) return void (await write(place.path, data));
+  return (await write<{ version: number }>(place.api("data"), { data, options: { cas } })).version;
+}
+
+export const isConflict = (error: unknown): boolean => hasStatus(error, 400) && String(error).includes("did not match the current version");
+
+/** All names in a folder. `partial` gets the first page of a large one. */
+export async function listFolder(place: Place, partial?: (names: string[]) => void): Promise<string[]> {
+  let names: string[] = [];
+  let limit: number | "max" = FIRST_PAGE;
+  for (;;) {
+    let page;
+    try {
+      page = await list(place.api("metadata"), { limit, after: names.at(-1) });
+    } catch (error) {
+      // A policy may limit the size of pages.
+      if (limit === "max" || !hasStatus(error, 403)) throw error;
+      limit = "max";
+      continue;
+    }
+    if (page.length === 0 || page.at(-1) === names.at(-1)) return names;
+    names = names.concat(page);
+    if (limit !== "max" && page.length < limit) return names;
+    if (limit === FIRST_PAGE) limit = LATER_PAGES;
+    partial?.(names);
+  }
+}
+
+/** The names in a folder that the caller's policies mention: the way down for somebody who may not list it. */
+export function namedByRules(place: Place): string[] {
+  const prefixes = [place.api("data"), place.api("metadata")];
+  const names = me().rules.flatMap(({ path }) => {
+    const prefix = prefixes.find((one) => path.startsWith(one));
+    return (prefix && /^[^/*]+(\/|$)/.exec(path.slice(prefix.length))?.[0]) || [];
+  });
+  return [...new Set(names)].toSorted();
+}

@@ -1,0 +1,110 @@
+//! Follows the node's health and the changes of secrets, and tells the views when to load again.
+
+import { send, token, trouble } from "./api.ts";
+import { refreshSession, session } from "./session.ts";
+import { Store } from "./store.ts";
+
+export type Reason = { code: string; message: string };
+export type SealStatus = {
+  initialized: boolean;
+  sealed: boolean;
+  serving: boolean;
+  type: string;
+  recovery_seal: boolean;
+  t: number;
+  n: number;
+  progress: number;
+  version: string;
+  cluster_name?: string;
+  reasons?: Reason[];
+};
+/** `status` is the last one that the node gave. */
+export type Health = { answers: boolean; status: SealStatus | null; node: string };
+
+const HEALTH_MS = 2000;
+const HEALTH_TIMEOUT_MS = 5000;
+const SESSION_MS = 30_000;
+
+export const health = new Store<Health>({ answers: true, status: null, node: "" });
+/** The path of a secret that has changed, or `null` if anything may have. */
+export const changed = new Store<string | null>(null);
+export const streaming = new Store(false);
+
+let stream: AbortController | null = null;
+let sessionDue = 0;
+
+const isUp = ({ answers, status }: Health) => answers && status?.serving === true;
+
+export async function checkHealth(): Promise<void> {
+  const before = health.value;
+  let now: Health;
+  try {
+    const response = await send("GET", "sys/seal-status", { token: "", signal: AbortSignal.timeout(HEALTH_TIMEOUT_MS) });
+    now = { answers: true, status: await response.json(), node: response.headers.get("X-Conclave-Node") ?? "" };
+  } catch {
+    now = { ...before, answers: false };
+  }
+  if (JSON.stringify(now) !== JSON.stringify(health.value)) health.set(now);
+  if (isUp(now) && before.status && !isUp(before)) changed.set(null);
+}
+
+function announce(line: string): void {
+  if (!line.startsWith("data:")) return;
+  const { data }: { data: { event: { metadata?: { path?: string } }; event_type: string; plugin_info?: { mount_path: string } } } =
+    JSON.parse(line.slice("data:".length));
+  const mount = data.plugin_info?.mount_path ?? "";
+  const below = data.event.metadata?.path?.slice(mount.length) ?? "";
+  if (data.event_type === "conclave/list-again") changed.set(null);
+  else changed.set(mount + (data.event_type.startsWith("kv-v2/") ? below.replace(/^[^/]*\//, "") : below));
+}
+
+/** By `fetch`, since `EventSource` cannot send a token. */
+async function follow(): Promise<void> {
+  stream = new AbortController();
+  try {
+    const { body } = await send("GET", "sys/events/subscribe/kv*", { signal: stream.signal });
+    const reader = body?.pipeThrough(new TextDecoderStream()).getReader();
+    streaming.set(true);
+    // Whatever has changed before the stream began.
+    changed.set("");
+    let rest = "";
+    for (let part = await reader?.read(); part && !part.done; part = await reader?.read()) {
+      const lines = (rest + part.value).split("\n");
+      rest = lines.pop() ?? "";
+      lines.forEach(announce);
+    }
+  } catch {
+    // The next tick begins another stream, and the views poll until then.
+  }
+  stream.abort();
+  stream = null;
+  streaming.set(false);
+}
+
+/** A hidden tab gives up its stream: over HTTP/1.1, a browser has six connections for all tabs. */
+function keepStream(): void {
+  const isWanted = !document.hidden && token.value && isUp(health.value) && session.value?.may("sys/events/subscribe/*", "read");
+  if (!isWanted) stream?.abort();
+  else if (!stream) void follow();
+}
+
+async function keepSession(): Promise<void> {
+  if (!token.value || (session.value && Date.now() < sessionDue)) return;
+  sessionDue = Date.now() + SESSION_MS;
+  // A dead token and a dead node are told through `trouble`.
+  await refreshSession().catch(() => null);
+}
+
+async function tick(): Promise<void> {
+  if (!document.hidden || !health.value.status) await Promise.all([checkHealth(), keepSession()]);
+  keepStream();
+  setTimeout(tick, HEALTH_MS);
+}
+
+export function stayLive(): void {
+  trouble.subscribe((kind) => kind === "node" && void checkHealth());
+  token.subscribe(() => stream?.abort());
+  session.subscribe(keepStream);
+  document.addEventListener("visibilitychange", keepStream);
+  void tick();
+}

@@ -1,0 +1,115 @@
+//! Who is logged in, and what they may do. The token is in `sessionStorage`: it outlasts a reload, and stays in its tab.
+
+import { call, hasStatus, read, token, trouble, unless, write } from "./api.ts";
+import { Store } from "./store.ts";
+
+export type Mount = { path: string; type: string; description: string; options: { version?: string } | null };
+export type Self = { display_name: string; entity_id: string; accessor: string; ttl: number; renewable: boolean };
+/** A rule of the caller's policies. A path that ends in `*` stands for all that begin so. */
+export type Rule = { path: string; capabilities: string[] };
+export type Rights = (path: string, ...anyOf: string[]) => boolean;
+export type Session = { self: Self; engines: Mount[]; logins: Mount[]; rules: Rule[]; may: Rights };
+
+type Mounts = Record<"secret" | "auth", Record<string, Omit<Mount, "path">>>;
+type Acl = { root: boolean } & Partial<Record<"exact_paths" | "glob_paths", Record<string, { capabilities: string[] }>>>;
+
+/** The paths by which the navigation and the pages decide what to offer. */
+const OFFERED = `sys/trash sys/mounts/* sys/auth/* sys/wrapping/wrap sys/secrets/search sys/secrets/report sys/secrets/diff/*
+  sys/events/subscribe/* identity/entity/id/ identity/group/id/ identity/offboard/* auth/token/search auth/token/create auth/token/roles/
+  auth/token/revoke-accessor sys/policies/acl/ sys/policies/acl/* sys/policies/explain sys/access/of/* sys/leases/lookup/ sys/leases/revoke
+  sys/leases/renew sys/failing sys/cluster/members sys/cluster/join-token sys/storage/raft/autopilot/state sys/storage/raft/remove-peer
+  sys/step-down sys/metrics sys/hold sys/doctor sys/storage/raft/snapshot sys/storage/raft/snapshot-auto/config/
+  sys/storage/raft/snapshot-auto/config/* sys/alerts sys/alerts/silences/* sys/audit-query sys/internal/specs/openapi`.split(/\s+/);
+const UNKNOWN: Self = { display_name: "token", entity_id: "", accessor: "", ttl: 0, renewable: false };
+
+export const session = new Store<Session | null>(null);
+/** The session's token has ended. Its views stay, behind the login, so that nothing typed is lost. */
+export const expired = new Store(false);
+let renewAt = Infinity;
+
+/** For the views, which exist only in a session. */
+export function me(): Session {
+  if (!session.value) throw new Error("Log in first.");
+  return session.value;
+}
+
+/** The tab has a token from before a reload, and its session is not loaded yet. */
+export const isResuming = (): boolean => token.value !== "" && token.value === sessionStorage.getItem("token");
+
+/** If the token may not ask, everything is offered, and the server refuses. */
+export async function rightsOn(paths: string[]): Promise<Rights> {
+  const known = await write<Record<string, string[]>>("sys/capabilities-self", { paths }).catch(unless(null, 403));
+  return (path, ...anyOf) => !known || (known[path] ?? []).some((one) => one === "root" || anyOf.includes(one));
+}
+
+export async function visibleMounts(sent = token.value): Promise<Pick<Session, "engines" | "logins">> {
+  const { data } = await call<Mounts>("GET", "sys/internal/ui/mounts", { token: sent });
+  const listed = (kind: keyof Mounts) => Object.entries(data[kind]).map(([path, mount]) => Object.assign(mount, { path }));
+  return { engines: listed("secret"), logins: listed("auth") };
+}
+
+function rulesOf(acl: Acl | null): Rule[] {
+  if (!acl || acl.root) return [{ path: "*", capabilities: ["root"] }];
+  const rules = (paths: Acl["exact_paths"], end: string) =>
+    Object.entries(paths ?? {}).map(([path, { capabilities }]) => ({ path: path + end, capabilities }));
+  return [...rules(acl.exact_paths, ""), ...rules(acl.glob_paths, "*")].filter((rule) => !rule.capabilities.includes("deny"));
+}
+
+/** A valid token may lack the right to look itself up. */
+function unlessOnlyDenied(error: unknown): Self {
+  if (hasStatus(error, 403) && !String(error).includes("invalid token")) return UNKNOWN;
+  throw error;
+}
+
+export async function refreshSession(): Promise<void> {
+  const sent = token.value;
+  const [self, mounts, acl, may] = await Promise.all([
+    read<Self>("auth/token/lookup-self").catch(unlessOnlyDenied),
+    visibleMounts(),
+    read<Acl>("sys/internal/ui/resultant-acl").catch(unless(null, 403)),
+    rightsOn(OFFERED),
+  ]);
+  if (sent !== token.value) return;
+  if (renewAt === Infinity && self.renewable) renewAt = Date.now() + self.ttl * 500;
+  session.set({ self, ...mounts, rules: rulesOf(acl), may });
+  expired.set(false);
+}
+
+/** `isOwn`: the console's login has made the token, so logging out revokes it. */
+export async function logIn(value: string, isOwn: boolean): Promise<void> {
+  token.set(value);
+  renewAt = Infinity;
+  await refreshSession().catch((error: unknown) => {
+    token.set("");
+    throw error;
+  });
+  sessionStorage.setItem("token", value);
+  sessionStorage.setItem("own", isOwn ? "yes" : "");
+}
+
+export async function logOut(): Promise<void> {
+  const revoked = sessionStorage.getItem("own") ? write("auth/token/revoke-self") : null;
+  sessionStorage.clear();
+  token.set("");
+  session.set(null);
+  expired.set(false);
+  await revoked;
+}
+
+export function resumeSession(): void {
+  token.set(sessionStorage.getItem("token") ?? "");
+  trouble.subscribe((kind) => {
+    if (kind !== "token") return;
+    sessionStorage.removeItem("token");
+    token.set("");
+    expired.set(session.value !== null);
+  });
+  // Only while somebody works: the token of a forgotten tab expires.
+  const renew = async () => {
+    if (!token.value || Date.now() < renewAt) return;
+    renewAt = Date.now() + 60_000;
+    const renewed = await call("POST", "auth/token/renew-self", { body: {} }).catch(() => null);
+    if (renewed) renewAt = Date.now() + renewed.auth.lease_duration * 500;
+  };
+  for (const type of ["pointerdown", "keydown"]) addEventListener(type, renew);
+}

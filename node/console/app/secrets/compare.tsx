@@ -1,0 +1,205 @@
+//! Folders side by side, such as staging and production, with what is missing or differs.
+
+import { useState } from "preact/hooks";
+import { unless } from "../lib/api.ts";
+import type { Fields } from "../lib/fields.ts";
+import { counted } from "../lib/format.ts";
+import { findPlace, listFolder, namedByRules, parentOf, placeOf, readSecret, secretLink, stores } from "../lib/kv.ts";
+import { useLoad, useRights } from "../lib/load.ts";
+import { go, link } from "../lib/router.ts";
+import { Await, Badge, Button, Card, Check, Empty, PRIVATE, type Tone, Warnings } from "../ui/basics.tsx";
+import { prompt } from "../ui/dialog.tsx";
+import { Page } from "../ui/page.tsx";
+import { transferTo } from "./actions.tsx";
+import { Value } from "./changes.tsx";
+import { type Compared, compareFolders, type Standing } from "./matrix.ts";
+
+const TONES: Record<Standing, Tone> = { present: "plain", same: "good", differs: "warn", missing: "bad" };
+const FOLDERS_MAX = 4;
+const STEP = 200;
+
+const showFolders = (folders: string[]) => go(`${link("compare")}?${new URLSearchParams(folders.map((folder) => ["path", folder]))}`);
+
+function AddFolder({ folders }: { folders: string[] }) {
+  const [text, setText] = useState(parentOf(folders.at(-1) ?? "") || (stores()[0]?.path ?? ""));
+  const parent = text.replace(/[^/]*$/, "");
+  const suggested = useLoad(parent, async () => {
+    const place = findPlace(parent);
+    const names = place ? await listFolder(place).catch(unless(namedByRules(place), 403)) : [];
+    return [
+      ...names
+        .filter((name) => name.endsWith("/"))
+        .slice(0, 100)
+        .map((name) => parent + name),
+      ...stores().map((store) => store.path),
+    ];
+  });
+  const add = (event: Event) => {
+    event.preventDefault();
+    showFolders([...new Set([...folders, text.trim().replace(/\/?$/, "/")])]);
+  };
+  return (
+    <form class="actions" onSubmit={add}>
+      <input
+        {...PRIVATE}
+        required
+        list="folders"
+        aria-label="Folder to add"
+        value={text}
+        onInput={(event) => setText(event.currentTarget.value)}
+      />
+      <datalist id="folders">
+        {suggested.data
+          ?.filter((path) => !folders.includes(path))
+          .map((path) => (
+            <option key={path}>{path}</option>
+          ))}
+      </datalist>
+      <Button submits icon="plus">
+        Add folder
+      </Button>
+    </form>
+  );
+}
+
+function Rows({ row, folders, mayFill }: { row: Compared; folders: string[]; mayFill: boolean[] }) {
+  const [values, setValues] = useState<(Fields | null)[] | null>(null);
+  const paths = folders.map((folder) => folder + row.name);
+  const source = paths[row.cells.findIndex((cell) => cell !== "missing")] ?? "";
+  const fieldsAt = async (path: string, at: number) => (row.cells[at] === "missing" ? null : (await readSecret(placeOf(path))).fields);
+  const toggle = async () => setValues(values ? null : await Promise.all(paths.map(fieldsAt)));
+  const fill = (to: string) =>
+    prompt("Copy the missing secret", {
+      text: `${source} is copied to ${to}, with its values and versions.`,
+      verb: "Copy",
+      submit: async () => `Copied ${counted(await transferTo("copy", source, to), "secret")}`,
+    });
+  return (
+    <tbody>
+      <tr>
+        <th scope="rowgroup">
+          {row.name}
+          {row.fields.length > 0 && (
+            <Button
+              kind="quiet"
+              icon={values ? "hide" : "show"}
+              label={`${values ? "Hide" : "Show"} the values of ${row.name}`}
+              onClick={toggle}
+            />
+          )}
+        </th>
+        {paths.map((path, at) => {
+          const cell = row.cells[at] ?? "missing";
+          const badge = <Badge tone={TONES[cell]}>{cell}</Badge>;
+          return (
+            <td key={path}>
+              {cell === "missing" ? (
+                badge
+              ) : (
+                <a href={secretLink(path)} aria-label={`${cell}: ${path}`}>
+                  {badge}
+                </a>
+              )}
+              {cell === "missing" && mayFill[at] && (
+                <Button kind="quiet" icon="plus" label={`Copy to ${path}`} onClick={() => fill(path)} />
+              )}
+            </td>
+          );
+        })}
+      </tr>
+      {row.fields.map(({ name, cells }) => (
+        <tr key={name} class="field">
+          <th scope="row">
+            <code>{name}</code>
+          </th>
+          {cells.map((cell, at) => {
+            const value = values?.[at]?.get(name);
+            return (
+              <td key={folders[at]}>
+                {value === undefined ? <span class={`standing ${TONES[cell]}`}>{cell}</span> : <Value of={value} isShown />}
+              </td>
+            );
+          })}
+        </tr>
+      ))}
+    </tbody>
+  );
+}
+
+function Matrix({ folders, rows }: { folders: string[]; rows: Compared[] }) {
+  const [hidesSame, setHidesSame] = useState(false);
+  const [limit, setLimit] = useState(STEP);
+  const targets = folders.map((folder) => `${placeOf(folder).api("data")}*`);
+  const may = useRights(...targets);
+  const having = (standing: Standing) => rows.filter((row) => row.cells.includes(standing)).length;
+  const shown = rows.filter((row) => !hidesSame || row.cells.includes("missing") || row.cells.includes("differs"));
+  if (rows.length === 0) return <Empty icon="folder" title="These folders have no secrets that you may compare" />;
+  return (
+    <>
+      <div class="toolbar">
+        <output>
+          {counted(rows.length, "secret")}: {having("missing")} missing somewhere, {having("differs")} different from {folders[0]}
+        </output>
+        <Check checked={hidesSame} onChange={setHidesSame}>
+          Only differences
+        </Check>
+      </div>
+      <div class="scrolls">
+        <table class="matrix">
+          <thead>
+            <tr>
+              <th scope="col">Secret</th>
+              {folders.map((folder) => (
+                <th key={folder} scope="col">
+                  {folder}
+                </th>
+              ))}
+            </tr>
+          </thead>
+          {shown.slice(0, limit).map((row) => (
+            <Rows key={JSON.stringify(row)} row={row} folders={folders} mayFill={targets.map((target) => may(target, "create"))} />
+          ))}
+        </table>
+      </div>
+      {shown.length > limit && (
+        <div class="toolbar below">
+          <Button onClick={() => setLimit(limit + STEP)}>Show more</Button>
+        </div>
+      )}
+    </>
+  );
+}
+
+export function Compare({ query }: { query: URLSearchParams }) {
+  const folders = [...new Set(query.getAll("path").map((path) => path.replace(/\/?$/, "/")))].slice(0, FOLDERS_MAX);
+  const loaded = useLoad(folders, async () => (folders.length > 1 ? compareFolders(folders.map((folder) => placeOf(folder).path)) : null), {
+    watch: "",
+  });
+  const start = (
+    <Empty icon="compare" title={folders.length > 0 ? "Add a second folder" : "Compare folders"}>
+      See what staging has and production lacks, and which fields differ. No value is fetched until you ask.
+    </Empty>
+  );
+  return (
+    <Page title="Compare">
+      <div class="chips">
+        {folders.map((folder) => (
+          <span key={folder} class="chip">
+            <a href={secretLink(folder)}>{folder}</a>
+            <Button
+              kind="quiet"
+              icon="close"
+              label={`Remove ${folder}`}
+              onClick={() => showFolders(folders.filter((one) => one !== folder))}
+            />
+          </span>
+        ))}
+        {folders.length < FOLDERS_MAX && <AddFolder key={folders.join()} folders={folders} />}
+      </div>
+      <Warnings texts={loaded.data?.warnings} />
+      <Card>
+        <Await of={loaded}>{(found) => (found ? <Matrix folders={folders} rows={found.rows} /> : start)}</Await>
+      </Card>
+    </Page>
+  );
+}

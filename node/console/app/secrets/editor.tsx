@@ -1,0 +1,194 @@
+//! Editing a secret, or writing a new one: as fields, JSON or `.env`.
+
+import { useLayoutEffect, useRef, useState } from "preact/hooks";
+import { read, unless } from "../lib/api.ts";
+import { changes, type Fields, randomPassword } from "../lib/fields.ts";
+import { counted } from "../lib/format.ts";
+import { type Metadata, type Place, placeOf, readNewest, secretLink, type Snapshot } from "../lib/kv.ts";
+import { useAction, useLoad } from "../lib/load.ts";
+import { go, useUnsaved } from "../lib/router.ts";
+import { Await, Button, Card, Check, Choice, Failure, Notice, PRIVATE, tell } from "../ui/basics.tsx";
+import { type Draft, draftOf, fieldsOf, type Mode, MODES, newRow, type Row } from "./draft.ts";
+import { handed, Import } from "./drop.tsx";
+import { type Edit, Review } from "./review.tsx";
+
+type RowProps = { row: Row; number: number; isShown: boolean; change: (row: Row | null) => void };
+
+function FieldRow({ row, number, isShown, change }: RowProps) {
+  const label = row.name || `field ${number}`;
+  return (
+    <div class="field-row">
+      <input
+        {...PRIVATE}
+        aria-label={`Name of field ${number}`}
+        placeholder="Name"
+        value={row.name}
+        onInput={(event) => change({ ...row, name: event.currentTarget.value })}
+      />
+      <textarea
+        {...PRIVATE}
+        class={isShown ? "" : "concealed"}
+        rows={1}
+        aria-label={`Value of ${label}`}
+        placeholder="Value"
+        value={row.text}
+        onInput={(event) => change({ ...row, text: event.currentTarget.value })}
+      />
+      <div class="actions">
+        <button
+          type="button"
+          class="type"
+          aria-label={`${row.isJson ? "JSON" : "Text"}: change the type of ${label}`}
+          title="Text, or a JSON value such as a number"
+          onClick={() => change({ ...row, isJson: !row.isJson })}
+        >
+          {row.isJson ? "JSON" : "Text"}
+        </button>
+        <Button
+          kind="quiet"
+          icon="generate"
+          label={`Generate a password for ${label}`}
+          onClick={() => change({ ...row, text: randomPassword(), isJson: false })}
+        />
+        <Button kind="quiet" icon="trash" label={`Remove ${label}`} onClick={() => change(null)} />
+      </div>
+    </div>
+  );
+}
+
+/** `isOpen`: the values are shown from the start. */
+export function DraftInput({ draft, change, isOpen = false }: { draft: Draft; change: (draft: Draft) => void; isOpen?: boolean }) {
+  const [isShown, setShown] = useState(isOpen);
+  const list = useRef<HTMLDivElement>(null);
+  const isAdded = useRef(false);
+  useLayoutEffect(() => {
+    if (isAdded.current) list.current?.querySelector<HTMLElement>(".field-row:last-of-type input")?.focus();
+    isAdded.current = false;
+  });
+  if (draft.mode !== "Fields") {
+    const onInput = (event: { currentTarget: HTMLTextAreaElement }) => change({ ...draft, text: event.currentTarget.value });
+    return (
+      <textarea
+        {...PRIVATE}
+        class="source"
+        aria-label={`Fields as ${draft.mode}`}
+        placeholder="NAME=value"
+        value={draft.text}
+        onInput={onInput}
+      />
+    );
+  }
+  const replace = (old: Row) => (row: Row | null) =>
+    change({ ...draft, rows: draft.rows.flatMap((one) => (one === old ? (row ?? []) : one)) });
+  const add = () => {
+    isAdded.current = true;
+    change({ ...draft, rows: [...draft.rows, newRow()] });
+  };
+  return (
+    <>
+      <div ref={list} class="field-rows">
+        {draft.rows.map((row, at) => (
+          <FieldRow key={row.id} row={row} number={at + 1} isShown={isShown} change={replace(row)} />
+        ))}
+      </div>
+      <div class="toolbar below">
+        <Button icon="plus" onClick={add}>
+          Add a field
+        </Button>
+        <Check checked={isShown} onChange={setShown}>
+          Show values
+        </Check>
+      </div>
+    </>
+  );
+}
+
+type Props = { place: Place; start: Snapshot; isBlind?: boolean; newest?: number | undefined };
+
+/** `place` is the secret, or the folder of a new one. */
+export function Editor({ place, start, isBlind = false, newest }: Props) {
+  const isNew = place.path.endsWith("/");
+  const [given] = useState(() => ({ ...handed }));
+  useLayoutEffect(() => void Object.assign(handed, { name: "", fields: null }), []);
+  const [base, setBase] = useState(start);
+  const [name, setName] = useState(given.name);
+  const [draft, setDraft] = useState(() => draftOf(given.fields ?? start.fields, "Fields"));
+  const [isTouched, setTouched] = useState(given.fields !== null);
+  const [edit, setEdit] = useState<Edit | null>(null);
+  const action = useAction();
+  useUnsaved(isTouched);
+  const change = (next: Draft) => {
+    setDraft(next);
+    setTouched(true);
+  };
+  const review = () =>
+    action.run(async () => {
+      const mine = fieldsOf(draft);
+      if (isNew && !/^[^/]+(\/[^/]+)*$/.test(name.trim())) throw new Error("Give the secret a name, such as db or shop/db.");
+      if (mine.size === 0) throw new Error("A secret needs at least one field.");
+      if (!isNew && changes(base.fields, mine).length === 0) throw new Error("Nothing has changed yet.");
+      const target = isNew ? placeOf(place.path + name.trim()) : place;
+      const there = isNew ? await readNewest(target).catch(unless(start, 403)) : base;
+      if (isNew && there.fields.size > 0) throw new Error(`${target.path} exists already. Choose another name, or edit that secret.`);
+      setEdit({ place: target, base: there, mine, isBlind });
+    });
+  const closeReview = (rebased: Edit | null) => {
+    setEdit(null);
+    if (!rebased || isNew) return;
+    setBase(rebased.base);
+    setDraft(draftOf(rebased.mine, "Fields"));
+  };
+  const saved = (version: number | undefined) => {
+    tell(version ? `Saved as version ${version}` : "Saved");
+    go(secretLink(edit?.place.path ?? place.path), true);
+  };
+  const take = (fields: Fields, fileName: string) => {
+    change(draftOf(new Map([...fieldsOf(draft), ...fields]), draft.mode));
+    tell(`Took ${counted(fields.size, "field")} from ${fileName}`);
+  };
+  const switchTo = (mode: Mode) => action.run(() => setDraft(draftOf(fieldsOf(draft), mode)));
+  return (
+    <>
+      {isBlind && <Notice tone="warn">You may write this secret, but not read it. What you save replaces all its fields.</Notice>}
+      {(newest ?? 0) > (base.version ?? Infinity) && !edit && (
+        <Notice>Somebody has saved version {newest} meanwhile. Go on: both edits are merged when you save.</Notice>
+      )}
+      {isNew && (
+        <label class="named">
+          <span>Name</span>
+          <input
+            {...PRIVATE}
+            placeholder="db, or shop/db for a folder"
+            value={name}
+            onInput={(event) => setName(event.currentTarget.value)}
+          />
+        </label>
+      )}
+      <Card>
+        <div class="toolbar">
+          <Choice label="Edit as" options={MODES} value={draft.mode} onChange={switchTo} />
+          <Import take={take} />
+        </div>
+        <DraftInput draft={draft} change={change} />
+      </Card>
+      <Failure error={action.error} />
+      <div class="actions">
+        <Button href={secretLink(place.path)}>Cancel</Button>
+        <Button kind="primary" onClick={review}>
+          Review and save
+        </Button>
+      </div>
+      {edit && <Review edit={edit} onSaved={saved} onClose={closeReview} />}
+    </>
+  );
+}
+
+export function EditExisting({ place, newest }: { place: Place; newest: number | undefined }) {
+  const load = async () => {
+    const start = await readNewest(place).catch(unless(null, 403));
+    if (start) return { start, isBlind: false };
+    const metadata = place.isVersioned ? await read<Metadata>(place.api("metadata")).catch(unless(null, 403, 404)) : null;
+    return { start: { fields: new Map(), version: metadata?.current_version }, isBlind: true };
+  };
+  return <Await of={useLoad(place.path, load, { once: true })}>{(found) => <Editor place={place} newest={newest} {...found} />}</Await>;
+}

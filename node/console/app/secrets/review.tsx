@@ -1,0 +1,105 @@
+//! The last look before a write. If somebody else has written meanwhile, both edits are merged, and shown again.
+
+import { useState } from "preact/hooks";
+import { unless } from "../lib/api.ts";
+import { assign, changes, type Fields, merge } from "../lib/fields.ts";
+import { isConflict, type Place, readNewest, type Snapshot, writeSecret } from "../lib/kv.ts";
+import { Button, Check, Masked, Notice } from "../ui/basics.tsx";
+import { Dialog } from "../ui/dialog.tsx";
+import { Form } from "../ui/form.tsx";
+import { Changes, Value } from "./changes.tsx";
+
+/** `isBlind`: the caller may not read the secret, so `base` has no fields. */
+export type Edit = { place: Place; base: Snapshot; mine: Fields; isBlind: boolean };
+type Props = { edit: Edit; onSaved: (version: number | undefined) => void; onClose: (rebased: Edit | null) => void };
+type Side = "mine" | "theirs";
+
+/** Returns the version that has the edit, or what another writer has made of the secret. */
+async function attempt({ place, base, mine, isBlind }: Edit): Promise<{ version: number | undefined } | { theirs: Snapshot }> {
+  if (!place.isVersioned) {
+    // This engine has no check-and-set: a look just before the write is all that can be done.
+    const theirs = isBlind ? base : await readNewest(place).catch(unless(base, 403));
+    if (changes(base.fields, theirs.fields).length > 0) return { theirs };
+  }
+  try {
+    return { version: await writeSecret(place, mine, base.version) };
+  } catch (error) {
+    if (!isConflict(error)) throw error;
+    const theirs = isBlind ? null : await readNewest(place).catch(unless(null, 403));
+    if (!theirs) throw new Error("Somebody else has written this secret, and you may not read it. Nothing was saved.", { cause: error });
+    // An earlier attempt has arrived, and only its answer was lost.
+    return theirs.fields.size > 0 && changes(theirs.fields, mine).length === 0 ? { version: theirs.version } : { theirs };
+  }
+}
+
+function Conflicts({
+  edit,
+  names,
+  chosen,
+  choose,
+}: {
+  edit: Edit;
+  names: string[];
+  chosen: Map<string, Side>;
+  choose: (name: string, side: Side) => void;
+}) {
+  const [isShown, setShown] = useState(false);
+  const option = (name: string, side: Side, text: string) => {
+    const value = (side === "mine" ? edit.mine : edit.base.fields).get(name);
+    return (
+      <label class="check">
+        <input type="radio" name={`side of ${name}`} required checked={chosen.get(name) === side} onChange={() => choose(name, side)} />
+        {text}
+        {value === undefined ? <em class="muted">removed</em> : isShown ? <Value of={value} isShown /> : <Masked />}
+      </label>
+    );
+  };
+  return (
+    <>
+      {names.map((name) => (
+        <fieldset key={name} class="conflict">
+          <legend>
+            You have both changed <code>{name}</code>
+          </legend>
+          {option(name, "mine", "Use mine")}
+          {option(name, "theirs", "Keep theirs")}
+        </fieldset>
+      ))}
+      <Check checked={isShown} onChange={setShown}>
+        Show both values
+      </Check>
+    </>
+  );
+}
+
+export function Review({ edit: first, onSaved, onClose }: Props) {
+  const [{ edit, conflicts }, setMerged] = useState({ edit: first, conflicts: [] as string[] });
+  const [chosen, setChosen] = useState(new Map<string, Side>());
+  const mine = new Map(edit.mine);
+  for (const [name, side] of chosen) if (side === "theirs") assign(mine, name, edit.base.fields.get(name));
+  const submit = async () => {
+    const outcome = await attempt({ ...edit, mine });
+    if ("version" in outcome) return onSaved(outcome.version);
+    const result = merge(edit.base.fields, mine, outcome.theirs.fields);
+    setChosen(new Map());
+    setMerged({ edit: { ...edit, base: outcome.theirs, mine: result.merged }, conflicts: result.conflicts });
+  };
+  // With a conflict still open the editor keeps its old base, so that the next attempt asks again.
+  const close = () => onClose(edit !== first && conflicts.every((name) => chosen.has(name)) ? { ...edit, mine } : null);
+  return (
+    <Dialog title={`Save ${edit.place.path}`} kind="wide" onClose={close}>
+      <Form verb="Save" submit={submit} beside={<Button onClick={close}>Keep editing</Button>}>
+        {edit !== first && (
+          <Notice tone="warn">
+            Somebody else has saved {edit.base.version ? `version ${edit.base.version}` : "this secret"} meanwhile. Nothing is lost: your
+            changes are now on top of theirs. Check them, and save again.
+          </Notice>
+        )}
+        {conflicts.length > 0 && (
+          <Conflicts edit={edit} names={conflicts} chosen={chosen} choose={(name, side) => setChosen(new Map(chosen).set(name, side))} />
+        )}
+        <Changes changes={changes(edit.base.fields, mine)} />
+      </Form>
+    </Dialog>
+  );
+}

@@ -1,0 +1,202 @@
+//! The page of one secret: its fields, its history, who may read it, who did, and its rotation.
+
+import { useEffect, useState } from "preact/hooks";
+import { Who } from "../access/principals.tsx";
+import { Activity } from "../cluster/audit.tsx";
+import { ask, read, unless } from "../lib/api.ts";
+import { shellWord } from "../lib/format.ts";
+import { type Metadata, type Place, secretLink } from "../lib/kv.ts";
+import { changed } from "../lib/live.ts";
+import { useLoad } from "../lib/load.ts";
+import { link } from "../lib/router.ts";
+import { me, type Rights, rightsOn } from "../lib/session.ts";
+import { Await, Badge, Badges, Button, Card, Copyable, CopyButton, Empty, Facts, Menu, Notice, Time } from "../ui/basics.tsx";
+import { Page } from "../ui/page.tsx";
+import { discard, editLabels, transfer } from "./actions.tsx";
+import { EditExisting } from "./editor.tsx";
+import { headOf } from "./folder.tsx";
+import { SecretRotation } from "./rotation.tsx";
+import { Values } from "./values.tsx";
+import { isReadable, rollBack, undelete, Versions } from "./versions.tsx";
+
+type Report = {
+  path: string;
+  version: number | null;
+  deleted: boolean;
+  written_by: string | null;
+  written_time: string | null;
+  last_read_hour: string | null;
+};
+/** `metadata` and `report` are missing for a caller who may not have them. */
+type Known = { may: Rights; metadata: Metadata | undefined; report: Report | undefined; isMissing: boolean };
+
+const ENDPOINTS = ["data", "metadata", "subkeys", "delete", "undelete", "destroy", "rotation"];
+
+async function learn(place: Place): Promise<Known> {
+  const [may, metadata, reports] = await Promise.all([
+    rightsOn([...new Set(ENDPOINTS.map(place.api)), `sys/access/who/${place.path}`]),
+    place.isVersioned ? read<Metadata>(place.api("metadata")).catch(unless(null, 404)).catch(unless(undefined, 403)) : undefined,
+    me().may("sys/secrets/report", "read")
+      ? ask<Report>("sys/secrets/report", "secrets", { path: place.path, limit: 1 }).catch(() => null)
+      : null,
+  ]);
+  return {
+    may,
+    metadata: metadata ?? undefined,
+    report: reports?.rows.find((row) => row.path === place.path),
+    isMissing: metadata === null,
+  };
+}
+
+function About({ place, known: { metadata, report, may }, version }: { place: Place; known: Known; version: number | undefined }) {
+  const written = version ? metadata?.versions[version] : undefined;
+  const [at, by] = metadata
+    ? [written?.created_time, written?.created_by?.actor]
+    : version === report?.version || !version
+      ? [report?.written_time, report?.written_by]
+      : [];
+  const labels = Object.entries(metadata?.custom_metadata ?? {}).map(([name, value]) => `${name}: ${value}`);
+  const isRecent = (hour: string) => Date.now() - Date.parse(hour) < 3_600_000;
+  const lastRead = report?.last_read_hour;
+  return (
+    <Card>
+      <Facts
+        of={[
+          !!at && [
+            "Written",
+            <span key="at">
+              <Time at={at} />
+              {by && ` by ${by}`}
+            </span>,
+          ],
+          report && [
+            "Last read",
+            lastRead && isRecent(lastRead) ? "in this hour" : <Time key="read" at={lastRead} otherwise="none noted" />,
+          ],
+          labels.length > 0 && ["Labels", <Badges key="labels" names={labels} />],
+          may(place.api("data"), "read") && [
+            "In a terminal",
+            <Copyable key="command" name="command" text={`conclave kv get ${shellWord(place.path)}`} />,
+          ],
+        ]}
+      />
+    </Card>
+  );
+}
+
+function Overview({ place, known, asked }: { place: Place; known: Known; asked: number | undefined }) {
+  const { may, metadata, report } = known;
+  const newest = metadata?.current_version ?? report?.version ?? undefined;
+  const version = place.isVersioned ? (asked ?? newest) : undefined;
+  // Without a version's number, only an event tells that the values on the screen are old.
+  const [writes, setWrites] = useState(0);
+  useEffect(() => changed.subscribe((path) => !version && path === place.path && setWrites((count) => count + 1)), [place.path, version]);
+  const state = version ? metadata?.versions[version] : undefined;
+  const isGone = metadata ? !state || !isReadable(state) : !asked && report?.deleted;
+  const mayRead = may(place.api("data"), "read");
+  const undo = version && state && !state.destroyed && may(place.api("undelete"), "update") && (
+    <Button onClick={() => undelete(place, version)}>Undelete</Button>
+  );
+  return (
+    <>
+      {version && newest && version < newest && (
+        <Notice tone="warn">
+          This is version {version}. The newest is <a href={secretLink(place.path)}>version {newest}</a>.{" "}
+          {!isGone && mayRead && may(place.api("data"), "update") && (
+            <Button onClick={() => rollBack(place, version)}>Roll back to this</Button>
+          )}
+        </Notice>
+      )}
+      <div class="split">
+        {isGone ? (
+          <Card>
+            <Empty
+              icon="trash"
+              title={`Version ${version} ${state?.destroyed ? "was destroyed" : state || !metadata ? "is deleted" : "does not exist"}`}
+              action={undo}
+            />
+          </Card>
+        ) : (
+          <Values
+            key={`${version} ${writes}`}
+            place={place}
+            version={version}
+            mayRead={mayRead}
+            mayName={place.isVersioned && may(place.api("subkeys"), "read")}
+          />
+        )}
+        <About place={place} known={known} version={version} />
+      </div>
+    </>
+  );
+}
+
+function Actions({ place, known: { may, metadata } }: { place: Place; known: Known }) {
+  const [mayRead, mayDelete] = [may(place.api("data"), "read"), may(place.api("metadata"), "delete")];
+  const mayCreate = me().rules.some(
+    ({ path, capabilities }) => !path.startsWith("cubbyhole/") && capabilities.some((one) => ["create", "root"].includes(one)),
+  );
+  return (
+    <>
+      {may(place.api("data"), "update") && (
+        <Button kind="primary" icon="edit" href={secretLink(place.path, { tab: "edit" })}>
+          Edit
+        </Button>
+      )}
+      <Menu
+        label="More actions"
+        items={[
+          metadata && may(place.api("metadata"), "update") && { name: "Labels…", run: () => editLabels(place, metadata) },
+          mayRead && (mayCreate || may(place.api("data"), "create")) && { name: "Copy to…", run: () => transfer("copy", place) },
+          mayRead && mayDelete && { name: "Move or rename…", run: () => transfer("move", place) },
+          mayDelete && { name: "Delete…", isDanger: true, run: () => discard(place) },
+        ]}
+      />
+    </>
+  );
+}
+
+export function Secret({ place, query }: { place: Place; query: URLSearchParams }) {
+  const isEditing = query.get("tab") === "edit";
+  const loaded = useLoad([place.path, isEditing], () => learn(place), { watch: place.path });
+  const known = loaded.data;
+  const newest = known?.metadata?.current_version ?? known?.report?.version ?? undefined;
+  const asked = Number(query.get("version")) || undefined;
+  const views = Object.entries(
+    !known || known.isMissing || isEditing
+      ? {}
+      : {
+          Fields: <Overview place={place} known={known} asked={asked} />,
+          Versions: known.metadata && <Versions place={place} metadata={known.metadata} may={known.may} />,
+          Access: known.may(`sys/access/who/${place.path}`, "read") && <Who path={place.path} />,
+          Activity: me().may("sys/audit-query", "sudo") && <Activity path={place.path} />,
+          Rotation: place.isVersioned && known.may(place.api("rotation"), "read") && <SecretRotation place={place} newest={newest} />,
+        },
+  ).filter(([, view]) => view);
+  const [tab = "", view] = views.find(([name]) => name.toLowerCase() === query.get("tab")) ?? views[0] ?? [];
+  const tabs = views.map(([name], at) => ({ name, href: secretLink(place.path, { tab: at > 0 ? name.toLowerCase() : null }) }));
+  const beside = (
+    <>
+      {newest && <Badge>v{asked ?? newest}</Badge>}
+      <CopyButton label="Copy the path" text={place.path} />
+    </>
+  );
+  const missing = (
+    <Card>
+      <Empty icon="search" title="There is no secret at this path">
+        It may be <a href={secretLink(`${place.path}/`)}>a folder</a>, or it was moved or deleted
+        {me().may("sys/trash", "read") && (
+          <>
+            : look into <a href={link("trash")}>the trash</a>
+          </>
+        )}
+        .
+      </Empty>
+    </Card>
+  );
+  return (
+    <Page {...headOf(place)} beside={beside} tabs={tabs} tab={tab} actions={known && view && <Actions place={place} known={known} />}>
+      {isEditing ? <EditExisting place={place} newest={newest} /> : <Await of={loaded}>{() => view ?? missing}</Await>}
+    </Page>
+  );
+}

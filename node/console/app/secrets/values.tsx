@@ -1,0 +1,93 @@
+//! The fields of one version. A value is fetched when somebody asks for it, so the audit log tells who has really seen it.
+
+import { useState } from "preact/hooks";
+import { read } from "../lib/api.ts";
+import { type Fields, toEnv, toJson } from "../lib/fields.ts";
+import { counted } from "../lib/format.ts";
+import { plain } from "../lib/json.ts";
+import { type Place, readSecret } from "../lib/kv.ts";
+import { useLoad } from "../lib/load.ts";
+import { me } from "../lib/session.ts";
+import { copy } from "../lib/transfer.ts";
+import { Await, Button, Card, CopyButton, Empty, Menu, tell } from "../ui/basics.tsx";
+import { share } from "./actions.tsx";
+import { Value } from "./changes.tsx";
+
+type Props = { place: Place; version: number | undefined; mayRead: boolean; mayName: boolean };
+
+export function Values({ place, version, mayRead, mayName }: Props) {
+  const loadNames = async () =>
+    mayName ? Object.keys((await read<{ subkeys: object }>(place.api("subkeys"), { version, depth: 1 })).subkeys) : null;
+  const listed = useLoad([place.path, version], loadNames, version ? {} : { watch: place.path });
+  const [seen, setSeen] = useState<string[] | null>(null);
+  const [shown, setShown] = useState<Fields>(new Map());
+  const fetched = async () => {
+    const { fields } = await readSecret(place, version);
+    setSeen([...fields.keys()]);
+    return fields;
+  };
+  const valueOf = async (name: string) => {
+    const value = (await fetched()).get(name);
+    if (value === undefined) throw new Error(`The secret no longer has the field ${name}.`);
+    return value;
+  };
+  const toggle = async (name: string) => {
+    const value = shown.has(name) ? undefined : await valueOf(name);
+    setShown((old) => new Map(value === undefined ? [...old].filter(([one]) => one !== name) : [...old, [name, value]]));
+  };
+  const copyAs = (form: string, write: (fields: Fields) => string) => ({
+    name: `Copy as ${form}`,
+    run: () => copy(fetched().then(write)).then(() => tell(`Copied as ${form}`)),
+  });
+  const names = listed.data ?? seen;
+  const actions = mayRead && (
+    <>
+      <Button icon={shown.size > 0 ? "hide" : "show"} onClick={async () => setShown(shown.size > 0 ? new Map() : await fetched())}>
+        {shown.size > 0 ? "Hide all" : "Show all"}
+      </Button>
+      {me().may("sys/wrapping/wrap", "update") && (
+        <Button icon="share" onClick={() => share(place, version, names ?? [])}>
+          Share
+        </Button>
+      )}
+      <Menu label="Copy all fields" items={[copyAs(".env", toEnv), copyAs("JSON", toJson)]} />
+    </>
+  );
+  const closed = mayRead ? (
+    <Empty
+      icon="lock"
+      title="Nothing was fetched yet"
+      action={
+        <Button kind="primary" onClick={fetched}>
+          List the fields
+        </Button>
+      }
+    >
+      This counts as a read of the secret. Its values stay hidden.
+    </Empty>
+  ) : (
+    <Empty icon="lock" title="You may not read this secret" />
+  );
+  const row = (name: string) => (
+    <li key={name}>
+      <code>{name}</code>
+      <Value of={shown.get(name) ?? null} isShown={shown.has(name)} />
+      {mayRead && (
+        <div class="actions">
+          <Button
+            kind="quiet"
+            icon={shown.has(name) ? "hide" : "show"}
+            label={`${shown.has(name) ? "Hide" : "Show"} ${name}`}
+            onClick={() => toggle(name)}
+          />
+          <CopyButton label={`Copy ${name}`} text={async () => plain(await valueOf(name))} />
+        </div>
+      )}
+    </li>
+  );
+  return (
+    <Card title={names ? counted(names.length, "field") : "Fields"} actions={actions}>
+      <Await of={listed}>{() => (names ? <ul class="values">{names.map(row)}</ul> : closed)}</Await>
+    </Card>
+  );
+}

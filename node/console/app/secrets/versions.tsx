@@ -1,0 +1,131 @@
+//! The history of a secret: who has written what, the difference that each version has made, and the way back.
+
+import { write } from "../lib/api.ts";
+import { changes } from "../lib/fields.ts";
+import {
+  isConflict,
+  isDeleted,
+  type Metadata,
+  type Place,
+  readNewest,
+  readSecret,
+  secretLink,
+  type Version,
+  writeSecret,
+} from "../lib/kv.ts";
+import type { Rights } from "../lib/session.ts";
+import { Badge, Button, Card, Menu, Time } from "../ui/basics.tsx";
+import { confirmThen, DialogForm, show, succeed } from "../ui/dialog.tsx";
+import { ACTIONS, Table } from "../ui/table.tsx";
+import { Changes } from "./changes.tsx";
+
+type Numbered = Version & { number: number };
+
+export const isReadable = (version: Version): boolean => !version.destroyed && !isDeleted(version);
+
+export async function undelete(place: Place, number: number): Promise<void> {
+  await write(place.api("undelete"), { versions: [number] });
+  succeed(`Version ${number} is back`);
+}
+
+async function compare(place: Place, older: number, newer: number): Promise<void> {
+  const [before, after] = await Promise.all([readSecret(place, older), readSecret(place, newer)]);
+  show(
+    `From version ${older} to ${newer}`,
+    <div class="form">
+      <Changes changes={changes(before.fields, after.fields)} />
+    </div>,
+    "wide",
+  );
+}
+
+export async function rollBack(place: Place, number: number): Promise<void> {
+  const [old, newest] = await Promise.all([readSecret(place, number), readNewest(place)]);
+  const submit = async () => {
+    const version = await writeSecret(place, old.fields, newest.version).catch((error: unknown) => {
+      throw isConflict(error) ? new Error("There is a newer version by now. Close this, and look at it first.") : error;
+    });
+    return `Version ${version} has the fields of version ${number}`;
+  };
+  const form = (
+    <DialogForm verb="Roll back" submit={submit}>
+      <p>This writes its fields as a new version. The history stays.</p>
+      <Changes changes={changes(newest.fields, old.fields)} />
+    </DialogForm>
+  );
+  show(`Roll back to version ${number}`, form, "wide");
+}
+
+export function Versions({ place, metadata, may }: { place: Place; metadata: Metadata; may: Rights }) {
+  const versions = Object.entries(metadata.versions)
+    .map(([number, version]): Numbered => Object.assign({ number: Number(number) }, version))
+    .toReversed();
+  const mayRead = may(place.api("data"), "read");
+  const state = (version: Numbered) => {
+    if (!isReadable(version)) return <Badge tone={version.destroyed ? "bad" : "warn"}>{version.destroyed ? "destroyed" : "deleted"}</Badge>;
+    return version.number === metadata.current_version && <Badge tone="good">current</Badge>;
+  };
+  const actions = (version: Numbered) => {
+    const { number } = version;
+    const older = versions.find((one) => one.number < number && isReadable(one));
+    const isOpen = mayRead && isReadable(version);
+    const ending = (endpoint: string, verb: string, text: string, done: string) =>
+      may(place.api(endpoint), "update") && {
+        name: `${verb}…`,
+        isDanger: true,
+        run: () =>
+          confirmThen(
+            `${verb} version ${number}`,
+            text,
+            verb,
+            () => write(place.api(endpoint), { versions: [number] }),
+            `${done} version ${number}`,
+          ),
+      };
+    return (
+      <>
+        {isOpen && number !== metadata.current_version && may(place.api("data"), "update") && (
+          <Button label={`Roll back to version ${number}`} onClick={() => rollBack(place, number)}>
+            Roll back
+          </Button>
+        )}
+        {isOpen && older && (
+          <Button label={`Changes in version ${number}`} onClick={() => compare(place, older.number, number)}>
+            Changes
+          </Button>
+        )}
+        {isDeleted(version) && !version.destroyed && may(place.api("undelete"), "update") && (
+          <Button onClick={() => undelete(place, number)}>Undelete</Button>
+        )}
+        <Menu
+          label={`More for version ${number}`}
+          items={[
+            isReadable(version) && ending("delete", "Delete", "Nobody can read it until it is undeleted.", "Deleted"),
+            !version.destroyed && ending("destroy", "Destroy", "Its values are erased. This cannot be undone.", "Destroyed"),
+          ]}
+        />
+      </>
+    );
+  };
+  return (
+    <Card>
+      <Table
+        rows={versions}
+        keyOf={(version) => String(version.number)}
+        columns={[
+          [
+            "Version",
+            (version) => (
+              <>
+                <a href={secretLink(place.path, { version: version.number })}>Version {version.number}</a> {state(version)}
+              </>
+            ),
+          ],
+          ["Author", (version) => version.created_by?.actor ?? <span class="muted">not noted</span>],
+          ["Written", (version) => <Time at={version.created_time} />],
+          [ACTIONS, actions],
+        ]}
+      />
+    </Card>
+  );
+}

@@ -1,0 +1,85 @@
+//! Decides what is in front: the setup, the unsealing, the login or the views. Views stay behind the others, with what was typed.
+
+import { useEffect, useLayoutEffect } from "preact/hooks";
+import { Frame } from "../entry/frame.tsx";
+import { Login } from "../entry/login.tsx";
+import { Initialise, NewKeys, newKeys, Unseal } from "../entry/seal.tsx";
+import { Shared } from "../entry/shared.tsx";
+import { token } from "../lib/api.ts";
+import { type Health, health, type SealStatus } from "../lib/live.ts";
+import { route } from "../lib/router.ts";
+import { expired, isResuming, session } from "../lib/session.ts";
+import { useStore } from "../lib/store.ts";
+import { Loading, Notice, toast } from "../ui/basics.tsx";
+import { covered } from "../ui/dialog.tsx";
+import { Icon } from "../ui/icon.tsx";
+import { Shell } from "./shell.tsx";
+
+const isNew = ({ initialized, reasons = [] }: SealStatus) => !initialized && reasons.every(({ code }) => code === "not_initialized");
+
+function Outage({ now: { answers, status, node } }: { now: Health }) {
+  if (answers && (!status || status.serving || (status.initialized ? status.sealed : isNew(status)))) return null;
+  const reason = answers
+    ? `${node} cannot serve: ${status?.reasons?.[0]?.message ?? "it gives no reason"}.`
+    : `${node || "The node"} does not answer.`;
+  return (
+    <div class="outage" role="alert">
+      <Icon name="warning" />
+      <span>
+        <strong>{reason}</strong> What you have typed is kept, and this page goes on when the node does.
+      </span>
+    </div>
+  );
+}
+
+function Toast() {
+  const shown = useStore(toast);
+  useEffect(() => {
+    const timer = setTimeout(() => toast.set(null), shown?.tone === "bad" ? 10_000 : 4000);
+    return () => clearTimeout(timer);
+  }, [shown]);
+  return (
+    <div class="toast" aria-live="polite">
+      {shown && <Notice tone={shown.tone}>{shown.text}</Notice>}
+    </div>
+  );
+}
+
+function useFront() {
+  const { status } = useStore(health);
+  const [{ path }, keys, current, hasExpired] = [useStore(route), useStore(newKeys), useStore(session), useStore(expired)];
+  useStore(token);
+  if (keys) return <NewKeys keys={keys} />;
+  // A node that is starting, or healing its data, is not initialised either, but is no new one.
+  if (status && isNew(status)) return <Initialise status={status} />;
+  if (path === "shared") return <Shared />;
+  if (status?.initialized && status.sealed) return <Unseal status={status} />;
+  if (current && !hasExpired) return null;
+  return !current && isResuming() ? (
+    <Frame title="Connecting">
+      <Loading />
+    </Frame>
+  ) : (
+    <Login />
+  );
+}
+
+export function App() {
+  const front = useFront();
+  const self = session.value?.self;
+  const isCovered = front !== null;
+  useLayoutEffect(() => covered.set(isCovered), [isCovered]);
+  return (
+    <>
+      <Outage now={health.value} />
+      {front}
+      {/* Another person who logs in gets nothing of what was on the screen. */}
+      {self && (
+        <div key={self.entity_id || self.accessor} class="shell" hidden={isCovered}>
+          <Shell />
+        </div>
+      )}
+      <Toast />
+    </>
+  );
+}

@@ -1,0 +1,123 @@
+//! What surrounds the views in a session: the navigation, the search and the caller's name.
+
+import { useEffect, useErrorBoundary, useState } from "preact/hooks";
+import { secretLink, stores } from "../lib/kv.ts";
+import { health } from "../lib/live.ts";
+import { mayLeave, route, type Route } from "../lib/router.ts";
+import { logOut, me, session } from "../lib/session.ts";
+import { useStore } from "../lib/store.ts";
+import { Button, Failure } from "../ui/basics.tsx";
+import { closeDialog, covered, dialog } from "../ui/dialog.tsx";
+import { Icon } from "../ui/icon.tsx";
+import { Page } from "../ui/page.tsx";
+import { parts } from "./places.ts";
+import { openSearch } from "./search.tsx";
+import { View } from "./view.tsx";
+
+const STORES_SHOWN = 8;
+
+/** The system's scheme counts until somebody chooses the other. */
+function switchTheme(): void {
+  const system = matchMedia("(prefers-color-scheme: dark)").matches ? "dark" : "light";
+  const next = (localStorage.getItem("theme") ?? system) === "dark" ? "light" : "dark";
+  if (next === system) localStorage.removeItem("theme");
+  else localStorage.setItem("theme", next);
+  document.documentElement.dataset.theme = localStorage.getItem("theme") ?? "";
+}
+
+function onShortcut(event: KeyboardEvent): void {
+  const isTyping = event.target instanceof Element && event.target.matches("input, textarea, select");
+  const isAsked = event.ctrlKey || event.metaKey ? event.key === "k" : event.key === "/" && !isTyping;
+  if (!isAsked || covered.value || document.querySelector("dialog[open]")) return;
+  event.preventDefault();
+  openSearch();
+}
+
+function Navigation({ current }: { current: Route }) {
+  const href = current.href.replace(/^\/ui\/new\//, "/ui/secrets/");
+  const at = (start: string) => (href.startsWith(start) ? "page" : undefined);
+  const listed = stores().length > 1 ? stores().slice(0, STORES_SHOWN) : [];
+  const below = listed.map(({ path }) => (
+    <a key={path} class="below" href={secretLink(path)} aria-current={at(secretLink(path)) && "location"}>
+      {path}
+    </a>
+  ));
+  return (
+    <nav aria-label="Main">
+      {parts().map(({ name, href: target, icon }) => [
+        <a key={name} href={name === "Secrets" ? "/ui/" : target} aria-current={at(target)}>
+          <Icon name={icon} />
+          {name}
+        </a>,
+        name === "Secrets" && below,
+      ])}
+    </nav>
+  );
+}
+
+/** A view that fails leaves the navigation working. */
+function Guarded({ current }: { current: Route }) {
+  const [error] = useErrorBoundary();
+  return error ? (
+    <Page title="This view has failed">
+      <Failure error={error} />
+    </Page>
+  ) : (
+    <View route={current} />
+  );
+}
+
+export function Shell() {
+  useStore(session);
+  const current = useStore(route);
+  const { answers, status, node } = useStore(health);
+  const [isOpen, setOpen] = useState(false);
+  useEffect(() => setOpen(false), [current]);
+  useEffect(() => {
+    addEventListener("keydown", onShortcut);
+    addEventListener("popstate", closeDialog);
+    return () => {
+      removeEventListener("keydown", onShortcut);
+      removeEventListener("popstate", closeDialog);
+      closeDialog();
+    };
+  }, []);
+  const isUp = answers && status?.serving;
+  return (
+    <>
+      <header class={isOpen ? "side open" : "side"}>
+        <a class="skip" href="#view">
+          Skip to the content
+        </a>
+        <a class="brand" href="/ui/">
+          <Icon name="logo" />
+          Conclave
+        </a>
+        <button type="button" class="search" aria-keyshortcuts="Control+K Meta+K /" onClick={openSearch}>
+          <Icon name="search" />
+          <span>Search</span>
+          <kbd aria-hidden="true">{navigator.userAgent.includes("Mac") ? "⌘ K" : "Ctrl K"}</kbd>
+        </button>
+        <button type="button" class="button quiet square toggle" aria-label="Menu" aria-expanded={isOpen} onClick={() => setOpen(!isOpen)}>
+          <Icon name={isOpen ? "close" : "menu"} />
+        </button>
+        <Navigation current={current} />
+        <div class="caller">
+          <div>
+            <strong>{me().self.display_name.replace(/^(userpass|oidc)-/, "")}</strong>
+            <small>
+              <i class={isUp ? "dot good" : "dot bad"} />
+              {isUp ? `at ${node}` : "no service"}
+            </small>
+          </div>
+          <Button kind="quiet" icon="theme" label="Switch between light and dark" onClick={switchTheme} />
+          <Button kind="quiet" icon="leave" label="Log out" onClick={() => mayLeave() && logOut()} />
+        </div>
+      </header>
+      <main id="view" class="view">
+        <Guarded key={current.path} current={current} />
+      </main>
+      {useStore(dialog)}
+    </>
+  );
+}

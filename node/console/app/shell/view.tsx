@@ -1,0 +1,38 @@
+//! From an address to its view.
+
+import { useLayoutEffect } from "preact/hooks";
+import { Policy } from "../access/policy.tsx";
+import { Reach } from "../access/reach.tsx";
+import { ACCESS } from "../access/section.tsx";
+import { CLUSTER } from "../cluster/section.tsx";
+import { CREDENTIALS } from "../credentials/section.tsx";
+import { Explorer } from "../explorer/explorer.tsx";
+import { findPlace, secretLink, stores } from "../lib/kv.ts";
+import { go, type Route } from "../lib/router.ts";
+import { Compare } from "../secrets/compare.tsx";
+import { Folder, NewSecret, Stores } from "../secrets/folder.tsx";
+import { Secret } from "../secrets/secret.tsx";
+import { Trash } from "../secrets/trash.tsx";
+import { NotFound, SectionPage } from "../ui/section.tsx";
+
+function Redirect({ to }: { to: string }) {
+  useLayoutEffect(() => go(to, true), [to]);
+  return null;
+}
+
+export function View({ route: { path, query } }: { route: Route }) {
+  const [, first = "", below = ""] = /^([^/]*)\/?([^]*)/.exec(path) ?? [];
+  const place = findPlace(below);
+  if (first === "") return <Redirect to={secretLink(stores().length === 1 ? (stores()[0]?.path ?? "") : "")} />;
+  if (first === "secrets" && below === "") return <Stores />;
+  if (first === "secrets" && place) return below.endsWith("/") ? <Folder place={place} /> : <Secret place={place} query={query} />;
+  if (first === "secrets" && findPlace(`${below}/`)) return <Redirect to={secretLink(`${below}/`)} />;
+  if (first === "new" && place && below.endsWith("/")) return <NewSecret place={place} />;
+  if (first === "compare") return <Compare query={query} />;
+  if (first === "trash") return <Trash />;
+  if (first === "api") return <Explorer query={query} />;
+  const [, kind, name] = (first === "access" && /^(of|policies)\/([^]+)/.exec(below)) || [];
+  if (name) return kind === "of" ? <Reach name={name} /> : <Policy name={name} />;
+  const section = [ACCESS, CREDENTIALS, CLUSTER].find((one) => one.name.toLowerCase() === first);
+  return section ? <SectionPage section={section} below={below} query={query} /> : <NotFound />;
+}

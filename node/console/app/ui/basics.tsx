@@ -1,0 +1,301 @@
+//! The small parts that all views are made of: buttons, badges, notices, and the states empty, loading and failed.
+
+import type { ComponentChildren } from "preact";
+import { useEffect, useId, useState } from "preact/hooks";
+import { ApiError } from "../lib/api.ts";
+import { messageOf, relative } from "../lib/format.ts";
+import type { Loaded } from "../lib/load.ts";
+import { link } from "../lib/router.ts";
+import { session } from "../lib/session.ts";
+import { Store } from "../lib/store.ts";
+import { copy } from "../lib/transfer.ts";
+import { Icon, type IconName } from "./icon.tsx";
+
+export type Children = { children?: ComponentChildren };
+export type Tone = "good" | "warn" | "bad" | "accent" | "plain";
+
+export const toast = new Store<{ text: string; tone: Tone } | null>(null);
+export const tell = (text: string): void => toast.set({ text, tone: "good" });
+export const complain = (error: unknown): void => toast.set({ text: messageOf(error), tone: "bad" });
+
+type ButtonProps = Children & {
+  icon?: IconName;
+  /** The name of a button that has only an icon, or more than its text says. */
+  label?: string;
+  kind?: "primary" | "danger" | "quiet";
+  submits?: boolean;
+  busy?: boolean;
+  disabled?: boolean;
+  href?: string;
+  /** A failure is shown as a toast. */
+  onClick?: () => unknown;
+};
+
+export function Button({ icon, label, kind, submits, busy, disabled, href, onClick, children }: ButtonProps) {
+  const [isRunning, setRunning] = useState(false);
+  const shared = { class: `button ${kind ?? ""} ${children ? "" : "square"}`, "aria-label": label, title: children ? undefined : label };
+  const content = [icon && <Icon key="icon" name={icon} />, children];
+  if (href)
+    return (
+      <a {...shared} href={href}>
+        {content}
+      </a>
+    );
+  const click = async () => {
+    if (isRunning || !onClick) return;
+    try {
+      const result = onClick();
+      if (result instanceof Promise) setRunning(true);
+      await result;
+    } catch (error) {
+      complain(error);
+    }
+    setRunning(false);
+  };
+  return (
+    <button {...shared} type={submits ? "submit" : "button"} disabled={disabled} aria-busy={busy || isRunning} onClick={click}>
+      {content}
+    </button>
+  );
+}
+
+export function CopyButton({ text, label, children }: Children & { text: string | (() => Promise<string>); label: string }) {
+  const [isCopied, setCopied] = useState(false);
+  const click = async () => {
+    await copy(typeof text === "string" ? Promise.resolve(text) : text());
+    setCopied(true);
+    setTimeout(() => setCopied(false), 2000);
+  };
+  return (
+    <>
+      <Button icon={isCopied ? "check" : "copy"} label={label} {...(!children && { kind: "quiet" })} onClick={click}>
+        {children}
+      </Button>
+      <output class="unseen">{isCopied && "Copied"}</output>
+    </>
+  );
+}
+
+export const Badge = ({ tone = "plain", children }: Children & { tone?: Tone }) => <span class={`badge ${tone}`}>{children}</span>;
+
+export function Badges({ names, tone = "plain" }: { names: string[]; tone?: Tone }) {
+  return (
+    <span class="badges">
+      {names.map((name) => (
+        <Badge key={name} tone={tone}>
+          {name}
+        </Badge>
+      ))}
+    </span>
+  );
+}
+
+export function Notice({ tone = "plain", children }: Children & { tone?: Tone }) {
+  return (
+    <div class={`notice ${tone}`} role={tone === "bad" ? "alert" : "status"}>
+      <Icon name={tone === "good" ? "check" : tone === "bad" || tone === "warn" ? "warning" : "info"} />
+      <div>{children}</div>
+    </div>
+  );
+}
+
+export function Warnings({ texts }: { texts: string[] | null | undefined }) {
+  return (
+    <>
+      {texts?.map((text) => (
+        <Notice key={text} tone="warn">
+          {messageOf(text)}
+        </Notice>
+      ))}
+    </>
+  );
+}
+
+export function Failure({ error }: { error: unknown }) {
+  if (!error) return null;
+  if (!(error instanceof ApiError && error.message.includes("policies do not allow")))
+    return <Notice tone="bad">{messageOf(error)}</Notice>;
+  return (
+    <Notice tone="bad">
+      Your policies do not allow this at <code>{error.path}</code>.{" "}
+      {session.value?.may("sys/policies/explain", "update") && <a href={link("access/explain", { path: error.path })}>See why</a>}
+    </Notice>
+  );
+}
+
+export function Empty({ icon, title, action, children }: Children & { icon: IconName; title: string; action?: ComponentChildren }) {
+  return (
+    <div class="empty">
+      <Icon name={icon} />
+      <strong>{title}</strong>
+      {children && <p>{children}</p>}
+      {action}
+    </div>
+  );
+}
+
+export const Loading = () => (
+  <output class="loading" aria-label="Loading">
+    <i />
+    <i />
+    <i />
+  </output>
+);
+
+export function Await<T>({ of, children }: { of: Loaded<T>; children: (data: T) => ComponentChildren }) {
+  if (of.data !== undefined) return <>{children(of.data)}</>;
+  if (!of.error) return <Loading />;
+  return (
+    <div class="failed">
+      <Failure error={of.error} />
+      <Button onClick={of.reload}>Try again</Button>
+    </div>
+  );
+}
+
+export function Time({ at, otherwise = "–" }: { at: string | null | undefined; otherwise?: string }) {
+  const [, setNow] = useState(0);
+  useEffect(() => {
+    const timer = setInterval(() => setNow(Date.now()), 20_000);
+    return () => clearInterval(timer);
+  }, []);
+  return at ? (
+    <time dateTime={at} title={new Date(at).toLocaleString()}>
+      {relative(at)}
+    </time>
+  ) : (
+    <span class="muted">{otherwise}</span>
+  );
+}
+
+export const Masked = () => (
+  <span class="masked">
+    <span aria-hidden="true">••••••••••••</span>
+    <span class="unseen">hidden</span>
+  </span>
+);
+
+/** A text to take elsewhere. A `secret` one is hidden until it is asked for. */
+export function Copyable({ text, name, secret }: { text: string; name: string; secret?: boolean }) {
+  const [isShown, setShown] = useState(!secret);
+  return (
+    <div class="copyable">
+      {isShown ? <pre>{text}</pre> : <Masked />}
+      {secret && (
+        <Button
+          kind="quiet"
+          icon={isShown ? "hide" : "show"}
+          label={`${isShown ? "Hide" : "Show"} ${name}`}
+          onClick={() => setShown(!isShown)}
+        />
+      )}
+      <CopyButton text={text} label={`Copy ${name}`} />
+    </div>
+  );
+}
+
+export function Facts({ of }: { of: ([string, ComponentChildren] | false | null | undefined)[] }) {
+  return (
+    <dl class="facts">
+      {of.map(
+        (fact) =>
+          fact && (
+            <div key={fact[0]}>
+              <dt>{fact[0]}</dt>
+              <dd>{fact[1]}</dd>
+            </div>
+          ),
+      )}
+    </dl>
+  );
+}
+
+export function Card({ title, actions, children }: Children & { title?: ComponentChildren; actions?: ComponentChildren }) {
+  return (
+    <section class="card">
+      {title && (
+        <header>
+          <h2>{title}</h2>
+          <div class="actions">{actions}</div>
+        </header>
+      )}
+      {children}
+    </section>
+  );
+}
+
+/** One of a few options, side by side. */
+export function Choice<T extends string>(props: { label: string; options: readonly T[]; value: T; onChange: (value: T) => void }) {
+  return (
+    <fieldset class="choice" aria-label={props.label}>
+      {props.options.map((option) => (
+        <button key={option} type="button" aria-pressed={option === props.value} onClick={() => props.onChange(option)}>
+          {option}
+        </button>
+      ))}
+    </fieldset>
+  );
+}
+
+export function Check({ checked, onChange, children }: Children & { checked: boolean; onChange: (checked: boolean) => void }) {
+  return (
+    <label class="check">
+      <input type="checkbox" checked={checked} onChange={(event) => onChange(event.currentTarget.checked)} />
+      {children}
+    </label>
+  );
+}
+
+/** Keeps what is typed away from spell checkers and from the browser's memory of forms. */
+export const PRIVATE = { autocomplete: "off", autocapitalize: "none", spellcheck: false } as const;
+
+export function Filter({ label, value, onChange }: { label: string; value: string; onChange: (value: string) => void }) {
+  return (
+    <div class="filter">
+      <Icon name="search" />
+      <input
+        {...PRIVATE}
+        type="search"
+        aria-label={label}
+        placeholder={label}
+        value={value}
+        onInput={(event) => onChange(event.currentTarget.value)}
+      />
+    </div>
+  );
+}
+
+export type MenuItem = { name: string; run: () => unknown; isDanger?: boolean } | false | undefined;
+
+/** The less common actions. */
+export function Menu({ label, items }: { label: string; items: MenuItem[] }) {
+  const id = useId();
+  const offered = items.filter((item) => !!item);
+  if (offered.length === 0) return null;
+  const place = (event: Event & { currentTarget: HTMLElement }) => {
+    const { bottom, right } = event.currentTarget.getBoundingClientRect();
+    const position = { top: `${bottom + scrollY + 4}px`, left: `${Math.max(8, right - 220)}px` };
+    Object.assign(document.getElementById(id)?.style ?? {}, position);
+  };
+  return (
+    <>
+      <button type="button" class="button square" aria-label={label} title={label} popovertarget={id} onClick={place}>
+        <Icon name="more" />
+      </button>
+      <div id={id} class="menu" popover="auto">
+        {offered.map(({ name, run, isDanger }) => (
+          <button
+            key={name}
+            type="button"
+            class={isDanger ? "bad" : ""}
+            popovertarget={id}
+            popovertargetaction="hide"
+            onClick={() => Promise.resolve().then(run).catch(complain)}
+          >
+            {name}
+          </button>
+        ))}
+      </div>
+    </>
+  );
+}

@@ -1,0 +1,90 @@
+//! Forms, from a description of their inputs.
+
+import type { ComponentChildren } from "preact";
+import { useId, useLayoutEffect, useRef } from "preact/hooks";
+import { useAction } from "../lib/load.ts";
+import { Button, type Children, Failure, PRIVATE } from "./basics.tsx";
+
+export type Input = {
+  label: string;
+  value?: string | null | undefined;
+  hint?: string;
+  placeholder?: string;
+  type?: "password" | "number" | "lines";
+  /** Pairs of value and text. */
+  options?: [string, string][];
+  optional?: boolean;
+  autocomplete?: string;
+};
+export type FormProps<Name extends string> = Children & {
+  inputs?: Record<Name, Input>;
+  verb: string;
+  isDanger?: boolean;
+  submit: (values: Record<Name, string>) => unknown;
+};
+type Layout = { isRow?: boolean; focuses?: boolean; clears?: boolean; beside?: ComponentChildren };
+
+export const optionsOf = (values: string[]): [string, string][] => values.map((value) => [value, value]);
+
+function Control({ name, input }: { name: string; input: Input }) {
+  const id = useId();
+  const { label, value, hint, placeholder, type, options, optional, autocomplete = "off" } = input;
+  const shared = { id, name, required: !optional && !options, "aria-describedby": hint && `${id}-hint` };
+  const typed = { ...shared, ...PRIVATE, autocomplete, placeholder, defaultValue: value ?? "" };
+  const select = useRef<HTMLSelectElement>(null);
+  useLayoutEffect(() => {
+    if (select.current && value) select.current.value = value;
+  }, [value]);
+  return (
+    <div class="control">
+      <label for={id}>{label}</label>
+      {options && (
+        <select {...shared} ref={select}>
+          {options.map(([one, text]) => (
+            <option key={one} value={one}>
+              {text}
+            </option>
+          ))}
+        </select>
+      )}
+      {type === "lines" && <textarea {...typed} rows={4} />}
+      {type === "password" && <input {...typed} type="password" />}
+      {type === "number" && <input {...typed} type="number" min={0} />}
+      {!options && !type && <input {...typed} type="text" />}
+      {hint && <small id={`${id}-hint`}>{hint}</small>}
+    </div>
+  );
+}
+
+/** A failure is shown in the form, which keeps what was typed. */
+export function Form<Name extends string>(props: FormProps<Name> & Layout) {
+  const { inputs, verb, isDanger, submit, isRow, focuses, clears, beside, children } = props;
+  const action = useAction();
+  const form = useRef<HTMLFormElement>(null);
+  useLayoutEffect(() => {
+    if (focuses) form.current?.querySelector<HTMLElement>("input, select, textarea")?.focus();
+  }, [focuses]);
+  const onSubmit = (event: Event & { currentTarget: HTMLFormElement }) => {
+    event.preventDefault();
+    const values = Object.fromEntries(new FormData(event.currentTarget)) as Record<Name, string>;
+    void action.run(async () => {
+      await submit(values);
+      if (clears) form.current?.reset();
+    });
+  };
+  return (
+    <form ref={form} class={isRow ? "form row" : "form"} onSubmit={onSubmit}>
+      {children}
+      {Object.entries<Input>(inputs ?? {}).map(([name, input]) => (
+        <Control key={name} name={name} input={input} />
+      ))}
+      <Failure error={action.error} />
+      <div class="actions">
+        {beside}
+        <Button submits kind={isDanger ? "danger" : "primary"} busy={action.busy}>
+          {verb}
+        </Button>
+      </div>
+    </form>
+  );
+}

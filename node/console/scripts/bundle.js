@@ -1,0 +1,36 @@
+//! Makes `dist/console.js.gz`, which the crate embeds: one script with the styles in it.
+
+import { existsSync, readFileSync, writeFileSync } from "node:fs";
+import { fileURLToPath } from "node:url";
+import { gunzipSync, gzipSync } from "node:zlib";
+import { build, transform } from "esbuild";
+
+const BYTES_MAX = 150_000;
+const STYLES = ["base", "layout", "parts", "views"];
+
+/** @param {string} path */
+const inConsole = (path) => fileURLToPath(new URL(`../${path}`, import.meta.url));
+
+const sheets = STYLES.map((name) => readFileSync(inConsole(`app/styles/${name}.css`), "utf8"));
+const styles = await transform(sheets.join(""), { loader: "css", minify: true });
+const licence = readFileSync(inConsole("node_modules/preact/LICENSE"), "utf8");
+const { outputFiles } = await build({
+  entryPoints: [inConsole("app/main.tsx")],
+  bundle: true,
+  minify: true,
+  write: false,
+  format: "esm",
+  target: "es2023",
+  define: { STYLES: JSON.stringify(styles.code) },
+  footer: { js: `/* This contains Preact.\n${licence}*/` },
+});
+const script = outputFiles[0]?.contents ?? new Uint8Array();
+const packed = gzipSync(script, { level: 9 });
+if (packed.length > BYTES_MAX) throw new Error(`The console has ${packed.length} bytes compressed: at most ${BYTES_MAX} are allowed.`);
+
+// Cargo goes by the time of the file, and would link the server again.
+const target = inConsole("dist/console.js.gz");
+if (!existsSync(target) || !gunzipSync(readFileSync(target)).equals(script)) {
+  writeFileSync(target, packed);
+  console.log(`console: ${script.length} bytes, ${packed.length} compressed`);
+}
