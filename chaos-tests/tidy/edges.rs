@@ -39,6 +39,7 @@ const EDGES: &[(&str, &[&str], &[&str])] = &[
     ("conclave-toolkit", &["conclave-client", "conclave-proto"], &[]),
     ("conclave-agent", &["conclave-toolkit", "conclave-client", "conclave-proto", "conclave-hcl"], &[]),
     ("conclave-cli", &["conclave-agent", "conclave-toolkit", "conclave-client", "conclave-proto"], &[]),
+    ("conclave-console", &[], &[]),
     ("conclave-runtime", &["conclave-faults"], &[]),
     ("conclave-drivers", &["conclave-kernel", "conclave-faults", "conclave-runtime"], &[]),
     // The one binary dispatches to the programs, so node names the CLI; only its tests speak as a client.
@@ -52,6 +53,7 @@ const EDGES: &[(&str, &[&str], &[&str])] = &[
             "conclave-proto",
             "conclave-faults",
             "conclave-cli",
+            "conclave-console",
             "conclave-drivers",
             "conclave-runtime",
         ],

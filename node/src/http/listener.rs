@@ -16,7 +16,7 @@ use tokio_rustls::TlsAcceptor;
 use super::connection::{Bounds, Server, stopped};
 use super::cors::CrossOrigin;
 use super::request::MalformedRequest;
-use super::{body, client, events, login_page, request, response};
+use super::{body, client, console, events, login_page, request, response};
 use crate::node::StartError;
 use crate::service::{Answer, AnswerBody, RejectedRequest, Service};
 
@@ -121,7 +121,9 @@ impl Connection {
         let session = Arc::new(Session { service: self.service, peer: client, shown });
         let handler = move |request: hyper::Request<Incoming>| {
             if login_page::is_requested(request.method(), request.uri().path()) {
-                Either::Left(Box::pin(login_page::answer(request)))
+                Either::Left(Either::Left(Box::pin(login_page::answer(request))))
+            } else if console::is_requested(&request) && session.service.node().config.ui {
+                Either::Left(Either::Right(Box::pin(std::future::ready(console::answer(&request)))))
             } else {
                 Either::Right(handle(Arc::clone(&session), request))
             }

@@ -15,8 +15,9 @@ fn summary(folder: &Path, file: &ClusterFile) -> String {
         let pid = node.pid.map_or_else(|| "-".to_owned(), |pid| pid.to_string());
         text.push_str(&format!("  {}  {}  pid {pid}  log {}\n", node.id, node.api_addr, node.log.display()));
     }
-    text.push_str("\nTo use it from this terminal (conclave, bao or vault):\n\n");
     let first = file.nodes.first().map(|node| node.api_addr.as_str()).unwrap_or_default();
+    text.push_str(&format!("\nIts console, where you log in with the token below: {first}/ui/\n"));
+    text.push_str("\nTo use it from this terminal (conclave, bao or vault):\n\n");
     text.push_str(&format!("  export VAULT_ADDR={}\n", quoted(first)));
     let secure = first.starts_with("https://");
     if let Some(ca_cert) = file.ca_cert.as_ref().filter(|_| secure) {
@@ -62,6 +63,8 @@ mod tests {
 A cluster of 1 nodes is running in /a b:
 
   n1  https://127.0.0.1:8200  pid 7  log /a b/n1.log
+
+Its console, where you log in with the token below: https://127.0.0.1:8200/ui/
 
 To use it from this terminal (conclave, bao or vault):
 

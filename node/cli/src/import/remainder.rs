@@ -20,7 +20,7 @@ const PLUGINS: &str = "this server runs no plugins: keep using the other server 
 const SENTINEL: &str =
     "this server has no Sentinel policies, so they restrict nothing here: write ACL policies instead";
 const EXTERNAL_KEYS: &str = "this server uses no keys of other systems: keep using the other server for them";
-const NO_UI: &str = "this server has no such web interface: set headers and messages at a proxy";
+const NO_UI: &str = "the console has no such settings: set headers and messages at a proxy";
 
 /// A kind of data that is not imported.
 pub struct NotImported {

@@ -1,7 +1,7 @@
 //! The page on which people log in to the clients of an OpenID provider: where browsers are sent to be authorized.
 //!
 //! It is static. All that it does is ask the API as anybody could, and it lets nothing else run: each script and style is named by
-//! its hash.
+//! its hash. It is no view of the console, since logins to other services must work with `ui = false` and without a bundle.
 
 use std::sync::LazyLock;
 use std::time::Duration;
