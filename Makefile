@@ -69,6 +69,7 @@ fix: setup ## format and apply the lints' own suggestions
 	cargo clippy --locked --workspace --all-targets --fix --allow-dirty --allow-staged \
 		--features conclave-node/planted-bugs,conclave-node/fail-points
 	cargo fmt --all
+	deploy/console format
 
 bench: setup optimised ## measure Conclave beside OpenBao and the machine's ceilings: one table
 	cargo build --locked --release -p conclave-bench

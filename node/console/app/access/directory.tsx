@@ -1,8 +1,9 @@
 //! The lists of people, roles and groups. Each name leads to what it reaches.
 
-import { list, read, unless, write } from "../lib/api.ts";
+import { read, unless, write } from "../lib/api.ts";
 import { items } from "../lib/format.ts";
 import { POLLED, useLoad, useRights } from "../lib/load.ts";
+import { ifAllowed, listIfAllowed, readIfAllowed } from "../lib/rights.ts";
 import { me } from "../lib/session.ts";
 import { Await, Button, Card, Empty } from "../ui/basics.tsx";
 import { prompt } from "../ui/dialog.tsx";
@@ -28,11 +29,11 @@ const userMounts = () =>
     .map((mount) => `auth/${mount.path}`);
 
 async function entriesAt(at: string, below: string): Promise<Entry[]> {
-  return (await list(at + below).catch(unless([], 403))).map((name) => ({ name, at, path: `${at}${below}/${name}` }));
+  return ((await listIfAllowed(at + below)) ?? []).map((name) => ({ name, at, path: `${at}${below}/${name}` }));
 }
 
 async function described<T>(path: string): Promise<[string, T][]> {
-  const found = await read<{ key_info?: Record<string, T> }>(path, { list: true }).catch(unless(null, 403, 404));
+  const found = await ifAllowed(`${path}/`, "list", () => read<{ key_info?: Record<string, T> }>(path, { list: true }).catch(unless(null, 404)));
   return Object.entries(found?.key_info ?? {});
 }
 
@@ -51,7 +52,7 @@ export async function people(): Promise<Entry[]> {
 }
 
 function OwnPolicies({ path }: { path: string }) {
-  const { data } = useLoad(path, () => read<Holder>(path));
+  const { data } = useLoad(path, () => readIfAllowed<Holder>(path));
   return data ? <Policies names={data.token_policies ?? data.policies ?? data.allowed_policies ?? []} /> : null;
 }
 
@@ -71,7 +72,7 @@ function AddUser() {
       verb: "Create",
       submit: async ({ name, password, policies, at }) => {
         const path = `${at}users/${name.trim()}`;
-        if (await read(path).catch(unless(null, 403, 404))) throw new Error(`There is a user ${name} already.`);
+        if (await readIfAllowed(path)) throw new Error(`There is a user ${name} already.`);
         await write(path, { password, token_policies: items(policies) });
         return `Created ${name}`;
       },

@@ -1,8 +1,9 @@
 //! The schedules of backups and how they do, and a backup to download.
 
-import { list, read, remove, send, unless, write } from "../lib/api.ts";
+import { remove, send, write } from "../lib/api.ts";
 import { bytes, duration } from "../lib/format.ts";
 import { useLoad, useRights } from "../lib/load.ts";
+import { listIfAllowed, readIfAllowed } from "../lib/rights.ts";
 import { me } from "../lib/session.ts";
 import { download } from "../lib/transfer.ts";
 import { Await, Badge, Button, Card, Empty, Menu, Time } from "../ui/basics.tsx";
@@ -22,7 +23,7 @@ type Schedule = { name: string; settings: Settings | null; status: Status | null
 const AUTO = "sys/storage/raft/snapshot-auto";
 
 async function schedule(name: string): Promise<Schedule> {
-  const part = <T,>(kind: string) => read<T>(`${AUTO}/${kind}/${name}`).catch(unless(null, 403, 404));
+  const part = <T,>(kind: string) => readIfAllowed<T>(`${AUTO}/${kind}/${name}`);
   const [settings, status] = await Promise.all([part<Settings>("config"), part<Status>("status")]);
   return { name, settings, status };
 }
@@ -79,7 +80,7 @@ function Last({ status }: { status: Status }) {
 
 export function Backups() {
   const { may } = me();
-  const loaded = useLoad("backups", async () => Promise.all((await list(`${AUTO}/config`).catch(unless([], 403))).map(schedule)), {
+  const loaded = useLoad("backups", async () => Promise.all(((await listIfAllowed(`${AUTO}/config`)) ?? []).map(schedule)), {
     everyMs: 5000,
   });
   const actions = (

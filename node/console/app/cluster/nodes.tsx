@@ -1,6 +1,6 @@
 //! The nodes as a live picture: who leads, who follows how closely, and who is sealed or gone.
 
-import { read, unless, write } from "../lib/api.ts";
+import { read, write } from "../lib/api.ts";
 import { counted, shellWord } from "../lib/format.ts";
 import { health, type Reason } from "../lib/live.ts";
 import { POLLED, useLoad } from "../lib/load.ts";
@@ -124,7 +124,7 @@ function Actions({ node: { id, role }, isAlone }: { node: Node; isAlone: boolean
 }
 
 function Hold() {
-  const { data } = useLoad("hold", () => read<{ held: boolean }>("sys/hold").catch(unless(null, 403)), POLLED);
+  const { data } = useLoad("hold", () => read<{ held: boolean }>("sys/hold"), POLLED);
   return data?.held ? (
     <Notice tone="warn">
       This cluster is held: revocations, rotations and backups wait until somebody runs <code>conclave operator activate</code>.

@@ -4,6 +4,7 @@ import { call, read, write } from "../lib/api.ts";
 import { duration } from "../lib/format.ts";
 import { type JsonObject, plain } from "../lib/json.ts";
 import { POLLED, useLoad, useRights } from "../lib/load.ts";
+import { readIfAllowed } from "../lib/rights.ts";
 import type { Mount } from "../lib/session.ts";
 import { type Rotation, RotationState } from "../secrets/rotation.tsx";
 import { Await, Badge, Button, Card, Copyable, Empty, Facts, Menu, Notice, Time } from "../ui/basics.tsx";
@@ -39,7 +40,7 @@ async function fetchUser(path: string, name: string): Promise<void> {
 
 function State({ role: { mount, name, isStatic } }: { role: Role }) {
   const path = `${mount}${isStatic ? "static-roles" : "roles"}/${name}`;
-  const { data } = useLoad(path, () => read<Rotation & { default_ttl?: number }>(path), isStatic ? POLLED : {});
+  const { data } = useLoad(path, () => readIfAllowed<Rotation & { default_ttl?: number }>(path), isStatic ? POLLED : {});
   if (!isStatic) return <>A new user each time{!!data?.default_ttl && <small>for {duration(data.default_ttl)}</small>}</>;
   return (
     <>

@@ -1,17 +1,17 @@
 //! The mounts of an engine, and the roles or keys in them that the caller can find.
 
-import { list, unless } from "../lib/api.ts";
+import { listIfAllowed } from "../lib/rights.ts";
 import { me, type Mount } from "../lib/session.ts";
 
 export const mountsOf = (...types: string[]): Mount[] => me().engines.filter((mount) => types.includes(mount.type));
 
 /** For a caller who may not list `mount + listed`: the names that their policies have at one of the endpoints `used`. */
-export function namesIn(mount: string, listed: string, ...used: string[]): Promise<string[]> {
+export async function namesIn(mount: string, listed: string, ...used: string[]): Promise<string[]> {
   const named = used.flatMap((endpoint) => {
     const prefix = `${mount}${endpoint}/`;
     return me()
       .rules.filter(({ path }) => path.startsWith(prefix) && !path.endsWith("*"))
       .map(({ path }) => path.slice(prefix.length));
   });
-  return list(mount + listed).catch(unless([...new Set(named)], 403));
+  return (await listIfAllowed(mount + listed)) ?? [...new Set(named)];
 }

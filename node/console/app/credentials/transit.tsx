@@ -1,7 +1,8 @@
 //! The keys of the transit engine, and what they do with a text.
 
-import { read, write } from "../lib/api.ts";
+import { write } from "../lib/api.ts";
 import { POLLED, useLoad, useRights } from "../lib/load.ts";
+import { readIfAllowed } from "../lib/rights.ts";
 import { Await, Button, Card, Copyable, Empty, Menu, Notice } from "../ui/basics.tsx";
 import { confirmThen, prompt } from "../ui/dialog.tsx";
 import { optionsOf } from "../ui/form.tsx";
@@ -92,7 +93,7 @@ function Actions({ mount, name, found }: { mount: string; name: string; found: K
 }
 
 function Described({ mount, name, part }: { mount: string; name: string; part: "type" | "actions" }) {
-  const { data, error } = useLoad([mount, name], () => read<Key>(`${mount}keys/${name}`));
+  const { data } = useLoad([mount, name], () => readIfAllowed<Key>(`${mount}keys/${name}`));
   if (part === "type")
     return data ? (
       <>
@@ -100,7 +101,7 @@ function Described({ mount, name, part }: { mount: string; name: string; part: "
         <small>version {data.latest_version}</small>
       </>
     ) : null;
-  return data || error ? <Actions mount={mount} name={name} found={data ?? null} /> : null;
+  return data === undefined ? null : <Actions mount={mount} name={name} found={data} />;
 }
 
 function Keys({ mount }: { mount: string }) {

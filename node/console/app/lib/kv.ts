@@ -3,6 +3,7 @@
 import { call, hasStatus, list, read, unless, write } from "./api.ts";
 import type { Fields } from "./fields.ts";
 import type { JsonObject } from "./json.ts";
+import { ifAllowed } from "./rights.ts";
 import { link } from "./router.ts";
 import { me, type Mount } from "./session.ts";
 
@@ -85,6 +86,11 @@ export async function listFolder(place: Place, partial?: (names: string[]) => vo
     if (limit === FIRST_PAGE) limit = LATER_PAGES;
     partial?.(names);
   }
+}
+
+/** `null`: the caller may not list the folder. */
+export function listIfPossible(place: Place, partial?: (names: string[]) => void): Promise<string[] | null> {
+  return ifAllowed(place.api("metadata"), "list", () => listFolder(place, partial));
 }
 
 /** The names in a folder that the caller's policies mention: the way down for somebody who may not list it. */

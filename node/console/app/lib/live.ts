@@ -1,6 +1,6 @@
 //! Follows the node's health and the changes of secrets, and tells the views when to load again.
 
-import { send, token, trouble } from "./api.ts";
+import { hasStatus, send, token, trouble } from "./api.ts";
 import { refreshSession, session } from "./session.ts";
 import { Store } from "./store.ts";
 
@@ -91,8 +91,8 @@ function keepStream(): void {
 async function keepSession(): Promise<void> {
   if (!token.value || (session.value && Date.now() < sessionDue)) return;
   sessionDue = Date.now() + SESSION_MS;
-  // A dead token and a dead node are told through `trouble`.
-  await refreshSession().catch(() => null);
+  // A dead node is told through `trouble`. A token that may not even see its mounts is of no more use than a dead one.
+  await refreshSession().catch((error: unknown) => hasStatus(error, 403) && trouble.set("token"));
 }
 
 async function tick(): Promise<void> {

@@ -3,7 +3,7 @@
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { hasStatus, token } from "./api.ts";
 import { changed, streaming } from "./live.ts";
-import { type Rights, rightsOn } from "./session.ts";
+import { type Rights, rightsOn } from "./rights.ts";
 
 export type Loaded<T> = { data?: T; error?: unknown; reload: () => void };
 type Refresh = {

@@ -1,13 +1,13 @@
 //! Who is logged in, and what they may do. The token is in `sessionStorage`: it outlasts a reload, and stays in its tab.
 
 import { call, hasStatus, read, token, trouble, unless, write } from "./api.ts";
+import { type Rights, rightsOn } from "./rights.ts";
 import { Store } from "./store.ts";
 
 export type Mount = { path: string; type: string; description: string; options: { version?: string } | null };
-export type Self = { display_name: string; entity_id: string; accessor: string; ttl: number; renewable: boolean };
+export type Self = { display_name: string; entity_id: string; policies: string[]; ttl: number; renewable: boolean };
 /** A rule of the caller's policies. A path that ends in `*` stands for all that begin so. */
 export type Rule = { path: string; capabilities: string[] };
-export type Rights = (path: string, ...anyOf: string[]) => boolean;
 export type Session = { self: Self; engines: Mount[]; logins: Mount[]; rules: Rule[]; may: Rights };
 
 type Mounts = Record<"secret" | "auth", Record<string, Omit<Mount, "path">>>;
@@ -20,7 +20,7 @@ const OFFERED = `sys/trash sys/mounts/* sys/auth/* sys/wrapping/wrap sys/secrets
   sys/leases/renew sys/failing sys/cluster/members sys/cluster/join-token sys/storage/raft/autopilot/state sys/storage/raft/remove-peer
   sys/step-down sys/metrics sys/hold sys/doctor sys/storage/raft/snapshot sys/storage/raft/snapshot-auto/config/
   sys/storage/raft/snapshot-auto/config/* sys/alerts sys/alerts/silences/* sys/audit-query sys/internal/specs/openapi`.split(/\s+/);
-const UNKNOWN: Self = { display_name: "token", entity_id: "", accessor: "", ttl: 0, renewable: false };
+const UNKNOWN: Self = { display_name: "token", entity_id: "", policies: [], ttl: 0, renewable: false };
 
 export const session = new Store<Session | null>(null);
 /** The session's token has ended. Its views stay, behind the login, so that nothing typed is lost. */
@@ -35,12 +35,6 @@ export function me(): Session {
 
 /** The tab has a token from before a reload, and its session is not loaded yet. */
 export const isResuming = (): boolean => token.value !== "" && token.value === sessionStorage.getItem("token");
-
-/** If the token may not ask, everything is offered, and the server refuses. */
-export async function rightsOn(paths: string[]): Promise<Rights> {
-  const known = await write<Record<string, string[]>>("sys/capabilities-self", { paths }).catch(unless(null, 403));
-  return (path, ...anyOf) => !known || (known[path] ?? []).some((one) => one === "root" || anyOf.includes(one));
-}
 
 export async function visibleMounts(sent = token.value): Promise<Pick<Session, "engines" | "logins">> {
   const { data } = await call<Mounts>("GET", "sys/internal/ui/mounts", { token: sent });

@@ -1,10 +1,9 @@
 //! Folders side by side, such as staging and production, with what is missing or differs.
 
 import { useState } from "preact/hooks";
-import { unless } from "../lib/api.ts";
 import type { Fields } from "../lib/fields.ts";
 import { counted } from "../lib/format.ts";
-import { findPlace, listFolder, namedByRules, parentOf, placeOf, readSecret, secretLink, stores } from "../lib/kv.ts";
+import { findPlace, listIfPossible, namedByRules, parentOf, placeOf, readSecret, secretLink, stores } from "../lib/kv.ts";
 import { useLoad, useRights } from "../lib/load.ts";
 import { go, link } from "../lib/router.ts";
 import { Await, Badge, Button, Card, Check, Empty, PRIVATE, type Tone, Warnings } from "../ui/basics.tsx";
@@ -25,7 +24,7 @@ function AddFolder({ folders }: { folders: string[] }) {
   const parent = text.replace(/[^/]*$/, "");
   const suggested = useLoad(parent, async () => {
     const place = findPlace(parent);
-    const names = place ? await listFolder(place).catch(unless(namedByRules(place), 403)) : [];
+    const names = place ? ((await listIfPossible(place)) ?? namedByRules(place)) : [];
     return [
       ...names
         .filter((name) => name.endsWith("/"))

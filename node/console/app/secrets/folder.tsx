@@ -1,10 +1,9 @@
 //! The stores of secrets, and a folder in one of them.
 
 import { useMemo, useState } from "preact/hooks";
-import { unless } from "../lib/api.ts";
 import type { Fields } from "../lib/fields.ts";
 import { counted } from "../lib/format.ts";
-import { listFolder, namedByRules, parentOf, type Place, secretLink, stores } from "../lib/kv.ts";
+import { listIfPossible, namedByRules, parentOf, type Place, secretLink, stores } from "../lib/kv.ts";
 import { useLoad, useRights } from "../lib/load.ts";
 import { go, link } from "../lib/router.ts";
 import { me } from "../lib/session.ts";
@@ -115,7 +114,7 @@ function Unlisted({ place }: { place: Place }) {
 }
 
 export function Folder({ place }: { place: Place }) {
-  const names = useLoad<string[] | null>(place.path, (partial) => listFolder(place, partial).catch(unless(null, 403)), {
+  const names = useLoad<string[] | null>(place.path, (partial) => listIfPossible(place, partial), {
     watch: place.path,
   });
   const [data, metadata, details] = [`${place.api("data")}*`, `${place.api("metadata")}*`, place.api("detailed-metadata")];

@@ -8,8 +8,9 @@ import { shellWord } from "../lib/format.ts";
 import { type Metadata, type Place, secretLink } from "../lib/kv.ts";
 import { changed } from "../lib/live.ts";
 import { useLoad } from "../lib/load.ts";
+import { type Rights, rightsOn } from "../lib/rights.ts";
 import { link } from "../lib/router.ts";
-import { me, type Rights, rightsOn } from "../lib/session.ts";
+import { me } from "../lib/session.ts";
 import { Await, Badge, Badges, Button, Card, Copyable, CopyButton, Empty, Facts, Menu, Notice, Time } from "../ui/basics.tsx";
 import { Page } from "../ui/page.tsx";
 import { discard, editLabels, transfer } from "./actions.tsx";
@@ -33,9 +34,9 @@ type Known = { may: Rights; metadata: Metadata | undefined; report: Report | und
 const ENDPOINTS = ["data", "metadata", "subkeys", "delete", "undelete", "destroy", "rotation"];
 
 async function learn(place: Place): Promise<Known> {
-  const [may, metadata, reports] = await Promise.all([
-    rightsOn([...new Set(ENDPOINTS.map(place.api)), `sys/access/who/${place.path}`]),
-    place.isVersioned ? read<Metadata>(place.api("metadata")).catch(unless(null, 404)).catch(unless(undefined, 403)) : undefined,
+  const may = await rightsOn([...ENDPOINTS.map(place.api), `sys/access/who/${place.path}`]);
+  const [metadata, reports] = await Promise.all([
+    place.isVersioned && may(place.api("metadata"), "read") ? read<Metadata>(place.api("metadata")).catch(unless(null, 404)) : undefined,
     me().may("sys/secrets/report", "read")
       ? ask<Report>("sys/secrets/report", "secrets", { path: place.path, limit: 1 }).catch(() => null)
       : null,

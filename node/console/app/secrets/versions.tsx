@@ -13,7 +13,7 @@ import {
   type Version,
   writeSecret,
 } from "../lib/kv.ts";
-import type { Rights } from "../lib/session.ts";
+import type { Rights } from "../lib/rights.ts";
 import { Badge, Button, Card, Menu, Time } from "../ui/basics.tsx";
 import { confirmThen, DialogForm, show, succeed } from "../ui/dialog.tsx";
 import { ACTIONS, Table } from "../ui/table.tsx";

@@ -75,7 +75,7 @@ export function App() {
       {front}
       {/* Another person who logs in gets nothing of what was on the screen. */}
       {self && (
-        <div key={self.entity_id || self.accessor} class="shell" hidden={isCovered}>
+        <div key={self.entity_id || [self.display_name, ...self.policies].join()} class="shell" hidden={isCovered}>
           <Shell />
         </div>
       )}

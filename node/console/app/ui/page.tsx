@@ -2,7 +2,9 @@
 
 import type { ComponentChildren } from "preact";
 import { useEffect, useRef } from "preact/hooks";
+import { useStore } from "../lib/store.ts";
 import type { Children } from "./basics.tsx";
+import { covered } from "./dialog.tsx";
 
 export type Link = { name: string; href: string };
 type Props = Children & {
@@ -17,10 +19,12 @@ type Props = Children & {
 /** Names the tab, and has a screen reader go on at the new view's heading. */
 export function Title({ text }: { text: string }) {
   const heading = useRef<HTMLHeadingElement>(null);
+  const isCovered = useStore(covered);
   useEffect(() => {
+    if (!heading.current?.offsetParent) return;
     document.title = `${text} · Conclave`;
     if (!document.activeElement?.matches("input, textarea, dialog *")) heading.current?.focus({ preventScroll: true });
-  }, [text]);
+  }, [text, isCovered]);
   return (
     <h1 ref={heading} tabIndex={-1}>
       {text}

@@ -1,0 +1,38 @@
+//! What the caller may do at a path. The console asks first and does not just try, since refusals raise alerts.
+
+import { list, read, unless, write } from "./api.ts";
+
+export type Rights = (path: string, ...anyOf: string[]) => boolean;
+type Capabilities = Record<string, string[]> | null;
+
+const PATHS_AT_ONCE = 500;
+
+/** The questions of one moment, such as those of all rows of a table, share a request. */
+let gathering: { paths: Set<string>; answer: Promise<Capabilities> } | null = null;
+
+function gather(): NonNullable<typeof gathering> {
+  const paths = new Set<string>();
+  const answer = Promise.resolve().then(() => {
+    if (gathering?.paths === paths) gathering = null;
+    return write<Capabilities>("sys/capabilities-self", { paths: [...paths] }).catch(unless(null, 403));
+  });
+  return { paths, answer };
+}
+
+/** If the token may not ask, everything is offered, and the server refuses. */
+export async function rightsOn(paths: string[]): Promise<Rights> {
+  if (paths.length === 0) return () => false;
+  if (!gathering || gathering.paths.size >= PATHS_AT_ONCE) gathering = gather();
+  for (const path of paths) gathering.paths.add(path);
+  const known = await gathering.answer;
+  return (path, ...anyOf) => !known || (known[path] ?? []).some((one) => one === "root" || anyOf.includes(one));
+}
+
+/** The result of `work`, or `null` if the caller lacks the capability for it. */
+export async function ifAllowed<T>(path: string, capability: string, work: () => Promise<T>): Promise<T | null> {
+  return (await rightsOn([path]))(path, capability) ? work().catch(unless(null, 403)) : null;
+}
+
+/** `null` also if there is nothing. */
+export const readIfAllowed = <T>(path: string): Promise<T | null> => ifAllowed(path, "read", () => read<T>(path).catch(unless(null, 404)));
+export const listIfAllowed = (path: string): Promise<string[] | null> => ifAllowed(`${path}/`, "list", () => list(path));

@@ -1,0 +1,133 @@
+//! Chromium, and what every journey is watched for: errors in the page, requests to others, and secrets where none belong.
+
+import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
+import { join } from "node:path";
+import axe from "axe-core";
+import { type Browser, chromium, type Locator, type Page } from "playwright-core";
+import { cluster, ROOT } from "./cluster.ts";
+import { options } from "./options.ts";
+
+export type Journey = [name: string, run: () => Promise<void>];
+
+/** Every value that a journey stores has this in it. */
+export const CANARY = "s3cr3t";
+const WIDE = { width: 1280, height: 800 };
+const NARROW = { width: 375, height: 740 };
+
+let browser: Browser;
+const faults: string[] = [];
+
+export async function startBrowser(): Promise<void> {
+  const executablePath = execFileSync("sh", ["-c", "command -v chromium"], { encoding: "utf8" }).trim();
+  // No name resolves, so the browser itself reaches nothing but loopback.
+  browser = await chromium.launch({ executablePath, timeout: 10 * options.patienceMs, args: ["--disable-gpu", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"] });
+}
+
+export const stopBrowser = (): Promise<void> => browser.close();
+
+/** A tab of a browser that knows nothing yet. With a `token`, the tab has logged in before. */
+export async function visit(path: string, token = "", origin = cluster.origin): Promise<Page> {
+  const context = await browser.newContext({
+    viewport: WIDE,
+    baseURL: origin,
+    reducedMotion: "reduce",
+    permissions: ["clipboard-read", "clipboard-write"],
+  });
+  context.setDefaultTimeout(options.patienceMs);
+  const page = await context.newPage();
+  page.on("pageerror", (error) => faults.push(`error in the page: ${error.stack}`));
+  page.on("console", (message) => /Content Security|Trusted/.test(message.text()) && faults.push(message.text()));
+  page.on("request", (request) => {
+    const url = request.url().replace(/#.*/, "");
+    if (!url.startsWith("http://127.0.0.1:")) faults.push(`a request to another host: ${url}`);
+    if (url.includes(CANARY) || url.includes(ROOT) || /\bs\.\w{20}/.test(url)) faults.push(`a secret in an address: ${url}`);
+  });
+  if (token) await page.addInitScript((value) => window.name || ((window.name = "used") && sessionStorage.setItem("token", value)), token);
+  await page.goto(path);
+  return page;
+}
+
+/** Closes all tabs, and fails for what they have done wrong. */
+export async function endJourney(hasFailed: boolean): Promise<void> {
+  for (const context of browser.contexts()) {
+    for (const page of context.pages()) {
+      if (hasFailed) console.log(`  ${page.url()} shows:\n${await page.locator("body").innerText()}`.replace(/\n+/g, " | "));
+      const [lasting, ofTab] = await page.evaluate(() => [
+        JSON.stringify([localStorage, document.cookie, document.title, location.href, history.state]),
+        JSON.stringify(sessionStorage),
+      ]);
+      if (`${lasting}${ofTab}`.includes(CANARY) || lasting?.includes(ROOT) || /\bs\.\w{20}/.test(lasting ?? ""))
+        faults.push(`a secret is kept: ${lasting} ${ofTab}`);
+    }
+    await context.close();
+  }
+  assert(faults.length === 0, faults.splice(0).join("\n"));
+}
+
+type Scope = Page | Locator;
+export const button = (scope: Scope, name: string | RegExp): Locator => scope.getByRole("button", { name, exact: true });
+export const press = (scope: Scope, name: string | RegExp): Promise<void> => button(scope, name).click();
+export const follow = (scope: Scope, name: string | RegExp): Promise<void> =>
+  scope.getByRole("link", { name, exact: true }).first().click();
+export const field = (scope: Scope, label: string): Locator => scope.getByLabel(label, { exact: true });
+export const see = (scope: Scope, text: string | RegExp): Promise<void> =>
+  scope.getByText(text).filter({ visible: true }).first().waitFor();
+export const clipboard = (page: Page): Promise<string> => page.evaluate(() => navigator.clipboard.readText());
+
+export async function fill(scope: Scope, values: Record<string, string>): Promise<void> {
+  for (const [label, value] of Object.entries(values)) await field(scope, label).fill(value);
+}
+
+/** Fills in the open dialog, and sends it. */
+export async function submit(page: Page, verb: string, values: Record<string, string> = {}): Promise<void> {
+  await fill(page.getByRole("dialog"), values);
+  await press(page.getByRole("dialog"), verb);
+}
+
+export async function save(page: Page): Promise<void> {
+  await press(page, "Review and save");
+  await submit(page, "Save");
+}
+
+/** Goes to another view without loading the page again. */
+export function turnTo(page: Page, path: string): Promise<void> {
+  return page.evaluate((href) => {
+    history.pushState(null, "", href);
+    dispatchEvent(new PopStateEvent("popstate"));
+  }, path);
+}
+
+async function violations(page: Page, only: string[] | null): Promise<string[]> {
+  if (!(await page.evaluate(() => "axe" in window))) await page.evaluate(axe.source);
+  return page.evaluate(async (rules) => {
+    const found = await (window as unknown as { axe: typeof axe }).axe.run(document, {
+      resultTypes: ["violations"],
+      ...(rules && { runOnly: rules }),
+    });
+    const isTooWide = document.documentElement.scrollWidth > innerWidth;
+    return [
+      ...found.violations.map(({ id, nodes }) => `${id}: ${nodes[0]?.html} ${nodes[0]?.failureSummary}`),
+      ...(isTooWide ? ["the page scrolls sideways"] : []),
+    ];
+  }, only);
+}
+
+/** Has axe-core check what is on the screen, light and wide, and then dark and narrow. */
+export async function inspect(page: Page, name: string): Promise<void> {
+  const shoot = (look: string) => options.screenshots && page.screenshot({ path: join(options.screenshots, `${name}-${look}.png`) });
+  await page.locator(".loading:visible").first().waitFor({ state: "hidden" });
+  faults.push(...(await violations(page, null)).map((text) => `${name}: ${text}`));
+  await shoot("light");
+  await page.emulateMedia({ colorScheme: "dark" });
+  await shoot("dark");
+  await page.setViewportSize(NARROW);
+  faults.push(
+    ...(await violations(page, ["color-contrast", "scrollable-region-focusable", "button-name", "link-name"])).map(
+      (text) => `${name}, dark and narrow: ${text}`,
+    ),
+  );
+  await shoot("narrow");
+  await page.emulateMedia({ colorScheme: "light" });
+  await page.setViewportSize(WIDE);
+}

@@ -1,0 +1,94 @@
+//! The servers of the journeys, all on loopback, and requests to them beside the browser's.
+
+import assert from "node:assert/strict";
+import { execFileSync, spawn } from "node:child_process";
+import { once } from "node:events";
+import { mkdtempSync, readFileSync, rmSync } from "node:fs";
+import { type AddressInfo, createServer } from "node:net";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
+import { startProxy } from "../scripts/proxy.js";
+import { options } from "./options.ts";
+
+export type Node = { id: string; api_addr: string; pid: number };
+
+export const ROOT = "root-token-of-the-journeys";
+export const folder = mkdtempSync(join(tmpdir(), "conclave-console-"));
+/** `node` serves the browser, at `origin`. */
+export const cluster = { nodes: [] as Node[], node: { id: "", api_addr: "", pid: 0 }, origin: "" };
+
+const endings: (() => unknown)[] = [() => rmSync(folder, { recursive: true, force: true, maxRetries: 5 })];
+let portsGiven = 0;
+
+process.on("exit", () => endings.toReversed().forEach((end) => end()));
+for (const signal of ["SIGINT", "SIGTERM"]) process.on(signal, () => process.exit(1));
+
+export async function freePort(): Promise<number> {
+  if (options.basePort) return options.basePort + 30 + portsGiven++;
+  const server = createServer().listen(0, "127.0.0.1");
+  await once(server, "listening");
+  const { port } = server.address() as AddressInfo;
+  await once(server.close(), "close");
+  return port;
+}
+
+export async function originOf(address: string): Promise<string> {
+  return options.proxy ? (await startProxy(address, await freePort())).origin : address;
+}
+
+export function launch(program: string, words: string[]): void {
+  const child = spawn(program, words, { cwd: folder, stdio: "ignore" });
+  endings.push(() => child.kill("SIGKILL"));
+}
+
+export async function eventually<T>(work: () => Promise<T>): Promise<T> {
+  for (const end = Date.now() + options.patienceMs; ; await sleep(100)) {
+    try {
+      return await work();
+    } catch (error) {
+      if (Date.now() > end) throw error;
+    }
+  }
+}
+
+export function request(method: string, path: string, body?: object | string, token = ROOT): Promise<Response> {
+  const url = `${cluster.node.api_addr}/v1/${path.split("/").map(encodeURIComponent).join("/")}`;
+  return fetch(url, {
+    method,
+    headers: { "X-Vault-Token": token },
+    ...(body && { body: typeof body === "string" ? body : JSON.stringify(body) }),
+  });
+}
+
+export async function api<T = Record<string, string>>(method: string, path: string, body?: object | string, token = ROOT) {
+  const response = await request(method, path, body, token);
+  const text = await response.text();
+  assert(response.ok, `${method} ${path}: ${response.status} ${text}`);
+  return JSON.parse(text || "{}") as { data: T; auth: { client_token: string; entity_id: string } };
+}
+
+export const put = (name: string, data: object) => api("POST", `secret/data/${name}`, { data });
+export const stored = async (name: string) => (await api<{ data: Record<string, unknown> }>("GET", `secret/data/${name}`)).data.data;
+export const statusOf = async (path: string, token = ROOT) => (await request("GET", path, undefined, token)).status;
+
+export async function leader(): Promise<Node> {
+  const { members } = (await api<{ members: { id: string; role: string }[] }>("GET", "sys/cluster/members")).data;
+  const found = cluster.nodes.find(({ id }) => members.some((member) => member.id === id && member.role === "leader"));
+  assert(found, "there is no leader");
+  return found;
+}
+
+export async function serveFrom(node: Node): Promise<void> {
+  Object.assign(cluster, { node, origin: await originOf(node.api_addr) });
+}
+
+export async function startCluster(): Promise<void> {
+  const dir = join(folder, "cluster");
+  const words = ["dev", "--no-tls", "--detach", "--dir", dir, "--root-token", ROOT, "--nodes", options.nodes, "--base-port", String(options.basePort)];
+  execFileSync(options.program, words);
+  endings.push(() => execFileSync(options.program, ["dev", "--stop", dir]));
+  cluster.nodes = JSON.parse(readFileSync(join(dir, "cluster.json"), "utf8")).nodes;
+  assert(cluster.nodes[0]);
+  await serveFrom(cluster.nodes[0]);
+}

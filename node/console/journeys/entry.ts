@@ -1,0 +1,210 @@
+//! The ways in: a new cluster, passwords with a second factor, OIDC, tokens that end, and old bookmarks.
+
+import assert from "node:assert/strict";
+import { createHmac, createSign, generateKeyPairSync } from "node:crypto";
+import { once } from "node:events";
+import { createServer } from "node:http";
+import { join } from "node:path";
+import { CANARY, clipboard, field, fill, inspect, type Journey, press, save, see, visit } from "./browser.ts";
+import { api, cluster, eventually, folder, freePort, launch, originOf, put, ROOT, statusOf, stored } from "./cluster.ts";
+import { options } from "./options.ts";
+import { addUser, logIn, PASSWORD } from "./seed.ts";
+
+async function startNode(name: string, ...more: string[]): Promise<string> {
+  const [listen, peers] = [`127.0.0.1:${await freePort()}`, `127.0.0.1:${await freePort()}`];
+  launch(options.program, [
+    "server",
+    "--node-name",
+    name,
+    "--data-dir",
+    join(folder, name),
+    "--api-listen",
+    listen,
+    "--cluster-listen",
+    peers,
+    "--tls-disable",
+    "true",
+    ...more,
+  ]);
+  await eventually(() => fetch(`http://${listen}/v1/sys/health`));
+  return `http://${listen}`;
+}
+
+async function newCluster(): Promise<void> {
+  const address = await startNode("new");
+  const page = await visit("/", "", await originOf(address));
+  await fill(page, { "Key shares": "3", "Shares needed": "2" });
+  await inspect(page, "initialise");
+  await press(page, "Initialise");
+  const keys: string[] = [];
+  for (const name of ["key share 1", "key share 3", "root token"]) {
+    await press(page, `Copy ${name}`);
+    await eventually(async () => assert(![...keys, ""].includes(await clipboard(page))));
+    keys.push(await clipboard(page));
+  }
+  await inspect(page, "keys");
+  await page.getByRole("checkbox").check();
+  await press(page, "Continue");
+  for (const [given, key] of keys.slice(0, 2).entries()) {
+    await see(page, `${given} of 2 given`);
+    if (given > 0) await inspect(page, "unseal");
+    await fill(page, { "Key share": key });
+    await press(page, "Submit share");
+  }
+  await fill(page, { Token: keys[2] ?? "" });
+  await press(page, "Log in");
+  await see(page, "No store of secrets yet");
+  await inspect(page, "stores");
+  await press(page, "New store");
+  await press(page, "Enable");
+  await see(page, "with versions");
+}
+
+function passcode(url: string): string {
+  const secret = new URL(url).searchParams.get("secret") ?? "";
+  const bits = secret.replace(/./g, (sign) => "ABCDEFGHIJKLMNOPQRSTUVWXYZ234567".indexOf(sign).toString(2).padStart(5, "0"));
+  const counter = Buffer.alloc(8);
+  counter.writeUInt32BE(Math.floor(Date.now() / 30_000), 4);
+  const mac = createHmac("sha1", Buffer.from((bits.match(/.{8}/g) ?? []).map((byte) => parseInt(byte, 2))))
+    .update(counter)
+    .digest();
+  return String((mac.readUInt32BE(mac.readUInt8(19) & 15) & 0x7fffffff) % 1e6).padStart(6, "0");
+}
+
+async function password(): Promise<void> {
+  await addUser("cai", "shop");
+  const { entity_id: entity } = (await api("POST", "auth/userpass/login/cai", { password: PASSWORD }, "")).auth;
+  const { method_id: method } = (await api("POST", "identity/mfa/method/totp", { issuer: "Conclave" })).data;
+  const { url = "" } = (await api("POST", "identity/mfa/method/totp/admin-generate", { method_id: method, entity_id: entity })).data;
+  await api("POST", "identity/mfa/login-enforcement/cai", { mfa_method_ids: [method], identity_entity_ids: [entity] });
+  const page = await visit("/ui/secrets/secret/shop/production/database?tab=versions");
+  await press(page, "Password");
+  await fill(page, { Username: "cai", Password: "wrong" });
+  await press(page, "Log in");
+  await see(page, "Invalid username or password");
+  await inspect(page, "login");
+  await fill(page, { Password: PASSWORD });
+  await press(page, "Log in");
+  await fill(page, { Code: passcode(url) });
+  await inspect(page, "second-factor");
+  await press(page, "Verify");
+  await see(page, "Version 2");
+  await page.reload();
+  await see(page, "Version 2");
+  const other = await page.context().newPage();
+  await other.goto("/ui/");
+  await field(other, "Username").waitFor();
+  const token = await page.evaluate(() => sessionStorage.getItem("token") ?? "");
+  assert.equal(await statusOf("auth/token/lookup-self", token), 200);
+  await press(page, "Log out");
+  await eventually(async () => assert.equal(await statusOf("auth/token/lookup-self", token), 403));
+  assert(!(await page.content()).includes("Version 2"));
+}
+
+/** An OpenID provider that knows one person, and asks nothing. */
+async function startProvider(): Promise<string> {
+  const port = await freePort();
+  const issuer = `http://127.0.0.1:${port}`;
+  const { publicKey, privateKey } = generateKeyPairSync("rsa", { modulusLength: 2048 });
+  let nonce: string | null = null;
+  const server = createServer((request, response) => {
+    const { pathname, searchParams: query } = new URL(request.url ?? "", issuer);
+    if (pathname === "/authorize") {
+      nonce = query.get("nonce");
+      return void response
+        .writeHead(302, { location: `${query.get("redirect_uri")}?${new URLSearchParams({ code: "c", state: query.get("state") ?? "" })}` })
+        .end();
+    }
+    const now = Math.floor(Date.now() / 1000);
+    const signed = [{ alg: "RS256" }, { iss: issuer, aud: "conclave", sub: "dee", iat: now, exp: now + 300, nonce }]
+      .map((part) => Buffer.from(JSON.stringify(part)).toString("base64url"))
+      .join(".");
+    const answers: Record<string, object> = {
+      "/keys": { keys: [publicKey.export({ format: "jwk" })] },
+      "/token": {
+        access_token: "a",
+        token_type: "Bearer",
+        id_token: `${signed}.${createSign("sha256").update(signed).sign(privateKey, "base64url")}`,
+      },
+    };
+    const discovery = {
+      issuer,
+      authorization_endpoint: `${issuer}/authorize`,
+      token_endpoint: `${issuer}/token`,
+      jwks_uri: `${issuer}/keys`,
+    };
+    response.writeHead(200, { "content-type": "application/json" }).end(JSON.stringify(answers[pathname] ?? discovery));
+  });
+  await once(server.listen(port, "127.0.0.1"), "listening");
+  return issuer;
+}
+
+async function oidc(): Promise<void> {
+  const callback = `${cluster.origin}/ui/vault/auth/oidc/oidc/callback`;
+  await api("POST", "sys/auth/oidc", { type: "oidc", config: { listing_visibility: "unauth" } });
+  await api("POST", "auth/oidc/config", {
+    oidc_discovery_url: await startProvider(),
+    oidc_client_id: "conclave",
+    oidc_client_secret: "s",
+    default_role: "staff",
+  });
+  await api("POST", "auth/oidc/role/staff", { user_claim: "sub", allowed_redirect_uris: [callback], token_policies: "shop" });
+  const page = await visit("/ui/secrets/secret/shop/staging/");
+  await press(page, "Go to your provider");
+  await see(page, "payments");
+  await see(page, /^dee$/);
+  assert.equal(page.url(), `${cluster.origin}/ui/secrets/secret/shop/staging/`);
+  // A callback that this tab has not asked for changes nothing.
+  await page.goto(`${callback}?code=c&state=s`);
+  await see(page, /^dee$/);
+}
+
+async function endedToken(): Promise<void> {
+  await put("shop/ended", { a: "1" });
+  const token = await logIn("ann");
+  const page = await visit("/ui/secrets/secret/shop/ended?tab=edit", token);
+  await fill(page, { "Value of a": `typed-${CANARY}` });
+  await api("POST", "auth/token/revoke", { token });
+  await save(page);
+  await see(page, "Your session has ended");
+  await press(page, "Password");
+  await fill(page, { Username: "ann", Password: PASSWORD });
+  await press(page, "Log in");
+  await press(page, "Save");
+  await see(page, "Saved as version 2");
+  assert.deepEqual(await stored("shop/ended"), { a: `typed-${CANARY}` });
+}
+
+async function bookmarks(): Promise<void> {
+  const page = await visit("/ui/", ROOT);
+  const targets = {
+    "secrets/secret/show/shop/staging/mail": "secrets/secret/shop/staging/mail",
+    "secrets/secret/kv/shop%2Fproduction%2Fdatabase/details?version=1": "secrets/secret/shop/production/database?version=1",
+    "secrets-engines/secret/kv/list/shop/staging/": "secrets/secret/shop/staging/",
+    "secrets/secret/kv/list": "secrets/secret/",
+    "policy/acl/shop": "access/policies/shop",
+  };
+  for (const [old, now] of Object.entries(targets)) {
+    await page.goto(`/ui/vault/${old}`);
+    await page.waitForURL(`${cluster.origin}/ui/${now}`);
+  }
+}
+
+async function serving(): Promise<void> {
+  const page = await fetch(`${cluster.origin}/ui/secrets/secret/a`);
+  assert.match(page.headers.get("content-security-policy") ?? "", /^default-src 'none'; script-src 'self';.*frame-ancestors 'none'/);
+  const script = await fetch(cluster.origin + /src="([^"]+)"/.exec(await page.text())?.[1]);
+  const ofAnotherRelease = await fetch(`${cluster.origin}/ui/assets/console-0000000000000000.js`);
+  assert.match(script.headers.get("cache-control") ?? "", /immutable/);
+  assert.equal(ofAnotherRelease.headers.get("cache-control"), "no-store");
+  assert.equal(await ofAnotherRelease.text(), await script.text());
+}
+
+export const ENTRY: Journey[] = [
+  ["the page has a strict policy, and its script is cached by content", serving],
+  ["a new cluster is initialised, unsealed and given a store", newCluster],
+  ["a password and a code lead to the link that was asked for, in this tab only", password],
+  ["OIDC logs in within the tab", oidc],
+  ["a token that ends in an edit loses nothing", endedToken],
+  ["Vault's bookmarks work", bookmarks],
+];

@@ -1,0 +1,28 @@
+//! Runs the journeys one after another, on one cluster of three nodes. A failure does not hide the later ones' results.
+
+import { BAD_INPUT } from "./bad-input.ts";
+import { endJourney, startBrowser, stopBrowser } from "./browser.ts";
+import { startCluster } from "./cluster.ts";
+import { ENTRY } from "./entry.ts";
+import { OPERATING } from "./operating.ts";
+import { options } from "./options.ts";
+import { SECRETS } from "./secrets.ts";
+import { seed } from "./seed.ts";
+import { TEXTS } from "./texts.ts";
+
+const journeys = [...TEXTS, ...ENTRY, ...SECRETS, ...BAD_INPUT, ...OPERATING].filter(([name]) => new RegExp(options.only).test(name));
+if (journeys.length === 0) throw new Error(`No journey has ${options.only} in its name.`);
+
+await Promise.all([startBrowser(), startCluster().then(seed)]);
+let failures = 0;
+for (const [name, run] of journeys) {
+  const began = performance.now();
+  const errors: unknown[] = [];
+  await run().catch((error: unknown) => errors.push(error));
+  await endJourney(errors.length > 0).catch((error: unknown) => errors.push(error));
+  console.log(`${errors.length > 0 ? "FAILED" : "ok"}: ${name} (${((performance.now() - began) / 1000).toFixed(1)} s)`, ...errors);
+  failures += Number(errors.length > 0);
+}
+await stopBrowser();
+console.log(`${journeys.length - failures} journeys passed, ${failures} failed`);
+process.exit(failures > 0 ? 1 : 0);

@@ -1,0 +1,231 @@
+//! Access, credentials, the cluster and the form for any endpoint. Last, nodes die in the middle of an edit.
+
+import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
+import { existsSync } from "node:fs";
+import { join } from "node:path";
+import { button, CANARY, field, fill, follow, inspect, type Journey, press, save, see, submit, turnTo, visit } from "./browser.ts";
+import { api, cluster, eventually, folder, freePort, launch, leader, put, ROOT, serveFrom, statusOf, stored } from "./cluster.ts";
+import { options } from "./options.ts";
+import { logIn, PASSWORD } from "./seed.ts";
+
+async function people(): Promise<void> {
+  const page = await visit("/ui/access", ROOT);
+  await press(page, "New user");
+  await submit(page, "Create", { Username: "eve", Password: PASSWORD, Policies: "support" });
+  await see(page.getByRole("row", { name: "eve" }), "support");
+  await inspect(page, "people");
+  const token = await logIn("eve");
+  await api("GET", "secret/data/shop/staging/mail", undefined, token);
+  for (const [tab, text] of Object.entries({ Roles: "orders", Groups: "developers", Tokens: "user eve at", Policies: "support" })) {
+    await follow(page.getByRole("main"), tab);
+    await see(page, text);
+    await inspect(page, tab.toLowerCase());
+  }
+  await turnTo(page, "/ui/access/of/eve");
+  await see(page, "May read 5 secrets");
+  await inspect(page, "reach");
+  await press(page, "Offboard eve");
+  await see(page.getByRole("dialog").getByRole("row", { name: "staging/mail" }), "has read");
+  await inspect(page, "offboard");
+  await submit(page, "Offboard");
+  await see(page, "eve is offboarded");
+  assert.equal(await statusOf("auth/token/lookup-self", token), 403);
+  await turnTo(page, "/ui/access/tokens");
+  await press(page, "New token");
+  await submit(page, "Create", { Name: "ci", Policies: "support" });
+  await press(page, "Show token");
+  const made = await page.getByRole("dialog").locator("pre").innerText();
+  await submit(page, "Done");
+  await press(page, `Actions for the token ${(await api("GET", "auth/token/lookup-self", undefined, made)).data.accessor}`);
+  await press(page, "Revoke…");
+  await submit(page, "Revoke");
+  await see(page, "Revoked the token");
+  assert.equal(await statusOf("auth/token/lookup-self", made), 403);
+}
+
+async function policy(): Promise<void> {
+  const page = await visit("/ui/access/policies/support", ROOT);
+  await fill(page, { "Text of the policy": 'path "secret/data/shop/*" {\n  capabilities = ["raed"]\n}' });
+  await see(page, "line 2: invalid capability");
+  await fill(page, { "Text of the policy": 'path "secret/shop/*" {\n  capabilities = ["read"]\n}' });
+  await press(page, "Grant secrets");
+  await submit(page, "Add the rules", { Folder: "secret/work" });
+  await see(page, "is a KV v2 mount");
+  await see(page.getByRole("row", { name: /^ben/ }), "secret/data/work/*");
+  await see(page, "loses read");
+  await inspect(page, "policy");
+  await api("POST", "sys/policies/acl/support", { policy: 'path "theirs" { capabilities = ["read"] }' });
+  await press(page, "Save");
+  await see(page, 'path "theirs"');
+  await press(page, "Save");
+  await see(page, "Saved the policy");
+  assert.match((await api("GET", "sys/policies/acl/support")).data.policy ?? "", /secret\/data\/work/);
+}
+
+async function keys(): Promise<void> {
+  const page = await visit("/ui/credentials/transit", ROOT);
+  await press(page, "New key");
+  await submit(page, "Create", { Name: "orders" });
+  await button(page, "Encrypt with orders").waitFor();
+  await inspect(page, "transit");
+  await press(page, "Encrypt with orders");
+  await submit(page, "Encrypt", { Text: `é ${CANARY}` });
+  const ciphertext = await page.getByRole("dialog").locator("pre").innerText();
+  await submit(page, "Done");
+  await press(page, "Decrypt with orders");
+  await submit(page, "Decrypt", { Ciphertext: ciphertext });
+  await press(page, "Show plaintext");
+  await see(page, `é ${CANARY}`);
+  await turnTo(page, "/ui/credentials/totp");
+  await press(page, "New account");
+  await submit(page, "Add", { Name: "registrar", "Setup key, or otpauth:// address": "GEZDGNBVGY3TQOJQ" });
+  await press(page, "Show the code of registrar");
+  await see(page, /^\d{6}$/);
+  await inspect(page, "totp");
+  await follow(page, "Failing");
+  await see(page, "Nothing is failing");
+  await inspect(page, "failing");
+}
+
+async function database(): Promise<void> {
+  if (!existsSync(options.valkey)) return console.log("SKIPPED: no user of a database was fetched: there is no valkey-server");
+  const port = await freePort();
+  launch(options.valkey, [
+    "--bind",
+    "127.0.0.1",
+    "--port",
+    String(port),
+    "--save",
+    "",
+    "--requirepass",
+    PASSWORD,
+    "--user",
+    "web",
+    "on",
+    ">first",
+    "+@all",
+  ]);
+  const connection = {
+    plugin_name: "valkey-database-plugin",
+    host: "127.0.0.1",
+    port,
+    username: "default",
+    password: PASSWORD,
+    allowed_roles: "*",
+  };
+  await eventually(() => api("POST", "database/config/cache", connection));
+  await api("POST", "database/roles/reader", { db_name: "cache", default_ttl: "1h", creation_statements: '["~*", "+@read"]' });
+  await api("POST", "database/static-roles/web", { db_name: "cache", username: "web", rotation_period: "24h" });
+  const page = await visit("/ui/credentials/databases", ROOT);
+  await button(page, "Get the password of web").waitFor();
+  await inspect(page, "databases");
+  await press(page, "More for web");
+  await press(page, "Rotation and consumers");
+  await see(page, "every 1 day");
+  await submit(page, "Done");
+  await press(page, "Get a user of reader");
+  await see(page, "It is dropped in 1 hour");
+  await inspect(page, "database-user");
+  await submit(page, "Done");
+  for (const name of ["Leases", "database/", "creds/", "reader/"]) await follow(page, name);
+  await see(page, "ends in 1 hour");
+  await inspect(page, "leases");
+  await press(page, /^Actions for database/);
+  await press(page, "Revoke…");
+  await submit(page, "Revoke");
+  await see(page, "No leases");
+}
+
+async function overview(): Promise<void> {
+  const page = await visit("/ui/cluster", ROOT);
+  await see(page, "3 of 3 nodes serving");
+  await see(page, /^[\d.]+ a second$/);
+  await inspect(page, "nodes");
+  await press(page, "Add a node");
+  await submit(page, "Create a join token");
+  await see(page, /conclave join --addr \S+ --token cj1/);
+  await submit(page, "Done");
+  for (const [tab, text] of Object.entries({ Doctor: "No backups are scheduled", Alerts: "A root token was used" })) {
+    await follow(page, tab);
+    await see(page, text);
+    await inspect(page, tab.toLowerCase());
+  }
+  await follow(page, "Backups");
+  await press(page, "New schedule");
+  await submit(page, "Create", { Folder: join(folder, "backups") });
+  await press(page, "Back up now");
+  await see(page, /KiB$/);
+  await inspect(page, "backups");
+  const [download] = await Promise.all([page.waitForEvent("download"), press(page, "Download a backup")]);
+  execFileSync(options.program, ["operator", "snapshot", "inspect", await download.path()]);
+  await follow(page, "Audit");
+  await fill(page, { "Person or role": "ann", Path: "secret/shop/production/" });
+  await press(page.getByRole("main"), "Search");
+  await see(page, "update, version 2");
+  await inspect(page, "audit");
+}
+
+async function explorer(): Promise<void> {
+  const page = await visit("/ui/api", ROOT);
+  await fill(page, { "Find an endpoint": "approle role" });
+  await follow(page, "auth/{mount}/role/{name}");
+  await press(page, "POST");
+  await fill(page, { name: "billing", "Name of field 1": "token_policies", "Value of token_policies": "it's" });
+  await press(page, "Send");
+  await see(page, "The answer has the status 200");
+  await inspect(page, "api");
+  const policies = async () => (await api<{ token_policies: string[] }>("GET", "auth/approle/role/billing")).data.token_policies;
+  assert.deepEqual(await policies(), ["it's"]);
+  const env = { PATH: process.env.PATH, HOME: folder, VAULT_ADDR: cluster.node.api_addr, VAULT_TOKEN: ROOT, PROGRAM: options.program };
+  await api("DELETE", "auth/approle/role/billing");
+  execFileSync("sh", ["-c", `conclave() { "$PROGRAM" "$@"; }\n${await page.locator("pre").last().innerText()}`], { env, stdio: "pipe" });
+  assert.deepEqual(await policies(), ["it's"]);
+}
+
+async function outages(): Promise<void> {
+  await put("work/outage", { a: "0" });
+  const first = await leader();
+  const [own, third] = cluster.nodes.filter((node) => node !== first);
+  assert(own && third);
+  await serveFrom(own);
+  const page = await visit("/ui/secrets/secret/work/outage?tab=edit", ROOT);
+  await fill(page, { "Value of a": `one-${CANARY}` });
+  process.kill(first.pid, "SIGKILL");
+  await save(page);
+  await see(page, "Saved as version 2");
+  await follow(page, "Cluster");
+  await see(page, "2 of 3 nodes serving");
+  await inspect(page, "nodes-one-dead");
+  await turnTo(page, "/ui/secrets/secret/work/outage?tab=edit");
+  await fill(page, { "Value of a": `two-${CANARY}` });
+  process.kill(third.pid, "SIGSTOP");
+  try {
+    await see(page, `${own.id} cannot serve`);
+    await inspect(page, "no-majority");
+  } finally {
+    process.kill(third.pid, "SIGCONT");
+  }
+  await page.getByText("cannot serve").waitFor({ state: "hidden" });
+  await save(page);
+  await see(page, "Saved as version 3");
+  assert.deepEqual(await stored("work/outage"), { a: `two-${CANARY}` });
+  await follow(page, "Edit");
+  await fill(page, { "Value of a": `three-${CANARY}` });
+  process.kill(own.pid, "SIGKILL");
+  await save(page);
+  await see(page.getByRole("dialog"), "The node does not answer");
+  await submit(page, "Keep editing");
+  await see(page, `${own.id} does not answer`);
+  assert.equal(await field(page, "Value of a").inputValue(), `three-${CANARY}`);
+}
+
+export const OPERATING: Journey[] = [
+  ["a person is added, reviewed and offboarded, and a token is made and revoked", people],
+  ["the policy editor lints, tells who gains or loses, and overwrites nobody", policy],
+  ["transit encrypts, and TOTP gives a code", keys],
+  ["a user of a database is fetched, and its lease revoked", database],
+  ["the cluster shows its nodes, findings, alerts, backups and audit log", overview],
+  ["any endpoint is called from a form, and by the command that it shows", explorer],
+  ["an edit outlasts the leader, the majority and its own node", outages],
+];

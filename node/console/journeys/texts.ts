@@ -1,0 +1,37 @@
+//! What needs no browser: the forms of a secret as text, and merging.
+
+import assert from "node:assert/strict";
+import { type Fields, fromEnv, fromJson, merge, toEnv, toJson } from "../app/lib/fields.ts";
+import type { Journey } from "./browser.ts";
+
+const SIGNS = ["a", " ", "\n", "\r", "\t", '"', "'", "\\", "$", "#", "=", "n", "1", "é", "\u2028", "😀"];
+const fields = (object: Record<string, string>): Fields => new Map(Object.entries(object));
+
+async function forms(): Promise<void> {
+  for (const text of SIGNS.flatMap((first) => SIGNS.flatMap((second) => SIGNS.map((third) => first + second + third)))) {
+    const written = fields({ a: text, b: "" });
+    assert.deepEqual(fromEnv(toEnv(written)), written);
+    assert.deepEqual(fromJson(toJson(written)), written);
+  }
+  const file = '# comment\r\nexport A=b c # note\r\nB = \'x\ny\'\n\nC="q\\"\\n" # note\nD=\nE=a#b\nF= # note';
+  assert.deepEqual(fromEnv(file), fields({ A: "b c", B: "x\ny", C: 'q"\n', D: "", E: "a#b", F: "" }));
+  for (const wrong of ["A=1\nB", 'A=1\nB="open', "A=1\nA=2", "A=1\nB='x' y"]) assert.throws(() => fromEnv(wrong), /Line 2/);
+  const typed = fromJson('{"__proto__": 12345678901234567890, "b": [1.50, -0, 1e400], "c": "1.50"}');
+  assert.equal(
+    toJson(fromEnv(toEnv(typed), typed)).replace(/\s/g, ""),
+    '{"__proto__":12345678901234567890,"b":[1.50,-0,1e400],"c":"1.50"}',
+  );
+}
+
+async function merging(): Promise<void> {
+  const base = fields({ kept: "0", mine: "0", theirs: "0", both: "0", alike: "0", gone: "0" });
+  const mine = fields({ kept: "0", mine: "1", theirs: "0", both: "1", alike: "3", added: "1" });
+  const theirs = fields({ kept: "0", mine: "0", theirs: "2", both: "2", alike: "3", gone: "2" });
+  const merged = fields({ kept: "0", mine: "1", theirs: "2", both: "1", alike: "3", added: "1" });
+  assert.deepEqual(merge(base, mine, theirs), { merged, conflicts: ["both", "gone"] });
+}
+
+export const TEXTS: Journey[] = [
+  ["any value comes back from .env and JSON as it was", forms],
+  ["a merge keeps both edits, and names what both have changed", merging],
+];
