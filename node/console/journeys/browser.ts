@@ -2,9 +2,11 @@
 
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
+import { readFileSync } from "node:fs";
+import { createRequire } from "node:module";
 import { join } from "node:path";
-import axe from "axe-core";
-import { type Browser, chromium, type Locator, type Page } from "playwright-core";
+import type axe from "axe-core";
+import { type Browser, type BrowserContext, chromium, type Locator, type Page } from "playwright-core";
 import { cluster, ROOT } from "./cluster.ts";
 import { options } from "./options.ts";
 
@@ -15,52 +17,64 @@ export const CANARY = "s3cr3t";
 const WIDE = { width: 1280, height: 800 };
 const NARROW = { width: 375, height: 740 };
 
+const AXE = readFileSync(createRequire(import.meta.url).resolve("axe-core/axe.min.js"), "utf8");
+
 let browser: Browser;
+let context: BrowserContext;
+/** Tabs are used again, since opening one takes longer than most journeys. These are in use. */
+const used: Page[] = [];
 const faults: string[] = [];
+
+const hasToken = (text: string) => text.includes(ROOT) || /\bs\.\w{20}/.test(text);
 
 export async function startBrowser(): Promise<void> {
   const executablePath = execFileSync("sh", ["-c", "command -v chromium"], { encoding: "utf8" }).trim();
   // No name resolves, so the browser itself reaches nothing but loopback.
-  browser = await chromium.launch({ executablePath, timeout: 10 * options.patienceMs, args: ["--disable-gpu", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"] });
+  const args = ["--disable-gpu", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"];
+  browser = await chromium.launch({ executablePath, args, timeout: 10 * options.patienceMs });
+  context = await browser.newContext({ viewport: WIDE, reducedMotion: "reduce", permissions: ["clipboard-read", "clipboard-write"] });
+  context.setDefaultTimeout(options.patienceMs);
+  context.on("weberror", (failure) => faults.push(`error in the page: ${failure.error().stack}`));
+  context.on("console", (message) => /Content Security|Trusted/.test(message.text()) && faults.push(message.text()));
+  context.on("request", (request) => {
+    const url = request.url().replace(/#.*/, "");
+    if (!url.startsWith("http://127.0.0.1:")) faults.push(`a request to another host: ${url}`);
+    if (url.includes(CANARY) || hasToken(url)) faults.push(`a secret in an address: ${url}`);
+  });
 }
 
 export const stopBrowser = (): Promise<void> => browser.close();
 
-/** A tab of a browser that knows nothing yet. With a `token`, the tab has logged in before. */
+/** One more tab for this journey. With a `token`, it has logged in before. */
 export async function visit(path: string, token = "", origin = cluster.origin): Promise<Page> {
-  const context = await browser.newContext({
-    viewport: WIDE,
-    baseURL: origin,
-    reducedMotion: "reduce",
-    permissions: ["clipboard-read", "clipboard-write"],
-  });
-  context.setDefaultTimeout(options.patienceMs);
-  const page = await context.newPage();
-  page.on("pageerror", (error) => faults.push(`error in the page: ${error.stack}`));
-  page.on("console", (message) => /Content Security|Trusted/.test(message.text()) && faults.push(message.text()));
-  page.on("request", (request) => {
-    const url = request.url().replace(/#.*/, "");
-    if (!url.startsWith("http://127.0.0.1:")) faults.push(`a request to another host: ${url}`);
-    if (url.includes(CANARY) || url.includes(ROOT) || /\bs\.\w{20}/.test(url)) faults.push(`a secret in an address: ${url}`);
-  });
-  if (token) await page.addInitScript((value) => window.name || ((window.name = "used") && sessionStorage.setItem("token", value)), token);
-  await page.goto(path);
+  const page = context.pages().find((one) => !used.includes(one)) ?? (await context.newPage());
+  used.push(page);
+  await page.bringToFront();
+  if (token) {
+    if (!page.url().startsWith(origin)) await page.goto(`${origin}/v1/sys/seal-status`);
+    await page.evaluate((value) => sessionStorage.setItem("token", value), token);
+  }
+  await page.goto(new URL(path, origin).href);
   return page;
 }
 
-/** Closes all tabs, and fails for what they have done wrong. */
+async function release(page: Page): Promise<void> {
+  const [lasting = "", ofTab = ""] = await page.evaluate(() => {
+    const kept = [JSON.stringify([localStorage, document.cookie, document.title, location.href, history.state]), JSON.stringify(sessionStorage)];
+    for (const storage of [localStorage, sessionStorage]) storage.clear();
+    return kept;
+  });
+  if ((lasting + ofTab).includes(CANARY) || hasToken(lasting)) faults.push(`a secret is kept: ${lasting} ${ofTab}`);
+  page.removeAllListeners("request").removeAllListeners("response").removeAllListeners("dialog");
+  await page.unrouteAll();
+  await page.goto("about:blank");
+}
+
+/** Empties all tabs, and fails for what they have done wrong. */
 export async function endJourney(hasFailed: boolean): Promise<void> {
-  for (const context of browser.contexts()) {
-    for (const page of context.pages()) {
-      if (hasFailed) console.log(`  ${page.url()} shows:\n${await page.locator("body").innerText()}`.replace(/\n+/g, " | "));
-      const [lasting, ofTab] = await page.evaluate(() => [
-        JSON.stringify([localStorage, document.cookie, document.title, location.href, history.state]),
-        JSON.stringify(sessionStorage),
-      ]);
-      if (`${lasting}${ofTab}`.includes(CANARY) || lasting?.includes(ROOT) || /\bs\.\w{20}/.test(lasting ?? ""))
-        faults.push(`a secret is kept: ${lasting} ${ofTab}`);
-    }
-    await context.close();
+  for (const page of used.splice(0)) {
+    if (hasFailed) console.log(`  ${page.url()} shows: ${(await page.locator("body").innerText()).replace(/\s*\n\s*/g, " | ")}`);
+    await release(page);
   }
   assert(faults.length === 0, faults.splice(0).join("\n"));
 }
@@ -99,7 +113,7 @@ export function turnTo(page: Page, path: string): Promise<void> {
 }
 
 async function violations(page: Page, only: string[] | null): Promise<string[]> {
-  if (!(await page.evaluate(() => "axe" in window))) await page.evaluate(axe.source);
+  if (!(await page.evaluate(() => "axe" in window))) await page.evaluate(AXE);
   return page.evaluate(async (rules) => {
     const found = await (window as unknown as { axe: typeof axe }).axe.run(document, {
       resultTypes: ["violations"],

@@ -5,7 +5,7 @@ import { createHmac, createSign, generateKeyPairSync } from "node:crypto";
 import { once } from "node:events";
 import { createServer } from "node:http";
 import { join } from "node:path";
-import { CANARY, clipboard, field, fill, inspect, type Journey, press, save, see, visit } from "./browser.ts";
+import { CANARY, clipboard, field, fill, inspect, type Journey, press, see, visit } from "./browser.ts";
 import { api, cluster, eventually, folder, freePort, launch, originOf, put, ROOT, statusOf, stored } from "./cluster.ts";
 import { options } from "./options.ts";
 import { addUser, logIn, PASSWORD } from "./seed.ts";
@@ -91,9 +91,8 @@ async function password(): Promise<void> {
   await see(page, "Version 2");
   await page.reload();
   await see(page, "Version 2");
-  const other = await page.context().newPage();
-  await other.goto("/ui/");
-  await field(other, "Username").waitFor();
+  await field(await visit("/ui/"), "Username").waitFor();
+  await page.bringToFront();
   const token = await page.evaluate(() => sessionStorage.getItem("token") ?? "");
   assert.equal(await statusOf("auth/token/lookup-self", token), 200);
   await press(page, "Log out");
@@ -164,8 +163,10 @@ async function endedToken(): Promise<void> {
   const token = await logIn("ann");
   const page = await visit("/ui/secrets/secret/shop/ended?tab=edit", token);
   await fill(page, { "Value of a": `typed-${CANARY}` });
+  await press(page, "Review and save");
   await api("POST", "auth/token/revoke", { token });
-  await save(page);
+  // The login may be in front of the button already.
+  await page.locator("dialog [type=submit]").dispatchEvent("click");
   await see(page, "Your session has ended");
   await press(page, "Password");
   await fill(page, { Username: "ann", Password: PASSWORD });
@@ -185,7 +186,7 @@ async function bookmarks(): Promise<void> {
     "policy/acl/shop": "access/policies/shop",
   };
   for (const [old, now] of Object.entries(targets)) {
-    await page.goto(`/ui/vault/${old}`);
+    await page.goto(`${cluster.origin}/ui/vault/${old}`);
     await page.waitForURL(`${cluster.origin}/ui/${now}`);
   }
 }

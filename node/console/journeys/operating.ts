@@ -158,7 +158,7 @@ async function overview(): Promise<void> {
   await see(page, /KiB$/);
   await inspect(page, "backups");
   const [download] = await Promise.all([page.waitForEvent("download"), press(page, "Download a backup")]);
-  execFileSync(options.program, ["operator", "snapshot", "inspect", await download.path()]);
+  execFileSync(options.program, ["operator", "snapshot", "verify", await download.path()]);
   await follow(page, "Audit");
   await fill(page, { "Person or role": "ann", Path: "secret/shop/production/" });
   await press(page.getByRole("main"), "Search");

@@ -166,7 +166,7 @@ function Editor({ name, first }: { name: string; first: Stored }) {
     setStored(now);
     setTheirs(now.policy === text ? null : now.policy);
     if (now.policy === text) tell(`Saved the policy ${name}`);
-    await refreshSession();
+    void refreshSession().catch(() => null);
   };
   const discard = () =>
     confirmThen(

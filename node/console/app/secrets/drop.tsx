@@ -1,6 +1,6 @@
 //! Importing a file, which is dropped anywhere on the page or chosen by a button.
 
-import { useEffect, useRef, useState } from "preact/hooks";
+import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { type Fields, fromFile } from "../lib/fields.ts";
 import { Button, complain } from "../ui/basics.tsx";
 
@@ -15,7 +15,7 @@ export function Import({ take }: { take: (fields: Fields, fileName: string) => v
     fromFile(file)
       .then((fields) => take(fields, file.name))
       .catch(complain);
-  useEffect(() => {
+  useLayoutEffect(() => {
     const follow = (event: DragEvent) => {
       if (!event.dataTransfer?.types.includes("Files")) return;
       event.preventDefault();

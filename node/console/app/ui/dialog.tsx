@@ -30,10 +30,10 @@ export function Dialog({ title, kind, onClose = closeDialog, children }: Props) 
   }, [isCovered]);
   return (
     <dialog ref={element} class={kind} aria-labelledby={id} onCancel={onClose}>
-      <header>
+      <div class="bar">
         <h2 id={id}>{title}</h2>
         <Button kind="quiet" icon="close" label="Close" onClick={onClose} />
-      </header>
+      </div>
       {children}
     </dialog>
   );
