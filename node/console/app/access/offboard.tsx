@@ -19,6 +19,9 @@ type Plan = {
 };
 type Reads = { summary: { path: string }[]; lacking: unknown[]; truncated: boolean };
 
+/** The status after which the request is repeated. */
+const UNFINISHED = 202;
+
 /** It is made first: once the person is gone, what they could read cannot be worked out. */
 async function survey(name: string, mount: string | undefined) {
   const page = (after: string | null) =>
@@ -58,7 +61,7 @@ async function offboard(name: string, mount: string | undefined): Promise<void> 
   const submit = async () => {
     let answer;
     do answer = await call<Plan>("POST", `identity/offboard/${name}`, { body: { mount } });
-    while (answer.data.more_tokens);
+    while (answer.status === UNFINISHED);
     return (
       <>
         <Notice tone="good">
@@ -76,7 +79,7 @@ async function offboard(name: string, mount: string | undefined): Promise<void> 
         of={[
           plan.users.length > 0 && ["Logins", plan.users.map((user) => `${user.name} at ${user.mount}`).join(", ")],
           !!plan.entity_name && ["Entity", `${plan.entity_name}, with its memberships and second factors`],
-          ["Tokens", `${plan.tokens}, with their leases`],
+          ["Tokens", `${plan.more_tokens ? "more than " : ""}${plan.tokens}, with their leases`],
         ]}
       />
       <Warnings texts={warnings} />

@@ -61,7 +61,7 @@ function Actions({ name }: { name: string }) {
     confirmThen(`Delete the schedule ${name}`, "The backups that it has made stay.", "Delete", () => remove(config), `Deleted ${name}`);
   return (
     <>
-      {may(start, "update") && <Button onClick={() => write(start).then(() => succeed("The backup has begun"))}>Back up now</Button>}
+      {may(start, "sudo") && <Button onClick={() => write(start).then(() => succeed("The backup has begun"))}>Back up now</Button>}
       <Menu label={`More for ${name}`} items={[may(config, "delete") && { name: "Delete…", isDanger: true, run: discard }]} />
     </>
   );

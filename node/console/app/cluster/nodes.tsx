@@ -116,7 +116,7 @@ function Actions({ node: { id, role }, isAlone }: { node: Node; isAlone: boolean
           ? []
           : [
               role === "leader" && me().may("sys/step-down", "sudo") && { name: "Step down…", run: stepDown },
-              me().may("sys/storage/raft/remove-peer", "update") && { name: "Remove…", isDanger: true, run: removeNode },
+              me().may("sys/storage/raft/remove-peer", "sudo") && { name: "Remove…", isDanger: true, run: removeNode },
             ]
       }
     />
@@ -146,7 +146,7 @@ export function Nodes() {
             <Card
               title={`${nodes.filter((node) => node.tone === "good").length} of ${counted(nodes.length, "node")} serving`}
               actions={
-                may("sys/cluster/join-token", "update") && (
+                may("sys/cluster/join-token", "sudo") && (
                   <Button icon="plus" onClick={addNode}>
                     Add a node
                   </Button>

@@ -10,6 +10,7 @@ export type Auth = {
   mfa_requirement: { mfa_request_id: string; mfa_constraints: Record<string, { any: { id: string; name?: string }[] }> } | null;
 };
 export type Answer<T> = {
+  status: number;
   data: T;
   auth: Auth;
   wrap_info: { token: string };
@@ -89,8 +90,8 @@ async function refusal(response: Response, path: string): Promise<ApiError> {
 }
 
 export async function call<T = unknown>(method: string, path: string, options?: Options): Promise<Answer<T>> {
-  const text = await (await send(method, path, options)).text();
-  return parse(text || "{}") as unknown as Answer<T>;
+  const response = await send(method, path, options);
+  return { ...(parse((await response.text()) || "{}") as unknown as Answer<T>), status: response.status };
 }
 
 export const read = async <T>(path: string, query: Query = {}): Promise<T> => (await call<T>("GET", path, { query })).data;

@@ -8,7 +8,7 @@ import { prompt } from "./dialog.tsx";
 type Props = { type: string; path: string; name: string; table?: "mounts" | "auth" };
 
 export function Enable({ type, path, name, table = "mounts" }: Props) {
-  if (!me().may(`sys/${table}/*`, "create", "update")) return null;
+  if (!me().may(`sys/${table}/*`, table === "auth" ? "sudo" : "update")) return null;
   const open = () =>
     prompt(name, {
       inputs: { path: { label: "Path", value: path, hint: "All its paths begin with this, in policies too." } },
