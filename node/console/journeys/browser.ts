@@ -60,7 +60,10 @@ export async function visit(path: string, token = "", origin = cluster.origin): 
 
 async function release(page: Page): Promise<void> {
   const [lasting = "", ofTab = ""] = await page.evaluate(() => {
-    const kept = [JSON.stringify([localStorage, document.cookie, document.title, location.href, history.state]), JSON.stringify(sessionStorage)];
+    const kept = [
+      JSON.stringify([localStorage, document.cookie, document.title, location.href, history.state]),
+      JSON.stringify(sessionStorage),
+    ];
     for (const storage of [localStorage, sessionStorage]) storage.clear();
     return kept;
   });

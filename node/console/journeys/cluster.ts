@@ -85,7 +85,19 @@ export async function serveFrom(node: Node): Promise<void> {
 
 export async function startCluster(): Promise<void> {
   const dir = join(folder, "cluster");
-  const words = ["dev", "--no-tls", "--detach", "--dir", dir, "--root-token", ROOT, "--nodes", options.nodes, "--base-port", String(options.basePort)];
+  const words = [
+    "dev",
+    "--no-tls",
+    "--detach",
+    "--dir",
+    dir,
+    "--root-token",
+    ROOT,
+    "--nodes",
+    options.nodes,
+    "--base-port",
+    String(options.basePort),
+  ];
   execFileSync(options.program, words);
   endings.push(() => execFileSync(options.program, ["dev", "--stop", dir]));
   cluster.nodes = JSON.parse(readFileSync(join(dir, "cluster.json"), "utf8")).nodes;

@@ -20,7 +20,10 @@ for (const [name, run] of journeys) {
   const errors: unknown[] = [];
   await run().catch((error: unknown) => errors.push(error));
   await endJourney(errors.length > 0).catch((error: unknown) => errors.push(error));
-  console.log(`${errors.length > 0 ? "FAILED" : "ok"}: ${name} (${((performance.now() - began) / 1000).toFixed(1)} s)`, ...errors.map((error) => (error instanceof Error ? error.stack : error)));
+  console.log(
+    `${errors.length > 0 ? "FAILED" : "ok"}: ${name} (${((performance.now() - began) / 1000).toFixed(1)} s)`,
+    ...errors.map((error) => (error instanceof Error ? error.stack : error)),
+  );
   failures += Number(errors.length > 0);
 }
 await stopBrowser();

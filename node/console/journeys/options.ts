@@ -18,4 +18,9 @@ const { values, positionals } = parseArgs({
 });
 if (positionals.length !== 1) throw new Error("Name the program conclave, as deploy/console says.");
 
-export const options = { ...values, program: positionals[0] ?? "", basePort: Number(values["base-port"]), patienceMs: 1000 * Number(values.patience) };
+export const options = {
+  ...values,
+  program: positionals[0] ?? "",
+  basePort: Number(values["base-port"]),
+  patienceMs: 1000 * Number(values.patience),
+};

@@ -33,7 +33,9 @@ async function entriesAt(at: string, below: string): Promise<Entry[]> {
 }
 
 async function described<T>(path: string): Promise<[string, T][]> {
-  const found = await ifAllowed(`${path}/`, "list", () => read<{ key_info?: Record<string, T> }>(path, { list: true }).catch(unless(null, 404)));
+  const found = await ifAllowed(`${path}/`, "list", () =>
+    read<{ key_info?: Record<string, T> }>(path, { list: true }).catch(unless(null, 404)),
+  );
   return Object.entries(found?.key_info ?? {});
 }
 

@@ -92,7 +92,14 @@ export function Login() {
   const method = chosen ?? (has("oidc") ? "OIDC" : has("userpass") ? "Password" : "Token");
   return (
     <Frame title="Log in">
-      {expired.value && <Notice>Your session has ended. {method === "OIDC" ? "Going to your provider leaves this page, with anything that is not saved." : "Log in as the same user, and what you have typed is still there."}</Notice>}
+      {expired.value && (
+        <Notice>
+          Your session has ended.{" "}
+          {method === "OIDC"
+            ? "Going to your provider leaves this page, with anything that is not saved."
+            : "Log in as the same user, and what you have typed is still there."}
+        </Notice>
+      )}
       <Failure error={callback.error} />
       {needed ? (
         <SecondFactor needed={needed} accept={accept} cancel={() => setNeeded(null)} />
