@@ -57,7 +57,7 @@ function Question({ query, ask }: { query: URLSearchParams; ask: (values: Record
     path: { label: "Path", value: asked.path, placeholder: "secret/shop/db" },
     operation: { label: "Operation", value: asked.operation, options: optionsOf(OPERATIONS) },
     ...(me().may("sys/policies/explain", "sudo") && {
-      accessor: { label: "Token's accessor", value: asked.accessor, optional: true, placeholder: "your own token" },
+      accessor: { label: "Token's accessor", value: asked.accessor, optional: true, placeholder: "empty for yours" },
     }),
   };
   const submit = (values: Record<string, string>) => {
