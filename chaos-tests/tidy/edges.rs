@@ -46,6 +46,7 @@ const EDGES: &[(&str, &[&str], &[&str])] = &[
         &["conclave-agent", "conclave-toolkit", "conclave-client conclave-cloud", "conclave-proto"],
         &[],
     ),
+    ("conclave-console", &[], &[]),
     ("conclave-runtime", &["conclave-faults"], &[]),
     ("conclave-drivers", &["conclave-kernel", "conclave-faults", "conclave-runtime"], &[]),
     // The one binary dispatches to the programs, so node names the CLI; only its tests speak as a client.
@@ -62,6 +63,7 @@ const EDGES: &[(&str, &[&str], &[&str])] = &[
             "conclave-hcl",
             "conclave-cloud",
             "conclave-kms",
+            "conclave-console",
             "conclave-drivers",
             "conclave-runtime",
         ],

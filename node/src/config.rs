@@ -96,6 +96,7 @@ pub struct Config {
     /// The root token that `init` makes; only `conclave dev` and `server -dev` set it.
     pub dev_root_token: Option<Secret<String>>,
     pub service_registration: Option<ServiceRegistration>,
+    /// Whether the node serves the web console.
     pub ui: bool,
     /// The name that this node shows for its cluster.
     pub cluster_name: Option<String>,
@@ -258,7 +259,7 @@ impl Config {
                 .unwrap_or_else(|| PathBuf::from(SERVICE_ACCOUNT_DIR)),
             dev_root_token: settings.dev_root_token.map(Secret::new),
             service_registration: declared.service_registration,
-            ui: declared.ui,
+            ui: declared.ui.unwrap_or(true),
             cluster_name: declared.cluster_name,
             pid_file: declared.pid_file,
             mount_defaults: declared.mount_defaults,

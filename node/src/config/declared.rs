@@ -47,7 +47,7 @@ pub struct Declared {
     pub audit: Vec<Block>,
     pub service_registration: Option<ServiceRegistration>,
     pub non_voter: bool,
-    pub ui: bool,
+    pub ui: Option<bool>,
     pub cluster_name: Option<String>,
     pub pid_file: Option<PathBuf>,
     pub mount_defaults: MountDefaults,
@@ -128,7 +128,7 @@ impl Declared {
             self.add_lockout(block)?;
         }
         self.non_voter = file.flag("retry_join_as_non_voter")?.unwrap_or(self.non_voter);
-        self.ui = file.flag("ui")?.unwrap_or(self.ui);
+        self.ui = file.flag("ui")?.or(self.ui);
         self.cluster_name = filled(file, "cluster_name")?.or(self.cluster_name.take());
         self.pid_file = filled(file, "pid_file")?.map(PathBuf::from).or(self.pid_file.take());
         let defaults = &mut self.mount_defaults;

@@ -72,12 +72,12 @@ const STORAGE: (&str, &str) = ("storage.hcl", "storage \"raft\" { path = \"/d\" 
 
 #[test]
 fn hcl_and_json_say_the_same() {
-    let hcl = "\u{feff}# Ours\r\nui = \"True\"\r\nmax_lease_ttl = \"1h\" peer_unseal = \"false\"\r\n\
+    let hcl = "\u{feff}# Ours\r\nui = \"False\"\r\nmax_lease_ttl = \"1h\" peer_unseal = \"false\"\r\n\
         cluster_addr = \"https://n1.internal\"\r\nservice_registration \"kubernetes\" { pod_name = \"p\" }\r\n\
         listener \"tcp\" { address = \"localhost:8100\" tls_disable = 1 }\r\n\
         listener \"tcp\" {\r\n address = \"{{ GetPrivateIP }}:8300\"\r\n tls_min_version = \"tls13\" }\r\n\
         storage raft { path = \"/d\" node_id = \"n1\" }";
-    let json = r#"{"ui": 1, "max_lease_ttl": 3600, "peer_unseal": false, "cluster_addr": "https://n1.internal:8301/",
+    let json = r#"{"ui": 0, "max_lease_ttl": 3600, "peer_unseal": false, "cluster_addr": "https://n1.internal:8301/",
         "service_registration": {"kubernetes": {"pod_name": "p", "namespace": null}},
         "listener": [{"tcp": {"address": "127.0.0.1:8100", "tls_disable": "true"}},
                      {"tcp": [{"address": "10.0.0.5:8300", "tls_min_version": "tls13", "tls_disable": "False"}]}],
@@ -90,7 +90,7 @@ fn hcl_and_json_say_the_same() {
         assert_eq!(config.cluster_addr, "n1.internal:8301");
         let [main, local] = &config.listeners[..] else { panic!("two listeners") };
         assert!(!main.handshake.tls12 && main.tls == ApiTls::Cluster && local.tls == ApiTls::Disabled);
-        assert!(config.ui && !config.peer_unseal);
+        assert!(!config.ui && !config.peer_unseal);
         assert_eq!(config.mount_defaults.max_lease_s, 3_600);
         assert_eq!(config.service_registration.unwrap().pod_name.as_deref(), Some("p"));
         assert_eq!(config.warnings, [""; 0]);

@@ -52,7 +52,7 @@ impl Variables<'_> {
             ..Settings::default()
         };
         declared.vaults = settings.or(std::mem::take(&mut declared.vaults));
-        declared.ui = self.flag("UI")?.unwrap_or(declared.ui);
+        declared.ui = self.flag("UI")?.or(declared.ui);
         if let Some(pod) = &mut declared.service_registration {
             pod.namespace = self.text("K8S_NAMESPACE").or(pod.namespace.take());
             pod.pod_name = self.text("K8S_POD_NAME").or(pod.pod_name.take());

@@ -16,7 +16,7 @@ use tokio_rustls::TlsAcceptor;
 use super::connection::{Bounds, Server, stopped};
 use super::cors::CrossOrigin;
 use super::request::MalformedRequest;
-use super::{body, client, events, login_page, request, response};
+use super::{body, client, console, events, login_page, request, response};
 use crate::config::listener::ListenerSettings;
 use crate::node::StartError;
 use crate::service::{Answer, AnswerBody, RejectedRequest, Service};
@@ -136,9 +136,12 @@ impl Connection {
         let handler = move |request: hyper::Request<Incoming>| {
             if login_page::is_requested(request.method(), request.uri().path()) {
                 let settings = Arc::clone(&session.settings);
-                Either::Left(Box::pin(async move {
+                Either::Left(Either::Left(Box::pin(async move {
                     with_custom_headers(login_page::answer(request).await, &settings)
-                }))
+                })))
+            } else if console::is_requested(&request) && session.service.node().config.ui {
+                let page = with_custom_headers(console::answer(&request), &session.settings);
+                Either::Left(Either::Right(Box::pin(std::future::ready(page))))
             } else {
                 Either::Right(handle(Arc::clone(&session), request))
             }
