@@ -10,6 +10,9 @@ use zeroize::Zeroize as _;
 use crate::cluster::Cluster;
 use crate::config::formation::initialize::History;
 
+/// Begins the ids of these requests, as the audit log shows them.
+pub const REQUEST_ID_PREFIX: &str = "initialize-";
+
 #[derive(Serialize, Deserialize)]
 pub struct Progress {
     /// Kept so that any leader can go on, and revoke it in the end. Nobody else ever sees it.

@@ -19,7 +19,8 @@ use crate::config::formation::Step;
 use crate::config::formation::initialize::Evaluated;
 use crate::failure::Failure;
 use crate::formation::mark::Mark;
-use crate::formation::progress::Progress;
+use crate::formation::progress::{Progress, REQUEST_ID_PREFIX};
+use crate::formation::proof::random_text;
 use crate::node::Node;
 use crate::service::{Call, Service};
 
@@ -159,7 +160,7 @@ fn call_of(request: &Evaluated, progress: &Progress) -> Result<Call, Failure> {
 }
 
 fn request_id() -> String {
-    uuid::Builder::from_random_bytes(rand::random()).into_uuid().to_string()
+    format!("{REQUEST_ID_PREFIX}{}", random_text())
 }
 
 async fn send(service: &Arc<Service>, mut call: Call) -> (u16, Value) {

@@ -157,6 +157,7 @@ def refuses_and_waits() -> None:
         host.start()
     token = is_set_up(hosts[:3])
     check("kv/data/first" in "".join(path.read_text() for path in n1.data.rglob("first.log")), "the requests are audited")
+    check(all("an alert was raised" not in host.log.read_text() for host in hosts[:3]), "an alert about the root token")
     unlisted.start()
     unlisted.says("does not answer at any address in this member's retry_join")
     unlisted.stop()

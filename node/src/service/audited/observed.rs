@@ -5,6 +5,7 @@ use conclave_kernel::Operation;
 
 use super::Trace;
 use crate::audit::{Observed, RequestKind, Sender};
+use crate::formation::progress::REQUEST_ID_PREFIX;
 use crate::node::Node;
 use crate::service::answer::Answer;
 use crate::service::call::Call;
@@ -15,6 +16,10 @@ const WITHOUT_SECRETS: [&str; 4] = ["auth/", "sys/", "identity/", "cubbyhole/"];
 const AUDIT_DEVICES: &str = "sys/audit/";
 
 pub(super) fn count(node: &Node, call: &Call, trace: &Trace, answer: &Answer) {
+    // Else every cluster that founds itself would begin with an alert about its root token. A client can choose its id.
+    if call.client.is_none() && call.request_id.starts_with(REQUEST_ID_PREFIX) {
+        return;
+    }
     let (status, is_login) = (answer.status, trace.is_login());
     let seen = trace.seen.lock();
     let Some(context) = seen.as_ref() else { return };
