@@ -23,7 +23,7 @@ SEEDS ?= 1000
 # The earlier release that is upgraded: any commit of this history. CONCLAVE_FROM names its program, if you have that.
 FROM ?= c6ea901
 
-.PHONY: help setup build-tools try build optimised package demo quick verify test test-all fix bench fuzz chaos chaos-mutants chaos-crashes sim upgrade record audit
+.PHONY: help setup build-tools try build optimised package image demo quick verify test test-all fix bench fuzz chaos chaos-mutants chaos-crashes sim upgrade record audit
 
 help: ## list the targets
 	@sed -n 's/^\([a-z-]*\):[^#]*## /\1\t/p' $(MAKEFILE_LIST) | awk -F '\t' '{ printf "  make %-13s %s\n", $$1, $$2 }'
@@ -46,6 +46,10 @@ optimised: build-tools ## build it as packages have it, a fifth faster, in half 
 
 package: optimised ## a Debian package and a plain archive: target/package
 	@deploy/package "$(OPTIMISED)/conclave" "$(TARGET_DIR)/package"
+
+image: $(if $(PROGRAM),,build) ## a container image, without an engine: target/conclave-image.tar; PROGRAM names another build
+	@deploy/setup "$(VENV)" image
+	@deploy/image/build "$(or $(PROGRAM),$(CONCLAVE))" "$(TARGET_DIR)/conclave-image.tar"
 
 # It uses the release build if there is one, and does not wait for one otherwise.
 demo: $(if $(wildcard $(CONCLAVE)),build,try) ## three nodes, a killed leader, nothing lost: a minute's tour

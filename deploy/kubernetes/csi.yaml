@@ -1,5 +1,5 @@
 # `conclave agent kubernetes-csi`: the provider "conclave" for the Secrets Store CSI driver, on each node.
-# Use an image with the program `conclave` in it.
+# `make image` makes the image. The chart (deploy/helm/conclave) has this as an option, for a cluster that it runs.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -45,8 +45,13 @@ spec:
       serviceAccountName: conclave-csi
       containers:
         - name: provider
-          image: conclave:latest
+          image: conclave:0.3.0
           command: [conclave, agent, kubernetes-csi, -cache=/cache]
+          securityContext:
+            # The driver's folder is root's.
+            runAsUser: 0
+            readOnlyRootFilesystem: true
+            allowPrivilegeEscalation: false
           env:
             - {name: VAULT_ADDR, value: "https://conclave.example:8200"}
           volumeMounts:

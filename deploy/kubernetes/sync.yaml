@@ -1,5 +1,5 @@
 # `conclave agent kubernetes-sync`: Secrets of this namespace that are kept equal to secrets of Conclave.
-# Use an image with the program `conclave` in it.
+# `make image` makes the image. The chart (deploy/helm/conclave) has this as an option, for a cluster that it runs.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -63,7 +63,7 @@ spec:
       serviceAccountName: conclave-sync
       containers:
         - name: agent
-          image: conclave:latest
+          image: conclave:0.3.0
           command: [conclave, agent, kubernetes-sync, -config=/config/agent.hcl]
           volumeMounts:
             - {name: config, mountPath: /config}
