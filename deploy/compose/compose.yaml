@@ -1,35 +1,96 @@
-# An application that reads its secrets from a file, which `bao agent` keeps up to date beside it.
+# Three nodes that form a cluster and unseal themselves, and an application that gets its secret from the agent, as a file.
+name: conclave
+
+x-conclave: &conclave
+  image: conclave:0.3.0
+  pull_policy: never
+  read_only: true
+
+x-node: &node
+  <<: *conclave
+  command: [server]
+  cap_drop: [ALL]
+  tmpfs: [/tmp]
+  depends_on:
+    keys: {condition: service_completed_successfully}
+  healthcheck:
+    test: [CMD, conclave, status, -timeout=2]
+    interval: 2s
+    retries: 60
+  restart: unless-stopped
+
+# For commands by `docker compose exec`.
+x-client: &client
+  CONCLAVE_CACERT: /conclave/file/tls/ca.pem
+  HOME: /tmp
+
 services:
+  # Draws the seal key and the first credentials, once.
+  keys:
+    <<: *conclave
+    # Only if `docker load` has not brought the image.
+    build: {context: ../.., dockerfile: deploy/image/Containerfile}
+    user: "0"
+    command: [sh, /keys.sh]
+    volumes: [./keys.sh:/keys.sh:ro, keys:/keys, credentials:/credentials]
+
+  n1:
+    <<: *node
+    environment: {<<: *client, CONCLAVE_NODE_NAME: n1, CONCLAVE_API_ADDR: "https://n1:8200", CONCLAVE_CLUSTER_ADDR: "n1:8201"}
+    volumes: [./server:/conclave/config:ro, keys:/keys:ro, n1:/conclave/file]
+    ports: ["127.0.0.1:8200:8200"]
+
+  n2:
+    <<: *node
+    environment: {<<: *client, CONCLAVE_NODE_NAME: n2, CONCLAVE_API_ADDR: "https://n2:8200", CONCLAVE_CLUSTER_ADDR: "n2:8201"}
+    volumes: [./server:/conclave/config:ro, keys:/keys:ro, n2:/conclave/file]
+
+  n3:
+    <<: *node
+    environment: {<<: *client, CONCLAVE_NODE_NAME: n3, CONCLAVE_API_ADDR: "https://n3:8200", CONCLAVE_CLUSTER_ADDR: "n3:8201"}
+    volumes: [./server:/conclave/config:ro, keys:/keys:ro, n3:/conclave/file]
+
+  # Hands the cluster's CA to the agent, which must not see the rest of a node's folder.
+  ca:
+    <<: *conclave
+    user: "0"
+    command: [sh, -c, "cat /n1/tls/ca.pem >/credentials/ca.pem"]
+    volumes: [n1:/n1:ro, credentials:/credentials]
+    depends_on:
+      n1: {condition: service_healthy}
+
   agent:
-    image: openbao/openbao:2.7.2
-    command: agent -config=/agent/agent.hcl
-    user: "1000"
+    <<: *conclave
+    command: [agent, -config=/agent/agent.hcl]
+    cap_drop: [ALL]
     environment:
-      BAO_ADDR: https://n1.example:8200
-      BAO_CACERT: /agent/conclave-ca.pem
-    volumes:
-      - ./agent:/agent:ro
-      - secrets:/secrets
+      CONCLAVE_ADDR: https://n1:8200,https://n2:8200,https://n3:8200
+      CONCLAVE_CACERT: /credentials/ca.pem
+    volumes: [./agent:/agent:ro, credentials:/credentials:ro, secrets:/secrets]
+    depends_on:
+      ca: {condition: service_completed_successfully}
     healthcheck:
-      test: test -s /secrets/app.env
+      test: [CMD, test, -s, /secrets/app.env]
       interval: 1s
-      retries: 30
-    restart: always
+      retries: 60
+    restart: unless-stopped
 
   app:
     image: debian:12-slim
-    user: "1000"
-    command: sh -c '. /secrets/app.env && echo "the key has $${#API_KEY} characters" && sleep infinity'
-    volumes:
-      - secrets:/secrets:ro
+    # The agent's user.
+    user: "100"
+    init: true
+    command: [sh, -c, '. /secrets/app.env && echo "the key has $${#API_KEY} characters" && exec sleep inf']
+    volumes: [secrets:/secrets:ro]
     depends_on:
-      agent:
-        condition: service_healthy
+      agent: {condition: service_healthy}
 
 volumes:
-  # In memory: no secret reaches the disk.
+  keys:
+  credentials:
+  n1:
+  n2:
+  n3:
+  # In memory: the application's secrets never reach the disk.
   secrets:
-    driver_opts:
-      type: tmpfs
-      device: tmpfs
-      o: uid=1000,mode=0700
+    driver_opts: {type: tmpfs, device: tmpfs, o: "uid=100,mode=0700"}

@@ -11,11 +11,11 @@ ROOT = os.path.join(os.path.dirname(__file__), "..", "..", "..")
 
 
 def commands():
-    """Returns the commands of the page, except the one that needs Docker."""
+    """Returns the commands of the page that need no Docker. `in_pods.py` runs the others."""
     with open(os.path.join(ROOT, "node/docs/operating/compose.md"), encoding="utf-8") as page:
         lines = [line[2:].rstrip("\n") for line in page if line.startswith("$ ")]
-    check(lines[-1] == "docker compose up", "the page ends with the start")
-    return "\n".join(line for line in lines[:-1] if not line.startswith("cd "))
+    check(lines[1] == "docker compose up", "the page begins with the start")
+    return "\n".join(line for line in lines if not line.startswith(("cd ", "docker ")))
 
 
 def main():
@@ -28,6 +28,7 @@ def main():
         config = os.path.join(folder, "agent/agent.hcl")
         with open(config, encoding="utf-8") as file:
             text = file.read().replace('"/agent/', f'"{folder}/agent/').replace('"/secrets/', f'"{folder}/').replace('"1m"', '"1s"')
+            text = text.replace('"/credentials/', f'"{folder}/credentials/')
         with open(config, "w", encoding="utf-8") as file:
             file.write(text)
         for program in (BAO, os.environ["CONCLAVE"]):
