@@ -6,8 +6,11 @@ use std::time::Duration;
 
 use http_body_util::{BodyExt as _, Either};
 use hyper::Response;
+use hyper::header::{CONNECTION, HeaderValue};
+use tokio::sync::Notify;
 
 use super::response::Payload;
+use crate::failure::STATUS_REMOVED;
 
 /// Whether anything happens on a connection but pings. Counts, so that a request needs no clock.
 #[derive(Default)]
@@ -18,6 +21,8 @@ pub struct Activity {
     steps: AtomicU64,
     /// Bytes have arrived since the last request that are not a complete request yet.
     is_begun: AtomicBool,
+    /// The client of an HTTP/2 connection is to go elsewhere.
+    pub dismissed: Notify,
 }
 
 impl Activity {
@@ -69,6 +74,19 @@ impl RunningRequest {
         activity.is_begun.store(false, Ordering::Relaxed);
         activity.step();
         Self(Arc::clone(activity))
+    }
+
+    /// A removed node ends the connection with its answer. Behind a load balancer, the client's next attempt then reaches
+    /// another node.
+    pub fn dismiss_if_removed(&self, response: &mut Response<Payload>, is_http1: bool) {
+        if response.status() != STATUS_REMOVED {
+            return;
+        }
+        if is_http1 {
+            response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+        } else {
+            self.0.dismissed.notify_one();
+        }
     }
 
     /// Counts the parts of an answer that streams; a whole one is taken at once.

@@ -110,7 +110,10 @@ impl Server {
             move |request| {
                 let under_way = RunningRequest::begin(&activity);
                 // An `async` block would have room for the answer's future twice.
-                handler(request).map(|response| Ok::<_, Infallible>(under_way.watch(response)))
+                handler(request).map(move |mut response| {
+                    under_way.dismiss_if_removed(&mut response, is_http1);
+                    Ok::<_, Infallible>(under_way.watch(response))
+                })
             }
         });
         let mut connection = pin!(self.http.serve_connection_with_upgrades(stream, service));
@@ -119,6 +122,7 @@ impl Server {
             tokio::select! {
                 () = stopped(&mut stop) => Ok(None),
                 () = activity.stalled(self.bounds.head), if is_http1 => Err(Ended::Stalled),
+                () = activity.dismissed.notified() => Ok(Some(self.bounds.close)),
                 () = activity.ceased(self.bounds.idle) => Ok(Some(self.bounds.close)),
             }
         }]);

@@ -87,6 +87,32 @@ async fn an_idle_http1_connection_stays_for_longer_than_a_head_may_take() {
     assert!(end_of(served).await.is_ok(), "it is closed once it is idle for too long");
 }
 
+#[tokio::test]
+async fn a_removed_node_answers_and_then_ends_the_connection() {
+    let serve = || {
+        let (client, server) = tokio::io::duplex(64 * 1024);
+        let (stop, stopping) = watch::channel(false);
+        let removed = |_request| async {
+            let response = Response::builder().status(crate::failure::STATUS_REMOVED);
+            response.body(Either::Left(Full::from("removed"))).unwrap()
+        };
+        let served =
+            tokio::spawn(async move { Server::new(endless()).serve(server, stopping, removed).await });
+        (client, stop, served)
+    };
+    let (client, _stop, served) = serve();
+    let mut sender = http2_client(client).await;
+    assert_eq!(ask(&mut sender).await, "removed");
+    // The client hangs up as soon as it is told to go, which may break the pipe before the server has closed it.
+    assert!(matches!(end_of(served).await, Ok(()) | Err(Ended::Broken(_))));
+
+    let (mut client, _stop, _served) = serve();
+    client.write_all(b"GET / HTTP/1.1\r\nHost: x\r\n\r\n").await.unwrap();
+    let mut answer = String::new();
+    tokio::time::timeout(PATIENCE, client.read_to_string(&mut answer)).await.unwrap().unwrap();
+    assert!(answer.contains("connection: close") && answer.ends_with("removed"), "{answer}");
+}
+
 /// Refuses a request without a look at its body.
 async fn refuse_unread(request: Request<Incoming>) -> Response<Payload> {
     let (head, body) = request.into_parts();
