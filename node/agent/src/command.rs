@@ -11,6 +11,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::config::{Config, LogFlags};
 use crate::kubernetes::csi::Csi;
+use crate::kubernetes::hooks::Hook;
 use crate::usage::UsageReports;
 use crate::{child, file, kubernetes, log, shutdown, supervisor, template};
 
@@ -41,6 +42,9 @@ enum Mode {
     KubernetesSync(Delivery),
     /// Serve the Secrets Store CSI driver of Kubernetes, which mounts secrets as files
     KubernetesCsi(Csi),
+    /// Steps of the hooks of the Helm chart
+    #[command(subcommand, hide = true)]
+    ChartHook(Hook),
 }
 
 /// Runs until a signal stops it, or everything was written if that was asked for. `environment`: how to reach the cluster.
@@ -52,6 +56,7 @@ pub async fn run_agent(args: Agent, environment: Environment) -> Result<(), Fail
             None => deliver(args.delivery, environment, false).await,
             Some(Mode::KubernetesSync(delivery)) => deliver(delivery, environment, true).await,
             Some(Mode::KubernetesCsi(csi)) => kubernetes::csi::run(csi, environment).await.map(|()| 0),
+            Some(Mode::ChartHook(hook)) => kubernetes::hooks::run(hook).await.map(|()| 0),
         }
     };
     let ended = tokio::select! {

@@ -47,6 +47,7 @@ impl Api {
         let authorities = std::fs::read(&ca_cert).map_err(|error| fault(&error))?;
         let authorities =
             Certificate::from_pem_bundle(&authorities).map_err(|_| fault(&"it has no certificate"))?;
+        conclave_tls::install();
         let mut http =
             Client::builder().timeout(TIMEOUT).redirect(reqwest::redirect::Policy::none()).no_proxy();
         for authority in authorities {
@@ -83,7 +84,11 @@ impl Api {
     ) -> Result<(StatusCode, Value), Failure> {
         let token = std::fs::read_to_string(&self.token_path)
             .map_err(|error| Failure::local(format!("{}: {error}", self.token_path.display())))?;
+        let is_patch = method == Method::PATCH;
         let mut request = self.http.request(method, format!("{}{path}", self.host)).bearer_auth(token.trim());
+        if is_patch {
+            request = request.header(reqwest::header::CONTENT_TYPE, "application/merge-patch+json");
+        }
         if let Some(body) = body {
             request = request.json(body);
         }

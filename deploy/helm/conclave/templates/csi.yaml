@@ -1,0 +1,65 @@
+{{- if .Values.csi.enabled -}}
+{{- $name := include "conclave.name" . -}}
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  {{- include "conclave.metadata" (list . "csi" "-csi") | nindent 2 }}
+{{- if .Values.csi.requestTokens }}
+{{- $role := printf "%s:%s-csi" .Release.Namespace $name }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: {{ $role | quote }}
+rules:
+  - {apiGroups: [""], resources: [serviceaccounts/token], verbs: [create]}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: {{ $role | quote }}
+{{ include "conclave.binding" (list . "ClusterRole" $role "-csi") }}
+{{- end }}
+---
+apiVersion: apps/v1
+kind: DaemonSet
+metadata:
+  {{- include "conclave.metadata" (list . "csi" "-csi") | nindent 2 }}
+spec:
+  selector:
+    matchLabels:
+      {{- include "conclave.selector" (list . "csi") | nindent 6 }}
+  template:
+    metadata:
+      labels:
+        {{- include "conclave.selector" (list . "csi") | nindent 8 }}
+    spec:
+      {{- include "conclave.pod" . | nindent 6 }}
+      serviceAccountName: {{ $name }}-csi
+      # The driver's folder is root's.
+      securityContext: {runAsUser: 0, seccompProfile: {type: RuntimeDefault}}
+      {{- with .Values.csi.tolerations }}
+      tolerations: {{ toJson . }}
+      {{- end }}
+      containers:
+        - name: provider
+          {{- include "conclave.container" . | nindent 10 }}
+          # Not by the entry point, which gives up root.
+          command: [conclave, agent, kubernetes-csi, -endpoint=/conclave/providers/conclave.sock, -cache=/conclave/cache]
+          env:
+            - {name: CONCLAVE_ADDR, value: "https://{{ include "conclave.host" . }}:8200"}
+            - {name: CONCLAVE_CACERT, value: /conclave/ca/ca.crt}
+          resources: {requests: {cpu: 10m, memory: 32Mi}}
+          volumeMounts:
+            - {name: providers, mountPath: /conclave/providers}
+            - {name: cache, mountPath: /conclave/cache}
+            - {name: ca, mountPath: /conclave/ca, readOnly: true}
+      volumes:
+        - name: providers
+          hostPath: {path: {{ .Values.csi.providersDir | quote }}, type: DirectoryOrCreate}
+        # The last secrets, for pods that start while no node responds. They never reach the machine's disk.
+        - name: cache
+          emptyDir: {medium: Memory}
+        - name: ca
+          configMap: {name: {{ $name }}-cluster, items: [{key: ca.crt, path: ca.crt}]}
+{{- end }}

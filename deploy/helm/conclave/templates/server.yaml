@@ -1,0 +1,177 @@
+{{- $name := include "conclave.name" . -}}
+{{- $domain := include "conclave.domain" . -}}
+{{- $host := include "conclave.host" . -}}
+{{- $sealSecret := include "conclave.sealSecret" . -}}
+{{- $backup := .Values.backup -}}
+{{- if and $backup.existingClaim $backup.s3.bucket }}
+{{- fail "set only one of backup.existingClaim and backup.s3.bucket" }}
+{{- end }}
+{{- if and $backup.s3.bucket (not $backup.s3.region) }}
+{{- fail "backup.s3.bucket needs backup.s3.region" }}
+{{- end -}}
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  {{- include "conclave.metadata" (list . "server" "-config") | nindent 2 }}
+data:
+  server.hcl: |
+    {{- include "conclave.serverConfig" . | trim | nindent 4 }}
+  formation.hcl: |
+    {{- include "conclave.formationConfig" . | nindent 4 }}
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  {{- include "conclave.metadata" (list . "server" "") | nindent 2 }}
+spec:
+  replicas: {{ .Values.replicas }}
+  serviceName: {{ $name }}-internal
+  # Founding needs all pods, and after a full stop none is ready without the others.
+  podManagementPolicy: Parallel
+  # A restarted node has caught up before the next one goes.
+  minReadySeconds: 5
+  selector:
+    matchLabels:
+      {{- include "conclave.selector" (list . "server") | nindent 6 }}
+  template:
+    metadata:
+      labels: {{ merge (include "conclave.selector" (list . "server") | fromYaml) (dict "conclave-takes-clients" "true") (.Values.podLabels | default dict) | toJson }}
+      annotations: {{ merge (dict "checksum/config" (include "conclave.serverConfig" . | sha256sum)) (.Values.podAnnotations | default dict) | toJson }}
+    spec:
+      {{- include "conclave.unprivilegedPod" . | nindent 6 }}
+      serviceAccountName: {{ $name }}
+      {{- with .Values.priorityClassName }}
+      priorityClassName: {{ . | quote }}
+      {{- end }}
+      {{- with .Values.affinity }}
+      affinity: {{ toJson . }}
+      {{- end }}
+      {{- with .Values.topologySpreadConstraints }}
+      topologySpreadConstraints: {{ toJson . }}
+      {{- else }}
+      # Unlike anti-affinity, this also fits a Kubernetes with fewer machines than pods.
+      topologySpreadConstraints:
+        {{- range $key, $otherwise := dict "kubernetes.io/hostname" "DoNotSchedule" "topology.kubernetes.io/zone" "ScheduleAnyway" }}
+        - topologyKey: {{ $key }}
+          maxSkew: 1
+          whenUnsatisfiable: {{ $otherwise }}
+          nodeTaintsPolicy: Honor
+          labelSelector:
+            matchLabels:
+              {{- include "conclave.selector" (list $ "server") | nindent 14 }}
+        {{- end }}
+      {{- end }}
+      containers:
+        - name: conclave
+          {{- include "conclave.container" . | nindent 10 }}
+          args: [conclave, server, -config=/conclave/config]
+          env:
+            - name: CONCLAVE_NODE_NAME
+              valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            - {name: CONCLAVE_API_ADDR, value: "https://$(CONCLAVE_NODE_NAME).{{ $domain }}:8200"}
+            - {name: CONCLAVE_CLUSTER_ADDR, value: "$(CONCLAVE_NODE_NAME).{{ $domain }}:8201"}
+            {{- $names := list $name (printf "%s.%s" $name .Release.Namespace) $host (printf "%s.%s" $host .Values.clusterDomain) "localhost" "127.0.0.1" }}
+            - {name: CONCLAVE_TLS_NAMES, value: {{ concat $names (.Values.tlsNames | default list) | join "," | quote }}}
+            - {name: CONCLAVE_AUDIT_DIR, value: /conclave/data/audit}
+            {{- if $sealSecret }}
+            - {name: CONCLAVE_SEAL_KEY_FILE, value: /conclave/seal/key}
+            {{- end }}
+            {{- if $backup.enabled }}
+            - {name: CONCLAVE_BACKUP_INTERVAL, value: {{ $backup.interval | quote }}}
+            - {name: CONCLAVE_BACKUP_RETAIN, value: {{ $backup.retain | quote }}}
+            {{- if $backup.s3.bucket }}
+            - {name: CONCLAVE_BACKUP_STORAGE_TYPE, value: aws-s3}
+            - {name: CONCLAVE_BACKUP_AWS_S3_BUCKET, value: {{ $backup.s3.bucket | quote }}}
+            - {name: CONCLAVE_BACKUP_AWS_S3_REGION, value: {{ $backup.s3.region | quote }}}
+            {{- with $backup.s3.prefix }}
+            - {name: CONCLAVE_BACKUP_PATH_PREFIX, value: {{ . | quote }}}
+            {{- end }}
+            {{- with $backup.s3.endpoint }}
+            - {name: CONCLAVE_BACKUP_AWS_S3_ENDPOINT, value: {{ . | quote }}}
+            - {name: CONCLAVE_BACKUP_AWS_S3_FORCE_PATH_STYLE, value: "true"}
+            {{- end }}
+            {{- else }}
+            - {name: CONCLAVE_BACKUP_STORAGE_TYPE, value: local}
+            - {name: CONCLAVE_BACKUP_PATH_PREFIX, value: {{ $backup.existingClaim | empty | ternary "/conclave/data/backups" "/conclave/backups" }}}
+            {{- end }}
+            {{- end }}
+            # For commands by `kubectl exec`.
+            - {name: CONCLAVE_CACERT, value: /conclave/data/node/tls/ca.pem}
+            - {name: HOME, value: /tmp}
+            {{- range .Values.extraEnv }}
+            - {{ toJson . }}
+            {{- end }}
+          ports:
+            - {name: https, containerPort: 8200}
+            - {name: cluster, containerPort: 8201}
+          readinessProbe:
+            httpGet: {scheme: HTTPS, port: https, path: "/v1/sys/health?standbyok=true"}
+            periodSeconds: 2
+            timeoutSeconds: 3
+          {{- /* A restart gives a node neither a majority nor its seal, so every answer counts as alive. */}}
+          {{- $alive := "/v1/sys/health?standbyok=true&sealedcode=200&uninitcode=200&haunhealthycode=200&removedcode=200" }}
+          startupProbe:
+            httpGet: {scheme: HTTPS, port: https, path: {{ $alive | quote }}}
+            periodSeconds: 1
+            timeoutSeconds: 3
+            failureThreshold: 900
+          livenessProbe:
+            httpGet: {scheme: HTTPS, port: https, path: {{ $alive | quote }}}
+            periodSeconds: 5
+            timeoutSeconds: 5
+            failureThreshold: 6
+          lifecycle:
+            # The node serves until no machine sends it new connections.
+            preStop: {exec: {command: [sleep, "3"]}}
+          resources: {{ .Values.resources | default dict | toJson }}
+          volumeMounts:
+            - {name: data, mountPath: /conclave/data}
+            - {name: config, mountPath: /conclave/config, readOnly: true}
+            - {name: tmp, mountPath: /tmp}
+            {{- if $sealSecret }}
+            - {name: seal, mountPath: /conclave/seal, readOnly: true}
+            {{- end }}
+            {{- if $backup.existingClaim }}
+            - {name: backups, mountPath: /conclave/backups}
+            {{- end }}
+            {{- range .Values.extraVolumeMounts }}
+            - {{ toJson . }}
+            {{- end }}
+      volumes:
+        - name: config
+          configMap: {name: {{ $name }}-config}
+        - name: tmp
+          emptyDir: {medium: Memory, sizeLimit: 64Mi}
+        {{- if $sealSecret }}
+        - name: seal
+          secret: {secretName: {{ $sealSecret | quote }}, defaultMode: 288}  # 0440
+        {{- end }}
+        {{- with $backup.existingClaim }}
+        - name: backups
+          persistentVolumeClaim: {claimName: {{ . | quote }}}
+        {{- end }}
+        {{- range .Values.extraVolumes }}
+        - {{ toJson . }}
+        {{- end }}
+  volumeClaimTemplates:
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata: {name: data}
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources: {requests: {storage: {{ .Values.storage.size }}}}
+        {{- with .Values.storage.className }}
+        storageClassName: {{ . | quote }}
+        {{- end }}
+{{- if gt (int .Values.replicas) 1 }}
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  {{- include "conclave.metadata" (list . "server" "") | nindent 2 }}
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels:
+      {{- include "conclave.selector" (list . "server") | nindent 6 }}
+{{- end }}
