@@ -1,0 +1,124 @@
+"""What can be said of the image, the chart and the Compose example without running a container. `in_pods.py` runs them."""
+
+import hashlib
+import io
+import json
+import os
+import re
+import subprocess
+import tarfile
+import tempfile
+from pathlib import Path
+from typing import Any
+
+import yaml
+from basics import check, equal
+from kubernetes_node import INSTALLED, ROOT, attempt, run
+
+CHART = ROOT / "deploy/helm/conclave"
+PROGRAM = os.environ["CONCLAVE"]
+VERSION = run(PROGRAM, "version").split()[1].removeprefix("v").split("+")[0]
+IMAGE = f"conclave:{VERSION}"
+
+
+def the_image(folder: Path) -> None:
+    builds = [subprocess.Popen([ROOT / "deploy/image/build", "--compression=0", PROGRAM, folder / name], umask=mask)
+              for name, mask in (("one", 0o22), ("two", 0o77))]
+    equal([build.wait() for build in builds], [0, 0], "the builds")
+    check((folder / "one").read_bytes() == (folder / "two").read_bytes(), "two builds give the same bytes")
+    with tarfile.open(folder / "one") as archive:
+        def blob(descriptor: dict[str, Any]) -> bytes:
+            content = archive.extractfile(f"blobs/{descriptor['digest'].replace(':', '/')}").read()
+            equal((f"sha256:{hashlib.sha256(content).hexdigest()}", len(content)), (descriptor["digest"], descriptor["size"]), "a blob")
+            return content
+
+        manifest = json.loads(blob(json.load(archive.extractfile("index.json"))["manifests"][0]))
+        config, layers = json.loads(blob(manifest["config"]))["config"], [blob(layer) for layer in manifest["layers"]]
+        for_docker = json.load(archive.extractfile("manifest.json"))[0]
+        check(for_docker["RepoTags"] == [IMAGE] and {for_docker["Config"], *for_docker["Layers"]} <= set(archive.getnames()), str(for_docker))
+    equal((config["User"], config["Entrypoint"], config["Cmd"]), ("100:1000", ["docker-entrypoint.sh"], ["server", "-dev"]), "how it starts")
+    check(len(layers[0]) < 10_000_000, "beside the program there is little")
+    entries, root = {}, folder / "root"
+    root.mkdir()
+    for layer in layers:
+        with tarfile.open(fileobj=io.BytesIO(layer)) as files:
+            entries |= {entry.name: entry for entry in files}
+        subprocess.run(["tar", "-xz", "--no-same-owner", "-C", root], input=layer, check=True)
+    for name in ("conclave", "vault", "bao", "sh", "cp", "sed", "grep", "sleep", "pidof", "base64"):
+        check((root / "bin" / name).resolve() in (root / "bin/conclave", root / "bin/busybox"), f"the image has {name}")
+    for name in ("conclave", "vault", "openbao"):
+        equal({entries[path].uid for path in (f"{name}/config", f"{name}/file", f"{name}/logs", f"home/{name}")}, {100}, f"the owner of /{name}")
+    equal([name for name, entry in entries.items() if entry.mode & 0o6002 and not entry.issym()], ["tmp"], "what is setuid, or anybody may write")
+    equal(entries["bin/conclave"].uid, 0, "the program's owner")
+    check((root / "etc/ssl/certs/ca-certificates.crt").read_text().count("BEGIN CERTIFICATE") > 50, "public authorities are trusted")
+    packages = {path.name for path in (root / "var/lib/dpkg/status.d").iterdir()}
+    check({"libc6", "dumb-init"} < packages and all(f"usr/share/doc/{name}/copyright" in entries for name in packages), f"licences of {packages}")
+    loader = (next(root.rglob("ld-linux*")), "--library-path", next(root.rglob("libc.so.6")).parent)
+    found = re.findall(r"=> (\S+)", run(*loader, "--list", root / "bin/conclave"))
+    check(len(found) > 1 and all(path.startswith(str(root)) for path in found), f"the image has all libraries: {found}")
+    equal(run(*loader, root / "bin/conclave", "version"), run(PROGRAM, "version"), "the program in the image")
+    refused = attempt(ROOT / "deploy/image/build", "/bin/true", folder / "three")
+    check("is not the program conclave" in refused.stderr and not (folder / "three").exists(), f"another program: {refused}")
+
+
+def template(values: dict[str, Any], *flags: str) -> subprocess.CompletedProcess[str]:
+    return attempt("helm", "template", "conclave", CHART, "--namespace=own", "--values=-", *flags, stdin=json.dumps(values))
+
+
+def rendered(values: dict[str, Any], *flags: str) -> dict[str, Any]:
+    done = template(values, *flags)
+    check(done.returncode == 0, f"{values}: {done.stderr}")
+    return {f"{one['kind']}/{one['metadata']['name']}": one for one in yaml.safe_load_all(done.stdout) if one}
+
+
+def pod_of(objects: dict[str, Any], name: str = "StatefulSet/conclave") -> dict[str, Any]:
+    return objects[name]["spec"]["template"]
+
+
+def variables(objects: dict[str, Any], name: str = "StatefulSet/conclave") -> dict[str, str]:
+    return {one["name"]: one.get("value") for one in pod_of(objects, name)["spec"]["containers"][0]["env"]}
+
+
+def the_chart() -> None:
+    run("helm", "lint", "--strict", CHART)
+    plain = rendered({})
+    check(plain == rendered({}) and not any(name.startswith("Secret/") for name in plain), "rendering draws no key")
+    check({"PodDisruptionBudget/conclave", "NetworkPolicy/conclave"} < plain.keys() and "ConfigMap/conclave-cluster" not in plain, str(plain.keys()))
+    equal(pod_of(plain)["spec"]["containers"][0]["image"], IMAGE, "the chart's image")
+    equal(pod_of(rendered({"replicas": 5})), pod_of(plain), "scaling restarts no pod")
+    check(pod_of(rendered({"extraConfig": 'cluster_name = "a"'})) != pod_of(plain), "another configuration does")
+    kms = 'seal "transit" {}'
+    for seal, drawn, has_key in (({}, "conclave-seal", True), ({"existingSecret": "mine"}, "", True), ({"kms": kms}, "", False),
+                                 ({"kms": kms, "keepKey": True}, "conclave-seal", True)):
+        objects = rendered({"seal": seal})
+        equal((variables(objects, "Job/conclave-hook")["SEAL_SECRET"], "CONCLAVE_SEAL_KEY_FILE" in variables(objects)), (drawn, has_key), str(seal))
+        equal("secrets" in json.dumps(objects["Role/conclave-hook"]), bool(drawn), f"the hook's rights with {seal}")
+    equal(variables(rendered({"backup": {"s3": {"bucket": "b", "region": "r"}}}))["CONCLAVE_BACKUP_STORAGE_TYPE"], "aws-s3", "backups to a bucket")
+    watched = rendered({"monitoring": {"tokenSecret": "metrics"}}, "--api-versions=monitoring.coreos.com/v1")
+    equal(watched["PrometheusRule/conclave"]["spec"], yaml.safe_load((ROOT / "deploy/monitoring/rules.yml").read_text()), "the rules")
+    check("ServiceMonitor/conclave" in watched and "PrometheusRule/conclave" not in plain, "monitoring needs the operator")
+    for values, why in (({"replicas": 2}, "replicas"), ({"replica": 3}, "replica"), ({"seal": {"key": "secret"}}, "key"),
+                        ({"seal": {"kms": "awskms"}}, "kms"), ({"backup": {"interval": "daily"}}, "interval"), ({"image": {"tag": 0.3}}, "tag"),
+                        ({"audit": {"enabled": "false"}}, "enabled"), ({"initialize": [{"data": {}}]}, "path"), ({"sync": {"enabled": True}}, "sync.secrets"),
+                        ({"backup": {"existingClaim": "a", "s3": {"bucket": "b"}}}, "only one"), ({"backup": {"s3": {"bucket": "b"}}}, "region")):
+        refused = template(values)
+        check(refused.returncode != 0 and why in refused.stderr.partition("Error")[2], f"{values} is refused: {refused.stderr}")
+
+
+def the_examples() -> None:
+    services = json.loads(run("docker-compose", "-f", ROOT / "deploy/compose/compose.yaml", "config", "--format=json"))["services"]
+    equal({name for name, service in services.items() if service["image"] != IMAGE}, {"app"}, "services of another image")
+    for name, service in services.items():
+        check(all(Path(mount["source"]).exists() for mount in service["volumes"] if mount["type"] == "bind"), f"the files of {name}")
+    check(Path(services["keys"]["build"]["context"], services["keys"]["build"]["dockerfile"]).exists(), "Compose can build the image")
+    for path in (ROOT / "deploy/kubernetes").iterdir():
+        equal(re.findall(r"image: (conclave\S*)", path.read_text()), [IMAGE], f"the image of {path.name}")
+
+
+with tempfile.TemporaryDirectory() as scratch:
+    the_image(Path(scratch))
+if (INSTALLED / "helm/wanted").exists():
+    the_chart()
+    the_examples()
+else:
+    print("SKIPPED: `make setup` installs Helm and Compose with micromamba, which is not on this machine")
