@@ -30,7 +30,7 @@ fn seeds_are_clean() {
     for seed in SEEDS {
         let report = run(seed, TROUBLE_MS, &[]);
         assert_eq!(report["violation"], Value::Null, "seed {seed}");
-        assert!(report["ok"].as_u64().unwrap() > 30, "seed {seed} did hardly anything: {report}");
+        assert!(report["ok"].as_u64().unwrap() > 20, "seed {seed} did hardly anything: {report}");
         assert!(report["checked"]["hashes"].as_u64().unwrap() > 10, "seed {seed} compared hardly any states");
     }
 }

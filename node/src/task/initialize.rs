@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use conclave_faults::failpoint::{Point, hit};
 use conclave_kernel::stored::Stored;
-use conclave_kernel::{Operation, Query};
+use conclave_kernel::{Operation, Query, fields};
 use conclave_proto::secret::Secret;
 use conclave_runtime::blocking::run_blocking;
 use serde_json::{Value, json};
@@ -112,6 +112,10 @@ async fn perform(service: &Arc<Service>, step: &Step, progress: &Progress) -> Re
     let Some(request) = run_blocking(|| step.evaluate(&progress.done)).map_err(unmade)? else {
         return Ok(Value::Null);
     };
+    if is_lost_token(&request) && !step.is_referred_to {
+        let message = "its token would be revoked with the root token: use auth/token/create-orphan";
+        return Err(unmade(message.to_owned()));
+    }
     let mut call = call_of(&request, progress).map_err(|failure| unmade(failure.messages().concat()))?;
     call.headers.idempotency_key = call.changes().then(|| format!("initialize-{:016x}", name_hash(name)));
     let (status, response) = send(service, call).await;
@@ -134,6 +138,12 @@ async fn perform(service: &Arc<Service>, step: &Step, progress: &Progress) -> Re
         summary: format!("the request {name} fails with status {status} (see the log of {node})"),
         message,
     })
+}
+
+/// Whether it makes a child of the root token. If that were the only login, nobody could ever use the cluster.
+fn is_lost_token(request: &Evaluated) -> bool {
+    let is_orphan = fields::boolean_of(&request.data["no_parent"]) == Some(true);
+    request.path == "auth/token/create" && request.token.is_none() && !is_orphan
 }
 
 /// Names may be longer than an idempotency key.

@@ -25,6 +25,9 @@ use crate::service::answer::Answer;
 
 /// How long a member may take to admit: it greets this node, and then asks the leader.
 const ADMISSION_TIMEOUT: Duration = LEADER_TIMEOUT.saturating_mul(2);
+/// How long, and how often, a node that was given key shares asks again after a refusal.
+const RETRY_TIME: Duration = Duration::from_secs(8);
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// How long the last key share waits for this node to have the cluster's state.
 const CATCH_UP: Duration = Duration::from_secs(20);
 
@@ -179,7 +182,14 @@ async fn join_and_unseal(
     former: Option<PeerIdentity>,
     opened: Opened,
 ) -> Result<(), Failure> {
-    let cluster = apply(&node, &member, ClusterId::new(opened.cluster_id), former, Some(&opened)).await;
+    let attempt = || apply(&node, &member, ClusterId::new(opened.cluster_id), former, Some(&opened));
+    let mut cluster = attempt().await;
+    // An election at the wrong moment must not make people type their shares again.
+    let deadline = Instant::now() + RETRY_TIME;
+    while cluster.is_err() && Instant::now() < deadline {
+        tokio::time::sleep(RETRY_PAUSE).await;
+        cluster = attempt().await;
+    }
     let cluster = cluster.map_err(|reason| {
         Failure::invalid(format!(
             "this node cannot join {}: {reason}. Give the key shares again",
