@@ -91,6 +91,9 @@ def _run_inside(cgroups: list[Path], folder: str) -> int:
         for name in ("cpuset.cpus", "cpuset.mems"):
             if (cgroup / name).exists():
                 (cgroup / name).write_text((cgroup.parent / name).read_text())
+        # On a busy machine, all of Kubernetes would otherwise get the time of one process, and the nodes would miss their heartbeats.
+        if (cgroup / "cpu.shares").exists():
+            (cgroup / "cpu.shares").write_text(str(10 * 1024))
     enter = "".join(f"echo $$ >{cgroup}/cgroup.procs; " for cgroup in cgroups)
     unshare = "unshare --mount --net --pid --uts --ipc --cgroup --fork --kill-child --mount-proc"
     command = ["sh", "-ec", f'{enter}exec setpriv --pdeathsig KILL {unshare} dumb-init "$@"', "sh", sys.executable, "-u", *sys.argv]
