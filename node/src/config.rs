@@ -170,6 +170,9 @@ impl Config {
         network: Network,
     ) -> Result<Self, ConfigError> {
         let mut declared = Declared::of(&args.config, network)?;
+        if let Some(refusal) = declared.in_memory.take().filter(|_| !args.dev.is_on()) {
+            return Err(refusal);
+        }
         variables.apply(&mut declared)?;
         if !args.unused.log_file.is_empty() {
             declared.warnings.push(format!("-log-file, -log-rotate-*: {}", declared::NO_LOG_FILE));

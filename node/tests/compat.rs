@@ -28,7 +28,7 @@ fn seals_in_a_kms_unseal_and_are_changed_while_it_fails() {
 
 #[test]
 fn nodes_with_one_configuration_form_a_cluster_that_grows_shrinks_and_heals() {
-    run(&["forming.py grows_and_heals is_marked"]);
+    run(&["forming.py grows_and_heals is_marked names_mistakes"]);
 }
 
 #[test]

@@ -39,6 +39,8 @@ pub struct Declared {
     /// Those of Vault's files and variables.
     pub vaults: Settings,
     pub has_storage: bool,
+    /// Why `storage "inmem"` is refused, unless the node runs in development mode.
+    pub in_memory: Option<ConfigError>,
     pub listeners: Vec<ListenerSettings>,
     pub seals: Vec<Block>,
     pub retry_join: Vec<Block>,
@@ -173,7 +175,10 @@ impl Declared {
     fn add_storage(&mut self, mut block: Block) -> Result<(), ConfigError> {
         match block.label() {
             Some("raft" | "file") => {}
-            Some("inmem") => return Err(block.error("", "use 'server -dev' for a node that keeps nothing")),
+            Some("inmem") => {
+                self.in_memory = Some(block.error("", "use 'server -dev' for a node that keeps nothing"));
+                return Ok(());
+            }
             _ => {
                 let message = "Conclave keeps its data itself: use storage \"raft\", and copy the secrets \
                                with 'conclave import vault'";

@@ -224,5 +224,8 @@ fn development_mode_never_touches_the_configured_data() {
     assert_eq!((config.data_dir.as_path(), config.api_listen.port()), (Path::new("/dev-data"), 9));
     assert_eq!(config.dev_root_token.unwrap().expose(), "t");
     assert!(config.warnings[0].contains("keeps nothing"));
+    let in_memory = [("a.json", r#"{"backend": {"inmem": {}}}"#)];
+    assert!(with_files(&in_memory, &["-dev"], &[]).is_ok());
+    assert!(with_files(&in_memory, &[], &[]).unwrap_err().contains("server -dev"));
     assert!(with_files(&[STORAGE], &["-dev=false"], &variables).unwrap().dev_root_token.is_none());
 }

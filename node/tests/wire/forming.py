@@ -185,10 +185,22 @@ def refuses_and_waits() -> None:
         host.start()
     n2.says("no majority", "conclave operator recover")
     check("already initialized" in n2.run(CONCLAVE, "operator", "init", code=2), "init beside a cluster")
+    check("joins by its seal" in n2.run(CONCLAVE, "operator", "unseal", "0" * 64, code=2), "a key at a node that waits")
     n1.stop()
     n1.run(CONCLAVE, "operator", "recover", "--data-dir", str(n1.data), "--apply")
     n1.start()
     n1.has_voters(3, token)
+
+
+def names_mistakes() -> None:
+    n1, n2 = group(2, "http")
+    token = 'initialize "a" { request "b" { operation = "update" path = "auth/token/create" } }'
+    n1.config.write_text(listed(n2.url) + static_seal(1) + token)
+    n1.start()
+    n1.says("This node answers at no listed address")
+    n2.start()
+    n2.says("the request a.b cannot be made")
+    n2.until(lambda: "create-orphan" in n1.log.read_text() + n2.log.read_text(), "the log does not say why")
 
 
 def resumes() -> None:
@@ -344,4 +356,4 @@ def joins() -> None:
 
 
 for part in sys.argv[1:]:
-    {function.__name__: function for function in (grows_and_heals, refuses_and_waits, resumes, is_marked, joins)}[part]()
+    {function.__name__: function for function in (grows_and_heals, refuses_and_waits, names_mistakes, resumes, is_marked, joins)}[part]()

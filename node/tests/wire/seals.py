@@ -307,6 +307,7 @@ def main() -> None:
         elsewhere(copy, backup, kms.block("retired", "disabled = true"))
         copy.token = first.token
         serving([copy])
+        check("seal-disabled" in copy.findings(), "a restored cluster that only a disabled block opens")
         copy.kill()
 
         server.kill()

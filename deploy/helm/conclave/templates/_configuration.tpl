@@ -47,8 +47,12 @@ founding {
 
 initialize "chart" {
   {{- $own := (include "conclave.firstRequests" . | fromYaml).requests }}
-  {{- range $number, $request := concat $own (.Values.initialize | default list) }}
-  request "request_{{ add1 $number }}" {
+  {{- /* The server remembers by name what is done. So a name must stay when another request is put before it. */}}
+  {{- $seen := dict }}
+  {{- range $request := concat $own (.Values.initialize | default list) }}
+  {{- $hash := list $request.operation $request.path | toJson | sha256sum | trunc 8 }}
+  {{- $_ := set $seen $hash (add1 (get $seen $hash | default 0)) }}
+  request "request_{{ $hash }}_{{ get $seen $hash }}" {
     operation = {{ $request.operation | default "update" | quote }}
     path      = {{ toRawJson $request.path }}
     {{- with $request.data }}

@@ -42,6 +42,8 @@ struct Proven {
     failures: BTreeMap<String, Option<String>>,
     /// The types of the member's seals that could be added, by their names.
     unused: BTreeMap<String, String>,
+    /// By the slot's name: the disabled block that opens it.
+    disabled: BTreeMap<String, String>,
 }
 
 /// By the member's name. `Err`: why it gave no answer.
@@ -194,7 +196,21 @@ pub async fn prove_here(cluster: &Cluster, config: &str, only: Option<&str>) -> 
         unused(cluster, &config, &proofs).map(|seal| (seal.name().to_owned(), seal.kind().to_owned()));
     let failure =
         |(slot, proof): &(Slot, Proof)| (slot.name.clone(), proof.as_ref().err().map(ToString::to_string));
-    Ok(json!(Proven { unused: unused.collect(), failures: proofs.iter().map(failure).collect() }))
+    let disabled = proofs.iter().filter_map(|(slot, proof)| {
+        let opener = proof.as_ref().ok().filter(|opener| is_disabled(cluster, opener))?;
+        Some((slot.name.clone(), opener.clone()))
+    });
+    let (unused, disabled) = (unused.collect(), disabled.collect());
+    Ok(json!(Proven { unused, disabled, failures: proofs.iter().map(failure).collect() }))
+}
+
+fn is_disabled(cluster: &Cluster, name: &str) -> bool {
+    cluster.seal.configured.iter().any(|seal| seal.name() == name && seal.is_disabled())
+}
+
+/// People take disabled blocks out, and after a restore one may be the only way in.
+fn needs_disabled_block(name: &str, opener: &str) -> String {
+    format!("The seal {name} works only through the disabled block {opener}: without that it opens nothing")
 }
 
 async fn prove(
@@ -255,6 +271,8 @@ async fn list(service: &Arc<Service>, cluster: &Cluster, config: &SealConfig) ->
         "key_threshold": config.threshold(),
         "cold_start": proven().any(|(_, proven)| proven.failures.values().any(Option::is_none)),
     }));
+    let disabled: BTreeMap<_, _> = proven().flat_map(|(_, proven)| &proven.disabled).collect();
+    reply.warnings.extend(disabled.into_iter().map(|(name, opener)| needs_disabled_block(name, opener)));
     for (member, answer) in &answers {
         let reason = answer.as_ref().err();
         reply.warnings.extend(reason.map(|reason| format!("the seals were not tried at {member}: {reason}")));
@@ -274,8 +292,6 @@ pub(super) async fn examine(cluster: &Cluster) -> Vec<Finding> {
     let mut findings = Vec::new();
     for (slot, proof) in &proofs {
         let name = &slot.name;
-        let is_disabled =
-            cluster.seal.configured.iter().any(|seal| seal.name() == name && seal.is_disabled());
         findings.push(match proof {
             Err(_) if slot.is_direct() => {
                 let problem = format!("The node lacks the key file that unseals the cluster. {cold_start}");
@@ -286,7 +302,12 @@ pub(super) async fn examine(cluster: &Cluster) -> Vec<Finding> {
                 Finding::new("seal", problem, "Repair it, or add another seal. This tries all seals again")
                     .with_command("conclave operator seals list")
             }
-            Ok(_) if is_disabled => {
+            Ok(opener) if opener != name && is_disabled(cluster, opener) => {
+                let remedy = "Add an enabled seal before you take that block out";
+                Finding::new("seal-disabled", needs_disabled_block(name, opener), remedy)
+                    .with_command("conclave operator seals add NAME")
+            }
+            Ok(opener) if is_disabled(cluster, opener) => {
                 let problem = format!("The seal {name} is disabled, but still opens the cluster");
                 Finding::new("seal-disabled", problem, "Remove it, once another seal or key shares are there")
                     .with_command(format!("conclave operator seals remove {name}"))

@@ -42,6 +42,13 @@ pub async fn unseal(service: &Service, call: &Call) -> Result<Answer, Failure> {
     if super::seal_join::unseal(service.node(), share, reset).await? {
         return Ok(seal_status(service));
     }
+    let node = service.node();
+    if node.tls.peer().is_err() && !node.config.formation.listed.is_empty() && !node.config.seals.is_empty() {
+        return Err(Failure::invalid(
+            "this node joins by its seal, so this key was not used: 'conclave status' says what it waits \
+             for. If its KMS is lost, start it without its seal blocks, and give the recovery keys again",
+        ));
+    }
     let cluster = service.cluster()?;
     let config = cluster.seal_config().ok_or(Failure::NotInitialized)?;
     if !cluster.seal.is_sealed() {

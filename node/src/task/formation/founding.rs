@@ -26,8 +26,15 @@ pub async fn found(node: &Arc<Node>, peers: &[Peer], vote: Option<Vote>) -> Resu
     let peers = &peers[..config.formation.listed.len()];
     if let Some(first) = peers.first().filter(|first| !is_this_node(node, first)) {
         let (first, others) = (first.target.url(), describe(node, peers));
+        let hint = match peers.iter().any(|peer| is_this_node(node, peer)) {
+            true => "",
+            false => {
+                ". This node answers at no listed address: list every node, also this one, in the same \
+                 order everywhere"
+            }
+        };
         return Err(format!(
-            "for the first listed node, {first}, to found the cluster, or a member to join: {others}"
+            "for the first listed node, {first}, to found the cluster, or a member to join: {others}{hint}"
         ));
     }
     if let Some(vote) = vote.as_ref().filter(|vote| vote.founder != *name) {
