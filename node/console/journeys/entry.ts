@@ -85,8 +85,9 @@ async function password(): Promise<void> {
   await inspect(page, "login");
   await fill(page, { Password: PASSWORD });
   await press(page, "Log in");
-  await fill(page, { Code: passcode(url) });
+  await field(page, "Code").waitFor();
   await inspect(page, "second-factor");
+  await fill(page, { Code: passcode(url) });
   await press(page, "Verify");
   await see(page, "Version 2");
   await page.reload();

@@ -115,21 +115,21 @@ async function database(): Promise<void> {
     allowed_roles: "*",
   };
   await eventually(() => api("POST", "database/config/cache", connection));
-  await api("POST", "database/roles/reader", { db_name: "cache", default_ttl: "1h", creation_statements: '["~*", "+@read"]' });
+  await api("POST", "database/roles/reader", { db_name: "cache", default_ttl: "72h", creation_statements: '["~*", "+@read"]' });
   await api("POST", "database/static-roles/web", { db_name: "cache", username: "web", rotation_period: "24h" });
   const page = await visit("/ui/credentials/databases", ROOT);
   await button(page, "Get the password of web").waitFor();
   await inspect(page, "databases");
   await press(page, "More for web");
   await press(page, "Rotation and consumers");
-  await see(page, "every 1 day");
+  await see(page, "every day");
   await submit(page, "Done");
   await press(page, "Get a user of reader");
-  await see(page, "It is dropped in 1 hour");
+  await see(page, "It is dropped in 3 days");
   await inspect(page, "database-user");
   await submit(page, "Done");
   for (const name of ["Leases", "database/", "creds/", "reader/"]) await follow(page, name);
-  await see(page, "ends in 1 hour");
+  await see(page, "ends in 3 days");
   await inspect(page, "leases");
   await press(page, /^Actions for database/);
   await press(page, "Revoke…");
@@ -170,17 +170,25 @@ async function explorer(): Promise<void> {
   const page = await visit("/ui/api", ROOT);
   await fill(page, { "Find an endpoint": "approle role" });
   await follow(page, "auth/{mount}/role/{name}");
+  await see(page, /^approle, [^:]+: [^:]+$/);
+  assert.equal(await field(page, "mount").inputValue(), "approle");
+  await fill(page, { "Find an endpoint": "kv-v2 data" });
+  await follow(page, "{mount}/data/{path}");
+  await see(page, /^kv-v2: /);
   await press(page, "POST");
-  await fill(page, { name: "billing", "Name of field 1": "token_policies", "Value of token_policies": "it's" });
+  // A shell would change both, unless the command quotes them.
+  const [name, data] = ["work/it's $HOME", { text: `it's "$HOME"` }];
+  await fill(page, { path: name, "Name of field 1": "data", "Value of data": JSON.stringify(data) });
+  await press(page, "Text: change the type of data");
   await press(page, "Send");
   await see(page, "The answer has the status 200");
   await inspect(page, "api");
-  const policies = async () => (await api<{ token_policies: string[] }>("GET", "auth/approle/role/billing")).data.token_policies;
-  assert.deepEqual(await policies(), ["it's"]);
+  assert.deepEqual(await stored(name), data);
   const env = { PATH: process.env.PATH, HOME: folder, VAULT_ADDR: cluster.node.api_addr, VAULT_TOKEN: ROOT, PROGRAM: options.program };
-  await api("DELETE", "auth/approle/role/billing");
+  await api("DELETE", `secret/metadata/${name}`);
+  assert.equal(await statusOf(`secret/data/${name}`), 404);
   execFileSync("sh", ["-c", `conclave() { "$PROGRAM" "$@"; }\n${await page.locator("pre").last().innerText()}`], { env, stdio: "pipe" });
-  assert.deepEqual(await policies(), ["it's"]);
+  assert.deepEqual(await stored(name), data);
 }
 
 async function outages(): Promise<void> {

@@ -54,14 +54,16 @@ export function Named({ principal: { kind, name, mount, holder }, count = 1 }: {
 export function Rules({ rules }: { rules: PolicyRule[] }) {
   return (
     <>
-      {rules.map(({ policy, line, path }) => (
-        <div key={`${policy} ${line}`}>
+      {[...new Set(rules.map(({ policy }) => policy))].map((policy) => (
+        <div key={policy}>
           <PolicyLink name={policy} />
-          {path && (
-            <small>
-              line {line}: <code>{path}</code>
-            </small>
-          )}
+          {rules
+            .filter((rule) => rule.policy === policy && rule.path)
+            .map(({ line, path }) => (
+              <small key={`${line} ${path}`}>
+                line {line}: <code>{path}</code>
+              </small>
+            ))}
         </div>
       ))}
     </>

@@ -11,6 +11,17 @@ import { mountsOf, namesIn } from "./engines.ts";
 
 type Code = { code: string; generated: number; expire_time: number };
 
+const SECONDS_TO_USE = 4;
+
+/** Waits for the next code if this one would end before anybody can use it. */
+async function usableCode(path: string): Promise<Code> {
+  const first = await read<Code>(path);
+  const seconds = first.expire_time - first.generated;
+  if (seconds >= SECONDS_TO_USE) return first;
+  await new Promise((resolve) => setTimeout(resolve, 1000 * seconds));
+  return read<Code>(path);
+}
+
 /** A code goes when it ends, and the next needs a click: each is a read in the audit log. */
 function Actions({ mount, name }: { mount: string; name: string }) {
   const [path, key] = [`${mount}code/${name}`, `${mount}keys/${name}`];
@@ -21,7 +32,7 @@ function Actions({ mount, name }: { mount: string; name: string }) {
     return () => clearTimeout(timer ?? undefined);
   }, [shown]);
   const reveal = async () => {
-    const { code, generated, expire_time: ends } = await read<Code>(path);
+    const { code, generated, expire_time: ends } = await usableCode(path);
     setShown({ code, seconds: ends - generated });
   };
   const discard = () =>
@@ -37,7 +48,7 @@ function Actions({ mount, name }: { mount: string; name: string }) {
       <output class="passcode">{shown?.code}</output>
       {shown && <span class="muted">{shown.seconds} s</span>}
       {may(path, "read") && <Button kind="quiet" icon="show" label={`Show the code of ${name}`} onClick={reveal} />}
-      {may(path, "read") && <CopyButton label={`Copy the code of ${name}`} text={async () => (await read<Code>(path)).code} />}
+      {may(path, "read") && <CopyButton label={`Copy the code of ${name}`} text={async () => (await usableCode(path)).code} />}
       <Menu label={`More for ${name}`} items={[may(key, "delete") && { name: "Delete…", isDanger: true, run: discard }]} />
     </>
   );

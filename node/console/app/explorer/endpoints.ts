@@ -27,6 +27,16 @@ function mountsFor(path: string, summaries: string): string[] {
   return mounts.filter((mount) => summaries.match(/[\w-]+(?=[:,] )/g)?.includes(typeOf(mount))).map((mount) => mount.path.slice(0, -1));
 }
 
+/** Names the types that say the same of an endpoint together. */
+function summaryOf({ summary = "" }: Operation): string {
+  const types = new Map<string, string[]>();
+  for (const part of summary.split(/(?<=\.) (?=[\w-]+: )/)) {
+    const [, type, text = part] = /^([\w-]+): (.*)/s.exec(part) ?? [];
+    types.set(text, [...(types.get(text) ?? []), ...(type ? [type] : [])]);
+  }
+  return [...types].map(([text, names]) => (names.length > 0 ? `${names.join(", ")}: ${text}` : text)).join(" ");
+}
+
 function isNamed(path: string): boolean {
   const fixed = path.replace(/\{.*/, "");
   return me().rules.some(
@@ -44,8 +54,8 @@ export async function loadEndpoints(): Promise<Endpoint[]> {
     const methods = new Map<string, string>();
     for (const method of ["get", "post", "patch", "delete"] as const) {
       const operation = operations[method];
-      if (operation?.parameters?.some(({ name }) => name === "list")) methods.set("LIST", operation.summary ?? "");
-      if (operation) methods.set(method.toUpperCase(), operation.summary ?? "");
+      if (operation?.parameters?.some(({ name }) => name === "list")) methods.set("LIST", summaryOf(operation));
+      if (operation) methods.set(method.toUpperCase(), summaryOf(operation));
     }
     const mounts = path.includes("{mount}") ? mountsFor(path, [...methods.values()].join(" ")) : [];
     const paths = path.includes("{mount}") ? mounts.map((mount) => path.replace("{mount}", () => mount)) : [path];

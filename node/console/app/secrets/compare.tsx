@@ -150,7 +150,7 @@ function Matrix({ folders, rows }: { folders: string[]; rows: Compared[] }) {
               <th scope="col">Secret</th>
               {folders.map((folder) => (
                 <th key={folder} scope="col">
-                  {folder}
+                  {folder.split(/(?<=\/)/).map((part, at) => [part, <wbr key={at} />])}
                 </th>
               ))}
             </tr>

@@ -34,7 +34,7 @@ export function RotationState({ rotation, newest }: { rotation: Rotation; newest
           of={[
             role
               ? ["Follows", `the static role ${role} in ${rotation.mount}`]
-              : ["Schedule", period ? `every ${duration(period)}` : schedule || "on request"],
+              : ["Schedule", period ? `every ${duration(period).replace(/^1 /, "")}` : schedule || "on request"],
             !!rotation.url && ["Webhook", <code key="url">{rotation.url}</code>],
             !!rotation.next_rotation && ["Next rotation", <Time key="next" at={rotation.next_rotation} />],
             !!rotation.step && ["Current step", rotation.step],
