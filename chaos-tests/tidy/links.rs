@@ -11,7 +11,8 @@ fn links_in_documents_resolve() {
         let folder = root().join(path.parent().unwrap_or(Path::new("")));
         let open = |target: &str| {
             let target = folder.join(target);
-            if target.is_dir() { Some(String::new()) } else { std::fs::read_to_string(target).ok() }
+            // A folder or a picture has no headings.
+            target.exists().then(|| std::fs::read_to_string(target).unwrap_or_default())
         };
         let broken = broken_links(&read(path), &open);
         all.extend(broken.iter().map(|link| format!("{}: the link to {link} leads nowhere", path.display())));

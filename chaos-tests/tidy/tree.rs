@@ -101,7 +101,10 @@ fn ci_runs_the_one_door_and_nothing_else() {
 fn every_page_is_in_the_index_by_its_title() {
     let docs = root().join("node/docs");
     let index = std::fs::read_to_string(docs.join("README.md")).expect("the index");
-    for path in files().iter().filter(|path| path.starts_with("node/docs") && !path.ends_with("README.md")) {
+    let is_page = |path: &&std::path::PathBuf| {
+        path.extension().is_some_and(|extension| extension == "md") && !path.ends_with("README.md")
+    };
+    for path in files().iter().filter(|path| path.starts_with("node/docs")).filter(is_page) {
         let name = path.strip_prefix("node/docs").expect("a page is below it").display();
         let text = std::fs::read_to_string(root().join(path)).expect("a page");
         let title = text.lines().next().and_then(|line| line.strip_prefix("# ")).expect("a title");
