@@ -49,7 +49,8 @@ def secrets(here, there):
 
 def system(here, number):
     check(here.sys.is_initialized() and not here.sys.is_sealed(), "the node is initialised and unsealed")
-    check(here.sys.read_health_status(method="GET").status_code in (200, 429) if number else True, "health")
+    health = here.sys.read_health_status(method="GET")
+    check(not health["standby"] if isinstance(health, dict) else health.status_code == 429, "health")
     here.sys.enable_secrets_engine("kv", path=f"hvac-{number}", options={"version": "1"})
     here.secrets.kv.v1.create_or_update_secret(path="a", secret={"x": "y"}, mount_point=f"hvac-{number}")
     equal(here.secrets.kv.v1.read_secret(path="a", mount_point=f"hvac-{number}")["data"], {"x": "y"}, "kv version 1")
