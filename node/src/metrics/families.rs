@@ -88,7 +88,10 @@ const GAUGES: &[(&str, &str)] = &[
         "How late the leader is with leases that have ended and passwords to be replaced. Told by the leader.",
     ),
     ("conclave_seal_working", "1 if this automatic seal opened the root key when this node tried it last."),
-    ("conclave_cold_start_ready", "1 if some automatic seal works at this node. NaN if the cluster has none."),
+    (
+        "conclave_cold_start_ready",
+        "1 if some automatic seal works at this node. NaN if the cluster has none.",
+    ),
     ("conclave_held", "1 while due work waits for 'conclave operator activate'."),
     (
         super::HELD_WORK,

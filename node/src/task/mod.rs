@@ -22,8 +22,8 @@ mod last_reads;
 mod leader;
 mod mount_defaults;
 mod replica;
-mod service_registration;
 mod seals;
+mod service_registration;
 mod unseal;
 
 use std::sync::Arc;

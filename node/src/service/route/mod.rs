@@ -545,8 +545,15 @@ mod tests {
     fn only_polls_of_a_nodes_state_leave_no_record() {
         let unrecorded: Vec<_> =
             routes().filter(|route| !route.recorded).map(|route| (route.action, route.open)).collect();
-        let polled =
-            [Action::Health, Action::Leader, Action::SealStatus, Action::InitStatus, Action::ClusterAddress, Action::Challenge, Action::Handshake];
+        let polled = [
+            Action::Health,
+            Action::Leader,
+            Action::SealStatus,
+            Action::InitStatus,
+            Action::ClusterAddress,
+            Action::Challenge,
+            Action::Handshake,
+        ];
         assert_eq!(unrecorded, polled.map(|action| (action, true)));
     }
 
