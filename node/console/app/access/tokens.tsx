@@ -43,15 +43,18 @@ function create(): void {
   });
 }
 
+export function confirmRevocation(accessor: string, holder: string): void {
+  confirmThen(
+    "Revoke this token",
+    `The token of ${holder} ends, with its child tokens and leases.`,
+    "Revoke",
+    () => write("auth/token/revoke-accessor", { accessor }),
+    "Revoked the token",
+  );
+}
+
 function Actions({ token: { accessor, holder } }: { token: Token }) {
-  const revoke = () =>
-    confirmThen(
-      "Revoke this token",
-      `The token of ${holder} ends, with its child tokens and leases.`,
-      "Revoke",
-      () => write("auth/token/revoke-accessor", { accessor }),
-      "Revoked the token",
-    );
+  const revoke = () => confirmRevocation(accessor, holder);
   return (
     <Menu
       label={`Actions for the token ${accessor}`}

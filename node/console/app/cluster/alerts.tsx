@@ -1,12 +1,13 @@
 //! The recent alerts about unusual requests.
 
+import { confirmRevocation } from "../access/tokens.tsx";
 import { read, write } from "../lib/api.ts";
 import { counted } from "../lib/format.ts";
 import { POLLED, useLoad } from "../lib/load.ts";
 import { go, link } from "../lib/router.ts";
 import { me } from "../lib/session.ts";
 import { Await, Badge, Card, Empty, Menu, Time } from "../ui/basics.tsx";
-import { confirmThen, prompt } from "../ui/dialog.tsx";
+import { prompt } from "../ui/dialog.tsx";
 import { ACTIONS, Table } from "../ui/table.tsx";
 
 type Alert = {
@@ -32,14 +33,6 @@ function Actions({ alert: { id, rule, accessor, entity_id: entity, display_name:
           () => "Silenced",
         ),
     });
-  const revoke = () =>
-    confirmThen(
-      "Revoke this token",
-      `The token of ${name} ends, with its child tokens and leases.`,
-      "Revoke",
-      () => write("auth/token/revoke-accessor", { accessor }),
-      "Revoked the token",
-    );
   const { may } = me();
   return (
     <Menu
@@ -47,7 +40,12 @@ function Actions({ alert: { id, rule, accessor, entity_id: entity, display_name:
       items={[
         !!entity && may("sys/audit-query", "sudo") && { name: "Show their requests", run: () => go(link("cluster/audit", { by: entity })) },
         !!(entity || accessor) && may("sys/alerts/silences/*", "sudo") && { name: "Silence…", run: silence },
-        !!accessor && may("auth/token/revoke-accessor", "update") && { name: "Revoke the token…", isDanger: true, run: revoke },
+        !!accessor &&
+          may("auth/token/revoke-accessor", "update") && {
+            name: "Revoke the token…",
+            isDanger: true,
+            run: () => confirmRevocation(accessor, name),
+          },
       ]}
     />
   );
