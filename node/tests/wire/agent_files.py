@@ -155,7 +155,8 @@ def a_command_reads_the_terminal() -> None:
     put("typing", V="1")
     run = Run()
     keyboard, terminal = pty.openpty()
-    line = 'sh -c \'echo $$ > inner$V; printf $V > asks; read word; printf $V$word >> typed; sleep 100\'; true'
+    # It waits by `read`: dash misses a Ctrl-C that comes while it starts a program such as `sleep`.
+    line = 'sh -c \'echo $$ > inner$V; printf $V > asks; read word; printf $V$word >> typed; read rest\'; true'
     # A session's leader gets the first terminal that it opens.
     words = ["sh", "-c", f'exec "$@" <> {os.ttyname(terminal)}', "sh", CONCLAVE, "run", "-path=secret/typing", "-watch", "--", "sh", "-c", line]
     run.start(words, {**CONNECTION, "VAULT_TOKEN": TOKEN})
