@@ -8,7 +8,7 @@ use crate::{assert_clean, files, read};
 
 const PAGE: &str = "node/docs/reference/advisories.md";
 /// Advisories that the page answers, by their numbers.
-const ROWS: std::ops::RangeInclusive<u32> = 1..=90;
+const ROWS: std::ops::RangeInclusive<u32> = 1..=91;
 /// Beginnings of a row's text that may stand in place of a test.
 const REASONS: [&str; 2] = ["Not here:", "Open:"];
 

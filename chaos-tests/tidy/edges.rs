@@ -12,8 +12,8 @@ use crate::{assert_clean, read, root};
 const BASE: &str = "conclave-proto conclave-faults";
 /// The lower floors of the rules.
 const FLOORS: &str = "conclave-kernel conclave-keys conclave-access";
-const LEAVES: &str =
-    "conclave-logins conclave-kv conclave-transit conclave-totp conclave-database conclave-rabbitmq";
+const LEAVES: &str = "conclave-logins conclave-kv conclave-transit conclave-totp conclave-database \
+                      conclave-rabbitmq conclave-aws conclave-kubernetes conclave-pki conclave-ssh";
 /// What an engine may depend on: no other engine.
 const ENGINE: &[&str] = &[BASE, FLOORS, "conclave-credentials"];
 
@@ -37,6 +37,10 @@ const EDGES: &[(&str, &[&str], &[&str])] = &[
     ("conclave-totp", ENGINE, &["conclave-core"]),
     ("conclave-database", ENGINE, &["conclave-core", "conclave-kv"]),
     ("conclave-rabbitmq", ENGINE, &["conclave-core"]),
+    ("conclave-aws", ENGINE, &["conclave-core"]),
+    ("conclave-kubernetes", ENGINE, &["conclave-core"]),
+    ("conclave-pki", ENGINE, &["conclave-core"]),
+    ("conclave-ssh", ENGINE, &["conclave-core"]),
     ("conclave-cloud", &["conclave-proto"], &[]),
     ("conclave-kms", &["conclave-cloud", "conclave-proto"], &[]),
     ("conclave-toolkit", &["conclave-client", "conclave-cloud", "conclave-proto"], &[]),
@@ -48,7 +52,7 @@ const EDGES: &[(&str, &[&str], &[&str])] = &[
     ),
     ("conclave-console", &[], &[]),
     ("conclave-runtime", &["conclave-faults"], &[]),
-    ("conclave-drivers", &["conclave-kernel", "conclave-faults", "conclave-runtime"], &[]),
+    ("conclave-drivers", &[BASE, "conclave-kernel", "conclave-cloud", "conclave-runtime"], &[]),
     // The one binary dispatches to the programs, so node names the CLI; only its tests speak as a client.
     (
         "conclave-node",
@@ -91,7 +95,14 @@ const EDGES: &[(&str, &[&str], &[&str])] = &[
     ("conclave-mutants", &["conclave-faults"], &[]),
     (
         "conclave-fuzz",
-        &["conclave-proto", "conclave-storage", FLOORS, LEAVES, "conclave-core", "conclave-node"],
+        &[
+            "conclave-proto",
+            "conclave-storage",
+            FLOORS,
+            LEAVES,
+            "conclave-core conclave-drivers",
+            "conclave-node",
+        ],
         &[],
     ),
 ];

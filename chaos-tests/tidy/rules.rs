@@ -88,7 +88,8 @@ pub fn unfinished(text: &str) -> Vec<String> {
 
 /// Whether `folder` stands in `line` other than in the middle of a longer path, such as one of the API.
 fn begins_a_path(line: &str, folder: &str) -> bool {
-    line.match_indices(folder).any(|(at, _)| !line[..at].ends_with(|sign: char| sign.is_ascii_alphanumeric()))
+    line.match_indices(folder)
+        .any(|(at, _)| !line[..at].ends_with(|sign: char| sign.is_ascii_alphanumeric() || sign == '}'))
 }
 
 /// Names of folders that exist on one machine only.

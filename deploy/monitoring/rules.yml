@@ -191,6 +191,14 @@ groups:
           summary: "{{ $labels.job }}: passwords of static roles that the database refuses: {{ $value }}"
           description: "Callers get a password that does not work: somebody else has changed it. `conclave lease failing` names the roles."
 
+      - alert: ConclaveIssuerEnds
+        expr: min by (job, path) (conclave_pki_failure_timestamp_seconds)
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }}: {{ $labels.path }} issues no certificates from {{ $value | humanizeTimestamp }}"
+          description: "Its issuer ends, and nothing renews it in time. `conclave doctor` says why, and has the command for a new one."
+
       - alert: ConclaveLate
         expr: max by (job) (conclave_due_late_seconds) > 300
         for: 5m

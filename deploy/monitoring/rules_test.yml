@@ -66,6 +66,7 @@ tests:
       - {eval_time: 1h, alertname: ConclaveRotationsFail}
       - {eval_time: 1h, alertname: ConclaveLate}
       - {eval_time: 1h, alertname: ConclavePasswordsFail}
+      - {eval_time: 1h, alertname: ConclaveIssuerEnds}
       - {eval_time: 1h, alertname: ConclaveHeld}
       - {eval_time: 90m, alertname: ConclaveNoAuditDevice}
       - {eval_time: 90m, alertname: ConclaveNoBackupSchedule}
@@ -293,6 +294,19 @@ tests:
             exp_annotations:
               summary: "conclave: unusual requests (refusals)"
               description: "Conclave has raised an alert about a client. `conclave audit alerts` names it."
+
+  - name: an issuer that nothing renews
+    interval: 30s
+    input_series:
+      - {series: 'conclave_pki_failure_timestamp_seconds{job="conclave", instance="n1", path="pki/roles/web"}', values: 864000x60}
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: ConclaveIssuerEnds
+        exp_alerts:
+          - exp_labels: {severity: warning, job: conclave, path: pki/roles/web}
+            exp_annotations:
+              summary: "conclave: pki/roles/web issues no certificates from 1970-01-11 00:00:00 +0000 UTC"
+              description: "Its issuer ends, and nothing renews it in time. `conclave doctor` says why, and has the command for a new one."
 
   - name: databases that refuse, and a leader that cannot keep up
     interval: 30s

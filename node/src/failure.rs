@@ -120,7 +120,7 @@ impl Failure {
             Self::Rule(Error::TooLarge(_)) | Self::TooLarge(_) => 413,
             Self::UnsupportedMediaType(_) => 415,
             Self::RateLimited { .. } | Self::Rule(Error::LeaseQuota { .. }) => 429,
-            Self::Rule(Error::Corrupt(_) | Error::View(_)) | Self::Internal(_) => 500,
+            Self::Rule(Error::Corrupt(_) | Error::View(_) | Error::Unresolved(_)) | Self::Internal(_) => 500,
             Self::Rule(Error::Upstream(_)) => 502,
             Self::NotInitialized
             | Self::Starting

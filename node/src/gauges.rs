@@ -2,6 +2,7 @@
 
 mod backup;
 pub mod failing;
+pub mod issuers;
 
 use std::time::UNIX_EPOCH;
 

@@ -96,7 +96,8 @@ impl Node {
         let (storage, loss) = open_storage(&config.data_dir, &options)?;
         let cluster_port = bind_cluster_port(&config)?;
         let bootstrap = Bootstrap { storage: Some(storage), cluster_port: Some(cluster_port) };
-        Self::open_with(config, bootstrap, loss, Some(prometheus), None, Arc::new(PooledExecutor::default()))
+        let executor = Arc::new(PooledExecutor::new(config.service_account_dir.clone()));
+        Self::open_with(config, bootstrap, loss, Some(prometheus), None, executor)
     }
 
     /// As [`Node::open`], for a simulation: no port is opened, and a node that lost its data does not rejoin.

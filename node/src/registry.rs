@@ -10,6 +10,10 @@ pub const ENGINES: Engines = Engines(&[
     &conclave_totp::Totp,
     &conclave_database::Database,
     &conclave_rabbitmq::RabbitMq,
+    &conclave_pki::Pki,
+    &conclave_ssh::Ssh,
+    &conclave_aws::Aws,
+    &conclave_kubernetes::Kubernetes,
     #[cfg(test)]
     &crate::tests::toy_engine::Toy,
 ]);

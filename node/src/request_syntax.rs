@@ -2,6 +2,8 @@
 //!
 //! The HTTP listener parses a client's request with these functions, and the leader parses a forwarded one again with the same.
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
 use conclave_access::wrapping::WRAP_S_MAX;
 use conclave_kernel::{Operation, Query};
 use conclave_proto::path::{PathError, SecretPath, decode_percent};
@@ -47,11 +49,26 @@ pub fn canonical_path(raw: &str) -> Result<String, Failure> {
     let Some(below) = raw.strip_prefix("/v1/") else {
         return Err(Failure::NoRoute { path: raw.trim_start_matches('/').to_owned() });
     };
-    let path = decode_percent(below).map_err(bad_path)?;
+    let path = with_whole_ocsp_request(decode_percent(below).map_err(bad_path)?);
     match SecretPath::parse_prefix(&path).map_err(bad_path)? {
         Some(_) => Ok(path),
         None => Err(Failure::NoRoute { path: String::new() }),
     }
+}
+
+/// An OCSP request by GET is base64 in the path. A few in a hundred have two slashes in a row or one at the end, which no
+/// path may have. These are changed to the alphabet for URLs, which the PKI engine reads too.
+fn with_whole_ocsp_request(path: String) -> String {
+    let Some((mount, request)) = path.split_once("/ocsp/") else { return path };
+    let is_request = |der: Vec<u8>| match der[..] {
+        [0x30, length, 0x30, ..] => usize::from(length) + 2 == der.len(),
+        [0x30, 0x81, length, 0x30, ..] => usize::from(length) + 3 == der.len(),
+        _ => false,
+    };
+    if (request.contains("//") || request.ends_with('/')) && BASE64.decode(request).is_ok_and(is_request) {
+        return format!("{mount}/ocsp/{}", request.replace('/', "_"));
+    }
+    path
 }
 
 fn bad_path(error: PathError) -> Failure {
@@ -123,12 +140,19 @@ pub fn wrap_ttl_s(text: &str) -> Result<Option<u64>, Failure> {
 
 /// The inverse of [`canonical_path`] and [`parse_query`].
 pub fn uri(path: &str, query: &Query) -> String {
-    let encode =
-        |text| percent_encoding::utf8_percent_encode(text, percent_encoding::NON_ALPHANUMERIC).to_string();
-    let path: Vec<String> = path.split('/').map(encode).collect();
-    let query: Vec<String> =
-        query.0.iter().map(|(name, value)| format!("{}={}", encode(name), encode(value))).collect();
-    format!("/v1/{}?{}", path.join("/"), query.join("&"))
+    let encode = |text| percent_encoding::utf8_percent_encode(text, percent_encoding::NON_ALPHANUMERIC);
+    let mut uri = String::with_capacity(128);
+    uri.push_str("/v1");
+    for segment in path.split('/') {
+        uri.push('/');
+        uri.extend(encode(segment));
+    }
+    uri.push('?');
+    for (number, (name, value)) in query.0.iter().enumerate() {
+        uri.extend((number > 0).then_some('&'));
+        uri.extend(encode(name).chain(["="]).chain(encode(value)));
+    }
+    uri
 }
 
 #[cfg(test)]
@@ -136,6 +160,13 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+
+    #[test]
+    fn only_an_ocsp_request_may_have_two_slashes_in_a_row() {
+        assert_eq!(canonical_path("/v1/pki/ocsp/MAQw////").unwrap(), "pki/ocsp/MAQw____");
+        assert!(canonical_path("/v1/pki/ocsp/AAAA////").is_err());
+        assert_eq!(canonical_path("/v1/kv/ocsp/abc/").unwrap(), "kv/ocsp/abc/");
+    }
 
     #[test]
     fn an_operation_survives_the_way_to_another_node() {

@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use arc_swap::{ArcSwapOption, Guard};
 use conclave_access::token::TokenCaches;
+use conclave_core::cloud_api::signature::SigningKeys;
 use conclave_core::seal::{self, Progress, SealConfig, StaticKey, UnsealProgress};
 use conclave_faults::failpoint::{Point, hit};
 use conclave_faults::{Bug, planted};
@@ -47,7 +48,9 @@ pub struct Caches {
     pub tokens: PerCpu<TokenCaches>,
     pub mounts: ArcSwapOption<MountTable>,
     pub audit_salts: PerCpu<ArcSwapOption<Salts>>,
+    pub signing_keys: PerCpu<SigningKeys>,
     pub folders: Folders,
+    pub listings: conclave_kv::cloud::Indexes,
     pub values: PerCpu<Values>,
 }
 
@@ -58,7 +61,9 @@ impl Default for Caches {
             tokens: PerCpu::new(|| tokens.sharing_rights()),
             mounts: ArcSwapOption::default(),
             audit_salts: PerCpu::default(),
+            signing_keys: PerCpu::default(),
             folders: Folders::default(),
+            listings: Default::default(),
             values: PerCpu::default(),
         }
     }

@@ -16,6 +16,11 @@ fn bao_and_hvac_keep_secrets_and_manage_mounts_at_every_node() {
 }
 
 #[test]
+fn the_sdks_of_google_and_azure_keep_secrets_at_a_follower_and_share_them_with_all_apis() {
+    run(&["gcp_secrets.py", "azure_secrets.py", "four_apis.py"]);
+}
+
+#[test]
 fn bao_makes_root_tokens_replaces_keys_and_unwraps() {
     run(&["bao_roots.py"]);
 }
@@ -46,6 +51,17 @@ fn everything_readable_in_a_running_openbao_is_imported() {
     run(&["moving_in.py"]);
 }
 
+/// From moto, and from the APIs of Google and Azure of a second cluster.
+#[test]
+fn the_secrets_of_aws_google_and_azure_are_imported_with_their_versions() {
+    run(&["importing_clouds.py"]);
+}
+
+#[test]
+fn boto3_rotates_secrets_by_functions_webhooks_and_databases_and_replicates_them() {
+    run(&["aws_rotation.py", "aws_replication.py"]);
+}
+
 #[test]
 fn the_server_starts_as_vault_does_from_its_files_and_in_development_mode() {
     run_alone("in_vaults_place.py");
@@ -73,7 +89,7 @@ fn terraform_keeps_engines_policies_logins_and_identities() {
 
 #[test]
 fn bao_and_hvac_log_in_by_passwords_signed_tokens_certificates_and_second_factors_at_every_node() {
-    run(&["logins.py", "vouched_logins.py", "proofs.py"]);
+    run(&["logins.py", "vouched_logins.py", "platform_logins.py", "proofs.py"]);
 }
 
 #[test]
@@ -107,6 +123,26 @@ fn backups_go_to_a_bucket_that_checks_signatures_and_come_back() {
 #[test]
 fn bao_hvac_and_conclave_log_in_by_aws_iam_at_every_node() {
     run(&["aws_logins.py"]);
+}
+
+#[test]
+fn the_clients_of_aws_see_at_a_follower_what_they_see_at_moto_but_for_the_listed_differences() {
+    run(&["aws_rounds.py"]);
+}
+
+#[test]
+fn boto3_and_vaults_api_share_the_values_versions_labels_and_deletions_of_secrets() {
+    run(&["aws_secrets.py"]);
+}
+
+#[test]
+fn policies_in_iams_language_allow_and_deny_at_every_api_and_route() {
+    run(&["iam_policies.py"]);
+}
+
+#[test]
+fn only_right_signatures_of_valid_access_keys_and_sessions_are_served() {
+    run(&["aws_callers.py"]);
 }
 
 #[test]
@@ -158,6 +194,36 @@ fn audit_logs_are_those_of_openbao_but_for_the_listed_differences() {
 #[test]
 fn transit_totp_databases_and_rabbitmq_are_those_of_openbao_but_for_the_listed_differences() {
     run(&["same_transit.py", "same_totp.py", "same_database.py", "same_rabbitmq.py"]);
+}
+
+#[test]
+fn pki_and_ssh_are_those_of_openbao_but_for_the_listed_differences() {
+    run(&["same_pki.py", "same_ssh.py"]);
+}
+
+#[test]
+fn openssl_pkilint_and_sshd_accept_certificates_until_they_are_revoked() {
+    run(&["pki.py", "ssh.py"]);
+}
+
+#[test]
+fn consul_and_cert_manager_get_certificates_and_authorities_are_set_up_and_imported() {
+    run(&["pki_clients.py"]);
+}
+
+#[test]
+fn services_talk_mutual_tls_through_ten_renewals_and_agents_replace_what_is_revoked() {
+    run(&["pki_agent.py"]);
+}
+
+#[test]
+fn certbot_gets_renews_and_revokes_through_a_balancer_while_the_leader_is_killed() {
+    run_alone("acme_server.py certbot");
+}
+
+#[test]
+fn acme_proves_names_by_each_challenge_and_refuses_local_addresses_floods_and_bad_input() {
+    run_alone("acme_server.py");
 }
 
 #[test]
@@ -222,6 +288,12 @@ fn secrets_are_rotated_through_webhooks_without_a_failed_request() {
 #[test]
 fn users_of_a_real_broker_live_as_long_as_their_leases() {
     run(&["rabbitmq.py"]);
+}
+
+/// Against moto, which creates AWS keys and checks signatures.
+#[test]
+fn users_and_sessions_of_aws_live_as_long_as_their_leases() {
+    run(&["aws_engine.py"]);
 }
 
 #[test]
@@ -328,6 +400,23 @@ mod extended {
     #[test]
     fn the_image_starts_as_that_of_vault_and_runs_the_compose_example() {
         super::run_alone("in_pods.py image compose");
+    }
+
+    #[test]
+    fn lego_and_caddy_get_and_renew_certificates_through_a_balancer_while_the_leader_is_killed() {
+        super::run_alone("acme_clients.py");
+    }
+
+    /// It kills the leader.
+    #[test]
+    fn the_aws_engine_is_that_of_vault_and_leaves_nothing_behind_when_its_leader_dies() {
+        run(&["same_aws_engine.py", "aws_engine.py losses"]);
+    }
+
+    /// It kills the leader.
+    #[test]
+    fn service_accounts_of_a_real_kubernetes_live_as_long_as_their_leases() {
+        run(&["kubernetes_engine.py"]);
     }
 
     #[test]

@@ -46,6 +46,9 @@ pub struct Arguments {
     /// Number of secrets in the large cluster.
     #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u64).range(1_000..=100_000_000))]
     pub secrets: u64,
+    /// Number of stored certificates in the cluster that has many. A tenth of them are revoked.
+    #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u64).range(1_000..=10_000_000))]
+    pub certificates: u64,
     /// Number of token leases in the cluster that has many.
     #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u64).range(1_000..=100_000_000))]
     pub leases: u64,
@@ -61,7 +64,7 @@ pub struct Arguments {
 
 #[derive(Args, Clone, Copy)]
 pub struct QuestionSizes {
-    /// Number of secrets in the part `questions`.
+    /// Number of secrets in the part `questions`, and in the list of the part `clouds`.
     #[arg(id = "question-secrets", long = "question-secrets", default_value_t = 100_000, value_parser = clap::value_parser!(u64).range(1..=10_000_000))]
     pub secrets: u64,
     /// Number of its policies, each with a role.
@@ -81,6 +84,10 @@ pub enum Part {
     Summary,
     /// Each type of transit key with each operation, and identity tokens; with TLS and an audit log, on shared cores.
     Keys,
+    /// Reads through the clouds' APIs beside the KV read, and ListSecrets beside LIST; with TLS and an audit log, on shared cores.
+    Clouds,
+    /// Certificates and OCSP answers a second at the leader and a follower; with TLS and an audit log, on shared cores.
+    Certificates,
     /// Reads and writes a second, and the ceilings; without an audit log.
     Throughput,
     /// Reads, writes, lookups and logins a second, with an audit log.
@@ -99,6 +106,8 @@ pub enum Part {
     Failover,
     /// A cluster with very many secrets: memory, restart, takeover.
     Million,
+    /// A cluster with very many certificates, and with none: restart, takeover, one more revocation.
+    ManyCertificates,
     /// Operations that become slower with ten times as much data: lists, pages, policies.
     Growth,
     /// Search, who may read a secret, a service's tokens and an audit query, and how long they hold up other requests.

@@ -82,6 +82,11 @@ impl Cluster {
         Ok([conclave, Self::start_openbao(&arguments.bao(), Audit::File, Tls::On).await?])
     }
 
+    /// Conclave alone, in the same way.
+    pub async fn as_deployed(program: &Path) -> anyhow::Result<Self> {
+        Self::start_conclave(program, Audit::File, Tls::On).await
+    }
+
     /// Without TLS.
     pub async fn conclave(program: &Path, audit: Audit) -> anyhow::Result<Self> {
         Self::start_conclave(program, audit, Tls::Off).await

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use bytes::Bytes;
+use conclave_proto::aws_signature::Header;
 use http::{HeaderMap, Method, Request, StatusCode};
 use http_body_util::{BodyExt as _, Full};
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
@@ -74,6 +75,18 @@ impl Api {
             .header("x-vault-token", &self.token)
             .header("x-vault-request", "true")
             .body(Full::new(body))?;
+        self.send(timeout, request).await
+    }
+
+    /// As AWS's clients ask.
+    pub async fn post_to_root(&self, headers: &[Header], body: String) -> anyhow::Result<Answer> {
+        let request = Request::post(format!("{}/", self.address));
+        let request =
+            headers.iter().fold(request, |request, (name, value)| request.header(name, value.as_str()));
+        self.send(TIMEOUT, request.body(Full::from(body))?).await
+    }
+
+    async fn send(&self, timeout: Duration, request: Request<Full<Bytes>>) -> anyhow::Result<Answer> {
         let exchange = async {
             let (head, body) = self.client.request(request).await?.into_parts();
             let body = body.collect().await?.to_bytes();

@@ -164,9 +164,19 @@ fn lua(body: Option<&Value>) -> String {
 }
 
 /// `request`: Lua for the request number `n`. All are made once, so that the load spends its time on sending them.
-fn write_script(folder: &Path, distinct: u32, request: &str) -> anyhow::Result<PathBuf> {
+pub fn write_script(folder: &Path, distinct: u32, request: &str) -> anyhow::Result<PathBuf> {
+    write_script_after(folder, "", distinct, request)
+}
+
+/// `before`: Lua that defines what `request` uses.
+pub fn write_script_after(
+    folder: &Path,
+    before: &str,
+    distinct: u32,
+    request: &str,
+) -> anyhow::Result<PathBuf> {
     let script = format!(
-        "local requests, next_request = {{}}, 0\n\
+        "{before}local requests, next_request = {{}}, 0\n\
          function init()\n  wrk.headers[\"Content-Type\"] = \"application/json\"\n  \
            for n = 0, {distinct} - 1 do\n    requests[n] = {request}\n  end\nend\n\
          function request()\n  next_request = (next_request + 1) % {distinct}\n  return requests[next_request]\nend\n"

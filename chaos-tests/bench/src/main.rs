@@ -9,8 +9,12 @@
 
 mod agent;
 mod arguments;
+mod aws;
 mod bare_crypto;
+mod bearer_reads;
 mod ceiling;
+mod certificates;
+mod cloud_reads;
 mod cluster;
 mod cores;
 mod database;
@@ -87,6 +91,12 @@ fn run(arguments: &Arguments) -> anyhow::Result<Report> {
     if arguments.measures(Part::Keys) {
         unless_stopped(keys::measure(arguments, &mut report))?;
     }
+    if arguments.measures(Part::Clouds) {
+        unless_stopped(cloud_reads::measure(arguments, &mut report))?;
+    }
+    if arguments.measures(Part::Certificates) {
+        unless_stopped(certificates::measure(arguments, &mut report))?;
+    }
     if arguments.measures(Part::Throughput) {
         cores.as_server(|| unless_stopped(throughput::measure(arguments, cores, &mut report)))?;
     }
@@ -123,6 +133,9 @@ async fn run_on_all_cores(arguments: &Arguments, report: &mut Report) -> anyhow:
     }
     if arguments.measures(Part::Million) {
         million::measure(arguments, report).await?;
+    }
+    if arguments.measures(Part::ManyCertificates) {
+        certificates::measure_many(arguments, report).await?;
     }
     if arguments.measures(Part::Growth) {
         growth::measure(arguments, report).await?;

@@ -63,6 +63,8 @@ pub struct Compared {
     pub external_users: u64,
     /// Folders that were read back after a move, a restore from the trash, and a restore from a backup.
     pub transfers: [u64; 3],
+    /// Answers of OCSP that said "revoked".
+    pub revocations: u64,
 }
 
 impl Compared {
@@ -72,12 +74,20 @@ impl Compared {
         self.trail_lines += other.trail_lines;
         self.trail_anchors += other.trail_anchors;
         self.external_users += other.external_users;
+        self.revocations += other.revocations;
         self.transfers.iter_mut().zip(other.transfers).for_each(|(own, other)| *own += other);
     }
 
     fn write_markdown(&self, text: &mut String) -> std::fmt::Result {
-        let Self { state_hashes, bytes_searched, trail_lines, trail_anchors, external_users, transfers } =
-            self;
+        let Self {
+            state_hashes,
+            bytes_searched,
+            trail_lines,
+            trail_anchors,
+            external_users,
+            transfers,
+            revocations,
+        } = self;
         let [moves, undeletions, restores] = transfers;
         writeln!(
             text,
@@ -85,7 +95,7 @@ impl Compared {
              searched for secrets, {external_users} database users with their leases, and {trail_lines} lines of \
              audit logs verified, against {trail_anchors} heads that the clusters had recorded. All versions of a \
              folder were read back after {moves} moves, {undeletions} restores from the trash and {restores} from a \
-             backup.\n"
+             backup. OCSP confirmed a revocation {revocations} times.\n"
         )
     }
 }

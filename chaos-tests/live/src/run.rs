@@ -12,7 +12,8 @@ use tokio::task::JoinSet;
 use crate::agents::Agents;
 use crate::calm::Calm;
 use crate::client::{
-    Agent, Application, Client, Consumer, Holder, KeyOwner, Mover, Shared, Watcher, Witness as _,
+    Agent, Application, AwsKey, Client, Consumer, Holder, KeyOwner, Mover, Shared, Subscriber, Watcher,
+    Witness as _,
 };
 use crate::cluster::{Cluster, Way};
 use crate::crash::{self, Hits};
@@ -135,6 +136,7 @@ pub async fn run(
     violations.extend(found);
     let (bytes, found) = canary.search(folder)?;
     compared.bytes_searched = bytes;
+    compared.revocations = shared.revocations_seen.load(Ordering::Relaxed);
     compared.transfers = shared.transfers.each_ref().map(|count| count.load(Ordering::Relaxed));
     violations.extend(found);
     let crashed_us: Vec<u64> =
@@ -155,14 +157,18 @@ async fn start_clients(
     shared: &Arc<Shared>,
 ) -> anyhow::Result<JoinSet<anyhow::Result<()>>> {
     let agent = Arc::new(Agent::start(cluster.program(), shared, cluster.folder()).await?);
+    let aws_key = Arc::new(AwsKey::create(&cluster.api(0)).await?);
     let mut clients = JoinSet::new();
     for home in 0..cluster.nodes() {
         for place in 0..settings.clients_per_node {
             let id = u32::try_from(place * cluster.nodes() + home)?;
-            clients.spawn(Client::new(id, home, shared.clone(), settings.seed)?.run());
+            // The second client of each node.
+            let aws_key = (place == 1).then(|| aws_key.clone());
+            clients.spawn(Client::new(id, home, shared.clone(), settings.seed)?.with_aws_key(aws_key).run());
         }
         clients.spawn(Holder::new(u32::try_from(home)?, shared.clone(), settings.seed)?.run());
         clients.spawn(KeyOwner::new(u32::try_from(home)?, shared.clone(), settings.seed)?.run());
+        clients.spawn(Subscriber::new(u32::try_from(home)?, shared.clone(), settings.seed)?.run());
         clients.spawn(Mover::new(u32::try_from(home)?, shared.clone(), settings.seed)?.run());
         let (id, agent) = (u32::try_from(home)?, agent.clone());
         clients.spawn(Application::new(id, shared.clone(), agent, settings.seed)?.run());

@@ -30,6 +30,7 @@ const CORE: &str = "conclave_core";
 const LOGINS: &str = "conclave_logins";
 const TRANSIT: &str = "conclave_transit";
 const DATABASE: &str = "conclave_database";
+const PKI: &str = "conclave_pki";
 const NODE: &str = "conclave_node";
 
 const fn test(program: &'static str, name: &'static str) -> Way {
@@ -68,6 +69,14 @@ pub fn ways(bug: Bug) -> Vec<Way> {
         | Bug::InstallKeepsSummary
         | Bug::InstallKeepsState => snapshots(bug),
         Bug::ContextDropped | Bug::NonceReused | Bug::PathInLog | Bug::MetadataUnguarded => core(bug),
+        Bug::CrlUnguarded => vec![test(PKI, "tests::invariants::a_crl_number_has_one_content")],
+        Bug::RevocationsNotCarried => {
+            vec![test(PKI, "tests::invariants::a_restore_neither_undoes_a_revocation_nor_lowers_the_number")]
+        }
+        Bug::RequestedNamesUnchecked => {
+            vec![test(PKI, "tests::invariants::names_are_checked_wherever_they_came_from")]
+        }
+        Bug::IssuingShared => vec![test(PKI, "tests::invariants::issuing_writes_no_shared_record")],
         Bug::EndedTokenRemembered
         | Bug::PolicyRemembered
         | Bug::RenewalAdded

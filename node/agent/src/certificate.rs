@@ -18,6 +18,8 @@ pub struct Certificate {
     key: String,
     authorities: Vec<String>,
     common_name: String,
+    /// In hex, with colons.
+    pub serial: String,
     /// Unix seconds.
     not_before: i64,
     not_after: i64,
@@ -62,6 +64,8 @@ impl Certificate {
             }
             let name = certificate.subject().iter_common_name().find_map(|name| name.as_str().ok());
             found.common_name = name.unwrap_or_default().to_owned();
+            let digits = certificate.raw_serial().iter().skip_while(|byte| **byte == 0);
+            found.serial = digits.map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().join(":");
             found.not_before = certificate.validity().not_before.timestamp();
             found.not_after = certificate.validity().not_after.timestamp();
             found.leaf = block;

@@ -11,7 +11,7 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 
-use crate::cache::{self, Answer, Caller, Cause, Fault, REFRESH_MIN, Refresh};
+use crate::cache::{self, Answer, Caller, Cause, Fault, REFRESH_MIN, Refresh, Revocable};
 use crate::certificate::Certificate;
 use crate::template::{Query, TemplateData, secret};
 
@@ -68,7 +68,14 @@ impl Fetched {
         let answer = Answer::new(&self.secret_path.path, body, &self.response, at, refresh);
         match query {
             Query::List { .. } => Answer { paths: vec![format!("{}/", self.secret_path.path)], ..answer },
-            Query::Write { .. } => Answer { kind: cache::Kind::Issued, ..answer },
+            Query::Write { .. } => {
+                let data = &self.response["data"];
+                let serial = data["serial_number"].as_str().filter(|_| data["certificate"].is_string());
+                let path = serial.and_then(|serial| cache::status_path(&self.secret_path.path, serial));
+                let replace_at = at + answer.refresh_after;
+                let revocable = path.map(|path| Revocable { path, replace_at, is_in_doubt: false });
+                Answer { kind: cache::Kind::Issued, revocable, ..answer }
+            }
             Query::Read { .. } | Query::Certificate { .. } => answer,
         }
     }
@@ -185,7 +192,7 @@ async fn read(client: &Client, query: &Query, secret_path: &SecretPath) -> Resul
     Ok(response)
 }
 
-/// The certificate in `file` while that is good, else a new one.
+/// The certificate in `file` while that is good and not revoked, else a new one.
 async fn certificate(
     client: &Client,
     query: &Query,
@@ -197,7 +204,13 @@ async fn certificate(
     let good_for = |certificate: &Certificate| certificate.good_for(refresh.threshold, Timestamp::now());
     let stored =
         file.and_then(|file| Certificate::stored(file, fields.get("common_name").map(String::as_str)));
-    let certificate = match stored.filter(|stored| good_for(stored) >= Some(REFRESH_MIN)) {
+    let stored = stored.filter(|stored| good_for(stored) >= Some(REFRESH_MIN));
+    let status_path = |certificate: &Certificate| cache::status_path(&secret_path.path, &certificate.serial);
+    let is_revoked = match stored.as_ref().and_then(status_path) {
+        Some(path) => cache::is_revoked(client, &path).await,
+        None => Some(false),
+    };
+    let certificate = match stored.filter(|_| is_revoked != Some(true)) {
         Some(stored) => stored,
         None => {
             let path = &secret_path.path;
@@ -209,10 +222,14 @@ async fn certificate(
         }
     };
     let (now, left) = (SystemTime::now(), certificate.left(Timestamp::now()));
+    // Certificates are backdated, so a short-lived one may be past the threshold when it is issued.
+    let refresh_after = good_for(&certificate).unwrap_or(left / 2);
+    let (replace_at, is_in_doubt) = (now + refresh_after, is_revoked.is_none());
+    let revocable = status_path(&certificate).map(|path| Revocable { path, replace_at, is_in_doubt });
     Ok(Answer {
         kind: cache::Kind::Certificate,
-        // Certificates are backdated, so a short-lived one may be past the threshold when it is issued.
-        refresh_after: good_for(&certificate).unwrap_or(left / 2),
+        refresh_after,
+        revocable,
         // A certificate that has expired on arrival means a wrong clock. It is still delivered.
         expires_at: (!left.is_zero()).then(|| now + left),
         ..Fetched { secret_path, response: certificate.fields() }.answer(query, now, refresh)

@@ -8,6 +8,7 @@ use clap::{ArgAction, CommandFactory as _, Parser, Subcommand};
 use conclave_agent::{Agent, Run};
 
 use crate::command::access::Access;
+use crate::command::access_key::AccessKey;
 use crate::command::audit::Audit;
 use crate::command::auth::Auth;
 use crate::command::cluster::{Join, JoinToken};
@@ -21,10 +22,12 @@ use crate::command::login::Login;
 use crate::command::logout::Logout;
 use crate::command::monitor::Monitor;
 use crate::command::operator::Operator;
+use crate::command::pki::Pki;
 use crate::command::policy::Policy;
 use crate::command::print::Print;
 use crate::command::protect::{Protect, Unprotect};
 use crate::command::secrets::Secrets;
+use crate::command::ssh::Ssh;
 use crate::command::token::Token;
 use crate::command::trash::Trash;
 use crate::command::watch::Watch;
@@ -67,11 +70,16 @@ pub enum Command {
     Protect(Protect),
     /// Allow the deletion of a protected path again
     Unprotect(Unprotect),
-    /// Import a secret from a file, or everything from a running Vault or OpenBao
+    /// Import a secret from a file, the secrets of a cloud, or everything from a running Vault or OpenBao
     Import(Import),
     /// List, enable and configure secrets engines
     #[command(subcommand)]
     Secrets(Secrets),
+    /// Set up a certificate authority, and list what ends soon
+    #[command(subcommand)]
+    Pki(Pki),
+    /// Log in to a host with a signed key or a one-time password
+    Ssh(Ssh),
     /// List, enable and configure login methods
     #[command(subcommand)]
     Auth(Auth),
@@ -91,6 +99,9 @@ pub enum Command {
     /// Show who may reach a path, and what somebody may reach
     #[command(subcommand)]
     Access(Access),
+    /// Create, list and revoke the keys of clients that speak AWS's or Google's API
+    #[command(subcommand)]
+    AccessKey(AccessKey),
     /// End all access of a person who leaves
     #[command(subcommand)]
     Identity(Identity),
@@ -143,10 +154,33 @@ pub enum Command {
     Version,
 }
 
+static SWITCHES: LazyLock<BTreeSet<String>> = LazyLock::new(|| switches(&Arguments::command()));
+
+/// In the command `ssh`, the place of the first word that is no flag: all from there on is for ssh, such as `ls -la`.
+fn destination_of_ssh(args: &[OsString]) -> Option<usize> {
+    let (mut at, mut is_ssh) = (1, false);
+    loop {
+        match args.get(at)?.to_str()? {
+            "--" => return None,
+            flag if flag.starts_with('-') => {
+                let is_whole =
+                    flag.contains('=') || SWITCHES.contains(&format!("--{}", flag.trim_start_matches('-')));
+                at += usize::from(!is_whole);
+            }
+            _ if is_ssh => return Some(at),
+            "ssh" => is_ssh = true,
+            _ => return None,
+        }
+        at += 1;
+    }
+}
+
 /// Also accepts Vault's own spelling: long flags with one dash (`-mount=secret`), and switches with a
 /// value (`-force=false`).
-pub fn with_two_dashes(args: Vec<OsString>) -> Vec<OsString> {
-    static SWITCHES: LazyLock<BTreeSet<String>> = LazyLock::new(|| switches(&Arguments::command()));
+pub fn with_two_dashes(mut args: Vec<OsString>) -> Vec<OsString> {
+    if let Some(at) = destination_of_ssh(&args) {
+        args.insert(at, "--".into());
+    }
     let mut plain = false;
     args.into_iter()
         .filter_map(|argument| {
@@ -294,6 +328,18 @@ mod tests {
             assert!(parse(line).err().unwrap().use_stderr(), "{line}");
         }
         assert!(!parse("conclave kv --help").err().unwrap().use_stderr());
+    }
+
+    #[test]
+    fn the_words_of_ssh_stay_as_they_are() {
+        for (line, expected) in [
+            ("c ssh -no-exec -role a b@c -tt ls -la", "c ssh --no-exec --role a -- b@c -tt ls -la"),
+            ("c -address=x ssh -role=a -- -vv b@c", "c --address=x ssh --role=a -- -vv b@c"),
+            ("c secrets enable ssh -path=a b", "c secrets enable ssh --path=a b"),
+        ] {
+            let words = with_two_dashes(line.split(' ').map(OsString::from).collect());
+            assert_eq!(words, expected.split(' ').collect::<Vec<_>>());
+        }
     }
 
     #[test]

@@ -4,11 +4,12 @@ use clap::CommandFactory as _;
 use conclave_toolkit::failure::Failure;
 
 use crate::arguments::{Arguments, Command};
-use crate::command::{access, debug, identity, logout, monitor};
+use crate::command::{access, access_key, debug, identity, logout, monitor};
 use crate::command::{
     audit, auth, cluster, doctor, kv, lease, logical, login, operator, policy, print, protect, secrets,
     status, token, trash, watch,
 };
+use crate::command::{pki, ssh};
 use crate::local::Local;
 use crate::output::Report;
 use crate::session::Session;
@@ -26,10 +27,13 @@ pub async fn run(command: Command, session: &Session, local: &Local) -> Result<R
         Command::Protect(args) => protect::protect(args, &session.client()?).await,
         Command::Unprotect(args) => protect::unprotect(args, &session.client()?).await,
         Command::Secrets(secrets) => secrets::run(secrets, &session.client()?).await,
+        Command::Pki(args) => pki::run(args, &session.client()?).await,
+        Command::Ssh(args) => ssh::run(args, &session.client()?).await,
         Command::Auth(auth) => auth::run(auth, &session.client()?).await,
         Command::Login(login) => login::run(login, session).await,
         Command::Logout(args) => logout::run(args, session).await,
         Command::Access(access) => access::run(access, &session.client()?).await,
+        Command::AccessKey(command) => access_key::run(command, &session.client()?).await,
         Command::Identity(identity) => identity::run(identity, &session.client()?).await,
         Command::Token(token) => token::run(token, &session.client()?).await,
         Command::Lease(lease) => lease::run(lease, &session.client()?).await,
@@ -77,7 +81,7 @@ pub fn can_be_wrapped(command: &Command) -> bool {
 
 /// Whether the command shows the fields of one secret.
 pub fn has_fields(command: &Command) -> bool {
-    matches!(command, Command::Kv(kv::Kv::Get(_)))
+    matches!(command, Command::Kv(kv::Kv::Get(_)) | Command::AccessKey(access_key::AccessKey::Create(_)))
 }
 
 /// Under another name it begins as that program's line does, with the version of the API: scripts read the second word.

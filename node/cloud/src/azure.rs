@@ -59,6 +59,7 @@ pub struct Options {
 
 pub struct Chain {
     options: Options,
+    object_id: Option<String>,
     variables: Variables,
     cache: Cache<Secret<String>>,
 }
@@ -69,7 +70,13 @@ impl Chain {
         options.client_id = options.client_id.or_else(|| variables.get("AZURE_CLIENT_ID"));
         options.client_secret =
             options.client_secret.or_else(|| variables.get("AZURE_CLIENT_SECRET").map(Secret::new));
-        Self { options, variables, cache: Cache::default() }
+        Self { options, object_id: None, variables, cache: Cache::default() }
+    }
+
+    /// Names a managed identity by its object ID.
+    #[must_use]
+    pub fn with_object_id(self, object_id: Option<String>) -> Self {
+        Self { object_id, ..self }
     }
 
     pub async fn token(&self) -> Result<Secret<String>, Error> {
@@ -153,6 +160,7 @@ impl Chain {
         let identity = resource_id
             .as_ref()
             .map(|id| (by_resource, id))
+            .or(self.object_id.as_ref().map(|id| ("object_id", id)))
             .or(client_id.as_ref().map(|id| ("client_id", id)));
         url.query_pairs_mut()
             .append_pair("api-version", version)

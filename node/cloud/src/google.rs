@@ -11,12 +11,13 @@ use rustls_pki_types::pem::PemObject as _;
 use serde_json::{Value, json};
 
 use crate::cache::{Cache, Expiring, access_token, now_s, time};
-use crate::http::{Request, plain_url, secure_url};
+use crate::http::{Request, below, plain_url, secure_url};
 use crate::{Error, Variables, read_file};
 
 const SERVER: &str = "Google's token service";
 const SCOPE: &str = "https://www.googleapis.com/auth/cloud-platform";
 const TOKEN_URI: &str = "https://oauth2.googleapis.com/token";
+const IAM_CREDENTIALS: &str = "https://iamcredentials.googleapis.com";
 const FILE_VARIABLE: &str = "GOOGLE_APPLICATION_CREDENTIALS";
 const GCLOUD_FILE: &str = ".config/gcloud/application_default_credentials.json";
 
@@ -43,7 +44,58 @@ impl Chain {
         self.cache.forget().await;
     }
 
-    async fn fetch(&self) -> Result<Token, Error> {
+    /// A token for `audience` that Google signs for this instance.
+    pub async fn instance_identity(
+        &self,
+        account: Option<&str>,
+        audience: &str,
+    ) -> Result<Secret<String>, Error> {
+        let request = self.metadata(account, "identity", &[("audience", audience), ("format", "full")])?;
+        let missing = |error| {
+            Error::missing(format!("this is no instance of Google Cloud with a service account: {error}"))
+        };
+        let answer = request.send().await.map_err(missing)?;
+        let token = answer.plain().filter(|_| answer.is_success());
+        Ok(Secret::new(token.ok_or_else(|| missing(answer.without("identity token", None)))?.to_owned()))
+    }
+
+    /// A token for `audience` that is signed with a key of `account`, or else of the account that the credentials belong to.
+    pub async fn account_identity(
+        &self,
+        account: Option<&str>,
+        audience: &str,
+        lifetime_s: u64,
+    ) -> Result<Secret<String>, Error> {
+        let file = self.file().await?;
+        let own = file.as_ref().and_then(|file| Some((file, file.text("/client_email").ok()?)));
+        let Some(account) = account.or(own.map(|(_, email)| email)) else {
+            return match file {
+                None => self.instance_identity(None, audience).await,
+                Some(_) => Err(Error::invalid(
+                    "Google's credentials are not a service account's: give service_account",
+                )),
+            };
+        };
+        let claims =
+            json!({ "sub": account, "aud": audience, "exp": now_s().saturating_add_unsigned(lifetime_s) });
+        if let Some((file, _)) = own.filter(|(_, email)| *email == account) {
+            return file.sign(&claims).map(Secret::new);
+        }
+        let setting = "CLOUDSDK_API_ENDPOINT_OVERRIDES_IAMCREDENTIALS";
+        let service = secure_url(setting, self.variables.get(setting).as_deref().unwrap_or(IAM_CREDENTIALS))?;
+        let url = below(&service, ["v1", "projects", "-", "serviceAccounts", &format!("{account}:signJwt")]);
+        let request = Request::json("Google's IAM", url, &json!({ "payload": claims.to_string() }));
+        let answer = request.bearer(self.token().await?.expose()).send().await?;
+        let token = answer.text("/signedJwt").filter(|_| answer.is_success()).map(Secret::new);
+        token.ok_or_else(|| {
+            answer.without(
+                "signed token (that needs roles/iam.serviceAccountTokenCreator)",
+                answer.text("/error/status"),
+            )
+        })
+    }
+
+    async fn file(&self) -> Result<Option<File>, Error> {
         let text = if let Some(given) = &self.given {
             match given.expose() {
                 json if json.trim_start().starts_with('{') => given.clone(),
@@ -62,10 +114,14 @@ impl Chain {
         {
             read_file("gcloud's file", path).await?
         } else {
-            return self.of_metadata().await;
+            return Ok(None);
         };
         let file = serde_json::from_str(text.expose());
-        let file = File(file.map_err(|_| Error::invalid("Google's credentials file is not valid JSON"))?);
+        Ok(Some(File(file.map_err(|_| Error::invalid("Google's credentials file is not valid JSON"))?)))
+    }
+
+    async fn fetch(&self) -> Result<Token, Error> {
+        let Some(file) = self.file().await? else { return self.of_metadata().await };
         match file.text("/type")? {
             "service_account" => file.service_account().await,
             "external_account" => file.external_account().await,
@@ -76,15 +132,21 @@ impl Chain {
         }
     }
 
-    async fn of_metadata(&self) -> Result<Token, Error> {
+    /// A request for `what` of one of the instance's service accounts.
+    fn metadata(&self, account: Option<&str>, what: &str, query: &[(&str, &str)]) -> Result<Request, Error> {
         let setting = "GCE_METADATA_HOST";
         let host = self.variables.get(setting).unwrap_or_else(|| "169.254.169.254".to_owned());
-        let url = plain_url(
-            setting,
-            &format!("http://{host}/computeMetadata/v1/instance/service-accounts/default/token"),
-        )?;
-        let request =
-            Request::get("Google's metadata server", url).for_metadata().header("metadata-flavor", "Google");
+        let accounts =
+            plain_url(setting, &format!("http://{host}/computeMetadata/v1/instance/service-accounts"))?;
+        let mut url = below(&accounts, [account.unwrap_or("default"), what]);
+        if !query.is_empty() {
+            url.query_pairs_mut().extend_pairs(query);
+        }
+        Ok(Request::get("Google's metadata server", url).for_metadata().header("metadata-flavor", "Google"))
+    }
+
+    async fn of_metadata(&self) -> Result<Token, Error> {
+        let request = self.metadata(None, "token", &[])?;
         request.send().await.and_then(|answer| access_token(&answer)).map_err(|error| {
             Error::missing(format!(
                 "no Google credentials: set {FILE_VARIABLE}, or give the machine or pod a service account. Also tried: \
@@ -109,26 +171,31 @@ impl File {
 
     /// RFC 7523: an assertion that is signed with the account's key.
     async fn service_account(&self) -> Result<Token, Error> {
+        let (account, now) = (self.text("/client_email")?, now_s());
+        // A clock that is a little ahead would make an assertion from the future.
+        let claims = json!({ "iss": account, "scope": SCOPE, "aud": self.token_uri(), "iat": now - 10, "exp": now + 600 });
+        let assertion = self.sign(&claims)?;
+        let fields =
+            [("grant_type", "urn:ietf:params:oauth:grant-type:jwt-bearer"), ("assertion", &assertion)];
+        exchange("token_uri", self.token_uri(), &fields).await
+    }
+
+    /// A JSON Web Token, signed with the account's key.
+    fn sign(&self, claims: &Value) -> Result<String, Error> {
         let unusable = || Error::invalid("the private_key of Google's credentials file is no RSA key in PEM");
         let key = match PrivateKeyDer::from_pem_slice(self.text("/private_key")?.as_bytes()) {
             Ok(PrivateKeyDer::Pkcs8(der)) => RsaKeyPair::from_pkcs8(der.secret_pkcs8_der()).ok(),
             Ok(PrivateKeyDer::Pkcs1(der)) => RsaKeyPair::from_der(der.secret_pkcs1_der()).ok(),
             _ => None,
         };
-        let (key, now) = (key.ok_or_else(unusable)?, now_s());
+        let key = key.ok_or_else(unusable)?;
         let header =
             json!({ "alg": "RS256", "typ": "JWT", "kid": self.text("/private_key_id").unwrap_or_default() });
-        let account = self.text("/client_email")?;
-        // A clock that is a little ahead would make an assertion from the future.
-        let claims = json!({ "iss": account, "scope": SCOPE, "aud": self.token_uri(), "iat": now - 10, "exp": now + 600 });
-        let signed = [header, claims].map(|part| URL_SAFE_NO_PAD.encode(part.to_string())).join(".");
+        let signed = [&header, claims].map(|part| URL_SAFE_NO_PAD.encode(part.to_string())).join(".");
         let mut signature = vec![0; key.public().modulus_len()];
         let random = ring::rand::SystemRandom::new();
         key.sign(&RSA_PKCS1_SHA256, &random, signed.as_bytes(), &mut signature).map_err(|_| unusable())?;
-        let assertion = format!("{signed}.{}", URL_SAFE_NO_PAD.encode(signature));
-        let fields =
-            [("grant_type", "urn:ietf:params:oauth:grant-type:jwt-bearer"), ("assertion", &assertion)];
-        exchange("token_uri", self.token_uri(), &fields).await
+        Ok(format!("{signed}.{}", URL_SAFE_NO_PAD.encode(signature)))
     }
 
     async fn authorized_user(&self) -> Result<Token, Error> {
@@ -190,7 +257,7 @@ mod tests {
             ("canary", "neither JSON nor the path"),
             ("{canary", "not valid JSON"),
             (r#"{"type": "canary"}"#, "must be of the type"),
-            (r#"{"type": "service_account", "private_key": "canary"}"#, "no RSA key"),
+            (r#"{"type": "service_account", "client_email": "a", "private_key": "canary"}"#, "no RSA key"),
             (r#"{"type": "external_account", "credential_source": {"executable": "canary"}}"#, "is a file"),
         ] {
             let chain = Chain::new(Some(Secret::new(given.to_owned())), Variables::only(&[]));

@@ -111,12 +111,14 @@ pub struct Request {
     tls: Tls,
     is_for_metadata: bool,
     limit: Duration,
+    answer_bytes_max: usize,
 }
 
 impl Request {
     pub fn get(server: &'static str, url: Url) -> Self {
         let (headers, body, tls) = Default::default();
-        Self { server, method: Method::GET, url, headers, body, tls, is_for_metadata: false, limit: LIMIT }
+        let (method, limit, answer_bytes_max) = (Method::GET, LIMIT, ANSWER_BYTES_MAX);
+        Self { server, method, url, headers, body, tls, is_for_metadata: false, limit, answer_bytes_max }
     }
 
     pub fn post(server: &'static str, url: Url, content_type: &str, body: String) -> Self {
@@ -148,6 +150,12 @@ impl Request {
     #[must_use]
     pub fn tls(self, tls: Tls) -> Self {
         Self { tls, ..self }
+    }
+
+    /// For an answer that may be larger than a token or a key.
+    #[must_use]
+    pub fn answer_bytes_max(self, answer_bytes_max: usize) -> Self {
+        Self { answer_bytes_max, ..self }
     }
 
     /// For a service of this machine's host, which no proxy reaches.
@@ -196,9 +204,10 @@ impl Request {
         let mut response = request.send().await.map_err(silent)?;
         let mut body = Zeroizing::new(Vec::new());
         while let Some(chunk) = response.chunk().await.map_err(silent)? {
-            if body.len() + chunk.len() > ANSWER_BYTES_MAX {
+            if body.len() + chunk.len() > self.answer_bytes_max {
                 return Err(Error::failed(format!(
-                    "{server} answered with more than {ANSWER_BYTES_MAX} bytes"
+                    "{server} answered with more than {} bytes",
+                    self.answer_bytes_max
                 )));
             }
             body.extend_from_slice(&chunk);
@@ -219,9 +228,13 @@ impl Answer {
         (200..300).contains(&self.status)
     }
 
+    pub fn json(&self) -> Option<Value> {
+        serde_json::from_slice(&self.body).ok()
+    }
+
     /// The text, number or boolean at this JSON pointer, unless it is empty.
     pub fn text(&self, pointer: &str) -> Option<String> {
-        match serde_json::from_slice::<Value>(&self.body).ok()?.pointer_mut(pointer)?.take() {
+        match self.json()?.pointer_mut(pointer)?.take() {
             Value::String(text) => Some(text).filter(|text| !text.is_empty()),
             value @ (Value::Number(_) | Value::Bool(_)) => Some(value.to_string()),
             _ => None,

@@ -9,7 +9,7 @@ use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_kernel::due::{self, Item};
 use conclave_kernel::restore::PreRestoreState;
 use conclave_kernel::scan::right_after;
-use conclave_kernel::{Context, Error, MountTable};
+use conclave_kernel::{Context, Error, MountTable, catch_up};
 use conclave_proto::log::Txn;
 
 use crate::lease::expiry;
@@ -23,6 +23,8 @@ const WRITES_MAX: usize = 256;
 pub enum Progress {
     #[default]
     Mounts,
+    /// The engines' own records: of the mount with this uuid or the next one, and from this key of the pre-restore state.
+    Records(String, Option<Vec<u8>>),
     /// From this key in the due index of the pre-restore state.
     Earlier(Vec<u8>),
     /// From this key in the due index of the restored state.
@@ -53,8 +55,9 @@ pub fn next_batch(
                     engine.carry_over_mount(ctx, &mut txn, earlier, mount.uuid())?;
                 }
             }
-            return Ok((txn, Progress::Earlier(plain_key(Kind::Due))));
+            return Ok((txn, Progress::Records(String::new(), None)));
         }
+        Progress::Records(uuid, from) => return next_records(ctx, engines, earlier, uuid, from.as_deref()),
         Progress::Earlier(from) => (from.clone(), true),
         // A lease of another cluster's backup was not revoked just because this one did not know it.
         Progress::Restored(from) if !earlier.is_foreign && earlier.is_whole()? => (from.clone(), false),
@@ -90,4 +93,50 @@ pub fn next_batch(
         }
     }
     Ok((txn, if is_earlier { Progress::Earlier(from) } else { Progress::Restored(from) }))
+}
+
+/// Lets the mounts answer that still wait when the carry-over has ended: there is none after the restore into another cluster, and
+/// none for a mount that comes back later. An empty transaction: none waits.
+///
+/// # Errors
+/// [`Error::Corrupt`], [`Error::View`]: the stored state is damaged or cannot be read.
+pub fn release_waiting(ctx: &mut Context<'_>) -> Result<Txn, Error> {
+    let (mut txn, table) = (Txn::default(), MountTable::load(ctx.view, ctx.barrier)?);
+    for mount in table.iter() {
+        if txn.writes.len() < WRITES_MAX && catch_up::is_pending(ctx, mount.uuid())? {
+            catch_up::note(ctx, &mut txn, mount.uuid(), true)?;
+        }
+    }
+    if !txn.is_empty() {
+        txn.require(MountTable::record_key(ctx.barrier), table.revision());
+    }
+    Ok(txn)
+}
+
+/// The next batch of the engines' own records, mount by mount in the order of their uuids. Those in the trash may come back.
+fn next_records(
+    ctx: &mut Context<'_>,
+    engines: Engines,
+    earlier: PreRestoreState<'_>,
+    first_uuid: &str,
+    from: Option<&[u8]>,
+) -> Result<(Txn, Progress), Error> {
+    let (mut txn, table) = (Txn::default(), MountTable::load(ctx.view, ctx.barrier)?);
+    let complete = table.trashed.iter().filter(|trashed| !trashed.is_incomplete);
+    let trashed: Vec<_> = complete.map(|trashed| table.mount_of(trashed.record.clone())).collect();
+    let mut mounts: Vec<_> =
+        table.iter().chain(&trashed).filter(|mount| mount.uuid() >= first_uuid).collect();
+    mounts.sort_unstable_by_key(|mount| mount.uuid());
+    for mount in mounts {
+        let (Ok(engine), uuid) = (engines.of(mount), mount.uuid()) else { continue };
+        if !txn.is_empty() {
+            return Ok((txn, Progress::Records(uuid.to_owned(), None)));
+        }
+        let next =
+            engine.carry_over_records(ctx, &mut txn, earlier, uuid, from.filter(|_| uuid == first_uuid))?;
+        if next.is_some() {
+            return Ok((txn, Progress::Records(uuid.to_owned(), next)));
+        }
+    }
+    Ok((txn, Progress::Earlier(plain_key(Kind::Due))))
 }

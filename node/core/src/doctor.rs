@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 use conclave_access::policy::{name, store};
 use conclave_access::review::Review;
 use conclave_access::review::principal::{Principal, PrincipalKind};
+use conclave_kernel::backend::Engines;
 use conclave_kernel::failing::{self, Work};
+pub use conclave_kernel::finding::{Finding, shown};
 use conclave_kernel::hold::Hold;
 pub use conclave_kernel::shell::quoted;
-use conclave_kernel::time::time_text;
 use conclave_kernel::{Context, Error};
-use serde::{Deserialize, Serialize};
 
 use crate::backup_schedule::{CONFIGURED, Schedule, Schedules, status};
 
@@ -25,39 +25,10 @@ const BACKUP_GRACE_MS: u64 = 600_000;
 /// Examples in one finding.
 const NAMED_MAX: usize = 5;
 
-#[derive(Serialize, Deserialize)]
-pub struct Finding {
-    /// Stays the same, so that scripts can ignore it.
-    pub code: String,
-    pub problem: String,
-    /// The nodes that it concerns; empty: the cluster.
-    pub nodes: Vec<String>,
-    pub remedy: String,
-    /// The remedy for a shell. A word in capitals stands for the operator's choice.
-    pub commands: Vec<String>,
-}
-
-impl Finding {
-    pub fn new(code: &str, problem: impl Into<String>, remedy: impl Into<String>) -> Self {
-        let (code, problem, remedy) = (code.to_owned(), problem.into(), remedy.into());
-        Self { code, problem, nodes: Vec::new(), remedy, commands: Vec::new() }
-    }
-
-    #[must_use]
-    pub fn with_command(mut self, command: impl Into<String>) -> Self {
-        self.commands.push(command.into());
-        self
-    }
-}
-
-/// A time without its fraction of a second.
-pub fn shown(time_ms: u64) -> String {
-    time_text(time_ms / 1_000 * 1_000)
-}
-
 /// `configured`: the backup schedule of the node's configuration.
 pub fn examine(
     ctx: &Context<'_>,
+    engines: Engines,
     review: Review<'_>,
     configured: Option<&Schedule>,
 ) -> Result<Vec<Finding>, Error> {
@@ -81,6 +52,11 @@ pub fn examine(
             format!("Revocations, rotations or passwords keep failing in other systems: {failures}");
         let finding = Finding::new("failing", problem, "List them, and repair the connections that they use");
         findings.push(finding.with_command("conclave lease failing"));
+    }
+    for mount in review.mounts.iter() {
+        if let Ok(engine) = engines.of(mount) {
+            findings.extend(engine.findings(ctx, review.mounts, mount)?);
+        }
     }
     let policies = store::names(ctx.view, ctx.barrier, ctx.now_ms)?.into_iter().collect();
     let mut access = AccessFindings::default();

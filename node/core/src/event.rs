@@ -8,6 +8,7 @@ use conclave_kernel::event::{ANNOUNCEMENTS, Announcement, ChangedRecord};
 use conclave_kernel::time::time_text;
 use conclave_kernel::{Barrier, Error, Mount, MountTable, stored};
 use serde_json::{Map, Value, json};
+use zeroize::Zeroizing;
 
 use crate::alert::{self, Alert};
 
@@ -19,6 +20,10 @@ pub struct Event {
     pub event_type: String,
     /// The path at which the secret is read: who may see the event is decided by that.
     pub data_path: String,
+    /// Its mount has secrets with policies of their own.
+    pub has_resource_policies: bool,
+    /// The payload of the secret's metadata record, for policies that ask about a secret that is gone by now.
+    pub metadata: Option<Zeroizing<Vec<u8>>>,
     /// JSON in one line.
     pub text: Bytes,
 }
@@ -60,7 +65,8 @@ impl Event {
         }
         let record = ChangedRecord { kind, path, before: payload(&before), after: payload(&after) };
         let told = engines.of(mount)?.event_for_change(mount, &record)?;
-        Ok(told.map(|told| Self::new(mount, told.into(), change.time_ms, cluster, id)))
+        let metadata = after.or(before).filter(|_| kind == Kind::KvMeta).map(|opened| opened.payload);
+        Ok(told.map(|told| Self { metadata, ..Self::new(mount, told.into(), change.time_ms, cluster, id) }))
     }
 
     /// A new alert; `None`: only the count of an already reported alert has changed.
@@ -93,7 +99,8 @@ impl Event {
         }
         let data = json!({ "event": { "id": id, "metadata": metadata }, "event_type": alert::EVENT_TYPE });
         let text = envelope(cluster, id, change.time_ms, data);
-        Ok(Some(Self { event_type: alert::EVENT_TYPE.to_owned(), data_path: alert::PATH.to_owned(), text }))
+        let (event_type, data_path) = (alert::EVENT_TYPE.to_owned(), alert::PATH.to_owned());
+        Ok(Some(Self { event_type, data_path, has_resource_policies: false, metadata: None, text }))
     }
 
     fn new(mount: &Mount, told: Announcement, time_ms: u64, cluster: &str, id: &str) -> Self {
@@ -121,7 +128,9 @@ impl Event {
                 "plugin": mount.engine_type(),
             },
         });
-        Self { event_type, data_path, text: envelope(cluster, id, time_ms, data) }
+        let (has_resource_policies, text) =
+            (mount.record.has_resource_policies, envelope(cluster, id, time_ms, data));
+        Self { event_type, data_path, has_resource_policies, metadata: None, text }
     }
 }
 

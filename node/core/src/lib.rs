@@ -5,6 +5,7 @@ pub mod alert;
 pub mod audit;
 pub mod backup_schedule;
 pub mod carry_over;
+pub mod cloud_api;
 pub mod cors;
 pub mod cubbyhole;
 pub mod dispatch;

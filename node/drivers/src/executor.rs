@@ -4,12 +4,17 @@
 
 use std::time::Duration;
 
-use conclave_kernel::external_change::{CHANGE_MS_MAX, ChangeResult, ExternalChange, ExternalUser};
+use conclave_kernel::external_change::{CHANGE_MS_MAX, ChangeResult, ExternalChange, ExternalUser, Protocol};
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use tokio::time::Instant;
+use zeroize::Zeroizing;
 
 /// How long one change may take.
 pub const CHANGE_MAX: Duration = Duration::from_millis(CHANGE_MS_MAX);
+
+/// The answers to the statements that were carried out so far. They outlast a change that is cut off.
+pub type Answers = Mutex<Vec<Zeroizing<String>>>;
 
 /// Makes changes in other systems: over the network, or in a simulation.
 pub trait ExternalExecutor: Send + Sync {
@@ -19,6 +24,16 @@ pub trait ExternalExecutor: Send + Sync {
         change: &'a ExternalChange,
         deadline: Instant,
     ) -> BoxFuture<'a, Result<(), ChangeError>>;
+
+    /// As [`ExternalExecutor::change`], for a system that makes secrets itself, and so answers each statement.
+    fn call<'a>(
+        &'a self,
+        change: &'a ExternalChange,
+        _answers: &'a Answers,
+        deadline: Instant,
+    ) -> BoxFuture<'a, Result<(), ChangeError>> {
+        self.change(change, deadline)
+    }
 
     /// The users that the system of a question has, one more than `USERS_MAX` at most.
     fn users<'a>(
@@ -40,12 +55,17 @@ pub async fn execute(
     if change.lists_users {
         return ChangeResult::of_users(executor.users(change, deadline).await);
     }
-    let result = executor.change(change, deadline).await;
+    let answers = Answers::default();
+    let result = match change.system.protocol {
+        Protocol::Aws | Protocol::Kubernetes => executor.call(change, &answers, deadline).await,
+        _ => executor.change(change, deadline).await,
+    };
     let is_unanswered = result.as_ref().is_err_and(|error| error.is_unanswered);
     let is_login_refused = result.as_ref().is_err_and(|error| error.is_login_refused);
     ChangeResult {
         is_unanswered,
         is_login_refused,
+        answers: answers.into_inner(),
         ..ChangeResult::of(change, result.map_err(|error| error.message))
     }
 }

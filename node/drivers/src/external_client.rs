@@ -17,6 +17,7 @@ use tokio::io::AsyncReadExt as _;
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::Instant;
 
+use crate::challenge::Prober;
 use crate::outbound::{ANSWER_BYTES_MAX, Outbound, OutboundError, Settings, Trust};
 
 /// Concurrent requests at most: in all, and to one server, so that one that hangs cannot take all permits.
@@ -65,6 +66,7 @@ pub struct ExternalClient {
     documents: Mutex<Cache>,
     /// To questions, as if each were a document. A client that causes many of them pushes no document out.
     answers: Mutex<Cache>,
+    prober: Prober,
 }
 
 /// By the question and the server: see [`cache_key`].
@@ -131,6 +133,7 @@ impl ExternalClient {
             Task::Question { anew, .. } => self.document(external, anew, left / 2, Instant::now()).await,
             Task::Get | Task::Post(_) => self.ask(external, left).await.map(Arc::new),
             Task::PodFile(file) => Ok(Arc::new(self.read_pod_file(file).await)),
+            Task::Challenge(ref probe) => Ok(Arc::new(self.prober.fetch(&external.url, probe, left).await)),
         }
     }
 

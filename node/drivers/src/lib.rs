@@ -7,9 +7,12 @@
 //!
 //! Nothing here decides anything, or knows the cluster.
 
+mod aws;
 mod bounded;
+mod challenge;
 mod executor;
 pub mod external_client;
+mod kubernetes;
 mod login;
 mod mongodb;
 mod mysql;
@@ -23,5 +26,6 @@ mod session;
 mod tls_files;
 pub mod trust;
 
+pub use aws::xml::leaves as aws_answer;
 pub use executor::{ChangeError, ExternalExecutor, execute};
 pub use pool::PooledExecutor;

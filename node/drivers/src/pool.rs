@@ -6,6 +6,7 @@ mod batch;
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,10 +22,10 @@ use tokio::time::Instant;
 use zeroize::Zeroizing;
 
 use self::batch::Batcher;
-use crate::executor::{CHANGE_MAX, ChangeError, ExternalExecutor};
+use crate::executor::{Answers, CHANGE_MAX, ChangeError, ExternalExecutor};
 use crate::login::{CONNECT_MAX, Login, LoginError, Verdict, log_in_at_first_host};
 use crate::session::Session;
-use crate::{mongodb, mysql, postgresql, rabbitmq, redis};
+use crate::{aws, kubernetes, mongodb, mysql, postgresql, rabbitmq, redis};
 
 /// How long an unused connection stays open.
 const IDLE_MAX: Duration = Duration::from_secs(60);
@@ -37,6 +38,7 @@ const DOWN_PAUSE: Duration = Duration::from_secs(1);
 enum Task<'a> {
     LogIn,
     Run(&'a [Zeroizing<String>]),
+    Call(&'a [Zeroizing<String>], &'a Answers),
     Revoke(&'a [RevokedUser], &'a [Zeroizing<String>]),
     SetPassword(&'a NewPassword),
 }
@@ -57,6 +59,8 @@ pub struct PooledExecutor {
     pools: Mutex<BTreeMap<String, Arc<Pool>>>,
     /// The turns of changes whose passwords are hashed here.
     hashing: Semaphore,
+    /// The directory of the pod's service account, if this node runs in a pod.
+    pod_dir: PathBuf,
 }
 
 struct Pool {
@@ -65,6 +69,7 @@ struct Pool {
     idle: Mutex<Vec<Idle>>,
     down: Mutex<Option<Down>>,
     batcher: Batcher,
+    pod_dir: PathBuf,
 }
 
 /// A system that could not be reached the last time.
@@ -81,7 +86,7 @@ struct Idle {
 
 impl Default for PooledExecutor {
     fn default() -> Self {
-        Self { pools: Mutex::default(), hashing: Semaphore::new(spare_processors()) }
+        Self::new(PathBuf::new())
     }
 }
 
@@ -91,16 +96,16 @@ impl ExternalExecutor for PooledExecutor {
         change: &'a ExternalChange,
         deadline: Instant,
     ) -> BoxFuture<'a, Result<(), ChangeError>> {
-        Box::pin(async move {
-            let deadline = deadline.min(Instant::now() + CHANGE_MAX);
-            let change = &*self.hashed(change).await;
-            let pool = self.pool_of(change);
-            hit(Point::ExternalChange);
-            let made = tokio::time::timeout_at(deadline, pool.change(change, deadline)).await;
-            hit(Point::ExternalChanged);
-            let made = made.unwrap_or_else(|_| Err(ChangeError::new("it did not answer in time", true)));
-            made.map_err(|error| ChangeError { message: change.without_secrets(&error.message), ..error })
-        })
+        Box::pin(self.make(change, None, deadline))
+    }
+
+    fn call<'a>(
+        &'a self,
+        change: &'a ExternalChange,
+        answers: &'a Answers,
+        deadline: Instant,
+    ) -> BoxFuture<'a, Result<(), ChangeError>> {
+        Box::pin(self.make(change, Some(answers), deadline))
     }
 
     fn users<'a>(
@@ -133,6 +138,32 @@ impl ExternalExecutor for PooledExecutor {
 }
 
 impl PooledExecutor {
+    pub fn new(pod_dir: PathBuf) -> Self {
+        Self { pools: Mutex::default(), hashing: Semaphore::new(spare_processors()), pod_dir }
+    }
+
+    async fn make(
+        &self,
+        change: &ExternalChange,
+        answers: Option<&Answers>,
+        deadline: Instant,
+    ) -> Result<(), ChangeError> {
+        let deadline = deadline.min(Instant::now() + CHANGE_MAX);
+        let change = &*self.hashed(change).await;
+        let pool = self.pool_of(change);
+        hit(Point::ExternalChange);
+        let making = async {
+            match answers {
+                Some(answers) => pool.run(Task::Call(&change.statements, answers), deadline).await,
+                None => pool.change(change, deadline).await,
+            }
+        };
+        let made = tokio::time::timeout_at(deadline, making).await;
+        hit(Point::ExternalChanged);
+        let made = made.unwrap_or_else(|_| Err(ChangeError::new("it did not answer in time", true)));
+        made.map_err(|error| ChangeError { message: change.without_secrets(&error.message), ..error })
+    }
+
     /// The change with its password hashed, where the system is sent a hash.
     async fn hashed<'a>(&self, change: &'a ExternalChange) -> Cow<'a, ExternalChange> {
         if change.unhashed.is_none() {
@@ -155,6 +186,7 @@ impl PooledExecutor {
             idle: Mutex::default(),
             down: Mutex::default(),
             batcher: Batcher::default(),
+            pod_dir: self.pod_dir.clone(),
         });
         pools.insert(system.id.clone(), Arc::clone(&pool));
         pool
@@ -199,6 +231,12 @@ impl Pool {
             // This machine has slept.
             _ if Instant::now() >= deadline => return Err("there was no time left for it".into()),
             Task::Run(statements) => idle.session.run(statements, deadline).await?,
+            Task::Call(statements, answers) => {
+                for statement in statements {
+                    let answer = idle.session.call(statement, deadline).await?;
+                    answers.lock().push(answer);
+                }
+            }
             Task::Revoke(users, statements) => idle.session.revoke(users, statements, deadline).await?,
             Task::SetPassword(new) => idle.session.set_password(new, deadline).await?,
         }
@@ -244,7 +282,7 @@ impl Pool {
             }
             down.try_again = Instant::now() + CONNECT_MAX;
         }
-        let connected = open(system, login).await;
+        let connected = open(system, login, &self.pod_dir).await;
         let holds_for_all = |error: &&LoginError| login != Login::Trial || error.verdict == Verdict::Unknown;
         let down = |error: &LoginError| Down {
             message: error.message.clone(),
@@ -256,7 +294,7 @@ impl Pool {
 }
 
 /// Logs in, within [`CONNECT_MAX`].
-async fn open(system: &ExternalSystem, login: Login) -> Result<Box<dyn Session>, LoginError> {
+async fn open(system: &ExternalSystem, login: Login, pod_dir: &Path) -> Result<Box<dyn Session>, LoginError> {
     /// For a system that has one address, or whose driver finds the right host by itself.
     const ONE_HOST: &[()] = &[()];
     Ok(match system.protocol {
@@ -277,6 +315,16 @@ async fn open(system: &ExternalSystem, login: Login) -> Result<Box<dyn Session>,
         Protocol::RabbitMq => Box::new(
             log_in_at_first_host(system, login, ONE_HOST, None, |_, login| {
                 Box::pin(rabbitmq::RabbitMq::open(system, login.password(system)))
+            })
+            .await?,
+        ),
+        Protocol::Aws => Box::new(
+            log_in_at_first_host(system, login, ONE_HOST, None, |_, _| Box::pin(aws::Aws::open(system)))
+                .await?,
+        ),
+        Protocol::Kubernetes => Box::new(
+            log_in_at_first_host(system, login, ONE_HOST, None, |_, _| {
+                Box::pin(kubernetes::Kubernetes::open(system, pod_dir))
             })
             .await?,
         ),

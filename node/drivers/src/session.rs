@@ -15,9 +15,20 @@ pub trait Session: Send {
     /// Carries the statements out: all or none, where the system has transactions.
     fn run<'a>(
         &'a mut self,
-        statements: &'a [Zeroizing<String>],
-        deadline: Instant,
-    ) -> BoxFuture<'a, Result<(), ChangeError>>;
+        _statements: &'a [Zeroizing<String>],
+        _deadline: Instant,
+    ) -> BoxFuture<'a, Result<(), ChangeError>> {
+        Box::pin(async { Err("its statements have answers".into()) })
+    }
+
+    /// In the place of [`Session::run`], at a system that makes secrets itself: carries out one statement, and returns its answer.
+    fn call<'a>(
+        &'a mut self,
+        _statement: &'a str,
+        _deadline: Instant,
+    ) -> BoxFuture<'a, Result<Zeroizing<String>, ChangeError>> {
+        Box::pin(async { Err("its statements have no answers".into()) })
+    }
 
     /// Ends the access of `users` and drops them: by their role's `statements`, if it has any.
     fn revoke<'a>(

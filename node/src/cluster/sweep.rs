@@ -30,6 +30,8 @@ pub struct Sweep {
     marker: u64,
     /// How far the state has taken over what it needs from the other slot.
     carried: Progress,
+    /// The revision of the mount table at which no mount waited for the carry-over any more.
+    released: u64,
     /// How far the records there are deleted.
     from: Vec<u8>,
     is_empty: bool,
@@ -86,6 +88,9 @@ impl Sweep {
             let Some(unsealed) = cluster.seal.unsealed() else { return Ok(None) };
             return self.carry_over(cluster, &unsealed, &marker);
         }
+        if let Some(piece) = self.release_waiting(cluster, &marker)? {
+            return Ok(Some(piece));
+        }
         let is_noted = cluster.optimistic_now(|view, _| view.stamp(&slot::note_key()))?.is_some();
         if is_noted || !marker.is_whole() {
             // A restore is filling the spare slot, or may have to be undone with it.
@@ -105,6 +110,22 @@ impl Sweep {
         txn.require(plain_key(Kind::RestoreMarker), marker.revision);
         txn.require(slot::note_key(), 0);
         Ok(Some(txn))
+    }
+
+    /// To be called once nothing is left to carry over.
+    fn release_waiting(&mut self, cluster: &Cluster, marker: &RestoreMarker) -> Result<Option<Txn>, Error> {
+        let is_restored = marker.revision != 0 && marker.is_whole();
+        let Some(unsealed) = cluster.seal.unsealed().filter(|_| is_restored) else { return Ok(None) };
+        let (revision, txn) = cluster.plan(&unsealed, |ctx| {
+            let revision = ctx.view.stamp(&plain_key(Kind::Mounts))?.map_or(0, |stamp| stamp.revision);
+            let txn =
+                if revision == self.released { Txn::default() } else { carry_over::release_waiting(ctx)? };
+            Ok::<_, Error>((revision, txn))
+        })?;
+        if txn.is_empty() {
+            self.released = revision;
+        }
+        Ok((!txn.is_empty()).then(|| marker.map_txn(txn)))
     }
 
     /// Whether anything may be left to carry over. The progress is reset after each restore.

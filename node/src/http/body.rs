@@ -13,7 +13,7 @@ use serde_json::{Map, Value};
 
 use crate::failure::Failure;
 use crate::request_syntax::decode_form;
-use crate::service::{Body, Budget, Call, Reservation, route};
+use crate::service::{Body, Budget, Call, Reservation, Unread, route};
 
 /// How long a client may take to send a body.
 const BODY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -29,10 +29,15 @@ pub async fn receive(call: &mut Call, bytes_max: usize, budget: &Arc<Budget>) ->
     }
     if let Some(body) = call.take_unread().filter(|body| !body.is_end_stream()) {
         // Boxed, so that the future stays small for requests without a body, which are most.
-        let body = Box::pin(read_within(BODY_TIMEOUT, body, bytes_max, budget)).await?;
+        let body = Box::pin(read(body, bytes_max, budget)).await?;
         call.body = if is_form(&call.headers.sent, &body) { fields_of_form(&body, budget)? } else { body };
     }
     Ok(())
+}
+
+/// Reads a body as it is.
+pub async fn read(body: Unread, bytes_max: usize, budget: &Arc<Budget>) -> Result<Body, Failure> {
+    read_within(BODY_TIMEOUT, body, bytes_max, budget).await
 }
 
 /// Whether a body is a form, as `curl -d 'role_id=...&secret_id=...'` sends it. JSON that is sent by `curl -d` says that it is a

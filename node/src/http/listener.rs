@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::FutureExt as _;
 use futures::future::Either;
 use hyper::body::Incoming;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -16,7 +17,8 @@ use tokio_rustls::TlsAcceptor;
 use super::connection::{Bounds, Server, stopped};
 use super::cors::CrossOrigin;
 use super::request::MalformedRequest;
-use super::{body, client, console, events, login_page, request, response};
+use super::wire_api::{Exchange, Responding};
+use super::{aws, azure, body, client, console, events, gcp, login_page, request, response};
 use crate::config::listener::ListenerSettings;
 use crate::node::StartError;
 use crate::service::{Answer, AnswerBody, RejectedRequest, Service};
@@ -142,14 +144,34 @@ impl Connection {
             } else if console::is_requested(&request) && session.service.node().config.ui {
                 let page = with_custom_headers(console::answer(&request), &session.settings);
                 Either::Left(Either::Right(Box::pin(std::future::ready(page))))
+            } else if let Some(api) = cloud_api(&request, &session.service) {
+                let Session { service, settings, peer, shown } = &*session;
+                let answer =
+                    api(Exchange::new(Arc::clone(service), settings, *peer, shown.is_some(), request));
+                let settings = Arc::clone(settings);
+                Either::Right(Either::Left(answer.map(move |answer| with_custom_headers(answer, &settings))))
             } else {
-                Either::Right(handle(Arc::clone(&session), request))
+                Either::Right(Either::Right(handle(Arc::clone(&session), request)))
             }
         };
         if let Err(error) = self.server.serve(stream, self.stop, handler).await {
             tracing::debug!(%client, %error, "a connection ended early");
         }
     }
+}
+
+/// The cloud's API that a request is for; `None`: it is for Vault's.
+fn cloud_api(request: &hyper::Request<Incoming>, service: &Service) -> Option<fn(Exchange) -> Responding> {
+    if aws::is_requested(request) {
+        return Some(aws::answer);
+    }
+    if gcp::is_requested(request, service) {
+        return Some(gcp::answer);
+    }
+    if azure::is_requested(request) {
+        return Some(azure::answer);
+    }
+    None
 }
 
 /// What the requests of one connection have in common.

@@ -5,17 +5,22 @@
 //! ```
 
 mod activity;
+mod aws;
+mod azure;
+mod bearer;
 mod body;
 mod client;
 mod connection;
 mod console;
 mod cors;
 mod events;
+mod gcp;
 mod listener;
 mod login_page;
 mod opening;
 mod request;
 mod response;
+mod wire_api;
 
 pub use listener::Listener;
 pub use request::parse_head;

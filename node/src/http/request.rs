@@ -65,9 +65,7 @@ pub fn parse(
     let client = *address.as_ref().unwrap_or(&peer);
     let id = request_id(&head.headers);
     let parsed = address.and_then(|_| {
-        if head.headers.len() > HEADERS_MAX {
-            return Err(Failure::invalid(format!("a request has at most {HEADERS_MAX} headers")));
-        }
+        check_header_count(&head.headers)?;
         parse_head(&head.method, &head.uri, &head.headers, id)
     });
     let mut call = parsed.map_err(|failure| {
@@ -86,6 +84,13 @@ pub fn parse(
     call.headers.sent = head.headers;
     call.unread = Mutex::new(Some(body));
     Ok(call)
+}
+
+pub fn check_header_count(headers: &HeaderMap) -> Result<(), Failure> {
+    if headers.len() > HEADERS_MAX {
+        return Err(Failure::invalid(format!("a request has at most {HEADERS_MAX} headers")));
+    }
+    Ok(())
 }
 
 /// Everything of a request but its body.

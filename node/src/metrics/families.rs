@@ -87,6 +87,11 @@ const GAUGES: &[(&str, &str)] = &[
         super::LATE_SECONDS,
         "How late the leader is with leases that have ended and passwords to be replaced. Told by the leader.",
     ),
+    (
+        super::ISSUER_DEADLINE,
+        "When a role of a PKI mount begins to fail, or its default issuer ends, in Unix time, by path. Only for the next 30 \
+         days. Told by the leader.",
+    ),
     ("conclave_seal_working", "1 if this automatic seal opened the root key when this node tried it last."),
     (
         "conclave_cold_start_ready",

@@ -33,6 +33,7 @@ pub const PASSWORDS_FAILING: &str = "conclave_passwords_failing";
 pub const FAILING_SECONDS: &str = "conclave_failing_seconds";
 pub const LATE_SECONDS: &str = "conclave_due_late_seconds";
 pub const HELD_WORK: &str = "conclave_held_work";
+pub const ISSUER_DEADLINE: &str = "conclave_pki_failure_timestamp_seconds";
 pub const BACKUP_SCHEDULES: &str = "conclave_backup_schedules";
 pub const BACKUP_AGE: &str = "conclave_backup_age_seconds";
 pub const BACKUP_BYTES: &str = "conclave_backup_bytes";

@@ -3,11 +3,15 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use conclave_access::policy::{Access, Acl, Identity, Permit, authorize};
+use conclave_access::policy::iam::{Origin, Question};
+use conclave_access::policy::{
+    Access, Caller, Identity, Permit, Ruling, authorize, authorize_with_statements,
+};
 use conclave_access::rights;
-use conclave_access::token::{Identified, TokenKind};
+use conclave_access::token::{self, Identified, TokenKind};
 use conclave_kernel::plan::Requester;
-use conclave_kernel::{Error, Mount, MountTable, Operation};
+use conclave_kernel::{Context, Error, Mount, MountTable, Operation};
+use conclave_kv::statements;
 use serde_json::{Map, Value};
 
 use super::call::Call;
@@ -26,6 +30,27 @@ pub struct Target {
     pub root_protected: bool,
     /// The body has no fields for policies to judge.
     pub has_raw_body: bool,
+    /// `None`: no statement in IAM's language has a say.
+    pub judged: Option<Box<Judged>>,
+}
+
+/// A request as statements in IAM's language see it.
+pub struct Judged {
+    pub caller: Caller,
+    pub question: Question,
+}
+
+/// The caller with all that statements can ask about them.
+pub fn caller_of(
+    ctx: &Context<'_>,
+    by: &Identified,
+    mounts: &MountTable,
+    origin: Origin,
+) -> Result<Caller, Error> {
+    if by.identity.is_root() {
+        return Ok(by.identity.plain_caller());
+    }
+    token::caller_of(ctx, mounts, (&by.entry, by.resolved.as_deref()), by.identity.shared_acl(), origin)
 }
 
 /// A path with its names as they are kept, if it is not spelled so.
@@ -43,9 +68,14 @@ pub fn kept(operation: Operation, path: &str, mounts: &MountTable) -> Option<Str
     Some(format!("{prefix}{}", names.to_lowercase())).filter(|kept| kept != path)
 }
 
-/// The properties of a path on which rights depend beside the rules, as far as a caller with the rights of `acl` may know them.
-pub fn place_of(operation: Operation, path: &str, mounts: &MountTable, acl: &Acl) -> rights::PathProperties {
-    let is_known = |mount: &Mount| acl.reaches_below(mount.path());
+/// The properties of a path on which rights depend beside the rules, as far as the caller may know them.
+pub fn place_of(
+    operation: Operation,
+    path: &str,
+    mounts: &MountTable,
+    caller: &Caller,
+) -> rights::PathProperties {
+    let is_known = |mount: &Mount| statements::reaches(caller, mount);
     let api_path = ENGINES.api_path(mounts, operation, path).filter(|(mount, _)| is_known(mount));
     let api_path = api_path.map(|(_, api_path)| api_path);
     let path = api_path.as_deref().unwrap_or(path);
@@ -69,14 +99,24 @@ pub fn permit(identity: &Identity, call: &Call, target: &Target) -> Result<Permi
     let nothing = Map::new();
     let root_protected = target.root_protected || route.is_some_and(|route| route.sudo);
     let access = Access { root_protected, ..access(call, target, &nothing) };
-    identity.screen(&access).map_err(|error| refused(call, error))?;
+    let judged = target.judged.as_deref().map(|judged| (&judged.caller, &judged.question));
+    match judged.map(|(caller, question)| caller.ruling(&access, question)) {
+        None | Some(Ruling::Silent) => identity.screen(&access).map_err(|error| refused(call, error))?,
+        Some(Ruling::Denied) => return Err(refused(call, Error::Denied)),
+        Some(Ruling::Allowed) => {}
+    }
     let has_fields = !target.has_raw_body && route.is_none_or(|route| route.sends == Sent::Fields);
     let parameters = match (call.changes(), has_fields) {
         (true, true) => Cow::Borrowed(call.json()?),
         (true, false) => Cow::Borrowed(&nothing),
         (false, _) => Cow::Owned(query(call)),
     };
-    authorize(identity, &Access { parameters: &parameters, ..access }).map_err(|error| refused(call, error))
+    let access = Access { parameters: &parameters, ..access };
+    let permit = match judged {
+        None => authorize(identity, &access),
+        Some(judged) => authorize_with_statements(identity, &access, judged),
+    };
+    permit.map_err(|error| refused(call, error))
 }
 
 /// Checks that `identity` may read another path as well, whose content a request hands on.
@@ -107,7 +147,10 @@ fn refused(call: &Call, error: Error) -> Failure {
 
 /// The policies by which `call` is allowed, if it is.
 pub fn granting(identity: &Identity, call: &Call, target: &Target) -> Vec<Arc<str>> {
-    identity.acl().granting(&access(call, target, &Map::new()))
+    match &target.judged {
+        None => identity.acl().granting(&access(call, target, &Map::new())),
+        Some(judged) => judged.caller.granting(&access(call, target, &Map::new()), &judged.question),
+    }
 }
 
 fn access<'c>(call: &'c Call, target: &'c Target, parameters: &'c Map<String, Value>) -> Access<'c> {

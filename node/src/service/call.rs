@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
+use conclave_access::policy::iam::Origin;
 use conclave_kernel::backend::mfa_codes::Codes;
 use conclave_kernel::effect::EffectResults;
 use conclave_kernel::{Operation, Query, Request};
@@ -116,6 +117,7 @@ impl Call {
         results: &'r EffectResults,
     ) -> Request<'r> {
         Request {
+            is_head: self.head,
             full_path: &self.path,
             from: self.client.map(|client| client.ip()),
             certificates: self.certificates.as_deref(),
@@ -146,6 +148,10 @@ impl Call {
     /// The body that was not read yet; only once.
     pub fn take_unread(&self) -> Option<Unread> {
         self.unread.lock().take()
+    }
+
+    pub fn origin(&self) -> Origin {
+        Origin { address: self.client.map(|client| client.ip()), is_tls: Some(self.certificates.is_some()) }
     }
 
     pub fn changes(&self) -> bool {

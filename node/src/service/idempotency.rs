@@ -1,11 +1,12 @@
 //! Stores the response to a write under its idempotency key, so that a repeated write is applied at most once
 //! (I5).
 //!
-//! Two senders use it: a client with `X-Conclave-Idempotency-Key`, and a node that forwards a write and may lose the
-//! leader before the answer. The record is written in the change's own transaction and requires that none exists.
+//! Three senders use it: a client with `X-Conclave-Idempotency-Key`, a node that forwards a write and may lose the
+//! leader before the answer, and a wire API that refuses replays of a signed write. The record is written in the change's own transaction and requires that none exists.
 
 use std::time::Duration;
 
+use conclave_core::cloud_api::signature::SKEW_MS_MAX;
 use conclave_faults::{Bug, planted};
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::plan::RawBody;
@@ -22,23 +23,47 @@ const KEY_TTL: Duration = Duration::from_secs(24 * 3600);
 /// How long a forwarded attempt is remembered: longer than any node repeats it.
 const ATTEMPT_TTL: Duration = Duration::from_secs(120);
 
+/// How long a signature is remembered: longer than it is accepted.
+const SIGNATURE_TTL: Duration = Duration::from_millis(3 * SKEW_MS_MAX);
+/// No header can begin so: the keys of clients keep their meaning.
+const SIGNATURE_PREFIX: &str = "\0signature:";
+/// The refusal of a second change by one signature.
+pub const REPLAYED: &str =
+    "This signature has already made a change, and is not accepted twice: sign the request again.";
+
+/// The idempotency key of a change that is signed. Nodes can repeat this very call; another with the same signature is refused.
+pub fn single_use_key(signature: &[u8]) -> String {
+    format!("{SIGNATURE_PREFIX}{}:{:032x}", hex::encode(signature), rand::random::<u128>())
+}
+
 /// The name of one change, and a digest of it.
 pub struct Name {
     key: Vec<u8>,
     /// A repeat under the same name must be the same request.
     fingerprint: [u8; 32],
     ttl: Duration,
+    is_signature: bool,
 }
 
 impl Name {
     /// The name that `call` goes by, if any.
     pub fn of(ctx: &Context<'_>, call: &Call) -> Option<Self> {
+        let signed = call
+            .headers
+            .idempotency_key
+            .as_ref()
+            .and_then(|key| key.strip_prefix(SIGNATURE_PREFIX)?.split_once(':'));
         let (label, name, ttl) = match (&call.headers.idempotency_key, call.attempt.get()) {
             // Keys of different callers never collide.
             (Some(_), _) if planted::is(Bug::IdempotencyIgnored) => return None,
             (Some(key), _) => {
                 let token = call.headers.token.as_ref().map_or("", |token| token.expose());
-                ("key", digest(&[token.as_bytes(), key.as_bytes()]), KEY_TTL)
+                match signed {
+                    Some((signature, _)) => {
+                        ("signature", digest(&[token.as_bytes(), signature.as_bytes()]), SIGNATURE_TTL)
+                    }
+                    None => ("key", digest(&[token.as_bytes(), key.as_bytes()]), KEY_TTL),
+                }
             }
             (None, Some(_)) if planted::is(Bug::AttemptIgnored) => return None,
             (None, Some(attempt)) => ("attempt", digest(&[attempt]), ATTEMPT_TTL),
@@ -54,8 +79,9 @@ impl Name {
         let mut parts = vec![operation.as_bytes(), call.uri.as_bytes(), &call.body];
         parts.extend(codes.iter().map(|code| code.as_bytes()));
         parts.extend(call.certificates.iter().filter_map(|shown| shown.first()).map(|own| &own[..]));
+        parts.extend(signed.map(|(_, nonce)| nonce.as_bytes()));
         let fingerprint = digest(&parts);
-        Some(Self { key, fingerprint, ttl })
+        Some(Self { key, fingerprint, ttl, is_signature: signed.is_some() })
     }
 
     /// The answer given before, if this change was made already.
@@ -66,6 +92,9 @@ impl Name {
         }
         let opened = ctx.barrier.open(&self.key, &record.sealed)?;
         let (fingerprint, rest) = split(&opened.payload, 32)?;
+        if fingerprint != self.fingerprint && self.is_signature {
+            return Err(Failure::invalid(REPLAYED));
+        }
         if fingerprint != self.fingerprint {
             return Err(Failure::invalid(
                 "this X-Conclave-Idempotency-Key was used for another request: use a new key for each change",

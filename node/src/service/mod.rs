@@ -32,6 +32,7 @@ mod quotas;
 mod read;
 mod revocation;
 pub mod route;
+mod rsa_keys;
 pub mod sys;
 mod unread;
 mod write;
@@ -53,6 +54,7 @@ use conclave_kernel::backend::Endpoint;
 use conclave_kernel::{Error, MountTable};
 use conclave_runtime::yielding::yield_now;
 pub use forward::{forwarded_call, to_wire};
+pub use idempotency::{REPLAYED, single_use_key};
 pub use route::{Action, Route, Scope, routes};
 pub use unread::Unread;
 
@@ -135,7 +137,7 @@ impl Service {
     }
 
     /// The cluster, if this node can read its state and still has a part in it.
-    fn unsealed_cluster(&self) -> Result<Arc<Cluster>, Failure> {
+    pub fn unsealed_cluster(&self) -> Result<Arc<Cluster>, Failure> {
         let cluster = self.cluster()?;
         if cluster.fence.is_fenced() {
             return Err(Failure::Fenced);

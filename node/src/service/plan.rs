@@ -5,17 +5,18 @@ mod logins;
 mod probes;
 mod review;
 mod secrets;
+mod statements;
 mod system;
 mod trace;
 mod warnings;
 mod watching;
 
-use std::cell::RefCell;
+use std::cell::{OnceCell, RefCell};
 use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 
 use conclave_access::identity::oidc::OidcRequest;
-use conclave_access::policy::Permit;
+use conclave_access::policy::{Caller, Permit};
 use conclave_access::token::{self, Identified};
 use conclave_access::token_api::{self, TokenRequest};
 use conclave_access::wrapping::{self, WrappingRequest};
@@ -97,7 +98,14 @@ pub async fn decide(
             let make = |view: &dyn View, now_ms| {
                 loaded_mounts.take();
                 let view = &StepLimitedView::new(view, steps_max);
-                let decision = Decision { cluster, unsealed, route, call, loaded_mounts: &loaded_mounts };
+                let decision = Decision {
+                    cluster,
+                    unsealed,
+                    route,
+                    call,
+                    loaded_mounts: &loaded_mounts,
+                    caller: OnceCell::new(),
+                };
                 let decided = cluster.plan_on(view, now_ms, &unsealed.barrier, |ctx| decision.make(ctx));
                 if let Some(found) = view.excess() {
                     excess.get_or_init(|| found);
@@ -205,6 +213,16 @@ pub fn look_up_caller(cluster: &Cluster, call: &Call) -> Result<AuditContext, Fa
     })
 }
 
+/// Reads a few records of this node's state, for a wire API that must know them to make its call.
+pub fn read_state<T>(
+    cluster: &Cluster,
+    read: impl Fn(&mut Context<'_>) -> Result<T, Error>,
+) -> Result<T, Failure> {
+    with_fresh_keys(cluster, |unsealed| {
+        Ok(cluster.optimistic_now(|view, now_ms| cluster.plan_on(view, now_ms, &unsealed.barrier, &read))?)
+    })
+}
+
 /// The audit devices that are enabled, as this node's state stands, if they are not those of `revision`.
 pub fn audit_devices(cluster: &Cluster, revision: Option<u64>) -> Result<Option<DeviceTable>, Failure> {
     with_fresh_keys(cluster, |unsealed| {
@@ -266,6 +284,8 @@ struct Decision<'a> {
     route: &'static Route,
     call: &'a Call,
     loaded_mounts: &'a LoadedMounts,
+    /// Made when it is first needed.
+    caller: OnceCell<Caller>,
 }
 
 impl Decision<'_> {
@@ -354,12 +374,15 @@ impl Decision<'_> {
             // the caller may see.
             Action::VisibleMounts => {
                 self.trace(Some((caller, true)), table, &Target::default());
-                return Ok(envelope(Reply::json(&sys::mounts::visible(table, acl)).into()));
+                let visible = sys::mounts::visible(table, self.caller(ctx, caller, table)?);
+                return Ok(envelope(Reply::json(&visible).into()));
             }
             Action::VisibleMount => {
                 self.trace(Some((caller, true)), table, &Target::default());
                 let path = self.route.capture(&self.call.path).unwrap_or_default();
-                return Ok(envelope(sys::mounts::serving(table, acl, path)?.into()));
+                return Ok(envelope(
+                    sys::mounts::serving(table, self.caller(ctx, caller, table)?, path)?.into(),
+                ));
             }
             Action::PathHelp => {
                 self.trace(Some((caller, true)), table, &Target::default());
@@ -370,8 +393,13 @@ impl Decision<'_> {
             _ => {}
         }
         let endpoint = ENGINES.endpoint(table, self.call.operation, &self.call.path);
+        let (creates, secret) = (self.creates(ctx, caller, table)?, self.judged_target(ctx, caller, table)?);
         let target = Target {
-            creates: self.creates(ctx, caller, table)?,
+            creates,
+            judged: secret
+                .as_ref()
+                .map(|secret| self.judged(ctx, (caller, table), secret, creates))
+                .transpose()?,
             kept: kept(self.call.operation, &self.call.path, table),
             root_protected: endpoint.is_some_and(|endpoint| endpoint.sudo.contains(&self.call.operation)),
             has_raw_body: endpoint.is_some_and(|endpoint| endpoint.takes_raw_body),
@@ -384,9 +412,13 @@ impl Decision<'_> {
             ctx.view.spend(long_read::STEPS_MAX)?;
         }
         // Only now: the body of an unauthorized client is not worth parsing.
-        self.with_fields(ctx, target.has_raw_body, |ctx, fields| {
+        let mut decided = self.with_fields(ctx, target.has_raw_body, |ctx, fields| {
             self.decide(ctx, &permit, caller, table, fields)
-        })
+        })?;
+        if let Some(secret) = secret.filter(|_| !decided.plan.txn.is_empty()) {
+            secret.guard(ctx, &mut decided.plan.txn)?;
+        }
+        Ok(decided)
     }
 
     /// Calls `decide` with the fields of the request: those of the query for a read, and else those of the body. A change is

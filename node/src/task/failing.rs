@@ -1,4 +1,4 @@
-//! Measures what keeps failing in other systems, for the metrics.
+//! Measures what keeps failing in other systems, and which issuers end soon, for the metrics.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,6 +22,9 @@ pub async fn run(cluster: Arc<Cluster>) {
         let leads = cluster.leader() == Some(cluster.node_id);
         if let Err(error) = run_blocking(|| gauges::failing::observe(&cluster, leads)) {
             tracing::warn!(%error, "what keeps failing in other systems cannot be counted");
+        }
+        if leads && let Err(error) = run_blocking(|| gauges::issuers::observe(&cluster)) {
+            tracing::warn!(%error, "the issuers that end soon cannot be found");
         }
         tokio::time::sleep(PAUSE).await;
     }

@@ -134,7 +134,9 @@ async fn no_route_does_anything_for_a_client_without_the_right_to_it() {
 #[tokio::test]
 async fn no_login_gives_anything_to_a_client_that_proves_nothing() {
     let cluster = cluster_with_all_mounts().await;
-    let is_login = |way: &Way| way.open && (way.action.is_none() || way.action == Some(Action::MfaValidate));
+    let is_login = |way: &Way| {
+        way.open && way.action.map_or(way.path.starts_with("auth/"), |action| action == Action::MfaValidate)
+    };
     let logins: Vec<Way> = ways().into_iter().filter(is_login).collect();
     assert!(logins.len() > Method::ALL.len());
     for Way { method, path, .. } in logins {

@@ -264,6 +264,8 @@ async fn reviews_never_differ_from_real_requests() {
                     let mut told = texts(&row["may"]);
                     // It would take a webhook to try.
                     told.remove("rotate");
+                    // `wire/iam_policies.py` tries it, through AWS's API.
+                    told.remove("write-policy");
                     assert_eq!(&told, real(at), "seed {seed}: {kind} of {} at {path}: {row}", actor.name);
                     granted += told.len();
                     denied += usize::from(row["denied"] == true);

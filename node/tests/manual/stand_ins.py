@@ -69,6 +69,28 @@ def rabbitmq(sandbox: Sandbox) -> None:
     sandbox.replacements["broker.example:15671"] = f"127.0.0.1:{broker.tls_port}"
 
 
+def aws_user(sandbox: Sandbox) -> None:
+    port = free_port()
+    url = f"http://127.0.0.1:{port}"
+    moto = subprocess.Popen([sys.executable, "-m", "moto.server", "-H", "127.0.0.1", "-p", str(port)], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+    sandbox.cleanup.callback(moto.wait)
+    sandbox.cleanup.callback(moto.kill)
+    eventually(lambda: subprocess.run(["curl", "-s", f"{url}/moto-api/"], capture_output=True, check=False).returncode == 0, "moto does not start", 60)
+    # moto finds the service in the signature, which it does not check here.
+    iam = ["curl", "-sf", url, "-H", "Authorization: AWS4-HMAC-SHA256 Credential=any/20300101/us-east-1/iam/aws4_request", "-d", "UserName=conclave"]
+    sandbox.call(*iam, "-d", "Action=CreateUser")
+    key = sandbox.call(*iam, "-d", "Action=CreateAccessKey")
+    for file, element in (("key-id", "AccessKeyId"), ("key-secret", "SecretAccessKey")):
+        sandbox.write(file, key.split(f"<{element}>")[1].split("<")[0])
+    sandbox.replacements["https://aws.example"] = url
+
+
+def kubernetes_account(sandbox: Sandbox) -> None:
+    sandbox.write("kubernetes-token", "a.b.c")
+    sandbox.call("openssl", "req", "-x509", "-newkey", "ed25519", "-nodes", "-subj", "/CN=kubernetes", "-keyout", "ca.key", "-out", "kubernetes-ca.pem")
+    sandbox.replacements["kubernetes.example:6443"] = "127.0.0.1:1"
+
+
 class Webhook(http.server.BaseHTTPRequestHandler):
     """Accepts every step. The page's own webhook is run by `wire/rotation.py`."""
 
@@ -132,11 +154,41 @@ def openbao(sandbox: Sandbox) -> None:
     sandbox.replacements["https://old.example:8200"] = f"http://{address}"
 
 
+def aws_cli(sandbox: Sandbox) -> None:
+    token_issuer(sandbox)
+    (sandbox.folder / ".bin/aws").symlink_to(Path(sys.executable).with_name("aws"))
+    # Until the page sets its own: no mistake in it may reach AWS.
+    sandbox.environment["AWS_ENDPOINT_URL"] = "http://127.0.0.1:1"
+
+
+def aws_cli_and_static_role(sandbox: Sandbox) -> None:
+    aws_cli(sandbox)
+    webhook_and_static_role(sandbox)
+
+
+def aws_account(sandbox: Sandbox) -> None:
+    aws_cli(sandbox)
+    port = free_port()
+    moto = subprocess.Popen([sys.executable, "-m", "moto.server", "-H", "127.0.0.1", "-p", str(port)], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+    sandbox.cleanup.callback(moto.wait)
+    sandbox.cleanup.callback(moto.kill)
+    url = f"http://127.0.0.1:{port}"
+    sandbox.environment.update(AWS_ENDPOINT_URL=url, AWS_ACCESS_KEY_ID="any", AWS_SECRET_ACCESS_KEY="any")
+    eventually(lambda: subprocess.run(["curl", "-s", f"{url}/moto-api/"], capture_output=True, check=False).returncode == 0, "moto does not start", 60)
+    sandbox.call("aws", "secretsmanager", "create-secret", "--region=eu-west-1", "--name=shop/db", '--secret-string={"password": "first"}')
+
+
 STAND_INS: dict[str, Callable[[Sandbox], None]] = {
     "agent-cache.md": agent_port,
+    "aws-rotation-replication.md": aws_cli_and_static_role,
+    "aws-secrets-manager.md": aws_cli,
+    "aws-secrets.md": aws_cli,
     "database.md": postgresql,
+    "importing-from-clouds.md": aws_account,
     "importing.md": openbao,
     "jwt-oidc-kubernetes-login.md": token_issuer,
+    "aws-engine.md": aws_user,
+    "kubernetes-engine.md": kubernetes_account,
     "rabbitmq.md": rabbitmq,
     "rotation.md": webhook_and_static_role,
 }

@@ -53,6 +53,8 @@ def the_image(folder: Path) -> None:
     check((root / "etc/ssl/certs/ca-certificates.crt").read_text().count("BEGIN CERTIFICATE") > 50, "public authorities are trusted")
     packages = {path.name for path in (root / "var/lib/dpkg/status.d").iterdir()}
     check({"libc6", "dumb-init"} < packages and all(f"usr/share/doc/{name}/copyright" in entries for name in packages), f"licences of {packages}")
+    libraries = (root / "usr/share/doc/conclave/libraries").read_text()
+    check(all(word in libraries for word in ("\nopenraft ", "\npreact ", "Apache License")), "the licences of the program's libraries")
     loader = (next(root.rglob("ld-linux*")), "--library-path", next(root.rglob("libc.so.6")).parent)
     found = re.findall(r"=> (\S+)", run(*loader, "--list", root / "bin/conclave"))
     check(len(found) > 1 and all(path.startswith(str(root)) for path in found), f"the image has all libraries: {found}")

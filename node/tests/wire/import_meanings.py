@@ -321,7 +321,7 @@ def fill_remainder(old: Server) -> list[str]:
     old.write("sys/config/auditing/request-headers/x-team", hmac=False)
     old.write("sys/rotate/config", interval="48h")
     old.write("identity/mfa/method/totp", issuer="Us")
-    return ["mount auth/ldap/"] * bool(VAULT) + ["mount pki/", "rabbitmq/config/connection", "totp/keys (eve)", "transit/keys/bound", "database/config/pg: its password", "database/creds/ (reader/)",
+    return ["mount auth/ldap/"] * bool(VAULT) + ["rabbitmq/config/connection", "totp/keys (eve)", "transit/keys/bound", "database/config/pg: its password", "database/creds/ (reader/)",
             "sys/audit (same/)", "sys/quotas/rate-limit (q)", "sys/config/cors", "(x-team)", "sys/rotate/config", "identity/mfa/method",
             "auth/approle/: secret IDs", "auth/token: tokens", "identity/oidc/key: private keys"]
 

@@ -242,10 +242,10 @@ def named(step):
     return name + (f" with {' '.join(step[5])}" if len(step) > 5 else "")
 
 
-def compare(steps, own_words, different, server=Server):
+def compare(steps, own_words, different, server=Server, reference=OpenBao):
     # For a request that is sent more than once, one different answer is enough.
     findings, met, differed = [], set(), set()
-    with OpenBao() as openbao:
+    with reference() as openbao:
         servers = [server(openbao.address, openbao.token), server(leader(), TOKEN)]
         for step in steps:
             name = named(step)

@@ -90,7 +90,7 @@ class Signer:
 
             def answer(self, body):
                 status, told = signer.tell(self.path, body, self.headers)
-                text = json.dumps(told).encode()
+                text = told if isinstance(told, bytes) else json.dumps(told).encode()
                 self.send_response(status)
                 self.send_header("Content-Type", "application/json")
                 self.send_header("Content-Length", str(len(text)))

@@ -21,6 +21,7 @@ def main():
     with tempfile.TemporaryDirectory(prefix="conclave-terraform-") as folder:
         folder = Path(folder)
         shutil.copy(Path(__file__).with_name("terraform.tf"), folder / "main.tf")
+        shutil.copy(Path(__file__).with_name("terraform_certificates.tf"), folder)
         (folder / "terraform.rc").touch()
         secrets = {"password": PASSWORD, **key_pair(folder)}
         first, second, third = NODES

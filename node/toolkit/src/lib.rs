@@ -8,6 +8,7 @@ pub mod env_file;
 pub mod failure;
 pub mod login;
 pub mod mount;
+pub mod platform_login;
 pub mod service_manager;
 pub mod text_file;
 pub mod yaml;

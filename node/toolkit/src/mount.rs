@@ -31,6 +31,7 @@ pub enum Kind {
     Delete,
     Undelete,
     Destroy,
+    Import,
 }
 
 impl Kind {
@@ -41,6 +42,7 @@ impl Kind {
             Self::Delete => "delete",
             Self::Undelete => "undelete",
             Self::Destroy => "destroy",
+            Self::Import => "import",
         }
     }
 }

@@ -43,6 +43,8 @@ pub enum Checker {
     TransitKeys,
     /// Users that are made in another system end with their leases, and not earlier.
     ExternalUsers,
+    /// Certificates are as their roles allow, and revoked ones stay revoked.
+    Certificates,
     /// Each change of a watched secret is told once, in order.
     Events,
     /// The hash chains of audit logs are intact.
@@ -74,6 +76,7 @@ impl Checker {
             Self::SignedLogin => "signed-login",
             Self::TransitKeys => "transit-keys",
             Self::ExternalUsers => "external-users",
+            Self::Certificates => "certificates",
             Self::Events => "events",
             Self::Trail => "audit-log",
             Self::OneCluster => "one-cluster",
@@ -391,6 +394,22 @@ bugs! {
         needs "leases of database users, and a database that fails to drop one"
         breaks "A lease is deleted although its database user could not be dropped (I8)."
         caught by ExternalUsers;
+    CrlUnguarded "crl-unguarded" on Cluster
+        needs "certificates of one issuer that are revoked at several nodes at once"
+        breaks "A CRL is published without a precondition on the previous one: two lists get one number (I7)."
+        caught by Certificates;
+    RevocationsNotCarried "revocations-not-carried" on Cluster
+        needs "a certificate that is revoked after a backup, and a restore of that backup"
+        breaks "A restore makes certificates valid again that were revoked since the backup (I8)."
+        caught by Certificates;
+    RequestedNamesUnchecked "requested-names-unchecked" on Cluster
+        needs "a CSR with an alternative name that the role does not allow"
+        breaks "The alternative names of a CSR enter the certificate after the role's check."
+        caught by Certificates;
+    IssuingShared "issuing-shared" on Cluster
+        needs "certificates that are issued at several nodes at once"
+        breaks "Issuing rewrites the record of the mount's issuers, so concurrent requests conflict."
+        caught by Certificates;
     ChangeUntold "change-untold" on Cluster
         needs "a secret that is watched"
         breaks "Of the changes that a node applies, one in sixteen is not told to its watchers."

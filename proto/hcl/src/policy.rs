@@ -12,7 +12,15 @@ use crate::tree::{Entry, Error, Node};
 
 /// Parses JSON if the first character is a brace, and HCL otherwise. Depth and number of items are bounded; the caller bounds the length.
 pub fn parse(text: &str) -> Result<Vec<Entry>, Error> {
-    if text.trim_start().starts_with('{') { parse_json(text) } else { Parser::new(lexer(text))?.document() }
+    match as_json(text) {
+        Some(json) => parse_json(json),
+        None => Parser::new(lexer(text))?.document(),
+    }
+}
+
+/// The text without its byte order mark, if it is in JSON.
+pub fn as_json(text: &str) -> Option<&str> {
+    Some(text.trim_start_matches('\u{feff}')).filter(|text| text.trim_start().starts_with('{'))
 }
 
 /// The tokens of a policy in HCL, for a formatter.

@@ -3,6 +3,8 @@
 //!
 //! A request goes through the server's own parsers and route table; what is planned is checked and committed.
 
+pub mod aws_secrets;
+
 use std::sync::LazyLock;
 
 use base64::Engine as _;
@@ -10,7 +12,7 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use conclave_access::policy::{Access, Permit, authorize};
 use conclave_access::token::{self, TokenCaches};
 use conclave_kernel::due::{self, Step};
-use conclave_kernel::effect::{Effect, EffectResult, EffectResults};
+use conclave_kernel::effect::{Effect, EffectResult, EffectResults, RsaKey};
 use conclave_kernel::plan::Requester;
 use conclave_kernel::{Context, Error, Operation, Plan, PlanOutcome, Request, mount};
 use conclave_node::failure::Failure;
@@ -49,6 +51,10 @@ static MOUNTED: LazyLock<State> = LazyLock::new(|| {
         ("totp", "totp"),
         ("db", "database"),
         ("mq", "rabbitmq"),
+        ("aws", "aws"),
+        ("k8s", "kubernetes"),
+        ("pki", "pki"),
+        ("ssh", "ssh"),
     ] {
         script.send(&format!(r#"POST sys/mounts/{path} {{"type":"{engine_type}"}}"#));
     }
@@ -58,6 +64,16 @@ static MOUNTED: LazyLock<State> = LazyLock::new(|| {
 /// Requests below the mounts.
 pub fn secrets(input: &[u8]) {
     run(input, |line| !line.contains("sys/"));
+}
+
+/// Bytes for each parser of the PKI engine: CSRs, certificates, CRLs, OCSP requests and names.
+pub fn pki_formats(input: &[u8]) {
+    conclave_pki::fuzzing::parse(&Script::new(State::default(), 2).context(), input);
+}
+
+/// The signed request of an ACME client, with its keys and identifiers.
+pub fn acme(input: &[u8]) {
+    conclave_pki::fuzzing::parse_acme(&Script::new(State::default(), 2).context(), input);
 }
 
 /// A transit key's backup, as a client uploads it. The restored key works, or the backup is refused.
@@ -157,8 +173,10 @@ impl Script {
         let plan = match self.plan(call, body) {
             // A missing path is a valid answer.
             Err(Failure::Rule(Error::NotFound)) => return,
-            // The other system is to blame.
-            Err(Failure::Rule(Error::Upstream(message))) => return canary::assert_absent(&message),
+            // The other system is to blame, or Vault's clients expect that status.
+            Err(Failure::Rule(Error::Upstream(message) | Error::Unresolved(message))) => {
+                return canary::assert_absent(&message);
+            }
             Err(failure) => return check_refusal(&failure),
             Ok(plan) => plan,
         };
@@ -169,8 +187,10 @@ impl Script {
         if plan.txn.is_empty() {
             return;
         }
-        // Two reads write: a backup of a transit key is noted, and credentials are made.
-        let writes = call.path.starts_with("transit/") || call.path.contains("/creds/");
+        // Some reads write: a backup of a transit key is noted, credentials are made, and CRLs are rotated.
+        let writes = call.path.starts_with("transit/")
+            || call.path.contains("/creds/")
+            || call.path.contains("/crl/rotate");
         assert!(call.changes() || writes, "a read plans a change");
         self.check_and_commit(plan.txn);
         self.check_mounts();
@@ -235,6 +255,13 @@ impl Script {
             Effect::Change(change) => EffectResult::Change(self.others.make(&change)),
             Effect::Request(request) => EffectResult::Response(request, self.others.answer.clone().into()),
             Effect::PasswordHash(_) => panic!("no engine hashes a password"),
+            Effect::RsaKey { bits } => {
+                // One key stands for all: finding primes would take most of the time.
+                static KEY: std::sync::LazyLock<RsaKey> = std::sync::LazyLock::new(|| {
+                    conclave_keys::rsa::generate_bits(2_048, &mut rand::rng()).expect("the size is valid")
+                });
+                EffectResult::RsaKey(RsaKey { bits, secret: KEY.secret.clone(), public: KEY.public.clone() })
+            }
         }
     }
 

@@ -177,6 +177,7 @@ pub fn login(input: &[u8]) {
             assert!(plan.reply.auth.is_some() && !plan.txn.is_empty());
         }
         Ok(PlanOutcome::Blocked(_, Effect::Change(_))) => panic!("a login changes no other system"),
+        Ok(PlanOutcome::Blocked(_, Effect::RsaKey { .. })) => panic!("a login needs no new key"),
         Ok(PlanOutcome::Denied(_, error)) | Err(error) => refused(error),
     }
 }

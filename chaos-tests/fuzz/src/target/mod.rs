@@ -1,8 +1,12 @@
 //! The targets, by the source of their input: a client's request, another node's message, a file, the disk.
 
+pub mod aws;
+pub mod aws_engine;
 pub mod configuration;
 pub mod engine;
+pub mod google_azure;
 pub mod http;
+pub mod iam_policy;
 pub mod identity;
 pub mod login;
 pub mod operator;

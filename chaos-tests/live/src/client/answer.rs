@@ -30,7 +30,7 @@ pub struct Raw {
 
 pub fn outcome(action: &Action, answer: Result<Raw, reqwest::Error>) -> Outcome {
     match answer {
-        Ok(raw) => answered(action, &raw),
+        Ok(raw) => super::aws::outcome(action, &raw.body).unwrap_or_else(|| answered(action, &raw)),
         // The connection did not come up, so nothing was sent.
         Err(error) if error.is_connect() => Outcome::Failed { status: NEVER_REACHED },
         Err(_) => Outcome::Unknown,

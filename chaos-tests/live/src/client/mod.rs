@@ -2,6 +2,8 @@
 
 mod answer;
 mod application;
+mod aws;
+mod certificates;
 mod consumer;
 mod gate;
 mod indexes;
@@ -16,6 +18,8 @@ mod witness;
 mod workload;
 
 pub use application::{Agent, Application};
+pub use aws::AwsKey;
+pub use certificates::Subscriber;
 pub use consumer::Consumer;
 pub use mounts::create_mounts;
 pub use mover::Mover;
@@ -94,6 +98,10 @@ pub struct Shared {
     pub indexes: Indexes,
     /// Folders that were read back whole after a move, a restore from the trash, and a restore from a backup.
     pub transfers: [AtomicU64; 3],
+    /// Answers of OCSP that said "revoked".
+    pub revocations_seen: AtomicU64,
+    /// Eras that may have lost all that was acknowledged, revocations too.
+    losses: AtomicU64,
     /// Violations found by clients that check the answers themselves.
     pub violations: Mutex<Vec<String>>,
 }
@@ -123,6 +131,8 @@ impl Shared {
             values: AtomicU64::new(1),
             indexes: Indexes::default(),
             transfers: Default::default(),
+            revocations_seen: AtomicU64::new(0),
+            losses: AtomicU64::new(0),
             violations: Mutex::default(),
         }
     }
@@ -130,6 +140,12 @@ impl Shared {
     /// Switches to new keys; none of the earlier ones is requested again. Only
     /// while the gate is shut.
     pub fn begin_era(&self, judged: bool) {
+        self.losses.fetch_add(1, Ordering::Relaxed);
+        self.begin_era_of_restore(judged);
+    }
+
+    /// As [`Shared::begin_era`], for a restore into the same cluster, which keeps the revocations of certificates.
+    pub fn begin_era_of_restore(&self, judged: bool) {
         let epoch = self.epoch.fetch_add(1, Ordering::Relaxed) + 1;
         self.oldest_epoch.store(epoch, Ordering::Relaxed);
         self.recent.clear();
@@ -173,6 +189,8 @@ pub struct Client {
     timeout: Duration,
     /// The newest version of each key that this client was told of, for check-and-set.
     versions: HashMap<String, u64>,
+    /// With it, the client uses AWS's API for all that can be said in it.
+    aws_key: Option<Arc<AwsKey>>,
 }
 
 /// The HTTP client of the client with this number, and how long that waits for an answer.
@@ -185,7 +203,12 @@ impl Client {
     pub fn new(id: u32, home: usize, shared: Arc<Shared>, seed: u64) -> anyhow::Result<Self> {
         let (http, timeout) = connection(id)?;
         let random = Random::part(seed, u64::from(id) + 1000);
-        Ok(Self { id, home, shared, http, random, timeout, versions: HashMap::new() })
+        Ok(Self { id, home, shared, http, random, timeout, versions: HashMap::new(), aws_key: None })
+    }
+
+    #[must_use]
+    pub fn with_aws_key(self, aws_key: Option<Arc<AwsKey>>) -> Self {
+        Self { aws_key, ..self }
     }
 
     /// A client that only sends the requests it is given.
@@ -263,7 +286,11 @@ impl Client {
     }
 
     fn request(&self, node: usize, action: &Action) -> RequestBuilder {
-        let request = request::request(&self.http, &self.shared.urls[node], action);
+        let url = &self.shared.urls[node];
+        if let Some(signed) = self.aws_key.as_ref().and_then(|key| key.request(&self.http, url, action)) {
+            return signed.timeout(self.timeout);
+        }
+        let request = request::request(&self.http, url, action);
         request.header("X-Vault-Token", &self.shared.token).timeout(self.timeout)
     }
 }

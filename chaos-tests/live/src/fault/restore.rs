@@ -18,6 +18,7 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 
 use super::{Fault, Observations, Scene};
+use crate::client::Shared;
 use crate::cluster::SNAPSHOT;
 use crate::invariant::{audit_logs, serves};
 
@@ -55,7 +56,8 @@ impl Restore {
         let missing = serves::everywhere(scene.cluster, shared).await?;
         self.noted.violations.extend(missing);
         let first = shared.oldest_epoch.load(Ordering::Relaxed)..=shared.epoch.load(Ordering::Relaxed);
-        shared.begin_era(false);
+        let begin_era = if self.elsewhere { Shared::begin_era } else { Shared::begin_era_of_restore };
+        begin_era(shared, false);
         if self.elsewhere {
             let audit_logs = audit_logs::verify(scene.cluster, scene.cluster.folder()).await?;
             self.noted.violations.extend(audit_logs.violations);
@@ -85,7 +87,7 @@ impl Restore {
         if let (true, true, Some(database)) = (self.elsewhere, self.restored, &shared.database) {
             database.adopt(&api).await?;
         }
-        shared.begin_era(true);
+        begin_era(shared, true);
         shared.gate.open();
         Ok(())
     }

@@ -64,11 +64,12 @@ fn checked(report: &str) -> Result<String, String> {
     let verified = report["compared"]["trail_lines"].as_u64().unwrap_or(0);
     let tried = report["rights"]["uses"].as_u64().unwrap_or(0);
     let undeleted = report["compared"]["transfers"][1].as_u64().unwrap_or(0);
+    let revoked = report["compared"]["revocations"].as_u64().unwrap_or(0);
     let summary = format!(
         "{counted} faults, {answered} requests answered, tokens used {tried} times, {verified} lines of audit logs, \
-         {undeleted} folders moved and restored from the trash"
+         {undeleted} folders moved and restored from the trash, {revoked} revocations confirmed by OCSP"
     );
-    if counted == 0 || answered == 0 || verified == 0 || tried == 0 || undeleted == 0 {
+    if counted == 0 || answered == 0 || verified == 0 || tried == 0 || undeleted == 0 || revoked == 0 {
         return Err(summary);
     }
     Ok(summary)

@@ -13,6 +13,7 @@ use serde_json::Value as Json;
 
 use super::lease::Lease;
 use super::lifetime::{Refresh, lifetime};
+use super::revocation::Revocable;
 
 const FORMAT: u8 = 0;
 /// Caps durations from the server, so that adding one to a time cannot overflow.
@@ -53,6 +54,8 @@ pub struct Answer {
     /// A hash of the data alone: two bodies always differ in their request ID.
     #[serde(skip)]
     pub digest: Vec<u8>,
+    #[serde(skip)]
+    pub revocable: Option<Revocable>,
 }
 
 impl Answer {
@@ -79,6 +82,7 @@ impl Answer {
             holder: None,
             refresh_after: if is_kv { refresh.interval } else { refresh.after(response, then) },
             digest: digest(&SHA256, data.to_string().as_bytes()).as_ref().to_vec(),
+            revocable: None,
         }
     }
 
@@ -92,6 +96,16 @@ impl Answer {
 
     pub fn has_ended(&self) -> bool {
         self.ends_at().is_some_and(|end| time_until(end).is_zero())
+    }
+
+    /// The paths whose events have it read again, or its certificate looked up.
+    pub fn watched_paths(&self) -> &[String] {
+        self.revocable.as_ref().map_or(&self.paths, |revocable| std::slice::from_ref(&revocable.path))
+    }
+
+    /// Whether it can be checked for changes without getting a new credential.
+    pub fn can_be_checked(&self) -> bool {
+        self.is_read() || self.revocable.is_some()
     }
 
     pub fn is_read(&self) -> bool {

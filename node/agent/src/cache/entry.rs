@@ -51,7 +51,7 @@ impl Entry {
     }
 
     pub fn paths(&self) -> &[String] {
-        let of_answer = self.answer.as_ref().map(|answer| answer.paths.as_slice());
+        let of_answer = self.answer.as_ref().map(Answer::watched_paths);
         of_answer.or_else(|| Some(&self.fault.as_ref()?.paths)).unwrap_or_default()
     }
 
@@ -59,9 +59,9 @@ impl Entry {
         self.answer.as_ref().is_some_and(|answer| answer.lease.is_some())
     }
 
-    /// Schedules a new read, or a lookup of the lease, by `due`. It never causes a new credential to be issued.
+    /// Schedules a new read, or a lookup of the lease or certificate, by `due`. It never causes a new credential to be issued.
     pub fn invalidate(&mut self, due: Instant) {
-        if self.has_lease() || self.answer.as_ref().is_none_or(Answer::is_read) {
+        if self.has_lease() || self.answer.as_ref().is_none_or(Answer::can_be_checked) {
             self.is_invalidated = true;
             self.due = self.due.min(due);
         }

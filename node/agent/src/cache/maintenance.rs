@@ -11,8 +11,10 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::answer::{Answer, Kind, time_until};
 use super::backoff::Backoff;
-use super::entry::affects_any;
+use super::entry::{Entry, affects_any};
 use super::fault::{Cause, Fault};
+use super::lifetime::REFRESH_MIN;
+use super::revocation::{Revocable, is_revoked};
 use super::store::{Store, format_duration, holder};
 use super::token::Access;
 use super::{Purpose, Query};
@@ -31,6 +33,15 @@ pub struct Caller {
     pub token: Secret<String>,
     pub client: Client,
     pub holder: String,
+}
+
+/// What the check of a certificate means for its answer.
+#[derive(PartialEq, Eq)]
+enum Verdict {
+    /// It has no certificate, or the certificate's time is over.
+    NotChecked,
+    Keep,
+    Revoked,
 }
 
 impl<Q: Query> Store<Q> {
@@ -160,8 +171,17 @@ impl<Q: Query> Store<Q> {
 
     async fn refresh(&self, query: &Q, caller: &Caller) {
         // A one-shot cache does not reuse a lease, because nothing would renew it.
-        if self.settings.purpose != Purpose::Once && self.confirm_lease(query, caller).await != Ok(false) {
-            return;
+        if self.settings.purpose != Purpose::Once {
+            let verdict = self.check_certificate(query, caller).await;
+            let has_lease = self.entries.lock().get(query).is_some_and(Entry::has_lease);
+            let stays = match verdict {
+                Verdict::Revoked => false,
+                Verdict::Keep if !has_lease => true,
+                _ => self.confirm_lease(query, caller).await != Ok(false),
+            };
+            if stays {
+                return;
+            }
         }
         let before = match self.entries.lock().get(query) {
             None => return,
@@ -188,6 +208,36 @@ impl<Q: Query> Store<Q> {
                 }
             }
         }
+    }
+
+    /// Looks up the certificate of the cached answer. If that stays in use, the next check is scheduled.
+    async fn check_certificate(&self, query: &Q, caller: &Caller) -> Verdict {
+        let revocable = self.entries.lock().get(query).and_then(|entry| {
+            let answer = entry.answer.as_ref()?;
+            let is_own = answer.kind == Kind::Certificate || answer.holder.as_ref() == Some(&caller.holder);
+            answer.revocable.clone().filter(|_| is_own)
+        });
+        let Some(revocable) = revocable.filter(|one| time_until(one.replace_at) >= REFRESH_MIN) else {
+            return Verdict::NotChecked;
+        };
+        let mark = self.changes.lock().mark();
+        let is_revoked = is_revoked(&caller.client, &revocable.path).await;
+        if is_revoked == Some(true) {
+            warn!("The certificate from {} was revoked: asking for a new one", query.path());
+            return Verdict::Revoked;
+        }
+        let is_outdated = self.changes.lock().affect(mark, std::slice::from_ref(&revocable.path));
+        let mut entries = self.entries.lock();
+        let Some(entry) = entries.get_mut(query) else { return Verdict::NotChecked };
+        let Some(answer) = &mut entry.answer else { return Verdict::NotChecked };
+        answer.revocable = Some(Revocable { is_in_doubt: false, ..revocable });
+        entry.due = self.next_check(answer);
+        if is_outdated || is_revoked.is_none() {
+            entry.due = entry.due.min(Instant::now() + entry.backoff.pause());
+        } else if entry.fault.is_none() {
+            entry.backoff.reset();
+        }
+        Verdict::Keep
     }
 
     /// Whether the cached answer has a lease that the cluster confirms, and that is not exhausted. An error leaves that open.

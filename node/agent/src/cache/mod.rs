@@ -15,6 +15,7 @@ mod fault;
 mod lease;
 mod lifetime;
 mod maintenance;
+mod revocation;
 mod store;
 #[cfg(test)]
 mod tests;
@@ -40,6 +41,7 @@ pub use self::entry::Mark;
 pub use self::fault::{Cause, Fault};
 pub use self::lifetime::{REFRESH_MIN, Refresh};
 pub use self::maintenance::Caller;
+pub use self::revocation::{Revocable, is_revoked, status_path};
 pub use self::store::format_duration;
 use self::store::{PROXY_CHECK_INTERVAL, Store, holder};
 pub use self::token::{Access, CHECK_INTERVAL, TokenState, look_up};

@@ -18,6 +18,7 @@ use super::connectivity::Connectivity;
 use super::entry::{ChangeLog, Entry, Mark, affects_any};
 use super::fault::{Cause, Fault};
 use super::lifetime::REFRESH_MIN;
+use super::revocation::Revocable;
 use super::token::{Access, TokenState};
 use super::{Purpose, Query, Settings};
 
@@ -161,7 +162,8 @@ impl<Q: Query> Store<Q> {
     /// Stores the answer to a request that began at `mark`.
     pub fn insert(&self, query: &Q, answer: Answer, mark: Mark) {
         // A change that arrived while the request was in flight may be newer than this answer.
-        let is_invalidated = answer.is_read() && self.changes.lock().affect(mark, &answer.paths);
+        let is_invalidated =
+            answer.can_be_checked() && self.changes.lock().affect(mark, answer.watched_paths());
         let now = Instant::now();
         let due = if is_invalidated { now } else { self.next_check(&answer) };
         let mut entries = self.entries.lock();
@@ -194,7 +196,11 @@ impl<Q: Query> Store<Q> {
             None if self.is_proxy() && self.watched_since.lock().is_none() => {
                 of_proxy().min(answer.refresh_after)
             }
-            None => answer.refresh_after,
+            None => match &answer.revocable {
+                Some(Revocable { is_in_doubt: true, .. }) => Duration::ZERO,
+                Some(revocable) => time_until(revocable.replace_at).min(self.settings.refresh.interval),
+                None => answer.refresh_after,
+            },
         };
         // Checking four times within the age limit leaves most of that limit for an outage.
         let limit = self.offline_max(answer);

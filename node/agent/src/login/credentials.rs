@@ -4,8 +4,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use conclave_client::{Client, Environment, Request, Secret};
-use conclave_toolkit::aws_login;
 use conclave_toolkit::failure::Failure;
+use conclave_toolkit::{aws_login, platform_login};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
@@ -19,13 +19,15 @@ const READ_PERIOD: Duration = Duration::from_secs(1);
 const READ_PERIOD_MIN: Duration = Duration::from_millis(100);
 
 /// The keys of each method's `config`. Vault's injector for Kubernetes adds `role` and `token_path` to all.
-const KEYS: [(&str, &str); 6] = [
+const KEYS: [(&str, &str); 8] = [
     (
         "approle",
         "role_id_file_path secret_id_file_path remove_secret_id_file_after_reading secret_id_response_wrapping_path",
     ),
     ("aws", "type role region header_value access_key secret_key session_token credential_poll_interval"),
+    ("azure", "role resource scope object_id client_id authenticate_from_environment"),
     ("cert", "name ca_cert client_cert client_key reload reload_period"),
+    ("gcp", "type role credentials service_account project jwt_exp"),
     ("jwt", "path role remove_jwt_after_reading remove_jwt_follows_symlinks jwt_read_period"),
     ("kubernetes", "role"),
     ("token_file", "token_file_path"),
@@ -59,7 +61,7 @@ impl<'c> Credentials<'c> {
         let kind = &method.kind;
         let Some((_, keys)) = KEYS.iter().find(|(known, _)| known == kind) else {
             return Err(Failure::usage(format!(
-                "auto_auth.method {kind:?} is not known: use approle, aws, cert, jwt, kubernetes or token_file"
+                "auto_auth.method {kind:?} is not known: use approle, aws, azure, cert, gcp, jwt, kubernetes or token_file"
             )));
         };
         let is_known =
@@ -156,6 +158,8 @@ impl<'c> Credentials<'c> {
                 json!({ "role": self.required("role")?, "jwt": read(self.option("token_path").unwrap_or(POD_TOKEN))? })
             }
             "aws" => return Ok(self.aws().await?),
+            "gcp" => return Ok(self.gcp()?.request(self.mount()).await?),
+            "azure" => return Ok(self.azure()?.request(self.mount()).await?),
             _ => {
                 return Err(Fault::new(
                     Cause::Local,
@@ -205,8 +209,41 @@ impl<'c> Credentials<'c> {
             secret_access_key: option("secret_key"),
             session_token: option("session_token"),
         };
-        let mount = self.method.mount.strip_prefix("auth/").unwrap_or(&self.method.mount);
-        aws_login::request(mount, options).await
+        aws_login::request(self.mount(), options).await
+    }
+
+    fn gcp(&self) -> Result<platform_login::Gcp, Failure> {
+        let option = |name: &str| self.option(name).filter(|text| !text.is_empty()).map(str::to_owned);
+        let minutes = self.option("jwt_exp").map(str::parse::<u16>).transpose();
+        let minutes = minutes
+            .map_err(|_| Failure::usage("auto_auth.method.config.jwt_exp must be a number of minutes"))?;
+        Ok(platform_login::Gcp {
+            role: self.required("role")?.to_owned(),
+            kind: option("type"),
+            service_account: option("service_account"),
+            credentials: option("credentials"),
+            jwt_lifetime_s: minutes.filter(|minutes| *minutes > 0).map(|minutes| u64::from(minutes) * 60),
+        })
+    }
+
+    fn azure(&self) -> Result<platform_login::Azure, Failure> {
+        let option = |name: &str| self.option(name).filter(|text| !text.is_empty()).map(str::to_owned);
+        let from_environment = self.is_true("authenticate_from_environment", false)?;
+        let scope = option("scope").filter(|_| from_environment);
+        Ok(platform_login::Azure {
+            role: self.required("role")?.to_owned(),
+            resource: scope
+                .map(|scope| scope.trim_end_matches("/.default").to_owned())
+                .or(option("resource")),
+            client_id: option("client_id"),
+            object_id: option("object_id"),
+            from_environment,
+        })
+    }
+
+    /// The method's mount, without `auth/`.
+    fn mount(&self) -> &str {
+        self.method.mount.strip_prefix("auth/").unwrap_or(&self.method.mount)
     }
 }
 

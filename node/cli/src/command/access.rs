@@ -154,8 +154,9 @@ fn rules(rules: &Value) -> String {
 }
 
 fn place(rule: &Value) -> String {
-    let line = rule["line"].as_u64().map(|line| format!(":{line}")).unwrap_or_default();
-    cell(&rule["policy"]) + &line
+    let line = rule["line"].as_u64().map(|line| format!(":{line}"));
+    let statement = || rule["statement"].as_u64().map(|number| format!("#{number}"));
+    cell(&rule["policy"]) + &line.or_else(statement).unwrap_or_default()
 }
 
 fn reach_table(principal: &Value) -> String {

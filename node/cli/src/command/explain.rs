@@ -15,7 +15,8 @@ const CODE_DENIED: u8 = 2;
 pub struct Explain {
     /// Path of the request, such as secret/data/payment, or of a secret, such as secret/payment
     path: String,
-    /// Operation: create, read, update, write (create and update), patch, delete, list or scan
+    /// Operation: create, read, update, write (create and update), patch, delete, list, scan, or an action of AWS such as
+    /// secretsmanager:GetSecretValue
     #[arg(long, value_name = "OPERATION", default_value = "read")]
     operation: String,
     /// Check the token with this accessor instead of the current token (needs sudo)
@@ -47,14 +48,15 @@ fn render(data: &Value) -> String {
     if !data["path"].is_null() {
         rows.insert("path".to_owned(), data["path"].clone());
     }
-    for name in ["allowed", "needed", "reason"] {
+    for name in ["allowed", "needed", "actions", "reason"].into_iter().filter(|name| !data[name].is_null()) {
         rows.insert(name.to_owned(), data[name].clone());
     }
     let mut text = table::map(&rows);
     let decided = list(&data["decided_by"]["rules"]).collect();
     let outranked = list(&data["outranked"]).flat_map(|grant| list(&grant["rules"])).collect();
     let void = list(&data["without_value"]).collect();
-    let groups: [(&str, Vec<&Value>); 3] = [
+    let groups: [(&str, Vec<&Value>); 4] = [
+        ("Statements", list(&data["statements"]).collect()),
         ("Decided by", decided),
         ("Would allow it, but are less specific", outranked),
         ("Ignored, because a template in their path has no value", void),
@@ -78,10 +80,11 @@ fn list(value: &Value) -> impl Iterator<Item = &Value> {
 /// `path "a/*" [read list] (policy app, line 3: why)`.
 fn rule_text(rule: &Value) -> String {
     let plain = |name: &str| value::plain(&rule[name]);
+    let kind = if rule["statement"].is_number() { "resource" } else { "path" };
     let mut text =
-        format!("path \"{}\" {} (policy {}", plain("path"), plain("capabilities"), plain("policy"));
-    if rule["line"].is_number() {
-        text.push_str(&format!(", line {}", plain("line")));
+        format!("{kind} \"{}\" {} (policy {}", plain("path"), plain("capabilities"), plain("policy"));
+    for place in ["line", "statement"].into_iter().filter(|place| rule[place].is_number()) {
+        text.push_str(&format!(", {place} {}", plain(place)));
     }
     if let Some(comment) = rule["comment"].as_str() {
         text.push_str(&format!(": {comment}"));

@@ -143,6 +143,9 @@ fn belongings(data: &Value) -> String {
     }
     let more = if data["more_tokens"] == true { "more than " } else { "" };
     rows.push(["Tokens".to_owned(), format!("{more}{}, with their leases", data["tokens"])]);
+    if data["entity_id"].is_string() {
+        rows.push(["SSH".to_owned(), "all certificates that were signed for this entity".to_owned()]);
+    }
     table::columns(["What", "Which"], &rows)
 }
 

@@ -1,6 +1,7 @@
 //! The commands, one file for each subject: each turns arguments into requests and responses into a report.
 
 pub mod access;
+pub mod access_key;
 mod activate;
 mod alerts;
 pub mod audit;
@@ -35,6 +36,7 @@ pub mod monitor;
 pub mod operator;
 mod pages;
 mod pgp_keys;
+pub mod pki;
 pub mod policy;
 pub mod print;
 pub mod protect;
@@ -46,7 +48,9 @@ mod recover;
 mod rekey;
 mod seals;
 pub mod secrets;
+mod service_account_key;
 mod snapshot;
+pub mod ssh;
 mod static_seal;
 pub mod status;
 pub mod token;

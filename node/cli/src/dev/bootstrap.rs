@@ -8,7 +8,7 @@ use conclave_toolkit::failure::Failure;
 use serde_json::{Value, json};
 
 use super::api::{self, Health};
-use super::cluster_file::{ClusterFile, Node};
+use super::cluster_file::{AwsKey, ClusterFile, Node};
 use super::process::{FirstStart, Servers};
 use super::{Dev, cluster_file};
 use crate::ports;
@@ -67,7 +67,8 @@ pub async fn run(
     }
     await_members(&nodes, &ca_path, &client, servers).await?;
     enable_secrets(&client).await?;
-    Ok(ClusterFile { ca_cert, root_token, unseal_keys, nodes })
+    let aws = Some(create_access_key(&client).await?);
+    Ok(ClusterFile { ca_cert, root_token, unseal_keys, nodes, aws })
 }
 
 /// Names, ports and folders of the nodes.
@@ -161,6 +162,17 @@ async fn enable_secrets(client: &Client) -> Result<(), Failure> {
     let body = json!({"type": "kv", "options": {"version": "2"}});
     client.send(Request::post("sys/mounts/secret", body)).await?;
     Ok(())
+}
+
+/// It is no second root credential: it ends with the root token.
+async fn create_access_key(client: &Client) -> Result<AwsKey, Failure> {
+    let body = json!({"use_own_token": true, "description": "conclave dev"});
+    let answer = client.send(Request::post("sys/access-keys", body)).await?;
+    let text = |name: &str| {
+        let text = answer.data()[name].as_str().map(str::to_owned);
+        text.ok_or_else(|| Failure::refused("the first node's response contains no access key"))
+    };
+    Ok(AwsKey { id: text("access_key_id")?, secret: text("secret_access_key")?, region: text("region")? })
 }
 
 #[cfg(test)]

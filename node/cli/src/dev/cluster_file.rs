@@ -24,6 +24,20 @@ pub struct ClusterFile {
     /// Base64.
     pub unseal_keys: Vec<String>,
     pub nodes: Vec<Node>,
+    /// Absent in the files of earlier releases.
+    #[serde(flatten)]
+    pub aws: Option<AwsKey>,
+}
+
+/// An access key that stands for the root token.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct AwsKey {
+    #[serde(rename = "aws_access_key_id")]
+    pub id: String,
+    #[serde(rename = "aws_secret_access_key")]
+    pub secret: String,
+    #[serde(rename = "aws_region")]
+    pub region: String,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -114,6 +128,7 @@ mod tests {
                 data_dir: "/d/n1".into(),
                 log: "/d/n1.log".into(),
             }],
+            aws: Some(AwsKey { id: "AKIA1".into(), secret: "secret".into(), region: "us-east-1".into() }),
         }
     }
 
@@ -121,8 +136,16 @@ mod tests {
     fn the_file_has_the_fields_that_other_programs_read() {
         let expect = json!({"ca_cert": "/d/ca.pem", "root_token": "s.root", "unseal_keys": ["qg=="], "nodes": [
             {"id": "n1", "api_addr": "https://127.0.0.1:8200", "cluster_addr": "127.0.0.1:8201", "pid": 7,
-             "data_dir": "/d/n1", "log": "/d/n1.log"}]});
+             "data_dir": "/d/n1", "log": "/d/n1.log"}],
+            "aws_access_key_id": "AKIA1", "aws_secret_access_key": "secret", "aws_region": "us-east-1"});
         assert_eq!(serde_json::from_str::<Value>(&file().to_json()).unwrap(), expect);
+    }
+
+    #[test]
+    fn the_file_of_a_release_without_access_keys_is_read() {
+        let earlier = ClusterFile { aws: None, ..file() }.to_json();
+        assert!(!earlier.contains("aws"));
+        assert!(serde_json::from_str::<ClusterFile>(&earlier).unwrap().aws.is_none());
     }
 
     #[test]

@@ -24,10 +24,22 @@ fn summary(folder: &Path, file: &ClusterFile) -> String {
     text.push_str("\nTo use it from this terminal (conclave, bao or vault):\n\n");
     text.push_str(&format!("  export VAULT_ADDR={}\n", quoted(first)));
     let secure = first.starts_with("https://");
-    if let Some(ca_cert) = file.ca_cert.as_ref().filter(|_| secure) {
-        text.push_str(&format!("  export VAULT_CACERT={}\n", quoted(&ca_cert.to_string_lossy())));
+    let ca_cert = file.ca_cert.as_ref().filter(|_| secure).map(|path| quoted(&path.to_string_lossy()));
+    if let Some(ca_cert) = &ca_cert {
+        text.push_str(&format!("  export VAULT_CACERT={ca_cert}\n"));
     }
     text.push_str(&format!("  export VAULT_TOKEN={}\n\n", quoted(&file.root_token)));
+    if let Some(key) = &file.aws {
+        text.push_str("To use it with the AWS CLI and SDKs (aws secretsmanager ...):\n\n");
+        text.push_str(&format!("  export AWS_ENDPOINT_URL={}\n", quoted(first)));
+        if let Some(ca_cert) = &ca_cert {
+            text.push_str(&format!("  export AWS_CA_BUNDLE={ca_cert}\n"));
+        }
+        // Python's clients read only the second.
+        text.push_str(&format!("  export AWS_REGION={0} AWS_DEFAULT_REGION={0}\n", quoted(&key.region)));
+        text.push_str(&format!("  export AWS_ACCESS_KEY_ID={}\n", quoted(&key.id)));
+        text.push_str(&format!("  export AWS_SECRET_ACCESS_KEY={}\n\n", quoted(&key.secret)));
+    }
     text.push_str(&format!("To stop it: conclave dev --stop {}\n", quoted(&folder.to_string_lossy())));
     text
 }
@@ -44,7 +56,7 @@ fn quoted(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::cluster_file::Node;
+    use super::super::cluster_file::{AwsKey, Node};
     use super::*;
 
     #[test]
@@ -62,6 +74,7 @@ mod tests {
             root_token: "s.root".into(),
             unseal_keys: vec!["canary".into()],
             nodes: vec![node],
+            aws: Some(AwsKey { id: "AKIA1".into(), secret: "secret".into(), region: "us-east-1".into() }),
         };
         let expect = "\
 A cluster of 1 nodes is running in /a b:
@@ -75,6 +88,14 @@ To use it from this terminal (conclave, bao or vault):
   export VAULT_ADDR=https://127.0.0.1:8200
   export VAULT_CACERT='/a b/ca.pem'
   export VAULT_TOKEN=s.root
+
+To use it with the AWS CLI and SDKs (aws secretsmanager ...):
+
+  export AWS_ENDPOINT_URL=https://127.0.0.1:8200
+  export AWS_CA_BUNDLE='/a b/ca.pem'
+  export AWS_REGION=us-east-1 AWS_DEFAULT_REGION=us-east-1
+  export AWS_ACCESS_KEY_ID=AKIA1
+  export AWS_SECRET_ACCESS_KEY=secret
 
 To stop it: conclave dev --stop '/a b'
 ";

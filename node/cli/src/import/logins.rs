@@ -34,7 +34,12 @@ const ALL: [MethodPaths; 7] = [
             "revocation lists cannot be read: write them here from their files. Until then, revoked certificates can log in",
         )],
     },
-    MethodPaths { methods: &["kubernetes"], settings: &["config"], entries: "role", not_imported: &[] },
+    MethodPaths {
+        methods: &["kubernetes", "gcp", "azure"],
+        settings: &["config"],
+        entries: "role",
+        not_imported: &[],
+    },
     MethodPaths {
         methods: &["jwt", "oidc"],
         settings: &["config"],
@@ -134,7 +139,7 @@ async fn settings(importer: &mut Importer, mount: &Mount, paths: &MethodPaths) -
         }
         let outcome = importer.put_over(|_| mount.is_new, "settings of logins", &path, fields.into()).await?;
         // These settings decide the names and the metadata of aliases.
-        if outcome == Outcome::Refused && matches!(mount.kind.as_str(), "aws" | "cert") {
+        if outcome == Outcome::Refused && matches!(mount.kind.as_str(), "aws" | "cert" | "gcp") {
             importer.gaps.accessors.insert(mount.accessor.clone());
         }
     }
@@ -167,7 +172,7 @@ async fn entry(importer: &mut Importer, method: &str, path: &str, is_new: bool) 
                     .await?;
             }
         }
-        "aws"
+        "aws" | "gcp"
             if importer
                 .read_target(path)
                 .await?

@@ -2,12 +2,16 @@
 //!
 //! ```text
 //! import .env secret/app             the fields of one secret, from a file
+//! import aws | gcp | azure           the secrets of a cloud's store (`cloud/`)
 //! import vault --from https://old    everything that a running Vault or OpenBao returns:
 //!     mounts -> identities -> policies -> roles and users -> OIDC provider -> engines' data -> what stays behind
 //! ```
 //!
 //! Roles and users come after policies and identities: nobody can log in before all that restricts them is there.
 
+mod authorities;
+mod cloud;
+mod cloud_engines;
 mod database;
 mod identities;
 mod ids;
@@ -47,38 +51,58 @@ const VAULT: &str = "vault";
 const TOKEN_VARIABLE: &str = "CONCLAVE_FROM_TOKEN";
 
 #[derive(Args)]
-#[command(override_usage = "conclave import FILE KEY\n       conclave import vault --from URL")]
+#[command(override_usage = "conclave import FILE KEY\n       conclave import vault --from URL\n       \
+                            conclave import aws [--region REGION]\n       conclave import gcp --project PROJECT\n       \
+                            conclave import azure --from URL")]
 pub struct Import {
-    /// File of NAME=value lines; or the word vault, to import everything from a running Vault or OpenBao
+    /// File of NAME=value lines; or the word vault, to import everything from a running Vault or OpenBao; or
+    /// aws, gcp or azure, to import the secrets of that cloud
     #[arg(value_name = "FILE")]
     source: String,
     /// Secret to write to, such as secret/app; its other fields are kept
     #[arg(value_name = "KEY")]
     key: Option<String>,
-    /// Address of the other server
+    /// Address of the other server, or of the key vault [default for aws and gcp: that of the cloud]
     #[arg(long, value_name = "URL")]
     from: Option<String>,
     /// File with a token of the other server that may read everything [default: the token in the variable
-    /// CONCLAVE_FROM_TOKEN, or a prompt]
-    #[arg(long, value_name = "FILE", requires = "from")]
+    /// CONCLAVE_FROM_TOKEN; else a prompt, or for gcp and azure the cloud's usual credentials]
+    #[arg(long, value_name = "FILE", conflicts_with = "key")]
     from_token_file: Option<PathBuf>,
     /// PEM file with the CA certificates to trust for the other server [default: those of this system]
-    #[arg(long, value_name = "FILE", requires = "from")]
+    #[arg(long, value_name = "FILE", conflicts_with = "key")]
     from_ca_cert: Option<PathBuf>,
     /// Also overwrite items that exist here and differ. Without this flag, an import can be repeated, and
     /// copies only items that are new on the other server or have changed only there
-    #[arg(long, requires = "from")]
+    #[arg(long, conflicts_with = "key")]
     overwrite: bool,
     /// Show what would be imported and what would stay behind, and change nothing
-    #[arg(long, requires = "from")]
+    #[arg(long, conflicts_with = "key")]
     dry_run: bool,
     /// Import only what is at or below this path, such as secret/team, auth/approle, sys/policies or identity; may be
     /// repeated
-    #[arg(long, value_name = "PATH", requires = "from")]
+    #[arg(long, value_name = "PATH", conflicts_with = "key")]
     only: Vec<String>,
+    /// Mount or folder that gets the secrets of aws, gcp or azure [default: secret]
+    #[arg(long, value_name = "PATH", conflicts_with = "key")]
+    to: Option<String>,
+    /// Region of aws [default: that of AWS_REGION or the profile], or of the regional secrets of gcp
+    #[arg(long, conflicts_with = "key")]
+    region: Option<String>,
+    /// Project of gcp [default: that of GOOGLE_CLOUD_PROJECT]
+    #[arg(long, conflicts_with = "key")]
+    project: Option<String>,
 }
 
 pub async fn run(args: Import, session: &Session) -> Result<Report, Failure> {
+    if args.key.is_none() && cloud::NAMES.contains(&args.source.as_str()) {
+        return from_cloud(args, session).await;
+    }
+    if args.to.is_some() || args.region.is_some() || args.project.is_some() {
+        return Err(Failure::usage(
+            "-to, -region and -project are valid only in: conclave import aws, gcp or azure",
+        ));
+    }
     match (args.key, args.from) {
         (None, Some(url)) if args.source == VAULT => {
             let token = token(args.from_token_file)?;
@@ -103,6 +127,29 @@ pub async fn run(args: Import, session: &Session) -> Result<Report, Failure> {
             Err(Failure::usage("--from is valid only in: conclave import vault --from=https://..."))
         }
     }
+}
+
+async fn from_cloud(args: Import, session: &Session) -> Result<Report, Failure> {
+    if args.source == "aws" && args.from_token_file.is_some() {
+        return Err(Failure::usage("AWS takes no token: set AWS_PROFILE, or the variables of an access key"));
+    }
+    let has_token =
+        args.from_token_file.is_some() || std::env::var(TOKEN_VARIABLE).is_ok_and(|token| !token.is_empty());
+    let flags = cloud::Flags {
+        token: has_token
+            .then(|| token(args.from_token_file))
+            .transpose()?
+            .map(|token| token.trim().to_owned()),
+        from: args.from,
+        ca_cert: args.from_ca_cert,
+        region: args.region,
+        project: args.project,
+        to: args.to.unwrap_or_else(|| "secret".to_owned()),
+        only: args.only,
+        overwrites: args.overwrite,
+        is_dry_run: args.dry_run,
+    };
+    cloud::run(&args.source, flags, session.client()?).await
 }
 
 /// The other server's token.
@@ -163,7 +210,10 @@ async fn import_all(importer: &mut Importer) -> Result<(), Failure> {
     for mount in &mounts::all(importer, mounts::ENGINES, engine_obstacle).await? {
         match mount.kind.as_str() {
             "database" => database::all(importer, mount).await?,
+            "aws" | "kubernetes" => cloud_engines::all(importer, mount).await?,
             "rabbitmq" => rabbitmq::all(importer, mount).await?,
+            "pki" => authorities::pki(importer, mount).await?,
+            "ssh" => authorities::ssh(importer, mount).await?,
             "transit" => transit::all(importer, mount).await?,
             "totp" => remainder::totp_keys(importer, mount).await?,
             _ => secrets::all(importer, mount).await?,
@@ -174,8 +224,19 @@ async fn import_all(importer: &mut Importer) -> Result<(), Failure> {
 
 /// Why a secrets engine of this type cannot be imported; `None`: it can.
 fn engine_obstacle(kind: &str) -> Option<&'static str> {
-    (!matches!(kind, "kv" | "generic" | "database" | "rabbitmq" | "transit" | "totp"))
-        .then_some("this server has no such secrets engine: keep using the other server for it")
+    (!matches!(
+        kind,
+        "kv" | "generic"
+            | "aws"
+            | "kubernetes"
+            | "database"
+            | "rabbitmq"
+            | "pki"
+            | "ssh"
+            | "transit"
+            | "totp"
+    ))
+    .then_some("this server has no such secrets engine: keep using the other server for it")
 }
 
 /// Writes the fields in the file, and creates the secret if it does not exist.

@@ -1,13 +1,13 @@
 //! Reports the rights of a caller: `sys/capabilities`, `sys/policies/explain` and
 //! `sys/internal/ui/resultant-acl`. These endpoints grant nothing.
 
-use std::sync::Arc;
-
-use conclave_kernel::{Context, Error, Operation, Plan, Reply, fields};
+use conclave_kernel::{Context, Error, MountTable, Operation, Plan, Reply, fields};
 use serde_json::{Map, Value, json};
 
-use crate::policy::{Access, Acl, Explanation};
-use crate::token::{self, Identified};
+use crate::identity::ResolvedEntity;
+use crate::policy::iam::{Action, Origin, Question};
+use crate::policy::{Access, Caller, Explanation};
+use crate::token;
 
 /// Paths of one request at most.
 const PATHS_MAX: usize = 1_000;
@@ -34,44 +34,61 @@ pub struct PathProperties {
     pub distinguishes_create: bool,
 }
 
-/// Returns the properties of a path.
-pub type PathResolver<'a> = &'a dyn Fn(Operation, &str) -> PathProperties;
+/// Returns an access as a question to a caller's statements, as Vault's request or as the named action of AWS; `None`:
+/// statements have no say.
+pub type Questioner<'a> = &'a dyn Fn(&Caller, &Access<'_>, Option<Action>) -> Result<Option<Question>, Error>;
+
+/// Returns the operation and the API path of an action of AWS on a secret.
+pub type ActionResolver<'a> = &'a dyn Fn(Action, &str) -> Result<(Operation, String), Error>;
+
+/// What the server knows about paths.
+#[derive(Clone, Copy)]
+pub struct Paths<'a> {
+    pub mounts: &'a MountTable,
+    pub place_of: &'a dyn Fn(Operation, &str) -> PathProperties,
+    pub of_action: ActionResolver<'a>,
+    pub question_of: Questioner<'a>,
+}
 
 /// Handles a request. The caller must already be permitted to make it.
 pub fn handle(
     ctx: &Context<'_>,
     request: RightsRequest,
-    caller: &Identified,
+    caller: &Caller,
     body: &Map<String, Value>,
-    place_of: PathResolver<'_>,
+    paths: Paths<'_>,
 ) -> Result<Plan, Error> {
-    let own = || caller.identity.acl();
     match request {
-        RightsRequest::CapabilitiesSelf => capabilities(own(), body),
+        RightsRequest::CapabilitiesSelf => capabilities(caller, body, paths),
         RightsRequest::Capabilities => {
             let token = fields::text(body, "token")?.unwrap_or_default();
             let found = token::find_token(ctx.view, ctx.barrier, &token, ctx.now_ms)?;
             let found = found.ok_or_else(|| Error::invalid("invalid token"))?;
-            capabilities(&*acl_of(ctx, &found)?, body)
+            capabilities(&holder(ctx, paths, &found)?, body, paths)
         }
         RightsRequest::CapabilitiesAccessor => {
             let accessor = fields::text(body, "accessor")?.filter(|accessor| !accessor.is_empty());
             let accessor = accessor.ok_or_else(|| Error::invalid("missing accessor"))?;
             let found = token::find_by_accessor(ctx.view, ctx.barrier, &accessor, ctx.now_ms)?;
             let found = found.ok_or_else(|| Error::invalid("invalid accessor"))?;
-            capabilities(&*acl_of(ctx, &found)?, body)
+            capabilities(&holder(ctx, paths, &found)?, body, paths)
         }
-        RightsRequest::ResultantAcl => Ok(Reply::json(&own().resultant()).into()),
-        RightsRequest::Explain => explain(ctx, caller, body, place_of),
+        RightsRequest::ResultantAcl => Ok(Reply::json(&caller.acl().resultant()).into()),
+        RightsRequest::Explain => explain(ctx, caller, body, paths),
     }
 }
 
-fn acl_of(ctx: &Context<'_>, found: &token::StoredToken) -> Result<Arc<Acl>, Error> {
+fn holder(ctx: &Context<'_>, paths: Paths<'_>, found: &token::StoredToken) -> Result<Caller, Error> {
     let acl = token::acl_of(ctx.view, ctx.barrier, ctx.now_ms, &found.entry)?;
-    acl.ok_or_else(|| Error::invalid("invalid token"))
+    let acl = acl.ok_or_else(|| Error::invalid("invalid token"))?;
+    let resolved = match found.entry.entity_id.as_str() {
+        "" => None,
+        id => ResolvedEntity::load(ctx.view, ctx.barrier, id)?,
+    };
+    token::caller_of(ctx, paths.mounts, (&found.entry, resolved.as_ref()), acl, Origin::default())
 }
 
-fn capabilities(acl: &Acl, body: &Map<String, Value>) -> Result<Plan, Error> {
+fn capabilities(caller: &Caller, body: &Map<String, Value>, known: Paths<'_>) -> Result<Plan, Error> {
     let paths = match fields::texts(body, "paths")? {
         Some(paths) if !paths.is_empty() => paths,
         _ => fields::texts(body, "path")?.unwrap_or_default(),
@@ -86,12 +103,12 @@ fn capabilities(acl: &Acl, body: &Map<String, Value>) -> Result<Plan, Error> {
         return Err(Error::invalid(format!("a request can name at most {PATHS_MAX} paths")));
     }
     let mut told = Map::new();
-    if let [only] = paths.as_slice() {
-        told.insert("capabilities".to_owned(), json!(acl.capabilities(only)));
-    }
-    for path in paths {
-        let granted = acl.capabilities(&path);
-        told.insert(path, json!(granted));
+    for path in &paths {
+        let granted = caller.capabilities(path, |access| (known.question_of)(caller, access, None))?;
+        if paths.len() == 1 {
+            told.insert("capabilities".to_owned(), json!(granted));
+        }
+        told.insert(path.clone(), json!(granted));
     }
     Ok(Reply::json(&told).into())
 }
@@ -100,9 +117,9 @@ fn capabilities(acl: &Acl, body: &Map<String, Value>) -> Result<Plan, Error> {
 /// `sudo`, for the token of an accessor.
 fn explain(
     ctx: &Context<'_>,
-    caller: &Identified,
+    caller: &Caller,
     body: &Map<String, Value>,
-    place_of: PathResolver<'_>,
+    paths: Paths<'_>,
 ) -> Result<Plan, Error> {
     let path = fields::text(body, "path")?.unwrap_or_default();
     let path = path.trim_start_matches('/').trim_start_matches("v1/");
@@ -110,6 +127,8 @@ fn explain(
         return Err(Error::invalid("path must be supplied"));
     }
     let asked = fields::text(body, "operation")?.unwrap_or_default();
+    let action = Action::find(&asked);
+    let of_action = action.map(|action| (paths.of_action)(action, path)).transpose()?;
     let operation = match asked.as_str() {
         "" | "read" => Operation::Read,
         "create" | "update" | "write" => Operation::Write,
@@ -117,20 +136,22 @@ fn explain(
         "delete" => Operation::Delete,
         "list" => Operation::List,
         "scan" => Operation::Scan,
-        _ => {
-            return Err(Error::invalid(
+        _ => of_action.as_ref().map(|(operation, _)| *operation).ok_or_else(|| {
+            Error::invalid(
                 "operation must be one of create, read, update, write (create and update), patch, delete, \
-                 list and scan",
-            ));
-        }
+                 list and scan, or an action such as secretsmanager:GetSecretValue",
+            )
+        })?,
     };
     let nothing = Map::new();
-    let PathProperties { api_path, root_protected, kept, distinguishes_create } = place_of(operation, path);
+    let PathProperties { api_path, root_protected, kept, distinguishes_create } =
+        (paths.place_of)(operation, path);
+    let api_path = of_action.map(|(_, path)| path).or(api_path);
     let access = Access {
         operation,
         path: api_path.as_deref().unwrap_or(path),
         kept: kept.as_deref(),
-        creates: asked == "create",
+        creates: asked == "create" || action == Some(Action::CreateSecret),
         root_protected,
         parameters: fields::object(body, "parameters")?.unwrap_or(&nothing),
         wrap_ttl_s: fields::duration_s(body, "wrap_ttl")?
@@ -138,19 +159,22 @@ fn explain(
             .filter(|seconds| *seconds > 0),
         list_limit: None,
     };
-    let told = |acl: &Acl| {
-        let told = acl.explain(&access);
+    let told = |caller: &Caller| {
+        let explain = |access| {
+            Ok::<_, Error>(caller.explain(&access, (paths.question_of)(caller, &access, action)?.as_ref()))
+        };
+        let told = explain(access)?;
         // The answer must not reveal whether the path exists, so both create and update must be
         // allowed.
         let further = told.allowed && asked == "write" && distinguishes_create;
-        if further { acl.explain(&Access { creates: true, ..access }) } else { told }
+        if further { explain(Access { creates: true, ..access }) } else { Ok(told) }
     };
     let explanation = match fields::text(body, "accessor")?.filter(|accessor| !accessor.is_empty()) {
-        None => told(caller.identity.acl()),
-        Some(_) if !caller.identity.acl().may_sudo("sys/policies/explain") => return Err(Error::Denied),
+        None => told(caller)?,
+        Some(_) if !caller.acl().may_sudo("sys/policies/explain") => return Err(Error::Denied),
         Some(accessor) => {
             let found = token::find_by_accessor(ctx.view, ctx.barrier, &accessor, ctx.now_ms)?;
-            told(&*acl_of(ctx, &found.ok_or_else(|| Error::invalid("invalid accessor"))?)?)
+            told(&holder(ctx, paths, &found.ok_or_else(|| Error::invalid("invalid accessor"))?)?)?
         }
     };
     Ok(Reply::json(&Explanation { path: api_path, ..explanation }).into())

@@ -9,6 +9,8 @@
 
 use std::sync::Arc;
 
+use zeroize::Zeroizing;
+
 use crate::external_call::{ExternalRequest, ExternalResponses, ExternalResult};
 use crate::external_change::{ChangeResult, ExternalChange};
 use crate::password_hash::{PasswordDone, PasswordWork};
@@ -19,6 +21,8 @@ pub enum Effect {
     Request(ExternalRequest),
     /// Hashes a password, which takes too long for the threads that answer.
     PasswordHash(PasswordWork),
+    /// Generates an RSA key, which takes up to seconds. As an effect, it is done once however often the request is decided.
+    RsaKey { bits: usize },
     /// Changes another system. Only the leader does that.
     Change(Box<ExternalChange>),
 }
@@ -28,7 +32,7 @@ impl Effect {
     pub fn sends_secrets(&self) -> bool {
         match self {
             Self::Request(request) => request.sends_secrets(),
-            Self::PasswordHash(_) => false,
+            Self::PasswordHash(_) | Self::RsaKey { .. } => false,
             Self::Change(_) => true,
         }
     }
@@ -46,25 +50,36 @@ impl From<ExternalRequest> for Effect {
     }
 }
 
+/// A new RSA key, in DER.
+pub struct RsaKey {
+    pub bits: usize,
+    /// PKCS#8.
+    pub secret: Zeroizing<Vec<u8>>,
+    /// `SubjectPublicKeyInfo`.
+    pub public: Vec<u8>,
+}
+
 /// The result of one [`Effect`].
 pub enum EffectResult {
     Response(ExternalRequest, Arc<ExternalResult>),
     PasswordHash(PasswordDone),
+    RsaKey(RsaKey),
     Change(ChangeResult),
 }
 
-/// The results of the effects of one request or due item so far: all responses, the last hash and the last change.
+/// The results of the effects of one request or due item so far: all responses, and the last of each other kind.
 #[derive(Clone, Default)]
 pub struct EffectResults {
     pub responses: ExternalResponses,
     pub password: Option<PasswordDone>,
+    pub rsa_key: Option<Arc<RsaKey>>,
     pub change: Option<Arc<ChangeResult>>,
 }
 
 impl EffectResults {
     pub fn none() -> &'static Self {
         static NONE: EffectResults =
-            EffectResults { responses: ExternalResponses::NONE, password: None, change: None };
+            EffectResults { responses: ExternalResponses::NONE, password: None, rsa_key: None, change: None };
         &NONE
     }
 
@@ -72,6 +87,7 @@ impl EffectResults {
         match result {
             EffectResult::Response(request, outcome) => self.responses.add(request, outcome),
             EffectResult::PasswordHash(done) => self.password = Some(done),
+            EffectResult::RsaKey(key) => self.rsa_key = Some(Arc::new(key)),
             EffectResult::Change(changed) => self.change = Some(Arc::new(changed)),
         }
     }

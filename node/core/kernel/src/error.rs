@@ -18,6 +18,9 @@ pub enum Error {
     /// There is nothing at the path. `Some`: a hint for the caller.
     #[error("nothing is stored at this path")]
     NotFound,
+    /// A reference names nothing, at a path where Vault answers that with status 500 and clients depend on it.
+    #[error("{0}")]
+    Unresolved(String),
     /// The path exists but does not support this operation.
     #[error("unsupported operation")]
     Unsupported,

@@ -8,6 +8,7 @@
 //! So a decision stays one computation on its arguments, however often it is made.
 
 mod address;
+pub mod challenge;
 
 use std::fmt;
 use std::sync::Arc;
@@ -53,6 +54,8 @@ pub enum Task {
     Post(Zeroizing<Vec<u8>>),
     /// Reads a file of the pod that the node runs in: no server is asked.
     PodFile(PodFile),
+    /// Fetches the proof of an ACME challenge, from a host that a stranger has named.
+    Challenge(Box<challenge::Probe>),
 }
 
 /// Decides whether a response answers the question: nothing else replaces an earlier answer.
@@ -170,7 +173,7 @@ impl ExternalRequest {
     pub fn is_answered_by(&self, response: &ExternalResponse) -> bool {
         let is_answer = match &self.task {
             Task::Question { check, .. } => (check.0)(&response.body),
-            Task::Document { .. } | Task::Get | Task::Post(_) | Task::PodFile(_) => true,
+            _ => true,
         };
         response.is_success() && is_answer
     }

@@ -51,6 +51,10 @@ pub enum Protocol {
     MongoDb,
     /// The HTTP API of its management plugin.
     RabbitMq,
+    /// The query APIs of IAM and STS.
+    Aws,
+    /// The API server of a Kubernetes cluster.
+    Kubernetes,
 }
 
 /// How the system's certificate is checked, and which certificate is shown to it.
@@ -129,12 +133,18 @@ pub struct ChangeResult {
     pub is_unanswered: bool,
     /// The system rejected the login.
     pub is_login_refused: bool,
+    /// What a system that makes secrets itself has answered: one text for each statement that was carried out, also if a later one failed.
+    pub answers: Vec<Zeroizing<String>>,
 }
 
 impl ChangeResult {
     /// The system's answer to a change.
     pub fn of(change: &ExternalChange, result: Result<(), String>) -> Self {
-        Self { memo: change.memo.clone(), result, is_unanswered: false, is_login_refused: false }
+        Self::with_memo(change.memo.clone(), result)
+    }
+
+    fn with_memo(memo: Zeroizing<Vec<u8>>, result: Result<(), String>) -> Self {
+        Self { memo, result, is_unanswered: false, is_login_refused: false, answers: Vec::new() }
     }
 
     /// The result of listing users: the memo holds them as a JSON array.
@@ -144,7 +154,7 @@ impl ChangeResult {
             _ => Err(format!("it has more than {USERS_MAX} users, too many to compare")),
         });
         let (memo, result) = listed.map_or_else(|message| (Vec::new(), Err(message)), |memo| (memo, Ok(())));
-        Self { memo: Zeroizing::new(memo), result, is_unanswered: false, is_login_refused: false }
+        Self::with_memo(Zeroizing::new(memo), result)
     }
 }
 

@@ -196,17 +196,21 @@ pub fn object<'a>(body: &'a Map<String, Value>, name: &str) -> Result<Option<&'a
     }
 }
 
-/// An object of strings, or a list of strings `name=value`; `null` counts as absent.
+/// An object of strings, a list of such objects as HCL makes it, or a list of strings `name=value`; `null` counts as absent.
 pub fn pairs(body: &Map<String, Value>, name: &str) -> Result<Option<BTreeMap<String, String>>, Error> {
     let refuse = || {
         let message = format!("error converting input for field {name:?}: expected an object of strings");
         Error::invalid(message)
     };
+    let pair = |(key, value): (&String, &Value)| Some((key.clone(), text_of(value)?));
     match body.get(name) {
         None | Some(Value::Null) => Ok(None),
         Some(Value::Object(object)) => {
-            let pair = |(key, value): (&String, &Value)| Some((key.clone(), text_of(value)?));
             object.iter().map(pair).collect::<Option<_>>().map(Some).ok_or_else(refuse)
+        }
+        Some(Value::Array(objects)) if objects.iter().all(Value::is_object) => {
+            let entries = objects.iter().filter_map(Value::as_object).flatten();
+            entries.map(pair).collect::<Option<_>>().map(Some).ok_or_else(refuse)
         }
         Some(_) => {
             let split = |pair: String| {
@@ -266,6 +270,29 @@ pub fn glob(pattern: &str, text: &str) -> bool {
         rest = &rest[at + part.len()..];
     }
     rest.ends_with(last)
+}
+
+/// The settings `current`, with the values that `body` has for them. Each is read by the type that it has now, a number as
+/// [`seconds`]; `null` restores its default.
+pub fn merged<T>(current: &T, body: &Map<String, Value>) -> Result<T, Error>
+where
+    T: Default + serde::Serialize + serde::de::DeserializeOwned,
+{
+    let as_value =
+        |settings: &T| serde_json::to_value(settings).expect("settings are texts, numbers and lists");
+    let (mut settings, defaults) = (as_value(current), as_value(&T::default()));
+    for (name, value) in settings.as_object_mut().into_iter().flatten() {
+        *value = match (body.get(name), &*value) {
+            (None, _) => continue,
+            (Some(Value::Null), _) => defaults[name].clone(),
+            (_, Value::Bool(_)) => boolean(body, name)?.into(),
+            (_, Value::Number(_)) => seconds(body, name)?.into(),
+            (_, Value::Array(_)) => texts(body, name)?.into(),
+            (_, Value::Object(_)) => serde_json::json!(pairs(body, name)?),
+            _ => text(body, name)?.into(),
+        };
+    }
+    serde_json::from_value(settings).map_err(|_| Error::invalid("a number in the request is too large"))
 }
 
 /// Settings of tokens that also have a name with `token_` in front.
@@ -348,7 +375,12 @@ mod tests {
     #[test]
     fn names_with_texts_come_as_an_object_or_as_a_list() {
         let expected = BTreeMap::from([("a".to_owned(), "1".to_owned()), ("b".to_owned(), "x=y".to_owned())]);
-        for value in [json!({"a": 1, "b": "x=y"}), json!(["a=1", "b=x=y"]), json!("a=1,b=x=y")] {
+        for value in [
+            json!({"a": 1, "b": "x=y"}),
+            json!([{"a": 1}, {"b": "x=y"}]),
+            json!(["a=1", "b=x=y"]),
+            json!("a=1,b=x=y"),
+        ] {
             assert_eq!(pairs(&body(&value), "field").unwrap().unwrap(), expected, "{value}");
         }
         assert_eq!(pairs(&body(&json!(null)), "field"), Ok(None));

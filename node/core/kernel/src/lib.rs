@@ -7,6 +7,8 @@
 
 pub mod backend;
 pub mod base62;
+pub mod catch_up;
+pub mod cloud_apis;
 pub mod context;
 pub mod crypto;
 pub mod due;
@@ -17,6 +19,7 @@ pub mod external_call;
 pub mod external_change;
 pub mod failing;
 pub mod fields;
+pub mod finding;
 pub mod hold;
 pub mod job_queue;
 pub mod json_text;

@@ -69,6 +69,19 @@ pub fn load_cached<T: DeserializeOwned + Clone + Send + Sync + 'static>(
     Ok((!has_expired(found.expires_at_ms, now_ms)).then(|| found.clone()))
 }
 
+/// As [`load_cached`], for a record of any size that never expires. Its value is shared, and may keep what it has computed.
+pub fn load_shared<T: DeserializeOwned + Send + Sync + 'static>(
+    view: &dyn View,
+    barrier: &Barrier,
+    key: &[u8],
+) -> Result<Option<Stored<Arc<T>>>, Error> {
+    let cached = view.opened(key, &mut || {
+        Ok(load::<T>(view, barrier, key, 0)?.map(|found| (found.revision, Arc::new(found.value) as _)))
+    })?;
+    let Some((revision, value)) = cached else { return Ok(None) };
+    Ok(Some(Stored { revision, expires_at_ms: 0, value: value.downcast().map_err(|_| unknown())? }))
+}
+
 fn live_record(view: &dyn View, key: &[u8], now_ms: u64) -> Result<Option<Record>, Error> {
     Ok(view.get(key)?.filter(|record| !has_expired(record.expires_at_ms, now_ms)))
 }

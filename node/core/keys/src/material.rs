@@ -2,6 +2,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use conclave_kernel::effect::{Effect, EffectResults};
 use conclave_kernel::{Context, Error};
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
@@ -57,6 +58,22 @@ impl Material {
                 Ok(Self::Pair { secret, public: public.into() })
             }
         }
+    }
+
+    /// As [`Material::generate`], but an RSA key is the result of an effect. The inner `Err`: that effect must be run first.
+    pub fn generate_apart(
+        ctx: &mut Context<'_>,
+        results: &EffectResults,
+        key_type: KeyType,
+    ) -> Result<Result<Self, Effect>, Error> {
+        let bits = key_type.key_bytes() * 8;
+        Ok(match &results.rsa_key {
+            _ if key_type.family() != Family::Rsa => Ok(Self::generate(ctx, key_type, 0)?),
+            Some(key) if key.bits == bits => {
+                Ok(Self::Pair { secret: key.secret.clone(), public: key.public.clone().into() })
+            }
+            _ => Err(Effect::RsaKey { bits }),
+        })
     }
 
     /// With the public key that belongs to a secret one.

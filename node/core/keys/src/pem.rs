@@ -31,6 +31,17 @@ pub fn private_key(text: &str) -> Option<Zeroizing<Vec<u8>>> {
     kinds.into_iter().find_map(|kind| section(text, kind).next()).map(Zeroizing::new)
 }
 
+/// All private keys in a text, in any of these forms.
+pub fn private_keys(text: &str) -> Vec<Zeroizing<Vec<u8>>> {
+    let kinds = [SectionKind::PrivateKey, SectionKind::RsaPrivateKey, SectionKind::EcPrivateKey];
+    kinds.into_iter().flat_map(|kind| section(text, kind)).map(Zeroizing::new).collect()
+}
+
+/// The first certificate revocation list in a text.
+pub fn crl(text: &str) -> Option<Vec<u8>> {
+    section(text, SectionKind::Crl).next()
+}
+
 /// All certificates in a text, in order.
 pub fn certificates(text: &str) -> Vec<Vec<u8>> {
     section(text, SectionKind::Certificate).collect()
@@ -42,6 +53,6 @@ pub fn request(text: &str) -> Option<Vec<u8>> {
 }
 
 fn section(text: &str, kind: SectionKind) -> impl Iterator<Item = Vec<u8>> {
-    let sections = <(SectionKind, Vec<u8>)>::pem_slice_iter(text.as_bytes());
+    let sections = <(SectionKind, Vec<u8>)>::pem_slice_iter(text.trim_start_matches('\u{feff}').as_bytes());
     sections.filter_map(Result::ok).filter(move |(found, _)| *found == kind).map(|(_, der)| der)
 }

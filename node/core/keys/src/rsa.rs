@@ -7,6 +7,7 @@ use ::rsa::pkcs8::{
 use ::rsa::traits::{PublicKeyParts as _, SignatureScheme as _};
 use ::rsa::{Oaep, Pkcs1v15Encrypt, Pkcs1v15Sign, PrivateKey, Pss, PublicKey};
 use conclave_kernel::Error;
+use conclave_kernel::effect::RsaKey;
 use rand::CryptoRng;
 use ring::rand::SystemRandom;
 use ring::signature::{self as tuned, RsaEncoding, RsaKeyPair, RsaParameters, RsaPublicKeyComponents};
@@ -46,8 +47,13 @@ impl Secret {
 
 /// A private key of this type, and its public half, in DER.
 pub fn generate(key_type: KeyType, rng: &mut dyn CryptoRng) -> Result<(Zeroizing<Vec<u8>>, Vec<u8>), Error> {
-    let key = PrivateKey::new(rng, key_type.key_bytes() * 8).map_err(|_| malformed())?;
-    Ok((secret_der(&key)?, public_der(key.as_public_key())?))
+    generate_bits(key_type.key_bytes() * 8, rng).map(|key| (key.secret, key.public))
+}
+
+/// The work of [`Effect::RsaKey`](conclave_kernel::effect::Effect::RsaKey).
+pub fn generate_bits(bits: usize, rng: &mut dyn CryptoRng) -> Result<RsaKey, Error> {
+    let key = PrivateKey::new(rng, bits).map_err(|_| malformed())?;
+    Ok(RsaKey { bits, secret: secret_der(&key)?, public: public_der(key.as_public_key())? })
 }
 
 pub fn private(der: &[u8]) -> Result<PrivateKey, Error> {

@@ -169,7 +169,8 @@ impl Authority {
     }
 }
 
-fn time(at_ms: i64) -> Result<Vec<u8>, Error> {
+/// A moment in DER, in the form that RFC 5280 demands for its year.
+pub fn time(at_ms: i64) -> Result<Vec<u8>, Error> {
     let refuse = |_| Error::invalid("the certificate would last too long");
     let at = Timestamp::from_millisecond(at_ms).map_err(refuse)?.to_zoned_datetime(TimeZone::UTC);
     let (tag, format) =
@@ -178,11 +179,12 @@ fn time(at_ms: i64) -> Result<Vec<u8>, Error> {
 }
 
 /// A tag, the length, and the parts of the content.
-fn tlv(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
+pub fn tlv(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
     let length = parts.iter().map(|part| part.len()).sum::<usize>();
     let bytes = length.to_be_bytes();
     let bytes = &bytes[bytes.iter().take_while(|byte| **byte == 0).count()..];
-    let mut text = vec![tag];
+    let mut text = Vec::with_capacity(2 + bytes.len() + length);
+    text.push(tag);
     if length < 0x80 {
         text.push(length as u8);
     } else {

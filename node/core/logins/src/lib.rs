@@ -1,12 +1,16 @@
-//! The login methods. Each is a folder that knows no other; `named` and `outcome` are what they share.
+//! The login methods. Each is a folder that knows no other; `named`, `outcome` and `platform` are what they share.
 
 mod approle;
 mod aws;
+mod azure;
 mod cert;
+mod gcp;
 mod jwt;
 mod kubernetes;
 mod named;
 mod outcome;
+mod platform;
+mod role_id;
 #[cfg(test)]
 mod testing;
 #[cfg(test)]
@@ -17,8 +21,8 @@ use conclave_access::method::LoginMethods;
 use conclave_access::token::Method;
 
 pub use self::approle::clear::next_batch as clear_approles;
-pub use self::aws::import_role_id;
 pub use self::jwt::since_format;
+pub use self::role_id::import_role_id;
 pub use self::userpass::locked::{locked_users, unlock_user};
 
 pub const METHODS: LoginMethods = LoginMethods(&[
@@ -29,4 +33,6 @@ pub const METHODS: LoginMethods = LoginMethods(&[
     &jwt::Jwt(Method::Jwt),
     &jwt::Jwt(Method::Oidc),
     &kubernetes::Kubernetes,
+    &gcp::Gcp,
+    &azure::Azure,
 ]);

@@ -39,3 +39,11 @@ pub fn renewal_terms(ctx: &Context<'_>, entry: &TokenEntry) -> Result<(), Error>
     let method = crate::METHODS.iter().find(|method| method.kind() == origin.method).unwrap();
     method.renewal_terms(ctx, origin, entry).map(drop)
 }
+
+/// `base` with the members of `changes`. A member that is null there is removed.
+pub fn changed(mut base: serde_json::Value, changes: &serde_json::Value) -> serde_json::Value {
+    let members = base.as_object_mut().unwrap();
+    members.extend(changes.as_object().unwrap().clone());
+    members.retain(|_, value| !value.is_null());
+    base
+}

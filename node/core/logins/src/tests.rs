@@ -332,7 +332,7 @@ fn auth_mounts_are_no_engines_and_engines_no_auth_mounts() {
         (
             "x",
             json!({ "type": "kv" }),
-            "plugin not found in the catalog: the type must be one of approle, cert, userpass, aws, jwt, oidc, kubernetes",
+            "plugin not found in the catalog: the type must be one of approle, cert, userpass, aws, jwt, oidc, kubernetes, gcp, azure",
         ),
         ("x", json!({}), "backend type must be specified as a string"),
         (

@@ -175,6 +175,9 @@ impl AuditedRequest<'_> {
         }
         raw("namespace", b"{\"id\":\"root\"}", out);
         member("path", self.path, out);
+        if let Some(action) = self.cloud_action() {
+            member("action", action, out);
+        }
         if let Some(salt) = salt {
             self.write_data(salt, out);
         }
@@ -190,6 +193,15 @@ impl AuditedRequest<'_> {
         mount_names
     }
 
+    /// The operation of a cloud's API that the request stands for. Other texts in this parameter may be secret.
+    fn cloud_action(&self) -> Option<&str> {
+        const NAME_BYTES_MAX: usize = 64;
+        let (_, action) = self.query.iter().find(|(name, _)| name == "action")?;
+        let (api, name) = action.split_once(':')?;
+        let is_name = name.len() <= NAME_BYTES_MAX && name.bytes().all(|byte| byte.is_ascii_alphabetic());
+        (matches!(api, "secretsmanager" | "gcp" | "azure") && is_name).then_some(action)
+    }
+
     /// The body, or the query of a request that has none.
     fn write_data(&self, salt: &Salt, out: &mut Vec<u8>) {
         const NOTHING: [&[u8]; 3] = [b"", b"null", b"{}"];
@@ -198,7 +210,10 @@ impl AuditedRequest<'_> {
             data(salt, Texts::Secrets, body, plain, out);
             return;
         }
-        let mut shown = self.query.iter().filter(|(name, _)| name != "list" && name != "scan").peekable();
+        let action = self.cloud_action();
+        let is_said =
+            |name: &str, value| matches!(name, "list" | "scan") || name == "action" && Some(value) == action;
+        let mut shown = self.query.iter().filter(|(name, value)| !is_said(name, value.as_str())).peekable();
         if shown.peek().is_none() {
             return;
         }

@@ -171,7 +171,7 @@ fn revoke_secret(
                 secret::begin_ending(ctx, &mut txn, &mut found)?;
                 return Ok(PlanOutcome::change(txn, Box::new(change)));
             }
-            Ok(None) => Ok(()),
+            Ok(None) => Ok(expiry::revoke_within(ctx, engines, &mut txn, &found.lease)?),
             Err(error) => Err(error.to_string()),
         },
     };

@@ -49,7 +49,7 @@ pub fn fall_due(
             }
             match revocation(ctx, engines, &found.lease) {
                 Ok(Some(change)) => return Ok(Step::change(Txn::default(), Box::new(change))),
-                Ok(None) => Ok(()),
+                Ok(None) => Ok(revoke_within(ctx, engines, &mut txn, &found.lease)?),
                 Err(error @ Error::View(_)) => return Err(error),
                 Err(error) => Err(error.to_string()),
             }
@@ -67,6 +67,16 @@ pub fn revocation(
 ) -> Result<Option<ExternalChange>, Error> {
     let engine = engines.leases_of(&lease.engine).ok_or_else(stored::unknown)?;
     engine.revocation(ctx, lease)
+}
+
+/// Adds to `txn` what revokes a secret that no other system has.
+pub fn revoke_within(
+    ctx: &mut Context<'_>,
+    engines: Engines,
+    txn: &mut Txn,
+    lease: &SecretLease,
+) -> Result<(), Error> {
+    engines.leases_of(&lease.engine).ok_or_else(stored::unknown)?.revoke_within(ctx, txn, lease)
 }
 
 /// Makes a lease last until `expires_ms`.

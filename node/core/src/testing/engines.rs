@@ -12,7 +12,7 @@ use conclave_kernel::due::{self, Entry, Step};
 use conclave_kernel::effect::{Effect, EffectResult, EffectResults};
 use conclave_kernel::external_call::{ExternalRequest, ExternalResult};
 use conclave_kernel::external_change::{ChangeResult, ExternalChange};
-use conclave_kernel::plan::{ReplyLease, Requester};
+use conclave_kernel::plan::{RawBody, ReplyLease, Requester};
 use conclave_kernel::restore::PreRestoreState;
 use conclave_kernel::testing::START_MS;
 use conclave_kernel::view::testing::MemoryView;
@@ -42,6 +42,8 @@ pub struct Answer {
     pub data_text: String,
     pub warnings: Vec<String>,
     pub lease: ReplyLease,
+    /// A body that is not JSON.
+    pub raw: Option<Box<RawBody>>,
     /// The error message; empty if there was none.
     pub error: String,
 }
@@ -126,6 +128,9 @@ impl Harness {
                     assert!(self.view.apply(&txn).is_ok(), "{line}: conflict");
                     results.add(EffectResult::Change(change(&wanted)));
                 }
+                Ok(PlanOutcome::Blocked(_, Effect::RsaKey { bits: 2_048 })) => {
+                    results.add(EffectResult::RsaKey(conclave_keys::jose::testing::rsa_key()));
+                }
                 Ok(PlanOutcome::Ready(plan)) => {
                     assert!(self.view.apply(&plan.txn).is_ok(), "{line}: conflict");
                     return Answer::of_reply(plan.reply);
@@ -170,7 +175,9 @@ impl Harness {
                         let outcome = Arc::new(answer(&request));
                         EffectResult::Response(request, outcome)
                     }
-                    Some(Effect::PasswordHash(_)) => panic!("due work hashes no password"),
+                    Some(Effect::PasswordHash(_) | Effect::RsaKey { .. }) => {
+                        panic!("due work computes by itself")
+                    }
                 });
             }
         }
@@ -202,7 +209,9 @@ impl Harness {
             PlanOutcome::Ready(plan) => Ok(plan),
             PlanOutcome::Denied(_, error) => Err(error),
             // Nobody is there to make it.
-            PlanOutcome::Blocked(txn, Effect::Change(_)) => Ok(Plan { txn, reply: Reply::no_content() }),
+            PlanOutcome::Blocked(txn, Effect::Change(_) | Effect::RsaKey { .. }) => {
+                Ok(Plan { txn, reply: Reply::no_content() })
+            }
             PlanOutcome::Blocked(..) => panic!("{line}: nothing needs to be done first"),
         }
     }
@@ -332,7 +341,7 @@ impl Answer {
         let data_text = reply.data.map(|text| String::from_utf8(text.to_vec()).unwrap()).unwrap_or_default();
         let data = if data_text.is_empty() { Value::Null } else { serde_json::from_str(&data_text).unwrap() };
         let (status, warnings) = (reply.status, reply.warnings);
-        Self { status, data, data_text, warnings, lease: reply.lease, error: String::new() }
+        Self { status, data, data_text, warnings, lease: reply.lease, raw: reply.raw, error: String::new() }
     }
 
     fn of_error(error: &Error) -> Self {
@@ -350,6 +359,7 @@ impl Answer {
             data_text: String::new(),
             warnings: Vec::new(),
             lease: ReplyLease::default(),
+            raw: None,
             error: error.to_string(),
         }
     }

@@ -182,8 +182,11 @@ impl World {
         let (mount, rest) = table.resolve(&full_path).ok_or(Error::NotFound)?;
         let method = self.methods.of(mount).ok_or(Error::NotFound)?;
         let (query, nothing) = (Query(self.query.clone()), Map::new());
-        let results =
-            EffectResults { responses: self.responses.clone(), password: password.cloned(), change: None };
+        let results = EffectResults {
+            responses: self.responses.clone(),
+            password: password.cloned(),
+            ..EffectResults::default()
+        };
         let request = Request {
             full_path: &full_path,
             from,

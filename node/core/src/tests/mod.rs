@@ -12,4 +12,8 @@ pub const ENGINES: Engines = Engines(&[
     &conclave_totp::Totp,
     &conclave_database::Database,
     &conclave_rabbitmq::RabbitMq,
+    &conclave_pki::Pki,
+    &conclave_ssh::Ssh,
+    &conclave_aws::Aws,
+    &conclave_kubernetes::Kubernetes,
 ]);

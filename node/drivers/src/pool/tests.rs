@@ -93,7 +93,7 @@ fn flood_of(protocol: Protocol) -> Vec<u8> {
         Protocol::MySql => b"\xff\xff\xff\x00\x0a".to_vec(),
         Protocol::Redis => b"$536870912\r\n".to_vec(),
         Protocol::MongoDb => b"\xff\xff\xff\x7f\x01\0\0\0\x01\0\0\0\xdd\x07\0\0".to_vec(),
-        Protocol::RabbitMq => b"HTTP/1.1 200 OK\r\n\r\n".to_vec(),
+        Protocol::RabbitMq | Protocol::Aws | Protocol::Kubernetes => b"HTTP/1.1 200 OK\r\n\r\n".to_vec(),
     }
 }
 
@@ -110,7 +110,7 @@ async fn a_server_that_lies_costs_little_and_is_told() {
                 Protocol::MySql => format!("u:canary@tcp({at})/"),
                 Protocol::Redis => at.to_string(),
                 Protocol::MongoDb => format!("mongodb://u:canary@{at}/admin"),
-                Protocol::RabbitMq => format!("http://{at}"),
+                Protocol::RabbitMq | Protocol::Aws | Protocol::Kubernetes => format!("http://{at}"),
             };
             let mut change = change(url);
             let system = Arc::make_mut(&mut change.system);

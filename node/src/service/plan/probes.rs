@@ -1,10 +1,12 @@
 //! The requests by which a path can be read or changed: what `sys/access/who` judges for everybody.
 
-use conclave_access::policy::{Acl, Right};
+use conclave_access::policy::iam::Action;
+use conclave_access::policy::{Caller, Right};
 use conclave_access::review::who::Probe;
-use conclave_kernel::MountTable;
 use conclave_kernel::operation::Operation::{self, Delete, List, Patch, Read, Write};
+use conclave_kernel::{Context, Error, MountTable};
 use conclave_kv::Location;
+use conclave_kv::statements::{Dialect, Target};
 
 use super::super::access::place_of;
 use super::super::route;
@@ -42,8 +44,13 @@ const PLAIN: &[Way] = &[
     ("delete", "", Delete, false),
 ];
 
-/// `typed` is a secret as `kv get` takes it, or any other path of the API. `acl` is the caller's.
-pub(super) fn of(typed: &str, table: &MountTable, acl: &Acl) -> Vec<Probe> {
+/// `typed` is a secret as `kv get` takes it, or any other path of the API.
+pub(super) fn of(
+    ctx: &Context<'_>,
+    typed: &str,
+    table: &MountTable,
+    caller: &Caller,
+) -> Result<Vec<Probe>, Error> {
     let versioned = Location::find(table, typed).ok().filter(|location| location.mount.is_versioned());
     let (ways, mount, rest) = match &versioned {
         Some(Location { mount, path: Some(path) }) => (VERSIONED, mount.path(), path.as_str()),
@@ -51,17 +58,31 @@ pub(super) fn of(typed: &str, table: &MountTable, acl: &Acl) -> Vec<Probe> {
     };
     let probe = |&(verb, folder, operation, creates): &Way| {
         let path = format!("{mount}{folder}{rest}");
-        let place = place_of(operation, &path, table, acl);
+        let place = place_of(operation, &path, table, caller);
         let is_possible = (place.distinguishes_create || !creates) && is_served(operation, &path, table);
         let right = Right { operation, path, kept: place.kept, creates, needs_sudo: place.root_protected };
-        (is_possible, Probe { verb, right })
+        (is_possible, Probe { verb, right, question: None })
     };
     let mut probes: Vec<_> = ways.iter().map(probe).collect();
     // Where nothing is served yet, the rules alone count.
     if probes.iter().any(|(is_possible, _)| *is_possible) {
         probes.retain(|(is_possible, _)| *is_possible);
     }
-    probes.into_iter().map(|(_, probe)| probe).collect()
+    let mut probes: Vec<_> = probes.into_iter().map(|(_, probe)| (Dialect::Vault, probe)).collect();
+    if !mount.is_empty() {
+        // Who may write the secret's policy can give themselves all other rights.
+        let right = Right::new(Write, format!("{mount}metadata/{rest}"));
+        probes.push((
+            Dialect::Aws(Action::PutResourcePolicy),
+            Probe { verb: "write-policy", right, question: None },
+        ));
+    }
+    for (dialect, Probe { right, question, .. }) in &mut probes {
+        let target = Target::find(ctx, table, (right.operation, &right.path), true)?;
+        let ask = |target: Target<'_>| target.question(ctx, (right.operation, right.creates), *dialect, None);
+        *question = target.map(ask).transpose()?;
+    }
+    Ok(probes.into_iter().map(|(_, probe)| probe).collect())
 }
 
 fn is_served(operation: Operation, path: &str, table: &MountTable) -> bool {

@@ -1,7 +1,8 @@
 //! Access reviews and offboarding: joins the rules about callers with those about secrets, which do not know each other.
 
 use conclave_access::mfa;
-use conclave_access::policy::Acl;
+use conclave_access::policy::api::{self, Form};
+use conclave_access::policy::{Acl, Caller};
 use conclave_access::review::offboard::{Person, Step};
 use conclave_access::review::{Review, ReviewRequest, dry_run, reach, tokens, who};
 use conclave_access::token::Identified;
@@ -30,16 +31,19 @@ impl Decision<'_> {
     ) -> Result<Plan, Error> {
         let review = Review { acl: caller.identity.acl(), mounts: table, methods: METHODS };
         let captured = self.route.capture(&self.call.path).unwrap_or_default();
+        let rights = self.caller(ctx, caller, table)?;
         match request {
             ReviewRequest::Who => {
-                let mut reply = who::answer(ctx, review, &probes::of(captured, table, review.acl), body)?;
-                reply.warnings.extend(no_secret_warning(ctx, review, captured)?);
+                let mut reply = who::answer(ctx, review, &probes::of(ctx, captured, table, rights)?, body)?;
+                reply.warnings.extend(no_secret_warning(ctx, table, rights, captured)?);
                 Ok(reply.into())
             }
-            ReviewRequest::Of => access_of(ctx, review, captured, body).map(Plan::from),
+            ReviewRequest::Of => access_of(ctx, (review, rights), captured, body).map(Plan::from),
             ReviewRequest::DryRun => {
-                dry_run::answer(ctx, review, captured, body, &|rule| ENGINES.rule_warnings(table, rule))
-                    .map(Plan::from)
+                let mut reply =
+                    dry_run::answer(ctx, review, captured, body, &|rule| ENGINES.rule_warnings(table, rule))?;
+                self.lint(ctx, (caller, table), api::written(Form::Policies, body), &mut reply)?;
+                Ok(reply.into())
             }
             ReviewRequest::SearchTokens => tokens::list(ctx, review, body).map(Plan::from),
             ReviewRequest::RevokeTokens => {
@@ -51,7 +55,7 @@ impl Decision<'_> {
                 offboard(
                     ctx,
                     Review { mounts: &with_trashed_logins(table), ..review },
-                    caller,
+                    (caller, rights),
                     captured,
                     body,
                 )
@@ -94,11 +98,15 @@ impl Decision<'_> {
 }
 
 /// The answer for a folder, or for a misspelled name, must not be taken for that of the secrets that were meant.
-fn no_secret_warning(ctx: &Context<'_>, review: Review<'_>, typed: &str) -> Result<Option<String>, Error> {
-    let Ok(location) = Location::find(review.mounts, typed) else { return Ok(None) };
+fn no_secret_warning(
+    ctx: &Context<'_>,
+    table: &MountTable,
+    caller: &Caller,
+    typed: &str,
+) -> Result<Option<String>, Error> {
+    let Ok(location) = Location::find(table, typed) else { return Ok(None) };
     let request = Map::from_iter([("path".to_owned(), typed.into()), ("limit".to_owned(), 1.into())]);
-    let listed =
-        Scope::of(review.acl, review.mounts, &request)?.readable_by(ctx, &[Acl::root()], &request)?;
+    let listed = Scope::of(caller, table, &request)?.readable_by(ctx, &[Acl::root().into()], &request)?;
     let shown = location.shown();
     Ok(match listed["paths"][0].as_str() {
         Some(first) if first == shown => None,
@@ -119,7 +127,7 @@ fn add_page(data: &mut Value, name: &str, mut page: Value) {
 
 fn access_of(
     ctx: &Context<'_>,
-    review: Review<'_>,
+    (review, caller): (Review<'_>, &Caller),
     name: &str,
     request: &Map<String, Value>,
 ) -> Result<Reply, Error> {
@@ -127,8 +135,8 @@ fn access_of(
     let mut data = json!({ "principals": reach.rows });
     let mut warnings = Vec::from_iter(reach.warning);
     if fields::boolean(request, "secrets")?.unwrap_or_default() {
-        let scope = Scope::of(review.acl, review.mounts, request)?;
-        add_page(&mut data, "secrets", scope.readable_by(ctx, &reach.acls, request)?);
+        let scope = Scope::of(caller, review.mounts, request)?;
+        add_page(&mut data, "secrets", scope.readable_by(ctx, &reach.callers, request)?);
         warnings.extend((!review.acl.is_root()).then(|| ONLY_LISTED.to_owned()));
     }
     Ok(Reply { warnings, ..Reply::json(&data) })
@@ -152,7 +160,7 @@ fn with_trashed_logins(table: &MountTable) -> MountTable {
 fn offboard(
     ctx: &mut Context<'_>,
     review: Review<'_>,
-    caller: &Identified,
+    (caller, rights): (&Identified, &Caller),
     name: &str,
     request: &Map<String, Value>,
 ) -> Result<Plan, Error> {
@@ -169,11 +177,19 @@ fn offboard(
         true => (Txn::default(), person.to_json()),
         false => match person.plan(ctx, mfa::forget_entity)? {
             Step::Unfinished(plan) => return Ok(*plan),
-            Step::Last { txn, summary } => (txn, summary),
+            Step::Last { mut txn, summary } => {
+                for mount in review.mounts.iter() {
+                    let Ok(engine) = ENGINES.of(mount) else { continue };
+                    for entity_id in person.entity_ids() {
+                        engine.offboard(ctx, &mut txn, mount, entity_id)?;
+                    }
+                }
+                (txn, summary)
+            }
         },
     };
-    let everywhere = Scope::of(review.acl, review.mounts, &Map::new())?;
-    add_page(&mut data, "could_read", everywhere.readable_by(ctx, &person.into_acls(ctx)?, request)?);
+    let everywhere = Scope::of(rights, review.mounts, &Map::new())?;
+    add_page(&mut data, "could_read", everywhere.readable_by(ctx, &person.into_callers(ctx)?, request)?);
     if is_dry_run {
         data["moved"] = json!(everywhere.moved(ctx)?);
     }

@@ -8,6 +8,7 @@ use conclave_core::lease::{self, LeaseRequest};
 use conclave_core::{cubbyhole, dispatch};
 use conclave_kernel::backend::Endpoint;
 use conclave_kernel::{Context, Error, MountTable, Operation, PlanOutcome, Request};
+use conclave_kv::{dialects, statements};
 use serde_json::{Map, Value};
 
 use super::super::access::{self, Target, permit_read, requester};
@@ -27,7 +28,8 @@ impl Decision<'_> {
         body: &Map<String, Value>,
     ) -> Result<PlanOutcome, Failure> {
         let query = self.call.query.paged(permit.page());
-        if let Some(path) = cubbyhole::below(&self.call.path) {
+        let is_cloud = dialects::is_asked(&query);
+        if let Some(path) = cubbyhole::below(&self.call.path).filter(|_| !is_cloud) {
             let request = Request::new(self.call.operation, path, &query, body);
             return Ok(cubbyhole::handle(ctx, permit, caller, &request)?.into());
         }
@@ -55,7 +57,22 @@ impl Decision<'_> {
         let endpoint = ENGINES.endpoint(table, self.call.operation, &self.call.path);
         self.with_request(endpoint, rest, body, |request| {
             let request = Request { query: &query, requester: requester(caller, &hash), ..request };
-            let outcome = dispatch::permitted(ctx, permit, mount, &request)?;
+            let outcome = if is_cloud {
+                let rights = self.caller_at(ctx, caller, (table, mount))?;
+                dialects::handle(ctx, (permit, &rights), table, &self.unsealed.caches.listings, &request)?
+                    .into()
+            } else if matches!(self.call.operation, Operation::List | Operation::Scan)
+                && mount.is_kv()
+                && caller.identity.plain_caller().is_judged(mount.record.has_resource_policies)
+            {
+                let rights = self.caller(ctx, caller, table)?;
+                let list = |ctx: &mut Context<'_>, request: &Request<'_>| {
+                    dispatch::permitted(ctx, permit, mount, request)
+                };
+                statements::list(ctx, (permit, rights), mount, &request, list)?
+            } else {
+                dispatch::permitted(ctx, permit, mount, &request)?
+            };
             if self.call.operation == Operation::Read && mount.is_kv() {
                 let path = if mount.is_versioned() { rest.strip_prefix("data/") } else { Some(rest) };
                 if let (Some(path), PlanOutcome::Ready(plan)) = (path, &outcome)

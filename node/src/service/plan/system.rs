@@ -2,13 +2,14 @@
 
 use conclave_access::identity::oidc::{self, OidcRequest};
 use conclave_access::identity::{self, AuthMounts};
+use conclave_access::mfa;
+use conclave_access::policy::api::{Form, PolicyRequest};
 use conclave_access::policy::{self, Permit};
 use conclave_access::token::Identified;
 use conclave_access::token_api::{self, TokenRequest};
 use conclave_access::wrapping::{self, WrappingRequest};
-use conclave_access::{mfa, rights};
 use conclave_core::seal::ceremony::{self, Ceremony, Step};
-use conclave_core::{alert, audit, backup_schedule, cors, quota};
+use conclave_core::{alert, audit, backup_schedule, cloud_api, cors, quota};
 use conclave_kernel::external_call::Halt;
 use conclave_kernel::trash::Deletion;
 use conclave_kernel::{Context, Error, MountTable, Operation, Plan, Reply, mount};
@@ -16,7 +17,7 @@ use conclave_keys::tools;
 use conclave_proto::log::Txn;
 use serde_json::{Map, Value};
 
-use super::super::access::{place_of, requester};
+use super::super::access::requester;
 use super::super::route::Action;
 use super::super::{quotas, sys};
 use super::Decision;
@@ -61,15 +62,17 @@ impl Decision<'_> {
             Action::AuthMount(request) => {
                 sys::mounts::auth(ctx, permit, table, request, captured, body, deletion)?
             }
-            Action::Secrets(request) => sys::secrets::handle(ctx, request, caller, table, captured, body)?,
-            Action::Trash(request) => sys::trash::handle(ctx, request, caller, table, captured, body)?,
+            Action::Secrets(request) => {
+                let by = (self.caller(ctx, caller, table)?, requester(caller, ""));
+                sys::secrets::handle(ctx, request, by, table, captured, body)?
+            }
+            Action::Trash(request) => {
+                let by = (self.caller(ctx, caller, table)?, requester(caller, ""));
+                sys::trash::handle(ctx, request, by, table, captured, body)?
+            }
             Action::LockedUsers => conclave_logins::locked_users(ctx, table, &self.call.query)?,
             Action::UnlockUser => conclave_logins::unlock_user(ctx, table, captured)?,
-            Action::Policy(request, form) => {
-                policy::api::handle(ctx, request, form, captured, body, &|rule| {
-                    ENGINES.rule_warnings(table, rule)
-                })?
-            }
+            Action::Policy(request, form) => self.policy(ctx, (request, form), (caller, table), body)?,
             Action::Password(request) => policy::password_api::handle(ctx, request, captured, body)?,
             Action::AuditHeader(request) => audit::handle_headers(ctx, request, captured, body)?,
             Action::Quota(request) => {
@@ -91,13 +94,12 @@ impl Decision<'_> {
             Action::Hold(request) => conclave_core::hold::api::handle(ctx, ENGINES, request, table, body)?,
             Action::Doctor => sys::doctor::of_state(ctx, self.cluster, caller, table)?.into(),
             Action::Cors(request) => cors::handle(ctx, request, body)?,
+            Action::CloudApi(request) => {
+                cloud_api::api::handle(ctx, request, (caller, self.call.token()?), table, captured, body)?
+            }
             Action::Tool(request) => tools::handle(ctx, request, captured, body)?,
             Action::Review(request) => self.review(ctx, request, caller, table, body)?,
-            Action::Rights(request) => {
-                let acl = caller.identity.acl();
-                let place_of = |operation, path: &str| place_of(operation, path, table, acl);
-                rights::handle(ctx, request, caller, body, &place_of)?
-            }
+            Action::Rights(request) => self.rights(ctx, request, caller, table, body)?,
             Action::Ceremony(step, form) => {
                 let may_sudo = caller.identity.acl().may_sudo(&self.call.path);
                 let caller = ceremony::Caller::Token { hash: caller.hash(), may_sudo };
@@ -143,6 +145,22 @@ impl Decision<'_> {
             Action::OpenApi => Reply::json(&*sys::openapi::DOCUMENT).into(),
             _ => return Err(Failure::Unsupported),
         })
+    }
+
+    fn policy(
+        &self,
+        ctx: &mut Context<'_>,
+        (request, form): (PolicyRequest, Form),
+        (caller, table): (&Identified, &MountTable),
+        body: &Map<String, Value>,
+    ) -> Result<Plan, Error> {
+        let name = self.route.capture(&self.call.path).unwrap_or_default();
+        let mut plan =
+            policy::api::handle(ctx, request, form, name, body, &|rule| ENGINES.rule_warnings(table, rule))?;
+        if request == PolicyRequest::Write {
+            self.lint(ctx, (caller, table), policy::api::written(form, body), &mut plan.reply)?;
+        }
+        Ok(plan)
     }
 
     pub(super) fn ceremony(

@@ -54,6 +54,9 @@ impl Decision<'_> {
         if !matches!(self.route.action, Action::Secret | Action::Auth) {
             return self.route.known_fields();
         }
+        if conclave_kv::dialects::is_asked(&self.call.query) {
+            return None;
+        }
         let (mount, rest) = table.resolve(&self.call.path)?;
         let endpoints = match METHODS.of(mount) {
             Some(method) => method.endpoints(),

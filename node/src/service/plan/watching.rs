@@ -3,6 +3,7 @@
 use conclave_core::event::{Event, SealedChange};
 use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_kernel::{MountTable, Operation, View};
+use conclave_kv::statements;
 use conclave_storage::Change;
 
 use super::{LoadedMounts, identify_token, mounts, with_fresh_keys};
@@ -12,7 +13,7 @@ use crate::cluster::watchers::Notification;
 use crate::failure::Failure;
 use crate::registry::ENGINES;
 use crate::seal::Unsealed;
-use crate::service::access::permit_read;
+use crate::service::access::{caller_of, permit_read};
 use crate::service::sys::subscribe::{Subscriber, event_id};
 
 /// Decrypts a change into its notification; `None` if it concerns no watcher.
@@ -44,10 +45,19 @@ pub fn may_see(cluster: &Cluster, subscriber: &Subscriber, event: Option<&Event>
     with_fresh_keys(cluster, |unsealed| {
         cluster.optimistic_now(|view, now_ms| {
             let token = subscriber.token.expose();
-            let caller = identify_token(view, unsealed, now_ms, token, subscriber.from)?;
+            let caller = identify_token(view, unsealed, now_ms, token, subscriber.origin.address)?;
             permit_read(&caller.identity, subscriber.path.clone())?;
             let acl = caller.identity.acl();
-            Ok(event.is_none_or(|event| acl.may_subscribe(&event.data_path, &event.event_type)))
+            let Some(event) = event else { return Ok(true) };
+            if acl.is_root() || !(acl.has_statements() || event.has_resource_policies) {
+                return Ok(acl.may_subscribe(&event.data_path, &event.event_type));
+            }
+            let table = mounts(view, unsealed, &LoadedMounts::default())?;
+            Ok(cluster.plan_on(view, now_ms, &unsealed.barrier, |ctx| {
+                let caller = caller_of(ctx, &caller, &table, subscriber.origin)?;
+                let (about, metadata) = ((&*event.data_path, &*event.event_type), event.metadata.as_deref());
+                statements::may_subscribe(ctx, &table, &caller, about, metadata.map(Vec::as_slice))
+            })?)
         })
     })
 }

@@ -98,8 +98,14 @@ const FIELDS: &[(&str, &[&str])] = &[
     ("sys/auth/{path}/tune", TUNE),
     ("sys/mounts/{path}", MOUNT),
     ("sys/mounts/{path}/tune", TUNE),
+    ("sys/access-keys", &["entity role policies ttl bound_cidrs description public_key use_own_token"]),
     ("sys/cluster/join-token", &["ttl replace"]),
     ("sys/config/auditing/request-headers/{name}", &["header hmac"]),
+    (
+        "sys/config/cloud-apis",
+        &["aws_account_id aws_region aws_mount aws_regions aws_web_identity_mount azure_mount \
+        azure_approle_mount"],
+    ),
     ("sys/config/cors", &["allowed_origins allowed_headers allow_credentials enable enabled"]),
     ("sys/hold", &["mounts reason"]),
     ("sys/leases/renew", RENEWAL),

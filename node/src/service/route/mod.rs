@@ -22,6 +22,7 @@ use conclave_access::wrapping::WrappingRequest;
 use conclave_core::alert::api::AlertRequest;
 use conclave_core::audit::HeaderRequest;
 use conclave_core::backup_schedule::api::BackupRequest;
+use conclave_core::cloud_api::api::CloudApiRequest;
 use conclave_core::cors::CorsRequest;
 use conclave_core::hold::api::HoldRequest;
 use conclave_core::lease::LeaseRequest;
@@ -88,6 +89,7 @@ pub enum Action {
     Backup(BackupRequest),
     Hold(HoldRequest),
     Cors(CorsRequest),
+    CloudApi(CloudApiRequest),
     HostInfo,
     Monitor,
     ConfigState,
@@ -472,6 +474,9 @@ mod tests {
                 "Backup(Start)",
                 "Backup(Write)",
                 "BarredNames",
+                "CloudApi(CreateKey)",
+                "CloudApi(ListKeys)",
+                "CloudApi(WriteSettings)",
                 "Cors(Delete)",
                 "Cors(Read)",
                 "Cors(Write)",

@@ -19,7 +19,7 @@ use crate::failure::Failure;
 use crate::health;
 use crate::node::Node;
 use crate::raft::{Member, Role};
-use crate::registry::METHODS;
+use crate::registry::{ENGINES, METHODS};
 use crate::service::answer::Answer;
 use crate::service::call::Call;
 use crate::service::question::Question;
@@ -84,7 +84,7 @@ pub fn of_state(
     mounts: &MountTable,
 ) -> Result<Reply, Error> {
     let review = Review { acl: caller.identity.acl(), mounts, methods: METHODS };
-    Ok(Reply::json(&Findings { findings: examine(ctx, review, cluster.backup.as_ref())? }))
+    Ok(Reply::json(&Findings { findings: examine(ctx, ENGINES, review, cluster.backup.as_ref())? }))
 }
 
 async fn of_members(service: &Arc<Service>, cluster: &Cluster) -> Findings {

@@ -1,8 +1,9 @@
 //! `sys/internal/ui/mounts`: the mounts as callers see them before they ask for a secret.
 
-use conclave_access::policy::{Acl, Permit};
+use conclave_access::policy::{Caller, Permit};
 use conclave_kernel::trash::Deletion;
 use conclave_kernel::{Context, Error, MountTable, Plan, Reply, mount};
+use conclave_kv::statements::reaches;
 use serde_json::{Map, Value, json};
 
 use crate::failure::Failure;
@@ -23,15 +24,15 @@ pub fn visible_to_all(table: &MountTable) -> Value {
 }
 
 /// The mounts in which the caller's policies reach anything.
-pub fn visible(table: &MountTable, acl: &Acl) -> Value {
-    let is_seen = |mount: &mount::Mount| mount.is_listed_for_all() || acl.reaches_below(mount.path());
+pub fn visible(table: &MountTable, caller: &Caller) -> Value {
+    let is_seen = |mount: &mount::Mount| mount.is_listed_for_all() || reaches(caller, mount);
     json!({ "auth": mount::list_auth(table, is_seen), "secret": mount::list_json(table, is_seen) })
 }
 
 /// The mount that serves `path`, if there may be something for the caller in it; clients ask this before each secret, to
 /// learn the mount's version.
-pub fn serving(table: &MountTable, acl: &Acl, path: &str) -> Result<Reply, Failure> {
-    let reply = mount::ui_mount(table, path, |mount| acl.reaches_below(mount.path()));
+pub fn serving(table: &MountTable, caller: &Caller, path: &str) -> Result<Reply, Failure> {
+    let reply = mount::ui_mount(table, path, |mount| reaches(caller, mount));
     reply.ok_or_else(|| Failure::NoMountToSee { path: path.to_owned() })
 }
 

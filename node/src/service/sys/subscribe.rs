@@ -35,7 +35,7 @@ const LIST_AGAIN: &str = "conclave/list-again";
 /// The credentials of a subscription, kept to check its rights again for each event.
 pub struct Subscriber {
     pub token: Secret<String>,
-    pub from: Option<std::net::IpAddr>,
+    pub origin: conclave_access::policy::iam::Origin,
     /// The path of the subscription itself.
     pub path: String,
 }
@@ -69,7 +69,7 @@ pub fn subscribe(cluster: &Arc<Cluster>, call: &Call, pattern: &str) -> Result<A
     let filter = Filter { pattern: TypePattern::new(pattern), path };
     let subscriber = Subscriber {
         token: Secret::new(call.token()?.to_owned()),
-        from: call.client.map(|client| client.ip()),
+        origin: call.origin(),
         path: call.path.clone(),
     };
     let (sender, events) = mpsc::channel(SENDING);

@@ -1,8 +1,9 @@
 //! `sys/trash` and `sys/protected`: one set of routes for mounts and for secrets.
 
-use conclave_access::token::Identified;
+use conclave_access::policy::Caller;
 use conclave_core::mount::{protection, trash as mounts};
 use conclave_kernel::mount::record::TrashedMount;
+use conclave_kernel::plan::Requester;
 use conclave_kernel::sorted_page::SortedPage;
 use conclave_kernel::{Context, Error, Mount, MountTable, Plan, Reply, fields};
 use conclave_kv::trash::{self as secrets, Selection};
@@ -10,33 +11,32 @@ use conclave_kv::{Location, search};
 use conclave_proto::log::Txn;
 use serde_json::{Map, Value, json};
 
-use crate::service::access::requester;
 use crate::service::route::TrashRequest;
 
 pub fn handle(
     ctx: &mut Context<'_>,
     request: TrashRequest,
-    caller: &Identified,
+    (caller, requester): (&Caller, Requester<'_>),
     table: &MountTable,
     path: &str,
     body: &Map<String, Value>,
 ) -> Result<Plan, Error> {
-    let acl = caller.identity.acl();
+    let acl = caller.acl();
     match request {
         TrashRequest::List => {
             let (mut page, prefix) = (SortedPage::of(body)?, fields::text(body, "path")?.unwrap_or_default());
             let prefix = prefix.trim_start_matches('/');
             mounts::list(acl, table, ctx.now_ms, prefix, &mut page);
-            secrets::list(ctx, acl, table, prefix, &mut page)?;
+            secrets::list(ctx, caller, table, prefix, &mut page)?;
             let mut data = page.into_json("entries");
             data["retention"] = table.trash_retention_s.into();
             Ok(Reply::json(&data).into())
         }
         TrashRequest::ReadConfig => Ok(mounts::read_config(table).into()),
         TrashRequest::WriteConfig => mounts::plan_config(ctx, table, body),
-        TrashRequest::Restore => restore(ctx, caller, table, path, body),
+        TrashRequest::Restore => restore(ctx, (caller, requester), table, path, body),
         TrashRequest::Purge => match &meant_mounts(ctx, table, path, body)?[..] {
-            [] => Selection::of(acl, location(table, path)?, body)?.plan_purge(ctx),
+            [] => Selection::of(caller, location(table, path)?, body)?.plan_purge(ctx),
             purged => {
                 let txn = mounts::plan_purge(ctx, acl, table, purged)?;
                 answer(
@@ -49,7 +49,7 @@ pub fn handle(
         TrashRequest::ListProtected => {
             let may_name = |mount: &Mount, below: &str| {
                 let folder = if mount.is_versioned() { "data/" } else { "" };
-                search::may_name(acl, table, &format!("{}{folder}{below}", mount.path()))
+                search::may_name(ctx, caller, table, &format!("{}{folder}{below}", mount.path()))
             };
             Ok(protection::list(acl, table, may_name).into())
         }
@@ -62,20 +62,16 @@ pub fn handle(
 
 fn restore(
     ctx: &mut Context<'_>,
-    caller: &Identified,
+    (caller, requester): (&Caller, Requester<'_>),
     table: &MountTable,
     path: &str,
     body: &Map<String, Value>,
 ) -> Result<Plan, Error> {
-    let (acl, to) = (caller.identity.acl(), fields::text(body, "to")?.filter(|to| !to.is_empty()));
+    let (acl, to) = (caller.acl(), fields::text(body, "to")?.filter(|to| !to.is_empty()));
     let found = meant_mounts(ctx, table, path, body)?;
     if found.is_empty() {
         let target = to.map(|to| Location::find(table, &to)).transpose()?;
-        return Selection::of(acl, location(table, path)?, body)?.plan_restore(
-            ctx,
-            requester(caller, ""),
-            target,
-        );
+        return Selection::of(caller, location(table, path)?, body)?.plan_restore(ctx, requester, target);
     }
     let newest = found.iter().rfind(|trashed| !trashed.is_incomplete).ok_or_else(|| {
         Error::invalid(format!(

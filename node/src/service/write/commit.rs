@@ -204,7 +204,7 @@ impl<'a> PendingWrite<'a> {
             }
             Effect::Change(_) => true,
             Effect::Request(request) => request.is_private(),
-            Effect::PasswordHash(_) => false,
+            Effect::PasswordHash(_) | Effect::RsaKey { .. } => false,
         };
         // A plain request counts as no plan: one leads to the next, and they have a bound of their own.
         self.plans += usize::from(!matches!(effect, Effect::Request(_)) || !intent.is_empty());
@@ -278,6 +278,9 @@ fn record_of(cluster: &Cluster, route: &Route, call: &Call) -> Option<String> {
     if route.action != Action::Secret || !call.changes() || cubbyhole::below(&call.path).is_some() {
         return None;
     }
+    if known_endpoint(cluster, call).is_some_and(|endpoint| endpoint.shares_no_record) {
+        return None;
+    }
     Some(
         known_mounts(cluster)
             .map_or_else(|| call.path.clone(), |mounts| ENGINES.record_of(&mounts, &call.path)),
@@ -295,13 +298,21 @@ fn since_format(cluster: &Cluster, route: &Route, call: &Call) -> Result<Option<
             Ok(Some(oidc::SINCE_FORMAT))
         }
         Action::Oidc(OidcRequest::ClientImport) => Ok(Some(oidc::SINCE_FORMAT)),
+        Action::AuthMount(super::super::route::AuthMountRequest::Enable) => {
+            let named = call.json()?.get("type").and_then(|name| name.as_str()).unwrap_or_default();
+            Ok(conclave_access::token::Method::named(named).and_then(|method| method.since_format()))
+        }
         Action::Auth => Ok(call.json().ok().and_then(conclave_logins::since_format)),
         Action::Alert(_) => Ok(Some(alert::SINCE_FORMAT)),
         Action::Hold(_) => Ok(Some(hold::SINCE_FORMAT)),
         Action::Trash(_) | Action::Secrets(_) => Ok(Some(trash::SINCE_FORMAT)),
+        Action::CloudApi(_) => Ok(Some(conclave_core::cloud_api::api::SINCE_FORMAT)),
         Action::Cors(_) => Ok(Some(cors::SINCE_FORMAT)),
         Action::Ceremony(step, _) => Ok(ceremony::since_format(step, call.json()?)),
         Action::Policy(PolicyRequest::Write, form) => Ok(policy::api::since_format(form, call.json()?)),
+        Action::Secret if call.changes() && conclave_kv::dialects::is_asked(&call.query) => {
+            Ok(Some(conclave_kv::cloud::SINCE_FORMAT))
+        }
         Action::Secret => Ok(known_mounts(cluster).and_then(|mounts| {
             ENGINES.since_format_of_write(&mounts, &call.path, call.json().unwrap_or(&Map::new()))
         })),

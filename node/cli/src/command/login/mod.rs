@@ -10,9 +10,9 @@ mod options;
 
 use clap::Args;
 use conclave_client::{Request, Secret};
-use conclave_toolkit::aws_login;
 use conclave_toolkit::failure::Failure;
 use conclave_toolkit::login::token_of;
+use conclave_toolkit::{aws_login, platform_login};
 use serde_json::json;
 
 use self::options::Options;
@@ -49,6 +49,9 @@ Methods and their data:
               skip_browser=false: logs in with a browser, which returns to this machine
   aws         role= header_value= region=us-east-1 (auto: from AWS_REGION), signed with AWS_ACCESS_KEY_ID and
               AWS_SECRET_ACCESS_KEY, or a web identity, a profile, or the container's or instance's role
+  gcp         role= service_account= credentials= jwt_exp=15m: signed with a key file, or by Google for this instance
+  azure       role= resource=https://management.azure.com/ client_id= object_id=: the token of the application that
+              AZURE_CLIENT_ID names, or of this machine's managed identity. Both also take a token as jwt=
 All but token also take mount= (same as --path) and passcode=, the code of a second factor.";
 
 #[derive(Args)]
@@ -146,12 +149,14 @@ async fn by_method(login: &Login, session: &Session) -> Result<(Secret<String>, 
             client.send(options.into_request(mount)).await?
         }
         "aws" => client.send(by_aws(mount, options).await?).await?,
+        "gcp" | "azure" if options.has("jwt") => client.send(options.into_request(mount)).await?,
+        "gcp" => client.send(by_gcp(options)?.request(mount).await?).await?,
+        "azure" => client.send(by_azure(options)?.request(mount).await?).await?,
         "oidc" => oidc::login(mount, options, &client).await?,
         _ => {
             return Err(Failure::usage(
-                "the method must be token, userpass, approle, cert, jwt, kubernetes, oidc or aws: for others \
-                 use \
-                 'conclave write auth/PATH/login'",
+                "the method must be token, userpass, approle, cert, jwt, kubernetes, oidc, aws, gcp or azure: \
+                 for others use 'conclave write auth/PATH/login'",
             ));
         }
     };
@@ -186,6 +191,32 @@ async fn by_aws(mount: &str, mut options: Options) -> Result<Request, Failure> {
     let settings =
         aws_login::Options { role, header_value, region, access_key_id, secret_access_key, session_token };
     aws_login::request(mount, settings).await
+}
+
+fn by_gcp(mut options: Options) -> Result<platform_login::Gcp, Failure> {
+    let names = ["role", "type", "service_account", "credentials", "jwt_exp", "project"];
+    options.only("gcp", &names)?;
+    options.require("role")?;
+    let [role, kind, service_account, credentials, lifetime, _] = names.map(|name| options.text(name));
+    let lifetime = lifetime.map(|text| conclave_proto::duration::parse(&text)).transpose();
+    let lifetime = lifetime.map_err(|_| Failure::usage("jwt_exp must be a duration, such as 15m"))?;
+    let jwt_lifetime_s = lifetime.map(|lifetime| lifetime.as_secs());
+    Ok(platform_login::Gcp {
+        role: role.unwrap_or_default(),
+        kind,
+        service_account,
+        credentials,
+        jwt_lifetime_s,
+    })
+}
+
+fn by_azure(mut options: Options) -> Result<platform_login::Azure, Failure> {
+    let names = ["role", "resource", "client_id", "object_id"];
+    options.only("azure", &names)?;
+    options.require("role")?;
+    let [role, resource, client_id, object_id] = names.map(|name| options.text(name));
+    let role = role.unwrap_or_default();
+    Ok(platform_login::Azure { role, resource, client_id, object_id, from_environment: true })
 }
 
 fn read_hidden(prompt: &str) -> Result<String, Failure> {

@@ -61,7 +61,7 @@ impl Options {
         Request::put(format!("auth/{mount}/login"), Value::Object(self.0))
     }
 
-    fn has(&self, name: &str) -> bool {
+    pub fn has(&self, name: &str) -> bool {
         self.0.get(name).is_some_and(|value| value.as_str() != Some(""))
     }
 }

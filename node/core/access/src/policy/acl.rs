@@ -15,6 +15,7 @@ use conclave_kernel::{Error, Operation};
 use super::capability::Capabilities;
 use super::constraint::Constraints;
 use super::decide::Access;
+use super::iam::Attached;
 use super::name::ROOT;
 use super::parse::{Policy, Rule};
 use super::pattern::{self, Pattern};
@@ -44,6 +45,8 @@ pub struct Acl {
     heads: Vec<Head>,
     /// The rules that have no effect because a template has no value, for explanations.
     void: Vec<Source>,
+    /// The policies in IAM's language.
+    attached: Vec<Attached>,
     expires_ms: Option<u64>,
 }
 
@@ -137,6 +140,20 @@ impl Acl {
         &self.void
     }
 
+    pub fn attached(&self) -> &[Attached] {
+        &self.attached
+    }
+
+    pub fn has_statements(&self) -> bool {
+        !self.attached.is_empty()
+    }
+
+    /// Whether a rule denies `path`, also one that a more specific rule outranks: that makes an exception only for what it grants.
+    pub fn denies(&self, path: &str, operation: Operation) -> bool {
+        let mut matching = self.find(path, operation).into_iter().chain(self.matching(path));
+        matching.any(|grant| grant.capabilities.denies())
+    }
+
     /// The rule that decides about `access`. If names are stored in another spelling than they were
     /// sent in, it is the more specific of the rules for both spellings, so that no spelling
     /// bypasses a rule.
@@ -228,9 +245,14 @@ impl Compiler {
         if !self.counts(named.expires_ms, now_ms) {
             return Ok(());
         }
-        self.rules += named.policy.rules.len();
+        self.rules += named.policy.size();
         if self.rules > CALLER_RULES_MAX {
             return Err(Error::invalid(format!("a caller has at most {CALLER_RULES_MAX} rules")));
+        }
+        if let Some(document) = &named.policy.document {
+            self.acl
+                .attached
+                .push(Attached { name: Arc::clone(&named.name), document: Arc::clone(document) });
         }
         for rule in &named.policy.rules {
             if self.counts(rule.expires_ms, now_ms) {

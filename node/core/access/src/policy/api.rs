@@ -70,7 +70,7 @@ pub fn handle(
             let terms = Terms::of(body, ctx.now_ms)?;
             let (policy, txn) = store::plan_write(ctx, &named, &text, &terms)?;
             warnings.extend(lint::lint(&policy, below_mount, ctx.now_ms));
-            if terms.expires_at_ms > 0 && policy.rules.iter().any(|rule| rule.capabilities.denies()) {
+            if terms.expires_at_ms > 0 && policy.has_denials() {
                 let message = "when this policy expires, its denials end, too: other policies may then allow \
                                what it denies";
                 warnings.push(message.to_owned());
@@ -98,8 +98,12 @@ impl Form {
 
 /// The first storage format whose releases can read the policy that a request writes; `None`: all can.
 pub fn since_format(form: Form, body: &Map<String, Value>) -> Option<u32> {
-    let (text, _) = text_in(form, body).ok()?;
-    super::Policy::parse(&text).ok()?.since_format()
+    written(form, body)?.since_format()
+}
+
+/// The policy that a request writes, if it is valid.
+pub fn written(form: Form, body: &Map<String, Value>) -> Option<super::Policy> {
+    super::Policy::parse(&text_in(form, body).ok()?.0).ok()
 }
 
 /// The policy's text, which may be in base64, and warnings for the client.

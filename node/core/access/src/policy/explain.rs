@@ -9,6 +9,7 @@ use serde::Serialize;
 use super::acl::{Acl, Grant, Source};
 use super::capability::Capability;
 use super::decide::{Access, Reason};
+use super::iam::{Cited, Effect, RESOURCE_POLICY};
 use super::print::quoted;
 
 /// Further rules that are shown besides the one that decided.
@@ -23,6 +24,12 @@ pub struct Explanation {
     pub allowed: bool,
     /// The capabilities that the operation needs.
     pub needed: Vec<&'static str>,
+    /// The actions that statements in IAM's language must allow, if such statements have a say.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub actions: Vec<&'static str>,
+    /// The statements that deny it, or else those that allow it.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub statements: Vec<ExplainedRule>,
     /// The reason, in one line.
     pub reason: String,
     /// The rules for the pattern that decided, from all policies that have it.
@@ -51,8 +58,11 @@ pub struct ExplainedGrant {
 #[derive(Debug, Serialize)]
 pub struct ExplainedRule {
     pub policy: String,
-    /// As written.
+    /// As written. Of a statement: its resources.
     pub path: String,
+    /// The number of a statement.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub statement: Option<usize>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub line: Option<u32>,
     pub capabilities: Vec<&'static str>,
@@ -75,9 +85,27 @@ impl From<&Source> for ExplainedRule {
         Self {
             policy: source.policy.to_string(),
             path: source.path.clone(),
+            statement: None,
             line: Some(source.line).filter(|line| *line > 0),
             capabilities: source.capabilities.names(),
             comment: source.comment.clone(),
+        }
+    }
+}
+
+impl From<&Cited<'_>> for ExplainedRule {
+    /// To read a secret's policy takes a right of its own, so of its statements only number and effect are told.
+    fn from(&Cited { policy, statement, .. }: &Cited<'_>) -> Self {
+        let mut capabilities =
+            Vec::from_iter((statement.effect == Effect::Deny).then_some(Capability::Deny.name()));
+        capabilities.extend(policy.into_iter().flat_map(|_| statement.actions.names()));
+        Self {
+            policy: policy.map_or(RESOURCE_POLICY, |name| name).to_owned(),
+            path: policy.map_or_else(|| "*".to_owned(), |_| statement.resources_text()),
+            statement: Some(statement.number),
+            line: None,
+            capabilities,
+            comment: policy.and(statement.sid.clone()),
         }
     }
 }
@@ -101,6 +129,8 @@ impl Acl {
         };
         Explanation {
             path: None,
+            actions: Vec::new(),
+            statements: Vec::new(),
             allowed: decision.is_ok(),
             reason,
             decided_by: deciding.map(ExplainedGrant::from),

@@ -14,7 +14,7 @@ const INDENT: &str = "  ";
 pub fn format(text: &str) -> Result<String, DocumentError> {
     let text = &*with_line_ends(text.to_owned());
     let policy = Policy::parse(text)?;
-    if text.trim_start().starts_with('{') {
+    if conclave_hcl::policy::as_json(text).is_some() {
         return Err(DocumentError::whole("policies in JSON are not formatted: use a JSON formatter"));
     }
     let pieces = pieces(text)?;

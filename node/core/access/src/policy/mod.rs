@@ -12,16 +12,20 @@
 //! record's revision; what is compiled depends on all policies of a caller and on the caller's
 //! entity and groups, and may be kept as long as none of these records changed, until
 //! [`Acl::expires_ms`].
+//!
+//! Policies in IAM's language ([`iam`]) are only about key-value secrets. There, [`Caller`] decides in place of the ACL alone.
 
 pub mod acl;
 pub mod api;
 pub mod builtin;
+mod caller;
 pub mod capability;
 mod constraint;
 mod decide;
 mod document;
 pub mod explain;
 mod format;
+pub mod iam;
 pub mod lint;
 pub mod name;
 mod parse;
@@ -46,6 +50,7 @@ mod tests;
 use std::sync::{Arc, LazyLock};
 
 pub use acl::{Acl, CALLER_RULES_MAX, Grant, Named, Source};
+pub use caller::{Caller, Ruling};
 pub use capability::{Capabilities, Capability};
 use conclave_kernel::{Error, Operation};
 pub use decide::{Access, Allowed, Denial, Reason};
@@ -85,6 +90,15 @@ impl Identity {
         &self.acl
     }
 
+    pub fn shared_acl(&self) -> Arc<Acl> {
+        Arc::clone(&self.acl)
+    }
+
+    /// The caller, for a request about which no statement has a say.
+    pub fn plain_caller(&self) -> Caller {
+        Caller::of_acl(self.shared_acl())
+    }
+
     /// Decides what can be decided before the body is read: that of an unauthorized request is not
     /// worth reading. It permits nothing yet.
     ///
@@ -95,11 +109,12 @@ impl Identity {
     }
 }
 
-/// Proof that a caller was allowed this operation. Its fields are private: only [`authorize`] makes one.
+/// Proof that a caller was allowed this operation. Its fields are private: only this module makes one.
 #[derive(Debug)]
 pub struct Permit {
     operation: Operation,
     page: Option<u64>,
+    by_statements: bool,
 }
 
 impl Permit {
@@ -112,6 +127,11 @@ impl Permit {
     pub fn page(&self) -> Option<u64> {
         self.page
     }
+
+    /// Whether statements in IAM's language allow it, whatever the ACL grants.
+    pub fn is_by_statements(&self) -> bool {
+        self.by_statements
+    }
 }
 
 /// Decides whether `identity` may do what `access` says. Root may do everything.
@@ -120,7 +140,33 @@ impl Permit {
 /// [`Error::Denied`], without a reason: for callers who may know it there is [`Acl::decide`].
 pub fn authorize(identity: &Identity, access: &Access<'_>) -> Result<Permit, Error> {
     match identity.acl.decide(access) {
-        Ok(Allowed { page }) => Ok(Permit { operation: access.operation, page }),
+        Ok(Allowed { page }) => Ok(Permit { operation: access.operation, page, by_statements: false }),
         Err(_) => Err(Error::Denied),
+    }
+}
+
+/// As [`authorize`], for a request about which statements have a say. `caller` is that of `identity`.
+///
+/// # Errors
+/// [`Error::Denied`].
+pub fn authorize_with_statements(
+    identity: &Identity,
+    access: &Access<'_>,
+    (caller, question): (&Caller, &iam::Question),
+) -> Result<Permit, Error> {
+    let by_acl = || {
+        authorize(
+            identity,
+            &Access { root_protected: access.root_protected || question.needs_sudo, ..*access },
+        )
+    };
+    match caller.ruling(access, question) {
+        _ if !std::ptr::eq(caller.acl(), identity.acl()) => Err(Error::Denied),
+        Ruling::Denied => Err(Error::Denied),
+        Ruling::Silent => by_acl(),
+        Ruling::Allowed => {
+            let page = by_acl().ok().and_then(|permit| permit.page);
+            Ok(Permit { operation: access.operation, page, by_statements: true })
+        }
     }
 }

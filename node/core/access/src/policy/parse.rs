@@ -1,6 +1,7 @@
 //! Parses policies from HCL or JSON: each rule has a path and the capabilities there.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use conclave_kernel::event::TypePattern;
 use conclave_kernel::fields;
@@ -10,6 +11,7 @@ use serde_json::Value;
 use super::capability::{Capabilities, Capability};
 use super::constraint::{Constraints, Values, WrapBounds};
 use super::document::{self, DocumentError, Entry, Node};
+use super::iam::{Attachment, Document, Effect};
 use super::pattern::PathTemplate;
 
 /// Rules in one policy at most.
@@ -29,6 +31,8 @@ const NOT_SUPPORTED: [&str; 3] = ["control_group", "mfa_methods", "list_scan_res
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Policy {
     pub rules: Vec<Rule>,
+    /// It is in IAM's language, and has statements in place of rules.
+    pub document: Option<Arc<Document>>,
 }
 
 /// The rights that are granted at one path.
@@ -56,19 +60,38 @@ impl Policy {
                 "path" => paths(entry, &mut rules)?,
                 // Vault takes a name here and does not look at it.
                 "name" => {}
+                "Version" | "Statement" | "Id" => {
+                    let document = Document::parse(text, Attachment::Caller).map_err(DocumentError::whole)?;
+                    return Ok(Self { rules: Vec::new(), document: Some(Arc::new(document)) });
+                }
                 _ => return Err(unknown_key(&entry, "path, name")),
             }
             if rules.len() > RULES_MAX {
                 return Err(DocumentError::whole(format!("a policy has at most {RULES_MAX} rules")));
             }
         }
-        Ok(Self { rules })
+        Ok(Self { rules, document: None })
+    }
+
+    /// The number of its rules or statements.
+    pub fn size(&self) -> usize {
+        self.document.as_ref().map_or(self.rules.len(), |document| document.statements.len())
+    }
+
+    pub fn has_denials(&self) -> bool {
+        let mut statements = self.document.iter().flat_map(|document| &document.statements);
+        self.rules.iter().any(|rule| rule.capabilities.denies())
+            || statements.any(|one| one.effect == Effect::Deny)
     }
 
     /// The first storage format whose releases can read it; `None`: all can.
     pub fn since_format(&self) -> Option<u32> {
         /// In which events came.
         const EVENTS: u32 = 6;
+        const IAM: u32 = 7;
+        if self.document.is_some() {
+            return Some(IAM);
+        }
         let is_about_events = |rule: &Rule| {
             rule.capabilities.has(Capability::Subscribe) || !rule.constraints.event_types.is_empty()
         };
@@ -77,7 +100,7 @@ impl Policy {
 
     /// Whether what it grants depends on the caller.
     pub fn is_templated(&self) -> bool {
-        self.rules.iter().any(|rule| rule.path.is_templated())
+        self.document.is_some() || self.rules.iter().any(|rule| rule.path.is_templated())
     }
 }
 

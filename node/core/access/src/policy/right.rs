@@ -6,6 +6,7 @@ use serde_json::Map;
 use super::acl::{Acl, Grant};
 use super::capability::Capability;
 use super::decide::Access;
+use super::iam::Question;
 
 /// One operation at one path of the API.
 #[derive(Clone)]
@@ -32,7 +33,12 @@ impl Right {
         Self { needs_sudo, ..self }
     }
 
-    fn with_access<T>(&self, decide: impl FnOnce(&Access<'_>) -> T) -> T {
+    /// As the ACL must grant it.
+    pub(crate) fn for_acl(&self, question: &Question) -> Self {
+        self.clone().with_sudo(self.needs_sudo || question.needs_sudo)
+    }
+
+    pub(super) fn with_access<T>(&self, decide: impl FnOnce(&Access<'_>) -> T) -> T {
         decide(&Access {
             operation: self.operation,
             path: &self.path,

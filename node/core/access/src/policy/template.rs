@@ -148,6 +148,21 @@ impl Variable {
     }
 }
 
+/// `text` with the subject's values in place of its variables. `None`: a value is absent, empty or not accepted.
+pub fn fill(text: &str, subject: &Subject, accepts: impl Fn(&str) -> bool) -> Option<String> {
+    let (mut filled, mut rest) = (String::new(), text);
+    while let Some((before, after)) = rest.split_once("{{") {
+        let (name, after) = after.split_once("}}")?;
+        let value = Variable::parse(name)?.value(subject).ok()?;
+        if value.is_empty() || !accepts(value) {
+            return None;
+        }
+        filled.extend([before, value]);
+        rest = after;
+    }
+    Some(filled + rest)
+}
+
 /// Whether a value may stand in a path that grants something.
 pub fn is_plain(value: &str) -> bool {
     !value.contains(FORBIDDEN) && !value.contains("{{") && !value.chars().any(char::is_control)

@@ -14,6 +14,8 @@ use super::policy_set::{Memo, PolicySet};
 use super::principal::PrincipalKind;
 use super::{Review, reading_policy};
 use crate::policy::api::{Form, text_in};
+use crate::policy::explain::ExplainedRule;
+use crate::policy::iam::{Cited, Statement, Truth};
 use crate::policy::{Acl, Capabilities, Capability, Grant, Named, Policy, lint, name};
 
 /// In place of a path from a policy that the caller may not read.
@@ -62,6 +64,7 @@ pub fn answer(
             if principal.stands_for_many() {
                 changes.extend(changes_of_templates(&before, &after, &policy_name));
             }
+            changes.extend(changes_of_statements(&before, &after, &policy_name));
             changes
         });
         if !changes.is_empty() {
@@ -117,6 +120,24 @@ fn changes_of_templates(before: &Acl, after: &Acl, policy_name: &str) -> Vec<Val
         .into_iter()
         .filter_map(|(path, [old, new])| Change::between(old, new).into_row(path, Vec::new()))
         .collect()
+}
+
+/// Statements in IAM's language are compared as they are written.
+fn changes_of_statements(before: &Acl, after: &Acl, policy_name: &str) -> Vec<Value> {
+    let [old, new] = [before, after].map(|acl| {
+        let own = acl.attached().iter().filter(|attached| *attached.name == *policy_name);
+        own.flat_map(|attached| &attached.document.statements).collect::<Vec<&Statement>>()
+    });
+    let (name, mut rows) = (Arc::from(policy_name), Vec::new());
+    for (ones, others, is_added) in [(&old, &new, false), (&new, &old, true)] {
+        for statement in ones.iter().filter(|one| !others.iter().any(|other| other.is_like(one))) {
+            let told = ExplainedRule::from(&Cited { policy: Some(&name), statement, applies: Truth::Maybe });
+            let mut change = Change { conditions_change: statement.has_conditions(), ..Change::default() };
+            *(if is_added { &mut change.gains } else { &mut change.loses }) = told.capabilities;
+            rows.extend(change.into_row(told.path, Vec::new()));
+        }
+    }
+    rows
 }
 
 impl Change {

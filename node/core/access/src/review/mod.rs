@@ -17,6 +17,7 @@ use serde_json::{Value, json};
 
 use crate::method::{LoginMethod, LoginMethods};
 use crate::policy::explain::ExplainedRule;
+use crate::policy::iam::Cited;
 use crate::policy::{Acl, Grant, Right, Source};
 
 const GROUPS: &str = "identity/group/name/";
@@ -74,6 +75,14 @@ impl<'a> Review<'a> {
             json!(ExplainedRule::from(source))
         } else {
             json!({ "policy": &*source.policy })
+        }
+    }
+
+    /// As [`Review::rule`].
+    fn statement(&self, cited: &Cited<'_>) -> Value {
+        match cited.policy {
+            Some(policy) if !self.acl.holds(&reading_policy(policy)) => json!({ "policy": &**policy }),
+            _ => json!(ExplainedRule::from(cited)),
         }
     }
 

@@ -10,6 +10,7 @@
 use std::collections::BTreeMap;
 
 use conclave_kernel::backend::endpoint;
+use conclave_kernel::cloud_apis::CloudApis;
 use conclave_kernel::{Context, Error, Mount, Operation, Plan, PlanOutcome, Query, Reply, Request, Stored};
 use conclave_proto::log::Txn;
 use serde_json::{Map, Value, json};
@@ -19,7 +20,7 @@ use super::principal::{self, Entities, Principal, PrincipalKind};
 use super::{Review, tokens};
 use crate::identity::{self, Alias, Entity, OnDelete, ResolvedEntity};
 use crate::method::{LoginMethod, LoginSubject};
-use crate::policy::Acl;
+use crate::policy::Caller;
 use crate::token::live::LiveToken;
 
 /// Tokens that one step revokes.
@@ -77,7 +78,8 @@ impl<'a> Person<'a> {
         Ok(person)
     }
 
-    fn entity_ids(&self) -> impl Iterator<Item = &String> {
+    /// That of their entity, and those of the entities that were merged into it.
+    pub fn entity_ids(&self) -> impl Iterator<Item = &String> {
         self.entity.iter().flat_map(|entity| entity.value.merged_ids.iter().chain([&entity.value.id]))
     }
 
@@ -102,7 +104,7 @@ impl<'a> Person<'a> {
     }
 
     /// The rights that the person has by each of their logins and tokens, or had before they were disabled.
-    pub fn into_acls(self, ctx: &Context<'_>) -> Result<Vec<Acl>, Error> {
+    pub fn into_callers(self, ctx: &Context<'_>) -> Result<Vec<Caller>, Error> {
         let (policies, mut entities) = (PolicySet::load(ctx, |_| true)?, Entities::default());
         let mut principals: Vec<Principal> = self.users.into_iter().map(|user| user.principal).collect();
         for token in self.tokens {
@@ -112,9 +114,11 @@ impl<'a> Person<'a> {
             let resolved = ResolvedEntity::load(ctx.view, ctx.barrier, &entity.value.id)?;
             principals.extend(resolved.map(Principal::of_entity));
         }
-        let distinct: BTreeMap<_, _> =
-            principals.into_iter().map(|principal| (policies.fingerprint(&principal), principal)).collect();
-        Ok(distinct.values().map(|principal| policies.compile(principal, ctx.now_ms)).collect())
+        let (mounts, settings) = (self.review.mounts, CloudApis::load(ctx.view, ctx.barrier)?.value);
+        let fingerprint =
+            |one: &Principal| policies.fingerprint(one) + &one.profile(mounts, &settings).fingerprint();
+        let distinct: BTreeMap<_, _> = principals.into_iter().map(|one| (fingerprint(&one), one)).collect();
+        Ok(distinct.values().map(|one| policies.caller(one, (mounts, &settings), ctx.now_ms)).collect())
     }
 
     /// The aliases whose logins do not end with a user here: the provider, or a role, would let them in again.

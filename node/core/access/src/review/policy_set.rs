@@ -1,11 +1,13 @@
 //! Compiles the rights of many principals. Most of them have the same policies, so each combination is judged once.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 
-use conclave_kernel::{Context, Error};
+use conclave_kernel::cloud_apis::CloudApis;
+use conclave_kernel::{Context, Error, MountTable};
 
 use super::principal::Principal;
-use crate::policy::{Acl, Named, Policy, Subject, name, store};
+use crate::policy::{Acl, Caller, Named, Policy, Subject, name, store};
 
 /// Results that are remembered.
 const REMEMBERED_MAX: usize = 20_000;
@@ -31,6 +33,10 @@ impl PolicySet {
         self.0.insert(named.name.to_string(), (named, is_templated));
     }
 
+    pub(super) fn has_statements(&self) -> bool {
+        self.0.values().any(|(named, _)| named.policy.document.is_some())
+    }
+
     /// A principal with more policies or rules than a caller may have is refused everywhere, so it gets no rights.
     pub(super) fn compile(&self, principal: &Principal, now_ms: u64) -> Acl {
         let held = principal.policies().into_iter().filter_map(|name| Some(self.0.get(name)?.0.clone()));
@@ -39,7 +45,18 @@ impl PolicySet {
         Acl::compile(&held.collect::<Vec<_>>(), subject, now_ms).unwrap_or_default()
     }
 
-    /// Equal for principals that have the same rights.
+    /// As [`PolicySet::compile`], with what statements ask about the principal.
+    pub(super) fn caller(
+        &self,
+        principal: &Principal,
+        (mounts, settings): (&MountTable, &Arc<CloudApis>),
+        now_ms: u64,
+    ) -> Caller {
+        let acl = Arc::new(self.compile(principal, now_ms));
+        Caller::new(acl, principal.profile(mounts, settings), Arc::clone(settings), now_ms)
+    }
+
+    /// Equal for principals that have the same rights by rules.
     pub(super) fn fingerprint(&self, principal: &Principal) -> String {
         let (mut fingerprint, mut is_templated) = (String::new(), false);
         for (named, has_templates) in principal.policies().into_iter().filter_map(|name| self.0.get(name)) {

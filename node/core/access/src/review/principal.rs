@@ -4,18 +4,20 @@ use std::collections::{BTreeSet, HashMap};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
+use conclave_kernel::cloud_apis::CloudApis;
 use conclave_kernel::crypto::Kind;
-use conclave_kernel::{Context, Error, Mount, stored};
+use conclave_kernel::{Context, Error, Mount, MountTable, stored};
 use serde_json::{Value, json};
 
 use super::{GROUPS, Review};
 use crate::identity::{self, Alias, Entity, ResolvedEntity, TOKEN_MOUNT_PATH};
 use crate::login::policies_of;
 use crate::method::LoginSubject;
+use crate::policy::iam::{Origin, Profile};
 use crate::policy::name;
 use crate::token::live::{self, LiveToken};
 use crate::token::role::Role;
-use crate::token::{Method, accessor_of};
+use crate::token::{Method, accessor_of, profile};
 
 /// Stands for the ID and the name of an entity that the first login will create.
 const NEW_ENTITY: &str = "(new)";
@@ -100,6 +102,32 @@ impl Principal {
     /// Whether templates get their values only from the one who logs in, or is a member.
     pub(super) fn stands_for_many(&self) -> bool {
         self.kind == PrincipalKind::Group || (self.kind != PrincipalKind::Token && self.identity.is_none())
+    }
+
+    /// Who it is to statements in IAM's language.
+    pub(super) fn profile(&self, mounts: &MountTable, settings: &CloudApis) -> Profile {
+        let entity = self.identity.as_ref().and_then(|identity| identity.subject.entity.as_ref());
+        let mut own = Profile::new(entity, Origin::default());
+        if self.stands_for_many() {
+            own.forget_entity();
+        }
+        if self.own_policies.iter().any(|policy| policy == name::RESPONSE_WRAPPING) {
+            own.restrict();
+        }
+        match (self.kind, &self.token) {
+            (PrincipalKind::User | PrincipalKind::Role, _) => {
+                profile::add_login(
+                    &mut own,
+                    (&self.mount, &self.name),
+                    self.kind == PrincipalKind::Role,
+                    settings,
+                );
+            }
+            (PrincipalKind::TokenRole, _) => own.add_name("role", &self.name, true),
+            (_, Some((token, _))) => profile::add_lineage(&mut own, &token.lineage, mounts, settings),
+            (_, None) => {}
+        }
+        own
     }
 
     /// Unique, and sorts by kind.

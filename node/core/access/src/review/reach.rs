@@ -1,18 +1,20 @@
 //! `sys/access/of`: all that the users, roles, groups and entities of one name may reach.
 
+use conclave_kernel::cloud_apis::CloudApis;
 use conclave_kernel::{Context, Error};
 use serde_json::{Value, json};
 
 use super::policy_set::PolicySet;
 use super::principal::{Principal, PrincipalKind};
 use super::{GROUPS, Review};
-use crate::policy::Acl;
+use crate::policy::iam::{Attached, Cited, Truth};
+use crate::policy::{Acl, Caller};
 
 pub struct Reach {
     /// One for each principal of the name.
     pub rows: Vec<Value>,
     /// The rights of those that are not disabled.
-    pub acls: Vec<Acl>,
+    pub callers: Vec<Caller>,
     pub warning: Option<String>,
 }
 
@@ -40,11 +42,12 @@ pub fn of(ctx: &Context<'_>, review: Review<'_>, name: &str) -> Result<Reach, Er
     }
     found.sort_by_key(Principal::key);
     let policies = PolicySet::load(ctx, |_| true)?;
-    let mut reach = Reach { rows: Vec::new(), acls: Vec::new(), warning };
+    let settings = CloudApis::load(ctx.view, ctx.barrier)?.value;
+    let mut reach = Reach { rows: Vec::new(), callers: Vec::new(), warning };
     for principal in found {
-        let acl = policies.compile(&principal, ctx.now_ms);
-        reach.rows.push(row(review, &principal, &acl));
-        reach.acls.extend((!principal.is_disabled()).then_some(acl));
+        let caller = policies.caller(&principal, (review.mounts, &settings), ctx.now_ms);
+        reach.rows.push(row(review, &principal, caller.acl()));
+        reach.callers.extend((!principal.is_disabled()).then_some(caller));
     }
     Ok(reach)
 }
@@ -59,6 +62,17 @@ fn row(review: Review<'_>, principal: &Principal, acl: &Acl) -> Value {
             "conditions": grant.constraints.restricts(),
             "rules": rules,
         }));
+    }
+    for Attached { name, document } in acl.attached() {
+        for statement in &document.statements {
+            let rule = review.statement(&Cited { policy: Some(name), statement, applies: Truth::Maybe });
+            paths.push(json!({
+                "path": rule["path"],
+                "capabilities": rule.get("capabilities").unwrap_or(&json!([])),
+                "conditions": statement.has_conditions(),
+                "rules": [rule],
+            }));
+        }
     }
     paths.sort_by_cached_key(|path| path["path"].as_str().map(str::to_owned));
     let templates = acl.void().iter().filter(|_| principal.stands_for_many());

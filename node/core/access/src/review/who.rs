@@ -1,5 +1,6 @@
 //! `sys/access/who`: everybody who may do something at a path, and by which rule.
 
+use conclave_kernel::cloud_apis::CloudApis;
 use conclave_kernel::sorted_page::SortedPage;
 use conclave_kernel::{Context, Error, Reply};
 use serde_json::{Map, Value};
@@ -7,12 +8,15 @@ use serde_json::{Map, Value};
 use super::Review;
 use super::policy_set::{Memo, PolicySet};
 use super::principal::PrincipalKind;
-use crate::policy::{Acl, Capability, Policy, Right, Source};
+use crate::policy::iam::{Question, Truth};
+use crate::policy::{Caller, Capability, Policy, Right, Source};
 
 /// A way to do something to a path, and the word for that. Several ways may have one word.
 pub struct Probe {
     pub verb: &'static str,
     pub right: Right,
+    /// The same for statements in IAM's language; `None`: it is about no secret.
+    pub question: Option<Question>,
 }
 
 pub fn answer(
@@ -23,16 +27,27 @@ pub fn answer(
 ) -> Result<Reply, Error> {
     let mut page = SortedPage::of(request)?;
     let paths: Vec<String> = probes.iter().map(|probe| probe.right.path.to_lowercase()).collect();
-    let policies = PolicySet::load(ctx, |policy| may_matter(policy, &paths))?;
+    let policies = PolicySet::load(ctx, |policy| policy.document.is_some() || may_matter(policy, &paths))?;
+    let settings = CloudApis::load(ctx.view, ctx.barrier)?.value;
+    let has_statements = policies.has_statements()
+        || probes
+            .iter()
+            .filter_map(|probe| probe.question.as_ref())
+            .any(|asked| asked.resource.policy.is_some());
     let mut verdicts = Memo::new();
     let hidden = review.each_principal(ctx, &PrincipalKind::ALL, &mut |principal| {
         if principal.is_disabled() {
             return Ok(());
         }
         let judge = || {
-            verdict(review, &policies.compile(&principal, ctx.now_ms), probes, principal.stands_for_many())
+            let caller = policies.caller(&principal, (review.mounts, &settings), ctx.now_ms);
+            verdict(review, &caller, probes, principal.stands_for_many())
         };
-        if let Some(verdict) = verdicts.result(policies.fingerprint(&principal), judge) {
+        let mut fingerprint = policies.fingerprint(&principal);
+        if has_statements {
+            fingerprint += &principal.profile(review.mounts, &settings).fingerprint();
+        }
+        if let Some(verdict) = verdicts.result(fingerprint, judge) {
             page.add(principal.key(), || {
                 let mut row = principal.to_json();
                 verdict.iter().for_each(|(name, value)| row[name] = value.clone());
@@ -57,18 +72,34 @@ fn may_matter(policy: &Policy, paths: &[String]) -> bool {
 /// The members of a row; `None`: no rule grants or denies anything at the path.
 fn verdict(
     review: Review<'_>,
-    acl: &Acl,
+    caller: &Caller,
     probes: &[Probe],
     stands_for_many: bool,
 ) -> Option<Map<String, Value>> {
     let (mut may, mut may_if_template_fits, mut sources) = (Vec::new(), Vec::new(), Vec::new());
     let (mut is_denied, mut has_conditions) = (false, false);
-    for Probe { verb, right } in probes {
-        let (is_granted, grant) = acl.judge(right);
+    let (acl, mut statements) = (caller.acl(), Vec::new());
+    for Probe { verb, right, question } in probes {
+        let said =
+            question.as_ref().map(|question| caller.judge_statements(right, question)).unwrap_or_default();
+        let (is_granted, grant) = match question {
+            Some(question) => acl.judge(&right.for_acl(question)),
+            None => acl.judge(right),
+        };
+        let is_allowed = is_granted || said.allowed != Truth::No;
+        // A denial for everybody would otherwise list everybody, also those who never had the right.
+        for cited in said.statements.iter().filter(|cited| is_allowed || cited.is_own_denial()) {
+            push_new(&mut statements, review.statement(cited));
+        }
+        if said.denied == Truth::Yes {
+            is_denied = true;
+            continue;
+        }
         let denies = grant.is_some_and(|grant| grant.capabilities.denies());
-        if is_granted {
+        if is_allowed {
             push_new(&mut may, *verb);
-            has_conditions |= grant.is_some_and(|grant| grant.constraints.restricts());
+            let is_plain = is_granted && !grant.is_some_and(|grant| grant.constraints.restricts());
+            has_conditions |= said.denied == Truth::Maybe || !(is_plain || said.allowed == Truth::Yes);
         }
         is_denied |= denies;
         for source in grant.filter(|_| is_granted || denies).iter().flat_map(|grant| &grant.sources) {
@@ -81,11 +112,12 @@ fn verdict(
             }
         }
     }
-    if sources.is_empty() && !acl.is_root() {
+    if sources.is_empty() && statements.is_empty() && !acl.is_root() {
         return None;
     }
     may_if_template_fits.retain(|verb| !may.contains(verb));
     let mut rules: Vec<Value> = sources.into_iter().map(|source| review.rule(source)).collect();
+    rules.extend(statements);
     rules.extend(acl.is_root().then(|| serde_json::json!({ "policy": "root" })));
     rules.dedup();
     let members: [(&str, Value); 5] = [

@@ -164,7 +164,7 @@ pub fn check_rules(ctx: &Context<'_>, own: &[String], further: &[String]) -> Res
     }
     let mut rules = 0;
     for name in names {
-        rules += policies::named(ctx.view, ctx.barrier, name)?.map_or(0, |named| named.policy.rules.len());
+        rules += policies::named(ctx.view, ctx.barrier, name)?.map_or(0, |named| named.policy.size());
     }
     if rules <= CALLER_RULES_MAX {
         return Ok(());

@@ -15,6 +15,10 @@ use super::{shared, store};
 /// Shared records and parents that a walk remembers.
 const REMEMBERED_MAX: usize = 20_000;
 
+/// The path that creates the token of an access key, and what its display name has before the key's ID.
+pub const ACCESS_KEY_PATH: &str = "sys/access-keys";
+pub const ACCESS_KEY_PREFIX: &str = "access-key-";
+
 /// A token whose ancestors are all valid. Its entity is not checked.
 pub struct LiveToken {
     pub hash: String,
@@ -31,11 +35,16 @@ pub struct Lineage {
     pub login: Option<Arc<LoginOrigin>>,
     /// Empty: none.
     pub token_role: String,
+    /// The ID of an access key; empty: none.
+    pub access_key: String,
 }
 
 impl Lineage {
     fn passed_to(self, entry: &TokenEntry) -> Self {
+        let is_of_key = entry.path == ACCESS_KEY_PATH;
+        let access_key = entry.display_name.strip_prefix(ACCESS_KEY_PREFIX).filter(|_| is_of_key);
         Self {
+            access_key: access_key.map_or(self.access_key, str::to_owned),
             login: entry.login.clone().map(Arc::new).or(self.login),
             token_role: if entry.role.is_empty() { self.token_role } else { entry.role.clone() },
         }
@@ -63,6 +72,16 @@ pub fn each(
             _ => Ok(ControlFlow::Continue(())),
         }
     })
+}
+
+/// # Errors
+/// [`Error::Denied`]: an ancestor is not valid.
+pub(super) fn lineage_of(ctx: &Context<'_>, entry: &TokenEntry) -> Result<Lineage, Error> {
+    // The parent of a login's token is its mount root, which says nothing.
+    if entry.login.is_some() {
+        return Ok(Lineage::default().passed_to(entry));
+    }
+    Walk { ctx, shared: HashMap::new(), parents: HashMap::new() }.lineage(entry, 0)?.ok_or(Error::Denied)
 }
 
 struct Walk<'a, 'c> {

@@ -17,11 +17,22 @@ pub enum Method {
     /// Another name of `Jwt`.
     Oidc,
     Kubernetes,
+    Gcp,
+    Azure,
 }
 
 impl Method {
-    pub const ALL: [Self; 7] =
-        [Self::AppRole, Self::Cert, Self::Userpass, Self::Aws, Self::Jwt, Self::Oidc, Self::Kubernetes];
+    pub const ALL: [Self; 9] = [
+        Self::AppRole,
+        Self::Cert,
+        Self::Userpass,
+        Self::Aws,
+        Self::Jwt,
+        Self::Oidc,
+        Self::Kubernetes,
+        Self::Gcp,
+        Self::Azure,
+    ];
 
     pub fn name(self) -> &'static str {
         match self {
@@ -32,6 +43,8 @@ impl Method {
             Self::Jwt => "jwt",
             Self::Oidc => "oidc",
             Self::Kubernetes => "kubernetes",
+            Self::Gcp => "gcp",
+            Self::Azure => "azure",
         }
     }
 
@@ -39,7 +52,7 @@ impl Method {
         Self::ALL.into_iter().find(|method| method.name() == name)
     }
 
-    pub fn names() -> [&'static str; 7] {
+    pub fn names() -> [&'static str; 9] {
         Self::ALL.map(Self::name)
     }
 
@@ -47,7 +60,7 @@ impl Method {
     /// differ between logins of the same user or role.
     pub fn takes_metadata_from_proof(self, meta: &BTreeMap<String, String>) -> bool {
         match self {
-            Self::Aws | Self::Cert | Self::Jwt | Self::Oidc => true,
+            Self::Aws | Self::Cert | Self::Jwt | Self::Oidc | Self::Gcp | Self::Azure => true,
             // More than the role's name: metadata of the secret ID.
             Self::AppRole => meta.len() > 1,
             Self::Userpass | Self::Kubernetes => false,
@@ -57,6 +70,11 @@ impl Method {
     /// The method of a mount; `None`: it is not an auth mount.
     pub fn of(mount: &Mount) -> Option<Self> {
         if mount.is_auth() { Self::named(mount.engine_type()) } else { None }
+    }
+
+    /// The storage format since which releases know the method; `None`: all do.
+    pub fn since_format(self) -> Option<u32> {
+        matches!(self, Self::Gcp | Self::Azure).then_some(7)
     }
 
     /// Whether logins have a role, by which rate limits can count them.

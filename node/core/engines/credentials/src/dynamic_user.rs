@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use conclave_kernel::external_change::{ChangeResult, ExternalChange, ExternalSystem};
-use conclave_kernel::lease::secret;
+use conclave_kernel::lease::secret::{self, State};
+use conclave_kernel::plan::ReplyLease;
 use conclave_kernel::{Context, Error, Plan, PlanOutcome, Reply, Request, stored};
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
@@ -48,8 +49,8 @@ pub fn hand_out(
     system: &str,
 ) -> Result<PlanOutcome, Error> {
     let new: NewUser = serde_json::from_slice(&changed.memo).map_err(|_| stored::unknown())?;
-    let mut txn = Txn::default();
     if let Err(message) = &changed.result {
+        let mut txn = Txn::default();
         // A revocation now could overtake a creation that goes on: the intent falls due when that is over.
         if !changed.is_unanswered {
             secret::abandon(ctx, &mut txn, &new.lease)?;
@@ -57,17 +58,51 @@ pub fn hand_out(
         let message = format!("the {system} did not create the user: {message}");
         return Ok(PlanOutcome::Denied(txn, Error::Upstream(message)));
     }
-    let lease = match secret::activate(ctx, &mut txn, &request.requester, &new.lease) {
-        Ok(lease) => lease,
-        Err(Error::Denied) => {
-            let mut txn = Txn::default();
-            secret::abandon(ctx, &mut txn, &new.lease)?;
-            return Ok(PlanOutcome::Denied(txn, Error::Denied));
-        }
-        Err(error) => return Err(error),
-    };
     let mut data = Map::from_iter([("username".to_owned(), json!(new.username))]);
     data.extend(new.given.into_iter().map(|(field, text)| (field, json!(text.as_str()))));
-    let data = Value::Object(data);
-    Ok(Plan { txn, reply: Reply { lease, ..Reply::json(&data) } }.into())
+    answer(ctx, request, &new.lease, None, |_| Reply::json(&data))
+}
+
+/// Activates the lease and answers, unless it has ended meanwhile. `ends_ms`: when the secret expires by itself, if it does.
+pub fn answer(
+    ctx: &mut Context<'_>,
+    request: &Request<'_>,
+    lease: &str,
+    ends_ms: Option<u64>,
+    reply: impl FnOnce(&ReplyLease) -> Reply,
+) -> Result<PlanOutcome, Error> {
+    let mut txn = Txn::default();
+    match secret::activate_until(ctx, &mut txn, &request.requester, lease, ends_ms) {
+        Ok(lease) => Ok(Plan { txn, reply: Reply { lease: lease.clone(), ..reply(&lease) } }.into()),
+        Err(Error::Denied) => {
+            let mut txn = Txn::default();
+            secret::abandon(ctx, &mut txn, lease)?;
+            Ok(PlanOutcome::Denied(txn, Error::Denied))
+        }
+        Err(error) => Err(error),
+    }
+}
+
+/// Refuses a request whose secret was not made, at a system that tells how far it got. `made`: the lease's data for what has to be
+/// revoked; `None`: nothing has. So no revocation waits for a right that the creation lacked, or deletes what had the name before.
+pub fn give_up(
+    ctx: &mut Context<'_>,
+    changed: &ChangeResult,
+    lease: &str,
+    made: Option<Value>,
+    message: String,
+) -> Result<PlanOutcome, Error> {
+    let mut txn = Txn::default();
+    // A revocation now could overtake a creation that goes on: the intent falls due when that is over.
+    let found = secret::find(ctx.view, ctx.barrier, lease)?.filter(|_| !changed.is_unanswered);
+    match (found, made) {
+        (None, _) => {}
+        (Some(found), None) => secret::forget(ctx, &mut txn, &found),
+        (Some(mut found), Some(data)) => {
+            (found.lease.data, found.lease.state) = (data, State::Ending);
+            let now_ms = ctx.now_ms;
+            secret::change_due(ctx, &mut txn, &mut found, now_ms)?;
+        }
+    }
+    Ok(PlanOutcome::Denied(txn, Error::Upstream(message)))
 }

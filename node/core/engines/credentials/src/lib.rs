@@ -1,5 +1,7 @@
 //! Shared code for engines that create or rotate credentials.
 
+pub mod aws_schedule;
+pub mod connection;
 pub mod consumers;
 pub mod dynamic_user;
 pub mod followers;

@@ -2,7 +2,8 @@
 
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::{Barrier, Context, Error, Mount, Plan, Query, Reply, fields, paging, stored};
-use serde_json::json;
+use serde::Serialize;
+use serde_json::{Map, Value, json};
 
 /// Longest name, in bytes.
 pub const NAME_BYTES_MAX: usize = 256;
@@ -25,6 +26,24 @@ pub fn list(ctx: &Context<'_>, mount: &Mount, area: &str, query: &Query) -> Resu
     let below = ctx.barrier.key(Kind::EngineRecord, [mount.uuid(), area]);
     let names = stored::names_below(ctx.view, ctx.barrier, &below, ctx.now_ms)?;
     Ok(Reply::json(&json!({ "keys": paging::page(names, query)? })).into())
+}
+
+/// A record's fields as Vault shows them: empty lists and maps are `null`.
+pub fn shown(record: &impl Serialize) -> Value {
+    let mut shown = json!(record);
+    for value in shown.as_object_mut().into_iter().flat_map(Map::values_mut) {
+        if *value == json!([]) || *value == json!({}) {
+            *value = Value::Null;
+        }
+    }
+    shown
+}
+
+/// Deletes a record, whether it exists or not.
+pub fn delete(ctx: &Context<'_>, mount: &Mount, area: &str, name: &str) -> Plan {
+    let mut txn = mount.guarded_txn(ctx);
+    txn.delete(record_key(ctx.barrier, mount.uuid(), area, name));
+    Plan { txn, reply: Reply::no_content() }
 }
 
 /// # Errors

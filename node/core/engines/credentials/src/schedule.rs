@@ -1,4 +1,4 @@
-//! When secrets are replaced: after a period, or at times as cron has them.
+//! When secrets are replaced: after a period, at times as cron has them, or by AWS's rules.
 
 use conclave_kernel::{Context, Error, fields};
 use croner::Cron;
@@ -7,6 +7,8 @@ use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
+
+use crate::aws_schedule::{Opening, Rules, next_of_rate};
 
 const MS_PER_S: u64 = 1_000;
 /// Shortest window, in seconds, as Vault has it.
@@ -24,6 +26,8 @@ pub enum Schedule {
         /// A rotation that could not begin so soon after its time waits for the next; 0: it begins as soon as it can.
         window_s: u64,
     },
+    /// Since format 7.
+    Aws(Rules),
 }
 
 impl Default for Schedule {
@@ -59,7 +63,7 @@ impl Schedule {
         }
         match (self, window) {
             (_, None | Some(0)) => Ok(()),
-            (Self::Period { .. }, Some(_)) => {
+            (Self::Period { .. } | Self::Aws(_), Some(_)) => {
                 Err(Error::invalid("rotation_window needs a rotation_schedule"))
             }
             (Self::Times { .. }, Some(window)) if window < WINDOW_S_MIN => {
@@ -69,6 +73,40 @@ impl Schedule {
                 *window_s = window;
                 Ok(())
             }
+        }
+    }
+
+    /// # Errors
+    /// [`Error::Invalid`]: AWS would refuse the rules, or they name no time.
+    pub fn of_rules(ctx: &Context<'_>, rules: Rules) -> Result<Self, Error> {
+        rules.opening()?;
+        let schedule = Self::Aws(rules);
+        match schedule.next_ms(ctx, ctx.now_ms) {
+            Ok(_) => Ok(schedule),
+            Err(_) => {
+                Err(Error::invalid("The days and months of ScheduleExpression name no date that comes."))
+            }
+        }
+    }
+
+    /// The time from one rotation to the next, if that is what the schedule says.
+    pub fn period_s(&self) -> Option<u64> {
+        match self {
+            Self::Period { seconds } => Some(*seconds).filter(|seconds| *seconds > 0),
+            Self::Times { .. } => None,
+            Self::Aws(rules) => match rules.opening() {
+                Ok(Opening::Rate { hours }) => Some(hours * 3_600),
+                _ => None,
+            },
+        }
+    }
+
+    /// The schedule in AWS's words, if it has any for it.
+    pub fn to_rules(&self) -> Option<Rules> {
+        match self {
+            Self::Period { seconds } => Rules::of_period(*seconds),
+            Self::Times { .. } => None,
+            Self::Aws(rules) => Some(rules.clone()),
         }
     }
 
@@ -84,6 +122,14 @@ impl Schedule {
                     data.insert("rotation_window".to_owned(), json!(window_s));
                 }
             }
+            Self::Aws(rules) => {
+                let window_s = rules.window_s().unwrap_or_default();
+                match rules.opening() {
+                    Ok(Opening::Rate { hours }) => Self::Period { seconds: hours * 3_600 }.describe(data),
+                    Ok(Opening::Times { cron, .. }) => Self::Times { cron, window_s }.describe(data),
+                    Err(_) => {}
+                }
+            }
         }
     }
 
@@ -92,12 +138,18 @@ impl Schedule {
     /// # Errors
     /// [`Error::Invalid`]: it has no time any more.
     pub fn next_ms(&self, ctx: &Context<'_>, last_ms: u64) -> Result<u64, Error> {
+        // People mean their clocks, which the cluster's time may be ahead of.
+        let ahead_ms = ctx.now_ms.saturating_sub(ctx.agreed_ms);
         let cron = match self {
             Self::Period { seconds } => return Ok(last_ms.saturating_add(seconds.saturating_mul(MS_PER_S))),
             Self::Times { cron, .. } => parse(cron)?,
+            Self::Aws(rules) => match rules.opening()? {
+                Opening::Rate { hours } => {
+                    return Ok(next_of_rate(hours, last_ms.saturating_sub(ahead_ms)).saturating_add(ahead_ms));
+                }
+                Opening::Times { cron, .. } => parse(&cron)?,
+            },
         };
-        // People mean their clocks, which the cluster's time may be ahead of.
-        let ahead_ms = ctx.now_ms.saturating_sub(ctx.agreed_ms);
         let from = i64::try_from(last_ms.saturating_sub(ahead_ms)).ok();
         let from = from.and_then(|from| Timestamp::from_millisecond(from).ok()).unwrap_or(Timestamp::MAX);
         let next = cron.find_next_occurrence(&from.to_zoned_datetime(TimeZone::UTC), false);
@@ -107,12 +159,12 @@ impl Schedule {
 
     /// Whether a rotation that was planned for this time may begin now.
     pub fn is_open(&self, planned_ms: u64, now_ms: u64) -> bool {
-        match self {
-            Self::Times { window_s, .. } if *window_s > 0 => {
-                now_ms <= planned_ms.saturating_add(window_s * MS_PER_S)
-            }
-            _ => true,
-        }
+        let window_s = match self {
+            Self::Period { .. } => 0,
+            Self::Times { window_s, .. } => *window_s,
+            Self::Aws(rules) => rules.window_s().unwrap_or_default(),
+        };
+        window_s == 0 || now_ms <= planned_ms.saturating_add(window_s * MS_PER_S)
     }
 }
 

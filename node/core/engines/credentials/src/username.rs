@@ -33,6 +33,16 @@ pub fn generate(
     display_name: &str,
     role: &str,
 ) -> Result<String, Error> {
+    let (display_name, role) = (harmless(display_name), harmless(role));
+    generate_from(ctx, template, &[("DisplayName", &display_name), ("RoleName", &role)])
+}
+
+/// As [`generate`], for a template with other fields. Their texts are used as they are.
+pub fn generate_from(
+    ctx: &mut Context<'_>,
+    template: &str,
+    fields: &[(&str, &str)],
+) -> Result<String, Error> {
     if template.len() > TEMPLATE_BYTES_MAX {
         return Err(Error::invalid(format!("username_template has at most {TEMPLATE_BYTES_MAX} bytes")));
     }
@@ -44,7 +54,7 @@ pub fn generate(
         seconds: (ctx.now_ms / MS_PER_S).to_string(),
         millis: ctx.now_ms.to_string(),
     };
-    let name = run(template, &harmless(display_name), &harmless(role), drawn)?;
+    let name = run_with(template, fields, drawn)?;
     if name.is_empty() || name.len() > NAME_BYTES_MAX || !name.chars().all(is_harmless) {
         return Err(Error::invalid(format!(
             "username_template must make names of 1 to {NAME_BYTES_MAX} letters, digits and signs of -_.@+:"
@@ -58,10 +68,12 @@ pub fn generate(
 /// # Errors
 /// [`Error::Invalid`]: the template is wrong.
 pub fn run(template: &str, display_name: &str, role: &str, drawn: TemplateInputs) -> Result<String, Error> {
-    let data = BTreeMap::from([
-        ("DisplayName".to_owned(), Value::from(display_name)),
-        ("RoleName".to_owned(), Value::from(role)),
-    ]);
+    run_with(template, &[("DisplayName", display_name), ("RoleName", role)], drawn)
+}
+
+fn run_with(template: &str, fields: &[(&str, &str)], drawn: TemplateInputs) -> Result<String, Error> {
+    let data: BTreeMap<_, _> =
+        fields.iter().map(|(name, text)| ((*name).to_owned(), Value::from(*text))).collect();
     let made = functions(Template::new("username"), drawn)
         .missing_key(MissingKey::Error)
         .max_range_iters(ROUNDS_MAX)
@@ -76,7 +88,12 @@ pub fn run(template: &str, display_name: &str, role: &str, drawn: TemplateInputs
 /// # Errors
 /// [`Error::Invalid`]: as [`generate`], or it makes a name again.
 pub fn check(ctx: &mut Context<'_>, template: &str) -> Result<(), Error> {
-    if generate(ctx, template, "", "")? == generate(ctx, template, "", "")? {
+    check_from(ctx, template, &[("DisplayName", ""), ("RoleName", "")])
+}
+
+/// As [`check`], for [`generate_from`].
+pub fn check_from(ctx: &mut Context<'_>, template: &str, fields: &[(&str, &str)]) -> Result<(), Error> {
+    if generate_from(ctx, template, fields)? == generate_from(ctx, template, fields)? {
         return Err(Error::invalid(
             "username_template must make another name each time: use random or uuid in it",
         ));

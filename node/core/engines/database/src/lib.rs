@@ -30,7 +30,9 @@ mod tests;
 
 use conclave_credentials::named::record_key;
 use conclave_kernel::backend::endpoint::{self, on, with_effects};
-use conclave_kernel::backend::{Endpoint, Engine, Engines, Leases, Schedule, StaticCredentials};
+use conclave_kernel::backend::{
+    Endpoint, Engine, Engines, Leases, NextRotation, Schedule, StaticCredentials,
+};
 use conclave_kernel::due::{Entry, Step};
 use conclave_kernel::external_change::{ChangeResult, ExternalChange};
 use conclave_kernel::lease::secret::SecretLease;
@@ -242,6 +244,17 @@ impl Engine for Database {
         role: &str,
     ) -> Result<StaticCredentials, Error> {
         static_role::current_credentials(ctx, mount, role)
+    }
+
+    fn plan_static_role(
+        &self,
+        ctx: &mut Context<'_>,
+        mount: &Mount,
+        role: &str,
+        schedule: Option<&Value>,
+        next: NextRotation,
+    ) -> Result<Txn, Error> {
+        static_role::rotation::plan(ctx, mount, role, schedule, next)
     }
 
     fn leases(&self) -> Option<&dyn Leases> {

@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
-use conclave_access::policy::Acl;
+use conclave_access::policy::Caller;
 use conclave_kernel::sorted_page::SortedPage;
 use conclave_kernel::{Context, Error, MountTable, Reply, fields};
 use serde_json::{Map, Value, json};
 
-use crate::rights;
+use crate::rights::{self, Place};
 use crate::store::{Location, Secret};
 use crate::wiped::WipedValue;
 
@@ -17,7 +17,7 @@ type Side<'s, 'm> = Option<(&'s Secret<'m>, u64)>;
 
 pub fn handle(
     ctx: &Context<'_>,
-    acl: &Acl,
+    caller: &Caller,
     table: &MountTable,
     path: &str,
     request: &Map<String, Value>,
@@ -28,9 +28,9 @@ pub fn handle(
     let mut warnings = Vec::new();
     if fields::boolean(request, "recursive")?.unwrap_or(false) {
         let right = right.ok_or_else(|| Error::invalid("name a second folder to compare with"))?;
-        warnings.extend(folders(ctx, acl, [&left, &right], &mut page)?);
+        warnings.extend(folders(ctx, caller, [&left, &right], &mut page)?);
     } else {
-        secrets(ctx, acl, (&left, right.as_ref()), request, &mut page)?;
+        secrets(ctx, caller, (&left, right.as_ref()), request, &mut page)?;
     }
     Ok(Reply { warnings, ..Reply::json(&page.into_json("differences")) })
 }
@@ -38,15 +38,15 @@ pub fn handle(
 /// Without a second secret, a version is compared with the one before it.
 fn secrets(
     ctx: &Context<'_>,
-    acl: &Acl,
+    caller: &Caller,
     (left, right): (&Location<'_>, Option<&Location<'_>>),
     request: &Map<String, Value>,
     page: &mut SortedPage,
 ) -> Result<(), Error> {
     let number =
         |name| fields::integer(request, name)?.map(|given| fields::not_negative(name, given)).transpose();
-    let (old, new) = (find(ctx, acl, left)?, find(ctx, acl, right.unwrap_or(left))?);
-    let newest = |secret: &Secret<'_>| secret.meta.as_ref().map_or(1, |meta| meta.newest_version());
+    let (old, new) = (find(ctx, caller, left)?, find(ctx, caller, right.unwrap_or(left))?);
+    let newest = |secret: &Secret<'_>| secret.meta.as_ref().map_or(1, |meta| meta.current());
     let new_number = number("with_version")?.unwrap_or_else(|| newest(&new));
     let old_number = match (number("version")?, right) {
         (Some(number), _) => number,
@@ -63,13 +63,14 @@ fn secrets(
             return Err(Error::invalid(message));
         }
     }
-    compare(ctx, acl, "", [Some((&old, old_number)), Some((&new, new_number))], page)
+    compare(ctx, caller, "", [Some((&old, old_number)), Some((&new, new_number))], page)
 }
 
-fn find<'m>(ctx: &Context<'_>, acl: &Acl, location: &Location<'m>) -> Result<Secret<'m>, Error> {
+fn find<'m>(ctx: &Context<'_>, caller: &Caller, location: &Location<'m>) -> Result<Secret<'m>, Error> {
     let path = location.join("")?;
-    rights::require_read(acl, location.mount, &path)?;
-    Secret::find(ctx, location.mount, path)?.ok_or_else(|| {
+    let found = Secret::find(ctx, location.mount, path.clone())?;
+    rights::require_read(caller, Place::of(location.mount, &path, found.as_ref()))?;
+    found.ok_or_else(|| {
         Error::invalid(format!("there is no secret at {}: for folders, use -recursive", location.shown()))
     })
 }
@@ -77,7 +78,7 @@ fn find<'m>(ctx: &Context<'_>, acl: &Acl, location: &Location<'m>) -> Result<Sec
 /// Returns a warning if some secrets could not be compared.
 fn folders(
     ctx: &Context<'_>,
-    acl: &Acl,
+    caller: &Caller,
     locations: [&Location<'_>; 2],
     page: &mut SortedPage,
 ) -> Result<Option<String>, Error> {
@@ -86,27 +87,27 @@ fn folders(
         let (other, mut is_empty) = (locations[1 - side], true);
         location.each(ctx, None, |secret| {
             let name = location.relative(&secret.path).unwrap_or_default();
-            if name.is_empty() || !rights::may_name(acl, secret.mount, &secret.path) {
+            if name.is_empty() || !rights::may_name(caller, &secret) {
                 return Ok(ControlFlow::Continue(()));
             }
             is_empty = false;
             let other_path = other.join(name)?;
             let twin = Secret::find(ctx, other.mount, other_path.clone())?;
-            let twin = twin.filter(|twin| rights::may_name(acl, twin.mount, &twin.path));
+            let may_read_twin =
+                rights::may_read(caller, Place::of(other.mount, &other_path, twin.as_ref()), "data");
+            let twin = twin.filter(|twin| rights::may_name(caller, twin));
             // Those that both have were compared in the first round.
             if side == 1 && twin.is_some() {
                 return Ok(ControlFlow::Continue(()));
             }
-            if !rights::may_read(acl, secret.mount, "data", &secret.path)
-                || !rights::may_read(acl, other.mount, "data", &other_path)
-            {
+            if !rights::may_read(caller, &secret, "data") || !may_read_twin {
                 unreadable += 1;
                 return Ok(ControlFlow::Continue(()));
             }
             let mut sides =
                 [Some(&secret), twin.as_ref()].map(|one| Some((one?, one?.readable_version(ctx.now_ms)?)));
             sides.swap(0, side);
-            compare(ctx, acl, name, sides, page)?;
+            compare(ctx, caller, name, sides, page)?;
             Ok(ControlFlow::Continue(()))
         })?;
         if is_empty {
@@ -122,7 +123,7 @@ fn folders(
 
 fn compare(
     ctx: &Context<'_>,
-    acl: &Acl,
+    caller: &Caller,
     name: &str,
     sides: [Side<'_, '_>; 2],
     page: &mut SortedPage,
@@ -153,7 +154,7 @@ fn compare(
     let [from, to] = sides.map(|side| {
         let (secret, number) = side?;
         let meta = secret.meta.as_ref();
-        let author = meta.filter(|_| rights::may_read(acl, secret.mount, "metadata", &secret.path)).and_then(|meta| meta.author(number));
+        let author = meta.filter(|_| rights::may_read(caller, secret, "metadata")).and_then(|meta| meta.author(number));
         Some(json!({ "path": secret.shown(), "version": meta.map(|_| number), "written_by": author.map(|author| author.actor) }))
     });
     // The first page begins after the empty key.

@@ -1,13 +1,19 @@
 //! `kv`: secrets as maps, without versions ([`v1`]) or with them ([`v2`]). The option `version` of
 //! a mount says which.
 
+pub mod aws;
+pub mod azure;
+pub mod cloud;
+pub mod dialects;
 pub mod diff;
+pub mod gcp;
 pub mod last_read;
 #[cfg(test)]
 mod listing_tests;
 mod records;
 mod rights;
 pub mod search;
+pub mod statements;
 mod store;
 pub mod transfer;
 #[cfg(test)]
@@ -145,7 +151,7 @@ impl Engine for V2 {
     }
 
     fn creates(&self, ctx: &Context<'_>, mount: &Mount, path: &str) -> Result<bool, Error> {
-        if v2::rotation::is_about(path) {
+        if v2::rotation::is_about(path) || v2::rotation::rotators::is_about(path) {
             return Ok(!v2::rotation::is_there(ctx, mount, path)?);
         }
         let path = path.strip_prefix("data/").or_else(|| path.strip_prefix("metadata/"));
@@ -183,6 +189,9 @@ impl Engine for V2 {
     }
 
     fn since_format_of_write(&self, path: &str, _: &Map<String, Value>) -> Option<u32> {
+        if v2::rotation::rotators::is_about(path) {
+            return Some(cloud::SINCE_FORMAT);
+        }
         v2::rotation::is_about(path).then_some(ROTATION_FORMAT)
     }
 
@@ -219,6 +228,9 @@ impl Schedule for V2 {
         name: &str,
         _changed: Option<&ChangeResult>,
     ) -> Result<Step, Error> {
+        if v2::removal::is_about(name) {
+            return v2::removal::fall_due(ctx, entry, mount_uuid, name);
+        }
         v2::rotation::fall_due(ctx, engines, entry, mount_uuid, name)
     }
 

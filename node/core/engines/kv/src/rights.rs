@@ -1,13 +1,82 @@
-//! The rights that routes across mounts need at each secret: those of the single requests that would do the same.
+//! The rights that routes need at each secret that they name or touch: those of the single requests that would do the same.
+//!
+//! Statements in IAM's language can ask about a secret's tags and suffix, and it can have its own. So each check takes its metadata.
 
-use conclave_access::policy::{Acl, Right};
+pub(crate) mod actions;
+pub(crate) mod resource;
+
+use conclave_access::policy::iam::{Action, Actions, Question};
+use conclave_access::policy::{Caller, Right};
+use conclave_kernel::cloud_apis::CloudApis;
 use conclave_kernel::{Error, Mount, Operation};
 use conclave_proto::path::SecretPath;
 
+use self::actions::Asked;
 use crate::store::Secret;
 use crate::v2::Meta;
 
-/// `folder` is one of KV v2, such as `data`. KV v1 has one path for everything.
+/// A secret, or the path at which it would be.
+#[derive(Clone, Copy)]
+pub(crate) struct Place<'a> {
+    pub(crate) mount: &'a Mount,
+    pub(crate) path: &'a SecretPath,
+    /// As it is stored. `None`: there is no secret, or it has no versions.
+    pub(crate) meta: Option<&'a Meta>,
+}
+
+impl<'a> From<&'a Secret<'_>> for Place<'a> {
+    fn from(secret: &'a Secret<'_>) -> Self {
+        Self { mount: secret.mount, path: &secret.path, meta: secret.meta.as_ref() }
+    }
+}
+
+impl<'a> Place<'a> {
+    pub(crate) fn of(mount: &'a Mount, path: &'a SecretPath, found: Option<&'a Secret<'_>>) -> Self {
+        Self { mount, path, meta: found.and_then(|secret| secret.meta.as_ref()) }
+    }
+
+    /// `folder` is one of KV v2, such as `data`.
+    pub(crate) fn right(self, operation: Operation, folder: &str) -> Right {
+        Right::new(operation, api_path(self.mount, folder, self.path.as_str()))
+    }
+
+    fn asked(self, operation: Operation, folder: &'a str) -> Asked<'a> {
+        let folder = self.mount.is_versioned().then_some(folder);
+        Asked { operation, creates: false, folder, name: self.path.as_str(), action: None, fields: None }
+    }
+
+    /// `None`: statements have no say.
+    fn question(self, caller: &Caller, asked: &Asked<'_>) -> Option<Question> {
+        caller.is_judged(resource::has_policy(self.meta)).then(|| match caller.settings() {
+            Some(settings) => resource::question(settings, self.mount, asked, self.meta),
+            // Such a caller is denied every question.
+            None => Question::default(),
+        })
+    }
+
+    pub(crate) fn holds(self, caller: &Caller, right: &Right, folder: &'a str) -> bool {
+        let asked = Asked { creates: right.creates, ..self.asked(right.operation, folder) };
+        caller.holds(right, self.question(caller, &asked).as_ref())
+    }
+
+    pub(crate) fn require(self, caller: &Caller, right: &Right, folder: &'a str) -> Result<(), Error> {
+        let asked = Asked { creates: right.creates, ..self.asked(right.operation, folder) };
+        caller.require(right, self.question(caller, &asked).as_ref())
+    }
+
+    /// Whether a statement denies one of the actions for this secret.
+    pub(crate) fn is_denied(self, caller: &Caller, actions: &[Action]) -> bool {
+        self.question(caller, &self.asked(Operation::Read, "metadata")).is_some_and(|question| {
+            caller.is_denied(&Question {
+                needs: Actions::NONE,
+                denied_with: Actions::of(actions),
+                ..question
+            })
+        })
+    }
+}
+
+/// KV v1 has one path for everything.
 fn api_path(mount: &Mount, folder: &str, path: &str) -> String {
     if mount.is_versioned() {
         format!("{}{folder}/{path}", mount.path())
@@ -16,56 +85,97 @@ fn api_path(mount: &Mount, folder: &str, path: &str) -> String {
     }
 }
 
-fn right(operation: Operation, mount: &Mount, folder: &str, path: &SecretPath) -> Right {
-    Right::new(operation, api_path(mount, folder, path.as_str()))
+/// Whether anything in the mount may be allowed: it is hidden from callers that can reach nothing in it.
+pub fn reaches(caller: &Caller, mount: &Mount) -> bool {
+    let has_region = |settings: &CloudApis| settings.region_of(mount.path()).is_some();
+    caller.acl().reaches_below(mount.path())
+        || (caller.is_judged(mount.record.has_resource_policies) && caller.settings().is_some_and(has_region))
 }
 
 /// Whether an answer may name the secret.
-pub(crate) fn may_name(acl: &Acl, mount: &Mount, path: &SecretPath) -> bool {
-    if acl.is_root() {
+pub(crate) fn may_name<'a>(caller: &Caller, place: impl Into<Place<'a>>) -> bool {
+    if caller.is_root() {
         return true;
     }
-    let folder = &path.as_str()[..path.as_str().rfind('/').map_or(0, |slash| slash + 1)];
-    acl.may_browse(&api_path(mount, "metadata", ""), &api_path(mount, "metadata", folder))
+    let place @ Place { mount, path, .. } = place.into();
+    let (acl, path) = (caller.acl(), path.as_str());
+    let listed = |length: usize| api_path(mount, "metadata", &path[..length]);
+    let folders = || std::iter::once(0).chain(path.match_indices('/').map(|(slash, _)| slash + 1));
+    let may_browse = || acl.may_browse(&listed(0), &listed(folders().last().unwrap_or_default()));
+    let Some(listing) = place.question(caller, &place.asked(Operation::List, "metadata")) else {
+        return may_browse();
+    };
+    let is_denied_by_rule = || {
+        folders().any(|length| acl.denies(&listed(length), Operation::List))
+            || acl.denies(&listed(path.len()), Operation::Read)
+    };
+    !caller.is_denied(&listing)
+        && !place.is_denied(caller, &[Action::ListSecrets])
+        && (may_browse() || (caller.is_allowed(&listing) && !is_denied_by_rule()))
 }
 
-pub(crate) fn may_read(acl: &Acl, mount: &Mount, folder: &str, path: &SecretPath) -> bool {
-    acl.is_root() || acl.holds(&right(Operation::Read, mount, folder, path))
+pub(crate) fn may_read<'a>(caller: &Caller, place: impl Into<Place<'a>>, folder: &'a str) -> bool {
+    let place = place.into();
+    caller.is_root() || place.holds(caller, &place.right(Operation::Read, folder), folder)
 }
 
 /// Whether some request reads the data, also if it has to meet conditions.
-pub(crate) fn could_read(acl: &Acl, mount: &Mount, path: &SecretPath) -> bool {
-    acl.judge(&right(Operation::Read, mount, "data", path)).0
+pub(crate) fn could_read(caller: &Caller, secret: &Secret<'_>) -> bool {
+    let place = Place::from(secret);
+    let question = place.question(caller, &place.asked(Operation::Read, "data"));
+    caller.could(&place.right(Operation::Read, "data"), question.as_ref())
 }
 
-pub(crate) fn require_read(acl: &Acl, mount: &Mount, path: &SecretPath) -> Result<(), Error> {
-    acl.require(&right(Operation::Read, mount, "data", path))
+pub(crate) fn require_read(caller: &Caller, place: Place<'_>) -> Result<(), Error> {
+    place.require(caller, &place.right(Operation::Read, "data"), "data")
 }
 
-pub(crate) fn require_delete(acl: &Acl, mount: &Mount, path: &SecretPath) -> Result<(), Error> {
-    acl.require(&right(Operation::Delete, mount, "metadata", path))
+pub(crate) fn require_delete(caller: &Caller, place: Place<'_>) -> Result<(), Error> {
+    place.require(caller, &place.right(Operation::Delete, "metadata"), "metadata")
 }
 
 pub(crate) fn require_copy(
-    acl: &Acl,
-    source: &Secret<'_>,
+    caller: &Caller,
+    secret: &Secret<'_>,
     (mount, path): (&Mount, &SecretPath),
     now_ms: u64,
 ) -> Result<(), Error> {
-    require_read(acl, source.mount, &source.path)?;
-    acl.require(&Right::create(api_path(mount, "data", path.as_str())))?;
-    let is_in_place = source.mount.uuid() == mount.uuid() && source.path == *path;
+    let (source, target) = (Place::from(secret), Place { mount, path, meta: None });
+    let create = |folder| Right { creates: true, ..target.right(Operation::Write, folder) };
+    require_read(caller, source)?;
+    target.require(caller, &create("data"), "data")?;
+    let is_in_place = source.mount.uuid() == mount.uuid() && source.path == path;
     // What comes back to its own path is as hidden as it was.
     if !mount.is_versioned() || is_in_place {
         return Ok(());
     }
-    if source.meta.as_ref().is_some_and(Meta::has_settings) {
-        acl.require(&right(Operation::Read, source.mount, "metadata", &source.path))?;
-        acl.require(&Right::create(api_path(mount, "metadata", path.as_str())))?;
+    if source.meta.is_some_and(Meta::has_settings) {
+        source.require(caller, &source.right(Operation::Read, "metadata"), "metadata")?;
+        target.require(caller, &create("metadata"), "metadata")?;
+    }
+    // Its policy goes with it, and could let the caller read what others write there later.
+    if resource::has_policy(source.meta) {
+        let asked =
+            Asked { action: Some(Action::PutResourcePolicy), ..target.asked(Operation::Write, "metadata") };
+        match target.question(caller, &asked) {
+            None => caller.acl().require(&create("metadata").with_sudo(true))?,
+            question => caller.require(&create("metadata"), question.as_ref())?,
+        }
     }
     // Else the caller could undelete the copy, and read what they may not read at the source.
-    if source.stored_versions().iter().any(|number| !source.is_readable(*number, now_ms)) {
-        acl.require(&right(Operation::Write, source.mount, "undelete", &source.path))?;
+    if secret.stored_versions().iter().any(|number| !secret.is_readable(*number, now_ms)) {
+        source.require(caller, &source.right(Operation::Write, "undelete"), "undelete")?;
     }
     Ok(())
+}
+
+/// The right to have secrets rotated by a registered rotator, which AWS's clients know as a Lambda function.
+pub(crate) fn require_rotator(caller: &Caller, mount: &Mount, function: &str) -> Result<(), Error> {
+    let question = caller.settings().filter(|_| caller.is_judged(false)).map(|settings| {
+        let mut resource = resource::of_mount(settings, mount);
+        resource.arn =
+            Some(format!("arn:aws:lambda:{}:{}:function:{function}", resource.region, resource.account));
+        Question { needs: Actions::of(&[Action::InvokeFunction]), resource, ..Question::default() }
+    });
+    caller.require(&Right::new(Operation::Read, api_path(mount, "rotators", function)), question.as_ref())
 }

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
-use conclave_access::policy::Acl;
+use conclave_access::policy::Caller;
+use conclave_access::policy::iam::Action;
 use conclave_kernel::sorted_page::{ROWS_MAX, SortedPage};
 use conclave_kernel::time::time_text;
 use conclave_kernel::{Context, Error, Mount, MountTable, Reply, fields};
@@ -12,6 +13,7 @@ use serde_json::{Map, Value, json};
 use zeroize::Zeroizing;
 
 use crate::last_read::{self, HOUR_MS};
+use crate::rights::Place;
 use crate::store::{Location, Secret};
 use crate::v2::Meta;
 use crate::wiped::WipedValue;
@@ -24,15 +26,19 @@ const PART_BYTES_MIN: usize = 8;
 
 /// The secrets that a caller may list: all, or those at and below the field `path`.
 pub struct Scope<'a> {
-    acl: &'a Acl,
+    caller: &'a Caller,
     table: &'a MountTable,
     only: Option<Location<'a>>,
 }
 
 impl<'a> Scope<'a> {
-    pub fn of(acl: &'a Acl, table: &'a MountTable, request: &Map<String, Value>) -> Result<Self, Error> {
+    pub fn of(
+        caller: &'a Caller,
+        table: &'a MountTable,
+        request: &Map<String, Value>,
+    ) -> Result<Self, Error> {
         let path = fields::text(request, "path")?.filter(|path| !path.is_empty());
-        Ok(Self { acl, table, only: path.map(|path| Location::find(table, &path)).transpose()? })
+        Ok(Self { caller, table, only: path.map(|path| Location::find(table, &path)).transpose()? })
     }
 
     fn locations(&self) -> Vec<Location<'a>> {
@@ -44,7 +50,7 @@ impl<'a> Scope<'a> {
                 .collect()
         };
         let mut locations: Vec<_> = self.only.clone().map_or_else(all, |only| vec![only]);
-        locations.retain(|location| self.acl.reaches_below(location.mount.path()));
+        locations.retain(|location| rights::reaches(self.caller, location.mount));
         locations
     }
 
@@ -63,7 +69,7 @@ impl<'a> Scope<'a> {
         mut visit: impl FnMut(Secret<'_>) -> Result<(), Error>,
     ) -> Result<(), Error> {
         let visit = |secret: Secret<'_>| {
-            if rights::may_name(self.acl, secret.mount, &secret.path) {
+            if rights::may_name(self.caller, &secret) {
                 visit(secret)?;
             }
             Ok(ControlFlow::Continue(()))
@@ -72,7 +78,7 @@ impl<'a> Scope<'a> {
     }
 
     fn may_read(&self, secret: &Secret<'_>, folders: &[&str]) -> bool {
-        folders.iter().any(|folder| rights::may_read(self.acl, secret.mount, folder, &secret.path))
+        folders.iter().any(|folder| rights::may_read(self.caller, secret, folder))
     }
 
     /// `sys/secrets/search`: by names, names of fields, and custom metadata, in upper or lower case.
@@ -143,10 +149,10 @@ impl<'a> Scope<'a> {
                 let meta = secret.meta.as_ref();
                 let author = meta
                     .filter(|_| self.may_read(&secret, &["metadata"]))
-                    .and_then(|meta| meta.author(meta.newest_version()));
+                    .and_then(|meta| meta.author(meta.current()));
                 json!({
                     "path": path,
-                    "version": meta.map(Meta::newest_version),
+                    "version": meta.map(Meta::current),
                     "deleted": secret.readable_version(ctx.now_ms).is_none(),
                     "written_time": written_ms.map(time_text),
                     "written_by": author.map(|author| author.actor),
@@ -170,16 +176,16 @@ impl<'a> Scope<'a> {
         Ok(Reply { warnings, ..Reply::json(&data) })
     }
 
-    /// The secrets that one of `acls` lets read.
+    /// The secrets that one of `callers` lets read.
     pub fn readable_by(
         &self,
         ctx: &Context<'_>,
-        acls: &[Acl],
+        callers: &[Caller],
         request: &Map<String, Value>,
     ) -> Result<Value, Error> {
         let mut page = SortedPage::of(request)?;
         self.each(ctx, |secret| {
-            if acls.iter().any(|acl| rights::could_read(acl, secret.mount, &secret.path)) {
+            if callers.iter().any(|caller| rights::could_read(caller, &secret)) {
                 page.add(secret.shown(), || secret.shown().into());
             }
             Ok(())
@@ -208,6 +214,10 @@ impl<'a> Scope<'a> {
         }
         let (mut page, mac) = (SortedPage::of(request)?, ctx.barrier.token_mac(wanted.as_bytes()));
         let mut look = |secret: &Secret<'_>, number: u64, text: &[u8], trash_id: Option<&str>| {
+            // Even the search for a whole value confirms a guess.
+            if Place::from(secret).is_denied(self.caller, &[Action::GetSecretValue]) {
+                return Ok(());
+            }
             let is_readable = secret.is_readable(number, ctx.now_ms);
             // Parts would let a caller who may not read a secret guess it piece by piece. So would a comparison that ends early.
             let finds_parts = wanted.len() >= PART_BYTES_MIN && self.may_read(secret, &["data"]);
@@ -248,10 +258,12 @@ impl<'a> Scope<'a> {
                 versions.try_for_each(|number| look(&secret, number, &secret.read(ctx, number)?, trash_id))
             })?;
             trashed::each(ctx, (location.mount, location.path.as_ref()), None, |path, entries| {
-                for entry in entries.iter().filter(|_| rights::may_name(self.acl, location.mount, &path)) {
-                    let whole = entry.value.load(ctx, location.mount)?;
-                    let secret = Secret::of_whole(location.mount, path.clone(), &whole)?;
-                    for (number, text) in &whole.versions {
+                for entry in &entries {
+                    let secret = Secret::of_trash(ctx, location.mount, &path, &entry.value)?;
+                    if !rights::may_name(self.caller, &secret) {
+                        continue;
+                    }
+                    for (number, text) in &entry.value.load(ctx, location.mount)?.versions {
                         look(&secret, *number, text, Some(&entry.value.id))?;
                     }
                 }
@@ -274,8 +286,11 @@ fn has_text(value: &Value, holds: &dyn Fn(&str) -> bool) -> bool {
 }
 
 /// Whether an answer may name an API path: any but that of a secret which the caller may not list.
-pub fn may_name(acl: &Acl, table: &MountTable, api_path: &str) -> bool {
+pub fn may_name(ctx: &Context<'_>, caller: &Caller, table: &MountTable, api_path: &str) -> bool {
     let Some((mount, rest)) = table.resolve(api_path).filter(|(mount, _)| mount.is_kv()) else { return true };
     let path = if mount.is_versioned() { rest.split_once('/').map_or("", |(_, path)| path) } else { rest };
-    crate::prefix_to_list(path).ok().flatten().is_none_or(|path| rights::may_name(acl, mount, &path))
+    crate::prefix_to_list(path).ok().flatten().is_none_or(|path| {
+        let found = Secret::find(ctx, mount, path.clone());
+        found.is_ok_and(|found| rights::may_name(caller, Place::of(mount, &path, found.as_ref())))
+    })
 }

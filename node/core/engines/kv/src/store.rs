@@ -12,7 +12,7 @@ use zeroize::Zeroizing;
 use crate::records::{self, Address};
 use crate::v2::{Author, Meta};
 use crate::whole::WholeSecret;
-use crate::{v1, v2};
+use crate::{trashed, v1, v2};
 
 /// Paths that a secret remembers having been moved from.
 const FORMER_PATHS_MAX: usize = 8;
@@ -129,6 +129,20 @@ impl<'a> Secret<'a> {
     pub(crate) fn of_whole(mount: &'a Mount, path: SecretPath, whole: &WholeSecret) -> Result<Self, Error> {
         let meta = whole.metadata.as_ref().map(|payload| Meta::from_payload(payload)).transpose()?;
         Ok(Self { mount, path, meta })
+    }
+
+    /// The same, without reading its versions.
+    pub(crate) fn of_trash(
+        ctx: &Context<'_>,
+        mount: &'a Mount,
+        path: &SecretPath,
+        entry: &trashed::Entry,
+    ) -> Result<Self, Error> {
+        Self::of_whole(
+            mount,
+            path.clone(),
+            &WholeSecret { metadata: entry.metadata(ctx, mount)?, ..WholeSecret::default() },
+        )
     }
 
     pub(crate) fn shown(&self) -> String {

@@ -6,7 +6,8 @@
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
-use conclave_access::policy::Acl;
+use conclave_access::policy::Caller;
+use conclave_access::policy::iam::Action;
 use conclave_kernel::plan::Requester;
 use conclave_kernel::{Context, Error, MountTable, Plan, Reply, View, fields};
 use conclave_proto::duration;
@@ -16,6 +17,7 @@ use serde::Serialize;
 use serde::de::IgnoredAny;
 use serde_json::{Map, Value, json};
 
+use crate::rights::Place;
 use crate::store::{Location, Secret};
 use crate::v2::{self, Author, Meta};
 use crate::{last_read, rights};
@@ -36,7 +38,7 @@ pub enum Selection {
 }
 
 pub struct Transfer<'a> {
-    pub acl: &'a Acl,
+    pub caller: &'a Caller,
     pub requester: Requester<'a>,
     pub source: Location<'a>,
     /// The state that has the source; `None`: the cluster's.
@@ -69,7 +71,7 @@ pub struct Batch {
 /// `sys/secrets/copy/PATH` and `move/PATH`: one batch. The first answer has the survey as well.
 pub fn handle(
     ctx: &mut Context<'_>,
-    (acl, requester): (&Acl, Requester<'_>),
+    (caller, requester): (&Caller, Requester<'_>),
     table: &MountTable,
     path: &str,
     request: &Map<String, Value>,
@@ -90,7 +92,7 @@ pub fn handle(
         target.path = Some(target.join(source.join("")?.segments().last().unwrap_or_default())?);
     }
     let shown_target = target.shown();
-    let transfer = Transfer { acl, requester, source, backup: None, target, selection, moves };
+    let transfer = Transfer { caller, requester, source, backup: None, target, selection, moves };
     let from = fields::cursor(request)?;
     let mut data = match from {
         None => json!(transfer.survey(ctx)?),
@@ -207,14 +209,14 @@ impl<'a> Transfer<'a> {
     ) -> Result<(Vec<Secret<'a>>, Option<Vec<u8>>), Error> {
         let Location { mount, path } = &self.source;
         // Before anything is looked up: the answer must not tell others whether it exists.
-        let may_browse = rights::may_name(self.acl, mount, &self.source.join("-")?);
+        let may_browse = rights::may_name(self.caller, Place::of(mount, &self.source.join("-")?, None));
         match path {
             Some(path)
                 if self.selection == Selection::Secret
                     || (self.selection == Selection::Tree && !may_browse) =>
             {
-                rights::require_read(self.acl, mount, path)?;
                 let found = self.at_source(ctx, |ctx| Secret::find(ctx, mount, path.clone()))?;
+                rights::require_read(self.caller, Place::of(mount, path, found.as_ref()))?;
                 if found.is_some() || self.selection == Selection::Secret {
                     return Ok((Vec::from_iter(found), None));
                 }
@@ -236,7 +238,7 @@ impl<'a> Transfer<'a> {
             if secrets.len() == count_max {
                 return Ok(ControlFlow::Break(()));
             }
-            if !is_own && !rights::may_name(self.acl, mount, &secret.path) {
+            if !is_own && !rights::may_name(self.caller, &secret) {
                 return Err(hidden());
             }
             if !is_own || self.selection == Selection::Tree {
@@ -262,13 +264,23 @@ impl<'a> Transfer<'a> {
                 self.source.shown()
             )));
         }
-        rights::require_copy(self.acl, secret, (mount, &path), ctx.now_ms)?;
+        rights::require_copy(self.caller, secret, (mount, &path), ctx.now_ms)?;
+        // A backup must not show what the secret's present policy or tags deny.
+        if self.backup.is_some()
+            && let Some(present) = Secret::find(ctx, secret.mount, secret.path.clone())?
+            && Place::from(&present).is_denied(self.caller, &[Action::GetSecretValue])
+        {
+            return Err(Error::refused(format!(
+                "permission denied: a statement denies reading {}",
+                secret.shown()
+            )));
+        }
         if self.moves {
             self.check_move(ctx, secret, &path)?;
         }
         let Some(existing) = Secret::find(ctx, mount, path.clone())? else { return Ok(Some(path)) };
         if !self.moves
-            && rights::may_read(self.acl, mount, "data", &path)
+            && rights::may_read(self.caller, &existing, "data")
             && self.is_same(ctx, secret, &existing)?
         {
             return Ok(None);
@@ -280,7 +292,7 @@ impl<'a> Transfer<'a> {
     }
 
     fn check_move(&self, ctx: &Context<'_>, secret: &Secret<'_>, new_path: &SecretPath) -> Result<(), Error> {
-        rights::require_delete(self.acl, secret.mount, &secret.path)?;
+        rights::require_delete(self.caller, secret.into())?;
         secret.mount.check_deletable(secret.path.as_str())?;
         if *new_path != secret.path && is_client_encrypted(ctx, secret)? {
             return Err(Error::invalid(format!(

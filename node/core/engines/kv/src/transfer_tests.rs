@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use conclave_access::policy::Acl;
 use conclave_access::policy::testing::acl;
+use conclave_access::policy::{Acl, Caller};
 use conclave_core::mount::{protection, trash as mount_trash};
 use conclave_core::testing::engines::Harness;
 use conclave_kernel::plan::Requester;
@@ -22,12 +22,12 @@ const DAY_MS: u64 = 86_400_000;
 /// `v1/`, `v2/` and `other/`, a trash of a week, and a caller.
 struct Cluster {
     harness: Harness,
-    acl: Acl,
+    acl: Caller,
 }
 
 impl Cluster {
     fn new() -> Self {
-        let mut cluster = Self { harness: Harness::with_mounts(crate::ENGINES), acl: Acl::root() };
+        let mut cluster = Self { harness: Harness::with_mounts(crate::ENGINES), acl: Acl::root().into() };
         cluster.send(r#"POST sys/mounts/other {"type":"kv","options":{"version":"2"}}"#);
         let config = object(json!({ "retention": "7d" }));
         cluster.apply(|ctx, _, table| mount_trash::plan_config(ctx, table, &config)).unwrap();
@@ -57,7 +57,7 @@ impl Cluster {
 
     fn plan(
         &mut self,
-        step: impl FnOnce(&mut Context<'_>, &Acl, &MountTable) -> Result<Plan, Error>,
+        step: impl FnOnce(&mut Context<'_>, &Caller, &MountTable) -> Result<Plan, Error>,
     ) -> Result<Plan, String> {
         let table = self.harness.table();
         step(&mut self.harness.context(), &self.acl, &table).map_err(|error| error.to_string())
@@ -65,7 +65,7 @@ impl Cluster {
 
     fn apply(
         &mut self,
-        step: impl FnOnce(&mut Context<'_>, &Acl, &MountTable) -> Result<Plan, Error>,
+        step: impl FnOnce(&mut Context<'_>, &Caller, &MountTable) -> Result<Plan, Error>,
     ) -> Result<Value, String> {
         let Plan { txn, reply } = self.plan(step)?;
         assert!(txn.is_empty() || self.harness.view.apply(&txn).is_ok(), "conflict");
@@ -236,7 +236,8 @@ fn a_transfer_needs_the_rights_of_the_requests_that_it_replaces() {
     cluster.acl = acl(&[r#"
         path "v2/data/team/*" { capabilities = ["read"] }
         path "v2/data/own/*" { capabilities = ["create"] }
-    "#]);
+    "#])
+    .into();
     for (moves, from, to, recursive, reason) in [
         (false, "v2/hr/pay", "v2/own/a", false, "needs read on v2/data/hr/pay"),
         (false, "v2/hr/none", "v2/own/a", false, "needs read on v2/data/hr/none"),
@@ -285,11 +286,11 @@ fn a_purge_removes_every_record_and_spares_the_neighbours() {
         cluster.put(path, &["one", "two"]);
         cluster.send(&format!("DELETE v2/metadata/{path}"));
     }
-    cluster.acl = acl(&[r#"path "v2/data/*" { capabilities = ["read"] }"#]);
+    cluster.acl = acl(&[r#"path "v2/data/*" { capabilities = ["read"] }"#]).into();
     assert_eq!(cluster.trash().len(), 0);
     refused(cluster.purge("v2/a", json!({})), "permission denied");
     refused(cluster.restore("v2/a", json!({})), "permission denied");
-    cluster.acl = Acl::root();
+    cluster.acl = Acl::root().into();
     assert_eq!(cluster.purge("v2/a", json!({})).unwrap()["secrets"], 2);
     assert_eq!(cluster.purge("v2/a", json!({ "recursive": true })).unwrap()["secrets"], 1);
     assert_eq!(cluster.purge("v2", json!({ "recursive": true })).unwrap()["secrets"], 1);
@@ -321,7 +322,7 @@ fn questions_name_only_what_the_caller_may_list() {
     ]);
     assert_eq!(find(&mut cluster), everywhere);
     // Neither the names of fields nor parts of values, without the right to read.
-    cluster.acl = acl(&[r#"path "v2/metadata/team/*" { capabilities = ["list"] }"#]);
+    cluster.acl = acl(&[r#"path "v2/metadata/team/*" { capabilities = ["list"] }"#]).into();
     assert_eq!(search(&mut cluster), json!([["v2/team/Stripe", []]]));
     assert_eq!(find(&mut cluster), json!([["v2/team/Stripe", "older"]]));
     assert_eq!(cluster.ask("report", json!({}), &["path"]), json!([]));

@@ -2,16 +2,16 @@
 
 use std::ops::ControlFlow;
 
-use conclave_access::policy::Acl;
+use conclave_access::policy::Caller;
 use conclave_kernel::plan::Requester;
 use conclave_kernel::sorted_page::SortedPage;
 use conclave_kernel::time::time_text;
-use conclave_kernel::{Context, Error, MountTable, Plan, Reply, Stored, fields};
+use conclave_kernel::{Context, Error, Mount, MountTable, Plan, Reply, Stored, fields};
 use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
 use serde_json::{Map, Value, json};
 
-use crate::rights;
+use crate::rights::{self, Place};
 use crate::store::{Location, Secret};
 use crate::trashed::{self, Entry};
 use crate::v2::Author;
@@ -25,7 +25,7 @@ type Selected = Vec<(SecretPath, Vec<Stored<Entry>>)>;
 /// Adds the secrets whose paths begin with `prefix`.
 pub fn list(
     ctx: &Context<'_>,
-    acl: &Acl,
+    caller: &Caller,
     table: &MountTable,
     prefix: &str,
     page: &mut SortedPage,
@@ -34,8 +34,10 @@ pub fn list(
     for mount in table.iter().filter(|mount| mount.is_kv() && may_match(mount.path())) {
         trashed::each(ctx, (mount, None), None, |path, entries| {
             let shown = format!("{}{}", mount.path(), path.as_str());
-            if shown.starts_with(prefix) && rights::may_name(acl, mount, &path) {
-                for Stored { value: entry, expires_at_ms, .. } in entries {
+            if shown.starts_with(prefix) {
+                for Stored { value: entry, expires_at_ms, .. } in
+                    nameable(ctx, caller, (mount, &path), entries)?
+                {
                     page.add(format!("{shown} {:020} {}", entry.deleted_ms, entry.id), || {
                         json!({
                             "path": shown,
@@ -55,9 +57,28 @@ pub fn list(
     Ok(())
 }
 
+/// Those of the entries of a path that an answer may name. Each has the tags and the policy that its secret had.
+fn nameable(
+    ctx: &Context<'_>,
+    caller: &Caller,
+    (mount, path): (&Mount, &SecretPath),
+    entries: Vec<Stored<Entry>>,
+) -> Result<Vec<Stored<Entry>>, Error> {
+    if !caller.is_judged(mount.record.has_resource_policies) {
+        return Ok(if rights::may_name(caller, Place::of(mount, path, None)) { entries } else { Vec::new() });
+    }
+    let mut named = Vec::new();
+    for entry in entries {
+        if rights::may_name(caller, &Secret::of_trash(ctx, mount, path, &entry.value)?) {
+            named.push(entry);
+        }
+    }
+    Ok(named)
+}
+
 /// One batch of a request to restore or purge.
 pub struct Selection<'a> {
-    acl: &'a Acl,
+    caller: &'a Caller,
     source: Location<'a>,
     is_recursive: bool,
     id: Option<String>,
@@ -66,10 +87,10 @@ pub struct Selection<'a> {
 }
 
 impl<'a> Selection<'a> {
-    pub fn of(acl: &'a Acl, source: Location<'a>, request: &Map<String, Value>) -> Result<Self, Error> {
+    pub fn of(caller: &'a Caller, source: Location<'a>, request: &Map<String, Value>) -> Result<Self, Error> {
         let flag = |name| Ok::<_, Error>(fields::boolean(request, name)?.unwrap_or(false));
         Ok(Self {
-            acl,
+            caller,
             source,
             is_recursive: flag("recursive")?,
             id: fields::text(request, "id")?,
@@ -101,7 +122,7 @@ impl<'a> Selection<'a> {
             if target.mount.uuid() != self.source.mount.uuid() || new_path != *path {
                 secret.note_move(&mut whole);
             }
-            rights::require_copy(self.acl, &secret, (target.mount, &new_path), ctx.now_ms)?;
+            rights::require_copy(self.caller, &secret, (target.mount, &new_path), ctx.now_ms)?;
             if secret.meta.is_some() && !target.mount.is_versioned() {
                 return Err(Error::invalid(format!(
                     "{} keeps no versions: choose another target",
@@ -153,15 +174,20 @@ impl<'a> Selection<'a> {
         &self,
         ctx: &Context<'_>,
         count_max: usize,
-        require: fn(&Acl, &conclave_kernel::Mount, &SecretPath) -> Result<(), Error>,
+        require: fn(&Caller, Place<'_>) -> Result<(), Error>,
     ) -> Result<(Selected, Option<Vec<u8>>), Error> {
         let (mount, mut selected, mut next) = (self.source.mount, Vec::new(), None);
         let mut add = |path: SecretPath, mut entries: Vec<Stored<Entry>>| {
             if selected.len() == count_max {
                 return Ok(ControlFlow::Break(()));
             }
-            require(self.acl, mount, &path)?;
             entries.retain(|entry| self.id.as_ref().is_none_or(|id| entry.value.id == *id));
+            if entries.is_empty() {
+                require(self.caller, Place::of(mount, &path, None))?;
+            }
+            for entry in &entries {
+                require(self.caller, (&Secret::of_trash(ctx, mount, &path, &entry.value)?).into())?;
+            }
             selected.extend((!entries.is_empty()).then_some((path, entries)));
             Ok(ControlFlow::Continue(()))
         };
@@ -169,11 +195,8 @@ impl<'a> Selection<'a> {
             _ if self.is_recursive => {
                 let folder = (mount, self.source.path.as_ref());
                 next = trashed::each(ctx, folder, self.from.as_deref(), |path, entries| {
-                    if rights::may_name(self.acl, mount, &path) {
-                        add(path, entries)
-                    } else {
-                        Ok(ControlFlow::Continue(()))
-                    }
+                    let entries = nameable(ctx, self.caller, (mount, &path), entries)?;
+                    if entries.is_empty() { Ok(ControlFlow::Continue(())) } else { add(path, entries) }
                 })?;
             }
             Some(path) => drop(add(path.clone(), trashed::at(ctx, mount, path)?)?),

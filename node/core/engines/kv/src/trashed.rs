@@ -17,6 +17,7 @@ use conclave_kernel::{Context, Error, Mount, Reply, Request, Stored, stored};
 use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
 use serde::{Deserialize, Serialize};
+use zeroize::Zeroizing;
 
 use crate::records;
 use crate::whole::WholeSecret;
@@ -107,6 +108,15 @@ impl Entry {
     /// Versions that are not destroyed.
     pub(crate) fn version_count(&self) -> usize {
         self.records.iter().filter(|number| **number != METADATA).count()
+    }
+
+    /// As [`WholeSecret::metadata`], without reading the versions.
+    pub(crate) fn metadata(
+        &self,
+        ctx: &Context<'_>,
+        mount: &Mount,
+    ) -> Result<Option<Zeroizing<Vec<u8>>>, Error> {
+        Ok(records::read(ctx, &version_key(ctx, mount, &self.id, METADATA))?.map(|found| found.payload))
     }
 
     pub(crate) fn load(&self, ctx: &Context<'_>, mount: &Mount) -> Result<WholeSecret, Error> {

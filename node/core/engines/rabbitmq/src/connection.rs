@@ -3,23 +3,16 @@
 use std::sync::Arc;
 
 use conclave_access::policy::password_api;
-use conclave_credentials::named::record_key;
-use conclave_credentials::username;
+use conclave_credentials::{connection, username};
 use conclave_kernel::external_change::{ChangeResult, ExternalChange, ExternalSystem, Protocol, TlsSettings};
-use conclave_kernel::restore::{CARRIED_MS_MAX, PreRestoreState};
-use conclave_kernel::{
-    Context, Error, Mount, Plan, PlanOutcome, Reply, Request, Stored, base62, fields, stored,
-};
+use conclave_kernel::restore::PreRestoreState;
+use conclave_kernel::{Context, Error, Mount, Plan, PlanOutcome, Reply, Request, base62, fields};
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use url::Url;
 use zeroize::Zeroizing;
 
-use crate::CONFIG;
-
-pub const NAME: &str = "connection";
-const RETIRED: &str = "retired";
 /// Requests to the broker at a time.
 const CONNECTIONS_MAX: usize = 4;
 /// Longest value of a setting, in bytes.
@@ -110,28 +103,11 @@ fn base_of(uri: &str) -> Result<String, Error> {
     Ok(url.as_str().trim_end_matches('/').to_owned())
 }
 
-pub fn load(ctx: &Context<'_>, mount_uuid: &str) -> Result<Option<Stored<Connection>>, Error> {
-    stored::load(ctx.view, ctx.barrier, &record_key(ctx.barrier, mount_uuid, CONFIG, NAME), 0)
-}
-
-/// The broker that has the users of a mount, which may be gone.
-pub fn of_lease(ctx: &Context<'_>, mount_uuid: &str) -> Result<Stored<Connection>, Error> {
-    if let Some(found) = load(ctx, mount_uuid)? {
-        return Ok(found);
-    }
-    let retired = stored::load(ctx.view, ctx.barrier, &retired_key(ctx, mount_uuid), 0)?;
-    retired.ok_or_else(|| Error::invalid("the configuration of the broker is gone"))
-}
-
-fn retired_key(ctx: &Context<'_>, mount_uuid: &str) -> Vec<u8> {
-    record_key(ctx.barrier, mount_uuid, RETIRED, NAME)
-}
-
 /// Stores the settings, once it is proven that one can log in with them, unless that is not wanted.
 pub fn write(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<PlanOutcome, Error> {
     let connection = Connection::parse(request.body)?;
     username::check(ctx, connection.username_template())?;
-    let revision = load(ctx, mount.uuid())?.map_or(0, |before| before.revision);
+    let revision = connection::load::<Connection>(ctx, mount.uuid())?.map_or(0, |before| before.revision);
     if fields::boolean(request.body, "verify_connection")?.unwrap_or(true) {
         match request.changed() {
             None => {
@@ -146,9 +122,7 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
         }
     }
     let mut txn = mount.guarded_txn(ctx);
-    let key = record_key(ctx.barrier, mount.uuid(), CONFIG, NAME);
-    txn.require(key.clone(), revision);
-    stored::put(ctx, &mut txn, &key, NAME, &connection, 0)?;
+    connection::put(ctx, &mut txn, mount.uuid(), revision, &connection)?;
     Ok(Plan { txn, reply: Reply::no_content() }.into())
 }
 
@@ -159,35 +133,17 @@ pub fn carry_over(
     earlier: PreRestoreState<'_>,
     mount_uuid: &str,
 ) -> Result<(), Error> {
-    let key = record_key(ctx.barrier, mount_uuid, CONFIG, NAME);
-    let found = load(ctx, mount_uuid)?.filter(|found| found.revision < earlier.restored_at);
-    let (Some(found), Some(before)) = (found, earlier.load::<Connection>(ctx.barrier, &key)?) else {
+    let Some((found, before)) = connection::restored::<Connection>(ctx, earlier, mount_uuid)? else {
         return Ok(());
     };
-    let mut connection = found.value;
-    if (&before.uri, &before.username) != (&connection.uri, &connection.username) {
+    if (&before.uri, &before.username) != (&found.value.uri, &found.value.username) {
         return Ok(());
     }
-    connection.password = before.password;
-    txn.require(key.clone(), found.revision);
-    stored::put(ctx, txn, &key, NAME, &connection, 0)
-}
-
-/// Keeps the settings of the earlier state for its leases, if the present one has none.
-pub fn carry_over_retired(
-    ctx: &mut Context<'_>,
-    txn: &mut Txn,
-    earlier: PreRestoreState<'_>,
-    mount_uuid: &str,
-) -> Result<(), Error> {
-    let retired = retired_key(ctx, mount_uuid);
-    if of_lease(ctx, mount_uuid).is_ok() || txn.writes.iter().any(|write| write.key == retired) {
-        return Ok(());
-    }
-    for key in [record_key(ctx.barrier, mount_uuid, CONFIG, NAME), retired.clone()] {
-        if let Some(before) = earlier.load::<Connection>(ctx.barrier, &key)? {
-            return stored::put(ctx, txn, &retired, NAME, &before, ctx.now_ms + CARRIED_MS_MAX);
-        }
-    }
-    Ok(())
+    connection::put(
+        ctx,
+        txn,
+        mount_uuid,
+        found.revision,
+        &Connection { password: before.password, ..found.value },
+    )
 }

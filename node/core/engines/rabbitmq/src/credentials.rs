@@ -1,5 +1,6 @@
 //! `creds/ROLE`: a user for one caller, made at once and deleted with their lease.
 
+use conclave_credentials::connection;
 use conclave_credentials::dynamic_user::{self, NewUser};
 use conclave_credentials::named::record_key;
 use conclave_kernel::external_change::ExternalChange;
@@ -8,7 +9,8 @@ use conclave_kernel::{Context, Error, Mount, PlanOutcome, Request, Stored, store
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use crate::{CONFIG, NAME, connection, lifetime, management, role};
+use crate::connection::Connection;
+use crate::{CONFIG, NAME, lifetime, management, role};
 
 pub const AREA: &str = "creds";
 
@@ -39,7 +41,7 @@ fn intend(
 ) -> Result<PlanOutcome, Error> {
     let role = role::load(ctx, mount.uuid(), name)?;
     let role = role.ok_or_else(|| Error::invalid(format!("unknown role: {name}")))?;
-    let found = connection::load(ctx, mount.uuid())?;
+    let found = connection::load::<Connection>(ctx, mount.uuid())?;
     let Stored { value: connection, revision, .. } =
         found.ok_or_else(|| Error::invalid("there is no broker: configure it at config/connection"))?;
     let lifetime = lifetime::load(ctx, mount.uuid())?;
@@ -73,7 +75,8 @@ fn intend(
 /// Deletes the user of a lease.
 pub fn revocation(ctx: &Context<'_>, lease: &SecretLease) -> Result<ExternalChange, Error> {
     let user: User = serde_json::from_value(lease.data.clone()).map_err(|_| stored::unknown())?;
-    let Stored { value: connection, revision, .. } = connection::of_lease(ctx, &lease.mount_uuid)?;
+    let Stored { value: connection, revision, .. } =
+        connection::of_lease::<Connection>(ctx, &lease.mount_uuid)?;
     let login = ExternalChange::login(connection.system(&lease.mount_uuid, revision));
     Ok(ExternalChange { statements: management::delete(&user.username), ..login })
 }

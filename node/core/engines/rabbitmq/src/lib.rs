@@ -119,7 +119,12 @@ impl Leases for RabbitMq {
         earlier: PreRestoreState<'_>,
         lease: &SecretLease,
     ) -> Result<(), Error> {
-        connection::carry_over_retired(ctx, txn, earlier, &lease.mount_uuid)
+        conclave_credentials::connection::carry_over_retired::<connection::Connection>(
+            ctx,
+            txn,
+            earlier,
+            &lease.mount_uuid,
+        )
     }
 }
 

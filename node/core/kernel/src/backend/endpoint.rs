@@ -30,6 +30,7 @@ pub const fn with_effects(operation: Operation, plan: HandlerFn<PlanOutcome>) ->
 }
 
 /// One path below a mount.
+#[derive(Clone)]
 pub struct Endpoint {
     /// `{path}` at the end matches any number of segments; another name in braces matches one segment.
     pub pattern: &'static str,
@@ -48,6 +49,8 @@ pub struct Endpoint {
     pub sudo: &'static [Operation],
     /// A write changes nothing here, as a rule: any node answers it like a read.
     pub only_reads: bool,
+    /// Each write makes records of its own, so writes to one path do not wait for each other.
+    pub shares_no_record: bool,
     /// It changes another system, which only the leader does.
     pub at_leader: bool,
     /// A read returns a secret. Alerts are about these reads.
@@ -66,6 +69,7 @@ impl Endpoint {
             open: false,
             sudo: &[],
             only_reads: false,
+            shares_no_record: false,
             at_leader: false,
             returns_secret: false,
         }
@@ -94,6 +98,10 @@ impl Endpoint {
 
     pub const fn only_reads(self) -> Self {
         Self { only_reads: true, ..self }
+    }
+
+    pub const fn shares_no_record(self) -> Self {
+        Self { shares_no_record: true, ..self }
     }
 
     pub const fn at_leader(self) -> Self {

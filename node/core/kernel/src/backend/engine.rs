@@ -14,6 +14,7 @@ use crate::error::Error;
 use crate::event::{ChangeEvent, ChangedRecord};
 use crate::external_call::{ExternalRequest, ExternalResult};
 use crate::external_change::{ChangeResult, ExternalChange};
+use crate::finding::Finding;
 use crate::lease::secret::SecretLease;
 use crate::mount::{Mount, MountTable};
 use crate::operation::Operation;
@@ -124,6 +125,50 @@ pub trait Engine: Sync {
         Ok(())
     }
 
+    /// After a restore: the next batch of records that the mount must not forget, such as revocations, from the key `from` of the
+    /// earlier state on. Returns the key to go on from, if there are more.
+    fn carry_over_records(
+        &self,
+        _ctx: &mut Context<'_>,
+        _txn: &mut Txn,
+        _earlier: PreRestoreState<'_>,
+        _mount_uuid: &str,
+        _from: Option<&[u8]>,
+    ) -> Result<Option<Vec<u8>>, Error> {
+        Ok(None)
+    }
+
+    /// A person is offboarded: revokes what their entity holds without a lease. The entity is disabled already.
+    fn offboard(
+        &self,
+        _ctx: &mut Context<'_>,
+        _txn: &mut Txn,
+        _mount: &Mount,
+        _entity_id: &str,
+    ) -> Result<(), Error> {
+        Ok(())
+    }
+
+    /// What will stop working within weeks because an issuer ends: paths below the mount, each with that moment in Unix seconds.
+    fn issuer_deadlines(
+        &self,
+        _ctx: &Context<'_>,
+        _table: &MountTable,
+        _mount: &Mount,
+    ) -> Result<Vec<(String, i64)>, Error> {
+        Ok(Vec::new())
+    }
+
+    /// What `sys/doctor` reports about a mount.
+    fn findings(
+        &self,
+        _ctx: &Context<'_>,
+        _table: &MountTable,
+        _mount: &Mount,
+    ) -> Result<Vec<Finding>, Error> {
+        Ok(Vec::new())
+    }
+
     /// The current credentials of a static role, for another engine that copies them.
     fn static_credentials(
         &self,
@@ -131,6 +176,19 @@ pub trait Engine: Sync {
         _mount: &Mount,
         _role: &str,
     ) -> Result<StaticCredentials, Error> {
+        Err(Error::Unsupported)
+    }
+
+    /// Changes when a static role is rotated, for another engine that copies its credentials. `schedule` is as
+    /// [`StaticCredentials::schedule`].
+    fn plan_static_role(
+        &self,
+        _ctx: &mut Context<'_>,
+        _mount: &Mount,
+        _role: &str,
+        _schedule: Option<&Value>,
+        _next: NextRotation,
+    ) -> Result<Txn, Error> {
         Err(Error::Unsupported)
     }
 
@@ -143,12 +201,22 @@ pub trait Engine: Sync {
     }
 }
 
-/// Implemented by engines that create dynamic secrets in an external system.
+/// Implemented by engines that create dynamic secrets, as a rule in an external system.
 pub trait Leases {
     /// The change that revokes the secret of a lease, if one is needed. The mount may be gone by now, but its records are not.
     /// After an error, it is tried again.
     fn revocation(&self, ctx: &mut Context<'_>, lease: &SecretLease)
     -> Result<Option<ExternalChange>, Error>;
+
+    /// Revokes a secret that is in the engine's own records, in the transaction that deletes its lease.
+    fn revoke_within(
+        &self,
+        _ctx: &mut Context<'_>,
+        _txn: &mut Txn,
+        _lease: &SecretLease,
+    ) -> Result<(), Error> {
+        Ok(())
+    }
 
     /// The change that makes a secret last until `expires_ms`. Secrets that do not expire by themselves need none.
     fn renewal(
@@ -232,4 +300,17 @@ pub struct StaticCredentials {
     pub made_ms: u64,
     /// When the next ones are planned.
     pub next_ms: u64,
+    /// The role's schedule, in its stored form.
+    pub schedule: Value,
+    /// The schedule begins no rotation.
+    pub is_paused: bool,
+}
+
+/// When the next rotation begins.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum NextRotation {
+    Now,
+    OnSchedule,
+    /// The schedule is paused.
+    OnRequest,
 }

@@ -17,6 +17,6 @@ mod registry;
 mod request;
 
 pub use self::endpoint::Endpoint;
-pub use self::engine::{Engine, Leases, PathRule, Schedule, StaticCredentials};
+pub use self::engine::{Engine, Leases, NextRotation, PathRule, Schedule, StaticCredentials};
 pub use self::registry::Engines;
 pub use self::request::Request;

@@ -18,6 +18,8 @@ use crate::query::Query;
 #[derive(Clone, Copy)]
 pub struct Request<'a> {
     pub operation: Operation,
+    /// A read whose answer goes without its body.
+    pub is_head: bool,
     /// Below the mount, decoded, without a leading slash; lists may end in one slash.
     pub path: &'a str,
     /// With the mount.
@@ -49,6 +51,7 @@ impl<'a> Request<'a> {
     pub fn new(operation: Operation, path: &'a str, query: &'a Query, body: &'a Map<String, Value>) -> Self {
         Self {
             operation,
+            is_head: false,
             path,
             full_path: path,
             pattern: "",

@@ -34,6 +34,10 @@ pub enum Carried {
     AuthorizationCode = 3,
     /// An access token of the OpenID provider.
     AccessToken = 4,
+    /// The session token of STS's temporary credentials.
+    AwsSession = 5,
+    /// A nonce of the ACME server.
+    AcmeNonce = 8,
 }
 
 /// Seals and opens what is carried, in one cluster.

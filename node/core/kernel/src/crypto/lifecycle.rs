@@ -72,6 +72,10 @@ impl Kind {
             | Self::OidcState
             | Self::KubernetesConfig
             | Self::KubernetesRole
+            | Self::GcpConfig
+            | Self::GcpRole
+            | Self::AzureConfig
+            | Self::AzureRole
             | Self::CertRole
             | Self::CertConfig
             | Self::CertCrl => Owner::Mount,
@@ -86,6 +90,8 @@ impl Kind {
             | Self::RotateConfig
             | Self::Hold
             | Self::Cors
+            | Self::CloudApis
+            | Self::AccessKey
             | Self::Mounts
             | Self::Token
             | Self::Dedup
@@ -153,6 +159,8 @@ impl Kind {
             | Self::AppRole
             | Self::JwtRole
             | Self::KubernetesRole
+            | Self::GcpRole
+            | Self::AzureRole
             | Self::CertRole
             | Self::AwsRole
             | Self::TokenRole => Backup::Restored("users and roles"),
@@ -160,6 +168,8 @@ impl Kind {
             Self::Entity | Self::Group => Backup::Restored("entities and groups"),
             Self::PolicyEpoch
             | Self::Cors
+            | Self::CloudApis
+            | Self::AccessKey
             | Self::Quotas
             | Self::LeaseQuotas
             | Self::AppRoleId
@@ -167,6 +177,8 @@ impl Kind {
             | Self::SecretIdAccessor
             | Self::JwtConfig
             | Self::KubernetesConfig
+            | Self::GcpConfig
+            | Self::AzureConfig
             | Self::CertConfig
             | Self::CertCrl
             | Self::AwsClient

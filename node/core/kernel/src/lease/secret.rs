@@ -174,6 +174,45 @@ pub fn intend(
     requester: &Requester<'_>,
     new: NewSecret<'_>,
 ) -> Result<StoredLease, Error> {
+    let found = admit(ctx, txn, mount, requester, new)?;
+    write(ctx, txn, &found)?;
+    Ok(found)
+}
+
+/// Records the lease of a secret that `txn` itself makes. It is active at once, and cannot be renewed.
+///
+/// # Errors
+/// As [`intend`].
+pub fn grant(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    mount: &Mount,
+    requester: &Requester<'_>,
+    new: NewSecret<'_>,
+) -> Result<ReplyLease, Error> {
+    let mut found = admit(ctx, txn, mount, requester, new)?;
+    found.lease.due_ms = active_until_ms(&found.lease, requester);
+    (found.lease.state, found.lease.renewable) = (State::Active, false);
+    write(ctx, txn, &found)?;
+    Ok(found.terms(ctx.now_ms))
+}
+
+/// A lease must not outlast its token, so it falls due at the earlier of the two expiries.
+fn active_until_ms(lease: &SecretLease, requester: &Requester<'_>) -> u64 {
+    match requester.expires_at_ms {
+        0 => lease.expires_ms,
+        ends_ms => ends_ms.min(lease.expires_ms),
+    }
+}
+
+/// A new lease that the quotas allow, entered under its owners.
+fn admit(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    mount: &Mount,
+    requester: &Requester<'_>,
+    new: NewSecret<'_>,
+) -> Result<StoredLease, Error> {
     let mount_max_s = mount.effective_max_lease_s();
     let max_ttl_s = if new.max_ttl_s > 0 { new.max_ttl_s.min(mount_max_s) } else { mount_max_s };
     let ttl_s = if new.ttl_s > 0 { new.ttl_s } else { mount.effective_default_lease_s() }.min(max_ttl_s);
@@ -209,7 +248,6 @@ pub fn intend(
     for key in owner_keys(ctx.barrier, &found) {
         stored::put(ctx, txn, &key, &found.id, &(), 0)?;
     }
-    write(ctx, txn, &found)?;
     Ok(found)
 }
 
@@ -224,13 +262,23 @@ pub fn activate(
     requester: &Requester<'_>,
     id: &str,
 ) -> Result<ReplyLease, Error> {
+    activate_until(ctx, txn, requester, id, None)
+}
+
+/// As [`activate`]. If the secret expires by itself at `ends_ms`, the lease ends then at the latest, and cannot be renewed.
+pub fn activate_until(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    requester: &Requester<'_>,
+    id: &str,
+    ends_ms: Option<u64>,
+) -> Result<ReplyLease, Error> {
     let found = find(ctx.view, ctx.barrier, id)?.filter(|found| found.lease.state == State::Intended);
     let mut found = found.ok_or(Error::Denied)?;
-    // The lease must not outlast its token, so it falls due at the earlier of the two expiries.
-    let due_ms = match requester.expires_at_ms {
-        0 => found.lease.expires_ms,
-        ends_ms => ends_ms.min(found.lease.expires_ms),
-    };
+    if let Some(ends_ms) = ends_ms {
+        (found.lease.expires_ms, found.lease.renewable) = (found.lease.expires_ms.min(ends_ms), false);
+    }
+    let due_ms = active_until_ms(&found.lease, requester);
     found.lease.state = State::Active;
     change_due(ctx, txn, &mut found, due_ms)?;
     Ok(found.terms(ctx.now_ms))

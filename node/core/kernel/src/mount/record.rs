@@ -119,6 +119,9 @@ pub struct MountRecord {
     /// The paths below the mount that are protected from deletion, in order. The empty one stands for the mount itself.
     #[prost(string, repeated, tag = "25")]
     pub protected: Vec<String>,
+    /// One of its secrets has had a resource policy. Until then, requests need not look for one. Since format 7.
+    #[prost(bool, tag = "26")]
+    pub has_resource_policies: bool,
 }
 
 /// When wrong passwords lock a user out. 0: the system's default.

@@ -20,6 +20,14 @@ const P256_INFO: &str = "3059301306072a8648ce3d020106082a8648ce3d030107034200";
 const P384_INFO: &str = "3076301006072a8648ce3d020106052b81040022036200";
 const ED25519_INFO: &str = "302a300506032b6570032100";
 
+/// Stands in for the generation of an RSA key, which takes long. It has 2,048 bits.
+pub fn rsa_key() -> conclave_kernel::effect::RsaKey {
+    let secret = STANDARD.decode(RSA.replace('\n', "")).unwrap();
+    let public =
+        [hex::decode(RSA_INFO).unwrap(), RsaKeyPair::from_pkcs8(&secret).unwrap().public().as_ref().to_vec()];
+    conclave_kernel::effect::RsaKey { bits: 2_048, secret: secret.into(), public: public.concat() }
+}
+
 pub enum Signer {
     Rsa(RsaKeyPair),
     P256(EcdsaKeyPair),

@@ -34,8 +34,7 @@ use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
 use conclave_kernel::{Context, Error, Mount, PlanOutcome, Request};
 
 use self::bound::Holder;
-use self::role::Role;
-pub use self::role::import_role_id;
+pub use self::role::Role;
 use crate::named::{self, TOKEN_FIELDS};
 use crate::outcome::LoginOutcome;
 

@@ -1,14 +1,12 @@
 //! `role/NAME`: which IAM principals can log in, and the settings of their tokens.
 
-use conclave_access::method;
 use conclave_access::old_names::OldNames;
 use conclave_access::params::TokenParams;
-use conclave_access::token::Method;
 use conclave_kernel::context::new_uuid;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::external_call::Halt;
-use conclave_kernel::fields::{self, required_id};
-use conclave_kernel::{Context, Error, Mount, MountTable, Plan, Reply, Request, stored};
+use conclave_kernel::fields;
+use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
@@ -96,32 +94,6 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, name: &str, request: &Request
     txn.require(client::key(ctx.barrier, mount.uuid()), config_revision);
     let status = if warnings.is_empty() { 204 } else { 200 };
     Ok(Plan { txn, reply: Reply { warnings, ..Reply::empty(status) } })
-}
-
-/// `POST sys/import/role-id/PATH`: gives the role at this path the ID that it had on another server. The ID is the name
-/// of the alias of its logins, and so decides their entity: the route needs `sudo`.
-///
-/// # Errors
-/// [`Error::Invalid`]: there is no such role, or a role has this ID.
-pub fn import_role_id(
-    ctx: &mut Context<'_>,
-    table: &MountTable,
-    path: &str,
-    body: &Map<String, Value>,
-) -> Result<Plan, Error> {
-    let unknown = || Error::invalid("there is no role of an aws mount at this path");
-    let (mount, below) = table
-        .resolve(path)
-        .filter(|(mount, _)| Method::of(mount) == Some(Method::Aws))
-        .ok_or_else(unknown)?;
-    let name = method::subject(below.strip_prefix("role/").ok_or_else(unknown)?)?;
-    let found = named::load::<Role>(ctx, mount.uuid(), &name)?.ok_or_else(unknown)?;
-    let role_id = required_id(body, "role_id")?;
-    stored::each::<Role>(ctx.view, ctx.barrier, Kind::AwsRole, 0, |role| {
-        if role.role_id == role_id { Err(Error::invalid("role_id is already in use")) } else { Ok(()) }
-    })?;
-    let txn = named::put(ctx, mount, &name, found.revision, &Role { role_id, ..found.value })?;
-    Ok(Plan { txn, reply: Reply::no_content() })
 }
 
 impl Role {

@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 
 use super::{aws_login, aws_says};
 use crate::testing::World;
+use crate::{azure, gcp};
 
 /// Sets up a login by a method, for tokens of these settings: the path to log in at, and the proof
 /// to send.
@@ -54,6 +55,15 @@ fn way_in(world: &mut World, method: Method, tokens: &Value) -> Result<(String, 
                 "bound_service_account_names": "*", "bound_service_account_namespaces": "*", "audience": "us",
             });
             ("role/web", role, "login", signed(world, &signer))
+        }
+        Method::Gcp => {
+            let role = json!({ "type": "gce", "bound_projects": "shop" });
+            ("role/web", role, "login", gcp::tests::login(world, &json!({})))
+        }
+        Method::Azure => {
+            azure::tests::configure(world);
+            let role = json!({ "bound_service_principal_ids": "o1" });
+            ("role/web", role, "login", azure::tests::login(world, &json!({})))
         }
     };
     body.as_object_mut().unwrap().extend(tokens.as_object().unwrap().clone());

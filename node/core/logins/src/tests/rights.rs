@@ -4,10 +4,11 @@
 use conclave_access::policy::store as policies;
 use conclave_access::policy::terms::Terms;
 use conclave_access::policy::testing::access;
-use conclave_access::rights::{PathProperties, RightsRequest, handle};
+use conclave_access::rights::{PathProperties, Paths, RightsRequest, handle};
+use conclave_access::token::Identified;
 use conclave_kernel::crypto::Kind;
-use conclave_kernel::{Error, Operation, Plan, PlanOutcome};
-use serde_json::{Value, json};
+use conclave_kernel::{Context, Error, MountTable, Operation, Plan, PlanOutcome};
+use serde_json::{Map, Value, json};
 
 use crate::testing::World;
 
@@ -27,11 +28,28 @@ fn holder(world: &mut World, policy: &str, text: &str) -> (String, String) {
     (made.token().to_owned(), made.auth["accessor"].as_str().unwrap().to_owned())
 }
 
+/// By rules alone.
+fn explained(
+    ctx: &Context<'_>,
+    caller: &Identified,
+    body: &Map<String, Value>,
+    place_of: &dyn Fn(Operation, &str) -> PathProperties,
+) -> Result<Plan, Error> {
+    let mounts = &MountTable::load(ctx.view, ctx.barrier)?;
+    let paths = Paths {
+        mounts,
+        place_of,
+        of_action: &|_, _| Err(Error::Unsupported),
+        question_of: &|_, _, _| Ok(None),
+    };
+    handle(ctx, RightsRequest::Explain, &caller.identity.plain_caller(), body, paths)
+}
+
 fn explain(world: &mut World, token: &str, body: Value) -> Result<Value, Error> {
     let caller = world.identify(token).unwrap();
     let body = body.as_object().cloned().unwrap();
     let place_of = |_, _: &str| PathProperties::default();
-    let plan = world.plan(|ctx| handle(ctx, RightsRequest::Explain, &caller, &body, &place_of))?;
+    let plan = world.plan(|ctx| explained(ctx, &caller, &body, &place_of))?;
     Ok(serde_json::from_slice(&plan.reply.data.unwrap()).unwrap())
 }
 
@@ -75,7 +93,7 @@ fn rights_are_explained_at_the_path_that_is_meant() {
     let mut ask = |operation: &str| {
         let body = json!({ "path": "secret/x", "operation": operation });
         let body = body.as_object().unwrap();
-        let plan = world.plan(|ctx| handle(ctx, RightsRequest::Explain, &caller, body, &place_of)).unwrap();
+        let plan = world.plan(|ctx| explained(ctx, &caller, body, &place_of)).unwrap();
         serde_json::from_slice::<Value>(&plan.reply.data.unwrap()).unwrap()
     };
     for (operation, allowed, needed) in

@@ -3,6 +3,7 @@
 
 mod auth;
 mod backup;
+mod cloud_api;
 mod hold;
 mod identity;
 mod keys;
@@ -25,6 +26,7 @@ pub fn routes() -> impl Iterator<Item = &'static Route> {
     const TABLES: &[&[Route]] = &[
         node::ROUTES,
         backup::ROUTES,
+        cloud_api::ROUTES,
         hold::ROUTES,
         mounts::ROUTES,
         keys::ROUTES,

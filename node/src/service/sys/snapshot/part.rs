@@ -9,6 +9,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
+use conclave_access::policy::Caller;
 use conclave_access::token::Identified;
 use conclave_core::mount::trash;
 use conclave_kernel::crypto::{Backup, Kind, Owner, plain_key};
@@ -29,7 +30,7 @@ use crate::backup::{self, Contents, Excerpt, Record, room};
 use crate::cluster::Cluster;
 use crate::envelope::Shape;
 use crate::failure::Failure;
-use crate::service::access::requester;
+use crate::service::access::{caller_of, requester};
 use crate::service::answer::Answer;
 use crate::service::call::Call;
 use crate::service::{Service, plan};
@@ -195,9 +196,13 @@ impl Part<'_> {
         }
     }
 
-    fn transfer<'t>(&'t self, caller: &'t Identified, target: Location<'t>) -> Result<Transfer<'t>, Error> {
+    fn transfer<'t>(
+        &'t self,
+        (caller, rights): (&'t Identified, &'t Caller),
+        target: Location<'t>,
+    ) -> Result<Transfer<'t>, Error> {
         Ok(Transfer {
-            acl: caller.identity.acl(),
+            caller: rights,
             requester: requester(caller, ""),
             source: Location::find(self.mounts, self.path)?,
             backup: Some(&self.records),
@@ -216,7 +221,8 @@ impl Part<'_> {
                 Some(mount) => Location { mount, path: None },
                 None => Location::find(table, self.to)?,
             };
-            let transfer = self.transfer(caller, target)?;
+            let rights = caller_of(ctx, caller, table, self.call.origin())?;
+            let transfer = self.transfer((caller, &rights), target)?;
             let survey = transfer.survey(ctx)?;
             let (to, warnings) = (transfer.target.shown(), Vec::from_iter(transfer.warning()));
             let (secrets, versions, unchanged) = (survey.total, survey.versions, survey.unchanged);
@@ -236,8 +242,9 @@ impl Part<'_> {
         let mut from = None;
         loop {
             let batch = self.commit(|ctx, caller, table| {
+                let rights = caller_of(ctx, caller, table, self.call.origin())?;
                 let batch = self
-                    .transfer(caller, Location::find(table, self.to)?)?
+                    .transfer((caller, &rights), Location::find(table, self.to)?)?
                     .next_batch(ctx, from.as_deref())?;
                 Ok((batch.txn, batch.next))
             });
@@ -277,8 +284,8 @@ impl Part<'_> {
             })
             .await?;
         }
-        let warning = "The mount is as it was in the backup: what was changed or used up since, such as users, passwords and secret IDs, \
-                       is as it was then. Its leases and tokens stay ended";
+        let warning = "The mount is as it was in the backup: what was changed or used up since, such as users, passwords, secret IDs \
+                       and revocations, is as it was then. Its leases and tokens stay ended";
         let warnings = Vec::from_iter((!self.mount.is_kv()).then(|| warning.to_owned()));
         Ok(Restored {
             to: path,

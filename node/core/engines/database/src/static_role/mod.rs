@@ -32,6 +32,8 @@ pub const AREA: &str = role::STATIC_AREA;
 /// Shortest time between two passwords, in seconds.
 const PERIOD_S_MIN: u64 = 5;
 const MS_PER_S: u64 = 1_000;
+/// How far ahead the rotation of a paused role is planned: its answers always have a time.
+const PAUSE_MS: u64 = 100 * 365 * 24 * 60 * 60 * MS_PER_S;
 /// How many past rotations are kept.
 const HISTORY: usize = 10;
 /// Longest password that a user may bring.
@@ -55,6 +57,9 @@ pub struct StaticRole {
     #[serde(default)]
     pub credential: Credential,
     pub schedule: Schedule,
+    /// The schedule begins no rotation, until the role is given one again. Since format 7.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_paused: bool,
     /// What callers are given. `None`: the role is being created. Without a password: the user has one that the cluster does not know.
     pub current: Option<Account>,
     /// It was created without a rotation.
@@ -89,6 +94,11 @@ impl StaticRole {
             ))),
             Some(current) => Ok(current),
         }
+    }
+
+    /// When the rotation is planned that follows one at `last_ms`.
+    fn next_ms(&self, ctx: &Context<'_>, last_ms: u64) -> Result<u64, Error> {
+        if self.is_paused { Ok(last_ms + PAUSE_MS) } else { self.schedule.next_ms(ctx, last_ms) }
     }
 
     /// Whether the user still has the password from before the role.
@@ -145,6 +155,9 @@ pub fn read(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error>
         data.insert("alternate_username".to_owned(), json!(role.alternate_username));
         data.insert("grace_period".to_owned(), json!(role.grace_period_s));
     }
+    if role.is_paused {
+        data.insert("paused".to_owned(), json!(true));
+    }
     if role.skips_import_rotation {
         data.insert("skip_import_rotation".to_owned(), json!(true));
     }
@@ -193,7 +206,7 @@ pub fn write(
     let mut role = before.map(|before| before.value).unwrap_or_default();
     configure(&mut role, request.body)?;
     let last_ms = role.rotated_ms.last().copied().unwrap_or(ctx.now_ms);
-    role.rotation.planned_ms = role.schedule.next_ms(ctx, last_ms)?.max(ctx.now_ms);
+    role.rotation.planned_ms = role.next_ms(ctx, last_ms)?.max(ctx.now_ms);
     let connection = connection::for_role(ctx, mount, &role.db_name, name)?;
     role.credential.check_supported_by(&connection)?;
     let own = connection.username();
@@ -270,6 +283,7 @@ fn configure(role: &mut StaticRole, body: &Map<String, Value>) -> Result<(), Err
         return Err(Error::invalid("alternate_username must be another user"));
     }
     role.schedule.configure(body, is_new)?;
+    role.is_paused &= !body.contains_key("rotation_period") && !body.contains_key("rotation_schedule");
     if let Schedule::Period { seconds } = role.schedule
         && seconds < PERIOD_S_MIN
     {
@@ -405,5 +419,7 @@ pub fn current_credentials(ctx: &Context<'_>, mount: &Mount, role: &str) -> Resu
         password: current.password,
         made_ms: found.value.rotated_ms.last().copied().unwrap_or_default(),
         next_ms: found.value.rotation.planned_ms,
+        schedule: json!(found.value.schedule),
+        is_paused: found.value.is_paused,
     })
 }

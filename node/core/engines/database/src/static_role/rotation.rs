@@ -11,12 +11,14 @@
 
 use conclave_credentials::consumers::{Consumers, Report};
 use conclave_credentials::{followers, password};
+use conclave_kernel::backend::NextRotation;
 use conclave_kernel::due::{Entry, Item, Step};
 use conclave_kernel::external_change::{CHANGE_MS_MAX, ChangeResult, ExternalChange};
 use conclave_kernel::failing::{self, Failure};
 use conclave_kernel::{Barrier, Context, Error, Mount, Plan, PlanOutcome, Reply, Request, Stored, stored};
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use zeroize::Zeroizing;
 
 use crate::NAME;
@@ -203,6 +205,31 @@ pub fn rotate(
     begin_for_request(ctx, mount, name, found, txn)
 }
 
+/// Changes when a role is rotated, for a secret that follows it. No request waits for the rotation: the leader does it.
+pub fn plan(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    name: &str,
+    schedule: Option<&Value>,
+    next: NextRotation,
+) -> Result<Txn, Error> {
+    let found = static_role::load(ctx, mount.uuid(), name)?;
+    let mut found = found.ok_or_else(|| Error::invalid(format!("there is no static role {name}")))?;
+    let role = &mut found.value;
+    if let Some(schedule) = schedule {
+        role.schedule = Deserialize::deserialize(schedule).map_err(|_| stored::unknown())?;
+    }
+    role.is_paused = next == NextRotation::OnRequest;
+    if next == NextRotation::Now {
+        (role.rotation.planned_ms, role.rotation.requested_ms) = (ctx.now_ms, ctx.now_ms);
+    } else {
+        role.rotation.planned_ms = role.next_ms(ctx, ctx.now_ms)?;
+    }
+    let (mut txn, due_ms) = (mount.guarded_txn(ctx), next_due_ms(role));
+    static_role::put(ctx, &mut txn, mount.uuid(), name, found, due_ms)?;
+    Ok(txn)
+}
+
 /// Begins a rotation that a request waits for. If it is not completed in time, the leader goes on with it.
 pub fn begin_for_request(
     ctx: &mut Context<'_>,
@@ -343,7 +370,7 @@ fn complete(ctx: &Context<'_>, role: &mut StaticRole, account: Account) -> Resul
     role.rotation.next = None;
     role.note_rotation(ctx.now_ms);
     role.verification.plan(ctx.now_ms);
-    role.rotation.planned_ms = role.schedule.next_ms(ctx, ctx.now_ms)?;
+    role.rotation.planned_ms = role.next_ms(ctx, ctx.now_ms)?;
     let before =
         before.filter(|before| role.current.as_ref().is_some_and(|now| now.username != before.username));
     role.rotation.previous = before.map(|before| Previous {
@@ -397,7 +424,7 @@ pub fn fall_due(
     } else if role.schedule.is_open(role.rotation.planned_ms, now_ms) {
         begin(ctx, mount_uuid, role).map(Some)
     } else {
-        role.rotation.planned_ms = role.schedule.next_ms(ctx, now_ms)?;
+        role.rotation.planned_ms = role.next_ms(ctx, now_ms)?;
         Ok(None)
     };
     let due_ms = match &result {

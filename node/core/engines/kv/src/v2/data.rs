@@ -49,7 +49,7 @@ pub(super) fn requested_number(request: &Request<'_>) -> Result<Option<u64>, Err
 
 /// The version with this number, else the current one.
 pub(super) fn requested_version(meta: &Meta, asked: Option<u64>) -> Result<super::meta::Version, Error> {
-    meta.version(asked.unwrap_or(meta.current_version)).ok_or(Error::NotFound)
+    meta.version(asked.unwrap_or_else(|| meta.current())).ok_or(Error::NotFound)
 }
 
 /// The JSON text of a version that exists according to the metadata.
@@ -75,7 +75,8 @@ pub(super) fn write(
     let data = data_of(request.body)?;
     let cas = cas_of(request.body)?;
     let slot = Slot::load(context, mount, path)?;
-    let current_version = slot.meta.as_ref().map_or(0, |meta| meta.current_version);
+    slot.meta.as_ref().map_or(Ok(()), Meta::check_not_deleted)?;
+    let current_version = slot.meta.as_ref().map_or(0, Meta::current);
     Meta::check_cas(current_version, cas_is_required(mount, slot.meta.as_ref()), cas)?;
     let mut plan =
         put_version(context, slot, &JsonText::of(data).into_bytes(), &Author::of(request.requester))?;
@@ -135,9 +136,9 @@ pub(super) fn next_version(
     meta.set_author(number, author);
 
     let mut txn = slot.txn(context)?;
-    slot.put_meta(context, &mut txn, &meta)?;
     let address = slot.version_address(context, number);
     records::put(context, &mut txn, &address, json_text).map_err(crate::of_secret)?;
+    slot.put_meta(context, &mut txn, &meta)?;
     for version in dropped {
         slot.delete_version(context, &mut txn, version);
     }

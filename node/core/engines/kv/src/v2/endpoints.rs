@@ -6,10 +6,11 @@ use conclave_kernel::operation::Operation::{Delete, List, Patch, Read, Scan, Wri
 use conclave_kernel::{Error, Operation, Request};
 use conclave_proto::path::SecretPath;
 
+use super::rotation::rotators;
 use super::{config, data, import, metadata, patch, rotation, subkeys, versions};
 
 /// The folders between a mount's path and a secret's.
-pub const VERSIONED_FOLDERS: [&str; 13] = [
+pub const VERSIONED_FOLDERS: [&str; 14] = [
     "data",
     "metadata",
     "delete",
@@ -19,6 +20,7 @@ pub const VERSIONED_FOLDERS: [&str; 13] = [
     "detailed-metadata",
     "import",
     "rotation",
+    "rotators",
     "rotate",
     "confirm-rotation",
     "consumers",
@@ -110,6 +112,23 @@ pub const ENDPOINTS: &[Endpoint] = &[
         ],
     )
     .sudo(&[Write]),
+    Endpoint::new(
+        "rotators",
+        "List the registered rotators.",
+        &[on(List, |ctx, mount, request| rotators::list(ctx, mount, request))],
+    ),
+    // Needs sudo because secrets that name it have their values sent to its URL.
+    Endpoint::new(
+        "rotators/{name}",
+        "Register a webhook or a rotation function, which RotateSecret of AWS's API can name.",
+        &[
+            on(Read, |ctx, mount, request| rotators::read(ctx, mount, request.param("name"))),
+            on(Write, |ctx, mount, request| rotators::write(ctx, mount, request.param("name"), request)),
+            on(Delete, |ctx, mount, request| rotators::delete(ctx, mount, request.param("name"))),
+        ],
+    )
+    .fields(&["type url ca_cert secret_key"])
+    .sudo(&[Write, Delete]),
     Endpoint::new(
         "rotate/{path}",
         "Begin the rotation of a secret now.",

@@ -53,14 +53,16 @@ pub fn of_change(mount: &Mount, record: &ChangedRecord<'_>) -> Result<Option<Cha
         event_type,
         path: format!("{folder}/{}", record.path),
         data_path: format!("data/{}", record.path),
-        versions: after.or(before).map(|meta| (meta.current_version, meta.oldest_version)),
+        versions: after.or(before).map(|meta| (meta.current(), meta.oldest_version)),
     }))
 }
 
 /// The type of the event, and the folder of the request that makes such a change.
 fn change(before: Option<&Meta>, after: &Meta) -> (&'static str, &'static str) {
     let known = |number| before.and_then(|before| before.version(number));
-    if after.current_version > before.map_or(0, |before| before.current_version) {
+    if after.current_version > before.map_or(0, |before| before.current_version)
+        || before.is_some_and(|before| before.current() != after.current())
+    {
         return ("kv-v2/data-write", "data");
     }
     let changed: Vec<(Version, Version)> = after
@@ -72,7 +74,7 @@ fn change(before: Option<&Meta>, after: &Meta) -> (&'static str, &'static str) {
         [] => ("kv-v2/metadata-write", "metadata"),
         [(was, now), ..] if now.destroyed && !was.destroyed => ("kv-v2/destroy", "destroy"),
         [(_, now), ..] if now.deletion_ms.is_none() => ("kv-v2/undelete", "undelete"),
-        [(_, now)] if now.number == after.current_version => ("kv-v2/data-delete", "data"),
+        [(_, now)] if now.number == after.current() => ("kv-v2/data-delete", "data"),
         _ => ("kv-v2/delete", "delete"),
     }
 }

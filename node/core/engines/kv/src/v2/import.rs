@@ -30,15 +30,14 @@ pub(super) fn write(
     request: &Request<'_>,
 ) -> Result<Plan, Error> {
     let cas = data::cas_of(request.body)?;
-    let history = History::of(request.body, context.now_ms)?;
+    let mut history = History::of(request.body, context.now_ms)?;
     let slot = Slot::load(context, mount, path)?;
     let before = slot.meta.as_ref();
     if before.is_some() {
         mount.check_deletable(path.as_str())?;
     }
-    Meta::check_cas(before.map_or(0, |meta| meta.current_version), before.is_some(), cas)?;
+    Meta::check_cas(before.map_or(0, Meta::current), before.is_some(), cas)?;
     let mut txn = slot.txn(context)?;
-    slot.put_meta(context, &mut txn, &history.meta)?;
     let versions = before.into_iter().flat_map(Meta::versions).filter(|version| !version.destroyed);
     for replaced in versions.filter(|version| !history.data.contains_key(&version.number)) {
         slot.delete_version(context, &mut txn, replaced.number);
@@ -48,6 +47,10 @@ pub(super) fn write(
         slot.forget_write(&mut txn, &address.key);
         records::put(context, &mut txn, &address, text).map_err(crate::of_secret)?;
     }
+    if let Some(before) = before {
+        (history.meta.primary, history.meta.replicas) = (before.primary.clone(), before.replicas.clone());
+    }
+    slot.put_meta(context, &mut txn, &history.meta)?;
     Ok(Plan { txn, reply: Reply::no_content() })
 }
 

@@ -2,6 +2,8 @@
 //!
 //! Versions are consecutive, so the record keeps two packed lists of offsets in time and the few
 //! destroyed numbers: about seven bytes a version. It never holds a value.
+//!
+//! The fields from tag 16 on stay empty, and so unwritten, until a cloud's API changes the secret.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -16,33 +18,35 @@ use zeroize::Zeroizing;
 
 use super::VERSIONS_DEFAULT;
 use super::authors::{Author, Authors};
+use super::details::{Details, KeptVersion};
+use super::replicas::Link;
 
 #[derive(Clone, PartialEq, Message)]
 #[prost(skip_debug)]
 pub(crate) struct Meta {
     #[prost(uint64, tag = "1")]
-    pub(super) created_ms: u64,
+    pub(crate) created_ms: u64,
     #[prost(uint64, tag = "2")]
-    pub(super) updated_ms: u64,
-    /// 0: there has been none yet.
+    pub(crate) updated_ms: u64,
+    /// The newest, which reads return unless another is pinned. 0: there has been none yet.
     #[prost(uint64, tag = "3")]
-    pub(super) current_version: u64,
+    pub(crate) current_version: u64,
     /// As Vault shows it: 0 until versions have been dropped, then the oldest that is left.
     #[prost(uint64, tag = "4")]
-    pub(super) oldest_version: u64,
+    pub(crate) oldest_version: u64,
     /// Counts the changes of the settings; what `metadata_cas` compares.
     #[prost(uint64, tag = "5")]
-    pub(super) metadata_version: u64,
+    pub(crate) metadata_version: u64,
     #[prost(uint32, tag = "6")]
-    pub(super) max_versions: u32,
+    pub(crate) max_versions: u32,
     #[prost(bool, tag = "7")]
-    pub(super) cas_required: bool,
+    pub(crate) cas_required: bool,
     #[prost(bool, tag = "8")]
-    pub(super) metadata_cas_required: bool,
+    pub(crate) metadata_cas_required: bool,
     #[prost(int64, tag = "9")]
-    pub(super) delete_version_after_s: i64,
+    pub(crate) delete_version_after_s: i64,
     #[prost(btree_map = "string, string", tag = "10")]
-    pub(super) custom_metadata: BTreeMap<String, String>,
+    pub(crate) custom_metadata: BTreeMap<String, String>,
     /// Of each version that is known, the last one for `current_version`: milliseconds since the
     /// secret was created.
     #[prost(uint64, repeated, tag = "11")]
@@ -59,23 +63,55 @@ pub(crate) struct Meta {
     /// The paths that it was moved from, each with its mount, the newest last: the audit log knows earlier readers by these.
     #[prost(string, repeated, tag = "15")]
     pub(crate) former_paths: Vec<String>,
+    /// The version that reads return, if that is not the newest: AWS's clients stage versions and roll back. 0: none.
+    #[prost(uint64, tag = "16")]
+    pinned_version: u64,
+    /// The version that was current before, 0 for none. `None`: the one before the newest.
+    #[prost(uint64, optional, tag = "17")]
+    previous_version: Option<u64>,
+    /// [`Details`], encoded.
+    #[prost(bytes = "vec", tag = "18")]
+    details: Vec<u8>,
+    /// When its deletion was planned: all versions count as deleted since. 0: it is not.
+    #[prost(uint64, tag = "19")]
+    pub(crate) deleted_ms: u64,
+    /// When the planned deletion becomes final.
+    #[prost(uint64, tag = "20")]
+    pub(crate) purge_ms: u64,
+    /// When it is removed, and readable until then. 0: never.
+    #[prost(uint64, tag = "21")]
+    pub(crate) expires_ms: u64,
+    /// In IAM's language. Empty: it has none.
+    #[prost(string, tag = "22")]
+    pub(crate) resource_policy: String,
+    /// Rising, and all older than the consecutive ones.
+    #[prost(message, repeated, tag = "23")]
+    kept_versions: Vec<KeptVersion>,
+    /// Stands for [`VERSIONS_DEFAULT`], unless it is 0.
+    #[prost(uint32, tag = "24")]
+    pub(crate) versions_default: u32,
+    /// It is a replica, which only this secret changes.
+    #[prost(message, optional, boxed, tag = "30")]
+    pub(crate) primary: Option<Box<Link>>,
+    #[prost(message, repeated, tag = "31")]
+    pub(crate) replicas: Vec<Link>,
 }
 
 /// The metadata of one version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Version {
-    pub(super) number: u64,
-    pub(super) created_ms: u64,
-    pub(super) deletion_ms: Option<u64>,
-    pub(super) destroyed: bool,
+pub(crate) struct Version {
+    pub(crate) number: u64,
+    pub(crate) created_ms: u64,
+    pub(crate) deletion_ms: Option<u64>,
+    pub(crate) destroyed: bool,
 }
 
 impl Version {
-    pub(super) fn is_deleted(&self, now_ms: u64) -> bool {
+    pub(crate) fn is_deleted(&self, now_ms: u64) -> bool {
         self.deletion_ms.is_some_and(|deletion_ms| deletion_ms <= now_ms)
     }
 
-    pub(super) fn is_readable(&self, now_ms: u64) -> bool {
+    pub(crate) fn is_readable(&self, now_ms: u64) -> bool {
         !self.destroyed && !self.is_deleted(now_ms)
     }
 
@@ -101,7 +137,7 @@ impl Meta {
     }
 
     /// The metadata of an imported secret with these versions, oldest first and without a gap.
-    pub(super) fn of_history(created_ms: u64, updated_ms: u64, versions: &[Version]) -> Self {
+    pub(crate) fn of_history(created_ms: u64, updated_ms: u64, versions: &[Version]) -> Self {
         let first = versions.first();
         let mut meta = Self::new(first.map_or(created_ms, |first| created_ms.min(first.created_ms)));
         meta.current_version = first.map_or(0, |first| first.number - 1);
@@ -145,23 +181,88 @@ impl Meta {
         (index < self.version_created_after_ms.len()).then_some(index)
     }
 
-    pub(super) fn version(&self, number: u64) -> Option<Version> {
-        let index = self.index_of(number)?;
+    /// The version that reads return.
+    pub(crate) fn current(&self) -> u64 {
+        if self.pinned_version == 0 { self.current_version } else { self.pinned_version }
+    }
+
+    /// The version that was current before; 0: none.
+    pub(crate) fn previous(&self) -> u64 {
+        self.previous_version.unwrap_or(self.current_version.saturating_sub(1))
+    }
+
+    pub(crate) fn set_stages(&mut self, current: u64, previous: u64) {
+        self.pinned_version = if current == self.current_version { 0 } else { current };
+        self.previous_version = Some(previous);
+    }
+
+    pub(crate) fn details(&self) -> Result<Details, Error> {
+        Details::decode(self.details.as_slice())
+            .map_err(|_| Error::Corrupt("a metadata record is malformed".to_owned()))
+    }
+
+    pub(crate) fn set_details(&mut self, details: &Details) {
+        self.details = details.encode_to_vec();
+    }
+
+    /// When it is removed for good, if that is planned.
+    pub(crate) fn removal_ms(&self) -> Option<u64> {
+        [self.purge_ms, self.expires_ms].into_iter().filter(|time_ms| *time_ms != 0).min()
+    }
+
+    /// Refuses to change a secret whose deletion is planned.
+    pub(crate) fn check_not_deleted(&self) -> Result<(), Error> {
+        if self.deleted_ms == 0 {
+            return Ok(());
+        }
+        Err(Error::invalid(format!(
+            "the secret is scheduled for deletion at {}: restore it with 'conclave kv undelete', or delete it now \
+             with 'conclave kv metadata delete'",
+            time_text(self.purge_ms / 1_000 * 1_000)
+        )))
+    }
+
+    /// A version as readers see it: deleted, if the whole secret is.
+    pub(crate) fn version(&self, number: u64) -> Option<Version> {
+        let mut version = self.own_version(number)?;
+        if self.deleted_ms != 0 && !version.is_deleted(self.deleted_ms) {
+            version.deletion_ms = Some(self.deleted_ms);
+        }
+        Some(version)
+    }
+
+    /// A version as it is if a planned deletion is cancelled.
+    pub(crate) fn own_version(&self, number: u64) -> Option<Version> {
+        let destroyed = self.destroyed_versions.binary_search(&number).is_ok();
+        let Some(index) = self.index_of(number) else {
+            let kept = self.kept_versions.iter().find(|kept| kept.number == number)?;
+            return Some(Version {
+                number,
+                created_ms: kept.created_ms,
+                deletion_ms: kept.deletion_ms,
+                destroyed,
+            });
+        };
         let created_ms = self.created_ms.saturating_add(self.version_created_after_ms[index]);
         let deletion_ms = self.version_deleted_after_ms[index]
             .checked_sub(1)
             .map(|after_ms| created_ms.saturating_add(after_ms));
-        let destroyed = self.destroyed_versions.binary_search(&number).is_ok();
         Some(Version { number, created_ms, deletion_ms, destroyed })
     }
 
-    /// All versions that are known, oldest first.
-    pub(super) fn versions(&self) -> impl Iterator<Item = Version> {
-        (self.first_version()..=self.current_version).filter_map(|number| self.version(number))
+    /// Of all versions that are known, oldest first.
+    pub(crate) fn numbers(&self) -> impl DoubleEndedIterator<Item = u64> {
+        self.kept_versions.iter().map(|kept| kept.number).chain(self.first_version()..=self.current_version)
     }
 
-    /// Adds the next version and gives its number.
-    pub(super) fn push_version(&mut self, now_ms: u64, deletion_ms: Option<u64>) -> u64 {
+    /// All versions that are known, oldest first.
+    pub(crate) fn versions(&self) -> impl Iterator<Item = Version> {
+        self.numbers().filter_map(|number| self.version(number))
+    }
+
+    /// Adds the next version, which becomes the current one, and gives its number.
+    pub(crate) fn push_version(&mut self, now_ms: u64, deletion_ms: Option<u64>) -> u64 {
+        self.previous_version = Some(std::mem::take(&mut self.pinned_version)).filter(|pinned| *pinned != 0);
         self.current_version += 1;
         self.updated_ms = now_ms;
         self.version_created_after_ms.push(now_ms.saturating_sub(self.created_ms));
@@ -175,7 +276,7 @@ impl Meta {
     }
 
     /// `number` must be greater than all that have an author.
-    pub(super) fn set_author(&mut self, number: u64, author: &Author) {
+    pub(crate) fn set_author(&mut self, number: u64, author: &Author) {
         if !author.actor.is_empty() {
             let mut authors = self.authors();
             authors.push(number, author, self.first_version());
@@ -188,40 +289,55 @@ impl Meta {
         self.oldest_version = self.first_version();
     }
 
-    pub(super) fn set_deletion(&mut self, number: u64, deletion_ms: Option<u64>) {
+    pub(crate) fn set_deletion(&mut self, number: u64, deletion_ms: Option<u64>) {
+        if let Some(kept) = self.kept_versions.iter_mut().find(|kept| kept.number == number) {
+            kept.deletion_ms = deletion_ms;
+        }
         let (Some(version), Some(index)) = (self.version(number), self.index_of(number)) else { return };
         self.version_deleted_after_ms[index] = deletion_ms
             .map_or(0, |deletion_ms| deletion_ms.saturating_sub(version.created_ms).saturating_add(1));
     }
 
-    pub(super) fn destroy(&mut self, number: u64) {
-        if let (Some(_), Err(place)) = (self.index_of(number), self.destroyed_versions.binary_search(&number))
+    pub(crate) fn destroy(&mut self, number: u64) {
+        if let (Some(_), Err(place)) = (self.version(number), self.destroyed_versions.binary_search(&number))
         {
             self.destroyed_versions.insert(place, number);
         }
     }
 
-    /// Drops all but the newest `keep` versions; returns the numbers of the dropped ones that still
-    /// have data.
-    pub(super) fn prune(&mut self, keep: u32) -> Vec<u64> {
+    /// Drops all but the newest `keep` versions and those with a label; returns the numbers of the dropped ones that
+    /// still have data.
+    pub(crate) fn prune(&mut self, keep: u32) -> Vec<u64> {
         let surplus =
             self.version_created_after_ms.len().saturating_sub(usize::try_from(keep).unwrap_or(usize::MAX));
         if surplus == 0 {
             return Vec::new();
         }
-        let forgotten = self.versions().take(surplus).filter(|version| !version.destroyed);
-        let forgotten = forgotten.map(|version| version.number).collect();
+        let mut details = self.details().unwrap_or_default();
+        let has_label = |version: &Version| {
+            version.number == self.current()
+                || (version.number == self.previous() && keep > 1)
+                || details.labels.values().any(|labelled| *labelled == version.number)
+        };
+        let old = self.numbers().take(self.kept_versions.len() + surplus);
+        let (kept, dropped): (Vec<_>, Vec<_>) =
+            old.filter_map(|number| self.own_version(number)).partition(has_label);
+        let keep =
+            |Version { number, created_ms, deletion_ms, .. }| KeptVersion { number, created_ms, deletion_ms };
+        self.kept_versions = kept.into_iter().map(keep).collect();
         self.version_created_after_ms.drain(..surplus);
         self.version_deleted_after_ms.drain(..surplus);
-        let first = self.first_version();
-        self.destroyed_versions.retain(|&number| number >= first);
+        let stays = |number: &u64| dropped.binary_search_by_key(number, |version| version.number).is_err();
+        self.destroyed_versions.retain(stays);
+        details.versions.retain(|number, _| stays(number));
+        self.set_details(&details);
         self.show_oldest();
-        forgotten
+        dropped.iter().filter(|version| !version.destroyed).map(|version| version.number).collect()
     }
 
     /// The number of versions to keep: the secret's setting, else the mount's, else the default.
-    pub(super) fn versions_to_keep(&self, config: &KvConfig) -> u32 {
-        [self.max_versions, config.max_versions]
+    pub(crate) fn versions_to_keep(&self, config: &KvConfig) -> u32 {
+        [self.max_versions, config.max_versions, self.versions_default]
             .into_iter()
             .find(|&versions| versions > 0)
             .unwrap_or(VERSIONS_DEFAULT)
@@ -229,7 +345,7 @@ impl Meta {
 
     /// When a version that is created or undeleted now is deleted automatically. The shorter duration of the
     /// secret and its mount applies; a negative one of the mount disables automatic deletion.
-    pub(super) fn deletion_of_version_made(&self, now_ms: u64, config: &KvConfig) -> Option<u64> {
+    pub(crate) fn deletion_of_version_made(&self, now_ms: u64, config: &KvConfig) -> Option<u64> {
         let after_s = match (self.delete_version_after_s, config.delete_version_after_s) {
             (_, mount_s) if mount_s < 0 => return None,
             (0, 0) => return None,
@@ -241,14 +357,14 @@ impl Meta {
     }
 
     /// Whether versions would go sooner than with the `earlier` settings.
-    pub(super) fn keeps_less(&self, config: &KvConfig, earlier: (&Self, &KvConfig)) -> bool {
+    pub(crate) fn keeps_less(&self, config: &KvConfig, earlier: (&Self, &KvConfig)) -> bool {
         let lasts_ms = |meta: &Self, config| meta.deletion_of_version_made(0, config).unwrap_or(u64::MAX);
         self.versions_to_keep(config) < earlier.0.versions_to_keep(earlier.1)
             || lasts_ms(self, config) < lasts_ms(earlier.0, earlier.1)
     }
 
     /// Checks a caller's expectation of the current version; a new secret has version 0.
-    pub(super) fn check_cas(current_version: u64, required: bool, cas: Option<i64>) -> Result<(), Error> {
+    pub(crate) fn check_cas(current_version: u64, required: bool, cas: Option<i64>) -> Result<(), Error> {
         match cas {
             Some(cas) if u64::try_from(cas) == Ok(current_version) => Ok(()),
             Some(_) => Err(Error::invalid("check-and-set parameter did not match the current version")),
@@ -270,9 +386,9 @@ impl fmt::Debug for Meta {
 }
 
 /// The `metadata` of one version, as reads and writes of data answer it.
-pub(super) struct VersionJson<'a> {
-    pub(super) meta: &'a Meta,
-    pub(super) version: Version,
+pub(crate) struct VersionJson<'a> {
+    pub(crate) meta: &'a Meta,
+    pub(crate) version: Version,
 }
 
 impl Serialize for VersionJson<'_> {
@@ -288,7 +404,7 @@ impl Serialize for VersionJson<'_> {
 }
 
 /// The whole metadata of one secret, as `metadata/` answers it.
-pub(super) struct MetaJson<'a>(pub(super) &'a Meta);
+pub(crate) struct MetaJson<'a>(pub(super) &'a Meta);
 
 impl Serialize for MetaJson<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
@@ -297,10 +413,13 @@ impl Serialize for MetaJson<'_> {
         json.serialize_field("cas_required", &meta.cas_required)?;
         json.serialize_field("created_time", &time_text(meta.created_ms))?;
         json.serialize_field("current_metadata_version", &meta.metadata_version)?;
-        json.serialize_field("current_version", &meta.current_version)?;
+        json.serialize_field("current_version", &meta.current())?;
         json.serialize_field("custom_metadata", &meta.custom_metadata_shown())?;
         json.serialize_field("delete_version_after", &duration::format_s(meta.delete_version_after_s))?;
         json.serialize_field("max_versions", &meta.max_versions)?;
+        if let Some(removal_ms) = meta.removal_ms() {
+            json.serialize_field("removal_time", &time_text(removal_ms))?;
+        }
         json.serialize_field("metadata_cas_required", &meta.metadata_cas_required)?;
         json.serialize_field("oldest_version", &meta.oldest_version)?;
         json.serialize_field("updated_time", &time_text(meta.updated_ms))?;

@@ -57,7 +57,7 @@ pub(super) fn patch(
 ) -> Result<Plan, Error> {
     let changes = Changes::of_patch(request.body)?;
     let slot = Slot::load(context, mount, path)?;
-    let versions = slot.meta.as_ref().map(|meta| (meta.current_version, meta.oldest_version));
+    let versions = slot.meta.as_ref().map(|meta| (meta.current(), meta.oldest_version));
     let versions = versions.ok_or(Error::NotFound)?;
     if changes.is_empty() {
         return Ok(Reply::no_content().into());

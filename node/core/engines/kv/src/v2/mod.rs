@@ -12,6 +12,7 @@
 mod authors;
 mod config;
 mod data;
+pub(crate) mod details;
 mod endpoints;
 pub(crate) mod event;
 mod import;
@@ -19,6 +20,9 @@ mod meta;
 mod metadata;
 mod metadata_fields;
 mod patch;
+pub(crate) mod removal;
+pub(crate) mod replicas;
+pub(crate) mod resource_policy;
 pub(crate) mod rotation;
 pub(crate) mod rule_warnings;
 mod subkeys;
@@ -45,13 +49,13 @@ pub const VERSIONS_DEFAULT: u32 = 10;
 pub const VERSIONS_MAX: u32 = 10_000;
 
 /// A secret's metadata in the view, and what a plan needs to change it.
-struct Slot<'a> {
+pub(crate) struct Slot<'a> {
     mount: &'a Mount,
     path: &'a SecretPath,
     address: Address,
     /// 0: there is none.
     revision: u64,
-    meta: Option<Meta>,
+    pub(crate) meta: Option<Meta>,
     /// The mount was upgraded from KV v1, and the secret is still stored in the old format. Its first change
     /// converts it, unless the background job has already done so.
     unversioned: Option<Unversioned>,
@@ -73,7 +77,7 @@ impl Unversioned {
 }
 
 impl<'a> Slot<'a> {
-    fn load(context: &Context<'_>, mount: &'a Mount, path: &'a SecretPath) -> Result<Self, Error> {
+    pub(crate) fn load(context: &Context<'_>, mount: &'a Mount, path: &'a SecretPath) -> Result<Self, Error> {
         let address = Address::of(context.barrier, Kind::KvMeta, mount.uuid(), path);
         let stored = records::read(context, &address.key)?;
         let revision = stored.as_ref().map_or(0, |stored| stored.revision);
@@ -87,12 +91,19 @@ impl<'a> Slot<'a> {
     }
 
     /// The record of one version.
-    fn version_address(&self, context: &Context<'_>, version: u64) -> Address {
+    pub(crate) fn version_address(&self, context: &Context<'_>, version: u64) -> Address {
         Address::of_version(context.barrier, self.mount.uuid(), self.path, version)
     }
 
+    /// A transaction without writes that requires this secret's metadata to be unchanged.
+    pub(crate) fn guard(&self) -> Txn {
+        let mut txn = Txn::default();
+        txn.require(self.address.key.clone(), self.revision);
+        txn
+    }
+
     /// A transaction that requires the mount and this secret's metadata to be unchanged.
-    fn txn(&self, context: &mut Context<'_>) -> Result<Txn, Error> {
+    pub(crate) fn txn(&self, context: &mut Context<'_>) -> Result<Txn, Error> {
         let mut txn = records::txn_guarded_by(context, self.mount);
         if !planted::is(Bug::MetadataUnguarded) {
             txn.require(self.address.key.clone(), self.revision);
@@ -106,7 +117,7 @@ impl<'a> Slot<'a> {
         Ok(txn)
     }
 
-    fn delete_version(&self, context: &Context<'_>, txn: &mut Txn, version: u64) {
+    pub(crate) fn delete_version(&self, context: &Context<'_>, txn: &mut Txn, version: u64) {
         let key = self.version_address(context, version).key;
         self.forget_write(txn, &key);
         txn.delete(key);
@@ -119,7 +130,19 @@ impl<'a> Slot<'a> {
         }
     }
 
-    fn put_meta(&self, context: &mut Context<'_>, txn: &mut Txn, meta: &Meta) -> Result<(), Error> {
+    /// `txn` must have the new versions already: replicas get them too.
+    pub(crate) fn put_meta(
+        &self,
+        context: &mut Context<'_>,
+        txn: &mut Txn,
+        meta: &Meta,
+    ) -> Result<(), Error> {
+        replicas::mirror(context, txn, self, meta)?;
+        self.put_own_meta(context, txn, meta)
+    }
+
+    fn put_own_meta(&self, context: &mut Context<'_>, txn: &mut Txn, meta: &Meta) -> Result<(), Error> {
+        resource_policy::note(context, txn, self.mount, meta)?;
         records::put(context, txn, &self.address, &meta.to_payload())
     }
 }

@@ -20,8 +20,8 @@ pub(super) fn patch(
     let cas = data::cas_of(request.body)?;
     let slot = Slot::load(context, mount, path)?;
     let meta = slot.meta.as_ref().ok_or(Error::NotFound)?;
-    let current = meta.version(meta.current_version).ok_or(Error::NotFound)?;
-    Meta::check_cas(meta.current_version, data::cas_is_required(mount, Some(meta)), cas)?;
+    let current = meta.version(meta.current()).ok_or(Error::NotFound)?;
+    Meta::check_cas(meta.current(), data::cas_is_required(mount, Some(meta)), cas)?;
     if !current.is_readable(context.now_ms) {
         return Ok(JsonText::of(&VersionJson { meta, version: current }).reply(404).into());
     }

@@ -5,7 +5,7 @@ use conclave_proto::path::SecretPath;
 use serde_json::Value;
 
 use super::meta::Meta;
-use super::{Slot, VERSIONS_MAX};
+use super::{Slot, VERSIONS_MAX, removal};
 
 /// `DELETE data/`: soft deletion of the current version.
 pub(super) fn delete_current(
@@ -14,7 +14,7 @@ pub(super) fn delete_current(
     path: &SecretPath,
 ) -> Result<Plan, Error> {
     let slot = Slot::load(context, mount, path)?;
-    let current = slot.meta.as_ref().map_or(0, |meta| meta.current_version);
+    let current = slot.meta.as_ref().map_or(0, Meta::current);
     soft_delete(context, slot, &[current])
 }
 
@@ -40,7 +40,8 @@ fn soft_delete(context: &mut Context<'_>, slot: Slot<'_>, numbers: &[u64]) -> Re
     })
 }
 
-/// `POST undelete/`: makes versions readable again, for as long as a version made now would be.
+/// `POST undelete/`: makes versions readable again, for as long as a version made now would be. It also cancels the
+/// planned deletion of the secret.
 pub(super) fn undelete(
     context: &mut Context<'_>,
     mount: &Mount,
@@ -52,6 +53,7 @@ pub(super) fn undelete(
     let now_ms = context.now_ms;
     change_each(context, slot, &numbers, |meta, number| {
         if meta.version(number).is_some_and(|version| !version.destroyed) {
+            (meta.deleted_ms, meta.purge_ms) = (0, 0);
             let deletion_ms = meta.deletion_of_version_made(now_ms, mount.kv_config());
             meta.set_deletion(number, deletion_ms);
         }
@@ -91,6 +93,7 @@ fn change_each(
         return Ok(reply.into());
     }
     let mut txn = slot.txn(context)?;
+    removal::reschedule(context, &mut txn, (slot.mount, slot.path), before.removal_ms(), meta.removal_ms())?;
     slot.put_meta(context, &mut txn, &meta)?;
     for (was, is) in before.versions().zip(meta.versions()) {
         if is.destroyed && !was.destroyed {

@@ -6,7 +6,7 @@ use conclave_kernel::{Context, Error, Mount};
 use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
 
-use super::{Author, Meta, Slot, data, rotation};
+use super::{Author, Meta, Slot, data, removal, rotation};
 use crate::whole::WholeSecret;
 use crate::{last_read, records};
 
@@ -46,13 +46,20 @@ pub(crate) fn create(
             meta
         }
     };
+    (meta.primary, meta.replicas) = (None, Vec::new());
     // A copy must not escape the mount's automatic deletion.
     if mount.kv_config().delete_version_after_s > 0 {
         let deletion_ms = meta.deletion_of_version_made(ctx.now_ms, mount.kv_config());
-        let lasting: Vec<_> = meta.versions().filter(|version| version.deletion_ms.is_none()).collect();
+        let lasting: Vec<_> = meta
+            .numbers()
+            .filter_map(|number| meta.own_version(number))
+            .filter(|version| version.deletion_ms.is_none())
+            .collect();
         lasting.iter().for_each(|version| meta.set_deletion(version.number, deletion_ms));
     }
     txn.require(slot.address.key.clone(), 0);
+    removal::reprieve(&mut meta, ctx.now_ms);
+    removal::reschedule(ctx, txn, (mount, path), None, meta.removal_ms())?;
     slot.put_meta(ctx, txn, &meta)?;
     for (number, text) in &secret.versions {
         records::put(ctx, txn, &slot.version_address(ctx, *number), text).map_err(crate::of_secret)?;
@@ -68,12 +75,18 @@ pub(crate) fn remove(
     path: &SecretPath,
 ) -> Result<bool, Error> {
     let slot = Slot::load(ctx, mount, path)?;
-    let Some(meta) = &slot.meta else { return Ok(false) };
+    remove_loaded(ctx, txn, &slot)
+}
+
+pub(super) fn remove_loaded(ctx: &mut Context<'_>, txn: &mut Txn, slot: &Slot<'_>) -> Result<bool, Error> {
+    let (Some(meta), mount, path) = (&slot.meta, slot.mount, slot.path) else { return Ok(false) };
+    meta.check_not_replicated()?;
     mount.check_deletable(path.as_str())?;
     let mut own = slot.txn(ctx)?;
     own.delete(slot.address.key.clone());
     meta.stored_versions().for_each(|number| slot.delete_version(ctx, &mut own, number));
     rotation::end(ctx, &mut own, mount, path)?;
+    removal::reschedule(ctx, &mut own, (mount, path), meta.removal_ms(), None)?;
     last_read::forget(ctx, &mut own, mount, path)?;
     txn.append(own);
     Ok(true)
@@ -84,13 +97,9 @@ pub(crate) fn is_rotated(ctx: &Context<'_>, mount: &Mount, path: &SecretPath) ->
 }
 
 impl Meta {
-    pub(crate) fn newest_version(&self) -> u64 {
-        self.current_version
-    }
-
-    /// The newest version, unless it is deleted or destroyed.
+    /// The current version, unless it is deleted or destroyed.
     pub(crate) fn readable_version(&self, now_ms: u64) -> Option<u64> {
-        Some(self.current_version).filter(|number| self.is_readable(*number, now_ms))
+        Some(self.current()).filter(|number| self.is_readable(*number, now_ms))
     }
 
     pub(crate) fn is_readable(&self, number: u64, now_ms: u64) -> bool {
@@ -106,9 +115,9 @@ impl Meta {
         self.created_ms
     }
 
-    /// When the newest version was written.
+    /// When the current version was written.
     pub(crate) fn written_ms(&self) -> u64 {
-        self.version(self.current_version).map_or(self.created_ms, |version| version.created_ms)
+        self.version(self.current()).map_or(self.created_ms, |version| version.created_ms)
     }
 
     pub(crate) fn author(&self, number: u64) -> Option<Author> {
@@ -126,5 +135,7 @@ impl Meta {
             || self.metadata_cas_required
             || self.delete_version_after_s != 0
             || !self.custom_metadata.is_empty()
+            || !self.resource_policy.is_empty()
+            || self.details().is_ok_and(|details| !details.description.is_empty())
     }
 }

@@ -34,13 +34,13 @@ pub fn carry_over(
     let (Some(mut before), Some(mount)) = (before, mount) else { return Ok(()) };
     if let Some(path) = name.strip_prefix(AREA).and_then(|path| SecretPath::parse(path.get(1..)?).ok()) {
         let slot = Slot::load(ctx, mount, &path)?;
-        let Some(meta) = &slot.meta else { return Ok(()) };
-        let mut version = meta.current_version;
+        let Some(meta) = slot.meta.as_ref().filter(|meta| meta.primary.is_none()) else { return Ok(()) };
+        let (mut version, newest) = (meta.current(), meta.current_version);
         if before.completed != restored.as_ref().and_then(|restored| restored.completed.clone())
             && let Some(value) = completed_value(ctx, earlier, mount_uuid, &path, &before)?
         {
             txn.append(data::put_version(ctx, slot, &value, &crate::v2::Author::rotation())?.txn);
-            version += 1;
+            version = newest + 1;
         }
         // Versions are counted from the backup's.
         if let Some((_, completed)) = &mut before.completed {

@@ -4,7 +4,8 @@
 //! (`conclave_credentials::followers`); then the leader writes the next version of each.
 
 use conclave_credentials::followers;
-use conclave_kernel::backend::{Engines, StaticCredentials};
+use conclave_credentials::schedule::Schedule;
+use conclave_kernel::backend::{Engines, NextRotation, StaticCredentials};
 use conclave_kernel::due::{self, Entry};
 use conclave_kernel::time::agreed_time_text;
 use conclave_kernel::{Context, Error, Mount, MountTable, Plan, Reply, Request, Stored, fields};
@@ -14,8 +15,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use super::steps::Target;
-use super::{NOT_THERE, Rotation, item, load, name_of, put, webhook};
-use crate::v2::{Slot, data};
+use super::{Rotation, item, load, name_of, put, webhook};
 use crate::wiped::WipedValue;
 
 /// The rotator's name.
@@ -29,7 +29,7 @@ const PASSWORD_FIELD: &str = "password";
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Source {
     mount_uuid: String,
-    static_role: String,
+    pub static_role: String,
     /// The fields of the secret that get the username and the password, or the private key in its place.
     username_field: String,
     password_field: String,
@@ -39,12 +39,25 @@ pub struct Source {
 }
 
 /// What a request asks a secret to follow.
-struct FollowRequest {
-    mount: String,
-    static_role: String,
+pub struct FollowRequest {
+    pub mount: String,
+    pub static_role: String,
+    username_field: String,
+    password_field: String,
 }
 
 impl FollowRequest {
+    /// With the usual fields.
+    pub fn new(mount: &str, static_role: &str) -> Self {
+        let (mount, static_role) = (mount.trim_end_matches('/').to_owned(), static_role.to_owned());
+        Self {
+            mount,
+            static_role,
+            username_field: USERNAME_FIELD.to_owned(),
+            password_field: PASSWORD_FIELD.to_owned(),
+        }
+    }
+
     /// `None`: the request is about another rotator.
     fn of(body: &Map<String, Value>) -> Result<Option<Self>, Error> {
         if fields::text(body, "rotator")?.is_none_or(|rotator| rotator != DATABASE) {
@@ -56,7 +69,19 @@ impl FollowRequest {
         };
         let mount = required("mount", "the path of the database mount")?;
         let static_role = required("static_role", "the name of a static role of that mount")?;
-        Ok(Some(Self { mount: mount.trim_end_matches('/').to_owned(), static_role }))
+        let mut asked = Self::new(&mount, &static_role);
+        for (name, field) in
+            [("username_field", &mut asked.username_field), ("password_field", &mut asked.password_field)]
+        {
+            let given = fields::bounded_text(body, name, super::settings::FIELD_BYTES_MAX)?;
+            if !given.is_empty() {
+                *field = given;
+            }
+        }
+        if asked.username_field == asked.password_field {
+            return Err(Error::invalid("username_field and password_field must differ"));
+        }
+        Ok(Some(asked))
     }
 }
 
@@ -66,7 +91,7 @@ impl FollowRequest {
 /// [`Error::Invalid`]: the request does not say what to follow.
 pub fn source_path(body: &Map<String, Value>) -> Result<Option<String>, Error> {
     let asked = FollowRequest::of(body)?;
-    Ok(asked.map(|FollowRequest { mount, static_role }| format!("{mount}/static-creds/{static_role}")))
+    Ok(asked.map(|FollowRequest { mount, static_role, .. }| format!("{mount}/static-creds/{static_role}")))
 }
 
 /// Has a secret that is there follow a static role, and gives it the credentials of now. `None`: the request asks for another rotator.
@@ -93,34 +118,12 @@ pub fn write(
     if follows == Some(false) {
         return Err(Error::invalid("a webhook rotates this secret: delete rotation/PATH first"));
     }
-    if Slot::load(ctx, mount, path)?.meta.is_none() {
-        return Err(Error::invalid(NOT_THERE));
-    }
-    let field = |name: &str, default: &str| {
-        let given = fields::bounded_text(request.body, name, super::settings::FIELD_BYTES_MAX)?;
-        Ok::<_, Error>(if given.is_empty() { default.to_owned() } else { given })
-    };
-    let username_field = field("username_field", USERNAME_FIELD)?;
-    let password_field = field("password_field", PASSWORD_FIELD)?;
-    if username_field == password_field {
-        return Err(Error::invalid("username_field and password_field must differ"));
-    }
-    let table = MountTable::load(ctx.view, ctx.barrier)?;
-    let database = table.find(&asked.mount).filter(|mount| mount.engine_type() == DATABASE);
-    let database = database.ok_or_else(|| Error::invalid("mount must be the path of a database mount"))?;
     let (revision, mut rotation) =
         found.map_or((0, Rotation::never()), |found| (found.revision, found.value));
-    rotation.follows = Some(Source {
-        mount_uuid: database.uuid().to_owned(),
-        static_role: asked.static_role.clone(),
-        username_field,
-        password_field,
-        given_ms: 0,
-    });
+    // What AWS's API has named may no longer be what the secret follows.
+    rotation.aws = None;
     let mut txn = mount.guarded_txn(ctx);
-    rotation.follow(ctx, request.engines, &mut txn, &Target::new(mount, &name))?;
-    rotation.settle();
-    followers::add(ctx, &mut txn, database.uuid(), &asked.static_role, &item(mount.uuid(), &name))?;
+    rotation.bind(ctx, request.engines, &mut txn, &Target::new(mount, &name), asked)?;
     put(ctx, &mut txn, mount.uuid(), &name, Stored { revision, expires_at_ms: 0, value: rotation })?;
     let mut reply = Reply::no_content();
     reply.warnings = fields::unknown_warning(request.body.keys().map(String::as_str), &KNOWN_PARAMETERS);
@@ -152,15 +155,35 @@ pub fn fall_due(
 }
 
 impl Source {
-    /// The credentials of now, and the path of their mount.
-    fn credentials(&self, ctx: &Context<'_>, engines: Engines) -> Result<(StaticCredentials, String), Error> {
-        let table = MountTable::load(ctx.view, ctx.barrier)?;
-        let mount = table.iter().find(|mount| mount.uuid() == self.mount_uuid);
-        let mount = mount.ok_or_else(|| {
+    fn mount<'t>(&self, table: &'t MountTable) -> Result<&'t Mount, Error> {
+        table.iter().find(|mount| mount.uuid() == self.mount_uuid).ok_or_else(|| {
             Error::invalid(
                 "the database mount was disabled: have the secret follow another, or delete rotation/PATH",
             )
-        })?;
+        })
+    }
+
+    /// The transaction that changes when the role is rotated.
+    pub fn plan_role(
+        &self,
+        ctx: &mut Context<'_>,
+        engines: Engines,
+        schedule: Option<&Schedule>,
+        next: NextRotation,
+    ) -> Result<Txn, Error> {
+        let table = MountTable::load(ctx.view, ctx.barrier)?;
+        let (mount, schedule) = (self.mount(&table)?, schedule.map(|schedule| json!(schedule)));
+        engines.of(mount)?.plan_static_role(ctx, mount, &self.static_role, schedule.as_ref(), next)
+    }
+
+    /// The credentials of now, and the path of their mount.
+    pub fn credentials(
+        &self,
+        ctx: &Context<'_>,
+        engines: Engines,
+    ) -> Result<(StaticCredentials, String), Error> {
+        let table = MountTable::load(ctx.view, ctx.barrier)?;
+        let mount = self.mount(&table)?;
         Ok((engines.of(mount)?.static_credentials(ctx, mount, &self.static_role)?, mount.path().to_owned()))
     }
 
@@ -193,6 +216,28 @@ impl Source {
 }
 
 impl Rotation {
+    /// Has the secret follow a role, and gives it the credentials of now.
+    pub fn bind(
+        &mut self,
+        ctx: &mut Context<'_>,
+        engines: Engines,
+        txn: &mut Txn,
+        place: &Target<'_>,
+        FollowRequest { mount, static_role, username_field, password_field }: FollowRequest,
+    ) -> Result<(), Error> {
+        let table = MountTable::load(ctx.view, ctx.barrier)?;
+        let database = table.find(&mount).filter(|mount| mount.engine_type() == DATABASE);
+        let database =
+            database.ok_or_else(|| Error::invalid("mount must be the path of a database mount"))?;
+        followers::add(ctx, txn, database.uuid(), &static_role, &item(place.mount.uuid(), place.name))?;
+        let mount_uuid = database.uuid().to_owned();
+        self.follows = Some(Source { mount_uuid, static_role, username_field, password_field, given_ms: 0 });
+        self.take_token();
+        self.follow(ctx, engines, txn, place)?;
+        self.settle();
+        Ok(())
+    }
+
     /// The secret has what it follows: there is nothing to do until that changes.
     fn settle(&mut self) {
         self.recover();
@@ -207,7 +252,7 @@ impl Rotation {
         txn: &mut Txn,
         place: &Target<'_>,
     ) -> Result<(), Error> {
-        let (Some(source), Some(path)) = (&mut self.follows, &place.path) else { return Ok(()) };
+        let (Some(source), Some(_)) = (&mut self.follows, &place.path) else { return Ok(()) };
         let (credentials, _) = source.credentials(ctx, engines)?;
         // The credentials must still be in use when the version is written.
         txn.require(credentials.key, credentials.revision);
@@ -227,9 +272,8 @@ impl Rotation {
             return Ok(());
         }
         let fields = webhook::merged(&present.text, &given.0).map_err(Error::Invalid)?;
-        let slot = Slot::load(ctx, place.mount, path)?;
-        txn.append(data::put_version(ctx, slot, &fields, &crate::v2::Author::rotation())?.txn);
-        self.note(ctx.now_ms, Some(present.version + 1), None);
+        let version = place.put_version(ctx, txn, &fields, self.take_token())?;
+        self.note(ctx.now_ms, Some(version), None);
         Ok(())
     }
 }

@@ -5,7 +5,8 @@
 //!     -> the earlier value holds until that is confirmed, or the grace period is over -> revokeSecret
 //! ```
 //!
-//! A secret can follow a static role of a database instead, which has steps of its own (`following.rs`).
+//! A secret can follow a static role of a database instead, which has steps of its own (`following.rs`), or be rotated by a function
+//! that was written for AWS (`function.rs`).
 //!
 //! The leader works it off (`steps.rs`, `conclave_kernel::due`). Each step is asked for until it is answered, with the same values, by the next
 //! leader as well. A value that was made and is not taken into use is revoked, too.
@@ -15,9 +16,12 @@
 //!              [mount, "ended", id]          of a secret that is no longer rotated, until its last value is revoked
 //! ```
 
+pub(crate) mod aws;
 mod carried;
 mod consumers;
 mod following;
+mod function;
+pub(crate) mod rotators;
 mod settings;
 mod steps;
 mod webhook;
@@ -42,7 +46,8 @@ use zeroize::Zeroizing;
 pub(crate) use self::carried::carry_over;
 pub(super) use self::consumers::report;
 use self::following::Source;
-pub(crate) use self::following::source_path;
+pub(crate) use self::following::{FollowRequest, source_path};
+pub(crate) use self::function::PENDING;
 use self::settings::{KNOWN_PARAMETERS, Settings};
 pub(crate) use self::steps::{answered, fall_due};
 use self::webhook::Step;
@@ -69,6 +74,8 @@ pub struct Rotation {
     /// The secret is not rotated itself: it gets what a static role has.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     follows: Option<Source>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    aws: Option<aws::Aws>,
     /// When the next one is planned; `u64::MAX`: never.
     planned_ms: u64,
     /// When it begins: later than planned once it has failed.
@@ -118,6 +125,9 @@ struct Run {
     /// The new value. `None`: it is being made.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pending: Option<Fields>,
+    /// It ends as soon as its value is known.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_cancelled: bool,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -149,6 +159,32 @@ impl Rotation {
     fn plan_next(&mut self, ctx: &Context<'_>) {
         self.planned_ms = self.settings.next_ms(ctx);
         self.begins_ms = self.planned_ms;
+    }
+
+    /// Has one begin now, unless one is under way.
+    fn begin_now(&mut self, ctx: &Context<'_>) -> Result<(), Error> {
+        let now_ms = ctx.now_ms;
+        if self.run.as_ref().is_some_and(|run| !run.is_cancelled) {
+            return Ok(());
+        }
+        if let Some(retiring) = self.retiring.as_ref().filter(|retiring| retiring.ends_ms != u64::MAX)
+            && retiring.ends_ms > now_ms
+        {
+            return Err(Error::invalid(format!(
+                "the earlier value holds until {}: end it with confirm-rotation/PATH first",
+                agreed_time_text(ctx, retiring.ends_ms)
+            )));
+        }
+        (self.planned_ms, self.begins_ms) = (now_ms, now_ms);
+        Ok(())
+    }
+
+    /// Has the leader look at it without a pause, since a request has changed it.
+    fn hurry(&mut self) {
+        self.is_requested = true;
+        if !self.is_asked {
+            self.retry_ms = 0;
+        }
     }
 
     fn end_of(&self, retiring: &Retiring) -> u64 {
@@ -275,6 +311,12 @@ pub(crate) fn is_about(path: &str) -> bool {
     path.strip_prefix(AREA).is_some_and(|rest| rest.starts_with('/'))
 }
 
+/// Whether any secret of a mount is rotated.
+pub(crate) fn is_used(ctx: &Context<'_>, mount: &Mount) -> Result<bool, Error> {
+    let prefix = record_key(ctx.barrier, mount.uuid(), AREA);
+    Ok(ctx.view.cursor().seek(&prefix)?.is_some_and(|(key, _)| key.starts_with(&prefix)))
+}
+
 /// Whether a secret's rotation is configured, for policies that distinguish `create`.
 pub(crate) fn is_there(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<bool, Error> {
     Ok(ctx.view.stamp(&record_key(ctx.barrier, mount.uuid(), name))?.is_some())
@@ -341,12 +383,10 @@ pub(super) fn write(
     path: &SecretPath,
     request: &Request<'_>,
 ) -> Result<Plan, Error> {
+    let slot = Slot::load(ctx, mount, path)?;
+    slot.meta.as_ref().ok_or_else(|| Error::invalid(NOT_THERE))?.check_not_replica()?;
     if let Some(plan) = following::write(ctx, mount, path, request)? {
         return Ok(plan);
-    }
-    let slot = Slot::load(ctx, mount, path)?;
-    if slot.meta.is_none() {
-        return Err(Error::invalid(NOT_THERE));
     }
     let name = name_of(path);
     let found = load(ctx, mount.uuid(), &name)?;
@@ -354,14 +394,14 @@ pub(super) fn write(
     let mut found =
         found.unwrap_or_else(|| Stored { revision: 0, expires_at_ms: 0, value: Rotation::default() });
     let rotation = &mut found.value;
-    let schedule = rotation.settings.schedule.clone();
+    let (schedule, was_paused) = (rotation.settings.schedule.clone(), rotation.settings.is_paused);
     let made_key = rotation.settings.configure(ctx, request.body, is_new)?;
-    if is_new || rotation.settings.schedule != schedule {
+    if is_new || rotation.settings.schedule != schedule || rotation.settings.is_paused != was_paused {
         rotation.plan_next(ctx);
     }
     let mut txn = mount.guarded_txn(ctx);
     // It must not be deleted meanwhile.
-    txn.require(slot.address.key.clone(), slot.revision);
+    txn.append(slot.guard());
     put(ctx, &mut txn, mount.uuid(), &name, found)?;
     let mut reply = match made_key {
         Some(key) => Reply::json(&json!({ "secret_key": key.as_str() })),
@@ -392,7 +432,7 @@ pub(super) fn end(
     delete_record(ctx, txn, mount.uuid(), &name, &found);
     let mut rotation = found.value;
     // The webhook may have made a value that nobody knows yet: it is asked for that again.
-    if rotation.run.as_ref().is_some_and(|run| run.step != Step::Create) {
+    if rotation.run.as_ref().is_some_and(|run| run.step != Step::Create) || rotation.settings.is_function() {
         rotation.give_up(ctx.now_ms);
     }
     if rotation.run.is_none() && rotation.retiring.is_none() {
@@ -411,22 +451,7 @@ pub(super) fn end(
 
 /// `rotate/PATH`: begins a rotation now. One that is under way, and waits, goes on now.
 pub(super) fn rotate(ctx: &mut Context<'_>, mount: &Mount, path: &SecretPath) -> Result<Plan, Error> {
-    change_now(ctx, mount, path, |ctx, rotation| {
-        let now_ms = ctx.now_ms;
-        if rotation.run.is_some() {
-            return Ok(());
-        }
-        if let Some(retiring) = rotation.retiring.as_ref().filter(|retiring| retiring.ends_ms != u64::MAX)
-            && retiring.ends_ms > now_ms
-        {
-            return Err(Error::invalid(format!(
-                "the earlier value holds until {}: end it with confirm-rotation/PATH first",
-                agreed_time_text(ctx, retiring.ends_ms)
-            )));
-        }
-        (rotation.planned_ms, rotation.begins_ms) = (now_ms, now_ms);
-        Ok(())
-    })
+    change_now(ctx, mount, path, |ctx, rotation| rotation.begin_now(ctx))
 }
 
 /// `confirm-rotation/PATH`: all consumers have the new value, so the earlier one ends now.
@@ -452,11 +477,8 @@ fn change_now(
         return Err(Error::invalid(FOLLOWS));
     }
     change(ctx, &mut found.value)?;
-    found.value.is_requested = true;
+    found.value.hurry();
     let mut txn = mount.guarded_txn(ctx);
-    if !found.value.is_asked {
-        found.value.retry_ms = 0;
-    }
     put(ctx, &mut txn, mount.uuid(), &name, found)?;
     Ok(Plan { txn, reply: Reply::no_content() })
 }

@@ -6,6 +6,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use zeroize::Zeroizing;
 
+use super::rotators::{Named, Type};
+
 pub const KNOWN_PARAMETERS: [&str; 12] = [
     "ca_cert",
     "confirmed_by_consumers",
@@ -20,6 +22,7 @@ pub const KNOWN_PARAMETERS: [&str; 12] = [
     "secret_key",
     "url",
 ];
+const ADDRESS: [&str; 3] = ["url", "ca_cert", "secret_key"];
 const WEBHOOK: &str = "webhook";
 /// The field that gets a new value, unless the webhook makes it.
 const FIELD: &str = "password";
@@ -27,14 +30,27 @@ const FIELD: &str = "password";
 const PERIOD_S_MIN: u64 = 5;
 pub const FIELD_BYTES_MAX: usize = 256;
 
+/// Where the requests of a rotation go.
 #[derive(Clone, Default, Serialize, Deserialize)]
-pub struct Settings {
+pub struct Address {
     pub url: String,
     /// The authorities that may have signed the webhook's certificate, as PEM; empty: those of the node's system.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub authorities: String,
     /// Signs the requests.
     pub secret_key: Zeroizing<String>,
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub struct Settings {
+    #[serde(flatten)]
+    pub address: Address,
+    /// Stands for the address. Since format 7.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub named: Option<Named>,
+    /// The schedule begins no rotation, until one is given again. Since format 7.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_paused: bool,
     /// A period of 0: it is rotated by request only.
     pub schedule: Schedule,
     /// How long the earlier value holds; 0: until the next rotation.
@@ -48,6 +64,44 @@ pub struct Settings {
     pub password_policy: String,
 }
 
+impl Address {
+    /// As [`Settings::configure`].
+    pub fn configure(
+        &mut self,
+        ctx: &mut Context<'_>,
+        body: &Map<String, Value>,
+    ) -> Result<Option<Zeroizing<String>>, Error> {
+        if let Some(url) = fields::text(body, "url")? {
+            self.url = webhook::checked_url(url)?;
+        }
+        if self.url.is_empty() {
+            return Err(Error::invalid("url is missing: the address of the webhook"));
+        }
+        if let Some(authorities) = webhook::authorities(body)? {
+            self.authorities = authorities;
+        }
+        let given = fields::text(body, "secret_key")?.map(Zeroizing::new);
+        match given.filter(|key| !key.is_empty()) {
+            Some(key) => {
+                webhook::key_bytes(&key)?;
+                self.secret_key = key;
+                Ok(None)
+            }
+            None if self.secret_key.is_empty() || body.contains_key("secret_key") => {
+                self.secret_key = webhook::make_key(ctx.rng);
+                Ok(Some(self.secret_key.clone()))
+            }
+            None => Ok(None),
+        }
+    }
+
+    /// All but the key.
+    pub fn describe(&self, data: &mut Map<String, Value>) {
+        data.insert("url".to_owned(), json!(self.url));
+        data.insert("ca_cert".to_owned(), json!(self.authorities));
+    }
+}
+
 impl Settings {
     /// Takes the settings from a request; what it leaves out stays. Returns the key if it was made here.
     pub fn configure(
@@ -59,15 +113,16 @@ impl Settings {
         if fields::text(body, "rotator")?.is_some_and(|rotator| rotator != WEBHOOK) {
             return Err(Error::invalid("rotator must be webhook or database"));
         }
-        if let Some(url) = fields::text(body, "url")? {
-            self.url = webhook::checked_url(url)?;
-        }
-        if self.url.is_empty() {
-            return Err(Error::invalid("url is missing: the address of the webhook"));
-        }
-        if let Some(authorities) = webhook::authorities(body)? {
-            self.authorities = authorities;
-        }
+        let made_key = match &self.named {
+            None => self.address.configure(ctx, body)?,
+            Some(Named { name, .. }) if ADDRESS.iter().any(|field| body.contains_key(*field)) => {
+                return Err(Error::invalid(format!(
+                    "this secret uses rotators/{name}: change that, or delete rotation/PATH first"
+                )));
+            }
+            Some(_) => None,
+        };
+        self.is_paused &= !body.contains_key("rotation_period") && !body.contains_key("rotation_schedule");
         if fields::duration_s(body, "rotation_period")? == Some(0) {
             self.schedule = Schedule::default();
         }
@@ -78,9 +133,19 @@ impl Settings {
         if let Some(confirmed) = fields::boolean(body, "confirmed_by_consumers")? {
             self.confirmed_by_consumers = confirmed;
         }
-        if let Schedule::Period { seconds } = self.schedule
-            && seconds > 0
-        {
+        self.check_period()?;
+        if is_new || body.contains_key("field") {
+            let field = fields::bounded_text(body, "field", FIELD_BYTES_MAX)?;
+            self.field = if field.is_empty() { FIELD.to_owned() } else { field };
+        }
+        if let Some(policy) = fields::text(body, "password_policy")? {
+            self.password_policy = policy;
+        }
+        Ok(made_key)
+    }
+
+    pub fn check_period(&self) -> Result<(), Error> {
+        if let Some(seconds) = self.schedule.period_s() {
             if seconds < PERIOD_S_MIN {
                 return Err(Error::invalid(format!(
                     "rotation_period must be {PERIOD_S_MIN} seconds or more"
@@ -90,38 +155,34 @@ impl Settings {
                 return Err(Error::invalid("grace_period must be shorter than rotation_period"));
             }
         }
-        if is_new || body.contains_key("field") {
-            let field = fields::bounded_text(body, "field", FIELD_BYTES_MAX)?;
-            self.field = if field.is_empty() { FIELD.to_owned() } else { field };
+        Ok(())
+    }
+
+    pub fn set_named(&mut self, named: Named) {
+        (self.address, self.named) = (Address::default(), Some(named));
+        if self.field.is_empty() {
+            FIELD.clone_into(&mut self.field);
         }
-        if let Some(policy) = fields::text(body, "password_policy")? {
-            self.password_policy = policy;
-        }
-        let given = fields::text(body, "secret_key")?.map(Zeroizing::new);
-        match given.filter(|key| !key.is_empty()) {
-            Some(key) => {
-                webhook::key_bytes(&key)?;
-                self.secret_key = key;
-                Ok(None)
-            }
-            None if is_new || body.contains_key("secret_key") => {
-                self.secret_key = webhook::make_key(ctx.rng);
-                Ok(Some(self.secret_key.clone()))
-            }
-            None => Ok(None),
-        }
+    }
+
+    pub fn is_function(&self) -> bool {
+        self.named.as_ref().is_some_and(|named| named.kind == Type::Function)
     }
 
     /// All but the key.
     pub fn describe(&self, data: &mut Map<String, Value>) {
-        for (field, value) in [
-            ("rotator", WEBHOOK),
-            ("url", &self.url),
-            ("ca_cert", &self.authorities),
-            ("field", &self.field),
-            ("password_policy", &self.password_policy),
-        ] {
+        let rotator = if self.is_function() { "function" } else { WEBHOOK };
+        for (field, value) in
+            [("rotator", rotator), ("field", &self.field), ("password_policy", &self.password_policy)]
+        {
             data.insert(field.to_owned(), json!(value));
+        }
+        match &self.named {
+            Some(named) => drop(data.insert("rotator_name".to_owned(), json!(named.name))),
+            None => self.address.describe(data),
+        }
+        if self.is_paused {
+            data.insert("paused".to_owned(), json!(true));
         }
         data.insert("grace_period".to_owned(), json!(self.grace_period_s));
         data.insert("confirmed_by_consumers".to_owned(), json!(self.confirmed_by_consumers));
@@ -132,6 +193,7 @@ impl Settings {
     pub fn next_ms(&self, ctx: &Context<'_>) -> u64 {
         match self.schedule {
             Schedule::Period { seconds: 0 } => u64::MAX,
+            _ if self.is_paused => u64::MAX,
             // A schedule may have no time any more.
             _ => self.schedule.next_ms(ctx, ctx.now_ms).unwrap_or(u64::MAX),
         }

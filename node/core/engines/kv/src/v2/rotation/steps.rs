@@ -1,6 +1,7 @@
 //! The steps of a rotation, as the leader takes them.
 
 use conclave_credentials::password;
+use conclave_credentials::schedule::Schedule;
 use conclave_kernel::backend::Engines;
 use conclave_kernel::context::new_uuid;
 use conclave_kernel::due::{self, Entry};
@@ -15,7 +16,7 @@ use zeroize::Zeroizing;
 use super::settings::Settings;
 use super::webhook::{self, Message, Step, Verdict};
 use super::{AREA, Fields, Retiring, Rotation, Run, delete_record, following, load, put};
-use crate::v2::{Slot, data};
+use crate::v2::{Author, Meta, Slot, data};
 
 /// When a step is retried if its response was never recorded, in milliseconds: longer than a request can take.
 pub const REPEAT_MS: u64 = due::ANSWER_MS_MAX + 3_000;
@@ -46,11 +47,37 @@ impl<'a> Target<'a> {
         Self { mount, name, path: path.and_then(|path| SecretPath::parse(path).ok()) }
     }
 
+    pub fn meta(&self, ctx: &Context<'_>) -> Result<Option<Meta>, Error> {
+        let Some(path) = &self.path else { return Ok(None) };
+        Ok(Slot::load(ctx, self.mount, path)?.meta)
+    }
+
+    /// Writes the secret's next version, under this ID unless one has it already. Returns its number.
+    pub fn put_version(
+        &self,
+        ctx: &mut Context<'_>,
+        txn: &mut Txn,
+        fields: &[u8],
+        id: Option<String>,
+    ) -> Result<u64, Error> {
+        let mut slot = Slot::load(ctx, self.mount, self.path.as_ref().ok_or(Error::NotFound)?)?;
+        if let (Some(meta), Some(id)) = (&mut slot.meta, id) {
+            let mut details = meta.details()?;
+            if meta.number_of_id(&details, &id).is_none() {
+                details.versions.entry(meta.current_version + 1).or_default().id = id;
+                meta.set_details(&details);
+            }
+        }
+        let (plan, meta) = data::next_version(ctx, slot, fields, &Author::rotation())?;
+        txn.append(plan.txn);
+        Ok(meta.current())
+    }
+
     /// `None`: it is deleted, or was never written.
     pub fn present(&self, ctx: &Context<'_>) -> Result<Option<CurrentVersion>, Error> {
         let Some(path) = &self.path else { return Ok(None) };
         let slot = Slot::load(ctx, self.mount, path)?;
-        let version = slot.meta.as_ref().and_then(|meta| meta.version(meta.current_version));
+        let version = slot.meta.as_ref().and_then(|meta| meta.version(meta.current()));
         let Some(version) = version.filter(|version| version.is_readable(ctx.now_ms)) else {
             return Ok(None);
         };
@@ -109,10 +136,15 @@ pub fn answered(
     drop(message);
     let mut txn = mount.guarded_txn(ctx);
     (rotation.is_asked, rotation.retry_ms) = (false, 0);
-    match verdict {
-        Verdict::Done(answer) => rotation.complete(ctx, &mut txn, &place, present, step, &answer)?,
-        Verdict::Refused(reason) => rotation.refuse(ctx.now_ms, step, reason),
-        Verdict::Failed(reason) => rotation.retry_ms = ctx.now_ms + rotation.note_failure(ctx.now_ms, reason),
+    match (verdict, rotation.settings.is_function()) {
+        (Verdict::Done(answer), false) => rotation.complete(ctx, &mut txn, &place, present, step, &answer)?,
+        (Verdict::Done(_), true) => {
+            if let Some(reason) = rotation.complete_call(ctx, &place)? {
+                rotation.retry_later(ctx.now_ms, reason);
+            }
+        }
+        (Verdict::Refused(reason), false) => rotation.refuse(ctx.now_ms, step, reason),
+        (Verdict::Refused(reason) | Verdict::Failed(reason), _) => rotation.retry_later(ctx.now_ms, reason),
     }
     go_on(ctx, txn, &place, found)
 }
@@ -155,7 +187,8 @@ fn message<'r>(rotation: &'r Rotation, present: Option<&CurrentVersion>) -> Opti
     // The last of the four steps has the same values as the others, although the new one is current by then.
     let replaced = rotation.retiring.as_ref().map_or(present, |replaced| bytes(&replaced.fields));
     let pending = run.pending.as_ref().map(|pending| ("Pending", bytes(pending)));
-    let values = [("Current", replaced)].into_iter().chain(pending).collect();
+    let values = [("Current", replaced)].into_iter().chain(pending);
+    let values = if rotation.settings.is_function() { Vec::new() } else { values.collect() };
     Some(Message { step: run.step, token: &run.token, secret_id: &run.secret_id, values })
 }
 
@@ -167,24 +200,73 @@ impl Rotation {
         place: &Target<'_>,
     ) -> Result<Option<ExternalRequest>, Error> {
         let present = place.present(ctx)?;
-        if self.run.is_none() && self.retiring.is_none() {
+        if self.settings.is_function() {
+            self.prepare_call(ctx, place)?;
+        } else if self.run.is_none()
+            && self.retiring.is_none()
+            && self.may_begin(ctx, place.meta(ctx)?.as_ref())
+        {
             self.begin(ctx, place, present.as_ref());
+        }
+        if self.run.as_ref().is_some_and(|run| run.is_cancelled && run.step != Step::Create) {
+            self.give_up(ctx.now_ms);
         }
         let version = present.as_ref().map(|present| present.version);
         // Not while the value is being made: whatever comes of that must be known to be revoked.
         let can_lose = |run: &Run| matches!(run.step, Step::Set | Step::Test) && version != Some(run.version);
-        if self.run.as_ref().is_some_and(can_lose) {
+        if self.run.as_ref().is_some_and(can_lose) && !self.settings.is_function() {
             self.lose_to(ctx, version);
             return Ok(None);
         }
         let Some(message) = message(self, present.as_ref()) else { return Ok(None) };
-        message.request(ctx, &self.settings).map(Some)
+        let Some(named) = &self.settings.named else {
+            return message.request(ctx, &self.settings.address).map(Some);
+        };
+        if let Some(address) = named.address(ctx, place.mount)? {
+            return message.request(ctx, &address).map(Some);
+        }
+        let reason = format!("rotators/{} was deleted: register it again, with the same type", named.name);
+        self.is_asked = false;
+        self.retry_later(ctx.now_ms, reason);
+        Ok(None)
+    }
+
+    /// By AWS's rules, a value that somebody has written counts as a rotation: then the next is not before this. Else 0.
+    pub fn postponed_ms(&self, ctx: &Context<'_>, meta: &Meta) -> u64 {
+        let schedule = &self.settings.schedule;
+        let is_rate = matches!(schedule, Schedule::Aws(_)) && schedule.period_s().is_some();
+        if is_rate && !self.is_requested && self.failure.is_none() {
+            schedule.next_ms(ctx, meta.written_ms()).unwrap_or_default()
+        } else {
+            0
+        }
+    }
+
+    /// Whether the rotation that is due begins. If not, the next one is planned.
+    pub fn may_begin(&mut self, ctx: &Context<'_>, meta: Option<&Meta>) -> bool {
+        let is_open = self.settings.schedule.is_open(self.planned_ms, ctx.now_ms);
+        let Some(meta) = meta.filter(|meta| is_open && meta.deleted_ms == 0) else {
+            self.take_token();
+            self.plan_next(ctx);
+            return false;
+        };
+        let postponed_ms = self.postponed_ms(ctx, meta);
+        if postponed_ms > ctx.now_ms {
+            (self.planned_ms, self.begins_ms) = (postponed_ms, postponed_ms);
+        }
+        postponed_ms <= ctx.now_ms
+    }
+
+    /// The one that a request has chosen for the next rotation.
+    pub fn take_token(&mut self) -> Option<String> {
+        self.aws.as_mut()?.next_token.take()
+    }
+
+    pub fn next_token(&mut self, ctx: &mut Context<'_>) -> String {
+        self.take_token().unwrap_or_else(|| new_uuid(ctx))
     }
 
     fn begin(&mut self, ctx: &mut Context<'_>, place: &Target<'_>, present: Option<&CurrentVersion>) {
-        if !self.settings.schedule.is_open(self.planned_ms, ctx.now_ms) {
-            return self.plan_next(ctx);
-        }
         let usable = match (present, &place.path) {
             (Some(present), Some(path)) if present.text.len() <= FIELDS_BYTES_MAX => Ok((present, path)),
             (Some(_), _) => Err(format!("the secret has more than {FIELDS_BYTES_MAX} bytes")),
@@ -193,11 +275,12 @@ impl Rotation {
         match usable {
             Ok((present, path)) => {
                 self.run = Some(Run {
-                    token: new_uuid(ctx),
+                    token: self.next_token(ctx),
                     secret_id: format!("{}{}", place.mount.path(), path.as_str()),
                     version: present.version,
                     step: Step::Create,
                     pending: None,
+                    is_cancelled: false,
                 });
             }
             Err(message) => self.begins_ms = ctx.now_ms + self.note_failure(ctx.now_ms, message),
@@ -257,15 +340,14 @@ impl Rotation {
         place: &Target<'_>,
         present: Option<CurrentVersion>,
     ) -> Result<(), Error> {
-        let (Some(run), Some(path), Some(present)) = (&mut self.run, &place.path, present) else {
+        let (Some(run), Some(present)) = (&mut self.run, present) else {
             return Ok(());
         };
         let Some(pending) = run.pending.as_ref().filter(|_| present.version == run.version) else {
             return Ok(());
         };
-        let slot = Slot::load(ctx, place.mount, path)?;
-        txn.append(data::put_version(ctx, slot, pending.as_bytes(), &crate::v2::Author::rotation())?.txn);
-        (run.version, run.step) = (run.version + 1, Step::Finish);
+        let id = self.aws.as_ref().map(|_| run.token.clone());
+        (run.version, run.step) = (place.put_version(ctx, txn, pending.as_bytes(), id)?, Step::Finish);
         self.completed = Some((run.token.clone(), run.version));
         self.retiring = Some(Retiring {
             token: run.token.clone(),
@@ -284,6 +366,7 @@ impl Rotation {
     fn refuse(&mut self, now_ms: u64, step: Step, reason: String) {
         let version = self.run.as_ref().map(|run| run.version);
         match step {
+            Step::Create if self.run.as_ref().is_some_and(|run| run.is_cancelled) => self.run = None,
             Step::Create | Step::Set | Step::Test => {
                 self.give_up(now_ms);
                 self.note(now_ms, None, Some(reason.clone()));
@@ -300,6 +383,10 @@ impl Rotation {
                 self.note(now_ms, None, Some(reason));
             }
         }
+    }
+
+    fn retry_later(&mut self, now_ms: u64, reason: String) {
+        self.retry_ms = now_ms + self.note_failure(now_ms, reason);
     }
 
     /// Returns the pause until the next attempt.

@@ -1,14 +1,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use conclave_core::testing::engines::{Answer, Harness};
-use conclave_kernel::Operation;
+use conclave_credentials::schedule::Schedule;
+use conclave_kernel::backend::NextRotation;
 use conclave_kernel::due::{self, Entry};
 use conclave_kernel::effect::{Effect, EffectResult};
 use conclave_kernel::external_call::{ExternalRequest, ExternalResponse, ExternalResult, Task};
 use conclave_kernel::failing::{self, Work};
 use conclave_kernel::webhook::ID_HEADER;
+use conclave_kernel::{MountTable, Operation};
+use conclave_proto::path::SecretPath;
 use serde_json::{Value, json};
 
+use super::aws::Change;
 use super::steps::REPEAT_MS;
 
 const CONFIGURE: &str = r#"POST v2/rotation/app/key {"rotator": "webhook", "url": "https://h/rotate", "rotation_period": "1h", "grace_period": "10m"}"#;
@@ -479,5 +483,57 @@ fn it_takes_sudo_to_have_a_secret_sent_to_a_url() {
         (Operation::Write, "v2/data/rotation/a", false),
     ] {
         assert_eq!(crate::ENGINES.needs_sudo(&table, operation, path), needs, "{path}");
+    }
+}
+
+const HOUR_MS: u64 = 3_600_000;
+
+/// Does what `RotateSecret` and `CancelRotateSecret` do.
+fn change_by_aws(harness: &mut Harness, rules: Option<Value>, next: NextRotation) {
+    let mut ctx = harness.context();
+    let table = MountTable::load(ctx.view, ctx.barrier).unwrap();
+    let (mount, path) = (table.find("v2").unwrap(), SecretPath::parse("app/key").unwrap());
+    let rules = rules.map(|rules| serde_json::from_value(rules).unwrap());
+    let schedule = rules.map(|rules| Schedule::of_rules(&ctx, rules).unwrap());
+    let change = Change::new(&ctx, mount, &path, String::new()).unwrap();
+    let txn = change.save(&mut ctx, crate::ENGINES, schedule, (next, None)).unwrap();
+    assert!(harness.view.apply(&txn).is_ok());
+}
+
+#[test]
+fn by_a_rate_of_aws_a_written_value_counts_as_a_rotation_and_a_missed_window_waits() {
+    let (mut harness, mut service) = rotated();
+    let rules = json!({ "AutomaticallyAfterDays": 30, "Duration": "2h" });
+    change_by_aws(&mut harness, Some(rules), NextRotation::OnSchedule);
+    let midnight_ms = harness.now_ms / (24 * HOUR_MS) * 24 * HOUR_MS;
+    let mut key_at = |harness: &mut Harness, day: u64, hour: u64| {
+        harness.now_ms = midnight_ms + (day * 24 + hour) * HOUR_MS;
+        settle(harness, &mut service);
+        key(harness)
+    };
+    assert_eq!([key_at(&mut harness, 29, 23), key_at(&mut harness, 30, 1)], ["key-0", "key-1"]);
+    key_at(&mut harness, 40, 12);
+    assert_eq!(harness.send(r#"POST v2/data/app/key {"data": {"key": "key-1", "user": "app"}}"#).status, 200);
+    assert_eq!([key_at(&mut harness, 60, 1), key_at(&mut harness, 70, 1)], ["key-1", "key-2"]);
+    assert_eq!([key_at(&mut harness, 100, 3), key_at(&mut harness, 130, 0)], ["key-2", "key-3"]);
+    change_by_aws(&mut harness, None, NextRotation::OnRequest);
+    assert_eq!(key_at(&mut harness, 160, 0), "key-3", "it is cancelled");
+}
+
+#[test]
+fn a_value_that_is_being_made_when_its_rotation_is_cancelled_is_revoked() {
+    for begins_again in [false, true] {
+        let (mut harness, mut service) = rotated();
+        assert_eq!(rotate(&mut harness).status, 204);
+        service.answer(&lost(&mut harness).request).unwrap();
+        change_by_aws(&mut harness, None, NextRotation::OnRequest);
+        if begins_again {
+            change_by_aws(&mut harness, None, NextRotation::Now);
+        }
+        harness.now_ms += REPEAT_MS;
+        settle(&mut harness, &mut service);
+        assert_eq!(service.steps[..3], ["createSecret", "createSecret", "revokeSecret"]);
+        assert!(!service.keys.contains("key-1"));
+        assert_eq!(key(&mut harness), if begins_again { "key-2" } else { "key-0" });
     }
 }

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use zeroize::Zeroizing;
 
-use super::settings::Settings;
+use super::settings::Address;
 use crate::v2::patch::merge;
 use crate::wiped::WipedValue;
 
@@ -69,7 +69,7 @@ impl Message<'_> {
 
     /// # Errors
     /// [`Error::Invalid`]: the key is none.
-    pub fn request(&self, ctx: &Context<'_>, settings: &Settings) -> Result<ExternalRequest, Error> {
+    pub fn request(&self, ctx: &Context<'_>, address: &Address) -> Result<ExternalRequest, Error> {
         let mut body =
             JsonText::with_capacity(self.values.iter().map(|(_, text)| text.len()).sum::<usize>() + 512);
         for (before, text) in [
@@ -87,9 +87,9 @@ impl Message<'_> {
         body.push(b"}");
         let body = body.into_bytes();
         let receiver = Receiver {
-            url: &settings.url,
-            authorities: &settings.authorities,
-            secret_key: &settings.secret_key,
+            url: &address.url,
+            authorities: &address.authorities,
+            secret_key: &address.secret_key,
         };
         receiver.request(&self.id(), ctx.agreed_ms / 1_000, body)
     }

@@ -1,0 +1,55 @@
+//! The status of a delivered certificate. An event of its path, or else the next check, shows that it was revoked.
+
+use std::time::SystemTime;
+
+use conclave_client::{Client, Request};
+
+use super::fault::{Cause, Fault};
+
+/// The certificate of an answer.
+#[derive(Clone)]
+pub struct Revocable {
+    /// `MOUNT/cert/SERIAL`: it has the time of the revocation, and is the path of its event.
+    pub path: String,
+    /// When it is replaced in any case.
+    pub replace_at: SystemTime,
+    /// The last check got no answer.
+    pub is_in_doubt: bool,
+}
+
+/// The status path of a certificate that `issued_at` has answered with; `None`: that is no path of a PKI mount.
+pub fn status_path(issued_at: &str, serial: &str) -> Option<String> {
+    let segments: Vec<&str> = issued_at.split('/').collect();
+    let ([before @ .., "issue" | "sign" | "sign-verbatim", _] | [before @ .., "sign-verbatim"]) =
+        &segments[..]
+    else {
+        return None;
+    };
+    let mount = match before {
+        [mount @ .., "issuer", _] if !mount.is_empty() => mount,
+        mount => mount,
+    };
+    Some(format!("{}/cert/{serial}", mount.join("/")))
+}
+
+/// `None`: the cluster does not answer. A certificate that it does not know, as with `no_store`, is not revoked.
+pub async fn is_revoked(client: &Client, path: &str) -> Option<bool> {
+    match client.send(Request::get(path)).await {
+        Ok(answer) => Some(answer.data()["revocation_time"].as_u64().is_some_and(|time_s| time_s > 0)),
+        Err(error) => (Fault::from(error).cause != Cause::Outage).then_some(false),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_status_is_in_the_mount_that_has_issued() {
+        for path in ["a/b/issue/web", "a/b/issuer/next/issue/web", "a/b/sign/issue", "a/b/sign-verbatim"] {
+            assert_eq!(status_path(path, "0a:1b").as_deref(), Some("a/b/cert/0a:1b"), "{path}");
+        }
+        assert_eq!(status_path("issuer/a/issue/web", "01").as_deref(), Some("issuer/a/cert/01"));
+        assert_eq!(status_path("secret/data/web", "01"), None);
+    }
+}

@@ -1,0 +1,239 @@
+//! `conclave ssh`: gets a certificate or a one-time password, and runs ssh with it, as `vault ssh` does.
+
+use std::ffi::OsString;
+use std::io::Write as _;
+use std::net::ToSocketAddrs as _;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use clap::{Args, ValueEnum};
+use conclave_client::{Answer, Client, Request};
+use conclave_toolkit::failure::Failure;
+use serde_json::{Value, json};
+use tempfile::NamedTempFile;
+
+use super::{logical, trimmed};
+use crate::input;
+use crate::output::Report;
+
+/// Those that `vault ssh` asks for, so roles that work with it allow them.
+const EXTENSIONS: [&str; 5] = [
+    "permit-X11-forwarding",
+    "permit-agent-forwarding",
+    "permit-port-forwarding",
+    "permit-pty",
+    "permit-user-rc",
+];
+/// Vault takes only the first.
+const KEYS: [&str; 3] = ["id_rsa", "id_ed25519", "id_ecdsa"];
+/// ssh's own exit code for a failure.
+const CODE_SSH: u8 = 255;
+
+#[derive(Clone, Copy, ValueEnum)]
+enum Mode {
+    /// Have a key signed
+    Ca,
+    /// Get a one-time password
+    Otp,
+}
+
+#[derive(Args)]
+pub struct Ssh {
+    /// Role of the SSH engine
+    #[arg(long)]
+    role: String,
+    /// Kind of credential
+    #[arg(long, value_enum, default_value = "ca", ignore_case = true)]
+    mode: Mode,
+    /// Mount of the SSH engine
+    #[arg(long, value_name = "PATH", default_value = "ssh/")]
+    mount_point: String,
+    /// Print the credential, and do not connect
+    #[arg(long)]
+    no_exec: bool,
+    /// Key to have signed [default: the private key's path with .pub]
+    #[arg(long, value_name = "FILE")]
+    public_key_path: Option<String>,
+    /// Its private key [default: the public key's path without .pub, or the first of id_rsa, id_ed25519 and id_ecdsa in
+    /// ~/.ssh]
+    #[arg(long, value_name = "FILE")]
+    private_key_path: Option<String>,
+    /// Principals of the certificate, separated by commas [default: the user]
+    #[arg(long, value_name = "NAMES")]
+    valid_principals: Option<String>,
+    /// Trust only hosts with a certificate from the SSH engine at this mount [env: VAULT_SSH_HOST_KEY_MOUNT_POINT]
+    #[arg(long, value_name = "PATH")]
+    host_key_mount_point: Option<String>,
+    /// The hosts that this mount is trusted for, separated by commas [env: VAULT_SSH_HOST_KEY_HOSTNAMES] [default: *]
+    #[arg(long, value_name = "NAMES")]
+    host_key_hostnames: Option<String>,
+    /// ssh's option StrictHostKeyChecking [env: VAULT_SSH_STRICT_HOST_KEY_CHECKING]
+    #[arg(long, value_name = "VALUE")]
+    strict_host_key_checking: Option<String>,
+    /// ssh's option UserKnownHostsFile [env: VAULT_SSH_USER_KNOWN_HOSTS_FILE]
+    #[arg(long, value_name = "FILE")]
+    user_known_hosts_file: Option<String>,
+    /// The program to run [env: VAULT_SSH_EXECUTABLE] [default: ssh]
+    #[arg(long, value_name = "FILE")]
+    ssh_executable: Option<String>,
+    /// USER@HOST, then options of ssh and a command. Put -- before options that come first
+    #[arg(value_name = "ARGUMENT", required = true)]
+    arguments: Vec<OsString>,
+}
+
+/// Where ssh will connect, by its arguments and its configuration.
+struct Destination {
+    user: String,
+    host: String,
+    port: String,
+}
+
+pub async fn run(args: Ssh, client: &Client) -> Result<Report, Failure> {
+    let program = setting(args.ssh_executable.as_ref(), "EXECUTABLE").unwrap_or_else(|| "ssh".to_owned());
+    let destination = Destination::of(&program, &args.arguments)?;
+    let (mount, role) = (trimmed(&args.mount_point), &args.role);
+    match args.mode {
+        Mode::Ca => {
+            let (private, public) = key_paths(&args)?;
+            let extensions: Value = EXTENSIONS.into_iter().map(|name| (name, "")).collect();
+            let body = json!({
+                "public_key": input::read_file(&public)?, "cert_type": "user", "extensions": extensions,
+                "valid_principals": args.valid_principals.as_ref().unwrap_or(&destination.user),
+            });
+            let signed = write(client, &format!("{mount}/sign/{role}"), body).await?;
+            if args.no_exec {
+                return Ok(logical::report(&signed));
+            }
+            let certificate = temporary(text(&signed, "signed_key")?)?;
+            let mut ssh = Command::new(&program);
+            ssh.args(["-i", &private, "-o", &option("CertificateFile", certificate.path())]);
+            connect(ssh, &args, client).await
+        }
+        Mode::Otp => {
+            let body = json!({ "username": destination.user, "ip": destination.address()? });
+            let made = write(client, &format!("{mount}/creds/{role}"), body).await?;
+            if args.no_exec {
+                return Ok(logical::report(&made));
+            }
+            let mut ssh = with_password(&program, text(&made, "key")?);
+            if destination.port == "22" && !args.arguments.iter().any(|word| word == "22" || word == "-p22") {
+                ssh.args(["-p", &made.data()["port"].as_u64().unwrap_or(22).to_string()]);
+            }
+            let ended = connect(ssh, &args, client).await;
+            // If the login has failed, the password still works.
+            let lease = json!({ "lease_id": made.body()["lease_id"] });
+            let revoked = client.send(Request::put("sys/leases/revoke", lease)).await;
+            let mut report = ended?;
+            if let (Err(error), 1..) = (revoked, report.code()) {
+                report.warn(format!("If the password was not used, it works until its lease ends: {error}"));
+            }
+            Ok(report)
+        }
+    }
+}
+
+impl Destination {
+    fn of(program: &str, arguments: &[OsString]) -> Result<Self, Failure> {
+        let output = Command::new(program).arg("-G").args(arguments).stdin(Stdio::null()).output();
+        let output = output.map_err(|error| Failure::local(format!("cannot run {program}: {error}")))?;
+        let settings = String::from_utf8_lossy(&output.stdout);
+        let of = |name: &str| {
+            let found = settings.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
+            found.map(str::to_owned).ok_or_else(|| {
+                let said = String::from_utf8_lossy(&output.stderr);
+                Failure::usage(format!("{program} -G does not say where it would connect: {}", said.trim()))
+            })
+        };
+        Ok(Self { user: of("user")?, host: of("hostname")?, port: of("port")? })
+    }
+
+    fn address(&self) -> Result<String, Failure> {
+        let found = (self.host.as_str(), 0).to_socket_addrs().ok().and_then(|mut all| all.next());
+        let found =
+            found.ok_or_else(|| Failure::local(format!("cannot find the address of {}", self.host)))?;
+        Ok(found.ip().to_string())
+    }
+}
+
+/// A flag, or else its variable.
+fn setting(flag: Option<&String>, name: &str) -> Option<String> {
+    let of_variable = |prefix: &str| std::env::var(format!("{prefix}_SSH_{name}")).ok();
+    let given = flag.cloned().or_else(|| ["CONCLAVE", "VAULT", "BAO"].into_iter().find_map(of_variable));
+    given.filter(|value| !value.is_empty())
+}
+
+/// The private key and the public key. A shell leaves the tilde of `-flag=~/file` as it is.
+fn key_paths(args: &Ssh) -> Result<(String, String), Failure> {
+    let home = std::env::var("HOME").unwrap_or_default();
+    let full =
+        |path: &String| path.strip_prefix("~/").map_or_else(|| path.clone(), |rest| format!("{home}/{rest}"));
+    let public = args.public_key_path.as_ref().map(full);
+    let private = match (&args.private_key_path, &public) {
+        (Some(private), _) => Some(full(private)),
+        (None, Some(public)) => public.strip_suffix(".pub").map(str::to_owned),
+        (None, None) => KEYS
+            .into_iter()
+            .map(|name| format!("{home}/.ssh/{name}"))
+            .find(|private| PathBuf::from(format!("{private}.pub")).is_file()),
+    };
+    let private = private.ok_or_else(|| Failure::usage("there is no key to sign: set --private-key-path"))?;
+    let public = public.unwrap_or_else(|| format!("{private}.pub"));
+    Ok((private, public))
+}
+
+/// ssh takes a password only at a terminal, where sshpass types it.
+fn with_password(program: &str, password: &str) -> Command {
+    let folders = std::env::var_os("PATH").unwrap_or_default();
+    if !std::env::split_paths(&folders).any(|folder| folder.join("sshpass").is_file()) {
+        eprintln!("Enter this one-time password, or install sshpass: {password}");
+        return Command::new(program);
+    }
+    let mut command = Command::new("sshpass");
+    command.args(["-e", program]).env("SSHPASS", password);
+    command
+}
+
+/// Runs ssh, and ends with its exit code.
+async fn connect(mut ssh: Command, args: &Ssh, client: &Client) -> Result<Report, Failure> {
+    let mut known_hosts = None;
+    if let Some(mount) = setting(args.host_key_mount_point.as_ref(), "HOST_KEY_MOUNT_POINT") {
+        let path = format!("{}/config/ca", trimmed(&mount));
+        let authority = client.send(Request::get(&path)).await.map_err(|error| Failure::at(&path, error))?;
+        let hosts = setting(args.host_key_hostnames.as_ref(), "HOST_KEY_HOSTNAMES");
+        let line = format!(
+            "@cert-authority {} {}",
+            hosts.as_deref().unwrap_or("*"),
+            text(&authority, "public_key")?
+        );
+        let file = known_hosts.insert(temporary(&line)?);
+        // Of an option that is given twice, ssh takes the first.
+        ssh.args(["-o", "StrictHostKeyChecking=yes", "-o", &option("UserKnownHostsFile", file.path())]);
+    }
+    if let Some(value) = setting(args.strict_host_key_checking.as_ref(), "STRICT_HOST_KEY_CHECKING") {
+        ssh.args(["-o", &format!("StrictHostKeyChecking={value}")]);
+    }
+    if let Some(file) = setting(args.user_known_hosts_file.as_ref(), "USER_KNOWN_HOSTS_FILE") {
+        ssh.args(["-o", &format!("UserKnownHostsFile={file}")]);
+    }
+    let status = ssh.args(&args.arguments).status();
+    drop(known_hosts);
+    let status = status.map_err(|error| Failure::local(format!("cannot run ssh: {error}")))?;
+    Ok(Report::silent().with_code(status.code().and_then(|code| code.try_into().ok()).unwrap_or(CODE_SSH)))
+}
+
+fn option(name: &str, file: &Path) -> String {
+    format!("{name}=\"{}\"", file.display())
+}
+
+fn temporary(content: &str) -> Result<NamedTempFile, Failure> {
+    let written = NamedTempFile::new().and_then(|mut file| file.write_all(content.as_bytes()).map(|()| file));
+    written.map_err(|error| Failure::local(format!("cannot write a temporary file: {error}")))
+}
+
+async fn write(client: &Client, path: &str, body: Value) -> Result<Answer, Failure> {
+    client.send(Request::put(path, body)).await.map_err(|error| Failure::at(path, error))
+}
+
+fn text<'a>(answer: &'a Answer, field: &str) -> Result<&'a str, Failure> {
+    answer.data()[field].as_str().ok_or_else(|| Failure::refused(format!("the answer has no {field}")))
+}

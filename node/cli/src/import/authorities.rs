@@ -1,0 +1,173 @@
+//! Imports the roles and the public parts of PKI and SSH mounts. No server gives out the keys of its issuers.
+
+use std::collections::BTreeMap;
+
+use conclave_client::Request;
+use conclave_toolkit::failure::Failure;
+use serde_json::{Map, Value, json};
+
+use super::importer::{ImportError, Importer, names, read, read_item, set_members, text};
+use super::mounts::Mount;
+use super::remainder::{self, NotImported};
+
+const ISSUER_SETTINGS: [&str; 8] = [
+    "usage",
+    "issuer_name",
+    "leaf_not_after_behavior",
+    "issuing_certificates",
+    "crl_distribution_points",
+    "delta_crl_distribution_points",
+    "ocsp_servers",
+    "enable_aia_url_templating",
+];
+/// Vault's limit on its CRLs, and the size of SSH keys of a kind that it no longer makes.
+const OBSOLETE: [&str; 2] = ["max_crl_entries", "key_bits"];
+
+pub async fn pki(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> {
+    let base = mount.path.as_str();
+    for name in ["cluster", "urls", "crl"] {
+        let path = format!("{base}config/{name}");
+        if let Some(source) = importer.selected(&path).await? {
+            importer
+                .put_over(|_| mount.is_new, "settings of mounts", &path, settings(&source).into())
+                .await?;
+        }
+    }
+    let (mut ids, mut is_keyless) = (BTreeMap::new(), false);
+    for id in importer.names(&format!("{base}issuers")).await? {
+        let Some(source) = importer.read_source(&format!("{base}issuer/{id}")).await? else { continue };
+        let here = issuer(importer, base, &source).await?;
+        is_keyless |= !text(&source["key_id"]).is_empty() && text(&here["key_id"]).is_empty();
+        ids.extend(here["issuer_id"].as_str().map(|new| (id, new.to_owned())));
+    }
+    for name in importer.names(&format!("{base}roles")).await? {
+        let path = format!("{base}roles/{name}");
+        let Some(source) = importer.read_source(&path).await? else { continue };
+        let mut role = set_members(&source);
+        if let Some(id) = ids.get(text(&source["issuer_ref"])) {
+            role.insert("issuer_ref".to_owned(), id.as_str().into());
+        }
+        importer.put("PKI roles", &path, role.into()).await?;
+    }
+    if importer.selection.selects(base) {
+        revocations(importer, base).await?;
+        if importer
+            .read_source(&format!("{base}config/acme"))
+            .await?
+            .is_some_and(|acme| acme["enabled"] == true)
+        {
+            importer.skip(format!(
+                "{base}config/acme: write it here once the mount can sign. Accounts cannot be read: clients register again"
+            ));
+        }
+    }
+    if is_keyless {
+        importer.skip(format!(
+            "{base}keys: the keys of issuers cannot be read, so the imported issuers sign nothing here. If you have a key, \
+             write it to {base}keys/import. Else cross-sign, so that verifiers need no change: conclave write -field=csr \
+             {base}intermediate/generate/internal common_name=NAME > new.csr; there, in the mount of the parent: vault write \
+             -field=certificate PARENT/root/sign-intermediate csr=@new.csr format=pem_bundle ttl=TTL > new.pem; conclave write \
+             {base}intermediate/set-signed certificate=@new.pem. Keep the other server's CRL and OCSP reachable until its \
+             certificates have ended"
+        ));
+    }
+    let cel = NotImported::list("cel/roles", "this server has no CEL roles: write ordinary roles instead");
+    remainder::name(importer, base, &[cel]).await
+}
+
+fn settings(source: &Value) -> Map<String, Value> {
+    let mut members = set_members(source);
+    members.retain(|name, _| !OBSOLETE.contains(&name.as_str()));
+    members
+}
+
+/// Returns the issuer as this server has it; null: it has not.
+async fn issuer(importer: &mut Importer, base: &str, source: &Value) -> Result<Value, Failure> {
+    let (_, to) = importer.clients();
+    let item = format!("{base}issuer/{}", text(&source["issuer_id"]));
+    let find = async || {
+        for id in names(&to, &format!("{base}issuers")).await? {
+            let here = read_item(&to, Request::get(format!("{base}issuer/{id}"))).await?.unwrap_or_default();
+            if text(&here["certificate"]).trim() == text(&source["certificate"]).trim() {
+                return Ok(here);
+            }
+        }
+        Ok::<_, ImportError>(Value::Null)
+    };
+    let (mut here, mut changes) = (importer.or_skip(&item, find().await)?, Vec::new());
+    let is_new = here.is_null();
+    if is_new {
+        let import = Request::post(
+            format!("{base}issuers/import/cert"),
+            json!({ "pem_bundle": source["certificate"] }),
+        );
+        importer.send("certificates of issuers", &item, import).await?;
+        here = importer.or_skip(&item, find().await)?;
+    }
+    let Some(path) = here["issuer_id"].as_str().map(|id| format!("{base}issuer/{id}")) else {
+        return Ok(here);
+    };
+    if is_new {
+        let mut members = set_members(source);
+        members.retain(|name, _| ISSUER_SETTINGS.contains(&name.as_str()));
+        changes.push(Request::patch(&path, members.into()));
+    }
+    if source["revoked"] == true && here["revoked"] != true {
+        changes.push(Request::post(format!("{path}/revoke"), json!({})));
+    }
+    for change in changes {
+        let sent = importer.attempt(change).await;
+        importer.or_skip(&item, sent)?;
+    }
+    Ok(here)
+}
+
+/// Without them, a CRL that is signed here with an imported key would make revoked certificates valid again.
+async fn revocations(importer: &mut Importer, base: &str) -> Result<(), Failure> {
+    let (from, to) = importer.clients();
+    let listed = names(&from, &format!("{base}certs/revoked")).await;
+    for serial in importer.or_skip(&format!("{base}certs/revoked"), listed)? {
+        let path = format!("{base}cert/{serial}");
+        let is_revoked = async || {
+            let here = read(&to, Request::get(&path)).await?.unwrap_or_default();
+            Ok::<_, ImportError>(here["revocation_time"].as_u64() > Some(0))
+        };
+        if importer.or_skip(&path, is_revoked().await)? {
+            continue;
+        }
+        let Some(source) = importer.read_source(&path).await? else { continue };
+        let revoke = Request::post(format!("{base}revoke"), json!({ "certificate": source["certificate"] }));
+        let sent = importer.attempt(revoke).await;
+        importer.or_skip(&path, sent)?;
+        // One that has expired is not taken.
+        if importer.is_dry_run || importer.or_skip(&path, is_revoked().await)? {
+            importer.count_written("revoked certificates", &path);
+        }
+    }
+    Ok(())
+}
+
+pub async fn ssh(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> {
+    let base = mount.path.as_str();
+    for name in importer.names(&format!("{base}roles")).await? {
+        let path = format!("{base}roles/{name}");
+        if let Some(source) = importer.read_source(&path).await? {
+            importer.put("SSH roles", &path, settings(&source).into()).await?;
+        }
+    }
+    let path = format!("{base}config/zeroaddress");
+    if let Some(source) = importer.selected(&path).await?.filter(|source| source["roles"][0].is_string()) {
+        importer.put("settings of mounts", &path, source).await?;
+    }
+    let (from, to) = importer.clients();
+    let path = format!("{base}config/ca");
+    // A mount without a key refuses this.
+    let has_key = async |client| matches!(read_item(client, Request::get(&path)).await, Ok(Some(_)));
+    if importer.selection.selects(&path) && has_key(&from).await && !has_key(&to).await {
+        importer.skip(format!(
+            "{path}: its private key cannot be read. If you have it, write it here with its public_key. Else make a new one \
+             with conclave write {path} key_type=ed25519, and add it to the keys that hosts and users trust"
+        ));
+    }
+    Ok(())
+}

@@ -1,0 +1,129 @@
+//! Reads the secrets of an Azure key vault.
+
+use std::collections::BTreeMap;
+
+use conclave_cloud::Variables;
+use conclave_cloud::azure::{self, Chain, Cloud};
+use conclave_cloud::http::{Request, Tls, below};
+use conclave_toolkit::failure::Failure;
+use serde_json::{Value, json};
+use url::Url;
+
+use super::source::{
+    Options, Secret, Store, Version, ask, last_segment, pages, secure_url, text_map, unix_ms,
+};
+use crate::import::importer::{ImportError, text};
+
+const SERVER: &str = "Azure Key Vault";
+const API_VERSION: &str = "api-version=7.4";
+
+pub struct KeyVault {
+    url: Url,
+    tls: Tls,
+    token: Option<String>,
+    chain: Chain,
+}
+
+impl KeyVault {
+    pub fn new(options: Options) -> Result<Self, Failure> {
+        let url = secure_url(options.from.as_deref().ok_or_else(|| {
+            Failure::usage(
+                "the key vault is missing: conclave import azure -from=https://NAME.vault.azure.net",
+            )
+        })?)?;
+        let mut clouds = ["AzureUSGovernmentCloud", "AzureChinaCloud"].into_iter().filter_map(Cloud::named);
+        let cloud = clouds.find(|cloud| url.domain().is_some_and(|host| host.ends_with(cloud.vault_domain)));
+        let cloud = cloud.unwrap_or(Cloud::PUBLIC);
+        let identity = azure::Options {
+            cloud,
+            resource: format!("https://{}", cloud.vault_domain),
+            method: None,
+            tenant_id: None,
+            client_id: None,
+            client_secret: None,
+            resource_id: None,
+        };
+        let (tls, chain) = (options.tls().unwrap_or_default(), Chain::new(identity, Variables::of_process()));
+        Ok(Self { url, tls, token: options.token, chain })
+    }
+
+    fn url_of(&self, path: &[&str]) -> Url {
+        let mut url = below(&self.url, path.iter().copied());
+        url.set_query(Some(API_VERSION));
+        url
+    }
+
+    async fn get(&self, url: Url) -> Result<Value, ImportError> {
+        ask(SERVER, "/error/code", async || {
+            let request = Request::get(SERVER, url.clone()).tls(self.tls.clone());
+            Ok(match &self.token {
+                Some(token) => request.bearer(token),
+                None => request.bearer(self.chain.token().await?.expose()),
+            })
+        })
+        .await
+    }
+
+    async fn all(&self, path: &[&str]) -> Result<Vec<Value>, ImportError> {
+        pages(("value", "nextLink"), async |next| {
+            let mut url = self.url_of(path);
+            // Only the query of a link is taken, so that the token goes to no other server.
+            if let Some((_, query)) = next.and_then(|link| link.split_once('?')) {
+                url.set_query(Some(query));
+            }
+            self.get(url).await
+        })
+        .await
+    }
+}
+
+impl Store for KeyVault {
+    fn shown(&self) -> String {
+        self.url.origin().ascii_serialization()
+    }
+
+    async fn list(&self) -> Result<BTreeMap<String, Value>, ImportError> {
+        let listed = self.all(&["secrets"]).await?;
+        Ok(listed.into_iter().map(|entry| (last_segment(&entry["id"]).to_owned(), entry)).collect())
+    }
+
+    async fn read(&self, name: &str, entry: &Value) -> Result<Secret, ImportError> {
+        let mut secret = Secret { tags: text_map(&entry["tags"]), ..Secret::default() };
+        let is_enabled = |item: &Value| item["attributes"]["enabled"] != false;
+        let current =
+            if is_enabled(entry) { self.get(self.url_of(&["secrets", name])).await? } else { Value::Null };
+        let listed = self.all(&["secrets", name, "versions"]).await?;
+        for version in &listed {
+            let (id, attributes) = (last_segment(&version["id"]), &version["attributes"]);
+            let mut value = None;
+            if is_enabled(version) {
+                value = Some(text(&self.get(self.url_of(&["secrets", name, id])).await?["value"]).to_owned());
+            }
+            let properties = json!({
+                "content_type": version["contentType"].as_str(),
+                "nbf": attributes["nbf"].as_i64(),
+                "exp": attributes["exp"].as_i64(),
+                "tags": text_map(&version["tags"]),
+            });
+            secret.versions.push(Version {
+                id: id.to_owned(),
+                created_ms: unix_ms(&attributes["created"]),
+                text: value,
+                settings: [("azure", properties)].into(),
+                ..Version::default()
+            });
+        }
+        // Azure's times are whole seconds, so they do not say which version is the newest.
+        let is_current = |version: &Version| match last_segment(&current["id"]) {
+            "" => version.text.is_none(),
+            id => version.id == id,
+        };
+        secret.versions.sort_by_key(|version| (version.created_ms, is_current(version)));
+        secret.created_ms = secret.versions.first().map_or(0, |first| first.created_ms);
+        secret.note_disabled(listed.iter().filter(|version| !is_enabled(version)).count());
+        if entry["managed"] == true {
+            secret.left.push("the certificate that it belongs to: nothing renews it here".to_owned());
+        }
+        Ok(secret)
+    }
+}

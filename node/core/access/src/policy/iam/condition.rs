@@ -1,0 +1,251 @@
+//! The `Condition` of a statement: operators, each with keys and the values that they are compared with.
+
+use std::net::IpAddr;
+
+use conclave_kernel::fields;
+use ipnet::IpNet;
+use serde_json::Value;
+
+use super::key::{Key, Type, repeated};
+use super::text::{ArnPattern, Lookup, Text};
+use super::truth::Truth;
+
+/// One operator with one key.
+#[derive(Debug, Clone, PartialEq)]
+pub(super) struct Condition {
+    key: Key,
+    operator: Operator,
+    /// It is enough that one of them fits.
+    operands: Vec<Operand>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+struct Operator {
+    test: Test,
+    is_negated: bool,
+    if_exists: bool,
+    qualifier: Option<Qualifier>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+enum Qualifier {
+    ForAllValues,
+    ForAnyValue,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+enum Test {
+    Equals,
+    EqualsInAnyCase,
+    Like,
+    Arn,
+    Bool,
+    Null,
+    Number(Relation),
+    Date(Relation),
+    Address,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+enum Relation {
+    Equal,
+    Less,
+    LessOrEqual,
+    Greater,
+    GreaterOrEqual,
+}
+
+#[derive(Debug, Clone, PartialEq)]
+enum Operand {
+    Text(Text),
+    Arn(ArnPattern),
+    Bool(bool),
+    /// Of a date: Unix milliseconds.
+    Number(i64),
+    Network(IpNet),
+}
+
+pub(super) fn parse(block: &Value) -> Result<Vec<Condition>, String> {
+    const SHAPE: &str = "Condition must be written as {\"OPERATOR\": {\"KEY\": \"VALUE\"}}";
+    let mut conditions = Vec::new();
+    for (name, keys) in block.as_object().ok_or(SHAPE)? {
+        let operator = Operator::parse(name)
+            .ok_or_else(|| format!("the operator{} is not supported", repeated(name)))?;
+        for (key_name, values) in keys.as_object().filter(|keys| !keys.is_empty()).ok_or(SHAPE)? {
+            let shown = repeated(key_name);
+            let key =
+                Key::parse(key_name).ok_or_else(|| format!("the condition key{shown} is not supported"))?;
+            if !operator.test.compares(&key) {
+                return Err(format!("{name} cannot compare the condition key{shown}"));
+            }
+            let values = values.as_array().map_or(std::slice::from_ref(values), Vec::as_slice);
+            let operands = values.iter().map(|value| operator.test.operand(value));
+            let operands =
+                operands.collect::<Result<Vec<_>, _>>().map_err(|why| format!("{name}{shown}: {why}"))?;
+            if operands.is_empty() {
+                return Err(format!("{name}{shown} has no value"));
+            }
+            conditions.push(Condition { key, operator, operands });
+        }
+    }
+    Ok(conditions)
+}
+
+impl Operator {
+    fn parse(name: &str) -> Option<Self> {
+        let (qualifier, name) = match name.split_once(':') {
+            None => (None, name),
+            Some(("ForAllValues", name)) => (Some(Qualifier::ForAllValues), name),
+            Some(("ForAnyValue", name)) => (Some(Qualifier::ForAnyValue), name),
+            Some(_) => return None,
+        };
+        let (name, if_exists) = name.strip_suffix("IfExists").map_or((name, false), |name| (name, true));
+        let is_negated = name.contains("Not");
+        let test = match name {
+            "StringEquals" | "StringNotEquals" => Test::Equals,
+            "StringEqualsIgnoreCase" | "StringNotEqualsIgnoreCase" => Test::EqualsInAnyCase,
+            "StringLike" | "StringNotLike" => Test::Like,
+            "ArnEquals" | "ArnNotEquals" | "ArnLike" | "ArnNotLike" => Test::Arn,
+            "IpAddress" | "NotIpAddress" => Test::Address,
+            "Bool" => Test::Bool,
+            "Null" if qualifier.is_none() && !if_exists => Test::Null,
+            _ => match name.strip_prefix("Numeric") {
+                Some(relation) => Test::Number(Relation::parse(relation)?),
+                None => Test::Date(Relation::parse(name.strip_prefix("Date")?)?),
+            },
+        };
+        Some(Self { test, is_negated, if_exists, qualifier })
+    }
+}
+
+impl Relation {
+    fn parse(name: &str) -> Option<Self> {
+        Some(match name {
+            "Equals" | "NotEquals" => Self::Equal,
+            "LessThan" => Self::Less,
+            "LessThanEquals" => Self::LessOrEqual,
+            "GreaterThan" => Self::Greater,
+            "GreaterThanEquals" => Self::GreaterOrEqual,
+            _ => return None,
+        })
+    }
+
+    fn of(self, value: i64, bound: i64) -> bool {
+        match self {
+            Self::Equal => value == bound,
+            Self::Less => value < bound,
+            Self::LessOrEqual => value <= bound,
+            Self::Greater => value > bound,
+            Self::GreaterOrEqual => value >= bound,
+        }
+    }
+}
+
+impl Test {
+    fn compares(self, key: &Key) -> bool {
+        match (self, key.value_type()) {
+            (Self::Equals | Self::EqualsInAnyCase | Self::Like, found) => {
+                !matches!(found, Type::Date | Type::Address)
+            }
+            (Self::Date(_), found) => found == Type::Date || *key == Key::EpochTime,
+            (Self::Null, _)
+            | (Self::Arn, Type::Arn)
+            | (Self::Bool, Type::Bool)
+            | (Self::Number(_), Type::Number)
+            | (Self::Address, Type::Address) => true,
+            _ => false,
+        }
+    }
+
+    fn operand(self, value: &Value) -> Result<Operand, String> {
+        let text = match value {
+            Value::String(text) => text.clone(),
+            Value::Bool(_) | Value::Number(_) => value.to_string(),
+            _ => return Err("a value must be a string, a number, true or false".to_owned()),
+        };
+        Ok(match self {
+            Self::Equals | Self::EqualsInAnyCase => Operand::Text(Text::parse(&text, false)?),
+            Self::Like => Operand::Text(Text::parse(&text, true)?),
+            Self::Arn => Operand::Arn(ArnPattern::parse(&text)?),
+            Self::Bool | Self::Null => {
+                Operand::Bool(text.to_lowercase().parse().map_err(|_| "write true or false")?)
+            }
+            Self::Number(_) => Operand::Number(text.parse().map_err(|_| "write a whole number")?),
+            Self::Date(_) => {
+                Operand::Number(moment_ms(&text).ok_or("write a time, such as 2030-01-02T15:04:05Z")?)
+            }
+            Self::Address => {
+                let network = text.parse().ok().or_else(|| text.parse::<IpAddr>().ok().map(IpNet::from));
+                Operand::Network(network.ok_or("write an address or a network, such as 10.0.0.0/8")?)
+            }
+        })
+    }
+}
+
+/// A day, a time by RFC 3339, or seconds since 1970.
+fn moment_ms(text: &str) -> Option<i64> {
+    let read = |text: String| fields::moment_ms_of(&Value::String(text));
+    read(text.to_owned()).or_else(|| read(format!("{text}T00:00:00Z")))?.try_into().ok()
+}
+
+impl Condition {
+    pub(super) fn holds(&self, lookup: Lookup<'_>) -> Truth {
+        let Operator { test, is_negated, if_exists, qualifier } = self.operator;
+        let Some(values) = lookup(&self.key) else { return Truth::Maybe };
+        if test == Test::Null {
+            return self.operands.contains(&Operand::Bool(values.is_empty())).into();
+        }
+        if values.is_empty() {
+            let holds = qualifier.map_or(is_negated, |qualifier| qualifier == Qualifier::ForAllValues);
+            return (holds || if_exists).into();
+        }
+        let each = values.iter().map(|(value, is_real)| {
+            let fits = Truth::any(self.operands.iter().map(|operand| operand.fits(test, value, lookup)));
+            fits.min(*is_real).negated_if(is_negated)
+        });
+        match qualifier.filter(|_| self.key.is_set()) {
+            Some(Qualifier::ForAllValues) => Truth::all(each),
+            None if is_negated => Truth::all(each),
+            Some(Qualifier::ForAnyValue) | None => Truth::any(each),
+        }
+    }
+
+    /// Whether it holds only for callers that it names, so that a statement for everybody is not public.
+    pub(super) fn narrows_callers(&self) -> bool {
+        let Operator { test, is_negated, if_exists, qualifier } = self.operator;
+        let is_fixed = |operand: &Operand| match operand {
+            Operand::Text(text) => text.literal().is_some(),
+            Operand::Arn(arn) => {
+                arn.fields.as_ref().is_some_and(|fields| fields.iter().all(|field| field.literal().is_some()))
+            }
+            // AWS's bounds.
+            Operand::Network(IpNet::V4(network)) => network.prefix_len() >= 8,
+            Operand::Network(IpNet::V6(network)) => network.prefix_len() >= 32,
+            Operand::Bool(_) | Operand::Number(_) => false,
+        };
+        // The account is that of every token, so it narrows nothing.
+        matches!(self.key, Key::PrincipalArn | Key::UserName | Key::UserId | Key::SourceIp)
+            && !(test == Test::Null || is_negated || if_exists || qualifier == Some(Qualifier::ForAllValues))
+            && self.operands.iter().all(is_fixed)
+    }
+}
+
+impl Operand {
+    fn fits(&self, test: Test, value: &str, lookup: Lookup<'_>) -> Truth {
+        let fits = match (self, test) {
+            (Self::Text(text), Test::EqualsInAnyCase) => return text.matches_in_any_case(value, lookup),
+            (Self::Text(text), _) => return text.matches(value, lookup),
+            (Self::Arn(arn), _) => return arn.matches(Some(value), lookup),
+            (Self::Bool(expected), _) => value.parse().ok().map(|value: bool| value == *expected),
+            (Self::Network(network), _) => {
+                value.parse().ok().map(|address: IpAddr| network.contains(&address))
+            }
+            (Self::Number(bound), Test::Number(is)) => {
+                value.parse().ok().map(|value: i64| is.of(value, *bound))
+            }
+            (Self::Number(bound), Test::Date(is)) => moment_ms(value).map(|value| is.of(value, *bound)),
+            (Self::Number(_), _) => None,
+        };
+        fits.map_or(Truth::Maybe, Truth::from)
+    }
+}

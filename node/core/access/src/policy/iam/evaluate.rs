@@ -1,0 +1,96 @@
+//! Evaluates a caller's policies and that of a secret: any statement that denies wins, and else one must allow each action.
+
+use std::sync::Arc;
+
+use super::action::Actions;
+use super::document::{Document, Effect, Statement};
+use super::question::{Asker, Question};
+use super::truth::Truth;
+
+/// In place of a policy's name, for the policy of a secret.
+pub const RESOURCE_POLICY: &str = "(resource policy)";
+
+/// A caller's policy in IAM's language.
+#[derive(Debug, Clone)]
+pub struct Attached {
+    pub name: Arc<str>,
+    pub document: Arc<Document>,
+}
+
+/// A statement that applies to a request, or may.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub struct Cited<'a> {
+    /// `None`: the secret's.
+    pub policy: Option<&'a Arc<str>>,
+    pub statement: &'a Statement,
+    pub applies: Truth,
+}
+
+impl Cited<'_> {
+    /// Whether it denies, in a policy of the caller.
+    pub fn is_own_denial(&self) -> bool {
+        self.policy.is_some() && self.statement.effect == Effect::Deny
+    }
+}
+
+#[derive(Debug, Default)]
+pub struct Verdict<'a> {
+    pub allowed: Truth,
+    pub denied: Truth,
+    pub statements: Vec<Cited<'a>>,
+}
+
+pub fn evaluate<'a>(policies: &'a [Attached], asker: Asker<'_>, question: &'a Question) -> Verdict<'a> {
+    let own = policies.iter().map(|attached| (Some(&attached.name), &*attached.document));
+    let mut statements = Vec::new();
+    for (policy, document) in own.chain(question.resource.policy.iter().map(|document| (None, document))) {
+        for statement in &document.statements {
+            let applies = statement.applies(asker, question, question.resource.arn.as_deref());
+            if applies != Truth::No {
+                statements.push(Cited { policy, statement, applies });
+            }
+        }
+    }
+    let strongest = |effect, actions| {
+        let fits =
+            |cited: &&Cited<'_>| cited.statement.effect == effect && cited.statement.actions.meets(actions);
+        Truth::any(statements.iter().filter(fits).map(|cited| cited.applies))
+    };
+    let allowed = question.needs.iter().map(|action| strongest(Effect::Allow, Actions::of(&[action]))).min();
+    Verdict {
+        allowed: allowed.unwrap_or(Truth::No),
+        denied: strongest(Effect::Deny, Actions::ALL),
+        statements,
+    }
+}
+
+impl Statement {
+    /// Whether it applies to the question, if the resource had this ARN.
+    pub(super) fn applies(&self, asker: Asker<'_>, question: &Question, arn: Option<&str>) -> Truth {
+        let denies = self.effect == Effect::Deny;
+        let is_relevant = match denies {
+            true => self.actions.meets(question.needs.with(question.denied_with)),
+            false => self.actions.meets(question.needs) && !question.resource.region.is_empty(),
+        };
+        if !is_relevant {
+            return Truth::No;
+        }
+        let lookup = |key: &_| question.values(asker, key);
+        let is_of_secret = !self.principals.is_empty();
+        // A secret's own denial was about this secret when it was attached, and stays so under another name.
+        let resource = match denies && is_of_secret {
+            true => Truth::Yes,
+            false => Truth::any(self.resources.iter().map(|resource| resource.matches(arn, &lookup)))
+                .negated_if(self.excludes_resources),
+        };
+        if resource == Truth::No {
+            return Truth::No;
+        }
+        let account = &question.resource.account;
+        let principals = self.principals.iter().map(|principal| principal.matches(asker.0, account, denies));
+        let principal = principals.max().unwrap_or(Truth::Yes);
+        resource
+            .min(principal)
+            .min(Truth::all(self.conditions.iter().map(|condition| condition.holds(&lookup))))
+    }
+}

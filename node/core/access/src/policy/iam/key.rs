@@ -1,0 +1,130 @@
+//! The keys that conditions and variables can name.
+
+use super::truth::Truth;
+
+/// The values of a key, each with whether it really is one; `None`: they are not known. Empty: the key is absent.
+pub(super) type Values = Option<Vec<(String, Truth)>>;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Key {
+    PrincipalArn,
+    /// Of the caller and of the secret: a cluster is one account.
+    Account,
+    UserName,
+    UserId,
+    PrincipalTag(String),
+    SourceIp,
+    SecureTransport,
+    CurrentTime,
+    EpochTime,
+    Region,
+    SecretId,
+    ResourceTag(String),
+    RequestTag(String),
+    Parameter(Parameter),
+}
+
+/// A key whose value is a field of the request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Parameter {
+    TagKeys,
+    Name,
+    Description,
+    VersionId,
+    VersionStage,
+    BlockPublicPolicy,
+    ForceDeleteWithoutRecovery,
+    RecoveryWindowInDays,
+    RotationLambdaArn,
+    RotateImmediately,
+    AddReplicaRegions,
+    ForceOverwriteReplicaSecret,
+}
+
+/// The type of a key, which decides the operators that can compare it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Type {
+    Text,
+    Arn,
+    Bool,
+    Number,
+    Date,
+    Address,
+}
+
+impl Key {
+    /// The names of keys have no case, nor have those of tags in them.
+    pub(super) fn parse(name: &str) -> Option<Self> {
+        let name = name.to_lowercase();
+        if let Some((family, tag)) = name.split_once('/') {
+            let key = match family {
+                "aws:principaltag" => Self::PrincipalTag,
+                "aws:resourcetag" | "secretsmanager:resourcetag" => Self::ResourceTag,
+                "aws:requesttag" => Self::RequestTag,
+                _ => return None,
+            };
+            // Nothing is expanded in a key, so such a tag would silently be absent.
+            return (!tag.is_empty() && !tag.contains(['*', '?', '$'])).then(|| key(tag.to_owned()));
+        }
+        Some(match name.as_str() {
+            "aws:principalarn" => Self::PrincipalArn,
+            "aws:principalaccount" | "aws:resourceaccount" => Self::Account,
+            "aws:username" => Self::UserName,
+            "aws:userid" => Self::UserId,
+            "aws:sourceip" => Self::SourceIp,
+            "aws:securetransport" => Self::SecureTransport,
+            "aws:currenttime" => Self::CurrentTime,
+            "aws:epochtime" => Self::EpochTime,
+            "aws:requestedregion" => Self::Region,
+            "secretsmanager:secretid" => Self::SecretId,
+            "aws:tagkeys" => Self::Parameter(Parameter::TagKeys),
+            _ => Self::Parameter(match name.strip_prefix("secretsmanager:")? {
+                "name" => Parameter::Name,
+                "description" => Parameter::Description,
+                "versionid" => Parameter::VersionId,
+                "versionstage" => Parameter::VersionStage,
+                "blockpublicpolicy" => Parameter::BlockPublicPolicy,
+                "forcedeletewithoutrecovery" => Parameter::ForceDeleteWithoutRecovery,
+                "recoverywindowindays" => Parameter::RecoveryWindowInDays,
+                "rotationlambdaarn" => Parameter::RotationLambdaArn,
+                "rotateimmediately" => Parameter::RotateImmediately,
+                "addreplicaregions" => Parameter::AddReplicaRegions,
+                "forceoverwritereplicasecret" => Parameter::ForceOverwriteReplicaSecret,
+                _ => return None,
+            }),
+        })
+    }
+
+    pub(super) fn value_type(&self) -> Type {
+        use Parameter as P;
+        match self {
+            Self::PrincipalArn | Self::SecretId | Self::Parameter(P::RotationLambdaArn) => Type::Arn,
+            Self::SourceIp => Type::Address,
+            Self::CurrentTime => Type::Date,
+            Self::EpochTime | Self::Parameter(P::RecoveryWindowInDays) => Type::Number,
+            Self::SecureTransport
+            | Self::Parameter(
+                P::BlockPublicPolicy
+                | P::ForceDeleteWithoutRecovery
+                | P::RotateImmediately
+                | P::ForceOverwriteReplicaSecret,
+            ) => Type::Bool,
+            _ => Type::Text,
+        }
+    }
+
+    /// Whether its values are several things. Those of other keys are several names of one thing.
+    pub(super) fn is_set(&self) -> bool {
+        matches!(self, Self::Parameter(Parameter::TagKeys | Parameter::AddReplicaRegions))
+    }
+}
+
+/// A name from a document for its author, if it looks like one: a misplaced secret must not come back in an error.
+pub(super) fn repeated(name: &str) -> String {
+    const BYTES_MAX: usize = 64;
+    let (service, own) = name.split_once(':').unwrap_or(("", name));
+    let is_name = name.len() <= BYTES_MAX
+        && service.bytes().all(|byte| byte.is_ascii_alphanumeric())
+        && own.bytes().all(|byte| byte.is_ascii_alphabetic() || b":/*?".contains(&byte));
+    if is_name { format!(" {name:?}") } else { String::new() }
+}

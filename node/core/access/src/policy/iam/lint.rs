@@ -1,0 +1,154 @@
+//! Finds statements that are valid, and do not do what their author probably meant.
+
+use conclave_kernel::cloud_apis::CloudApis;
+
+use super::action::Actions;
+use super::condition::Condition;
+use super::document::{Document, Effect, Statement};
+use super::evaluate::Attached;
+use super::principal::Principal;
+use super::question::{Asker, Question};
+use super::text::{ArnPattern, SUFFIX_CHARS};
+use super::truth::Truth;
+
+const ABOUT_SUFFIX: &str = "the ARN of a secret ends in a suffix, a hyphen and six random characters";
+
+/// A reason to think twice about a secret's policy.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Finding {
+    /// It allows something to everybody.
+    Public(String),
+    /// A statement that allows is about another resource, and so has no effect.
+    IdleAllow(String),
+    /// The same of one that denies.
+    IdleDeny(String),
+}
+
+impl Document {
+    /// Warnings about a caller's policy. `exists` says whether a mount has a secret of this name.
+    pub fn lint(&self, settings: &CloudApis, exists: &dyn Fn(&str, &str) -> bool) -> Vec<String> {
+        let mut warnings = Vec::new();
+        for statement in &self.statements {
+            let mut warn =
+                |warning: String| warnings.push(format!("statement {}: {warning}", statement.number));
+            for resource in &statement.resources {
+                if let Some(why) = never_matches(resource, settings, exists) {
+                    warn(format!("the Resource {:?} {why}", resource.written));
+                }
+            }
+            let is_for_all = statement.resources.iter().any(|resource| resource.fields.is_none());
+            let idle = statement.spelled_out.iter().filter(|action| Actions::WITHOUT_RESOURCE.has(*action));
+            if statement.effect == Effect::Allow && is_for_all == statement.excludes_resources {
+                idle.for_each(|action| {
+                    warn(format!("{} is allowed only with \"Resource\": \"*\"", action.name()))
+                });
+            }
+        }
+        warnings
+    }
+
+    /// The findings about the policy of the secret with this ARN; `None`: of any secret.
+    pub fn findings(&self, arn: Option<&str>) -> Vec<Finding> {
+        let mut findings = Vec::new();
+        for statement in &self.statements {
+            let number = statement.number;
+            if statement.effect == Effect::Allow
+                && statement.principals.contains(&Principal::Everybody)
+                && !statement.conditions.iter().any(Condition::narrows_callers)
+            {
+                findings.push(Finding::Public(format!(
+                    "statement {number} allows access to everybody who has a token"
+                )));
+            }
+            let lacks_suffix = match arn {
+                Some(arn) if statement.names(arn) => continue,
+                Some(arn) => statement.names(without_suffix(arn)),
+                None if !statement.resources.iter().any(lacks_suffix) => continue,
+                None => true,
+            };
+            let why = if lacks_suffix { format!(", since {ABOUT_SUFFIX}") } else { String::new() };
+            let message =
+                format!("the Resource of statement {number} does not match the secret{why}: write \"*\"");
+            findings.push(match statement.effect {
+                Effect::Allow => Finding::IdleAllow(message),
+                Effect::Deny => Finding::IdleDeny(message),
+            });
+        }
+        findings
+    }
+}
+
+impl Statement {
+    /// Whether its resources include this one, for every caller.
+    fn names(&self, arn: &str) -> bool {
+        let named = Truth::any(self.resources.iter().map(|resource| resource.matches(Some(arn), &|_| None)));
+        named.negated_if(self.excludes_resources) == Truth::Yes
+    }
+}
+
+fn lacks_suffix(resource: &ArnPattern) -> bool {
+    matches!(resource.fields.as_deref(), Some([.., name]) if name.may_begin_with("secret:") && !name.allows_for_suffix())
+}
+
+fn never_matches(
+    resource: &ArnPattern,
+    settings: &CloudApis,
+    exists: &dyn Fn(&str, &str) -> bool,
+) -> Option<String> {
+    let [_, partition, service, region, account, name] = resource.fields.as_deref()?;
+    if !service.may_match("secretsmanager") {
+        return None;
+    }
+    let regions = || std::iter::once(&settings.aws_region).chain(settings.aws_regions.keys());
+    let mut mounts =
+        regions().filter(|own| region.may_match(own)).filter_map(|own| settings.mount_of(own)).peekable();
+    let has_region = mounts.peek().is_some();
+    // A name such as `db-backup` looks as if it had a suffix.
+    let whole_name = name.literal().and_then(|name| name.strip_prefix("secret:"));
+    let mut reasons = Vec::new();
+    if lacks_suffix(resource) || whole_name.is_some_and(|name| mounts.any(|mount| exists(mount, name))) {
+        reasons.push(format!("{ABOUT_SUFFIX}, which is missing here: append -??????"));
+    }
+    if !name.may_begin_with("secret:") {
+        reasons.push("the name must follow \"secret:\"".to_owned());
+    }
+    if !partition.may_match("aws") {
+        reasons.push("the partition is aws".to_owned());
+    }
+    if !has_region {
+        reasons.push(format!("the regions are {}", regions().cloned().collect::<Vec<_>>().join(", ")));
+    }
+    if !account.may_match(&settings.aws_account_id) {
+        reasons.push(format!("the account is {}", settings.aws_account_id));
+    }
+    (!reasons.is_empty()).then(|| format!("does not match: {}", reasons.join("; ")))
+}
+
+fn without_suffix(arn: &str) -> &str {
+    arn.get(..arn.len().saturating_sub(SUFFIX_CHARS + 1)).unwrap_or(arn)
+}
+
+/// Names a statement with this effect that would apply, if the secret's ARN had no suffix.
+pub fn suffix_hint(
+    policies: &[Attached],
+    asker: Asker<'_>,
+    question: &Question,
+    effect: Effect,
+) -> Option<String> {
+    let arn = question.resource.arn.as_deref()?;
+    let own = policies.iter().map(|attached| (format!("the policy {}", attached.name), &*attached.document));
+    let of_secret =
+        question.resource.policy.iter().map(|document| ("the secret's policy".to_owned(), document));
+    own.chain(of_secret).find_map(|(policy, document)| {
+        let misses = |statement: &&Statement| {
+            statement.effect == effect
+                && statement.applies(asker, question, Some(arn)) == Truth::No
+                && statement.applies(asker, question, Some(without_suffix(arn))) == Truth::Yes
+        };
+        let number = document.statements.iter().find(misses)?.number;
+        Some(format!(
+            "the suffix is missing in the Resource of statement {number} of {policy}, so it does not match: \
+             {ABOUT_SUFFIX}. Append -??????"
+        ))
+    })
+}

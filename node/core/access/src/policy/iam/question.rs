@@ -1,0 +1,106 @@
+//! A request in IAM's terms: its actions, its resource, and the facts that conditions can ask for.
+
+use std::collections::BTreeMap;
+
+use conclave_kernel::time::time_text;
+
+use super::action::Actions;
+use super::document::Document;
+use super::key::{Key, Parameter, Values};
+use super::principal::Profile;
+use super::truth::Truth;
+
+/// Who asks, and when, in Unix milliseconds.
+pub type Asker<'a> = (&'a Profile, u64);
+
+#[derive(Clone, Default)]
+pub struct Question {
+    /// Statements must allow all of them, unless the ACL allows the request. Empty: only the ACL can allow it.
+    pub needs: Actions,
+    /// Further actions that do something of the same: to deny one denies the request.
+    pub denied_with: Actions,
+    /// The ACL allows it only with `sudo`.
+    pub needs_sudo: bool,
+    /// Further paths of the API at which a rule that denies keeps statements from allowing it.
+    pub related_paths: Vec<String>,
+    pub resource: Resource,
+    pub facts: Facts,
+}
+
+#[derive(Clone, Default)]
+pub struct Resource {
+    /// `None`: the action is about no resource.
+    pub arn: Option<String>,
+    /// Empty: its mount has none, and then no statement allows anything there.
+    pub region: String,
+    pub account: String,
+    pub tags: BTreeMap<String, String>,
+    pub policy: Option<Document>,
+    /// Its policy, or what else statements ask about it, cannot be read: then everything is denied.
+    pub is_unreadable: bool,
+}
+
+/// The fields of a request that conditions can ask for. By default it has none.
+#[derive(Clone, Default)]
+pub struct Facts {
+    /// Those that were not set are not known, rather than absent.
+    is_open: bool,
+    parameters: Vec<(Parameter, Option<Vec<String>>)>,
+    pub tags: Vec<(String, String)>,
+    pub has_unknown_tags: bool,
+}
+
+impl Facts {
+    pub fn unknown() -> Self {
+        Self { is_open: true, has_unknown_tags: true, ..Self::default() }
+    }
+
+    /// `None`: its values are not known.
+    pub fn set(&mut self, parameter: Parameter, values: Option<Vec<String>>) {
+        self.parameters.retain(|(other, _)| *other != parameter);
+        self.parameters.push((parameter, values));
+    }
+}
+
+impl Question {
+    pub(super) fn values(&self, (profile, now_ms): Asker<'_>, key: &Key) -> Values {
+        let Self { resource, facts, .. } = self;
+        let entity = || profile.entity.as_ref().map(Option::as_deref);
+        let texts = match key {
+            Key::PrincipalArn => {
+                let arn = |name| format!("arn:aws:iam::{}:{name}", resource.account);
+                return Some(
+                    profile.names.as_ref()?.iter().map(|(name, is_own)| (arn(name), *is_own)).collect(),
+                );
+            }
+            Key::Account => vec![resource.account.clone()],
+            Key::UserName => Vec::from_iter(entity()?.map(|entity| entity.name.clone())),
+            Key::UserId => Vec::from_iter(entity()?.map(|entity| entity.id.clone())),
+            Key::PrincipalTag(name) => tag(name, entity()?.iter().flat_map(|entity| &entity.metadata))?,
+            Key::SourceIp => vec![profile.origin.address?.to_canonical().to_string()],
+            Key::SecureTransport => vec![profile.origin.is_tls?.to_string()],
+            Key::CurrentTime => vec![time_text(now_ms)],
+            Key::EpochTime => vec![(now_ms / 1_000).to_string()],
+            Key::Region => vec![resource.region.clone()],
+            Key::SecretId => Vec::from_iter(resource.arn.clone()),
+            Key::ResourceTag(name) => tag(name, resource.tags.iter())?,
+            Key::RequestTag(_) if facts.has_unknown_tags => return None,
+            Key::RequestTag(name) => tag(name, facts.tags.iter().map(|(name, value)| (name, value)))?,
+            Key::Parameter(wanted) => {
+                match facts.parameters.iter().find(|(parameter, _)| parameter == wanted) {
+                    Some((_, values)) => values.clone()?,
+                    None => (!facts.is_open).then(Vec::new)?,
+                }
+            }
+        };
+        Some(texts.into_iter().map(|text| (text, Truth::Yes)).collect())
+    }
+}
+
+/// Tags whose names differ only in case may contradict each other: then the value is not known.
+fn tag<'a>(lower_case: &str, tags: impl Iterator<Item = (&'a String, &'a String)>) -> Option<Vec<String>> {
+    let found = tags.filter(|(name, _)| name.to_lowercase() == lower_case);
+    let mut values: Vec<String> = found.map(|(_, value)| value.clone()).collect();
+    values.dedup();
+    (values.len() <= 1).then_some(values)
+}

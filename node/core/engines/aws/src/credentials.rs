@@ -1,0 +1,227 @@
+//! `creds/ROLE` and `sts/ROLE`: an IAM user who is deleted with the lease, or a session of STS, which ends by itself.
+
+use conclave_credentials::named::record_key;
+use conclave_credentials::{connection, dynamic_user};
+use conclave_kernel::external_change::{ChangeResult, ExternalChange, INTENT_MS};
+use conclave_kernel::lease::secret::{self, NewSecret, SecretLease};
+use conclave_kernel::{Context, Error, Mount, Operation, PlanOutcome, Reply, Request, fields, stored};
+use conclave_proto::log::Txn;
+use percent_encoding::percent_decode_str;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+use zeroize::Zeroizing;
+
+use crate::role::{self, ASSUMED_ROLE, FEDERATION_TOKEN, IAM_USER, Role, SESSION_TOKEN};
+use crate::root::{self, IAM, Root, STS};
+use crate::statement::{self, Answer, Form};
+use crate::{NAME, USERS, lifetime};
+
+/// The group of the leases for which nothing can be revoked.
+const SESSIONS: &str = "sessions";
+const SESSION_TTL_S: u64 = 3_600;
+const PARAMETER_BYTES_MAX: usize = 2_048;
+
+/// What a lease keeps.
+#[derive(Serialize, Deserialize)]
+struct Made {
+    /// Of an IAM user; `None`: it is a session.
+    username: Option<String>,
+}
+
+/// What the decision about an answer needs to know.
+#[derive(Serialize, Deserialize)]
+enum Memo {
+    /// The policies of the groups were asked for, by the role with this revision.
+    Groups(u64),
+    Credentials {
+        lease: String,
+        kind: String,
+        made: Made,
+    },
+}
+
+pub fn create(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<PlanOutcome, Error> {
+    let Some(changed) = request.changed() else { return intend(ctx, mount, request, None) };
+    match serde_json::from_slice(&changed.memo).map_err(|_| stored::unknown())? {
+        Memo::Groups(revision) => intend(ctx, mount, request, Some((revision, changed))),
+        Memo::Credentials { lease, kind, made } => hand_out(ctx, request, changed, &lease, &kind, &made),
+    }
+}
+
+/// Records the credentials, and has them made. `groups`: the policies of the role's groups, once they were asked for.
+fn intend(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+    groups: Option<(u64, &ChangeResult)>,
+) -> Result<PlanOutcome, Error> {
+    let (name, uuid) = (request.param("name"), mount.uuid());
+    let found =
+        role::load(ctx, mount, name)?.ok_or_else(|| Error::invalid(format!("Role {name:?} not found")))?;
+    let (mut role, root) = (found.value, root::required(ctx, mount)?);
+    let mut txn = mount.guarded_txn(ctx);
+    txn.require(record_key(ctx.barrier, uuid, role::AREA, name), found.revision);
+    txn.require(connection::key(ctx.barrier, uuid), root.revision);
+    let (root, is_user) = (root.value, role.credential_type == IAM_USER);
+    if !is_user && !role.iam_groups.is_empty() {
+        let Some((_, told)) = groups.filter(|(revision, _)| *revision == found.revision) else {
+            let asked = role.iam_groups.iter().map(|group| statement::other("group", group)).collect();
+            let change = statement::change(root.system(uuid, IAM), asked, &Memo::Groups(found.revision));
+            return Ok(PlanOutcome::change(Txn::default(), change));
+        };
+        add_policies_of_groups(&mut role, told)?;
+    }
+    let kind = if role.credential_type == FEDERATION_TOKEN { "STS" } else { "IAM" };
+    let username = root.make_name(ctx, kind, request.requester.display_name, name)?;
+    let (service, group, ttl_s, max_ttl_s, statements) = if is_user {
+        let lifetime = lifetime::load(ctx, mount)?.unwrap_or_default();
+        (IAM, USERS, lifetime.ttl_s, lifetime.max_ttl_s, user(&role, name, &username))
+    } else {
+        let given =
+            if request.operation == Operation::Read { request.query.fields() } else { request.body.clone() };
+        let wanted = [fields::seconds(&given, "ttl")?.unwrap_or_default(), role.default_sts_ttl];
+        let limits = [role.max_sts_ttl, mount.effective_max_lease_s()].into_iter().filter(|limit| *limit > 0);
+        let ttl_s =
+            limits.fold(wanted.into_iter().find(|ttl_s| *ttl_s > 0).unwrap_or(SESSION_TTL_S), u64::min);
+        let form = session(&root, &role, &given, &username)?.with("DurationSeconds", &ttl_s.to_string());
+        (STS, SESSIONS, ttl_s, ttl_s, vec![form.done()])
+    };
+    let made = Made { username: is_user.then_some(username) };
+    let path = format!("{}{}", mount.path(), request.path);
+    let new = NewSecret { engine: NAME, path, group, ttl_s, max_ttl_s, data: json!(made) };
+    let lease = secret::intend(ctx, &mut txn, mount, &request.requester, new)?.id;
+    let memo = Memo::Credentials { lease, kind: role.credential_type, made };
+    Ok(PlanOutcome::change(txn, statement::change(root.system(uuid, service), statements, &memo)))
+}
+
+/// A session cannot be in a group, so it gets the group's policies.
+fn add_policies_of_groups(role: &mut Role, told: &ChangeResult) -> Result<(), Error> {
+    if let Err(message) = &told.result {
+        return Err(Error::Upstream(format!("the policies of iam_groups cannot be read: {message}")));
+    }
+    let mut documents = vec![role.policy_document.clone()];
+    for answer in told.answers.iter().map(|text| Answer::of(text)) {
+        role.policy_arns.extend(answer.all("PolicyArn").map(str::to_owned));
+        // IAM encodes them as parts of a URL.
+        let plain = |text: &str| match text.starts_with('{') {
+            true => text.to_owned(),
+            false => percent_decode_str(text).decode_utf8_lossy().into_owned(),
+        };
+        documents.extend(answer.all("PolicyDocument").map(plain));
+    }
+    role.policy_arns.sort_unstable();
+    role.policy_arns.dedup();
+    let mut statements = Vec::new();
+    for document in documents.iter().filter(|document| !document.is_empty()) {
+        let parsed = serde_json::from_str::<Map<String, Value>>(document).ok();
+        match parsed.and_then(|mut document| document.remove("Statement")) {
+            Some(Value::Array(several)) => statements.extend(several),
+            Some(one) => statements.push(one),
+            None => return Err(Error::invalid("a policy of the role or of its iam_groups has no Statement")),
+        }
+    }
+    if statements.is_empty() && role.policy_arns.is_empty() {
+        // A session without policies would have all rights of the assumed role.
+        return Err(Error::invalid("neither the role nor its iam_groups have a policy"));
+    }
+    role.policy_document = match statements.is_empty() {
+        true => String::new(),
+        false => json!({ "Version": "2012-10-17", "Statement": statements }).to_string(),
+    };
+    Ok(())
+}
+
+/// The key comes last: there is none unless the user has all that limits it.
+fn user(role: &Role, role_name: &str, username: &str) -> Vec<Zeroizing<String>> {
+    let form = |action| Form::new(action).with("UserName", username);
+    let user = form("CreateUser").with("Path", &role.user_path);
+    let mut forms = vec![user.with("PermissionsBoundary", &role.permissions_boundary_arn)];
+    forms.extend(role.policy_arns.iter().map(|arn| form("AttachUserPolicy").with("PolicyArn", arn)));
+    if !role.policy_document.is_empty() {
+        forms.push(
+            form("PutUserPolicy").with("PolicyName", role_name).with("PolicyDocument", &role.policy_document),
+        );
+    }
+    forms.extend(role.iam_groups.iter().map(|group| form("AddUserToGroup").with("GroupName", group)));
+    if !role.iam_tags.is_empty() {
+        forms.push(form("TagUser").with_tags(&role.iam_tags));
+    }
+    forms.push(form("CreateAccessKey"));
+    forms.into_iter().map(Form::done).collect()
+}
+
+fn session(root: &Root, role: &Role, given: &Map<String, Value>, name: &str) -> Result<Form, Error> {
+    let text = |name| fields::bounded_text(given, name, PARAMETER_BYTES_MAX);
+    let with_policies = |action| Form::new(action).with_policies(&role.policy_document, &role.policy_arns);
+    match role.credential_type.as_str() {
+        ASSUMED_ROLE => {
+            let arn = match (text("role_arn")?, &role.role_arns[..]) {
+                (wanted, [only]) if wanted.is_empty() => only.clone(),
+                (wanted, allowed) if allowed.contains(&wanted) => wanted,
+                _ => return Err(Error::invalid("role_arn must be one of the role's role_arns")),
+            };
+            let wanted = root::normalized(&text("role_session_name")?);
+            let form =
+                with_policies("AssumeRole").with("RoleArn", &arn).with("ExternalId", &role.external_id);
+            Ok(form
+                .with("RoleSessionName", if wanted.is_empty() { name } else { &wanted })
+                .with_tags(&role.session_tags))
+        }
+        kind if root.key.id.is_empty() => Err(Error::invalid(format!(
+            "{kind} needs an access_key at config/root: it would hand out the rights of the node itself"
+        ))),
+        FEDERATION_TOKEN if role.policy_document.is_empty() && role.policy_arns.is_empty() => {
+            Err(Error::invalid(
+                "must specify at least one of policy_arns or policy_document with federation_token credential_type",
+            ))
+        }
+        FEDERATION_TOKEN => Ok(with_policies("GetFederationToken").with("Name", name)),
+        _ => Ok(Form::new("GetSessionToken")
+            .with("SerialNumber", &role.mfa_serial_number)
+            .with("TokenCode", &text("mfa_code")?)),
+    }
+}
+
+fn hand_out(
+    ctx: &mut Context<'_>,
+    request: &Request<'_>,
+    changed: &ChangeResult,
+    lease: &str,
+    kind: &str,
+    made: &Made,
+) -> Result<PlanOutcome, Error> {
+    let answer = Answer::last(changed);
+    let (token, ends) = (answer.first("SessionToken"), answer.first("Expiration"));
+    let ends_ms = ends.and_then(|ends| fields::moment_ms_of(&json!(ends)));
+    let key = answer.key().filter(|_| kind == IAM_USER || token.and(ends_ms).is_some());
+    let (Ok(()), Some((id, secret))) = (&changed.result, key) else {
+        let reason = changed.result.clone().err().unwrap_or_else(|| "the answer has no key".to_owned());
+        let left = (kind == IAM_USER && !changed.answers.is_empty()).then(|| json!(made));
+        let message = format!("AWS did not create the credentials: {reason}");
+        return dynamic_user::give_up(ctx, changed, lease, left, message);
+    };
+    dynamic_user::answer(ctx, request, lease, ends_ms, |terms| {
+        let mut data = json!({ "access_key": id, "secret_key": secret, "session_token": token });
+        if kind != IAM_USER {
+            data["ttl"] = json!(terms.duration_s);
+        }
+        if kind != IAM_USER && kind != SESSION_TOKEN {
+            data["security_token"] = json!(token);
+        }
+        if kind == ASSUMED_ROLE {
+            data["arn"] = json!(answer.first("Arn"));
+        }
+        Reply::json(&data)
+    })
+}
+
+/// Deletes the user of a lease. AWS cannot end a single session.
+pub fn revocation(ctx: &Context<'_>, lease: &SecretLease) -> Result<Option<ExternalChange>, Error> {
+    let made: Made = serde_json::from_value(lease.data.clone()).map_err(|_| stored::unknown())?;
+    let Some(username) = made.username else { return Ok(None) };
+    let root = connection::of_lease::<Root>(ctx, &lease.mount_uuid)?.value;
+    // IAM may deny for some seconds that a new user exists: then the user would outlast the lease.
+    let verb = if ctx.now_ms < lease.issued_ms + INTENT_MS { "delete-new-user" } else { "delete-user" };
+    let statements = vec![statement::other(verb, &username)];
+    Ok(Some(ExternalChange { statements, ..ExternalChange::login(root.system(&lease.mount_uuid, IAM)) }))
+}

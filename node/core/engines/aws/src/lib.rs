@@ -1,0 +1,153 @@
+//! `aws`: credentials of AWS for one caller and a short time: an IAM user, or a session from STS.
+//!
+//! ```text
+//! EngineRecord [mount, "config", "connection"]   the cluster's own key, and its rotation   (root.rs, rotation.rs)
+//!              [mount, "config", "lease"]        how long IAM users last                   (lifetime.rs)
+//!              [mount, "roles", name]            what credentials may do                   (role.rs)
+//! ```
+//!
+//! As for databases, credentials are recorded before they are made (credentials.rs). What AWS is asked stands in statement.rs.
+
+mod credentials;
+mod lifetime;
+mod role;
+mod root;
+mod rotation;
+mod statement;
+#[cfg(test)]
+mod tests;
+
+use conclave_credentials::{connection, named};
+use conclave_kernel::backend::endpoint::{Handler, on, with_effects};
+use conclave_kernel::backend::{Endpoint, Engine, Leases, Schedule};
+use conclave_kernel::external_change::ExternalChange;
+use conclave_kernel::lease::secret::SecretLease;
+use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
+use conclave_kernel::restore::PreRestoreState;
+use conclave_kernel::{Context, Error};
+use conclave_proto::log::Txn;
+
+pub struct Aws;
+
+/// Its name, as leases and due work keep it.
+const NAME: &str = "aws";
+/// The group of the leases that have an IAM user.
+const USERS: &str = "users";
+
+const CREATE: &[Handler] =
+    &[with_effects(Read, credentials::create), with_effects(Write, credentials::create)];
+const CREATE_FIELDS: &[&str] = &["name mfa_code role_arn role_session_name ttl"];
+
+const ENDPOINTS: &[Endpoint] = &[
+    Endpoint::new(
+        "config/root",
+        "Configure the access key with which credentials are made.",
+        &[
+            on(Read, |ctx, mount, _| root::read(ctx, mount)),
+            on(Write, |ctx, mount, request| root::write(ctx, mount, request.body)),
+        ],
+    )
+    .fields(&[
+        "access_key secret_key region iam_endpoint sts_endpoint sts_region max_retries username_template",
+        root::UNSUPPORTED,
+        "disable_automated_rotation",
+    ]),
+    Endpoint::new(
+        "config/rotate-root",
+        "Replace the configured access key by one that only the cluster knows.",
+        &[with_effects(Write, rotation::rotate)],
+    )
+    .fields(&[])
+    .at_leader(),
+    Endpoint::new(
+        "config/lease",
+        "Configure how long IAM users last.",
+        &[
+            on(Read, |ctx, mount, _| lifetime::read(ctx, mount)),
+            on(Write, |ctx, mount, request| lifetime::write(ctx, mount, request.body)),
+        ],
+    )
+    .fields(&["lease lease_max"]),
+    Endpoint::new(
+        "roles",
+        "List the roles.",
+        &[on(List, |ctx, mount, request| named::list(ctx, mount, role::AREA, request.query))],
+    ),
+    Endpoint::new(
+        "roles/{name}",
+        "Manage a role: the kind of its credentials, and what they may do.",
+        &[
+            on(Read, |ctx, mount, request| role::read(ctx, mount, request.param("name"))),
+            on(Write, |ctx, mount, request| role::write(ctx, mount, request.param("name"), request.body)),
+            on(Delete, |ctx, mount, request| Ok(named::delete(ctx, mount, role::AREA, request.param("name")))),
+        ],
+    )
+    .fields(&["name credential_type default_sts_ttl external_id iam_groups iam_tags max_sts_ttl mfa_serial_number \
+               permissions_boundary_arn policy_arns policy_document role_arns session_tags user_path arn policy"]),
+    Endpoint::new("creds/{name}", "Create credentials of AWS with a lease.", CREATE)
+        .fields(CREATE_FIELDS)
+        .at_leader()
+        .shares_no_record()
+        .returns_secret(),
+    Endpoint::new("sts/{name}", "The same as creds.", CREATE)
+        .fields(CREATE_FIELDS)
+        .at_leader()
+        .shares_no_record()
+        .returns_secret(),
+];
+
+impl Engine for Aws {
+    fn name(&self) -> &'static str {
+        NAME
+    }
+
+    fn since_format(&self) -> u32 {
+        7
+    }
+
+    fn endpoints(&self) -> &'static [Endpoint] {
+        ENDPOINTS
+    }
+
+    fn carry_over_mount(
+        &self,
+        ctx: &mut Context<'_>,
+        txn: &mut Txn,
+        earlier: PreRestoreState<'_>,
+        mount_uuid: &str,
+    ) -> Result<(), Error> {
+        root::carry_over(ctx, txn, earlier, mount_uuid)
+    }
+
+    fn leases(&self) -> Option<&dyn Leases> {
+        Some(self)
+    }
+
+    fn schedule(&self) -> Option<&dyn Schedule> {
+        Some(&rotation::Unfinished)
+    }
+}
+
+impl Leases for Aws {
+    fn revocation(
+        &self,
+        ctx: &mut Context<'_>,
+        lease: &SecretLease,
+    ) -> Result<Option<ExternalChange>, Error> {
+        credentials::revocation(ctx, lease)
+    }
+
+    fn carry_over(
+        &self,
+        ctx: &mut Context<'_>,
+        txn: &mut Txn,
+        earlier: PreRestoreState<'_>,
+        lease: &SecretLease,
+    ) -> Result<(), Error> {
+        connection::carry_over_retired::<root::Root>(ctx, txn, earlier, &lease.mount_uuid)
+    }
+}
+
+/// What the tests of this crate mount.
+#[cfg(test)]
+const ENGINES: conclave_kernel::backend::Engines = conclave_kernel::backend::Engines(&[&Aws]);

@@ -1,0 +1,136 @@
+//! `roles/NAME`: which kind of credentials is made, and what they may do.
+
+use std::collections::BTreeMap;
+
+use conclave_credentials::named::{self, record_key};
+use conclave_kernel::{Context, Error, Mount, Plan, Reply, Stored, fields, stored};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+
+pub const AREA: &str = "roles";
+pub const IAM_USER: &str = "iam_user";
+pub const ASSUMED_ROLE: &str = "assumed_role";
+pub const FEDERATION_TOKEN: &str = "federation_token";
+pub const SESSION_TOKEN: &str = "session_token";
+/// Groups, policies or tags of a role at most: more than AWS allows, and few enough for the time of one change.
+const ITEMS_MAX: usize = 50;
+const ROLE_BYTES_MAX: usize = 128 * 1024;
+
+/// Fields that mean something for these kinds only.
+const ONLY_FOR: &[(&str, &[&str])] = &[
+    ("default_sts_ttl max_sts_ttl", &[ASSUMED_ROLE, FEDERATION_TOKEN, SESSION_TOKEN]),
+    ("user_path permissions_boundary_arn", &[IAM_USER]),
+    ("role_arns session_tags external_id", &[ASSUMED_ROLE]),
+    ("policy_arns policy_document iam_groups", &[IAM_USER, ASSUMED_ROLE, FEDERATION_TOKEN]),
+];
+
+/// As Vault's API has it.
+#[derive(Default, Serialize, Deserialize)]
+pub struct Role {
+    pub credential_type: String,
+    pub policy_arns: Vec<String>,
+    pub policy_document: String,
+    pub iam_groups: Vec<String>,
+    pub iam_tags: BTreeMap<String, String>,
+    pub user_path: String,
+    pub permissions_boundary_arn: String,
+    pub role_arns: Vec<String>,
+    pub session_tags: BTreeMap<String, String>,
+    pub external_id: String,
+    pub mfa_serial_number: String,
+    pub default_sts_ttl: u64,
+    pub max_sts_ttl: u64,
+}
+
+impl Role {
+    fn check(&self) -> Result<(), String> {
+        let (kind, shown) = (self.credential_type.as_str(), named::shown(self));
+        if ![IAM_USER, ASSUMED_ROLE, FEDERATION_TOKEN, SESSION_TOKEN].contains(&kind) {
+            return Err(
+                "credential_type must be iam_user, assumed_role, federation_token or session_token".into()
+            );
+        }
+        let is_set = |name: &&str| ![Value::Null, json!(""), json!(0)].contains(&shown[*name]);
+        for (names, kinds) in ONLY_FOR.iter().filter(|(_, kinds)| !kinds.contains(&kind)) {
+            if let Some(name) = names.split(' ').find(is_set) {
+                return Err(format!("{name} is only valid for the credential_type {}", kinds.join(", ")));
+            }
+        }
+        if self.max_sts_ttl > 0 && self.default_sts_ttl > self.max_sts_ttl {
+            return Err("default_sts_ttl must be less than or equal to max_sts_ttl".into());
+        }
+        let path = &self.user_path;
+        let is_path =
+            path.starts_with('/') && path.ends_with('/') && path.bytes().all(|byte| byte.is_ascii_graphic());
+        if !path.is_empty() && !is_path {
+            return Err("user_path must begin and end with /, and have no spaces".into());
+        }
+        let boundary: Vec<_> = self.permissions_boundary_arn.splitn(6, ':').collect();
+        if !matches!(boundary[..], [""])
+            && !matches!(boundary[..], ["arn", _, "iam", _, _, name] if name.starts_with("policy/"))
+        {
+            return Err("permissions_boundary_arn must be the ARN of an IAM policy".into());
+        }
+        if [&self.policy_arns, &self.iam_groups, &self.role_arns].into_iter().flatten().any(String::is_empty)
+        {
+            return Err("policy_arns, iam_groups and role_arns cannot have empty entries".into());
+        }
+        let counts =
+            [self.policy_arns.len(), self.iam_groups.len(), self.iam_tags.len(), self.session_tags.len()];
+        if counts.iter().any(|count| *count > ITEMS_MAX) || shown.to_string().len() > ROLE_BYTES_MAX {
+            return Err(format!(
+                "a role has at most {ITEMS_MAX} policies, groups and tags, and {ROLE_BYTES_MAX} bytes"
+            ));
+        }
+        Ok(())
+    }
+}
+
+/// Without white space, which counts against AWS's limits, and with its members in the order that they were written in.
+fn compact(document: &str) -> Result<String, Error> {
+    if !document.is_empty() && serde_json::from_str::<Map<String, Value>>(document).is_err() {
+        return Err(Error::invalid("cannot parse policy_document: it must be a JSON object"));
+    }
+    let (mut is_quoted, mut is_escaped) = (false, false);
+    let is_kept = |sign: &char| {
+        is_quoted ^= *sign == '"' && !is_escaped;
+        is_escaped = *sign == '\\' && !is_escaped;
+        is_quoted || !sign.is_ascii_whitespace()
+    };
+    Ok(document.chars().filter(is_kept).collect())
+}
+
+pub fn load(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Option<Stored<Role>>, Error> {
+    stored::load(ctx.view, ctx.barrier, &record_key(ctx.barrier, mount.uuid(), AREA, name), 0)
+}
+
+pub fn read(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
+    Ok(Reply::json(&named::shown(&load(ctx, mount, name)?.ok_or(Error::NotFound)?.value)).into())
+}
+
+/// Changes the fields that the request has.
+pub fn write(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    name: &str,
+    body: &Map<String, Value>,
+) -> Result<Plan, Error> {
+    // Vault allows the sign in these names.
+    named::check_name(&name.replace('@', "-"))?;
+    for legacy in ["arn", "policy"] {
+        if fields::text(body, legacy)?.is_some_and(|text| !text.is_empty()) {
+            return Err(Error::invalid(format!(
+                "{legacy} is not supported: use credential_type with role_arns, policy_arns or policy_document"
+            )));
+        }
+    }
+    let (revision, before) =
+        load(ctx, mount, name)?.map(|found| (found.revision, found.value)).unwrap_or_default();
+    let mut role = fields::merged(&before, body)?;
+    role.policy_document = compact(&role.policy_document)?;
+    role.check().map_err(Error::Invalid)?;
+    let (mut txn, key) = (mount.guarded_txn(ctx), record_key(ctx.barrier, mount.uuid(), AREA, name));
+    txn.require(key.clone(), revision);
+    stored::put(ctx, &mut txn, &key, name, &role, 0)?;
+    Ok(Plan { txn, reply: Reply::no_content() })
+}

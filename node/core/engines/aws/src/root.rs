@@ -1,0 +1,295 @@
+//! `config/root`: where AWS is, and the key with which the cluster acts there.
+
+use std::sync::Arc;
+
+use conclave_credentials::{connection, username};
+use conclave_kernel::due::{self, Item};
+use conclave_kernel::external_change::{ExternalSystem, Protocol, TlsSettings};
+use conclave_kernel::failing::{self, Failure, Work};
+use conclave_kernel::lease::secret;
+use conclave_kernel::restore::PreRestoreState;
+use conclave_kernel::{Context, Error, Mount, Plan, Reply, Stored, fields};
+use conclave_proto::log::Txn;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+use url::Url;
+use zeroize::Zeroizing;
+
+use crate::{NAME, USERS};
+
+/// Settings of Vault that would change whose rights are used, or promise a rotation. They must be empty.
+pub const UNSUPPORTED: &str = "identity_token_audience identity_token_ttl role_arn rotation_period rotation_policy \
+                               rotation_schedule rotation_window sts_fallback_endpoints sts_fallback_regions";
+/// Vault's, letter by letter: IAM policies name its prefix, and Terraform compares the text.
+const USERNAME_TEMPLATE: &str = r#"{{ if (eq .Type "STS") }}{{ printf "vault-%s-%s"  (unix_time) (random 20) | truncate 32 }}{{ else }}{{ printf "vault-%s-%s-%s" (printf "%s-%s" (.DisplayName) (.PolicyName) | truncate 42) (unix_time) (random 20) | truncate 64 }}{{ end }}"#;
+const SETTING_BYTES_MAX: usize = 2_048;
+/// Requests to one service at a time.
+const CONNECTIONS_MAX: usize = 8;
+pub const IAM: &str = "iam";
+pub const STS: &str = "sts";
+
+/// An access key. Without an id: the credentials of the node's environment.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub struct Key {
+    pub id: String,
+    pub secret: Zeroizing<String>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+pub struct Root {
+    pub key: Key,
+    settings: Settings,
+    /// How often a throttled request is repeated; `None`: as the driver sees fit.
+    max_retries: Option<u64>,
+    pub rotation: Option<Rotation>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct Settings {
+    region: String,
+    iam_endpoint: String,
+    sts_endpoint: String,
+    sts_region: String,
+    username_template: String,
+}
+
+/// A replacement of the key that is under way.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Rotation {
+    /// Unix milliseconds of the cluster's time. It tells this rotation from others.
+    pub began_ms: u64,
+    /// When the leader goes on with it, unless a request has finished it.
+    pub due_ms: u64,
+    pub stage: Stage,
+    pub failure: Option<Failure>,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Stage {
+    /// A key may have been made whose secret is not recorded.
+    Creating,
+    /// The new key is not known to work yet, so the old one is still used.
+    Trying(Key),
+    /// The key with this id is not needed any more.
+    Deleting(String),
+}
+
+impl Root {
+    /// One service as a system to be changed.
+    pub fn system(&self, mount_uuid: &str, service: &str) -> Arc<ExternalSystem> {
+        self.system_with(format!("{mount_uuid}/{service}"), service, &self.key)
+    }
+
+    pub fn system_with(&self, id: String, service: &str, key: &Key) -> Arc<ExternalSystem> {
+        let Settings { region, iam_endpoint, sts_endpoint, sts_region, .. } = &self.settings;
+        let (endpoint, region) = match service {
+            STS => (sts_endpoint, if sts_region.is_empty() { region } else { sts_region }),
+            _ => (iam_endpoint, region),
+        };
+        let place = json!({ "service": service, "region": region, "endpoint": endpoint, "max_retries": self.max_retries });
+        Arc::new(ExternalSystem {
+            id,
+            // All that its sessions depend on is in the other fields.
+            revision: 0,
+            protocol: Protocol::Aws,
+            url: Zeroizing::new(place.to_string()),
+            username: key.id.clone(),
+            password: key.secret.clone(),
+            next_password: Zeroizing::default(),
+            tls: TlsSettings::default(),
+            connections_max: CONNECTIONS_MAX,
+            lifetime_s: 0,
+        })
+    }
+
+    fn username_template(&self) -> &str {
+        Some(self.settings.username_template.as_str())
+            .filter(|own| !own.is_empty())
+            .unwrap_or(USERNAME_TEMPLATE)
+    }
+
+    /// The template in one line. Vault's manual shows it in several, and no name has white space.
+    fn template_line(&self) -> String {
+        let lines: Vec<_> = self.username_template().lines().map(str::trim).collect();
+        lines.join(" ").replace("}} {{", "}}{{").trim().to_owned()
+    }
+
+    /// The name of a user or session. `kind` is `IAM`, or `STS` for the shorter name of a federated user.
+    pub fn make_name(
+        &self,
+        ctx: &mut Context<'_>,
+        kind: &str,
+        caller: &str,
+        role: &str,
+    ) -> Result<String, Error> {
+        let plain = |text| normalized(text).replace(['=', ','], "_");
+        let fields = [("Type", kind), ("DisplayName", &plain(caller)), ("PolicyName", &plain(role))];
+        username::generate_from(ctx, &self.template_line(), &fields)
+    }
+
+    fn check(&self, ctx: &mut Context<'_>) -> Result<(), Error> {
+        if self.key.id.is_empty() != self.key.secret.is_empty() {
+            return Err(Error::invalid("access_key and secret_key must be set together"));
+        }
+        let Settings { region, iam_endpoint, sts_endpoint, sts_region, .. } = &self.settings;
+        for (name, text) in [("access_key", &self.key.id), ("region", region), ("sts_region", sts_region)] {
+            if !text.is_empty() && !fields::is_name(text) {
+                return Err(Error::invalid(format!("{name} has characters that AWS does not use")));
+            }
+        }
+        let is_plain = |url: Url| {
+            matches!(url.scheme(), "http" | "https")
+                && url.query().is_none()
+                && !url.authority().contains('@')
+        };
+        for (name, text) in [("iam_endpoint", iam_endpoint), ("sts_endpoint", sts_endpoint)] {
+            if !text.is_empty() && !Url::parse(text).is_ok_and(is_plain) {
+                return Err(Error::invalid(format!(
+                    "{name} must be a URL such as https://host, without a query"
+                )));
+            }
+        }
+        ["IAM", "STS"].into_iter().try_for_each(|kind| {
+            let fields = [("Type", kind), ("DisplayName", "caller"), ("PolicyName", "role")];
+            username::check_from(ctx, &self.template_line(), &fields)
+        })
+    }
+}
+
+/// With only the characters that AWS allows in the names of users and sessions.
+pub fn normalized(text: &str) -> String {
+    text.chars()
+        .map(|sign| if sign.is_ascii_alphanumeric() || "+=,.@_-".contains(sign) { sign } else { '_' })
+        .collect()
+}
+
+/// The node's own identity may open its seal, so it is not used before an operator has said so.
+pub fn required(ctx: &Context<'_>, mount: &Mount) -> Result<Stored<Root>, Error> {
+    connection::load(ctx, mount.uuid())?.ok_or_else(|| {
+        Error::invalid(
+            "write config/root first: with an access key, or without one to use the node's own credentials",
+        )
+    })
+}
+
+/// Stores it, with the entries that its rotation has among due and failing work. `before`: the rotation that is stored now.
+pub fn put(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    mount_uuid: &str,
+    before: Option<&Rotation>,
+    root: &Stored<Root>,
+) -> Result<(), Error> {
+    let (engine, name) = (NAME.to_owned(), connection::NAME.to_owned());
+    let listed = format!("{mount_uuid}/{name}");
+    let item = Item::Record { engine, mount_uuid: mount_uuid.to_owned(), name };
+    let now = root.value.rotation.as_ref();
+    let failure = now.and_then(|now| now.failure.as_ref());
+    if let Some(before) = before {
+        if now.is_none_or(|now| now.due_ms != before.due_ms) {
+            txn.delete(due::key(ctx.barrier, before.due_ms, &item));
+        }
+        if let (Some(over), None) = (&before.failure, failure) {
+            failing::unlist(ctx.barrier, txn, Work::Rotation, &listed, over);
+        }
+    }
+    if let Some(now) = now.filter(|now| before.is_none_or(|before| before.due_ms != now.due_ms)) {
+        due::put(ctx, txn, now.due_ms, &item)?;
+    }
+    if let Some(failure) = failure {
+        failing::list(ctx, txn, Work::Rotation, &listed, failure)?;
+    }
+    connection::put(ctx, txn, mount_uuid, root.revision, &root.value)
+}
+
+pub fn read(ctx: &Context<'_>, mount: &Mount) -> Result<Plan, Error> {
+    let root = connection::load::<Root>(ctx, mount.uuid())?.ok_or(Error::NotFound)?.value;
+    let mut shown = json!({
+        "access_key": root.key.id,
+        "max_retries": root.max_retries.map_or(-1, u64::cast_signed),
+        "region": root.settings.region,
+        "iam_endpoint": root.settings.iam_endpoint,
+        "sts_endpoint": root.settings.sts_endpoint,
+        "sts_region": root.settings.sts_region,
+        "username_template": root.username_template(),
+        "disable_automated_rotation": false,
+    });
+    for name in UNSUPPORTED.split_whitespace() {
+        shown[name] = match name.rsplit('_').next() {
+            Some("ttl" | "period" | "window") => json!(0),
+            Some("endpoints" | "regions") => json!([]),
+            _ => json!(""),
+        };
+    }
+    let unfinished = root.rotation.map(|rotation| match rotation.failure {
+        Some(failure) => {
+            format!("a rotation of the key is not finished, and is tried again: {}", failure.message)
+        }
+        None => "a rotation of the key is under way".to_owned(),
+    });
+    Ok(Reply { warnings: unfinished.into_iter().collect(), ..Reply::json(&shown) }.into())
+}
+
+/// Changes the settings that the request has.
+pub fn write(ctx: &mut Context<'_>, mount: &Mount, body: &Map<String, Value>) -> Result<Plan, Error> {
+    let nothing = [Value::Null, json!(""), json!(0), json!("0"), json!([])];
+    let is_set = |name: &&str| body.get(*name).is_some_and(|value| !nothing.contains(value));
+    if let Some(name) = UNSUPPORTED.split_whitespace().find(is_set) {
+        return Err(Error::invalid(format!("{name} is not supported: leave it out")));
+    }
+    let new = || Stored { revision: 0, expires_at_ms: 0, value: Root::default() };
+    let mut found = connection::load::<Root>(ctx, mount.uuid())?.unwrap_or_else(new);
+    let root = &mut found.value;
+    let (rotation, before) =
+        (root.rotation.clone(), (root.key.id.clone(), root.settings.iam_endpoint.clone()));
+    for name in ["region", "iam_endpoint", "sts_endpoint", "sts_region", "secret_key", "access_key"] {
+        fields::bounded_text(body, name, SETTING_BYTES_MAX)?;
+    }
+    root.settings = fields::merged(&root.settings, body)?;
+    if let Some(id) = fields::text(body, "access_key")?.filter(|id| id.trim() != root.key.id) {
+        root.key = Key { id: id.trim().to_owned(), secret: Zeroizing::default() };
+    }
+    if let Some(secret) = fields::jwt(body, "secret_key")? {
+        root.key.secret = secret;
+    }
+    if let Some(retries) = fields::integer(body, "max_retries")? {
+        root.max_retries = u64::try_from(retries).ok();
+    }
+    root.check(ctx)?;
+    let mut reply = Reply::no_content();
+    if (&before.0, &before.1) != (&root.key.id, &root.settings.iam_endpoint) {
+        if root.rotation.take().is_some() {
+            let left =
+                "a rotation was not finished, and is given up: delete the keys of its user that nobody has";
+            reply.warnings.push(left.to_owned());
+        }
+        if secret::has_any(ctx.view, ctx.barrier, mount.uuid(), Some(USERS))? {
+            let left = "IAM users with leases were made with the earlier settings: if the new ones are for another \
+                        account, these users will stay";
+            reply.warnings.push(left.to_owned());
+        }
+    }
+    reply.show_warnings();
+    let mut txn = mount.guarded_txn(ctx);
+    put(ctx, &mut txn, mount.uuid(), rotation.as_ref(), &found)?;
+    Ok(Plan { txn, reply })
+}
+
+/// Takes over the key that was in use before the restore, with its rotation: the one in the backup may be deleted.
+pub fn carry_over(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    earlier: PreRestoreState<'_>,
+    mount_uuid: &str,
+) -> Result<(), Error> {
+    let Some((mut found, before)) = connection::restored::<Root>(ctx, earlier, mount_uuid)? else {
+        return Ok(());
+    };
+    if before.settings.iam_endpoint != found.value.settings.iam_endpoint {
+        return Ok(());
+    }
+    found.value.key = before.key;
+    let restored = std::mem::replace(&mut found.value.rotation, before.rotation);
+    put(ctx, txn, mount_uuid, restored.as_ref(), &found)
+}

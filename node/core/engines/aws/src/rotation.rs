@@ -1,0 +1,247 @@
+//! `config/rotate-root`: replaces the key with which the cluster acts.
+//!
+//! ```text
+//! the user has one key -> Creating -> Trying: the new key works -> it is used -> Deleting: the old key is gone
+//! ```
+//!
+//! Each stage is recorded before its change, and falls due: the leader finishes what a request has not. AWS makes the secret, so
+//! a key whose answer is lost is of no use. It is known by its age, and deleted.
+
+use conclave_credentials::connection;
+use conclave_kernel::backend::{Engines, Schedule};
+use conclave_kernel::due::{Entry, Step};
+use conclave_kernel::external_change::{ChangeResult, ExternalChange, INTENT_MS};
+use conclave_kernel::failing::Failure;
+use conclave_kernel::restore::PreRestoreState;
+use conclave_kernel::{Context, Error, Mount, Plan, PlanOutcome, Reply, Request, fields, stored};
+use conclave_proto::log::Txn;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use crate::root::{self, IAM, Key, Root, Rotation, Stage};
+use crate::statement::{self, Answer, Form};
+
+/// After this time, a new key that AWS still refuses is given up. No key that is so much younger than a rotation is its own.
+const SETTLED_MS: u64 = 5 * 60 * 1_000;
+const PAUSE_MS_MAX: u64 = 10 * 60 * 1_000;
+
+/// What AWS was asked.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+enum Asked {
+    /// Whether there is room for a second key.
+    Room,
+    Create,
+    /// Whether a key was made.
+    Search,
+    Try,
+    Delete,
+}
+
+/// The beginning of the rotation, and its step.
+type Memo = (u64, Asked);
+
+/// What comes of an answer.
+enum Next {
+    /// The stage has changed.
+    Continue,
+    Done,
+    /// Nothing was made.
+    Refused(String),
+    /// It is tried again.
+    Failed(String),
+    /// The answer is not about the stage that is recorded.
+    Overtaken,
+}
+
+fn ask(root: &Root, mount_uuid: &str, memo: Memo) -> Box<ExternalChange> {
+    let stage = root.rotation.as_ref().map(|rotation| &rotation.stage);
+    let (system, statement) = match (memo.1, stage) {
+        (Asked::Create, _) => (root.system(mount_uuid, IAM), Form::new("CreateAccessKey").done()),
+        (_, Some(Stage::Trying(new))) => {
+            (root.system_with(format!("{mount_uuid}/trial"), IAM, new), statement::other("try-key", ""))
+        }
+        (_, Some(Stage::Deleting(id))) => (root.system(mount_uuid, IAM), statement::other("delete-key", id)),
+        _ => (root.system(mount_uuid, IAM), Form::new("ListAccessKeys").done()),
+    };
+    statement::change(system, vec![statement], &memo)
+}
+
+/// The step of a stage that is found recorded. A key is never asked for twice.
+fn step_of(rotation: &Rotation) -> Memo {
+    let asked = match rotation.stage {
+        Stage::Creating => Asked::Search,
+        Stage::Trying(_) => Asked::Try,
+        Stage::Deleting(_) => Asked::Delete,
+    };
+    (rotation.began_ms, asked)
+}
+
+fn advance(root: &mut Root, (began_ms, asked): Memo, changed: &ChangeResult, now_ms: u64) -> Next {
+    let step = if asked == Asked::Create { Asked::Search } else { asked };
+    let Some(rotation) = root.rotation.as_mut().filter(|rotation| step_of(rotation) == (began_ms, step))
+    else {
+        return Next::Overtaken;
+    };
+    let answer = Answer::last(changed);
+    rotation.stage = match (&changed.result, &rotation.stage) {
+        (Err(message), _) if asked == Asked::Create && !changed.is_unanswered => {
+            root.rotation = None;
+            return Next::Refused(message.clone());
+        }
+        (Err(_), Stage::Trying(new)) if changed.is_login_refused && now_ms > began_ms + SETTLED_MS => {
+            Stage::Deleting(new.id.clone())
+        }
+        (Err(message), _) => return Next::Failed(message.clone()),
+        (Ok(()), Stage::Creating) if asked == Asked::Create => match answer.key() {
+            Some((id, secret)) => Stage::Trying(Key { id: id.to_owned(), secret: secret.to_owned().into() }),
+            None => return Next::Failed("the answer has no key".to_owned()),
+        },
+        (Ok(()), Stage::Creating) => {
+            let is_own =
+                |made| fields::moment_ms_of(&json!(made)).is_some_and(|ms| ms <= began_ms + SETTLED_MS);
+            let mut keys = answer.all("AccessKeyId").zip(answer.all("CreateDate"));
+            let Some((lost, _)) = keys.find(|(id, made)| *id != root.key.id && is_own(*made)) else {
+                root.rotation = None;
+                return Next::Done;
+            };
+            Stage::Deleting(lost.to_owned())
+        }
+        (Ok(()), Stage::Trying(new)) => Stage::Deleting(std::mem::replace(&mut root.key, new.clone()).id),
+        (Ok(()), Stage::Deleting(_)) => {
+            root.rotation = None;
+            return Next::Done;
+        }
+    };
+    Next::Continue
+}
+
+fn note_failure(rotation: &mut Rotation, now_ms: u64, message: &str) {
+    let pause_ms = Failure::note(&mut rotation.failure, now_ms, message.to_owned(), PAUSE_MS_MAX);
+    // A search now could overtake a creation that goes on.
+    let earliest_ms =
+        if matches!(rotation.stage, Stage::Creating) { rotation.began_ms + INTENT_MS } else { 0 };
+    rotation.due_ms = earliest_ms.max(now_ms + pause_ms);
+}
+
+fn memo_of(changed: &ChangeResult) -> Result<Memo, Error> {
+    serde_json::from_slice(&changed.memo).map_err(|_| stored::unknown())
+}
+
+/// # Errors
+/// [`Error::Invalid`]: no rotation can begin. `listed`: the keys of the user, once they are known.
+fn check_room(root: &Root, listed: Option<&ChangeResult>) -> Result<(), Error> {
+    if root.key.id.is_empty() {
+        return Err(Error::invalid("config/root has no access_key and secret_key that could be rotated"));
+    }
+    if root.rotation.is_some() {
+        return Err(Error::invalid("an earlier rotation is not finished yet: config/root says why"));
+    }
+    let Some(listed) = listed else { return Ok(()) };
+    if let Err(message) = &listed.result {
+        return Err(Error::Upstream(format!("the key was not rotated: {message}")));
+    }
+    if !Answer::last(listed).all("AccessKeyId").eq([root.key.id.as_str()]) {
+        return Err(Error::invalid(
+            "the user has a second access key, and AWS allows no third: delete it first",
+        ));
+    }
+    Ok(())
+}
+
+pub fn rotate(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<PlanOutcome, Error> {
+    let (mut found, mut txn) = (root::required(ctx, mount)?, mount.guarded_txn(ctx));
+    let (uuid, now_ms, before) = (mount.uuid(), ctx.now_ms, found.value.rotation.clone());
+    let Some(changed) = request.changed() else {
+        check_room(&found.value, None)?;
+        return Ok(PlanOutcome::change(Txn::default(), ask(&found.value, uuid, (0, Asked::Room))));
+    };
+    let (memo, due_ms) = (memo_of(changed)?, now_ms + INTENT_MS);
+    if memo.1 == Asked::Room {
+        check_room(&found.value, Some(changed))?;
+        found.value.rotation =
+            Some(Rotation { began_ms: now_ms, due_ms, stage: Stage::Creating, failure: None });
+        root::put(ctx, &mut txn, uuid, None, &found)?;
+        return Ok(PlanOutcome::change(txn, ask(&found.value, uuid, (now_ms, Asked::Create))));
+    }
+    let next = advance(&mut found.value, memo, changed, now_ms);
+    match (&next, &mut found.value.rotation) {
+        (Next::Overtaken, _) => {
+            return Err(Error::invalid("config/root was changed meanwhile: check its key"));
+        }
+        (Next::Failed(message), Some(rotation)) => note_failure(rotation, now_ms, message),
+        (_, Some(rotation)) => rotation.due_ms = due_ms,
+        (_, None) => {}
+    }
+    root::put(ctx, &mut txn, uuid, before.as_ref(), &found)?;
+    let refusal = match (next, &found.value.rotation) {
+        (Next::Refused(message), _) => format!("the key was not rotated: {message}"),
+        (Next::Failed(message), _) => format!("the rotation is not finished, and is tried again: {message}"),
+        (_, Some(rotation)) => {
+            return Ok(PlanOutcome::change(txn, ask(&found.value, uuid, step_of(rotation))));
+        }
+        (_, None) => {
+            return Ok(Plan { txn, reply: Reply::json(&json!({ "access_key": found.value.key.id })) }.into());
+        }
+    };
+    Ok(PlanOutcome::Denied(txn, Error::Upstream(refusal)))
+}
+
+/// Finishes the rotations that requests have left.
+pub struct Unfinished;
+
+impl Schedule for Unfinished {
+    fn fall_due(
+        &self,
+        ctx: &mut Context<'_>,
+        _engines: Engines,
+        entry: &Entry,
+        mount_uuid: &str,
+        _name: &str,
+        changed: Option<&ChangeResult>,
+    ) -> Result<Step, Error> {
+        let (mut txn, found) = (Txn::default(), connection::load::<Root>(ctx, mount_uuid)?);
+        let before = found.as_ref().and_then(|found| found.value.rotation.clone());
+        let Some((mut found, before)) = found.zip(before.filter(|before| before.due_ms == entry.due_ms))
+        else {
+            txn.delete(entry.key.clone());
+            return Ok(Step::Commit(txn));
+        };
+        let next = match changed {
+            Some(changed) => advance(&mut found.value, memo_of(changed)?, changed, ctx.now_ms),
+            // In both cases, the recorded stage says what is asked next.
+            None => Next::Overtaken,
+        };
+        if let (Next::Failed(message), Some(rotation)) = (&next, &mut found.value.rotation) {
+            note_failure(rotation, ctx.now_ms, message);
+        }
+        if !matches!(next, Next::Overtaken) {
+            root::put(ctx, &mut txn, mount_uuid, Some(&before), &found)?;
+        }
+        Ok(match (next, &found.value.rotation) {
+            (Next::Continue | Next::Overtaken, Some(rotation)) => {
+                Step::change(txn, ask(&found.value, mount_uuid, step_of(rotation)))
+            }
+            _ => Step::Commit(txn),
+        })
+    }
+
+    fn is_requested(&self, _ctx: &Context<'_>, _mount_uuid: &str, _name: &str) -> Result<bool, Error> {
+        Ok(true)
+    }
+
+    fn rotation_path(&self, _ctx: &Context<'_>, _mount: &Mount, _name: &str) -> Result<String, Error> {
+        Ok("config/root".to_owned())
+    }
+
+    /// The rotation is taken over with the key: [`root::carry_over`].
+    fn carry_over(
+        &self,
+        _ctx: &mut Context<'_>,
+        _txn: &mut Txn,
+        _earlier: PreRestoreState<'_>,
+        _mount_uuid: &str,
+        _name: &str,
+    ) -> Result<(), Error> {
+        Ok(())
+    }
+}

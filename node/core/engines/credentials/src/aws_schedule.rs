@@ -1,0 +1,181 @@
+//! `RotationRules` of AWS Secrets Manager: a number of days, `rate(...)` or `cron(...)`, and the length of a window.
+
+use conclave_kernel::Error;
+use serde::{Deserialize, Serialize};
+
+const HOUR_S: u64 = 3_600;
+const DAY_HOURS: u64 = 24;
+const DAYS_MAX: u64 = 1_000;
+/// Shortest time between two rotations, as AWS has it.
+const HOURS_MIN: u64 = 4;
+const EXPRESSION_BYTES_MAX: usize = 256;
+const WEEKDAYS: [&str; 7] = ["SUN", "MON", "TUE", "WED", "THU", "FRI", "SAT"];
+
+/// Kept as they were given, since clients compare what they read with what they wrote.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Rules {
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub automatically_after_days: Option<u64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub duration: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub schedule_expression: Option<String>,
+}
+
+/// When the windows of rules open.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Opening {
+    /// So many hours after the last rotation: at midnight if they are whole days, else on the hour.
+    Rate { hours: u64 },
+    /// Five fields, as cron has them; and the hours of the day that they name, rising.
+    Times { cron: String, hours: Vec<u64> },
+}
+
+impl Rules {
+    /// # Errors
+    /// [`Error::Invalid`]: AWS would refuse them.
+    pub fn opening(&self) -> Result<Opening, Error> {
+        let opening = match (self.automatically_after_days, &self.schedule_expression) {
+            (Some(_), Some(_)) => {
+                return Err(Error::invalid(
+                    "You can't specify both AutomaticallyAfterDays and ScheduleExpression.",
+                ));
+            }
+            (None, None) => {
+                return Err(Error::invalid(
+                    "RotationRules need AutomaticallyAfterDays or ScheduleExpression.",
+                ));
+            }
+            (Some(days), None) => rate(days.saturating_mul(DAY_HOURS))?,
+            (None, Some(expression)) => parse(expression)?,
+        };
+        if self.window_s()? > opening.room_hours() * HOUR_S {
+            return Err(Error::invalid(
+                "Duration must not extend into the next rotation window or the next UTC day.",
+            ));
+        }
+        Ok(opening)
+    }
+
+    /// 0: none was given, so a rotation that is late still begins.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`]: it is no number of hours.
+    pub fn window_s(&self) -> Result<u64, Error> {
+        let Some(duration) = &self.duration else { return Ok(0) };
+        let hours = duration.strip_suffix('h').and_then(|hours| number(hours, 1, DAY_HOURS));
+        Ok(hours.ok_or_else(|| Error::invalid("Duration must be 1h to 24h."))? * HOUR_S)
+    }
+
+    /// The rules that say the same as a period, if there are any.
+    pub fn of_period(seconds: u64) -> Option<Self> {
+        let hours = Some(seconds / HOUR_S).filter(|hours| *hours > 0 && seconds.is_multiple_of(HOUR_S))?;
+        Some(if hours.is_multiple_of(DAY_HOURS) {
+            Self { automatically_after_days: Some(hours / DAY_HOURS), ..Self::default() }
+        } else {
+            Self { schedule_expression: Some(format!("rate({hours} hours)")), ..Self::default() }
+        })
+    }
+}
+
+impl Opening {
+    /// The longest window that fits.
+    fn room_hours(&self) -> u64 {
+        match self {
+            Self::Rate { hours } => DAY_HOURS.min(*hours),
+            Self::Times { hours, .. } => {
+                let ends = hours.iter().skip(1).chain([&DAY_HOURS]);
+                hours.iter().zip(ends).map(|(begin, end)| end - begin).min().unwrap_or_default()
+            }
+        }
+    }
+}
+
+/// When the window of a rate opens, in Unix milliseconds, after a rotation at `last_ms`.
+pub fn next_of_rate(hours: u64, last_ms: u64) -> u64 {
+    let unit_ms = if hours.is_multiple_of(DAY_HOURS) { DAY_HOURS } else { 1 } * HOUR_S * 1_000;
+    last_ms.saturating_add(hours * HOUR_S * 1_000) / unit_ms * unit_ms
+}
+
+fn rate(hours: u64) -> Result<Opening, Error> {
+    if !(HOURS_MIN..=DAYS_MAX * DAY_HOURS).contains(&hours) {
+        return Err(Error::invalid(format!(
+            "A secret can be rotated every {HOURS_MIN} hours at most, and every {DAYS_MAX} days at least."
+        )));
+    }
+    Ok(Opening::Rate { hours })
+}
+
+fn parse(expression: &str) -> Result<Opening, Error> {
+    let call = expression.strip_suffix(')').and_then(|call| call.split_once('('));
+    let (name, inside) = call.filter(|_| expression.len() <= EXPRESSION_BYTES_MAX).unwrap_or_default();
+    let count = |text| number(text, 0, u64::from(u32::MAX)).unwrap_or_default();
+    match (name, &inside.split_whitespace().collect::<Vec<_>>()[..]) {
+        ("rate", [hours, "hour" | "hours"]) => rate(count(hours)),
+        ("rate", [days, "day" | "days"]) => rate(count(days) * DAY_HOURS),
+        ("cron", ["0", hours, days, months, weekdays, "*"]) if (*days == "?") != (*weekdays == "?") => {
+            let hours = hours_of(hours).ok_or_else(|| {
+                Error::invalid(format!(
+                    "The hours of a cron() expression must be 0 to 23, and {HOURS_MIN} or more apart."
+                ))
+            })?;
+            let weekdays = weekdays_of(weekdays)
+                .ok_or_else(|| Error::invalid("The days of the week are 1 to 7, or SUN to SAT."))?;
+            let listed = hours.iter().map(u64::to_string).collect::<Vec<_>>().join(",");
+            let cron = format!("0 {listed} {} {} {weekdays}", with_ends(days, 31), with_ends(months, 12));
+            Ok(Opening::Times { cron, hours })
+        }
+        _ => Err(Error::invalid(
+            "ScheduleExpression must be rate(N hours), rate(N days), or cron(0 HOURS DAY MONTH WEEKDAY *) with ? \
+             for either DAY or WEEKDAY.",
+        )),
+    }
+}
+
+fn number(text: &str, least: u64, most: u64) -> Option<u64> {
+    let is_plain = text.bytes().all(|byte| byte.is_ascii_digit());
+    text.parse().ok().filter(|number| is_plain && (least..=most).contains(number))
+}
+
+/// `8`, `2,14`, or `4/12` for every twelve hours from four o'clock.
+fn hours_of(field: &str) -> Option<Vec<u64>> {
+    let hour = |text| number(text, 0, DAY_HOURS - 1);
+    let mut hours: Vec<u64> = match field.split_once('/') {
+        Some((first, step)) => {
+            let first = if matches!(first, "" | "*") { 0 } else { hour(first)? };
+            (first..DAY_HOURS).step_by(usize::try_from(number(step, 1, DAY_HOURS)?).ok()?).collect()
+        }
+        None => field.split(',').map(hour).collect::<Option<_>>()?,
+    };
+    hours.sort_unstable();
+    hours.windows(2).all(|pair| pair[1] - pair[0] >= HOURS_MIN).then_some(hours)
+}
+
+/// Spells out the end of each range that has only a start and a step, such as `1/3`.
+fn with_ends(field: &str, last: u64) -> String {
+    let item = |item: &str| match item.split_once('/') {
+        Some((first, step)) if first != "*" && !first.contains('-') => format!("{first}-{last}/{step}"),
+        _ => item.replace('?', "*"),
+    };
+    field.split(',').map(item).collect::<Vec<_>>().join(",")
+}
+
+/// AWS counts the days of the week from 1, and cron from 0.
+fn weekdays_of(field: &str) -> Option<String> {
+    let day = |text: &str| {
+        let named = WEEKDAYS.iter().position(|name| name.eq_ignore_ascii_case(text));
+        named.map(|day| day as u64).or_else(|| Some(number(text, 1, 7)? - 1))
+    };
+    let item = |item: &str| match (item, item.split_once('#'), item.split_once('-')) {
+        ("?" | "*", ..) => Some("*".to_owned()),
+        ("L", ..) => Some("6".to_owned()),
+        (_, Some((weekday, nth)), _) => Some(format!("{}#{}", day(weekday)?, number(nth, 1, 5)?)),
+        (_, _, Some((first, last))) => Some(format!("{}-{}", day(first)?, day(last)?)),
+        _ => match item.strip_suffix('L') {
+            Some(weekday) => Some(format!("{}#L", day(weekday)?)),
+            None => Some(day(item)?.to_string()),
+        },
+    };
+    Some(field.split(',').map(item).collect::<Option<Vec<_>>>()?.join(","))
+}

@@ -1,0 +1,79 @@
+//! The one connection of a mount: where another system is, and how the cluster logs in there.
+//!
+//! ```text
+//! EngineRecord [mount, "config", "connection"]
+//!              [mount, "retired", "connection"]   the same, for leases that a restored backup did not have
+//! ```
+
+use conclave_kernel::restore::{CARRIED_MS_MAX, PreRestoreState};
+use conclave_kernel::{Barrier, Context, Error, Stored, stored};
+use conclave_proto::log::Txn;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::named::record_key;
+
+pub const NAME: &str = "connection";
+
+pub fn key(barrier: &Barrier, mount_uuid: &str) -> Vec<u8> {
+    record_key(barrier, mount_uuid, "config", NAME)
+}
+
+fn retired_key(barrier: &Barrier, mount_uuid: &str) -> Vec<u8> {
+    record_key(barrier, mount_uuid, "retired", NAME)
+}
+
+pub fn load<T: DeserializeOwned>(ctx: &Context<'_>, mount_uuid: &str) -> Result<Option<Stored<T>>, Error> {
+    stored::load(ctx.view, ctx.barrier, &key(ctx.barrier, mount_uuid), 0)
+}
+
+/// Replaces the record that has this revision.
+pub fn put<T: Serialize>(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    mount_uuid: &str,
+    revision: u64,
+    connection: &T,
+) -> Result<(), Error> {
+    let key = key(ctx.barrier, mount_uuid);
+    txn.require(key.clone(), revision);
+    stored::put(ctx, txn, &key, NAME, connection, 0)
+}
+
+/// The connection by which the leases of a mount are revoked, which may be gone.
+pub fn of_lease<T: DeserializeOwned>(ctx: &Context<'_>, mount_uuid: &str) -> Result<Stored<T>, Error> {
+    if let Some(found) = load(ctx, mount_uuid)? {
+        return Ok(found);
+    }
+    let retired = stored::load(ctx.view, ctx.barrier, &retired_key(ctx.barrier, mount_uuid), 0)?;
+    retired.ok_or_else(|| Error::invalid("the configuration of the mount is gone"))
+}
+
+/// The connection as the backup had it, and as it was before the restore. `None`: there are not both, or it was written since.
+pub fn restored<T: DeserializeOwned>(
+    ctx: &Context<'_>,
+    earlier: PreRestoreState<'_>,
+    mount_uuid: &str,
+) -> Result<Option<(Stored<T>, T)>, Error> {
+    let found = load(ctx, mount_uuid)?.filter(|found| found.revision < earlier.restored_at);
+    Ok(found.zip(earlier.load(ctx.barrier, &key(ctx.barrier, mount_uuid))?))
+}
+
+/// Keeps the connection of the earlier state for its leases, if the present one has none.
+pub fn carry_over_retired<T: Serialize + DeserializeOwned>(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    earlier: PreRestoreState<'_>,
+    mount_uuid: &str,
+) -> Result<(), Error> {
+    let retired = retired_key(ctx.barrier, mount_uuid);
+    if of_lease::<T>(ctx, mount_uuid).is_ok() || txn.writes.iter().any(|write| write.key == retired) {
+        return Ok(());
+    }
+    for key in [key(ctx.barrier, mount_uuid), retired.clone()] {
+        if let Some(before) = earlier.load::<T>(ctx.barrier, &key)? {
+            return stored::put(ctx, txn, &retired, NAME, &before, ctx.now_ms + CARRIED_MS_MAX);
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,139 @@
+//! `config`: the API server, and the token with which the cluster acts there.
+
+use std::sync::Arc;
+
+use conclave_credentials::connection;
+use conclave_kernel::external_call::holds_authorities;
+use conclave_kernel::external_change::{ExternalChange, ExternalSystem, Protocol, TlsSettings};
+use conclave_kernel::lease::secret;
+use conclave_kernel::restore::PreRestoreState;
+use conclave_kernel::{Context, Error, Mount, Plan, Reply, fields};
+use conclave_proto::log::Txn;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+use url::Url;
+use zeroize::Zeroizing;
+
+use crate::OBJECTS;
+
+const SETTING_BYTES_MAX: usize = 64 * 1024;
+/// Requests to the API server at a time.
+const CONNECTIONS_MAX: usize = 8;
+/// A new session reads the pod's token anew, which Kubernetes replaces minutes before it ends.
+const SESSION_S: u64 = 60;
+
+#[derive(Default, Serialize, Deserialize)]
+pub struct Config {
+    settings: Settings,
+    /// Empty: that of the pod.
+    token: Zeroizing<String>,
+}
+
+/// What can be read. An empty text stands for what the node's pod has.
+#[derive(Default, Serialize, Deserialize)]
+struct Settings {
+    kubernetes_host: String,
+    kubernetes_ca_cert: String,
+    disable_local_ca_jwt: bool,
+}
+
+impl Config {
+    /// Without a slash at its end; empty: that of the pod's cluster.
+    fn url(&self) -> String {
+        let host = self.settings.kubernetes_host.trim_end_matches('/');
+        if host.is_empty() || host.contains("://") { host.to_owned() } else { format!("https://{host}") }
+    }
+
+    /// Has the API server asked.
+    pub fn change(&self, mount_uuid: &str, statements: Vec<String>) -> ExternalChange {
+        let system = ExternalSystem {
+            id: mount_uuid.to_owned(),
+            // All that its sessions depend on is in the other fields.
+            revision: 0,
+            protocol: Protocol::Kubernetes,
+            url: Zeroizing::new(self.url()),
+            username: if self.settings.disable_local_ca_jwt { "" } else { "pod" }.to_owned(),
+            password: self.token.clone(),
+            next_password: Zeroizing::default(),
+            tls: TlsSettings {
+                authorities: self.settings.kubernetes_ca_cert.clone(),
+                ..TlsSettings::default()
+            },
+            connections_max: CONNECTIONS_MAX,
+            lifetime_s: SESSION_S,
+        };
+        let statements = statements.into_iter().map(Zeroizing::new).collect();
+        ExternalChange { statements, ..ExternalChange::login(Arc::new(system)) }
+    }
+
+    fn check(&self) -> Result<(), Error> {
+        let is_plain = |url: Url| {
+            let has_more = url.query().or(url.fragment()).is_some() || url.authority().contains('@');
+            matches!(url.scheme(), "http" | "https") && !has_more
+        };
+        let (url, authorities) = (self.url(), &self.settings.kubernetes_ca_cert);
+        if !url.is_empty() && !Url::parse(&url).is_ok_and(is_plain) {
+            return Err(Error::invalid(
+                "kubernetes_host must be a URL such as https://kubernetes.example:6443",
+            ));
+        }
+        if !authorities.is_empty() && !holds_authorities(authorities) {
+            return Err(Error::invalid("kubernetes_ca_cert must have certificates in PEM"));
+        }
+        Ok(())
+    }
+}
+
+pub fn read(ctx: &Context<'_>, mount: &Mount) -> Result<Plan, Error> {
+    let found = connection::load::<Config>(ctx, mount.uuid())?.ok_or(Error::NotFound)?;
+    Ok(Reply::json(&found.value.settings).into())
+}
+
+/// Changes the settings that the request has.
+pub fn write(ctx: &mut Context<'_>, mount: &Mount, body: &Map<String, Value>) -> Result<Plan, Error> {
+    let found = connection::load::<Config>(ctx, mount.uuid())?;
+    let (revision, before) = found.map(|found| (found.revision, found.value)).unwrap_or_default();
+    for name in ["kubernetes_host", "kubernetes_ca_cert", "service_account_jwt"] {
+        fields::bounded_text(body, name, SETTING_BYTES_MAX)?;
+    }
+    let token = fields::jwt(body, "service_account_jwt")?.unwrap_or_else(|| before.token.clone());
+    let config = Config { settings: fields::merged(&before.settings, body)?, token };
+    config.check()?;
+    let mut reply = Reply::no_content();
+    if config.url() != before.url() && secret::has_any(ctx.view, ctx.barrier, mount.uuid(), Some(OBJECTS))? {
+        let left = "service accounts with leases were made at the earlier kubernetes_host: if the new one is \
+                    another cluster, they will stay";
+        reply.warnings.push(left.to_owned());
+        reply.show_warnings();
+    }
+    let mut txn = mount.guarded_txn(ctx);
+    connection::put(ctx, &mut txn, mount.uuid(), revision, &config)?;
+    Ok(Plan { txn, reply })
+}
+
+pub fn delete(ctx: &Context<'_>, mount: &Mount) -> Result<Plan, Error> {
+    if secret::has_any(ctx.view, ctx.barrier, mount.uuid(), Some(OBJECTS))? {
+        return Err(Error::invalid(format!(
+            "service accounts could not be deleted without it: run 'conclave lease revoke -prefix {}creds' first",
+            mount.path()
+        )));
+    }
+    let mut txn = mount.guarded_txn(ctx);
+    txn.delete(connection::key(ctx.barrier, mount.uuid()));
+    Ok(Plan { txn, reply: Reply::no_content() })
+}
+
+/// Takes over the token and the authorities that were configured since the backup for the same API server.
+pub fn carry_over(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    earlier: PreRestoreState<'_>,
+    mount_uuid: &str,
+) -> Result<(), Error> {
+    match connection::restored::<Config>(ctx, earlier, mount_uuid)? {
+        Some((found, before)) if found.value.url() == before.url() => {
+            connection::put(ctx, txn, mount_uuid, found.revision, &before)
+        }
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,196 @@
+//! `creds/ROLE`: a token for one caller. What is made for it is deleted with its lease.
+
+use conclave_credentials::named::record_key;
+use conclave_credentials::{connection, dynamic_user};
+use conclave_kernel::external_change::{ChangeResult, ExternalChange};
+use conclave_kernel::lease::secret::{self, NewSecret, SecretLease};
+use conclave_kernel::{Context, Error, Mount, PlanOutcome, Reply, Request, fields, stored};
+use conclave_proto::duration;
+use conclave_proto::log::Txn;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::config::Config;
+use crate::manifest::Selector;
+use crate::role::{self, Role};
+use crate::{NAME, OBJECTS, objects};
+
+/// The group of the leases for which nothing can be revoked.
+const TOKENS: &str = "tokens";
+/// Kubernetes makes no shorter token.
+const TOKEN_TTL_S_MIN: u64 = 600;
+
+/// What a lease keeps.
+#[derive(Serialize, Deserialize)]
+struct Made {
+    /// Of the objects, in the order of their creation.
+    paths: Vec<String>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct NewToken {
+    lease: String,
+    namespace: String,
+    account: String,
+    made: Made,
+    warnings: Vec<String>,
+}
+
+/// What the decision about an answer needs to know.
+#[derive(Serialize, Deserialize)]
+enum Memo {
+    /// The labels of the namespace were asked for.
+    Namespace,
+    Token(NewToken),
+}
+
+impl Memo {
+    fn kept_with(&self, change: ExternalChange) -> Box<ExternalChange> {
+        let memo = serde_json::to_vec(self).expect("texts always become JSON").into();
+        Box::new(ExternalChange { memo, ..change })
+    }
+}
+
+pub fn create(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<PlanOutcome, Error> {
+    let Some(changed) = request.changed() else { return intend(ctx, mount, request, None) };
+    match serde_json::from_slice(&changed.memo).map_err(|_| stored::unknown())? {
+        Memo::Namespace => intend(ctx, mount, request, Some(changed)),
+        Memo::Token(new) => hand_out(ctx, request, changed, new),
+    }
+}
+
+fn last_answer(changed: &ChangeResult) -> Value {
+    changed.answers.last().and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default()
+}
+
+fn namespace_of(request: &Request<'_>, role: &Role) -> Result<String, Error> {
+    let wanted = fields::text(request.body, "kubernetes_namespace")?.unwrap_or_default();
+    match &role.allowed_kubernetes_namespaces[..] {
+        _ if role::is_object_name(&wanted) => Ok(wanted),
+        _ if !wanted.is_empty() => Err(Error::invalid("kubernetes_namespace is not the name of a namespace")),
+        [only] if only != "*" && role.allowed_kubernetes_namespace_selector.is_empty() => Ok(only.clone()),
+        _ => Err(Error::invalid("'kubernetes_namespace' is required unless the role has a single namespace")),
+    }
+}
+
+/// Whether the role allows the namespace; `None`: that depends on its labels. `told`: what the API server has said of it.
+fn allows(
+    ctx: &Context<'_>,
+    role: &Role,
+    namespace: &str,
+    told: Option<&ChangeResult>,
+) -> Result<Option<bool>, Error> {
+    let is_listed = role.allowed_kubernetes_namespaces.iter().any(|name| name == "*" || name == namespace);
+    let selector = &role.allowed_kubernetes_namespace_selector;
+    if is_listed || selector.is_empty() {
+        return Ok(Some(is_listed));
+    }
+    let Some(told) = told else { return Ok(None) };
+    if let Err(message) = &told.result {
+        return Err(Error::Upstream(format!("the labels of the namespace cannot be read: {message}")));
+    }
+    let metadata = &last_answer(told)["metadata"];
+    Ok(Some(metadata["name"] == namespace && Selector::parse(ctx, selector)?.matches(&metadata["labels"])))
+}
+
+/// The seconds that the lease lasts, and a warning if they are fewer than were asked for.
+fn ttl_of(request: &Request<'_>, role: &Role, mount: &Mount) -> Result<(u64, Option<String>), Error> {
+    let wanted = [fields::seconds(request.body, "ttl")?.unwrap_or_default(), role.token_default_ttl];
+    let wanted_s =
+        wanted.into_iter().find(|ttl_s| *ttl_s > 0).unwrap_or_else(|| mount.effective_default_lease_s());
+    let limits = [role.token_max_ttl, mount.effective_max_lease_s()].into_iter().filter(|limit| *limit > 0);
+    let ttl_s = limits.fold(wanted_s, u64::min);
+    let [wanted, allowed] = [wanted_s, ttl_s].map(|seconds| duration::format_s(seconds.cast_signed()));
+    let capped = format!("ttl of {wanted} is greater than the maximum of {allowed}; capping accordingly");
+    Ok((ttl_s, (ttl_s < wanted_s).then_some(capped)))
+}
+
+/// Records the objects, and has them and the token made.
+fn intend(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+    told: Option<&ChangeResult>,
+) -> Result<PlanOutcome, Error> {
+    let (name, uuid) = (request.param("name"), mount.uuid());
+    let role = role::load(ctx, mount, name)?
+        .ok_or_else(|| Error::invalid(format!("role '{name}' does not exist")))?;
+    let config = connection::load::<Config>(ctx, uuid)?;
+    let config = config.ok_or_else(|| Error::invalid("there is no API server: write config first"))?;
+    let mut txn = mount.guarded_txn(ctx);
+    txn.require(record_key(ctx.barrier, uuid, role::AREA, name), role.revision);
+    txn.require(connection::key(ctx.barrier, uuid), config.revision);
+    let (role, config) = (role.value, config.value);
+    let namespace = namespace_of(request, &role)?;
+    let Some(is_allowed) = allows(ctx, &role, &namespace, told)? else {
+        let question = config.change(uuid, vec![objects::namespace_request(&namespace)]);
+        return Ok(PlanOutcome::change(Txn::default(), Memo::Namespace.kept_with(question)));
+    };
+    if !is_allowed {
+        return Err(Error::invalid(
+            "kubernetes_namespace is not in the role's allowed_kubernetes_namespaces, and does not match its \
+             allowed_kubernetes_namespace_selector",
+        ));
+    }
+    let (ttl_s, capped) = ttl_of(request, &role, mount)?;
+    let (account, group, token_ttl_s) = match role.service_account_name.as_str() {
+        // The token ends with its account, so the lease may be shorter than any token.
+        "" => {
+            (role.make_name(ctx, request.requester.display_name, name)?, OBJECTS, ttl_s.max(TOKEN_TTL_S_MIN))
+        }
+        _ if ttl_s < TOKEN_TTL_S_MIN => {
+            return Err(Error::invalid(
+                "a token of an existing service account lasts at least 10 minutes: raise ttl",
+            ));
+        }
+        existing => (existing.to_owned(), TOKENS, ttl_s),
+    };
+    let is_cluster_wide = fields::boolean(request.body, "cluster_role_binding")?.unwrap_or_default();
+    let wanted = objects::of(ctx, &role, &namespace, &account, is_cluster_wide)?;
+    let (mut statements, paths): (Vec<_>, _) = wanted.into_iter().map(|one| (one.creation, one.path)).unzip();
+    let audiences = fields::texts(request.body, "audiences")?.filter(|wanted| !wanted.is_empty());
+    let audiences = audiences.unwrap_or(role.token_default_audiences);
+    statements.push(objects::token_request(&namespace, &account, token_ttl_s, &audiences));
+    let (made, path) = (Made { paths }, format!("{}creds/{name}", mount.path()));
+    let new = NewSecret { engine: NAME, path, group, ttl_s, max_ttl_s: ttl_s, data: json!(made) };
+    let lease = secret::intend(ctx, &mut txn, mount, &request.requester, new)?.id;
+    let memo =
+        Memo::Token(NewToken { lease, namespace, account, made, warnings: capped.into_iter().collect() });
+    Ok(PlanOutcome::change(txn, memo.kept_with(config.change(uuid, statements))))
+}
+
+fn hand_out(
+    ctx: &mut Context<'_>,
+    request: &Request<'_>,
+    changed: &ChangeResult,
+    mut new: NewToken,
+) -> Result<PlanOutcome, Error> {
+    let status = &last_answer(changed)["status"];
+    let ends_ms = fields::moment_ms_of(&status["expirationTimestamp"]);
+    let (Ok(()), Some(token), Some(_)) = (&changed.result, status["token"].as_str(), ends_ms) else {
+        let reason = changed.result.clone().err().unwrap_or_else(|| "the answer has none".to_owned());
+        new.made.paths.truncate(changed.answers.len());
+        let left = (!new.made.paths.is_empty()).then(|| json!(new.made));
+        let message = format!("Kubernetes did not create the token: {reason}");
+        return dynamic_user::give_up(ctx, changed, &new.lease, left, message);
+    };
+    let data = json!({
+        "service_account_name": new.account,
+        "service_account_namespace": new.namespace,
+        "service_account_token": token,
+    });
+    dynamic_user::answer(ctx, request, &new.lease, ends_ms, |_| Reply {
+        warnings: new.warnings,
+        ..Reply::json(&data)
+    })
+}
+
+/// Deletes the objects of a lease. Kubernetes cannot end a single token of an account that stays.
+pub fn revocation(ctx: &Context<'_>, lease: &SecretLease) -> Result<Option<ExternalChange>, Error> {
+    let Made { paths } = serde_json::from_value(lease.data.clone()).map_err(|_| stored::unknown())?;
+    if paths.is_empty() {
+        return Ok(None);
+    }
+    let config = connection::of_lease::<Config>(ctx, &lease.mount_uuid)?.value;
+    Ok(Some(config.change(&lease.mount_uuid, vec![objects::deletion(&paths)])))
+}

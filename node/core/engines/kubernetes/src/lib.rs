@@ -1,0 +1,132 @@
+//! `kubernetes`: tokens of service accounts for one caller and a short time. The account, its binding and its role may be made too.
+//!
+//! ```text
+//! EngineRecord [mount, "config", "connection"]   the API server, and the token for it   (config.rs)
+//!              [mount, "roles", name]            whose tokens are made, and where       (role.rs, manifest.rs)
+//! ```
+//!
+//! As for databases, objects are recorded before they are made (credentials.rs). What the API server is asked stands in objects.rs.
+
+mod config;
+mod credentials;
+mod manifest;
+mod objects;
+mod role;
+#[cfg(test)]
+mod tests;
+
+use conclave_credentials::{connection, named};
+use conclave_kernel::backend::endpoint::{on, with_effects};
+use conclave_kernel::backend::{Endpoint, Engine, Leases};
+use conclave_kernel::external_change::ExternalChange;
+use conclave_kernel::lease::secret::SecretLease;
+use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
+use conclave_kernel::restore::PreRestoreState;
+use conclave_kernel::{Context, Error, Mount};
+use conclave_proto::log::Txn;
+
+pub struct Kubernetes;
+
+/// Its name, as leases keep it.
+const NAME: &str = "kubernetes";
+/// The group of the leases for which objects were made.
+const OBJECTS: &str = "objects";
+
+const ENDPOINTS: &[Endpoint] = &[
+    Endpoint::new(
+        "config",
+        "Configure the API server, and the token with which it is asked.",
+        &[
+            on(Read, |ctx, mount, _| config::read(ctx, mount)),
+            on(Write, |ctx, mount, request| config::write(ctx, mount, request.body)),
+            on(Delete, |ctx, mount, _| config::delete(ctx, mount)),
+        ],
+    )
+    .fields(&["disable_local_ca_jwt kubernetes_ca_cert kubernetes_host service_account_jwt"]),
+    Endpoint::new(
+        "roles",
+        "List the roles.",
+        &[on(List, |ctx, mount, request| named::list(ctx, mount, role::AREA, request.query))],
+    ),
+    Endpoint::new(
+        "roles/{name}",
+        "Manage a role: whose tokens are made, and in which namespaces.",
+        &[
+            on(Read, |ctx, mount, request| role::read(ctx, mount, request.param("name"))),
+            on(Write, |ctx, mount, request| role::write(ctx, mount, request.param("name"), request.body)),
+            on(Delete, |ctx, mount, request| {
+                Ok(named::delete(ctx, mount, role::AREA, request.param("name")))
+            }),
+        ],
+    )
+    .fields(&[
+        "name allowed_kubernetes_namespace_selector allowed_kubernetes_namespaces extra_annotations \
+               extra_labels generated_role_rules kubernetes_role_name kubernetes_role_type name_template \
+               service_account_name token_default_audiences token_default_ttl token_max_ttl",
+    ]),
+    Endpoint::new(
+        "creds/{name}",
+        "Create a token of a service account with a lease.",
+        &[with_effects(Write, credentials::create)],
+    )
+    .fields(&["name audiences cluster_role_binding kubernetes_namespace ttl"])
+    .at_leader()
+    .shares_no_record(),
+];
+
+impl Engine for Kubernetes {
+    fn name(&self) -> &'static str {
+        NAME
+    }
+
+    fn since_format(&self) -> u32 {
+        7
+    }
+
+    fn endpoints(&self) -> &'static [Endpoint] {
+        ENDPOINTS
+    }
+
+    fn creates(&self, ctx: &Context<'_>, mount: &Mount, path: &str) -> Result<bool, Error> {
+        let Some(name) = path.strip_prefix("roles/") else { return Ok(false) };
+        Ok(role::load(ctx, mount, name)?.is_none())
+    }
+
+    fn carry_over_mount(
+        &self,
+        ctx: &mut Context<'_>,
+        txn: &mut Txn,
+        earlier: PreRestoreState<'_>,
+        mount_uuid: &str,
+    ) -> Result<(), Error> {
+        config::carry_over(ctx, txn, earlier, mount_uuid)
+    }
+
+    fn leases(&self) -> Option<&dyn Leases> {
+        Some(self)
+    }
+}
+
+impl Leases for Kubernetes {
+    fn revocation(
+        &self,
+        ctx: &mut Context<'_>,
+        lease: &SecretLease,
+    ) -> Result<Option<ExternalChange>, Error> {
+        credentials::revocation(ctx, lease)
+    }
+
+    fn carry_over(
+        &self,
+        ctx: &mut Context<'_>,
+        txn: &mut Txn,
+        earlier: PreRestoreState<'_>,
+        lease: &SecretLease,
+    ) -> Result<(), Error> {
+        connection::carry_over_retired::<config::Config>(ctx, txn, earlier, &lease.mount_uuid)
+    }
+}
+
+/// What the tests of this crate mount.
+#[cfg(test)]
+const ENGINES: conclave_kernel::backend::Engines = conclave_kernel::backend::Engines(&[&Kubernetes]);

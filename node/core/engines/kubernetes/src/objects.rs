@@ -1,0 +1,74 @@
+//! What the API server is asked, as statements of its driver: the objects that are made for a lease, and the token.
+
+use conclave_kernel::{Context, Error};
+use serde_json::{Value, json};
+
+use crate::manifest;
+use crate::role::{CLUSTER_ROLE, Role};
+
+const RBAC: &str = "rbac.authorization.k8s.io";
+
+/// An object that is to be made.
+pub struct Object {
+    pub creation: String,
+    /// Where it will be.
+    pub path: String,
+}
+
+/// The service account, the role and the binding of this name, as far as they are needed, in the order of their creation.
+pub fn of(
+    ctx: &Context<'_>,
+    role: &Role,
+    namespace: &str,
+    name: &str,
+    is_cluster_wide: bool,
+) -> Result<Vec<Object>, Error> {
+    let mut labels = role.extra_labels.clone();
+    labels.insert("app.kubernetes.io/managed-by".to_owned(), "Conclave".to_owned());
+    let object = |kind: &str, mut body: Value| {
+        let (root, version) =
+            if kind == "ServiceAccount" { ("api", "v1".into()) } else { ("apis", format!("{RBAC}/v1")) };
+        let within =
+            if kind.starts_with("Cluster") { String::new() } else { format!("/namespaces/{namespace}") };
+        let collection = format!("/{root}/{version}{within}/{}s", kind.to_ascii_lowercase());
+        body["apiVersion"] = json!(version);
+        body["kind"] = json!(kind);
+        body["metadata"] = json!({ "name": name, "labels": labels, "annotations": role.extra_annotations });
+        Object { creation: format!("POST {collection} {body}"), path: format!("{collection}/{name}") }
+    };
+    let (mut objects, kind) = (Vec::new(), role.kubernetes_role_type.as_str());
+    if is_cluster_wide && kind != CLUSTER_ROLE {
+        return Err(Error::invalid("a ClusterRoleBinding cannot ref a Role"));
+    }
+    if !role.service_account_name.is_empty() {
+        return Ok(objects);
+    }
+    // The account comes first: if another has its name, that one must not get the rights.
+    objects.push(object("ServiceAccount", json!({})));
+    let mut bound = role.kubernetes_role_name.as_str();
+    if bound.is_empty() {
+        objects.push(object(kind, json!({ "rules": manifest::rules(ctx, &role.generated_role_rules)? })));
+        bound = name;
+    }
+    let binding = json!({
+        "subjects": [{ "kind": "ServiceAccount", "name": name, "namespace": namespace }],
+        "roleRef": { "apiGroup": RBAC, "kind": kind, "name": bound },
+    });
+    objects.push(object(if is_cluster_wide { "ClusterRoleBinding" } else { "RoleBinding" }, binding));
+    Ok(objects)
+}
+
+pub fn token_request(namespace: &str, account: &str, ttl_s: u64, audiences: &[String]) -> String {
+    let spec = json!({ "expirationSeconds": ttl_s, "audiences": audiences });
+    let body = json!({ "apiVersion": "authentication.k8s.io/v1", "kind": "TokenRequest", "spec": spec });
+    format!("POST /api/v1/namespaces/{namespace}/serviceaccounts/{account}/token {body}")
+}
+
+pub fn namespace_request(namespace: &str) -> String {
+    format!("GET /api/v1/namespaces/{namespace}")
+}
+
+/// The binding goes first: the API server remembers a valid token for some seconds, but not its rights.
+pub fn deletion(paths: &[String]) -> String {
+    paths.iter().rev().fold("DELETE".to_owned(), |statement, path| format!("{statement} {path}"))
+}

@@ -1,0 +1,148 @@
+//! `roles/NAME`: whose tokens are made, with which rights, and in which namespaces.
+
+use std::collections::BTreeMap;
+
+use conclave_credentials::named::{self, record_key};
+use conclave_credentials::username;
+use conclave_kernel::{Context, Error, Mount, Plan, Reply, Stored, fields, stored};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+
+use crate::manifest::{self, Selector};
+
+pub const AREA: &str = "roles";
+pub const CLUSTER_ROLE: &str = "ClusterRole";
+const NAME_TEMPLATE: &str = r#"{{ printf "v-%s-%s-%s-%s" (.DisplayName | truncate 8) (.RoleName | truncate 8) (unix_time) (random 24) | truncate 62 | lowercase }}"#;
+/// Longest name of an object, in bytes.
+const OBJECT_NAME_BYTES_MAX: usize = 253;
+
+/// As Vault's API has it.
+#[derive(Default, Serialize, Deserialize)]
+pub struct Role {
+    pub allowed_kubernetes_namespaces: Vec<String>,
+    pub allowed_kubernetes_namespace_selector: String,
+    pub token_max_ttl: u64,
+    pub token_default_ttl: u64,
+    pub token_default_audiences: Vec<String>,
+    pub service_account_name: String,
+    pub kubernetes_role_name: String,
+    pub kubernetes_role_type: String,
+    pub generated_role_rules: String,
+    name_template: String,
+    pub extra_labels: BTreeMap<String, String>,
+    pub extra_annotations: BTreeMap<String, String>,
+}
+
+/// Whether a namespace or a service account can have this name. It becomes a part of a path.
+pub fn is_object_name(name: &str) -> bool {
+    let is_plain = |sign: char| sign.is_ascii_lowercase() || sign.is_ascii_digit();
+    name.len() <= OBJECT_NAME_BYTES_MAX
+        && name.starts_with(is_plain)
+        && name.ends_with(is_plain)
+        && name.chars().all(|sign| is_plain(sign) || "-.".contains(sign))
+}
+
+impl Role {
+    fn name_template(&self) -> &str {
+        if self.name_template.is_empty() { NAME_TEMPLATE } else { self.name_template.trim() }
+    }
+
+    /// The name of a service account, its binding and its role.
+    pub fn make_name(&self, ctx: &mut Context<'_>, caller: &str, role: &str) -> Result<String, Error> {
+        let plain =
+            |text: &str| text.to_ascii_lowercase().replace(|sign: char| !sign.is_ascii_alphanumeric(), "-");
+        let name =
+            username::generate(ctx, self.name_template(), &plain(caller), &plain(role)).map_err(renamed)?;
+        if !is_object_name(&name) {
+            return Err(Error::invalid(
+                "name_template must make names of lower-case letters, digits and -: end it with '| lowercase'",
+            ));
+        }
+        Ok(name)
+    }
+
+    fn check(&self, ctx: &mut Context<'_>) -> Result<(), Error> {
+        let selector = &self.allowed_kubernetes_namespace_selector;
+        if self.allowed_kubernetes_namespaces.is_empty() && selector.is_empty() {
+            return Err(Error::invalid(
+                "one (at least) of allowed_kubernetes_namespaces or allowed_kubernetes_namespace_selector must be set",
+            ));
+        }
+        if !self.allowed_kubernetes_namespaces.iter().all(|name| name == "*" || is_object_name(name)) {
+            return Err(Error::invalid(
+                "allowed_kubernetes_namespaces has names of namespaces, or * alone for all",
+            ));
+        }
+        let sources = [&self.service_account_name, &self.kubernetes_role_name, &self.generated_role_rules];
+        if sources.iter().filter(|source| !source.is_empty()).count() != 1 {
+            return Err(Error::invalid(
+                "one (and only one) of service_account_name, kubernetes_role_name or generated_role_rules must be set",
+            ));
+        }
+        if self.token_max_ttl > 0 && self.token_default_ttl > self.token_max_ttl {
+            return Err(Error::invalid("token_default_ttl cannot be greater than token_max_ttl"));
+        }
+        if !selector.is_empty() {
+            Selector::parse(ctx, selector)?;
+        }
+        if !self.generated_role_rules.is_empty() {
+            manifest::rules(ctx, &self.generated_role_rules)?;
+        }
+        if self.service_account_name.is_empty() {
+            self.make_name(ctx, "caller", "role")?;
+            return username::check(ctx, self.name_template()).map_err(renamed);
+        }
+        match is_object_name(&self.service_account_name) {
+            true => Ok(()),
+            false => {
+                Err(Error::invalid("service_account_name is not a name that a service account can have"))
+            }
+        }
+    }
+}
+
+/// The template has another name here than in other engines.
+fn renamed(error: Error) -> Error {
+    match error {
+        Error::Invalid(message) => Error::Invalid(message.replace("username_template", "name_template")),
+        other => other,
+    }
+}
+
+pub fn load(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Option<Stored<Role>>, Error> {
+    stored::load(ctx.view, ctx.barrier, &record_key(ctx.barrier, mount.uuid(), AREA, name), 0)
+}
+
+pub fn read(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
+    let mut shown = named::shown(&load(ctx, mount, name)?.ok_or(Error::NotFound)?.value);
+    shown["name"] = json!(name);
+    Ok(Reply::json(&shown).into())
+}
+
+/// Changes the fields that the request has.
+pub fn write(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    name: &str,
+    body: &Map<String, Value>,
+) -> Result<Plan, Error> {
+    named::check_name(name)?;
+    let (revision, before) =
+        load(ctx, mount, name)?.map(|found| (found.revision, found.value)).unwrap_or_default();
+    let mut role = fields::merged(&before, body)?;
+    role.allowed_kubernetes_namespaces.iter_mut().for_each(|name| name.make_ascii_lowercase());
+    for list in [&mut role.allowed_kubernetes_namespaces, &mut role.token_default_audiences] {
+        list.sort_unstable();
+        list.dedup();
+    }
+    role.kubernetes_role_type = match role.kubernetes_role_type.to_ascii_lowercase().as_str() {
+        "" | "role" => "Role".to_owned(),
+        "clusterrole" => CLUSTER_ROLE.to_owned(),
+        _ => return Err(Error::invalid("kubernetes_role_type must be either 'Role' or 'ClusterRole'")),
+    };
+    role.check(ctx)?;
+    let (mut txn, key) = (mount.guarded_txn(ctx), record_key(ctx.barrier, mount.uuid(), AREA, name));
+    txn.require(key.clone(), revision);
+    stored::put(ctx, &mut txn, &key, name, &role, 0)?;
+    Ok(Plan { txn, reply: Reply::no_content() })
+}

@@ -1,0 +1,62 @@
+//! The ARNs of secrets.
+
+use conclave_kernel::cloud_apis::CloudApis;
+use conclave_kernel::{Context, Error, Mount};
+use conclave_proto::path::SecretPath;
+
+use super::errors;
+use crate::cloud::Secret;
+use crate::v2::details::{SUFFIX_CHARS, name_of};
+
+/// Makes the ARNs of one mount's secrets.
+pub(crate) struct Arns {
+    /// All that stands before the name.
+    prefix: String,
+}
+
+impl Arns {
+    pub(crate) fn of(ctx: &Context<'_>, mount: &Mount) -> Result<Self, Error> {
+        let settings = CloudApis::load(ctx.view, ctx.barrier)?.value;
+        let region = settings.region_of(mount.path()).ok_or_else(|| {
+            errors::invalid_request("This mount has no region: give it one at sys/config/cloud-apis.")
+        })?;
+        Ok(Self {
+            prefix: ["arn:aws:secretsmanager:", region, ":", &settings.aws_account_id, ":secret:"].concat(),
+        })
+    }
+
+    pub(crate) fn arn(&self, secret: &Secret<'_>) -> String {
+        [&self.prefix, name_of(secret.path.as_str()), "-", &secret.arn_suffix()].concat()
+    }
+
+    /// Without the suffix.
+    pub(crate) fn partial(&self, path: &SecretPath) -> String {
+        [&self.prefix, name_of(path.as_str())].concat()
+    }
+
+    pub(super) fn check_account_and_region(&self, arn: &str) -> Result<(), Error> {
+        if arn.starts_with(&self.prefix) {
+            return Ok(());
+        }
+        Err(errors::not_found(format_args!(
+            "Secrets Manager can't find the specified secret. Its ARN names another account or region: here they begin \
+             with {}",
+            self.prefix
+        )))
+    }
+}
+
+/// The region of a secret's ARN, and its name with or without the suffix; `None`: it is no such ARN.
+pub(super) fn parse(arn: &str) -> Option<(&str, &str)> {
+    let parts: Vec<&str> = arn.splitn(7, ':').collect();
+    match parts[..] {
+        ["arn", _, "secretsmanager", region, _, "secret", name] if !name.is_empty() => Some((region, name)),
+        _ => None,
+    }
+}
+
+/// The name, if the end of an ARN could be a name and a suffix.
+pub(super) fn without_suffix(end: &str) -> Option<&str> {
+    let (name, suffix) = end.rsplit_once('-')?;
+    (suffix.len() == SUFFIX_CHARS && suffix.bytes().all(|byte| byte.is_ascii_alphanumeric())).then_some(name)
+}

@@ -1,0 +1,74 @@
+//! `DeleteSecret` and `RestoreSecret`.
+
+use std::ops::RangeInclusive;
+
+use conclave_kernel::{Context, Error, Plan};
+use conclave_proto::log::Txn;
+use conclave_proto::path::SecretPath;
+use serde_json::json;
+
+use super::target::{ARN, HAS_FALLBACK};
+use super::{Arns, Input, arn, errors, existing, find, live, name_of, named, seconds};
+use crate::cloud::{Request, Secret, reply};
+
+/// The longest is the default.
+const WINDOW_DAYS: RangeInclusive<i64> = 7..=30;
+const DAY_MS: u64 = 86_400_000;
+
+pub(super) fn delete(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
+    let input = Input::of(request)?;
+    let days = input.integer("RecoveryWindowInDays", i64::MIN..=i64::MAX)?;
+    if input.flag("ForceDeleteWithoutRecovery")?.unwrap_or(false) {
+        if days.is_some() {
+            return Err(errors::invalid_parameter(
+                "You can't use ForceDeleteWithoutRecovery in conjunction with RecoveryWindowInDays.",
+            ));
+        }
+        return purge(ctx, request);
+    }
+    let days = Some(days.unwrap_or(*WINDOW_DAYS.end()))
+        .filter(|days| WINDOW_DAYS.contains(days))
+        .ok_or_else(|| {
+            errors::invalid_parameter(
+                "The RecoveryWindowInDays value must be between 7 and 30 days (inclusive).",
+            )
+        })?;
+    let (mut secret, purge_ms) = (live(ctx, request)?, ctx.now_ms + days.unsigned_abs() * DAY_MS);
+    secret.plan_deletion(ctx.now_ms, purge_ms)?;
+    let mut json = named(ctx, &secret)?;
+    json["DeletionDate"] = seconds(purge_ms).into();
+    Ok(reply(secret.save(ctx)?, &json))
+}
+
+/// It skips the trash, and succeeds if there is no such secret.
+fn purge(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
+    let (txn, mut json) = match find(ctx, request)? {
+        Some(secret) => (secret.purge(ctx)?, named(ctx, &secret)?),
+        None if has_other_reading(ctx, request)? => return Err(errors::no_secret()),
+        None => {
+            let arn = Arns::of(ctx, request.mount)?.partial(&request.path()?);
+            (Txn::default(), json!({ "ARN": arn, "Name": name_of(request.name) }))
+        }
+    };
+    json["DeletionDate"] = seconds(ctx.now_ms).into();
+    Ok(reply(txn, &json))
+}
+
+/// Whether the ARN may be that of another secret, which is yet to be tried or was not allowed: then nothing must look deleted.
+fn has_other_reading(ctx: &Context<'_>, request: &Request<'_>) -> Result<bool, Error> {
+    let query = request.inner.query;
+    let (Some(given), None) = (query.first(ARN), query.first(HAS_FALLBACK)) else {
+        return Ok(query.first(HAS_FALLBACK).is_some());
+    };
+    let Some(path) = arn::without_suffix(request.name).and_then(|path| SecretPath::parse(path).ok()) else {
+        return Ok(false);
+    };
+    let arns = Arns::of(ctx, request.mount)?;
+    Ok(Secret::load(ctx, request.mount, path)?.is_some_and(|secret| arns.arn(&secret) == given))
+}
+
+pub(super) fn restore(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
+    let mut secret = existing(ctx, request)?;
+    secret.cancel_deletion();
+    Ok(reply(secret.save(ctx)?, &named(ctx, &secret)?))
+}

@@ -1,0 +1,157 @@
+//! The operations that show metadata: `DescribeSecret`, `ListSecrets` and `ListSecretVersionIds`.
+
+use conclave_kernel::cloud_apis::CloudApis;
+use conclave_kernel::{Context, Error, Plan};
+use conclave_proto::log::Txn;
+use serde::Serialize;
+use serde_json::{Map, Value, json};
+
+use super::filters::Filters;
+use super::input::NEXT_TOKEN_CHARS;
+use super::values::{KMS_KEY, TYPE};
+use super::{Arns, Input, errors, existing, name_of, named, replication, rotation, seconds, stages};
+use crate::cloud::{Listed, Listing, Order, Request, Secret, State, reply};
+
+/// Also the default.
+const PAGE_MAX: u16 = 100;
+const DAY_MS: u64 = 86_400_000;
+
+pub(super) fn secret(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
+    let secret = existing(ctx, request)?;
+    let settings = CloudApis::load(ctx.view, ctx.barrier)?.value;
+    let region = settings.region_of(request.mount.path()).unwrap_or_default();
+    let mut json = described(ctx, (&secret, region), "VersionIdsToStages")?;
+    rotation::describe(ctx, request, &secret, (&mut json, "VersionIdsToStages"))?;
+    replication::describe(ctx, &secret, &mut json)?;
+    Ok(reply(Txn::default(), &Entry::of(&Arns::of(ctx, request.mount)?, &secret, json)))
+}
+
+#[derive(Serialize)]
+struct Entry<'a> {
+    #[serde(rename = "ARN")]
+    arn: String,
+    #[serde(rename = "Name")]
+    name: &'a str,
+    #[serde(flatten)]
+    described: Map<String, Value>,
+}
+
+impl<'a> Entry<'a> {
+    fn of(arns: &Arns, secret: &'a Secret<'_>, described: Map<String, Value>) -> Self {
+        Self { arn: arns.arn(secret), name: name_of(secret.path.as_str()), described }
+    }
+}
+
+/// All members but the name, the ARN, and those of rotation and replicas. What is not set is left out.
+fn described(
+    ctx: &Context<'_>,
+    (secret, region): (&Secret<'_>, &str),
+    stages_key: &str,
+) -> Result<Map<String, Value>, Error> {
+    let text = |text: String| (!text.is_empty()).then_some(Value::String(text));
+    let time = |time_ms: Option<u64>| time_ms.map(|time_ms| seconds(time_ms).into());
+    let tags = secret.tags().iter().map(|(key, value)| json!({ "Key": key, "Value": value }));
+    let mut versions = Map::new();
+    for (_, number) in secret.stages() {
+        if let Some(version) = secret.version(ctx, number).filter(|version| version.state == State::Enabled) {
+            versions.insert(version.id(), stages::of(secret, number).into());
+        }
+    }
+    let members = [
+        ("Description", text(secret.description().to_owned())),
+        ("KmsKeyId", text(secret.setting(KMS_KEY))),
+        ("Type", text(secret.setting(TYPE))),
+        ("PrimaryRegion", secret.meta.primary_region(region).map(Value::from)),
+        ("CreatedDate", time(Some(secret.created_ms()))),
+        ("LastChangedDate", time(Some(secret.updated_ms()))),
+        ("LastAccessedDate", time(secret.last_read_ms(ctx)?.map(|hour_ms| hour_ms / DAY_MS * DAY_MS))),
+        ("DeletedDate", time(secret.deletion().map(|deletion| deletion.deleted_ms))),
+        ("Tags", (!secret.tags().is_empty()).then(|| tags.collect())),
+        (stages_key, (!versions.is_empty()).then(|| versions.into())),
+    ];
+    Ok(members.into_iter().filter_map(|(name, value)| value.map(|value| (name.to_owned(), value))).collect())
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct SecretList<'a> {
+    secret_list: Vec<Entry<'a>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    next_token: Option<String>,
+}
+
+pub(super) fn list(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
+    let input = Input::of(request)?;
+    let orders = [
+        ("created-date", Order::Created),
+        ("last-accessed-date", Order::Accessed),
+        ("last-changed-date", Order::Changed),
+        ("name", Order::Name),
+    ];
+    let listing = Listing {
+        order: input.choice("SortBy", &orders)?.unwrap_or(Order::Created),
+        descending: input.choice("SortOrder", &[("asc", false), ("desc", true)])?.unwrap_or(false),
+        size: input.count("MaxResults", PAGE_MAX)?.unwrap_or(PAGE_MAX.into()),
+        token: input.text("NextToken", NEXT_TOKEN_CHARS)?,
+        bad_token: errors::bad_next_token,
+    };
+    let (filters, includes_deleted) =
+        (Filters::of(input)?, input.flag("IncludePlannedDeletion")?.unwrap_or(false));
+    let settings = CloudApis::load(ctx.view, ctx.barrier)?.value;
+    let region = settings.region_of(request.mount.path()).unwrap_or_default();
+    let is_wanted = |listed: &Listed<'_>| {
+        (includes_deleted || listed.secret.deletion().is_none()) && filters.admit(listed, region)
+    };
+    let arns = Arns::of(ctx, request.mount)?;
+    let (page, next_token) =
+        listing.page(ctx, request, |path| filters.admit_name(name_of(path)), is_wanted)?;
+    let has_rotations = crate::v2::rotation::is_used(ctx, request.mount)?;
+    let mut secret_list = Vec::with_capacity(page.len());
+    for Listed { secret, is_described } in &page {
+        let mut json = if *is_described {
+            described(ctx, (secret, region), "SecretVersionsToStages")?
+        } else {
+            Map::new()
+        };
+        if *is_described && has_rotations {
+            rotation::describe(ctx, request, secret, (&mut json, "SecretVersionsToStages"))?;
+        }
+        secret_list.push(Entry::of(&arns, secret, json));
+    }
+    Ok(reply(Txn::default(), &SecretList { secret_list, next_token }))
+}
+
+/// Newest first. The token is the number of the version that comes next.
+pub(super) fn versions(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
+    let input = Input::of(request)?;
+    let size = input.count("MaxResults", PAGE_MAX)?.unwrap_or(PAGE_MAX.into());
+    let includes_deprecated = input.flag("IncludeDeprecated")?.unwrap_or(false);
+    let from = input.text("NextToken", NEXT_TOKEN_CHARS)?.map_or(Ok(u64::MAX), str::parse);
+    let from = from.map_err(|_| errors::bad_next_token())?;
+    let secret = existing(ctx, request)?;
+    let kms_key = Some(secret.setting::<String>(KMS_KEY)).filter(|key| !key.is_empty());
+    let enabled = secret
+        .versions(ctx)
+        .rev()
+        .filter(|version| version.number <= from && version.state == State::Enabled);
+    let mut shown = enabled
+        .map(|version| (version, stages::of(&secret, version.number)))
+        .filter(|(_, labels)| includes_deprecated || !labels.is_empty());
+    let page = shown.by_ref().take(size).map(|(version, labels)| {
+        let mut json = json!({
+            "VersionId": version.id(),
+            "CreatedDate": seconds(version.created_ms),
+            "KmsKeyIds": [kms_key.as_deref().unwrap_or("DefaultEncryptionKey")],
+        });
+        if !labels.is_empty() {
+            json["VersionStages"] = labels.into();
+        }
+        json
+    });
+    let mut json = named(ctx, &secret)?;
+    json["Versions"] = page.collect();
+    if let Some((next, _)) = shown.next() {
+        json["NextToken"] = next.number.to_string().into();
+    }
+    Ok(reply(Txn::default(), &json))
+}

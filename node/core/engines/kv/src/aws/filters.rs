@@ -1,0 +1,162 @@
+//! The filters of `ListSecrets`. A secret must pass all of them, and each by one of its values.
+
+use conclave_kernel::Error;
+use conclave_proto::path::SecretPath;
+
+use super::{Input, errors, input, name_of, path_of};
+use crate::cloud::Listed;
+
+const FILTERS_MAX: usize = 10;
+const VALUES_MAX: usize = 10;
+const VALUE_CHARS_MAX: usize = 512;
+const VALUE_SIGNS: &[u8] = b" :_@/+=.-!";
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Attribute {
+    All,
+    Name,
+    TagKey,
+    Description,
+    TagValue,
+    PrimaryRegion,
+    OwningService,
+}
+
+const KEYS: [(&str, Attribute); 7] = [
+    ("all", Attribute::All),
+    ("name", Attribute::Name),
+    ("tag-key", Attribute::TagKey),
+    ("description", Attribute::Description),
+    ("tag-value", Attribute::TagValue),
+    ("primary-region", Attribute::PrimaryRegion),
+    ("owning-service", Attribute::OwningService),
+];
+
+struct Filter {
+    key: Attribute,
+    /// One that begins with `!` admits what the rest of it does not.
+    values: Vec<String>,
+}
+
+impl Filter {
+    fn admits(&self, matches: impl Fn(&str) -> bool) -> bool {
+        self.values
+            .iter()
+            .any(|value| value.strip_prefix('!').map_or_else(|| matches(value), |rest| !matches(rest)))
+    }
+}
+
+pub(super) struct Filters(Vec<Filter>);
+
+impl Filters {
+    pub(super) fn of(input: Input<'_>) -> Result<Self, Error> {
+        let filters = input.list("Filters", 0..=FILTERS_MAX, |filter| {
+            let filter = Input::of_structure("Filters", filter)?;
+            let key = filter
+                .choice("Key", &KEYS)?
+                .ok_or_else(|| errors::invalid_parameter("Invalid filter key"))?;
+            let Some(values) = filter.texts("Values", 1..=VALUES_MAX, 0..=VALUE_CHARS_MAX)? else {
+                let key = filter.required_text("Key", 0..=usize::MAX)?;
+                return Err(errors::invalid_parameter(format_args!("Invalid filter values for key: {key}")));
+            };
+            if !values
+                .concat()
+                .bytes()
+                .all(|byte| byte.is_ascii_alphanumeric() || VALUE_SIGNS.contains(&byte))
+            {
+                let pattern = r"satisfy regular expression pattern: ^\!?[a-zA-Z0-9 :_@\/\+\=\.\-\!]*$";
+                return Err(input::violation("Values", pattern));
+            }
+            Ok(Filter { key, values })
+        })?;
+        Ok(Self(filters.unwrap_or_default()))
+    }
+
+    fn by_name(&self) -> impl Iterator<Item = &Filter> {
+        self.0.iter().filter(|filter| filter.key == Attribute::Name)
+    }
+
+    pub(super) fn admit_name(&self, name: &str) -> bool {
+        self.by_name().all(|filter| filter.admits(|prefix| name.starts_with(prefix)))
+    }
+
+    /// To a caller who may not read its metadata, a secret has none.
+    pub(super) fn admit(&self, listed: &Listed<'_>, region: &str) -> bool {
+        let (name, secret) =
+            (name_of(listed.secret.path.as_str()), listed.is_described.then_some(&listed.secret));
+        let description = secret.map_or("", |secret| secret.description());
+        let tags = || secret.into_iter().flat_map(|secret| secret.tags());
+        self.0.iter().all(|filter| {
+            filter.admits(|wanted| match filter.key {
+                Attribute::Name => name.starts_with(wanted),
+                Attribute::TagKey => tags().any(|(key, _)| key.starts_with(wanted)),
+                Attribute::TagValue => tags().any(|(_, value)| value.starts_with(wanted)),
+                Attribute::Description => has_words(&[description], wanted),
+                Attribute::All => {
+                    let tags = tags().flat_map(|(key, value)| [key.as_str(), value.as_str()]);
+                    has_words(&[name, description].into_iter().chain(tags).collect::<Vec<_>>(), wanted)
+                }
+                Attribute::PrimaryRegion => secret
+                    .and_then(|secret| secret.meta.primary_region(region))
+                    .is_some_and(|region| region.starts_with(wanted)),
+                // No other service manages a secret here.
+                Attribute::OwningService => false,
+            })
+        })
+    }
+}
+
+/// The folder that all secrets are in which the filters admit, with its slash. So callers who may list only that can, and
+/// others are not read.
+pub(super) fn folder(input: Input<'_>) -> Result<String, Error> {
+    let folder = |filter: &Filter| {
+        let [prefix] = &filter.values[..] else { return None };
+        let path = path_of(prefix);
+        let (folder, _) = path.rsplit_once('/').filter(|_| !prefix.starts_with('!'))?;
+        SecretPath::parse(folder).is_ok().then(|| format!("{folder}/"))
+    };
+    Ok(Filters::of(input)?.by_name().find_map(folder).unwrap_or_default())
+}
+
+/// Whether each word of `wanted` begins a word in one of the texts, in upper or lower case.
+fn has_words(texts: &[&str], wanted: &str) -> bool {
+    let is_found = |word: &str| {
+        let begins = |rest: &str| rest.get(..word.len()).is_some_and(|head| head.eq_ignore_ascii_case(word));
+        texts.iter().any(|text| word_starts(text).any(|start| begins(&text[start..])))
+    };
+    let mut starts = word_starts(wanted).peekable();
+    let has_any = starts.peek().is_some();
+    while let Some(start) = starts.next() {
+        let word = &wanted[start..starts.peek().copied().unwrap_or(wanted.len())];
+        if !is_found(word.trim_end_matches(|sign: char| !sign.is_alphanumeric())) {
+            return false;
+        }
+    }
+    has_any
+}
+
+/// A word begins after a sign, at a capital after a small letter, and where letters and digits meet.
+fn word_starts(text: &str) -> impl Iterator<Item = usize> {
+    let pairs = text.char_indices().zip(std::iter::once(' ').chain(text.chars()));
+    pairs.filter_map(|((start, this), before)| {
+        let goes_on = before.is_alphanumeric()
+            && before.is_numeric() == this.is_numeric()
+            && !(before.is_lowercase() && this.is_uppercase());
+        (this.is_alphanumeric() && !goes_on).then_some(start)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn words_are_found_by_their_beginnings_in_any_order_and_case() {
+        for wanted in ["creds", "DATA", "892 creds", "credsdatabase", "prod/Data", "credsDatabase892"] {
+            assert!(has_words(&["credsDatabase#892", "é prod"], wanted), "{wanted}");
+        }
+        for wanted in ["base", "92", "creds test", "", "-"] {
+            assert!(!has_words(&["credsDatabase#892", "é prod"], wanted), "{wanted}");
+        }
+    }
+}

@@ -1,0 +1,92 @@
+//! AWS Secrets Manager on KV v2: its operations with its JSON, errors and texts. [`target`] says which request to the engine an
+//! operation is; the handlers in [`ACTIONS`] answer it.
+
+mod arn;
+mod deletion;
+mod describe;
+pub mod errors;
+mod filters;
+mod input;
+mod password;
+mod policies;
+mod replication;
+mod rotation;
+mod stages;
+mod tags;
+mod target;
+mod values;
+
+use conclave_kernel::Operation::{Delete, List, Read, Write};
+use conclave_kernel::{Context, Error};
+use serde_json::{Value, json};
+
+pub(crate) use self::arn::Arns;
+pub(crate) use self::input::Input;
+pub use self::target::{Target, target};
+use crate::cloud::{Action, Request, Secret};
+pub use crate::v2::details::{name_of, path_of};
+
+pub const PREFIX: &str = "secretsmanager:";
+
+/// Of two rows for one operation, the first is for a request with a value.
+pub const ACTIONS: &[Action] = &[
+    Action::new("GetSecretValue", Read, "data", values::get),
+    Action::new("CreateSecret", Write, "data", values::create),
+    Action::new("PutSecretValue", Write, "data", values::put),
+    Action::new("UpdateSecret", Write, "data", values::update),
+    Action::new("UpdateSecret", Write, "metadata", values::update),
+    // It decides which value all readers get.
+    Action::new("UpdateSecretVersionStage", Write, "data", stages::update),
+    Action::new("DescribeSecret", Read, "metadata", describe::secret),
+    Action::new("ListSecretVersionIds", Read, "metadata", describe::versions),
+    Action::new("ListSecrets", List, "metadata", describe::list),
+    Action::new("TagResource", Write, "metadata", tags::add),
+    Action::new("UntagResource", Write, "metadata", tags::remove),
+    Action::new("DeleteSecret", Delete, "metadata", deletion::delete),
+    Action::new("RestoreSecret", Write, "undelete", deletion::restore),
+    Action::new("RotateSecret", Write, "rotate", rotation::rotate),
+    Action::new("CancelRotateSecret", Write, "rotate", rotation::cancel),
+    Action::new("ReplicateSecretToRegions", Write, "metadata", replication::replicate),
+    Action::new("RemoveRegionsFromReplication", Write, "metadata", replication::remove),
+    Action::new("StopReplicationToReplica", Write, "metadata", replication::stop),
+    Action::new("GetResourcePolicy", Read, "metadata", policies::get),
+    Action::new("ListResourcePolicies", Read, "metadata", policies::list),
+    Action::new("PutResourcePolicy", Write, "metadata", policies::put),
+    Action::new("DeleteResourcePolicy", Write, "metadata", policies::delete),
+    // It changes nothing, but a policy is too long for a query.
+    Action::new("ValidateResourcePolicy", Write, "metadata", policies::validate),
+    Action::new("GetRandomPassword", Read, password::PATH, password::random),
+];
+
+/// The secret that a request names, also if its deletion is planned. By an ARN, only the very secret that has it.
+fn find<'a>(ctx: &Context<'_>, request: &Request<'a>) -> Result<Option<Secret<'a>>, Error> {
+    let found = request.load(ctx)?;
+    let Some(given) = request.inner.query.first(target::ARN) else { return Ok(found) };
+    let arns = Arns::of(ctx, request.mount)?;
+    arns.check_account_and_region(given)?;
+    Ok(found.filter(|secret| given == arns.arn(secret) || given == arns.partial(&secret.path)))
+}
+
+fn existing<'a>(ctx: &Context<'_>, request: &Request<'a>) -> Result<Secret<'a>, Error> {
+    find(ctx, request)?.ok_or_else(errors::no_secret)
+}
+
+/// As [`existing`], unless its deletion is planned.
+fn live<'a>(ctx: &Context<'_>, request: &Request<'a>) -> Result<Secret<'a>, Error> {
+    Some(existing(ctx, request)?)
+        .filter(|secret| secret.deletion().is_none())
+        .ok_or_else(errors::marked_for_deletion)
+}
+
+/// The members that most answers begin with.
+fn named(ctx: &Context<'_>, secret: &Secret<'_>) -> Result<Value, Error> {
+    Ok(json!({ "ARN": Arns::of(ctx, secret.mount)?.arn(secret), "Name": name_of(secret.path.as_str()) }))
+}
+
+/// AWS's timestamps are seconds with a fraction.
+fn seconds(time_ms: u64) -> f64 {
+    time_ms as f64 / 1_000.0
+}
+
+#[cfg(test)]
+mod tests;

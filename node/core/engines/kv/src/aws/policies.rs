@@ -1,0 +1,122 @@
+//! A secret's resource policy: AWS's operations that write, read and check it.
+
+use conclave_access::policy::iam::{Attachment, Document, Finding};
+use conclave_kernel::{Context, Error, Operation, Plan};
+use conclave_proto::log::Txn;
+use serde_json::{Value, json};
+
+use super::input::NEXT_TOKEN_CHARS;
+use super::{Arns, Input, errors, existing, live, named};
+use crate::cloud::{Request, Secret, reply};
+
+const POLICY_CHARS_MAX: usize = 20_480;
+/// The name of the one policy that clients can write.
+const DEFAULT: &str = "default";
+
+pub(super) fn get(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
+    let name = policy_name(Input::of(request)?)?;
+    let secret = live(ctx, request)?;
+    let mut answer = answer(ctx, &secret, name)?;
+    if !secret.meta.resource_policy.is_empty() {
+        answer["ResourcePolicy"] = secret.meta.resource_policy.as_str().into();
+    }
+    Ok(reply(Txn::default(), &answer))
+}
+
+pub(super) fn list(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
+    let input = Input::of(request)?;
+    input.count("MaxResults", 100)?;
+    if input.text("NextToken", NEXT_TOKEN_CHARS)?.is_some() {
+        return Err(errors::bad_next_token());
+    }
+    let has_policy = !live(ctx, request)?.meta.resource_policy.is_empty();
+    let policies = Vec::from_iter(has_policy.then(|| json!({ "PolicyName": DEFAULT })));
+    Ok(reply(Txn::default(), &json!({ "ResourcePolicies": policies })))
+}
+
+pub(super) fn put(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
+    let input = Input::of(request)?;
+    let (name, blocks_public) = (policy_name(input)?, input.flag("BlockPublicPolicy")? == Some(true));
+    let (text, document) = document(input)?;
+    let mut secret = to_change(ctx, request)?;
+    for finding in document.findings(Some(&Arns::of(ctx, secret.mount)?.arn(&secret))) {
+        match finding {
+            Finding::Public(why) if blocks_public => {
+                let message = format_args!("The BlockPublicPolicy parameter is set to true, and {why}.");
+                return Err(errors::refusal("PublicPolicyException", message));
+            }
+            // This API has no warnings, and its author would take the secret for protected.
+            Finding::IdleDeny(why) => return Err(malformed(&why)),
+            Finding::Public(_) | Finding::IdleAllow(_) => {}
+        }
+    }
+    text.clone_into(&mut secret.meta.resource_policy);
+    Ok(reply(secret.save(ctx)?, &answer(ctx, &secret, name)?))
+}
+
+pub(super) fn delete(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
+    let name = policy_name(Input::of(request)?)?;
+    let mut secret = to_change(ctx, request)?;
+    secret.meta.resource_policy.clear();
+    Ok(reply(secret.save(ctx)?, &answer(ctx, &secret, name)?))
+}
+
+pub(super) fn validate(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
+    let (_, document) = document(Input::of(request)?)?;
+    let arn = match request.name {
+        "" => None,
+        _ => Some(Arns::of(ctx, request.mount)?.arn(&existing(ctx, request)?)),
+    };
+    let error = |finding| match finding {
+        Finding::Public(why) => json!({ "CheckName": "BLOCK_PUBLIC_POLICY", "ErrorMessage": why }),
+        Finding::IdleAllow(why) | Finding::IdleDeny(why) => {
+            json!({ "CheckName": "RESOURCE_MISMATCH", "ErrorMessage": why })
+        }
+    };
+    let errors: Vec<Value> = document.findings(arn.as_deref()).into_iter().map(error).collect();
+    Ok(reply(
+        Txn::default(),
+        &json!({ "PolicyValidationPassed": errors.is_empty(), "ValidationErrors": errors }),
+    ))
+}
+
+/// A policy can let anybody read the secret, so the right to change its metadata is not enough to change that.
+fn to_change<'a>(ctx: &Context<'_>, request: &Request<'a>) -> Result<Secret<'a>, Error> {
+    let secret = live(ctx, request)?;
+    if !request.is_by_statements {
+        request
+            .caller
+            .acl()
+            .require(&request.right(&secret, Operation::Write, "metadata").with_sudo(true))?;
+    }
+    Ok(secret)
+}
+
+fn document(input: Input<'_>) -> Result<(&str, Document), Error> {
+    let text = input.required_text("ResourcePolicy", 1..=POLICY_CHARS_MAX)?;
+    Ok((text, Document::parse(text, Attachment::Secret).map_err(|why| malformed(&why))?))
+}
+
+fn malformed(why: &str) -> Error {
+    errors::refusal(
+        "MalformedPolicyDocumentException",
+        format_args!("This resource policy is not accepted: {why}."),
+    )
+}
+
+fn policy_name(input: Input<'_>) -> Result<Option<&str>, Error> {
+    match input.text("PolicyName", 1..=64)? {
+        name @ (None | Some(DEFAULT)) => Ok(name),
+        Some(_) => {
+            Err(errors::invalid_parameter(format_args!("A secret has one resource policy, named {DEFAULT}.")))
+        }
+    }
+}
+
+fn answer(ctx: &Context<'_>, secret: &Secret<'_>, policy_name: Option<&str>) -> Result<Value, Error> {
+    let mut answer = named(ctx, secret)?;
+    if let Some(name) = policy_name {
+        answer["PolicyName"] = name.into();
+    }
+    Ok(answer)
+}

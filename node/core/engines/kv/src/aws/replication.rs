@@ -1,0 +1,228 @@
+//! Replication to regions: `ReplicateSecretToRegions`, `RemoveRegionsFromReplication` and `StopReplicationToReplica`. A region is a
+//! mount, and `crate::v2::replicas` keeps the replicas current.
+
+use std::collections::BTreeSet;
+
+use conclave_kernel::cloud_apis::CloudApis;
+use conclave_kernel::context::new_uuid;
+use conclave_kernel::{Context, Error, Mount, MountTable, Operation, Plan};
+use conclave_proto::log::Txn;
+use serde_json::{Map, Value, json};
+
+use super::{Arns, Input, errors, input, live};
+use crate::cloud::{Request, Secret, reply};
+use crate::rights::{self, Place};
+use crate::store;
+use crate::v2::replicas::{self, Link, Status};
+use crate::v2::{Meta, Slot};
+
+pub(super) const ADD: &str = "AddReplicaRegions";
+const STATUS: &str = "ReplicationStatus";
+/// Replicas of a secret: each change writes all of them in one transaction.
+const REPLICAS_MAX: usize = 40;
+
+pub(super) fn replicate(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
+    if !Input::of(request)?.has(ADD) {
+        return Err(input::missing(ADD));
+    }
+    let mut secret = live(ctx, request)?;
+    let mut json = json!({ "ARN": Arns::of(ctx, request.mount)?.arn(&secret) });
+    let txn = save_with_replicas(ctx, request, &mut secret, &mut json)?;
+    Ok(reply(txn, &json))
+}
+
+/// Saves a secret, with replicas in the regions that the request adds. Their status is added to `json`.
+pub(super) fn save_with_replicas(
+    ctx: &mut Context<'_>,
+    request: &Request<'_>,
+    secret: &mut Secret<'_>,
+    json: &mut Value,
+) -> Result<Txn, Error> {
+    let input = Input::of(request)?;
+    let region =
+        |item: &Value| Ok(Input::of_structure(ADD, item)?.required_text("Region", 1..=128)?.to_owned());
+    let Some(regions) = input.list(ADD, 1..=REPLICAS_MAX, region)? else { return secret.save(ctx) };
+    if BTreeSet::from_iter(&regions).len() < regions.len() {
+        return Err(errors::invalid_parameter(format_args!("{ADD} has a region twice.")));
+    }
+    secret.meta.check_not_replica()?;
+    let overwrites = input.flag("ForceOverwriteReplicaSecret")?.unwrap_or(false);
+    let (table, settings) =
+        (MountTable::load(ctx.view, ctx.barrier)?, CloudApis::load(ctx.view, ctx.barrier)?.value);
+    let own_region = settings.region_of(request.mount.path()).unwrap_or_default();
+    let source =
+        store::Secret { mount: request.mount, path: secret.path.clone(), meta: Some(secret.meta.clone()) };
+    if secret.is_new() {
+        request.require(secret, Operation::Write, "metadata")?;
+    }
+    let (mut removals, mut added) = (Txn::default(), Vec::new());
+    for region in regions {
+        let mount = mount_of(&table, &settings, request.mount, &region)?;
+        rights::require_copy(request.caller, &source, (mount, &secret.path), ctx.now_ms)?;
+        let link = link_to(ctx, &mut secret.meta, mount, region)?;
+        match Secret::load(ctx, mount, secret.path.clone())?
+            .filter(|other| !link.joins(request.mount, &other.meta))
+        {
+            None => {}
+            Some(other) if overwrites => {
+                require_delete(request, &other)?;
+                removals.append(other.trash(ctx, request.inner)?);
+            }
+            // As in AWS, it is listed as failed.
+            Some(_) => continue,
+        }
+        added.push((
+            mount,
+            Link { id: link.id, mount_uuid: request.mount.uuid().to_owned(), region: own_region.to_owned() },
+        ));
+    }
+    let (mut txn, slot) = (secret.save(ctx)?, Slot::load(ctx, request.mount, &secret.path)?);
+    for other in [slot.guard(), request.mount.guarded_txn(ctx), removals] {
+        txn.append(other);
+    }
+    let written: Vec<String> = added.iter().map(|(_, primary)| primary.id.clone()).collect();
+    for (mount, primary) in added {
+        replicas::create(ctx, &mut txn, (&slot, &secret.meta), mount, primary)?;
+    }
+    json[STATUS] = statuses(ctx, secret, &written)?;
+    Ok(txn)
+}
+
+fn mount_of<'t>(
+    table: &'t MountTable,
+    settings: &CloudApis,
+    own: &Mount,
+    region: &str,
+) -> Result<&'t Mount, Error> {
+    let mount = settings.mount_of(region).and_then(|path| table.iter().find(|mount| mount.path() == path));
+    match mount.filter(|mount| mount.is_versioned()) {
+        Some(mount) if mount.uuid() != own.uuid() => Ok(mount),
+        Some(_) => {
+            Err(errors::invalid_parameter("You can't replicate a secret to the region that it is in."))
+        }
+        None => Err(errors::invalid_parameter(format_args!(
+            "The region {region} has no key-value mount with versions: give it one at sys/config/cloud-apis."
+        ))),
+    }
+}
+
+/// The link to the replica in a region, which is added unless the primary has it.
+fn link_to(ctx: &mut Context<'_>, meta: &mut Meta, mount: &Mount, region: String) -> Result<Link, Error> {
+    match meta.replicas.iter().find(|link| link.region == region || link.mount_uuid == mount.uuid()) {
+        Some(link) if link.region == region && link.mount_uuid == mount.uuid() => return Ok(link.clone()),
+        Some(link) => {
+            return Err(errors::invalid_request(format_args!(
+                "The region {} had another mount when the secret was replicated: remove it with \
+                 RemoveRegionsFromReplication first.",
+                link.region
+            )));
+        }
+        None if meta.replicas.len() >= REPLICAS_MAX => {
+            return Err(errors::limit_exceeded(format_args!(
+                "A secret has at most {REPLICAS_MAX} replicas."
+            )));
+        }
+        None => {}
+    }
+    let link = Link { id: new_uuid(ctx), mount_uuid: mount.uuid().to_owned(), region };
+    meta.replicas.push(link.clone());
+    Ok(link)
+}
+
+fn require_delete(request: &Request<'_>, secret: &Secret<'_>) -> Result<(), Error> {
+    rights::require_delete(
+        request.caller,
+        Place { mount: secret.mount, path: &secret.path, meta: Some(&secret.meta) },
+    )
+}
+
+/// Deletes replicas at once: the primary has all that they have.
+pub(super) fn remove(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
+    let name = "RemoveReplicaRegions";
+    let regions =
+        Input::of(request)?.texts(name, 1..=REPLICAS_MAX, 1..=128)?.ok_or_else(|| input::missing(name))?;
+    let mut secret = live(ctx, request)?;
+    secret.meta.check_not_replica()?;
+    let (table, mut txn) = (MountTable::load(ctx.view, ctx.barrier)?, Txn::default());
+    for region in BTreeSet::from_iter(regions) {
+        let place = secret.meta.replicas.iter().position(|link| link.region == region);
+        let link = secret.meta.replicas.remove(place.ok_or_else(|| {
+            errors::invalid_parameter(format_args!("The secret is not replicated to the region {region}."))
+        })?);
+        let Some(mount) = link.mount(&table) else { continue };
+        if let Some(replica) = Secret::load(ctx, mount, secret.path.clone())?
+            .filter(|other| link.joins(request.mount, &other.meta))
+        {
+            require_delete(request, &replica)?;
+            replicas::remove(ctx, &mut txn, mount, &secret.path)?;
+        }
+    }
+    let json =
+        json!({ "ARN": Arns::of(ctx, request.mount)?.arn(&secret), STATUS: statuses(ctx, &secret, &[])? });
+    txn.append(secret.save(ctx)?);
+    Ok(reply(txn, &json))
+}
+
+/// Promotes a replica. It needs nothing of the primary, whose mount may be gone.
+pub(super) fn stop(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
+    let mut secret = live(ctx, request)?;
+    let link = secret.meta.primary.take().ok_or_else(|| {
+        errors::invalid_request(
+            "Operation not permitted on a primary secret. Make the call in the replica's region.",
+        )
+    })?;
+    let (table, mut txn) = (MountTable::load(ctx.view, ctx.barrier)?, secret.save(ctx)?);
+    let primary =
+        link.mount(&table).map(|mount| Secret::load(ctx, mount, secret.path.clone())).transpose()?;
+    if let Some(mut primary) = primary.flatten() {
+        primary
+            .meta
+            .replicas
+            .retain(|replica| replica.id != link.id || replica.mount_uuid != request.mount.uuid());
+        txn.append(primary.save(ctx)?);
+    }
+    Ok(reply(txn, &json!({ "ARN": Arns::of(ctx, request.mount)?.arn(&secret) })))
+}
+
+/// `written`: the IDs of the links whose replicas this request writes whole.
+fn statuses(ctx: &Context<'_>, secret: &Secret<'_>, written: &[String]) -> Result<Value, Error> {
+    let table = MountTable::load(ctx.view, ctx.barrier)?;
+    // Replicas are compared with what is stored, since this request changes them as it changes the primary.
+    let stored = Slot::load(ctx, secret.mount, &secret.path)?.meta;
+    let status = |link: &Link| {
+        let status = match &stored {
+            _ if written.contains(&link.id) => Status::InSync,
+            Some(meta) => link.status(ctx, &table, (secret.mount, &secret.path, meta))?,
+            None => Status::NotLinked,
+        };
+        let (status, message) = match status {
+            Status::InSync => ("InSync", "Replication succeeded"),
+            Status::Behind => (
+                "Failed",
+                "The replica has missed a change while its mount was disabled: replicate to the region again.",
+            ),
+            Status::NoMount => {
+                ("Failed", "The mount of the region is disabled: restore it, or remove the region.")
+            }
+            Status::NotLinked => (
+                "Failed",
+                "Replication failed: a secret with this name already exists in the region, or did. Replicate again, with \
+                 ForceOverwriteReplicaSecret if it is still there.",
+            ),
+        };
+        Ok(json!({ "Region": link.region, "Status": status, "StatusMessage": message }))
+    };
+    secret.meta.replicas.iter().map(status).collect()
+}
+
+/// Adds the status of a primary's replicas.
+pub(super) fn describe(
+    ctx: &Context<'_>,
+    secret: &Secret<'_>,
+    json: &mut Map<String, Value>,
+) -> Result<(), Error> {
+    if !secret.meta.replicas.is_empty() {
+        json.insert(STATUS.to_owned(), statuses(ctx, secret, &[])?);
+    }
+    Ok(())
+}

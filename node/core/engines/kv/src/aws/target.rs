@@ -1,0 +1,153 @@
+//! Says which request to the engine an operation of AWS is, from its name and its JSON.
+
+use conclave_kernel::{Error, Operation, Query};
+use conclave_proto::path::SecretPath;
+use serde_json::{Map, Value};
+
+use super::{ACTIONS, Input, PREFIX, arn, errors, filters, path_of};
+use crate::cloud::{ACTION, Action};
+
+/// The query parameter with the ARN that the client has given: only the secret that has it is meant.
+pub(super) const ARN: &str = "arn";
+/// The query parameter which says that the ARN has another reading, to be tried if this one finds nothing.
+pub(super) const HAS_FALLBACK: &str = "has_fallback";
+const SECRET_ID: &str = "SecretId";
+const NAME_SIGNS: &[u8] = b"-/_+=.@!";
+/// Members of a read at most. No operation has half as many.
+const MEMBERS_MAX: usize = 32;
+
+/// A request to the engine. That of a change has the client's JSON as its body.
+pub struct Target {
+    pub operation: Operation,
+    /// Below the mount.
+    pub path: String,
+    pub query: Query,
+    /// That of the ARN, if the secret is named by one.
+    pub region: Option<String>,
+    /// `...:secret:db-secret` is the ARN of `db`, or that of `db-secret` without its suffix. This is the second reading, for when
+    /// the first is not found or not allowed.
+    pub fallback: Option<Box<Target>>,
+}
+
+/// `action` is without its prefix.
+pub fn target(action: &str, body: &Map<String, Value>) -> Result<Target, Error> {
+    let input = Input::of_members(body);
+    let row = row(action, input)?;
+    let mut query = vec![(ACTION.to_owned(), [PREFIX, action].concat())];
+    if !row.operation.changes() {
+        query.extend(as_parameters(body)?);
+    }
+    let at = |path: String, query| Target {
+        operation: row.operation,
+        path,
+        query: Query(query),
+        region: None,
+        fallback: None,
+    };
+    let in_folder = |path: &str| [row.folder, "/", path].concat();
+    match action {
+        "CreateSecret" => return Ok(at(in_folder(new_path(input)?.as_str()), query)),
+        "ListSecrets" => return Ok(at(in_folder(&filters::folder(input)?), query)),
+        "GetRandomPassword" => return Ok(at(row.folder.to_owned(), query)),
+        "ValidateResourcePolicy" if !input.has(SECRET_ID) => return Ok(at(row.folder.to_owned(), query)),
+        _ => {}
+    }
+    // Every secret can be named, also one that Vault's API has given a name which AWS would refuse.
+    let path = |name: &str| SecretPath::parse(&path_of(name)).ok().map(|path| in_folder(path.as_str()));
+    let id = input.required_text(SECRET_ID, 1..=2_048)?;
+    if !id.starts_with("arn:") {
+        return Ok(at(path(id).ok_or_else(errors::no_secret)?, query));
+    }
+    let (region, end) = arn::parse(id).ok_or_else(|| {
+        errors::validation(
+            "Invalid ARN. A secret has one such as arn:aws:secretsmanager:REGION:ACCOUNT:secret:NAME-a1b2c3",
+        )
+    })?;
+    query.push((ARN.to_owned(), id.to_owned()));
+    let reading =
+        |name: &str| Some(Target { region: Some(region.to_owned()), ..at(path(name)?, query.clone()) });
+    match (arn::without_suffix(end).and_then(reading), reading(end)) {
+        (Some(mut complete), Some(partial)) => {
+            complete.query.0.push((HAS_FALLBACK.to_owned(), "true".to_owned()));
+            Ok(Target { fallback: Some(Box::new(partial)), ..complete })
+        }
+        (complete, partial) => complete.or(partial).ok_or_else(errors::no_secret),
+    }
+}
+
+fn row(action: &str, input: Input<'_>) -> Result<&'static Action, Error> {
+    if matches!(action, "AssociateCrossAccountReplica" | "DisassociateCrossAccountReplica") {
+        return Err(errors::across_accounts(action));
+    }
+    let mut rows = ACTIONS.iter().filter(|row| row.name == action);
+    let has_value = input.has("SecretString") || input.has("SecretBinary");
+    let found = if has_value { rows.next() } else { rows.next_back() };
+    found
+        .ok_or_else(|| errors::refusal("UnknownOperationException", "Secrets Manager has no such operation."))
+}
+
+/// The members of a read, which has no body. All of AWS's begin with a capital, and none of the engine's own parameters does.
+fn as_parameters(body: &Map<String, Value>) -> Result<impl Iterator<Item = (String, String)>, Error> {
+    if body.len() > MEMBERS_MAX {
+        return Err(errors::validation("The request has too many members."));
+    }
+    let is_member =
+        |name: &str| name != SECRET_ID && name.starts_with(|first: char| first.is_ascii_uppercase());
+    let members = body.iter().filter(move |(name, value)| is_member(name) && !value.is_null());
+    Ok(members
+        .map(|(name, value)| (name.clone(), value.as_str().map_or_else(|| value.to_string(), str::to_owned))))
+}
+
+fn new_path(input: Input<'_>) -> Result<SecretPath, Error> {
+    let name = input.required_text("Name", 1..=512)?;
+    if !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || NAME_SIGNS.contains(&byte)) {
+        return Err(errors::validation(
+            "Invalid name. Must be a valid name containing alphanumeric characters, or any of the following: -/_+=.@!",
+        ));
+    }
+    SecretPath::parse(&path_of(name)).map_err(|_| {
+        errors::validation(
+            "Invalid name. It is also the secret's path in Vault's API, so it must not end in a slash, have two slashes \
+             in a row, or have . or .. between slashes.",
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn paths(action: &str, body: &Value) -> Vec<String> {
+        let first = target(action, body.as_object().unwrap()).unwrap();
+        [Some(first.path), first.fallback.map(|second| second.path)].into_iter().flatten().collect()
+    }
+
+    #[test]
+    fn only_an_arn_can_have_a_suffix() {
+        let of = |id: &str| paths("GetSecretValue", &json!({ "SecretId": id }));
+        let arn = "arn:aws:secretsmanager:us-east-1:123456789012:secret:";
+        assert_eq!(of("a/db-secret"), ["data/a/db-secret"]);
+        assert_eq!(of(&format!("{arn}a/db-secret")), ["data/a/db", "data/a/db-secret"]);
+        assert_eq!(of(&format!("{arn}a/-secret")), ["data/a/-secret"]);
+        assert_eq!(of(&format!("{arn}/a:b")), ["data/~/a:b"]);
+    }
+
+    #[test]
+    fn no_member_of_a_read_becomes_a_parameter_of_the_engine() {
+        let body =
+            json!({ "action": "gcp:X", "limit": 9, "MaxResults": 5, "NextToken": null, "SortBy": "name" });
+        let query = target("ListSecrets", body.as_object().unwrap()).unwrap().query.fields();
+        assert_eq!(
+            Value::from(query),
+            json!({ "action": "secretsmanager:ListSecrets", "MaxResults": "5", "SortBy": "name" })
+        );
+    }
+
+    #[test]
+    fn an_update_needs_the_right_to_what_it_changes() {
+        assert_eq!(paths("UpdateSecret", &json!({ "SecretId": "a", "SecretBinary": "AA==" })), ["data/a"]);
+        assert_eq!(paths("UpdateSecret", &json!({ "SecretId": "a", "Description": "d" })), ["metadata/a"]);
+    }
+}

@@ -1,0 +1,271 @@
+//! The operations with a value: `GetSecretValue`, `CreateSecret`, `PutSecretValue` and `UpdateSecret`.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use conclave_kernel::json_text::JsonText;
+use conclave_kernel::{Context, Error, Operation, Plan};
+use conclave_proto::log::Txn;
+use serde::Serialize;
+use zeroize::Zeroizing;
+
+use super::input::{self, ID_CHARS, LABEL_CHARS};
+use super::{Arns, Input, errors, live, name_of, named, seconds, stages, tags};
+use crate::cloud::{CURRENT, NewVersion, Request, Secret, State, Value, Version, reply};
+
+const VALUE_BYTES_MAX: usize = 65_536;
+/// Approximate size of the answer to a read without its value, in bytes.
+const READ_FRAME_BYTES: usize = 384;
+/// The names of a secret's settings. They are kept for the tools that compare them: the barrier encrypts every value.
+pub(super) const KMS_KEY: &str = "aws-kms-key";
+pub(super) const TYPE: &str = "aws-type";
+const DEFAULT_KMS_KEY: &str = "alias/aws/secretsmanager";
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct SecretValue<'a> {
+    #[serde(rename = "ARN")]
+    arn: String,
+    name: &'a str,
+    version_id: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    secret_string: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    secret_binary: Option<Zeroizing<String>>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    version_stages: Vec<&'a str>,
+    created_date: f64,
+}
+
+pub(super) fn get(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
+    let input = Input::of(request)?;
+    let (id, label) = (input.text("VersionId", ID_CHARS)?, input.text("VersionStage", LABEL_CHARS)?);
+    let secret = live(ctx, request)?;
+    let version = requested(ctx, &secret, id, label)?;
+    let value = secret.value(ctx, &version)?;
+    let secret_string = value.text().filter(|_| !value.is_binary);
+    let mut json = JsonText::with_capacity(value.bytes.len() / 3 * 4 + READ_FRAME_BYTES);
+    json.push_json(&SecretValue {
+        arn: Arns::of(ctx, secret.mount)?.arn(&secret),
+        name: name_of(secret.path.as_str()),
+        version_id: version.id(),
+        secret_string,
+        secret_binary: secret_string.is_none().then(|| value.base64()),
+        version_stages: stages::of(&secret, version.number),
+        created_date: seconds(version.created_ms),
+    });
+    Ok(json.reply(200).into())
+}
+
+fn requested<'s>(
+    ctx: &Context<'_>,
+    secret: &'s Secret<'_>,
+    id: Option<&str>,
+    label: Option<&str>,
+) -> Result<Version<'s>, Error> {
+    let Some(id) = id else {
+        let label = label.unwrap_or(CURRENT);
+        return secret.labelled(ctx, label).filter(|version| version.state == State::Enabled).ok_or_else(
+            || {
+                errors::not_found(format_args!(
+                    "Secrets Manager can't find the specified secret value for staging label: {label}"
+                ))
+            },
+        );
+    };
+    let version = stages::enabled(ctx, secret, id)?;
+    if label.is_some_and(|label| !stages::of(secret, version.number).contains(&label)) {
+        return Err(errors::invalid_request(
+            "You provided a VersionStage that is not associated to the provided VersionId.",
+        ));
+    }
+    Ok(version)
+}
+
+/// A value that a request brings, and the ID for its version.
+struct Given<'a> {
+    value: Value,
+    id: &'a str,
+}
+
+impl<'a> Given<'a> {
+    fn of(input: Input<'a>) -> Result<Option<Self>, Error> {
+        let id = input.text("ClientRequestToken", ID_CHARS)?;
+        let any = 0..=usize::MAX;
+        let (name, value) = match (input.text("SecretString", any.clone())?, input.text("SecretBinary", any)?)
+        {
+            (None, None) => return Ok(None),
+            (Some(text), None) => ("SecretString", Value::of(text)),
+            (None, Some(base64)) => {
+                let bytes =
+                    STANDARD.decode(base64).map_err(|_| input::wrong_type("SecretBinary", "in base64"))?;
+                ("SecretBinary", Value { bytes: bytes.into(), is_binary: true })
+            }
+            (Some(_), Some(_)) => {
+                return Err(errors::invalid_parameter(
+                    "You can't specify both a binary secret value and a string secret value in the same secret.",
+                ));
+            }
+        };
+        input::check_range(name, "length", value.bytes.len(), &(1..=VALUE_BYTES_MAX))?;
+        let id = id.ok_or_else(|| {
+            errors::invalid_request(
+                "You must provide a ClientRequestToken value. We recommend a UUID-type value.",
+            )
+        })?;
+        Ok(Some(Self { value, id }))
+    }
+
+    /// Whether this request has made `version` before.
+    fn repeats(
+        &self,
+        ctx: &Context<'_>,
+        request: &Request<'_>,
+        secret: &Secret<'_>,
+        version: &Version<'_>,
+    ) -> Result<bool, Error> {
+        // Else the answer would let a caller who may only write guess the values of others.
+        let is_own =
+            version.given_id().is_some() && secret.meta.author(version.number) == Some(request.author());
+        if version.state != State::Enabled || !(is_own || request.may(secret, Operation::Read, "data")) {
+            return Ok(false);
+        }
+        let (stored, mac) =
+            (secret.value(ctx, version)?, |value: &Value| ctx.barrier.token_mac(&value.bytes));
+        Ok(stored.is_binary == self.value.is_binary && mac(&stored) == mac(&self.value))
+    }
+
+    /// Adds its version with these labels, unless it is there. Returns its number.
+    fn add(
+        &self,
+        ctx: &Context<'_>,
+        request: &Request<'_>,
+        secret: &mut Secret<'_>,
+        labels: &[String],
+    ) -> Result<u64, Error> {
+        if let Some(version) = secret.version_by_id(ctx, self.id) {
+            if self.repeats(ctx, request, secret, &version)? {
+                return Ok(version.number);
+            }
+            return Err(errors::exists(format_args!(
+                "You can't use ClientRequestToken {} because that value is already in use for a version of secret {}.",
+                self.id,
+                Arns::of(ctx, secret.mount)?.arn(secret)
+            )));
+        }
+        let number = secret.add_version(&NewVersion {
+            value: &self.value,
+            id: Some(self.id),
+            becomes_current: labels.is_empty() || labels.iter().any(|label| label == CURRENT),
+            created_ms: ctx.now_ms,
+            author: request.author(),
+        });
+        labels.iter().try_for_each(|label| stages::attach(secret, label, number))?;
+        Ok(number)
+    }
+}
+
+pub(super) fn create(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
+    let input = Input::of(request)?;
+    if input.has("CrossAccountPrimaryARN") {
+        return Err(errors::across_accounts("CrossAccountPrimaryARN"));
+    }
+    let given = Given::of(input)?;
+    if let Some(secret) = request.load(ctx)? {
+        check_repeat(ctx, request, &secret, given.as_ref())?;
+        return Ok(reply(Txn::default(), &written(ctx, &secret, given.as_ref())?));
+    }
+    let mut secret = request.create(ctx)?;
+    set_attributes(input, &mut secret)?;
+    tags::set(input, &mut secret)?;
+    if !secret.tags().is_empty() {
+        request.require(&secret, Operation::Write, "metadata")?;
+    }
+    if let Some(given) = &given {
+        given.add(ctx, request, &mut secret, &[])?;
+    }
+    let mut json = written(ctx, &secret, given.as_ref())?;
+    let txn = super::replication::save_with_replicas(ctx, request, &mut secret, &mut json)?;
+    Ok(reply(txn, &json))
+}
+
+/// Refuses to create a secret that exists, unless this very request has made it.
+fn check_repeat(
+    ctx: &Context<'_>,
+    request: &Request<'_>,
+    secret: &Secret<'_>,
+    given: Option<&Given<'_>>,
+) -> Result<(), Error> {
+    if secret.deletion().is_some() {
+        return Err(errors::invalid_request(
+            "You can't create this secret because a secret with this name is already scheduled for deletion.",
+        ));
+    }
+    if let Some(given) = given
+        && let Some(version) = secret.version_by_id(ctx, given.id)
+        && given.repeats(ctx, request, secret, &version)?
+    {
+        return Ok(());
+    }
+    let name = name_of(secret.path.as_str());
+    Err(errors::exists(format_args!("The operation failed because the secret {name} already exists.")))
+}
+
+pub(super) fn put(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
+    let input = Input::of(request)?;
+    let labels = input.texts("VersionStages", 1..=stages::LABELS_MAX, LABEL_CHARS)?.unwrap_or_default();
+    let given = Given::of(input)?
+        .ok_or_else(|| errors::invalid_request("You must provide either SecretString or SecretBinary."))?;
+    let mut secret = live(ctx, request)?;
+    let number = given.add(ctx, request, &mut secret, &labels)?;
+    let mut json = written(ctx, &secret, Some(&given))?;
+    json["VersionStages"] = stages::of(&secret, number).into();
+    Ok(reply(secret.save(ctx)?, &json))
+}
+
+pub(super) fn update(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
+    let input = Input::of(request)?;
+    let given = Given::of(input)?;
+    let mut secret = live(ctx, request)?;
+    let changes = [("metadata", set_attributes(input, &mut secret)?), ("data", given.is_some())];
+    for (folder, _) in
+        changes.iter().filter(|(folder, is_given)| *is_given && *folder != request.action.folder)
+    {
+        request.require(&secret, Operation::Write, folder)?;
+    }
+    if let Some(given) = &given {
+        given.add(ctx, request, &mut secret, &[])?;
+    }
+    Ok(reply(secret.save(ctx)?, &written(ctx, &secret, given.as_ref())?))
+}
+
+/// Returns whether the request has any.
+fn set_attributes(input: Input<'_>, secret: &mut Secret<'_>) -> Result<bool, Error> {
+    let given = [
+        input.text("Description", 0..=2_048)?,
+        input.text("KmsKeyId", 0..=2_048)?,
+        input.text("Type", 0..=256)?,
+    ];
+    let [description, kms_key, kind] = given;
+    if let Some(description) = description {
+        secret.set_description(description);
+    }
+    if let Some(key) = kms_key {
+        secret.set_setting(KMS_KEY, &if key == DEFAULT_KMS_KEY { "" } else { key })?;
+    }
+    if let Some(kind) = kind {
+        secret.set_setting(TYPE, &kind)?;
+    }
+    Ok(given.iter().any(Option::is_some))
+}
+
+fn written(
+    ctx: &Context<'_>,
+    secret: &Secret<'_>,
+    given: Option<&Given<'_>>,
+) -> Result<serde_json::Value, Error> {
+    let mut json = named(ctx, secret)?;
+    if let Some(given) = given {
+        json["VersionId"] = given.id.into();
+    }
+    Ok(json)
+}

@@ -1,0 +1,109 @@
+//! A version of a secret as Key Vault's answers show it.
+
+use serde::{Deserialize, Serialize};
+
+use super::parameters::{Tags, VAULT};
+use crate::cloud::{Request, Secret, State, Version};
+
+/// The name of a version's [`Properties`].
+pub(super) const SETTING: &str = "azure";
+/// How long a deleted secret can be recovered: Key Vault's default.
+pub(super) const RECOVERABLE_DAYS: u64 = 90;
+
+/// What Key Vault keeps of a version besides its value and state.
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct Properties {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub content_type: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub nbf: Option<i64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub exp: Option<i64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub updated_ms: Option<u64>,
+    /// Of a version that is not the current one. That one, and any without its own, has the tags of the secret.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tags: Option<Tags>,
+}
+
+/// Also an item of a list, and a deleted secret. Times are Unix seconds.
+#[derive(Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Bundle<'b> {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub value: Option<&'b str>,
+    id: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub content_type: Option<String>,
+    attributes: Attributes,
+    #[serde(skip_serializing_if = "Tags::is_empty")]
+    tags: Tags,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    recovery_id: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    deleted_date: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    scheduled_purge_date: Option<u64>,
+}
+
+#[derive(Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Attributes {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    enabled: Option<bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    nbf: Option<i64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    exp: Option<i64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    created: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    updated: Option<u64>,
+    recovery_level: &'static str,
+    recoverable_days: u64,
+}
+
+impl Bundle<'_> {
+    /// For a caller who may not read the metadata: IDs, the state, and the times of a deletion.
+    pub fn brief(request: &Request<'_>, secret: &Secret<'_>, version: Option<&Version<'_>>) -> Self {
+        let (vault, name) = (vault(request), secret.path.as_str());
+        let deletion = secret.deletion();
+        Self {
+            id: match version {
+                Some(version) => format!("{vault}/secrets/{name}/{}", version.hex_id()),
+                None => format!("{vault}/secrets/{name}"),
+            },
+            attributes: Attributes {
+                enabled: version.map(|version| version.state == State::Enabled),
+                recovery_level: "Recoverable+Purgeable",
+                recoverable_days: RECOVERABLE_DAYS,
+                ..Attributes::default()
+            },
+            recovery_id: deletion.map(|_| format!("{vault}/deletedsecrets/{name}")),
+            deleted_date: deletion.map(|deletion| deletion.deleted_ms / 1_000),
+            scheduled_purge_date: deletion.map(|deletion| deletion.purge_ms / 1_000),
+            ..Self::default()
+        }
+    }
+
+    /// Without the value.
+    pub fn of(request: &Request<'_>, secret: &Secret<'_>, version: &Version<'_>) -> Self {
+        let Properties { content_type, nbf, exp, updated_ms, tags } = version.setting(SETTING);
+        let brief = Self::brief(request, secret, Some(version));
+        let (created, updated) =
+            (version.created_ms / 1_000, updated_ms.unwrap_or(version.created_ms) / 1_000);
+        let attributes =
+            Attributes { nbf, exp, created: Some(created), updated: Some(updated), ..brief.attributes };
+        let tags = tags.filter(|_| version.number != secret.meta.current());
+        Self { content_type, attributes, tags: tags.unwrap_or_else(|| secret.tags().clone()), ..brief }
+    }
+
+    /// A list of secrets names them without their versions.
+    pub fn of_secret(request: &Request<'_>, secret: &Secret<'_>, current: &Version<'_>) -> Self {
+        Self { id: Self::brief(request, secret, None).id, ..Self::of(request, secret, current) }
+    }
+}
+
+pub(super) fn vault<'r>(request: &Request<'r>) -> &'r str {
+    request.inner.query.first(VAULT).unwrap_or_default()
+}

@@ -1,0 +1,146 @@
+//! Sets and gets values, and changes the properties of versions.
+
+use conclave_kernel::Operation::{Read, Write};
+use conclave_kernel::{Context, Error, Plan};
+use conclave_proto::log::Txn;
+
+use super::bundle::{Bundle, Properties, SETTING};
+use super::errors::{bad_parameter, deleted_but_recoverable, disabled, not_found};
+use super::parameters::{Parameters, TAGS_MAX, Tags, VERSION, check_name};
+use crate::cloud::{NewVersion, Request, Secret, State, Value, Version, reply};
+
+/// Key Vault has only texts. Bytes that another API has written are returned in base64, with this content type.
+const BINARY: &str = "application/octet-stream; encoding=base64";
+
+/// As in Key Vault, `nbf` and `exp` are for the reader to heed.
+pub(super) fn get(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
+    let secret = existing(ctx, request)?;
+    let version = asked(ctx, request, &secret)?;
+    if version.state != State::Enabled {
+        return Err(disabled());
+    }
+    let (value, bundle) = (secret.value(ctx, &version)?, Bundle::of(request, &secret, &version));
+    if let Some(text) = value.text() {
+        return Ok(reply(Txn::default(), &with_value(bundle, text)));
+    }
+    let encoded = value.base64();
+    let mut bundle = with_value(bundle, &encoded);
+    bundle.content_type = Some(BINARY.to_owned());
+    Ok(reply(Txn::default(), &bundle))
+}
+
+pub(super) fn set(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
+    check_name(request.name)?;
+    let given = Parameters::read(request.inner.body)?;
+    let text = given.value.as_ref().ok_or_else(|| bad_parameter("Property value is required."))?;
+    let mut secret = match request.load(ctx)? {
+        Some(secret) if secret.deletion().is_some() => return Err(deleted_but_recoverable(request.name)),
+        Some(secret) => secret,
+        None => request.create(ctx)?,
+    };
+    let adds = |tags: &&Tags| tags.iter().any(|(key, value)| secret.tags().get(key) != Some(value));
+    if let Some(tags) = given.tags.as_ref().filter(adds) {
+        request.require(&secret, Write, "metadata")?;
+        check_tags(tags)?;
+        let earlier = secret.tags().clone();
+        // Policies go by tags, so a new value removes none.
+        secret.tags_mut().extend(tags.clone());
+        // The version that was current keeps the tags that it had.
+        if let Some(current) = secret.current(ctx) {
+            let (number, properties) = (current.number, current.setting(SETTING));
+            secret.set_version_setting(number, SETTING, &Properties { tags: Some(earlier), ..properties })?;
+        }
+    }
+    let number = secret.add_version(&NewVersion {
+        value: &Value::of(text.as_bytes()),
+        id: None,
+        becomes_current: true,
+        created_ms: ctx.now_ms,
+        author: request.author(),
+    });
+    let attributes = given.attributes();
+    let (content_type, nbf, exp) = (given.content_type.clone(), attributes.nbf, attributes.exp);
+    secret.set_version_setting(
+        number,
+        SETTING,
+        &Properties { content_type, nbf, exp, ..Properties::default() },
+    )?;
+    if attributes.enabled == Some(false) {
+        request.require(&secret, Write, "delete")?;
+        // Readers lose the value that they had.
+        secret.check_deletable()?;
+        secret.set_state(ctx, number, State::Disabled)?;
+    }
+    let txn = secret.save(ctx)?;
+    let version = secret.version(ctx, number).ok_or(Error::NotFound)?;
+    Ok(reply(txn, &with_value(Bundle::of(request, &secret, &version), text)))
+}
+
+pub(super) fn update(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
+    let given = Parameters::read(request.inner.body)?;
+    let mut secret = existing(ctx, request)?;
+    let version = asked(ctx, request, &secret)?;
+    let (number, state, mut properties) =
+        (version.number, version.state, version.setting::<Properties>(SETTING));
+    if given.has_properties() {
+        request.require(&secret, Write, "metadata")?;
+    }
+    let attributes = given.attributes();
+    let wanted = attributes.enabled.map(|enabled| if enabled { State::Enabled } else { State::Disabled });
+    if let Some(wanted) = wanted.filter(|wanted| *wanted != state) {
+        request.require(&secret, Write, if wanted == State::Enabled { "undelete" } else { "delete" })?;
+        secret.set_state(ctx, number, wanted)?;
+    }
+    match given.tags {
+        Some(tags) if number != secret.meta.current() => {
+            properties.tags = Some(check_tags(&tags).map(|()| tags)?)
+        }
+        Some(tags) if tags != *secret.tags() => *secret.tags_mut() = check_tags(&tags).map(|()| tags)?,
+        _ => {}
+    }
+    properties.content_type = given.content_type.or(properties.content_type);
+    (properties.nbf, properties.exp) = (attributes.nbf.or(properties.nbf), attributes.exp.or(properties.exp));
+    properties.updated_ms = Some(ctx.now_ms);
+    secret.set_version_setting(number, SETTING, &properties)?;
+    let txn = secret.save(ctx)?;
+    Ok(reply(txn, &changed(ctx, request, &secret, number)))
+}
+
+/// A version in the answer to a change: no more than the caller may read.
+pub(super) fn changed(
+    ctx: &Context<'_>,
+    request: &Request<'_>,
+    secret: &Secret<'_>,
+    number: u64,
+) -> Bundle<'static> {
+    match secret.version(ctx, number) {
+        Some(version) if request.may(secret, Read, "metadata") => Bundle::of(request, secret, &version),
+        version => Bundle::brief(request, secret, version.as_ref()),
+    }
+}
+
+pub(super) fn existing<'r>(ctx: &Context<'_>, request: &Request<'r>) -> Result<Secret<'r>, Error> {
+    request.load(ctx)?.filter(|secret| secret.deletion().is_none()).ok_or_else(|| not_found(request.name))
+}
+
+/// Key Vault knows no destroyed versions.
+fn asked<'s>(ctx: &Context<'_>, request: &Request<'_>, secret: &'s Secret<'_>) -> Result<Version<'s>, Error> {
+    let id = request.inner.query.first(VERSION);
+    let version = id.map_or_else(|| secret.current(ctx), |id| secret.version_by_hex_id(ctx, id));
+    version.filter(|version| version.state != State::Destroyed).ok_or_else(|| match id {
+        Some(id) => not_found(&format!("{}/{id}", request.name)),
+        None => not_found(request.name),
+    })
+}
+
+fn with_value<'b>(mut bundle: Bundle<'b>, text: &'b str) -> Bundle<'b> {
+    bundle.value = Some(text);
+    bundle
+}
+
+fn check_tags(tags: &Tags) -> Result<(), Error> {
+    if tags.len() <= TAGS_MAX {
+        return Ok(());
+    }
+    Err(bad_parameter(format!("Property tags has more than {TAGS_MAX} entries.")))
+}

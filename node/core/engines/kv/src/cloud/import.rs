@@ -1,0 +1,266 @@
+//! `import/PATH?action=import:Secret`: writes a secret of a cloud's store with its history, in one step.
+//!
+//! The secret keeps digests of what was imported. So the next import knows whether it has changed there, here, or not at all.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use conclave_kernel::{Context, Error, Operation, Plan, fields};
+use conclave_proto::aws_signature;
+use conclave_proto::log::Txn;
+use prost::Message as _;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use zeroize::Zeroizing;
+
+use super::{Action, CURRENT, NewVersion, PREVIOUS, Request, Secret, State, Value, reply};
+use crate::v2::details::SUFFIX_CHARS;
+use crate::v2::{Author, Meta, VERSIONS_MAX};
+
+pub const PREFIX: &str = "import:";
+pub const ACTIONS: &[Action] = &[Action::new("Secret", Operation::Write, "import", write)];
+
+const SETTING: &str = "import";
+/// Of all values together: they are written in one log entry.
+const BYTES_MAX: usize = 4 * 1024 * 1024;
+const ID_BYTES_MAX: usize = 64;
+const LABEL_BYTES_MAX: usize = 256;
+const DESCRIPTION_CHARS_MAX: usize = 2_048;
+/// The end of the year 9999.
+const TIME_MS_MAX: u64 = 253_402_300_799_999;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Given {
+    created_ms: u64,
+    description: String,
+    arn_suffix: String,
+    tags: BTreeMap<String, String>,
+    /// What one API keeps for itself, by its name.
+    settings: BTreeMap<String, serde_json::Value>,
+    /// Oldest first.
+    versions: Vec<GivenVersion>,
+}
+
+/// Without `text` and `base64`, it is destroyed here.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct GivenVersion {
+    /// 0: it has an ID instead.
+    number: u64,
+    id: String,
+    created_ms: u64,
+    labels: Vec<String>,
+    text: Option<Zeroizing<String>>,
+    base64: Option<Zeroizing<String>>,
+    /// AWS's `SecretBinary`.
+    is_binary: bool,
+    settings: BTreeMap<String, serde_json::Value>,
+}
+
+#[derive(Default, PartialEq, Serialize, Deserialize)]
+struct Digests {
+    /// Of the secret as it was given.
+    source: String,
+    /// Of the secret as it was stored, under the limits of its mount.
+    stored: String,
+}
+
+/// Answers with the `outcome`: `imported`, `same`, or `differs` if the secret here has changes of its own.
+fn write(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
+    let body = request.inner.body;
+    // The parser's message could quote a value.
+    let given = body.get("secret").and_then(|given| Given::deserialize(given).ok());
+    let given =
+        given.ok_or_else(|| Error::invalid("secret is not as 'conclave import' of this release sends it"))?;
+    given.check()?;
+    let flag = |name| Ok::<_, Error>(fields::boolean(body, name)?.unwrap_or(false));
+    let before = request.load(ctx)?;
+    let mut secret = Secret::new(request.mount, request.path()?, given.first_ms());
+    given.fill(ctx, &mut secret, before.as_ref())?;
+    let source = secret.digest();
+    if let Some(before) = &before {
+        let digests: Digests = before.setting(SETTING);
+        let is_unchanged = digests.stored == before.digest();
+        if is_unchanged && digests.source == source {
+            return Ok(reply(Txn::default(), &json!({ "outcome": "same" })));
+        }
+        if !is_unchanged && !flag("overwrite")? {
+            return Ok(reply(Txn::default(), &json!({ "outcome": "differs" })));
+        }
+        before.check_deletable()?;
+        keep_own_settings(&before.meta, &mut secret.meta);
+    }
+    let dropped = secret.apply_limits(ctx)?;
+    secret.set_setting(SETTING, &Digests { source, stored: secret.digest() })?;
+    secret.waive_cas();
+    let txn = secret.save(ctx)?;
+    let txn = if flag("dry_run")? { Txn::default() } else { txn };
+    Ok(reply(txn, &json!({ "outcome": "imported", "dropped_versions": dropped })))
+}
+
+/// What no cloud has, or what the import does not bring.
+fn keep_own_settings(before: &Meta, meta: &mut Meta) {
+    (meta.primary, meta.replicas) = (before.primary.clone(), before.replicas.clone());
+    (meta.cas_required, meta.metadata_cas_required) = (before.cas_required, before.metadata_cas_required);
+    (meta.max_versions, meta.delete_version_after_s) = (before.max_versions, before.delete_version_after_s);
+    (meta.metadata_version, meta.expires_ms) = (before.metadata_version, before.expires_ms);
+    meta.resource_policy.clone_from(&before.resource_policy);
+    meta.former_paths.clone_from(&before.former_paths);
+}
+
+impl Given {
+    fn check(&self) -> Result<(), Error> {
+        let versions = || self.versions.iter();
+        let values = versions().flat_map(|version| version.text.iter().chain(&version.base64));
+        if values.map(|value| value.len()).sum::<usize>() > BYTES_MAX {
+            return Err(Error::TooLarge(format!("all versions together have more than {BYTES_MAX} bytes")));
+        }
+        let (suffix, mut ids) = (&self.arn_suffix, BTreeSet::new());
+        let faults = [
+            ("description", self.description.chars().count() > DESCRIPTION_CHARS_MAX),
+            (
+                "ARN",
+                ![0, SUFFIX_CHARS].contains(&suffix.len())
+                    || !suffix.bytes().all(|byte| byte.is_ascii_alphanumeric()),
+            ),
+            (
+                "time",
+                versions()
+                    .map(|version| version.created_ms)
+                    .chain([self.created_ms])
+                    .any(|at_ms| at_ms > TIME_MS_MAX),
+            ),
+            (
+                "version ID",
+                versions().any(|GivenVersion { id, .. }| {
+                    id.len() > ID_BYTES_MAX || !(id.is_empty() || ids.insert(id))
+                }),
+            ),
+            ("version number", versions().any(|version| version.number > u64::from(u32::MAX))),
+            (
+                "label",
+                versions()
+                    .flat_map(|version| &version.labels)
+                    .any(|label| !(1..=LABEL_BYTES_MAX).contains(&label.len())),
+            ),
+        ];
+        match faults.iter().find(|(_, is_wrong)| *is_wrong) {
+            Some((what, _)) => Err(Error::invalid(format!("the secret has an invalid {what}"))),
+            None => Ok(()),
+        }
+    }
+
+    fn first_ms(&self) -> u64 {
+        self.versions.iter().map(|version| version.created_ms).fold(self.created_ms, u64::min)
+    }
+
+    fn fill(
+        &self,
+        ctx: &Context<'_>,
+        secret: &mut Secret<'_>,
+        before: Option<&Secret<'_>>,
+    ) -> Result<(), Error> {
+        secret.set_description(&self.description);
+        secret.set_arn_suffix(&self.arn_suffix);
+        secret.tags_mut().clone_from(&self.tags);
+        for (name, setting) in &self.settings {
+            secret.set_setting(name, setting)?;
+        }
+        let mut labels = BTreeMap::new();
+        // Vault's clients know a version by its number, so that stays, and is not given to another.
+        let known = |version: &GivenVersion| Some(before?.version_by_id(ctx, &version.id)?.number);
+        let first_known =
+            self.versions.iter().enumerate().find_map(|(index, version)| Some((index, known(version)?)));
+        for (index, version) in self.versions.iter().enumerate() {
+            let wanted = match first_known {
+                _ if version.number > 0 => version.number,
+                // The limit of versions has dropped it here.
+                Some((first, number)) if index < first => number.saturating_sub((first - index) as u64),
+                _ => known(version).unwrap_or(before.map_or(0, |before| before.meta.current_version) + 1),
+            };
+            if index == 0 {
+                secret.meta.current_version = wanted.saturating_sub(1);
+            }
+            let number = version.add(ctx, secret, wanted)?;
+            labels.extend(version.labels.iter().map(|label| (label.as_str(), number)));
+        }
+        let previous = labels.remove(PREVIOUS);
+        if let Some(current) = labels.remove(CURRENT) {
+            secret.set_current(current);
+            secret.set_previous(previous);
+        }
+        labels.into_iter().try_for_each(|(label, number)| secret.set_label(label, Some(number)))
+    }
+}
+
+impl GivenVersion {
+    /// Adds it with the number `wanted`, or with the next if that is higher. Numbers in between are destroyed versions.
+    fn add(&self, ctx: &Context<'_>, secret: &mut Secret<'_>, wanted: u64) -> Result<u64, Error> {
+        let value = match (&self.text, &self.base64) {
+            (Some(text), _) => Some(Value::of(text.as_str())),
+            (None, Some(base64)) => {
+                let bytes = STANDARD
+                    .decode(base64)
+                    .map_err(|_| Error::invalid("a version's value is not in base64"))?;
+                Some(Value { bytes: bytes.into(), is_binary: self.is_binary })
+            }
+            (None, None) => None,
+        };
+        let (none, created_ms) = (Value::of(""), self.created_ms);
+        loop {
+            if secret.added.len() >= usize::try_from(VERSIONS_MAX).unwrap_or(usize::MAX) {
+                return Err(Error::invalid(format!("a secret has at most {VERSIONS_MAX} versions")));
+            }
+            let is_gap = secret.meta.current_version + 1 < wanted;
+            let (value, id) = if is_gap { (None, None) } else { (value.as_ref(), Some(self.id.as_str())) };
+            let new = NewVersion {
+                value: value.unwrap_or(&none),
+                id,
+                becomes_current: true,
+                created_ms,
+                author: Author::default(),
+            };
+            let number = secret.add_version(&new);
+            secret.meta.set_deletion(number, None);
+            if value.is_none() {
+                secret.set_state(ctx, number, State::Destroyed)?;
+            }
+            if !is_gap {
+                self.settings
+                    .iter()
+                    .try_for_each(|(name, setting)| secret.set_version_setting(number, name, setting))?;
+                return Ok(number);
+            }
+        }
+    }
+}
+
+impl Secret<'_> {
+    /// Of all that an import sets but the values, for which the versions' IDs and times stand.
+    fn digest(&self) -> String {
+        let mut details = self.details.clone();
+        details.settings.remove(SETTING);
+        let versions = self
+            .meta
+            .versions()
+            .map(|version| (version.number, version.created_ms, version.deletion_ms, version.destroyed));
+        let rest =
+            json!([self.tags(), versions.collect::<Vec<_>>(), self.meta.current(), self.meta.previous()]);
+        aws_signature::hash(&[details.encode_to_vec(), rest.to_string().into_bytes()].concat())
+    }
+
+    /// Returns how many values are beyond the limit of versions. Automatic deletion counts from now, as for a copy.
+    fn apply_limits(&mut self, ctx: &Context<'_>) -> Result<usize, Error> {
+        let config = self.mount.kv_config();
+        let deletion_ms = self.meta.deletion_of_version_made(ctx.now_ms, config);
+        for (number, _) in &self.added {
+            self.meta.set_deletion(*number, deletion_ms);
+        }
+        self.meta.set_details(&self.details);
+        let dropped = self.meta.prune(self.meta.versions_to_keep(config));
+        self.details = self.meta.details()?;
+        Ok(dropped.len())
+    }
+}

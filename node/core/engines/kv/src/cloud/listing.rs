@@ -1,0 +1,201 @@
+//! Lists the secrets below a folder, at any depth, sorted and in pages.
+//!
+//! The state has secrets in no useful order, so the first page reads them all, as Vault's LIST does. The node keeps the sorted
+//! names, and later pages read only their own secrets, however much is written meanwhile. So they show the present state of
+//! what existed when the listing began. A node that lacks the names reads them again.
+
+use std::ops::ControlFlow;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use conclave_kernel::listing::LIST_RECORDS_MAX;
+use conclave_kernel::paging::Page;
+use conclave_kernel::{Context, Error};
+use conclave_proto::path::SecretPath;
+use serde::{Deserialize, Serialize};
+
+use super::{Request, Secret};
+use crate::store::Location;
+use crate::{last_read, prefix_to_list, rights};
+
+/// Indexes that a node keeps at a time, and for how long after their last use.
+const KEPT_MAX: usize = 16;
+const KEPT_FOR_MS: u64 = 60_000;
+/// Of the names in one index, and in all that are kept.
+const NAMES_BYTES_MAX: usize = 128 * 1024 * 1024;
+/// What a name takes in an index besides its text.
+const ENTRY_BYTES: usize = 48;
+/// Names that take as long to pass over as a record takes to read.
+const NAMES_PER_STEP: usize = 8;
+
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Order {
+    Name,
+    Created,
+    Changed,
+    Accessed,
+}
+
+pub(crate) struct Listing<'a> {
+    pub(crate) order: Order,
+    pub(crate) descending: bool,
+    /// Secrets in a page at most. Policies may allow fewer.
+    pub(crate) size: usize,
+    /// What the page before has returned.
+    pub(crate) token: Option<&'a str>,
+    /// The refusal of a token that is not of this listing.
+    pub(crate) bad_token: fn() -> Error,
+}
+
+pub(crate) struct Listed<'a> {
+    pub(crate) secret: Secret<'a>,
+    /// The caller may read its metadata. Else nothing but its name may be shown, or filtered by.
+    pub(crate) is_described: bool,
+}
+
+/// Where a listing goes on.
+#[derive(Serialize, Deserialize)]
+struct Token {
+    order: Order,
+    descending: bool,
+    began_ms: u64,
+    after: (u64, String),
+}
+
+/// The secrets below one folder in one order.
+struct Index {
+    /// The mount's uuid, the folder, and the order.
+    of: (String, String, Order),
+    built_ms: u64,
+    bytes: usize,
+    /// The time that is sorted by, and the path.
+    entries: Vec<(u64, SecretPath)>,
+}
+
+/// The indexes of listings that are under way at one node, each with the time of its last use, the latest last.
+#[derive(Default)]
+pub struct Indexes(Mutex<Vec<(u64, Arc<Index>)>>);
+
+impl Indexes {
+    fn find(&self, of: &(String, String, Order), began_ms: u64) -> Option<Arc<Index>> {
+        let kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        kept.iter()
+            .map(|(_, index)| index)
+            .find(|index| index.of == *of && index.built_ms >= began_ms)
+            .cloned()
+    }
+
+    fn keep(&self, index: Arc<Index>, now_ms: u64) {
+        let mut kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if kept.iter().any(|(_, other)| other.of == index.of && other.built_ms > index.built_ms) {
+            return;
+        }
+        kept.retain(|(used_ms, other)| other.of != index.of && used_ms + KEPT_FOR_MS > now_ms);
+        kept.push((now_ms, index));
+        while kept.len() > KEPT_MAX
+            || kept.iter().map(|(_, index)| index.bytes).sum::<usize>() > NAMES_BYTES_MAX
+        {
+            kept.remove(0);
+        }
+    }
+}
+
+impl Index {
+    fn build(ctx: &Context<'_>, request: &Request<'_>, of: (String, String, Order)) -> Result<Self, Error> {
+        let folder = Location { mount: request.mount, path: prefix_to_list(request.name)? };
+        let (mut entries, mut bytes) = (Vec::new(), 0);
+        let stopped = folder.each(ctx, None, |secret| {
+            let Some(meta) = secret.meta.filter(|_| folder.path.as_ref() != Some(&secret.path)) else {
+                return Ok(ControlFlow::Continue(()));
+            };
+            let time_ms = match of.2 {
+                Order::Name => 0,
+                Order::Created => meta.created_ms,
+                Order::Changed => meta.updated_ms,
+                Order::Accessed => last_read::of(ctx, request.mount, &secret.path)?.unwrap_or_default(),
+            };
+            bytes += ENTRY_BYTES + secret.path.as_str().len();
+            entries.push((time_ms, secret.path));
+            let is_full = entries.len() > LIST_RECORDS_MAX || bytes > NAMES_BYTES_MAX;
+            Ok(if is_full { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+        })?;
+        if stopped.is_some() {
+            return Err(Error::TooLarge(
+                "there are too many secrets to list at once: list their folders one by one".to_owned(),
+            ));
+        }
+        entries.sort_unstable();
+        Ok(Self { of, built_ms: ctx.now_ms, bytes, entries })
+    }
+}
+
+impl Listing<'_> {
+    /// One page of the secrets below the request's folder that the caller may list, also of those whose deletion is planned,
+    /// and the token for the next. `has_name` filters by path, before a secret is read.
+    pub(crate) fn page<'r>(
+        &self,
+        ctx: &Context<'_>,
+        request: &Request<'r>,
+        has_name: impl Fn(&str) -> bool,
+        is_wanted: impl Fn(&Listed<'_>) -> bool,
+    ) -> Result<(Vec<Listed<'r>>, Option<String>), Error> {
+        let token = self.token.map(|text| self.parse(text).ok_or_else(self.bad_token)).transpose()?;
+        let size =
+            Page::of(request.inner.query)?.limit.map_or(self.size, |limit| limit.min(self.size)).max(1);
+        let of = (request.mount.uuid().to_owned(), request.name.to_owned(), self.order);
+        let index = match token.as_ref().and_then(|token| request.indexes.find(&of, token.began_ms)) {
+            Some(index) => index,
+            None => Arc::new(Index::build(ctx, request, of)?),
+        };
+        let rest = self.rest(&index.entries, token.as_ref());
+        let (mut page, mut after, mut has_more) = (Vec::new(), None, false);
+        for passed in 0..rest.len() {
+            ctx.view.spend(usize::from(passed % NAMES_PER_STEP == 0))?;
+            let (time_ms, path) = &rest[if self.descending { rest.len() - 1 - passed } else { passed }];
+            if !has_name(path.as_str()) {
+                continue;
+            }
+            ctx.view.spend(1)?;
+            let Some(secret) = Secret::load(ctx, request.mount, path.clone())? else { continue };
+            if !rights::may_name(
+                request.caller,
+                rights::Place { mount: request.mount, path, meta: Some(&secret.meta) },
+            ) {
+                continue;
+            }
+            let listed = Listed { is_described: request.may_describe(&secret), secret };
+            if !is_wanted(&listed) {
+                continue;
+            }
+            has_more = page.len() == size;
+            if has_more {
+                break;
+            }
+            page.push(listed);
+            after = Some((*time_ms, path));
+        }
+        let Some((time_ms, path)) = after.filter(|_| has_more) else { return Ok((page, None)) };
+        let began_ms = token.map_or(index.built_ms, |token| token.began_ms.min(index.built_ms));
+        let after = (time_ms, path.as_str().to_owned());
+        let next = Token { order: self.order, descending: self.descending, began_ms, after };
+        request.indexes.keep(index, ctx.now_ms);
+        Ok((page, serde_json::to_vec(&next).ok().map(|json| URL_SAFE_NO_PAD.encode(json))))
+    }
+
+    fn parse(&self, text: &str) -> Option<Token> {
+        let token: Token = serde_json::from_slice(&URL_SAFE_NO_PAD.decode(text).ok()?).ok()?;
+        (token.order == self.order && token.descending == self.descending).then_some(token)
+    }
+
+    /// The entries that earlier pages have not passed.
+    fn rest<'e>(&self, entries: &'e [(u64, SecretPath)], token: Option<&Token>) -> &'e [(u64, SecretPath)] {
+        let Some(Token { after: (time_ms, path), .. }) = token else { return entries };
+        let last = (*time_ms, path.as_str());
+        if self.descending {
+            &entries[..entries.partition_point(|(time_ms, path)| (*time_ms, path.as_str()) < last)]
+        } else {
+            &entries[entries.partition_point(|(time_ms, path)| (*time_ms, path.as_str()) <= last)..]
+        }
+    }
+}

@@ -1,0 +1,47 @@
+//! An error in a cloud's own terms. It travels as the text of an invalid request, `CODE (STATUS): MESSAGE`, and so reaches audit
+//! records and comes back from the leader like any other.
+
+use conclave_kernel::Error;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Refusal {
+    pub status: u16,
+    /// Letters, digits, `_` and `/`.
+    pub code: String,
+    /// It never repeats a value.
+    pub message: String,
+}
+
+impl Refusal {
+    pub fn error(status: u16, code: &str, message: impl std::fmt::Display) -> Error {
+        Error::Invalid(format!("{code} ({status}): {message}"))
+    }
+
+    /// The inverse of [`Refusal::error`], for the first message of a failure; `None`: it is another error.
+    pub fn parse(text: &str) -> Option<Self> {
+        let (code, rest) = text.split_once(" (")?;
+        let (status, message) = rest.split_once("): ")?;
+        let status = status.parse().ok().filter(|status| (400..600).contains(status))?;
+        let is_code = code.starts_with(|first: char| first.is_ascii_uppercase())
+            && code.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_/".contains(&byte));
+        is_code.then(|| Self { status, code: code.to_owned(), message: message.to_owned() })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refusal_is_read_back_from_its_text_and_no_other_error_is_one() {
+        let text = Refusal::error(403, "Forbidden/SecretDisabled", "no (1): never").to_string();
+        let Refusal { status, code, message } = Refusal::parse(&text).unwrap();
+        assert_eq!(
+            (status, code.as_str(), message.as_str()),
+            (403, "Forbidden/SecretDisabled", "no (1): never")
+        );
+        for other in ["permission denied", "the limit (400): too much", "Code (200): fine", " (400): x"] {
+            assert_eq!(Refusal::parse(other), None, "{other}");
+        }
+    }
+}

@@ -1,0 +1,140 @@
+//! The rows of an API's table, and a request as their handlers see it.
+
+use conclave_access::policy::iam::Action as AwsAction;
+use conclave_access::policy::{Caller, Right};
+use conclave_kernel::json_text::JsonText;
+use conclave_kernel::{Context, Error, Mount, Operation, Plan};
+use conclave_proto::log::Txn;
+use conclave_proto::path::SecretPath;
+use serde::Serialize;
+
+use super::{Indexes, Secret};
+use crate::rights::Place;
+use crate::v2::{Author, Meta};
+
+/// The query parameter that names a cloud's operation.
+pub const ACTION: &str = "action";
+
+type Handler = fn(&mut Context<'_>, &Request<'_>) -> Result<Plan, Error>;
+
+/// One way to ask for an operation. One that can change different things has a row for each.
+pub struct Action {
+    /// Without the prefix of its API: `GetSecretValue`.
+    pub name: &'static str,
+    pub operation: Operation,
+    /// Of KV v2, such as `data`. The handler must not do or show more than Vault's request there could, unless it asks
+    /// [`Request::require`].
+    pub folder: &'static str,
+    pub(crate) handler: Handler,
+}
+
+impl Action {
+    pub(crate) const fn new(
+        name: &'static str,
+        operation: Operation,
+        folder: &'static str,
+        handler: Handler,
+    ) -> Self {
+        Self { name, operation, folder, handler }
+    }
+}
+
+/// A request that policies have allowed.
+pub(crate) struct Request<'a> {
+    pub(crate) mount: &'a Mount,
+    pub(crate) action: &'static Action,
+    /// What follows the folder: a secret's path, a prefix to list, or nothing.
+    pub(crate) name: &'a str,
+    /// With the body of a change, the query, and the requester.
+    pub(crate) inner: &'a conclave_kernel::Request<'a>,
+    pub(crate) caller: &'a Caller,
+    /// It is an action of AWS, and statements in IAM's language allow it.
+    pub(crate) is_by_statements: bool,
+    /// Before a change, if statements may ask about it: they must judge the tags that it has, and not those that it is to get.
+    pub(crate) stored: Option<Meta>,
+    pub(crate) indexes: &'a Indexes,
+}
+
+impl<'a> Request<'a> {
+    pub(crate) fn path(&self) -> Result<SecretPath, Error> {
+        crate::path_to_change(self.name)
+    }
+
+    /// The secret, also if its deletion is planned.
+    pub(crate) fn load(&self, ctx: &Context<'_>) -> Result<Option<Secret<'a>>, Error> {
+        Secret::load(ctx, self.mount, self.path()?)
+    }
+
+    /// A new secret, where [`Request::load`] has found none.
+    pub(crate) fn create(&self, ctx: &Context<'_>) -> Result<Secret<'a>, Error> {
+        Ok(Secret::new(self.mount, self.path()?, ctx.now_ms))
+    }
+
+    pub(crate) fn author(&self) -> Author {
+        Author::of(self.inner.requester)
+    }
+
+    /// The right of Vault's request to another folder for this secret.
+    pub(crate) fn right(&self, secret: &Secret<'_>, operation: Operation, folder: &str) -> Right {
+        let path = format!("{}{folder}/{}", self.mount.path(), secret.path.as_str());
+        let creates =
+            secret.is_new() && operation == Operation::Write && matches!(folder, "data" | "metadata");
+        Right { creates, ..Right::new(operation, path) }
+    }
+
+    fn place<'s>(&'s self, secret: &'s Secret<'_>) -> Place<'s> {
+        let meta = if self.inner.operation.changes() { self.stored.as_ref() } else { Some(&secret.meta) };
+        Place { mount: self.mount, path: &secret.path, meta }
+    }
+
+    /// Whether the caller could make Vault's request to another folder.
+    pub(crate) fn may(&self, secret: &Secret<'_>, operation: Operation, folder: &str) -> bool {
+        self.caller.is_root()
+            || self.place(secret).holds(self.caller, &self.right(secret, operation, folder), folder)
+    }
+
+    /// Whether a listing may show more of the secret than its name. AWS's `ListSecrets` includes that.
+    pub(crate) fn may_describe(&self, secret: &Secret<'_>) -> bool {
+        self.may(secret, Operation::Read, "metadata")
+            || (self.is_part(&self.right(secret, Operation::Read, "metadata"))
+                && !self.place(secret).is_denied(self.caller, &[AwsAction::DescribeSecret]))
+    }
+
+    /// Requires a further right that the action needs.
+    pub(crate) fn require(
+        &self,
+        secret: &Secret<'_>,
+        operation: Operation,
+        folder: &str,
+    ) -> Result<(), Error> {
+        let right = self.right(secret, operation, folder);
+        match self.inner.query.first(ACTION).and_then(AwsAction::find) {
+            Some(_) => self.require_part(&right),
+            None => self.place(secret).require(self.caller, &right, folder),
+        }
+    }
+
+    /// Requires the right to move labels. That changes what readers get, as a new version does.
+    pub(crate) fn require_staging(&self, secret: &Secret<'_>) -> Result<(), Error> {
+        if !self.caller.is_root()
+            && self.place(secret).is_denied(self.caller, &[AwsAction::UpdateSecretVersionStage])
+        {
+            return Err(Error::Denied);
+        }
+        self.require(secret, Operation::Write, "data")
+    }
+
+    /// For an action of AWS, which statements have judged as a whole: only a caller whom a rule allows it needs more.
+    pub(crate) fn require_part(&self, right: &Right) -> Result<(), Error> {
+        if self.is_part(right) { Ok(()) } else { self.caller.acl().require(right) }
+    }
+
+    fn is_part(&self, right: &Right) -> bool {
+        self.is_by_statements && !self.caller.acl().denies(&right.path, right.operation)
+    }
+}
+
+/// The plan that answers with a cloud's JSON once `txn` is committed. That of a read is empty.
+pub(crate) fn reply(txn: Txn, json: &impl Serialize) -> Plan {
+    Plan { txn, reply: JsonText::of(json).reply(200) }
+}

@@ -1,0 +1,265 @@
+//! A secret as the clouds' APIs load, change and save it. What Vault's API does not write is derived, so any secret of KV v2 is one.
+
+use std::collections::BTreeMap;
+
+use conclave_kernel::{Context, Error, Mount};
+use conclave_proto::log::Txn;
+use conclave_proto::path::SecretPath;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use zeroize::Zeroizing;
+
+use crate::v2::details::{Details, fnv};
+use crate::v2::{CUSTOM_METADATA_KEYS_MAX, Meta, Slot, removal, whole};
+use crate::{last_read, records, trashed};
+
+/// Versions kept of a secret that a cloud's API has created, unless it or its mount is configured otherwise: as many as AWS keeps.
+const VERSIONS_DEFAULT: u32 = 100;
+/// Of a tag, in characters: the most that any of the clouds allows.
+const TAG_KEY_CHARS_MAX: usize = 512;
+const TAG_VALUE_CHARS_MAX: usize = 512;
+/// Of the JSON text of one setting.
+const SETTING_BYTES_MAX: usize = 32 * 1024;
+
+pub(crate) struct Secret<'a> {
+    pub(crate) mount: &'a Mount,
+    pub(crate) path: SecretPath,
+    /// Its own copy of the details is outdated until the secret is saved.
+    pub(crate) meta: Meta,
+    pub(super) details: Details,
+    /// The JSON texts of the versions that are not saved yet.
+    pub(super) added: Vec<(u64, Zeroizing<Vec<u8>>)>,
+    is_new: bool,
+    waives_cas: bool,
+}
+
+/// The planned deletion of a secret, in Unix milliseconds.
+#[derive(Clone, Copy)]
+pub(crate) struct Deletion {
+    pub(crate) deleted_ms: u64,
+    pub(crate) purge_ms: u64,
+}
+
+impl<'a> Secret<'a> {
+    pub(crate) fn load(ctx: &Context<'_>, mount: &'a Mount, path: SecretPath) -> Result<Option<Self>, Error> {
+        let Some(meta) = whole::meta(ctx, mount, &path)? else { return Ok(None) };
+        let details = meta.details()?;
+        Ok(Some(Self { mount, path, meta, details, added: Vec::new(), is_new: false, waives_cas: false }))
+    }
+
+    /// One without versions.
+    pub(crate) fn new(mount: &'a Mount, path: SecretPath, created_ms: u64) -> Self {
+        let (mut meta, details) = (Meta::new(created_ms), Details::default());
+        meta.versions_default = VERSIONS_DEFAULT;
+        Self { mount, path, meta, details, added: Vec::new(), is_new: true, waives_cas: false }
+    }
+
+    pub(crate) fn is_new(&self) -> bool {
+        self.is_new
+    }
+
+    pub(crate) fn created_ms(&self) -> u64 {
+        self.meta.created_ms
+    }
+
+    pub(crate) fn updated_ms(&self) -> u64 {
+        self.meta.updated_ms
+    }
+
+    /// The beginning of the hour in which a value was read last, as far as that is committed.
+    pub(crate) fn last_read_ms(&self, ctx: &Context<'_>) -> Result<Option<u64>, Error> {
+        last_read::of(ctx, self.mount, &self.path)
+    }
+
+    /// Changes with everything that is stored of it, by whichever API. Ask before a change, or after saving it.
+    pub(crate) fn etag(&self) -> u64 {
+        fnv(&self.meta.to_payload())
+    }
+
+    pub(crate) fn arn_suffix(&self) -> String {
+        self.meta.arn_suffix(&self.details)
+    }
+
+    pub(crate) fn set_arn_suffix(&mut self, suffix: &str) {
+        suffix.clone_into(&mut self.details.arn_suffix);
+    }
+
+    pub(crate) fn description(&self) -> &str {
+        &self.details.description
+    }
+
+    pub(crate) fn set_description(&mut self, description: &str) {
+        description.clone_into(&mut self.details.description);
+    }
+
+    /// Vault's custom metadata.
+    pub(crate) fn tags(&self) -> &BTreeMap<String, String> {
+        &self.meta.custom_metadata
+    }
+
+    pub(crate) fn tags_mut(&mut self) -> &mut BTreeMap<String, String> {
+        &mut self.meta.custom_metadata
+    }
+
+    /// What one API keeps for itself under `name`; the default if there is nothing.
+    pub(crate) fn setting<T: DeserializeOwned + Default>(&self, name: &str) -> T {
+        setting(&self.details.settings, name)
+    }
+
+    pub(crate) fn set_setting<T: Serialize + Default + PartialEq>(
+        &mut self,
+        name: &str,
+        value: &T,
+    ) -> Result<(), Error> {
+        set_setting(&mut self.details.settings, name, value)
+    }
+
+    /// While there is one, no API may return a value, and nothing but its end may be saved.
+    pub(crate) fn deletion(&self) -> Option<Deletion> {
+        let Meta { deleted_ms, purge_ms, .. } = self.meta;
+        (deleted_ms != 0).then_some(Deletion { deleted_ms, purge_ms })
+    }
+
+    pub(crate) fn plan_deletion(&mut self, now_ms: u64, purge_ms: u64) -> Result<(), Error> {
+        self.check_deletable()?;
+        (self.meta.deleted_ms, self.meta.purge_ms) = (now_ms, purge_ms);
+        Ok(())
+    }
+
+    pub(crate) fn cancel_deletion(&mut self) {
+        (self.meta.deleted_ms, self.meta.purge_ms) = (0, 0);
+    }
+
+    /// When it is removed for good, and readable until then.
+    pub(crate) fn expires_ms(&self) -> Option<u64> {
+        Some(self.meta.expires_ms).filter(|expires_ms| *expires_ms != 0)
+    }
+
+    /// To set one is to delete the secret: the caller needs that right.
+    pub(crate) fn set_expiry(&mut self, expires_ms: Option<u64>) -> Result<(), Error> {
+        expires_ms.map_or(Ok(()), |_| self.check_deletable())?;
+        self.meta.expires_ms = expires_ms.unwrap_or_default();
+        Ok(())
+    }
+
+    pub(crate) fn check_deletable(&self) -> Result<(), Error> {
+        self.mount.check_deletable(self.path.as_str())
+    }
+
+    /// Lets a change pass that `cas_required` or `metadata_cas_required` would refuse: the caller has named the state that
+    /// they expect, or the change is no client's.
+    pub(crate) fn waive_cas(&mut self) {
+        self.waives_cas = true;
+    }
+
+    /// The transaction that stores all changes, and conflicts with any other. It is empty if there are none.
+    pub(crate) fn save(&mut self, ctx: &mut Context<'_>) -> Result<Txn, Error> {
+        let slot = Slot::load(ctx, self.mount, &self.path)?;
+        self.meta.set_details(&self.details);
+        let before = slot.meta.as_ref();
+        if before == Some(&self.meta) {
+            return Ok(Txn::default());
+        }
+        let changes_tags =
+            before.map_or(!self.tags().is_empty(), |before| before.custom_metadata != *self.tags());
+        if changes_tags {
+            check_tags(self.tags())?;
+            self.meta.metadata_version += 1;
+        }
+        before.map_or(Ok(()), |before| self.check_change(before, changes_tags))?;
+        if !self.is_new {
+            self.meta.updated_ms = ctx.now_ms;
+        }
+        if !self.added.is_empty() {
+            self.meta.prune(self.meta.versions_to_keep(self.mount.kv_config()));
+            self.details = self.meta.details()?;
+        }
+        let is_stored = |number| self.meta.version(number).is_some_and(|version| !version.destroyed);
+        let mut txn = slot.txn(ctx)?;
+        for number in before.into_iter().flat_map(Meta::stored_versions).filter(|number| !is_stored(*number))
+        {
+            slot.delete_version(ctx, &mut txn, number);
+        }
+        for (number, json) in self.added.iter().filter(|(number, _)| is_stored(*number)) {
+            records::put(ctx, &mut txn, &slot.version_address(ctx, *number), json)
+                .map_err(crate::of_secret)?;
+        }
+        let (from_ms, to_ms) = (before.and_then(Meta::removal_ms), self.meta.removal_ms());
+        removal::reschedule(ctx, &mut txn, (self.mount, &self.path), from_ms, to_ms)?;
+        slot.put_meta(ctx, &mut txn, &self.meta)?;
+        Ok(txn)
+    }
+
+    fn check_change(&self, before: &Meta, changes_tags: bool) -> Result<(), Error> {
+        if self.deletion().is_some() {
+            before.check_not_deleted()?;
+        }
+        let config = self.mount.kv_config();
+        let replaces = !self.added.is_empty() && before.current_version > 0;
+        let setting = match self.waives_cas {
+            false if replaces && (config.cas_required || before.cas_required) => "cas_required",
+            false if changes_tags && (config.metadata_cas_required || before.metadata_cas_required) => {
+                "metadata_cas_required"
+            }
+            _ => return Ok(()),
+        };
+        Err(Error::invalid(format!(
+            "the secret or its mount has {setting} set, and this API has no check-and-set: use Vault's API, or unset it"
+        )))
+    }
+
+    /// The transaction that removes it for good, at once.
+    pub(crate) fn purge(&self, ctx: &mut Context<'_>) -> Result<Txn, Error> {
+        let mut txn = Txn::default();
+        whole::remove(ctx, &mut txn, self.mount, &self.path)?;
+        Ok(txn)
+    }
+
+    /// The transaction that moves it into the trash, as Vault's deletion of its metadata does.
+    pub(crate) fn trash(
+        &self,
+        ctx: &mut Context<'_>,
+        request: &conclave_kernel::Request<'_>,
+    ) -> Result<Txn, Error> {
+        let mut txn = self.purge(ctx)?;
+        let load = |ctx: &Context<'_>| whole::export(ctx, self.mount, &self.path)?.ok_or(Error::NotFound);
+        trashed::keep(ctx, &mut txn, (self.mount, &self.path), request, load)?;
+        Ok(txn)
+    }
+}
+
+/// Each API has stricter rules of its own.
+fn check_tags(tags: &BTreeMap<String, String>) -> Result<(), Error> {
+    let fits =
+        |text: &str, chars_max| text.chars().count() <= chars_max && !text.chars().any(char::is_control);
+    let is_valid = |(key, value): (&String, &String)| {
+        !key.is_empty() && fits(key, TAG_KEY_CHARS_MAX) && fits(value, TAG_VALUE_CHARS_MAX)
+    };
+    if tags.len() <= CUSTOM_METADATA_KEYS_MAX && tags.iter().all(is_valid) {
+        return Ok(());
+    }
+    Err(Error::invalid(format!(
+        "a secret has at most {CUSTOM_METADATA_KEYS_MAX} tags, with keys of 1 to {TAG_KEY_CHARS_MAX} printable \
+         characters and values of up to {TAG_VALUE_CHARS_MAX}"
+    )))
+}
+
+pub(super) fn setting<T: DeserializeOwned + Default>(settings: &BTreeMap<String, String>, name: &str) -> T {
+    settings.get(name).and_then(|json| serde_json::from_str(json).ok()).unwrap_or_default()
+}
+
+pub(super) fn set_setting<T: Serialize + Default + PartialEq>(
+    settings: &mut BTreeMap<String, String>,
+    name: &str,
+    value: &T,
+) -> Result<(), Error> {
+    if *value == T::default() {
+        settings.remove(name);
+        return Ok(());
+    }
+    let json = serde_json::to_string(value).ok().filter(|json| json.len() <= SETTING_BYTES_MAX);
+    let too_large =
+        || Error::invalid(format!("the secret's attributes must fit into {SETTING_BYTES_MAX} bytes"));
+    settings.insert(name.to_owned(), json.ok_or_else(too_large)?);
+    Ok(())
+}

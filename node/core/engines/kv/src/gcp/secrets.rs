@@ -1,0 +1,301 @@
+//! Creates, reads, changes, lists and deletes secrets. Labels are their tags, and aliases the labels of their versions.
+
+use std::collections::BTreeMap;
+
+use conclave_kernel::{Context, Error, Operation, Plan};
+use conclave_proto::log::Txn;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::filter::{Fields, Filter, Filtered};
+use super::messages::{self, ListSecretsResponse, NamedRequest, Replication};
+use super::names::{FILTER, LATEST, LOCATION, PAGE_SIZE, PAGE_TOKEN, UPDATE_MASK, check_secret_id, is_id};
+use super::proto_json::Timestamp;
+use super::status::{Code, check_etag, invalid, malformed_json};
+use crate::cloud::{CURRENT, Listed, Listing, Order, PREVIOUS, Request, Secret, reply};
+
+/// The name of Google's settings of a secret, and of a version.
+pub(super) const SETTING: &str = "gcp";
+const PAGE_SIZE_DEFAULT: usize = 100;
+const PAGE_SIZE_MAX: usize = 1_000;
+/// Of a label's key and value, of an annotation's key, and of an alias.
+const KEY_CHARS_MAX: usize = 63;
+const ANNOTATIONS_BYTES_MAX: usize = 16 * 1024;
+const TTL_MS_MIN: u64 = 60_000;
+const TTL_MS_MAX: u64 = 100 * 366 * 24 * 3_600_000;
+const FIELDS: Fields = &["name", "labels."];
+
+#[derive(Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+struct Settings {
+    annotations: BTreeMap<String, String>,
+    /// Of a replication that the user manages. They are told back and have no effect: every node has every secret.
+    locations: Vec<String>,
+}
+
+pub(super) fn create(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
+    check_secret_id(request.name)?;
+    let given: messages::Secret = body(request)?;
+    given.check_supported()?;
+    if let Some(secret) = request.load(ctx)? {
+        let note = if secret.deletion().is_some() { ", and is scheduled for deletion" } else { "" };
+        let name = name(request, request.name);
+        return Err(Code::ALREADY_EXISTS.error(format!("Secret [{name}] already exists{note}.")));
+    }
+    let mut secret = request.create(ctx)?;
+    let replicas = given.replication.as_ref().map_or(&[][..], Replication::replicas);
+    let locations = replicas.iter().map(|replica| replica.location.clone()).collect();
+    secret.set_setting(SETTING, &Settings { locations, ..Settings::default() })?;
+    for field in ["labels", "annotations", "version_aliases", "expire_time"] {
+        set(ctx, request, &mut secret, field, &given)?;
+    }
+    Ok(reply(secret.save(ctx)?, &described(request, &secret, true)))
+}
+
+pub(super) fn get(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
+    Ok(reply(Txn::default(), &described(request, &existing(ctx, request)?, true)))
+}
+
+pub(super) fn update(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
+    let given: messages::Secret = body(request)?;
+    given.check_supported()?;
+    let mut secret = existing(ctx, request)?;
+    check_etag(&given.etag, &etag(&secret))?;
+    if !given.etag.is_empty() {
+        secret.waive_cas();
+    }
+    for field in parameter(request, UPDATE_MASK).split(',') {
+        set(ctx, request, &mut secret, field, &given)?;
+    }
+    let is_described = request.may(&secret, Operation::Read, "metadata");
+    Ok(reply(secret.save(ctx)?, &described(request, &secret, is_described)))
+}
+
+pub(super) fn delete(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
+    let secret = existing(ctx, request)?;
+    check_etag(&body::<NamedRequest>(request)?.etag, &etag(&secret))?;
+    Ok(reply(secret.trash(ctx, request.inner)?, &serde_json::Map::new()))
+}
+
+pub(super) fn list(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
+    let filter = filter(request, FIELDS)?;
+    let listing = Listing {
+        order: Order::Name,
+        descending: false,
+        size: page_size(request)?,
+        token: request.inner.query.first(PAGE_TOKEN),
+        bad_token,
+    };
+    let is_wanted = |listed: &Listed<'_>| listed.secret.deletion().is_none() && filter.matches(listed);
+    let (page, token) = listing.page(ctx, request, is_id, is_wanted)?;
+    let secrets = page.iter().map(|listed| described(request, &listed.secret, listed.is_described)).collect();
+    // The number of all is known only if they are on one page.
+    let is_whole = listing.token.is_none() && token.is_none();
+    let total_size = if is_whole { i32::try_from(page.len()).unwrap_or_default() } else { 0 };
+    let response = ListSecretsResponse { secrets, next_page_token: token.unwrap_or_default(), total_size };
+    Ok(reply(Txn::default(), &response))
+}
+
+impl Filtered for Listed<'_> {
+    fn text(&self, field: &str) -> Option<&str> {
+        match field.strip_prefix("labels.") {
+            Some(key) => self.secret.tags().get(key).filter(|_| self.is_described).map(String::as_str),
+            None => Some(self.secret.path.as_str()),
+        }
+    }
+
+    fn created_ms(&self) -> u64 {
+        if self.is_described { self.secret.created_ms() } else { 0 }
+    }
+}
+
+/// Sets one field that an update mask names, in either spelling.
+fn set(
+    ctx: &Context<'_>,
+    request: &Request<'_>,
+    secret: &mut Secret<'_>,
+    field: &str,
+    given: &messages::Secret,
+) -> Result<(), Error> {
+    match field {
+        "labels" => set_labels(secret, &given.labels),
+        "annotations" => set_annotations(secret, &given.annotations),
+        "version_aliases" | "versionAliases" => set_aliases(ctx, request, secret, &given.version_aliases),
+        "expire_time" | "expireTime" | "ttl" => set_expiry(ctx, request, secret, given),
+        "etag" => Ok(()),
+        _ => Err(invalid(
+            "update_mask must name some of labels, annotations, version_aliases, expire_time and ttl.",
+        )),
+    }
+}
+
+/// Tags that other APIs have set need not follow Google's rules, as long as they stay as they are.
+fn set_labels(secret: &mut Secret<'_>, labels: &BTreeMap<String, String>) -> Result<(), Error> {
+    let is_letter = |sign: char| sign.is_alphabetic() && !sign.is_uppercase();
+    let fits = |text: &str| {
+        text.chars().count() <= KEY_CHARS_MAX
+            && text.chars().all(|sign| is_letter(sign) || sign.is_numeric() || "-_".contains(sign))
+    };
+    let mut new = labels.iter().filter(|(key, value)| secret.tags().get(*key) != Some(*value));
+    if !new.all(|(key, value)| key.starts_with(is_letter) && fits(key) && fits(value)) {
+        return Err(invalid(format!(
+            "A label's key and value have at most {KEY_CHARS_MAX} lower-case letters, digits, hyphens and \
+             underscores, and the key begins with a letter."
+        )));
+    }
+    secret.tags_mut().clone_from(labels);
+    Ok(())
+}
+
+fn set_annotations(secret: &mut Secret<'_>, annotations: &BTreeMap<String, String>) -> Result<(), Error> {
+    let is_plain = |sign: char| sign.is_ascii_alphanumeric();
+    let is_key = |key: &String| {
+        key.len() <= KEY_CHARS_MAX
+            && key.starts_with(is_plain)
+            && key.ends_with(is_plain)
+            && key.chars().all(|sign| is_plain(sign) || "-_.".contains(sign))
+    };
+    let bytes: usize = annotations.iter().map(|(key, value)| key.len() + value.len()).sum();
+    if bytes >= ANNOTATIONS_BYTES_MAX || !annotations.keys().all(is_key) {
+        return Err(invalid(format!(
+            "Annotations have less than {ANNOTATIONS_BYTES_MAX} bytes together. A key has at most {KEY_CHARS_MAX} \
+             letters and digits, with hyphens, underscores and dots between them."
+        )));
+    }
+    let settings = Settings { annotations: annotations.clone(), ..secret.setting(SETTING) };
+    secret.set_setting(SETTING, &settings)
+}
+
+/// Staging labels of AWS's API that are no aliases are not shown here, and stay.
+fn is_alias(label: &str) -> bool {
+    is_id(label)
+        && label.len() <= KEY_CHARS_MAX
+        && label.starts_with(|first: char| first.is_ascii_alphabetic())
+        && ![LATEST, "NEW", CURRENT, PREVIOUS, "AWSPENDING"].contains(&label)
+}
+
+fn set_aliases(
+    ctx: &Context<'_>,
+    request: &Request<'_>,
+    secret: &mut Secret<'_>,
+    aliases: &BTreeMap<String, i64>,
+) -> Result<(), Error> {
+    let before = secret.labels().clone();
+    let earlier: Vec<String> = secret.labels().keys().filter(|label| is_alias(label)).cloned().collect();
+    for alias in earlier {
+        secret.set_label(&alias, None)?;
+    }
+    for (alias, number) in aliases {
+        if !is_alias(alias) {
+            return Err(invalid(format!(
+                "An alias is a letter and up to {} letters, digits, hyphens and underscores. It is not latest, NEW, or \
+                 one of AWS's three staging labels.",
+                KEY_CHARS_MAX - 1
+            )));
+        }
+        let number = u64::try_from(*number).ok().filter(|number| secret.version(ctx, *number).is_some());
+        let number = number
+            .ok_or_else(|| invalid(format!("The alias {alias} names a version that does not exist.")))?;
+        secret.set_label(alias, Some(number))?;
+    }
+    if *secret.labels() == before { Ok(()) } else { request.require_staging(secret) }
+}
+
+fn set_expiry(
+    ctx: &Context<'_>,
+    request: &Request<'_>,
+    secret: &mut Secret<'_>,
+    given: &messages::Secret,
+) -> Result<(), Error> {
+    let expires_ms = match (given.expire_time, given.ttl) {
+        (Some(_), Some(_)) => return Err(invalid("Give either expire_time or ttl.")),
+        (time, None) => time.map(Timestamp::unix_ms),
+        (None, Some(ttl)) => Some(
+            ctx.now_ms.saturating_add(u64::try_from(ttl.seconds).unwrap_or_default().saturating_mul(1_000)),
+        ),
+    };
+    if expires_ms == secret.expires_ms() {
+        return Ok(());
+    }
+    if let Some(expires_ms) = expires_ms {
+        if !(TTL_MS_MIN..=TTL_MS_MAX).contains(&expires_ms.saturating_sub(ctx.now_ms)) {
+            return Err(invalid("expire_time or ttl must be between a minute and a hundred years from now."));
+        }
+        request.require(secret, Operation::Delete, "metadata")?;
+    }
+    secret.set_expiry(expires_ms)
+}
+
+/// `is_described`: the caller may read its metadata.
+fn described(request: &Request<'_>, secret: &Secret<'_>, is_described: bool) -> messages::Secret {
+    let name = name(request, secret.path.as_str());
+    if !is_described {
+        return messages::Secret { name, ..messages::Secret::default() };
+    }
+    let aliases = secret.labels().iter().filter(|(label, _)| is_alias(label));
+    messages::Secret {
+        name,
+        replication: replication(request, secret),
+        create_time: Some(Timestamp::of(secret.created_ms())),
+        labels: secret.tags().clone(),
+        expire_time: secret.expires_ms().map(Timestamp::of),
+        etag: etag(secret),
+        version_aliases: aliases.map(|(alias, number)| (alias.clone(), number.cast_signed())).collect(),
+        annotations: secret.setting::<Settings>(SETTING).annotations,
+        ..messages::Secret::default()
+    }
+}
+
+/// A secret that is named with a location has none.
+pub(super) fn replication(request: &Request<'_>, secret: &Secret<'_>) -> Option<Replication> {
+    parameter(request, LOCATION)
+        .is_empty()
+        .then(|| Replication::of(&secret.setting::<Settings>(SETTING).locations))
+}
+
+fn etag(secret: &Secret<'_>) -> String {
+    format!("\"{:x}\"", secret.etag())
+}
+
+/// The resource name of a secret, with the location that the caller has named.
+pub(super) fn name(request: &Request<'_>, secret: &str) -> String {
+    let project = request.mount.path();
+    match parameter(request, LOCATION) {
+        "" => format!("projects/{project}secrets/{secret}"),
+        location => format!("projects/{project}locations/{location}/secrets/{secret}"),
+    }
+}
+
+/// One whose deletion another API has planned is gone for this one.
+pub(super) fn existing<'r>(ctx: &Context<'_>, request: &Request<'r>) -> Result<Secret<'r>, Error> {
+    let secret = request.load(ctx)?.filter(|secret| secret.deletion().is_none());
+    secret
+        .ok_or_else(|| Code::NOT_FOUND.error(format!("Secret [{}] not found.", name(request, request.name))))
+}
+
+pub(super) fn body<M: DeserializeOwned>(request: &Request<'_>) -> Result<M, Error> {
+    M::deserialize(request.inner.body).map_err(malformed_json)
+}
+
+pub(super) fn parameter<'r>(request: &Request<'r>, name: &str) -> &'r str {
+    request.inner.query.first(name).unwrap_or_default()
+}
+
+pub(super) fn filter(request: &Request<'_>, fields: Fields) -> Result<Filter, Error> {
+    Filter::parse(parameter(request, FILTER), fields)
+        .map_err(|why| invalid(format!("Invalid filter: {why}.")))
+}
+
+pub(super) fn page_size(request: &Request<'_>) -> Result<usize, Error> {
+    match parameter(request, PAGE_SIZE) {
+        "" | "0" => Ok(PAGE_SIZE_DEFAULT),
+        size => Ok(size
+            .parse::<usize>()
+            .map_err(|_| invalid("page_size must not be negative."))?
+            .clamp(1, PAGE_SIZE_MAX)),
+    }
+}
+
+pub(super) fn bad_token() -> Error {
+    invalid("The page token is not one of this listing.")
+}

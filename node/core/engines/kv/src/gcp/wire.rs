@@ -1,0 +1,208 @@
+//! Parses the requests of REST and of gRPC, and encodes the answers of gRPC.
+
+use conclave_kernel::{Error, Query};
+use conclave_proto::path::decode_percent;
+use prost::Message;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::messages::{
+    AccessSecretVersionResponse, AddSecretVersionRequest, CreateSecretRequest, FieldMask, ListRequest,
+    ListSecretVersionsResponse, ListSecretsResponse, NamedRequest, Secret, SecretVersion,
+    UpdateSecretRequest,
+};
+use super::names::{
+    FILTER, LOCATION, Level, Name, PAGE_SIZE, PAGE_TOKEN, UPDATE_MASK, VERSION, check_secret_id,
+};
+use super::status::{Code, invalid, malformed_json};
+use super::{ACTIONS, PREFIX};
+use crate::cloud::Translated;
+
+/// The path of a gRPC request is this and the method.
+pub const SERVICE: &str = "/google.cloud.secretmanager.v1.SecretManagerService/";
+/// Whether a message of gRPC is compressed, and its length.
+const FRAME_HEAD_BYTES: usize = 5;
+/// Longest update mask, page token or filter: they become parts of a query, and so of audit records.
+const PARAMETER_BYTES_MAX: usize = 2_048;
+
+/// A request, and the mount that it is for.
+pub struct Asked {
+    /// Without a slash.
+    pub project: String,
+    pub request: Translated,
+}
+
+/// Whether a path has the form of those of REST.
+pub fn is_rest_path(path: &str) -> bool {
+    let Some(below) = path.strip_prefix("/v1/projects/") else { return false };
+    let mut segments = below.split('/').skip(1);
+    match segments.next() {
+        Some("locations") => segments.nth(1) == Some("secrets"),
+        other => other == Some("secrets"),
+    }
+}
+
+/// # Errors
+/// A refusal in Google's terms.
+pub fn rest(method: &str, path: &str, query: &Query, body: &[u8]) -> Result<Asked, Error> {
+    let path = decode_percent(path.strip_prefix("/v1/").unwrap_or(path)).map_err(invalid)?;
+    let (name, verb) = path.rsplit_once(':').unwrap_or((&path, ""));
+    let parameter =
+        |names: [&str; 2]| names.iter().find_map(|name| query.first(name)).unwrap_or("").to_owned();
+    let list = |parent: &str| {
+        let size = parameter(["pageSize", "page_size"]);
+        let page_size = if size.is_empty() { Ok(0) } else { size.parse() };
+        Ok::<_, Error>(ListRequest {
+            parent: parent.to_owned(),
+            page_size: page_size.map_err(|_| invalid("page_size must be a number."))?,
+            page_token: parameter(["pageToken", "page_token"]),
+            filter: parameter(["filter"; 2]),
+        })
+    };
+    let by_name = |action, etag| named(action, &NamedRequest { name: name.to_owned(), etag });
+    let by_body = |action| by_name(action, json::<NamedRequest>(body)?.etag);
+    // Collections and IDs take turns, so a secret may be named `secrets` or `versions`.
+    let segments = name.split('/').count();
+    let (parent, last) = name.rsplit_once('/').unwrap_or_default();
+    let collection = if segments % 2 == 1 { last } else { "" };
+    let is_version = name.rsplit('/').nth(1) == Some("versions");
+    match (method, collection, verb) {
+        ("GET", "", "access") => by_name("AccessSecretVersion", String::new()),
+        ("GET", "", "") => by_name(if is_version { "GetSecretVersion" } else { "GetSecret" }, String::new()),
+        ("GET", "secrets", "") => listed("ListSecrets", &list(parent)?),
+        ("GET", "versions", "") => listed("ListSecretVersions", &list(parent)?),
+        ("POST", "secrets", "") => created(&CreateSecretRequest {
+            parent: parent.to_owned(),
+            secret_id: parameter(["secretId", "secret_id"]),
+            secret: Some(json(body)?),
+        }),
+        ("POST", "", "addVersion") => {
+            added(&AddSecretVersionRequest { parent: name.to_owned(), ..json(body)? })
+        }
+        ("POST", "", "disable") => by_body("DisableSecretVersion"),
+        ("POST", "", "enable") => by_body("EnableSecretVersion"),
+        ("POST", "", "destroy") => by_body("DestroySecretVersion"),
+        ("PATCH", "", "") => updated(UpdateSecretRequest {
+            secret: Some(Secret { name: name.to_owned(), ..json(body)? }),
+            update_mask: Some(FieldMask { paths: vec![parameter(["updateMask", "update_mask"])] }),
+        }),
+        ("DELETE", "", "") => by_name("DeleteSecret", parameter(["etag"; 2])),
+        _ => Err(not_served()),
+    }
+}
+
+/// `frame` is the request's whole body.
+///
+/// # Errors
+/// A refusal in Google's terms.
+pub fn grpc(method: &str, frame: &[u8]) -> Result<Asked, Error> {
+    match method {
+        "AddSecretVersion" => added(&message(frame)?),
+        "CreateSecret" => created(&message(frame)?),
+        "UpdateSecret" => updated(message(frame)?),
+        "ListSecrets" | "ListSecretVersions" => listed(method, &message(frame)?),
+        _ if ACTIONS.iter().any(|row| row.name == method) => named(method, &message(frame)?),
+        _ => Err(not_served()),
+    }
+}
+
+/// The body of gRPC's response for a handler's JSON; `None`: that is not the method's.
+pub fn grpc_response(method: &str, json: &[u8]) -> Option<Vec<u8>> {
+    fn frame<M: Message + DeserializeOwned>(json: &[u8]) -> Option<Vec<u8>> {
+        let message: M = serde_json::from_slice(json).ok()?;
+        let length = message.encoded_len();
+        let mut frame = Vec::with_capacity(FRAME_HEAD_BYTES + length);
+        frame.push(0);
+        frame.extend(u32::try_from(length).ok()?.to_be_bytes());
+        message.encode(&mut frame).ok().map(|()| frame)
+    }
+    match method {
+        "AccessSecretVersion" => frame::<AccessSecretVersionResponse>(json),
+        "CreateSecret" | "GetSecret" | "UpdateSecret" => frame::<Secret>(json),
+        "DeleteSecret" => Some(vec![0; FRAME_HEAD_BYTES]),
+        "ListSecrets" => frame::<ListSecretsResponse>(json),
+        "ListSecretVersions" => frame::<ListSecretVersionsResponse>(json),
+        _ => frame::<SecretVersion>(json),
+    }
+}
+
+fn not_served() -> Error {
+    Code::UNIMPLEMENTED.error(
+        "Conclave serves secrets and their versions here, and no other method. It grants access by its own \
+         policies ('conclave policy'), and rotates by its own rotation.",
+    )
+}
+
+fn json<M: DeserializeOwned + Default>(body: &[u8]) -> Result<M, Error> {
+    if body.trim_ascii().is_empty() {
+        Ok(M::default())
+    } else {
+        serde_json::from_slice(body).map_err(malformed_json)
+    }
+}
+
+fn message<M: Message + Default>(frame: &[u8]) -> Result<M, Error> {
+    match frame.split_first_chunk::<FRAME_HEAD_BYTES>() {
+        Some((&[0, length @ ..], message))
+            if u32::try_from(message.len()) == Ok(u32::from_be_bytes(length)) =>
+        {
+            M::decode(message).map_err(|_| invalid("The message is not valid protobuf of this method."))
+        }
+        Some(([1, ..], _)) => Err(Code::UNIMPLEMENTED.error("Compressed messages are not supported.")),
+        _ => Err(invalid("A request has exactly one message.")),
+    }
+}
+
+/// The body is written anew from what was understood.
+fn asked(action: &str, name: &Name<'_>, body: &impl Serialize) -> Result<Asked, Error> {
+    let row = ACTIONS.iter().find(|row| row.name == action).ok_or_else(not_served)?;
+    let mut request =
+        Translated::new(PREFIX, row, name.secret).with(LOCATION, name.location).with(VERSION, name.version);
+    if row.operation.changes() {
+        request.body = serde_json::to_vec(body).map_err(malformed_json)?;
+    }
+    Ok(Asked { project: name.project.to_owned(), request })
+}
+
+fn named(action: &str, given: &NamedRequest) -> Result<Asked, Error> {
+    let level = if action.ends_with("Version") { Level::Version } else { Level::Secret };
+    asked(action, &Name::parse(&given.name, level)?, given)
+}
+
+fn listed(action: &str, given: &ListRequest) -> Result<Asked, Error> {
+    let level = if action == "ListSecrets" { Level::Project } else { Level::Secret };
+    let Asked { project, request } = asked(action, &Name::parse(&given.parent, level)?, &())?;
+    let request = request
+        .with(PAGE_SIZE, &given.page_size.to_string())
+        .with(PAGE_TOKEN, bounded(PAGE_TOKEN, &given.page_token)?)
+        .with(FILTER, bounded(FILTER, &given.filter)?);
+    Ok(Asked { project, request })
+}
+
+fn created(given: &CreateSecretRequest) -> Result<Asked, Error> {
+    let parent = Name::parse(&given.parent, Level::Project)?;
+    check_secret_id(&given.secret_id)?;
+    let secret = given.secret.clone().unwrap_or_default();
+    secret.check_supported()?;
+    asked("CreateSecret", &Name { secret: &given.secret_id, ..parent }, &secret)
+}
+
+fn updated(given: UpdateSecretRequest) -> Result<Asked, Error> {
+    let secret = given.secret.unwrap_or_default();
+    secret.check_supported()?;
+    let Asked { project, request } =
+        asked("UpdateSecret", &Name::parse(&secret.name, Level::Secret)?, &secret)?;
+    let mask = given.update_mask.unwrap_or_default().paths.join(",");
+    Ok(Asked { project, request: request.with(UPDATE_MASK, bounded(UPDATE_MASK, &mask)?) })
+}
+
+fn bounded<'t>(name: &str, text: &'t str) -> Result<&'t str, Error> {
+    if text.len() <= PARAMETER_BYTES_MAX {
+        return Ok(text);
+    }
+    Err(invalid(format!("{name} is longer than {PARAMETER_BYTES_MAX} bytes.")))
+}
+
+fn added(given: &AddSecretVersionRequest) -> Result<Asked, Error> {
+    asked("AddSecretVersion", &Name::parse(&given.parent, Level::Secret)?, given)
+}

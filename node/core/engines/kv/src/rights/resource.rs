@@ -1,0 +1,51 @@
+//! A secret as the resource of statements in IAM's language: its ARN, its tags and its own policy.
+
+use conclave_access::policy::iam::{Attachment, Document, Question, Resource};
+use conclave_kernel::cloud_apis::CloudApis;
+use conclave_kernel::{Mount, Operation};
+
+use super::actions::Asked;
+use crate::v2::Meta;
+use crate::v2::details::name_of;
+
+/// For a secret that has none yet. Only wildcards match it.
+const NO_SUFFIX: &str = "??????";
+
+pub(crate) fn has_policy(meta: Option<&Meta>) -> bool {
+    meta.is_some_and(|meta| !meta.resource_policy.is_empty())
+}
+
+/// The resource of an action in this mount that is about no secret.
+pub(super) fn of_mount(settings: &CloudApis, mount: &Mount) -> Resource {
+    let region = settings.region_of(mount.path()).unwrap_or_default();
+    Resource { region: region.to_owned(), account: settings.aws_account_id.clone(), ..Resource::default() }
+}
+
+/// `meta` is that of the secret, as it is stored.
+pub(crate) fn question(
+    settings: &CloudApis,
+    mount: &Mount,
+    asked: &Asked<'_>,
+    meta: Option<&Meta>,
+) -> Question {
+    let details = meta.and_then(|meta| meta.details().ok());
+    let secret = meta.zip(details.as_ref());
+    let mut question = asked.question(secret);
+    let mut resource = of_mount(settings, mount);
+    if asked.is_about_one_secret() {
+        let suffix = secret.map(|(meta, details)| meta.arn_suffix(details));
+        let (name, suffix) = (name_of(asked.name), suffix.as_deref().unwrap_or(NO_SUFFIX));
+        let Resource { region, account, .. } = &resource;
+        resource.arn = Some(format!("arn:aws:secretsmanager:{region}:{account}:secret:{name}-{suffix}"));
+        resource.tags = meta.map(|meta| meta.custom_metadata.clone()).unwrap_or_default();
+        let text = meta.filter(|_| has_policy(meta)).map(|meta| &meta.resource_policy);
+        resource.policy = text.and_then(|text| Document::parse(text, Attachment::Secret).ok());
+        resource.is_unreadable =
+            text.is_some() != resource.policy.is_some() || meta.is_some() != secret.is_some();
+        // Who is denied a secret's values by a rule must not reach or change them by another folder.
+        if asked.folder.is_some_and(|folder| asked.operation != Operation::Read || folder == "subkeys") {
+            question.related_paths.push(format!("{}data/{}", mount.path(), asked.name));
+        }
+    }
+    Question { resource, ..question }
+}

@@ -1,0 +1,82 @@
+//! Removes a secret at the time that its metadata names: the end of a planned deletion, or its expiry.
+
+use conclave_kernel::backend::Engine as _;
+use conclave_kernel::due::{self, Entry, Item, Step};
+use conclave_kernel::{Context, Error, Mount, MountTable};
+use conclave_proto::log::Txn;
+use conclave_proto::path::SecretPath;
+
+use super::{Meta, Slot, whole};
+use crate::V2;
+
+/// Begins the names of these entries in the index of due work.
+const PREFIX: &str = "removal/";
+const DAY_MS: u64 = 86_400_000;
+/// How long a secret stays that comes back from the trash or a backup after its time.
+const REPRIEVE_MS: u64 = 7 * DAY_MS;
+
+pub(crate) fn is_about(name: &str) -> bool {
+    name.starts_with(PREFIX)
+}
+
+fn item(mount: &Mount, path: &SecretPath) -> Item {
+    let (engine, mount_uuid) = (V2.name().to_owned(), mount.uuid().to_owned());
+    Item::Record { engine, mount_uuid, name: format!("{PREFIX}{}", path.as_str()) }
+}
+
+/// Moves a secret's entry in the index from one time to another; `None`: it has none.
+pub(crate) fn reschedule(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    (mount, path): (&Mount, &SecretPath),
+    from_ms: Option<u64>,
+    to_ms: Option<u64>,
+) -> Result<(), Error> {
+    if from_ms == to_ms {
+        return Ok(());
+    }
+    let item = item(mount, path);
+    if let Some(from_ms) = from_ms {
+        txn.delete(due::key(ctx.barrier, from_ms, &item));
+    }
+    to_ms.map_or(Ok(()), |to_ms| due::put(ctx, txn, to_ms, &item))
+}
+
+/// Keeps a secret that was just restored from being removed before anybody could look at it.
+pub(super) fn reprieve(meta: &mut Meta, now_ms: u64) {
+    for time_ms in [&mut meta.purge_ms, &mut meta.expires_ms] {
+        if (1..=now_ms).contains(time_ms) {
+            *time_ms = now_ms + REPRIEVE_MS;
+        }
+    }
+}
+
+pub(crate) fn fall_due(
+    ctx: &mut Context<'_>,
+    entry: &Entry,
+    mount_uuid: &str,
+    name: &str,
+) -> Result<Step, Error> {
+    let table = MountTable::load(ctx.view, ctx.barrier)?;
+    let mount = table.iter().find(|mount| mount.uuid() == mount_uuid);
+    let path = name.strip_prefix(PREFIX).and_then(|path| SecretPath::parse(path).ok());
+    let mut txn = Txn::default();
+    txn.require(entry.key.clone(), entry.revision);
+    if let (Some(mount), Some(path)) = (mount, &path) {
+        let slot = Slot::load(ctx, mount, path)?;
+        let removal_ms = slot.meta.as_ref().and_then(Meta::removal_ms);
+        if removal_ms.is_some_and(|removal_ms| removal_ms <= ctx.now_ms) {
+            if mount.check_deletable(path.as_str()).is_ok() {
+                whole::remove(ctx, &mut txn, mount, path)?;
+            } else {
+                // It was protected meanwhile, and goes once it no longer is.
+                let later_ms = ctx.now_ms + DAY_MS;
+                due::put(ctx, &mut txn, later_ms, &item(mount, path))?;
+            }
+        }
+    }
+    if !txn.writes.iter().any(|write| write.key == entry.key) {
+        txn.delete(entry.key.clone());
+    }
+    Ok(Step::Commit(txn))
+}

@@ -1,0 +1,206 @@
+//! Replicas of a secret in other mounts, at the same path. The transaction that changes the primary changes them too, whichever
+//! API has asked for it, and nothing else can.
+//!
+//! Both ends have the link in their metadata. Where they do not agree, or a mount is disabled, nothing is written.
+
+use std::collections::BTreeMap;
+
+use conclave_kernel::{Context, Error, Mount, MountTable};
+use conclave_proto::log::Txn;
+use conclave_proto::path::SecretPath;
+use prost::Message;
+
+use super::{Meta, Slot, data};
+use crate::records;
+
+/// Of all records that one transaction writes.
+const BYTES_MAX: usize = 16 * 1024 * 1024;
+/// Bytes that take as long to decrypt and encrypt as a record takes to read.
+const BYTES_PER_STEP: usize = 1_024;
+
+/// The other end of a replication.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct Link {
+    /// The same at both ends. It tells a replica from that of an earlier secret at the path.
+    #[prost(string, tag = "1")]
+    pub(crate) id: String,
+    #[prost(string, tag = "2")]
+    pub(crate) mount_uuid: String,
+    /// That of the mount, when the link was made.
+    #[prost(string, tag = "3")]
+    pub(crate) region: String,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Status {
+    InSync,
+    /// It has missed a change while its mount was disabled.
+    Behind,
+    NoMount,
+    /// The mount has another secret at the path, or none.
+    NotLinked,
+}
+
+impl Link {
+    pub(crate) fn mount<'t>(&self, table: &'t MountTable) -> Option<&'t Mount> {
+        table.iter().find(|mount| mount.uuid() == self.mount_uuid)
+    }
+
+    /// Whether a secret is the replica of this link, whose primary is in `mount`: a restored copy of that mount has the link too.
+    pub(crate) fn joins(&self, mount: &Mount, replica: &Meta) -> bool {
+        replica
+            .primary
+            .as_ref()
+            .is_some_and(|primary| primary.id == self.id && primary.mount_uuid == mount.uuid())
+    }
+
+    pub(crate) fn status(
+        &self,
+        ctx: &Context<'_>,
+        table: &MountTable,
+        (own, path, primary): (&Mount, &SecretPath, &Meta),
+    ) -> Result<Status, Error> {
+        let Some(mount) = self.mount(table) else { return Ok(Status::NoMount) };
+        Ok(match Slot::load(ctx, mount, path)?.meta.filter(|replica| self.joins(own, replica)) {
+            Some(replica) if replica == as_replica(primary, replica.primary.clone()) => Status::InSync,
+            Some(_) => Status::Behind,
+            None => Status::NotLinked,
+        })
+    }
+}
+
+fn as_replica(meta: &Meta, primary: Option<Box<Link>>) -> Meta {
+    let mut replica = meta.clone();
+    (replica.primary, replica.replicas) = (primary, Vec::new());
+    replica
+}
+
+impl Meta {
+    /// For both ends of a replication. `own` is the region of this secret.
+    pub(crate) fn primary_region<'a>(&'a self, own: &'a str) -> Option<&'a str> {
+        let of_replica = self.primary.as_ref().map(|primary| primary.region.as_str());
+        of_replica.or((!self.replicas.is_empty()).then_some(own))
+    }
+
+    pub(crate) fn check_not_replica(&self) -> Result<(), Error> {
+        let Some(primary) = &self.primary else { return Ok(()) };
+        Err(Error::invalid(format!(
+            "Operation not permitted on a replica secret. Make the call in the primary secret's region, {}, or \
+             promote the replica with StopReplicationToReplica.",
+            primary.region
+        )))
+    }
+
+    /// Refuses to delete either end of a replication.
+    pub(crate) fn check_not_replicated(&self) -> Result<(), Error> {
+        self.check_not_replica()?;
+        if self.replicas.is_empty() {
+            return Ok(());
+        }
+        let regions: Vec<&str> = self.replicas.iter().map(|link| link.region.as_str()).collect();
+        Err(Error::invalid(format!(
+            "A secret that has replica regions [{}] can't be deleted, be moved or expire. Remove them with \
+             RemoveRegionsFromReplication first.",
+            regions.join(", ")
+        )))
+    }
+}
+
+/// Gives all replicas the metadata `meta`, and its versions. `txn` must have the primary's new versions already.
+pub(super) fn mirror(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    slot: &Slot<'_>,
+    meta: &Meta,
+) -> Result<(), Error> {
+    meta.check_not_replica()?;
+    if meta.replicas.is_empty() {
+        return Ok(());
+    }
+    if meta.removal_ms().is_some() {
+        meta.check_not_replicated()?;
+    }
+    let table = MountTable::load(ctx.view, ctx.barrier)?;
+    for link in &meta.replicas {
+        let Some(mount) = link.mount(&table) else { continue };
+        let replica = Slot::load(ctx, mount, slot.path)?;
+        if let Some(before) = replica.meta.as_ref().filter(|before| link.joins(slot.mount, before)) {
+            copy(ctx, txn, slot, (&replica, Some(before)), &as_replica(meta, before.primary.clone()))?;
+        }
+    }
+    Ok(())
+}
+
+/// Writes a whole replica. `txn` must have the primary's new versions, and the removal of any other secret at the replica's path.
+pub(crate) fn create(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    (slot, meta): (&Slot<'_>, &Meta),
+    mount: &Mount,
+    primary: Link,
+) -> Result<(), Error> {
+    let replica = Slot::load(ctx, mount, slot.path)?;
+    let before = replica.meta.as_ref().filter(|before| primary.joins(slot.mount, before));
+    copy(ctx, txn, slot, (&replica, before), &as_replica(meta, Some(Box::new(primary))))?;
+    // A transaction has each key once.
+    let last: BTreeMap<_, _> = txn.writes.drain(..).map(|write| (write.key.clone(), write)).collect();
+    txn.writes.extend(last.into_values());
+    Ok(())
+}
+
+/// Changes a replica from `before` to `meta`.
+fn copy(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    slot: &Slot<'_>,
+    (replica, before): (&Slot<'_>, Option<&Meta>),
+    meta: &Meta,
+) -> Result<(), Error> {
+    let stored = |meta: &Meta, number| {
+        meta.own_version(number).filter(|version| !version.destroyed).map(|version| version.created_ms)
+    };
+    let mut own = replica.guard();
+    for number in before.into_iter().flat_map(Meta::stored_versions) {
+        if stored(meta, number).is_none() {
+            replica.delete_version(ctx, &mut own, number);
+        }
+    }
+    let written: BTreeMap<&[u8], &[u8]> =
+        txn.writes.iter().filter_map(|write| Some((&write.key[..], write.value.as_deref()?))).collect();
+    let mut bytes: usize = written.values().map(|sealed| sealed.len()).sum();
+    for number in meta.stored_versions() {
+        let key = slot.version_address(ctx, number).key;
+        let text = match written.get(&key[..]) {
+            Some(sealed) => ctx.barrier.open(&key, sealed)?.payload,
+            None if before.and_then(|before| stored(before, number)) == stored(meta, number) => continue,
+            None => data::read_version(ctx, slot, number)?.payload,
+        };
+        bytes += text.len();
+        if bytes > BYTES_MAX {
+            return Err(Error::TooLarge(format!(
+                "the versions to write have more than {} MiB in all regions together: destroy old versions, or \
+                 replicate to fewer regions",
+                BYTES_MAX >> 20
+            )));
+        }
+        ctx.view.spend(1 + text.len() / BYTES_PER_STEP)?;
+        records::put(ctx, &mut own, &replica.version_address(ctx, number), &text)
+            .map_err(crate::of_secret)?;
+    }
+    txn.append(own);
+    replica.put_own_meta(ctx, txn, meta)
+}
+
+/// Deletes a replica for good.
+pub(crate) fn remove(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    mount: &Mount,
+    path: &SecretPath,
+) -> Result<(), Error> {
+    let mut slot = Slot::load(ctx, mount, path)?;
+    if let Some(meta) = &mut slot.meta {
+        meta.primary = None;
+    }
+    super::whole::remove_loaded(ctx, txn, &slot).map(drop)
+}

@@ -1,0 +1,197 @@
+//! A rotation as AWS's API changes it and sees it, whichever rotator it has. `crate::aws` reads the requests and checks the rights.
+
+use conclave_credentials::aws_schedule::Rules;
+use conclave_credentials::schedule::Schedule;
+use conclave_kernel::backend::{Engines, NextRotation};
+use conclave_kernel::{Context, Error, Mount, Stored};
+use conclave_proto::log::Txn;
+use conclave_proto::path::SecretPath;
+use serde::{Deserialize, Serialize};
+
+use super::following::FollowRequest;
+use super::rotators::Named;
+use super::steps::Target;
+use super::webhook::Step;
+use super::{Rotation, load, name_of, put};
+use crate::v2::Meta;
+
+/// What a rotation has once AWS's API has changed it. Since format 7.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub struct Aws {
+    /// `RotationLambdaARN`, as it was given; empty: Vault's API has chosen the rotator.
+    rotator_arn: String,
+    pub secret_arn: String,
+    /// Names the version of a rotation that was asked for, until that begins.
+    pub next_token: Option<String>,
+}
+
+/// What `RotationLambdaARN` names.
+pub enum Rotator {
+    Registered(Named),
+    StaticRole(FollowRequest),
+}
+
+/// The rotation of a secret, as it is changed by one request.
+pub struct Change<'a> {
+    mount: &'a Mount,
+    name: String,
+    found: Stored<Rotation>,
+    txn: Txn,
+}
+
+/// What AWS's API shows of a rotation. Times are Unix milliseconds of the cluster's time.
+pub struct Status {
+    pub is_enabled: bool,
+    pub rotator_arn: Option<String>,
+    pub rules: Option<Rules>,
+    pub last_ms: Option<u64>,
+    pub next_ms: Option<u64>,
+    /// The ID of the version that is being made.
+    pub pending: Option<String>,
+    /// The mount and the name of the static role that the secret follows.
+    pub static_role: Option<(String, String)>,
+}
+
+/// `None`: the secret is not rotated.
+pub fn status(
+    ctx: &Context<'_>,
+    engines: Engines,
+    (mount, path): (&Mount, &SecretPath),
+    meta: &Meta,
+) -> Result<Option<Status>, Error> {
+    let Some(Stored { value: rotation, .. }) = load(ctx, mount.uuid(), &name_of(path))? else {
+        return Ok(None);
+    };
+    let aws = rotation.aws.clone().unwrap_or_default();
+    let run = rotation.run.as_ref().filter(|run| !run.is_cancelled);
+    let mut status = Status {
+        is_enabled: !rotation.settings.is_paused,
+        rotator_arn: Some(aws.rotator_arn).filter(|arn| !arn.is_empty()),
+        rules: rotation.settings.schedule.to_rules(),
+        last_ms: rotation.history.iter().rfind(|past| past.version.is_some()).map(|past| past.at_ms),
+        next_ms: Some(rotation.planned_ms.max(rotation.postponed_ms(ctx, meta)))
+            .filter(|at_ms| *at_ms != u64::MAX),
+        pending: run.map(|run| run.token.clone()).or(aws.next_token),
+        static_role: None,
+    };
+    match rotation.follows.as_ref().map(|source| (source, source.credentials(ctx, engines))) {
+        None => {}
+        Some((source, Ok((role, mount)))) => {
+            status.is_enabled = !role.is_paused;
+            status.rules =
+                Schedule::deserialize(&role.schedule).ok().and_then(|schedule| schedule.to_rules());
+            status.next_ms = status.is_enabled.then_some(role.next_ms);
+            status.static_role = Some((mount, source.static_role.clone()));
+        }
+        Some((_, Err(error @ (Error::Corrupt(_) | Error::View(_))))) => return Err(error),
+        Some((_, Err(_))) => status.is_enabled = false,
+    }
+    Ok(Some(status))
+}
+
+impl<'a> Change<'a> {
+    pub fn new(
+        ctx: &Context<'_>,
+        mount: &'a Mount,
+        path: &SecretPath,
+        secret_arn: String,
+    ) -> Result<Self, Error> {
+        let name = name_of(path);
+        let found = load(ctx, mount.uuid(), &name)?;
+        let mut found =
+            found.unwrap_or_else(|| Stored { revision: 0, expires_at_ms: 0, value: Rotation::never() });
+        found.value.aws.get_or_insert_default().secret_arn = secret_arn;
+        Ok(Self { mount, name, found, txn: mount.guarded_txn(ctx) })
+    }
+
+    pub fn set_rotator(
+        &mut self,
+        ctx: &mut Context<'_>,
+        engines: Engines,
+        arn: &str,
+        rotator: Rotator,
+    ) -> Result<(), Error> {
+        let (is_new, rotation) = (self.found.revision == 0, &mut self.found.value);
+        if !is_new && rotation.follows.is_some() != matches!(rotator, Rotator::StaticRole(_)) {
+            return Err(Error::invalid(
+                "a secret cannot change between a static role and another rotator: delete rotation/PATH first",
+            ));
+        }
+        match rotator {
+            Rotator::StaticRole(asked) => {
+                rotation.bind(ctx, engines, &mut self.txn, &Target::new(self.mount, &self.name), asked)?;
+            }
+            Rotator::Registered(named) if rotation.settings.named.as_ref() == Some(&named) => {}
+            // Only the rotator that has made a value can revoke it.
+            Rotator::Registered(_) if rotation.run.is_some() || rotation.retiring.is_some() => {
+                return Err(Error::invalid(
+                    "the last rotation is not over: cancel it, or end its earlier value with confirm-rotation/PATH",
+                ));
+            }
+            Rotator::Registered(named) => rotation.settings.set_named(named),
+        }
+        arn.clone_into(&mut rotation.aws.get_or_insert_default().rotator_arn);
+        Ok(())
+    }
+
+    /// The transaction that stores it, with a new schedule if there is one. `token` names the version of a rotation that begins now.
+    pub fn save(
+        mut self,
+        ctx: &mut Context<'_>,
+        engines: Engines,
+        schedule: Option<Schedule>,
+        (next, token): (NextRotation, Option<String>),
+    ) -> Result<Txn, Error> {
+        let rotation = &mut self.found.value;
+        if let Some(source) = &rotation.follows {
+            self.txn.append(source.plan_role(ctx, engines, schedule.as_ref(), next)?);
+        } else {
+            rotation.plan(ctx, schedule, next)?;
+        }
+        if next != NextRotation::OnSchedule {
+            rotation.aws.get_or_insert_default().next_token = token;
+        }
+        put(ctx, &mut self.txn, self.mount.uuid(), &self.name, self.found)?;
+        Ok(self.txn)
+    }
+}
+
+impl Rotation {
+    fn plan(
+        &mut self,
+        ctx: &Context<'_>,
+        schedule: Option<Schedule>,
+        next: NextRotation,
+    ) -> Result<(), Error> {
+        let before = (self.settings.schedule.clone(), self.settings.is_paused);
+        self.settings.schedule = schedule.unwrap_or_else(|| before.0.clone());
+        self.settings.is_paused = next == NextRotation::OnRequest;
+        self.settings.check_period()?;
+        if before != (self.settings.schedule.clone(), self.settings.is_paused) {
+            self.plan_next(ctx);
+        }
+        match next {
+            NextRotation::OnSchedule => return Ok(()),
+            NextRotation::Now => self.begin_now(ctx)?,
+            NextRotation::OnRequest => self.cancel(ctx),
+        }
+        self.hurry();
+        Ok(())
+    }
+
+    /// A webhook's value that is not in use is revoked. A function's keeps its label, as in AWS.
+    fn cancel(&mut self, ctx: &Context<'_>) {
+        self.plan_next(ctx);
+        self.recover();
+        let is_function = self.settings.is_function();
+        let Some(run) = self.run.as_mut().filter(|run| is_function || run.step != Step::Finish) else {
+            return;
+        };
+        // The webhook may be making a value, which must be known to be revoked.
+        run.is_cancelled = true;
+        if is_function || run.step != Step::Create {
+            self.give_up(ctx.now_ms);
+        }
+        self.note(ctx.now_ms, None, Some("it was cancelled".to_owned()));
+    }
+}

@@ -1,0 +1,89 @@
+//! Rotation by a function that was written for AWS. It is sent only the step, the secret's ARN and a token, and does the rest by
+//! AWS's API: it stores the new value under the token with the label `AWSPENDING`, and at last moves `AWSCURRENT` there.
+//!
+//! No answer ends such a rotation, since the service may have the pending value already: a step is repeated until it succeeds,
+//! or until somebody takes the label away.
+
+use conclave_kernel::{Context, Error};
+
+use super::steps::Target;
+use super::webhook::Step;
+use super::{Rotation, Run};
+use crate::v2::Meta;
+
+pub(crate) const PENDING: &str = "AWSPENDING";
+
+/// The number of the version that was written with this token, if it is current or pending.
+fn staged(meta: &Meta, token: &str) -> Result<Option<u64>, Error> {
+    let details = meta.details()?;
+    let is_staged = |number: &u64| *number == meta.current() || details.labels.get(PENDING) == Some(number);
+    Ok(meta.number_of_id(&details, token).filter(is_staged))
+}
+
+/// The token of a rotation that was not completed, which the next one goes on with.
+fn unfinished(meta: &Meta) -> Result<Option<String>, Error> {
+    let details = meta.details()?;
+    let pending = details.labels.get(PENDING).filter(|number| **number != meta.current());
+    let id = pending.and_then(|number| meta.id_of(&details, *number));
+    // It is sent in a header.
+    Ok(id.filter(|id| id.bytes().all(|byte| byte.is_ascii_graphic())))
+}
+
+impl Rotation {
+    /// Begins a rotation, or ends one that has lost its version.
+    pub(super) fn prepare_call(&mut self, ctx: &mut Context<'_>, place: &Target<'_>) -> Result<(), Error> {
+        let meta = place.meta(ctx)?.filter(|meta| meta.deleted_ms == 0);
+        let is_lost = match (&self.run, &meta) {
+            (None, _) => false,
+            (Some(run), Some(meta)) => run.step != Step::Create && staged(meta, &run.token)?.is_none(),
+            (Some(_), None) => true,
+        };
+        if is_lost {
+            self.run = None;
+            self.note(ctx.now_ms, None, Some(format!("the version with {PENDING} was removed meanwhile")));
+            self.recover();
+            self.plan_next(ctx);
+        } else if self.run.is_none()
+            && self.may_begin(ctx, meta.as_ref())
+            && let Some(meta) = meta
+        {
+            let token = self.next_token(ctx);
+            self.run = Some(Run {
+                token: unfinished(&meta)?.unwrap_or(token),
+                secret_id: self.aws.as_ref().map(|aws| aws.secret_arn.clone()).unwrap_or_default(),
+                version: meta.current(),
+                step: Step::Create,
+                pending: None,
+                is_cancelled: false,
+            });
+        }
+        Ok(())
+    }
+
+    /// Takes in that the function has returned. An error message: the secret does not show what it has to have done.
+    pub(super) fn complete_call(
+        &mut self,
+        ctx: &Context<'_>,
+        place: &Target<'_>,
+    ) -> Result<Option<String>, Error> {
+        let (Some(run), Some(meta)) = (&mut self.run, place.meta(ctx)?) else { return Ok(None) };
+        match (run.step, staged(&meta, &run.token)?) {
+            (Step::Create, None) => {
+                return Ok(Some(format!(
+                    "the function has not stored a version with {PENDING} in createSecret"
+                )));
+            }
+            (Step::Create, _) => run.step = Step::Set,
+            (Step::Set, _) => run.step = Step::Test,
+            (Step::Test, _) => run.step = Step::Finish,
+            (_, Some(number)) if number == meta.current() => {
+                self.completed = self.run.take().map(|run| (run.token, number));
+                self.note(ctx.now_ms, Some(number), None);
+                self.recover();
+                self.plan_next(ctx);
+            }
+            _ => return Ok(Some("the function has not moved AWSCURRENT in finishSecret".to_owned())),
+        }
+        Ok(None)
+    }
+}

@@ -1,0 +1,112 @@
+//! `rotators/NAME`: webhooks and rotation functions that any secret of the mount can name, as AWS's secrets name a Lambda function.
+//!
+//! ```text
+//! EngineRecord [mount, "rotators", name]  where it is, and the key that signs its requests
+//! ```
+
+use conclave_credentials::named;
+use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request, Stored, fields, stored};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+
+use super::settings::Address;
+
+pub(crate) const AREA: &str = "rotators";
+
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Type {
+    /// It is sent the values, and the cluster stores the new one.
+    Webhook,
+    /// It reads and stores the values itself, by AWS's API (`function.rs`).
+    Function,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Rotator {
+    kind: Type,
+    address: Address,
+}
+
+/// A rotator, as the rotation of a secret names it.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Named {
+    pub name: String,
+    pub kind: Type,
+}
+
+impl Named {
+    pub fn find(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Option<Self>, Error> {
+        Ok(load(ctx, mount, name)?.map(|found| Self { name: name.to_owned(), kind: found.value.kind }))
+    }
+
+    /// `None`: it was deleted. One of another type would be sent what it is not meant to get.
+    pub fn address(&self, ctx: &Context<'_>, mount: &Mount) -> Result<Option<Address>, Error> {
+        let found = load(ctx, mount, &self.name)?.filter(|found| found.value.kind == self.kind);
+        Ok(found.map(|found| found.value.address))
+    }
+}
+
+fn key(ctx: &Context<'_>, mount: &Mount, name: &str) -> Vec<u8> {
+    named::record_key(ctx.barrier, mount.uuid(), AREA, name)
+}
+
+fn load(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Option<Stored<Rotator>>, Error> {
+    stored::load(ctx.view, ctx.barrier, &key(ctx, mount, name), 0)
+}
+
+/// Whether a path below a mount is that of a rotator.
+pub(crate) fn is_about(path: &str) -> bool {
+    path.strip_prefix(AREA).is_some_and(|rest| rest.starts_with('/'))
+}
+
+pub(crate) fn list(ctx: &Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+    named::list(ctx, mount, AREA, request.query)
+}
+
+pub(crate) fn read(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
+    let Rotator { kind, address } = load(ctx, mount, name)?.ok_or(Error::NotFound)?.value;
+    let mut data = Map::from_iter([("type".to_owned(), json!(kind))]);
+    address.describe(&mut data);
+    Ok(Reply::json(&Value::Object(data)).into())
+}
+
+pub(crate) fn write(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    name: &str,
+    request: &Request<'_>,
+) -> Result<Plan, Error> {
+    named::check_name(name)?;
+    let found = load(ctx, mount, name)?;
+    let kind = match (fields::text(request.body, "type")?.as_deref(), &found) {
+        (Some("webhook"), _) => Type::Webhook,
+        (Some("function"), _) => Type::Function,
+        (None, Some(found)) => found.value.kind,
+        _ => return Err(Error::invalid("type must be webhook or function")),
+    };
+    if found.as_ref().is_some_and(|found| found.value.kind != kind) {
+        return Err(Error::invalid(
+            "the type of a rotator cannot be changed: register one with another name",
+        ));
+    }
+    let (revision, mut address) =
+        found.map(|found| (found.revision, found.value.address)).unwrap_or_default();
+    let made_key = address.configure(ctx, request.body)?;
+    let (key, mut txn) = (key(ctx, mount, name), mount.guarded_txn(ctx));
+    txn.require(key.clone(), revision);
+    stored::put(ctx, &mut txn, &key, name, &Rotator { kind, address }, 0)?;
+    let reply =
+        made_key.map_or_else(Reply::no_content, |key| Reply::json(&json!({ "secret_key": key.as_str() })));
+    Ok(Plan { txn, reply })
+}
+
+/// The rotations that name it fail until there is one again.
+pub(crate) fn delete(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
+    if load(ctx, mount, name)?.is_none() {
+        return Ok(Reply::no_content().into());
+    }
+    let mut txn = mount.guarded_txn(ctx);
+    txn.delete(key(ctx, mount, name));
+    Ok(Plan { txn, reply: Reply::no_content() })
+}

@@ -1,0 +1,260 @@
+//! Certificates: finalizing an order, the download, revocation (RFC 8555, 7.4 and 7.6), and renewal information (RFC 9773).
+
+use std::collections::BTreeSet;
+
+use conclave_kernel::{Context, Error, Reply};
+use conclave_keys::hash::HashAlgorithm::Sha2_256;
+use serde_json::{Value, json};
+
+use super::budget::{ACCOUNT_COST, Payer};
+use super::directory::{Directory, json_reply};
+use super::exchange::{Answer, Exchange};
+use super::identifier::Identifier;
+use super::jws::Signer;
+use super::model::{
+    AUTHORIZATIONS, Account, Authorization, HOLDERS, Holder, ORDERS, Order, Outcome, PROVEN, Status,
+};
+use super::orders;
+use super::problem::{
+    ALREADY_REVOKED, BAD_CSR, BAD_REVOCATION_REASON, MALFORMED, NOT_FOUND, ORDER_NOT_READY, Refusal,
+    UNAUTHORIZED,
+};
+use crate::catalog::{Issuer, NotAfterBehavior, Stage};
+use crate::inventory::{self, Issued};
+use crate::issuance::{self, Leaf};
+use crate::names::Names;
+use crate::policy::Policy;
+use crate::records::{expiry_ms, now_s};
+use crate::revocation::{self, Publisher};
+use crate::role::Role;
+use crate::validity::Wanted;
+use crate::x509::certificate::Certificate;
+use crate::x509::csr::Csr;
+use crate::x509::der::{time_of_field, time_text};
+use crate::x509::extension::{self, AUTHORITY_KEY_ID};
+use crate::x509::name::COMMON_NAME;
+
+/// Unspecified, key compromise, affiliation changed, superseded, cessation of operation. The others are not for holders to give.
+const REASONS: [u8; 5] = [0, 1, 3, 4, 5];
+/// How long a client may go without asking whether it should renew, in seconds.
+const ASK_AGAIN_S_MIN: i64 = 60;
+const ASK_AGAIN_S_MAX: i64 = 3_600;
+
+/// The directory's role, within the settings of ACME.
+fn effective_role(ctx: &Context<'_>, exchange: &Exchange<'_>, issuer: &Issuer) -> Result<Role, Error> {
+    let Directory { role: given, settings, .. } = exchange.directory;
+    let left_s = |end_s: i64| (end_s - now_s(ctx)).max(1).cast_unsigned();
+    let mut ttl_s = match time_of_field("not_after", &given.not_after)? {
+        Some(end_s) if end_s <= now_s(ctx) => return Ok(Role::clone(given)),
+        Some(end_s) => left_s(end_s),
+        None => given.default_ttl_s(exchange.mount).min(given.max_ttl_s(exchange.mount)),
+    };
+    // A client cannot ask for less, so it gets what the issuer has left.
+    if issuer.not_after_behavior == NotAfterBehavior::Err {
+        ttl_s = ttl_s.min(left_s(issuer.certificate.not_after_s));
+    }
+    let ttl = ttl_s.min(settings.max_ttl);
+    let mut role = Role { ttl, max_ttl: ttl, not_after: String::new(), ..Role::clone(given) };
+    if !settings.allow_role_ext_key_usage {
+        (role.server_flag, role.client_flag, role.code_signing_flag, role.email_protection_flag) =
+            (true, false, false, false);
+        (role.ext_key_usage, role.ext_key_usage_oids) = (Vec::new(), Vec::new());
+    }
+    Ok(role)
+}
+
+/// Only names that were proven get into a certificate: the rest of the CSR's subject and its extensions do not.
+fn names(order: &Order, csr: &Csr, role: &Role) -> Result<Names, Error> {
+    let own = (!csr.common_name.is_empty()).then(|| Identifier::of_common_name(&csr.common_name));
+    let asked: Option<BTreeSet<_>> = csr.names.iter().map(Identifier::of_name).chain(own.clone()).collect();
+    if asked != Some(order.identifiers.iter().cloned().collect()) {
+        return Err(Error::invalid(
+            "the CSR must have the identifiers of the order as its names, and no others",
+        ));
+    }
+    let own = own.flatten();
+    let mut candidates = own.iter().chain(order.identifiers.iter().filter(|_| role.require_cn));
+    let common_name =
+        candidates.find(|name| matches!(name, Identifier::Dns(host) if host.len() <= COMMON_NAME.chars_max));
+    Ok(Names {
+        common_name: common_name.map(Identifier::text).unwrap_or_default(),
+        alternative: order.identifiers.iter().map(Identifier::name).collect(),
+        ..Names::default()
+    })
+}
+
+fn issue(
+    ctx: &mut Context<'_>,
+    exchange: &mut Exchange<'_>,
+    account: &Account,
+    order: &Order,
+    csr: &[u8],
+) -> Result<Certificate, Refusal> {
+    let directory = exchange.directory;
+    let issuing = directory.issuing(ctx)?;
+    let mut sign = || {
+        let (role, csr) = (effective_role(ctx, exchange, issuing.issuer)?, Csr::verified(ctx, csr)?);
+        role.check_key(&csr.public_key)?;
+        if csr.public_key.der == account.key.der {
+            return Err(Error::invalid("a certificate must not have the key of the account"));
+        }
+        let warnings = &mut Vec::new();
+        let wanted = issuance::Order {
+            identity: names(order, &csr, &role)?.into_identity(&role, warnings)?,
+            family: csr.public_key.family(),
+            validity: Wanted::default(),
+            policy: Some(Policy::of(ctx, &role, "")?),
+            extensions: Vec::new(),
+        };
+        let leaf = Leaf::checked(ctx, exchange.mount, &issuing, &role, wanted, warnings)?;
+        leaf.issue(ctx, &mut exchange.store.txn, &directory.role_name, &csr.public_key)
+    };
+    Ok(sign().map_err(|error| BAD_CSR.of(error))?.certificate)
+}
+
+/// The order becomes valid in the transaction that stores its certificate, so it is never `processing`.
+pub fn finalize(ctx: &mut Context<'_>, exchange: &mut Exchange<'_>) -> Answer {
+    let ((jws, mut account), directory) = (exchange.by_account(ctx)?, exchange.directory);
+    let (mut order, csr) = (orders::find(ctx, exchange, &account)?, jws.bytes("csr"));
+    let csr_hash = hex::encode(Sha2_256.digest(&csr));
+    // The first answer may have been lost with its node.
+    if order.outcome.as_ref().is_some_and(|outcome| outcome.csr_hash == csr_hash) {
+        return Ok(orders::reply(ctx, directory, &order, Status::Valid));
+    }
+    if order.status(ctx, &mut exchange.store)? != Status::Ready {
+        return Err(ORDER_NOT_READY
+            .because("the order has an authorization that is not valid, or has its certificate already"));
+    }
+    let Certificate { serial, not_after_s, .. } = issue(ctx, exchange, &account, &order, &csr)?;
+    if let Some((old, holder)) = orders::replaced(ctx, exchange, &order)? {
+        let holder = Holder { is_replaced: true, ..holder };
+        exchange.store.put(ctx, &[HOLDERS, &old], &holder, holder.expires_ms)?;
+    }
+    let (store, tidy) = (&mut exchange.store, &directory.authority.tidy);
+    let expires_ms = expiry_ms(ctx, not_after_s, 0).max(order.expires_ms);
+    let holder = Holder { account: account.id.clone(), is_replaced: false, expires_ms };
+    store.put(ctx, &[HOLDERS, &serial.text()], &holder, expires_ms)?;
+    order.outcome = Some(Outcome { serial, not_after_s, csr_hash });
+    store.put(ctx, &[ORDERS, &account.id, &order.id], &order, expires_ms)?;
+    let is_first = account.is_stranger() && matches!(order.payer, Payer::Stranger(_));
+    order.payer.refund(ctx, store, order.identifiers.len() + if is_first { ACCOUNT_COST } else { 0 })?;
+
+    // Few clients register again by themselves, so an account that has worked stays unless the operator says otherwise.
+    let end_ms = match tidy.tidy_acme && account.binding.is_none() {
+        true => expiry_ms(ctx, not_after_s, tidy.acme_account_safety_buffer).max(account.expires_ms),
+        false => 0,
+    };
+    if !account.has_certificate || account.expires_ms != end_ms {
+        (account.has_certificate, account.expires_ms) = (true, end_ms);
+        account.put(ctx, store)?;
+    }
+    Ok(orders::reply(ctx, directory, &order, Status::Valid))
+}
+
+/// Several issuers may have the same subject and key.
+fn issuer_of<'d>(directory: &'d Directory<'_>, issued: &Issued) -> Option<&'d Issuer> {
+    let fitting = directory.authority.issuers.iter().filter(|issuer| issuer.scope == issued.scope);
+    fitting.max_by_key(|issuer| {
+        (issuer.revoked_ms == 0, issuer.id == directory.issuer_id, issuer.stage == Stage::Current)
+    })
+}
+
+pub fn download(ctx: &mut Context<'_>, exchange: &mut Exchange<'_>) -> Answer {
+    let (account, directory) = (exchange.reader(ctx)?, exchange.directory);
+    let outcome = orders::find(ctx, exchange, &account)?.outcome;
+    let issued =
+        outcome.map(|outcome| inventory::find(ctx, exchange.mount.uuid(), &outcome.serial)).transpose()?;
+    let issued = issued.flatten().ok_or_else(|| NOT_FOUND.because("the order has no certificate"))?;
+    let above = issuer_of(directory, &issued)
+        .map(|issuer| directory.authority.chain(issuer, now_s(ctx)))
+        .unwrap_or_default();
+    // Verifiers have the root. But certbot refuses a chain of one certificate, so a root that issues is sent.
+    let above = above.iter().enumerate().filter(|(place, link)| *place == 0 || !link.is_root());
+    let chain = std::iter::once(&issued.certificate).chain(above.map(|(_, link)| &link.certificate));
+    let text: String = chain.map(|link| link.pem() + "\n").collect();
+    Ok(Reply::raw("application/pem-certificate-chain", text.into_bytes()))
+}
+
+/// Whether an account has ordered a certificate, or has proven all names of one that another account has ordered.
+fn may_revoke(
+    ctx: &Context<'_>,
+    exchange: &mut Exchange<'_>,
+    account: &str,
+    certificate: &Certificate,
+) -> Result<bool, Error> {
+    let store = &mut exchange.store;
+    match store.get::<Holder>(ctx, &[HOLDERS, &certificate.serial.text()])? {
+        None => return Ok(false),
+        Some(holder) if holder.account == account => return Ok(true),
+        Some(_) => {}
+    }
+    for name in certificate.names() {
+        let Some(id) = store.get::<String>(ctx, &[PROVEN, account, &name.text().unwrap_or_default()])? else {
+            return Ok(false);
+        };
+        let found = store.get::<Authorization>(ctx, &[AUTHORIZATIONS, account, &id])?;
+        if found.is_none_or(|found| found.status != Status::Valid) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+pub fn revoke(ctx: &mut Context<'_>, exchange: &mut Exchange<'_>) -> Answer {
+    let ((jws, account), authority) = (exchange.authenticate(ctx)?, &exchange.directory.authority);
+    let reason = match jws.field("reason") {
+        Value::Null => Some(0),
+        given => REASONS.into_iter().find(|reason| given.as_u64() == Some(u64::from(*reason))),
+    };
+    let reason = reason.ok_or_else(|| BAD_REVOCATION_REASON.because("reason must be 0, 1, 3, 4 or 5"))?;
+    let given = Certificate::given(&jws.bytes("certificate")).map_err(|error| MALFORMED.of(error))?;
+    // Anybody can make a certificate with their own key and this serial number.
+    let issued = inventory::find(ctx, authority.mount_uuid, &given.serial)?
+        .filter(|issued| issued.certificate.der == given.der);
+    let issued = issued.ok_or_else(|| NOT_FOUND.because("this mount has no such certificate"))?;
+    let is_allowed = match (&jws.signer, account) {
+        (Signer::Key(key), _) => key.der == given.public_key.der && !given.is_authority(),
+        (_, Some(account)) => may_revoke(ctx, exchange, &account.id, &given)?,
+        (_, None) => false,
+    };
+    if !is_allowed {
+        return Err(UNAUTHORIZED.because(
+            "a certificate is revoked with its key, by its account, or by one that has proven all its names",
+        ));
+    }
+    if revocation::find(ctx, authority.mount_uuid, &given.serial)?.is_some() {
+        return Err(ALREADY_REVOKED.because("the certificate was revoked before"));
+    }
+    if given.not_after_s < now_s(ctx) && !authority.crl.allow_expired_cert_revocation {
+        return Err(UNAUTHORIZED.because("the certificate has expired"));
+    }
+    revocation::revoke(ctx, &mut exchange.store.txn, authority, &issued, reason, Publisher::Request)?;
+    Ok(Reply::raw("application/json", Vec::new()))
+}
+
+/// A certificate is to be renewed after two thirds to three quarters of its lifetime, and at once if it is no longer accepted.
+pub fn renewal_info(ctx: &mut Context<'_>, exchange: &mut Exchange<'_>) -> Answer {
+    let (directory, mount_uuid) = (exchange.directory, exchange.mount.uuid());
+    let id = orders::certificate_id(exchange.request.param("cert_id"));
+    let (key_id, serial) =
+        id.ok_or_else(|| MALFORMED.because("the identifier of the certificate is malformed"))?;
+    let named = extension::authority_key_id(&key_id).value;
+    let issued = inventory::find(ctx, mount_uuid, &serial)?;
+    let issued = issued.filter(|issued| issued.certificate.extension(AUTHORITY_KEY_ID) == Some(&named));
+    let issued = issued.ok_or_else(|| NOT_FOUND.because("this mount has no such certificate"))?;
+    let above = issuer_of(directory, &issued)
+        .map(|issuer| directory.authority.chain(issuer, now_s(ctx)))
+        .unwrap_or_default();
+    let Certificate { not_before_s, not_after_s, .. } = issued.certificate;
+    let lifetime_s = not_after_s - not_before_s;
+    let [start_s, end_s] = if revocation::find(ctx, mount_uuid, &serial)?.is_some()
+        || above.iter().any(|link| link.revoked_ms != 0)
+    {
+        [2, 1].map(|hours| now_s(ctx) - hours * 3_600)
+    } else {
+        [not_before_s + lifetime_s * 2 / 3, not_before_s + lifetime_s * 3 / 4 + 1]
+    };
+    let body = json!({ "suggestedWindow": { "start": time_text(start_s), "end": time_text(end_s) } });
+    Ok(json_reply(200, &body)
+        .with_header("retry-after", (lifetime_s / 24).clamp(ASK_AGAIN_S_MIN, ASK_AGAIN_S_MAX).to_string()))
+}

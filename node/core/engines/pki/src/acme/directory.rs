@@ -1,0 +1,102 @@
+//! A directory: the URLs of one ACME server, with the role and the issuer that its path stands for.
+
+use std::sync::Arc;
+
+use conclave_kernel::{Context, Error, Reply, Request};
+use serde_json::{Value, json};
+
+use super::problem::{MALFORMED, Refusal, SERVER_INTERNAL, UNAUTHORIZED};
+use super::settings::{FORBID, NOT_REQUIRED, Settings};
+use super::store::Store;
+use crate::catalog::Authority;
+use crate::issuance::Issuing;
+use crate::role::Role;
+
+pub struct Directory<'m> {
+    pub authority: Authority<'m>,
+    pub settings: Arc<Settings>,
+    /// Below the mount, such as `roles/web/acme/`. An account belongs to one.
+    pub path: String,
+    /// Empty: any name is signed.
+    pub role_name: String,
+    pub role: Arc<Role>,
+    pub issuer_id: String,
+}
+
+/// The directory that a request is below.
+pub fn path_of(request: &Request<'_>) -> String {
+    let depth = request.pattern.split('/').take_while(|part| *part != "acme").count();
+    request.path.split_inclusive('/').take(depth + 1).collect()
+}
+
+pub fn json_reply(status: u16, body: &Value) -> Reply {
+    Reply { status, ..Reply::raw("application/json", body.to_string().into_bytes()) }
+}
+
+impl<'m> Directory<'m> {
+    pub fn of(ctx: &Context<'_>, store: &mut Store<'m>, request: &Request<'_>) -> Result<Self, Refusal> {
+        let settings = Settings::load(ctx, store)?;
+        if !settings.enabled {
+            return Err(Error::NotFound.into());
+        }
+        let authority = Authority::load(ctx, store.mount_uuid)?;
+        if authority.cluster.path.is_empty() {
+            return Err(SERVER_INTERNAL.because("ACME needs path in config/cluster"));
+        }
+        let role_name = match request.param("role") {
+            "" if settings.default_directory_policy == FORBID => {
+                return Err(UNAUTHORIZED.because("the default directory is forbidden: use that of a role"));
+            }
+            "" => settings.default_role(),
+            name => Some(name),
+        };
+        let role = match role_name {
+            Some(name) => settings.role(ctx, store, name).map_err(|error| MALFORMED.of(error))?,
+            None => Arc::new(Role { allow_any_name: true, server_flag: true, ..Role::unrestricted() }),
+        };
+        let reference = match request.param("issuer_ref") {
+            "" => &role.issuer_ref,
+            reference => reference,
+        };
+        let issuer = authority.issuer(reference).map_err(|error| MALFORMED.of(error))?;
+        if !settings.allows_issuer(&authority, &issuer.lineage) {
+            return Err(UNAUTHORIZED.because("the issuer is not among allowed_issuers in config/acme"));
+        }
+        let (role_name, issuer_id) = (role_name.unwrap_or_default().to_owned(), issuer.id.clone());
+        Ok(Self { authority, settings, path: path_of(request), role_name, role, issuer_id })
+    }
+
+    /// The URL of a path below the mount. It comes from the settings, never from a header that a client has chosen.
+    pub fn url_in_mount(&self, path: &str) -> String {
+        format!("{}/{path}", self.authority.cluster.path.trim_end_matches('/'))
+    }
+
+    pub fn url(&self, path: &str) -> String {
+        self.url_in_mount(&self.path) + path
+    }
+
+    pub fn account_url(&self, id: &str) -> String {
+        self.url(&format!("account/{id}"))
+    }
+
+    pub fn issuing(&self, ctx: &Context<'_>) -> Result<Issuing<'_>, Refusal> {
+        Issuing::of(ctx, &self.authority, &self.issuer_id).map_err(|error| SERVER_INTERNAL.of(error))
+    }
+
+    pub fn requires_binding(&self) -> bool {
+        self.settings.eab_policy != NOT_REQUIRED
+    }
+
+    pub fn reply(&self) -> Reply {
+        let body = json!({
+            "newNonce": self.url("new-nonce"),
+            "newAccount": self.url("new-account"),
+            "newOrder": self.url("new-order"),
+            "revokeCert": self.url("revoke-cert"),
+            "keyChange": self.url("key-change"),
+            "renewalInfo": self.url("renewal-info"),
+            "meta": { "externalAccountRequired": self.requires_binding() },
+        });
+        json_reply(200, &body)
+    }
+}

@@ -1,0 +1,143 @@
+//! One request of an ACME client: its directory, its signature, its nonce and its account, and the headers of its answer.
+
+use conclave_kernel::{Context, Error, Mount, Operation, Plan, Reply, Request};
+use conclave_proto::wire::HEADER_IDEMPOTENCY_KEY;
+
+use super::directory::Directory;
+use super::jws::{Jws, Signer};
+use super::model::{ACCOUNTS, Account, Status};
+use super::nonce;
+use super::problem::{
+    ACCOUNT_DOES_NOT_EXIST, DEACTIVATED, EXTERNAL_ACCOUNT_REQUIRED, MALFORMED, MEDIA_TYPE, Refusal,
+    UNAUTHORIZED,
+};
+use super::settings::ALWAYS_REQUIRED;
+use super::store::Store;
+
+const CONTENT_TYPE: &str = "content-type";
+pub const HEADERS: &[&str] = &[CONTENT_TYPE, HEADER_IDEMPOTENCY_KEY];
+
+pub type Answer = Result<Reply, Refusal>;
+
+pub struct Exchange<'a> {
+    pub mount: &'a Mount,
+    pub request: &'a Request<'a>,
+    pub directory: &'a Directory<'a>,
+    pub store: Store<'a>,
+    /// The writes that also a refusal commits: that of an account's nonce. A caller without an account causes none.
+    kept_writes: usize,
+}
+
+/// Plans a request below a directory. Every answer has a new nonce, refusals too.
+pub fn serve(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+    handle: fn(&mut Context<'_>, &mut Exchange<'_>) -> Answer,
+) -> Result<Plan, Error> {
+    let reply_of = |answer: Answer| match answer {
+        Ok(reply) => Ok(reply),
+        Err(Refusal::Problem(reply)) => Ok(*reply),
+        Err(Refusal::Rule(error)) => Err(error),
+    };
+    let mut store = Store { mount_uuid: mount.uuid(), txn: mount.guarded_txn(ctx) };
+    let mut plan = match Directory::of(ctx, &mut store, request) {
+        Ok(directory) => {
+            let mut exchange = Exchange { mount, request, directory: &directory, store, kept_writes: 0 };
+            let answer = handle(ctx, &mut exchange);
+            if answer.is_err() {
+                exchange.store.txn.writes.truncate(exchange.kept_writes);
+            }
+            let (mut reply, index) =
+                (reply_of(answer)?, format!("<{}>;rel=\"index\"", directory.url("directory")));
+            match reply.headers.iter_mut().find(|(name, _)| name == "link") {
+                Some((_, links)) => *links = format!("{links}, {index}"),
+                None => reply.headers.push(("link".to_owned(), index)),
+            }
+            Plan { txn: exchange.store.txn, reply }
+        }
+        Err(refusal) => reply_of(Err(refusal))?.into(),
+    };
+    plan.reply = plan.reply.with_header("replay-nonce", nonce::new(ctx, mount.uuid())?);
+    Ok(plan)
+}
+
+impl Exchange<'_> {
+    /// The message of a POST, with its account unless it is signed by a key that it has itself.
+    pub fn authenticate(&mut self, ctx: &mut Context<'_>) -> Result<(Jws, Option<Account>), Refusal> {
+        let media_type = self.request.header(CONTENT_TYPE).and_then(|value| value.split(';').next());
+        if !media_type.is_some_and(|name| name.trim().eq_ignore_ascii_case("application/jose+json")) {
+            return Err(MEDIA_TYPE.because("Content-Type must be application/jose+json"));
+        }
+        // Its answer would be stored for a day, outside of all budgets.
+        if self.request.header(HEADER_IDEMPOTENCY_KEY).is_some() {
+            return Err(MALFORMED.because("ACME has nonces: remove the header X-Conclave-Idempotency-Key"));
+        }
+        let jws = Jws::of_body(ctx, self.request.raw_body)?;
+        if jws.url != self.directory.url_in_mount(self.request.path) {
+            return Err(UNAUTHORIZED.because("url is not the URL of this request, by path in config/cluster"));
+        }
+        // Before the signature, since it costs less.
+        nonce::redeem(ctx, &mut self.store, jws.nonce.as_deref().unwrap_or_default())?;
+        let url = match &jws.signer {
+            Signer::Key(key) => {
+                jws.verify(ctx, key)?;
+                return Ok((jws, None));
+            }
+            Signer::Id(url) => url,
+        };
+        let id = url.strip_prefix(&self.directory.account_url("")).unwrap_or_default();
+        let account = self.store.get::<Account>(ctx, &[ACCOUNTS, id])?;
+        let account = account.filter(|account| account.directory == self.directory.path);
+        let account = account.ok_or_else(|| {
+            ACCOUNT_DOES_NOT_EXIST.because("this directory has no such account: register again")
+        })?;
+        jws.verify(ctx, &account.key)?;
+        self.admit(&account)?;
+        self.kept_writes = self.store.txn.writes.len();
+        Ok((jws, Some(account)))
+    }
+
+    pub fn by_account(&mut self, ctx: &mut Context<'_>) -> Result<(Jws, Account), Refusal> {
+        let (jws, account) = self.authenticate(ctx)?;
+        Ok((jws, account.ok_or_else(|| MALFORMED.because("this request must name its account by kid"))?))
+    }
+
+    /// The account of a POST-as-GET.
+    pub fn reader(&mut self, ctx: &mut Context<'_>) -> Result<Account, Refusal> {
+        match self.by_account(ctx)? {
+            (Jws { payload: None, .. }, account) => Ok(account),
+            _ => Err(MALFORMED.because("this resource is read with an empty payload")),
+        }
+    }
+
+    pub fn admit(&self, account: &Account) -> Result<(), Refusal> {
+        if account.status != Status::Valid {
+            return Err(DEACTIVATED.because("the account is deactivated or revoked"));
+        }
+        if account.binding.is_none() && self.directory.settings.eab_policy == ALWAYS_REQUIRED {
+            return Err(
+                EXTERNAL_ACCOUNT_REQUIRED.because("accounts need a binding now: register a new key with one")
+            );
+        }
+        Ok(())
+    }
+}
+
+pub fn directory(ctx: &mut Context<'_>, exchange: &mut Exchange<'_>) -> Answer {
+    if exchange.request.operation == Operation::Write {
+        exchange.reader(ctx)?;
+    }
+    Ok(exchange.directory.reply())
+}
+
+pub fn new_nonce(ctx: &mut Context<'_>, exchange: &mut Exchange<'_>) -> Answer {
+    if exchange.request.operation == Operation::Write {
+        exchange.reader(ctx)?;
+    }
+    Ok(if exchange.request.is_head {
+        Reply::raw("application/json", Vec::new())
+    } else {
+        Reply::no_content()
+    })
+}

@@ -1,0 +1,100 @@
+//! The names that certificates are ordered for. Each has one spelling.
+
+use std::net::IpAddr;
+
+use conclave_kernel::external_call::challenge::ChallengeType::{self, Dns, Http, TlsAlpn};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use super::problem::{MALFORMED, REJECTED_IDENTIFIER, Refusal, UNSUPPORTED_IDENTIFIER};
+use crate::x509::name::{GeneralName, host_name};
+
+/// Of one order.
+const IDENTIFIERS_MAX: usize = 100;
+
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(tag = "type", content = "value", rename_all = "lowercase")]
+pub enum Identifier {
+    /// In lower case; it may begin with `*.`.
+    Dns(String),
+    Ip(IpAddr),
+}
+
+impl Identifier {
+    /// Those of a new order, each once.
+    pub fn parse_all(listed: &Value) -> Result<Vec<Self>, Refusal> {
+        let listed = listed.as_array().filter(|listed| (1..=IDENTIFIERS_MAX).contains(&listed.len()));
+        let listed = listed
+            .ok_or_else(|| MALFORMED.because(&format!("an order has 1 to {IDENTIFIERS_MAX} identifiers")))?;
+        let mut all = Vec::new();
+        for (given, place) in listed.iter().zip(1..) {
+            let value = given["value"].as_str().unwrap_or_default();
+            let parsed = match given["type"].as_str() {
+                Some("dns") => Self::host(value),
+                Some("ip") => Self::address(value),
+                _ => {
+                    return Err(UNSUPPORTED_IDENTIFIER.because("the type of an identifier must be dns or ip"));
+                }
+            };
+            let parsed = parsed.ok_or_else(|| {
+                REJECTED_IDENTIFIER.because(&format!("identifier number {place} is malformed"))
+            })?;
+            if !all.contains(&parsed) {
+                all.push(parsed);
+            }
+        }
+        Ok(all)
+    }
+
+    fn host(text: &str) -> Option<Self> {
+        let name = host_name(text).filter(|name| name == text)?.to_ascii_lowercase();
+        // In a URL, `0x7f.1` and its like are addresses.
+        let host = url::Host::parse(name.strip_prefix("*.").unwrap_or(&name)).ok()?;
+        matches!(host, url::Host::Domain(_)).then_some(Self::Dns(name))
+    }
+
+    fn address(text: &str) -> Option<Self> {
+        text.parse::<IpAddr>().ok().map(|address| Self::Ip(address.to_canonical()))
+    }
+
+    pub fn of_common_name(text: &str) -> Option<Self> {
+        Self::address(text).or_else(|| Self::host(text))
+    }
+
+    pub fn of_name(name: &GeneralName) -> Option<Self> {
+        match name {
+            GeneralName::Dns(host) => Self::host(host),
+            GeneralName::Ip(address) => Some(Self::Ip(*address)),
+            _ => None,
+        }
+    }
+
+    pub fn name(&self) -> GeneralName {
+        match self {
+            Self::Dns(host) => GeneralName::Dns(host.clone()),
+            Self::Ip(address) => GeneralName::Ip(*address),
+        }
+    }
+
+    pub fn text(&self) -> String {
+        match self {
+            Self::Dns(host) => host.clone(),
+            Self::Ip(address) => address.to_string(),
+        }
+    }
+
+    /// The domain that a wildcard is below.
+    pub fn below_wildcard(&self) -> Option<Self> {
+        let Self::Dns(host) = self else { return None };
+        host.strip_prefix("*.").map(|domain| Self::Dns(domain.to_owned()))
+    }
+
+    /// The challenges that can prove it: one host does not speak for a wildcard, and an address has no zone.
+    pub fn challenges(&self) -> &'static [ChallengeType] {
+        match self {
+            Self::Dns(host) if host.starts_with('*') => &[Dns],
+            Self::Dns(_) => &[Http, Dns, TlsAlpn],
+            Self::Ip(_) => &[Http, TlsAlpn],
+        }
+    }
+}

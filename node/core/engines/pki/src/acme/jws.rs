@@ -1,0 +1,143 @@
+//! Signed messages in the flattened form of JWS (RFC 7515, 7.2.2), as far as RFC 8555, 6.2 allows them.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use conclave_kernel::{Context, stored, strict_json};
+use conclave_keys::hash::HashAlgorithm::{self, Sha2_256, Sha2_384, Sha2_512};
+use conclave_keys::key_type::{Family, KeyType};
+use conclave_keys::scheme::{Marshaling, Padding, Salt, Scheme};
+use serde_json::{Map, Value};
+use subtle::ConstantTimeEq as _;
+
+use super::jwk::Jwk;
+use super::problem::{BAD_SIGNATURE_ALGORITHM, MALFORMED, Refusal};
+use crate::x509::signature::{BYTES_PER_STEP, PublicKey};
+
+/// Enough for a CSR or a certificate with the most and the longest names, in base64 twice.
+pub const BYTES_MAX: usize = 64 * 1024;
+/// Each with the only type of key that it is for; for RSA, any size.
+const ALGORITHMS: [(&str, KeyType, HashAlgorithm); 10] = [
+    ("RS256", KeyType::Rsa2048, Sha2_256),
+    ("RS384", KeyType::Rsa2048, Sha2_384),
+    ("RS512", KeyType::Rsa2048, Sha2_512),
+    ("PS256", KeyType::Rsa2048, Sha2_256),
+    ("PS384", KeyType::Rsa2048, Sha2_384),
+    ("PS512", KeyType::Rsa2048, Sha2_512),
+    ("ES256", KeyType::EcdsaP256, Sha2_256),
+    ("ES384", KeyType::EcdsaP384, Sha2_384),
+    ("ES512", KeyType::EcdsaP521, Sha2_512),
+    ("EdDSA", KeyType::Ed25519, HashAlgorithm::None),
+];
+const MACS: [(&str, HashAlgorithm); 3] = [("HS256", Sha2_256), ("HS384", Sha2_384), ("HS512", Sha2_512)];
+
+pub enum Signer {
+    Key(Jwk),
+    /// The URL of an account, or the id of a binding's key.
+    Id(String),
+}
+
+/// A message whose signature is not verified yet.
+pub struct Jws {
+    pub signer: Signer,
+    pub url: String,
+    pub nonce: Option<String>,
+    /// `None`: it is empty, which makes a request a read.
+    pub payload: Option<Map<String, Value>>,
+    algorithm: String,
+    signed: String,
+    signature: Vec<u8>,
+}
+
+impl Jws {
+    pub fn of_body(ctx: &Context<'_>, body: &[u8]) -> Result<Self, Refusal> {
+        if body.len() > BYTES_MAX {
+            return Err(MALFORMED.because(&format!("a request has at most {BYTES_MAX} bytes")));
+        }
+        ctx.view.spend(body.len() / BYTES_PER_STEP).map_err(conclave_kernel::Error::from)?;
+        Self::parse(&strict_json::object(body).unwrap_or_default())
+    }
+
+    pub fn parse(message: &Map<String, Value>) -> Result<Self, Refusal> {
+        let parts =
+            ["protected", "payload", "signature"].map(|name| message.get(name).and_then(Value::as_str));
+        let ([Some(protected), Some(payload), Some(signature)], 3) = (parts, message.len()) else {
+            return Err(
+                MALFORMED.because("a JWS has the members protected, payload and signature, and no others")
+            );
+        };
+        let decode = |part: &str| {
+            URL_SAFE_NO_PAD
+                .decode(part)
+                .map_err(|_| MALFORMED.because("the parts of a JWS are base64url without padding"))
+        };
+        let object = |part: &str| {
+            strict_json::object(&decode(part)?)
+                .ok_or_else(|| MALFORMED.because("the header or the payload is no JSON object"))
+        };
+        let header = object(protected)?;
+        let text = |name: &str| header.get(name).and_then(Value::as_str).map(str::to_owned);
+        let (Some(algorithm), Some(url), None, None) =
+            (text("alg"), text("url"), header.get("crit"), header.get("b64"))
+        else {
+            return Err(MALFORMED.because("the header needs alg and url, and takes neither crit nor b64"));
+        };
+        let signer = match (header.get("jwk"), header.get("kid")) {
+            (Some(jwk), None) => Signer::Key(Jwk::parse(jwk)?),
+            (None, Some(Value::String(id))) => Signer::Id(id.clone()),
+            _ => return Err(MALFORMED.because("the header needs either jwk or kid")),
+        };
+        Ok(Self {
+            signer,
+            url,
+            nonce: text("nonce"),
+            payload: (!payload.is_empty()).then(|| object(payload)).transpose()?,
+            algorithm,
+            signed: format!("{protected}.{payload}"),
+            signature: decode(signature)?,
+        })
+    }
+
+    /// A message within the payload of one to `url`: that of a key change or of a binding.
+    pub fn inner(message: Option<&Map<String, Value>>, url: &str) -> Result<Self, Refusal> {
+        let inner = Self::parse(message.unwrap_or(&Map::new()))?;
+        if inner.url != url || inner.nonce.is_some() {
+            return Err(MALFORMED.because("the inner JWS must have the url of the outer one, and no nonce"));
+        }
+        Ok(inner)
+    }
+
+    /// `Null` if it is absent.
+    pub fn field(&self, name: &str) -> &Value {
+        self.payload.as_ref().and_then(|payload| payload.get(name)).unwrap_or(&Value::Null)
+    }
+
+    /// The bytes of a field in base64url; empty if it is absent or malformed.
+    pub fn bytes(&self, name: &str) -> Vec<u8> {
+        self.field(name).as_str().and_then(|text| URL_SAFE_NO_PAD.decode(text).ok()).unwrap_or_default()
+    }
+
+    pub fn verify(&self, ctx: &Context<'_>, jwk: &Jwk) -> Result<(), Refusal> {
+        let key = PublicKey::parse(&jwk.der).ok_or_else(stored::unknown)?;
+        let own_type = if key.family() == Family::Rsa { KeyType::Rsa2048 } else { key.key_type };
+        let Some((name, _, hash)) =
+            ALGORITHMS.into_iter().find(|row| row.0 == self.algorithm && row.1 == own_type)
+        else {
+            let mut document =
+                BAD_SIGNATURE_ALGORITHM.document("alg is not supported, or is for another type of key");
+            document["algorithms"] = ALGORITHMS.iter().map(|row| row.0).collect();
+            return Err(BAD_SIGNATURE_ALGORITHM.refuse_with(&document));
+        };
+        let padding = if name.starts_with("PS") { Padding::Pss(Salt::AsHash) } else { Padding::Pkcs1v15 };
+        let scheme = Scheme { padding, ..Scheme::of_message(hash, Marshaling::Jws) };
+        match key.verifies(ctx, scheme, self.signed.as_bytes(), &self.signature)? {
+            true => Ok(()),
+            false => Err(MALFORMED.because("the signature is not valid")),
+        }
+    }
+
+    pub fn has_mac_by(&self, key: &[u8]) -> bool {
+        let hash = MACS.into_iter().find(|(name, _)| *name == self.algorithm).map(|(_, hash)| hash);
+        let mac = hash.and_then(|hash| hash.hmac(key, self.signed.as_bytes()).ok());
+        mac.is_some_and(|mac| mac.ct_eq(&self.signature).into())
+    }
+}

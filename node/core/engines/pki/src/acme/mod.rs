@@ -1,0 +1,36 @@
+//! The ACME server: RFC 8555, with TLS-ALPN-01 (RFC 8737), IP addresses (RFC 8738) and renewal information (RFC 9773).
+//!
+//! ```text
+//! EngineRecord [mount, "acme", "settings"]                                                    (settings.rs)
+//!              [mount, "acme", "bindings", id]                a key for one new account      (model.rs, as those below)
+//!              [mount, "acme", "accounts", id]
+//!              [mount, "acme", "keys", directory, thumbprint] the id of a key's account
+//!              [mount, "acme", "orders", account, id]         it expires, as all below do
+//!              [mount, "acme", "authorizations", account, id]
+//!              [mount, "acme", "proven", account, name]       the id of a valid authorization
+//!              [mount, "acme", "holders", serial]             the account that has ordered a certificate
+//!              [mount, "acme", "budgets", payer]                                              (budget.rs)
+//! EngineMoment [mount, "acme", "nonces", bucket]              nonces that were used           (nonce.rs)
+//! ```
+//!
+//! `exchange.rs` authenticates a request and shapes its answer. Challenges are validated as due work (`validation.rs`), so
+//! the next leader finishes what another has begun.
+
+mod accounts;
+mod admin;
+mod budget;
+mod certificates;
+mod directory;
+pub mod endpoints;
+mod exchange;
+pub mod fuzzing;
+mod identifier;
+mod jwk;
+mod jws;
+mod model;
+mod nonce;
+mod orders;
+mod problem;
+mod settings;
+mod store;
+pub mod validation;

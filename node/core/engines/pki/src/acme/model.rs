@@ -1,0 +1,187 @@
+//! Bindings, accounts, orders and authorizations, as they are stored. Times are Unix milliseconds of the cluster's time.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use conclave_kernel::external_call::challenge::ChallengeType;
+use conclave_kernel::time::agreed_time_text;
+use conclave_kernel::{Context, Error, stored};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use zeroize::Zeroizing;
+
+use super::budget::Payer;
+use super::identifier::Identifier;
+use super::jwk::Jwk;
+use super::store::Store;
+use crate::x509::serial::Serial;
+
+pub const BINDINGS: &str = "bindings";
+pub const ACCOUNTS: &str = "accounts";
+pub const KEYS: &str = "keys";
+pub const ORDERS: &str = "orders";
+pub const AUTHORIZATIONS: &str = "authorizations";
+pub const PROVEN: &str = "proven";
+pub const HOLDERS: &str = "holders";
+/// Orders of an account that one answer names.
+const LISTED_MAX: usize = 1_000;
+
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Status {
+    Pending,
+    Ready,
+    Processing,
+    Valid,
+    Invalid,
+    Deactivated,
+    Revoked,
+}
+
+/// 32 random bytes in base64url.
+pub fn random_text(ctx: &mut Context<'_>) -> Zeroizing<String> {
+    let mut bytes = Zeroizing::new([0; 32]);
+    ctx.rng.fill_bytes(&mut *bytes);
+    URL_SAFE_NO_PAD.encode(&bytes[..]).into()
+}
+
+/// A key for external account binding. It is deleted as it is used.
+#[derive(Serialize, Deserialize)]
+pub struct Binding {
+    pub directory: String,
+    pub created_ms: u64,
+    /// In base64url, as clients are given it.
+    pub key: Zeroizing<String>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub struct Account {
+    pub id: String,
+    pub directory: String,
+    pub key: Jwk,
+    pub status: Status,
+    pub contact: Vec<String>,
+    pub created_ms: u64,
+    /// 0: never, as below.
+    pub revoked_ms: u64,
+    pub expires_ms: u64,
+    /// The id of its binding, and when that was made.
+    pub binding: Option<(String, u64)>,
+    pub has_certificate: bool,
+}
+
+impl Account {
+    /// Anybody could have made it.
+    pub fn is_stranger(&self) -> bool {
+        self.binding.is_none() && !self.has_certificate
+    }
+
+    pub fn put(&self, ctx: &mut Context<'_>, store: &mut Store<'_>) -> Result<(), Error> {
+        store.put(ctx, &[KEYS, &self.directory, &self.key.thumbprint], &self.id, self.expires_ms)?;
+        store.put(ctx, &[ACCOUNTS, &self.id], self, self.expires_ms)
+    }
+
+    pub fn orders(&self, ctx: &Context<'_>, store: &mut Store<'_>) -> Result<Vec<(Order, Status)>, Error> {
+        let (folder, mut orders) = (store.key(ctx, &[ORDERS, &self.id]), Vec::new());
+        // A list changes nothing, so its many records need not be required.
+        let required = store.txn.preconditions.len();
+        for id in stored::first_names_below(ctx.view, ctx.barrier, &folder, ctx.now_ms, LISTED_MAX)? {
+            let order: Order = store.get(ctx, &[ORDERS, &self.id, &id])?.ok_or_else(stored::unknown)?;
+            let status = order.status(ctx, store)?;
+            store.txn.preconditions.truncate(required);
+            orders.push((order, status));
+        }
+        Ok(orders)
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+pub struct Order {
+    pub id: String,
+    pub account: String,
+    pub identifiers: Vec<Identifier>,
+    pub expires_ms: u64,
+    pub payer: Payer,
+    /// The certificate that it renews, as RFC 9773 names one.
+    pub replaces: Option<String>,
+    pub outcome: Option<Outcome>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub struct Outcome {
+    pub serial: Serial,
+    /// Unix seconds.
+    pub not_after_s: i64,
+    /// By which a repeated request is known.
+    pub csr_hash: String,
+}
+
+impl Order {
+    /// One for each identifier.
+    pub fn authorization_ids(&self) -> impl Iterator<Item = String> {
+        (0..self.identifiers.len()).map(|place| format!("{}.{place}", self.id))
+    }
+
+    /// It follows from the authorizations, so that validations share no record.
+    pub fn status(&self, ctx: &Context<'_>, store: &mut Store<'_>) -> Result<Status, Error> {
+        if self.outcome.is_some() {
+            return Ok(Status::Valid);
+        }
+        let mut status = Status::Ready;
+        for id in self.authorization_ids() {
+            match store
+                .get::<Authorization>(ctx, &[AUTHORIZATIONS, &self.account, &id])?
+                .map(|one| one.status)
+            {
+                Some(Status::Valid) => {}
+                Some(Status::Pending) => status = Status::Pending,
+                _ => return Ok(Status::Invalid),
+            }
+        }
+        Ok(status)
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+pub struct Authorization {
+    pub id: String,
+    pub account: String,
+    pub identifier: Identifier,
+    pub status: Status,
+    pub expires_ms: u64,
+    pub token: String,
+    /// The one that the client has chosen.
+    pub challenge: Option<Challenge>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub struct Challenge {
+    pub challenge_type: ChallengeType,
+    pub status: Status,
+    /// The token, and the thumbprint of the account's key when the client responded.
+    pub key_authorization: String,
+    pub is_of_stranger: bool,
+    pub attempts: usize,
+    /// When the next attempt is due, or when the last one has succeeded.
+    pub at_ms: u64,
+    /// The problem document of the last attempt.
+    pub error: Option<Value>,
+}
+
+impl Authorization {
+    pub fn put(&self, ctx: &mut Context<'_>, store: &mut Store<'_>) -> Result<(), Error> {
+        store.put(ctx, &[AUTHORIZATIONS, &self.account, &self.id], self, self.expires_ms)
+    }
+}
+
+/// Who has ordered a certificate.
+#[derive(Serialize, Deserialize)]
+pub struct Holder {
+    pub account: String,
+    pub is_replaced: bool,
+    pub expires_ms: u64,
+}
+
+/// Empty for 0.
+pub fn time_or_empty(ctx: &Context<'_>, at_ms: u64) -> String {
+    if at_ms == 0 { String::new() } else { agreed_time_text(ctx, at_ms) }
+}

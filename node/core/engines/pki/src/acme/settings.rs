@@ -1,0 +1,152 @@
+//! `config/acme`. The fields have the names and types that Vault's API has.
+
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+
+use conclave_kernel::external_call::challenge::{ChallengeType, Probe};
+use conclave_kernel::{Context, Error, stored};
+use ipnet::IpNet;
+use serde::{Deserialize, Serialize};
+
+use super::store::Store;
+use crate::catalog::Authority;
+use crate::records::DAY_S;
+use crate::role::{self, Role};
+
+pub const SETTINGS: &str = "settings";
+pub const SIGN_VERBATIM: &str = "sign-verbatim";
+pub const FORBID: &str = "forbid";
+pub const NOT_REQUIRED: &str = "not-required";
+pub const ALWAYS_REQUIRED: &str = "always-required";
+const ALL: &str = "*";
+/// Entries of each list.
+const LISTED_MAX: usize = 256;
+
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Settings {
+    pub enabled: bool,
+    pub allowed_issuers: Vec<String>,
+    pub allowed_roles: Vec<String>,
+    pub allow_role_ext_key_usage: bool,
+    pub default_directory_policy: String,
+    pub dns_resolver: String,
+    pub eab_policy: String,
+    pub max_ttl: u64,
+    pub challenge_permitted_ip_ranges: Vec<String>,
+    pub challenge_excluded_ip_ranges: Vec<String>,
+}
+
+impl Default for Settings {
+    fn default() -> Self {
+        Self {
+            enabled: false,
+            allowed_issuers: vec![ALL.to_owned()],
+            allowed_roles: vec![ALL.to_owned()],
+            allow_role_ext_key_usage: false,
+            default_directory_policy: SIGN_VERBATIM.to_owned(),
+            dns_resolver: String::new(),
+            eab_policy: NOT_REQUIRED.to_owned(),
+            max_ttl: 90 * DAY_S.cast_unsigned(),
+            challenge_permitted_ip_ranges: Vec::new(),
+            challenge_excluded_ip_ranges: Vec::new(),
+        }
+    }
+}
+
+fn networks(texts: &[String]) -> Result<Vec<IpNet>, Error> {
+    let network = |text: &str| text.parse().ok().or_else(|| text.parse::<IpAddr>().ok().map(IpNet::from));
+    texts.iter().map(|text| network(text.trim())).collect::<Option<_>>().ok_or_else(|| {
+        Error::invalid(
+            "challenge_permitted_ip_ranges and challenge_excluded_ip_ranges must have addresses or networks, such as 10.0.0.0/8",
+        )
+    })
+}
+
+impl Settings {
+    pub fn load(ctx: &Context<'_>, store: &mut Store<'_>) -> Result<Arc<Self>, Error> {
+        let key = store.key(ctx, &[SETTINGS]);
+        let found = stored::load_shared(ctx.view, ctx.barrier, &key)?;
+        let (revision, settings) = found.map(|found| (found.revision, found.value)).unwrap_or_default();
+        store.txn.require(key, revision);
+        Ok(settings)
+    }
+
+    /// The role of the directories whose path names none.
+    pub fn default_role(&self) -> Option<&str> {
+        self.default_directory_policy.strip_prefix("role:")
+    }
+
+    /// A role, if ACME may issue by it.
+    pub fn role(&self, ctx: &Context<'_>, store: &mut Store<'_>, name: &str) -> Result<Arc<Role>, Error> {
+        let is_allowed = self.allowed_roles.iter().any(|allowed| allowed == ALL || allowed == name);
+        let found = Role::load(ctx, store.mount_uuid, name)?.filter(|_| is_allowed).ok_or_else(|| {
+            Error::invalid("the role does not exist, or is not among allowed_roles in config/acme")
+        })?;
+        store.txn.require(role::record_key(ctx, store.mount_uuid, name), found.revision);
+        if found.value.no_store {
+            return Err(Error::invalid("a role with no_store cannot be used for ACME"));
+        }
+        Ok(found.value)
+    }
+
+    /// An issuer that has renewed itself stands for the one that was allowed.
+    pub fn allows_issuer(&self, authority: &Authority<'_>, lineage: &str) -> bool {
+        self.allowed_issuers.iter().any(|name| {
+            name == ALL || name == lineage || authority.issuer(name).is_ok_and(|own| own.lineage == lineage)
+        })
+    }
+
+    pub fn probe(&self, challenge_type: ChallengeType, is_for_stranger: bool) -> Result<Probe, Error> {
+        let resolver = (!self.dns_resolver.is_empty()).then(|| self.dns_resolver.parse::<SocketAddr>());
+        Ok(Probe {
+            challenge_type,
+            resolver: resolver.transpose().map_err(|_| {
+                Error::invalid("dns_resolver must be an IP address with a port, such as 10.0.0.2:53")
+            })?,
+            permitted: networks(&self.challenge_permitted_ip_ranges)?,
+            excluded: networks(&self.challenge_excluded_ip_ranges)?,
+            is_for_stranger,
+        })
+    }
+
+    pub fn check(&self, authority: &Authority<'_>) -> Result<(), Error> {
+        let names = [&self.allowed_roles, &self.allowed_issuers];
+        let mut lists = names
+            .into_iter()
+            .chain([&self.challenge_permitted_ip_ranges, &self.challenge_excluded_ip_ranges]);
+        let is_mixed =
+            |list: &&Vec<String>| list.len() != 1 && (list.is_empty() || list.iter().any(|name| name == ALL));
+        let is_policy = [SIGN_VERBATIM, FORBID].contains(&self.default_directory_policy.as_str());
+        let problem = if lists.any(|list| list.len() > LISTED_MAX) {
+            &format!("each list has at most {LISTED_MAX} entries")
+        } else if names.iter().any(is_mixed) {
+            "allowed_roles and allowed_issuers must have names, or '*' alone"
+        } else if !is_policy && self.default_role().is_none() {
+            "default_directory_policy must be sign-verbatim, forbid or role:NAME"
+        } else if ![NOT_REQUIRED, "new-account-required", ALWAYS_REQUIRED].contains(&self.eab_policy.as_str())
+        {
+            "eab_policy must be not-required, new-account-required or always-required"
+        } else if self.max_ttl == 0 {
+            "max_ttl must be greater than 0"
+        } else if self.enabled && authority.cluster.path.is_empty() {
+            "ACME needs the URL at which clients reach this mount: set path in config/cluster first"
+        } else {
+            ""
+        };
+        if !problem.is_empty() {
+            return Err(Error::invalid(problem));
+        }
+        self.probe(ChallengeType::Http, false).map(drop)
+    }
+
+    /// Checks that the roles and issuers exist.
+    pub fn check_references(&self, ctx: &Context<'_>, store: &mut Store<'_>) -> Result<(), Error> {
+        let authority = Authority::load(ctx, store.mount_uuid)?;
+        if self.allowed_issuers.iter().any(|name| name != ALL && authority.issuer(name).is_err()) {
+            return Err(Error::invalid("allowed_issuers names an issuer that does not exist"));
+        }
+        let roles = self.allowed_roles.iter().map(String::as_str).filter(|name| *name != ALL);
+        roles.chain(self.default_role()).try_for_each(|name| self.role(ctx, store, name).map(drop))
+    }
+}

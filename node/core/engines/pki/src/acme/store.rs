@@ -1,0 +1,50 @@
+//! Reads and writes the server's records. The transaction requires all that was read, or found missing (I7).
+
+use conclave_kernel::{Context, Error, Stored, stored};
+use conclave_proto::log::Txn;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::records;
+
+pub const FOLDER: &str = "acme";
+
+pub struct Store<'m> {
+    pub mount_uuid: &'m str,
+    pub txn: Txn,
+}
+
+impl Store<'_> {
+    pub fn key(&self, ctx: &Context<'_>, path: &[&str]) -> Vec<u8> {
+        records::key(ctx, self.mount_uuid, &[&[FOLDER], path].concat())
+    }
+
+    pub fn load_at<T: DeserializeOwned>(
+        &mut self,
+        ctx: &Context<'_>,
+        key: &[u8],
+    ) -> Result<Option<Stored<T>>, Error> {
+        self.txn.require(key.to_vec(), ctx.view.stamp(key)?.map_or(0, |stamp| stamp.revision));
+        stored::load(ctx.view, ctx.barrier, key, ctx.now_ms)
+    }
+
+    pub fn get<T: DeserializeOwned>(&mut self, ctx: &Context<'_>, path: &[&str]) -> Result<Option<T>, Error> {
+        Ok(self.load_at(ctx, &self.key(ctx, path))?.map(|found| found.value))
+    }
+
+    /// `expires_ms`: 0 for never.
+    pub fn put(
+        &mut self,
+        ctx: &mut Context<'_>,
+        path: &[&str],
+        value: &impl Serialize,
+        expires_ms: u64,
+    ) -> Result<(), Error> {
+        let key = self.key(ctx, path);
+        stored::put(ctx, &mut self.txn, &key, path.last().unwrap_or(&""), value, expires_ms)
+    }
+
+    pub fn delete(&mut self, ctx: &Context<'_>, path: &[&str]) {
+        self.txn.delete(self.key(ctx, path));
+    }
+}

@@ -1,0 +1,306 @@
+//! Makes the certificates of authorities: roots, requests for intermediates, and signatures on those.
+
+use conclave_kernel::context::new_uuid;
+use conclave_kernel::{Context, Error, Mount, Plan, PlanOutcome, Reply, Request, fields};
+use serde_json::json;
+
+use super::output::{Document, NO_URLS, Output};
+use super::request::{as_invalid, flag, issuer_reference, key_type, save, text, with_new_key};
+use crate::catalog::{Authority, Catalog, NotAfterBehavior};
+use crate::inventory::Issued;
+use crate::issuance::{Issuing, requested_extensions};
+use crate::names::{self, Names};
+use crate::role::Role;
+use crate::validity::Wanted;
+use crate::x509::certificate::Certificate;
+use crate::x509::csr::{self, Csr};
+use crate::x509::signature::{Algorithm, PrivateKey};
+use crate::x509::template::{Identity, Signer, Template, Validity};
+use crate::x509::{constraints, extension, name};
+
+/// The fields of a role that such a request has.
+const ROLE_FIELDS: &str = "country province locality street_address postal_code organization ou not_before_duration \
+                           signature_bits use_pss key_usage ext_key_usage ext_key_usage_oids";
+const NO_INTERMEDIATES: &str = "Max path length of the certificate is zero. This certificate cannot be used to issue intermediate CA certificates.";
+
+fn role_of(request: &Request<'_>) -> Result<Role, Error> {
+    let given = request.body.iter().filter(|(name, value)| {
+        !value.is_null() && ROLE_FIELDS.split_whitespace().any(|field| field == *name)
+    });
+    let base = Role { key_usage: Vec::new(), use_csr_sans: false, ..Role::unrestricted() };
+    let mut role: Role =
+        fields::merged(&base, &given.map(|(name, value)| (name.clone(), value.clone())).collect())?;
+    role.use_csr_common_name = text(request, "common_name")?.is_empty();
+    role.check_signature_bits()?;
+    Ok(role)
+}
+
+fn identity_of(
+    request: &Request<'_>,
+    role: &Role,
+    csr: Option<&Csr>,
+    warnings: &mut Vec<String>,
+) -> Result<Identity, Error> {
+    Names::of_request(role, request.body, csr, warnings)?.without_title().into_identity(role, warnings)
+}
+
+fn check_subject(identity: &Identity) -> Result<(), Error> {
+    if identity.subject() == name::EMPTY {
+        return Err(Error::invalid("the common_name field is required: a CA must have a subject (RFC 5280)"));
+    }
+    Ok(())
+}
+
+/// `max_path_length`; `None`: it is absent. A negative number is no limit.
+fn path_length(request: &Request<'_>) -> Result<Option<Option<u64>>, Error> {
+    let given = fields::integer(request.body, "max_path_length")?
+        .filter(|_| !request.body["max_path_length"].is_null());
+    Ok(given.map(|length| u64::try_from(length).ok()))
+}
+
+/// Calls `then` with a catalog that has the key which the path asks for, the key's id, and the key.
+fn with_key(
+    ctx: &mut Context<'_>,
+    request: &Request<'_>,
+    authority: &Authority<'_>,
+    source: &str,
+    then: impl FnOnce(&mut Context<'_>, Catalog, String, &PrivateKey) -> Result<Plan, Error>,
+) -> Result<PlanOutcome, Error> {
+    match source {
+        "existing" if request.body.contains_key("key_type") || request.body.contains_key("key_bits") => {
+            Err(Error::invalid(
+                "invalid parameter for the kms/existing path parameter, key_type nor key_bits arguments can be set in this mode",
+            ))
+        }
+        "existing" => {
+            let key = authority.key(&text(request, "key_ref")?).map_err(as_invalid)?;
+            then(ctx, authority.edit(), key.id.clone(), &key.private).map(PlanOutcome::Ready)
+        }
+        "internal" | "exported" => {
+            let name = text(request, "key_name")?;
+            authority.check_key_name(&name, "")?;
+            with_new_key(ctx, request, key_type(request)?, |ctx, key| {
+                let mut catalog = authority.edit();
+                let (id, _) = catalog.add_key(ctx, key.clone(), &name)?;
+                then(ctx, catalog, id, &key)
+            })
+        }
+        _ => Err(Error::invalid(
+            "the path must end in internal, exported or existing: keys in a KMS are not supported",
+        )),
+    }
+}
+
+pub fn generate_root(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+) -> Result<PlanOutcome, Error> {
+    let (authority, role, output) =
+        (Authority::load(ctx, mount.uuid())?, role_of(request)?, Output::of(request)?);
+    let (source, mut warnings) = (request.param("exported"), Vec::new());
+    let mut issuer_name = text(request, "issuer_name")?;
+    if issuer_name.is_empty() && request.path.starts_with("root/rotate/") && authority.issuer("next").is_err()
+    {
+        "next".clone_into(&mut issuer_name);
+    }
+    authority.check_issuer_name(&issuer_name, "")?;
+    let identity = identity_of(request, &role, None, &mut warnings)?;
+    check_subject(&identity)?;
+    let mut template =
+        Template::new(identity, Wanted::of_request(request.body)?.granted(ctx, mount, &role, &mut warnings)?);
+    let (issuer_id, path_length) = (new_uuid(ctx), path_length(request)?.flatten());
+    template.offer(
+        [extension::authority_constraints(path_length)]
+            .into_iter()
+            .chain(constraints::of_request(request.body)?),
+    );
+    template.offer(authority.urls.filled(&authority.cluster, &issuer_id)?.extensions());
+    warnings.extend(authority.urls.is_empty().then(|| NO_URLS.to_owned()));
+    warnings.extend((path_length == Some(0)).then(|| NO_INTERMEDIATES.to_owned()));
+
+    with_key(ctx, request, &authority, source, |ctx, mut catalog, key_id, key| {
+        template.offer(role.extensions(key.key_type.family(), true)?);
+        let algorithm = Algorithm::of_key(key.key_type, role.signature_bits, role.use_pss);
+        let certificate =
+            template.sign(ctx, &key.public()?, &Signer { key, algorithm, certificate: None })?;
+        catalog.add_issuer(ctx, issuer_id.clone(), certificate.clone(), &issuer_name)?;
+        algorithm.name.clone_into(&mut catalog.issuer_mut(&issuer_id)?.revocation_algorithm);
+        if catalog.default_follows_latest_issuer {
+            catalog.default_issuer.clone_from(&issuer_id);
+        }
+        let data = json!({
+            "serial_number": certificate.serial.text(),
+            "expiration": certificate.not_after_s,
+            "issuing_ca": output.certificate(&certificate),
+            "issuer_id": issuer_id,
+            "issuer_name": issuer_name,
+            "key_name": catalog.key(&key_id)?.name,
+            "key_id": key_id,
+        });
+        let reply = output.reply(
+            data,
+            &Document::of_certificate(&certificate, &[], (source == "exported").then_some(key)),
+            warnings,
+        )?;
+        let (mut txn, scope) = (save(ctx, mount, &authority, catalog)?, certificate.scope());
+        Issued::new(certificate, &scope).put(ctx, &mut txn, &authority)?;
+        Ok(Plan { txn, reply })
+    })
+}
+
+/// Also `intermediate/cross-sign`, which takes a key that exists.
+pub fn generate_intermediate(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+) -> Result<PlanOutcome, Error> {
+    let (authority, role, output) =
+        (Authority::load(ctx, mount.uuid())?, role_of(request)?, Output::of(request)?);
+    let source = Some(request.param("exported")).filter(|source| !source.is_empty()).unwrap_or("existing");
+    let mut warnings = Vec::from_iter(authority.urls.is_empty().then(|| NO_URLS.to_owned()));
+    let identity = identity_of(request, &role, None, &mut warnings)?;
+    let mut extensions = Vec::from_iter(identity.extension());
+    extensions
+        .extend(flag(request, "add_basic_constraints")?.then(|| extension::authority_constraints(None)));
+
+    with_key(ctx, request, &authority, source, |ctx, catalog, key_id, key| {
+        if !role.key_usage.is_empty() {
+            extensions.extend(role.extensions(key.key_type.family(), true)?);
+        }
+        let algorithm = Algorithm::of_key(key.key_type, role.signature_bits, role.use_pss);
+        let der = csr::create(ctx, key, algorithm, identity.subject(), &extensions)?;
+        let document = Document {
+            field: "csr",
+            label: csr::LABEL,
+            der: &der,
+            chain: &[],
+            key: (source == "exported").then_some(key),
+        };
+        let reply = output.reply(json!({ "key_id": key_id }), &document, warnings)?;
+        Ok(if source == "existing" {
+            reply.into()
+        } else {
+            Plan { txn: save(ctx, mount, &authority, catalog)?, reply }
+        })
+    })
+}
+
+/// The length of the path below a new intermediate, unless its request names one.
+fn inherited_path_length(issuing: &Issuing<'_>) -> Result<Option<u64>, Error> {
+    let refuse = || {
+        Error::invalid(
+            "signing certificate has a max path length of zero, and cannot issue further CA certificates",
+        )
+    };
+    issuing
+        .issuer
+        .certificate
+        .path_length()
+        .map(|length| length.checked_sub(1).ok_or_else(refuse))
+        .transpose()
+}
+
+fn key_id_of(request: &Request<'_>) -> Result<Option<Vec<u8>>, Error> {
+    let digits = hex::decode(text(request, "skid")?.replace([':', '-', ' '], ""));
+    Ok(Some(digits.map_err(|_| Error::invalid("cannot parse requested SKID value as hex"))?)
+        .filter(|id| !id.is_empty()))
+}
+
+pub fn sign_intermediate(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+    let (authority, role, output) =
+        (Authority::load(ctx, mount.uuid())?, role_of(request)?, Output::of(request)?);
+    let issuing = Issuing::of(ctx, &authority, &issuer_reference(request)?)?;
+    let (csr, uses_csr_values) =
+        (Csr::from_pem(ctx, &text(request, "csr")?)?, flag(request, "use_csr_values")?);
+    let mut warnings = Vec::from_iter((!issuing.has_urls()).then(|| NO_URLS.to_owned()));
+    let identity = match uses_csr_values {
+        true => Identity::new(
+            csr.subject.clone(),
+            [csr.names.clone(), names::other_names(request.body)?].concat(),
+        )?,
+        false => identity_of(request, &role, Some(&csr), &mut warnings)?,
+    };
+    check_subject(&identity)?;
+    issuing.check_constraints(ctx, &identity)?;
+    let mut validity = Wanted::of_request(request.body)?.granted(ctx, mount, &role, &mut warnings)?;
+    let behavior = issuing.issuer.not_after_behavior;
+    if behavior == NotAfterBehavior::AlwaysEnforceErr || flag(request, "enforce_leaf_not_after_behavior")? {
+        validity.not_after_s = issuing.limit(validity.not_after_s, behavior)?;
+    }
+    if validity.not_after_s > issuing.issuer.certificate.not_after_s {
+        warnings.push("The expiration time for the signed certificate is after the CA's expiration time: it stops being valid with the CA.".to_owned());
+    }
+    let path_length = path_length(request)?.unwrap_or(inherited_path_length(&issuing)?);
+    warnings.extend((path_length == Some(0)).then(|| NO_INTERMEDIATES.to_owned()));
+
+    let mut template = Template::new(identity, validity);
+    template.key_id = key_id_of(request)?;
+    // The signer's constraints come before those that the CSR would like.
+    template.offer(
+        [extension::authority_constraints(path_length)]
+            .into_iter()
+            .chain(constraints::of_request(request.body)?),
+    );
+    if uses_csr_values {
+        template.offer(requested_extensions(&csr, true)?);
+    }
+    template.offer(role.extensions(csr.public_key.family(), true)?);
+    let mut txn = mount.guarded_txn(ctx);
+    let mut issued = issuing.sign(
+        ctx,
+        &mut txn,
+        template,
+        &csr.public_key,
+        issuing.algorithm(role.signature_bits, role.use_pss),
+    )?;
+    if flag(request, "auto_renew")? {
+        issued.renewed_by.clone_from(&issuing.issuer.lineage);
+    }
+    issued.put(ctx, &mut txn, &authority)?;
+    let certificate = &issued.certificate;
+    let chain = std::iter::once(certificate).chain(issuing.chain.iter().copied());
+    let data = json!({
+        "serial_number": certificate.serial.text(),
+        "expiration": certificate.not_after_s,
+        "issuing_ca": output.certificate(&issuing.issuer.certificate),
+        "ca_chain": chain.map(|link| output.certificate(link)).collect::<Vec<_>>(),
+    });
+    Ok(Plan {
+        txn,
+        reply: output.reply(data, &Document::of_certificate(certificate, &issuing.chain, None), warnings)?,
+    })
+}
+
+/// Cross-signs another root. The result has a serial number of its own and is stored, so that it can be revoked.
+pub fn sign_self_issued(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+    let (authority, given) =
+        (Authority::load(ctx, mount.uuid())?, Certificate::from_pem(&text(request, "certificate")?)?);
+    if !given.is_authority() {
+        return Err(Error::invalid("given certificate is not a CA certificate"));
+    }
+    if given.issuer != given.subject {
+        return Err(Error::invalid("given certificate is not self-issued"));
+    }
+    let issuing = Issuing::of(ctx, &authority, &issuer_reference(request)?)?;
+    let own = &issuing.issuer.certificate;
+    if flag(request, "require_matching_certificate_algorithms")?
+        && own.public_key.family() != given.public_key.family()
+    {
+        return Err(Error::invalid(
+            "signing certificate's public key algorithm does not match submitted certificate's",
+        ));
+    }
+    let mut template = Template::like(
+        &given,
+        Validity { not_before_s: given.not_before_s, not_after_s: given.not_after_s },
+    )?;
+    template.key_id = Some(given.key_id());
+    let mut txn = mount.guarded_txn(ctx);
+    let issued = issuing.sign(ctx, &mut txn, template, &given.public_key, issuing.algorithm(0, false))?;
+    issued.put(ctx, &mut txn, &authority)?;
+    Ok(Plan {
+        txn,
+        reply: Reply::json(&json!({ "certificate": issued.certificate.pem(), "issuing_ca": own.pem() })),
+    })
+}

@@ -1,0 +1,134 @@
+//! Reads and lists certificates. Those of single certificates need no token.
+
+use std::collections::BTreeMap;
+
+use conclave_kernel::paging::Page;
+use conclave_kernel::time::time_text;
+use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request, catch_up};
+use serde_json::{Value, json};
+use x509_parser::prelude::{FromDer as _, X509Name};
+
+use super::request::as_invalid;
+use crate::catalog::{Authority, DEFAULT};
+use crate::records::{self, CERTIFICATES, REVOKED, now_s};
+use crate::x509::certificate::Certificate;
+use crate::x509::der;
+use crate::x509::name::GeneralName;
+use crate::x509::serial::Serial;
+use crate::x509::signature::family_name;
+use crate::{inventory, revocation};
+
+const DER: &str = "application/pkix-cert";
+const PEM: &str = "application/pem-certificate-chain";
+/// DNS names of one certificate in a detailed list.
+const LISTED_NAMES_MAX: usize = 5;
+/// Certificates of a detailed list at most.
+const DETAILED_MAX: usize = 10_000;
+
+/// Consul tells a mount without a CA from a missing mount by the status 204.
+pub fn raw(content_type: &str, bytes: Option<Vec<u8>>) -> Reply {
+    Reply {
+        status: if bytes.is_some() { 200 } else { 204 },
+        ..Reply::raw(content_type, bytes.unwrap_or_default())
+    }
+}
+
+/// How `cert/` shows what is not revoked.
+pub fn unrevoked(text: &str) -> Value {
+    json!({ "certificate": text, "revocation_time": 0, "revocation_time_rfc3339": "" })
+}
+
+/// The default issuer, or its chain.
+pub fn read_authority(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+    let authority = Authority::load(ctx, mount.uuid())?;
+    let issuer = authority.issuer(DEFAULT).map_err(as_invalid);
+    let own = issuer.clone().map(|issuer| &issuer.certificate);
+    let chain = issuer.map(|issuer| {
+        authority
+            .chain(issuer, now_s(ctx))
+            .iter()
+            .map(|link| link.certificate.pem())
+            .collect::<Vec<_>>()
+            .join("\n")
+    });
+    Ok(match request.pattern {
+        "ca" | "cert/ca/raw" => raw(DER, own.ok().map(|own| own.der.clone())),
+        "ca/pem" | "cert/ca/raw/pem" => raw(PEM, own.ok().map(|own| own.pem().into())),
+        "ca_chain" => raw(DER, chain.ok().map(String::into_bytes)),
+        "cert/ca" => Reply::json(&unrevoked(&own?.pem())),
+        _ => {
+            let mut data = unrevoked(&chain?);
+            data["ca_chain"] = data["certificate"].clone();
+            Reply::json(&data)
+        }
+    }
+    .into())
+}
+
+pub fn read(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+    let serial = Serial::parse(request.param("serial")).ok_or(Error::NotFound)?;
+    let found = inventory::find(ctx, mount.uuid(), &serial)?.map(|issued| issued.certificate);
+    Ok(match request.pattern.rsplit('/').next() {
+        Some("raw") => raw(DER, found.map(|certificate| certificate.der)),
+        Some("pem") => raw(PEM, found.map(|certificate| certificate.pem().into())),
+        _ if catch_up::is_pending(ctx, mount.uuid())? => catch_up::try_later(),
+        _ => {
+            let mut data = unrevoked(&found.ok_or(Error::NotFound)?.pem());
+            if let Some(revocation) = revocation::find(ctx, mount.uuid(), &serial)? {
+                data["revocation_time"] = revocation.revoked_s().into();
+                data["revocation_time_rfc3339"] = time_text(revocation.revoked_ms).into();
+                if let Some(issuer) = Authority::load(ctx, mount.uuid())?
+                    .issuers
+                    .iter()
+                    .find(|issuer| issuer.scope == revocation.scope)
+                {
+                    data["issuer_id"] = issuer.id.as_str().into();
+                }
+            }
+            Reply::json(&data)
+        }
+    }
+    .into())
+}
+
+pub fn list(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+    let folder = if request.pattern == "certs/revoked" { REVOKED } else { CERTIFICATES };
+    Ok(Reply::json(
+        &json!({ "keys": records::serials(ctx, mount.uuid(), folder, &Page::of(request.query)?)? }),
+    )
+    .into())
+}
+
+pub fn list_detailed(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+    let page = Page::of(request.query)?;
+    let page = Page { limit: Some(page.limit.unwrap_or(usize::MAX).min(DETAILED_MAX + 1)), ..page };
+    let (serials, mut info) = (records::serials(ctx, mount.uuid(), CERTIFICATES, &page)?, BTreeMap::new());
+    if serials.len() > DETAILED_MAX {
+        return Err(Error::TooLarge(format!(
+            "there are more than {DETAILED_MAX} certificates: list them with limit and after"
+        )));
+    }
+    for (text, serial) in serials.iter().filter_map(|text| Some((text, Serial::parse(text)?))) {
+        info.extend(
+            inventory::find(ctx, mount.uuid(), &serial)?.map(|issued| (text, detailed(&issued.certificate))),
+        );
+    }
+    Ok(Reply::json(&json!({ "key_info": info, "keys": serials })).into())
+}
+
+fn detailed(certificate: &Certificate) -> Value {
+    let hosts = certificate.names().into_iter().filter(|name| matches!(name, GeneralName::Dns(_)));
+    let hosts: Vec<String> = hosts.filter_map(|name| name.text()).take(LISTED_NAMES_MAX).collect();
+    let issuer =
+        X509Name::from_der(&certificate.issuer).map(|(_, name)| name.to_string()).unwrap_or_default();
+    json!({
+        "common_name": certificate.common_name(),
+        "dns_names": Some(hosts).filter(|hosts| !hosts.is_empty()),
+        // In the order of RFC 4514.
+        "issuer": issuer.rsplit(", ").collect::<Vec<_>>().join(","),
+        "key_type": family_name(certificate.public_key.family()),
+        "key_bits": certificate.public_key.bits,
+        "not_before": der::time_text(certificate.not_before_s),
+        "not_after": der::time_text(certificate.not_after_s),
+    })
+}

@@ -1,0 +1,217 @@
+//! Serves and rotates the mount's CRLs, and signs CRLs that a client has put together.
+
+use std::collections::BTreeMap;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request, catch_up, fields};
+use conclave_keys::pem;
+use jiff::fmt::rfc2822::DateTimeParser;
+use serde_json::{Map, Value, json};
+
+use super::certificates::{raw, unrevoked};
+use super::output::Output;
+use super::request::{answer, as_invalid};
+use crate::catalog::{Authority, Issuer, Usage};
+use crate::crl::encoding::{self, Header, LABEL};
+use crate::crl::{self, Extent};
+use crate::records::{after_s, now_s};
+use crate::x509::der;
+use crate::x509::extension::{self, Extension};
+use crate::x509::serial::Serial;
+use crate::x509::signature::trimmed_pem;
+
+pub const IF_MODIFIED_SINCE: &str = "if-modified-since";
+const DER: &str = "application/pkix-crl";
+const PEM: &str = "application/x-pem-file";
+const NEXT_UPDATE_S: u64 = 72 * 3_600;
+
+/// All paths of CRLs. Those without an issuer are the default's, and their PEM has no last line break.
+pub fn read(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+    let (authority, path) = (Authority::load(ctx, mount.uuid())?, request.pattern);
+    let (is_of_issuer, is_pem) = (path.starts_with("issuer/"), path.ends_with("/pem"));
+    let is_json = if is_of_issuer {
+        !is_pem && !path.ends_with("/der")
+    } else {
+        path.starts_with("cert/") && !path.contains("/raw")
+    };
+    let content_type = if is_pem { PEM } else { DER };
+    let issuer = match authority.issuer(request.param("issuer_ref")) {
+        Err(_) if !is_of_issuer && !is_json => return Ok(raw(content_type, None).into()),
+        found => found?,
+    };
+    let (_, head) = crl::head(ctx, mount.uuid(), &issuer.scope)?;
+    if !issuer.key_id.is_empty() && (head.is_behind_restore(ctx)? || catch_up::is_pending(ctx, mount.uuid())?)
+    {
+        return Ok(catch_up::try_later().into());
+    }
+    // Strictly later: two CRLs may be of one second. The default issuer may have changed to one with an older CRL.
+    let since =
+        request.header(IF_MODIFIED_SINCE).and_then(|text| DateTimeParser::new().parse_timestamp(text).ok());
+    if request.param("issuer_ref") == issuer.id
+        && since.is_some_and(|since| since.as_second() > head.this_update_s)
+    {
+        return Ok(Reply { status: 304, ..Reply::raw(content_type, Vec::new()) }.into());
+    }
+    let der =
+        head.der(ctx, mount.uuid(), if path.contains("delta") { Extent::Delta } else { Extent::Complete })?;
+    // `pki health-check` skips an issuer only after an error.
+    if is_of_issuer && der.is_none() {
+        return Err(Error::Unresolved("unable to find CRL for issuer: it has no key that signs CRLs".into()));
+    }
+    let text = || der.map(|der| if is_of_issuer { pem::write(LABEL, der) } else { trimmed_pem(LABEL, der) });
+    Ok(match (is_json, is_of_issuer) {
+        (true, true) => Reply::json(&json!({ "crl": text().unwrap_or_default() })),
+        (true, false) => Reply::json(&unrevoked(&text().ok_or(Error::NotFound)?)),
+        _ if is_pem => raw(PEM, text().map(String::into_bytes)),
+        _ => raw(DER, der.map(<[u8]>::to_vec)),
+    }
+    .into())
+}
+
+/// Delta CRLs follow each revocation, so `crl/rotate-delta` only publishes what is queued.
+pub fn rotate(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+    let (authority, mut txn) = (Authority::load(ctx, mount.uuid())?, mount.guarded_txn(ctx));
+    if catch_up::is_pending(ctx, mount.uuid())? {
+        return Ok(catch_up::try_later().into());
+    }
+    let is_delta = request.pattern == "crl/rotate-delta";
+    for scope in crl::scopes(ctx, &authority)? {
+        crl::Crl::load(ctx, &authority, &scope)?.publish(ctx, &mut txn, None, !is_delta)?;
+    }
+    Ok(Plan { txn, reply: Reply::json(&json!({ "success": true })) })
+}
+
+/// Signs entries under the number that the request has. The mount's own CRL is not changed.
+fn sign(
+    ctx: &mut Context<'_>,
+    request: &Request<'_>,
+    (authority, issuer): (&Authority<'_>, &Issuer),
+    entries: &[u8],
+    extensions: Vec<Extension>,
+) -> Result<Value, Error> {
+    let (key, body) = (authority.key_for(issuer, Usage::CrlSigning)?, request.body);
+    let lifetime_s = fields::seconds(body, "next_update")?.unwrap_or(NEXT_UPDATE_S);
+    let base_number = fields::integer(body, "delta_crl_base_number")?.unwrap_or(-1);
+    if lifetime_s == 0 || base_number < -1 {
+        return Err(Error::invalid(
+            "next_update must be greater than 0, and delta_crl_base_number -1 or greater",
+        ));
+    }
+    let header = Header {
+        issuer: &issuer.certificate,
+        key,
+        algorithm: issuer.revocation_algorithm(key),
+        number: fields::not_negative("crl_number", fields::integer(body, "crl_number")?.unwrap_or(0))?,
+        base_number: u64::try_from(base_number).ok(),
+        this_update_s: now_s(ctx),
+        next_update_s: after_s(now_s(ctx), lifetime_s),
+        extensions,
+    };
+    let der = header.sign(ctx, entries)?.around(entries);
+    Ok(
+        json!({ "crl": if Output::of(request)?.is_der() { BASE64.encode(der) } else { pem::write(LABEL, &der) } }),
+    )
+}
+
+/// Joins CRLs of the issuer into one.
+pub fn resign(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+    let authority = Authority::load(ctx, mount.uuid())?;
+    let issuer = authority.issuer(request.param("issuer_ref")).map_err(as_invalid)?;
+    let (mut entries, mut warnings) = (BTreeMap::<Serial, (i64, Vec<u8>)>::new(), Vec::new());
+    for text in fields::pems(request.body, "crls")? {
+        let malformed = || Error::invalid("crls must have CRLs in PEM");
+        let der = pem::crl(&text).ok_or_else(malformed)?;
+        let (signed, listed) = encoding::parse(&der).ok_or_else(malformed)?;
+        if !signed.is_by(ctx, &issuer.certificate.public_key)? {
+            return Err(Error::invalid("a CRL in crls was not signed by requested issuer"));
+        }
+        for entry in listed {
+            let known = entries.entry(entry.serial).or_insert_with(|| (entry.revoked_s, entry.der.to_vec()));
+            if known.0 != entry.revoked_s && warnings.is_empty() {
+                warnings
+                    .push("A serial number has different revocation times: the oldest is used.".to_owned());
+            }
+            if entry.revoked_s < known.0 {
+                *known = (entry.revoked_s, entry.der.to_vec());
+            }
+        }
+    }
+    let entries: Vec<u8> = entries.into_values().flat_map(|(_, der)| der).collect();
+    Ok(answer(&sign(ctx, request, (&authority, issuer), &entries, Vec::new())?, warnings).into())
+}
+
+fn objects<'b>(body: &'b Map<String, Value>, field: &str) -> Result<Vec<&'b Map<String, Value>>, Error> {
+    match body.get(field) {
+        None | Some(Value::Null) => Some(Vec::new()),
+        Some(value) => value.as_array().and_then(|items| items.iter().map(Value::as_object).collect()),
+    }
+    .ok_or_else(|| Error::invalid(format!("{field} must be a list of objects")))
+}
+
+fn extensions_in(body: &Map<String, Value>) -> Result<Vec<Extension>, Error> {
+    const EXTENSIONS_MAX: usize = 32;
+    let mut extensions = Vec::new();
+    for given in objects(body, "extensions")? {
+        let oid =
+            der::oid_of_field("the id of an extension", &fields::text(given, "id")?.unwrap_or_default())?;
+        let is_reserved =
+            [extension::AUTHORITY_KEY_ID, extension::CRL_NUMBER, extension::DELTA_CRL].contains(&&oid[..]);
+        if is_reserved || extension::find(&extensions, &oid).is_some() || extensions.len() == EXTENSIONS_MAX {
+            return Err(Error::invalid(
+                "extensions has too many, or one twice, or one that is reserved: the key identifier and the numbers",
+            ));
+        }
+        let value = BASE64
+            .decode(fields::text(given, "value")?.unwrap_or_default())
+            .ok()
+            .filter(|value| !value.is_empty());
+        let value = value.ok_or_else(|| Error::invalid("the value of an extension must be DER in base64"))?;
+        extensions.push(Extension {
+            oid,
+            is_critical: fields::boolean(given, "critical")? == Some(true),
+            value,
+        });
+    }
+    Ok(extensions)
+}
+
+/// Here a serial number is decimal, unless it has colons, hyphens or `0x`.
+fn serial_in(text: &str) -> Option<Serial> {
+    const DIGITS_MAX: usize = 80;
+    if text.contains([':', '-']) || text.starts_with("0x") {
+        return Serial::parse(text.trim_start_matches("0x")).filter(|_| !text.starts_with('-'));
+    }
+    let mut bytes = [0_u8; DIGITS_MAX / 2];
+    for digit in Some(text).filter(|text| (1..=DIGITS_MAX).contains(&text.len()))?.chars() {
+        let mut carry = digit.to_digit(10)?;
+        for byte in bytes.iter_mut().rev() {
+            carry += u32::from(*byte) * 10;
+            (*byte, carry) = (carry as u8, carry >> 8);
+        }
+    }
+    Serial::of_digits(&bytes)
+}
+
+pub fn sign_list(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+    let authority = Authority::load(ctx, mount.uuid())?;
+    let issuer = authority.issuer(request.param("issuer_ref")).map_err(as_invalid)?;
+    let (given, mut entries) = (objects(request.body, "revoked_certs")?, BTreeMap::new());
+    ctx.view.spend(given.len())?;
+    for revoked in given {
+        let serial = serial_in(&fields::text(revoked, "serial_number")?.unwrap_or_default());
+        let revoked_s = der::time_of_field(
+            "revocation_time",
+            &fields::text(revoked, "revocation_time")?.unwrap_or_default(),
+        )?;
+        let (serial, revoked_s) = serial.zip(revoked_s).ok_or_else(|| {
+            Error::invalid("each of revoked_certs needs a serial_number and a revocation_time")
+        })?;
+        let entry = encoding::entry(&serial, revoked_s, &extensions_in(revoked)?)?;
+        if entries.insert(serial, entry).is_some() {
+            return Err(Error::invalid("revoked_certs has a duplicate serial number"));
+        }
+    }
+    let entries: Vec<u8> = entries.into_values().flatten().collect();
+    Ok(Reply::json(&sign(ctx, request, (&authority, issuer), &entries, extensions_in(request.body)?)?).into())
+}

@@ -1,0 +1,95 @@
+//! Imports issuers and their keys: `intermediate/set-signed`, `config/ca` and `issuers/import/`.
+
+use std::collections::BTreeMap;
+
+use conclave_kernel::context::new_uuid;
+use conclave_kernel::{Context, Error, Mount, MountTable, Plan, Request};
+use conclave_keys::pem;
+use serde_json::json;
+use zeroize::Zeroizing;
+
+use super::output::NO_URLS;
+use super::request::{answer, save, text};
+use crate::catalog::Authority;
+use crate::renewal;
+use crate::x509::certificate::Certificate;
+use crate::x509::signature::PrivateKey;
+
+const BLOCKS_MAX: usize = 64;
+const NOT_DEFAULT: &str =
+    "The default issuer is unchanged, so roles do not use the new one yet: write config/issuers.";
+
+/// The certificates and the keys of a request.
+fn bundle(ctx: &Context<'_>, request: &Request<'_>) -> Result<(Vec<Certificate>, Vec<PrivateKey>), Error> {
+    let (bundle, certificate) =
+        (Zeroizing::new(text(request, "pem_bundle")?), Zeroizing::new(text(request, "certificate")?));
+    let (given, may_have_keys) = match (bundle.is_empty(), certificate.is_empty()) {
+        (true, true) => return Err(Error::invalid("'pem_bundle' and 'certificate' parameters were empty")),
+        (false, false) => {
+            return Err(Error::invalid("'pem_bundle' and 'certificate' parameters were both provided"));
+        }
+        (false, true) => (&bundle, matches!(request.path, "config/ca" | "issuers/import/bundle")),
+        (true, false) => (&certificate, false),
+    };
+    let (certificates, keys) = (pem::certificates(given), pem::private_keys(given));
+    if !keys.is_empty() && !may_have_keys {
+        return Err(Error::invalid(
+            "private keys found in the PEM bundle but not allowed by the path; use /issuers/import/bundle",
+        ));
+    }
+    // A block that cannot be read, such as an encrypted key, must not be skipped in silence.
+    let (count, skipped) = (
+        certificates.len() + keys.len(),
+        ["-----BEGIN EC PARAM", "-----BEGIN X509 CRL"].map(|start| given.matches(start).count()),
+    );
+    if !(1..=BLOCKS_MAX).contains(&count)
+        || count + skipped[0] + skipped[1] != given.matches("-----BEGIN ").count()
+    {
+        return Err(Error::invalid(format!(
+            "the bundle must have 1 to {BLOCKS_MAX} certificates and unencrypted keys in PEM: perhaps a path was passed rather than the content of a file"
+        )));
+    }
+    let certificates = certificates.iter().map(|der| Certificate::given(der)).collect::<Result<_, _>>()?;
+    Ok((certificates, keys.iter().map(|der| PrivateKey::parse(ctx, der)).collect::<Result<_, _>>()?))
+}
+
+pub fn import(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+    let (certificates, keys) = bundle(ctx, request)?;
+    let (authority, table) = (Authority::load(ctx, mount.uuid())?, MountTable::load(ctx.view, ctx.barrier)?);
+    let mut catalog = authority.edit();
+    // The ids of those that were there, and of the new ones.
+    let (mut key_ids, mut issuer_ids) = ([Vec::new(), Vec::new()], [Vec::new(), Vec::new()]);
+    for key in keys {
+        let (id, is_new) = catalog.add_key(ctx, key, "")?;
+        key_ids[usize::from(is_new)].push(id);
+    }
+    let (mut mapping, mut able) = (BTreeMap::new(), Vec::new());
+    for certificate in certificates {
+        let id = new_uuid(ctx);
+        let (id, is_new) = catalog.add_issuer(ctx, id, certificate, "")?;
+        let issuer = catalog.issuer_mut(&id)?;
+        if is_new && !issuer.key_id.is_empty() {
+            issuer.renewing_mount =
+                renewal::renewing_mount(ctx, &table, &issuer.certificate)?.unwrap_or_default();
+            able.push(id.clone());
+        }
+        mapping.insert(id.clone(), issuer.key_id.clone());
+        issuer_ids[usize::from(is_new)].push(id);
+    }
+    if let ([only], true) = (&able[..], catalog.default_follows_latest_issuer) {
+        catalog.default_issuer.clone_from(only);
+    }
+    let mut warnings = Vec::from_iter(catalog.urls.is_empty().then(|| NO_URLS.to_owned()));
+    warnings.extend(
+        (!able.is_empty() && !able.contains(&catalog.default_issuer)).then(|| NOT_DEFAULT.to_owned()),
+    );
+    let listed = |ids: &Vec<String>| (!ids.is_empty()).then(|| ids.clone());
+    let data = json!({
+        "mapping": mapping,
+        "existing_keys": listed(&key_ids[0]),
+        "imported_keys": listed(&key_ids[1]),
+        "existing_issuers": listed(&issuer_ids[0]),
+        "imported_issuers": listed(&issuer_ids[1]),
+    });
+    Ok(Plan { txn: save(ctx, mount, &authority, catalog)?, reply: answer(&data, warnings) })
+}

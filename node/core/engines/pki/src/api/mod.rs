@@ -1,0 +1,16 @@
+//! Vault's API of the engine: reads the fields of requests, and shapes the answers.
+
+mod authorities;
+mod certificates;
+mod config;
+mod crls;
+pub mod endpoints;
+mod expiring;
+mod import;
+mod issue;
+mod issuers;
+mod keys;
+mod output;
+mod request;
+mod revoke;
+mod roles;

@@ -1,0 +1,80 @@
+//! What several handlers read from a request, or do for it.
+
+use conclave_kernel::{Context, Error, Mount, Plan, PlanOutcome, Reply, Request, fields};
+use conclave_keys::key_type::KeyType;
+use conclave_keys::material::Material;
+use conclave_proto::log::Txn;
+use serde_json::Value;
+
+use crate::catalog::{Authority, Catalog};
+use crate::x509::signature::PrivateKey;
+use crate::{crl, role};
+
+/// Empty if it is absent.
+pub fn text(request: &Request<'_>, field: &str) -> Result<String, Error> {
+    Ok(fields::text(request.body, field)?.unwrap_or_default())
+}
+
+pub fn flag(request: &Request<'_>, field: &str) -> Result<bool, Error> {
+    Ok(fields::boolean(request.body, field)? == Some(true))
+}
+
+/// The issuer that the path names, or else the body; empty: the default.
+pub fn issuer_reference(request: &Request<'_>) -> Result<String, Error> {
+    match request.param("issuer_ref") {
+        "" => text(request, "issuer_ref"),
+        reference => Ok(reference.to_owned()),
+    }
+}
+
+/// For the fields that Vault answers with status 400 if they name nothing.
+pub fn as_invalid(error: Error) -> Error {
+    match error {
+        Error::Unresolved(message) => Error::Invalid(message),
+        error => error,
+    }
+}
+
+/// The fields `key_type` and `key_bits`.
+pub fn key_type(request: &Request<'_>) -> Result<KeyType, Error> {
+    let bits = fields::not_negative("key_bits", fields::integer(request.body, "key_bits")?.unwrap_or(0))?;
+    match text(request, "key_type")?.as_str() {
+        "" => role::generated_type("rsa", bits),
+        name => role::generated_type(name, bits),
+    }
+}
+
+/// Calls `then` with a new key. For RSA, it first asks the server to generate one.
+pub fn with_new_key(
+    ctx: &mut Context<'_>,
+    request: &Request<'_>,
+    key_type: KeyType,
+    then: impl FnOnce(&mut Context<'_>, PrivateKey) -> Result<Plan, Error>,
+) -> Result<PlanOutcome, Error> {
+    match Material::generate_apart(ctx, request.results, key_type)? {
+        Ok(material) => then(ctx, PrivateKey::new(key_type, material)).map(PlanOutcome::Ready),
+        Err(effect) => Ok(PlanOutcome::needs(effect)),
+    }
+}
+
+/// Stores a changed catalog, with the CRLs that the change concerns.
+pub fn save(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    authority: &Authority<'_>,
+    catalog: Catalog,
+) -> Result<Txn, Error> {
+    let mut txn = mount.guarded_txn(ctx);
+    let changed = authority.replace(ctx, &mut txn, catalog)?;
+    crl::refresh(ctx, &mut txn, &changed)?;
+    Ok(txn)
+}
+
+pub fn answer(data: &Value, warnings: Vec<String>) -> Reply {
+    Reply { warnings, ..Reply::json(data) }
+}
+
+/// An answer that has only a warning.
+pub fn warning(status: u16, text: &str) -> Reply {
+    Reply { warnings: vec![text.to_owned()], ..Reply::empty(status) }
+}

@@ -1,0 +1,78 @@
+//! `revoke`, `revoke-with-key` and `ocsp`.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD_NO_PAD;
+use conclave_kernel::time::time_text;
+use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request};
+use serde_json::json;
+
+use super::keys::private_key;
+use super::request::{text, warning};
+use crate::catalog::Authority;
+use crate::records::now_s;
+use crate::revocation::{self, Publisher};
+use crate::x509::certificate::Certificate;
+use crate::x509::serial::Serial;
+use crate::{inventory, ocsp};
+
+pub fn revoke(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+    let (authority, mut txn) = (Authority::load(ctx, mount.uuid())?, mount.guarded_txn(ctx));
+    let issued = match (text(request, "serial_number")?.as_str(), text(request, "certificate")?.as_str()) {
+        ("", "") => {
+            return Err(Error::invalid("The serial number or certificate to revoke must be provided."));
+        }
+        ("", given) => revocation::adopt(ctx, &mut txn, &authority, Certificate::from_pem(given)?)?,
+        (given, "") => {
+            let serial = Serial::parse(given)
+                .ok_or_else(|| Error::invalid("serial_number must be hex, with colons or hyphens"))?;
+            inventory::find(ctx, mount.uuid(), &serial)?.ok_or_else(|| {
+                Error::invalid(format!("certificate with serial {} not found. If its role has no_store, send the certificate itself", serial.text()))
+            })?
+        }
+        _ => {
+            return Err(Error::invalid(
+                "Must provide either the certificate or the serial to revoke; not both.",
+            ));
+        }
+    };
+    let certificate = &issued.certificate;
+    if request.pattern == "revoke-with-key"
+        && private_key(ctx, request, "private_key")?.public()?.der != certificate.public_key.der
+    {
+        return Err(Error::invalid("provided private key does not match certificate's public key"));
+    }
+    if let Some(issuer) = authority.issuers.iter().find(|issuer| issuer.certificate.der == certificate.der) {
+        return Err(Error::invalid(format!(
+            "adding issuer (id: {0}) to its own CRL is not allowed: use issuer/{0}/revoke",
+            issuer.id
+        )));
+    }
+    let is_new = revocation::find(ctx, mount.uuid(), &certificate.serial)?.is_none();
+    if is_new && certificate.not_after_s < now_s(ctx) && !authority.crl.allow_expired_cert_revocation {
+        return Ok(warning(
+            200,
+            &format!(
+                "certificate with serial {} already expired; refusing to add to CRL",
+                certificate.serial.text()
+            ),
+        )
+        .into());
+    }
+    let revocation = revocation::revoke(ctx, &mut txn, &authority, &issued, 0, Publisher::Request)?;
+    let data = json!({ "state": "revoked", "revocation_time": revocation.revoked_s(), "revocation_time_rfc3339": time_text(revocation.revoked_ms) });
+    Ok(Plan { txn, reply: Reply::json(&data) })
+}
+
+pub fn ocsp_by_post(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+    let authority = Authority::load(ctx, mount.uuid())?;
+    ocsp::respond(ctx, &authority, request.raw_body).map(Plan::from)
+}
+
+/// The request is the rest of the path, in base64 of either alphabet.
+pub fn ocsp_by_get(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+    let (authority, given) =
+        (Authority::load(ctx, mount.uuid())?, request.param("path").trim_end_matches('='));
+    let given = if given.len() > 2 * ocsp::REQUEST_BYTES_MAX { "" } else { given };
+    let der = STANDARD_NO_PAD.decode(given.replace('-', "+").replace('_', "/")).unwrap_or_default();
+    ocsp::respond(ctx, &authority, &der).map(Plan::from)
+}

@@ -1,0 +1,423 @@
+//! The issuers, keys and settings of a mount. They are one record, which every node keeps parsed, with its keys ready to sign.
+
+use std::ops::Deref;
+use std::sync::{Arc, OnceLock};
+
+use conclave_kernel::context::new_uuid;
+use conclave_kernel::{Context, Error, catch_up, fields, stored};
+use conclave_proto::log::Txn;
+use quick_cache::sync::Cache;
+use serde::{Deserialize, Serialize};
+
+use crate::records::{self, after_s};
+use crate::settings::{Cluster, CrlSettings, TidySettings, Urls};
+use crate::x509::certificate::Certificate;
+use crate::x509::signature::{Algorithm, PrivateKey};
+
+const CATALOG: &str = "catalog";
+pub const DEFAULT: &str = "default";
+/// Of issuers, and of keys.
+const ENTRIES_MAX: usize = 256;
+const NAME_BYTES_MAX: usize = 128;
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Catalog {
+    pub issuers: Vec<Issuer>,
+    pub keys: Vec<Key>,
+    /// Ids; empty: there is none.
+    pub default_issuer: String,
+    pub default_key: String,
+    pub default_follows_latest_issuer: bool,
+    pub urls: Urls,
+    pub cluster: Cluster,
+    pub crl: CrlSettings,
+    pub tidy: TidySettings,
+    /// Signatures of OCSP responses, by the hash of what they sign.
+    #[serde(skip)]
+    pub ocsp_signatures: Arc<OnceLock<Cache<Vec<u8>, Vec<u8>>>>,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Key {
+    pub id: String,
+    pub name: String,
+    pub private: PrivateKey,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Usage {
+    CrlSigning,
+    IssuingCertificates,
+    OcspSigning,
+}
+
+impl Usage {
+    pub const ALL: [Self; 3] = [Self::CrlSigning, Self::IssuingCertificates, Self::OcspSigning];
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::CrlSigning => "crl-signing",
+            Self::IssuingCertificates => "issuing-certificates",
+            Self::OcspSigning => "ocsp-signing",
+        }
+    }
+
+    /// Those that verifiers accept of a certificate.
+    pub fn possible(certificate: &Certificate) -> Vec<Self> {
+        let fits = |usage: &Self| match (usage, certificate.key_usage()) {
+            (Self::CrlSigning, Some(bits)) => bits.signs_crls(),
+            (Self::IssuingCertificates, Some(bits)) => bits.signs_certificates(),
+            _ => true,
+        };
+        Self::ALL.into_iter().filter(fits).collect()
+    }
+}
+
+/// What happens to a certificate that would outlast its issuer.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum NotAfterBehavior {
+    #[default]
+    Err,
+    /// Also for the certificates of other authorities.
+    AlwaysEnforceErr,
+    Truncate,
+    Permit,
+}
+
+/// The place of an issuer among those that renewal has made of each other.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Stage {
+    #[default]
+    Current,
+    /// It is published, and replaces the current one at this time, in Unix seconds.
+    Next(i64),
+    Replaced,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Issuer {
+    pub id: String,
+    pub name: String,
+    pub certificate: Certificate,
+    /// Empty: its key is elsewhere.
+    pub key_id: String,
+    /// See [`Certificate::scope`].
+    pub scope: String,
+    /// That of the certificate's signer; empty: the mount does not know it.
+    pub parent_scope: String,
+    /// Ids, its own first; empty: the chain is found automatically.
+    pub manual_chain: Vec<String>,
+    pub usage: Vec<Usage>,
+    pub not_after_behavior: NotAfterBehavior,
+    /// A name of an [`Algorithm`]; empty: what fits the key.
+    pub revocation_algorithm: String,
+    /// If it has none, those of the mount apply.
+    pub urls: Urls,
+    pub skips_name_constraints: bool,
+    /// Unix milliseconds; 0: it is not revoked.
+    pub revoked_ms: u64,
+    /// The id of the first issuer of those that renewal has made of each other.
+    pub lineage: String,
+    pub stage: Stage,
+    /// The uuid of the mount that renews it; empty: none does.
+    pub renewing_mount: String,
+    /// That of the first of its lineage: its own may have been cut short by its parent's end.
+    pub lifetime_s: i64,
+}
+
+impl Issuer {
+    pub fn is_root(&self) -> bool {
+        self.scope == self.parent_scope
+    }
+
+    /// How a command names it.
+    pub fn reference(&self) -> &str {
+        if self.name.is_empty() { &self.id } else { &self.name }
+    }
+
+    pub fn revocation_algorithm(&self, key: &PrivateKey) -> Algorithm {
+        Algorithm::named(&self.revocation_algorithm, key.key_type.family())
+            .unwrap_or_else(|| Algorithm::of_key(key.key_type, 0, false))
+    }
+}
+
+impl Catalog {
+    pub fn issuer_by_id(&self, id: &str) -> Option<&Issuer> {
+        self.issuers.iter().find(|issuer| issuer.id == id)
+    }
+
+    pub fn issuer_mut(&mut self, id: &str) -> Result<&mut Issuer, Error> {
+        self.issuers.iter_mut().find(|issuer| issuer.id == id).ok_or_else(stored::unknown)
+    }
+
+    /// By id, by name, or the default. Terraform knows a deleted issuer by the status and the words of the error.
+    pub fn issuer(&self, reference: &str) -> Result<&Issuer, Error> {
+        let (found, problem) = match reference {
+            "" | DEFAULT => {
+                (self.issuer_by_id(&self.default_issuer), "no default issuer currently configured")
+            }
+            _ => (
+                self.issuer_by_id(reference)
+                    .or_else(|| self.issuers.iter().find(|issuer| issuer.name == reference)),
+                "unable to find PKI issuer for reference",
+            ),
+        };
+        found.ok_or_else(|| Error::Unresolved(problem.to_owned()))
+    }
+
+    pub fn key(&self, reference: &str) -> Result<&Key, Error> {
+        let by_id = |id: &str| self.keys.iter().find(|key| key.id == id);
+        let (found, problem) = match reference {
+            "" | DEFAULT => (by_id(&self.default_key), "no default key currently configured"),
+            _ => (
+                by_id(reference).or_else(|| self.keys.iter().find(|key| key.name == reference)),
+                "unable to find PKI key for reference",
+            ),
+        };
+        found.ok_or_else(|| Error::Unresolved(problem.to_owned()))
+    }
+
+    /// The key of an issuer, if it may be used like this.
+    pub fn key_for(&self, issuer: &Issuer, usage: Usage) -> Result<&PrivateKey, Error> {
+        if !issuer.usage.contains(&usage) {
+            return Err(Error::invalid(format!(
+                "issuer {} does not have the usage {}",
+                issuer.id,
+                usage.name()
+            )));
+        }
+        let key = self.keys.iter().find(|key| key.id == issuer.key_id).map(|key| &key.private);
+        key.ok_or_else(|| {
+            Error::invalid(format!("issuer {} has no key in this mount, so it cannot sign", issuer.id))
+        })
+    }
+
+    /// The issuer that signs for a scope: the newest that can.
+    pub fn signer_of(&self, scope: &str, usage: Usage) -> Option<(&Issuer, &PrivateKey)> {
+        let mut all = self.issuers.iter().rev().filter(|issuer| issuer.scope == scope);
+        all.find_map(|issuer| Some((issuer, self.key_for(issuer, usage).ok()?)))
+    }
+
+    pub fn urls_of<'c>(&'c self, issuer: &'c Issuer) -> &'c Urls {
+        if issuer.urls.is_empty() { &self.urls } else { &issuer.urls }
+    }
+
+    /// The issuer and those above it. It is one path even after cross-signing, since clients refuse a chain that branches.
+    pub fn chain<'c>(&'c self, issuer: &'c Issuer, now_s: i64) -> Vec<&'c Issuer> {
+        if !issuer.manual_chain.is_empty() {
+            return issuer.manual_chain.iter().filter_map(|id| self.issuer_by_id(id)).collect();
+        }
+        let (mut chain, mut last) = (vec![issuer], issuer);
+        loop {
+            let is_new = |parent: &&Issuer| chain.iter().all(|link| link.scope != parent.scope);
+            let parents =
+                self.issuers.iter().filter(|parent| parent.scope == last.parent_scope).filter(is_new);
+            let best = parents.max_by_key(|parent| {
+                let end_s = parent.certificate.not_after_s;
+                (parent.revoked_ms == 0, end_s >= now_s, parent.is_root(), end_s)
+            });
+            let Some(parent) = best else { return chain };
+            chain.push(parent);
+            last = parent;
+        }
+    }
+
+    /// Returns the key's id, and whether it is new.
+    pub fn add_key(
+        &mut self,
+        ctx: &mut Context<'_>,
+        private: PrivateKey,
+        name: &str,
+    ) -> Result<(String, bool), Error> {
+        let public = private.public()?;
+        ctx.view.spend(self.keys.len())?;
+        for key in &self.keys {
+            if key.private.public()?.der == public.der {
+                return Ok((key.id.clone(), false));
+            }
+        }
+        self.check_key_name(name, "")?;
+        has_room("keys", self.keys.len())?;
+        let id = new_uuid(ctx);
+        for issuer in self.issuers.iter_mut().filter(|issuer| issuer.certificate.public_key.der == public.der)
+        {
+            issuer.key_id.clone_from(&id);
+            if self.default_issuer.is_empty() {
+                self.default_issuer.clone_from(&issuer.id);
+            }
+        }
+        if self.default_key.is_empty() {
+            self.default_key.clone_from(&id);
+        }
+        self.keys.push(Key { id: id.clone(), name: name.to_owned(), private });
+        Ok((id, true))
+    }
+
+    /// Returns the issuer's id, and whether it is new. `id`: the one that it gets if it is.
+    pub fn add_issuer(
+        &mut self,
+        ctx: &Context<'_>,
+        id: String,
+        certificate: Certificate,
+        name: &str,
+    ) -> Result<(String, bool), Error> {
+        if let Some(known) = self.issuers.iter().find(|issuer| issuer.certificate.der == certificate.der) {
+            return Ok((known.id.clone(), false));
+        }
+        if !certificate.is_authority() {
+            return Err(Error::invalid(
+                "refusing to import a certificate that is not of a CA: its basic constraints must say so",
+            ));
+        }
+        self.check_issuer_name(name, "")?;
+        has_room("issuers", self.issuers.len())?;
+        let scope = certificate.scope();
+        let mut parent_scope =
+            if certificate.is_issued_by(ctx, &certificate)? { scope.clone() } else { String::new() };
+        for other in &mut self.issuers {
+            if parent_scope.is_empty() && certificate.is_issued_by(ctx, &other.certificate)? {
+                parent_scope.clone_from(&other.scope);
+            }
+            if other.parent_scope.is_empty() && other.certificate.is_issued_by(ctx, &certificate)? {
+                other.parent_scope.clone_from(&scope);
+            }
+        }
+        let is_own =
+            |key: &&Key| key.private.public().is_ok_and(|public| public.der == certificate.public_key.der);
+        let key_id = self.keys.iter().find(is_own).map(|key| key.id.clone()).unwrap_or_default();
+        if self.default_issuer.is_empty() && !key_id.is_empty() {
+            self.default_issuer.clone_from(&id);
+        }
+        self.issuers.push(Issuer {
+            id: id.clone(),
+            name: name.to_owned(),
+            usage: Usage::possible(&certificate),
+            lifetime_s: certificate.not_after_s - certificate.not_before_s,
+            certificate,
+            key_id,
+            scope,
+            parent_scope,
+            manual_chain: Vec::new(),
+            not_after_behavior: NotAfterBehavior::default(),
+            revocation_algorithm: String::new(),
+            urls: Urls::default(),
+            skips_name_constraints: false,
+            revoked_ms: 0,
+            lineage: id.clone(),
+            stage: Stage::Current,
+            renewing_mount: String::new(),
+        });
+        Ok((id, true))
+    }
+
+    pub fn remove_issuer(&mut self, id: &str) {
+        self.issuers.retain(|issuer| issuer.id != id);
+        self.issuers.iter_mut().for_each(|issuer| issuer.manual_chain.retain(|link| link != id));
+        if self.default_issuer == id {
+            self.default_issuer.clear();
+        }
+    }
+
+    pub fn remove_key(&mut self, id: &str) {
+        self.keys.retain(|key| key.id != id);
+        if self.default_key == id {
+            self.default_key.clear();
+        }
+    }
+
+    /// The issuers that expired more than `buffer_s` ago, except the default.
+    pub fn expired_issuers(&self, now_s: i64, buffer_s: u64) -> Vec<String> {
+        let is_expired = |issuer: &&Issuer| after_s(issuer.certificate.not_after_s, buffer_s) < now_s;
+        self.issuers
+            .iter()
+            .filter(is_expired)
+            .map(|issuer| issuer.id.clone())
+            .filter(|id| *id != self.default_issuer)
+            .collect()
+    }
+
+    pub fn check_issuer_name(&self, name: &str, own_id: &str) -> Result<(), Error> {
+        check_name("issuer", name, self.issuer(name).is_ok_and(|other| other.id != own_id))
+    }
+
+    pub fn check_key_name(&self, name: &str, own_id: &str) -> Result<(), Error> {
+        check_name("key", name, self.key(name).is_ok_and(|other| other.id != own_id))
+    }
+}
+
+fn check_name(kind: &str, name: &str, is_taken: bool) -> Result<(), Error> {
+    Err(Error::invalid(match name {
+        "" => return Ok(()),
+        _ if name.eq_ignore_ascii_case(DEFAULT) => {
+            format!("reserved keyword 'default' can not be used as {kind} name")
+        }
+        _ if !fields::is_name(name) || name.len() > NAME_BYTES_MAX => {
+            format!(
+                "{kind} name contained invalid characters: it has up to {NAME_BYTES_MAX} letters, digits, '_', '-' and '.'"
+            )
+        }
+        _ if is_taken => format!("{kind} name already in use"),
+        _ => return Ok(()),
+    }))
+}
+
+fn has_room(kind: &str, count: usize) -> Result<(), Error> {
+    if count >= ENTRIES_MAX {
+        return Err(Error::invalid(format!(
+            "a mount has at most {ENTRIES_MAX} {kind}: delete those that have expired"
+        )));
+    }
+    Ok(())
+}
+
+pub fn record_key(ctx: &Context<'_>, mount_uuid: &str) -> Vec<u8> {
+    records::key(ctx, mount_uuid, &[CATALOG])
+}
+
+/// The catalog of one mount, as it is stored.
+#[derive(Clone)]
+pub struct Authority<'m> {
+    pub mount_uuid: &'m str,
+    revision: u64,
+    catalog: Arc<Catalog>,
+}
+
+impl Deref for Authority<'_> {
+    type Target = Catalog;
+
+    fn deref(&self) -> &Catalog {
+        &self.catalog
+    }
+}
+
+impl<'m> Authority<'m> {
+    pub fn load(ctx: &Context<'_>, mount_uuid: &'m str) -> Result<Self, Error> {
+        let found = stored::load_shared(ctx.view, ctx.barrier, &record_key(ctx, mount_uuid))?;
+        let (revision, catalog) = found.map(|found| (found.revision, found.value)).unwrap_or_default();
+        Ok(Self { mount_uuid, revision, catalog })
+    }
+
+    pub fn guard(&self, ctx: &Context<'_>, txn: &mut Txn) {
+        txn.require(record_key(ctx, self.mount_uuid), self.revision);
+    }
+
+    /// A copy to change.
+    pub fn edit(&self) -> Catalog {
+        Catalog::clone(&self.catalog)
+    }
+
+    /// Writes `catalog` in its place, and returns the authority as it is then.
+    pub fn replace(&self, ctx: &mut Context<'_>, txn: &mut Txn, catalog: Catalog) -> Result<Self, Error> {
+        ctx.view.spend(10 * (catalog.issuers.len() + catalog.keys.len()))?;
+        self.guard(ctx, txn);
+        stored::put(ctx, txn, &record_key(ctx, self.mount_uuid), CATALOG, &catalog, 0)?;
+        if self.revision == 0 {
+            catch_up::note(ctx, txn, self.mount_uuid, true)?;
+        }
+        Ok(Self { catalog: Arc::new(catalog), ..*self })
+    }
+}

@@ -1,0 +1,105 @@
+//! The form of a CRL (RFC 5280, 5). Its entries are kept apart from the frame around them, so that they are stored only once.
+
+use conclave_kernel::{Context, Error};
+use serde::{Deserialize, Serialize};
+
+use crate::x509::certificate::Certificate;
+use crate::x509::der::{self, Element, SEQUENCE, constructed, sequence, tlv};
+use crate::x509::extension::{self, Extension};
+use crate::x509::serial::Serial;
+use crate::x509::signature::{Algorithm, PrivateKey, Signed};
+
+pub const LABEL: &str = "X509 CRL";
+
+pub fn entry(serial: &Serial, revoked_s: i64, extensions: &[Extension]) -> Result<Vec<u8>, Error> {
+    let extensions = if extensions.is_empty() { Vec::new() } else { extension::encode_all(extensions) };
+    Ok(sequence(&[&serial.der(), &der::time(revoked_s)?, &extensions]))
+}
+
+/// All of a CRL but its entries.
+pub struct Header<'a> {
+    pub issuer: &'a Certificate,
+    pub key: &'a PrivateKey,
+    pub algorithm: Algorithm,
+    pub number: u64,
+    /// Of the complete CRL that a delta CRL adds to.
+    pub base_number: Option<u64>,
+    pub this_update_s: i64,
+    pub next_update_s: i64,
+    pub extensions: Vec<Extension>,
+}
+
+impl Header<'_> {
+    pub fn sign(&self, ctx: &mut Context<'_>, entries: &[u8]) -> Result<Frame, Error> {
+        let (this_update, next_update) = (der::time(self.this_update_s)?, der::time(self.next_update_s)?);
+        let mut extensions = vec![
+            extension::authority_key_id(&self.issuer.key_id()),
+            Extension::new(extension::CRL_NUMBER, false, der::integer(self.number)),
+        ];
+        extensions.extend(
+            self.base_number.map(|base| Extension::new(extension::DELTA_CRL, true, der::integer(base))),
+        );
+        extensions.extend_from_slice(&self.extensions);
+        let mut frame = Frame {
+            before: [
+                der::integer(1),
+                self.algorithm.der(),
+                self.issuer.subject.clone(),
+                this_update,
+                next_update,
+            ]
+            .concat(),
+            after: tlv(constructed(0), &[&extension::encode_all(&extensions)]),
+            seal: Vec::new(),
+        };
+        frame.seal = self.key.seal(ctx, self.algorithm, &frame.content(entries))?;
+        Ok(frame)
+    }
+}
+
+/// The signed bytes before and after the entries, and the signature.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Frame {
+    #[serde(with = "hex")]
+    before: Vec<u8>,
+    #[serde(with = "hex")]
+    after: Vec<u8>,
+    #[serde(with = "hex")]
+    seal: Vec<u8>,
+}
+
+impl Frame {
+    fn content(&self, entries: &[u8]) -> Vec<u8> {
+        // A list without entries must be absent.
+        let entries = if entries.is_empty() { Vec::new() } else { sequence(&[entries]) };
+        sequence(&[&self.before, &entries, &self.after])
+    }
+
+    /// The CRL, from the entries that were signed.
+    pub fn around(&self, entries: &[u8]) -> Vec<u8> {
+        sequence(&[&self.content(entries), &self.seal])
+    }
+}
+
+/// An entry of a CRL from elsewhere.
+pub struct ForeignEntry<'a> {
+    pub serial: Serial,
+    pub revoked_s: i64,
+    pub der: &'a [u8],
+}
+
+/// The signed part of a CRL, and its entries.
+pub fn parse(crl: &[u8]) -> Option<(Signed<'_>, Vec<ForeignEntry<'_>>)> {
+    let signed = Signed::parse(crl)?;
+    // The algorithm and the issuer come first.
+    let list = signed.content.children(SEQUENCE)?.into_iter().filter(|part| part.tag == SEQUENCE).nth(2);
+    let entries =
+        list.map_or(Some(Vec::new()), |list| list.children(SEQUENCE))?.into_iter().map(foreign_entry);
+    let entries = entries.collect::<Option<_>>()?;
+    Some((signed, entries))
+}
+
+fn foreign_entry(entry: Element<'_>) -> Option<ForeignEntry<'_>> {
+    let [serial, time, ..] = entry.children(SEQUENCE)?[..] else { return None };
+    Some(ForeignEntry { serial: Serial::of_element(serial)?, revoked_s: time.time_s()?, der: entry.raw })
+}

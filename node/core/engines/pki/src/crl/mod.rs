@@ -1,0 +1,351 @@
+//! Publishes the CRLs of each scope: the issuers that have one subject and one key.
+//!
+//! ```text
+//! a revocation -> a queued record and a due entry -> the leader moves it into the last piece, signs, and writes the head
+//! ```
+//!
+//! The head has the number and the signatures, and each transaction requires the previous head. So a number has one content,
+//! whichever node has signed. Numbers follow the cluster's time, so that they also grow where a restore has lost the last one.
+
+pub mod encoding;
+mod pieces;
+
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
+use std::sync::{Arc, OnceLock};
+
+use conclave_faults::{Bug, planted};
+use conclave_kernel::due::{self, Item};
+use conclave_kernel::scan::scan;
+use conclave_kernel::{Context, Error, catch_up, stored};
+use conclave_keys::hash::HashAlgorithm;
+use conclave_proto::log::Txn;
+use serde::{Deserialize, Serialize};
+
+use self::encoding::{Frame, Header};
+use self::pieces::{Entry, Pieces};
+use crate::catalog::{Authority, Usage};
+use crate::records::{self, DAY_S, ENGINE, after_s, now_s};
+use crate::x509::der::{ENUMERATED, tlv};
+use crate::x509::extension::{self, Extension};
+use crate::x509::serial::Serial;
+use crate::x509::signature::BYTES_PER_STEP;
+
+pub const HEADS: &str = "crl";
+const QUEUE: &str = "crl-queue";
+/// Revocations within this time share one CRL.
+const GATHER_MS: u64 = 250;
+/// Queued revocations that one transaction publishes.
+const BATCH: usize = if cfg!(test) { 16 } else { 4_096 };
+/// Up to this many entries, a revocation publishes the CRL itself.
+const SMALL_ENTRIES_MAX: usize = pieces::ENTRIES_MAX / 4;
+
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Revocation {
+    pub serial: Serial,
+    /// That of the issuer.
+    pub scope: String,
+    /// Unix milliseconds.
+    pub revoked_ms: u64,
+    pub not_after_s: i64,
+    /// A `CRLReason`; 0: none was given.
+    #[serde(default)]
+    pub reason: u8,
+}
+
+impl Revocation {
+    pub fn revoked_s(&self) -> i64 {
+        (self.revoked_ms / 1_000).cast_signed()
+    }
+
+    pub fn reason_der(&self) -> Option<Vec<u8>> {
+        (self.reason != 0).then(|| tlv(ENUMERATED, &[&[self.reason]]))
+    }
+
+    fn entry(&self) -> Result<Entry, Error> {
+        let reason = self.reason_der().map(|reason| Extension::new(extension::CRL_REASON, false, reason));
+        Ok(Entry {
+            not_after_s: self.not_after_s,
+            der: encoding::entry(&self.serial, self.revoked_s(), reason.as_slice())?,
+        })
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Extent {
+    Complete,
+    Delta,
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Head {
+    pub scope: String,
+    pub number: u64,
+    pub this_update_s: i64,
+    pieces: Vec<String>,
+    count: usize,
+    /// The complete CRL that delta CRLs add to, the number of its entries, and its time.
+    base_number: u64,
+    base_count: usize,
+    base_s: i64,
+    /// A hash of the settings that it was signed by.
+    settings: String,
+    /// The last restore whose revocations it has.
+    restore: u64,
+    /// The complete and the delta CRL, each with the place of its first entry; `None`: no issuer signs.
+    signed: Option<[(Frame, usize); 2]>,
+    #[serde(skip)]
+    assembled: [OnceLock<Vec<u8>>; 2],
+}
+
+impl Head {
+    /// Whether it may lack revocations that a restore has carried over.
+    pub fn is_behind_restore(&self, ctx: &Context<'_>) -> Result<bool, Error> {
+        Ok(self.restore != catch_up::marker(ctx)?)
+    }
+
+    /// A CRL in DER; `None`: no issuer of the scope signs CRLs.
+    pub fn der(&self, ctx: &Context<'_>, mount_uuid: &str, extent: Extent) -> Result<Option<&[u8]>, Error> {
+        let Some(signed) = &self.signed else { return Ok(None) };
+        let ((frame, first), assembled) = (&signed[extent as usize], &self.assembled[extent as usize]);
+        let der = match assembled.get() {
+            Some(der) => der,
+            None => {
+                let names = if *first < self.count { &self.pieces[..] } else { &[] };
+                let entries = Pieces::load(ctx, mount_uuid, &self.scope, names)?.der_from(*first);
+                assembled.get_or_init(|| frame.around(&entries))
+            }
+        };
+        ctx.view.spend(der.len() / BYTES_PER_STEP)?;
+        Ok(Some(der))
+    }
+
+    fn put(&self, ctx: &mut Context<'_>, txn: &mut Txn, mount_uuid: &str) -> Result<(), Error> {
+        stored::put(ctx, txn, &records::key(ctx, mount_uuid, &[HEADS, &self.scope]), HEADS, self, 0)
+    }
+}
+
+/// The revision and the head of a scope, which is empty if there is none.
+pub fn head(ctx: &Context<'_>, mount_uuid: &str, scope: &str) -> Result<(u64, Arc<Head>), Error> {
+    let found = stored::load_shared(ctx.view, ctx.barrier, &records::key(ctx, mount_uuid, &[HEADS, scope]))?;
+    Ok(found.map_or_else(
+        || (0, Arc::new(Head { scope: scope.to_owned(), ..Head::default() })),
+        |found| (found.revision, found.value),
+    ))
+}
+
+/// The scopes that have a CRL, or should have one. That of a deleted issuer stays while it has entries, for when it is imported again.
+pub fn scopes(ctx: &Context<'_>, authority: &Authority<'_>) -> Result<BTreeSet<String>, Error> {
+    let with_keys = authority.issuers.iter().filter(|issuer| !issuer.key_id.is_empty());
+    let mut scopes: BTreeSet<String> = with_keys.map(|issuer| issuer.scope.clone()).collect();
+    scan(ctx.view, &records::key(ctx, authority.mount_uuid, &[HEADS]), None, |key, _| {
+        scopes.extend(
+            stored::load_shared::<Head>(ctx.view, ctx.barrier, key)?.map(|head| head.value.scope.clone()),
+        );
+        Ok(ControlFlow::Continue(()))
+    })?;
+    Ok(scopes)
+}
+
+/// Leaves a revocation to the leader. Nothing that it writes is required by another revocation.
+pub fn enqueue(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    mount_uuid: &str,
+    revocation: &Revocation,
+) -> Result<(), Error> {
+    let key = records::key(ctx, mount_uuid, &[QUEUE, &revocation.scope, &revocation.serial.text()]);
+    stored::put(ctx, txn, &key, QUEUE, revocation, 0)?;
+    let item = Item::Record {
+        engine: ENGINE.to_owned(),
+        mount_uuid: mount_uuid.to_owned(),
+        name: revocation.scope.clone(),
+    };
+    due::put(ctx, txn, (ctx.now_ms / GATHER_MS + 1) * GATHER_MS, &item)
+}
+
+/// Makes sure that the next number of a scope is above `number`.
+pub fn raise_number(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    mount_uuid: &str,
+    scope: &str,
+    number: u64,
+) -> Result<(), Error> {
+    let (revision, head) = head(ctx, mount_uuid, scope)?;
+    if head.number >= number {
+        return Ok(());
+    }
+    txn.require(records::key(ctx, mount_uuid, &[HEADS, scope]), revision);
+    // Without its settings it is stale, so it is signed again.
+    Head { number, settings: String::new(), ..Head::clone(&head) }.put(ctx, txn, mount_uuid)
+}
+
+/// The CRLs of one scope, as they are now.
+pub struct Crl<'a> {
+    authority: &'a Authority<'a>,
+    revision: u64,
+    head: Arc<Head>,
+}
+
+impl<'a> Crl<'a> {
+    pub fn load(ctx: &Context<'_>, authority: &'a Authority<'a>, scope: &str) -> Result<Self, Error> {
+        let (revision, head) = head(ctx, authority.mount_uuid, scope)?;
+        Ok(Self { authority, revision, head })
+    }
+
+    pub fn is_small(&self) -> bool {
+        self.head.count < SMALL_ENTRIES_MAX
+    }
+
+    /// Whether it was signed by other settings than the mount has.
+    pub fn is_stale(&self) -> bool {
+        self.head.settings != self.settings()
+    }
+
+    /// Whether it is time for a new complete CRL that delta CRLs begin at.
+    pub fn needs_renewal(&self, ctx: &Context<'_>) -> Result<bool, Error> {
+        let is_old = !(self.head.base_s - DAY_S..after_s(self.head.base_s, self.authority.crl.renewal_s()))
+            .contains(&now_s(ctx));
+        Ok(is_old || self.head.is_behind_restore(ctx)? || self.is_stale())
+    }
+
+    pub fn has_queue(&self, ctx: &Context<'_>) -> Result<bool, Error> {
+        Ok(scan(ctx.view, &self.queue_key(ctx), None, |_, _| Ok(ControlFlow::Break(())))?.is_some())
+    }
+
+    /// Whether revocations are queued that due work should have published by now: a restore or a hold may have lost its entry.
+    pub fn is_forgotten(&self, ctx: &Context<'_>) -> Result<bool, Error> {
+        let stopped = scan(ctx.view, &self.queue_key(ctx), None, |_, _| Ok(ControlFlow::Break(())))?;
+        let Some(key) = stopped else { return Ok(false) };
+        let first = stored::load::<Revocation>(ctx.view, ctx.barrier, &key, 0)?;
+        Ok(first.is_some_and(|first| first.value.revoked_ms.abs_diff(ctx.agreed_ms) > 4 * GATHER_MS))
+    }
+
+    fn queue_key(&self, ctx: &Context<'_>) -> Vec<u8> {
+        records::key(ctx, self.authority.mount_uuid, &[QUEUE, &self.head.scope])
+    }
+
+    fn header(&self, number: u64, now_s: i64) -> Option<Header<'a>> {
+        let authority: &'a Authority<'a> = self.authority;
+        let (issuer, key) = authority.signer_of(&self.head.scope, Usage::CrlSigning)?;
+        // URLs that cannot be filled in stop issuing, but must not stop a CRL.
+        let urls = authority.urls_of(issuer).filled(&authority.cluster, &issuer.id).unwrap_or_default();
+        Some(Header {
+            issuer: &issuer.certificate,
+            key,
+            algorithm: issuer.revocation_algorithm(key),
+            number,
+            base_number: None,
+            this_update_s: now_s,
+            next_update_s: after_s(now_s, authority.crl.expiry_s()),
+            extensions: Vec::from_iter(extension::distribution_points(
+                extension::FRESHEST_CRL,
+                &urls.delta_crl_distribution_points,
+            )),
+        })
+    }
+
+    fn settings(&self) -> String {
+        let flags = [self.authority.crl.disable, self.authority.crl.enable_delta].map(u8::from).to_vec();
+        let parts = self.header(0, 0).map(|header| {
+            let (expiry, extensions) =
+                (header.next_update_s.to_be_bytes().to_vec(), extension::encode_all(&header.extensions));
+            [flags, expiry, header.algorithm.name.into(), header.issuer.key_id(), extensions].concat()
+        });
+        hex::encode(&HashAlgorithm::Sha2_256.digest(&parts.unwrap_or_default())[..8])
+    }
+
+    /// Signs the next CRLs, with the queued revocations and with `added`. Returns whether the queue is then empty.
+    /// `renew`: delta CRLs begin at this one, even if it is not time for that.
+    pub fn publish(
+        &self,
+        ctx: &mut Context<'_>,
+        txn: &mut Txn,
+        added: Option<&Revocation>,
+        renew: bool,
+    ) -> Result<bool, Error> {
+        let (old, mount_uuid, now_s) = (&*self.head, self.authority.mount_uuid, now_s(ctx));
+        let key = records::key(ctx, mount_uuid, &[HEADS, &old.scope]);
+        self.authority.guard(ctx, txn);
+        if !planted::is(Bug::CrlUnguarded) {
+            txn.require(key.clone(), self.revision);
+        }
+        let (mut new, is_all) = self.dequeue(ctx, txn)?;
+        new.extend(added.map(Revocation::entry).transpose()?);
+        let mut pieces = Pieces::load(ctx, mount_uuid, &old.scope, &old.pieces)?;
+        let mut unlisted: BTreeSet<Vec<u8>> = new.iter().map(|entry| entry.serial().to_vec()).collect();
+        pieces.entries().for_each(|entry| _ = unlisted.remove(entry.serial()));
+        new.retain(|entry| unlisted.remove(entry.serial()));
+
+        let (number, renew) = (ctx.now_ms.max(old.number + 1), renew || self.needs_renewal(ctx)?);
+        // An entry must be on a scheduled CRL after its certificate's end (RFC 5280, 3.3).
+        pieces.change(ctx, txn, number, new, renew.then_some(old.base_s.min(now_s - DAY_S)))?;
+        let count = pieces.entries().count();
+        let has_issuer = self
+            .authority
+            .issuers
+            .iter()
+            .any(|issuer| issuer.scope == old.scope && !issuer.key_id.is_empty());
+        if count == 0 && !has_issuer {
+            txn.delete(key);
+            return Ok(is_all);
+        }
+        let is_base = renew || !self.authority.crl.enable_delta;
+        let mut head = Head {
+            scope: old.scope.clone(),
+            number,
+            this_update_s: now_s,
+            pieces: pieces.names(),
+            count,
+            base_number: if is_base { number } else { old.base_number },
+            base_count: if is_base { count } else { old.base_count },
+            base_s: if renew { now_s } else { old.base_s },
+            settings: self.settings(),
+            restore: if is_all { catch_up::marker(ctx)? } else { old.restore },
+            ..Head::default()
+        };
+        if let Some(complete) = self.header(number, now_s) {
+            let [first, delta_first] =
+                if self.authority.crl.disable { [count; 2] } else { [0, head.base_count] };
+            let signed = (complete.sign(ctx, &pieces.der_from(first))?, first);
+            // Both say the same of one moment, so they have the same number (RFC 5280, 5.2.3).
+            let delta = Header { base_number: Some(head.base_number), extensions: Vec::new(), ..complete };
+            head.signed = Some([signed, (delta.sign(ctx, &pieces.der_from(delta_first))?, delta_first)]);
+        }
+        head.put(ctx, txn, mount_uuid)?;
+        Ok(is_all)
+    }
+
+    /// Takes a batch out of the queue, and says whether that was all.
+    fn dequeue(&self, ctx: &Context<'_>, txn: &mut Txn) -> Result<(Vec<Entry>, bool), Error> {
+        let mut entries = Vec::new();
+        let stopped = scan(ctx.view, &self.queue_key(ctx), None, |key, record| {
+            if entries.len() == BATCH {
+                return Ok(ControlFlow::Break(()));
+            }
+            let queued =
+                serde_json::from_slice::<Revocation>(&ctx.barrier.open(key, &record.sealed)?.payload);
+            entries.push(queued.map_err(|_| stored::unknown())?.entry()?);
+            txn.delete(key.to_vec());
+            Ok(ControlFlow::Continue(()))
+        })?;
+        Ok((entries, stopped.is_none()))
+    }
+}
+
+/// Renews the CRLs that a change of the catalog concerns. `authority` is the changed one.
+pub fn refresh(ctx: &mut Context<'_>, txn: &mut Txn, authority: &Authority<'_>) -> Result<(), Error> {
+    // They are renewed once the carry-over is done.
+    if catch_up::is_pending(ctx, authority.mount_uuid)? {
+        return Ok(());
+    }
+    for scope in scopes(ctx, authority)? {
+        let crl = Crl::load(ctx, authority, &scope)?;
+        if crl.is_stale() {
+            crl.publish(ctx, txn, None, true)?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,120 @@
+//! The entries of one CRL, in records of a bounded size. A piece is never rewritten: its successor has another name. So the
+//! revision of the list of pieces stands for all of them.
+
+use conclave_kernel::{Context, Error, stored};
+use conclave_proto::log::Txn;
+
+use crate::records;
+use crate::x509::der::Element;
+use crate::x509::signature::BYTES_PER_STEP;
+
+const PIECES: &str = "crl-pieces";
+/// Entries of a piece, of about 50 bytes each. A revocation rewrites one piece.
+pub const ENTRIES_MAX: usize = if cfg!(test) { 8 } else { 1_024 };
+/// Pieces that one transaction replaces at most.
+const REPLACED_MAX: usize = 128;
+
+#[derive(Clone)]
+pub struct Entry {
+    /// The end of the certificate, in Unix seconds.
+    pub not_after_s: i64,
+    pub der: Vec<u8>,
+}
+
+impl Entry {
+    /// The serial number, in DER.
+    pub fn serial(&self) -> &[u8] {
+        let first = Element::whole(&self.der).and_then(|entry| Element::split(entry.content));
+        first.map_or(&[], |(serial, _)| serial.raw)
+    }
+}
+
+pub struct Pieces<'a> {
+    mount_uuid: &'a str,
+    scope: &'a str,
+    all: Vec<(String, Vec<Entry>)>,
+}
+
+impl<'a> Pieces<'a> {
+    pub fn load(
+        ctx: &Context<'_>,
+        mount_uuid: &'a str,
+        scope: &'a str,
+        names: &[String],
+    ) -> Result<Self, Error> {
+        let mut pieces = Self { mount_uuid, scope, all: Vec::new() };
+        for name in names {
+            let key = pieces.key(ctx, name);
+            let record = ctx
+                .view
+                .get(&key)?
+                .ok_or_else(|| Error::Corrupt("a piece of a CRL is missing".to_owned()))?;
+            ctx.view.spend(record.sealed.len() / BYTES_PER_STEP)?;
+            let payload = ctx.barrier.open(&key, &record.sealed)?.payload;
+            let (mut rest, mut entries) = (payload.as_slice(), Vec::new());
+            while let Some((end, after)) = rest.split_first_chunk() {
+                let (entry, after) = Element::split(after).ok_or_else(stored::unknown)?;
+                entries.push(Entry { not_after_s: i64::from_be_bytes(*end), der: entry.raw.to_vec() });
+                rest = after;
+            }
+            pieces.all.push((name.clone(), entries));
+        }
+        Ok(pieces)
+    }
+
+    fn key(&self, ctx: &Context<'_>, name: &str) -> Vec<u8> {
+        records::key(ctx, self.mount_uuid, &[PIECES, self.scope, name])
+    }
+
+    pub fn names(&self) -> Vec<String> {
+        self.all.iter().map(|(name, _)| name.clone()).collect()
+    }
+
+    pub fn entries(&self) -> impl Iterator<Item = &Entry> {
+        self.all.iter().flat_map(|(_, entries)| entries)
+    }
+
+    /// The entries from this place on, as a CRL has them.
+    pub fn der_from(&self, first: usize) -> Vec<u8> {
+        self.entries().skip(first).map(|entry| entry.der.as_slice()).collect::<Vec<_>>().concat()
+    }
+
+    /// Adds entries at the end. With `expired_before_s`, it also drops entries, which changes the order of the others.
+    /// `number` is that of the new CRL.
+    pub fn change(
+        &mut self,
+        ctx: &mut Context<'_>,
+        txn: &mut Txn,
+        number: u64,
+        added: Vec<Entry>,
+        expired_before_s: Option<i64>,
+    ) -> Result<(), Error> {
+        let is_expired =
+            |entry: &Entry| expired_before_s.is_some_and(|before_s| entry.not_after_s < before_s);
+        let (count, mut replaced, mut pool) = (self.all.len(), 0, Vec::new());
+        let is_changing = !added.is_empty() || self.entries().any(is_expired);
+        for (at, (name, entries)) in std::mem::take(&mut self.all).into_iter().enumerate() {
+            let has_room =
+                is_changing && entries.len() < ENTRIES_MAX && (at + 1 == count || expired_before_s.is_some());
+            if replaced < REPLACED_MAX && (has_room || entries.iter().any(is_expired)) {
+                replaced += 1;
+                txn.delete(self.key(ctx, &name));
+                pool.extend(entries.into_iter().filter(|entry| !is_expired(entry)));
+            } else {
+                self.all.push((name, entries));
+            }
+        }
+        pool.extend(added);
+        for (at, entries) in pool.chunks(ENTRIES_MAX).enumerate() {
+            let (name, mut payload) = (format!("{number}-{at}"), Vec::new());
+            for entry in entries {
+                payload.extend(entry.not_after_s.to_be_bytes());
+                payload.extend(&entry.der);
+            }
+            let key = self.key(ctx, &name);
+            txn.put(key.clone(), ctx.barrier.seal(&key, PIECES, &payload, ctx.rng)?);
+            self.all.push((name, entries.to_vec()));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,63 @@
+//! The certificates that a mount has issued. Each is one record, which expires by itself.
+
+use std::ops::ControlFlow;
+
+use conclave_kernel::scan::scan;
+use conclave_kernel::{Context, Error, stored};
+use conclave_proto::log::Txn;
+use serde::{Deserialize, Serialize};
+
+use crate::catalog::Authority;
+use crate::records::{self, CERTIFICATES};
+use crate::x509::certificate::Certificate;
+use crate::x509::serial::Serial;
+
+#[derive(Serialize, Deserialize)]
+pub struct Issued {
+    pub certificate: Certificate,
+    /// That of its issuer.
+    pub scope: String,
+    /// The role that it was issued by.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub role: String,
+    /// The lineage of the issuer that has agreed to renew this certificate of an authority.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub renewed_by: String,
+}
+
+impl Issued {
+    pub fn new(certificate: Certificate, scope: &str) -> Self {
+        Self { certificate, scope: scope.to_owned(), role: String::new(), renewed_by: String::new() }
+    }
+
+    pub fn put(&self, ctx: &mut Context<'_>, txn: &mut Txn, authority: &Authority<'_>) -> Result<(), Error> {
+        let Certificate { serial, not_after_s, .. } = &self.certificate;
+        let key = records::serial_key(ctx, authority.mount_uuid, CERTIFICATES, serial);
+        let expires_at_ms = records::expiry_ms(ctx, *not_after_s, authority.tidy.safety_buffer);
+        stored::put(ctx, txn, &key, &serial.text(), self, expires_at_ms)
+    }
+}
+
+pub fn find(ctx: &Context<'_>, mount_uuid: &str, serial: &Serial) -> Result<Option<Issued>, Error> {
+    let key = records::serial_key(ctx, mount_uuid, CERTIFICATES, serial);
+    Ok(stored::load(ctx.view, ctx.barrier, &key, ctx.now_ms)?.map(|found| found.value))
+}
+
+/// Calls `visit` with all certificates, in no order.
+pub fn each(
+    ctx: &Context<'_>,
+    mount_uuid: &str,
+    mut visit: impl FnMut(Issued) -> Result<(), Error>,
+) -> Result<(), Error> {
+    scan(ctx.view, &records::key(ctx, mount_uuid, &[CERTIFICATES]), None, |key, record| {
+        if !stored::has_expired(record.expires_at_ms, ctx.now_ms) {
+            ctx.view.spend(5)?;
+            visit(
+                serde_json::from_slice(&ctx.barrier.open(key, &record.sealed)?.payload)
+                    .map_err(|_| stored::unknown())?,
+            )?;
+        }
+        Ok(ControlFlow::Continue(()))
+    })
+    .map(drop)
+}

@@ -1,0 +1,206 @@
+//! Signs certificates with an issuer, for any protocol that asks for them.
+//!
+//! ```text
+//! Issuing::of -> Leaf::checked (role, validity, name constraints) -> the key is there -> Leaf::issue
+//! ```
+//!
+//! Issuing only requires the catalog and the role, and writes one record under a random serial number. So nodes never conflict.
+
+use conclave_faults::{Bug, planted};
+use conclave_kernel::{Context, Error, Mount};
+use conclave_keys::key_type::Family;
+use conclave_proto::log::Txn;
+
+use crate::catalog::{Authority, Issuer, NotAfterBehavior, Usage};
+use crate::inventory::Issued;
+use crate::policy::Policy;
+use crate::records::now_s;
+use crate::role::Role;
+use crate::settings::Urls;
+use crate::validity::Wanted;
+use crate::x509::certificate::Certificate;
+use crate::x509::constraints;
+use crate::x509::csr::Csr;
+use crate::x509::der::time_text;
+use crate::x509::extension::{self, Extension, KeyUsage};
+use crate::x509::name::{COMMON_NAME, GeneralName, host_name};
+use crate::x509::signature::{Algorithm, PrivateKey, PublicKey};
+use crate::x509::template::{Identity, Signer, Template};
+
+/// An issuer that can issue now.
+pub struct Issuing<'a> {
+    pub authority: &'a Authority<'a>,
+    pub issuer: &'a Issuer,
+    /// The issuer and those above it.
+    pub chain: Vec<&'a Certificate>,
+    key: &'a PrivateKey,
+    urls: Urls,
+}
+
+impl<'a> Issuing<'a> {
+    pub fn of(ctx: &Context<'_>, authority: &'a Authority<'a>, reference: &str) -> Result<Self, Error> {
+        let issuer = authority.issuer(reference);
+        let issuer = issuer.map_err(|error| {
+            Error::Unresolved(format!("could not fetch the CA certificate (was one set?): {error}"))
+        })?;
+        let key = authority.key_for(issuer, Usage::IssuingCertificates)?;
+        if issuer.certificate.not_after_s <= now_s(ctx) {
+            let end = time_text(issuer.certificate.not_after_s);
+            return Err(Error::invalid(format!(
+                "issuer {} has expired at {end}: renew it, or choose another",
+                issuer.id
+            )));
+        }
+        let chain = authority.chain(issuer, now_s(ctx)).into_iter().map(|link| &link.certificate).collect();
+        Ok(Self {
+            authority,
+            issuer,
+            chain,
+            key,
+            urls: authority.urls_of(issuer).filled(&authority.cluster, &issuer.id)?,
+        })
+    }
+
+    pub fn has_urls(&self) -> bool {
+        !self.urls.is_empty()
+    }
+
+    /// The end of a certificate, within that of the issuer.
+    pub fn limit(&self, not_after_s: i64, behavior: NotAfterBehavior) -> Result<i64, Error> {
+        let own_s = self.issuer.certificate.not_after_s;
+        match behavior {
+            NotAfterBehavior::Err | NotAfterBehavior::AlwaysEnforceErr if not_after_s > own_s => {
+                Err(Error::invalid(format!(
+                    "cannot satisfy request, as TTL would result in notAfter of {} that is beyond the expiration of the CA certificate at {}",
+                    time_text(not_after_s),
+                    time_text(own_s)
+                )))
+            }
+            NotAfterBehavior::Permit => Ok(not_after_s),
+            _ => Ok(not_after_s.min(own_s)),
+        }
+    }
+
+    /// Refuses names that verifiers would refuse.
+    pub fn check_constraints(&self, ctx: &Context<'_>, identity: &Identity) -> Result<(), Error> {
+        let all = self.chain.iter().filter_map(|link| link.extension(extension::NAME_CONSTRAINTS));
+        for value in all.filter(|_| !self.issuer.skips_name_constraints) {
+            ctx.view.spend(identity.names().len() * value.len() / 256)?;
+            if !constraints::allow(value, identity.names()) {
+                return Err(Error::invalid(
+                    "a name is not permitted by the name constraints of the issuer's chain",
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Without a host among the alternative names, verifiers such as OpenSSL take a common name with a dot for one.
+    fn check_common_name(&self, ctx: &Context<'_>, identity: &Identity) -> Result<(), Error> {
+        if identity.names().iter().any(|name| matches!(name, GeneralName::Dns(_))) {
+            return Ok(());
+        }
+        let names = COMMON_NAME.values_in(identity.subject()).unwrap_or_default();
+        let hosts = names.iter().filter_map(|name| host_name(name)).filter(|host| host.contains('.'));
+        self.check_constraints(ctx, &Identity::new(Vec::new(), hosts.map(GeneralName::Dns).collect())?)
+    }
+
+    pub fn algorithm(&self, hash_bits: u64, use_pss: bool) -> Algorithm {
+        Algorithm::of_key(self.key.key_type, hash_bits, use_pss)
+    }
+
+    /// Adds the issuer's URLs and signs. The caller stores the result.
+    pub fn sign(
+        &self,
+        ctx: &mut Context<'_>,
+        txn: &mut Txn,
+        mut template: Template,
+        key: &PublicKey,
+        algorithm: Algorithm,
+    ) -> Result<Issued, Error> {
+        self.authority.guard(ctx, txn);
+        template.offer(self.urls.extensions());
+        let signer = Signer { key: self.key, algorithm, certificate: Some(&self.issuer.certificate) };
+        Ok(Issued::new(template.sign(ctx, key, &signer)?, &self.issuer.scope))
+    }
+}
+
+/// The extensions of a CSR whose values a request wants. It cannot make itself an authority, nor get usages that its key lacks.
+pub fn requested_extensions(csr: &Csr, is_authority: bool) -> Result<Vec<Extension>, Error> {
+    let mut extensions = Vec::new();
+    for given in &csr.extensions {
+        match given.oid.as_slice() {
+            extension::BASIC_CONSTRAINTS => {}
+            extension::NAME_CONSTRAINTS if !is_authority => {}
+            extension::KEY_USAGE => {
+                let usage = KeyUsage::parse(&given.value)
+                    .ok_or_else(|| Error::invalid("the key usage in the CSR is malformed"))?;
+                extensions.extend(usage.extension(csr.public_key.family(), is_authority)?);
+            }
+            _ => extensions.push(given.clone()),
+        }
+    }
+    Ok(extensions)
+}
+
+/// The certificate of a server, a client or a person that has passed all checks.
+pub struct Leaf<'a> {
+    pub issuing: &'a Issuing<'a>,
+    pub role: &'a Role,
+    template: Template,
+}
+
+/// What a certificate is asked for with.
+pub struct Order<'a> {
+    pub identity: Identity,
+    pub family: Family,
+    pub validity: Wanted,
+    /// `None`: any name is signed, as by `sign-verbatim`.
+    pub policy: Option<Policy<'a>>,
+    /// They come before those of the role.
+    pub extensions: Vec<Extension>,
+}
+
+impl<'a> Leaf<'a> {
+    pub fn checked(
+        ctx: &Context<'_>,
+        mount: &Mount,
+        issuing: &'a Issuing<'a>,
+        role: &'a Role,
+        order: Order<'_>,
+        warnings: &mut Vec<String>,
+    ) -> Result<Self, Error> {
+        if let Some(policy) = &order.policy {
+            policy.check(ctx, &order.identity)?;
+        }
+        issuing.check_constraints(ctx, &order.identity)?;
+        issuing.check_common_name(ctx, &order.identity)?;
+        let mut validity = order.validity.granted(ctx, mount, role, warnings)?;
+        validity.not_after_s = issuing.limit(validity.not_after_s, issuing.issuer.not_after_behavior)?;
+        let mut template = Template::new(order.identity, validity);
+        template.offer(order.extensions);
+        template.offer(role.extensions(order.family, false)?);
+        Ok(Self { issuing, role, template })
+    }
+
+    /// Signs it, and stores it unless the role says otherwise.
+    pub fn issue(
+        self,
+        ctx: &mut Context<'_>,
+        txn: &mut Txn,
+        role_name: &str,
+        key: &PublicKey,
+    ) -> Result<Issued, Error> {
+        let Self { issuing, role, template } = self;
+        let issued =
+            issuing.sign(ctx, txn, template, key, issuing.algorithm(role.signature_bits, role.use_pss))?;
+        let issued = Issued { role: role_name.to_owned(), ..issued };
+        if !role.no_store {
+            issued.put(ctx, txn, issuing.authority)?;
+        }
+        if planted::is(Bug::IssuingShared) {
+            issuing.authority.replace(ctx, txn, issuing.authority.edit())?;
+        }
+        Ok(issued)
+    }
+}

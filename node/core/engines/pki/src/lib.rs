@@ -1,0 +1,197 @@
+//! `pki`: certificate authorities, with CRLs and OCSP.
+//!
+//! ```text
+//! EngineRecord [mount, "catalog"]                   issuers, keys and settings                   (catalog.rs)
+//!              [mount, "roles", name]                                                            (role.rs)
+//!              [mount, "certs", byte, serial]       a certificate; it expires                    (inventory.rs)
+//!              [mount, "revoked", byte, serial]     a revocation; it expires                     (revocation.rs)
+//!              [mount, "crl-queue", scope, serial]  a revocation that no CRL has yet             (crl/)
+//!              [mount, "crl", scope]                the number and signatures of the last CRL    (crl/)
+//!              [mount, "crl-pieces", scope, name]   its entries                                  (crl/pieces.rs)
+//!              [mount, "restore"]                   the last restore that it has caught up with  (the kernel's catch_up.rs)
+//! ```
+//!
+//! `x509/` has the formats, and `api/` reads Vault's requests and shapes its answers. The rules between them, above all
+//! `issuance.rs` and `revocation.rs`, know no wire API. `acme/` is a second protocol above them, with records of its own.
+
+mod acme;
+mod api;
+mod carry_over;
+mod catalog;
+mod crl;
+pub mod fuzzing;
+mod inventory;
+mod issuance;
+mod names;
+mod ocsp;
+mod outlook;
+mod policy;
+mod records;
+mod renewal;
+mod revocation;
+mod role;
+mod settings;
+#[cfg(test)]
+mod tests;
+mod upkeep;
+mod validity;
+mod x509;
+
+use std::sync::LazyLock;
+
+use conclave_kernel::backend::{Endpoint, Engine, Engines, Leases, Schedule};
+use conclave_kernel::due::{Entry, Step};
+use conclave_kernel::external_call::{ExternalRequest, ExternalResult};
+use conclave_kernel::external_change::{ChangeResult, ExternalChange};
+use conclave_kernel::finding::Finding;
+use conclave_kernel::lease::secret::SecretLease;
+use conclave_kernel::restore::PreRestoreState;
+use conclave_kernel::{Context, Error, Mount, MountTable, fields, stored};
+use conclave_proto::log::Txn;
+use serde_json::{Map, Value};
+
+use self::catalog::Authority;
+use self::revocation::Publisher;
+use self::x509::serial::Serial;
+
+pub struct Pki;
+
+impl Engine for Pki {
+    fn name(&self) -> &'static str {
+        records::ENGINE
+    }
+
+    fn since_format(&self) -> u32 {
+        7
+    }
+
+    fn endpoints(&self) -> &'static [Endpoint] {
+        static ALL: LazyLock<Vec<Endpoint>> =
+            LazyLock::new(|| [api::endpoints::ENDPOINTS, &acme::endpoints::TABLES.concat()].concat());
+        &ALL
+    }
+
+    /// The renewals go on after the caller's rights have ended.
+    fn sudo_reason(&self, path: &str, body: &Map<String, Value>) -> Option<&'static str> {
+        let is_wanted = body.get("auto_renew").and_then(fields::boolean_of) == Some(true);
+        (is_wanted && path.ends_with("/sign-intermediate")).then_some("auto_renew")
+    }
+
+    fn next_batch(
+        &self,
+        ctx: &mut Context<'_>,
+        table: &MountTable,
+        mount: &Mount,
+    ) -> Result<Option<Txn>, Error> {
+        upkeep::next_batch(ctx, table, mount)
+    }
+
+    fn carry_over_records(
+        &self,
+        ctx: &mut Context<'_>,
+        txn: &mut Txn,
+        earlier: PreRestoreState<'_>,
+        mount_uuid: &str,
+        from: Option<&[u8]>,
+    ) -> Result<Option<Vec<u8>>, Error> {
+        carry_over::next_batch(ctx, txn, earlier, mount_uuid, from)
+    }
+
+    fn findings(&self, ctx: &Context<'_>, table: &MountTable, mount: &Mount) -> Result<Vec<Finding>, Error> {
+        outlook::findings(ctx, table, mount)
+    }
+
+    fn issuer_deadlines(
+        &self,
+        ctx: &Context<'_>,
+        table: &MountTable,
+        mount: &Mount,
+    ) -> Result<Vec<(String, i64)>, Error> {
+        outlook::deadlines(ctx, table, mount)
+    }
+
+    fn leases(&self) -> Option<&dyn Leases> {
+        Some(self)
+    }
+
+    fn schedule(&self) -> Option<&dyn Schedule> {
+        Some(self)
+    }
+}
+
+impl Leases for Pki {
+    fn revocation(&self, _: &mut Context<'_>, _: &SecretLease) -> Result<Option<ExternalChange>, Error> {
+        Ok(None)
+    }
+
+    /// A lease that has merely run out revokes nothing: CRLs would fill with certificates that were simply left to expire.
+    fn revoke_within(&self, ctx: &mut Context<'_>, txn: &mut Txn, lease: &SecretLease) -> Result<(), Error> {
+        let serial = lease.data.as_str().and_then(Serial::parse).ok_or_else(stored::unknown)?;
+        let has_ended_early = ctx.now_ms.min(lease.due_ms) < lease.expires_ms;
+        if let Some(issued) = inventory::find(ctx, &lease.mount_uuid, &serial)?.filter(|_| has_ended_early) {
+            let authority = Authority::load(ctx, &lease.mount_uuid)?;
+            revocation::revoke(ctx, txn, &authority, &issued, 0, Publisher::Leader)?;
+        }
+        Ok(())
+    }
+
+    /// The certificate has come with the mount's records.
+    fn carry_over(
+        &self,
+        _: &mut Context<'_>,
+        _: &mut Txn,
+        _: PreRestoreState<'_>,
+        _: &SecretLease,
+    ) -> Result<(), Error> {
+        Ok(())
+    }
+}
+
+/// Due work is the queue of a CRL, or the validation of an ACME challenge.
+impl Schedule for Pki {
+    fn fall_due(
+        &self,
+        ctx: &mut Context<'_>,
+        _: Engines,
+        entry: &Entry,
+        mount_uuid: &str,
+        scope: &str,
+        _: Option<&ChangeResult>,
+    ) -> Result<Step, Error> {
+        if scope.starts_with(acme::validation::PREFIX) {
+            return acme::validation::fall_due(ctx, entry, mount_uuid, scope);
+        }
+        upkeep::publish_queue(ctx, entry, mount_uuid, scope)
+    }
+
+    fn on_response(
+        &self,
+        ctx: &mut Context<'_>,
+        mount_uuid: &str,
+        name: &str,
+        _: &ExternalRequest,
+        outcome: &ExternalResult,
+    ) -> Result<Step, Error> {
+        acme::validation::on_response(ctx, mount_uuid, name, outcome)
+    }
+
+    fn is_requested(&self, _: &Context<'_>, _: &str, _: &str) -> Result<bool, Error> {
+        Ok(true)
+    }
+
+    fn rotation_path(&self, _: &Context<'_>, _: &Mount, _: &str) -> Result<String, Error> {
+        Ok("crl".to_owned())
+    }
+
+    /// Revocations are queued again as they are carried over.
+    fn carry_over(
+        &self,
+        _: &mut Context<'_>,
+        _: &mut Txn,
+        _: PreRestoreState<'_>,
+        _: &str,
+        _: &str,
+    ) -> Result<(), Error> {
+        Ok(())
+    }
+}

@@ -1,0 +1,142 @@
+//! Gathers the names of a certificate from a request and its CSR. Nothing is checked against a role here: see `policy.rs`.
+
+use std::net::IpAddr;
+
+use conclave_kernel::{Error, fields};
+use serde_json::{Map, Value};
+
+use crate::role::Role;
+use crate::x509::csr::Csr;
+use crate::x509::der::{self, SEQUENCE};
+use crate::x509::name::{COMMON_NAME, GeneralName, SERIAL_NUMBER, USER_ID, host_name};
+use crate::x509::template::{Identity, NAMES_MAX};
+
+/// Empty texts are absent.
+#[derive(Default)]
+pub struct Names {
+    pub common_name: String,
+    pub serial_number: String,
+    pub user_ids: Vec<String>,
+    pub alternative: Vec<GeneralName>,
+}
+
+/// An address or a host, as an alternative name.
+fn alternative_name(text: &str) -> Option<GeneralName> {
+    if text.contains('@') {
+        Some(GeneralName::Email(text.to_owned()))
+    } else {
+        host_name(text).map(GeneralName::Dns)
+    }
+}
+
+fn list(body: &Map<String, Value>, field: &str) -> Result<Vec<String>, Error> {
+    let texts = fields::texts(body, field)?.unwrap_or_default();
+    if texts.len() > NAMES_MAX {
+        return Err(Error::invalid(format!("{field} has at most {NAMES_MAX} names")));
+    }
+    Ok(texts.iter().map(|text| text.trim().to_owned()).filter(|text| !text.is_empty()).collect())
+}
+
+pub fn other_names(body: &Map<String, Value>) -> Result<Vec<GeneralName>, Error> {
+    let other = |text: &String| {
+        GeneralName::parse_other(text).map(|(oid, value)| GeneralName::Other { oid, value: value.to_owned() })
+    };
+    list(body, "other_sans")?.iter().map(other).collect()
+}
+
+impl Names {
+    pub fn of_request(
+        role: &Role,
+        body: &Map<String, Value>,
+        csr: Option<&Csr>,
+        warnings: &mut Vec<String>,
+    ) -> Result<Self, Error> {
+        let text = |field: &str| fields::text(body, field).map(Option::unwrap_or_default);
+        let mut names = Self {
+            common_name: text("common_name")?,
+            serial_number: text("serial_number")?,
+            user_ids: list(body, "user_ids")?,
+            ..Self::default()
+        };
+        let alt_names = list(body, "alt_names")?;
+        if let Some(csr) = csr {
+            if role.use_csr_common_name && !names.common_name.is_empty() {
+                warnings.push("the common_name field was provided but the role is set with \"use_csr_common_name\" set to true".to_owned());
+            }
+            if role.use_csr_common_name && !csr.common_name.is_empty() {
+                names.common_name.clone_from(&csr.common_name);
+            }
+            if names.serial_number.is_empty() && role.serial_number_source != "json" {
+                names.serial_number.clone_from(&csr.serial_number);
+            }
+            if names.user_ids.is_empty() {
+                names.user_ids.clone_from(&csr.user_ids);
+            }
+        }
+        if names.common_name.is_empty() && role.require_cn {
+            return Err(Error::invalid(
+                "the common_name field is required, or must be provided in a CSR with \"use_csr_common_name\" set to true, \
+                 unless \"require_cn\" is set to false",
+            ));
+        }
+        let includes_common_name = fields::boolean(body, "exclude_cn_from_sans")? != Some(true);
+        let own =
+            alternative_name(&names.common_name).filter(|name| includes_common_name && name.is_well_formed());
+        if let Some(csr) = csr.filter(|_| role.use_csr_sans) {
+            if !alt_names.is_empty() {
+                warnings.push(
+                    "the alt_names field was provided but the role is set with \"use_csr_sans\" set to true"
+                        .to_owned(),
+                );
+            }
+            names
+                .alternative
+                .extend(csr.names.iter().filter(|name| !matches!(name, GeneralName::Opaque(_))).cloned());
+            names.alternative.extend(own);
+        } else {
+            names.alternative.extend(own);
+            for (number, name) in (1..).zip(&alt_names) {
+                names.alternative.push(alternative_name(name).ok_or_else(|| {
+                    Error::invalid(format!(
+                        "entry {number} of alt_names is neither a host name nor an email address"
+                    ))
+                })?);
+            }
+            for address in list(body, "ip_sans")? {
+                let address = address
+                    .parse::<IpAddr>()
+                    .map_err(|_| Error::invalid("a value of ip_sans is not a valid IP address"))?;
+                names.alternative.push(GeneralName::Ip(address.to_canonical()));
+            }
+            names.alternative.extend(list(body, "uri_sans")?.into_iter().map(GeneralName::Uri));
+        }
+        names.alternative.extend(other_names(body)?);
+        Ok(names)
+    }
+
+    /// For an authority: its common name is as a rule a title, and a title of one word is no host.
+    pub fn without_title(mut self) -> Self {
+        self.alternative.retain(|name| !matches!(name, GeneralName::Dns(host) if *host == self.common_name && !host.contains('.')));
+        self
+    }
+
+    pub fn into_identity(mut self, role: &Role, warnings: &mut Vec<String>) -> Result<Identity, Error> {
+        let is_repeated =
+            alternative_name(&self.common_name).is_some_and(|name| self.alternative.contains(&name));
+        if self.common_name.chars().count() > COMMON_NAME.chars_max && is_repeated {
+            warnings.push(
+                "the common name is longer than RFC 5280 allows, so it is only among the alternative names"
+                    .to_owned(),
+            );
+            self.common_name.clear();
+        }
+        let mut parts = role.subject.encode()?;
+        let single = [(COMMON_NAME, &self.common_name), (SERIAL_NUMBER, &self.serial_number)];
+        for (attribute, value) in single.into_iter().chain(self.user_ids.iter().map(|id| (USER_ID, id))) {
+            if !value.is_empty() {
+                parts.push(attribute.encode(value)?);
+            }
+        }
+        Identity::new(der::list(SEQUENCE, parts), self.alternative)
+    }
+}

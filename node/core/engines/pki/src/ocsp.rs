@@ -1,0 +1,147 @@
+//! The OCSP responder (RFC 6960, with the profile of RFC 5019).
+//!
+//! Strangers ask it, so a request is small, writes nothing and costs at most one signature. The status is read for each request.
+//! Only signatures are cached, by what they sign: times are rounded and nonces are not repeated, so that the same question gets the
+//! same bytes for a minute.
+
+use conclave_kernel::{Context, Error, Reply, catch_up};
+use conclave_keys::hash::HashAlgorithm;
+use quick_cache::sync::Cache;
+
+use crate::catalog::{Authority, DEFAULT, Issuer, Usage};
+use crate::records::{after_s, now_s};
+use crate::revocation;
+use crate::x509::der::{
+    self, ENUMERATED, Element, OCTETS, OID, SEQUENCE, constructed, generalized_time, primitive, sequence, tlv,
+};
+use crate::x509::serial::Serial;
+use crate::x509::signature::{self, Algorithm};
+
+pub const REQUEST_BYTES_MAX: usize = 2_048;
+const CONTENT_TYPE: &str = "application/ocsp-response";
+const BASIC_RESPONSE: &[u8] = b"\x2b\x06\x01\x05\x05\x07\x30\x01\x01";
+const ROUNDING_S_MAX: u64 = 60;
+/// Of one mount.
+const SIGNATURES_MAX: usize = 4_096;
+
+/// An `OCSPResponseStatus` other than success.
+#[derive(Clone, Copy)]
+pub enum Refusal {
+    Malformed = 1,
+    TryLater = 3,
+    Unauthorized = 6,
+}
+
+impl Refusal {
+    pub fn reply(self) -> Reply {
+        let status = match self {
+            Self::Malformed => 400,
+            Self::TryLater => 503,
+            Self::Unauthorized => 401,
+        };
+        Reply { status, ..Reply::raw(CONTENT_TYPE, sequence(&[&[ENUMERATED, 1, self as u8]])) }
+    }
+}
+
+/// A `CertID`.
+struct Question<'a> {
+    der: &'a [u8],
+    hash: HashAlgorithm,
+    name_hash: &'a [u8],
+    key_hash: &'a [u8],
+    serial: Serial,
+}
+
+impl<'a> Question<'a> {
+    fn parse_all(request: &'a [u8]) -> Option<Vec<Self>> {
+        let content = der::sequence_in(request)
+            .filter(|_| request.len() <= REQUEST_BYTES_MAX)?
+            .first()?
+            .children(SEQUENCE)?;
+        let list = content.into_iter().find(|part| part.tag == SEQUENCE)?.children(SEQUENCE)?;
+        list.into_iter().map(Self::parse).collect::<Option<Vec<_>>>().filter(|all| !all.is_empty())
+    }
+
+    fn parse(request: Element<'a>) -> Option<Self> {
+        let id = *request.children(SEQUENCE)?.first()?;
+        let [algorithm, name_hash, key_hash, serial] = id.children(SEQUENCE)?[..] else { return None };
+        let hash = signature::hash_in(algorithm)?;
+        let (name_hash, key_hash, length) =
+            (name_hash.of(OCTETS)?, key_hash.of(OCTETS)?, hash.digest(&[]).len());
+        // The response repeats the question, so it must have no room for bytes of a stranger's choice.
+        let is_plain =
+            algorithm.children(SEQUENCE)?[1..].iter().map(|rest| rest.raw).all(|rest| rest == [5, 0]);
+        (is_plain && name_hash.len() == length && key_hash.len() == length).then_some(())?;
+        Some(Self { der: id.raw, hash, name_hash, key_hash, serial: Serial::of_element(serial)? })
+    }
+
+    fn is_about(&self, issuer: &Issuer) -> bool {
+        let certificate = &issuer.certificate;
+        self.hash.digest(&certificate.public_key.bytes) == self.key_hash
+            && self.hash.digest(&certificate.subject) == self.name_hash
+    }
+}
+
+pub fn is_request(request: &[u8]) -> bool {
+    Question::parse_all(request).is_some()
+}
+
+pub fn respond(ctx: &mut Context<'_>, authority: &Authority<'_>, request: &[u8]) -> Result<Reply, Error> {
+    if authority.crl.ocsp_disable {
+        return Ok(Refusal::Unauthorized.reply());
+    }
+    let Some(questions) = Question::parse_all(request) else { return Ok(Refusal::Malformed.reply()) };
+    if catch_up::is_pending(ctx, authority.mount_uuid)? {
+        return Ok(Refusal::TryLater.reply());
+    }
+    ctx.view.spend(authority.issuers.len())?;
+    // As in Vault, the default issuer says that it does not know another's certificate.
+    let asked = authority
+        .issuers
+        .iter()
+        .find(|issuer| questions[0].is_about(issuer))
+        .or_else(|| authority.issuer(DEFAULT).ok());
+    let Some((issuer, key)) = asked.and_then(|asked| authority.signer_of(&asked.scope, Usage::OcspSigning))
+    else {
+        return Ok(Refusal::Unauthorized.reply());
+    };
+    let (now_s, expiry_s) = (now_s(ctx), authority.crl.ocsp_expiry_s());
+    let mut this_update_s = now_s - now_s % (expiry_s / 10).clamp(1, ROUNDING_S_MAX).cast_signed();
+    let mut statuses = Vec::new();
+    for question in &questions {
+        let revocation = revocation::find(ctx, authority.mount_uuid, &question.serial)?;
+        statuses.push(match revocation.filter(|revocation| revocation.scope == issuer.scope) {
+            _ if !question.is_about(issuer) => tlv(primitive(2), &[]),
+            Some(revocation) => {
+                this_update_s = this_update_s.max(revocation.revoked_s());
+                let reason =
+                    revocation.reason_der().map(|reason| tlv(constructed(0), &[&reason])).unwrap_or_default();
+                tlv(constructed(1), &[&generalized_time(revocation.revoked_s()), &reason])
+            }
+            // Certificates of roles with `no_store` are not known, so an unknown serial number cannot be denied.
+            None => tlv(primitive(0), &[]),
+        });
+    }
+    let this_update = generalized_time(this_update_s);
+    let next_update = match expiry_s {
+        0 => Vec::new(),
+        _ => tlv(constructed(0), &[&generalized_time(after_s(this_update_s, expiry_s))]),
+    };
+    let responses = questions
+        .iter()
+        .zip(statuses)
+        .map(|(question, status)| sequence(&[question.der, &status, &this_update, &next_update]));
+    let responder = tlv(constructed(2), &[&tlv(OCTETS, &[&issuer.certificate.public_key.id()])]);
+    let content = sequence(&[&responder, &this_update, &der::list(SEQUENCE, responses)]);
+
+    // Go's clients cannot read a response with PSS.
+    let algorithm = Algorithm::of_key(key.key_type, issuer.revocation_algorithm(key).hash_bits(), false);
+    let signatures = authority.ocsp_signatures.get_or_init(|| Cache::new(SIGNATURES_MAX));
+    let name = [algorithm.name.as_bytes(), &HashAlgorithm::Sha2_256.digest(&content)].concat();
+    let seal = match signatures.get(&name) {
+        Some(seal) => seal,
+        None => key.seal(ctx, algorithm, &content).inspect(|seal| signatures.insert(name, seal.clone()))?,
+    };
+    let bytes = sequence(&[&tlv(OID, &[BASIC_RESPONSE]), &tlv(OCTETS, &[&sequence(&[&content, &seal])])]);
+    Ok(Reply::raw(CONTENT_TYPE, sequence(&[&[ENUMERATED, 1, 0], &tlv(constructed(0), &[&bytes])])))
+}

@@ -1,0 +1,199 @@
+//! The day on which each role will begin to fail, and what `sys/doctor` and the alert say about it.
+
+use conclave_kernel::finding::Finding;
+use conclave_kernel::shell::quoted;
+use conclave_kernel::{Context, Error, Mount, MountTable};
+
+use crate::catalog::{Authority, DEFAULT, Issuer, NotAfterBehavior, Stage, Usage};
+use crate::records::{DAY_S, ENGINE, now_s};
+use crate::role::Role;
+use crate::x509::der::{time_of_field, time_text};
+use crate::{renewal, revocation};
+
+/// How long before a role fails it is a finding: a parent outside the cluster may need a ceremony to sign.
+const WARNING_S: i64 = 30 * DAY_S;
+/// Roles that one finding names.
+const NAMED_MAX: usize = 5;
+
+/// A role that will fail unless somebody acts.
+pub struct Failure<'a> {
+    pub role: String,
+    pub issuer: &'a Issuer,
+    /// Unix seconds.
+    pub from_s: i64,
+    /// Why no renewal prevents it.
+    pub reason: String,
+}
+
+/// When a successor takes over, or why none will.
+pub fn takeover_s(
+    ctx: &Context<'_>,
+    table: &MountTable,
+    authority: &Authority<'_>,
+    issuer: &Issuer,
+) -> Result<Result<i64, String>, Error> {
+    match renewal::takeover_s(ctx, table, authority, issuer) {
+        Ok(at_s) => Ok(Ok(at_s)),
+        Err(Error::Invalid(reason) | Error::Unresolved(reason)) => Ok(Err(reason)),
+        Err(error) => Err(error),
+    }
+}
+
+/// The end of the first certificate of the chain to end.
+fn chain_end_s(ctx: &Context<'_>, authority: &Authority<'_>, issuer: &Issuer) -> i64 {
+    let ends = authority.chain(issuer, now_s(ctx)).into_iter().map(|link| link.certificate.not_after_s);
+    ends.fold(issuer.certificate.not_after_s, i64::min)
+}
+
+/// The earliest first. A role fails once a certificate of its usual lifetime would outlast the issuer.
+pub fn failures<'a>(
+    ctx: &Context<'_>,
+    table: &MountTable,
+    mount: &Mount,
+    authority: &'a Authority<'_>,
+) -> Result<Vec<Failure<'a>>, Error> {
+    let mut failures = Vec::new();
+    for name in Role::names(ctx, mount.uuid())? {
+        let Some(role) = Role::load(ctx, mount.uuid(), &name)?.map(|found| found.value) else { continue };
+        let Ok(issuer) = authority.issuer(&role.issuer_ref) else { continue };
+        let fixed_s = time_of_field("not_after", &role.not_after)?;
+        let refused_s = |end_s: i64| match (issuer.not_after_behavior, fixed_s) {
+            (NotAfterBehavior::Truncate | NotAfterBehavior::Permit, _) => end_s,
+            (_, Some(fixed_s)) if fixed_s > end_s => issuer.certificate.not_before_s,
+            (_, Some(fixed_s)) => fixed_s,
+            (_, None) => end_s.saturating_sub_unsigned(role.default_ttl_s(mount).min(role.max_ttl_s(mount))),
+        };
+        let mut from_s = refused_s(issuer.certificate.not_after_s)
+            .min(chain_end_s(ctx, authority, issuer))
+            .max(issuer.certificate.not_before_s);
+        let reason = match takeover_s(ctx, table, authority, issuer)? {
+            Ok(_) if role.issuer_ref == issuer.id => {
+                "the role names it by its id, so it does not follow the renewal".to_owned()
+            }
+            Ok(at_s) if at_s > from_s => {
+                format!("it is replaced only at {}: shorten the role's ttl", time_text(at_s))
+            }
+            Ok(_) => {
+                let end_s = renewal::last_end_s(ctx, table, issuer)?;
+                from_s = refused_s(end_s).max(from_s);
+                format!("its renewals end with an issuer above it, at {}", time_text(end_s))
+            }
+            Err(reason) => reason,
+        };
+        failures.push(Failure { role: name, issuer, from_s, reason });
+    }
+    failures.sort_by_key(|failure| failure.from_s);
+    Ok(failures)
+}
+
+/// Why nothing replaces an issuer, if it is the default and ends soon. A root has no roles, as a rule, and all below it ends with it.
+fn why_default_ends(
+    ctx: &Context<'_>,
+    table: &MountTable,
+    authority: &Authority<'_>,
+    issuer: &Issuer,
+) -> Result<Option<String>, Error> {
+    let is_ending = issuer.id == authority.default_issuer
+        && issuer.stage == Stage::Current
+        && chain_end_s(ctx, authority, issuer) <= now_s(ctx) + WARNING_S
+        && authority.key_for(issuer, Usage::IssuingCertificates).is_ok();
+    Ok(if is_ending { takeover_s(ctx, table, authority, issuer)?.err() } else { None })
+}
+
+/// For the alert: the roles that fail soon, and the default issuer if it ends soon.
+pub fn deadlines(ctx: &Context<'_>, table: &MountTable, mount: &Mount) -> Result<Vec<(String, i64)>, Error> {
+    let (authority, horizon_s) = (Authority::load(ctx, mount.uuid())?, now_s(ctx) + WARNING_S);
+    let soon = failures(ctx, table, mount, &authority)?.into_iter().filter(|one| one.from_s <= horizon_s);
+    let mut deadlines: Vec<_> = soon.map(|one| (format!("roles/{}", one.role), one.from_s)).collect();
+    if let Ok(issuer) = authority.issuer(DEFAULT)
+        && why_default_ends(ctx, table, &authority, issuer)?.is_some()
+    {
+        deadlines.push((format!("issuer/{DEFAULT}"), chain_end_s(ctx, &authority, issuer)));
+    }
+    Ok(deadlines)
+}
+
+/// An issuer goes on issuing when another mount has revoked its certificate.
+fn revoked_by_parent(
+    ctx: &Context<'_>,
+    table: &MountTable,
+    mount: &Mount,
+    authority: &Authority<'_>,
+    issuer: &Issuer,
+) -> Result<Option<Finding>, Error> {
+    if authority.key_for(issuer, Usage::IssuingCertificates).is_err() {
+        return Ok(None);
+    }
+    for parent in table.iter().filter(|parent| parent.engine_type() == ENGINE) {
+        let found = revocation::find(ctx, parent.uuid(), &issuer.certificate.serial)?;
+        if found.is_some_and(|revocation| revocation.scope == issuer.parent_scope) {
+            let problem = format!(
+                "The issuer {} at {} is revoked at {}, so verifiers refuse what it issues",
+                issuer.reference(),
+                mount.path(),
+                parent.path()
+            );
+            let path = quoted(&format!("{}issuer/{}", mount.path(), issuer.id));
+            return Ok(Some(
+                Finding::new(
+                    "pki-issuer",
+                    problem,
+                    "Make another issuer the default, and stop this one from issuing",
+                )
+                .with_command(format!("conclave patch {path} usage=read-only,crl-signing,ocsp-signing")),
+            ));
+        }
+    }
+    Ok(None)
+}
+
+pub fn findings(ctx: &Context<'_>, table: &MountTable, mount: &Mount) -> Result<Vec<Finding>, Error> {
+    let (authority, horizon_s, path) =
+        (Authority::load(ctx, mount.uuid())?, now_s(ctx) + WARNING_S, mount.path());
+    let failures = failures(ctx, table, mount, &authority)?;
+    let mut findings = Vec::new();
+    for issuer in &authority.issuers {
+        findings.extend(revoked_by_parent(ctx, table, mount, &authority, issuer)?);
+        let roles: Vec<_> = failures
+            .iter()
+            .filter(|failure| failure.issuer.id == issuer.id && failure.from_s <= horizon_s)
+            .collect();
+        let end_s = chain_end_s(ctx, &authority, issuer);
+        let reason = match roles.first() {
+            Some(first) => Some(first.reason.clone()),
+            None => why_default_ends(ctx, table, &authority, issuer)?,
+        };
+        let Some(reason) = reason else { continue };
+        let mut problem = format!(
+            "The issuer {} at {path} is valid until {}, and {reason}",
+            issuer.reference(),
+            time_text(end_s)
+        );
+        let named: Vec<_> = roles
+            .iter()
+            .take(NAMED_MAX)
+            .map(|role| format!("{} from {}", role.role, time_text(role.from_s)))
+            .collect();
+        if !named.is_empty() {
+            let more = if roles.len() > NAMED_MAX {
+                format!(", and {} more", roles.len() - NAMED_MAX)
+            } else {
+                String::new()
+            };
+            problem.push_str(&format!(". These roles will fail: {}{more}", named.join(", ")));
+        }
+        let (remedy, endpoint) = match issuer.is_root() {
+            true => (
+                "Make a new root, give it to all verifiers, and then make it the default",
+                "root/rotate/internal",
+            ),
+            false => (
+                "Have a new certificate signed, import it with intermediate/set-signed, and make it the default",
+                "intermediate/generate/internal",
+            ),
+        };
+        let command = format!("conclave write {} common_name=NAME", quoted(&format!("{path}{endpoint}")));
+        findings.push(Finding::new("pki-issuer", problem, remedy).with_command(command));
+    }
+    Ok(findings)
+}

@@ -1,0 +1,73 @@
+//! Where a mount's records are, and times as they are stored.
+
+use std::ops::ControlFlow;
+
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::paging::Page;
+use conclave_kernel::scan::scan;
+use conclave_kernel::{Context, Error, stored};
+
+use crate::x509::serial::Serial;
+
+pub const ENGINE: &str = "pki";
+pub const CERTIFICATES: &str = "certs";
+pub const REVOKED: &str = "revoked";
+pub const DAY_S: i64 = 86_400;
+/// Serial numbers in one answer at most.
+const LISTED_MAX: usize = 100_000;
+
+pub fn key(ctx: &Context<'_>, mount_uuid: &str, segments: &[&str]) -> Vec<u8> {
+    ctx.barrier.key(Kind::EngineRecord, std::iter::once(mount_uuid).chain(segments.iter().copied()))
+}
+
+/// Keys are hashes, so a sorted page would have to read all records. Below their first byte, it reads those of its own range.
+pub fn serial_key(ctx: &Context<'_>, mount_uuid: &str, folder: &str, serial: &Serial) -> Vec<u8> {
+    let text = serial.text();
+    key(ctx, mount_uuid, &[folder, &text[..2], &text])
+}
+
+/// A page of the serial numbers in a folder. Each record's path is its serial number.
+pub fn serials(ctx: &Context<'_>, mount_uuid: &str, folder: &str, page: &Page) -> Result<Vec<String>, Error> {
+    let after = page.after.as_deref().unwrap_or_default().to_ascii_lowercase().replace('-', ":");
+    let (limit, mut serials) = (page.limit.unwrap_or(usize::MAX), Vec::new());
+    for first in (0..=u8::MAX).map(|byte| hex::encode([byte])) {
+        if serials.len() >= limit.min(LISTED_MAX + 1) {
+            break;
+        }
+        if after.get(..2).is_some_and(|start| first.as_str() < start) {
+            continue;
+        }
+        scan(ctx.view, &key(ctx, mount_uuid, &[folder, &first]), None, |key, record| {
+            if !stored::has_expired(record.expires_at_ms, ctx.now_ms) {
+                serials.extend(
+                    Some(ctx.barrier.open(key, &record.sealed)?.path).filter(|serial| *serial > after),
+                );
+            }
+            Ok(ControlFlow::Continue(()))
+        })?;
+    }
+    serials.sort_unstable();
+    serials.truncate(limit);
+    match serials.len() {
+        0 => Err(Error::NotFound),
+        1..=LISTED_MAX => Ok(serials),
+        _ => Err(Error::TooLarge(format!(
+            "there are more than {LISTED_MAX} certificates: list them with limit and after"
+        ))),
+    }
+}
+
+/// Unix seconds by the clocks of those who verify certificates.
+pub fn now_s(ctx: &Context<'_>) -> i64 {
+    (ctx.agreed_ms / 1_000).cast_signed()
+}
+
+pub fn after_s(at_s: i64, duration_s: u64) -> i64 {
+    at_s.saturating_add_unsigned(duration_s)
+}
+
+/// The cluster's time at which a record expires that is kept for `buffer_s` after a certificate's end.
+pub fn expiry_ms(ctx: &Context<'_>, not_after_s: i64, buffer_s: u64) -> u64 {
+    let left_s = u64::try_from(not_after_s.saturating_sub(now_s(ctx))).unwrap_or(0);
+    ctx.now_ms.saturating_add(left_s.saturating_add(buffer_s).saturating_add(1).saturating_mul(1_000))
+}

@@ -1,0 +1,100 @@
+//! Revokes certificates. The record of a revocation is what OCSP answers from, so it counts at every node once it is committed.
+
+use conclave_kernel::event::Announcement;
+use conclave_kernel::{Context, Error, catch_up, stored};
+use conclave_proto::log::Txn;
+
+use crate::catalog::Authority;
+use crate::crl::{self, Crl, Revocation};
+use crate::inventory::{self, Issued};
+use crate::records::{self, REVOKED};
+use crate::x509::certificate::Certificate;
+use crate::x509::serial::Serial;
+
+pub fn find(ctx: &Context<'_>, mount_uuid: &str, serial: &Serial) -> Result<Option<Revocation>, Error> {
+    let key = records::serial_key(ctx, mount_uuid, REVOKED, serial);
+    Ok(stored::load(ctx.view, ctx.barrier, &key, ctx.now_ms)?.map(|found| found.value))
+}
+
+/// Who signs the CRL.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Publisher {
+    /// The same transaction, if the CRL is small: Vault's clients expect to find the entry at once, unless `auto_rebuild` is set.
+    Request,
+    Leader,
+}
+
+/// The record of a certificate that a client has sent. It is stored if it was not, as with `no_store`.
+pub fn adopt(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    authority: &Authority<'_>,
+    certificate: Certificate,
+) -> Result<Issued, Error> {
+    match inventory::find(ctx, authority.mount_uuid, &certificate.serial)? {
+        Some(known) if known.certificate.der == certificate.der => return Ok(known),
+        Some(_) => {
+            return Err(Error::invalid(
+                "another certificate with this serial number is stored in this mount",
+            ));
+        }
+        None => {}
+    }
+    for issuer in &authority.issuers {
+        if certificate.is_issued_by(ctx, &issuer.certificate)? {
+            let issued = Issued::new(certificate, &issuer.scope);
+            issued.put(ctx, txn, authority)?;
+            return Ok(issued);
+        }
+    }
+    Err(Error::invalid("unable to verify signature on presented cert from any present issuer in this mount"))
+}
+
+/// Revokes a certificate now, unless it was before.
+pub fn revoke(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    authority: &Authority<'_>,
+    issued: &Issued,
+    reason: u8,
+    publisher: Publisher,
+) -> Result<Revocation, Error> {
+    let Certificate { serial, not_after_s, .. } = &issued.certificate;
+    let mount_uuid = authority.mount_uuid;
+    match find(ctx, mount_uuid, serial)? {
+        Some(earlier) if earlier.scope == issued.scope => return Ok(earlier),
+        Some(_) => {
+            return Err(Error::invalid(
+                "a certificate of another issuer with this serial number is revoked in this mount",
+            ));
+        }
+        None => {}
+    }
+    let revocation = Revocation {
+        serial: serial.clone(),
+        scope: issued.scope.clone(),
+        revoked_ms: ctx.agreed_ms,
+        not_after_s: *not_after_s,
+        reason,
+    };
+    let (key, text) = (records::serial_key(ctx, mount_uuid, REVOKED, serial), serial.text());
+    txn.require(key.clone(), ctx.view.stamp(&key)?.map_or(0, |stamp| stamp.revision));
+    let expires_at_ms = records::expiry_ms(ctx, *not_after_s, authority.tidy.revoked_safety_buffer);
+    stored::put(ctx, txn, &key, &text, &revocation, expires_at_ms)?;
+
+    let crl = Crl::load(ctx, authority, &issued.scope)?;
+    if publisher == Publisher::Request
+        && !authority.crl.auto_rebuild
+        && crl.is_small()
+        && !catch_up::is_pending(ctx, mount_uuid)?
+    {
+        crl.publish(ctx, txn, Some(&revocation), false)?;
+    } else {
+        crl::enqueue(ctx, txn, mount_uuid, &revocation)?;
+    }
+    let (event_type, path, data_path) =
+        ("pki/revoke".to_owned(), "revoke".to_owned(), format!("cert/{text}"));
+    Announcement { event_type, path, data_path, versions: None, name: Some(text) }
+        .put(ctx, txn, mount_uuid)?;
+    Ok(revocation)
+}

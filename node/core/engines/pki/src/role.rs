@@ -1,0 +1,338 @@
+//! A role: which certificates its clients may have.
+
+use std::sync::Arc;
+
+use conclave_kernel::{Context, Error, Mount, Stored, stored};
+use conclave_keys::key_type::{Family, KeyType};
+use serde::{Deserialize, Serialize};
+
+use crate::catalog::DEFAULT;
+use crate::records;
+use crate::x509::der;
+use crate::x509::extension::{self, Extension, KeyUsage};
+use crate::x509::name::{self, GeneralName};
+use crate::x509::signature::{PublicKey, family_name};
+
+pub const ROLES: &str = "roles";
+pub const ANY: &str = "any";
+pub const PERMIT: &str = "permit";
+/// How far certificates are dated back, for verifiers whose clocks are behind.
+pub const BACKDATING_S: u64 = 30;
+
+/// The parts of a subject that describe an organization.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Organization {
+    country: Vec<String>,
+    province: Vec<String>,
+    locality: Vec<String>,
+    street_address: Vec<String>,
+    postal_code: Vec<String>,
+    organization: Vec<String>,
+    ou: Vec<String>,
+}
+
+impl Organization {
+    /// Its relative names, in Vault's order.
+    pub fn encode(&self) -> Result<Vec<Vec<u8>>, Error> {
+        let mut parts = Vec::new();
+        for (attribute, values) in [
+            (name::COUNTRY, &self.country),
+            (name::PROVINCE, &self.province),
+            (name::LOCALITY, &self.locality),
+            (name::STREET, &self.street_address),
+            (name::POSTAL_CODE, &self.postal_code),
+            (name::ORGANIZATION, &self.organization),
+            (name::UNIT, &self.ou),
+        ] {
+            for value in values.iter().filter(|value| !value.is_empty()) {
+                let part = attribute.encode(value)?;
+                if !parts.contains(&part) {
+                    parts.push(part);
+                }
+            }
+        }
+        Ok(parts)
+    }
+}
+
+/// Its fields have the names and types that the API has. Durations are seconds.
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Role {
+    pub issuer_ref: String,
+    pub ttl: u64,
+    pub max_ttl: u64,
+    pub not_before: String,
+    pub not_before_bound: String,
+    pub not_before_duration: u64,
+    pub not_after: String,
+    pub not_after_bound: String,
+
+    pub allow_any_name: bool,
+    pub allow_localhost: bool,
+    pub allowed_domains: Vec<String>,
+    pub allowed_domains_template: bool,
+    pub allow_bare_domains: bool,
+    pub allow_subdomains: bool,
+    pub allow_glob_domains: bool,
+    pub allow_globs_in_identity_templates: bool,
+    pub allow_wildcard_certificates: bool,
+    pub enforce_hostnames: bool,
+    pub allow_ip_sans: bool,
+    pub allowed_ip_sans_cidr: Vec<String>,
+    pub allowed_uri_sans: Vec<String>,
+    pub allowed_uri_sans_template: bool,
+    pub allowed_other_sans: Vec<String>,
+    pub allowed_serial_numbers: Vec<String>,
+    pub allowed_user_ids: Vec<String>,
+    pub cn_validations: Vec<String>,
+    pub require_cn: bool,
+    pub use_csr_common_name: bool,
+    pub use_csr_sans: bool,
+    /// `json`: the subject's serial number is never taken from a CSR. Only Vault has it, so it is shown only if it is set.
+    pub serial_number_source: String,
+
+    pub key_type: String,
+    pub key_bits: u64,
+    pub signature_bits: u64,
+    pub use_pss: bool,
+    pub key_usage: Vec<String>,
+    pub ext_key_usage: Vec<String>,
+    pub ext_key_usage_oids: Vec<String>,
+    pub server_flag: bool,
+    pub client_flag: bool,
+    pub code_signing_flag: bool,
+    pub email_protection_flag: bool,
+    pub policy_identifiers: Vec<String>,
+    pub basic_constraints_valid_for_non_ca: bool,
+    #[serde(flatten)]
+    pub subject: Organization,
+
+    pub generate_lease: bool,
+    pub no_store: bool,
+}
+
+impl Default for Role {
+    fn default() -> Self {
+        Self {
+            issuer_ref: DEFAULT.to_owned(),
+            ttl: 0,
+            max_ttl: 0,
+            not_before: String::new(),
+            not_before_bound: PERMIT.to_owned(),
+            not_before_duration: BACKDATING_S,
+            not_after: String::new(),
+            not_after_bound: PERMIT.to_owned(),
+            allow_any_name: false,
+            allow_localhost: true,
+            allowed_domains: Vec::new(),
+            allowed_domains_template: false,
+            allow_bare_domains: false,
+            allow_subdomains: false,
+            allow_glob_domains: false,
+            allow_globs_in_identity_templates: false,
+            allow_wildcard_certificates: true,
+            enforce_hostnames: true,
+            allow_ip_sans: true,
+            allowed_ip_sans_cidr: Vec::new(),
+            allowed_uri_sans: Vec::new(),
+            allowed_uri_sans_template: false,
+            allowed_other_sans: Vec::new(),
+            allowed_serial_numbers: Vec::new(),
+            allowed_user_ids: Vec::new(),
+            cn_validations: ["email", "hostname"].map(str::to_owned).into(),
+            require_cn: true,
+            use_csr_common_name: true,
+            use_csr_sans: true,
+            serial_number_source: String::new(),
+            key_type: "rsa".to_owned(),
+            key_bits: 0,
+            signature_bits: 0,
+            use_pss: false,
+            key_usage: ["DigitalSignature", "KeyAgreement", "KeyEncipherment"].map(str::to_owned).into(),
+            ext_key_usage: Vec::new(),
+            ext_key_usage_oids: Vec::new(),
+            server_flag: true,
+            client_flag: true,
+            code_signing_flag: false,
+            email_protection_flag: false,
+            policy_identifiers: Vec::new(),
+            basic_constraints_valid_for_non_ca: false,
+            subject: Organization::default(),
+            generate_lease: false,
+            no_store: false,
+        }
+    }
+}
+
+impl Role {
+    /// For requests that have no role: any key, and no purpose that they do not name.
+    pub fn unrestricted() -> Self {
+        Self {
+            key_type: ANY.to_owned(),
+            server_flag: false,
+            client_flag: false,
+            require_cn: false,
+            ..Self::default()
+        }
+    }
+
+    pub fn load(ctx: &Context<'_>, mount_uuid: &str, name: &str) -> Result<Option<Stored<Arc<Self>>>, Error> {
+        stored::load_shared(ctx.view, ctx.barrier, &record_key(ctx, mount_uuid, name))
+    }
+
+    pub fn names(ctx: &Context<'_>, mount_uuid: &str) -> Result<Vec<String>, Error> {
+        stored::names_below(ctx.view, ctx.barrier, &records::key(ctx, mount_uuid, &[ROLES]), 0)
+    }
+
+    /// Checks a role that is to be stored, and fills in what follows from its other fields.
+    pub fn normalize(&mut self) -> Result<(), Error> {
+        if self.max_ttl > 0 && self.ttl > self.max_ttl {
+            return Err(Error::invalid("\"ttl\" value must be less than \"max_ttl\" value"));
+        }
+        if self.key_type != ANY {
+            self.key_bits = key_bits(&self.key_type, self.key_bits)?;
+        }
+        for (field, default) in [
+            (&mut self.issuer_ref, DEFAULT),
+            (&mut self.not_before_bound, PERMIT),
+            (&mut self.not_after_bound, PERMIT),
+        ] {
+            if field.is_empty() {
+                default.clone_into(field);
+            }
+        }
+        if ![PERMIT, "forbid", "duration"].contains(&self.not_before_bound.as_str()) {
+            return Err(Error::invalid("not_before_bound must be permit, forbid or duration"));
+        }
+        if !["", "json", "json-csr"].contains(&self.serial_number_source.as_str()) {
+            return Err(Error::invalid("serial_number_source must be json or json-csr"));
+        }
+        self.latest_end_s()?;
+        der::time_of_field("not_before", &self.not_before)?;
+        der::time_of_field("not_after", &self.not_after)?;
+        self.cn_validations.iter_mut().for_each(|kind| kind.make_ascii_lowercase());
+        if self.cn_validations.is_empty() {
+            self.cn_validations = Self::default().cn_validations;
+        }
+        if self.cn_validations != ["disabled"]
+            && !self.cn_validations.iter().all(|kind| kind == "email" || kind == "hostname")
+        {
+            return Err(Error::invalid(
+                "cn_validations must be disabled alone, or any of email and hostname",
+            ));
+        }
+        for range in &mut self.allowed_ip_sans_cidr {
+            let parsed = range.trim().parse::<ipnet::IpNet>();
+            *range = parsed
+                .map_err(|_| Error::invalid("allowed_ip_sans_cidr must have networks, such as 10.0.0.0/8"))?
+                .trunc()
+                .to_string();
+        }
+        if self.allowed_other_sans != ["*"] {
+            self.allowed_other_sans.iter().try_for_each(|other| GeneralName::parse_other(other).map(drop))?;
+        }
+        self.subject.encode()?;
+        self.purposes()?;
+        extension::policies(&self.policy_identifiers)?;
+        self.check_signature_bits()
+    }
+
+    pub fn check_signature_bits(&self) -> Result<(), Error> {
+        match self.signature_bits {
+            0 | 256 | 384 | 512 => Ok(()),
+            _ => Err(Error::invalid(
+                "unsupported hash signature algorithm: signature_bits must be 0, 256, 384 or 512",
+            )),
+        }
+    }
+
+    /// The time in `not_after_bound`, if it is one.
+    pub fn latest_end_s(&self) -> Result<Option<i64>, Error> {
+        match self.not_after_bound.as_str() {
+            PERMIT | "forbid" | "ttl-limited" => Ok(None),
+            text => der::time_of_field("not_after_bound, unless it is permit, forbid or ttl-limited,", text),
+        }
+    }
+
+    /// The lifetime of a certificate whose request names none.
+    pub fn default_ttl_s(&self, mount: &Mount) -> u64 {
+        if self.ttl > 0 { self.ttl } else { mount.effective_default_lease_s() }
+    }
+
+    pub fn max_ttl_s(&self, mount: &Mount) -> u64 {
+        if self.max_ttl > 0 { self.max_ttl } else { mount.effective_max_lease_s() }
+    }
+
+    pub fn check_key(&self, key: &PublicKey) -> Result<(), Error> {
+        match self.key_type.as_str() {
+            ANY => Ok(()),
+            wanted if wanted != family_name(key.family()) => {
+                Err(Error::invalid(format!("role requires keys of type {wanted}")))
+            }
+            _ if key.family() != Family::Ed25519 && key.bits < self.key_bits => Err(Error::invalid(format!(
+                "role requires a minimum of a {}-bit key, but CSR's key is {} bits",
+                self.key_bits, key.bits
+            ))),
+            _ => Ok(()),
+        }
+    }
+
+    fn purposes(&self) -> Result<Option<Extension>, Error> {
+        let flags = [
+            (self.server_flag, "ServerAuth"),
+            (self.client_flag, "ClientAuth"),
+            (self.code_signing_flag, "CodeSigning"),
+            (self.email_protection_flag, "EmailProtection"),
+        ];
+        let flagged = flags.into_iter().filter_map(|(is_set, name)| is_set.then_some(name));
+        let names: Vec<&str> = flagged.chain(self.ext_key_usage.iter().map(String::as_str)).collect();
+        extension::extended_key_usage(&names, &self.ext_key_usage_oids)
+    }
+
+    /// What its certificates may be used for.
+    pub fn extensions(&self, family: Family, is_authority: bool) -> Result<Vec<Extension>, Error> {
+        let constraints =
+            (self.basic_constraints_valid_for_non_ca && !is_authority).then(extension::leaf_constraints);
+        let usage = KeyUsage::named(&self.key_usage).extension(family, is_authority)?;
+        Ok([usage, self.purposes()?, constraints, extension::policies(&self.policy_identifiers)?]
+            .into_iter()
+            .flatten()
+            .collect())
+    }
+}
+
+pub fn record_key(ctx: &Context<'_>, mount_uuid: &str, name: &str) -> Vec<u8> {
+    records::key(ctx, mount_uuid, &[ROLES, name])
+}
+
+/// The size that 0 stands for, or the given one if there is such a key.
+fn key_bits(key_type: &str, bits: u64) -> Result<u64, Error> {
+    match (key_type, bits) {
+        ("rsa", 0) => Ok(2_048),
+        ("ec", 0) => Ok(256),
+        ("rsa", 2_048 | 3_072 | 4_096 | 8_192) | ("ec", 224 | 256 | 384 | 521) | ("ed25519", _) => Ok(bits),
+        ("rsa", ..2_048) => Err(Error::invalid("RSA keys < 2048 bits are unsafe and not supported")),
+        ("rsa" | "ec", _) => Err(Error::invalid(
+            "unsupported bit length: key_bits is 2048, 3072 or 4096 for rsa, and 256, 384 or 521 for ec",
+        )),
+        _ => Err(Error::invalid("unknown key type: key_type must be rsa, ec or ed25519")),
+    }
+}
+
+/// The type of a key that is to be generated.
+pub fn generated_type(key_type: &str, bits: u64) -> Result<KeyType, Error> {
+    match (key_type, key_bits(key_type, bits)?) {
+        ("ed25519", _) => Ok(KeyType::Ed25519),
+        (_, 256) => Ok(KeyType::EcdsaP256),
+        (_, 384) => Ok(KeyType::EcdsaP384),
+        (_, 521) => Ok(KeyType::EcdsaP521),
+        (_, 2_048) => Ok(KeyType::Rsa2048),
+        (_, 3_072) => Ok(KeyType::Rsa3072),
+        (_, 4_096) => Ok(KeyType::Rsa4096),
+        _ => Err(Error::invalid(
+            "keys of 224 and of 8192 bits are not generated here: choose another key_bits",
+        )),
+    }
+}

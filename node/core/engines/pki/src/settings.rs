@@ -1,0 +1,267 @@
+//! The settings of a mount. Their fields have the names and types that the API has.
+
+use conclave_kernel::Error;
+use conclave_proto::duration;
+use serde::{Deserialize, Serialize};
+
+use crate::x509::extension::{self, Extension};
+
+const URLS_MAX: usize = 16;
+const URL_BYTES_MAX: usize = 1_024;
+const HOUR_S: u64 = 3_600;
+/// The longest duration of a setting. It keeps all times within the years that certificates can have.
+const DURATION_S_MAX: u64 = 100 * 366 * 24 * HOUR_S;
+const ISSUER_ID: &str = "{{issuer_id}}";
+
+/// Where verifiers find an issuer's certificate, CRLs and OCSP responder.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Urls {
+    pub issuing_certificates: Vec<String>,
+    pub crl_distribution_points: Vec<String>,
+    pub delta_crl_distribution_points: Vec<String>,
+    pub ocsp_servers: Vec<String>,
+    pub enable_templating: bool,
+}
+
+impl Urls {
+    pub fn is_empty(&self) -> bool {
+        let lists = [
+            &self.issuing_certificates,
+            &self.crl_distribution_points,
+            &self.delta_crl_distribution_points,
+            &self.ocsp_servers,
+        ];
+        lists.iter().all(|urls| urls.is_empty())
+    }
+
+    /// Whether certificates keep finding their CRL after another issuer has become the default.
+    pub fn are_by_issuer(&self) -> bool {
+        let mut crls = self.crl_distribution_points.iter().chain(&self.delta_crl_distribution_points);
+        self.enable_templating
+            && !self.crl_distribution_points.is_empty()
+            && crls.all(|url| url.contains(ISSUER_ID))
+    }
+
+    /// Templates may name settings that are made later, so they are checked with examples.
+    pub fn check(&self) -> Result<(), Error> {
+        let example = "http://example.com".to_owned();
+        self.filled(&Cluster { path: example.clone(), aia_path: example }, "id").map(drop)
+    }
+
+    pub fn filled(&self, cluster: &Cluster, issuer_id: &str) -> Result<Self, Error> {
+        let fill = |field: &str, urls: &[String]| -> Result<Vec<String>, Error> {
+            let mut urls = urls.to_vec();
+            let values = [
+                (ISSUER_ID, issuer_id),
+                ("{{cluster_path}}", &cluster.path),
+                ("{{cluster_aia_path}}", &cluster.aia_path),
+            ];
+            for url in urls.iter_mut().filter(|_| self.enable_templating) {
+                for (name, value) in values.into_iter().filter(|(_, value)| !value.is_empty()) {
+                    *url = url.replace(name, value.trim_end_matches('/'));
+                }
+            }
+            if urls.len() <= URLS_MAX && urls.iter().all(|url| is_url(url)) {
+                return Ok(urls);
+            }
+            Err(Error::invalid(format!(
+                "invalid URL found in Authority Information Access (AIA) parameter {field}: it takes up to {URLS_MAX} \
+                 absolute URLs, and templates need enable_templating and the paths in config/cluster"
+            )))
+        };
+        Ok(Self {
+            issuing_certificates: fill("issuing_certificates", &self.issuing_certificates)?,
+            crl_distribution_points: fill("crl_distribution_points", &self.crl_distribution_points)?,
+            delta_crl_distribution_points: fill(
+                "delta_crl_distribution_points",
+                &self.delta_crl_distribution_points,
+            )?,
+            ocsp_servers: fill("ocsp_servers", &self.ocsp_servers)?,
+            enable_templating: false,
+        })
+    }
+
+    pub fn extensions(&self) -> impl Iterator<Item = Extension> + use<> {
+        [
+            extension::authority_access(&self.ocsp_servers, &self.issuing_certificates),
+            extension::distribution_points(extension::CRL_POINTS, &self.crl_distribution_points),
+            extension::distribution_points(extension::FRESHEST_CRL, &self.delta_crl_distribution_points),
+        ]
+        .into_iter()
+        .flatten()
+    }
+}
+
+fn is_url(text: &str) -> bool {
+    text.len() <= URL_BYTES_MAX
+        && text.bytes().all(|byte| byte.is_ascii_graphic() && !b"{}".contains(&byte))
+        && text.contains("://")
+        && url::Url::parse(text).is_ok()
+}
+
+/// The addresses of the mount, for templates.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Cluster {
+    pub path: String,
+    pub aia_path: String,
+}
+
+impl Cluster {
+    pub fn check(&self) -> Result<(), Error> {
+        if [&self.path, &self.aia_path].iter().all(|url| url.is_empty() || is_url(url)) {
+            return Ok(());
+        }
+        Err(Error::invalid(
+            "path and aia_path must be URLs of the mount, such as https://conclave.example.com/v1/pki",
+        ))
+    }
+}
+
+/// Durations are kept as they were written, since Terraform compares the texts.
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(default)]
+pub struct CrlSettings {
+    pub expiry: String,
+    pub disable: bool,
+    pub ocsp_disable: bool,
+    pub ocsp_expiry: String,
+    /// CRLs are renewed in any case. With this, a revocation never waits for its CRL.
+    pub auto_rebuild: bool,
+    pub auto_rebuild_grace_period: String,
+    pub enable_delta: bool,
+    /// It has no effect: a delta CRL follows each revocation.
+    pub delta_rebuild_interval: String,
+    pub allow_expired_cert_revocation: bool,
+}
+
+impl Default for CrlSettings {
+    fn default() -> Self {
+        Self {
+            expiry: "72h".to_owned(),
+            disable: false,
+            ocsp_disable: false,
+            ocsp_expiry: "12h".to_owned(),
+            auto_rebuild: false,
+            auto_rebuild_grace_period: "12h".to_owned(),
+            enable_delta: false,
+            delta_rebuild_interval: "15m".to_owned(),
+            allow_expired_cert_revocation: false,
+        }
+    }
+}
+
+fn seconds_in(text: &str) -> Option<u64> {
+    u64::try_from(duration::parse_s(text).ok()?).ok().filter(|seconds| *seconds <= DURATION_S_MAX)
+}
+
+impl CrlSettings {
+    pub fn expiry_s(&self) -> u64 {
+        seconds_in(&self.expiry).unwrap_or_default()
+    }
+
+    /// 0: responses have no `nextUpdate`.
+    pub fn ocsp_expiry_s(&self) -> u64 {
+        seconds_in(&self.ocsp_expiry).unwrap_or_default()
+    }
+
+    /// The age at which a CRL is renewed. A tenth of its lifetime always remains for that.
+    pub fn renewal_s(&self) -> u64 {
+        let (expiry_s, grace_s) =
+            (self.expiry_s(), seconds_in(&self.auto_rebuild_grace_period).unwrap_or_default());
+        let grace_s = if self.auto_rebuild { grace_s } else { grace_s.min(expiry_s / 2) };
+        expiry_s.saturating_sub(grace_s.max(expiry_s.div_ceil(10))).max(1)
+    }
+
+    pub fn check(&self) -> Result<(), Error> {
+        let durations =
+            [&self.expiry, &self.ocsp_expiry, &self.auto_rebuild_grace_period, &self.delta_rebuild_interval];
+        let [Some(expiry_s), Some(_), Some(grace_s), Some(delta_s)] = durations.map(|text| seconds_in(text))
+        else {
+            return Err(Error::invalid(
+                "expiry, ocsp_expiry, auto_rebuild_grace_period and delta_rebuild_interval must be durations, such as 72h",
+            ));
+        };
+        Err(Error::invalid(match self {
+            _ if expiry_s < 2 => "expiry must be at least 2s",
+            Self { auto_rebuild: true, .. } if grace_s >= expiry_s => {
+                "CRL auto-rebuilding grace period must be strictly shorter than CRL expiry value when auto-rebuilding of CRLs is enabled"
+            }
+            Self { enable_delta: true, auto_rebuild: false, .. } => {
+                "Delta CRLs cannot be enabled when auto rebuilding is disabled as the complete CRL is always regenerated!"
+            }
+            Self { enable_delta: true, .. } if delta_s >= expiry_s => {
+                "CRL delta rebuild window must be strictly shorter than CRL expiry value when delta CRLs are enabled"
+            }
+            _ => return Ok(()),
+        }))
+    }
+}
+
+/// Records expire by themselves, so only the buffers, `tidy_expired_issuers` and `tidy_acme` have an effect. The rest is kept for
+/// clients that read back what they wrote.
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(default)]
+pub struct TidySettings {
+    pub enabled: bool,
+    pub interval_duration: u64,
+    pub safety_buffer: u64,
+    pub revoked_safety_buffer: u64,
+    pub issuer_safety_buffer: u64,
+    pub acme_account_safety_buffer: u64,
+    pub page_size: u64,
+    pub pause_duration: String,
+    pub tidy_cert_store: bool,
+    pub tidy_revoked_certs: bool,
+    pub tidy_expired_issuers: bool,
+    pub tidy_invalid_certs: bool,
+    pub tidy_revoked_cert_issuer_associations: bool,
+    pub tidy_move_legacy_ca_bundle: bool,
+    pub tidy_acme: bool,
+    pub maintain_stored_certificate_counts: bool,
+    pub publish_stored_certificate_count_metrics: bool,
+}
+
+impl Default for TidySettings {
+    fn default() -> Self {
+        Self {
+            enabled: true,
+            interval_duration: 12 * HOUR_S,
+            safety_buffer: 72 * HOUR_S,
+            revoked_safety_buffer: 72 * HOUR_S,
+            issuer_safety_buffer: 365 * 24 * HOUR_S,
+            acme_account_safety_buffer: 30 * 24 * HOUR_S,
+            page_size: 1_000,
+            pause_duration: "0s".to_owned(),
+            tidy_cert_store: true,
+            tidy_revoked_certs: true,
+            tidy_expired_issuers: false,
+            tidy_invalid_certs: false,
+            tidy_revoked_cert_issuer_associations: false,
+            tidy_move_legacy_ca_bundle: false,
+            tidy_acme: false,
+            maintain_stored_certificate_counts: false,
+            publish_stored_certificate_count_metrics: false,
+        }
+    }
+}
+
+impl TidySettings {
+    pub fn check(&self) -> Result<(), Error> {
+        let buffers = [
+            self.safety_buffer,
+            self.revoked_safety_buffer,
+            self.issuer_safety_buffer,
+            self.acme_account_safety_buffer,
+        ];
+        if !buffers.iter().all(|buffer| (1..=DURATION_S_MAX).contains(buffer)) {
+            return Err(Error::invalid(
+                "each safety buffer must be greater than zero, and at most 100 years",
+            ));
+        }
+        seconds_in(&self.pause_duration)
+            .map(drop)
+            .ok_or_else(|| Error::invalid("pause_duration must be a duration, such as 0s"))
+    }
+}

@@ -1,0 +1,71 @@
+//! What the leader does for a mount unasked: it publishes revocations, renews CRLs and issuers, and deletes expired issuers.
+
+use conclave_kernel::due::{Entry, Step};
+use conclave_kernel::{Context, Error, Mount, MountTable, catch_up};
+use conclave_proto::log::Txn;
+
+use crate::catalog::Authority;
+use crate::crl::{self, Crl};
+use crate::records::now_s;
+use crate::renewal;
+
+/// It follows from the records alone, so it also works after a restore, and during a hold.
+pub fn next_batch(ctx: &mut Context<'_>, table: &MountTable, mount: &Mount) -> Result<Option<Txn>, Error> {
+    let (mut txn, authority) = (mount.guarded_txn(ctx), Authority::load(ctx, mount.uuid())?);
+    if catch_up::is_pending(ctx, mount.uuid())? {
+        return Ok(None);
+    }
+    for scope in crl::scopes(ctx, &authority)? {
+        let crl = Crl::load(ctx, &authority, &scope)?;
+        if crl.needs_renewal(ctx)? || crl.is_forgotten(ctx)? {
+            crl.publish(ctx, &mut txn, None, false)?;
+            return Ok(Some(txn));
+        }
+    }
+    renewal::advance(ctx, &mut txn, table, &authority)?;
+    if txn.is_empty() && authority.tidy.enabled && authority.tidy.tidy_expired_issuers {
+        remove_expired_issuers(ctx, &mut txn, &authority, authority.tidy.issuer_safety_buffer)?;
+    }
+    Ok(Some(txn).filter(|txn| !txn.is_empty()))
+}
+
+pub fn remove_expired_issuers(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    authority: &Authority<'_>,
+    buffer_s: u64,
+) -> Result<(), Error> {
+    let expired = authority.expired_issuers(now_s(ctx), buffer_s);
+    if expired.is_empty() {
+        return Ok(());
+    }
+    let mut catalog = authority.edit();
+    expired.iter().for_each(|id| catalog.remove_issuer(id));
+    let changed = authority.replace(ctx, txn, catalog)?;
+    crl::refresh(ctx, txn, &changed)
+}
+
+/// Publishes the queued revocations of a scope. This is due work, because background work may wait behind that of other mounts.
+pub fn publish_queue(
+    ctx: &mut Context<'_>,
+    entry: &Entry,
+    mount_uuid: &str,
+    scope: &str,
+) -> Result<Step, Error> {
+    let (mut txn, table) = (Txn::default(), MountTable::load(ctx.view, ctx.barrier)?);
+    txn.require(MountTable::record_key(ctx.barrier), table.revision());
+    // A revocation that this view lacks may have written the entry again.
+    txn.require(entry.key.clone(), ctx.view.stamp(&entry.key)?.map_or(0, |stamp| stamp.revision));
+    let mut is_done = true;
+    if table.iter().any(|mount| mount.uuid() == mount_uuid) && !catch_up::is_pending(ctx, mount_uuid)? {
+        let authority = Authority::load(ctx, mount_uuid)?;
+        let crl = Crl::load(ctx, &authority, scope)?;
+        if crl.has_queue(ctx)? {
+            is_done = crl.publish(ctx, &mut txn, None, false)?;
+        }
+    }
+    if is_done {
+        txn.delete(entry.key.clone());
+    }
+    Ok(Step::Commit(txn))
+}

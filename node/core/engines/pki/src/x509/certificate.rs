@@ -1,0 +1,145 @@
+//! A certificate, as far as the engine reads it.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use conclave_kernel::{Context, Error};
+use conclave_keys::hash::HashAlgorithm;
+use conclave_keys::pem;
+use serde::{Deserialize, Serialize};
+
+use super::der::{self, BOOLEAN, Element, OCTETS, SEQUENCE, constructed};
+use super::extension::{self, Extension, KeyUsage};
+use super::name::{COMMON_NAME, GeneralName};
+use super::serial::Serial;
+use super::signature::{Algorithm, PublicKey, Signed, trimmed_pem};
+
+/// Of a certificate or a CSR.
+pub const BYTES_MAX: usize = 64 * 1024;
+pub const LABEL: &str = "CERTIFICATE";
+
+/// It is stored as base64.
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub struct Certificate {
+    pub der: Vec<u8>,
+    pub serial: Serial,
+    pub issuer: Vec<u8>,
+    pub subject: Vec<u8>,
+    /// Unix seconds.
+    pub not_before_s: i64,
+    pub not_after_s: i64,
+    pub public_key: PublicKey,
+    pub algorithm: Option<Algorithm>,
+    pub extensions: Vec<Extension>,
+}
+
+impl Certificate {
+    pub fn parse(der: &[u8]) -> Option<Self> {
+        let signed = Signed::parse(der).filter(|_| der.len() <= BYTES_MAX)?;
+        let parts = signed.content.children(SEQUENCE)?;
+        let has_version = parts.first()?.tag == constructed(0);
+        let [serial, _, issuer, validity, subject, key, rest @ ..] = &parts[usize::from(has_version)..]
+        else {
+            return None;
+        };
+        let [not_before, not_after] = validity.children(SEQUENCE)?[..] else { return None };
+        let extensions = match rest.iter().find(|part| part.tag == constructed(3)) {
+            Some(part) => Extension::parse_all(Element::whole(part.content)?)?,
+            None => Vec::new(),
+        };
+        Some(Self {
+            der: der.to_vec(),
+            serial: Serial::of_element(*serial)?,
+            issuer: issuer.of(SEQUENCE).map(|_| issuer.raw.to_vec())?,
+            subject: subject.of(SEQUENCE).map(|_| subject.raw.to_vec())?,
+            not_before_s: not_before.time_s()?,
+            not_after_s: not_after.time_s()?,
+            public_key: PublicKey::parse(key.raw)?,
+            algorithm: signed.algorithm,
+            extensions,
+        })
+    }
+
+    /// As [`Certificate::parse`], for one that a request has.
+    pub fn given(der: &[u8]) -> Result<Self, Error> {
+        Self::parse(der).ok_or_else(|| {
+            Error::invalid("error parsing certificate: it is malformed, or its type of key is not supported")
+        })
+    }
+
+    /// The only certificate in a field of a request.
+    pub fn from_pem(text: &str) -> Result<Self, Error> {
+        match &pem::certificates(text)[..] {
+            [der] => Self::given(der),
+            _ => Err(Error::invalid("certificate must be one certificate in PEM")),
+        }
+    }
+
+    pub fn pem(&self) -> String {
+        trimmed_pem(LABEL, &self.der)
+    }
+
+    pub fn extension(&self, oid: &[u8]) -> Option<&[u8]> {
+        extension::find(&self.extensions, oid)
+    }
+
+    fn basic_constraints(&self) -> Vec<Element<'_>> {
+        self.extension(extension::BASIC_CONSTRAINTS).and_then(der::sequence_in).unwrap_or_default()
+    }
+
+    pub fn is_authority(&self) -> bool {
+        self.basic_constraints().first().and_then(|flag| flag.of(BOOLEAN)).is_some_and(|flag| flag != [0])
+    }
+
+    /// The number of authorities that may follow; `None`: any.
+    pub fn path_length(&self) -> Option<u64> {
+        self.basic_constraints().get(1)?.number()
+    }
+
+    /// `None`: it does not restrict its key.
+    pub fn key_usage(&self) -> Option<KeyUsage> {
+        KeyUsage::parse(self.extension(extension::KEY_USAGE)?)
+    }
+
+    pub fn key_id(&self) -> Vec<u8> {
+        let given =
+            self.extension(extension::SUBJECT_KEY_ID).and_then(|value| Element::whole(value)?.of(OCTETS));
+        given.map_or_else(|| self.public_key.id(), <[u8]>::to_vec)
+    }
+
+    pub fn common_name(&self) -> String {
+        COMMON_NAME.values_in(&self.subject).and_then(|mut names| names.pop()).unwrap_or_default()
+    }
+
+    pub fn names(&self) -> Vec<GeneralName> {
+        self.extension(extension::ALTERNATIVE_NAMES).and_then(GeneralName::parse_all).unwrap_or_default()
+    }
+
+    /// Names its subject and key. To verifiers, all certificates with these two are one issuer, so they share a CRL.
+    pub fn scope(&self) -> String {
+        hex::encode(
+            &HashAlgorithm::Sha2_256.digest(&[&self.subject[..], &self.public_key.der].concat())[..16],
+        )
+    }
+
+    pub fn is_issued_by(&self, ctx: &Context<'_>, parent: &Self) -> Result<bool, Error> {
+        match Signed::parse(&self.der) {
+            Some(signed) if self.issuer == parent.subject => signed.is_by(ctx, &parent.public_key),
+            _ => Ok(false),
+        }
+    }
+}
+
+impl From<Certificate> for String {
+    fn from(certificate: Certificate) -> Self {
+        BASE64.encode(certificate.der)
+    }
+}
+
+impl TryFrom<String> for Certificate {
+    type Error = &'static str;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        BASE64.decode(text).ok().and_then(|der| Self::parse(&der)).ok_or("it is no certificate")
+    }
+}

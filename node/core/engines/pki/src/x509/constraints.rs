@@ -1,0 +1,91 @@
+//! Name constraints (RFC 5280, 4.2.1.10): makes them from a request, and checks names against them.
+
+use conclave_kernel::{Error, fields};
+use serde_json::{Map, Value};
+
+use super::der::{self, Element, SEQUENCE, constructed, list, sequence, tlv};
+use super::extension::{Extension, NAME_CONSTRAINTS};
+use super::name::{self, DNS, EMAIL, GeneralName, IP, URI, is_below};
+
+pub const FIELDS: &str = "permitted_dns_domains excluded_dns_domains permitted_ip_ranges excluded_ip_ranges \
+                          permitted_email_addresses excluded_email_addresses permitted_uri_domains excluded_uri_domains";
+
+pub fn of_request(body: &Map<String, Value>) -> Result<Option<Extension>, Error> {
+    let mut halves = Vec::new();
+    for (half, number) in [("permitted", 0), ("excluded", 1)] {
+        let mut bases = Vec::new();
+        for (kind, tag) in [("dns_domains", DNS), ("email_addresses", EMAIL), ("uri_domains", URI)] {
+            let field = format!("{half}_{kind}");
+            for base in fields::texts(body, &field)?.unwrap_or_default() {
+                let host =
+                    base.split_once('@').filter(|_| tag == EMAIL).map_or(base.as_str(), |(_, host)| host);
+                if !base.is_ascii() || !host.strip_prefix('.').unwrap_or(host).split('.').all(name::is_label)
+                {
+                    return Err(Error::invalid(format!(
+                        "{field} must have domains in ASCII, without wildcards"
+                    )));
+                }
+                bases.push(tlv(tag, &[base.as_bytes()]));
+            }
+        }
+        for range in fields::networks(body, &format!("{half}_ip_ranges"))?.unwrap_or_default() {
+            bases.push(tlv(IP, &[&name::octets(range.network()), &name::octets(range.netmask())]));
+        }
+        if !bases.is_empty() {
+            halves.push(list(constructed(number), bases.iter().map(|base| sequence(&[base]))));
+        }
+    }
+    Ok((!halves.is_empty()).then(|| Extension::new(NAME_CONSTRAINTS, true, list(SEQUENCE, halves))))
+}
+
+/// Whether the value of an authority's extension allows all of `names`. A malformed one allows nothing.
+pub fn allow(constraints: &[u8], names: &[GeneralName]) -> bool {
+    let Some(halves) = der::sequence_in(constraints) else { return false };
+    halves.into_iter().all(|half| {
+        let base = |subtree: Element<'_>| {
+            subtree.children(SEQUENCE)?.first().map(|base| (base.tag, base.content.to_vec()))
+        };
+        let bases: Option<Vec<_>> =
+            half.children(half.tag).and_then(|all| all.into_iter().map(base).collect());
+        let Some(bases) = bases else { return false };
+        let is_excluded = half.tag == constructed(1);
+        names.iter().all(|name| {
+            let verdicts: Vec<bool> =
+                bases.iter().filter_map(|(tag, base)| covers(*tag, base, name, is_excluded)).collect();
+            if is_excluded {
+                !verdicts.contains(&true)
+            } else {
+                verdicts.is_empty() || verdicts.contains(&true)
+            }
+        })
+    })
+}
+
+/// `None`: the constraint is about another type of name.
+fn covers(tag: u8, base: &[u8], name: &GeneralName, is_excluded: bool) -> Option<bool> {
+    let text = str::from_utf8(base).unwrap_or("\0");
+    // A leading dot means the hosts below a domain; without it, only a DNS name includes them.
+    let has_host = |host: &str| match text.strip_prefix('.') {
+        Some(domain) => is_below(host, domain),
+        None => text.is_empty() || host.eq_ignore_ascii_case(text) || tag == DNS && is_below(host, text),
+    };
+    Some(match (tag, name) {
+        (DNS, GeneralName::Dns(host)) => {
+            let parents = host.strip_prefix("*.").zip(text.split_once('.'));
+            // A wildcard stands for the excluded host too.
+            has_host(host)
+                || is_excluded && parents.is_some_and(|(own, (_, other))| own.eq_ignore_ascii_case(other))
+        }
+        (EMAIL, GeneralName::Email(address)) if text.contains('@') => address.eq_ignore_ascii_case(text),
+        (EMAIL, GeneralName::Email(address)) => address.rsplit('@').next().is_some_and(has_host),
+        (URI, GeneralName::Uri(uri)) => {
+            url::Url::parse(uri).is_ok_and(|uri| uri.host_str().is_some_and(has_host))
+        }
+        (IP, GeneralName::Ip(address)) => {
+            let (address, (network, mask)) = (name::octets(*address), base.split_at(base.len() / 2));
+            address.len() == network.len()
+                && address.iter().zip(network).zip(mask).all(|((a, b), mask)| a & mask == b & mask)
+        }
+        _ => return None,
+    })
+}

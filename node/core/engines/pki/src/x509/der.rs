@@ -1,0 +1,231 @@
+//! Reads and writes DER one level at a time, so that no input causes a recursion.
+
+use conclave_kernel::{Error, fields, time};
+pub use conclave_keys::x509::tlv;
+use x509_parser::prelude::FromDer as _;
+use x509_parser::time::ASN1Time;
+
+pub const BOOLEAN: u8 = 0x01;
+pub const INTEGER: u8 = 0x02;
+pub const BITS: u8 = 0x03;
+pub const OCTETS: u8 = 0x04;
+pub const OID: u8 = 0x06;
+pub const ENUMERATED: u8 = 0x0a;
+pub const UTF8: u8 = 0x0c;
+pub const PRINTABLE: u8 = 0x13;
+pub const IA5: u8 = 0x16;
+pub const GENERALIZED_TIME: u8 = 0x18;
+pub const SEQUENCE: u8 = 0x30;
+pub const SET: u8 = 0x31;
+pub const TRUE: &[u8] = &[BOOLEAN, 1, 0xff];
+
+/// The end of a certificate that does not expire (RFC 5280, 4.1.2.5). It is beyond the range of `jiff`.
+pub const FOREVER_S: i64 = 253_402_300_799;
+const FOREVER: &str = "9999-12-31T23:59:59Z";
+const OID_BYTES_MAX: usize = 256;
+
+/// The tag of a field `[number]` that holds other elements.
+pub const fn constructed(number: u8) -> u8 {
+    0xa0 | number
+}
+
+/// The tag of a field `[number]` that holds bytes.
+pub const fn primitive(number: u8) -> u8 {
+    0x80 | number
+}
+
+#[derive(Clone, Copy)]
+pub struct Element<'a> {
+    pub tag: u8,
+    pub content: &'a [u8],
+    /// With tag and length.
+    pub raw: &'a [u8],
+}
+
+impl<'a> Element<'a> {
+    /// The first element, and the bytes after it.
+    pub fn split(input: &'a [u8]) -> Option<(Self, &'a [u8])> {
+        let (&[tag, first], rest) = input.split_first_chunk()?;
+        let (length, rest) = match first {
+            _ if tag & 0x1f == 0x1f => return None,
+            0..=0x7f => (usize::from(first), rest),
+            0x81..=0x84 => {
+                let (bytes, rest) = rest.split_at_checked(usize::from(first & 0x7f))?;
+                let length = bytes.iter().fold(0, |length, byte| length << 8 | usize::from(*byte));
+                // Only the shortest form is DER.
+                (Some(length).filter(|length| *length >= 0x80 && bytes[0] != 0)?, rest)
+            }
+            _ => return None,
+        };
+        let (content, rest) = rest.split_at_checked(length)?;
+        Some((Self { tag, content, raw: &input[..input.len() - rest.len()] }, rest))
+    }
+
+    /// The element that is all of `input`.
+    pub fn whole(input: &'a [u8]) -> Option<Self> {
+        Self::split(input).filter(|(_, rest)| rest.is_empty()).map(|(element, _)| element)
+    }
+
+    /// The content, if the element has this tag.
+    pub fn of(self, tag: u8) -> Option<&'a [u8]> {
+        (self.tag == tag).then_some(self.content)
+    }
+
+    pub fn children(self, tag: u8) -> Option<Vec<Self>> {
+        let (mut rest, mut children) = (self.of(tag)?, Vec::new());
+        while !rest.is_empty() {
+            let (child, after) = Self::split(rest)?;
+            children.push(child);
+            rest = after;
+        }
+        Some(children)
+    }
+
+    /// The digits of an integer that is not negative, without a leading zero unless it is zero.
+    pub fn magnitude(self) -> Option<&'a [u8]> {
+        match self.of(INTEGER)? {
+            [0, rest @ ..] if rest.first().is_some_and(|first| *first >= 0x80) => Some(rest),
+            [0, _, ..] | [0x80..=0xff, ..] | [] => None,
+            digits => Some(digits),
+        }
+    }
+
+    pub fn number(self) -> Option<u64> {
+        let digits = self.magnitude().filter(|digits| digits.len() <= 8)?;
+        Some(digits.iter().fold(0, |number, byte| number << 8 | u64::from(*byte)))
+    }
+
+    /// The content of a bit string of whole bytes.
+    pub fn bytes_of_bits(self) -> Option<&'a [u8]> {
+        self.of(BITS)?.strip_prefix(&[0])
+    }
+
+    /// Unix seconds.
+    pub fn time_s(self) -> Option<i64> {
+        ASN1Time::from_der(self.raw).ok().map(|(_, time)| time.timestamp())
+    }
+}
+
+/// The elements of the sequence that is all of `input`.
+pub fn sequence_in(input: &[u8]) -> Option<Vec<Element<'_>>> {
+    Element::whole(input)?.children(SEQUENCE)
+}
+
+pub fn sequence(parts: &[&[u8]]) -> Vec<u8> {
+    tlv(SEQUENCE, parts)
+}
+
+pub fn list(tag: u8, items: impl IntoIterator<Item = Vec<u8>>) -> Vec<u8> {
+    tlv(tag, &[&items.into_iter().collect::<Vec<_>>().concat()])
+}
+
+pub fn without_leading_zeros(digits: &[u8]) -> &[u8] {
+    let zeros = digits.iter().take_while(|byte| **byte == 0).count();
+    &digits[zeros.min(digits.len().saturating_sub(1))..]
+}
+
+/// An integer from its digits, the highest first.
+pub fn unsigned(digits: &[u8]) -> Vec<u8> {
+    let digits = without_leading_zeros(digits);
+    let sign: &[u8] = if digits.first().is_some_and(|first| *first < 0x80) { &[] } else { &[0] };
+    tlv(INTEGER, &[sign, digits])
+}
+
+pub fn integer(number: u64) -> Vec<u8> {
+    unsigned(&number.to_be_bytes())
+}
+
+pub fn bits(bytes: &[u8]) -> Vec<u8> {
+    tlv(BITS, &[&[0], bytes])
+}
+
+/// The content of an object identifier, from its dotted form.
+pub fn oid(text: &str) -> Option<Vec<u8>> {
+    let arc = |arc: &str| arc.parse::<u128>().ok().filter(|_| !arc.starts_with('+'));
+    let arcs: Vec<u128> =
+        text.split('.').map(arc).collect::<Option<_>>().filter(|_| text.len() <= OID_BYTES_MAX)?;
+    let [first @ 0..=2, second, rest @ ..] = &arcs[..] else { return None };
+    let joined = second.checked_add(first * 40).filter(|_| *first == 2 || *second < 40)?;
+    let mut content = Vec::new();
+    for arc in std::iter::once(&joined).chain(rest) {
+        let groups = (128 - arc.leading_zeros()).div_ceil(7).max(1);
+        content.extend(
+            (0..groups).rev().map(|at| (arc >> (7 * at)) as u8 & 0x7f | if at > 0 { 0x80 } else { 0 }),
+        );
+    }
+    Some(content)
+}
+
+/// As [`oid`], for a field of a request.
+pub fn oid_of_field(field: &str, text: &str) -> Result<Vec<u8>, Error> {
+    oid(text.trim())
+        .ok_or_else(|| Error::invalid(format!("{field} must have object identifiers, such as 1.3.6.1.4")))
+}
+
+/// A moment in a certificate or a CRL.
+pub fn time(at_s: i64) -> Result<Vec<u8>, Error> {
+    if at_s == FOREVER_S {
+        return Ok(tlv(GENERALIZED_TIME, &[b"99991231235959Z"]));
+    }
+    conclave_keys::x509::time(at_s.saturating_mul(1_000))
+}
+
+/// A moment in an OCSP response, which always has the long form.
+pub fn generalized_time(at_s: i64) -> Vec<u8> {
+    tlv(GENERALIZED_TIME, &[time_text(at_s).replace(['-', ':', 'T'], "").as_bytes()])
+}
+
+/// RFC 3339.
+pub fn time_text(at_s: i64) -> String {
+    match at_s {
+        FOREVER_S => FOREVER.to_owned(),
+        _ => time::time_text(u64::try_from(at_s).unwrap_or(0).saturating_mul(1_000)),
+    }
+}
+
+/// Unix seconds of a field that has a time; `None`: it is empty.
+pub fn time_of_field(field: &str, text: &str) -> Result<Option<i64>, Error> {
+    match text {
+        "" => Ok(None),
+        FOREVER => Ok(Some(FOREVER_S)),
+        _ => match fields::moment_ms_of(&text.into()) {
+            Some(at_ms) => Ok(Some((at_ms / 1_000).cast_signed())),
+            None => Err(Error::invalid(format!("{field} must be a time such as 2030-01-02T15:04:05Z"))),
+        },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_der_is_read() {
+        let long = tlv(OCTETS, &[&[7; 300]]);
+        assert_eq!(Element::whole(&long).unwrap().content.len(), 300);
+        for wrong in ["", "04", "0402ff", "048101ff", "04800000", "1f0100", "0484ffffffff", "04010000"] {
+            assert!(Element::whole(&hex::decode(wrong).unwrap()).is_none(), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn integers_have_one_form() {
+        for (number, text) in [(0, "020100"), (127, "02017f"), (128, "02020080"), (256, "02020100")] {
+            assert_eq!(hex::encode(integer(number)), text);
+            assert_eq!(Element::whole(&integer(number)).unwrap().number(), Some(number));
+        }
+        for wrong in ["0200", "020180", "0202007f"] {
+            assert_eq!(Element::whole(&hex::decode(wrong).unwrap()).unwrap().number(), None, "{wrong}");
+        }
+    }
+
+    #[test]
+    fn object_identifiers_may_have_large_arcs() {
+        assert_eq!(hex::encode(oid("1.2.840.113549.1.1.11").unwrap()), "2a864886f70d01010b");
+        assert_eq!(hex::encode(oid("2.999.0").unwrap()), "883700");
+        assert_eq!(oid("2.25.329800735698586629295641978511506172918").unwrap().len(), 20);
+        for wrong in ["", "1", "3.1", "1.40", "1.2.", "1.+2", "1.2.x"] {
+            assert_eq!(oid(wrong), None, "{wrong}");
+        }
+    }
+}

@@ -1,0 +1,238 @@
+//! Distinguished names, alternative names, and the syntax of host names.
+
+use std::net::IpAddr;
+
+use conclave_kernel::Error;
+
+use super::der::{self, Element, OID, PRINTABLE, SEQUENCE, SET, UTF8, constructed, primitive, sequence, tlv};
+
+const OTHER: u8 = constructed(0);
+pub const EMAIL: u8 = primitive(1);
+pub const DNS: u8 = primitive(2);
+pub const URI: u8 = primitive(6);
+pub const IP: u8 = primitive(7);
+const HOST_BYTES_MAX: usize = 253;
+const LABEL_BYTES_MAX: usize = 63;
+const NAME_BYTES_MAX: usize = 2_048;
+/// A name without attributes.
+pub const EMPTY: &[u8] = &[SEQUENCE, 0];
+
+/// A part of a distinguished name.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub struct Attribute {
+    field: &'static str,
+    oid: &'static [u8],
+    /// The bound of RFC 5280, appendix A, or of X.520.
+    pub chars_max: usize,
+}
+
+const fn attribute(field: &'static str, oid: &'static [u8], chars_max: usize) -> Attribute {
+    Attribute { field, oid, chars_max }
+}
+
+pub const COUNTRY: Attribute = attribute("country", b"\x55\x04\x06", 2);
+pub const PROVINCE: Attribute = attribute("province", b"\x55\x04\x08", 128);
+pub const LOCALITY: Attribute = attribute("locality", b"\x55\x04\x07", 128);
+pub const STREET: Attribute = attribute("street_address", b"\x55\x04\x09", 128);
+pub const POSTAL_CODE: Attribute = attribute("postal_code", b"\x55\x04\x11", 40);
+pub const ORGANIZATION: Attribute = attribute("organization", b"\x55\x04\x0a", 64);
+pub const UNIT: Attribute = attribute("ou", b"\x55\x04\x0b", 64);
+pub const COMMON_NAME: Attribute = attribute("common_name", b"\x55\x04\x03", 64);
+pub const SERIAL_NUMBER: Attribute = attribute("serial_number", b"\x55\x04\x05", 64);
+pub const USER_ID: Attribute = attribute("user_ids", b"\x09\x92\x26\x89\x93\xf2\x2c\x64\x01\x01", 256);
+
+impl Attribute {
+    /// A relative name with this one attribute. Its type of string is the one that Vault chooses, so that a cross-signed
+    /// certificate has the same name.
+    pub fn encode(self, value: &str) -> Result<Vec<u8>, Error> {
+        let is_printable =
+            value.bytes().all(|byte| byte.is_ascii_alphanumeric() || b" '()+,-./:=?".contains(&byte));
+        let Self { field, chars_max, .. } = self;
+        let problem = match self {
+            COUNTRY if value.len() != 2 || !is_printable => {
+                "must be a code of two letters, such as DE".to_owned()
+            }
+            SERIAL_NUMBER if !is_printable => {
+                "may have only letters, digits, spaces and '()+,-./:=?".to_owned()
+            }
+            _ if value.chars().any(char::is_control) => "must not have control characters".to_owned(),
+            _ if value.chars().count() > chars_max => {
+                format!("has at most {chars_max} characters (RFC 5280)")
+            }
+            _ => {
+                let value = tlv(if is_printable { PRINTABLE } else { UTF8 }, &[value.as_bytes()]);
+                return Ok(tlv(SET, &[&sequence(&[&tlv(OID, &[self.oid]), &value])]));
+            }
+        };
+        Err(Error::invalid(format!("{field} {problem}")))
+    }
+
+    /// Its values in a distinguished name. `None`: the name is malformed, or one of them is no text.
+    pub fn values_in(self, name: &[u8]) -> Option<Vec<String>> {
+        let mut values = Vec::new();
+        for relative in der::sequence_in(name)? {
+            for pair in relative.children(SET).filter(|pairs| !pairs.is_empty())? {
+                let [oid, value] = pair.children(SEQUENCE)?[..] else { return None };
+                if oid.of(OID)? == self.oid {
+                    values.push(text_in(value)?);
+                }
+            }
+        }
+        Some(values)
+    }
+}
+
+fn text_in(value: Element<'_>) -> Option<String> {
+    const TELETEX: u8 = 0x14;
+    const BMP: u8 = 0x1e;
+    match value.tag {
+        UTF8 | PRINTABLE | der::IA5 => String::from_utf8(value.content.to_vec()).ok(),
+        TELETEX => Some(value.content.iter().map(|byte| char::from(*byte)).collect()),
+        BMP => match value.content.as_chunks() {
+            (units, []) => char::decode_utf16(units.iter().map(|unit| u16::from_be_bytes(*unit)))
+                .map(Result::ok)
+                .collect(),
+            _ => None,
+        },
+        _ => None,
+    }
+}
+
+/// An alternative name.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum GeneralName {
+    Dns(String),
+    Email(String),
+    Ip(IpAddr),
+    Uri(String),
+    /// An `otherName` with a text.
+    Other {
+        oid: Vec<u8>,
+        value: String,
+    },
+    /// Any other, with its tag. No role allows it.
+    Opaque(Vec<u8>),
+}
+
+impl GeneralName {
+    /// The value of the extension with alternative names.
+    pub fn parse_all(value: &[u8]) -> Option<Vec<Self>> {
+        der::sequence_in(value)?.into_iter().map(Self::parse).collect()
+    }
+
+    fn parse(element: Element<'_>) -> Option<Self> {
+        let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).ok();
+        Some(match element.tag {
+            // With a last dot, a name would get past the constraints that exclude it.
+            DNS => Self::Dns(text(element.content)?.trim_end_matches('.').to_owned()),
+            EMAIL => Self::Email(text(element.content)?),
+            URI => Self::Uri(text(element.content)?),
+            IP => Self::Ip(address_in(element.content)?),
+            OTHER => {
+                let [oid, value] = element.children(OTHER)?[..] else { return None };
+                match Element::whole(value.of(constructed(0))?)?.of(UTF8) {
+                    Some(value) => Self::Other { oid: oid.of(OID)?.to_vec(), value: text(value)? },
+                    None => Self::Opaque(element.raw.to_vec()),
+                }
+            }
+            // The four that remain. A lenient verifier might take another tag for one of those above.
+            0xa3..=0xa5 | 0x88 => Self::Opaque(element.raw.to_vec()),
+            _ => return None,
+        })
+    }
+
+    /// `OID;UTF8:value`, as requests and roles have it.
+    pub fn parse_other(text: &str) -> Result<(Vec<u8>, &str), Error> {
+        let parsed =
+            text.split_once(';').and_then(|(oid, rest)| Some((der::oid(oid)?, rest.split_once(':')?)));
+        match parsed {
+            Some((oid, (kind, value))) if ["utf8", "utf-8"].contains(&kind.to_ascii_lowercase().as_str()) => {
+                Ok((oid, value))
+            }
+            _ => Err(Error::invalid("an other SAN has the form OID;UTF8:value")),
+        }
+    }
+
+    /// Whether verifiers can only read it in one way: a zero byte, for example, ends the name for some.
+    pub fn is_well_formed(&self) -> bool {
+        let is_graphic = |text: &str| {
+            (1..=NAME_BYTES_MAX).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_graphic())
+        };
+        match self {
+            Self::Dns(name) => is_graphic(name) && !name.contains('@'),
+            Self::Email(name) => {
+                is_graphic(name)
+                    && matches!(name.split('@').collect::<Vec<_>>()[..], [local, host] if !local.is_empty() && !host.is_empty())
+            }
+            Self::Uri(name) => is_graphic(name) && !name.contains('\\') && url::Url::parse(name).is_ok(),
+            Self::Other { value, .. } => {
+                value.len() <= NAME_BYTES_MAX && !value.chars().any(char::is_control)
+            }
+            Self::Ip(_) | Self::Opaque(_) => true,
+        }
+    }
+
+    pub fn der(&self) -> Vec<u8> {
+        match self {
+            Self::Dns(name) => tlv(DNS, &[name.as_bytes()]),
+            Self::Email(name) => tlv(EMAIL, &[name.as_bytes()]),
+            Self::Uri(name) => tlv(URI, &[name.as_bytes()]),
+            Self::Ip(address) => tlv(IP, &[&octets(*address)]),
+            Self::Other { oid, value } => {
+                tlv(OTHER, &[&tlv(OID, &[oid]), &tlv(constructed(0), &[&tlv(UTF8, &[value.as_bytes()])])])
+            }
+            Self::Opaque(raw) => raw.clone(),
+        }
+    }
+
+    /// For people; `None`: it has no short form.
+    pub fn text(&self) -> Option<String> {
+        match self {
+            Self::Dns(name) | Self::Email(name) | Self::Uri(name) => Some(name.clone()),
+            Self::Ip(address) => Some(address.to_string()),
+            Self::Other { .. } | Self::Opaque(_) => None,
+        }
+    }
+}
+
+pub fn octets(address: IpAddr) -> Vec<u8> {
+    match address {
+        IpAddr::V4(address) => address.octets().to_vec(),
+        IpAddr::V6(address) => address.octets().to_vec(),
+    }
+}
+
+/// An IPv4 address in the form of IPv6 becomes IPv4, so that it has one spelling for ranges.
+fn address_in(bytes: &[u8]) -> Option<IpAddr> {
+    let address = <[u8; 4]>::try_from(bytes)
+        .map(IpAddr::from)
+        .or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from));
+    address.ok().map(|address| address.to_canonical())
+}
+
+pub fn is_label(label: &str) -> bool {
+    (1..=LABEL_BYTES_MAX).contains(&label.len())
+        && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
+        && !label.starts_with('-')
+        && !label.ends_with('-')
+}
+
+/// The name as DNS has it, if it is that of a host. It may begin with `*.`.
+pub fn host_name(name: &str) -> Option<String> {
+    let name = name.strip_suffix('.').unwrap_or(name);
+    let (wildcard, host) = name.strip_prefix("*.").map_or(("", name), |host| ("*.", host));
+    let host = match host {
+        _ if host.is_ascii() => host.to_owned(),
+        // The parser of URLs would decode escapes.
+        _ if host.contains('%') || host.len() > 4 * HOST_BYTES_MAX => return None,
+        _ => url::Host::parse(host).ok()?.to_string(),
+    };
+    Some(format!("{wildcard}{host}"))
+        .filter(|name| name.len() <= HOST_BYTES_MAX && host.split('.').all(is_label))
+}
+
+/// Whether `name` has more labels in front of `domain`.
+pub fn is_below(name: &str, domain: &str) -> bool {
+    let Some(dot) = name.len().checked_sub(domain.len() + 1).filter(|dot| *dot > 0) else { return false };
+    name.as_bytes()[dot] == b'.' && name.as_bytes()[dot + 1..].eq_ignore_ascii_case(domain.as_bytes())
+}

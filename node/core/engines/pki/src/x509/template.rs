@@ -1,0 +1,135 @@
+//! The content of a certificate that is not signed yet.
+
+use conclave_kernel::{Context, Error};
+
+use super::certificate::{BYTES_MAX, Certificate};
+use super::der::{self, OCTETS, SEQUENCE, constructed, sequence, tlv};
+use super::extension::{self, ALTERNATIVE_NAMES, AUTHORITY_KEY_ID, Extension, SUBJECT_KEY_ID};
+use super::name::{self, GeneralName};
+use super::serial::Serial;
+use super::signature::{Algorithm, PrivateKey, PublicKey};
+
+pub const NAMES_MAX: usize = 1_000;
+
+/// Unix seconds, both included.
+#[derive(Clone, Copy)]
+pub struct Validity {
+    pub not_before_s: i64,
+    pub not_after_s: i64,
+}
+
+/// The names of a certificate. They cannot be changed once they are here, so what a role has checked is what is signed.
+pub struct Identity {
+    subject: Vec<u8>,
+    names: Vec<GeneralName>,
+}
+
+impl Identity {
+    pub fn new(subject: Vec<u8>, given: Vec<GeneralName>) -> Result<Self, Error> {
+        if given.len() > NAMES_MAX {
+            return Err(Error::invalid(format!("a certificate has at most {NAMES_MAX} alternative names")));
+        }
+        if let Some(at) = given.iter().position(|name| !name.is_well_formed()) {
+            return Err(Error::invalid(format!("subject alternative name number {} is malformed", at + 1)));
+        }
+        let mut seen = std::collections::BTreeSet::new();
+        Ok(Self { subject, names: given.into_iter().filter(|name| seen.insert(name.clone())).collect() })
+    }
+
+    pub fn subject(&self) -> &[u8] {
+        &self.subject
+    }
+
+    pub fn names(&self) -> &[GeneralName] {
+        &self.names
+    }
+
+    pub fn extension(&self) -> Option<Extension> {
+        let value = der::list(SEQUENCE, self.names.iter().map(GeneralName::der));
+        // Without a subject, a verifier that skips these names has none (RFC 5280, 4.2.1.6).
+        (!self.names.is_empty())
+            .then(|| Extension::new(ALTERNATIVE_NAMES, self.subject == name::EMPTY, value))
+    }
+}
+
+pub struct Template {
+    pub identity: Identity,
+    pub validity: Validity,
+    /// `None`: it follows from the key.
+    pub key_id: Option<Vec<u8>>,
+    extensions: Vec<Extension>,
+}
+
+/// Who signs a certificate.
+pub struct Signer<'a> {
+    pub key: &'a PrivateKey,
+    pub algorithm: Algorithm,
+    /// `None`: the certificate signs itself.
+    pub certificate: Option<&'a Certificate>,
+}
+
+impl Template {
+    pub fn new(identity: Identity, validity: Validity) -> Self {
+        Self { identity, validity, key_id: None, extensions: Vec::new() }
+    }
+
+    /// With the names and extensions of a certificate, except those that are about its key or its issuer.
+    pub fn like(model: &Certificate, validity: Validity) -> Result<Self, Error> {
+        let mut template = Self::new(Identity::new(model.subject.clone(), model.names())?, validity);
+        let of_issuer = [extension::AUTHORITY_ACCESS, extension::CRL_POINTS, extension::FRESHEST_CRL];
+        template.offer(
+            model.extensions.iter().filter(|extension| !of_issuer.contains(&&extension.oid[..])).cloned(),
+        );
+        Ok(template)
+    }
+
+    /// Adds the extensions that it does not have yet. Names and key identifiers never come this way.
+    pub fn offer(&mut self, offered: impl IntoIterator<Item = Extension>) {
+        for extension in offered {
+            let is_reserved =
+                [ALTERNATIVE_NAMES, SUBJECT_KEY_ID, AUTHORITY_KEY_ID].contains(&&extension.oid[..]);
+            if !is_reserved && extension::find(&self.extensions, &extension.oid).is_none() {
+                self.extensions.push(extension);
+            }
+        }
+    }
+
+    pub fn sign(
+        self,
+        ctx: &mut Context<'_>,
+        key: &PublicKey,
+        signer: &Signer<'_>,
+    ) -> Result<Certificate, Error> {
+        let Self { identity, validity, key_id, mut extensions } = self;
+        if identity.subject == name::EMPTY && identity.names.is_empty() {
+            return Err(Error::invalid(
+                "the certificate would have no name: give a common name or an alternative name",
+            ));
+        }
+        if validity.not_after_s <= validity.not_before_s {
+            return Err(Error::invalid(
+                "the certificate would end before it begins: check not_before and not_after",
+            ));
+        }
+        let key_id = key_id.unwrap_or_else(|| key.id());
+        extensions.push(Extension::new(SUBJECT_KEY_ID, false, tlv(OCTETS, &[&key_id])));
+        extensions.push(extension::authority_key_id(&signer.certificate.map_or(key_id, Certificate::key_id)));
+        extensions.extend(identity.extension());
+        let content = sequence(&[
+            &tlv(constructed(0), &[&der::integer(2)]),
+            &Serial::random(ctx).der(),
+            &signer.algorithm.der(),
+            signer.certificate.map_or(&identity.subject, |parent| &parent.subject),
+            &sequence(&[&der::time(validity.not_before_s)?, &der::time(validity.not_after_s)?]),
+            &identity.subject,
+            &key.der,
+            &tlv(constructed(3), &[&extension::encode_all(&extensions)]),
+        ]);
+        let too_large = || {
+            Error::invalid(format!(
+                "the certificate would have more than {BYTES_MAX} bytes, or too many extensions"
+            ))
+        };
+        Certificate::parse(&signer.key.sign(ctx, signer.algorithm, &content)?).ok_or_else(too_large)
+    }
+}

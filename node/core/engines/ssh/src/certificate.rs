@@ -1,0 +1,365 @@
+//! `sign` and `issue`: checks a request against its role, and signs.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use conclave_access::identity::ResolvedEntity;
+use conclave_access::policy::{Subject, template};
+use conclave_kernel::{Context, Error, Mount, Plan, PlanOutcome, Reply, Request, fields, stored};
+use conclave_keys::hash::HashAlgorithm;
+use conclave_proto::log::Txn;
+use serde::Serialize;
+use ssh_key::certificate::{Builder, CertType};
+use ssh_key::public::KeyData;
+use ssh_key::{HashAlg, PublicKey};
+
+use crate::issuer::{self, Issuer};
+use crate::key;
+use crate::records::{items, text};
+use crate::revocation::Issued;
+use crate::role::{self, CaRole, Role};
+
+/// OpenSSH's limit.
+const PRINCIPALS_MAX: usize = 256;
+const OPTIONS_MAX: usize = 64;
+const TEXT_BYTES_MAX: usize = 4_096;
+const RSA_BITS: std::ops::RangeInclusive<i64> = 2_048..=16_384;
+
+type Options = BTreeMap<String, String>;
+
+/// What a role allows one caller.
+struct Rules<'a> {
+    role: &'a CaRole,
+    request: &'a Request<'a>,
+    subject: Subject,
+}
+
+impl Rules<'_> {
+    /// A list of the role. It is split before it is filled in, so a value cannot add an item unless the role allows that.
+    fn list(&self, list: &str, is_template: bool) -> BTreeSet<String> {
+        let CaRole {
+            allow_commas_in_identity_templates: commas,
+            allow_wildcards_in_identity_templates: wildcards,
+            ..
+        } = *self.role;
+        let accepts =
+            |value: &str| (commas || !value.contains(',')) && (wildcards || !value.contains(['*', '?']));
+        let filled = items(list).filter_map(|item| {
+            if is_template { template::fill(item, &self.subject, accepts) } else { Some(item.to_owned()) }
+        });
+        filled.flat_map(|item| items(&item).map(str::to_owned).collect::<Vec<_>>()).collect()
+    }
+
+    fn cert_type(&self) -> Result<CertType, Error> {
+        match text(self.request, "cert_type")?.as_str() {
+            "" | "user" if self.role.allow_user_certificates => Ok(CertType::User),
+            "host" if self.role.allow_host_certificates => Ok(CertType::Host),
+            "" | "user" | "host" => Err(Error::invalid("this cert_type is not allowed by role")),
+            _ => Err(Error::invalid("cert_type must be either 'user' or 'host'")),
+        }
+    }
+
+    fn principals(&self, cert_type: CertType) -> Result<BTreeSet<String>, Error> {
+        let (role, is_host) = (self.role, cert_type == CertType::Host);
+        let (wanted, has_source) = match fields::texts(self.request.body, "valid_principals")? {
+            Some(given) => (self.list(&given.join(","), false), false),
+            None if is_host => (BTreeSet::new(), false),
+            None => {
+                (self.list(&role.default_user, role.default_user_template), !role.default_user.is_empty())
+            }
+        };
+        // To older servers, a certificate without principals is that of everybody. A template without its value must not lead there.
+        if wanted.is_empty() && (has_source || !role.allow_empty_principals) {
+            return Err(Error::invalid(
+                "refusing to issue unsafe, globally-valid certificate with no principals specified; set valid_principals or default_user",
+            ));
+        }
+        let (list, is_template) = if is_host {
+            (&role.allowed_domains, role.allowed_domains_template)
+        } else {
+            (&role.allowed_users, role.allowed_users_template)
+        };
+        let allowed = self.list(list, is_template);
+        let is_below = |name: &str| {
+            allowed.iter().any(|domain| {
+                name.strip_suffix(domain.as_str())
+                    .is_some_and(|front| front.len() > 1 && front.ends_with('.'))
+            })
+        };
+        let is_allowed = |name: &String| match is_host {
+            _ if name.len() > TEXT_BYTES_MAX || name.chars().any(char::is_control) => false,
+            _ if list == "*" => true,
+            true => {
+                role.allow_bare_domains && allowed.contains(name) || role.allow_subdomains && is_below(name)
+            }
+            false => allowed.contains(name),
+        };
+        if wanted.len() > PRINCIPALS_MAX || !wanted.iter().all(is_allowed) {
+            return Err(Error::invalid(format!(
+                "valid_principals has a name that the role does not allow, or more than {PRINCIPALS_MAX}"
+            )));
+        }
+        Ok(wanted)
+    }
+
+    fn given(&self, field: &str) -> Result<Options, Error> {
+        let given = fields::pairs(self.request.body, field)?.unwrap_or_default();
+        if given.len() > OPTIONS_MAX
+            || given.iter().any(|(name, value)| name.is_empty() || name.len() + value.len() > TEXT_BYTES_MAX)
+        {
+            return Err(Error::invalid(format!(
+                "{field} has at most {OPTIONS_MAX} entries of {TEXT_BYTES_MAX} bytes"
+            )));
+        }
+        Ok(given)
+    }
+
+    /// Options restrict a certificate, so a request can add to those of the role, and replace only those that it lists as allowed.
+    fn critical_options(&self) -> Result<Options, Error> {
+        let (mut options, allowed) =
+            (self.role.default_critical_options.clone(), &self.role.allowed_critical_options);
+        for (name, value) in self.given("critical_options")? {
+            let is_listed = items(allowed).any(|item| item == name || item == "*");
+            let is_added = allowed.is_empty() && options.get(&name).is_none_or(|own| *own == value);
+            if !is_listed && !is_added {
+                return Err(Error::invalid(
+                    "critical_options has one that is not on the role's allowed list",
+                ));
+            }
+            options.insert(name, value);
+        }
+        Ok(options)
+    }
+
+    fn extensions(&self, warnings: &mut Vec<String>) -> Result<Options, Error> {
+        let (role, given) = (self.role, self.given("extensions")?);
+        if role.allowed_extensions != "*"
+            && !given.keys().all(|name| items(&role.allowed_extensions).any(|item| item == name))
+        {
+            return Err(Error::invalid("extensions has one that is not on the role's allowed list"));
+        }
+        if !given.is_empty() || !role.default_extensions_template {
+            return Ok(if given.is_empty() { role.default_extensions.clone() } else { given });
+        }
+        let fill = |(name, value): (&String, &String)| {
+            Some((name.clone(), template::fill(value, &self.subject, |_| true)?))
+        };
+        let filled: Options = role.default_extensions.iter().filter_map(fill).collect();
+        if filled.len() < role.default_extensions.len() {
+            warnings.push("Extensions were left out, because the caller's identity lacks a value that their templates name.".to_owned());
+        }
+        Ok(filled)
+    }
+
+    fn ttl_s(&self, mount: &Mount) -> Result<u64, Error> {
+        let max_s = if self.role.max_ttl > 0 { self.role.max_ttl } else { mount.effective_max_lease_s() };
+        match fields::seconds(self.request.body, "ttl")?.unwrap_or(0) {
+            0 => {
+                Ok(if self.role.ttl > 0 { self.role.ttl } else { mount.effective_default_lease_s() }
+                    .min(max_s))
+            }
+            ttl_s if ttl_s <= max_s => Ok(ttl_s),
+            _ => Err(Error::invalid(format!("ttl is larger than maximum allowed {max_s}"))),
+        }
+    }
+
+    /// `None`: it follows from the key.
+    fn given_key_id(&self) -> Result<Option<String>, Error> {
+        match text(self.request, "key_id")? {
+            id if id.is_empty() => Ok(None),
+            id if self.role.allow_user_key_ids
+                && id.len() <= TEXT_BYTES_MAX
+                && !id.chars().any(char::is_control) =>
+            {
+                Ok(Some(id))
+            }
+            _ => Err(Error::invalid(
+                "setting key_id is not allowed by role, or it is too long or has control characters",
+            )),
+        }
+    }
+
+    fn key_id(&self, key: &PublicKey) -> Result<String, Error> {
+        let name = self.request.requester.display_name;
+        let format = match self.role.key_id_format.as_str() {
+            "" if name.is_empty() => "vault-{{public_key_hash}}",
+            "" => "vault-{{token_display_name}}-{{public_key_hash}}",
+            format => format,
+        };
+        let hash =
+            hex::encode(HashAlgorithm::Sha2_256.digest(&key.to_bytes().map_err(|_| stored::unknown())?));
+        // The name comes last, since callers can choose it.
+        Ok(format
+            .replace("{{public_key_hash}}", &hash)
+            .replace("{{role_name}}", self.request.param("role"))
+            .replace("{{token_display_name}}", name))
+    }
+
+    fn check_key(&self, key: &PublicKey) -> Result<(), Error> {
+        let (names, bits): (&[&str], i64) = match key.key_data() {
+            KeyData::Rsa(key) if RSA_BITS.contains(&i64::from(key.key_size())) => {
+                (&["rsa", "ssh-rsa"], key.key_size().into())
+            }
+            KeyData::Ecdsa(key) => {
+                (&["ec", "ecdsa"], key.curve().as_str().trim_start_matches("nistp").parse().unwrap_or(0))
+            }
+            KeyData::Ed25519(_) => (&["ed25519"], 0),
+            KeyData::SkEd25519(_) | KeyData::SkEcdsaSha2NistP256(_) => (&[], 0),
+            _ => {
+                return Err(Error::invalid(
+                    "public_key must be RSA of at least 2048 bits, ECDSA or Ed25519, and no certificate",
+                ));
+            }
+        };
+        // The name of an algorithm has the size in it, except that of RSA.
+        let fits = |(name, lengths): (&String, &Vec<i64>)| match names.contains(&name.as_str()) {
+            true => bits == 0 || lengths.contains(&bits),
+            false => name == key.algorithm().as_str(),
+        };
+        let allowed = &self.role.allowed_user_key_lengths;
+        if allowed.is_empty() || allowed.iter().any(fits) {
+            Ok(())
+        } else {
+            Err(Error::invalid("the role does not allow a key of this type or size"))
+        }
+    }
+}
+
+/// A certificate that has passed all checks that need no key.
+struct Draft<'a> {
+    rules: Rules<'a>,
+    cert_type: CertType,
+    principals: BTreeSet<String>,
+    critical_options: Options,
+    extensions: Options,
+    key_id: Option<String>,
+    ttl_s: u64,
+    warnings: Vec<String>,
+}
+
+#[derive(Serialize)]
+struct Signed<'a> {
+    serial_number: String,
+    signed_key: String,
+    issuer_id: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    private_key: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    private_key_type: Option<&'a str>,
+}
+
+impl<'a> Draft<'a> {
+    fn of(
+        ctx: &Context<'_>,
+        mount: &Mount,
+        request: &'a Request<'a>,
+        role: &'a CaRole,
+    ) -> Result<Self, Error> {
+        let has_templates = role.allowed_users_template
+            || role.allowed_domains_template
+            || role.default_user_template
+            || role.default_extensions_template;
+        let entity_id = request.requester.entity_id;
+        let entity = if has_templates && !entity_id.is_empty() {
+            ResolvedEntity::load(ctx.view, ctx.barrier, entity_id)?
+        } else {
+            None
+        };
+        let (rules, mut warnings) = (
+            Rules { role, request, subject: entity.map(|entity| entity.subject).unwrap_or_default() },
+            Vec::new(),
+        );
+        let cert_type = rules.cert_type()?;
+        Ok(Self {
+            cert_type,
+            principals: rules.principals(cert_type)?,
+            critical_options: rules.critical_options()?,
+            extensions: rules.extensions(&mut warnings)?,
+            key_id: rules.given_key_id()?,
+            ttl_s: rules.ttl_s(mount)?,
+            rules,
+            warnings,
+        })
+    }
+
+    fn content(
+        &self,
+        ctx: &mut Context<'_>,
+        key: &PublicKey,
+        key_id: String,
+    ) -> Result<Builder, ssh_key::Error> {
+        let (mut nonce, now_s) = (vec![0; 32], ctx.agreed_ms / 1_000);
+        ctx.rng.fill_bytes(&mut nonce);
+        let (from_s, until_s) =
+            (now_s.saturating_sub(self.rules.role.not_before_duration), now_s.saturating_add(self.ttl_s));
+        let mut content = Builder::new(nonce, key.key_data().clone(), from_s, until_s)?;
+        // A KRL cannot name the serial number 0.
+        content.serial(ctx.rng.next_u64().max(1))?.cert_type(self.cert_type)?.key_id(key_id)?;
+        if self.principals.is_empty() {
+            content.all_principals_valid()?;
+        }
+        self.principals.iter().try_for_each(|name| content.valid_principal(name).map(drop))?;
+        self.critical_options
+            .iter()
+            .try_for_each(|(name, value)| content.critical_option(name, value).map(drop))?;
+        self.extensions.iter().try_for_each(|(name, value)| content.extension(name, value).map(drop))?;
+        Ok(content)
+    }
+
+    /// `private`: the key's text and its type.
+    fn sign(
+        self,
+        ctx: &mut Context<'_>,
+        mut txn: Txn,
+        (mount, issuer): (&Mount, &Issuer),
+        key: &PublicKey,
+        private: Option<(&str, &str)>,
+    ) -> Result<Plan, Error> {
+        self.rules.check_key(key)?;
+        let key_id = self.key_id.clone().map_or_else(|| self.rules.key_id(key), Ok)?;
+        let content = self
+            .content(ctx, key, key_id)
+            .map_err(|_| Error::invalid("the certificate would last too long, or is too large"))?;
+        let hash = if self.rules.role.algorithm_signer == "rsa-sha2-512" {
+            HashAlg::Sha512
+        } else {
+            HashAlg::Sha256
+        };
+        let certificate = issuer.key.certify(ctx, content, hash)?;
+        // A host's certificate must not end with the person who has set the host up.
+        let holder =
+            if self.cert_type == CertType::User { self.rules.request.requester.entity_id } else { "" };
+        Issued::of(&certificate, self.rules.request.param("role"), holder)?.put(
+            ctx,
+            &mut txn,
+            mount.uuid(),
+        )?;
+        let data = Signed {
+            serial_number: format!("{:x}", certificate.serial()),
+            signed_key: certificate.to_openssh().map_err(|_| stored::unknown())? + "\n",
+            issuer_id: &issuer.id,
+            private_key: private.map(|(text, _)| text),
+            private_key_type: private.map(|(_, name)| name),
+        };
+        Ok(Plan { txn, reply: Reply { warnings: self.warnings, ..Reply::json(&data) } })
+    }
+}
+
+/// `issue` generates the key, and `sign` is given one.
+pub fn sign(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<PlanOutcome, Error> {
+    let (issuers, mut txn) = issuer::load(ctx, mount)?;
+    let role = role::of_request(ctx, &mut txn, mount, request)?;
+    let Role::Ca(role) = &*role else {
+        return Err(Error::invalid("this role is for one-time passwords: use creds"));
+    };
+    let (draft, by) = (Draft::of(ctx, mount, request, role)?, (mount, issuers.find(&role.issuer_ref)?));
+    if request.pattern.starts_with("sign/") {
+        return draft
+            .sign(ctx, txn, by, &key::parse_public(&text(request, "public_key")?)?, None)
+            .map(PlanOutcome::Ready);
+    }
+    let key_type =
+        Some(text(request, "key_type")?).filter(|name| !name.is_empty()).unwrap_or_else(|| "rsa".to_owned());
+    key::with_new(ctx, request, |ctx, key| {
+        draft.sign(ctx, txn, by, &key.public()?, Some((key.export()?.as_str(), key_type.as_str())))
+    })
+}

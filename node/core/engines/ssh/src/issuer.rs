@@ -1,0 +1,199 @@
+//! The authorities of a mount: `config/ca`, `config/issuers`, `issuers` and `issuer/`. They are one record.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use conclave_kernel::context::new_uuid;
+use conclave_kernel::{
+    Context, Error, Mount, Plan, PlanOutcome, Reply, Request, catch_up, fields, paging, stored,
+};
+use conclave_proto::log::Txn;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use zeroize::Zeroizing;
+
+use crate::key::{self, PrivateKey};
+use crate::records::{self, text};
+
+const ISSUERS: &str = "issuers";
+pub const DEFAULT: &str = "default";
+const ISSUERS_MAX: usize = 128;
+const NAME_BYTES_MAX: usize = 128;
+
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Issuer {
+    pub id: String,
+    name: String,
+    /// A line for `TrustedUserCAKeys`.
+    pub public_key: String,
+    pub key: PrivateKey,
+}
+
+impl Issuer {
+    fn described(&self) -> Value {
+        json!({ "issuer_id": self.id, "issuer_name": self.name, "public_key": self.public_key })
+    }
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub struct Issuers {
+    pub all: Vec<Issuer>,
+    /// An id; empty: there is none.
+    default: String,
+}
+
+impl Issuers {
+    /// By id, by name, or the default.
+    pub fn find(&self, reference: &str) -> Result<&Issuer, Error> {
+        let by_id = |id: &str| self.all.iter().find(|issuer| issuer.id == id);
+        match reference {
+            "" | DEFAULT => {
+                by_id(&self.default).ok_or_else(|| Error::invalid("no default issuer currently configured"))
+            }
+            _ => by_id(reference)
+                .or_else(|| self.all.iter().find(|issuer| issuer.name == reference))
+                .ok_or_else(|| Error::invalid("unable to find issuer for reference")),
+        }
+    }
+
+    fn check_name(&self, name: &str, own_id: &str) -> Result<(), Error> {
+        let is_free = name != DEFAULT && !self.find(name).is_ok_and(|other| other.id != own_id);
+        if name.is_empty() || is_free && fields::is_name(name) && name.len() <= NAME_BYTES_MAX {
+            return Ok(());
+        }
+        Err(Error::invalid(
+            "issuer_name is in use, or is 'default', or has more than letters, digits, '_', '-' and '.'",
+        ))
+    }
+}
+
+/// The issuers, and a transaction that requires them.
+pub fn load(ctx: &Context<'_>, mount: &Mount) -> Result<(Arc<Issuers>, Txn), Error> {
+    let (key, mut txn) = (records::key(ctx, mount.uuid(), &[ISSUERS]), mount.guarded_txn(ctx));
+    let (revision, issuers) = stored::load_shared(ctx.view, ctx.barrier, &key)?
+        .map(|found| (found.revision, found.value))
+        .unwrap_or_default();
+    txn.require(key, revision);
+    Ok((issuers, txn))
+}
+
+/// Plans a change, which `edit` makes and answers.
+fn change(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+    edit: impl FnOnce(&mut Issuers) -> Result<Reply, Error>,
+) -> Result<Plan, Error> {
+    let ((issuers, mut txn), key) = (load(ctx, mount)?, records::key(ctx, mount.uuid(), &[ISSUERS]));
+    let mut issuers = Arc::unwrap_or_clone(issuers);
+    let reply = edit(&mut issuers)?;
+    if ctx.view.stamp(&key)?.is_none() {
+        catch_up::note(ctx, &mut txn, mount.uuid(), true)?;
+    }
+    stored::put(ctx, &mut txn, &key, ISSUERS, &issuers, 0)?;
+    records::announce(ctx, &mut txn, mount.uuid(), "ssh/issuers-write", request.path)?;
+    Ok(Plan { txn, reply })
+}
+
+/// Generates or imports a key. That of `config/ca` becomes the default.
+pub fn create(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<PlanOutcome, Error> {
+    let name = if request.param("issuer_name").is_empty() {
+        text(request, "issuer_name")?
+    } else {
+        request.param("issuer_name").to_owned()
+    };
+    let is_default =
+        request.pattern == "config/ca" || fields::boolean(request.body, "set_default")? == Some(true);
+    load(ctx, mount)?.0.check_name(&name, "")?;
+    let add = |ctx: &mut Context<'_>, key: PrivateKey| {
+        let public_key = key.public()?.to_openssh().map_err(|_| stored::unknown())? + "\n";
+        let new = Issuer { id: new_uuid(ctx), name, public_key, key };
+        change(ctx, mount, request, |issuers| {
+            let known = issuers.all.iter().find(|issuer| issuer.public_key == new.public_key).cloned();
+            if known.is_none() && issuers.all.len() >= ISSUERS_MAX {
+                return Err(Error::invalid(format!("a mount has at most {ISSUERS_MAX} issuers")));
+            }
+            issuers.all.extend(known.is_none().then(|| new.clone()));
+            let issuer = known.unwrap_or(new);
+            if is_default {
+                issuers.default.clone_from(&issuer.id);
+            }
+            Ok(Reply::json(&issuer.described()))
+        })
+    };
+    let (private, public) = (Zeroizing::new(text(request, "private_key")?), text(request, "public_key")?);
+    match (fields::boolean(request.body, "generate_signing_key")?, private.is_empty(), public.is_empty()) {
+        (None | Some(true), true, true) => key::with_new(ctx, request, add),
+        (None | Some(false), false, false) => {
+            let key = PrivateKey::parse(ctx, &private)?;
+            if key.public()?.key_data() != key::parse_public(&public)?.key_data() {
+                return Err(Error::invalid("public_key is not that of private_key"));
+            }
+            add(ctx, key).map(PlanOutcome::Ready)
+        }
+        _ => Err(Error::invalid("give either both public_key and private_key, or generate_signing_key")),
+    }
+}
+
+pub fn read(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+    let (issuers, _) = load(ctx, mount)?;
+    let issuer = issuers.find(request.param("issuer_ref"))?;
+    Ok(match request.pattern {
+        "config/issuers" => Reply::json(&json!({ "default": issuer.id })),
+        pattern if pattern.ends_with("public_key") => {
+            Reply::raw("text/plain", issuer.public_key.clone().into())
+        }
+        _ => Reply::json(&issuer.described()),
+    }
+    .into())
+}
+
+pub fn list(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+    let (issuers, _) = load(ctx, mount)?;
+    let ids = BTreeMap::from_iter(issuers.all.iter().map(|issuer| (issuer.id.clone(), issuer)));
+    let page = paging::page(ids.keys().cloned().collect(), request.query)?;
+    let info = page.iter().map(|id| (id, json!({ "issuer_name": ids[id].name, "is_default": *id == issuers.default, "public_key": ids[id].public_key })));
+    Ok(Reply::json(&json!({ "key_info": BTreeMap::from_iter(info), "keys": page })).into())
+}
+
+pub fn rename(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+    change(ctx, mount, request, |issuers| {
+        let renamed = Issuer {
+            name: text(request, "issuer_name")?,
+            ..issuers.find(request.param("issuer_ref"))?.clone()
+        };
+        issuers.check_name(&renamed.name, &renamed.id)?;
+        issuers
+            .all
+            .iter_mut()
+            .filter(|issuer| issuer.id == renamed.id)
+            .for_each(|issuer| issuer.name.clone_from(&renamed.name));
+        Ok(Reply::json(&renamed.described()))
+    })
+}
+
+pub fn set_default(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+    change(ctx, mount, request, |issuers| match text(request, DEFAULT)?.as_str() {
+        "" | DEFAULT => Err(Error::invalid("default must be the name or the id of an issuer")),
+        reference => {
+            issuers.default = issuers.find(reference)?.id.clone();
+            Ok(Reply::json(&json!({ "default": issuers.default })))
+        }
+    })
+}
+
+/// `config/ca` deletes all of them.
+pub fn delete(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+    change(ctx, mount, request, |issuers| {
+        let id =
+            issuers.find(request.param("issuer_ref")).map(|issuer| issuer.id.clone()).unwrap_or_default();
+        issuers.all.retain(|issuer| request.pattern != "config/ca" && issuer.id != id);
+        if issuers.default.is_empty() || issuers.find(DEFAULT).is_ok() {
+            return Ok(Reply::no_content());
+        }
+        issuers.default.clear();
+        let warning =
+            "The default issuer is deleted: roles without another cannot sign until there is a new one.";
+        Ok(Reply { warnings: vec![warning.to_owned()], ..Reply::empty(200) })
+    })
+}

@@ -1,0 +1,224 @@
+//! Private keys, between the engine's form and OpenSSH's. `ssh-key` has the formats; the faster libraries of `conclave-keys` sign.
+
+use std::cell::RefCell;
+use std::sync::{Arc, OnceLock};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use conclave_kernel::{Context, Error, Plan, PlanOutcome, Request, fields, stored};
+use conclave_keys::hash::HashAlgorithm;
+use conclave_keys::key_type::{Family, KeyType};
+use conclave_keys::material::Material;
+use conclave_keys::prepared::PreparedKey;
+use conclave_keys::scheme::{Marshaling, Scheme};
+use conclave_keys::{pem, rsa};
+use serde::{Deserialize, Serialize};
+use ssh_key::certificate::Builder;
+use ssh_key::private::{EcdsaKeypair, Ed25519Keypair, KeypairData, RsaKeypair};
+use ssh_key::public::{EcdsaPublicKey, KeyData};
+use ssh_key::{Algorithm, Certificate, HashAlg, LineEnding, PublicKey, Signature};
+use zeroize::Zeroizing;
+
+use crate::records::text;
+
+const PUBLIC_BYTES_MAX: usize = 16 * 1024;
+
+/// A public key as `authorized_keys` has it, or in base64 alone.
+pub fn parse_public(text: &str) -> Result<PublicKey, Error> {
+    let text = Some(text.trim_start_matches('\u{feff}').trim())
+        .filter(|text| text.len() <= PUBLIC_BYTES_MAX)
+        .unwrap_or_default();
+    let parsed =
+        PublicKey::from_openssh(text).ok().or_else(|| PublicKey::from_bytes(&BASE64.decode(text).ok()?).ok());
+    parsed.ok_or_else(|| {
+        Error::invalid(
+            "failed to parse public_key as SSH key: it must be a line such as those of id_ed25519.pub",
+        )
+    })
+}
+
+/// With its length in front, as SSH writes all that varies in length.
+pub fn string(bytes: &[u8]) -> Vec<u8> {
+    [&(bytes.len() as u32).to_be_bytes(), bytes].concat()
+}
+
+fn mpint(digits: &[u8]) -> Vec<u8> {
+    let digits = &digits[digits.iter().take_while(|byte| **byte == 0).count()..];
+    string(
+        &[if digits.first().is_some_and(|first| *first >= 0x80) { &[0][..] } else { &[] }, digits].concat(),
+    )
+}
+
+/// Calls `then` with a new key of the type that the request names. For RSA, it first asks the server to generate one.
+pub fn with_new(
+    ctx: &mut Context<'_>,
+    request: &Request<'_>,
+    then: impl FnOnce(&mut Context<'_>, PrivateKey) -> Result<Plan, Error>,
+) -> Result<PlanOutcome, Error> {
+    let key_type = match (
+        text(request, "key_type")?.as_str(),
+        fields::integer(request.body, "key_bits")?.unwrap_or(0),
+    ) {
+        ("" | "rsa" | "ssh-rsa", 0 | 4_096) => KeyType::Rsa4096,
+        ("" | "rsa" | "ssh-rsa", 3_072) => KeyType::Rsa3072,
+        ("" | "rsa" | "ssh-rsa", 2_048) => KeyType::Rsa2048,
+        ("ec", 0 | 256) | ("ecdsa-sha2-nistp256", _) => KeyType::EcdsaP256,
+        ("ec", 384) | ("ecdsa-sha2-nistp384", _) => KeyType::EcdsaP384,
+        ("ec", 521) | ("ecdsa-sha2-nistp521", _) => KeyType::EcdsaP521,
+        ("ed25519" | "ssh-ed25519", _) => KeyType::Ed25519,
+        _ => {
+            return Err(Error::invalid(
+                "key_type and key_bits must be rsa with 2048, 3072 or 4096, ec with 256, 384 or 521, or ed25519",
+            ));
+        }
+    };
+    match Material::generate_apart(ctx, request.results, key_type)? {
+        Ok(material) => {
+            then(ctx, PrivateKey { key_type, material, prepared: Arc::default() }).map(PlanOutcome::Ready)
+        }
+        Err(effect) => Ok(PlanOutcome::needs(effect)),
+    }
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub struct PrivateKey {
+    key_type: KeyType,
+    material: Material,
+    /// Lasts as long as the record that has the key is cached.
+    #[serde(skip)]
+    prepared: Arc<OnceLock<PreparedKey>>,
+}
+
+impl PrivateKey {
+    /// From OpenSSH's format, or from PEM.
+    pub fn parse(ctx: &Context<'_>, text: &str) -> Result<Self, Error> {
+        ctx.view.spend(KeyType::Rsa4096.steps())?;
+        let refuse = || {
+            Error::invalid(
+                "private_key must be an unencrypted key: RSA of 2048, 3072 or 4096 bits, ECDSA or Ed25519",
+            )
+        };
+        let key_of =
+            |key_type: KeyType, material: Material| Self { key_type, material, prepared: Arc::default() };
+        let der = match ssh_key::PrivateKey::from_openssh(text.trim_start_matches('\u{feff}').trim())
+            .as_ref()
+            .map(ssh_key::PrivateKey::key_data)
+        {
+            Ok(KeypairData::Ed25519(pair)) => {
+                return Ok(key_of(
+                    KeyType::Ed25519,
+                    Material::of_secret(KeyType::Ed25519, pair.private.as_ref().to_vec().into())?,
+                ));
+            }
+            Ok(KeypairData::Ecdsa(pair)) => {
+                let key_type = match pair {
+                    EcdsaKeypair::NistP256 { .. } => KeyType::EcdsaP256,
+                    EcdsaKeypair::NistP384 { .. } => KeyType::EcdsaP384,
+                    EcdsaKeypair::NistP521 { .. } => KeyType::EcdsaP521,
+                };
+                let material = Material::of_secret(key_type, pair.private_key_bytes().to_vec().into());
+                return Ok(key_of(key_type, material.map_err(|_| refuse())?));
+            }
+            Ok(KeypairData::Rsa(pair)) if pair.key_size() <= 4_096 => {
+                rsa::secret_der(&pair.try_into().map_err(|_| refuse())?)?
+            }
+            _ => pem::private_key(text).ok_or_else(refuse)?,
+        };
+        let mut types = KeyType::ALL.into_iter().filter(|key_type| key_type.signs());
+        types
+            .find_map(|key_type| Some(key_of(key_type, Material::imported(key_type, &der)?)))
+            .ok_or_else(refuse)
+    }
+
+    pub fn public(&self) -> Result<PublicKey, Error> {
+        let public = self.material.public();
+        let data = match self.key_type.family() {
+            Family::Rsa => rsa::public(public)?.try_into().map(KeyData::Rsa),
+            Family::Ec => EcdsaPublicKey::from_sec1_bytes(public).map(KeyData::Ecdsa),
+            _ => public.try_into().map(KeyData::Ed25519),
+        };
+        Ok(PublicKey::new(data.map_err(|_| stored::unknown())?, ""))
+    }
+
+    /// In OpenSSH's format.
+    pub fn export(&self) -> Result<Zeroizing<String>, Error> {
+        fn sized<const BYTES: usize>(secret: &[u8]) -> Result<[u8; BYTES], Error> {
+            secret.try_into().map_err(|_| stored::unknown())
+        }
+        let secret = self.material.secret();
+        let pair = match *self.public()?.key_data() {
+            KeyData::Ecdsa(EcdsaPublicKey::NistP256(public)) => {
+                EcdsaKeypair::NistP256 { public, private: sized(secret)?.into() }.into()
+            }
+            KeyData::Ecdsa(EcdsaPublicKey::NistP384(public)) => {
+                EcdsaKeypair::NistP384 { public, private: sized(secret)?.into() }.into()
+            }
+            KeyData::Ecdsa(EcdsaPublicKey::NistP521(public)) => {
+                EcdsaKeypair::NistP521 { public, private: sized(secret)?.into() }.into()
+            }
+            KeyData::Rsa(_) => {
+                KeypairData::Rsa(RsaKeypair::try_from(rsa::private(secret)?).map_err(|_| stored::unknown())?)
+            }
+            _ => KeypairData::Ed25519(Ed25519Keypair::from_seed(&sized(secret)?)),
+        };
+        ssh_key::PrivateKey::new(pair, "")
+            .and_then(|key| key.to_openssh(LineEnding::LF))
+            .map_err(|_| stored::unknown())
+    }
+
+    /// `rsa_hash` counts only for an RSA key.
+    pub fn certify(
+        &self,
+        ctx: &mut Context<'_>,
+        content: Builder,
+        rsa_hash: HashAlg,
+    ) -> Result<Certificate, Error> {
+        ctx.view.spend(self.key_type.steps())?;
+        let prepared = match self.prepared.get() {
+            Some(prepared) => prepared,
+            None => {
+                let prepared = PreparedKey::of(self.key_type, &self.material)?;
+                self.prepared.get_or_init(|| prepared)
+            }
+        };
+        let (public, family) = (self.public()?.key_data().clone(), self.key_type.family());
+        let algorithm =
+            if family == Family::Rsa { Algorithm::Rsa { hash: Some(rsa_hash) } } else { public.algorithm() };
+        let hash = match self.key_type {
+            KeyType::EcdsaP384 => HashAlgorithm::Sha2_384,
+            KeyType::EcdsaP521 => HashAlgorithm::Sha2_512,
+            _ if family == Family::Rsa && rsa_hash == HashAlg::Sha512 => HashAlgorithm::Sha2_512,
+            _ => HashAlgorithm::Sha2_256,
+        };
+        let sign = |message: &[u8]| {
+            let bytes = prepared.sign(Scheme::of_message(hash, Marshaling::Jws), message, ctx.rng).ok()?;
+            let bytes = if family == Family::Ec {
+                bytes.chunks(bytes.len() / 2).flat_map(mpint).collect()
+            } else {
+                bytes
+            };
+            Signature::new(algorithm.clone(), bytes).ok()
+        };
+        content
+            .sign(&Signer { public, sign: RefCell::new(sign) })
+            .map_err(|_| Error::Corrupt("an issuer's key does not sign".to_owned()))
+    }
+}
+
+/// What `ssh-key` asks of a key that signs.
+struct Signer<F> {
+    public: KeyData,
+    sign: RefCell<F>,
+}
+
+impl<F: FnMut(&[u8]) -> Option<Signature>> signature::Signer<Signature> for Signer<F> {
+    fn try_sign(&self, message: &[u8]) -> Result<Signature, signature::Error> {
+        (*self.sign.borrow_mut())(message).ok_or_else(signature::Error::new)
+    }
+}
+
+impl<F> From<&Signer<F>> for KeyData {
+    fn from(signer: &Signer<F>) -> Self {
+        signer.public.clone()
+    }
+}

@@ -1,0 +1,93 @@
+//! The key revocation list that sshd reads as `RevokedKeys` (OpenSSH's PROTOCOL.krl).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use conclave_kernel::scan::scan;
+use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request, catch_up, stored};
+use conclave_proto::log::Txn;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use crate::key::string;
+use crate::{issuer, records};
+
+pub const REVOKED: &str = "revoked";
+const KRL: &str = "krl";
+const MAGIC: &[u8] = b"SSHKRL\n\0\0\0\0\x01";
+const CERTIFICATES: u8 = 1;
+const SERIAL_LIST: u8 = 0x20;
+
+/// A revoked certificate.
+#[derive(Serialize, Deserialize)]
+pub struct Entry {
+    pub serial: u64,
+    /// The public key of its issuer. Hosts may trust it for longer than the mount has it.
+    #[serde(with = "hex")]
+    pub authority: Vec<u8>,
+    /// Unix milliseconds.
+    pub revoked_ms: u64,
+}
+
+/// Must be in each transaction that adds an entry. It requires nothing, so revocations do not conflict.
+pub fn note_change(ctx: &mut Context<'_>, txn: &mut Txn, mount_uuid: &str) -> Result<(), Error> {
+    let (key, now_ms) = (records::key(ctx, mount_uuid, &[KRL]), ctx.now_ms);
+    stored::put(ctx, txn, &key, KRL, &now_ms, 0)?;
+    records::announce(ctx, txn, mount_uuid, "ssh/revoke", "revoke")
+}
+
+/// Its version is the time of its last change.
+fn encode(ctx: &Context<'_>, mount_uuid: &str, changed_ms: u64) -> Result<Vec<u8>, Error> {
+    let mut serials = BTreeMap::<Vec<u8>, BTreeSet<u64>>::new();
+    scan(ctx.view, &records::key(ctx, mount_uuid, &[REVOKED]), None, |key, record| {
+        if !stored::has_expired(record.expires_at_ms, ctx.now_ms) {
+            let entry: Entry = serde_json::from_slice(&ctx.barrier.open(key, &record.sealed)?.payload)
+                .map_err(|_| stored::unknown())?;
+            serials.entry(entry.authority).or_default().insert(entry.serial);
+        }
+        Ok(ControlFlow::Continue(()))
+    })?;
+    // No flags, nothing reserved, no comment.
+    let mut krl = [MAGIC, &changed_ms.to_be_bytes(), &(changed_ms / 1_000).to_be_bytes(), &[0; 16]].concat();
+    for (authority, serials) in serials {
+        let list: Vec<u8> = serials.into_iter().flat_map(u64::to_be_bytes).collect();
+        krl.push(CERTIFICATES);
+        krl.extend(string(&[string(&authority), string(&[]), vec![SERIAL_LIST], string(&list)].concat()));
+    }
+    Ok(krl)
+}
+
+/// Anybody may ask for it, so it is put together once for each change.
+fn current(ctx: &Context<'_>, mount_uuid: &str) -> Result<Vec<u8>, Error> {
+    let key = records::key(ctx, mount_uuid, &[KRL]);
+    let cached = ctx.view.opened(&key, &mut || {
+        // By a cursor, as the entries are: on a view that is not consistent, they must not be older than this revision.
+        let Some((_, record)) = ctx.view.cursor().seek(&key)?.filter(|(found, _)| *found == key) else {
+            return Ok(None);
+        };
+        let changed_ms = serde_json::from_slice(&ctx.barrier.open(&key, &record.sealed)?.payload)
+            .map_err(|_| stored::unknown())?;
+        Ok(Some((record.revision, Arc::new(encode(ctx, mount_uuid, changed_ms)?) as _)))
+    })?;
+    let Some((_, cached)) = cached else { return encode(ctx, mount_uuid, 0) };
+    let krl: &Vec<u8> = cached.downcast_ref().ok_or_else(stored::unknown)?;
+    ctx.view.spend(krl.len() / 1_024)?;
+    Ok(krl.clone())
+}
+
+/// `krl` is the file. `trust` has it in base64, with the keys of all issuers: all that a host needs, for the agent's templates.
+pub fn read(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+    if catch_up::is_pending(ctx, mount.uuid())? {
+        return Ok(catch_up::try_later().into());
+    }
+    let krl = current(ctx, mount.uuid())?;
+    if request.pattern == KRL {
+        return Ok(Reply::raw("application/octet-stream", krl).into());
+    }
+    let public_keys: String =
+        issuer::load(ctx, mount)?.0.all.iter().map(|issuer| issuer.public_key.as_str()).collect();
+    Ok(Reply::json(&json!({ "public_keys": public_keys, "krl": BASE64.encode(krl) })).into())
+}

@@ -1,0 +1,99 @@
+//! `ssh`: certificates for users and hosts, their revocation by a KRL, and one-time passwords.
+//!
+//! ```text
+//! EngineRecord [mount, "issuers"]                  the keys of the authorities           (issuer.rs)
+//!              [mount, "roles", name]                                                    (role.rs)
+//!              [mount, "zeroaddress"]              roles for any address                 (otp.rs)
+//!              [mount, "certs", serial]            a certificate; it expires             (revocation.rs)
+//!              [mount, "holders", entity, serial]  the same, by who got it
+//!              [mount, "revoked", serial]          the same, once it is revoked
+//!              [mount, "leavers", entity]          their certificates are being revoked
+//!              [mount, "krl"]                      changes with each revocation          (krl.rs)
+//! EngineMoment [mount, "otp", password]            a password that was not used yet      (otp.rs)
+//! ```
+
+mod certificate;
+mod endpoints;
+mod issuer;
+mod key;
+mod krl;
+mod otp;
+mod records;
+mod revocation;
+mod role;
+#[cfg(test)]
+mod tests;
+
+use conclave_kernel::backend::{Endpoint, Engine, Leases};
+use conclave_kernel::external_change::ExternalChange;
+use conclave_kernel::lease::secret::SecretLease;
+use conclave_kernel::restore::PreRestoreState;
+use conclave_kernel::{Context, Error, Mount, MountTable};
+use conclave_proto::log::Txn;
+
+pub struct Ssh;
+
+impl Engine for Ssh {
+    fn name(&self) -> &'static str {
+        records::ENGINE
+    }
+
+    fn since_format(&self) -> u32 {
+        7
+    }
+
+    fn endpoints(&self) -> &'static [Endpoint] {
+        endpoints::ENDPOINTS
+    }
+
+    fn next_batch(&self, ctx: &mut Context<'_>, _: &MountTable, mount: &Mount) -> Result<Option<Txn>, Error> {
+        revocation::next_batch(ctx, mount)
+    }
+
+    fn offboard(
+        &self,
+        ctx: &mut Context<'_>,
+        txn: &mut Txn,
+        mount: &Mount,
+        entity_id: &str,
+    ) -> Result<(), Error> {
+        revocation::revoke_all_of(ctx, txn, mount.uuid(), entity_id)
+    }
+
+    fn carry_over_records(
+        &self,
+        ctx: &mut Context<'_>,
+        txn: &mut Txn,
+        earlier: PreRestoreState<'_>,
+        mount_uuid: &str,
+        from: Option<&[u8]>,
+    ) -> Result<Option<Vec<u8>>, Error> {
+        revocation::carry_over(ctx, txn, earlier, mount_uuid, from)
+    }
+
+    fn leases(&self) -> Option<&dyn Leases> {
+        Some(self)
+    }
+}
+
+/// Only one-time passwords have leases.
+impl Leases for Ssh {
+    fn revocation(&self, _: &mut Context<'_>, _: &SecretLease) -> Result<Option<ExternalChange>, Error> {
+        Ok(None)
+    }
+
+    fn revoke_within(&self, _: &mut Context<'_>, txn: &mut Txn, lease: &SecretLease) -> Result<(), Error> {
+        otp::revoke(txn, lease)
+    }
+
+    /// A backup has no passwords.
+    fn carry_over(
+        &self,
+        _: &mut Context<'_>,
+        _: &mut Txn,
+        _: PreRestoreState<'_>,
+        _: &SecretLease,
+    ) -> Result<(), Error> {
+        Ok(())
+    }
+}

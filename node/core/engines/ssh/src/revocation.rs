@@ -1,0 +1,254 @@
+//! The certificates that are still valid, and their revocation: one by one, or all that a person has.
+
+use std::ops::ControlFlow;
+
+use conclave_kernel::restore::PreRestoreState;
+use conclave_kernel::scan::scan;
+use conclave_kernel::time::time_text;
+use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request, catch_up, paging, stored};
+use conclave_proto::log::Txn;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use ssh_key::{Certificate, PublicKey};
+
+use crate::issuer;
+use crate::krl::{self, Entry, REVOKED};
+use crate::records::{self, text};
+
+const CERTIFICATES: &str = "certs";
+const HOLDERS: &str = "holders";
+const LEAVERS: &str = "leavers";
+/// Records are kept for so long after a certificate's end, for hosts whose clocks are behind.
+const BUFFER_S: u64 = 86_400;
+/// Records that one transaction revokes or carries over.
+const BATCH: usize = if cfg!(test) { 4 } else { 512 };
+const SIGNED_BYTES_MAX: usize = 64 * 1024;
+
+#[derive(Serialize, Deserialize)]
+pub struct Issued {
+    serial: u64,
+    #[serde(with = "hex")]
+    authority: Vec<u8>,
+    /// Unix seconds.
+    valid_before_s: u64,
+    key_id: String,
+    principals: Vec<String>,
+    role: String,
+    /// Empty: it ends with nobody.
+    entity_id: String,
+}
+
+impl Issued {
+    pub fn of(certificate: &Certificate, role: &str, entity_id: &str) -> Result<Self, Error> {
+        Ok(Self {
+            serial: certificate.serial(),
+            authority: PublicKey::from(certificate.signature_key().clone())
+                .to_bytes()
+                .map_err(|_| stored::unknown())?,
+            valid_before_s: certificate.valid_before(),
+            key_id: certificate.key_id().to_owned(),
+            principals: certificate.valid_principals().to_vec(),
+            role: role.to_owned(),
+            entity_id: entity_id.to_owned(),
+        })
+    }
+
+    fn name(&self) -> String {
+        format!("{:x}", self.serial)
+    }
+
+    fn expiry_ms(&self, ctx: &Context<'_>) -> u64 {
+        let left_s = self.valid_before_s.saturating_sub(ctx.agreed_ms / 1_000);
+        // A certificate from elsewhere may never end.
+        left_s
+            .checked_add(BUFFER_S)
+            .and_then(|kept_s| kept_s.checked_mul(1_000)?.checked_add(ctx.now_ms))
+            .unwrap_or(0)
+    }
+
+    pub fn put(&self, ctx: &mut Context<'_>, txn: &mut Txn, mount_uuid: &str) -> Result<(), Error> {
+        let (name, expires_at_ms) = (self.name(), self.expiry_ms(ctx));
+        let keys = [
+            records::key(ctx, mount_uuid, &[CERTIFICATES, &name]),
+            records::key(ctx, mount_uuid, &[HOLDERS, &self.entity_id, &name]),
+        ];
+        stored::put(ctx, txn, &keys[0], &name, self, expires_at_ms)?;
+        if self.entity_id.is_empty() {
+            Ok(())
+        } else {
+            stored::put(ctx, txn, &keys[1], &name, &(), expires_at_ms)
+        }
+    }
+
+    fn find(ctx: &Context<'_>, mount_uuid: &str, serial: &str) -> Result<Option<Self>, Error> {
+        let Ok(serial) = u64::from_str_radix(serial.trim(), 16) else { return Ok(None) };
+        let key = records::key(ctx, mount_uuid, &[CERTIFICATES, &format!("{serial:x}")]);
+        Ok(stored::load(ctx.view, ctx.barrier, &key, ctx.now_ms)?.map(|found| found.value))
+    }
+
+    /// Other authorities count their serial numbers, so two may have the same.
+    fn revocation_key(&self, ctx: &Context<'_>, mount_uuid: &str) -> Vec<u8> {
+        records::key(
+            ctx,
+            mount_uuid,
+            &[REVOKED, &format!("{}-{}", self.name(), hex::encode(&self.authority))],
+        )
+    }
+
+    fn revoked_ms(&self, ctx: &Context<'_>, mount_uuid: &str) -> Result<Option<u64>, Error> {
+        let found =
+            stored::load::<Entry>(ctx.view, ctx.barrier, &self.revocation_key(ctx, mount_uuid), ctx.now_ms)?;
+        Ok(found.map(|found| found.value.revoked_ms))
+    }
+
+    /// Returns the time of its first revocation. The caller notes the change of the KRL.
+    fn revoke(&self, ctx: &mut Context<'_>, txn: &mut Txn, mount_uuid: &str) -> Result<u64, Error> {
+        let revoked_ms = self.revoked_ms(ctx, mount_uuid)?.unwrap_or(ctx.agreed_ms);
+        let (key, expires_at_ms) = (self.revocation_key(ctx, mount_uuid), self.expiry_ms(ctx));
+        stored::put(
+            ctx,
+            txn,
+            &key,
+            REVOKED,
+            &Entry { serial: self.serial, authority: self.authority.clone(), revoked_ms },
+            expires_at_ms,
+        )?;
+        Ok(revoked_ms)
+    }
+}
+
+pub fn list(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+    let names = stored::names_below(
+        ctx.view,
+        ctx.barrier,
+        &records::key(ctx, mount.uuid(), &[CERTIFICATES]),
+        ctx.now_ms,
+    )?;
+    Ok(Reply::json(&json!({ "keys": paging::page(names, request.query)? })).into())
+}
+
+pub fn read(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+    let issued = Issued::find(ctx, mount.uuid(), request.param("serial"))?.ok_or(Error::NotFound)?;
+    let data = json!({
+        "serial_number": issued.name(),
+        "key_id": issued.key_id,
+        "valid_principals": issued.principals,
+        "role": issued.role,
+        "entity_id": issued.entity_id,
+        "valid_before": time_text(issued.valid_before_s.saturating_mul(1_000)),
+        "revocation_time": issued.revoked_ms(ctx, mount.uuid())?.unwrap_or(0) / 1_000,
+    });
+    Ok(Reply::json(&data).into())
+}
+
+/// A certificate that one of the mount's keys has signed, perhaps before it was imported.
+fn presented(ctx: &Context<'_>, mount: &Mount, text: &str) -> Result<Issued, Error> {
+    let refuse = || {
+        Error::invalid(
+            "signed_key must be a certificate of an issuer of this mount, with a serial number other than 0",
+        )
+    };
+    let certificate = Some(text.trim())
+        .filter(|text| text.len() <= SIGNED_BYTES_MAX)
+        .and_then(|text| Certificate::from_openssh(text).ok());
+    let certificate = certificate.filter(|certificate| certificate.serial() != 0).ok_or_else(refuse)?;
+    let is_signer = |issuer: &issuer::Issuer| {
+        issuer.key.public().is_ok_and(|key| key.key_data() == certificate.signature_key())
+    };
+    ctx.view.spend(1_000)?;
+    if !issuer::load(ctx, mount)?.0.all.iter().any(is_signer) || certificate.verify_signature().is_err() {
+        return Err(refuse());
+    }
+    Issued::of(&certificate, "", "")
+}
+
+pub fn revoke(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+    let mut txn = mount.guarded_txn(ctx);
+    let issued = match (
+        text(request, "serial_number")?.as_str(),
+        text(request, "signed_key")?.as_str(),
+        text(request, "entity_id")?.as_str(),
+    ) {
+        (serial, "", "") if !serial.is_empty() => Issued::find(ctx, mount.uuid(), serial)?
+            .ok_or_else(|| Error::invalid("no certificate has this serial_number, which is in hex"))?,
+        ("", signed, "") if !signed.is_empty() => presented(ctx, mount, signed)?,
+        ("", "", entity_id) if !entity_id.is_empty() => {
+            revoke_all_of(ctx, &mut txn, mount.uuid(), entity_id)?;
+            return Ok(Plan { txn, reply: Reply::empty(202) });
+        }
+        _ => return Err(Error::invalid("give one of serial_number, signed_key and entity_id")),
+    };
+    let revoked_ms = issued.revoke(ctx, &mut txn, mount.uuid())?;
+    krl::note_change(ctx, &mut txn, mount.uuid())?;
+    Ok(Plan {
+        txn,
+        reply: Reply::json(&json!({ "state": "revoked", "revocation_time": revoked_ms / 1_000 })),
+    })
+}
+
+/// Has the leader revoke all user certificates of an entity, of which there may be too many for one transaction.
+pub fn revoke_all_of(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    mount_uuid: &str,
+    entity_id: &str,
+) -> Result<(), Error> {
+    let key = records::key(ctx, mount_uuid, &[LEAVERS, entity_id]);
+    stored::put(ctx, txn, &key, LEAVERS, &entity_id, 0)
+}
+
+pub fn next_batch(ctx: &mut Context<'_>, mount: &Mount) -> Result<Option<Txn>, Error> {
+    let (mut txn, uuid) = (mount.guarded_txn(ctx), mount.uuid());
+    if catch_up::is_pending(ctx, uuid)? {
+        return Ok(None);
+    }
+    let Some(job_key) =
+        scan(ctx.view, &records::key(ctx, uuid, &[LEAVERS]), None, |_, _| Ok(ControlFlow::Break(())))?
+    else {
+        return Ok(None);
+    };
+    let job = stored::load::<String>(ctx.view, ctx.barrier, &job_key, 0)?.ok_or_else(stored::unknown)?;
+    txn.require(job_key.clone(), job.revision);
+    let (view, mut count) = (ctx.view, 0);
+    let stopped = scan(view, &records::key(ctx, uuid, &[HOLDERS, &job.value]), None, |key, record| {
+        if count == BATCH {
+            return Ok(ControlFlow::Break(()));
+        }
+        count += 1;
+        txn.delete(key.to_vec());
+        if let Some(issued) = Issued::find(ctx, uuid, &ctx.barrier.open(key, &record.sealed)?.path)? {
+            issued.revoke(ctx, &mut txn, uuid)?;
+        }
+        Ok(ControlFlow::Continue(()))
+    })?;
+    if stopped.is_none() {
+        txn.delete(job_key);
+    }
+    if count > 0 {
+        krl::note_change(ctx, &mut txn, uuid)?;
+    }
+    Ok(Some(txn))
+}
+
+/// After a restore, the mount still knows all certificates, and those that were revoked stay so.
+pub fn carry_over(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    earlier: PreRestoreState<'_>,
+    mount_uuid: &str,
+    from: Option<&[u8]>,
+) -> Result<Option<Vec<u8>>, Error> {
+    // A job needs the records before it.
+    let folders =
+        [REVOKED, CERTIFICATES, HOLDERS, LEAVERS].map(|folder| records::key(ctx, mount_uuid, &[folder]));
+    let from = from.unwrap_or(&folders[0]);
+    let at = folders.iter().position(|folder| from.starts_with(folder)).ok_or_else(stored::unknown)?;
+    let next = catch_up::copy(ctx, txn, earlier, (&folders[at], from), BATCH, |_, _, _| Ok(()))?;
+    if at == 0 {
+        krl::note_change(ctx, txn, mount_uuid)?;
+        if catch_up::is_pending(ctx, mount_uuid)? {
+            catch_up::note(ctx, txn, mount_uuid, next.is_none())?;
+        }
+    }
+    Ok(next.or_else(|| folders.get(at + 1).cloned()))
+}

@@ -1,0 +1,73 @@
+//! The settings of the clouds' APIs: the account that ARNs name, and the KV mount that each region stands for.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, LazyLock};
+
+use serde::{Deserialize, Serialize};
+
+use crate::crypto::{Barrier, Kind, plain_key};
+use crate::error::Error;
+use crate::stored::{self, Stored};
+use crate::view::View;
+
+const DEFAULT_MOUNT: &str = "secret/";
+
+/// Paths of mounts end in a slash, as `Mount::path` has them. No two regions have the same mount, so a secret has one ARN.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct CloudApis {
+    /// Twelve digits.
+    pub aws_account_id: String,
+    /// The region of `aws_mount`.
+    pub aws_region: String,
+    /// It also serves the clients of regions that have no mount.
+    pub aws_mount: String,
+    /// The other regions, with their mounts.
+    pub aws_regions: BTreeMap<String, String>,
+    /// The login mount, below `auth/`, of `AssumeRoleWithWebIdentity` for roles whose ARN names none.
+    pub aws_web_identity_mount: String,
+    pub azure_mount: String,
+    /// The AppRole mount, below `auth/`, that checks Azure's client credentials.
+    pub azure_approle_mount: String,
+}
+
+impl Default for CloudApis {
+    fn default() -> Self {
+        Self {
+            aws_account_id: "123456789012".to_owned(),
+            aws_region: "us-east-1".to_owned(),
+            aws_mount: DEFAULT_MOUNT.to_owned(),
+            aws_regions: BTreeMap::new(),
+            aws_web_identity_mount: "kubernetes/".to_owned(),
+            azure_mount: DEFAULT_MOUNT.to_owned(),
+            azure_approle_mount: "approle/".to_owned(),
+        }
+    }
+}
+
+impl CloudApis {
+    pub fn record_key() -> Vec<u8> {
+        plain_key(Kind::CloudApis)
+    }
+
+    /// Cheap: the value is cached by its revision. Without a record: the defaults, with revision 0.
+    pub fn load(view: &dyn View, barrier: &Barrier) -> Result<Stored<Arc<Self>>, Error> {
+        static DEFAULTS: LazyLock<Arc<CloudApis>> = LazyLock::new(Arc::default);
+        let found = stored::load_shared(view, barrier, &Self::record_key())?;
+        Ok(found.unwrap_or_else(|| Stored { revision: 0, expires_at_ms: 0, value: Arc::clone(&DEFAULTS) }))
+    }
+
+    /// The mount that was given to this region.
+    pub fn mount_of(&self, region: &str) -> Option<&str> {
+        let own = (region == self.aws_region).then_some(&self.aws_mount);
+        own.or_else(|| self.aws_regions.get(region)).map(String::as_str)
+    }
+
+    /// The region in the ARNs of a mount's secrets; `None`: AWS's API does not reach the mount.
+    pub fn region_of(&self, mount_path: &str) -> Option<&str> {
+        if mount_path == self.aws_mount {
+            return Some(&self.aws_region);
+        }
+        self.aws_regions.iter().find(|(_, mount)| *mount == mount_path).map(|(region, _)| region.as_str())
+    }
+}

@@ -1,0 +1,35 @@
+//! One problem that `sys/doctor` reports, with its remedy.
+
+use serde::{Deserialize, Serialize};
+
+use crate::time::time_text;
+
+#[derive(Serialize, Deserialize)]
+pub struct Finding {
+    /// Stays the same, so that scripts can ignore it.
+    pub code: String,
+    pub problem: String,
+    /// The nodes that it concerns; empty: the cluster.
+    pub nodes: Vec<String>,
+    pub remedy: String,
+    /// The remedy for a shell. A word in capitals stands for the operator's choice.
+    pub commands: Vec<String>,
+}
+
+impl Finding {
+    pub fn new(code: &str, problem: impl Into<String>, remedy: impl Into<String>) -> Self {
+        let (code, problem, remedy) = (code.to_owned(), problem.into(), remedy.into());
+        Self { code, problem, nodes: Vec::new(), remedy, commands: Vec::new() }
+    }
+
+    #[must_use]
+    pub fn with_command(mut self, command: impl Into<String>) -> Self {
+        self.commands.push(command.into());
+        self
+    }
+}
+
+/// A time without its fraction of a second.
+pub fn shown(time_ms: u64) -> String {
+    time_text(time_ms / 1_000 * 1_000)
+}

@@ -1,0 +1,75 @@
+//! What a token proves about its caller.
+
+use std::collections::BTreeMap;
+
+use conclave_kernel::Error;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::platform::Claims;
+
+/// An empty text: the token does not say.
+#[derive(Serialize, Deserialize)]
+pub struct Caller {
+    pub object_id: String,
+    app_id: String,
+    pub groups: Vec<String>,
+    /// `/subscriptions/ID/resourcegroups/NAME/providers/NAMESPACE/TYPE/NAME`: the machine, or else the managed identity.
+    resource_id: String,
+}
+
+impl Caller {
+    pub fn of(claims: &Claims) -> Result<Self, Error> {
+        let text = |name: &str| claims.get(name).and_then(Value::as_str).filter(|text| !text.is_empty());
+        let groups = claims.get("groups").and_then(Value::as_array).into_iter().flatten();
+        Ok(Self {
+            object_id: text("oid")
+                .ok_or_else(|| Error::invalid("the token has no object ID (oid)"))?
+                .to_owned(),
+            app_id: text("appid").unwrap_or_default().to_owned(),
+            groups: groups.filter_map(Value::as_str).filter(|id| !id.is_empty()).map(str::to_owned).collect(),
+            resource_id: text("xms_az_rid").or(text("xms_mirid")).unwrap_or_default().to_owned(),
+        })
+    }
+
+    pub fn subscription(&self) -> Option<String> {
+        self.segment(1, "subscriptions")
+    }
+
+    pub fn resource_group(&self) -> Option<String> {
+        self.segment(3, "resourcegroups")
+    }
+
+    /// Only of a uniform scale set: the machines of a flexible one have a name that any other could take.
+    pub fn scale_set(&self) -> Option<String> {
+        self.machine("virtualMachineScaleSets")
+    }
+
+    fn machine(&self, kind: &str) -> Option<String> {
+        self.segment(5, "providers").filter(|provider| provider.eq_ignore_ascii_case("Microsoft.Compute"))?;
+        self.segment(7, kind)
+    }
+
+    /// The name that follows `label`. By its place: a resource group can be called `subscriptions`.
+    fn segment(&self, index: usize, label: &str) -> Option<String> {
+        let mut rest = self.resource_id.split('/').skip(index);
+        rest.next().filter(|found| found.eq_ignore_ascii_case(label))?;
+        rest.next().map(str::to_owned)
+    }
+
+    /// By Vault's names. Policies can refer to it, so nothing is taken from the request's own fields.
+    pub fn metadata(&self) -> BTreeMap<String, String> {
+        let facts = [
+            ("app_id", Some(self.app_id.clone())),
+            ("resource_id", Some(self.resource_id.clone())),
+            ("subscription_id", self.subscription()),
+            ("resource_group_name", self.resource_group()),
+            ("vm_name", self.machine("virtualMachines")),
+            ("vmss_name", self.scale_set()),
+        ];
+        let known = |(name, value): (&str, Option<String>)| {
+            Some((name.to_owned(), value.filter(|value| !value.is_empty())?))
+        };
+        facts.into_iter().filter_map(known).collect()
+    }
+}

@@ -1,0 +1,72 @@
+//! A login with an access token of the tenant.
+
+use conclave_access::login::{Accepted, AcceptedLogin, plan_login};
+use conclave_access::token::{LoginOrigin, Method};
+use conclave_kernel::external_call::Halt;
+use conclave_kernel::fields::unknown_warning;
+use conclave_kernel::{Context, Error, Mount, Request};
+use serde_json::{Value, json};
+
+use super::caller::Caller;
+use super::config::Config;
+use super::role::Role;
+use crate::named;
+use crate::platform::{self, Attempt, CONFIG, Claims};
+
+/// Vault's clients send where they run. Only the token's own claims count here.
+const FIELDS: [&str; 7] =
+    ["role", "jwt", "subscription_id", "resource_group_name", "vm_name", "vmss_name", "resource_id"];
+
+pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<AcceptedLogin, Halt> {
+    let Attempt { role_name, role, token } = Attempt::<Role>::of(ctx, mount, request, |role| &role.params)?;
+    let config = named::load::<Config>(ctx, mount.uuid(), CONFIG)?;
+    let config =
+        config.ok_or_else(|| Error::invalid("write tenant_id and resource to this mount's config first"))?;
+    let mut caller = Caller::of(&verify(ctx, request, &config.value, &token)?)?;
+    role.value.admit(&caller)?;
+
+    let groups = caller.groups.clone();
+    // A token can name 200 groups. Renewals need only those that the role names.
+    caller.groups.retain(|group| role.value.groups.iter().any(|bound| bound.eq_ignore_ascii_case(group)));
+    let alias_meta = caller.metadata();
+    let mut meta = alias_meta.clone();
+    meta.insert("role".to_owned(), role_name.clone());
+    let accepted = Accepted {
+        origin: LoginOrigin {
+            method: Method::Azure,
+            mount_uuid: mount.uuid().to_owned(),
+            mount_accessor: mount.accessor().to_owned(),
+            alias: caller.object_id.clone(),
+            subject: role_name.clone(),
+            principal: json!(caller).to_string(),
+        },
+        display_name: &caller.object_id,
+        meta,
+        alias_meta,
+        groups: Some(groups),
+        params: &role.value.params,
+        bound_cidrs: &[],
+        path: request.full_path,
+        from: request.from,
+        warnings: unknown_warning(request.body.keys().map(String::as_str), &FIELDS),
+    };
+    let mut plan = plan_login(ctx, mount, accepted)?;
+    plan.txn.require(named::key::<Config>(ctx, mount.uuid(), CONFIG), config.revision);
+    plan.txn.require(named::key::<Role>(ctx, mount.uuid(), &role_name), role.revision);
+    Ok(plan)
+}
+
+/// All tenants have the same keys: only the issuer tells them apart. It is not the URL of the document that names it.
+fn verify(ctx: &Context<'_>, request: &Request<'_>, config: &Config, token: &str) -> Result<Claims, Halt> {
+    let (library, url) = (platform::library(request), config.discovery_url()?);
+    let document = library.object(&url).map_err(|cause| platform::unreadable(&url, cause))?;
+    let text = |name: &str| document.get(name).and_then(Value::as_str).filter(|text| !text.is_empty());
+    let (Some(issuer), Some(keys_url)) =
+        (text("issuer"), text("jwks_uri").filter(|url| platform::is_trustworthy(url)))
+    else {
+        return Err(Error::Upstream(format!("{url} lacks an issuer or an https URL of its keys")).into());
+    };
+    // Clients differ in whether they ask for a resource with its last slash.
+    let resource = config.resource.trim_end_matches('/');
+    platform::verify(ctx, library, token, keys_url, (issuer, &[resource.to_owned(), format!("{resource}/")]))
+}

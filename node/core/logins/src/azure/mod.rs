@@ -1,0 +1,102 @@
+//! `azure`: logins of Azure's managed identities and applications, by an access token. The tenant's public keys prove it: the
+//! server needs no credentials, and knows nothing but what the token says.
+
+mod caller;
+mod config;
+mod login;
+mod role;
+#[cfg(test)]
+pub mod tests;
+
+use conclave_access::method::{LoginMethod, LoginSubject, RenewalTerms, VisitSubject};
+use conclave_access::token::{LoginOrigin, Method, TokenEntry};
+use conclave_kernel::backend::Endpoint;
+use conclave_kernel::backend::endpoint::{on, with_effects};
+use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
+use conclave_kernel::{Context, Error, Mount, Request};
+
+use self::config::Config;
+use self::role::Role;
+use crate::named::{self, TOKEN_FIELDS};
+use crate::outcome::LoginOutcome;
+use crate::platform::CONFIG;
+
+pub struct Azure;
+
+const ENDPOINTS: &[Endpoint] = &[
+    Endpoint::new(
+        "login",
+        "Log in with the access token of a managed identity or an application.",
+        &[with_effects(Write, |ctx, mount, request| {
+            LoginOutcome::of(login::login(ctx, mount, request))?.complete(ctx, mount, request)
+        })],
+    )
+    .open(),
+    Endpoint::new(
+        "config",
+        "Read, change or delete the tenant and the audience of tokens.",
+        &[
+            on(Read, |ctx, mount, _| config::read(ctx, mount)),
+            on(Write, |ctx, mount, request| config::write(ctx, mount, request.body)),
+            on(Delete, |ctx, mount, _| named::delete::<Config>(ctx, mount, CONFIG)),
+        ],
+    )
+    .fields(&["tenant_id resource environment authority_host client_id client_secret"]),
+    Endpoint::new(
+        "role",
+        "List roles.",
+        &[on(List, |ctx, mount, request| named::list::<Role>(ctx, mount, request.query))],
+    ),
+    Endpoint::new(
+        "role/{name}",
+        "Create, read, update or delete a role.",
+        &[
+            on(Read, |ctx, mount, request| named::read(ctx, mount, request, |role: Role| role.show())),
+            on(Write, |ctx, mount, request| role::write(ctx, mount, &named::in_path(request)?, request.body)),
+            on(Delete, |ctx, mount, request| named::delete::<Role>(ctx, mount, &named::in_path(request)?)),
+        ],
+    )
+    .fields(&[
+        TOKEN_FIELDS,
+        "name ttl max_ttl period num_uses bound_cidrs bound_group_ids bound_locations bound_resource_groups \
+         bound_scale_sets bound_service_principal_ids bound_subscription_ids",
+    ]),
+];
+
+impl LoginMethod for Azure {
+    fn kind(&self) -> Method {
+        Method::Azure
+    }
+
+    fn endpoints(&self) -> &'static [Endpoint] {
+        ENDPOINTS
+    }
+
+    fn each_subject(&self, ctx: &Context<'_>, mount: &Mount, visit: VisitSubject<'_>) -> Result<(), Error> {
+        named::each(ctx, mount, |name, role: Role| visit(LoginSubject::new(name, role.params)))
+    }
+
+    fn role_of(&self, _: &Context<'_>, _: &Mount, request: &Request<'_>) -> Result<Option<String>, Error> {
+        Ok(named::in_field(request, "role"))
+    }
+
+    fn creates(&self, ctx: &Context<'_>, mount: &Mount, path: &str) -> Result<bool, Error> {
+        if path == CONFIG {
+            return Ok(!named::exists::<Config>(ctx, mount, CONFIG)?);
+        }
+        named::creates::<Role>(ctx, mount, "role/", path)
+    }
+
+    /// The settings of a token's role, if that still allows the caller.
+    fn renewal_terms(
+        &self,
+        ctx: &Context<'_>,
+        origin: &LoginOrigin,
+        _: &TokenEntry,
+    ) -> Result<RenewalTerms, Error> {
+        let (role, unchanged) = named::role_of_token::<Role>(ctx, origin)?;
+        let caller = serde_json::from_str(&origin.principal);
+        role.admit(&caller.map_err(|_| conclave_kernel::stored::unknown())?)?;
+        Ok(RenewalTerms { unchanged, params: role.params })
+    }
+}

@@ -1,0 +1,110 @@
+//! What a token proves about its caller.
+
+use std::collections::BTreeMap;
+
+use conclave_kernel::Error;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::platform::Claims;
+
+const DOMAIN: &str = ".gserviceaccount.com";
+const ACCOUNT_BYTES_MAX: usize = 256;
+
+/// An empty text: the token does not say.
+#[derive(Default, Serialize, Deserialize)]
+pub struct Caller {
+    pub email: String,
+    pub unique_id: String,
+    pub instance: Option<Instance>,
+}
+
+/// The claim `google.compute_engine`.
+#[derive(Serialize, Deserialize)]
+pub struct Instance {
+    pub instance_id: String,
+    pub instance_name: String,
+    pub project_id: String,
+    pub zone: String,
+    project_number: u64,
+    instance_creation_timestamp: u64,
+}
+
+impl Caller {
+    /// Of a token that is signed with a service account's own key. The account can write any claim, so only its name counts
+    /// (CVE-2020-16251). That name becomes part of a URL.
+    pub fn of_account(claims: &Claims) -> Result<Self, Error> {
+        let subject = claims.get("sub").and_then(Value::as_str).unwrap_or_default();
+        let is_plain = subject.len() <= ACCOUNT_BYTES_MAX
+            && subject.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"@.-_".contains(&byte));
+        if is_plain && subject.ends_with(DOMAIN) && subject.matches('@').count() == 1 {
+            Ok(Self { email: subject.to_ascii_lowercase(), ..Self::default() })
+        } else if is_plain && !subject.is_empty() && subject.bytes().all(|byte| byte.is_ascii_digit()) {
+            Ok(Self { unique_id: subject.to_owned(), ..Self::default() })
+        } else {
+            Err(Error::invalid(
+                "the token's subject (sub) must be the email address or ID of a service account",
+            ))
+        }
+    }
+
+    /// Of a token that Google has signed.
+    pub fn of_google(claims: &Claims) -> Result<Self, Error> {
+        let mut caller = Self::of_account(claims)?;
+        if let Some(email) = claims.get("email").and_then(Value::as_str) {
+            if !email.ends_with(DOMAIN) || claims.get("email_verified") != Some(&Value::Bool(true)) {
+                return Err(Error::invalid("the token is not that of a service account"));
+            }
+            caller.email = email.to_ascii_lowercase();
+        }
+        let instance = claims.get("google").and_then(|google| google.get("compute_engine"));
+        caller.instance = instance
+            .map(Instance::deserialize)
+            .transpose()
+            .map_err(|_| Error::invalid("the token's claim google.compute_engine is malformed"))?;
+        Ok(caller)
+    }
+
+    /// The name by which Google publishes the account's keys.
+    pub fn account(&self) -> &str {
+        if self.email.is_empty() { &self.unique_id } else { &self.email }
+    }
+
+    /// The project of the service account, as its email address shows it.
+    pub fn account_project(&self) -> Option<String> {
+        let (name, domain) = self.email.strip_suffix(DOMAIN)?.split_once('@')?;
+        let project = match domain {
+            "appspot" => name,
+            // The default account of instances has the project's number in its name.
+            "developer" => {
+                let instance = self.instance.as_ref()?;
+                return (name == format!("{}-compute", instance.project_number))
+                    .then(|| instance.project_id.clone());
+            }
+            _ => domain.strip_suffix(".iam")?,
+        };
+        // The project `example.com:shop` is written `shop.example.com` there.
+        Some(project.split_once('.').map_or_else(|| project.to_owned(), |(id, of)| format!("{of}:{id}")))
+    }
+
+    /// By Vault's names.
+    pub fn metadata(&self) -> BTreeMap<String, String> {
+        let mut facts = vec![
+            ("service_account_id", self.unique_id.clone()),
+            ("service_account_email", self.email.clone()),
+            ("project_id", self.account_project().unwrap_or_default()),
+        ];
+        if let Some(instance) = &self.instance {
+            facts.extend([
+                ("project_id", instance.project_id.clone()),
+                ("project_number", instance.project_number.to_string()),
+                ("zone", instance.zone.clone()),
+                ("instance_id", instance.instance_id.clone()),
+                ("instance_name", instance.instance_name.clone()),
+                ("instance_creation_timestamp", instance.instance_creation_timestamp.to_string()),
+            ]);
+        }
+        let known = facts.into_iter().filter(|(_, value)| !value.is_empty());
+        known.map(|(name, value)| (name.to_owned(), value)).collect()
+    }
+}

@@ -1,0 +1,102 @@
+//! A login with a token that Google or a service account has signed.
+
+use conclave_access::login::{Accepted, AcceptedLogin, plan_login};
+use conclave_access::token::{LoginOrigin, Method};
+use conclave_kernel::external_call::Halt;
+use conclave_kernel::fields::unknown_warning;
+use conclave_kernel::{Context, Error, Mount, Request};
+use conclave_keys::jose::{Compact, audiences};
+use serde_json::{Value, json};
+
+use super::caller::Caller;
+use super::config::{self, Config};
+use super::role::{JWT_LIFETIME_S_MAX, Role, RoleType};
+use crate::named;
+use crate::platform::{self, Attempt, CONFIG, Claims};
+
+const GOOGLE: &str = "https://accounts.google.com";
+/// By which the caller's clock may be ahead, in seconds.
+const CLOCK_SKEW_S: u64 = 60;
+
+pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<AcceptedLogin, Halt> {
+    let attempt = Attempt::<Role>::of(ctx, mount, request, |role| &role.params)?;
+    let (config, config_revision) = config::load(ctx, mount)?;
+    let caller = prove(ctx, request, &config, &attempt)?;
+    let Attempt { role_name, role, .. } = attempt;
+
+    let is_gce = role.value.role_type == RoleType::Gce;
+    let instance = caller.instance.as_ref().filter(|_| is_gce);
+    let alias = match instance {
+        Some(instance) if config.alias_by_instance => format!("gce-{}", instance.instance_id),
+        _ => role.value.role_id.clone(),
+    };
+    let mut meta = caller.metadata();
+    meta.insert("role".to_owned(), role_name.clone());
+    meta.retain(|name, _| if is_gce { &config.gce_metadata } else { &config.iam_metadata }.contains(name));
+    let accepted = Accepted {
+        origin: LoginOrigin {
+            method: Method::Gcp,
+            mount_uuid: mount.uuid().to_owned(),
+            mount_accessor: mount.accessor().to_owned(),
+            alias,
+            subject: role_name.clone(),
+            principal: json!(caller).to_string(),
+        },
+        display_name: instance.map_or(caller.account(), |instance| &instance.instance_name),
+        alias_meta: meta.clone(),
+        meta,
+        groups: None,
+        params: &role.value.params,
+        bound_cidrs: &[],
+        path: request.full_path,
+        from: request.from,
+        warnings: unknown_warning(request.body.keys().map(String::as_str), &["role", "jwt"]),
+    };
+    let mut plan = plan_login(ctx, mount, accepted)?;
+    plan.txn.require(named::key::<Config>(ctx, mount.uuid(), CONFIG), config_revision);
+    plan.txn.require(named::key::<Role>(ctx, mount.uuid(), &role_name), role.revision);
+    Ok(plan)
+}
+
+/// The caller, if the token is valid and the role allows it.
+fn prove(
+    ctx: &Context<'_>,
+    request: &Request<'_>,
+    config: &Config,
+    attempt: &Attempt<Role>,
+) -> Result<Caller, Halt> {
+    let (role, token, library) = (&attempt.role.value, &attempt.token, platform::library(request));
+    let unproven = Compact::parse(token).map_err(Error::invalid)?.unproven_claims();
+    let issuer = unproven.get("iss").and_then(Value::as_str).unwrap_or_default();
+    let (claims, caller) = if issuer == GOOGLE || GOOGLE.strip_prefix("https://") == Some(issuer) {
+        let keys_url = format!("{}/oauth2/v3/certs", config.api());
+        let claims = platform::verify(ctx, library, token, &keys_url, (GOOGLE, &[]))?;
+        let caller = Caller::of_google(&claims)?;
+        role.admit(&caller)?;
+        (claims, caller)
+    } else {
+        // The bindings first: strangers must not have the keys of any other account fetched.
+        let caller = Caller::of_account(&unproven)?;
+        role.admit(&caller)?;
+        let keys_url = format!("{}/service_accounts/v1/metadata/jwk/{}", config.api(), caller.account());
+        (platform::verify(ctx, library, token, &keys_url, ("", &[]))?, caller)
+    };
+    check_audience(&claims, &attempt.role_name)?;
+    let lifetime_s_max = if caller.instance.is_some() { JWT_LIFETIME_S_MAX } else { role.jwt_lifetime_s_max };
+    let left_s = claims.get("exp").and_then(Value::as_i64).unwrap_or(i64::MAX) - platform::now_s(ctx);
+    if u64::try_from(left_s).is_ok_and(|left_s| left_s > lifetime_s_max + CLOCK_SKEW_S) {
+        let message =
+            format!("the token must expire within {lifetime_s_max} seconds: see the role's max_jwt_exp");
+        return Err(Error::invalid(message).into());
+    }
+    Ok(caller)
+}
+
+/// A token without an audience may have been made for any other service.
+fn check_audience(claims: &Claims, role_name: &str) -> Result<(), Error> {
+    let (wanted, given) = (format!("vault/{role_name}"), audiences(claims).unwrap_or_default());
+    if given.is_empty() || !given.iter().all(|audience| audience.to_ascii_lowercase().ends_with(&wanted)) {
+        return Err(Error::invalid(format!("the token's audience (aud) must end in {wanted:?}")));
+    }
+    Ok(())
+}

@@ -1,0 +1,109 @@
+//! `gcp`: logins of Google Cloud's service accounts and instances, by a signed token. Google's public keys prove it: the
+//! server needs no credentials, and knows nothing but what the token says.
+
+mod caller;
+mod config;
+mod login;
+mod role;
+#[cfg(test)]
+pub mod tests;
+
+use conclave_access::method::{LoginMethod, LoginSubject, RenewalTerms, VisitSubject};
+use conclave_access::token::{LoginOrigin, Method, TokenEntry};
+use conclave_kernel::backend::Endpoint;
+use conclave_kernel::backend::endpoint::{on, with_effects};
+use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
+use conclave_kernel::{Context, Error, Mount, Request, stored};
+
+pub use self::role::Role;
+use crate::named::{self, TOKEN_FIELDS};
+use crate::outcome::LoginOutcome;
+
+pub struct Gcp;
+
+const ENDPOINTS: &[Endpoint] = &[
+    Endpoint::new(
+        "login",
+        "Log in with a token of a service account or an instance.",
+        &[with_effects(Write, |ctx, mount, request| {
+            LoginOutcome::of(login::login(ctx, mount, request))?.complete(ctx, mount, request)
+        })],
+    )
+    .open(),
+    Endpoint::new(
+        "config",
+        "Read or change where Google's keys are, and what names an entity's alias.",
+        &[
+            on(Read, |ctx, mount, _| config::read(ctx, mount)),
+            on(Write, |ctx, mount, request| config::write(ctx, mount, request.body)),
+        ],
+    )
+    .fields(&["credentials custom_endpoint gce_alias gce_metadata iam_alias iam_metadata"]),
+    Endpoint::new(
+        "role",
+        "List roles.",
+        &[on(List, |ctx, mount, request| named::list::<Role>(ctx, mount, request.query))],
+    ),
+    Endpoint::new(
+        "roles",
+        "List roles.",
+        &[on(List, |ctx, mount, request| named::list::<Role>(ctx, mount, request.query))],
+    ),
+    Endpoint::new(
+        "role/{name}",
+        "Create, read, update or delete a role.",
+        &[
+            on(Read, |ctx, mount, request| named::read(ctx, mount, request, |role: Role| role.show())),
+            on(Write, |ctx, mount, request| role::write(ctx, mount, &named::in_path(request)?, request.body)),
+            on(Delete, |ctx, mount, request| named::delete::<Role>(ctx, mount, &named::in_path(request)?)),
+        ],
+    )
+    .fields(&[
+        TOKEN_FIELDS,
+        "name type ttl max_ttl period num_uses bound_cidrs add_group_aliases allow_gce_inference max_jwt_exp \
+         bound_instance_groups bound_labels bound_projects bound_regions bound_service_accounts bound_zones \
+         bound_instance_group bound_region bound_zone project_id service_accounts",
+    ]),
+    Endpoint::new(
+        "role/{name}/service-accounts",
+        "Add service accounts to a role, or remove them.",
+        &[on(Write, |ctx, mount, request| {
+            role::edit_accounts(ctx, mount, &named::in_path(request)?, request.body)
+        })],
+    )
+    .fields(&["name add remove"]),
+];
+
+impl LoginMethod for Gcp {
+    fn kind(&self) -> Method {
+        Method::Gcp
+    }
+
+    fn endpoints(&self) -> &'static [Endpoint] {
+        ENDPOINTS
+    }
+
+    fn each_subject(&self, ctx: &Context<'_>, mount: &Mount, visit: VisitSubject<'_>) -> Result<(), Error> {
+        named::each(ctx, mount, |name, role: Role| visit(LoginSubject::new(name, role.params)))
+    }
+
+    fn role_of(&self, _: &Context<'_>, _: &Mount, request: &Request<'_>) -> Result<Option<String>, Error> {
+        Ok(named::in_field(request, "role"))
+    }
+
+    fn creates(&self, ctx: &Context<'_>, mount: &Mount, path: &str) -> Result<bool, Error> {
+        named::creates::<Role>(ctx, mount, "role/", path)
+    }
+
+    /// The settings of a token's role, if that still allows the caller.
+    fn renewal_terms(
+        &self,
+        ctx: &Context<'_>,
+        origin: &LoginOrigin,
+        _: &TokenEntry,
+    ) -> Result<RenewalTerms, Error> {
+        let (role, unchanged) = named::role_of_token::<Role>(ctx, origin)?;
+        role.admit(&serde_json::from_str(&origin.principal).map_err(|_| stored::unknown())?)?;
+        Ok(RenewalTerms { unchanged, params: role.params })
+    }
+}

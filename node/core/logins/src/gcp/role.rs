@@ -1,0 +1,228 @@
+//! Roles: which service accounts or instances can log in, and the settings of their tokens.
+
+use conclave_access::old_names::OldNames;
+use conclave_access::params::TokenParams;
+use conclave_kernel::context::new_uuid;
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::{Context, Error, Mount, Plan, Reply, fields};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+
+use super::caller::Caller;
+use crate::named::{self, Named};
+use crate::platform::{self, allows, restricts};
+
+/// No token may last longer, in seconds: those of instances last so long.
+pub const JWT_LIFETIME_S_MAX: u64 = 3_600;
+const JWT_LIFETIME_S_DEFAULT: u64 = 900;
+const ACCOUNTS: &str = "bound_service_accounts";
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum RoleType {
+    Iam,
+    Gce,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Role {
+    version: u32,
+    pub role_id: String,
+    pub role_type: RoleType,
+    projects: Vec<String>,
+    accounts: Vec<String>,
+    zones: Vec<String>,
+    regions: Vec<String>,
+    pub jwt_lifetime_s_max: u64,
+    /// A role of the type `iam` takes the token of an instance for one of its service account.
+    allow_gce_inference: bool,
+    pub params: TokenParams,
+    old_names: OldNames,
+}
+
+impl Named for Role {
+    const KIND: Kind = Kind::GcpRole;
+    const VERSION: u32 = 1;
+
+    fn version(&self) -> u32 {
+        self.version
+    }
+}
+
+/// Creates or updates a role.
+pub fn write(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    name: &str,
+    body: &Map<String, Value>,
+) -> Result<Plan, Error> {
+    let role_type = match fields::text(body, "type")?.as_deref() {
+        None => None,
+        Some("iam") => Some(RoleType::Iam),
+        Some("gce") => Some(RoleType::Gce),
+        Some(_) => return Err(Error::invalid("type must be iam or gce")),
+    };
+    let (mut role, revision) = match (named::load::<Role>(ctx, mount.uuid(), name)?, role_type) {
+        (Some(found), Some(given)) if given != found.value.role_type => {
+            return Err(Error::invalid("role type cannot be changed for an existing role"));
+        }
+        (Some(found), _) => (found.value, found.revision),
+        (None, Some(given)) => (Role::new(new_uuid(ctx), given), 0),
+        (None, None) => return Err(Error::invalid("role type cannot be empty: it is iam or gce")),
+    };
+    role.apply(body)?;
+    role.check()?;
+    Ok(Plan { txn: named::put(ctx, mount, name, revision, &role)?, reply: Reply::no_content() })
+}
+
+pub fn edit_accounts(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    name: &str,
+    body: &Map<String, Value>,
+) -> Result<Plan, Error> {
+    let found = named::load::<Role>(ctx, mount.uuid(), name)?.ok_or(Error::NotFound)?;
+    let add = fields::texts(body, "add")?.unwrap_or_default();
+    let remove = fields::texts(body, "remove")?.unwrap_or_default();
+    platform::check(&remove, "remove")?;
+    let mut role = found.value;
+    // Without its last account, a role of the type `gce` would allow all.
+    if role.role_type != RoleType::Iam || (add.is_empty() && remove.is_empty()) {
+        return Err(Error::invalid("give add or remove, for a role of the type iam"));
+    }
+    role.accounts.extend(add);
+    role.accounts.retain(|account| !remove.iter().any(|one| one.eq_ignore_ascii_case(account)));
+    role.accounts.sort();
+    role.accounts.dedup();
+    platform::check(&role.accounts, ACCOUNTS)?;
+    role.check()?;
+    Ok(Plan { txn: named::put(ctx, mount, name, found.revision, &role)?, reply: Reply::no_content() })
+}
+
+impl Role {
+    fn new(role_id: String, role_type: RoleType) -> Self {
+        Self {
+            version: Self::VERSION,
+            role_id,
+            role_type,
+            projects: Vec::new(),
+            accounts: Vec::new(),
+            zones: Vec::new(),
+            regions: Vec::new(),
+            jwt_lifetime_s_max: JWT_LIFETIME_S_DEFAULT,
+            allow_gce_inference: true,
+            params: TokenParams::default(),
+            old_names: OldNames::default(),
+        }
+    }
+
+    fn apply(&mut self, body: &Map<String, Value>) -> Result<(), Error> {
+        self.old_names.apply(&mut self.params, body, &OldNames::ALL)?;
+        for name in ["bound_labels", "bound_instance_groups", "bound_instance_group"] {
+            platform::refuse_unchecked(body, name, "a service account of their own for these instances")?;
+        }
+        if fields::boolean(body, "add_group_aliases")? == Some(true) {
+            platform::refuse_unchecked(body, "add_group_aliases", "a role for each project")?;
+        }
+        for (list, name, deprecated) in [
+            (&mut self.projects, "bound_projects", "project_id"),
+            (&mut self.accounts, ACCOUNTS, "service_accounts"),
+            (&mut self.zones, "bound_zones", "bound_zone"),
+            (&mut self.regions, "bound_regions", "bound_region"),
+        ] {
+            if body.contains_key(name) && body.contains_key(deprecated) {
+                return Err(Error::invalid(format!("only one of {name} and {deprecated} can be given")));
+            }
+            platform::update(list, body, if body.contains_key(deprecated) { deprecated } else { name })?;
+        }
+        // They may be given as links.
+        for place in self.zones.iter_mut().chain(&mut self.regions) {
+            *place = place.rsplit('/').next().unwrap_or_default().to_owned();
+        }
+        if let Some(seconds) = fields::seconds(body, "max_jwt_exp")?.filter(|seconds| *seconds > 0) {
+            self.jwt_lifetime_s_max = seconds;
+        }
+        self.allow_gce_inference =
+            fields::boolean(body, "allow_gce_inference")?.unwrap_or(self.allow_gce_inference);
+        Ok(())
+    }
+
+    fn check(&self) -> Result<(), Error> {
+        let is_iam = self.role_type == RoleType::Iam;
+        let problem = if is_iam && self.accounts.is_empty() {
+            "IAM role type must have at least one service account"
+        } else if is_iam && !(self.zones.is_empty() && self.regions.is_empty()) {
+            "bound_zones and bound_regions are for roles of the type gce"
+        } else if !restricts(&self.projects) && !restricts(&self.accounts) {
+            "name bound_projects or bound_service_accounts: else every customer of Google could log in"
+        } else if self.jwt_lifetime_s_max > JWT_LIFETIME_S_MAX {
+            "max_jwt_exp cannot be more than 60 minutes"
+        } else {
+            return Ok(());
+        };
+        Err(Error::invalid(problem))
+    }
+
+    /// Checks the caller against the bindings.
+    pub fn admit(&self, caller: &Caller) -> Result<(), Error> {
+        let refusal = |message: &str| Err(Error::invalid(message));
+        let project = match (self.role_type, &caller.instance) {
+            (RoleType::Iam, Some(_)) if !self.allow_gce_inference => {
+                return refusal(
+                    "the token is that of an instance, and the role has allow_gce_inference=false",
+                );
+            }
+            (RoleType::Iam, _) => caller.account_project(),
+            (RoleType::Gce, None) => {
+                return refusal(
+                    "a role of the type gce needs an instance's identity token, with format=full",
+                );
+            }
+            (RoleType::Gce, Some(instance)) => {
+                let region = instance.zone.rsplit_once('-').map(|(region, _)| region.to_owned());
+                // As in Vault, zones come before regions.
+                let is_in_place = match self.zones.is_empty() {
+                    true => allows(&self.regions, &region),
+                    false => allows(&self.zones, [&instance.zone]),
+                };
+                if !is_in_place {
+                    return refusal("the instance is not in the role's bound_zones or bound_regions");
+                }
+                Some(instance.project_id.clone())
+            }
+        };
+        if !allows(&self.projects, &project) {
+            return refusal("the token does not show a project among the role's bound_projects");
+        }
+        if !allows(&self.accounts, [&caller.email, &caller.unique_id]) {
+            return refusal("the service account is not among the role's bound_service_accounts");
+        }
+        Ok(())
+    }
+
+    pub fn show(&self) -> Map<String, Value> {
+        let mut shown = Map::new();
+        self.params.show(&mut shown);
+        self.old_names.show(&mut shown);
+        let mut own = vec![
+            ("role_id", json!(self.role_id)),
+            ("type", json!(self.role_type)),
+            ("add_group_aliases", json!(false)),
+        ];
+        if self.role_type == RoleType::Iam {
+            own.push(("max_jwt_exp", json!(self.jwt_lifetime_s_max)));
+            own.push(("allow_gce_inference", json!(self.allow_gce_inference)));
+        }
+        let lists = [
+            ("bound_projects", &self.projects),
+            (ACCOUNTS, &self.accounts),
+            ("bound_zones", &self.zones),
+            ("bound_regions", &self.regions),
+        ];
+        own.extend(
+            lists.iter().filter(|(_, list)| !list.is_empty()).map(|(name, list)| (*name, json!(list))),
+        );
+        shown.extend(own.into_iter().map(|(name, value)| (name.to_owned(), value)));
+        shown
+    }
+}

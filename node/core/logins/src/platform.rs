@@ -1,0 +1,169 @@
+//! What the logins of Google Cloud and Azure share: a token that the platform has signed, and roles with lists of bindings.
+
+use conclave_access::method;
+use conclave_access::params::{TokenParams, is_within};
+use conclave_kernel::external_call::{Halt, is_secret, is_url};
+use conclave_kernel::{Context, Error, Mount, Reply, Request, Stored, fields};
+use conclave_keys::jose::document::{FetchError, Library};
+use conclave_keys::jose::{Algorithm, Expected, LEEWAY_S_MAX, Leeways, Unverified, verify_by};
+use serde_json::{Map, Value};
+use url::Url;
+use zeroize::Zeroizing;
+
+use crate::named::{self, Named};
+
+/// Matches all names, and must be the only entry of its list.
+pub const ANY: &str = "*";
+/// The name of the one record with a mount's settings.
+pub const CONFIG: &str = "config";
+/// Longest text, in bytes.
+pub const TEXT_BYTES_MAX: usize = 2_048;
+/// Entries of a list at most.
+const ENTRIES_MAX: usize = 256;
+
+pub type Claims = Map<String, Value>;
+
+/// A login's request, before its token is verified.
+pub struct Attempt<R> {
+    pub role_name: String,
+    pub role: Stored<R>,
+    pub token: Zeroizing<String>,
+}
+
+impl<R: Named> Attempt<R> {
+    /// Fails unless the role exists and allows the caller's address: only then is another server asked.
+    pub fn of(
+        ctx: &Context<'_>,
+        mount: &Mount,
+        request: &Request<'_>,
+        params: fn(&R) -> &TokenParams,
+    ) -> Result<Self, Error> {
+        let named = named::in_field(request, "role").ok_or_else(|| Error::invalid("role is required"))?;
+        let token = fields::jwt(request.body, "jwt")?.ok_or_else(|| Error::invalid("jwt is required"))?;
+        let role_name = method::subject(&named).map_err(|_| Error::invalid("no role has such a name"))?;
+        let role = named::load::<R>(ctx, mount.uuid(), &role_name)?;
+        let role = role.ok_or_else(|| Error::invalid(format!("role {role_name:?} not found")))?;
+        let bound = &params(&role.value).bound_cidrs;
+        if !bound.is_empty() && !is_within(bound, request.from) {
+            return Err(Error::Denied);
+        }
+        Ok(Self { role_name, role, token })
+    }
+}
+
+pub fn library<'r>(request: &Request<'r>) -> Library<'r> {
+    Library { responses: request.responses(), authorities: "", bearer: "", anew: false }
+}
+
+pub fn now_s(ctx: &Context<'_>) -> i64 {
+    i64::try_from(ctx.agreed_ms / 1_000).unwrap_or(i64::MAX)
+}
+
+/// The claims of a token that one of the keys at `keys_url` has signed, and that has not ended. An empty `issuer` or list of
+/// `audiences` allows any.
+pub fn verify(
+    ctx: &Context<'_>,
+    library: Library<'_>,
+    token: &str,
+    keys_url: &str,
+    (issuer, audiences): (&str, &[String]),
+) -> Result<Claims, Halt> {
+    let keys = |anew| Library { anew, ..library }.keys(keys_url).map_err(|cause| unreadable(keys_url, cause));
+    let (algorithm, claims) = verify_by(token, keys)?.map_err(|cause| match cause {
+        Unverified::Malformed(message) => Error::invalid(message),
+        Unverified::UnknownKey | Unverified::Signature => {
+            Error::invalid(format!("the token is not signed by any of the keys at {keys_url}"))
+        }
+    })?;
+    if !claims.get("exp").is_some_and(Value::is_i64) {
+        return Err(Error::invalid("the token has no expiration time (exp)").into());
+    }
+    let expected = Expected {
+        algorithms: &[Algorithm::Rs256],
+        issuer,
+        subject: "",
+        audiences,
+        // The tokens of Vault's clients have no time but their end.
+        leeways: Leeways { not_before_s: LEEWAY_S_MAX, ..Leeways::default() },
+        needs_time: true,
+        now_s: now_s(ctx),
+    };
+    expected.check(algorithm, &claims).map_err(Error::invalid)?;
+    Ok(claims)
+}
+
+pub fn unreadable(url: &str, cause: FetchError) -> Halt {
+    match cause {
+        FetchError::Halt(halt) => halt,
+        FetchError::Bad(message) => Error::Upstream(format!("{url} cannot be read: {message}")).into(),
+    }
+}
+
+/// Whether keys from this URL can be trusted: forged ones would allow any login.
+pub fn is_trustworthy(url: &str) -> bool {
+    is_url(url) && Url::parse(url).is_ok_and(|url| is_secret(&url))
+}
+
+/// The URL of a service, without a slash at its end; empty: the default.
+pub fn endpoint(name: &str, url: &str) -> Result<String, Error> {
+    if !url.is_empty() && (!is_trustworthy(url) || url.contains(['?', '#'])) {
+        return Err(Error::invalid(format!("{name} must be an https URL without a query")));
+    }
+    Ok(url.trim_end_matches('/').to_owned())
+}
+
+/// Replaces a list of bindings, if the request has it.
+pub fn update(list: &mut Vec<String>, body: &Map<String, Value>, name: &str) -> Result<(), Error> {
+    if let Some(given) = fields::texts(body, name)? {
+        *list = given;
+    }
+    check(list, name)
+}
+
+pub fn check(list: &[String], name: &str) -> Result<(), Error> {
+    if list.len() > ENTRIES_MAX || list.iter().any(|text| text.len() > TEXT_BYTES_MAX) {
+        return Err(Error::invalid(format!("{name} has at most {ENTRIES_MAX} entries")));
+    }
+    if list.len() > 1 && list.iter().any(|text| text == ANY) {
+        return Err(Error::invalid(format!("{name} cannot mix \"*\" with other entries")));
+    }
+    Ok(())
+}
+
+/// Whether the list keeps anybody out.
+pub fn restricts(list: &[String]) -> bool {
+    !list.is_empty() && list != [ANY]
+}
+
+/// Whether the list allows a caller who has these names. Both platforms ignore the case of names.
+pub fn allows<'n>(list: &[String], names: impl IntoIterator<Item = &'n String>) -> bool {
+    let is_listed = |name: &String| !name.is_empty() && list.iter().any(|one| one.eq_ignore_ascii_case(name));
+    !restricts(list) || names.into_iter().any(is_listed)
+}
+
+/// Refuses a binding that only the platform's management API could check.
+pub fn refuse_unchecked(body: &Map<String, Value>, name: &str, instead: &str) -> Result<(), Error> {
+    match body.get(name) {
+        None | Some(Value::Null) => Ok(()),
+        Some(Value::String(text)) if text.is_empty() => Ok(()),
+        Some(Value::Array(list)) if list.is_empty() => Ok(()),
+        Some(Value::Object(pairs)) if pairs.is_empty() => Ok(()),
+        Some(_) => Err(Error::invalid(format!(
+            "{name} is not supported: this server checks the signed token alone, which does not prove it. Use {instead}"
+        ))),
+    }
+}
+
+/// The warning for settings that hold credentials, of which none are needed.
+pub fn unused_credentials(body: &Map<String, Value>, names: &[&str]) -> Vec<String> {
+    let is_given =
+        |name: &&&str| body.get(**name).and_then(Value::as_str).is_some_and(|text| !text.is_empty());
+    let warning =
+        |name| format!("{name} is not needed and was not stored: this server reads public keys only");
+    names.iter().filter(is_given).map(warning).collect()
+}
+
+/// The reply to a write: without content, unless it has warnings.
+pub fn done(warnings: Vec<String>) -> Reply {
+    if warnings.is_empty() { Reply::no_content() } else { Reply { warnings, ..Reply::empty(200) } }
+}

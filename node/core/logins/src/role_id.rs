@@ -1,0 +1,49 @@
+//! The IDs of roles. An ID is the name of the alias of a role's logins, and so decides their entity.
+
+use conclave_access::method;
+use conclave_access::token::Method;
+use conclave_kernel::fields::required_id;
+use conclave_kernel::{Context, Error, Mount, MountTable, Plan, Reply, stored};
+use serde_json::{Map, Value};
+
+use crate::named::{self, Named};
+use crate::{aws, gcp};
+
+/// `POST sys/import/role-id/PATH`: gives the role at this path the ID that it had on another server. The route needs `sudo`.
+///
+/// # Errors
+/// [`Error::Invalid`]: there is no such role, or a role has this ID.
+pub fn import_role_id(
+    ctx: &mut Context<'_>,
+    table: &MountTable,
+    path: &str,
+    body: &Map<String, Value>,
+) -> Result<Plan, Error> {
+    let (mount, below) = table.resolve(path).ok_or_else(unknown)?;
+    let name = method::subject(below.strip_prefix("role/").ok_or_else(unknown)?)?;
+    match Method::of(mount) {
+        Some(Method::Aws) => replace(ctx, mount, &name, body, |role: &mut aws::Role| &mut role.role_id),
+        Some(Method::Gcp) => replace(ctx, mount, &name, body, |role: &mut gcp::Role| &mut role.role_id),
+        _ => Err(unknown()),
+    }
+}
+
+fn replace<R: Named>(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    name: &str,
+    body: &Map<String, Value>,
+    id_of: fn(&mut R) -> &mut String,
+) -> Result<Plan, Error> {
+    let mut found = named::load::<R>(ctx, mount.uuid(), name)?.ok_or_else(unknown)?;
+    let role_id = required_id(body, "role_id")?;
+    stored::each::<R>(ctx.view, ctx.barrier, R::KIND, 0, |mut role| {
+        if *id_of(&mut role) == role_id { Err(Error::invalid("role_id is already in use")) } else { Ok(()) }
+    })?;
+    *id_of(&mut found.value) = role_id;
+    Ok(Plan { txn: named::put(ctx, mount, name, found.revision, &found.value)?, reply: Reply::no_content() })
+}
+
+fn unknown() -> Error {
+    Error::invalid("there is no role of an aws or gcp mount at this path")
+}

@@ -1,0 +1,58 @@
+//! Reads the answers of AWS's query APIs. Only the elements with text matter, so nothing is nested and nothing recurses.
+
+use std::collections::BTreeMap;
+
+use zeroize::Zeroizing;
+
+/// The texts of the innermost elements, by the elements' names and in their order.
+pub type Leaves = BTreeMap<String, Vec<Zeroizing<String>>>;
+
+pub fn leaves(document: &str) -> Leaves {
+    let (mut leaves, mut open) = (Leaves::new(), None);
+    for piece in document.split('<').skip(1) {
+        let (tag, text) = piece.split_once('>').unwrap_or((piece, ""));
+        let name = tag.split_whitespace().next().unwrap_or_default();
+        if let Some((opened, text)) = open.filter(|(opened, _)| name.strip_prefix('/') == Some(*opened)) {
+            leaves.entry(String::from(opened)).or_default().push(Zeroizing::new(unescaped(text)));
+        }
+        open = (!name.starts_with('/') && !tag.ends_with('/')).then_some((name, text.trim()));
+    }
+    leaves
+}
+
+fn unescaped(text: &str) -> String {
+    let mut parts = text.split('&');
+    let mut plain = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        match part.split_once(';').and_then(|(name, rest)| Some((entity(name)?, rest))) {
+            Some((character, rest)) => plain.extend(std::iter::once(character).chain(rest.chars())),
+            None => plain.extend(std::iter::once('&').chain(part.chars())),
+        }
+    }
+    plain
+}
+
+fn entity(name: &str) -> Option<char> {
+    let named = [("amp", '&'), ("lt", '<'), ("gt", '>'), ("quot", '"'), ("apos", '\'')];
+    let number = match (name.strip_prefix("#x"), name.strip_prefix('#')) {
+        (Some(digits), _) => u32::from_str_radix(digits, 16),
+        (None, Some(digits)) => digits.parse(),
+        (None, None) => return named.iter().find(|(known, _)| *known == name).map(|(_, sign)| *sign),
+    };
+    char::from_u32(number.ok()?)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_elements_with_text_are_read() {
+        let document = "<?xml version=\"1.0\"?>\n<R xmlns=\"https://x/\">\n <Names><member>a&amp;b</member>\n\
+                        <member> &#x2B;&#47;&no;& </member></Names><Empty/><Id>1</Id><Open>x<Id>2</Id></R><Cut>3";
+        assert_eq!(json!(leaves(document)), json!({ "member": ["a&b", "+/&no;&"], "Id": ["1", "2"] }));
+        assert!(leaves(&"<a>".repeat(100_000)).is_empty());
+    }
+}

@@ -1,0 +1,290 @@
+//! Fetches the proofs of ACME challenges: a document, TXT records, or the certificate of a TLS handshake.
+//!
+//! A stranger names the host. So each address is checked after its name is resolved, at each redirect, and the connection
+//! goes to that very address. No error names a host or an address, or repeats an answer.
+
+mod guard;
+
+use std::fmt::Write as _;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use conclave_kernel::external_call::challenge::{ChallengeType, Probe};
+use conclave_kernel::external_call::{ExternalResponse, ExternalResult};
+use conclave_runtime::dns::without_brackets;
+use futures::future::select_ok;
+use hickory_resolver::config::{LookupIpStrategy, NameServerConfig, ResolveHosts, ResolverConfig};
+use hickory_resolver::net::runtime::TokioRuntimeProvider;
+use hickory_resolver::proto::rr::RData;
+use hickory_resolver::{Resolver, TokioResolver};
+use reqwest::dns::{Addrs, Name, Resolve, Resolving};
+use reqwest::header::LOCATION;
+use reqwest::{Client, Url, redirect};
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::{ClientConfig, DigitallySignedStruct, SignatureScheme};
+use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
+use tokio::net::TcpStream;
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, timeout_at};
+use tokio_rustls::TlsConnector;
+
+const HTTP_PORT: u16 = 80;
+const TLS_PORT: u16 = 443;
+const ALPN: &[u8] = b"acme-tls/1";
+/// Probes under way at most: for strangers, and as many for other accounts.
+const AT_ONCE_MAX: usize = 64;
+const REDIRECTS_MAX: usize = 10;
+/// Of a host's addresses, for each family.
+const ADDRESSES_MAX: usize = 4;
+/// A key authorization has 87.
+const DOCUMENT_BYTES_MAX: usize = 1_024;
+const LOOKUP_LIMIT: Duration = Duration::from_secs(2);
+const CONNECT_LIMIT: Duration = Duration::from_secs(6);
+
+pub struct Prober {
+    /// Strangers whose hosts never answer hold up no other account.
+    of_strangers: Semaphore,
+    of_others: Semaphore,
+}
+
+impl Default for Prober {
+    fn default() -> Self {
+        Self { of_strangers: Semaphore::new(AT_ONCE_MAX), of_others: Semaphore::new(AT_ONCE_MAX) }
+    }
+}
+
+impl Prober {
+    /// [`ChallengeType`] says what `target` is.
+    pub async fn fetch(&self, target: &str, probe: &Probe, limit: Duration) -> ExternalResult {
+        let deadline = Instant::now() + limit;
+        let queue = if probe.is_for_stranger { &self.of_strangers } else { &self.of_others };
+        let Ok(_permit) = timeout_at(deadline - limit / 2, queue.acquire()).await else {
+            return Err("too many challenges are being validated: try again later".to_owned());
+        };
+        let fetched = async {
+            let resolver = resolver(probe)?;
+            match probe.challenge_type {
+                ChallengeType::Http => document(&resolver, probe, target).await,
+                ChallengeType::Dns => texts(&resolver, target).await.map(ExternalResponse::of_file),
+                ChallengeType::TlsAlpn => {
+                    certificate(&resolver, probe, target).await.map(ExternalResponse::of_file)
+                }
+            }
+        };
+        // With its own type, the resolver's future is nested too deeply for the compiler to see that the server's are `Send`.
+        let fetched: std::pin::Pin<Box<dyn Future<Output = _> + Send + '_>> = Box::pin(fetched);
+        let fetched = timeout_at(deadline, fetched).await.unwrap_or(Err("the server did not answer in time"));
+        fetched.map_err(str::to_owned)
+    }
+}
+
+/// A new one each time, so that no earlier answer is remembered.
+fn resolver(probe: &Probe) -> Result<TokioResolver, &'static str> {
+    const UNUSABLE: &str = "the leader's system has no name server: set dns_resolver in config/acme";
+    let mut builder = match probe.resolver {
+        Some(address) => {
+            let mut server = NameServerConfig::udp_and_tcp(address.ip());
+            server.connections.iter_mut().for_each(|connection| connection.port = address.port());
+            let config = ResolverConfig::from_name_servers(vec![server]);
+            let mut builder = Resolver::builder_with_config(config, TokioRuntimeProvider::default());
+            builder.options_mut().use_hosts_file = ResolveHosts::Never;
+            builder
+        }
+        None => Resolver::builder_tokio().map_err(|_| UNUSABLE)?,
+    };
+    let options = builder.options_mut();
+    (options.cache_size, options.timeout, options.ip_strategy) =
+        (0, LOOKUP_LIMIT, LookupIpStrategy::Ipv4AndIpv6);
+    builder.build().map_err(|_| UNUSABLE)
+}
+
+/// With a last dot, so that no search domain is added.
+fn absolute(name: &str) -> String {
+    format!("{}.", name.trim_end_matches('.'))
+}
+
+async fn texts(resolver: &TokioResolver, name: &str) -> Result<Vec<u8>, &'static str> {
+    let found =
+        resolver.txt_lookup(absolute(name)).await.map_err(|error| match error.is_no_records_found() {
+            true => "_acme-challenge has no TXT record",
+            false => "the name server did not answer",
+        })?;
+    let values = found.answers().iter().filter_map(|record| match &record.data {
+        RData::TXT(text) => Some(text.txt_data.concat()).filter(|value| !value.contains(&b'\n')),
+        _ => None,
+    });
+    Ok(values.collect::<Vec<_>>().join(&b'\n'))
+}
+
+/// The addresses of a host that may be connected to.
+async fn addresses(
+    resolver: &TokioResolver,
+    probe: &Probe,
+    host: &str,
+    port: u16,
+) -> Result<Vec<SocketAddr>, &'static str> {
+    let all: Vec<IpAddr> = match host.parse() {
+        Ok(address) => vec![address],
+        Err(_) => resolver
+            .lookup_ip(absolute(host))
+            .await
+            .map_err(|_| "no address was found for the host")?
+            .iter()
+            .collect(),
+    };
+    let allowed = all
+        .into_iter()
+        .map(|address| address.to_canonical())
+        .filter(|address| guard::allows(probe, *address));
+    let (v4, v6): (Vec<_>, Vec<_>) = allowed.partition(IpAddr::is_ipv4);
+    let chosen = [v4, v6].into_iter().flat_map(|family| family.into_iter().take(ADDRESSES_MAX));
+    let chosen: Vec<_> = chosen.map(|address| SocketAddr::new(address, port)).collect();
+    if chosen.is_empty() {
+        return Err(
+            "the address of the host, or of a redirect, is not allowed: it is local, or outside the ranges in config/acme",
+        );
+    }
+    Ok(chosen)
+}
+
+/// Answers with the addresses that were checked, whatever it is asked: a second lookup could give others.
+struct Checked(Vec<SocketAddr>);
+
+impl Resolve for Checked {
+    fn resolve(&self, _: Name) -> Resolving {
+        let addresses: Addrs = Box::new(self.0.clone().into_iter());
+        Box::pin(std::future::ready(Ok(addresses)))
+    }
+}
+
+async fn document(
+    resolver: &TokioResolver,
+    probe: &Probe,
+    url: &str,
+) -> Result<ExternalResponse, &'static str> {
+    const BAD_URL: &str =
+        "a redirect must lead to http or https, on port 80 or 443, without a user or password";
+    const UNANSWERED: &str = "the connection failed, or the server did not answer by HTTP";
+    let mut url = Url::parse(url).map_err(|_| BAD_URL)?;
+    for _ in 0..=REDIRECTS_MAX {
+        let (Some(host), Some(port @ (HTTP_PORT | TLS_PORT)), "http" | "https", "", None) =
+            (url.host_str(), url.port_or_known_default(), url.scheme(), url.username(), url.password())
+        else {
+            return Err(BAD_URL);
+        };
+        let checked = Checked(addresses(resolver, probe, without_brackets(host), port).await?);
+        let client = Client::builder()
+            .use_preconfigured_tls(tls()?)
+            .dns_resolver(Arc::new(checked))
+            .connect_timeout(CONNECT_LIMIT)
+            .redirect(redirect::Policy::none())
+            .user_agent("conclave-acme")
+            .no_proxy();
+        let request = client.build().map_err(|_| UNANSWERED)?.get(url.clone());
+        let mut response = request.send().await.map_err(|_| UNANSWERED)?;
+        let status = response.status().as_u16();
+        if let (301..=303 | 307 | 308, Some(location)) = (status, response.headers().get(LOCATION)) {
+            url = location.to_str().ok().and_then(|location| url.join(location).ok()).ok_or(BAD_URL)?;
+            continue;
+        }
+        let mut body = Vec::new();
+        // The beginning of a longer document is no proof, whatever it is.
+        while status == 200
+            && let Some(chunk) = response.chunk().await.map_err(|_| UNANSWERED)?
+        {
+            if body.len() + chunk.len() > DOCUMENT_BYTES_MAX {
+                return Err("the document is too long to be the key authorization");
+            }
+            body.extend_from_slice(&chunk);
+        }
+        return Ok(ExternalResponse { status, ..ExternalResponse::of_file(body) });
+    }
+    Err("there are too many redirects")
+}
+
+/// The name that a handshake asks for: an address goes by its reverse name (RFC 8738, 6).
+fn server_name(host: &str) -> String {
+    match host.parse() {
+        Ok(IpAddr::V4(address)) => {
+            format!("{}.in-addr.arpa", std::net::Ipv4Addr::from_bits(address.to_bits().swap_bytes()))
+        }
+        Ok(IpAddr::V6(address)) => {
+            let mut name = String::new();
+            for byte in address.octets().iter().rev() {
+                let _never_fails = write!(name, "{:x}.{:x}.", byte & 0xf, byte >> 4);
+            }
+            name + "ip6.arpa"
+        }
+        Err(_) => host.to_owned(),
+    }
+}
+
+async fn certificate(resolver: &TokioResolver, probe: &Probe, host: &str) -> Result<Vec<u8>, &'static str> {
+    const NO_HANDSHAKE: &str = "the server did not complete a TLS handshake for the protocol acme-tls/1";
+    let attempts = addresses(resolver, probe, host, TLS_PORT)
+        .await?
+        .into_iter()
+        .map(|address| Box::pin(TcpStream::connect(address)));
+    let (stream, _) = select_ok(attempts).await.map_err(|_| "the connection to port 443 failed")?;
+    let mut config = tls()?;
+    config.alpn_protocols = vec![ALPN.to_vec()];
+    let name = ServerName::try_from(server_name(host)).map_err(|_| NO_HANDSHAKE)?;
+    let stream =
+        TlsConnector::from(Arc::new(config)).connect(name, stream).await.map_err(|_| NO_HANDSHAKE)?;
+    let (_, connection) = stream.get_ref();
+    let shown = connection.peer_certificates().filter(|_| connection.alpn_protocol() == Some(ALPN));
+    shown.and_then(<[_]>::first).map(|own| own.to_vec()).ok_or(NO_HANDSHAKE)
+}
+
+fn tls() -> Result<ClientConfig, &'static str> {
+    let provider = conclave_tls::provider();
+    let verifier = Arc::new(AnyServer(provider.signature_verification_algorithms.supported_schemes()));
+    let builder =
+        ClientConfig::builder_with_provider(Arc::new(provider)).with_safe_default_protocol_versions();
+    Ok(builder
+        .map_err(|_| "TLS cannot be set up")?
+        .dangerous()
+        .with_custom_certificate_verifier(verifier)
+        .with_no_client_auth())
+}
+
+/// A host that asks for a certificate has none yet: the proof is what it serves. Not even its signature is checked, since any
+/// key would do, and the library refuses certificates with the critical extension of TLS-ALPN-01.
+#[derive(Debug)]
+struct AnyServer(Vec<SignatureScheme>);
+
+impl ServerCertVerifier for AnyServer {
+    fn verify_server_cert(
+        &self,
+        _: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        _: &[u8],
+        _: UnixTime,
+    ) -> Result<ServerCertVerified, rustls::Error> {
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        Ok(HandshakeSignatureValid::assertion())
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        Ok(HandshakeSignatureValid::assertion())
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.0.clone()
+    }
+}

@@ -1,0 +1,166 @@
+//! A session with the API server of a Kubernetes cluster. Each statement is one request: method, path and body. It is answered with
+//! the object, or with `null` if a GET finds none. A DELETE may have several paths, and ends when all of them are gone.
+//!
+//! The system's password is the token. If it has a user name, what is missing is taken from the pod that the node runs in.
+
+use std::net::Ipv6Addr;
+use std::path::Path;
+use std::time::Duration;
+
+use conclave_cloud::{Variables, read_file};
+use conclave_kernel::external_change::ExternalSystem;
+use futures::future::BoxFuture;
+use reqwest::Method;
+use reqwest::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderValue};
+use serde_json::Value;
+use tokio::time::Instant;
+use zeroize::Zeroizing;
+
+use crate::executor::{CHANGE_MAX, ChangeError};
+use crate::login::LoginError;
+use crate::outbound::{ANSWER_BYTES_MAX, Outbound, Settings, Trust};
+use crate::session::Session;
+
+/// How often an object is deleted before it counts as staying, as with a finalizer.
+const DELETIONS_MAX: usize = 4;
+const PAUSE: Duration = Duration::from_millis(100);
+const MESSAGE_CHARS_MAX: usize = 500;
+
+pub struct Kubernetes {
+    outbound: Outbound,
+    url: String,
+    headers: HeaderMap,
+}
+
+/// The API server of the pod's own cluster.
+fn own_url(variables: &Variables) -> Option<String> {
+    let (host, port) = (variables.get("KUBERNETES_SERVICE_HOST")?, variables.get("KUBERNETES_SERVICE_PORT")?);
+    let is_ipv6 = host.parse::<Ipv6Addr>().is_ok();
+    Some(if is_ipv6 { format!("https://[{host}]:{port}") } else { format!("https://{host}:{port}") })
+}
+
+async fn pod_file(pod_dir: &Path, name: &str) -> Result<Zeroizing<String>, String> {
+    let read = read_file("the pod's service account file", pod_dir.join(name)).await;
+    read.map(|text| Zeroizing::new(text.expose().clone())).map_err(|error| error.to_string())
+}
+
+impl Kubernetes {
+    pub async fn open(system: &ExternalSystem, pod_dir: &Path) -> Result<Self, LoginError> {
+        let url = match system.url.as_str() {
+            "" => own_url(&Variables::of_process())
+                .ok_or("kubernetes_host must be set, since the node does not run in a pod")?,
+            given => given.to_owned(),
+        };
+        let (has_tls, uses_pod) = (url.starts_with("https:"), !system.username.is_empty());
+        let (mut token, mut authorities) =
+            (system.password.clone(), Zeroizing::new(system.tls.authorities.clone()));
+        if token.is_empty() {
+            if !uses_pod || !has_tls {
+                return Err("service_account_jwt must be set".into());
+            }
+            // The pod's token must reach no other server than that of its own cluster, whatever the mount names.
+            let without = |why| format!("service_account_jwt must be set, since the node has none: {why}");
+            token = pod_file(pod_dir, "token").await.map_err(without)?;
+            authorities = pod_file(pod_dir, "ca.crt").await.map_err(without)?;
+            if authorities.is_empty() {
+                return Err(without("ca.crt is empty".to_owned()).into());
+            }
+        } else if authorities.is_empty() && uses_pod {
+            authorities = pod_file(pod_dir, "ca.crt").await.unwrap_or_default();
+        }
+        let trust = match authorities.as_str() {
+            _ if !has_tls => Trust::Nobody,
+            "" => Trust::System,
+            own => Trust::Authorities(own.as_bytes()),
+        };
+        let outbound = Outbound::new(&Settings { trust, limit: CHANGE_MAX, redirects_max: 0 });
+        let outbound = outbound.map_err(|error| format!("kubernetes_ca_cert: {error}"))?;
+        let mut bearer = HeaderValue::from_str(&Zeroizing::new(format!("Bearer {}", token.as_str())))
+            .map_err(|_| "service_account_jwt has characters that cannot be sent")?;
+        bearer.set_sensitive(true);
+        // Any answer will do. Without one, it is certain that nothing was changed.
+        outbound.get(&format!("{url}/version")).await.map_err(|error| error.to_string())?;
+        let json = HeaderValue::from_static("application/json");
+        let headers =
+            HeaderMap::from_iter([(AUTHORIZATION, bearer), (ACCEPT, json.clone()), (CONTENT_TYPE, json)]);
+        Ok(Self { outbound, url, headers })
+    }
+
+    /// The answer; `None`: there is no such object.
+    async fn send(
+        &self,
+        method: Method,
+        path: &str,
+        body: &str,
+        deadline: Instant,
+    ) -> Result<Option<Zeroizing<String>>, ChangeError> {
+        if Instant::now() >= deadline {
+            return Err("there was no time left for it".into());
+        }
+        let url = format!("{}{path}", self.url);
+        let sending =
+            self.outbound.send(method.clone(), &url, self.headers.clone(), body.into(), ANSWER_BYTES_MAX);
+        let response = sending.await.map_err(|error| ChangeError::new(error, true))?;
+        let (status, is_success) = (response.status, response.is_success());
+        let text = Zeroizing::new(String::from_utf8(response.body).unwrap_or_default());
+        if is_success {
+            return Ok(Some(text));
+        }
+        let told: Value = serde_json::from_str(&text).unwrap_or_default();
+        // The 404 of a proxy, or of another server, says nothing about the object.
+        if method != Method::POST && told["reason"] == "NotFound" && told["details"]["name"].is_string() {
+            return Ok(None);
+        }
+        let reason = told["message"].as_str().unwrap_or("it gives no reason");
+        let reason: String = reason.chars().take(MESSAGE_CHARS_MAX).collect();
+        Err(ChangeError::new(format!("{method} {path}: {reason} (status {status})"), status >= 500))
+    }
+
+    /// Reads back by deleting again, which needs no further right.
+    async fn delete(&self, path: &str, deadline: Instant) -> Result<(), ChangeError> {
+        for attempt in 0..DELETIONS_MAX {
+            if self.send(Method::DELETE, path, "", deadline).await?.is_none() {
+                return Ok(());
+            }
+            if attempt > 0 {
+                tokio::time::sleep(PAUSE).await;
+            }
+        }
+        Err(format!("{path} is still there after its deletion: it may have a finalizer").into())
+    }
+
+    async fn carry_out(
+        &self,
+        statement: &str,
+        deadline: Instant,
+    ) -> Result<Option<Zeroizing<String>>, ChangeError> {
+        let (method, rest) = statement.split_once(' ').ok_or("a request has no path")?;
+        if method == "DELETE" {
+            // Each of them takes access away, so a failure does not stop the others.
+            let mut deleted = Ok(());
+            for path in rest.split(' ') {
+                deleted = deleted.and(self.delete(path, deadline).await);
+            }
+            return deleted.map(|()| None);
+        }
+        let (path, body) = rest.split_once(' ').unwrap_or((rest, ""));
+        let method = Method::from_bytes(method.as_bytes()).map_err(|error| error.to_string())?;
+        self.send(method, path, body, deadline).await
+    }
+}
+
+impl Session for Kubernetes {
+    fn is_open(&self) -> bool {
+        true
+    }
+
+    fn call<'a>(
+        &'a mut self,
+        statement: &'a str,
+        deadline: Instant,
+    ) -> BoxFuture<'a, Result<Zeroizing<String>, ChangeError>> {
+        Box::pin(async move {
+            Ok(self.carry_out(statement, deadline).await?.unwrap_or_else(|| "null".to_owned().into()))
+        })
+    }
+}

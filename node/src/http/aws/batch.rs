@@ -1,0 +1,79 @@
+//! `BatchGetSecretValue`: one call for each secret, with its own rights, limits and audit records.
+
+use serde_json::{Map, Value, json};
+
+use super::error::{Api, AwsError, Reason};
+use super::secrets_manager::Signed;
+use crate::failure::Failure;
+
+pub const ACTION: &str = "BatchGetSecretValue";
+const SECRETS_MAX: u64 = 20;
+
+pub async fn values(request: &mut Signed<'_>, fields: &Map<String, Value>) -> Result<Vec<u8>, AwsError> {
+    let given = |name: &str| fields.get(name).filter(|value| !value.is_null());
+    let invalid = |message| Err(AwsError::coded("InvalidParameterException", message));
+    let (ids, next_token) = match (given("SecretIdList"), given("Filters")) {
+        (Some(_), None) if given("MaxResults").or(given("NextToken")).is_some() => {
+            return invalid(
+                "'Filters' not specified. 'Filters' must also be specified when 'MaxResults' or 'NextToken' is provided.",
+            );
+        }
+        (Some(ids), None) => (listed(ids)?, Value::Null),
+        (None, Some(filters)) => filtered(request, filters, given("MaxResults"), given("NextToken")).await?,
+        (Some(_), Some(_)) => {
+            return invalid("Either 'SecretIdList' or 'Filters' must be provided, but not both.");
+        }
+        (None, None) => return invalid("Either 'SecretIdList' or 'Filters' must be provided."),
+    };
+    request.is_batch = true;
+    let (mut values, mut errors) = (Vec::new(), Vec::new());
+    for id in ids {
+        match request.perform("GetSecretValue", &Map::from_iter([("SecretId".to_owned(), id.clone())])).await
+        {
+            Ok(value) => values.push(value),
+            Err(error) if matches!(error.reason, Reason::Denied | Reason::Invalid) => {
+                let (_, code) = error.status_and_code(Api::SecretsManager);
+                errors.push(json!({ "SecretId": id, "ErrorCode": code, "Message": error.message }));
+            }
+            // It is about the caller or the cluster, and SDKs repeat only whole requests.
+            Err(error) => return Err(error),
+        }
+    }
+    let next = if next_token.is_null() { String::new() } else { format!(",\"NextToken\":{next_token}") };
+    let end = format!("],\"Errors\":{}{next}}}", Value::from(errors));
+    Ok([b"{\"SecretValues\":[", values.join(&b',').as_slice(), end.as_bytes()].concat())
+}
+
+fn listed(ids: &Value) -> Result<Vec<Value>, AwsError> {
+    match ids.as_array() {
+        Some(ids) if (1..=SECRETS_MAX).contains(&(ids.len() as u64)) && ids.iter().all(Value::is_string) => {
+            Ok(ids.clone())
+        }
+        _ => Err(AwsError::coded(
+            "ValidationException",
+            format!("'SecretIdList' must have 1 to {SECRETS_MAX} texts."),
+        )),
+    }
+}
+
+/// The ARNs on one page of `ListSecrets`, and its `NextToken`.
+async fn filtered(
+    request: &mut Signed<'_>,
+    filters: &Value,
+    max_results: Option<&Value>,
+    next_token: Option<&Value>,
+) -> Result<(Vec<Value>, Value), AwsError> {
+    let size =
+        max_results.map_or(Some(SECRETS_MAX), Value::as_u64).filter(|size| (1..=SECRETS_MAX).contains(size));
+    let size = size.ok_or_else(|| {
+        AwsError::coded("ValidationException", format!("'MaxResults' must be from 1 to {SECRETS_MAX}."))
+    })?;
+    let mut asked =
+        Map::from_iter([("Filters".to_owned(), filters.clone()), ("MaxResults".to_owned(), size.into())]);
+    asked.extend(next_token.map(|token| ("NextToken".to_owned(), token.clone())));
+    let page = request.perform("ListSecrets", &asked).await?;
+    let mut page: Value = serde_json::from_slice(&page).map_err(Failure::internal)?;
+    let secrets = page["SecretList"].as_array().into_iter().flatten();
+    let ids = secrets.map(|secret| secret.get("ARN").unwrap_or(&secret["Name"]).clone()).collect();
+    Ok((ids, page["NextToken"].take()))
+}

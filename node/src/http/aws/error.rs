@@ -1,0 +1,174 @@
+//! Errors as AWS's services send them: in JSON from Secrets Manager, in XML from STS.
+
+use conclave_core::cloud_api::signature::Rejected;
+use conclave_kernel::Error;
+use conclave_kv::cloud::Refusal;
+
+use crate::failure::Failure;
+use crate::service::REPLAYED;
+
+const UNKNOWN_OUTCOME: &str = "The change may or may not have been made: read it back, or repeat the request with \
+                               the same ClientRequestToken.";
+
+/// Why a request is refused, where both services have a code for it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Reason {
+    NotSigned,
+    IncompleteSignature,
+    InvalidSignature,
+    UnknownKey,
+    Expired,
+    Denied,
+    UnknownAction,
+    Malformed,
+    Invalid,
+    Throttled,
+    Unavailable,
+    Internal,
+}
+
+impl Reason {
+    /// Secrets Manager answers every error of a client with 400.
+    fn at_secrets_manager(self) -> (u16, &'static str) {
+        match self {
+            Self::NotSigned => (400, "MissingAuthenticationTokenException"),
+            Self::IncompleteSignature => (400, "IncompleteSignatureException"),
+            Self::InvalidSignature => (400, "InvalidSignatureException"),
+            Self::UnknownKey => (400, "UnrecognizedClientException"),
+            Self::Expired => (400, "ExpiredTokenException"),
+            Self::Denied => (400, "AccessDeniedException"),
+            Self::UnknownAction => (400, "UnknownOperationException"),
+            Self::Malformed => (400, "SerializationException"),
+            Self::Invalid => (400, "InvalidRequestException"),
+            Self::Throttled => (400, "ThrottlingException"),
+            Self::Unavailable => (503, "ServiceUnavailable"),
+            Self::Internal => (500, "InternalServiceError"),
+        }
+    }
+
+    fn at_sts(self) -> (u16, &'static str) {
+        match self {
+            Self::NotSigned => (403, "MissingAuthenticationToken"),
+            Self::IncompleteSignature => (400, "IncompleteSignature"),
+            Self::InvalidSignature => (403, "SignatureDoesNotMatch"),
+            Self::UnknownKey => (403, "InvalidClientTokenId"),
+            Self::Expired => (403, "ExpiredToken"),
+            Self::Denied => (403, "AccessDenied"),
+            Self::UnknownAction => (400, "InvalidAction"),
+            Self::Malformed | Self::Invalid => (400, "ValidationError"),
+            Self::Throttled => (400, "Throttling"),
+            Self::Unavailable => (503, "ServiceUnavailable"),
+            Self::Internal => (500, "InternalFailure"),
+        }
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Api {
+    SecretsManager,
+    Sts,
+}
+
+impl Api {
+    /// As signatures name it.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::SecretsManager => "secretsmanager",
+            Self::Sts => "sts",
+        }
+    }
+}
+
+#[derive(Debug, Clone)]
+pub struct AwsError {
+    pub reason: Reason,
+    /// A code of one service, which takes the place of the reason's.
+    code: Option<String>,
+    pub message: String,
+    /// The service has seen the request, and has left its audit records.
+    pub is_recorded: bool,
+}
+
+impl AwsError {
+    pub fn new(reason: Reason, message: impl Into<String>) -> Self {
+        Self { reason, code: None, message: message.into(), is_recorded: false }
+    }
+
+    /// An error of the client, with status 400.
+    pub fn coded(code: &str, message: impl Into<String>) -> Self {
+        Self { code: Some(code.to_owned()), ..Self::new(Reason::Invalid, message) }
+    }
+
+    /// It does not say whether the key exists.
+    pub fn unknown_key() -> Self {
+        Self::new(Reason::UnknownKey, "The security token included in the request is invalid.")
+    }
+
+    #[must_use]
+    pub fn recorded(self) -> Self {
+        Self { is_recorded: true, ..self }
+    }
+
+    pub fn has_code(&self, code: &str) -> bool {
+        self.code.as_deref() == Some(code)
+    }
+
+    pub fn status_and_code(&self, api: Api) -> (u16, &str) {
+        match (&self.code, api) {
+            (Some(code), _) => (400, code),
+            (None, Api::SecretsManager) => self.reason.at_secrets_manager(),
+            (None, Api::Sts) => self.reason.at_sts(),
+        }
+    }
+
+    /// For the audit records of a request that became no call.
+    pub fn to_failure(&self) -> Failure {
+        match self.reason {
+            Reason::NotSigned
+            | Reason::IncompleteSignature
+            | Reason::InvalidSignature
+            | Reason::UnknownKey
+            | Reason::Expired
+            | Reason::Denied => Failure::Denied,
+            Reason::UnknownAction => Failure::Unsupported,
+            _ => Failure::invalid(self.message.clone()),
+        }
+    }
+}
+
+impl From<Rejected> for AwsError {
+    fn from(rejected: Rejected) -> Self {
+        match rejected {
+            Rejected::Incomplete(message) => Self::new(Reason::IncompleteSignature, message),
+            Rejected::Invalid(message) => Self::new(Reason::InvalidSignature, message),
+        }
+    }
+}
+
+/// By status and messages, which are all that is left of a failure at the leader.
+impl From<Failure> for AwsError {
+    fn from(failure: Failure) -> Self {
+        let messages = failure.messages();
+        if let Some(Refusal { code, message, .. }) = messages.first().and_then(|first| Refusal::parse(first))
+        {
+            return Self::coded(&code, message);
+        }
+        let message = messages.join(": ");
+        match failure.status() {
+            403 if messages == Failure::TokenNotValid.messages() => Self::unknown_key(),
+            403 => Self::new(Reason::Denied, message),
+            400 if message == REPLAYED => Self::new(Reason::Throttled, message),
+            429 => Self::new(Reason::Throttled, message),
+            ..500 => Self::new(Reason::Invalid, message),
+            503 | crate::failure::STATUS_REMOVED => Self::new(Reason::Unavailable, message),
+            504 => Self::new(Reason::Internal, UNKNOWN_OUTCOME),
+            _ => Self::new(Reason::Internal, message),
+        }
+    }
+}
+
+impl From<Error> for AwsError {
+    fn from(error: Error) -> Self {
+        Failure::from(error).into()
+    }
+}

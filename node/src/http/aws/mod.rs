@@ -1,0 +1,86 @@
+//! AWS's APIs, at `POST /`: Secrets Manager, which names its action in the header `X-Amz-Target`, and STS, which sends a form.
+
+mod batch;
+mod caller;
+mod error;
+mod secrets_manager;
+mod sts;
+
+use std::time::Duration;
+
+use conclave_kernel::Operation;
+use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderName, HeaderValue};
+use hyper::{Method, Request, Response};
+
+use self::error::{Api, AwsError};
+use super::response::Payload;
+use super::wire_api::{Exchange, Responding};
+use crate::service::REPLAYED;
+
+const REQUEST_ID: HeaderName = HeaderName::from_static("x-amzn-requestid");
+/// Signatures have their time in seconds, so an SDK gives equal requests of one second the same one. It repeats a request that was
+/// refused as a replay; after this pause, with another signature.
+const REPLAY_PAUSE: Duration = Duration::from_secs(1);
+
+pub fn is_requested<B>(request: &Request<B>) -> bool {
+    let begins =
+        |name, with: &[u8]| request.headers().get(name).is_some_and(|sent| sent.as_bytes().starts_with(with));
+    request.uri().path() == "/"
+        && request.method() == Method::POST
+        && (request.headers().contains_key(secrets_manager::TARGET)
+            || begins(AUTHORIZATION, b"AWS4-")
+            || begins(CONTENT_TYPE, b"application/x-www-form-urlencoded"))
+}
+
+pub fn answer(mut exchange: Exchange) -> Responding {
+    Box::pin(async move {
+        let (api, answered) = match exchange.head.headers.contains_key(secrets_manager::TARGET) {
+            true => (Api::SecretsManager, secrets_manager_answer(&mut exchange).await),
+            false => (Api::Sts, Box::pin(sts::answer(&mut exchange)).await),
+        };
+        match answered {
+            Ok(body) => respond(&exchange, api, 200, body),
+            Err(error) => Box::pin(refuse(&exchange, api, error)).await,
+        }
+    })
+}
+
+async fn secrets_manager_answer(exchange: &mut Exchange) -> Result<Vec<u8>, AwsError> {
+    let body = exchange.body(secrets_manager::BODY_BYTES_MAX).await?;
+    let (mut request, action) = secrets_manager::Signed::verify(exchange, &body).await?;
+    let fields = secrets_manager::fields(&body)?;
+    match action {
+        batch::ACTION => Box::pin(batch::values(&mut request, fields)).await,
+        _ => request.perform(action, fields).await,
+    }
+}
+
+async fn refuse(exchange: &Exchange, api: Api, mut error: AwsError) -> Response<Payload> {
+    if !error.is_recorded {
+        let path = format!("aws:{}", api.name());
+        if let Some(instead) = exchange.record_refusal(Operation::Write, &path, &error.to_failure()).await {
+            error = instead.into();
+        }
+    }
+    if error.message == REPLAYED {
+        tokio::time::sleep(REPLAY_PAUSE).await;
+    }
+    let (status, code) = error.status_and_code(api);
+    let body = match api {
+        Api::SecretsManager => secrets_manager::render_error(code, &error.message),
+        Api::Sts => sts::render_error(status, code, &error.message, &exchange.request_id),
+    };
+    respond(exchange, api, status, body)
+}
+
+fn respond(exchange: &Exchange, api: Api, status: u16, body: Vec<u8>) -> Response<Payload> {
+    let content_type = match api {
+        Api::SecretsManager => secrets_manager::CONTENT_TYPE,
+        Api::Sts => sts::CONTENT_TYPE,
+    };
+    let mut response = exchange.respond(status, content_type, body.into());
+    if let Ok(id) = HeaderValue::try_from(&exchange.request_id) {
+        response.headers_mut().insert(REQUEST_ID, id);
+    }
+    response
+}

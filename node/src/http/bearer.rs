@@ -1,0 +1,131 @@
+//! What Google's and Azure's APIs have in common: a bearer token, one call to a KV mount, and errors that are a status and a text.
+
+use std::time::Duration;
+
+use conclave_kernel::{Operation, Reply};
+use conclave_kv::cloud::{Refusal, Translated};
+use conclave_proto::secret::Secret;
+use hyper::Response;
+use hyper::header::{AUTHORIZATION, HOST, HeaderValue, RETRY_AFTER};
+use hyper::http::uri::Authority;
+
+use super::response::Payload;
+use super::wire_api::Exchange;
+use crate::failure::{Failure, STATUS_REMOVED};
+use crate::request_syntax;
+use crate::service::{Body, Call};
+
+pub const JSON: &str = "application/json; charset=utf-8";
+pub const UNAUTHORIZED: u16 = 401;
+/// Several times the largest secret with its metadata. Bodies are parsed before their caller is known.
+pub const BODY_BYTES_MAX: usize = 256 * 1024;
+
+/// Why a request has failed.
+pub struct Refused {
+    /// Its code is empty, unless the rules have named one in the API's terms.
+    pub refusal: Refusal,
+    retry_after: Option<Duration>,
+    /// It has not reached the service, and so has no audit record yet.
+    unrecorded: Option<Failure>,
+}
+
+impl Refused {
+    /// With the status 401.
+    pub fn unauthorized(message: impl Into<String>) -> Self {
+        let refusal = Refusal { status: UNAUTHORIZED, code: String::new(), message: message.into() };
+        Self { refusal, retry_after: None, unrecorded: Some(Failure::TokenNotValid) }
+    }
+
+    pub fn no_token(message: &str) -> Self {
+        Self { unrecorded: Some(Failure::NoToken), ..Self::unauthorized(message) }
+    }
+
+    /// Of a call, which the service has recorded.
+    fn answered(failure: &Failure) -> Self {
+        let messages = failure.messages();
+        let refusal = messages.first().and_then(|first| Refusal::parse(first)).unwrap_or_else(|| {
+            let status = match failure.status() {
+                // By its words, as the leader's answer has nothing else.
+                403 if messages == Failure::TokenNotValid.messages() => UNAUTHORIZED,
+                STATUS_REMOVED => 503,
+                status => status,
+            };
+            let message = match status {
+                404 => "There is no KV version 2 mount for this request: 'conclave secrets list' shows the mounts.".to_owned(),
+                _ => messages.join(": "),
+            };
+            Refusal { status, code: String::new(), message }
+        });
+        Self { refusal, retry_after: failure.retry_after(), unrecorded: None }
+    }
+
+    /// Leaves its audit records, if it has none. A rate limit or the audit log may replace it by their own refusal.
+    pub async fn recorded(self, exchange: &Exchange, api: &str) -> Self {
+        let Some(failure) = &self.unrecorded else { return self };
+        let operation = request_syntax::operation(exchange.head.method.as_str()).unwrap_or(Operation::Read);
+        exchange
+            .record_refusal(operation, api, failure)
+            .await
+            .map_or(self, |instead| Self::answered(&instead))
+    }
+
+    pub fn respond(&self, exchange: &Exchange, status: u16, body: &serde_json::Value) -> Response<Payload> {
+        let mut response = exchange.respond(status, JSON, body.to_string().into());
+        if let Some(pause) = self.retry_after {
+            response.headers_mut().insert(RETRY_AFTER, HeaderValue::from(pause.as_secs()));
+        }
+        response
+    }
+}
+
+impl From<Failure> for Refused {
+    fn from(failure: Failure) -> Self {
+        let refused = Self::answered(&failure);
+        Self { unrecorded: Some(failure), ..refused }
+    }
+}
+
+impl From<conclave_kernel::Error> for Refused {
+    fn from(error: conclave_kernel::Error) -> Self {
+        Failure::from(error).into()
+    }
+}
+
+pub fn token(exchange: &Exchange) -> Option<&str> {
+    let (scheme, token) = exchange.header(AUTHORIZATION.as_str())?.split_once(' ')?;
+    Some(token.trim()).filter(|token| scheme.eq_ignore_ascii_case("bearer") && !token.is_empty())
+}
+
+/// The host and port by which the client has reached this node.
+pub fn authority(exchange: &Exchange) -> Option<&str> {
+    let named =
+        exchange.head.uri.authority().map(Authority::as_str).or_else(|| exchange.header(HOST.as_str()))?;
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b".-_:[]".contains(&byte);
+    Some(named).filter(|named| (1..=260).contains(&named.len()) && named.bytes().all(is_plain))
+}
+
+/// `mount` ends in a slash.
+pub async fn perform(
+    exchange: &Exchange,
+    token: Secret<String>,
+    mount: &str,
+    request: Translated,
+) -> Result<Reply, Refused> {
+    let mut call = exchange.call(request.operation, format!("{mount}{}", request.path), request.query)?;
+    call.headers.token = Some(token);
+    answer(exchange, &mut call, request.body).await
+}
+
+/// Gives a call its body, and has the service answer it.
+pub async fn answer(exchange: &Exchange, call: &mut Call, body: Vec<u8>) -> Result<Reply, Refused> {
+    if !body.is_empty() {
+        call.body = Body::received(body.into(), exchange.service.body_budget())?;
+    }
+    exchange.service.answer(call).await.into_reply().map_err(|failure| Refused::answered(&failure))
+}
+
+/// The response that is a handler's JSON.
+pub fn respond(exchange: &Exchange, reply: Reply) -> Response<Payload> {
+    let json = reply.data.map(|mut json| std::mem::take(&mut *json)).unwrap_or_default();
+    exchange.respond(reply.status, JSON, json.into())
+}

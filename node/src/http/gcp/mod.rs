@@ -1,0 +1,92 @@
+//! Google Secret Manager: REST below `/v1/projects/`, and gRPC.
+
+mod grpc;
+mod service_account;
+
+use conclave_kernel::{MountTable, Reply};
+use conclave_kv::gcp::Code;
+use conclave_kv::gcp::wire::{self, Asked};
+use conclave_proto::secret::Secret;
+use conclave_proto::wire::HEADER_TOKEN;
+use hyper::{Method, Request};
+use serde_json::json;
+
+use super::bearer::{self, BODY_BYTES_MAX, Refused};
+use super::wire_api::{Exchange, Responding};
+use crate::request_syntax::parse_query;
+use crate::service::{Service, known_mounts, plan};
+
+/// The path in the audit records of requests that name no secret yet.
+const API: &str = "gcp:secretmanager";
+/// All of Google's SDKs send it.
+const SDK_HEADER: &str = "x-goog-api-client";
+
+/// REST shares its paths with a mount named `projects`. If there is one, only Google's SDKs get past it.
+pub fn is_requested<B>(request: &Request<B>, service: &Service) -> bool {
+    let (path, headers) = (request.uri().path(), request.headers());
+    if wire::is_rest_path(path) {
+        return headers.contains_key(SDK_HEADER)
+            || !(headers.contains_key(HEADER_TOKEN) || is_mounted(path, service));
+    }
+    path.starts_with(wire::SERVICE) && request.method() == Method::POST
+}
+
+/// By this node's state.
+fn is_mounted(path: &str, service: &Service) -> bool {
+    let Ok(cluster) = service.unsealed_cluster() else { return false };
+    let has_path = |table: &MountTable| table.resolve(path.trim_start_matches("/v1/")).is_some();
+    let found = plan::read_state(&cluster, |ctx| {
+        let revision = ctx.view.stamp(&MountTable::record_key(ctx.barrier))?.map(|stamp| stamp.revision);
+        match known_mounts(&cluster).filter(|table| Some(table.revision()) == revision) {
+            Some(table) => Ok(has_path(&table)),
+            None => Ok(has_path(&MountTable::load(ctx.view, ctx.barrier)?)),
+        }
+    });
+    found.unwrap_or(false)
+}
+
+pub fn answer(mut exchange: Exchange) -> Responding {
+    Box::pin(async move {
+        let method = exchange.head.uri.path().strip_prefix(wire::SERVICE).map(str::to_owned);
+        let answered = match reply(&mut exchange, method.as_deref()).await {
+            Ok(reply) => Ok(reply),
+            Err(refused) => Err(Box::pin(refused.recorded(&exchange, API)).await),
+        };
+        match (answered, method) {
+            (Ok(reply), None) => bearer::respond(&exchange, reply),
+            (Ok(reply), Some(method)) => grpc::respond(&exchange, &method, &reply),
+            (Err(refused), None) => {
+                let Code { name, status, .. } = Code::of(&refused.refusal);
+                let error = json!({ "code": status, "message": refused.refusal.message, "status": name });
+                refused.respond(&exchange, status, &json!({ "error": error }))
+            }
+            (Err(Refused { refusal, .. }), Some(_)) => {
+                grpc::refuse(&exchange, Code::of(&refusal), &refusal.message)
+            }
+        }
+    })
+}
+
+/// `method` is that of gRPC.
+async fn reply(exchange: &mut Exchange, method: Option<&str>) -> Result<Reply, Refused> {
+    let body = exchange.body(BODY_BYTES_MAX).await?;
+    let token = match bearer::token(exchange) {
+        Some(jwt) if service_account::is_jwt(jwt) => service_account::token_of(exchange, jwt).await?,
+        Some(token) => Secret::new(token.to_owned()),
+        None => {
+            return Err(Refused::no_token(
+                "The request has no credential: send a token of Conclave as its bearer token, or use a key file of \
+                 'conclave access-key create -type=gcp'.",
+            ));
+        }
+    };
+    let head = &exchange.head;
+    let Asked { project, request } = match method {
+        Some(method) => wire::grpc(method, &body)?,
+        None => {
+            let query = parse_query(head.uri.query().unwrap_or_default())?;
+            wire::rest(head.method.as_str(), head.uri.path(), &query, &body)?
+        }
+    };
+    bearer::perform(exchange, token, &format!("{project}/"), request).await
+}

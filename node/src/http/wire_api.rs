@@ -1,0 +1,135 @@
+//! What the clouds' wire APIs share: one request with its way to the service, to the credentials and to the audit log.
+
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use conclave_core::audit;
+use conclave_core::cloud_api::access_key::AccessKey;
+use conclave_kernel::cloud_apis::CloudApis;
+use conclave_kernel::{Context, Error, Operation, Query};
+use hyper::body::Incoming;
+use hyper::http::request::Parts;
+use hyper::{Request, Response};
+
+use super::response::{self, Payload};
+use super::{body, client, request};
+use crate::config::listener::ListenerSettings;
+use crate::failure::Failure;
+use crate::service::{Answer, AnswerBody, Body, Call, RejectedRequest, Service, Unread, plan};
+
+/// The future of a wire API's response.
+pub type Responding = Pin<Box<dyn Future<Output = Response<Payload>> + Send>>;
+
+/// One request to a wire API.
+pub struct Exchange {
+    pub service: Arc<Service>,
+    pub head: Parts,
+    pub request_id: String,
+    /// It came by TLS.
+    pub is_tls: bool,
+    client: SocketAddr,
+    /// Why the listener does not take this request.
+    malformed: Option<Failure>,
+    body_bytes_max: usize,
+    unread: Option<Unread>,
+}
+
+impl Exchange {
+    pub fn new(
+        service: Arc<Service>,
+        settings: &ListenerSettings,
+        peer: SocketAddr,
+        is_tls: bool,
+        request: Request<Incoming>,
+    ) -> Self {
+        let (head, body) = request.into_parts();
+        let address = client::address(peer, &head.headers, &settings.proxies);
+        Self {
+            service,
+            request_id: request::request_id(&head.headers),
+            is_tls,
+            client: *address.as_ref().unwrap_or(&peer),
+            malformed: address.err().or_else(|| request::check_header_count(&head.headers).err()),
+            body_bytes_max: settings.body_bytes_max,
+            unread: Some(Unread::new(body, &head.headers)),
+            head,
+        }
+    }
+
+    /// The first value of a header, if it is text.
+    pub fn header(&self, name: &str) -> Option<&str> {
+        self.head.headers.get(name)?.to_str().ok()
+    }
+
+    /// Receives the body, within the listener's limit and `bytes_max`. Empty at a second call.
+    pub async fn body(&mut self, bytes_max: usize) -> Result<Body, Failure> {
+        self.check()?;
+        let Some(unread) = self.unread.take() else { return Ok(Body::default()) };
+        body::read(unread, bytes_max.min(self.body_bytes_max), self.service.body_budget()).await
+    }
+
+    fn check(&self) -> Result<(), Failure> {
+        self.malformed.clone().map_or(Ok(()), Err)
+    }
+
+    /// A call of this client, for [`Service::answer`] once it has its token and body.
+    pub fn call(&self, operation: Operation, path: String, query: Query) -> Result<Call, Failure> {
+        self.check()?;
+        let mut call = Call::new(operation, path, query, self.request_id.clone())?;
+        call.client = Some(self.client);
+        // No cloud's API logs in by a certificate, but policies can ask whether there is TLS.
+        call.certificates = self.is_tls.then(Arc::default);
+        call.headers.sent = self.head.headers.clone();
+        Ok(call)
+    }
+
+    /// Counts a request that becomes no call for the rate limits, and leaves its audit records, with `path` as its path. `Some`:
+    /// the client must get this failure instead.
+    pub async fn record_refusal(
+        &self,
+        operation: Operation,
+        path: &str,
+        failure: &Failure,
+    ) -> Option<Failure> {
+        let operation = audit::operation_name(operation);
+        let rejected = RejectedRequest { id: &self.request_id, client: Some(self.client), operation, path };
+        match Box::pin(self.service.refuse(&rejected, failure)).await.body {
+            AnswerBody::Failure(other) if other != *failure => Some(other),
+            _ => None,
+        }
+    }
+
+    /// Reads this node's state, which may lag: see [`Exchange::catch_up`].
+    pub fn read_state<T>(&self, read: impl Fn(&mut Context<'_>) -> Result<T, Error>) -> Result<T, Failure> {
+        plan::read_state(&*self.service.unsealed_cluster()?, read)
+    }
+
+    /// Waits until this node has all that was committed before.
+    pub async fn catch_up(&self) -> Result<(), Failure> {
+        let cluster = self.service.unsealed_cluster()?;
+        Box::pin(self.service.read_index(&cluster)).await.map(drop)
+    }
+
+    /// As this node knows them now.
+    pub fn settings(&self) -> Result<Arc<CloudApis>, Failure> {
+        self.read_state(|ctx| Ok(CloudApis::load(ctx.view, ctx.barrier)?.value))
+    }
+
+    /// Also finds a key that was created at another node a moment ago. Whether the key still works is decided with its token.
+    pub async fn access_key(&self, id: &str) -> Result<Option<Arc<AccessKey>>, Failure> {
+        let load = || self.read_state(|ctx| AccessKey::load(ctx.view, ctx.barrier, id));
+        if let Some(key) = load()? {
+            return Ok(Some(key));
+        }
+        self.catch_up().await?;
+        load()
+    }
+
+    /// With the headers that all answers of this node have.
+    pub fn respond(&self, status: u16, content_type: &'static str, body: Bytes) -> Response<Payload> {
+        let answer = Answer { content_type: content_type.into(), ..Answer::new(status, body) };
+        response::write(answer, false, &self.request_id, self.service.node_name())
+    }
+}

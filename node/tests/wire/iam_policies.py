@@ -1,0 +1,322 @@
+"""Policies in IAM's language, for callers and for secrets: what they allow, and that a denial holds at every API and route."""
+
+import json
+import ssl
+import tempfile
+import urllib.request
+import uuid
+from pathlib import Path
+from typing import Any
+
+from aws_clients import FOLLOWERS, LEADER, api, client, new_key, refused
+from basics import check, equal
+from cloud_clients import azure, google, google_refuses, raised
+from wire import CA_CERT, conclave, request
+
+ARN = "arn:aws:secretsmanager:us-east-1:123456789012:secret:"
+PRINCIPAL = "arn:aws:iam::123456789012:"
+DENIED = "AccessDeniedException"
+MALFORMED = "MalformedPolicyDocumentException"
+ROOT = client()
+
+
+def statement(effect: str, actions: str, resource: str = "*", **elements: object) -> dict[str, object]:
+    return {"Effect": effect, "Action": [f"secretsmanager:{action}" for action in actions.split()], "Resource": resource, **elements}
+
+
+def document(*statements: dict[str, object]) -> str:
+    return json.dumps({"Version": "2012-10-17", "Statement": statements})
+
+
+def rules(capabilities: str, *paths: str) -> str:
+    return "\n".join(f'path "{path}" {{ capabilities = {json.dumps(capabilities.split())} }}' for path in paths)
+
+
+ROUTES = rules("create read update sudo", "sys/secrets/*", "sys/trash", "sys/trash/*", "sys/events/*", "sys/storage/raft/snapshot-part/*")
+EVERYTHING = rules("create read update patch delete list scan", "secret/*")
+
+
+class Caller:
+    """An entity with these policies, a token and an access key."""
+
+    def __init__(self, *policies: str, **metadata: str) -> None:
+        self.name = f"iam-{uuid.uuid4().hex[:8]}"
+        names = [f"{self.name}-{number}" for number in range(len(policies))]
+        for name, policy in zip(names, policies, strict=True):
+            api("PUT", f"sys/policies/acl/{name}", {"policy": policy})
+        entity = api("POST", "identity/entity", {"name": self.name, "policies": names, "metadata": metadata})["id"]
+        accessor = api("GET", "sys/auth")["token/"]["accessor"]
+        api("POST", "identity/entity-alias", {"name": self.name, "canonical_id": entity, "mount_accessor": accessor})
+        made = request(LEADER, "POST", "/v1/auth/token/create/iam", {"entity_alias": self.name, "policies": ["default"]})
+        self.token: str = made.json["auth"]["client_token"]
+        self.aws = client(new_key(entity=self.name))
+        self.arn = f"{PRINCIPAL}user/{self.name}"
+
+    def status(self, method: str, path: str, body: object = None) -> int:
+        return int(request(FOLLOWERS[0], method, f"/v1/{path}", body, token=self.token).status)
+
+    def data(self, method: str, path: str, body: object = None) -> Any:
+        answer = request(FOLLOWERS[0], method, f"/v1/{path}", body, token=self.token)
+        check(answer.status in (200, 204), f"{method} {path}: {answer.status} {answer.body!r}")
+        return (answer.json or {}).get("data")
+
+    def is_refused(self, method: str, path: str, body: object = None) -> None:
+        equal(self.status(method, path, body), 403, f"{method} {path}")
+
+    def explain(self, path: str, operation: str = "read") -> Any:
+        return self.data("POST", "sys/policies/explain", {"path": path, "operation": operation})
+
+
+def put(name: str, **tags: str) -> None:
+    for value in ("old", f"value of {name}"):
+        api("POST", f"secret/data/{name}", {"data": {"value": value}})
+    if tags:
+        api("POST", f"secret/metadata/{name}", {"custom_metadata": tags})
+
+
+def a_callers_policy_allows_at_every_api() -> None:
+    put("allowed-a")
+    put("other-a")
+    caller = Caller(document(statement("Allow", "GetSecretValue", f"{ARN}allowed-*"), statement("Allow", "Create* Put*Value", f"{ARN}made-??????")))
+    equal(caller.aws.get_secret_value(SecretId="allowed-a")["SecretString"], "value of allowed-a", "AWS")
+    equal(conclave("kv", "get", "-field=value", "secret/allowed-a", VAULT_TOKEN=caller.token).strip(), "value of allowed-a", "kv get")
+    equal(azure(caller.token).get_secret("allowed-a").value, "value of allowed-a", "Azure")
+    found = google("rest", caller.token).access_secret_version(name="projects/secret/secrets/allowed-a/versions/latest")
+    equal(found.payload.data, b"value of allowed-a", "Google")
+    equal(caller.data("POST", "sys/capabilities-self", {"path": "secret/data/allowed-a"})["capabilities"], ["read"], "capabilities")
+    refused("ResourceNotFoundException", caller.aws.get_secret_value, SecretId="allowed-none")
+    for call, arguments in [(caller.aws.get_secret_value, {"SecretId": "other-a"}), (caller.aws.describe_secret, {"SecretId": "allowed-a"}),
+                            (caller.aws.list_secrets, {}), (caller.aws.get_random_password, {}),
+                            (caller.aws.create_secret, {"Name": "made", "Tags": [{"Key": "a", "Value": "b"}]})]:
+        refused(DENIED, call, **arguments)
+    caller.aws.create_secret(Name="made", SecretString="1", Description="part of the action")
+    caller.data("POST", "secret/data/made", {"data": {"value": "2"}})
+    caller.is_refused("DELETE", "secret/metadata/made")
+    # An action in the query cannot make a request look like another.
+    check(caller.status("GET", "secret/metadata/allowed-a?action=secretsmanager:GetSecretValue") in (403, 405), "a borrowed action")
+    editor = Caller(document(statement("Allow", "*"), statement("Deny", "PutSecretValue")))
+    editor.aws.update_secret(SecretId="made", Description="no value")
+    for folder in ("data", "metadata"):
+        editor.is_refused("POST", f"secret/{folder}/made?action=secretsmanager:UpdateSecret", {"SecretString": "3"})
+
+
+def statements_reach_only_secrets_in_regions() -> None:
+    api("POST", "sys/mounts/iam-plain", {"type": "kv"})
+    api("POST", "iam-plain/a", {"value": "1"})
+    everything = document({"Effect": "Allow", "Action": "*", "Resource": "*"})
+    caller = Caller(everything, rules("deny", "secret/data/ruled", "secret/metadata/hr/"))
+    for name in ("ruled", "hr/pay", "free"):
+        put(name)
+    for method, path in [("GET", "iam-plain/a"), ("GET", "sys/mounts"), ("GET", "secret/config"), ("POST", "secret/import/free"),
+                         ("POST", "secret/rotation/free"), ("GET", "secret/data/ruled"), ("GET", "secret/subkeys/ruled"), ("LIST", "secret/metadata/hr/")]:
+        caller.is_refused(method, path)
+    refused(DENIED, caller.aws.get_secret_value, SecretId="ruled")
+    refused(DENIED, caller.aws.put_resource_policy, SecretId="ruled", ResourcePolicy=document(statement("Allow", "*", Principal="*")))
+    listed = {secret["Name"]: secret for secret in caller.aws.list_secrets(MaxResults=100)["SecretList"]}
+    check("CreatedDate" in listed["free"] and "hr/pay" not in listed, f"ListSecrets: {list(listed)}")
+    check("hr/pay" not in caller.data("SCAN", "secret/metadata/")["keys"], "a scan has a denied folder")
+    Caller(rules("read", "iam-plain/*"), document(statement("Deny", "GetSecretValue"))).is_refused("GET", "iam-plain/a")
+
+
+def nothing_shows(caller: Caller, hidden: str, seen: str, backup: bytes) -> None:
+    """`hidden` is denied to the caller in every way; `seen` shows that each request works."""
+    for name, status in [(seen, 200), (hidden, 403)]:
+        for method, path, body in [
+            ("GET", f"secret/data/{name}", None), ("GET", f"secret/data/{name}?version=1", None), ("GET", f"secret/subkeys/{name}", None),
+            ("GET", f"secret/metadata/{name}", None), ("GET", f"sys/secrets/diff/secret/{name}", None),
+            ("GET", f"sys/secrets/diff/secret/{seen}?with=secret/{name}", None),
+            ("POST", f"sys/secrets/copy/secret/{name}", {"to": "secret/elsewhere", "dry_run": True}),
+            ("POST", f"sys/secrets/move/secret/{name}", {"to": "secret/elsewhere", "dry_run": True}),
+            ("POST", f"sys/storage/raft/snapshot-part/secret/{name}?to=secret/elsewhere&dry_run=true", backup),
+            ("POST", f"secret/data/{name}", {"data": {"value": f"value of {name}"}}),
+        ]:
+            equal(caller.status(method, path, body), status, f"{method} {path}")
+    for method, folder in [("DELETE", "data"), ("DELETE", "metadata"), ("POST", "delete"), ("POST", "undelete"), ("POST", "destroy"), ("POST", "metadata")]:
+        caller.is_refused(method, f"secret/{folder}/{hidden}", {"versions": [1]})
+    for call in (caller.aws.get_secret_value, caller.aws.describe_secret, caller.aws.delete_secret, caller.aws.get_resource_policy):
+        refused(DENIED, call, SecretId=hidden)
+    google_refuses("PERMISSION_DENIED", "", google("grpc", caller.token).access_secret_version, name=f"projects/secret/secrets/{hidden}/versions/1")
+    equal(raised(Exception, azure(caller.token).get_secret, hidden).status_code, 403, "Azure")
+    pages, after = [], ""
+    while caller.status("LIST", f"secret/metadata/?limit=5&after={after}") == 200:
+        pages.append(caller.data("LIST", f"secret/metadata/?limit=5&after={after}")["keys"])
+        after = pages[-1][-1]
+    check(all(len(page) == 5 for page in pages[:-1]), f"a short page would end the list: {pages}")
+    answers = {
+        "pages": pages,
+        "scan": caller.data("SCAN", "secret/metadata/"),
+        "details": caller.data("LIST", "secret/detailed-metadata/"),
+        "search": caller.data("GET", "sys/secrets/search?text=-"),
+        "report": caller.data("GET", "sys/secrets/report"),
+        "find": [caller.data("POST", "sys/secrets/find-value", {"value": f"value of {name}"}) for name in (hidden, seen)],
+        "AWS": caller.aws.list_secrets(MaxResults=100),
+        "batch": caller.aws.batch_get_secret_value(SecretIdList=[seen, hidden])["SecretValues"],
+        "Google": [secret.name for secret in google("rest", caller.token).list_secrets(parent="projects/secret")],
+        "Azure": [secret.name for secret in azure(caller.token).list_properties_of_secrets()],
+    }
+    for what, answer in answers.items():
+        check(seen in str(answer) and hidden not in str(answer), f"{what}: {answer}")
+
+
+def nothing_shows_after_deletion(caller: Caller, hidden: str, seen: str) -> None:
+    since = request(LEADER, "GET", f"/v1/secret/data/{seen}").headers["X-Conclave-Index"]
+    for name in (hidden, seen):
+        api("POST", f"secret/data/{name}", {"data": {"value": "last"}})
+    for name in (hidden, seen):
+        api("DELETE", f"secret/metadata/{name}")
+    events = urllib.request.Request(f"{FOLLOWERS[0]}/v1/sys/events/subscribe/kv*?json=true&since={since}", headers={"X-Vault-Token": caller.token})
+    with urllib.request.urlopen(events, timeout=30, context=ssl.create_default_context(cafile=CA_CERT)) as stream:
+        for line in stream:
+            check(hidden.encode() not in line, f"an event: {line!r}")
+            if b"metadata-delete" in line and seen.encode() in line:
+                break
+        else:
+            check(False, "the stream has ended")
+    trash = str(caller.data("GET", "sys/trash"))
+    check(seen in trash and hidden not in trash, trash)
+    for name, status in [(seen, 200), (hidden, 403)]:
+        equal(caller.status("POST", f"sys/trash/restore/secret/{name}", {"to": "secret/elsewhere", "dry_run": True}), status, "restore")
+        equal(caller.status("POST", f"sys/trash/purge/secret/{name}", {}), status, "purge")
+
+
+def a_denial_holds_everywhere() -> None:
+    ways = ("arn", "tag", "own")
+    for way in ways:
+        put(f"hidden-{way}", level=way)
+        put(f"seen-{way}")
+    by_tag = {"StringEquals": {"aws:ResourceTag/level": "tag"}}
+    callers = [Caller(EVERYTHING, ROUTES, document(statement("Deny", "*", ROOT.describe_secret(SecretId="hidden-arn")["ARN"]))),
+               Caller(document(statement("Allow", "*"), statement("Deny", "*", Condition=by_tag)), ROUTES), Caller(EVERYTHING, ROUTES)]
+    # The backup is older than the secret's policy.
+    backup = request(LEADER, "GET", "/v1/sys/storage/raft/snapshot").body
+    ROOT.put_resource_policy(SecretId="hidden-own", ResourcePolicy=document(statement("Deny", "*", Principal={"AWS": callers[2].arn})))
+    for way, caller in zip(ways, callers, strict=True):
+        nothing_shows(caller, f"hidden-{way}", f"seen-{way}", backup)
+        nothing_shows_after_deletion(caller, f"hidden-{way}", f"seen-{way}")
+
+
+def conditions_hold_at_vaults_api_too() -> None:
+    put("teams/blue", team="blue")
+    put("teams/red", team="red")
+    own_team = {"StringEquals": {"secretsmanager:ResourceTag/team": "${aws:PrincipalTag/team}"},
+                "IpAddress": {"aws:SourceIp": "127.0.0.0/8"}, "Bool": {"aws:SecureTransport": "true"}}
+    caller = Caller(document(
+        statement("Allow", "GetSecretValue DeleteSecret RestoreSecret", Condition=own_team),
+        statement("Deny", "GetSecretValue", Condition={"StringEquals": {"secretsmanager:VersionStage": "AWSPREVIOUS"}}),
+        statement("Deny", "DeleteSecret", Condition={"Bool": {"secretsmanager:ForceDeleteWithoutRecovery": "true"}})), team="blue")
+    equal(caller.data("GET", "secret/data/teams/blue?version=2")["data"], {"value": "value of teams/blue"}, "the own team's")
+    stages = ROOT.describe_secret(SecretId="teams/blue")["VersionIdsToStages"]
+    previous = next(version for version, labels in stages.items() if "AWSPREVIOUS" in labels)
+    for arguments in ({"SecretId": "teams/red"}, {"SecretId": "teams/blue", "VersionStage": "AWSPREVIOUS"}, {"SecretId": "teams/blue", "VersionId": previous}):
+        refused(DENIED, caller.aws.get_secret_value, **arguments)
+    caller.is_refused("GET", "secret/data/teams/blue?version=1")
+    refused(DENIED, caller.aws.delete_secret, SecretId="teams/blue", ForceDeleteWithoutRecovery=True)
+    caller.is_refused("DELETE", "secret/metadata/teams/blue")
+    caller.aws.delete_secret(SecretId="teams/blue")
+    caller.aws.restore_secret(SecretId="teams/blue")
+
+
+def a_secret_has_a_policy() -> None:
+    put("shared")
+    reader, editor = Caller(), Caller(rules("create read update", "secret/metadata/*"), ROUTES, rules("create read", "secret/data/*"))
+    allowing = document(statement("Allow", "GetSecretValue", Principal={"AWS": reader.arn}))
+    public = document(statement("Allow", "GetSecretValue", Principal="*"))
+    check("ResourcePolicy" not in ROOT.get_resource_policy(SecretId="shared"), "it has none yet")
+    refused(DENIED, editor.aws.put_resource_policy, SecretId="shared", ResourcePolicy=allowing)
+    refused("PublicPolicyException", ROOT.put_resource_policy, SecretId="shared", ResourcePolicy=public, BlockPublicPolicy=True)
+    for text in ("not json", document(statement("Allow", "*")), document(statement("Deny", "*", f"{ARN}shared", Principal="*")),
+                 document(statement("Allow", "*", Principal="*", Condition={"StringEquals": {"aws:SourceVpce": "vpce-1"}}))):
+        refused(MALFORMED, ROOT.put_resource_policy, SecretId="shared", ResourcePolicy=text)
+    check(ROOT.validate_resource_policy(ResourcePolicy=allowing)["PolicyValidationPassed"], "a valid policy")
+    errors = ROOT.validate_resource_policy(SecretId="shared", ResourcePolicy=document(statement("Allow", "*", f"{ARN}shared", Principal="*")))["ValidationErrors"]
+    equal([error["CheckName"] for error in errors], ["BLOCK_PUBLIC_POLICY", "RESOURCE_MISMATCH"], "the checks")
+    reader.is_refused("GET", "secret/data/shared")
+    owner = Caller(rules("update sudo", "secret/metadata/shared"))
+    owner.aws.put_resource_policy(SecretId="shared", ResourcePolicy=allowing, BlockPublicPolicy=True)
+    equal(editor.aws.get_resource_policy(SecretId="shared")["ResourcePolicy"], allowing, "the text")
+    equal(api("GET", "secret/metadata/shared?action=secretsmanager:ListResourcePolicies"), {"ResourcePolicies": [{"PolicyName": "default"}]}, "the list")
+    equal(reader.aws.get_secret_value(SecretId="shared")["SecretString"], "value of shared", "AWS")
+    equal(conclave("kv", "get", "-field=value", "secret/shared", VAULT_TOKEN=reader.token).strip(), "value of shared", "kv get")
+    refused(DENIED, reader.aws.describe_secret, SecretId="shared")
+    row = next(row for row in api("GET", "sys/access/who/secret/shared")["principals"] if row["name"] == reader.name)
+    equal((row["may"], row["rules"][0]["policy"]), (["read"], "(resource policy)"), "access who")
+    may = {row["name"]: row["may"] for row in api("GET", "sys/access/who/secret/shared")["principals"]}
+    check("write-policy" not in may[editor.name] and "write-policy" in may[owner.name], f"access who: {may}")
+    editor.is_refused("POST", "sys/secrets/copy/secret/shared", {"to": "secret/planted"})
+    ROOT.put_resource_policy(SecretId="shared", ResourcePolicy=public)
+    wrapping = request(LEADER, "GET", "/v1/secret/data/free", headers={"X-Vault-Wrap-TTL": "60"}).json["wrap_info"]["token"]
+    equal(request(LEADER, "GET", "/v1/secret/data/shared", token=wrapping).status, 403, "a wrapping token is not everybody")
+    ROOT.delete_resource_policy(SecretId="shared")
+    reader.is_refused("GET", "secret/data/shared")
+
+
+def a_secrets_denial_follows_it_and_a_roles_children() -> None:
+    put("guarded")
+    api("POST", "sys/mounts/iam-other", {"type": "kv-v2"})
+    api("POST", "sys/auth/iam-users", {"type": "userpass"})
+    api("PUT", "sys/policies/acl/iam-wide", {"policy": rules("read update", "secret/*", "iam-other/*", "auth/token/create")})
+    api("POST", "auth/iam-users/users/ann", {"password": "a password", "token_policies": ["iam-wide"]})
+    token = request(LEADER, "POST", "/v1/auth/iam-users/login/ann", {"password": "a password"}).json["auth"]["client_token"]
+    child = request(LEADER, "POST", "/v1/auth/token/create", {}, token=token).json["auth"]["client_token"]
+    equal(request(LEADER, "GET", "/v1/secret/data/guarded", token=child).status, 200, "before")
+    arn = ROOT.describe_secret(SecretId="guarded")["ARN"]
+    ROOT.put_resource_policy(SecretId="guarded", ResourcePolicy=document(statement("Deny", "Get*", arn, Principal={"AWS": f"{PRINCIPAL}user/iam-users/ann"})))
+    api("POST", "sys/secrets/move/secret/guarded", {"to": "iam-other/renamed"})
+    for one in (token, child):
+        equal(request(FOLLOWERS[0], "GET", "/v1/iam-other/data/renamed", token=one).status, 403, "after the move")
+    equal(api("GET", "iam-other/data/renamed")["data"], {"value": "value of guarded"}, "root is never locked out")
+
+
+def a_secrets_denial_holds_at_its_replicas() -> None:
+    regions = {"eu-west-1": "iam-west", "eu-north-1": "iam-north"}
+    for mount in regions.values():
+        api("POST", f"sys/mounts/{mount}", {"type": "kv-v2"})
+    api("POST", "sys/config/cloud-apis", {"aws_regions": regions})
+    ROOT.create_secret(Name="replicated", SecretString="1", AddReplicaRegions=[{"Region": region} for region in regions])
+    caller = Caller(rules("read", *(f"{mount}/*" for mount in regions.values())))
+    caller.data("GET", "iam-west/data/replicated")
+    ROOT.put_resource_policy(SecretId="replicated", ResourcePolicy=document(statement("Deny", "GetSecretValue", Principal="*")))
+    for mount in regions.values():
+        caller.is_refused("GET", f"{mount}/data/replicated")
+
+
+def mistakes_are_told() -> None:
+    put("MySecret")
+    put("db-backup")
+    missing = document(statement("Allow", "GetSecretValue", f"{ARN}MySecret"))
+    for text, words in [(missing, "suffix"), (document(statement("Deny", "*", f"{ARN}db-backup")), "suffix"),
+                        (document(statement("Allow", "*", ARN.replace("us-east-1", "eu-west-3") + "*")), "the regions are us-east-1")]:
+        warnings = request(LEADER, "PUT", "/v1/sys/policies/acl/iam-told", {"policy": text}).json["warnings"]
+        check(words in warnings[0], f"{text}: {warnings}")
+    with tempfile.TemporaryDirectory() as folder:
+        file = Path(folder, "policy.json")
+        file.write_text(document(statement("Allow", "GetSecretValue", f"{ARN}MySecret-??????")))
+        conclave("policy", "write", "iam-told", str(file))
+        equal(api("GET", "sys/policies/acl/iam-told")["policy"], file.read_text(), "the text")
+    answer = request(LEADER, "PUT", "/v1/sys/policies/acl/iam-told", {"policy": document({"Effect": "Allow", "Action": "s3:GetObject", "Resource": "*"})})
+    check(answer.status == 400 and "s3:GetObject" in answer.json["errors"][0], f"{answer.body!r}")
+    caller = Caller(missing, document(statement("Allow", "*", f"{ARN}db-*"), statement("Deny", "Tag*", f"{ARN}db-*", Sid="NoTags")))
+    refused(DENIED, caller.aws.get_secret_value, SecretId="MySecret")
+    check("the suffix is missing" in conclave("policy", "explain", "secret/MySecret", VAULT_TOKEN=caller.token, code=2), "explain")
+    told = caller.explain("secret/db-backup")
+    equal((told["allowed"], told["actions"], told["statements"][0]["statement"]), (True, ["secretsmanager:GetSecretValue"], 1), "allowed")
+    told = caller.explain("secret/db-backup", "secretsmanager:TagResource")
+    equal((told["allowed"], told["statements"][0]["comment"]), (False, "NoTags"), "denied")
+    row = next(row for row in api("GET", "sys/access/who/secret/db-backup")["principals"] if row["name"] == caller.name)
+    check(row["denied"] and "read" in row["may"] and "write-metadata" not in row["may"], f"access who: {row}")
+    reach = api("GET", f"sys/access/of/{caller.name}?secrets=true")
+    equal(reach["secrets"], ["secret/db-backup"], "access of")
+    changed = api("POST", f"sys/policies/dry-run/{caller.name}-0", {"policy": document(statement("Allow", "ListSecrets"))})
+    equal([(change["gains"], change["loses"]) for change in changed["principals"][0]["changes"]],
+          [([], ["secretsmanager:GetSecretValue"]), (["secretsmanager:ListSecrets"], [])], "dry run")
+
+
+api("POST", "auth/token/roles/iam", {"allowed_entity_aliases": ["iam-*"]})
+a_callers_policy_allows_at_every_api()
+statements_reach_only_secrets_in_regions()
+mistakes_are_told()
+conditions_hold_at_vaults_api_too()
+a_denial_holds_everywhere()
+a_secret_has_a_policy()
+a_secrets_denial_follows_it_and_a_roles_children()
+a_secrets_denial_holds_at_its_replicas()

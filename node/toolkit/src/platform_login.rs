@@ -1,0 +1,70 @@
+//! The logins with this machine's identity in Google Cloud or Azure: a token that the platform signs.
+
+use conclave_client::{Request, Secret};
+use conclave_cloud::{Variables, azure, google};
+use serde_json::json;
+
+use crate::failure::Failure;
+
+/// The default of Vault's roles, in seconds.
+const JWT_LIFETIME_S: u64 = 900;
+const AZURE_RESOURCE: &str = "https://management.azure.com/";
+
+/// It has no `Debug`, since it may hold a key.
+pub struct Gcp {
+    pub role: String,
+    /// `iam` or `gce`. Without one: `iam` if an account or its credentials are at hand.
+    pub kind: Option<String>,
+    pub service_account: Option<String>,
+    /// The path of a credentials file, or its JSON.
+    pub credentials: Option<String>,
+    pub jwt_lifetime_s: Option<u64>,
+}
+
+impl Gcp {
+    pub async fn request(self, mount: &str) -> Result<Request, Failure> {
+        let chain = google::Chain::new(self.credentials.map(Secret::new), Variables::of_process());
+        let audience = format!("http://vault/{}", self.role);
+        let account = self.service_account.as_deref().filter(|account| *account != "default");
+        let lifetime_s = self.jwt_lifetime_s.unwrap_or(JWT_LIFETIME_S);
+        let jwt = match self.kind.as_deref() {
+            Some("gce") => chain.instance_identity(account, &audience).await?,
+            None | Some("iam") => chain.account_identity(account, &audience, lifetime_s).await?,
+            Some(_) => return Err(Failure::usage("the type of a gcp login must be iam or gce")),
+        };
+        Ok(login(mount, &self.role, &jwt))
+    }
+}
+
+pub struct Azure {
+    pub role: String,
+    /// As in the mount's settings.
+    pub resource: Option<String>,
+    pub client_id: Option<String>,
+    pub object_id: Option<String>,
+    /// Also a client secret or a workload identity, by their variables. Else a managed identity only.
+    pub from_environment: bool,
+}
+
+impl Azure {
+    pub async fn request(self, mount: &str) -> Result<Request, Failure> {
+        if self.client_id.is_some() && self.object_id.is_some() {
+            return Err(Failure::usage("only one of object_id and client_id can be given"));
+        }
+        let options = azure::Options {
+            cloud: azure::Cloud::PUBLIC,
+            resource: self.resource.unwrap_or_else(|| AZURE_RESOURCE.to_owned()),
+            method: (!self.from_environment).then_some(azure::Method::ManagedIdentity),
+            tenant_id: None,
+            client_id: self.client_id,
+            client_secret: None,
+            resource_id: None,
+        };
+        let chain = azure::Chain::new(options, Variables::of_process()).with_object_id(self.object_id);
+        Ok(login(mount, &self.role, &chain.token().await?))
+    }
+}
+
+fn login(mount: &str, role: &str, jwt: &Secret<String>) -> Request {
+    Request::put(format!("auth/{mount}/login"), json!({ "role": role, "jwt": jwt.expose() }))
+}
