@@ -1,16 +1,18 @@
 //! Runs the journeys one after another, on one cluster of three nodes. A failure does not hide the later ones' results.
 
 import { BAD_INPUT } from "./bad-input.ts";
-import { endJourney, startBrowser, stopBrowser } from "./browser.ts";
+import { endJourney, type Journey, startBrowser, stopBrowser } from "./browser.ts";
 import { startCluster } from "./cluster.ts";
 import { ENTRY } from "./entry.ts";
+import { measure } from "./measure.ts";
 import { OPERATING } from "./operating.ts";
 import { options } from "./options.ts";
 import { SECRETS } from "./secrets.ts";
 import { seed } from "./seed.ts";
 import { TEXTS } from "./texts.ts";
 
-const journeys = [...TEXTS, ...ENTRY, ...SECRETS, ...BAD_INPUT, ...OPERATING].filter(([name]) => new RegExp(options.only).test(name));
+const all: Journey[] = options.measure ? [["measurements", measure]] : [...TEXTS, ...ENTRY, ...SECRETS, ...BAD_INPUT, ...OPERATING];
+const journeys = all.filter(([name]) => new RegExp(options.only).test(name));
 if (journeys.length === 0) throw new Error(`No journey has ${options.only} in its name.`);
 
 await Promise.all([startBrowser(), startCluster().then(seed)]);

@@ -2,9 +2,25 @@
 
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
+import { X509Certificate } from "node:crypto";
 import { existsSync } from "node:fs";
 import { join } from "node:path";
-import { button, CANARY, field, fill, follow, inspect, type Journey, press, save, see, submit, turnTo, visit } from "./browser.ts";
+import {
+  button,
+  CANARY,
+  clipboard,
+  field,
+  fill,
+  follow,
+  inspect,
+  type Journey,
+  press,
+  save,
+  see,
+  submit,
+  turnTo,
+  visit,
+} from "./browser.ts";
 import { api, cluster, eventually, folder, freePort, launch, leader, put, ROOT, serveFrom, statusOf, stored } from "./cluster.ts";
 import { options } from "./options.ts";
 import { logIn, PASSWORD } from "./seed.ts";
@@ -86,6 +102,34 @@ async function keys(): Promise<void> {
   await follow(page, "Failing");
   await see(page, "Nothing is failing");
   await inspect(page, "failing");
+}
+
+async function certificates(): Promise<void> {
+  await api("POST", "sys/mounts/pki", { type: "pki" });
+  await api("POST", "pki/root/generate/internal", { common_name: "Example Root", key_type: "ec", ttl: "600h" });
+  await api("POST", "pki/roles/web", { allowed_domains: "example.com", allow_subdomains: true, key_type: "ec", ttl: "72h" });
+  for (const [name, ttl] of Object.entries({ mail: "5h", api: "400h" }))
+    await api("POST", "pki/issue/web", { common_name: `${name}.example.com`, ttl });
+  const page = await visit("/ui/credentials/certificates", ROOT);
+  await see(page, /does not renew itself/);
+  await press(page, "Get a certificate from pki/");
+  await submit(page, "Issue", { Name: "shop.example.com", "Other names": "www.example.com" });
+  await press(page, "Copy certificate");
+  const { serialNumber, subjectAltName } = new X509Certificate(await clipboard(page));
+  assert.equal(subjectAltName, "DNS:shop.example.com, DNS:www.example.com");
+  await inspect(page, "new-certificate");
+  await submit(page, "Done");
+  await button(page, "Revoke shop.example.com").waitFor();
+  assert.deepEqual(
+    (await page.locator("td[data-label=Name]").allInnerTexts()).map((name) => name.split(".")[0]),
+    ["mail", "shop", "api", "Example Root"],
+  );
+  await inspect(page, "certificates");
+  await press(page, "Revoke shop.example.com");
+  await submit(page, "Revoke");
+  await button(page, "Revoke shop.example.com").waitFor({ state: "detached" });
+  const serial = serialNumber.toLowerCase().replaceAll(/..\B/g, "$&-");
+  assert.ok((await api("GET", `pki/cert/${serial}`)).data.revocation_time);
 }
 
 async function database(): Promise<void> {
@@ -232,6 +276,7 @@ export const OPERATING: Journey[] = [
   ["a person is added, reviewed and offboarded, and a token is made and revoked", people],
   ["the policy editor lints, tells who gains or loses, and overwrites nobody", policy],
   ["transit encrypts, and TOTP gives a code", keys],
+  ["a certificate is issued, shown by its end, and revoked", certificates],
   ["a user of a database is fetched, and its lease revoked", database],
   ["the cluster shows its nodes, findings, alerts, backups and audit log", overview],
   ["any endpoint is called from a form, and by the command that it shows", explorer],

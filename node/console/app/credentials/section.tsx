@@ -2,6 +2,7 @@
 
 import { me } from "../lib/session.ts";
 import type { Section } from "../ui/section.tsx";
+import { Certificates } from "./certificates.tsx";
 import { Databases } from "./databases.tsx";
 import { mountsOf } from "./engines.ts";
 import { Failing, Leases } from "./leases.tsx";
@@ -15,6 +16,7 @@ export const CREDENTIALS: Section = {
     const has = (...types: string[]) => mountsOf(...types).length > 0 || may("sys/mounts/*", "create", "update");
     return [
       { name: "Databases", isOffered: has("database", "rabbitmq"), view: () => <Databases /> },
+      { name: "Certificates", isOffered: has("pki"), view: () => <Certificates /> },
       { name: "Leases", isOffered: may("sys/leases/lookup/", "sudo"), view: (query) => <Leases query={query} /> },
       { name: "Failing", isOffered: may("sys/failing", "sudo"), view: () => <Failing /> },
       { name: "Transit", isOffered: has("transit"), view: () => <Transit /> },

@@ -10,6 +10,8 @@ import { Table } from "../ui/table.tsx";
 
 export type Rotation = {
   url?: string;
+  rotator_name?: string;
+  paused?: boolean;
   mount?: string;
   static_role?: string;
   rotation_period?: number;
@@ -35,6 +37,13 @@ export function RotationState({ rotation, newest }: { rotation: Rotation; newest
             role
               ? ["Follows", `the static role ${role} in ${rotation.mount}`]
               : ["Schedule", period ? `every ${duration(period).replace(/^1 /, "")}` : schedule || "on request"],
+            !!rotation.paused && [
+              "State",
+              <Badge key="paused" tone="warn">
+                paused
+              </Badge>,
+            ],
+            !!rotation.rotator_name && ["Rotator", rotation.rotator_name],
             !!rotation.url && ["Webhook", <code key="url">{rotation.url}</code>],
             !!rotation.next_rotation && ["Next rotation", <Time key="next" at={rotation.next_rotation} />],
             !!rotation.step && ["Current step", rotation.step],
