@@ -135,7 +135,7 @@ def an_alias_needs_the_right_to_stage(root: Clients) -> None:
     caller = Clients(token_with("all-metadata", {"secret/metadata/*": "read update"}))
     secret = root.grpc.get_secret(name=resource("shared"))
     secret.labels["more"], secret.version_aliases["first"] = "again", 2
-    caller.grpc.update_secret(secret=secret, update_mask={"paths": ["labels"]})
+    secret.etag = caller.grpc.update_secret(secret=secret, update_mask={"paths": ["labels"]}).etag
     google_refuses("PERMISSION_DENIED", "denied", caller.grpc.update_secret, secret=secret, update_mask={"paths": ["version_aliases"]})
     equal(root.aws.get_secret_value(SecretId="shared", VersionStage="first")["SecretString"], "first", "the label has not moved")
 

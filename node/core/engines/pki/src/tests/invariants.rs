@@ -92,6 +92,10 @@ fn a_mount_that_is_in_the_trash_during_the_carry_over_keeps_its_revocations() {
     let (issued, backup) = (world.issue(), world.fork());
     world.revoke(&issued);
     let mut after = restored(&backup, &world);
+    let mut table = after.0.table();
+    table.trash_retention_s = 3_600;
+    let with_trash = table.into_txn(&mut after.0.context()).unwrap();
+    after.0.view.apply(&with_trash).unwrap();
     after.ok("DELETE", "sys/mounts/pki", json!({}));
     after.0.carry_over(&world.0);
     let table = after.0.table();

@@ -321,7 +321,8 @@ fn paths_without_a_token_only_read() {
     world.revoke(&issued);
     let before =
         world.0.view.records().map(|(key, record)| (key.clone(), record.revision)).collect::<Vec<_>>();
-    for row in Pki.endpoints().iter().filter(|row| row.open) {
+    // ACME writes without a token, for requests that an account has signed: see `acme.rs`.
+    for row in crate::api::endpoints::ENDPOINTS.iter().filter(|row| row.open) {
         assert!(
             row.operations().all(|operation| operation == Operation::Read) || row.pattern == "ocsp",
             "{}",
