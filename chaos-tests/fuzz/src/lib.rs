@@ -23,10 +23,10 @@ pub struct Target {
 /// Each has a folder of its name in `corpus/`.
 pub const TARGETS: &[Target] = &[
     Target { name: "acme", run: engine::acme },
+    Target { name: "aws_engine_answer", run: target::aws_engine::answer },
     Target { name: "aws_secrets", run: engine::aws_secrets::operations },
     Target { name: "aws_signature", run: target::aws::signature },
     Target { name: "aws_web_identity", run: target::aws::web_identity },
-    Target { name: "aws_engine_answer", run: target::aws_engine::answer },
     Target { name: "batch_token", run: login::batch_token },
     Target { name: "certificate", run: identity::certificate },
     Target { name: "certificate_request", run: identity::request },

@@ -5,6 +5,7 @@
 //! Each batch is idempotent: a record that has changed since the restore is left as it is.
 
 use conclave_kernel::backend::Engines;
+use conclave_kernel::catch_up::Pass;
 use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_kernel::due::{self, Item};
 use conclave_kernel::restore::PreRestoreState;
@@ -24,7 +25,7 @@ pub enum Progress {
     #[default]
     Mounts,
     /// The engines' own records: of the mount with this uuid or the next one, and from this key of the pre-restore state.
-    Records(String, Option<Vec<u8>>),
+    Records(Pass, String, Option<Vec<u8>>),
     /// From this key in the due index of the pre-restore state.
     Earlier(Vec<u8>),
     /// From this key in the due index of the restored state.
@@ -55,9 +56,11 @@ pub fn next_batch(
                     engine.carry_over_mount(ctx, &mut txn, earlier, mount.uuid())?;
                 }
             }
-            return Ok((txn, Progress::Records(String::new(), None)));
+            return Ok((txn, Progress::Records(Pass::Revocations, String::new(), None)));
         }
-        Progress::Records(uuid, from) => return next_records(ctx, engines, earlier, uuid, from.as_deref()),
+        Progress::Records(pass, uuid, from) => {
+            return next_records(ctx, engines, earlier, *pass, uuid, from.as_deref());
+        }
         Progress::Earlier(from) => (from.clone(), true),
         // A lease of another cluster's backup was not revoked just because this one did not know it.
         Progress::Restored(from) if !earlier.is_foreign && earlier.is_whole()? => (from.clone(), false),
@@ -118,6 +121,7 @@ fn next_records(
     ctx: &mut Context<'_>,
     engines: Engines,
     earlier: PreRestoreState<'_>,
+    pass: Pass,
     first_uuid: &str,
     from: Option<&[u8]>,
 ) -> Result<(Txn, Progress), Error> {
@@ -127,16 +131,25 @@ fn next_records(
     let mut mounts: Vec<_> =
         table.iter().chain(&trashed).filter(|mount| mount.uuid() >= first_uuid).collect();
     mounts.sort_unstable_by_key(|mount| mount.uuid());
+    let mut progress = match pass {
+        Pass::Revocations => Progress::Records(Pass::Certificates, String::new(), None),
+        Pass::Certificates => Progress::Earlier(plain_key(Kind::Due)),
+    };
     for mount in mounts {
         let (Ok(engine), uuid) = (engines.of(mount), mount.uuid()) else { continue };
         if !txn.is_empty() {
-            return Ok((txn, Progress::Records(uuid.to_owned(), None)));
+            progress = Progress::Records(pass, uuid.to_owned(), None);
+            break;
         }
-        let next =
-            engine.carry_over_records(ctx, &mut txn, earlier, uuid, from.filter(|_| uuid == first_uuid))?;
-        if next.is_some() {
-            return Ok((txn, Progress::Records(uuid.to_owned(), next)));
+        let from = from.filter(|_| uuid == first_uuid);
+        if let Some(next) = engine.carry_over_records(ctx, &mut txn, earlier, uuid, pass, from)? {
+            progress = Progress::Records(pass, uuid.to_owned(), Some(next));
+            break;
         }
     }
-    Ok((txn, Progress::Earlier(plain_key(Kind::Due))))
+    if !txn.is_empty() {
+        // Nothing would ever delete the records of a mount that was purged meanwhile.
+        txn.require(MountTable::record_key(ctx.barrier), table.revision());
+    }
+    Ok((txn, progress))
 }

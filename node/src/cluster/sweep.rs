@@ -2,7 +2,8 @@
 //! that an abandoned one has left. First it carries over the records of users and passwords that other
 //! systems still have.
 
-use crate::registry::ENGINES;
+use std::ops::ControlFlow;
+
 use conclave_core::carry_over::{self, Progress};
 use conclave_kernel::Error;
 use conclave_kernel::crypto::{Kind, plain_key};
@@ -15,12 +16,15 @@ use super::Cluster;
 use crate::backup::slot::{self, RestoreMarker};
 use crate::failure::Failure;
 use crate::metrics;
+use crate::registry::ENGINES;
 use crate::seal::Unsealed;
 
 /// Records that one transaction deletes.
 const PIECE_DELETES: usize = 1000;
 /// Pieces of one round: clients' requests go on beside it.
 const PIECES_PER_ROUND_MAX: usize = 4;
+/// Batches of the carry-over in one round. Mounts that wait for it answer nobody, so it goes faster than deleting.
+const BATCHES_PER_ROUND_MAX: usize = 64;
 /// How often a restore replans a piece that conflicts with the leader's own sweep.
 const CONFLICTS_MAX: usize = 100;
 
@@ -61,34 +65,46 @@ pub async fn finish_carry_over(cluster: &Cluster) -> Result<(), Failure> {
 }
 
 impl Sweep {
-    /// Deletes some of the records that are left, if there are any.
+    /// Carries over some records, or else deletes some, if any are left.
     pub async fn round(&mut self, cluster: &Cluster) {
-        for _ in 0..PIECES_PER_ROUND_MAX {
-            let done = match self.next(cluster) {
-                Ok(None) => return,
-                Ok(Some(piece)) => cluster.propose_stored(piece).await,
-                Err(error) => Err(error.into()),
-            };
-            match done {
-                Ok(Outcome::Applied { .. }) => {}
-                Ok(Outcome::Conflict { .. }) => return *self = Self::default(),
-                Err(error) => {
-                    metrics::background_failure("clearing what a restore replaced", "error");
-                    tracing::debug!(%error, "what a restore replaced is not cleared yet");
-                    // The cursor has moved past records that were not deleted, so start over.
-                    return *self = Self::default();
-                }
+        match self.try_round(cluster).await {
+            Ok(ControlFlow::Continue(())) => return,
+            Ok(ControlFlow::Break(())) => {}
+            Err(error) => {
+                metrics::background_failure("clearing what a restore replaced", "error");
+                tracing::debug!(%error, "what a restore replaced is not cleared yet");
             }
         }
+        // The cursor has moved past records that were not written, so start over.
+        *self = Self::default();
     }
 
-    fn next(&mut self, cluster: &Cluster) -> Result<Option<Txn>, Error> {
-        let marker = cluster.marker()?;
-        if self.must_carry_over(&marker) {
-            let Some(unsealed) = cluster.seal.unsealed() else { return Ok(None) };
-            return self.carry_over(cluster, &unsealed, &marker);
+    /// `Break`: a piece was in conflict.
+    async fn try_round(&mut self, cluster: &Cluster) -> Result<ControlFlow<()>, Failure> {
+        let (mut batches, mut pieces) = (0, 0);
+        while batches < BATCHES_PER_ROUND_MAX && pieces < PIECES_PER_ROUND_MAX {
+            let marker = cluster.marker()?;
+            let piece = if self.must_carry_over(&marker) {
+                let Some(unsealed) = cluster.seal.unsealed() else { break };
+                batches += 1;
+                let batch = run_blocking(|| self.carry_over(cluster, &unsealed, &marker))?;
+                let Some(batch) = batch else { continue };
+                batch
+            } else {
+                pieces += 1;
+                let Some(piece) = self.next(cluster, &marker)? else { break };
+                piece
+            };
+            if let Outcome::Conflict { .. } = cluster.propose_stored(piece).await? {
+                return Ok(ControlFlow::Break(()));
+            }
         }
-        if let Some(piece) = self.release_waiting(cluster, &marker)? {
+        Ok(ControlFlow::Continue(()))
+    }
+
+    /// The next piece after the carry-over.
+    fn next(&mut self, cluster: &Cluster, marker: &RestoreMarker) -> Result<Option<Txn>, Error> {
+        if let Some(piece) = self.release_waiting(cluster, marker)? {
             return Ok(Some(piece));
         }
         let is_noted = cluster.optimistic_now(|view, _| view.stamp(&slot::note_key()))?.is_some();

@@ -12,7 +12,7 @@ use sha2::{Digest as _, Sha256};
 use super::harness::{CONCLAVE, Cluster, eventually};
 use super::snapshot::run;
 
-const FORCE: &str = "/v1/sys/storage/raft/snapshot-force";
+pub const FORCE: &str = "/v1/sys/storage/raft/snapshot-force";
 
 /// The remains of a lost cluster: its keys and a backup.
 struct Lost {
@@ -44,7 +44,7 @@ async fn lose() -> Lost {
     }
 }
 
-async fn restore(cluster: &Cluster, node: usize, path: &str, backup: &[u8]) -> (u16, String) {
+pub async fn restore(cluster: &Cluster, node: usize, path: &str, backup: &[u8]) -> (u16, String) {
     let token = [("X-Vault-Token", cluster.root_token.as_str())];
     let answer = cluster.raw(node, "POST", path, backup.to_vec(), &token).await.unwrap();
     let errors = if answer.text.is_empty() { String::new() } else { answer.errors() };
@@ -52,7 +52,7 @@ async fn restore(cluster: &Cluster, node: usize, path: &str, backup: &[u8]) -> (
 }
 
 /// Gives key shares until the node is unsealed; the last answer.
-async fn unseal(cluster: &Cluster, node: usize, keys: &[String]) -> (u16, Value) {
+pub async fn unseal(cluster: &Cluster, node: usize, keys: &[String]) -> (u16, Value) {
     for key in keys {
         let answer = cluster.call(node, "PUT", "sys/unseal", json!({ "key": key })).await;
         if answer.status != 200 || answer.json()["sealed"] == false {

@@ -45,6 +45,7 @@ mod program;
 mod proxies;
 mod recover;
 mod released;
+mod revocations;
 mod roots;
 mod seal;
 mod secrecy;

@@ -18,6 +18,14 @@ use crate::stored;
 
 const NOTE: &str = "restore";
 
+/// The carry-over goes through the mounts twice, so that no mount waits for another one's certificates.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Pass {
+    /// What the mount needs before it answers again.
+    Revocations,
+    Certificates,
+}
+
 #[derive(Clone, Serialize, Deserialize)]
 struct Note {
     marker: u64,

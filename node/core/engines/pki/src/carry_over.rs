@@ -7,6 +7,7 @@
 use std::ops::ControlFlow;
 
 use conclave_faults::{Bug, planted};
+use conclave_kernel::catch_up::Pass;
 use conclave_kernel::restore::PreRestoreState;
 use conclave_kernel::scan::scan;
 use conclave_kernel::{Context, Error, catch_up, stored};
@@ -24,17 +25,19 @@ pub fn next_batch(
     txn: &mut Txn,
     earlier: PreRestoreState<'_>,
     mount_uuid: &str,
+    pass: Pass,
     from: Option<&[u8]>,
 ) -> Result<Option<Vec<u8>>, Error> {
     let [revoked, certificates] =
         [REVOKED, CERTIFICATES].map(|folder| records::key(ctx, mount_uuid, &[folder]));
+    if pass == Pass::Certificates {
+        let from = from.unwrap_or(&certificates);
+        return catch_up::copy(ctx, txn, earlier, (&certificates, from), BATCH, |_, _, _| Ok(()));
+    }
     let Some(from) = from else {
         issuers(ctx, txn, earlier, mount_uuid)?;
         return Ok(Some(revoked));
     };
-    if !from.starts_with(&revoked) {
-        return catch_up::copy(ctx, txn, earlier, (&certificates, from), BATCH, |_, _, _| Ok(()));
-    }
     let next = match planted::is(Bug::RevocationsNotCarried) {
         true => None,
         false => catch_up::copy(ctx, txn, earlier, (&revoked, from), BATCH, |ctx, txn, payload| {
@@ -57,7 +60,7 @@ pub fn next_batch(
     if catch_up::is_pending(ctx, mount_uuid)? {
         catch_up::note(ctx, txn, mount_uuid, next.is_none())?;
     }
-    Ok(next.or(Some(certificates)))
+    Ok(next)
 }
 
 /// Revoked issuers stay revoked. Those that the backup lacks come back to sign their CRLs and OCSP responses, but not to issue:

@@ -40,6 +40,7 @@ mod x509;
 use std::sync::LazyLock;
 
 use conclave_kernel::backend::{Endpoint, Engine, Engines, Leases, Schedule};
+use conclave_kernel::catch_up::Pass;
 use conclave_kernel::due::{Entry, Step};
 use conclave_kernel::external_call::{ExternalRequest, ExternalResult};
 use conclave_kernel::external_change::{ChangeResult, ExternalChange};
@@ -92,9 +93,10 @@ impl Engine for Pki {
         txn: &mut Txn,
         earlier: PreRestoreState<'_>,
         mount_uuid: &str,
+        pass: Pass,
         from: Option<&[u8]>,
     ) -> Result<Option<Vec<u8>>, Error> {
-        carry_over::next_batch(ctx, txn, earlier, mount_uuid, from)
+        carry_over::next_batch(ctx, txn, earlier, mount_uuid, pass, from)
     }
 
     fn findings(&self, ctx: &Context<'_>, table: &MountTable, mount: &Mount) -> Result<Vec<Finding>, Error> {

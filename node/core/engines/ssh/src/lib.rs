@@ -25,6 +25,7 @@ mod role;
 mod tests;
 
 use conclave_kernel::backend::{Endpoint, Engine, Leases};
+use conclave_kernel::catch_up::Pass;
 use conclave_kernel::external_change::ExternalChange;
 use conclave_kernel::lease::secret::SecretLease;
 use conclave_kernel::restore::PreRestoreState;
@@ -66,9 +67,10 @@ impl Engine for Ssh {
         txn: &mut Txn,
         earlier: PreRestoreState<'_>,
         mount_uuid: &str,
+        pass: Pass,
         from: Option<&[u8]>,
     ) -> Result<Option<Vec<u8>>, Error> {
-        revocation::carry_over(ctx, txn, earlier, mount_uuid, from)
+        revocation::carry_over(ctx, txn, earlier, mount_uuid, pass, from)
     }
 
     fn leases(&self) -> Option<&dyn Leases> {

@@ -2,6 +2,7 @@
 
 use std::ops::ControlFlow;
 
+use conclave_kernel::catch_up::Pass;
 use conclave_kernel::restore::PreRestoreState;
 use conclave_kernel::scan::scan;
 use conclave_kernel::time::time_text;
@@ -236,15 +237,19 @@ pub fn carry_over(
     txn: &mut Txn,
     earlier: PreRestoreState<'_>,
     mount_uuid: &str,
+    pass: Pass,
     from: Option<&[u8]>,
 ) -> Result<Option<Vec<u8>>, Error> {
-    // A job needs the records before it.
-    let folders =
-        [REVOKED, CERTIFICATES, HOLDERS, LEAVERS].map(|folder| records::key(ctx, mount_uuid, &[folder]));
+    let folders: &[&str] = match pass {
+        Pass::Revocations => &[REVOKED],
+        // A job needs the records before it.
+        Pass::Certificates => &[CERTIFICATES, HOLDERS, LEAVERS],
+    };
+    let folders: Vec<_> = folders.iter().map(|&folder| records::key(ctx, mount_uuid, &[folder])).collect();
     let from = from.unwrap_or(&folders[0]);
     let at = folders.iter().position(|folder| from.starts_with(folder)).ok_or_else(stored::unknown)?;
     let next = catch_up::copy(ctx, txn, earlier, (&folders[at], from), BATCH, |_, _, _| Ok(()))?;
-    if at == 0 {
+    if pass == Pass::Revocations {
         krl::note_change(ctx, txn, mount_uuid)?;
         if catch_up::is_pending(ctx, mount_uuid)? {
             catch_up::note(ctx, txn, mount_uuid, next.is_none())?;

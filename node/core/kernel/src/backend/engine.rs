@@ -8,6 +8,7 @@ use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 
 use super::{Endpoint, Engines, Request, endpoint};
+use crate::catch_up::Pass;
 use crate::context::Context;
 use crate::due::{Entry, Step};
 use crate::error::Error;
@@ -125,14 +126,15 @@ pub trait Engine: Sync {
         Ok(())
     }
 
-    /// After a restore: the next batch of records that the mount must not forget, such as revocations, from the key `from` of the
-    /// earlier state on. Returns the key to go on from, if there are more.
+    /// After a restore: the next batch of records that the mount must not forget. Returns the key of the earlier state to go on
+    /// from, if this pass has more.
     fn carry_over_records(
         &self,
         _ctx: &mut Context<'_>,
         _txn: &mut Txn,
         _earlier: PreRestoreState<'_>,
         _mount_uuid: &str,
+        _pass: Pass,
         _from: Option<&[u8]>,
     ) -> Result<Option<Vec<u8>>, Error> {
         Ok(None)

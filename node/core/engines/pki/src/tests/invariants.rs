@@ -1,5 +1,7 @@
 //! The four invariants. Each test fails with its planted bug.
 
+use conclave_core::carry_over::{Progress, next_batch, release_waiting};
+use conclave_kernel::catch_up::Pass;
 use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_kernel::restore::PreRestoreState;
 use conclave_proto::log::Txn;
@@ -69,6 +71,36 @@ fn a_restore_neither_undoes_a_revocation_nor_lowers_the_number() {
 }
 
 #[test]
+fn no_mount_waits_for_the_certificates_of_another_and_a_changed_mount_table_stops_a_batch() {
+    let mut world = World::new();
+    world.intermediate(json!({"ttl": "8760h"}));
+    world.role("int/roles/web", json!({"allow_any_name": true}));
+    let backup = world.fork();
+    let issued = ["pki", "int"].map(|mount| {
+        let issued = world.post(&format!("{mount}/issue/web"), json!({"common_name": "a.example.com"}));
+        format!("{mount}/cert/{}", issued["serial_number"].as_str().unwrap())
+    });
+    let mut after = restored(&backup, &world);
+    let earlier = PreRestoreState { view: &world.0.view, restored_at: u64::MAX, is_foreign: false };
+    let mut progress = Progress::default();
+    let txn = loop {
+        let is_copying = matches!(progress, Progress::Records(Pass::Certificates, ..));
+        let (txn, next) = next_batch(&mut after.0.context(), ENGINES, earlier, &progress).unwrap();
+        if is_copying {
+            break txn;
+        }
+        after.0.view.apply(&txn).unwrap();
+        progress = next;
+    };
+    for path in &issued {
+        assert_eq!(after.send("GET", path, &json!({})).status, 404, "it answers, and has no copy yet");
+    }
+    assert!(!txn.is_empty());
+    after.ok("DELETE", "sys/mounts/int", json!({}));
+    assert!(after.0.view.apply(&txn).is_err());
+}
+
+#[test]
 fn a_restore_without_a_carry_over_answers_again_with_a_higher_number() {
     let mut world = World::new();
     let (issued, backup) = (world.issue(), world.fork());
@@ -79,7 +111,7 @@ fn a_restore_without_a_carry_over_answers_again_with_a_higher_number() {
     after.wait(1);
     after.wait(60_000);
     assert_eq!(after.status("pki", &issued), "try later");
-    let release = conclave_core::carry_over::release_waiting(&mut after.0.context()).unwrap();
+    let release = release_waiting(&mut after.0.context()).unwrap();
     after.0.view.apply(&release).unwrap();
     after.wait(1);
     assert_eq!(after.status("pki", &issued), "good");

@@ -1,0 +1,86 @@
+//! Revocations of certificates outlast restores, in a cluster with many PKI mounts.
+
+use serde_json::{Value, json};
+
+use super::elsewhere::{FORCE, restore, unseal};
+use super::harness::{Cluster, eventually};
+use super::snapshot::run;
+
+const MOUNTS: usize = 24;
+
+/// Gives each mount a root and a certificate. Returns their serial numbers, and a backup.
+async fn issue_and_back_up(cluster: &Cluster) -> (Vec<String>, Vec<u8>) {
+    let mut serials = Vec::new();
+    for mount in 0..MOUNTS {
+        let post = async |path: String, body| {
+            let answer = cluster.call(0, "POST", &path, body).await;
+            assert!(answer.status < 300, "{path}: {}", answer.text);
+            answer
+        };
+        post(format!("sys/mounts/pki{mount}"), json!({ "type": "pki" })).await;
+        let root = json!({ "common_name": "Root", "key_type": "ec", "ttl": "24h" });
+        post(format!("pki{mount}/root/generate/internal"), root).await;
+        let role = json!({ "allow_any_name": true, "key_type": "ec", "ttl": "1h" });
+        post(format!("pki{mount}/roles/web"), role).await;
+        let issued = post(format!("pki{mount}/issue/web"), json!({ "common_name": "a.example.com" })).await;
+        serials.push(issued.json()["data"]["serial_number"].as_str().unwrap().to_owned());
+    }
+    let file = cluster.dir.path().join("backup.snap");
+    run(cluster, 0, &["operator", "snapshot", "save", file.to_str().unwrap()], 0);
+    (serials, std::fs::read(file).unwrap())
+}
+
+/// The first answer of the mount that is no request to try again.
+async fn is_revoked(cluster: &Cluster, node: usize, mount: usize, serial: &str) -> bool {
+    let mut revoked_at = 0;
+    eventually("the mount answers again", async || {
+        let answer = cluster.call(node, "GET", &format!("pki{mount}/cert/{serial}"), Value::Null).await;
+        if answer.status == 503 {
+            return false;
+        }
+        revoked_at = answer.expect(200).json()["data"]["revocation_time"].as_u64().unwrap();
+        true
+    })
+    .await;
+    revoked_at != 0
+}
+
+#[tokio::test]
+async fn two_restores_in_a_row_and_a_killed_leader_undo_no_revocation() {
+    let mut cluster = Cluster::start(3);
+    let (serials, backup) = issue_and_back_up(&cluster).await;
+    for (mount, serial) in serials.iter().enumerate() {
+        let body = json!({ "serial_number": serial });
+        cluster.call(0, "POST", &format!("pki{mount}/revoke"), body).await.expect(200);
+    }
+    cluster.wait_for_newest_format().await;
+    let leader = cluster.leader().await;
+    for _ in 0..2 {
+        assert_eq!(restore(&cluster, leader, FORCE, &backup).await, (204, String::new()));
+    }
+    cluster.kill(leader).await;
+    for (mount, serial) in serials.iter().enumerate() {
+        assert!(is_revoked(&cluster, (leader + 1) % 3, mount, serial).await, "pki{mount}");
+    }
+}
+
+#[tokio::test]
+async fn mounts_answer_again_after_a_restore_into_another_cluster() {
+    let lost = Cluster::start(1);
+    let (serials, backup) = issue_and_back_up(&lost).await;
+    let mut cluster = Cluster::start(1);
+    cluster.wait_for_newest_format().await;
+    assert_eq!(restore(&cluster, 0, FORCE, &backup).await, (204, String::new()));
+    cluster.wait_for_health(0, &[503]).await;
+    assert_eq!(unseal(&cluster, 0, &lost.unseal_keys).await.0, 200);
+    cluster.root_token.clone_from(&lost.root_token);
+    cluster.wait_for_health(0, &[200]).await;
+    for (mount, serial) in serials.iter().enumerate() {
+        assert!(!is_revoked(&cluster, 0, mount, serial).await, "pki{mount}");
+        let crl = format!("pki{mount}/crl/pem");
+        eventually("the CRL is served", async || {
+            cluster.call(0, "GET", &crl, Value::Null).await.status == 200
+        })
+        .await;
+    }
+}
