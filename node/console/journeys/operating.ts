@@ -114,7 +114,7 @@ async function certificates(): Promise<void> {
   await see(page, /does not renew itself/);
   await press(page, "Get a certificate from pki/");
   await submit(page, "Issue", { Name: "shop.example.com", "Other names": "www.example.com" });
-  await press(page, "Copy certificate");
+  await press(page, "Copy as PEM");
   const { serialNumber, subjectAltName } = new X509Certificate(await clipboard(page));
   assert.equal(subjectAltName, "DNS:shop.example.com, DNS:www.example.com");
   await inspect(page, "new-certificate");

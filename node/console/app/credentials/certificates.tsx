@@ -46,7 +46,7 @@ function issue(mount: string, roles: string[]): void {
               ["Private key", <Copyable key="key" name="private key" secret text={issued.private_key} />],
               [
                 "Certificate and chain",
-                <CopyButton key="chain" label="Copy certificate" text={[issued.certificate, ...issued.ca_chain].join("\n")}>
+                <CopyButton key="chain" label="Copy as PEM" text={[issued.certificate, ...issued.ca_chain].join("\n")}>
                   Copy as PEM
                 </CopyButton>,
               ],
