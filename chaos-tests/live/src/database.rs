@@ -23,6 +23,8 @@ const DISK_MB: &str = "200";
 const ANSWER_MAX: Duration = Duration::from_secs(5);
 /// Longest wait until a password can be replaced again.
 const ROTATION_MAX: Duration = Duration::from_secs(60);
+/// A node waits up to 45 s for the revocations before it answers.
+const REVOKE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The harness's own user, whose password no cluster replaces.
 const JUDGE: (&str, &str) = ("judge", "for-the-harness");
 /// The path of the engine, and its role that makes users.
@@ -151,7 +153,7 @@ impl Database {
         let reset = format!("ALTER ROLE {} PASSWORD '{}'", root("username"), root("password"));
         self.ask_as(JUDGE, &reset).await?;
         api.call(Method::POST, "database/config/main", Some(&self.settings)).await?;
-        api.call(Method::PUT, "sys/leases/revoke-force/database", None).await?;
+        api.call_within(REVOKE_TIMEOUT, Method::PUT, "sys/leases/revoke-force/database", None).await?;
         self.ask_as(JUDGE, &drops.join(";")).await?;
         // One that the backup knows may not be over.
         let (path, began) = (format!("database/rotate-role/{STATIC_ROLE}"), Instant::now());
