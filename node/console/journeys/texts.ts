@@ -1,10 +1,10 @@
 //! What needs no browser: the forms of a secret as text, and merging.
 
 import assert from "node:assert/strict";
-import { type Fields, fromEnv, fromJson, merge, toEnv, toJson } from "../app/lib/fields.ts";
+import { type Fields, fromEnv, fromFile, fromJson, merge, notesOn, toEnv, toJson } from "../app/lib/fields.ts";
 import type { Journey } from "./browser.ts";
 
-const SIGNS = ["a", " ", "\n", "\r", "\t", '"', "'", "\\", "$", "#", "=", "n", "1", "é", "\u2028", "😀"];
+const SIGNS = ["a", " ", "\n", "\r", "\t", '"', "'", "`", "\\", "$", "#", "=", "n", "1", "é", "\u2028", "😀"];
 const fields = (object: Record<string, string>): Fields => new Map(Object.entries(object));
 
 async function forms(): Promise<void> {
@@ -23,6 +23,26 @@ async function forms(): Promise<void> {
   );
 }
 
+async function files(): Promise<void> {
+  const file = '\ufeffA="l1\r\nl2"\r\nB=`it\'s` # note\r\nC=`a`b\r\nD=`a\r\n';
+  const expected = fields({ A: "l1\nl2", B: "it's", C: "`a`b", D: "`a" });
+  for (const bytes of [Buffer.from(file), Buffer.from(file, "utf16le"), Buffer.from(file, "utf16le").swap16()]) {
+    assert.deepEqual(await fromFile(new File([bytes], ".env")), expected);
+  }
+  await assert.rejects(fromFile(new File([Buffer.from("A=é", "latin1")], ".env")), /Save it as UTF-8/);
+  assert.equal(toEnv(fields({ A: "'`id`" })), 'A="\'\\`id\\`"\n', "a shell would run it");
+  assert.throws(() => fromJson('{"a": {"b": 1, "\\u0062" : 2}}'), /“b” twice/);
+  assert.equal(fromJson('{"a": {"a": "}"}, "b": [{"a": "a"}, {"a": "\\"a\\":"}]}').size, 2);
+}
+
+async function types(): Promise<void> {
+  const edited = fromEnv("n=6\nb=false\nt=7\nm=many", fromJson('{"n": 5, "b": true, "t": "5", "m": 1}'));
+  assert.deepEqual(edited, fromJson('{"n": 6, "b": false, "t": "7", "m": "many"}'));
+  assert.deepEqual(notesOn({ name: "m", before: 1, after: "many" }), ["Was a number, and is now a text."]);
+  assert.match(notesOn({ name: "k", before: "a\r\n", after: "a\n${b}" }).join(" "), /line breaks.*carriage returns.*not expanded/);
+  assert.deepEqual(notesOn({ name: "p", before: "a", after: "b" }), []);
+}
+
 async function merging(): Promise<void> {
   const base = fields({ kept: "0", mine: "0", theirs: "0", both: "0", alike: "0", gone: "0" });
   const mine = fields({ kept: "0", mine: "1", theirs: "0", both: "1", alike: "3", added: "1" });
@@ -33,5 +53,7 @@ async function merging(): Promise<void> {
 
 export const TEXTS: Journey[] = [
   ["any value comes back from .env and JSON as it was", forms],
+  ["files are read as people save them, or refused with the cause", files],
+  ["an edit keeps the type of a value, or says what else it changes", types],
   ["a merge keeps both edits, and names what both have changed", merging],
 ];

@@ -60,7 +60,7 @@ export function Rules({ rules }: { rules: PolicyRule[] }) {
           {rules
             .filter((rule) => rule.policy === policy && rule.path)
             .map(({ line, path }) => (
-              <small key={`${line} ${path}`}>
+              <small key={`${line} ${path}`} class="rule">
                 line {line}: <code>{path}</code>
               </small>
             ))}

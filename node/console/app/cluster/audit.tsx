@@ -100,7 +100,8 @@ function Requests({ question }: { question: Question }) {
           </Card>
           {nodes.length > 0 && (
             <p class="muted">
-              Searched: {nodes.map(({ name, from }) => `${name}${from ? ` since ${new Date(from).toLocaleString()}` : ""}`).join("; ")}.
+              Searched the logs of{" "}
+              {nodes.map(({ name, from }) => `${name}${from ? ` (back to ${new Date(from).toLocaleString()})` : ""}`).join(", ")}.
             </p>
           )}
         </>

@@ -37,6 +37,7 @@ async function load(): Promise<{ nodes: Node[]; tolerance: number | undefined }>
     const lag = server && newest !== undefined && member.status === "alive" ? Math.max(0, newest - server.last_index) : null;
     return Object.assign({ lag, version: server?.version ?? "", state, tone }, member);
   });
+  nodes.sort((one, other) => one.id.localeCompare(other.id, "en", { numeric: true }));
   return { nodes, tolerance: progress?.failure_tolerance };
 }
 

@@ -1,40 +1,59 @@
 //! The fields of a secret: as JSON and `.env` text, their differences, and the merge of two edits.
 
-import { isObject, type Json, parse, plain, stringify } from "./json.ts";
+import { isObject, type Json, parse, plain, repeatedName, stringify, typeOf } from "./json.ts";
 
 /** A map, since a field may be named `__proto__` or `constructor`. */
 export type Fields = Map<string, Json>;
 export type Change = { name: string; before: Json | undefined; after: Json | undefined };
 
 const SECRET_BYTES_MAX = 1 << 20;
+/** Windows PowerShell writes UTF-16. */
+const ENCODINGS_BY_BOM: Record<string, string> = { "255,254": "utf-16le", "254,255": "utf-16be" };
 const ENV_NAME = /^[^\s=#"']+$/;
-const ENV_SKIPPED = /(?:\s+|#.*)*/y;
-const ENV_ENTRY = /(?:export[ \t]+)?([^\s=#"']+)[ \t]*=(?:[ \t]*(?:"((?:[^"\\]|\\[^])*)"|'([^']*)')[ \t]*(?:#.*)?|(?![ \t]*["'])(.*))$/my;
-const ESCAPES: Record<string, string> = { n: "\n", r: "\r", t: "\t", '"': '"', "\\": "\\", $: "$" };
+const ENV_SKIPPED = /(?:\s+|#[^\n]*)*/y;
+// As `conclave import` reads it. A backtick that is not closed is part of the value: a password may begin with one.
+const ENV_ENTRY =
+  /(?:export[ \t]+)?([^\s=#"']+)[ \t]*=(?:[ \t]*(?:"((?:[^"\\]|\\[^])*)"|('[^']*'|`[^`]*`))[ \t]*(?:#[^\n]*)?|(?![ \t]*["'])([^\n]*))(?=\n|$)/y;
+const ESCAPES: Record<string, string> = { n: "\n", r: "\r", t: "\t", '"': '"', "\\": "\\", $: "$", "`": "`" };
 
 export function fromJson(text: string): Fields {
   const value = parse(text);
   if (!isObject(value)) throw new Error('A secret is a JSON object, such as {"password": "…"}.');
+  const repeated = repeatedName(text);
+  if (repeated !== undefined) throw new Error(`One object has the name “${repeated}” twice.`);
   return new Map(Object.entries(value));
 }
 
 export const toJson = (fields: Fields): string => stringify(Object.fromEntries(fields), 2);
 
-/** `.env` has only strings: a value that reads as it does in `typed` keeps the type that it has there. */
-export function fromEnv(text: string, typed: Fields = new Map()): Fields {
+/** `.env` has only strings: a value keeps the type that it has in `typed`, if it can be read as one of that type. */
+export function fromEnv(given: string, typed: Fields = new Map()): Fields {
+  const text = given.replace(/\r\n?/g, "\n");
   const fields: Fields = new Map();
   for (let at = 0; ; at = ENV_ENTRY.lastIndex) {
     ENV_SKIPPED.lastIndex = at;
     const start = at + (ENV_SKIPPED.exec(text)?.[0].length ?? 0);
     if (start === text.length) return fields;
     ENV_ENTRY.lastIndex = start;
-    const [, name, double, single, bare = ""] = ENV_ENTRY.exec(text) ?? [];
+    const [, name, double, literal, bare = ""] = ENV_ENTRY.exec(text) ?? [];
     const line = () => text.slice(0, start).split("\n").length;
     if (name === undefined) throw new Error(`Line ${line()} is not NAME=value, or a quote in it is not closed.`);
     if (fields.has(name)) throw new Error(`Line ${line()} sets ${name} a second time.`);
-    const value = double?.replace(/\\([^])/g, (all, sign: string) => ESCAPES[sign] ?? all) ?? single ?? bare.replace(/\s#.*/, "").trim();
-    const known = typed.get(name);
-    fields.set(name, known !== undefined && plain(known, 0) === value ? known : value);
+    const value =
+      double?.replace(/\\([^])/g, (all, sign: string) => ESCAPES[sign] ?? all) ??
+      literal?.slice(1, -1) ??
+      bare.replace(/[ \t]#[^]*/, "").trim();
+    fields.set(name, withTypeOf(typed.get(name), value));
+  }
+}
+
+function withTypeOf(known: Json | undefined, text: string): Json {
+  if (known === undefined || typeof known === "string") return text;
+  try {
+    const value = parse(text);
+    return typeOf(value) === typeOf(known) ? value : text;
+  } catch {
+    return text;
   }
 }
 
@@ -45,7 +64,7 @@ export function toEnv(fields: Fields): string {
     if (/^[\w@%+=:,./-]*$/.test(text)) return `${name}=${text}\n`;
     if (!/['\r\n]/.test(text)) return `${name}='${text}'\n`;
     const escaped = text
-      .replace(/["\\$]/g, "\\$&")
+      .replace(/["\\$`]/g, "\\$&")
       .replaceAll("\n", "\\n")
       .replaceAll("\r", "\\r");
     return `${name}="${escaped}"\n`;
@@ -56,12 +75,12 @@ export function toEnv(fields: Fields): string {
 /** JSON and `.env` files give their fields. Any other text, such as a key, is one field with the file's name. */
 export async function fromFile(file: File): Promise<Fields> {
   if (file.size > SECRET_BYTES_MAX) throw new Error(`${file.name} is too large: a secret has at most 1 MiB.`);
-  const bytes = await file.arrayBuffer();
+  const bytes = new Uint8Array(await file.arrayBuffer());
   let text;
   try {
-    text = new TextDecoder("utf-8", { fatal: true }).decode(bytes);
+    text = new TextDecoder(ENCODINGS_BY_BOM[bytes.subarray(0, 2).join()] ?? "utf-8", { fatal: true }).decode(bytes);
   } catch {
-    throw new Error(`${file.name} is not text. Encode it first, for example in Base64.`);
+    throw new Error(`${file.name} is not text in UTF-8. Save it as UTF-8 or, if it is binary, encode it in Base64.`);
   }
   if (/\.json$/i.test(file.name)) return fromJson(text);
   return /(^|\.)env(\.|$)/i.test(file.name) ? fromEnv(text) : new Map([[file.name, text]]);
@@ -79,6 +98,21 @@ export function changes(before: Fields, after: Fields): Change[] {
   const names = [...new Set([...before.keys(), ...after.keys()])];
   const all = names.map((name) => ({ name, before: before.get(name), after: after.get(name) }));
   return all.filter((change) => !same(change.before, change.after));
+}
+
+/** What a person should know of a change whose values are hidden, or look the same. */
+export function notesOn({ before, after }: Change): string[] {
+  if (after === undefined) return [];
+  const notes = [];
+  if (before !== undefined && typeOf(before) !== typeOf(after)) notes.push(`Was ${typeOf(before)}, and is now ${typeOf(after)}.`);
+  if (typeof after !== "string") return notes;
+  if (after.includes("\n")) notes.push("Has line breaks.");
+  // Browsers drop them from any text area that is typed in.
+  if (typeof before === "string" && before.includes("\r") && !after.includes("\r")) {
+    notes.push("Loses its carriage returns (CRLF). Edit it as JSON to keep them.");
+  }
+  if (after.includes("${")) notes.push("Has ${…}, which is stored as it is, and not expanded.");
+  return notes;
 }
 
 /** Puts my changes of `base` on top of `theirs`. `conflicts` are the fields that both have changed, in different ways. */

@@ -7,6 +7,7 @@ export type JsonObject = { [name: string]: Json };
 const MARK = crypto.getRandomValues(new Uint32Array(4)).join("_") + "_";
 const MARKED = new RegExp(`"${MARK}([^"]+)"`, "g");
 const STRING_OR_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g;
+const STRING_OR_BRACE = /("[^"\\]*(?:\\.[^"\\]*)*")(\s*:)?|[{}]/g;
 
 /** A number that JavaScript would write in another way. */
 export class ExactNumber {
@@ -32,12 +33,35 @@ export function parse(text: string): Json {
   );
 }
 
+/** A name that one object of a valid JSON text has twice: parsing keeps only its last value. */
+export function repeatedName(text: string): string | undefined {
+  const open: Set<string>[] = [];
+  for (const [token, quoted, colon] of text.matchAll(STRING_OR_BRACE)) {
+    if (token === "{") open.push(new Set());
+    if (token === "}") open.pop();
+    if (quoted === undefined || colon === undefined) continue;
+    const name: string = JSON.parse(quoted);
+    if (open.at(-1)?.has(name)) return name;
+    open.at(-1)?.add(name);
+  }
+  return undefined;
+}
+
 export function stringify(value: unknown, indent?: number): string {
   return JSON.stringify(value, null, indent).replace(MARKED, "$1");
 }
 
 export function isObject(value: Json | undefined): value is JsonObject {
   return typeof value === "object" && value !== null && !Array.isArray(value) && !(value instanceof ExactNumber);
+}
+
+/** In words for people. */
+export function typeOf(value: Json): string {
+  if (value === null) return "null";
+  if (typeof value === "string") return "a text";
+  if (typeof value === "boolean") return "a boolean";
+  if (Array.isArray(value)) return "a list";
+  return isObject(value) ? "an object" : "a number";
 }
 
 /** A value as people see and copy it: a string without its quotes. */

@@ -1,7 +1,7 @@
 //! The difference between two sets of fields. Values are hidden until they are asked for.
 
 import { useState } from "preact/hooks";
-import type { Change } from "../lib/fields.ts";
+import { type Change, notesOn } from "../lib/fields.ts";
 import { counted } from "../lib/format.ts";
 import { type Json, plain, stringify } from "../lib/json.ts";
 import { Badge, Check, Masked } from "../ui/basics.tsx";
@@ -11,7 +11,9 @@ export function Value({ of, isShown }: { of: Json; isShown: boolean }) {
   return of === "" ? <em class="muted">empty</em> : <pre>{plain(of)}</pre>;
 }
 
-function Entry({ change: { name, before, after }, isShown }: { change: Change; isShown: boolean }) {
+function Entry({ change, isShown }: { change: Change; isShown: boolean }) {
+  const { name, before, after } = change;
+  const notes = notesOn(change);
   const [word, tone] =
     before === undefined
       ? (["added", "good"] as const)
@@ -27,6 +29,7 @@ function Entry({ change: { name, before, after }, isShown }: { change: Change; i
         <code>{name}</code>
         <Badge tone={tone}>{word}</Badge>
       </div>
+      {notes.length > 0 && <small>{notes.join(" ")}</small>}
       {isShown && before !== undefined && <del>{shown(before)}</del>}
       {isShown && after !== undefined && <ins>{shown(after)}</ins>}
     </li>

@@ -72,7 +72,7 @@ export function DraftInput({ draft, change, isOpen = false }: { draft: Draft; ch
         {...PRIVATE}
         class="source"
         aria-label={`Fields as ${draft.mode}`}
-        placeholder="NAME=value"
+        placeholder={draft.mode === "JSON" ? '{"name": "value"}' : "NAME=value"}
         value={draft.text}
         onInput={onInput}
       />
@@ -124,7 +124,8 @@ export function Editor({ place, start, isBlind = false, newest }: Props) {
   const review = () =>
     action.run(async () => {
       const mine = fieldsOf(draft);
-      if (isNew && !/^[^/]+(\/[^/]+)*$/.test(name.trim())) throw new Error("Give the secret a name, such as db or shop/db.");
+      if (isNew && name.trim() === "") throw new Error("Give the secret a name, such as db or shop/db.");
+      if (isNew && name.trim().split("/").includes("")) throw new Error("A name cannot begin or end with a slash, or have two in a row.");
       if (mine.size === 0) throw new Error("A secret needs at least one field.");
       if (!isNew && changes(base.fields, mine).length === 0) throw new Error("Nothing has changed yet.");
       const target = isNew ? placeOf(place.path + name.trim()) : place;
