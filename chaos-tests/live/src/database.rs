@@ -23,7 +23,7 @@ const DISK_MB: &str = "200";
 const ANSWER_MAX: Duration = Duration::from_secs(5);
 /// Longest wait until a password can be replaced again.
 const ROTATION_MAX: Duration = Duration::from_secs(60);
-/// A node waits up to 45 s for the revocations before it answers.
+/// A node waits up to 45 s: a user whose creation the backup has caught halfway is dropped only a minute after it began.
 const REVOKE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The harness's own user, whose password no cluster replaces.
 const JUDGE: (&str, &str) = ("judge", "for-the-harness");

@@ -292,6 +292,25 @@ fn no_revocation_overtakes_a_creation_that_the_database_has_not_answered() {
 }
 
 #[test]
+fn a_forced_revocation_waits_for_a_creation_that_may_still_succeed() {
+    let (mut harness, mut fake) = (harness(), Fake::default());
+    let is_done = |harness: &mut Harness| {
+        let ctx = harness.context();
+        matches!(revoke::progress(ctx.view, ctx.barrier, ctx.now_ms, "db"), Ok(revoke::Progress::Done))
+    };
+    let (txn, creation) = harness.intent("GET db/creds/app", Requester::default());
+    assert!(harness.view.apply(&txn).is_ok());
+    let plan = revoke::plan_below(&mut harness.context(), "db", true, true).unwrap();
+    assert!(harness.view.apply(&plan.txn).is_ok());
+    settle(&mut harness, &mut fake);
+    assert!(!is_done(&mut harness));
+    fake.make(&creation);
+    harness.now_ms += INTENT_MS;
+    settle(&mut harness, &mut fake);
+    assert!(is_done(&mut harness) && fake.users.is_empty());
+}
+
+#[test]
 fn a_mount_goes_after_its_users_and_a_database_is_kept_for_them() {
     let (mut harness, mut fake) = (harness(), Fake::default());
     for _ in 0..300 {
