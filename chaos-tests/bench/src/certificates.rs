@@ -4,7 +4,6 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
-use http::Method;
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use serde_json::{Value, json};
 use x509_parser::prelude::{FromDer as _, X509Certificate};
@@ -28,6 +27,8 @@ const RSA_KEYS: u64 = 40;
 const RSA_KEYS_AT_ONCE: u64 = 8;
 const AT_ONCE: u64 = 96;
 const KILLS: u32 = 5;
+/// Serial numbers in one list.
+const PAGE: usize = 10_000;
 /// Revocations whose median time is taken.
 const TIMED: usize = 51;
 
@@ -205,12 +206,14 @@ async fn revoke_first(api: &Api, count: u64) -> anyhow::Result<()> {
         return Ok(());
     }
     say(format_args!("Conclave: revoking {count} certificates"));
-    // One more, since the issuer's own may be among them.
-    let path = format!("{EC}/certs?list=true&limit={}", count + 1);
-    let listed = api.call_within(Duration::from_secs(120), Method::GET, &path, None).await?.json()?;
-    let mut serials: Vec<String> = serde_json::from_value(listed["data"]["keys"].clone())?;
     let issuers = api.get(&format!("{EC}/issuers?list=true")).await?.json()?["data"]["key_info"].to_string();
-    serials.retain(|serial| !issuers.contains(serial));
+    let mut serials: Vec<String> = Vec::new();
+    while (serials.len() as u64) < count {
+        let after = serials.last().map_or("", String::as_str);
+        let listed = api.get(&format!("{EC}/certs?list=true&limit={PAGE}&after={after}")).await?.json()?;
+        let page: Vec<String> = serde_json::from_value(listed["data"]["keys"].clone())?;
+        serials.extend(page.into_iter().filter(|serial| !issuers.contains(serial)));
+    }
     let serials = std::sync::Arc::new(serials);
     let revoke =
         move |number| (format!("{EC}/revoke"), Some(json!({ "serial_number": serials[number as usize] })));
