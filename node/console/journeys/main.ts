@@ -3,6 +3,7 @@
 import { BAD_INPUT } from "./bad-input.ts";
 import { endJourney, type Journey, startBrowser, stopBrowser } from "./browser.ts";
 import { startCluster } from "./cluster.ts";
+import { EDGES } from "./edges.ts";
 import { ENTRY } from "./entry.ts";
 import { measure } from "./measure.ts";
 import { OPERATING } from "./operating.ts";
@@ -11,7 +12,9 @@ import { SECRETS } from "./secrets.ts";
 import { seed } from "./seed.ts";
 import { TEXTS } from "./texts.ts";
 
-const all: Journey[] = options.measure ? [["measurements", measure]] : [...TEXTS, ...ENTRY, ...SECRETS, ...BAD_INPUT, ...OPERATING];
+const all: Journey[] = options.measure
+  ? [["measurements", measure]]
+  : [...TEXTS, ...ENTRY, ...SECRETS, ...BAD_INPUT, ...EDGES, ...OPERATING];
 const journeys = all.filter(([name]) => new RegExp(options.only).test(name));
 if (journeys.length === 0) throw new Error(`No journey has ${options.only} in its name.`);
 

@@ -26,6 +26,7 @@ const LATER_PAGES = 50_000;
 export const stores = (): Mount[] => me().engines.filter((mount) => ["kv", "generic"].includes(mount.type));
 export const secretLink = (path: string, query?: Parameters<typeof link>[1]): string => link(`secrets/${path}`, query);
 export const parentOf = (path: string): string => path.replace(/[^/]*\/?$/, "");
+export const nameOf = (path: string): string => path.slice(parentOf(path).length);
 export const isDeleted = (version: Version): boolean =>
   version.deletion_time !== "" && Date.parse(version.deletion_time) <= Date.now() + 5000;
 
@@ -91,6 +92,11 @@ export async function listFolder(place: Place, partial?: (names: string[]) => vo
 /** `null`: the caller may not list the folder. */
 export function listIfPossible(place: Place, partial?: (names: string[]) => void): Promise<string[] | null> {
   return ifAllowed(place.api("metadata"), "list", () => listFolder(place, partial));
+}
+
+/** Whether its folder has the secret, which is no read of it. `null`: the caller may not list the folder. */
+export async function isListed({ path }: Place): Promise<boolean | null> {
+  return (await listIfPossible(placeOf(parentOf(path))))?.includes(nameOf(path)) ?? null;
 }
 
 /** The names in a folder that the caller's policies mention: the way down for somebody who may not list it. */

@@ -1,15 +1,21 @@
 //! What can be done with a secret or a folder as a whole: move, copy, delete, label and share.
 
 import { call, read, remove, write, writeAll } from "../lib/api.ts";
-import { fromEnv, toEnv } from "../lib/fields.ts";
 import { counted, duration } from "../lib/format.ts";
-import { listFolder, type Metadata, parentOf, type Place, placeOf, readSecret, secretLink } from "../lib/kv.ts";
+import { listFolder, type Metadata, nameOf, parentOf, type Place, placeOf, readSecret, secretLink } from "../lib/kv.ts";
 import { go } from "../lib/router.ts";
 import { me } from "../lib/session.ts";
 import { Copyable, Notice } from "../ui/basics.tsx";
 import { confirmThen, prompt } from "../ui/dialog.tsx";
 
-const withoutSlash = (path: string) => path.trim().replace(/\/$/, "");
+const withoutSlash = (path: string) => path.replace(/\/$/, "");
+
+/** A secret that is sent to a folder keeps its name. A space at the end stays only as a part of that name. */
+export function destination(from: string, typed: string): string {
+  const to = typed.endsWith(`/${nameOf(from)}`) ? typed.trimStart() : typed.trim();
+  if (from.endsWith("/")) return `${withoutSlash(to)}/`;
+  return to.endsWith("/") ? to + nameOf(from) : to;
+}
 
 export function transferTo(verb: "move" | "copy", from: string, to: string): Promise<number> {
   const isFolder = from.endsWith("/");
@@ -25,9 +31,10 @@ export function transfer(verb: "move" | "copy", { path }: Place): void {
   prompt(`${word} ${path}`, {
     inputs: { to: { label: "New path", value: path, hint: "Versions, authors and labels come along. Nothing is overwritten." } },
     verb: word,
-    submit: async ({ to }) => {
+    submit: async (typed) => {
+      const to = destination(path, typed.to);
       const count = await transferTo(verb, path, to);
-      go(secretLink(withoutSlash(to) + (path.endsWith("/") ? "/" : "")));
+      go(secretLink(to));
       return `${done} ${counted(count, "secret")}`;
     },
   });
@@ -61,21 +68,42 @@ export async function discard(place: Place): Promise<void> {
   });
 }
 
+export function discardNewest(place: Place): void {
+  const text = "This deletes the newest version. Nobody can read it until it is undeleted. Older versions and the name stay.";
+  confirmThen(`Delete ${place.path}`, text, "Delete", async () => {
+    await remove(place.api("data"));
+    go(secretLink(parentOf(place.path)));
+    return "Deleted the newest version";
+  });
+}
+
+/** A line that was not changed stays the label of `old` that it was, even with a `=` in its name or a space at its end. */
+function labelsOf(text: string, old: [string, string][]): Map<string, string> {
+  const labels = new Map<string, string>();
+  for (const line of text.split(/\r?\n/).filter((one) => one.trim())) {
+    const [name, value] = old.find((label) => label.join("=") === line) ?? line.split(/=(.*)/s).map((part) => part.trim());
+    if (!name || !value) throw new Error(`Write “${line}” as name=value, or remove the line.`);
+    if (labels.has(name)) throw new Error(`Two labels are named ${name}.`);
+    labels.set(name, value);
+  }
+  return labels;
+}
+
 export function editLabels(place: Place, metadata: Metadata): void {
-  const value = toEnv(new Map(Object.entries(metadata.custom_metadata ?? {})));
+  const old = Object.entries(metadata.custom_metadata ?? {});
   prompt("Labels", {
     inputs: {
       labels: {
         label: "One name=value on each line",
         type: "lines",
-        value,
+        value: old.map((label) => `${label.join("=")}\n`).join(""),
         optional: true,
         hint: "The search finds them. They are not secret.",
       },
     },
     verb: "Save",
     submit: async ({ labels }) => {
-      await write(place.api("metadata"), { custom_metadata: Object.fromEntries(fromEnv(labels)) });
+      await write(place.api("metadata"), { custom_metadata: Object.fromEntries(labelsOf(labels, old)) });
       return "Saved the labels";
     },
   });

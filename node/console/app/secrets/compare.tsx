@@ -1,9 +1,10 @@
 //! Folders side by side, such as staging and production, with what is missing or differs.
 
-import { useState } from "preact/hooks";
+import { useEffect, useState } from "preact/hooks";
 import type { Fields } from "../lib/fields.ts";
 import { counted } from "../lib/format.ts";
 import { findPlace, listIfPossible, namedByRules, parentOf, placeOf, readSecret, secretLink, stores } from "../lib/kv.ts";
+import { changed } from "../lib/live.ts";
 import { useLoad, useRights } from "../lib/load.ts";
 import { go, link } from "../lib/router.ts";
 import { Await, Badge, Button, Card, Check, Empty, PRIVATE, type Tone, Warnings } from "../ui/basics.tsx";
@@ -64,6 +65,12 @@ function AddFolder({ folders }: { folders: string[] }) {
 function Rows({ row, folders, mayFill }: { row: Compared; folders: string[]; mayFill: boolean[] }) {
   const [values, setValues] = useState<(Fields | null)[] | null>(null);
   const paths = folders.map((folder) => folder + row.name);
+  // Shown values are hidden once they are known to be old.
+  const written = JSON.stringify(row.reports.map((report) => [report?.version, report?.written_time]));
+  useEffect(() => {
+    setValues(null);
+    return changed.subscribe((path) => path && paths.includes(path) && setValues(null));
+  }, [written]);
   const source = paths[row.cells.findIndex((cell) => cell !== "missing")] ?? "";
   const fieldsAt = async (path: string, at: number) => (row.cells[at] === "missing" ? null : (await readSecret(placeOf(path))).fields);
   const toggle = async () => setValues(values ? null : await Promise.all(paths.map(fieldsAt)));
@@ -88,8 +95,9 @@ function Rows({ row, folders, mayFill }: { row: Compared; folders: string[]; may
           )}
         </th>
         {paths.map((path, at) => {
-          const cell = row.cells[at] ?? "missing";
-          const badge = <Badge tone={TONES[cell]}>{cell}</Badge>;
+          const standing = row.cells[at] ?? "missing";
+          const cell = standing === "missing" && row.reports[at]?.deleted ? "deleted" : standing;
+          const badge = <Badge tone={TONES[standing]}>{cell}</Badge>;
           return (
             <td key={path}>
               {cell === "missing" ? (
@@ -156,7 +164,12 @@ function Matrix({ folders, rows }: { folders: string[]; rows: Compared[] }) {
             </tr>
           </thead>
           {shown.slice(0, limit).map((row) => (
-            <Rows key={JSON.stringify(row)} row={row} folders={folders} mayFill={targets.map((target) => may(target, "create"))} />
+            <Rows
+              key={JSON.stringify([folders, row.name, row.cells, row.fields])}
+              row={row}
+              folders={folders}
+              mayFill={targets.map((target) => may(target, "create"))}
+            />
           ))}
         </table>
       </div>

@@ -4,13 +4,13 @@ import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { read, unless } from "../lib/api.ts";
 import { changes, type Fields, randomPassword } from "../lib/fields.ts";
 import { counted } from "../lib/format.ts";
-import { type Metadata, type Place, placeOf, readNewest, secretLink, type Snapshot } from "../lib/kv.ts";
+import { isListed, type Metadata, type Place, placeOf, readNewest, secretLink, type Snapshot } from "../lib/kv.ts";
 import { useAction, useLoad } from "../lib/load.ts";
 import { go, useUnsaved } from "../lib/router.ts";
 import { Await, Button, Card, Check, Choice, Failure, Notice, PRIVATE, tell } from "../ui/basics.tsx";
 import { type Draft, draftOf, fieldsOf, type Mode, MODES, newRow, type Row } from "./draft.ts";
 import { handed, Import } from "./drop.tsx";
-import { type Edit, Review } from "./review.tsx";
+import { type Edit, Review, taken } from "./review.tsx";
 
 type RowProps = { row: Row; number: number; isShown: boolean; change: (row: Row | null) => void };
 
@@ -129,9 +129,11 @@ export function Editor({ place, start, isBlind = false, newest }: Props) {
       if (mine.size === 0) throw new Error("A secret needs at least one field.");
       if (!isNew && changes(base.fields, mine).length === 0) throw new Error("Nothing has changed yet.");
       const target = isNew ? placeOf(place.path + name.trim()) : place;
-      const there = isNew ? await readNewest(target).catch(unless(start, 403)) : base;
-      if (isNew && there.fields.size > 0) throw new Error(`${target.path} exists already. Choose another name, or edit that secret.`);
-      setEdit({ place: target, base: there, mine, isBlind });
+      const there = isNew ? await readNewest(target).catch(unless(null, 403)) : base;
+      // Without the right to read, check-and-set guards a secret that exists. Version 1 has none, but a listing may tell.
+      const exists = isNew && (there ? there.fields.size > 0 : !target.isVersioned && (await isListed(target)));
+      if (exists) throw taken(target);
+      setEdit({ place: target, base: there ?? start, mine, isBlind: isBlind || exists === null });
     });
   const closeReview = (rebased: Edit | null) => {
     setEdit(null);
@@ -184,12 +186,43 @@ export function Editor({ place, start, isBlind = false, newest }: Props) {
   );
 }
 
-export function EditExisting({ place, newest }: { place: Place; newest: number | undefined }) {
+/** `asked` is the version that was on the screen before. */
+export function EditExisting({ place, newest, asked }: { place: Place; newest: number | undefined; asked: number | undefined }) {
   const load = async () => {
     const start = await readNewest(place).catch(unless(null, 403));
     if (start) return { start, isBlind: false };
-    const metadata = place.isVersioned ? await read<Metadata>(place.api("metadata")).catch(unless(null, 403, 404)) : null;
+    const metadata = place.isVersioned
+      ? await read<Metadata>(place.api("metadata"))
+          .catch(unless({ current_version: 0 }, 404))
+          .catch(unless(null, 403))
+      : null;
     return { start: { fields: new Map(), version: metadata?.current_version }, isBlind: true };
   };
-  return <Await of={useLoad(place.path, load, { once: true })}>{(found) => <Editor place={place} newest={newest} {...found} />}</Await>;
+  const origin = ({ fields, version }: Snapshot) => {
+    if (!version) return null;
+    const older = asked && asked !== version && `To start from version ${asked}, roll back to it first.`;
+    if (fields.size === 0)
+      return (
+        <Notice tone="warn">
+          The newest version, {version}, is deleted or empty, so you start with no fields. {older}
+        </Notice>
+      );
+    return (
+      older && (
+        <Notice tone="warn">
+          You are editing the newest version, {version}. {older}
+        </Notice>
+      )
+    );
+  };
+  return (
+    <Await of={useLoad(place.path, load, { once: true })}>
+      {(found) => (
+        <>
+          {!found.isBlind && origin(found.start)}
+          <Editor place={place} newest={newest} {...found} />
+        </>
+      )}
+    </Await>
+  );
 }

@@ -119,6 +119,10 @@ export function Folder({ place }: { place: Place }) {
   });
   const [data, metadata, details] = [`${place.api("data")}*`, `${place.api("metadata")}*`, place.api("detailed-metadata")];
   const may = useRights(data, metadata, details);
+  // A rule may allow only some names in this folder, such as app-*.
+  const mayAdd =
+    may(data, "create") ||
+    me().rules.some(({ path, capabilities }) => parentOf(path) === place.api("data") && capabilities.includes("create"));
   const add = link(`new/${place.path}`);
   const take = (fields: Fields, fileName: string) => {
     Object.assign(handed, { fields, name: fileName.replace(/^\.?env\.|\.[^.]*$/g, "") });
@@ -129,8 +133,8 @@ export function Folder({ place }: { place: Place }) {
   const mayDelete = isFilled && place.name !== "" && may(metadata, "delete");
   const actions = (
     <>
-      {may(data, "create") && <Import take={take} />}
-      {may(data, "create") && (
+      {mayAdd && <Import take={take} />}
+      {mayAdd && (
         <Button kind="primary" icon="plus" href={add}>
           New secret
         </Button>
@@ -149,7 +153,7 @@ export function Folder({ place }: { place: Place }) {
   );
   const empty = (
     <Empty icon="folder" title="No secrets here yet">
-      {may(data, "create") && "Add the first one, or drop a .env or JSON file on this page."}
+      {mayAdd && "Add the first one, or drop a .env or JSON file on this page."}
     </Empty>
   );
   return (

@@ -4,12 +4,13 @@ import { ask } from "../lib/api.ts";
 
 export type Standing = "present" | "same" | "differs" | "missing";
 /** Each list has one entry for each folder. `fields` are only those that are not the same everywhere. */
-export type Compared = { name: string; cells: Standing[]; fields: { name: string; cells: Standing[] }[] };
+export type Compared = { name: string; cells: Standing[]; fields: { name: string; cells: Standing[] }[]; reports: (Report | undefined)[] };
+type Report = { path: string; deleted: boolean; version: number | null; written_time: string | null };
 type Side = { path: string } | null;
 type Difference = { from: Side; to: Side; added: string[]; removed: string[]; changed: string[] };
 
 /** `differences` has what sets each later folder apart from the first, if anything does. */
-function row(name: string, differences: (Difference | undefined)[]): Compared {
+function row(name: string, differences: (Difference | undefined)[], reports: Compared["reports"]): Compared {
   const isInFirst = differences.every((one) => !one || one.from);
   const cells = differences.map((one): Standing => {
     if (!one) return isInFirst ? "same" : "missing";
@@ -25,16 +26,15 @@ function row(name: string, differences: (Difference | undefined)[]): Compared {
     });
     return { name: field, cells: [isNew ? "missing" : "present", ...later] satisfies Standing[] };
   });
-  return { name, cells: [isInFirst ? "present" : "missing", ...cells], fields };
+  return { name, cells: [isInFirst ? "present" : "missing", ...cells], fields, reports };
 }
 
 export async function compareFolders([first = "", ...later]: string[]): Promise<{ rows: Compared[]; warnings: string[] }> {
   const differ = (folder: string) =>
     ask<Difference>(`sys/secrets/diff/${first.slice(0, -1)}`, "differences", { with: folder, recursive: true });
-  const [listed, ...answers] = await Promise.all([
-    ask<{ path: string; deleted: boolean }>("sys/secrets/report", "secrets", { path: first }),
-    ...later.map(differ),
-  ]);
+  const report = (path: string) => ask<Report>("sys/secrets/report", "secrets", { path });
+  const [listed, others, answers] = await Promise.all([report(first), Promise.all(later.map(report)), Promise.all(later.map(differ))]);
+  const reports = new Map([listed, ...others].flatMap(({ rows }) => rows.map((one) => [one.path, one])));
   const byName = answers.map(
     ({ rows }, at) => new Map(rows.map((one) => [one.from?.path.slice(first.length) ?? one.to?.path.slice(later[at]?.length) ?? "", one])),
   );
@@ -50,6 +50,7 @@ export async function compareFolders([first = "", ...later]: string[]): Promise<
       row(
         name,
         byName.map((differences) => differences.get(name)),
+        [first, ...later].map((folder) => reports.get(folder + name)),
       ),
     ),
     warnings,

@@ -47,7 +47,7 @@ function Summary({ metadata }: { metadata: Metadata }) {
           .map(([name, value]) => `${name}: ${value}`)}
       />
       <span class="by">{newest?.created_by?.actor}</span>
-      <span class="version">v{metadata.current_version}</span>
+      <span class="version">{newest && `v${metadata.current_version}`}</span>
       <Time at={newest?.created_time ?? metadata.updated_time} />
     </>
   );

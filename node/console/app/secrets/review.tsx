@@ -14,21 +14,29 @@ export type Edit = { place: Place; base: Snapshot; mine: Fields; isBlind: boolea
 type Props = { edit: Edit; onSaved: (version: number | undefined) => void; onClose: (rebased: Edit | null) => void };
 type Side = "mine" | "theirs";
 
+export const taken = ({ path }: Place): Error => new Error(`${path} exists already. Choose another name, or edit that secret.`);
+
 /** Returns the version that has the edit, or what another writer has made of the secret. */
 async function attempt({ place, base, mine, isBlind }: Edit): Promise<{ version: number | undefined } | { theirs: Snapshot }> {
-  if (!place.isVersioned) {
-    // This engine has no check-and-set: a look just before the write is all that can be done.
-    const theirs = isBlind ? base : await readNewest(place).catch(unless(base, 403));
-    if (changes(base.fields, theirs.fields).length > 0) return { theirs };
-  }
+  const look = async () => (isBlind ? null : readNewest(place).catch(unless(null, 403)));
+  // If the secret is as it should be, an earlier attempt has arrived, and only its answer was lost.
+  const outcome = (theirs: Snapshot) =>
+    theirs.fields.size > 0 && changes(theirs.fields, mine).length === 0 ? { version: theirs.version } : { theirs };
+  // KV version 1 has no check-and-set. That of version 2 misses a deleted version, and a secret made anew up to the same number.
+  const before = base.version === 0 ? null : await look();
+  if (before && changes(base.fields, before.fields).length > 0) return outcome(before);
   try {
     return { version: await writeSecret(place, mine, base.version) };
   } catch (error) {
+    if (String(error).includes("check-and-set parameter required")) {
+      const text = `A write here must name the version that it replaces. Ask for read on ${place.api("metadata")}, which shows no values.`;
+      throw new Error(text, { cause: error });
+    }
     if (!isConflict(error)) throw error;
-    const theirs = isBlind ? null : await readNewest(place).catch(unless(null, 403));
-    if (!theirs) throw new Error("Somebody else has written this secret, and you may not read it. Nothing was saved.", { cause: error });
-    // An earlier attempt has arrived, and only its answer was lost.
-    return theirs.fields.size > 0 && changes(theirs.fields, mine).length === 0 ? { version: theirs.version } : { theirs };
+    const theirs = await look();
+    if (theirs) return outcome(theirs);
+    if (base.version === 0) throw taken(place);
+    throw new Error("Somebody else has written this secret, and you may not read it. Nothing was saved.", { cause: error });
   }
 }
 
@@ -80,16 +88,26 @@ export function Review({ edit: first, onSaved, onClose }: Props) {
   const submit = async () => {
     const outcome = await attempt({ ...edit, mine });
     if ("version" in outcome) return onSaved(outcome.version);
-    const result = merge(edit.base.fields, mine, outcome.theirs.fields);
+    // A merge with a secret that is gone would leave only the changed fields.
+    const result = outcome.theirs.fields.size > 0 ? merge(edit.base.fields, mine, outcome.theirs.fields) : { merged: mine, conflicts: [] };
     setChosen(new Map());
     setMerged({ edit: { ...edit, base: outcome.theirs, mine: result.merged }, conflicts: result.conflicts });
   };
   // With a conflict still open the editor keeps its old base, so that the next attempt asks again.
   const close = () => onClose(edit !== first && conflicts.every((name) => chosen.has(name)) ? { ...edit, mine } : null);
+  const isGone = edit !== first && edit.base.fields.size === 0;
   return (
     <Dialog title={`Save ${edit.place.path}`} kind="wide" onClose={close}>
-      <Form verb="Save" submit={submit} beside={<Button onClick={close}>Keep editing</Button>}>
-        {edit !== first && (
+      <Form verb={isGone ? "Save all fields here" : "Save"} submit={submit} beside={<Button onClick={close}>Keep editing</Button>}>
+        {edit.isBlind && edit.base.version !== 0 && (
+          <Notice tone="warn">You may not read this path. If a secret is there, this replaces all its fields.</Notice>
+        )}
+        {isGone && (
+          <Notice tone="warn">
+            This secret was moved or deleted meanwhile, and nothing was saved. You can save your whole draft at this path.
+          </Notice>
+        )}
+        {edit !== first && !isGone && (
           <Notice tone="warn">
             Somebody else has saved {edit.base.version ? `version ${edit.base.version}` : "this secret"} meanwhile. Nothing is lost: your
             changes are now on top of theirs. Check them, and save again.

@@ -5,15 +5,16 @@ import { Who } from "../access/principals.tsx";
 import { Activity } from "../cluster/audit.tsx";
 import { ask, read, unless } from "../lib/api.ts";
 import { shellWord } from "../lib/format.ts";
-import { type Metadata, type Place, secretLink } from "../lib/kv.ts";
+import { isListed, type Metadata, nameOf, parentOf, type Place, secretLink } from "../lib/kv.ts";
 import { changed } from "../lib/live.ts";
 import { useLoad } from "../lib/load.ts";
 import { type Rights, rightsOn } from "../lib/rights.ts";
-import { link } from "../lib/router.ts";
+import { go, link } from "../lib/router.ts";
 import { me } from "../lib/session.ts";
 import { Await, Badge, Badges, Button, Card, Copyable, CopyButton, Empty, Facts, Menu, Notice, Time } from "../ui/basics.tsx";
 import { Page } from "../ui/page.tsx";
-import { discard, editLabels, transfer } from "./actions.tsx";
+import { discard, discardNewest, editLabels, transfer } from "./actions.tsx";
+import { handed } from "./drop.tsx";
 import { EditExisting } from "./editor.tsx";
 import { headOf } from "./folder.tsx";
 import { SecretRotation } from "./rotation.tsx";
@@ -28,25 +29,51 @@ type Report = {
   written_time: string | null;
   last_read_hour: string | null;
 };
-/** `metadata` and `report` are missing for a caller who may not have them. */
-type Known = { may: Rights; metadata: Metadata | undefined; report: Report | undefined; isMissing: boolean };
+/** `metadata` and `report` are missing for a caller who may not have them. `exists` is `null` if only a read would tell. */
+type Known = { may: Rights; metadata: Metadata | undefined; report: Report | undefined; exists: boolean | null };
 
 const ENDPOINTS = ["data", "metadata", "subkeys", "delete", "undelete", "destroy", "rotation"];
 
 async function learn(place: Place): Promise<Known> {
   const may = await rightsOn([...ENDPOINTS.map(place.api), `sys/access/who/${place.path}`]);
   const [metadata, reports] = await Promise.all([
-    place.isVersioned && may(place.api("metadata"), "read") ? read<Metadata>(place.api("metadata")).catch(unless(null, 404)) : undefined,
+    place.isVersioned && may(place.api("metadata"), "read")
+      ? read<Metadata>(place.api("metadata")).catch(unless(null, 404)).catch(unless(undefined, 403))
+      : undefined,
     me().may("sys/secrets/report", "read")
       ? ask<Report>("sys/secrets/report", "secrets", { path: place.path, limit: 1 }).catch(() => null)
       : null,
   ]);
-  return {
-    may,
-    metadata: metadata ?? undefined,
-    report: reports?.rows.find((row) => row.path === place.path),
-    isMissing: metadata === null,
+  const report = reports?.rows.find((row) => row.path === place.path);
+  return { may, metadata: metadata ?? undefined, report, exists: metadata !== null && (!!(metadata ?? report) || (await isListed(place))) };
+}
+
+/** A secret that has only metadata has the version 0. */
+const newestOf = ({ metadata, report }: Known) => (metadata?.current_version ?? report?.version) || undefined;
+
+function Missing({ place, may }: { place: Place; may: Rights }) {
+  const create = () => {
+    handed.name = nameOf(place.path);
+    go(link(`new/${parentOf(place.path)}`));
   };
+  const action = may(place.api("data"), "create") && (
+    <Button kind="primary" icon="plus" onClick={create}>
+      Create it
+    </Button>
+  );
+  return (
+    <Card>
+      <Empty icon="search" title="There is no secret at this path" action={action}>
+        It may be <a href={secretLink(`${place.path}/`)}>a folder</a>, or it was moved or deleted
+        {me().may("sys/trash", "read") && (
+          <>
+            : look into <a href={link("trash")}>the trash</a>
+          </>
+        )}
+        .
+      </Empty>
+    </Card>
+  );
 }
 
 function About({ place, known: { metadata, report, may }, version }: { place: Place; known: Known; version: number | undefined }) {
@@ -87,7 +114,7 @@ function About({ place, known: { metadata, report, may }, version }: { place: Pl
 
 function Overview({ place, known, asked }: { place: Place; known: Known; asked: number | undefined }) {
   const { may, metadata, report } = known;
-  const newest = metadata?.current_version ?? report?.version ?? undefined;
+  const newest = newestOf(known);
   const version = place.isVersioned ? (asked ?? newest) : undefined;
   // Without a version's number, only an event tells that the values on the screen are old.
   const [writes, setWrites] = useState(0);
@@ -109,7 +136,13 @@ function Overview({ place, known, asked }: { place: Place; known: Known; asked: 
         </Notice>
       )}
       <div class="split">
-        {isGone ? (
+        {place.isVersioned && (metadata ?? report) && !version ? (
+          <Card>
+            <Empty icon="key" title="This secret has no version yet">
+              It has only metadata. Edit it to give it fields.
+            </Empty>
+          </Card>
+        ) : isGone ? (
           <Card>
             <Empty
               icon="trash"
@@ -119,11 +152,12 @@ function Overview({ place, known, asked }: { place: Place; known: Known; asked: 
           </Card>
         ) : (
           <Values
-            key={`${version} ${writes}`}
+            key={`${version} ${state?.created_time ?? report?.written_time} ${writes}`}
             place={place}
             version={version}
             mayRead={mayRead}
             mayName={place.isVersioned && may(place.api("subkeys"), "read")}
+            missing={known.exists || asked ? null : <Missing place={place} may={may} />}
           />
         )}
         <About place={place} known={known} version={version} />
@@ -132,7 +166,7 @@ function Overview({ place, known, asked }: { place: Place; known: Known; asked: 
   );
 }
 
-function Actions({ place, known: { may, metadata } }: { place: Place; known: Known }) {
+function Actions({ place, known: { may, metadata }, asked }: { place: Place; known: Known; asked: number | undefined }) {
   const [mayRead, mayDelete] = [may(place.api("data"), "read"), may(place.api("metadata"), "delete")];
   const mayCreate = me().rules.some(
     ({ path, capabilities }) => !path.startsWith("cubbyhole/") && capabilities.some((one) => ["create", "root"].includes(one)),
@@ -140,7 +174,7 @@ function Actions({ place, known: { may, metadata } }: { place: Place; known: Kno
   return (
     <>
       {may(place.api("data"), "update") && (
-        <Button kind="primary" icon="edit" href={secretLink(place.path, { tab: "edit" })}>
+        <Button kind="primary" icon="edit" href={secretLink(place.path, { tab: "edit", version: asked })}>
           Edit
         </Button>
       )}
@@ -151,6 +185,7 @@ function Actions({ place, known: { may, metadata } }: { place: Place; known: Kno
           mayRead && (mayCreate || may(place.api("data"), "create")) && { name: "Copy to…", run: () => transfer("copy", place) },
           mayRead && mayDelete && { name: "Move or rename…", run: () => transfer("move", place) },
           mayDelete && { name: "Delete…", isDanger: true, run: () => discard(place) },
+          !mayDelete && may(place.api("data"), "delete") && { name: "Delete…", isDanger: true, run: () => discardNewest(place) },
         ]}
       />
     </>
@@ -161,10 +196,10 @@ export function Secret({ place, query }: { place: Place; query: URLSearchParams 
   const isEditing = query.get("tab") === "edit";
   const loaded = useLoad([place.path, isEditing], () => learn(place), { watch: place.path });
   const known = loaded.data;
-  const newest = known?.metadata?.current_version ?? known?.report?.version ?? undefined;
+  const newest = known && newestOf(known);
   const asked = Number(query.get("version")) || undefined;
   const views = Object.entries(
-    !known || known.isMissing || isEditing
+    !known || known.exists === false || isEditing
       ? {}
       : {
           Fields: <Overview place={place} known={known} asked={asked} />,
@@ -182,22 +217,19 @@ export function Secret({ place, query }: { place: Place; query: URLSearchParams 
       <CopyButton label="Copy the path" text={place.path} />
     </>
   );
-  const missing = (
-    <Card>
-      <Empty icon="search" title="There is no secret at this path">
-        It may be <a href={secretLink(`${place.path}/`)}>a folder</a>, or it was moved or deleted
-        {me().may("sys/trash", "read") && (
-          <>
-            : look into <a href={link("trash")}>the trash</a>
-          </>
-        )}
-        .
-      </Empty>
-    </Card>
-  );
   return (
-    <Page {...headOf(place)} beside={beside} tabs={tabs} tab={tab} actions={known && view && <Actions place={place} known={known} />}>
-      {isEditing ? <EditExisting place={place} newest={newest} /> : <Await of={loaded}>{() => view ?? missing}</Await>}
+    <Page
+      {...headOf(place)}
+      beside={beside}
+      tabs={tabs}
+      tab={tab}
+      actions={known && view && <Actions place={place} known={known} asked={asked} />}
+    >
+      {isEditing ? (
+        <EditExisting place={place} newest={newest} asked={asked} />
+      ) : (
+        <Await of={loaded}>{({ may }) => view ?? <Missing place={place} may={may} />}</Await>
+      )}
     </Page>
   );
 }

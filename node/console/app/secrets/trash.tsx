@@ -8,6 +8,7 @@ import { Await, Button, Card, Empty, Menu, Time, Warnings } from "../ui/basics.t
 import { confirmThen, prompt } from "../ui/dialog.tsx";
 import { Page } from "../ui/page.tsx";
 import { ACTIONS, Table } from "../ui/table.tsx";
+import { destination } from "./actions.tsx";
 
 type Entry = { id: string; path: string; type: string; versions?: number; deleted_by: string; deleted_time: string; purge_time: string };
 type Contents = { entries: Entry[]; total: number; retention: number };
@@ -19,7 +20,8 @@ function Actions({ entry: { id, path } }: { entry: Entry }) {
     prompt(`Restore ${path}`, {
       inputs: { to: { label: "To", value: path, hint: "Nothing is overwritten. If the path is in use again, give another." } },
       verb: "Restore",
-      submit: async ({ to }) => {
+      submit: async (typed) => {
+        const to = destination(path, typed.to);
         await write(restore, { id, ...(to !== path && { to }) });
         await refreshSession();
         return `Restored ${to}`;

@@ -1,7 +1,8 @@
 //! The fields of one version. A value is fetched when somebody asks for it, so the audit log tells who has really seen it.
 
+import type { VNode } from "preact";
 import { useState } from "preact/hooks";
-import { read } from "../lib/api.ts";
+import { hasStatus, read, unless } from "../lib/api.ts";
 import { type Fields, toEnv, toJson } from "../lib/fields.ts";
 import { counted } from "../lib/format.ts";
 import { plain } from "../lib/json.ts";
@@ -13,17 +14,27 @@ import { Await, Button, Card, CopyButton, Empty, Menu, tell } from "../ui/basics
 import { share } from "./actions.tsx";
 import { Value } from "./changes.tsx";
 
-type Props = { place: Place; version: number | undefined; mayRead: boolean; mayName: boolean };
+/** `missing` is shown if a read finds no secret. It is given only where nothing has told yet that there is one. */
+type Props = { place: Place; version: number | undefined; mayRead: boolean; mayName: boolean; missing: VNode | null };
 
-export function Values({ place, version, mayRead, mayName }: Props) {
-  const loadNames = async () =>
-    mayName ? Object.keys((await read<{ subkeys: object }>(place.api("subkeys"), { version, depth: 1 })).subkeys) : null;
+export function Values({ place, version, mayRead, mayName, missing }: Props) {
+  const loadNames = async () => {
+    const found = mayName && (await read<{ subkeys: object }>(place.api("subkeys"), { version, depth: 1 }).catch(unless(null, 403)));
+    return found ? Object.keys(found.subkeys) : null;
+  };
   const listed = useLoad([place.path, version], loadNames, version ? {} : { watch: place.path });
   const [seen, setSeen] = useState<string[] | null>(null);
   const [shown, setShown] = useState<Fields>(new Map());
+  const [isAbsent, setAbsent] = useState(false);
   const fetched = async () => {
-    const { fields } = await readSecret(place, version);
+    const { fields } = await readSecret(place, version).catch((error: unknown) => {
+      setAbsent(hasStatus(error, 404));
+      setShown(new Map());
+      throw error;
+    });
     setSeen([...fields.keys()]);
+    // What is on the screen must be what is copied.
+    setShown((old) => new Map([...fields].filter(([name]) => old.has(name))));
     return fields;
   };
   const valueOf = async (name: string) => {
@@ -39,6 +50,7 @@ export function Values({ place, version, mayRead, mayName }: Props) {
     name: `Copy as ${form}`,
     run: () => copy(fetched().then(write)).then(() => tell(`Copied as ${form}`)),
   });
+  if (missing && (isAbsent || hasStatus(listed.error, 404))) return missing;
   const names = listed.data ?? seen;
   const actions = mayRead && (
     <>
@@ -63,7 +75,7 @@ export function Values({ place, version, mayRead, mayName }: Props) {
         </Button>
       }
     >
-      This counts as a read of the secret. Its values stay hidden.
+      This counts as a read of the secret. Its values stay hidden.{missing && " Only a read tells you whether it exists."}
     </Empty>
   ) : (
     <Empty icon="lock" title="You may not read this secret" />
