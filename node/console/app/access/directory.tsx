@@ -1,11 +1,12 @@
 //! The lists of people, roles and groups. Each name leads to what it reaches.
 
-import { read, unless, write } from "../lib/api.ts";
+import { read, unless } from "../lib/api.ts";
 import { items } from "../lib/format.ts";
 import { POLLED, useLoad, useRights } from "../lib/load.ts";
 import { ifAllowed, listIfAllowed, readIfAllowed } from "../lib/rights.ts";
 import { me } from "../lib/session.ts";
 import { Await, Button, Card, Empty } from "../ui/basics.tsx";
+import { create } from "../ui/create.ts";
 import { prompt } from "../ui/dialog.tsx";
 import { optionsOf } from "../ui/form.tsx";
 import { Enable } from "../ui/mounts.tsx";
@@ -73,9 +74,7 @@ function AddUser() {
       },
       verb: "Create",
       submit: async ({ name, password, policies, at }) => {
-        const path = `${at}users/${name.trim()}`;
-        if (await readIfAllowed(path)) throw new Error(`There is a user ${name} already.`);
-        await write(path, { password, token_policies: items(policies) });
+        await create(`${at}users`, name.trim(), { password, token_policies: items(policies) });
         return `Created ${name}`;
       },
     });

@@ -7,7 +7,7 @@ import { placeOf, stores } from "../lib/kv.ts";
 import { POLLED, useAction, useLoad, useRights, useSettled } from "../lib/load.ts";
 import { go, link, useUnsaved } from "../lib/router.ts";
 import { me, refreshSession } from "../lib/session.ts";
-import { Await, Badges, Button, Card, Copyable, Empty, Failure, Menu, Notice, PRIVATE, tell, Warnings } from "../ui/basics.tsx";
+import { Await, Badges, Button, Card, Copyable, Empty, Failure, Menu, Notice, PRIVATE, tell, Time, Warnings } from "../ui/basics.tsx";
 import { confirmThen, prompt } from "../ui/dialog.tsx";
 import { Page } from "../ui/page.tsx";
 import { Table } from "../ui/table.tsx";
@@ -15,11 +15,14 @@ import { ExplainBeside } from "./explain.tsx";
 import { folded, Named, PolicyLink, type Principal } from "./principals.tsx";
 
 /** The version of a new policy is -1, which is what check-and-set takes for it. */
-type Stored = { policy: string; version: number };
+type Stored = { policy: string; version: number; cas_required?: boolean; expiration?: string };
 type Affected = Principal & { changes: { path: string; gains: string[]; loses: string[]; except: string[]; conditions_change: boolean }[] };
 type Trial = { holders: number; total: number; principals: Affected[] };
 
 const load = (name: string) => read<Stored>(`sys/policies/acl/${name}`).catch(unless({ policy: "", version: -1 }, 404));
+
+/** The server's rule, which it would apply only when the policy is saved. */
+const isName = (name: string) => /^[!-~]{1,128}$/.test(name) && !/[,"'\\*%?#]|(^|\/)\.{0,2}(\/|$)/.test(name);
 
 export function PolicyList() {
   const loaded = useLoad("policies", () => list("sys/policies/acl"), POLLED);
@@ -27,7 +30,13 @@ export function PolicyList() {
     prompt("New policy", {
       inputs: { name: { label: "Name" } },
       verb: "Write it",
-      submit: ({ name }) => go(link(`access/policies/${name.trim().toLowerCase()}`)),
+      submit: (values) => {
+        const name = values.name.trim().toLowerCase();
+        if (!isName(name))
+          throw new Error("Choose a name such as shop-rw: up to 128 ASCII characters, without spaces, commas, quotes or wildcards.");
+        if (loaded.data?.includes(name)) throw new Error(`There is a policy ${name} already.`);
+        go(link(`access/policies/${name}`));
+      },
     });
   return (
     <Card
@@ -158,12 +167,16 @@ function Editor({ name, first }: { name: string; first: Stored }) {
   const mayWrite = may(path, "create", "update");
   const save = async () => {
     try {
-      await call("POST", path, { body: { policy: text, cas: stored.version } });
+      // A write resets the settings that it does not name.
+      await call("POST", path, {
+        body: { policy: text, cas: stored.version, cas_required: stored.cas_required ?? false, expiration: stored.expiration ?? null },
+      });
     } catch (error) {
       if (!String(error).includes("check-and-set")) throw error;
     }
     const now = await load(name);
-    setStored(now);
+    // One that was deleted meanwhile is written again with the settings that it had.
+    setStored(now.version < 0 ? { ...stored, ...now } : now);
     setTheirs(now.policy === text ? null : now.policy);
     if (now.policy === text) tell(`Saved the policy ${name}`);
     void refreshSession().catch(() => null);
@@ -197,6 +210,12 @@ function Editor({ name, first }: { name: string; first: Stored }) {
   return (
     <>
       <Failure error={action.error} />
+      {stored.expiration && (
+        <Notice>
+          This policy expires <Time at={stored.expiration} />, at {new Date(stored.expiration).toLocaleString()}. Saving does not change
+          that.
+        </Notice>
+      )}
       {theirs !== null && (
         <Notice tone="warn">
           Somebody else has saved this text meanwhile, so yours is not saved. Take over what should stay, and save again.

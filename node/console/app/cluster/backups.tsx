@@ -7,6 +7,7 @@ import { listIfAllowed, readIfAllowed } from "../lib/rights.ts";
 import { me } from "../lib/session.ts";
 import { download } from "../lib/transfer.ts";
 import { Await, Badge, Button, Card, Empty, Menu, Time } from "../ui/basics.tsx";
+import { create } from "../ui/create.ts";
 import { confirmThen, prompt, succeed } from "../ui/dialog.tsx";
 import { ACTIONS, Table } from "../ui/table.tsx";
 
@@ -33,7 +34,7 @@ async function save(): Promise<void> {
   download(`conclave-${new Date().toISOString().replace(/[-:]|\.\d+/g, "")}.snap`, await response.blob());
 }
 
-function add(taken: string[]): void {
+function add(): void {
   prompt("New schedule", {
     inputs: {
       name: { label: "Name", value: "daily" },
@@ -47,8 +48,7 @@ function add(taken: string[]): void {
     },
     verb: "Create",
     submit: async ({ name, retain, ...settings }) => {
-      if (taken.includes(name)) throw new Error(`There is a schedule ${name} already.`);
-      await write(`${AUTO}/config/${name}`, { storage_type: "local", retain: Number(retain), ...settings });
+      await create(`${AUTO}/config`, name.trim(), { storage_type: "local", retain: Number(retain), ...settings });
       return `Created ${name}`;
     },
   });
@@ -87,7 +87,7 @@ export function Backups() {
     <>
       {may("sys/storage/raft/snapshot", "read") && <Button onClick={save}>Download a backup</Button>}
       {may(`${AUTO}/config/*`, "create", "update") && (
-        <Button icon="plus" onClick={() => add(loaded.data?.map(({ name }) => name) ?? [])}>
+        <Button icon="plus" onClick={add}>
           New schedule
         </Button>
       )}

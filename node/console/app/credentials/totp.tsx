@@ -1,9 +1,10 @@
 //! One-time codes for accounts that a team shares.
 
 import { useEffect, useState } from "preact/hooks";
-import { read, remove, write } from "../lib/api.ts";
+import { read, remove } from "../lib/api.ts";
 import { POLLED, useLoad, useRights } from "../lib/load.ts";
 import { Await, Button, Card, CopyButton, Empty, Menu } from "../ui/basics.tsx";
+import { create } from "../ui/create.ts";
 import { confirmThen, prompt } from "../ui/dialog.tsx";
 import { Enable } from "../ui/mounts.tsx";
 import { ACTIONS, Table } from "../ui/table.tsx";
@@ -65,8 +66,7 @@ function Keys({ mount }: { mount: string }) {
       },
       verb: "Add",
       submit: async ({ name, key }) => {
-        if (loaded.data?.includes(name.trim())) throw new Error(`There is an account ${name} already.`);
-        await write(`${mount}keys/${name.trim()}`, { [key.trim().startsWith("otpauth:") ? "url" : "key"]: key.trim() });
+        await create(`${mount}keys`, name.trim(), { [key.trim().startsWith("otpauth:") ? "url" : "key"]: key.trim() });
         return `Added ${name}`;
       },
     });

@@ -1,19 +1,24 @@
 //! The keys of the transit engine, and what they do with a text.
 
+import type { VNode } from "preact";
 import { write } from "../lib/api.ts";
 import { POLLED, useLoad, useRights } from "../lib/load.ts";
 import { readIfAllowed } from "../lib/rights.ts";
 import { Await, Button, Card, Copyable, Empty, Menu, Notice } from "../ui/basics.tsx";
+import { create } from "../ui/create.ts";
 import { confirmThen, prompt } from "../ui/dialog.tsx";
-import { optionsOf } from "../ui/form.tsx";
+import { type Input, optionsOf } from "../ui/form.tsx";
 import { Enable } from "../ui/mounts.tsx";
 import { ACTIONS, Table } from "../ui/table.tsx";
 import { mountsOf, namesIn } from "./engines.ts";
 
-type Key = { type: string; latest_version: number; supports_encryption: boolean; supports_signing: boolean };
+type Key = { type: string; latest_version: number; derived: boolean; supports_encryption: boolean; supports_signing: boolean };
+type Result = Record<"ciphertext" | "plaintext" | "signature", string> & { valid: boolean };
+type Use = { inputs: Record<string, Input>; body: (text: string, signature: string) => object; show: (result: Result) => VNode };
 
 const TYPES = ["aes256-gcm96", "chacha20-poly1305", "ed25519", "ecdsa-p256", "rsa-3072"];
 const TEXT = { label: "Text", type: "lines" } as const;
+const CONTEXT = { label: "Context", hint: "A derived key needs it. Type it as text, not in Base64." };
 
 const toBase64 = (text: string) => btoa(Array.from(new TextEncoder().encode(text), (byte) => String.fromCharCode(byte)).join(""));
 
@@ -31,39 +36,30 @@ function Plaintext({ base64 }: { base64: string }) {
   }
 }
 
-const USES = {
-  Encrypt: (title: string, path: string) =>
-    prompt(title, {
-      inputs: { text: TEXT },
-      verb: "Encrypt",
-      submit: async ({ text }) => (
-        <Copyable name="ciphertext" text={(await write<{ ciphertext: string }>(path, { plaintext: toBase64(text) })).ciphertext} />
-      ),
-    }),
-  Decrypt: (title: string, path: string) =>
-    prompt(title, {
-      inputs: { text: { label: "Ciphertext", type: "lines", placeholder: "vault:v1:…" } },
-      verb: "Decrypt",
-      submit: async ({ text }) => <Plaintext base64={(await write<{ plaintext: string }>(path, { ciphertext: text.trim() })).plaintext} />,
-    }),
-  Sign: (title: string, path: string) =>
-    prompt(title, {
-      inputs: { text: TEXT },
-      verb: "Sign",
-      submit: async ({ text }) => (
-        <Copyable name="signature" text={(await write<{ signature: string }>(path, { input: toBase64(text) })).signature} />
-      ),
-    }),
-  Verify: (title: string, path: string) =>
-    prompt(title, {
-      inputs: { text: TEXT, signature: { label: "Signature" } },
-      verb: "Verify",
-      submit: async ({ text, signature }) => {
-        const { valid } = await write<{ valid: boolean }>(path, { input: toBase64(text), signature: signature.trim() });
-        if (!valid) throw new Error("The signature is not valid for this text.");
-        return <Notice tone="good">The signature is valid.</Notice>;
-      },
-    }),
+const USES: Record<string, Use> = {
+  Encrypt: {
+    inputs: { text: TEXT },
+    body: (text) => ({ plaintext: toBase64(text) }),
+    show: ({ ciphertext }) => <Copyable name="ciphertext" text={ciphertext} />,
+  },
+  Decrypt: {
+    inputs: { text: { label: "Ciphertext", type: "lines", placeholder: "vault:v1:…" } },
+    body: (text) => ({ ciphertext: text.trim() }),
+    show: ({ plaintext }) => <Plaintext base64={plaintext} />,
+  },
+  Sign: {
+    inputs: { text: TEXT },
+    body: (text) => ({ input: toBase64(text) }),
+    show: ({ signature }) => <Copyable name="signature" text={signature} />,
+  },
+  Verify: {
+    inputs: { text: TEXT, signature: { label: "Signature" } },
+    body: (text, signature) => ({ input: toBase64(text), signature: signature.trim() }),
+    show: ({ valid }) => {
+      if (!valid) throw new Error("The signature is not valid for this text.");
+      return <Notice tone="good">The signature is valid.</Notice>;
+    },
+  },
 };
 
 function Actions({ mount, name, found }: { mount: string; name: string; found: Key | null }) {
@@ -80,10 +76,18 @@ function Actions({ mount, name, found }: { mount: string; name: string; found: K
       () => write(rotation),
       `Rotated ${name}`,
     );
+  const open = (use: string, { inputs, body, show }: Use) =>
+    prompt<string>(`${use} with ${name}`, {
+      // Who may not read the key is offered a context in any case.
+      inputs: { ...inputs, ...(found?.derived !== false && { context: { ...CONTEXT, optional: !found } }) },
+      verb: use,
+      submit: async ({ text = "", signature = "", context }) =>
+        show(await write<Result>(at(use), { ...body(text, signature), ...(context && { context: toBase64(context) }) })),
+    });
   return (
     <>
-      {uses.map(([use, open]) => (
-        <Button key={use} label={`${use} with ${name}`} onClick={() => open(`${use} with ${name}`, at(use))}>
+      {uses.map(([use, how]) => (
+        <Button key={use} label={`${use} with ${name}`} onClick={() => open(use, how)}>
           {use}
         </Button>
       ))}
@@ -112,8 +116,7 @@ function Keys({ mount }: { mount: string }) {
       inputs: { name: { label: "Name" }, type: { label: "Type", options: optionsOf(TYPES) } },
       verb: "Create",
       submit: async ({ name, type }) => {
-        if (loaded.data?.includes(name.trim())) throw new Error(`There is a key ${name} already.`);
-        await write(`${mount}keys/${name.trim()}`, { type });
+        await create(`${mount}keys`, name.trim(), { type });
         return `Created ${name}`;
       },
     });
