@@ -172,6 +172,8 @@ async function endedToken(): Promise<void> {
   await press(page, "Password");
   await fill(page, { Username: "ann", Password: PASSWORD });
   await press(page, "Log in");
+  await see(page, "Review and save");
+  await page.getByText(/invalid token/i).waitFor({ state: "hidden" });
   await press(page, "Save");
   await see(page, "Saved as version 2");
   assert.deepEqual(await stored("shop/ended"), { a: `typed-${CANARY}` });
@@ -185,6 +187,10 @@ async function bookmarks(): Promise<void> {
     "secrets-engines/secret/kv/list/shop/staging/": "secrets/secret/shop/staging/",
     "secrets/secret/kv/list": "secrets/secret/",
     "policy/acl/shop": "access/policies/shop",
+    "auth?with=token&redirect_to=%2Fvault%2Fsecrets%2Fsecret%2Fkv%2Fshop%252Fstaging%252Fmail%3Fversion%3D1":
+      "secrets/secret/shop/staging/mail?version=1",
+    "auth?redirect_to=%2Fvault%2Fsecrets%2Fsecret%2Fshow%2F..%2F..%2F..%2Fv1": "secrets/secret/",
+    "auth?redirect_to=%2Fv1%2Fsys%2Fhealth": "secrets/secret/",
   };
   for (const [old, now] of Object.entries(targets)) {
     await page.goto(`${cluster.origin}/ui/vault/${old}`);

@@ -5,6 +5,7 @@ import { execFileSync } from "node:child_process";
 import { X509Certificate } from "node:crypto";
 import { existsSync } from "node:fs";
 import { join } from "node:path";
+import type { Locator } from "playwright-core";
 import {
   button,
   CANARY,
@@ -60,8 +61,20 @@ async function people(): Promise<void> {
   assert.equal(await statusOf("auth/token/lookup-self", made), 403);
 }
 
+const hasFocus = (element: Locator) => element.and(element.page().locator(":focus")).waitFor();
+
 async function policy(): Promise<void> {
-  const page = await visit("/ui/access/policies/support", ROOT);
+  const page = await visit("/ui/access/policies", ROOT);
+  await press(page, "New policy");
+  await submit(page, "Write it", { Name: "Shop RW" });
+  await see(page, "Choose a name such as");
+  await submit(page, "Write it", { Name: "Shop-RW" });
+  await fill(page, { "Text of the policy": "# none yet" });
+  await press(page, "Save");
+  await see(page, "Saved the policy shop-rw");
+  assert.equal((await api("GET", "sys/policies/acl/shop-rw")).data.expiration, undefined);
+  await follow(page, "Policies");
+  await follow(page, "support");
   await fill(page, { "Text of the policy": 'path "secret/data/shop/*" {\n  capabilities = ["raed"]\n}' });
   await see(page, "line 2: invalid capability");
   await fill(page, { "Text of the policy": 'path "secret/shop/*" {\n  capabilities = ["read"]\n}' });
@@ -71,16 +84,37 @@ async function policy(): Promise<void> {
   await see(page.getByRole("row", { name: /^ben/ }), "secret/data/work/*");
   await see(page, "loses read");
   await inspect(page, "policy");
-  await api("POST", "sys/policies/acl/support", { policy: 'path "theirs" { capabilities = ["read"] }' });
+  const { version } = (await api("GET", "sys/policies/acl/support")).data;
+  const terms = { expiration: "2099-01-02T03:04:05Z", cas_required: true };
+  await api("POST", "sys/policies/acl/support", { policy: 'path "theirs" { capabilities = ["read"] }', cas: version, ...terms });
   await press(page, "Save");
   await see(page, 'path "theirs"');
   await press(page, "Save");
-  await see(page, "Saved the policy");
-  assert.match((await api("GET", "sys/policies/acl/support")).data.policy ?? "", /secret\/data\/work/);
+  await see(page, "Saved the policy support");
+  await see(page, "This policy expires in");
+  const { data } = await api("GET", "sys/policies/acl/support");
+  assert.match(data.policy ?? "", /secret\/data\/work/);
+  assert.deepEqual({ expiration: data.expiration, cas_required: data.cas_required }, terms);
+  await hasFocus(page.locator(".card").first());
+  await button(page, "More actions").press("ArrowDown");
+  await hasFocus(button(page, "Delete…"));
+  await page.keyboard.press("Enter");
+  await submit(page, "Cancel");
+  await hasFocus(button(page, "More actions"));
+  await turnTo(page, "/ui/secrets/secret/shop/staging/mail");
+  await follow(page, "Edit");
+  await field(page, "Value of smtp_user").waitFor();
+  await hasFocus(page.getByRole("heading", { level: 1 }));
 }
 
 async function keys(): Promise<void> {
+  await api("POST", "transit/keys/tenants", { derived: true });
   const page = await visit("/ui/credentials/transit", ROOT);
+  await press(page, "Encrypt with tenants");
+  await submit(page, "Encrypt", { Text: "a", Context: "b" });
+  const derived = { ciphertext: await page.getByRole("dialog").locator("pre").innerText(), context: btoa("b") };
+  assert.equal((await api("POST", "transit/decrypt/tenants", derived)).data.plaintext, btoa("a"));
+  await submit(page, "Done");
   await press(page, "New key");
   await submit(page, "Create", { Name: "orders" });
   await button(page, "Encrypt with orders").waitFor();
@@ -95,7 +129,11 @@ async function keys(): Promise<void> {
   await see(page, `é ${CANARY}`);
   await turnTo(page, "/ui/credentials/totp");
   await press(page, "New account");
-  await submit(page, "Add", { Name: "registrar", "Setup key, or otpauth:// address": "GEZDGNBVGY3TQOJQ" });
+  await api("POST", "totp/keys/bank", { key: "GEZDGNBVGY3TQOJQ", issuer: "Bank" });
+  await submit(page, "Add", { Name: "bank", "Setup key, or otpauth:// address": "GEZDGNBVGY3TQOJQ" });
+  await see(page, "bank exists already");
+  assert.equal((await api("GET", "totp/keys/bank")).data.issuer, "Bank");
+  await submit(page, "Add", { Name: "registrar" });
   await press(page, "Show the code of registrar");
   await see(page, /^\d{6}$/);
   await inspect(page, "totp");
@@ -220,6 +258,7 @@ async function explorer(): Promise<void> {
   await follow(page, "{mount}/data/{path}");
   await see(page, /^kv-v2: /);
   await press(page, "POST");
+  await see(page, "Put the secret's fields under data");
   // A shell would change both, unless the command quotes them.
   const [name, data] = ["work/it's $HOME", { text: `it's "$HOME"` }];
   await fill(page, { path: name, "Name of field 1": "data", "Value of data": JSON.stringify(data) });

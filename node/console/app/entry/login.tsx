@@ -97,7 +97,7 @@ export function Login() {
           Your session has ended.{" "}
           {method === "OIDC"
             ? "Going to your provider leaves this page, with anything that is not saved."
-            : "Log in as the same user, and what you have typed is still there."}
+            : "What you have typed is kept only if you log in as the same user, or with a token that has the same name and policies."}
         </Notice>
       )}
       <Failure error={callback.error} />

@@ -73,6 +73,12 @@ function RequestForm({ endpoint }: { endpoint: Endpoint }) {
       >
         <div class="stack padded">
           <p>{endpoint.methods.get(method)}</p>
+          {endpoint.path === "{mount}/data/{path}" && hasBody(method) && (
+            <Notice>
+              Put the secret's fields under <code>data</code>: choose JSON, and write <code>{'{"data": {"name": "value"}}'}</code>. Or use
+              the editor in <a href={link("secrets")}>Secrets</a>.
+            </Notice>
+          )}
           {names.map((name) => (
             <label key={name} class="named">
               <span>{name}</span>

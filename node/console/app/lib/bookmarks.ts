@@ -14,7 +14,14 @@ const PAGES: [RegExp, string][] = [
 
 /** `pathname` is still encoded, since `%2F` is a slash in a name there. */
 export function fromVault(pathname: string, query: URLSearchParams): string {
-  const rest = pathname.replace(/^\/ui\/vault\/?/, "");
+  // Vault's login page has the address that was asked for in its query.
+  const [, asked, itsQuery] = /^(?:\/ui)?\/vault\/([^?#]*)\??([^#]*)/.exec(query.get("redirect_to") ?? "") ?? [];
+  const href = asked ? pageOf(asked, new URLSearchParams(itsQuery)) : pageOf(pathname.replace(/^\/ui\/vault\/?/, ""), query);
+  // The browser would resolve `..`, and so leave the console.
+  return /\/\.\.([/?]|$)/.test(href) ? link("") : href;
+}
+
+function pageOf(rest: string, query: URLSearchParams): string {
   const [, mount, below = ""] = /^secrets(?:-engines)?\/([^/]+)\/?(.*)/.exec(rest) ?? [];
   if (mount === undefined) {
     const [pattern, page] = PAGES.find(([one]) => one.test(rest)) ?? [/.*/, ""];

@@ -33,6 +33,28 @@ function onShortcut(event: KeyboardEvent): void {
   openSearch();
 }
 
+/** When what has the focus is removed or disabled, its dialog or card gets it, or else the heading. Returns what ends this. */
+function keepFocus(): () => void {
+  let held: Element | null = null;
+  let around: HTMLElement | null | undefined;
+  const note = () => {
+    held = document.activeElement;
+    around = held?.closest<HTMLElement>("dialog, .card");
+  };
+  const observer = new MutationObserver(() => {
+    if (!held || (held.isConnected && !held.matches(":disabled")) || !document.activeElement?.matches("body, :disabled")) return;
+    const next = around?.isConnected ? around : document.querySelector<HTMLElement>("#view h1");
+    next?.setAttribute("tabindex", "-1");
+    next?.focus({ preventScroll: true });
+  });
+  observer.observe(document.body, { subtree: true, childList: true, attributeFilter: ["disabled"] });
+  addEventListener("focusin", note);
+  return () => {
+    observer.disconnect();
+    removeEventListener("focusin", note);
+  };
+}
+
 function Navigation({ current }: { current: Route }) {
   const href = current.href.replace(/^\/ui\/new\//, "/ui/secrets/");
   const at = (start: string) => (href.startsWith(start) ? "page" : undefined);
@@ -73,6 +95,7 @@ export function Shell() {
   const { answers, status, node } = useStore(health);
   const [isOpen, setOpen] = useState(false);
   useEffect(() => setOpen(false), [current]);
+  useEffect(keepFocus, []);
   useEffect(() => {
     addEventListener("keydown", onShortcut);
     addEventListener("popstate", closeDialog);

@@ -1,13 +1,13 @@
 //! The small parts that all views are made of: buttons, badges, notices, and the states empty, loading and failed.
 
 import type { ComponentChildren } from "preact";
-import { useEffect, useId, useState } from "preact/hooks";
-import { ApiError } from "../lib/api.ts";
+import { useEffect, useId, useRef, useState } from "preact/hooks";
+import { ApiError, hasStatus } from "../lib/api.ts";
 import { messageOf, relative } from "../lib/format.ts";
 import type { Loaded } from "../lib/load.ts";
 import { link } from "../lib/router.ts";
-import { session } from "../lib/session.ts";
-import { Store } from "../lib/store.ts";
+import { expired, session } from "../lib/session.ts";
+import { Store, useStore } from "../lib/store.ts";
 import { copy } from "../lib/transfer.ts";
 import { Icon, type IconName } from "./icon.tsx";
 
@@ -112,7 +112,10 @@ export function Warnings({ texts }: { texts: string[] | null | undefined }) {
 }
 
 export function Failure({ error }: { error: unknown }) {
+  const hasExpired = useStore(expired);
   if (!error) return null;
+  if (session.value && !hasExpired && hasStatus(error, 403) && messageOf(error).toLowerCase().includes("invalid token"))
+    return <Notice>You are logged in again. Try once more.</Notice>;
   if (!(error instanceof ApiError && error.message.includes("policies do not allow")))
     return <Notice tone="bad">{messageOf(error)}</Notice>;
   return (
@@ -270,6 +273,7 @@ export type MenuItem = { name: string; run: () => unknown; isDanger?: boolean } 
 /** The less common actions. */
 export function Menu({ label, items }: { label: string; items: MenuItem[] }) {
   const id = useId();
+  const opener = useRef<HTMLButtonElement>(null);
   const offered = items.filter((item) => !!item);
   if (offered.length === 0) return null;
   const place = (event: Event & { currentTarget: HTMLElement }) => {
@@ -277,9 +281,32 @@ export function Menu({ label, items }: { label: string; items: MenuItem[] }) {
     const position = { top: `${bottom + scrollY + 4}px`, left: `${Math.max(8, right - 220)}px` };
     Object.assign(document.getElementById(id)?.style ?? {}, position);
   };
+  const move = (event: KeyboardEvent) => {
+    const buttons = [...(document.getElementById(id)?.querySelectorAll("button") ?? [])];
+    const at = buttons.findIndex((one) => one === event.target);
+    const next = { ArrowDown: (at + 1) % buttons.length, ArrowUp: Math.max(at, 0) - 1, ...(at >= 0 && { Home: 0, End: -1 }) }[event.key];
+    if (next === undefined) return;
+    event.preventDefault();
+    if (!buttons[0]?.offsetParent) opener.current?.click();
+    buttons.at(next)?.focus();
+  };
+  const choose = (run: () => unknown) => {
+    // A dialog gives the focus back to where it was, and the item is hidden by then.
+    opener.current?.focus();
+    Promise.resolve().then(run).catch(complain);
+  };
   return (
     <>
-      <button type="button" class="button square" aria-label={label} title={label} popovertarget={id} onClick={place}>
+      <button
+        ref={opener}
+        type="button"
+        class="button square"
+        aria-label={label}
+        title={label}
+        popovertarget={id}
+        onClick={place}
+        onKeyDown={move}
+      >
         <Icon name="more" />
       </button>
       <div id={id} class="menu" popover="auto">
@@ -290,7 +317,8 @@ export function Menu({ label, items }: { label: string; items: MenuItem[] }) {
             class={isDanger ? "bad" : ""}
             popovertarget={id}
             popovertargetaction="hide"
-            onClick={() => Promise.resolve().then(run).catch(complain)}
+            onClick={() => choose(run)}
+            onKeyDown={move}
           >
             {name}
           </button>
