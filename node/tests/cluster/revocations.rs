@@ -1,5 +1,6 @@
-//! Revocations of certificates outlast restores, in a cluster with many PKI mounts.
+//! Revocations of certificates: many at once, and after restores of many PKI mounts.
 
+use futures::{StreamExt as _, stream};
 use serde_json::{Value, json};
 
 use super::elsewhere::{FORCE, restore, unseal};
@@ -8,22 +9,33 @@ use super::snapshot::run;
 
 const MOUNTS: usize = 24;
 
+async fn mount_with_root(cluster: &Cluster, mount: usize) {
+    for (path, body) in [
+        (format!("sys/mounts/pki{mount}"), json!({ "type": "pki" })),
+        (
+            format!("pki{mount}/root/generate/internal"),
+            json!({ "common_name": "Root", "key_type": "ec", "ttl": "24h" }),
+        ),
+        (format!("pki{mount}/roles/web"), json!({ "allow_any_name": true, "key_type": "ec", "ttl": "1h" })),
+    ] {
+        let answer = cluster.call(0, "POST", &path, body).await;
+        assert!(answer.status < 300, "{path}: {}", answer.text);
+    }
+}
+
+/// Returns the serial number.
+async fn issue(cluster: &Cluster, mount: usize) -> String {
+    let names = json!({ "common_name": "a.example.com" });
+    let issued = cluster.call(0, "POST", &format!("pki{mount}/issue/web"), names).await;
+    issued.expect(200).json()["data"]["serial_number"].as_str().unwrap().to_owned()
+}
+
 /// Gives each mount a root and a certificate. Returns their serial numbers, and a backup.
 async fn issue_and_back_up(cluster: &Cluster) -> (Vec<String>, Vec<u8>) {
     let mut serials = Vec::new();
     for mount in 0..MOUNTS {
-        let post = async |path: String, body| {
-            let answer = cluster.call(0, "POST", &path, body).await;
-            assert!(answer.status < 300, "{path}: {}", answer.text);
-            answer
-        };
-        post(format!("sys/mounts/pki{mount}"), json!({ "type": "pki" })).await;
-        let root = json!({ "common_name": "Root", "key_type": "ec", "ttl": "24h" });
-        post(format!("pki{mount}/root/generate/internal"), root).await;
-        let role = json!({ "allow_any_name": true, "key_type": "ec", "ttl": "1h" });
-        post(format!("pki{mount}/roles/web"), role).await;
-        let issued = post(format!("pki{mount}/issue/web"), json!({ "common_name": "a.example.com" })).await;
-        serials.push(issued.json()["data"]["serial_number"].as_str().unwrap().to_owned());
+        mount_with_root(cluster, mount).await;
+        serials.push(issue(cluster, mount).await);
     }
     let file = cluster.dir.path().join("backup.snap");
     run(cluster, 0, &["operator", "snapshot", "save", file.to_str().unwrap()], 0);
@@ -43,6 +55,27 @@ async fn is_revoked(cluster: &Cluster, node: usize, mount: usize, serial: &str) 
     })
     .await;
     revoked_at != 0
+}
+
+/// They pass the size up to which each signs the CRL itself.
+#[tokio::test]
+async fn concurrent_revocations_all_reach_the_crl() {
+    const AT_ONCE: usize = 32;
+    let cluster = Cluster::start(1);
+    mount_with_root(&cluster, 0).await;
+    let serials: Vec<String> =
+        stream::iter(0..400).map(|_| issue(&cluster, 0)).buffer_unordered(AT_ONCE).collect().await;
+    let revoke = async |serial: &String| {
+        cluster.call(0, "POST", "pki0/revoke", json!({ "serial_number": serial })).await.expect(200);
+    };
+    stream::iter(&serials).for_each_concurrent(AT_ONCE, revoke).await;
+    eventually("the CRL has them all", async || {
+        let answer = cluster.call(0, "GET", "pki0/crl/pem", Value::Null).await;
+        let (_, crl) = x509_parser::pem::parse_x509_pem(answer.text.as_bytes()).unwrap();
+        let crl = hex::encode(crl.contents);
+        serials.iter().all(|serial| crl.contains(&serial.replace(':', "")))
+    })
+    .await;
 }
 
 #[tokio::test]

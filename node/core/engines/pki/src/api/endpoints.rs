@@ -116,13 +116,15 @@ pub const ENDPOINTS: &[Endpoint] = &[
     Endpoint::new("ocsp/{path}", "The same, with the request in base64.", &[on(Read, revoke::ocsp_by_get)])
         .open(),
     Endpoint::new("revoke", "Revoke a certificate.", &[on(Write, revoke::revoke)])
-        .fields(&["serial_number certificate"]),
+        .fields(&["serial_number certificate"])
+        .shares_no_record(),
     Endpoint::new(
         "revoke-with-key",
         "Revoke a certificate, with its private key as the proof.",
         &[on(Write, revoke::revoke)],
     )
-    .fields(&["serial_number certificate private_key"]),
+    .fields(&["serial_number certificate private_key"])
+    .shares_no_record(),
     authority("ca", "The default issuer, in DER."),
     authority("ca/pem", "The default issuer, in PEM."),
     authority("cert/ca", "The default issuer, in JSON."),
