@@ -145,7 +145,7 @@ async fn unanswered(cluster: &Cluster, member: &Member, reason: &str) -> Finding
     }
 }
 
-/// This node's answer to [`Question::Doctor`].
+/// This node's answer to `Question::Doctor`.
 pub async fn examine_here(service: &Arc<Service>) -> Result<Value, String> {
     let cluster = service.cluster().map_err(|failure| failure.messages().concat())?;
     // A device that was enabled a moment ago must count. A node without a leader has a finding for that.

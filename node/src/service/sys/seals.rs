@@ -184,7 +184,7 @@ async fn ask(service: &Arc<Service>, cluster: &Cluster, config: &SealConfig, onl
     answers.into_iter().map(|(member, answer)| (member, answer.and_then(parse))).collect()
 }
 
-/// This node's answer to [`Question::ProveSeals`].
+/// This node's answer to `Question::ProveSeals`.
 pub async fn prove_here(cluster: &Cluster, config: &str, only: Option<&str>) -> Result<Value, String> {
     let config = SealConfig::from_bytes(config.as_bytes()).map_err(|error| error.to_string())?;
     let proofs = prove(cluster, &config, only, PATIENCE).await;

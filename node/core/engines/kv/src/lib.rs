@@ -1,4 +1,4 @@
-//! `kv`: secrets as maps, without versions ([`v1`]) or with them ([`v2`]). The option `version` of
+//! `kv`: secrets as maps, without versions (`v1`) or with them (`v2`). The option `version` of
 //! a mount says which.
 
 pub mod aws;

@@ -22,7 +22,7 @@ pub const TOKEN_TYPE: &str = "token";
 pub const TOKEN_TYPE_DEFAULT: &str = "default-service";
 
 /// `auth/token/` with the settings that are stored. What it is follows from the cluster, as
-/// [`conclave_kernel::mount::system`] has it for `sys/`.
+/// [`crate::mount::system`] has it for `sys/`.
 pub fn token_mount(barrier: &Barrier, stored: Option<MountRecord>, table_revision: u64) -> Mount {
     let own = system::record(barrier, TOKEN_PATH, TOKEN_TYPE);
     let settings = stored.unwrap_or_else(|| MountRecord {

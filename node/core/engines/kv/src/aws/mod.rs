@@ -1,4 +1,4 @@
-//! AWS Secrets Manager on KV v2: its operations with its JSON, errors and texts. [`target`] says which request to the engine an
+//! AWS Secrets Manager on KV v2: its operations with its JSON, errors and texts. [`target()`] says which request to the engine an
 //! operation is; the handlers in [`ACTIONS`] answer it.
 
 mod arn;

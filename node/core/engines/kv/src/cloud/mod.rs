@@ -2,7 +2,7 @@
 //!
 //! A cloud's operation is an ordinary request to a path of KV v2, with its name in the query parameter `action`. So it has the
 //! rights, audit records, limits and events of that request. Each API has a table of [`Action`]s (`crate::dialects`), whose
-//! handlers load a [`Secret`], change it and save it.
+//! handlers load a `Secret`, change it and save it.
 
 pub mod import;
 mod listing;

@@ -23,7 +23,7 @@ pub struct Action {
     pub name: &'static str,
     pub operation: Operation,
     /// Of KV v2, such as `data`. The handler must not do or show more than Vault's request there could, unless it asks
-    /// [`Request::require`].
+    /// `Request::require`.
     pub folder: &'static str,
     pub(crate) handler: Handler,
 }
