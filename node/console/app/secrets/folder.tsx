@@ -3,7 +3,7 @@
 import { useMemo, useState } from "preact/hooks";
 import type { Fields } from "../lib/fields.ts";
 import { counted } from "../lib/format.ts";
-import { listIfPossible, namedByRules, parentOf, type Place, secretLink, stores } from "../lib/kv.ts";
+import { listIfPossible, namedByRules, nameOf, parentOf, type Place, secretLink, stores } from "../lib/kv.ts";
 import { useLoad, useRights } from "../lib/load.ts";
 import { go, link } from "../lib/router.ts";
 import { me } from "../lib/session.ts";
@@ -19,12 +19,12 @@ import { Names } from "./names.tsx";
 
 /** The last part of a path, and the links to the folders above it. */
 export function headOf({ path, mount }: Place): { title: string; above: Link[] } {
-  const nameOf = (one: string) => (one === mount ? one : one.slice(parentOf(one).length)).replace(/\/$/, "");
+  const titleOf = (one: string) => (one === mount ? one : nameOf(one)).replace(/\/$/, "");
   const above = [];
   for (let folder = parentOf(path); folder.length >= mount.length; folder = parentOf(folder)) {
-    above.unshift({ name: nameOf(folder), href: secretLink(folder) });
+    above.unshift({ name: titleOf(folder), href: secretLink(folder) });
   }
-  return { title: nameOf(path), above: [{ name: "Secrets", href: secretLink("") }, ...above] };
+  return { title: titleOf(path), above: [{ name: "Secrets", href: secretLink("") }, ...above] };
 }
 
 export function Stores() {
