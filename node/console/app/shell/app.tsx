@@ -1,6 +1,6 @@
 //! Decides what is in front: the setup, the unsealing, the login or the views. Views stay behind the others, with what was typed.
 
-import { useEffect, useLayoutEffect } from "preact/hooks";
+import { useLayoutEffect } from "preact/hooks";
 import { Frame } from "../entry/frame.tsx";
 import { Login } from "../entry/login.tsx";
 import { Initialise, NewKeys, newKeys, Unseal } from "../entry/seal.tsx";
@@ -34,10 +34,6 @@ function Outage({ now: { answers, status, node } }: { now: Health }) {
 
 function Toast() {
   const shown = useStore(toast);
-  useEffect(() => {
-    const timer = setTimeout(() => toast.set(null), shown?.tone === "bad" ? 10_000 : 4000);
-    return () => clearTimeout(timer);
-  }, [shown]);
   return (
     <div class="toast" aria-live="polite">
       {shown && <Notice tone={shown.tone}>{shown.text}</Notice>}

@@ -15,8 +15,17 @@ export type Children = { children?: ComponentChildren };
 export type Tone = "good" | "warn" | "bad" | "accent" | "plain";
 
 export const toast = new Store<{ text: string; tone: Tone } | null>(null);
-export const tell = (text: string): void => toast.set({ text, tone: "good" });
-export const complain = (error: unknown): void => toast.set({ text: messageOf(error), tone: "bad" });
+let toastTimer: ReturnType<typeof setTimeout> | undefined;
+
+/** The timer is replaced here. An effect would do that after the next paint, and until then the old timer could hide the new text. */
+function showToast(text: string, tone: Tone, forMs: number): void {
+  clearTimeout(toastTimer);
+  toast.set({ text, tone });
+  toastTimer = setTimeout(() => toast.set(null), forMs);
+}
+
+export const tell = (text: string): void => showToast(text, "good", 4000);
+export const complain = (error: unknown): void => showToast(messageOf(error), "bad", 10_000);
 
 type ButtonProps = Children & {
   icon?: IconName;
