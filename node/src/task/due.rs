@@ -79,10 +79,7 @@ pub async fn run(cluster: Arc<Cluster>, executor: Arc<dyn ExternalExecutor>) {
             Ok(entries) => {
                 bulk.run_before(&entries, &cluster, &executor).await;
                 for entry in entries {
-                    // An item may have several entries. At once they would only conflict, and each would try again.
-                    if !items.insert(entry.item.clone()) {
-                        continue;
-                    }
+                    items.insert(entry.item.clone());
                     let (cluster, effects) = (Arc::clone(&cluster), Arc::clone(&effects));
                     working.spawn(DueWork { cluster, effects, entry, revoked: bulk.revoked() }.process());
                 }

@@ -25,16 +25,19 @@ pub struct DueQueue {
 }
 
 impl DueQueue {
-    /// Up to `count` entries that are due, but for the items that are being worked off.
+    /// Up to `count` entries that are due, but for the items that are being worked off. Of each item only the first entry:
+    /// several at once would conflict, and each would try again.
     pub fn next(
         &mut self,
         ctx: &Context<'_>,
         busy: &BTreeSet<Item>,
         count: usize,
     ) -> Result<Vec<Entry>, Error> {
+        let mut picked = BTreeSet::new();
+        let mut pick = |entry: &Entry| !busy.contains(&entry.item) && picked.insert(entry.item.clone());
         let Some(hold) = Hold::load(ctx.view, ctx.barrier)? else {
             let entries = due::entries(ctx, None, count + busy.len())?;
-            return Ok(entries.into_iter().filter(|entry| !busy.contains(&entry.item)).take(count).collect());
+            return Ok(entries.into_iter().filter(pick).take(count).collect());
         };
         if hold.revision != self.hold_revision || ctx.now_ms >= self.scanned_ms + RESCAN_MS {
             *self = Self { held_until: None, hold_revision: hold.revision, scanned_ms: ctx.now_ms };
@@ -46,12 +49,36 @@ impl DueQueue {
                 self.held_until = Some(entry.key);
             } else if entries.len() == count {
                 return ControlFlow::Break(());
-            } else if !waits && !busy.contains(&entry.item) {
+            } else if !waits && pick(&entry) {
                 entries.push(entry);
             }
             ControlFlow::Continue(())
         };
         run_blocking(|| conclave_core::hold::scan(&hold, ctx, ENGINES, after.as_deref(), visit))?;
         Ok(entries)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use conclave_kernel::testing::{Fixture, START_MS};
+    use conclave_proto::log::Txn;
+
+    use super::*;
+
+    #[test]
+    fn an_item_with_several_entries_is_worked_off_one_entry_at_a_time() {
+        let (often, once) = (Item::Owner("often".to_owned()), Item::Owner("once".to_owned()));
+        let (mut fixture, mut txn) = (Fixture::default(), Txn::default());
+        for (ago_ms, item) in [(30, &often), (20, &often), (10, &once)] {
+            due::put(&mut fixture.context(), &mut txn, START_MS - ago_ms, item).unwrap();
+        }
+        fixture.view.apply(&txn).unwrap();
+        let mut next = |busy: &[Item]| -> Vec<(u64, Item)> {
+            let entries = DueQueue::default().next(&fixture.context(), &busy.iter().cloned().collect(), 10);
+            entries.unwrap().into_iter().map(|entry| (START_MS - entry.due_ms, entry.item)).collect()
+        };
+        assert_eq!(next(&[]), [(30, often.clone()), (10, once.clone())]);
+        assert_eq!(next(&[often]), [(10, once)]);
     }
 }
