@@ -57,10 +57,16 @@ async fn is_revoked(cluster: &Cluster, node: usize, mount: usize, serial: &str) 
     revoked_at != 0
 }
 
-/// They pass the size up to which each signs the CRL itself.
+async fn applied_index(cluster: &Cluster) -> u64 {
+    let answer = cluster.call(0, "GET", "sys/leader", Value::Null).await;
+    answer.expect(200).json()["raft_applied_index"].as_u64().unwrap()
+}
+
 #[tokio::test]
-async fn concurrent_revocations_all_reach_the_crl() {
+async fn concurrent_revocations_share_log_entries_and_all_reach_the_crl() {
     const AT_ONCE: usize = 32;
+    /// Up to this size of the CRL each revocation signs it, so they wait for each other.
+    const SMALL_CRL: usize = 256;
     let cluster = Cluster::start(1);
     mount_with_root(&cluster, 0).await;
     let serials: Vec<String> =
@@ -68,7 +74,12 @@ async fn concurrent_revocations_all_reach_the_crl() {
     let revoke = async |serial: &String| {
         cluster.call(0, "POST", "pki0/revoke", json!({ "serial_number": serial })).await.expect(200);
     };
-    stream::iter(&serials).for_each_concurrent(AT_ONCE, revoke).await;
+    let (first, later) = serials.split_at(SMALL_CRL);
+    stream::iter(first).for_each_concurrent(AT_ONCE, &revoke).await;
+    let before = applied_index(&cluster).await;
+    stream::iter(later).for_each_concurrent(AT_ONCE, &revoke).await;
+    let entries = applied_index(&cluster).await - before;
+    assert!(entries < later.len() as u64, "{entries} log entries: each has waited for the one before");
     eventually("the CRL has them all", async || {
         let answer = cluster.call(0, "GET", "pki0/crl/pem", Value::Null).await;
         let (_, crl) = x509_parser::pem::parse_x509_pem(answer.text.as_bytes()).unwrap();
