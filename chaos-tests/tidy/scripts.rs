@@ -49,6 +49,18 @@ fn a_test_gets_none_of_the_developers_settings_and_a_program_all() {
 }
 
 #[test]
+fn only_programs_of_tests_lose_their_optimisation() {
+    let passed = |arguments: &str| {
+        let mut command = Command::new(root().join("deploy/rustc"));
+        printed(&command.arg("echo").args(arguments.split(' ')).output().unwrap())
+    };
+    assert_eq!(passed("-C opt-level=1 --test"), "-C opt-level=1 --test -C opt-level=0\n");
+    for unchanged in ["-C opt-level=1 --crate-type lib", "-C opt-level=3 --test"] {
+        assert_eq!(passed(unchanged).trim_end(), unchanged);
+    }
+}
+
+#[test]
 fn skips_are_named_in_the_last_lines_and_fail_in_ci() {
     let run = |tests: &str, ci: &str| {
         let report = tempfile::NamedTempFile::new().unwrap();

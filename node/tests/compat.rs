@@ -88,18 +88,13 @@ fn terraform_keeps_engines_policies_logins_and_identities() {
 }
 
 #[test]
-fn bao_and_hvac_log_in_by_passwords_signed_tokens_certificates_and_second_factors_at_every_node() {
-    run(&["logins.py", "vouched_logins.py", "platform_logins.py", "proofs.py"]);
+fn workloads_log_in_with_identities_of_google_and_azure() {
+    run(&["platform_logins.py"]);
 }
 
 #[test]
 fn bao_and_hvac_go_through_policies_leases_wrapping_and_audit_at_every_node() {
     run(&["rounds.py"]);
-}
-
-#[test]
-fn bao_and_hvac_do_with_tokens_at_every_node_all_that_there_is_to_do() {
-    run(&["token_rounds.py"]);
 }
 
 #[test]
@@ -227,11 +222,6 @@ fn acme_proves_names_by_each_challenge_and_refuses_local_addresses_floods_and_ba
 }
 
 #[test]
-fn bao_and_hvac_use_transit_at_every_node_and_keys_move_to_openbao_and_back() {
-    run(&["transit.py"]);
-}
-
-#[test]
 fn identity_tokens_and_openid_providers_are_those_of_openbao_but_for_the_listed_differences() {
     run(&["same_oidc.py"]);
 }
@@ -239,16 +229,6 @@ fn identity_tokens_and_openid_providers_are_those_of_openbao_but_for_the_listed_
 #[test]
 fn people_log_in_through_conclave_by_a_client_library_and_by_its_own_logins() {
     run(&["openid_provider.py"]);
-}
-
-#[test]
-fn users_of_a_real_database_live_as_long_as_their_leases() {
-    run(&["database.py"]);
-}
-
-#[test]
-fn users_live_as_long_as_their_leases_in_all_kinds_of_databases() {
-    run(&["database_kinds.py"]);
 }
 
 /// It kills a node.
@@ -283,11 +263,6 @@ fn commands_run_with_secrets_as_variables_also_without_any_node() {
 #[test]
 fn secrets_are_rotated_through_webhooks_without_a_failed_request() {
     run(&["rotation.py"]);
-}
-
-#[test]
-fn users_of_a_real_broker_live_as_long_as_their_leases() {
-    run(&["rabbitmq.py"]);
 }
 
 /// Against moto, which creates AWS keys and checks signatures.
@@ -367,6 +342,36 @@ fn nodes_keep_the_labels_of_their_pods_current() {
 mod extended {
     use super::run;
 
+    #[test]
+    fn bao_and_hvac_log_in_by_passwords_signed_tokens_certificates_and_second_factors_at_every_node() {
+        run(&["logins.py", "vouched_logins.py", "proofs.py"]);
+    }
+
+    #[test]
+    fn bao_and_hvac_do_with_tokens_at_every_node_all_that_there_is_to_do() {
+        run(&["token_rounds.py"]);
+    }
+
+    #[test]
+    fn bao_and_hvac_use_transit_at_every_node_and_keys_move_to_openbao_and_back() {
+        run(&["transit.py"]);
+    }
+
+    #[test]
+    fn users_of_a_real_database_live_as_long_as_their_leases() {
+        run(&["database.py"]);
+    }
+
+    #[test]
+    fn users_live_as_long_as_their_leases_in_all_kinds_of_databases() {
+        run(&["database_kinds.py"]);
+    }
+
+    #[test]
+    fn users_of_a_real_broker_live_as_long_as_their_leases() {
+        run(&["rabbitmq.py"]);
+    }
+
     /// Where Chromium is no package of the system's, this says so and checks nothing.
     #[test]
     fn people_log_in_on_the_page_of_an_openid_provider_in_a_browser() {
@@ -430,7 +435,6 @@ mod extended {
     }
 }
 
-/// Runs the scripts one after another on one new cluster. Words after a script's name are its arguments.
 #[test]
 fn the_references_of_the_manual_are_what_the_program_says() {
     run(&["../manual/reference.py"]);
@@ -451,6 +455,7 @@ fn the_commands_of_the_tutorial_and_the_guides_work_as_shown() {
     assert!(output.status.success(), "{stdout}{stderr}");
 }
 
+/// Runs the scripts one after another on one new cluster. Words after a script's name are its arguments.
 #[track_caller]
 fn run(scripts: &[&str]) {
     let cluster = DevCluster::start();
