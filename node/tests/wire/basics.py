@@ -1,5 +1,6 @@
 """Checks, waiting and ports: what scripts need that have no cluster, too."""
 
+import atexit
 import socket
 import sys
 import time
@@ -28,3 +29,12 @@ def free_port():
     with socket.socket() as listener:
         listener.bind(("127.0.0.1", 0))
         return listener.getsockname()[1]
+
+
+def reserved_port() -> int:
+    """One that the system gives to no other socket while the script runs. Its server must set SO_REUSEADDR."""
+    holder = socket.socket()
+    holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+    holder.bind(("127.0.0.1", 0))
+    atexit.register(holder.close)
+    return int(holder.getsockname()[1])

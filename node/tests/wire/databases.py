@@ -21,7 +21,7 @@ import pymongo
 import pymysql
 import redis
 
-from basics import TIMEOUT_S, check, eventually, free_port
+from basics import TIMEOUT_S, check, eventually, reserved_port
 
 # Where `make setup` unpacks those that are not installed, and has those from conda-forge.
 _UNPACKED = os.path.join(sys.prefix, "..", "databases")
@@ -54,7 +54,7 @@ class Server:
         if self.disk_mb:
             subprocess.run(["mount", "-t", "tmpfs", "-o", f"size={self.disk_mb}m", "tmpfs", self.folder], check=True)
             atexit.register(subprocess.run, ["umount", self.folder], check=False)
-        self.port = free_port()
+        self.port = reserved_port()
         # Some refuse to run as root.
         self.user = "nobody" if os.geteuid() == 0 else None
         if self.user:
@@ -141,7 +141,13 @@ class Server:
     def start(self):
         with open(os.path.join(self.folder, "log"), "ab") as log:
             self.server = subprocess.Popen(self.command(), user=self.user, env=self.environment(), cwd=self.folder, stdout=log, stderr=log)
-        eventually(lambda: self.can_log_in(*self.keeper), f"{self.name} does not start", self.start_s)
+        eventually(self.has_started, f"{self.name} does not start", self.start_s)
+
+    def has_started(self):
+        if self.server.poll() is not None:
+            with open(os.path.join(self.folder, "log"), encoding="utf-8", errors="replace") as log:
+                check(False, f"{self.name} has ended at its start: {log.read()[-2000:]}")
+        return self.can_log_in(*self.keeper)
 
     def kill(self):
         """Ends it at once, with all of its connections."""
@@ -317,7 +323,7 @@ class Redis(Server):
     create_half = '["~*", "+nobody"]'
 
     def prepare(self):
-        self.tls_port = free_port()
+        self.tls_port = reserved_port()
         with open(os.path.join(self.folder, "users"), "w", encoding="utf-8") as file:
             file.write(f"user default off\nuser {ROOT[0]} on >{ROOT[1]} ~* &* +@all\n")
         shutil.chown(os.path.join(self.folder, "users"), self.user or os.geteuid())
