@@ -40,7 +40,9 @@ impl Clocks {
             .env("LD_PRELOAD", &self.library)
             .env("FAKETIME_TIMESTAMP_FILE", &self.files[node])
             .env("FAKETIME_NO_CACHE", "1")
-            .env("FAKETIME_DONT_FAKE_MONOTONIC", "1");
+            .env("FAKETIME_DONT_FAKE_MONOTONIC", "1")
+            // The allocator's thread sleeps until a time of the wall clock. With a bent one it would spin.
+            .env("_RJEM_MALLOC_CONF", "background_thread:false");
     }
 
     /// Sets how far the node's clock is off from now on.

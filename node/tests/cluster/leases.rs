@@ -192,7 +192,7 @@ async fn a_rate_limit_for_a_role_holds_for_its_logins_only() {
 }
 
 /// Variables that change the clock of a process.
-pub fn bent(by: &str) -> [(&'static str, String); 3] {
+pub fn bent(by: &str) -> [(&'static str, String); 4] {
     let folders = std::fs::read_dir("/usr/lib").expect("it is there").flatten();
     let library = |folder: PathBuf| folder.join("faketime/libfaketimeMT.so.1");
     let found = folders.map(|folder| library(folder.path())).find(|path| path.exists());
@@ -201,6 +201,8 @@ pub fn bent(by: &str) -> [(&'static str, String); 3] {
         ("LD_PRELOAD", library.to_string_lossy().into_owned()),
         ("FAKETIME", by.to_owned()),
         ("FAKETIME_DONT_FAKE_MONOTONIC", "1".to_owned()),
+        // The allocator's thread sleeps until a time of the wall clock. With a bent one it would spin.
+        ("_RJEM_MALLOC_CONF", "background_thread:false".to_owned()),
     ]
 }
 
