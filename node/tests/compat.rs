@@ -93,11 +93,6 @@ fn workloads_log_in_with_identities_of_google_and_azure() {
 }
 
 #[test]
-fn bao_and_hvac_go_through_policies_leases_wrapping_and_audit_at_every_node() {
-    run(&["rounds.py"]);
-}
-
-#[test]
 fn seals_in_an_hsm_and_in_stand_ins_of_google_and_azure_unseal_only_with_the_right_key() {
     run(&["cloud_seals.py"]);
 }
@@ -145,55 +140,10 @@ fn answers_are_those_of_openbao_but_for_the_listed_differences() {
     run(&["same_answers.py"]);
 }
 
-#[test]
-fn token_roles_batch_tokens_and_identity_are_those_of_openbao_but_for_the_listed_differences() {
-    run(&["same_identity.py"]);
-}
-
-#[test]
-fn tokens_last_as_long_as_in_openbao_by_the_settings_of_their_mount() {
-    run(&["same_lifetimes.py"]);
-}
-
-#[test]
-fn policies_passwords_and_rights_are_those_of_openbao_but_for_the_listed_differences() {
-    run(&["same_policies.py"]);
-}
-
 /// Random policies and requests. To run more of them by hand: `RIGHTS_SEED=7 RIGHTS_REQUESTS=20000`.
 #[test]
 fn access_decisions_are_those_of_openbao_but_for_the_listed_reasons() {
     run(&["same_rights.py"]);
-}
-
-#[test]
-fn logins_by_tokens_of_others_are_those_of_openbao_but_for_the_listed_differences() {
-    run(&["same_jwt.py"]);
-}
-
-#[test]
-fn login_mfa_and_certificate_roles_are_those_of_openbao_but_for_the_listed_differences() {
-    run(&["same_mfa.py"]);
-}
-
-#[test]
-fn leases_are_those_of_openbao_but_for_the_listed_differences_and_bao_works_with_them() {
-    run(&["same_leases.py"]);
-}
-
-#[test]
-fn audit_logs_are_those_of_openbao_but_for_the_listed_differences() {
-    run(&["same_audit.py"]);
-}
-
-#[test]
-fn transit_totp_databases_and_rabbitmq_are_those_of_openbao_but_for_the_listed_differences() {
-    run(&["same_transit.py", "same_totp.py", "same_database.py", "same_rabbitmq.py"]);
-}
-
-#[test]
-fn pki_and_ssh_are_those_of_openbao_but_for_the_listed_differences() {
-    run(&["same_pki.py", "same_ssh.py"]);
 }
 
 #[test]
@@ -222,11 +172,6 @@ fn acme_proves_names_by_each_challenge_and_refuses_local_addresses_floods_and_ba
 }
 
 #[test]
-fn identity_tokens_and_openid_providers_are_those_of_openbao_but_for_the_listed_differences() {
-    run(&["same_oidc.py"]);
-}
-
-#[test]
 fn people_log_in_through_conclave_by_a_client_library_and_by_its_own_logins() {
     run(&["openid_provider.py"]);
 }
@@ -235,11 +180,6 @@ fn people_log_in_through_conclave_by_a_client_library_and_by_its_own_logins() {
 #[test]
 fn watchers_miss_nothing_and_see_nothing_that_they_may_not() {
     run(&["watching.py"]);
-}
-
-#[test]
-fn templates_are_rendered_as_by_the_agent_of_openbao() {
-    run(&["same_agent.py"]);
 }
 
 #[test]
@@ -269,11 +209,6 @@ fn secrets_are_rotated_through_webhooks_without_a_failed_request() {
 #[test]
 fn users_and_sessions_of_aws_live_as_long_as_their_leases() {
     run(&["aws_engine.py"]);
-}
-
-#[test]
-fn mounts_of_logins_move_as_those_of_openbao_but_for_the_listed_differences() {
-    run(&["same_moves.py"]);
 }
 
 #[test]
@@ -341,6 +276,71 @@ fn nodes_keep_the_labels_of_their_pods_current() {
 /// Only `make test-all` runs these, and installs what they need (`.config/nextest.toml`).
 mod extended {
     use super::run;
+
+    #[test]
+    fn token_roles_batch_tokens_and_identity_are_those_of_openbao_but_for_the_listed_differences() {
+        run(&["same_identity.py"]);
+    }
+
+    #[test]
+    fn tokens_last_as_long_as_in_openbao_by_the_settings_of_their_mount() {
+        run(&["same_lifetimes.py"]);
+    }
+
+    #[test]
+    fn policies_passwords_and_rights_are_those_of_openbao_but_for_the_listed_differences() {
+        run(&["same_policies.py"]);
+    }
+
+    #[test]
+    fn logins_by_tokens_of_others_are_those_of_openbao_but_for_the_listed_differences() {
+        run(&["same_jwt.py"]);
+    }
+
+    #[test]
+    fn login_mfa_and_certificate_roles_are_those_of_openbao_but_for_the_listed_differences() {
+        run(&["same_mfa.py"]);
+    }
+
+    #[test]
+    fn leases_are_those_of_openbao_but_for_the_listed_differences_and_bao_works_with_them() {
+        run(&["same_leases.py"]);
+    }
+
+    #[test]
+    fn audit_logs_are_those_of_openbao_but_for_the_listed_differences() {
+        run(&["same_audit.py"]);
+    }
+
+    #[test]
+    fn transit_totp_databases_and_rabbitmq_are_those_of_openbao_but_for_the_listed_differences() {
+        run(&["same_transit.py", "same_totp.py", "same_database.py", "same_rabbitmq.py"]);
+    }
+
+    #[test]
+    fn pki_and_ssh_are_those_of_openbao_but_for_the_listed_differences() {
+        run(&["same_pki.py", "same_ssh.py"]);
+    }
+
+    #[test]
+    fn identity_tokens_and_openid_providers_are_those_of_openbao_but_for_the_listed_differences() {
+        run(&["same_oidc.py"]);
+    }
+
+    #[test]
+    fn templates_are_rendered_as_by_the_agent_of_openbao() {
+        run(&["same_agent.py"]);
+    }
+
+    #[test]
+    fn mounts_of_logins_move_as_those_of_openbao_but_for_the_listed_differences() {
+        run(&["same_moves.py"]);
+    }
+
+    #[test]
+    fn bao_and_hvac_go_through_policies_leases_wrapping_and_audit_at_every_node() {
+        run(&["rounds.py"]);
+    }
 
     #[test]
     fn bao_and_hvac_log_in_by_passwords_signed_tokens_certificates_and_second_factors_at_every_node() {
