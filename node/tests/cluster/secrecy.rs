@@ -11,10 +11,17 @@ const CANARY_VALUE: &str = "canary-value-5f1c2a";
 const CANARY_KEY: &str = "canary-key-77ab01";
 const CANARY_PATH: &str = "canary-path-c0ffee";
 const CANARY_MOUNT: &str = "canary-mount-1dea";
+/// With so much logging, a leader on a busy machine is late for the usual timeouts.
+const TRACING: &[(&str, &str)] = &[
+    ("CONCLAVE_LOG_LEVEL", "trace"),
+    ("CONCLAVE_HEARTBEAT_MS", "300"),
+    ("CONCLAVE_ELECTION_TIMEOUT_MIN_MS", "1000"),
+    ("CONCLAVE_ELECTION_TIMEOUT_MAX_MS", "1300"),
+];
 
 #[tokio::test]
 async fn no_file_that_a_node_wrote_holds_a_secret_a_path_or_the_root_token() {
-    let mut cluster = Cluster::start_with(3, &[("CONCLAVE_LOG_LEVEL", "trace")]);
+    let mut cluster = Cluster::start_with(3, TRACING);
     cluster.call(0, "POST", &format!("sys/mounts/{CANARY_MOUNT}"), json!({ "type": "kv" })).await.expect(204);
     let body = json!({ "data": { CANARY_KEY: CANARY_VALUE }, "options": {} });
     for round in 0..80 {
@@ -65,7 +72,7 @@ async fn no_file_that_a_node_wrote_holds_a_secret_a_path_or_the_root_token() {
     for round in 0..60 {
         cluster.put(other, &format!("{CANARY_PATH}/more/{round}"), CANARY_VALUE).await.expect(200);
     }
-    cluster.restart_with(away, &["--log-level", "trace"]);
+    cluster.restart_in(away, TRACING);
     cluster.wait_for_health(away, &[429, 200]).await;
     assert_eq!(cluster.get(away, &format!("{CANARY_PATH}/more/59")).await.as_deref(), Some(CANARY_VALUE));
 
