@@ -123,6 +123,15 @@ def by_function(folder: Path) -> None:
     wait_until_current("by/function", third)
     equal(password("by/function"), (folder / "service").read_text(), "the password of a resumed rotation")
 
+    # AWS's functions leave AWSPENDING on the current version. No rotation may go back there after a password is replaced by hand.
+    for replace in (lambda: AWS.put_secret_value(SecretId="by/function", SecretString='{"password": "by hand"}'),
+                    lambda: api("POST", "secret/data/by/function", {"data": {"password": "by hand"}})):
+        leaked = AWS.get_secret_value(SecretId="by/function")["VersionId"]
+        AWS.update_secret_version_stage(SecretId="by/function", VersionStage="AWSPENDING", MoveToVersionId=leaked)
+        replace()
+        equal(stages("by/function")[leaked], ["AWSPREVIOUS"], "the labels of a replaced version")
+        wait_until_current("by/function", AWS.rotate_secret(SecretId="by/function")["VersionId"])
+
     (folder / "idle").touch()
     AWS.rotate_secret(SecretId="by/function")
     wait_for_failure("by/function", "has not")

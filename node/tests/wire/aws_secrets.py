@@ -79,8 +79,13 @@ def names_and_arns() -> None:
     equal([value(name) for name in (first, f"{ARN}db", second, f"{ARN}db-secret")], ["db", "db", "db-secret", "db-secret"], "by ARN")
     for other in (first.removeprefix(ARN), f"{ARN}db-AAAAAA", first.replace("123456789012", "210987654321"), "db/", "a/../db"):
         refused(NOT_FOUND, aws.get_secret_value, "can't find the specified secret.", SecretId=other)
+    slashed = aws.create_secret(Name="/config/app/", SecretString="slashed")["ARN"]
+    equal([value(name) for name in ("/config/app/", slashed, f"{ARN}/config/app/")], ["slashed"] * 3, "a name that ends in a slash")
+    listed = aws.list_secrets(Filters=[{"Key": "name", "Values": ["/config/app/"]}])["SecretList"]
+    equal([(one["Name"], one["ARN"]) for one in listed], [("/config/app/", slashed)], "its entry in a list")
+    aws.delete_secret(SecretId=slashed, ForceDeleteWithoutRecovery=True)
     refused(VALIDATION, aws.get_secret_value, "ARN", SecretId="arn:aws:s3:::db")
-    for name in (first, "a b", "ö", "~/a", "a//b", "a/", "a/../b", ".", "x" * 513):
+    for name in (first, "a b", "ö", "~/a", "a//b", "a/~", "a/../b", ".", "x" * 513):
         refused(VALIDATION, aws.create_secret, Name=name, SecretString="x")
     aws.delete_secret(SecretId=f"{ARN}db-secret", ForceDeleteWithoutRecovery=True)
     equal((status("GET", "secret/data/db-secret"), value("db")), (404, "db"), "only the secret of that name is deleted")

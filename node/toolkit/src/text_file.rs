@@ -24,7 +24,8 @@ fn byte_order(bytes: &[u8]) -> Option<fn([u8; 2]) -> u16> {
     }
 }
 
-fn decode(bytes: &[u8]) -> Result<String, String> {
+/// As [`read`], of bytes that were read already.
+pub fn decode(bytes: &[u8]) -> Result<String, String> {
     let text = match byte_order(bytes) {
         Some(number) => {
             let (pairs, rest) = bytes.as_chunks();

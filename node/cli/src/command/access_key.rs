@@ -1,6 +1,6 @@
 //! `conclave access-key`: creates, lists and revokes the keys with which clients of the clouds' APIs sign.
 
-use clap::{Args, Subcommand};
+use clap::{ArgGroup, Args, Subcommand};
 use conclave_client::{Client, Request};
 use conclave_toolkit::failure::Failure;
 use serde_json::{Value, json};
@@ -28,9 +28,10 @@ pub enum AccessKey {
 }
 
 #[derive(Args)]
+#[command(group = ArgGroup::new("rights").args(["entity", "role", "policy"]).required(true).multiple(true))]
 pub struct Create {
     /// The entity that the key belongs to, by its name, an alias or its ID; the key has its policies
-    #[arg(long, value_name = "NAME", required_unless_present_any = ["role", "policy"])]
+    #[arg(long, value_name = "NAME")]
     entity: Option<String>,
     /// A token role, whose allowed policies and limits the key gets
     #[arg(long, value_name = "NAME", conflicts_with_all = ["policy", "bound_cidr"])]
@@ -85,9 +86,9 @@ async fn create(asked: Create, client: &Client) -> Result<Report, Failure> {
     let answer = client.send(Request::post(PATH, asked.body())).await?;
     let data = answer.data();
     let variables = json!({ "AWS_ACCESS_KEY_ID": data["access_key_id"], "AWS_SECRET_ACCESS_KEY": data["secret_access_key"] });
-    Ok(Report::answer(&answer, table::map(object(data))).with_secret(object(&variables)).with_hint(
-        "The secret is not shown again. -format=env prints a new key as the variables of AWS's clients.",
-    ))
+    Ok(Report::answer(&answer, table::map(object(data)))
+        .with_secret(object(&variables))
+        .with_hint("The secret is not shown again."))
 }
 
 async fn list(client: &Client) -> Result<Report, Failure> {

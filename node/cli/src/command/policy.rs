@@ -5,6 +5,7 @@ use std::io::Read as _;
 use clap::Subcommand;
 use conclave_client::Request;
 use conclave_toolkit::failure::Failure;
+use conclave_toolkit::text_file;
 use serde_json::json;
 
 use super::explain::{self, Explain};
@@ -104,15 +105,19 @@ fn formatted(file: &str, format: PolicyFormat) -> Result<Report, Failure> {
 fn text_in(file: &str) -> Result<String, Failure> {
     let unreadable =
         |error: std::io::Error| Failure::usage(format!("cannot read the policy {file}: {error}"));
-    let mut text = String::new();
+    let mut bytes = Vec::new();
     match file {
-        "-" => std::io::stdin().take(POLICY_BYTES_MAX + 1).read_to_string(&mut text),
-        _ => std::fs::File::open(file)
-            .and_then(|file| file.take(POLICY_BYTES_MAX + 1).read_to_string(&mut text)),
+        "-" => std::io::stdin().take(POLICY_BYTES_MAX + 1).read_to_end(&mut bytes),
+        _ => {
+            std::fs::File::open(file).and_then(|file| file.take(POLICY_BYTES_MAX + 1).read_to_end(&mut bytes))
+        }
     }
     .map_err(unreadable)?;
-    if text.len() as u64 > POLICY_BYTES_MAX {
+    if bytes.len() as u64 > POLICY_BYTES_MAX {
         return Err(Failure::usage(format!("the policy is larger than {POLICY_BYTES_MAX} bytes")));
     }
-    Ok(text)
+    // UTF-8 is sent as it is, so that the stored policy equals its file.
+    String::from_utf8(bytes)
+        .or_else(|error| text_file::decode(error.as_bytes()))
+        .map_err(|why| Failure::usage(format!("cannot read the policy {file}: {why}")))
 }

@@ -121,6 +121,12 @@ impl<'a> Signed<'a> {
                 "User: {} is not authorized to perform: secretsmanager:{action} on resource: {resource} ({})",
                 caller.arn, error.message
             );
+            // `policy explain` knows neither of these.
+            if self.is_batch {
+                error.message.push_str(". A Deny of BatchGetSecretValue refuses it too.");
+            } else if action == "GetSecretValue" && fields.keys().any(|name| name.starts_with("Version")) {
+                error.message.push_str(". A condition may allow only other versions.");
+            }
         }
         error
     }

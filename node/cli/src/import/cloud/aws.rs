@@ -54,14 +54,17 @@ impl SecretsManager {
     }
 
     async fn call(&self, action: &str, body: &Value) -> Result<Value, ImportError> {
-        ask(SERVER, "/__type", async || {
+        let asked = ask(SERVER, "/__type", async || {
             let request =
                 Request::post(SERVER, self.url.clone(), "application/x-amz-json-1.1", body.to_string())
                     .header("x-amz-target", &format!("{SERVICE}.{action}"))
                     .tls(self.tls.clone());
             Ok(self.chain.credentials().await?.signed(SERVICE, &self.region, request))
+        });
+        asked.await.map_err(|error| match error {
+            ImportError::Item(message) => ImportError::Item(format!("{message} to {action}")),
+            fatal => fatal,
         })
-        .await
     }
 
     async fn all(&self, action: &str, items: &str, body: &Value) -> Result<Vec<Value>, ImportError> {
@@ -108,8 +111,9 @@ impl Store for SecretsManager {
     async fn list(&self) -> Result<BTreeMap<String, Value>, ImportError> {
         let listed = self.all("ListSecrets", "SecretList", &json!({})).await?;
         let kept = listed.into_iter().filter(|entry| entry["DeletedDate"].is_null());
-        // AWS's API finds `/a/b` at this path.
-        let path = |name: &str| if name.starts_with('/') { format!("~{name}") } else { name.to_owned() };
+        // AWS's API finds `/a/b/` at `~/a/b/~`.
+        let tilde = |is_needed: bool| if is_needed { "~" } else { "" };
+        let path = |name: &str| [tilde(name.starts_with('/')), name, tilde(name.ends_with('/'))].concat();
         Ok(kept.map(|entry| (path(text(&entry["Name"])), entry)).collect())
     }
 

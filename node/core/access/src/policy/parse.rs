@@ -64,6 +64,12 @@ impl Policy {
                     let document = Document::parse(text, Attachment::Caller).map_err(DocumentError::whole)?;
                     return Ok(Self { rules: Vec::new(), document: Some(Arc::new(document)) });
                 }
+                "PolicyVersion" | "PolicyDocument" => {
+                    return Err(DocumentError::whole(
+                        "this is an answer of AWS's IAM, not a policy: give only the object that has Version and \
+                         Statement, as with --query PolicyVersion.Document",
+                    ));
+                }
                 _ => return Err(unknown_key(&entry, "path, name")),
             }
             if rules.len() > RULES_MAX {

@@ -11,6 +11,8 @@ use super::text::{ArnPattern, Text};
 
 /// Longest document, in bytes: AWS's bound for a resource policy, and twice that for others without their blanks.
 const BYTES_MAX: usize = 20_480;
+/// Statements that one refusal names.
+const FAULTS_MAX: usize = 16;
 const VERSION: &str = "2012-10-17";
 /// In which `${` has no meaning.
 const OLD_VERSION: &str = "2008-10-17";
@@ -71,15 +73,19 @@ impl Document {
             return Err("Id must be a string".to_owned());
         }
         let listed = elements.get("Statement").map(one_or_more).filter(|listed| !listed.is_empty());
-        let mut statements = Vec::new();
+        let (mut statements, mut faults) = (Vec::new(), Vec::new());
         for (statement, number) in listed.ok_or("the policy has no Statement")?.iter().zip(1..) {
             if version != Some(VERSION) && statement.to_string().contains("${") {
                 return Err(format!("statement {number}: variables need \"Version\": \"{VERSION}\""));
             }
-            let parsed = Statement::parse(statement, number, attachment);
-            statements.push(parsed.map_err(|why| format!("statement {number}: {why}"))?);
+            match Statement::parse(statement, number, attachment) {
+                Ok(parsed) => statements.push(parsed),
+                Err(why) => faults.push(format!("statement {number}: {why}")),
+            }
         }
-        Ok(Self { statements })
+        // Policies from AWS are about many services, and their author should not find that out one at a time.
+        faults.truncate(FAULTS_MAX);
+        if faults.is_empty() { Ok(Self { statements }) } else { Err(faults.join("; ")) }
     }
 }
 
@@ -186,8 +192,10 @@ fn actions(elements: &Map<String, Value>) -> Result<(Actions, Actions), String> 
         if found == Actions::NONE {
             let advice = match service {
                 Some("secretsmanager") => "Secrets Manager has no such action",
-                Some("kms") => "remove it, since secrets need no rights to a key here",
-                _ => "only the actions of secretsmanager and lambda:InvokeFunction are known",
+                Some("kms") => "remove those of kms, since secrets need no rights to a key here",
+                _ => {
+                    "only the actions of secretsmanager and lambda:InvokeFunction are known, so remove all others"
+                }
             };
             return Err(format!("the action{} is not supported: {advice}", repeated(name)));
         }

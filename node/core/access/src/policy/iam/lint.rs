@@ -11,7 +11,7 @@ use super::question::{Asker, Question};
 use super::text::{ArnPattern, SUFFIX_CHARS};
 use super::truth::Truth;
 
-const ABOUT_SUFFIX: &str = "the ARN of a secret ends in a suffix, a hyphen and six random characters";
+const ABOUT_SUFFIX: &str = "the ARN of a secret ends in a suffix, a hyphen and six characters";
 
 /// A reason to think twice about a secret's policy.
 #[derive(Debug, PartialEq, Eq)]

@@ -144,7 +144,7 @@ fn what_is_not_understood_is_refused() {
     for (elements, words) in [
         (json!({ "Effect": "allow" }), "Effect"),
         (json!({ "Conditions": {} }), "\"Conditions\""),
-        (json!({ "Action": "kms:Decrypt" }), "remove it"),
+        (json!({ "Action": "kms:Decrypt" }), "remove those of kms"),
         (json!({ "Action": "secretsmanager:GetSecret" }), "no such action"),
         (json!({ "Action": "Get*" }), "not supported"),
         (json!({ "Action": [] }), "at least one"),

@@ -17,9 +17,10 @@ use super::{Arns, Input, errors, live, named, seconds};
 use crate::cloud::{CURRENT, Request, Secret, reply};
 use crate::rights;
 use crate::v2::Slot;
+use crate::v2::details::PENDING;
+use crate::v2::rotation::FollowRequest;
 use crate::v2::rotation::aws::{self, Change, Rotator, Status};
 use crate::v2::rotation::rotators::Named;
-use crate::v2::rotation::{FollowRequest, PENDING};
 
 const STATIC_ROLES: &str = "/static-roles/";
 const INCOMPLETE: &str = "A previous rotation isn't complete.";

@@ -107,8 +107,8 @@ fn new_path(input: Input<'_>) -> Result<SecretPath, Error> {
     }
     SecretPath::parse(&path_of(name)).map_err(|_| {
         errors::validation(
-            "Invalid name. It is also the secret's path in Vault's API, so it must not end in a slash, have two slashes \
-             in a row, or have . or .. between slashes.",
+            "Invalid name. It is also the secret's path in Vault's API, so it must not have two slashes in a row, \
+             or . or .. between slashes.",
         )
     })
 }
@@ -130,7 +130,7 @@ mod tests {
         let arn = "arn:aws:secretsmanager:us-east-1:123456789012:secret:";
         assert_eq!(of("a/db-secret"), ["data/a/db-secret"]);
         assert_eq!(of(&format!("{arn}a/db-secret")), ["data/a/db", "data/a/db-secret"]);
-        assert_eq!(of(&format!("{arn}a/-secret")), ["data/a/-secret"]);
+        assert_eq!(of(&format!("{arn}a/-secret")), ["data/a/~", "data/a/-secret"]);
         assert_eq!(of(&format!("{arn}/a:b")), ["data/~/a:b"]);
     }
 

@@ -142,6 +142,7 @@ impl Secret<'_> {
         let current = self.meta.current();
         if number != current {
             self.meta.set_stages(number, current);
+            self.details.retire(current);
         }
     }
 
@@ -157,6 +158,8 @@ impl Secret<'_> {
         self.meta.set_author(number, &new.author);
         if !new.becomes_current && current != 0 {
             self.meta.set_stages(current, previous);
+        } else {
+            self.details.retire(current);
         }
         let (form, json) = new.value.encode();
         let (id, is_binary) = (new.id.unwrap_or_default().to_owned(), new.value.is_binary);

@@ -136,7 +136,12 @@ impl<'t> Parser<'t> {
             let known = self.fields.join(", ").replace('.', ".KEY");
             return Err(format!("the fields are create_time, {known}"));
         }
-        let text = if operator == ":" { text.to_lowercase() } else { text.to_owned() };
+        let text = match (field, operator) {
+            (_, ":") => text.to_lowercase(),
+            // gcloud prints states in lower case, and so scripts have them.
+            ("state", _) => text.to_uppercase(),
+            _ => text.to_owned(),
+        };
         Ok(Filter::Text { field: field.to_owned(), operator, text })
     }
 
@@ -197,6 +202,8 @@ mod tests {
             ("name:shop*password", true),
             ("name:password*shop", false),
             ("name=shop-db-password", false),
+            ("state=disabled", true),
+            ("state!=disabled", false),
             ("labels.team = \"shop\"", true),
             ("labels.team:* labels.other:*", false),
             ("labels.other!=x AND -name:test", true),

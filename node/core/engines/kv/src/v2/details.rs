@@ -14,10 +14,12 @@ use super::Meta;
 pub(crate) const CURRENT: &str = "AWSCURRENT";
 /// The label of the version that was current before.
 pub(crate) const PREVIOUS: &str = "AWSPREVIOUS";
+/// The label of the version that a rotation is making. It may stay there when that has become current.
+pub(crate) const PENDING: &str = "AWSPENDING";
 /// Of the suffix of an ARN.
 pub(crate) const SUFFIX_CHARS: usize = 6;
-/// Stands before the path of a name that begins with a slash, as many do. No name in AWS has this character.
-const ROOT: char = '~';
+/// Stands in a path for the nothing before a name's first slash, or after its last. No name in AWS has this character.
+const EMPTY_SEGMENT: &str = "~";
 
 #[derive(Clone, PartialEq, Message)]
 #[prost(skip_debug)]
@@ -77,6 +79,13 @@ pub(crate) struct KeptVersion {
     pub(crate) deletion_ms: Option<u64>,
 }
 
+impl Details {
+    /// Call it when a version stops being current: a rotation must not take that for one to complete. Returns whether it has changed.
+    pub(crate) fn retire(&mut self, number: u64) -> bool {
+        self.labels.get(PENDING) == Some(&number) && self.labels.remove(PENDING).is_some()
+    }
+}
+
 impl Meta {
     /// The end of the secret's ARN. It stays when the secret moves, and a new secret of the same name gets another.
     pub(crate) fn arn_suffix(&self, details: &Details) -> String {
@@ -124,12 +133,17 @@ pub(crate) fn derived_id(created_ms: u64, number: u64) -> String {
 
 /// AWS's name of the secret at a path.
 pub fn name_of(path: &str) -> &str {
-    path.strip_prefix(ROOT).filter(|name| name.starts_with('/')).unwrap_or(path)
+    let name = path.strip_prefix(EMPTY_SEGMENT).filter(|name| name.starts_with('/')).unwrap_or(path);
+    name.strip_suffix(EMPTY_SEGMENT).filter(|name| name.ends_with('/')).unwrap_or(name)
 }
 
 /// The inverse of [`name_of`]. The result need not be a valid path.
 pub fn path_of(name: &str) -> Cow<'_, str> {
-    if name.starts_with('/') { format!("{ROOT}{name}").into() } else { name.into() }
+    let segment = |is_empty: bool| if is_empty { EMPTY_SEGMENT } else { "" };
+    match (segment(name.starts_with('/')), segment(name.ends_with('/'))) {
+        ("", "") => name.into(),
+        (first, last) => [first, name, last].concat().into(),
+    }
 }
 
 /// FNV-1a. ARNs are derived by it, so it must never change.
@@ -142,6 +156,13 @@ pub(crate) fn fnv(bytes: &[u8]) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_name_may_begin_and_end_with_a_slash() {
+        for (name, path) in [("a/b", "a/b"), ("/a", "~/a"), ("a/", "a/~"), ("/a/", "~/a/~"), ("/", "~/~")] {
+            assert_eq!((path_of(name).as_ref(), name_of(path)), (path, name));
+        }
+    }
 
     /// Policies and programs hold them, so no release may derive others.
     #[test]

@@ -10,8 +10,7 @@ use super::steps::Target;
 use super::webhook::Step;
 use super::{Rotation, Run};
 use crate::v2::Meta;
-
-pub(crate) const PENDING: &str = "AWSPENDING";
+use crate::v2::details::PENDING;
 
 /// The number of the version that was written with this token, if it is current or pending.
 fn staged(meta: &Meta, token: &str) -> Result<Option<u64>, Error> {

@@ -47,7 +47,6 @@ pub(crate) use self::carried::carry_over;
 pub(super) use self::consumers::report;
 use self::following::Source;
 pub(crate) use self::following::{FollowRequest, source_path};
-pub(crate) use self::function::PENDING;
 use self::settings::{KNOWN_PARAMETERS, Settings};
 pub(crate) use self::steps::{answered, fall_due};
 use self::webhook::Step;
