@@ -115,7 +115,7 @@ pub fn line(source: impl std::io::BufRead) -> Result<String, Failure> {
         .take(LINE_BYTES_MAX)
         .read_line(&mut text)
         .map_err(|error| Failure::usage(format!("cannot read standard input: {error}")))?;
-    match text.trim() {
+    match without_bom(&text).trim() {
         "" => Err(Failure::usage("standard input is empty")),
         line => Ok(line.to_owned()),
     }

@@ -97,8 +97,8 @@ impl Chain {
 
     async fn file(&self) -> Result<Option<File>, Error> {
         let text = if let Some(given) = &self.given {
-            match given.expose() {
-                json if json.trim_start().starts_with('{') => given.clone(),
+            match given.expose().trim_start_matches('\u{feff}') {
+                json if json.trim_start().starts_with('{') => Secret::new(json.to_owned()),
                 // Without the path: it may be a key that was pasted in another form.
                 path => read_file("", path).await.map_err(|_| {
                     Error::failed(

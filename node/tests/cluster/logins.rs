@@ -316,3 +316,22 @@ pub fn collect(folder: &Path, files: &mut Vec<std::path::PathBuf>) {
         if path.is_dir() { collect(&path, files) } else { files.push(path) }
     }
 }
+
+#[tokio::test]
+async fn a_gcp_mount_is_tuned_at_its_config_only_by_those_who_may_tune_it() {
+    let cluster = start(1).await;
+    let policy = r#"path "sys/mounts/*" { capabilities = ["update"] }
+        path "sys/mounts/auth/closed/tune" { capabilities = ["deny"] }"#;
+    cluster.call(0, "POST", "sys/policies/acl/app", json!({ "policy": policy })).await.expect(204);
+    for name in ["open", "closed"] {
+        cluster.call(0, "POST", &format!("sys/auth/{name}"), json!({ "type": "gcp" })).await.expect(204);
+    }
+    let bob = token(by_password(&cluster, 0, "bob", "hunter2").await);
+    for (name, status) in [("open", 204), ("closed", 403), ("userpass", 400)] {
+        let path = format!("sys/mounts/auth/{name}/config/tune");
+        cluster.call_as(0, &bob, "POST", &path, json!({ "description": "new" })).await.expect(status);
+        let read =
+            cluster.call(0, "GET", &format!("sys/auth/{name}/tune"), Value::Null).await.expect(200).json();
+        assert_eq!(read["data"]["description"] == "new", status == 204, "{name}");
+    }
+}

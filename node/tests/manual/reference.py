@@ -138,8 +138,9 @@ def api_page(cluster_json: Path) -> str:
     sections: dict[str, dict[tuple[str, str], list[str]]] = defaultdict(lambda: defaultdict(list))
     for path, item in sorted(document["paths"].items()):
         for method in filter(item.__contains__, METHODS):
-            mark = "" if item[method]["security"] else " *No token.*"
+            opened = [one for summary in item[method].get("x-conclave-without-token", []) for one in summaries(path[1:], summary)]
             for section, text in summaries(path[1:], item[method]["summary"]):
+                mark = " *No token.*" if (section, text) in opened else ""
                 sections[section][path[1:], prose(text) + mark].append(method.upper())
     blocks = [API_INTRODUCTION]
     for section, rows in sorted(sections.items()):

@@ -132,6 +132,8 @@ def client_credentials() -> None:
     logging.getLogger("azure.identity").setLevel(logging.ERROR)
     error = raised(ClientAuthenticationError, azure(EnvironmentCredential()).get_secret, "more-1")
     check("invalid role or secret" in str(error).lower(), f"a wrong client secret: {error}")
+    discovery = request(FOLLOWER, "GET", "/adfs/.well-known/openid-configuration", token=None).json
+    check({"authorization_endpoint", "token_endpoint", "issuer", "jwks_uri"} <= set(discovery), "what Node's SDK demands")
     answer = request(FOLLOWER, "POST", "/adfs/oauth2/token", "grant_type=password&username=a&password=b", token=None)
     equal((answer.status, answer.json["error"]), (400, "unsupported_grant_type"), "another grant")
 

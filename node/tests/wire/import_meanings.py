@@ -360,6 +360,8 @@ def main() -> None:
         check({"kv/open/ann", "transit/keys/free", "identity/entity/name/Ann"} <= set(planned["would_write"]), f"what it would write: {planned}")
         missed = conclave("import", "vault", f"-from={old.address}", "-only=kv/nothing", "-dry-run", code=2, CONCLAVE_FROM_TOKEN=old.token)
         check("nothing to import was found at kv/nothing" in missed, f"a path that selects nothing is named: {missed}")
+        wrong = conclave("import", "vault", f"-from={old.address}", "-dry-run", code=1, CONCLAVE_FROM_TOKEN="s.wrong")
+        check("does not accept the token" in wrong, f"a wrong token is named: {wrong}")
         equal(run_import(old, "-only=kv/own/ann")["taken"], {"mounts": 1, "secrets": 1}, "one secret, and its mount")
 
         audit_start = os.path.getsize(old.audit_log)

@@ -11,6 +11,12 @@ variable "certificate" { type = string }
 variable "public_key" { type = string }
 variable "password" { type = string }
 
+# A change of the description is sent to sys/mounts/auth/PATH/config/tune.
+resource "vault_gcp_auth_backend" "google" {
+  path        = "terraform-gcp"
+  description = "changes with the password: ${sha1(var.password)}"
+}
+
 provider "vault" {}
 
 # --- Secrets ---

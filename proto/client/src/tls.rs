@@ -27,8 +27,13 @@ pub fn authorities_of_variable(pem: &str) -> Result<Vec<CertificateDer<'static>>
     })
 }
 
+/// A byte order mark hides the block that follows it.
+fn without_boms(pem: &[u8]) -> Vec<u8> {
+    String::from_utf8_lossy(pem).replace('\u{feff}', "").into_bytes()
+}
+
 fn authorities(pem: &[u8], fault: impl Fn(&str) -> Error) -> Result<Vec<CertificateDer<'static>>, Error> {
-    let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
+    let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&without_boms(pem)).collect();
     let certificates = certificates.map_err(|_| fault("is not valid PEM"))?;
     if certificates.is_empty() {
         return Err(fault("contains no certificate"));
@@ -64,7 +69,7 @@ impl Identity {
             let fault = |error| format!("{} cannot be read: {error}", path.display());
             std::fs::read(path).map_err(|error| Error::Configuration(fault(error)))
         };
-        let identity = Self([read(certificate)?, b"\n".to_vec(), read(key)?].concat());
+        let identity = Self(without_boms(&[read(certificate)?, b"\n".to_vec(), read(key)?].concat()));
         identity.for_reqwest().map_err(|_| {
             let files = format!("{} and {}", certificate.display(), key.display());
             Error::Configuration(format!(

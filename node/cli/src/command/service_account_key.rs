@@ -24,6 +24,8 @@ pub(super) async fn create(path: &str, mut body: Value, client: &Client) -> Resu
     let node = client.addresses().first().map_or("", |address| address.trim_end_matches('/'));
     let file = json!({
         "type": "service_account",
+        // The default mount, for programs that ask their SDK for the project.
+        "project_id": "secret",
         "private_key_id": id,
         "private_key": private_key.as_str(),
         "client_email": format!("{}@conclave.invalid", id.to_lowercase()),

@@ -32,16 +32,15 @@ use std::path::PathBuf;
 
 use clap::Args;
 use conclave_client::{Client, Environment, Request};
-use conclave_toolkit::env_file;
 use conclave_toolkit::failure::Failure;
 use conclave_toolkit::mount::{Kind, Location, Version};
+use conclave_toolkit::{env_file, text_file};
 use serde_json::{Map, Value, json};
 
 use self::ids::Ids;
 use self::importer::Importer;
 use self::selection::Selection;
 use crate::command::kv::{object, versioned_body, written};
-use crate::input;
 use crate::output::{Format, Report};
 use crate::session::Session;
 
@@ -155,12 +154,13 @@ async fn from_cloud(args: Import, session: &Session) -> Result<Report, Failure> 
 /// The other server's token.
 fn token(file: Option<PathBuf>) -> Result<String, Failure> {
     if let Some(path) = file {
-        let opened = std::fs::File::open(&path)
-            .map_err(|error| Failure::usage(format!("cannot read {}: {error}", path.display())))?;
-        return input::line(std::io::BufReader::new(opened));
+        let unusable = |why: String| Failure::usage(format!("cannot use {}: {why}", path.display()));
+        return text_file::read(&path).and_then(|text| token_in(&text)).map_err(unusable);
     }
     match std::env::var(TOKEN_VARIABLE) {
-        Ok(token) if !token.is_empty() => Ok(token),
+        Ok(text) if !text.is_empty() => {
+            token_in(&text).map_err(|why| Failure::usage(format!("cannot use {TOKEN_VARIABLE}: {why}")))
+        }
         _ if std::io::stdin().is_terminal() => {
             rpassword::prompt_password("Token of the other server (will be hidden): ")
                 .map_err(|error| Failure::local(format!("cannot read the token: {error}")))
@@ -168,6 +168,17 @@ fn token(file: Option<PathBuf>) -> Result<String, Failure> {
         _ => Err(Failure::usage(format!(
             "the other server's token is missing: set --from-token-file or {TOKEN_VARIABLE}"
         ))),
+    }
+}
+
+/// The first line, or the token in what `az account get-access-token` prints.
+fn token_in(text: &str) -> Result<String, String> {
+    let text = text.trim();
+    let json = serde_json::from_str::<Value>(text).unwrap_or_default();
+    match json.as_str().or(json["accessToken"].as_str()).or(text.lines().next()) {
+        None => Err("it is empty".to_owned()),
+        Some(line) if line.starts_with('{') => Err("it is JSON without an accessToken".to_owned()),
+        Some(line) => Ok(line.trim().to_owned()),
     }
 }
 
@@ -193,6 +204,13 @@ async fn import_all(importer: &mut Importer) -> Result<(), Failure> {
         return Err(Failure::usage(
             "both addresses belong to the same cluster: --from must be the old server, and VAULT_ADDR or \
              -address the new one",
+        ));
+    }
+    // Every valid token may read this, whatever its policies are.
+    let mounts = importer.clients().0.send(Request::get("sys/internal/ui/mounts")).await;
+    if mounts.is_err_and(|error| error.refusal().is_some_and(|refusal| refusal.status() == 403)) {
+        return Err(Failure::usage(
+            "the other server does not accept the token: it is wrong, or has expired",
         ));
     }
     let auth_mounts = mounts::all(importer, mounts::AUTH, logins::obstacle).await?;
@@ -286,4 +304,21 @@ fn body<const COUNT: usize>(members: [(&str, &Value); COUNT]) -> Value {
         };
     }
     Value::Object(body)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::token_in;
+
+    #[test]
+    fn a_token_is_taken_as_the_clouds_commands_print_it() {
+        for text in
+            ["t.1\n", " t.1\nmore", "\"t.1\"\n", "{\n  \"accessToken\": \"t.1\",\n  \"tenant\": \"a\"\n}\n"]
+        {
+            assert_eq!(token_in(text).as_deref(), Ok("t.1"), "{text}");
+        }
+        for text in ["\n", "{\"token\": \"canary\"}"] {
+            assert!(!token_in(text).unwrap_err().contains("canary"));
+        }
+    }
 }

@@ -136,7 +136,13 @@ pub fn is_name(name: &str) -> bool {
 /// Text; a number counts as its digits and `null` as empty.
 pub fn text(body: &Map<String, Value>, name: &str) -> Result<Option<String>, Error> {
     let refuse = || Error::invalid(format!("error converting input for field {name:?}: expected a string"));
-    body.get(name).map(|value| text_of(value).ok_or_else(refuse)).transpose()
+    body.get(name).map(|value| text_of(value).map(pem_without_boms).ok_or_else(refuse)).transpose()
+}
+
+/// A byte order mark hides the block of PEM that follows it, and files that were put together have several.
+fn pem_without_boms(text: String) -> String {
+    const MARKED: &str = "\u{feff}-----BEGIN ";
+    if text.contains(MARKED) { Zeroizing::new(text).replace(MARKED, "-----BEGIN ") } else { text }
 }
 
 /// A token of another issuer, without the white space that a file may have added around it.
@@ -182,7 +188,7 @@ pub fn texts(body: &Map<String, Value>, name: &str) -> Result<Option<Vec<String>
 /// Keys as PEM, without blanks around them.
 pub fn pems(body: &Map<String, Value>, name: &str) -> Result<Vec<String>, Error> {
     let given = texts(body, name)?.unwrap_or_default();
-    Ok(given.iter().map(|pem| pem.trim().to_owned()).collect())
+    Ok(given.into_iter().map(|pem| pem_without_boms(pem).trim().to_owned()).collect())
 }
 
 /// An object; `null` counts as absent.
@@ -324,6 +330,15 @@ mod tests {
 
     fn body(value: &Value) -> Map<String, Value> {
         Map::from_iter([("field".to_owned(), value.clone())])
+    }
+
+    #[test]
+    fn byte_order_marks_are_dropped_only_before_pem() {
+        let body = serde_json::json!({ "a": "\u{feff}-----BEGIN A\n\u{feff}-----BEGIN B", "b": "\u{feff}x" });
+        let body = body.as_object().unwrap();
+        assert_eq!(text(body, "a").unwrap().unwrap(), "-----BEGIN A\n-----BEGIN B");
+        assert_eq!(pems(body, "a").unwrap(), ["-----BEGIN A\n-----BEGIN B"]);
+        assert_eq!(text(body, "b").unwrap().unwrap(), "\u{feff}x");
     }
 
     #[test]

@@ -70,8 +70,9 @@ fn discovery(exchange: &Exchange) -> Result<Value, Refused> {
     Ok(json!({
         "issuer": format!("{url}/adfs"),
         "token_endpoint": format!("{url}{TOKEN}"),
-        // The SDKs demand one, and use it only for people.
+        // The SDKs demand these two, and use them only for people.
         "authorization_endpoint": format!("{url}/adfs/oauth2/authorize"),
+        "jwks_uri": format!("{url}/adfs/discovery/keys"),
         "grant_types_supported": ["client_credentials"],
         "token_endpoint_auth_methods_supported": ["client_secret_post"],
     }))

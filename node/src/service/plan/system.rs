@@ -125,7 +125,7 @@ impl Decision<'_> {
             Action::DisableMount => {
                 conclave_core::mount::disable(ctx, permit, table, captured, &deletion()?)?
             }
-            Action::TuneMount => conclave_core::mount::tune(ctx, permit, table, captured, body)?,
+            Action::TuneMount => sys::mounts::tune(ctx, (permit, &caller.identity), table, captured, body)?,
             Action::Remount => conclave_core::mount::remount(ctx, permit, table, body)?,
             Action::JoinToken => {
                 let (txn, data) = sys::membership::plan_join_token(self.cluster, ctx, body)?;

@@ -1,8 +1,8 @@
 //! `sys/internal/ui/mounts`: the mounts as callers see them before they ask for a secret.
 
-use conclave_access::policy::{Caller, Permit};
+use conclave_access::policy::{Access, Caller, Identity, Permit, authorize};
 use conclave_kernel::trash::Deletion;
-use conclave_kernel::{Context, Error, MountTable, Plan, Reply, mount};
+use conclave_kernel::{Context, Error, MountTable, Operation, Plan, Reply, mount};
 use conclave_kv::statements::reaches;
 use serde_json::{Map, Value, json};
 
@@ -34,6 +34,42 @@ pub fn visible(table: &MountTable, caller: &Caller) -> Value {
 pub fn serving(table: &MountTable, caller: &Caller, path: &str) -> Result<Reply, Failure> {
     let reply = mount::ui_mount(table, path, |mount| reaches(caller, mount));
     reply.ok_or_else(|| Failure::NoMountToSee { path: path.to_owned() })
+}
+
+/// `sys/mounts/PATH/tune`.
+///
+/// # Errors
+/// As the table's rules say.
+pub fn tune(
+    ctx: &mut Context<'_>,
+    (permit, identity): (&Permit, &Identity),
+    table: &MountTable,
+    path: &str,
+    body: &Map<String, Value>,
+) -> Result<Plan, Error> {
+    conclave_core::mount::tune(ctx, permit, table, path_to_tune(table, identity, path, body)?, body)
+}
+
+/// Terraform's provider tunes a `gcp` login mount at the path of its `config`. That needs the right at the mount's own path too.
+fn path_to_tune<'p>(
+    table: &MountTable,
+    identity: &Identity,
+    path: &'p str,
+    body: &Map<String, Value>,
+) -> Result<&'p str, Error> {
+    let is_gcp = |above: &&str| table.find(above).is_some_and(|mount| mount.engine_type() == "gcp");
+    let Some(above) = path.strip_suffix("/config").filter(is_gcp) else { return Ok(path) };
+    let access = Access {
+        operation: Operation::Write,
+        path: &format!("sys/mounts/{above}/tune"),
+        kept: None,
+        creates: false,
+        root_protected: false,
+        parameters: body,
+        wrap_ttl_s: None,
+        list_limit: None,
+    };
+    authorize(identity, &access).map(|_| above)
 }
 
 /// Requests about auth mounts, which are in the same table as engines, below `auth/`.

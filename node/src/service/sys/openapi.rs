@@ -16,6 +16,8 @@ use crate::version::VERSION;
 
 /// How the token is sent, as operations name it.
 const TOKEN: &str = "token";
+/// The summaries of an operation that need no token.
+const WITHOUT_TOKEN: &str = "x-conclave-without-token";
 
 /// OpenAPI 3.0 of all paths, which are the same as long as the program runs.
 pub static DOCUMENT: LazyLock<Value> = LazyLock::new(document);
@@ -88,6 +90,15 @@ fn describe(paths: &mut Map<String, Value>, path: &str, operations: &[Operation]
         let earlier = described["summary"].as_str().unwrap_or_default();
         if !earlier.contains(summary) {
             described["summary"] = format!("{earlier} {summary}").into();
+        }
+        // Engines share paths, and need not agree on this.
+        if open {
+            let earlier =
+                described[WITHOUT_TOKEN].as_array().into_iter().flatten().filter(|one| *one != summary);
+            described[WITHOUT_TOKEN] = earlier.cloned().chain([json!(summary)]).collect();
+        }
+        if open != (described["security"] == json!([])) {
+            described["security"] = json!([{ TOKEN: [] }, {}]);
         }
         if let Some(name) = asked_by {
             ask_by_query(described, name);

@@ -62,6 +62,9 @@ fn parse<T: DeserializeOwned>(ctx: &Context<'_>, text: &str, field: &str, exampl
         return Err(wrong(&format!("it has at most {TEXT_BYTES_MAX} bytes")));
     }
     ctx.view.spend(text.len() / BYTES_PER_STEP)?;
+    // Editors put a byte order mark first, and files of manifests often end with a separator.
+    let text = text.trim_start_matches('\u{feff}');
+    let text = text.trim_end().strip_suffix("\n---").unwrap_or(text);
     if let Ok(parsed) = serde_json::from_str(text) {
         return Ok(parsed);
     }

@@ -55,7 +55,7 @@ fn world() -> (Harness, Fake) {
         -> 204
         POST k/config {"kubernetes_host": "127.0.0.1:1", "service_account_jwt": "t"}
         -> 204
-        POST k/roles/app {"allowed_kubernetes_namespaces": "Shop", "token_default_ttl": "1m", "generated_role_rules": "rules:\n- verbs: [get] # a & b\n  resources: [pods]"}
+        POST k/roles/app {"allowed_kubernetes_namespaces": "Shop", "token_default_ttl": "1m", "generated_role_rules": "\ufeffrules:\n- verbs: [get] # a & b\n  resources: [pods]\n---\n"}
         -> 204"#,
     );
     (harness, Fake::default())

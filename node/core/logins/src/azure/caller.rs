@@ -14,9 +14,16 @@ pub struct Caller {
     pub object_id: String,
     app_id: String,
     pub groups: Vec<String>,
-    /// `/subscriptions/ID/resourcegroups/NAME/providers/NAMESPACE/TYPE/NAME`: the machine, or else the managed identity.
-    resource_id: String,
+    /// The machine, or else the managed identity.
+    resource_id: ResourceId,
+    /// The managed identity. In AKS it is in another resource group than the machine.
+    #[serde(default)]
+    identity_id: ResourceId,
 }
+
+/// `/subscriptions/ID/resourcegroups/NAME/providers/NAMESPACE/TYPE/NAME`.
+#[derive(Default, Serialize, Deserialize)]
+pub struct ResourceId(String);
 
 impl Caller {
     pub fn of(claims: &Claims) -> Result<Self, Error> {
@@ -28,10 +35,33 @@ impl Caller {
                 .to_owned(),
             app_id: text("appid").unwrap_or_default().to_owned(),
             groups: groups.filter_map(Value::as_str).filter(|id| !id.is_empty()).map(str::to_owned).collect(),
-            resource_id: text("xms_az_rid").or(text("xms_mirid")).unwrap_or_default().to_owned(),
+            resource_id: ResourceId(text("xms_az_rid").or(text("xms_mirid")).unwrap_or_default().to_owned()),
+            identity_id: ResourceId(text("xms_mirid").unwrap_or_default().to_owned()),
         })
     }
 
+    pub fn resources(&self) -> [&ResourceId; 2] {
+        [&self.resource_id, &self.identity_id]
+    }
+
+    /// By Vault's names. Policies can refer to it, so nothing is taken from the request's own fields.
+    pub fn metadata(&self) -> BTreeMap<String, String> {
+        let facts = [
+            ("app_id", Some(self.app_id.clone())),
+            ("resource_id", Some(self.resource_id.0.clone())),
+            ("subscription_id", self.resource_id.subscription()),
+            ("resource_group_name", self.resource_id.resource_group()),
+            ("vm_name", self.resource_id.machine("virtualMachines")),
+            ("vmss_name", self.resource_id.scale_set()),
+        ];
+        let known = |(name, value): (&str, Option<String>)| {
+            Some((name.to_owned(), value.filter(|value| !value.is_empty())?))
+        };
+        facts.into_iter().filter_map(known).collect()
+    }
+}
+
+impl ResourceId {
     pub fn subscription(&self) -> Option<String> {
         self.segment(1, "subscriptions")
     }
@@ -52,24 +82,8 @@ impl Caller {
 
     /// The name that follows `label`. By its place: a resource group can be called `subscriptions`.
     fn segment(&self, index: usize, label: &str) -> Option<String> {
-        let mut rest = self.resource_id.split('/').skip(index);
+        let mut rest = self.0.split('/').skip(index);
         rest.next().filter(|found| found.eq_ignore_ascii_case(label))?;
         rest.next().map(str::to_owned)
-    }
-
-    /// By Vault's names. Policies can refer to it, so nothing is taken from the request's own fields.
-    pub fn metadata(&self) -> BTreeMap<String, String> {
-        let facts = [
-            ("app_id", Some(self.app_id.clone())),
-            ("resource_id", Some(self.resource_id.clone())),
-            ("subscription_id", self.subscription()),
-            ("resource_group_name", self.resource_group()),
-            ("vm_name", self.machine("virtualMachines")),
-            ("vmss_name", self.scale_set()),
-        ];
-        let known = |(name, value): (&str, Option<String>)| {
-            Some((name.to_owned(), value.filter(|value| !value.is_empty())?))
-        };
-        facts.into_iter().filter_map(known).collect()
     }
 }

@@ -7,7 +7,7 @@ use conclave_kernel::{Context, Error, Mount, Plan, Reply};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-use super::caller::Caller;
+use super::caller::{Caller, ResourceId};
 use crate::named::{self, Named};
 use crate::platform::{self, allows, restricts};
 
@@ -70,14 +70,19 @@ pub fn write(
 }
 
 impl Role {
-    /// Checks the caller against the bindings.
+    /// Checks the caller against the bindings. Its machine must meet them all, or its managed identity.
     pub fn admit(&self, caller: &Caller) -> Result<(), Error> {
+        let [machine, identity] = caller.resources();
+        self.admit_at(caller, identity).or_else(|_| self.admit_at(caller, machine))
+    }
+
+    fn admit_at(&self, caller: &Caller, resource: &ResourceId) -> Result<(), Error> {
         let verdicts = [
             (PRINCIPALS, allows(&self.principals, [&caller.object_id])),
             (GROUPS, allows(&self.groups, &caller.groups)),
-            (SUBSCRIPTIONS, allows(&self.subscriptions, &caller.subscription())),
-            (RESOURCE_GROUPS, allows(&self.resource_groups, &caller.resource_group())),
-            (SCALE_SETS, allows(&self.scale_sets, &caller.scale_set())),
+            (SUBSCRIPTIONS, allows(&self.subscriptions, &resource.subscription())),
+            (RESOURCE_GROUPS, allows(&self.resource_groups, &resource.resource_group())),
+            (SCALE_SETS, allows(&self.scale_sets, &resource.scale_set())),
         ];
         match verdicts.iter().find(|(_, is_allowed)| !is_allowed) {
             Some((name, _)) => Err(Error::invalid(format!("the token shows none of the role's {name}"))),

@@ -39,8 +39,15 @@ fn bindings_go_by_the_token_and_never_by_the_request() {
         (json!({ "bound_subscription_ids": "s2" }), json!({}), "bound_subscription_ids"),
         (json!({ "bound_resource_groups": "bank" }), json!({}), "bound_resource_groups"),
         (
-            json!({ "bound_resource_groups": "shop" }),
-            of("shop-2/providers/a/resourcegroups/shop"),
+            json!({ "bound_resource_groups": "bank" }),
+            of("bank-2/providers/a/resourcegroups/bank"),
+            "resource_groups",
+        ),
+        (json!({ "bound_resource_groups": "shop" }), of("MC_shop/providers/a/b/c"), ""),
+        (json!({ "bound_resource_groups": "mc_shop" }), of("MC_shop/providers/a/b/c"), ""),
+        (
+            json!({ "bound_resource_groups": "shop", "bound_scale_sets": "web" }),
+            of("a/providers/Microsoft.Compute/virtualMachineScaleSets/web"),
             "resource_groups",
         ),
         (

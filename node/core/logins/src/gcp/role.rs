@@ -72,7 +72,7 @@ pub fn write(
     };
     role.apply(body)?;
     role.check()?;
-    Ok(Plan { txn: named::put(ctx, mount, name, revision, &role)?, reply: Reply::no_content() })
+    Ok(Plan { txn: named::put(ctx, mount, name, revision, &role)?, reply: role.reply() })
 }
 
 pub fn edit_accounts(
@@ -96,7 +96,7 @@ pub fn edit_accounts(
     role.accounts.dedup();
     platform::check(&role.accounts, ACCOUNTS)?;
     role.check()?;
-    Ok(Plan { txn: named::put(ctx, mount, name, found.revision, &role)?, reply: Reply::no_content() })
+    Ok(Plan { txn: named::put(ctx, mount, name, found.revision, &role)?, reply: role.reply() })
 }
 
 impl Role {
@@ -161,6 +161,22 @@ impl Role {
             return Ok(());
         };
         Err(Error::invalid(problem))
+    }
+
+    /// The reply to a write.
+    fn reply(&self) -> Reply {
+        let mut reply = Reply::no_content();
+        let is_default = |account: &String| account.ends_with("@developer.gserviceaccount.com");
+        if self.role_type == RoleType::Iam
+            && restricts(&self.projects)
+            && self.accounts.iter().any(is_default)
+        {
+            let warning = "the address of a default compute account does not show its project, so with bound_projects \
+                           it can log in only from an instance: for Cloud Run, leave bound_projects out";
+            reply.warnings.push(warning.to_owned());
+            reply.show_warnings();
+        }
+        reply
     }
 
     /// Checks the caller against the bindings.

@@ -93,6 +93,15 @@ fn each_binding_is_checked_against_what_google_has_signed() {
     }
 }
 
+#[test]
+fn a_role_that_keeps_the_default_account_out_of_cloud_run_warns() {
+    let mut world = World::new();
+    let role = json!({ "type": "iam", "bound_service_accounts": "42-compute@developer.gserviceaccount.com" });
+    assert!(world.write("gcp/role/run", role).unwrap().warnings.is_empty());
+    let warnings = world.write("gcp/role/run", json!({ "bound_projects": "shop" })).unwrap().warnings;
+    assert!(warnings[0].contains("Cloud Run"), "{warnings:?}");
+}
+
 /// CVE-2020-16251.
 #[test]
 fn an_account_proves_its_own_name_and_nothing_else() {
