@@ -165,13 +165,18 @@ async fn document(
 ) -> Result<ExternalResponse, &'static str> {
     const BAD_URL: &str =
         "a redirect must lead to http or https, on port 80 or 443, without a user or password";
-    const UNANSWERED: &str = "the connection failed, or the server did not answer by HTTP";
     let mut url = Url::parse(url).map_err(|_| BAD_URL)?;
     for _ in 0..=REDIRECTS_MAX {
         let (Some(host), Some(port @ (HTTP_PORT | TLS_PORT)), "http" | "https", "", None) =
             (url.host_str(), url.port_or_known_default(), url.scheme(), url.username(), url.password())
         else {
             return Err(BAD_URL);
+        };
+        let unanswered = match url.scheme() {
+            "http" => "the connection failed, or the server did not answer by HTTP",
+            _ => {
+                "after a redirect to https, the connection or the handshake failed: TLS 1.3 is needed, or 1.2 with an AEAD cipher"
+            }
         };
         let checked = Checked(addresses(resolver, probe, without_brackets(host), port).await?);
         let client = Client::builder()
@@ -181,18 +186,19 @@ async fn document(
             .redirect(redirect::Policy::none())
             .user_agent("conclave-acme")
             .no_proxy();
-        let request = client.build().map_err(|_| UNANSWERED)?.get(url.clone());
-        let mut response = request.send().await.map_err(|_| UNANSWERED)?;
+        let request = client.build().map_err(|_| unanswered)?.get(url.clone());
+        let mut response = request.send().await.map_err(|_| unanswered)?;
         let status = response.status().as_u16();
         if let (301..=303 | 307 | 308, Some(location)) = (status, response.headers().get(LOCATION)) {
             url = location.to_str().ok().and_then(|location| url.join(location).ok()).ok_or(BAD_URL)?;
             continue;
         }
         let mut body = Vec::new();
-        // The beginning of a longer document is no proof, whatever it is.
+        // Simple servers end a document by closing the connection, which TLS takes for an error.
         while status == 200
-            && let Some(chunk) = response.chunk().await.map_err(|_| UNANSWERED)?
+            && let Ok(Some(chunk)) = response.chunk().await
         {
+            // The beginning of a longer document is no proof, whatever it is.
             if body.len() + chunk.len() > DOCUMENT_BYTES_MAX {
                 return Err("the document is too long to be the key authorization");
             }
@@ -239,7 +245,10 @@ async fn certificate(resolver: &TokioResolver, probe: &Probe, host: &str) -> Res
 
 fn tls() -> Result<ClientConfig, &'static str> {
     let provider = conclave_tls::provider();
-    let verifier = Arc::new(AnyServer(provider.signature_verification_algorithms.supported_schemes()));
+    let mut schemes = provider.signature_verification_algorithms.supported_schemes();
+    // No signature is checked, so the provider need not know it.
+    schemes.push(SignatureScheme::ECDSA_NISTP521_SHA512);
+    let verifier = Arc::new(AnyServer(schemes));
     let builder =
         ClientConfig::builder_with_provider(Arc::new(provider)).with_safe_default_protocol_versions();
     Ok(builder

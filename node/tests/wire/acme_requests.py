@@ -159,7 +159,9 @@ class Site:
             def do_GET(self) -> None:
                 status, text = pages.get(self.path, (404, ""))
                 head = f"Location: {text}\r\n" if status == 302 else ""
-                self.wfile.write(f"HTTP/1.0 {status} x\r\n{head}Content-Length: {len(text)}\r\n\r\n{text}".encode())
+                # At port 443 the document ends with the connection, without TLS's close_notify.
+                head += f"Content-Length: {len(text)}\r\n" if port == 80 else ""
+                self.wfile.write(f"HTTP/1.0 {status} x\r\n{head}\r\n{text}".encode())
 
         while True:
             connection, client = listener.accept()

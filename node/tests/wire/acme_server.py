@@ -273,7 +273,10 @@ def floods_end_and_bindings_pass(net: Network) -> None:
     for wrong in (other, deleted, eab | {"key": other["key"]}):
         refused(client.post("new-account", client.binding(wrong)), "unauthorized", 403)
     refused(client.post("new-account", client.binding(eab, Key().jwk)), "malformed")
-    client.register(**client.binding(eab)).ok("new-order", names, 201)
+    made = client.ok("new-account", client.binding(eab), 201)
+    equal(made["externalAccountBinding"], client.binding(eab)["externalAccountBinding"], "the binding in the new account")
+    client.url = made["url"]
+    client.ok("new-order", names, 201)
     second = Client(net)
     refused(second.post("new-account", second.binding(eab)), "unauthorized", 403)
     stranger.ok("orders")

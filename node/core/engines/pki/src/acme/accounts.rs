@@ -19,12 +19,21 @@ use super::problem::{
 };
 use crate::x509::name::GeneralName;
 
+const BINDING: &str = "externalAccountBinding";
 const CONTACTS_MAX: usize = 8;
 /// Of all contacts together.
 const CONTACT_BYTES_MAX: usize = 512;
 
 fn reply(exchange: &Exchange<'_>, status: u16, account: &Account) -> Reply {
-    let body = json!({ "status": account.status, "contact": account.contact, "orders": exchange.directory.url("orders") });
+    reply_with(exchange, status, account, &Value::Null)
+}
+
+/// The answer to a new account repeats its binding (RFC 8555, 7.3.4).
+fn reply_with(exchange: &Exchange<'_>, status: u16, account: &Account, binding: &Value) -> Reply {
+    let mut body = json!({ "status": account.status, "contact": account.contact, "orders": exchange.directory.url("orders") });
+    if !binding.is_null() {
+        body[BINDING] = binding.clone();
+    }
     json_reply(status, &body).with_header("location", exchange.directory.account_url(&account.id))
 }
 
@@ -57,7 +66,7 @@ fn bind(
     outer: &Jws,
     key: &Jwk,
 ) -> Result<Option<(String, u64)>, Refusal> {
-    let inner = match outer.field("externalAccountBinding") {
+    let inner = match outer.field(BINDING) {
         Value::Null if exchange.directory.requires_binding() => {
             return Err(
                 EXTERNAL_ACCOUNT_REQUIRED.because("a new account needs a binding: get one at new-eab")
@@ -115,7 +124,7 @@ pub fn create(ctx: &mut Context<'_>, exchange: &mut Exchange<'_>) -> Answer {
         account.expires_ms = ctx.now_ms + directory.authority.tidy.acme_account_safety_buffer * 1_000;
     }
     account.put(ctx, &mut exchange.store)?;
-    Ok(reply(exchange, 201, &account))
+    Ok(reply_with(exchange, 201, &account, jws.field(BINDING)))
 }
 
 pub fn update(ctx: &mut Context<'_>, exchange: &mut Exchange<'_>) -> Answer {

@@ -23,8 +23,10 @@ use crate::x509::der::{OCTETS, tlv};
 
 /// The names of its due items begin with this.
 pub const PREFIX: &str = "acme/";
-/// After each failed attempt but the last: a record or a server may need a moment.
-const PAUSES_MS: [u64; 3] = [1_000, 2_000, 4_000];
+/// After each failed attempt but the last: a server may need a moment.
+const PAUSES_MS: &[u64] = &[1_000, 2_000, 4_000];
+/// A record needs longer to reach all name servers.
+const DNS_PAUSES_MS: &[u64] = &[1_000, 2_000, 4_000, 8_000, 15_000];
 /// An attempt counts as lost after this time, as with its leader.
 const LOST_MS: u64 = ANSWER_MS_MAX + 1_000;
 /// Also those that were lost.
@@ -139,7 +141,8 @@ pub fn on_response(
         Err(detail) if challenge.challenge_type == ChallengeType::Dns => Some(DNS.document(detail)),
         Err(detail) => Some(CONNECTION.document(detail)),
     };
-    match PAUSES_MS.get(challenge.attempts.saturating_sub(1)) {
+    let pauses_ms = if challenge.challenge_type == ChallengeType::Dns { DNS_PAUSES_MS } else { PAUSES_MS };
+    match pauses_ms.get(challenge.attempts.saturating_sub(1)) {
         Some(pause_ms) if error.is_some() => {
             challenge.error = error;
             schedule(ctx, &mut store, &mut authorization, *pause_ms)?;
