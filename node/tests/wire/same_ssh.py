@@ -57,7 +57,8 @@ DIFFERENT = {"DELETE /v1/ss/config/ca": "OpenBao counts the deleted issuers in a
 def described(value: Any, name: str = "") -> Any:
     """Returns a value with what OpenSSH says about its certificates, and only the types of its keys."""
     if isinstance(value, dict):
-        return {key: described(member, key) for key, member in value.items() if key != "serial_number"}
+        # Only Conclave tells the expiration, for the agent.
+        return {key: described(member, key) for key, member in value.items() if key not in ("serial_number", "expiration")}
     if name == "signed_key":
         told = subprocess.run(["ssh-keygen", "-L", "-f", "-"], input=value, capture_output=True, text=True, check=True).stdout
         certificate = serialization.load_ssh_public_identity(value.strip().encode())

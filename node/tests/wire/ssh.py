@@ -98,7 +98,8 @@ def certificates_work_until_they_are_revoked(host: Host, kind: Data) -> None:
     host.issue("second", {**kind, "valid_principals": "deploy"})
     host.issue("other", {**kind, "valid_principals": "somebody"})
     check(host.admits("first") and not host.admits("other"), f"{kind}: only the principal logs in")
-    post("ssh/revoke", {"serial_number": serial}, 1)
+    # In decimal, as sshd logs it.
+    post("ssh/revoke", {"serial_number": str(int(serial, 16))}, 1)
     eventually(lambda: (host.folder / "revoked").read_bytes() == public("ssh/krl"), f"{kind}: the agent brings the list")
     check(not host.admits("first") and host.admits("second"), f"{kind}: only the revoked certificate is refused")
 
@@ -109,6 +110,23 @@ def offboarding_locks_out(host: Host) -> None:
     conclave("identity", "offboard", "-mount=ssh-people", "bob")
     eventually(lambda: not host.admits("bob"), "Bob is locked out")
     check(host.admits("second"), "others are not")
+
+
+def a_person_is_revoked_by_name_with_merged_entities(host: Host) -> None:
+    ids = []
+    for name in ("ann", "anne"):
+        token = token_of(name, {"ssh/issue/any": "update"})
+        host.issue(name, {"key_type": "ed25519", "valid_principals": "deploy"}, token)
+        ids.append(post("auth/token/lookup", {"token": token})["entity_id"])
+    # Both have an alias at one mount, and an entity can keep only one.
+    alias = request(NODES[0]["api_addr"], "GET", f"/v1/identity/entity/id/{ids[1]}").json["data"]["aliases"][0]["id"]
+    conclave("delete", f"identity/entity-alias/id/{alias}")
+    post("identity/entity/merge", {"to_entity_id": ids[0], "from_entity_ids": [ids[1]]})
+    post(f"identity/entity/id/{ids[0]}", {"name": "Ann Example"})
+    check("nothing was revoked" in conclave("write", "ssh/revoke", "entity_id=nobody", code=2), "an unknown entity")
+    check(host.admits("ann") and host.admits("anne"), "Ann logs in")
+    post("ssh/revoke", {"entity_id": "Ann Example"})
+    eventually(lambda: not host.admits("ann") and not host.admits("anne"), "Ann is locked out")
 
 
 def commands_log_in(host: Host) -> None:
@@ -124,6 +142,9 @@ def commands_log_in(host: Host) -> None:
     check(logins[0] == 0 != logins[1], f"a password works once: {logins}")
     refused = host.run(CONCLAVE, "ssh", "-role=otp", "-private-key-path=own", f"deploy@{HOST}", "-F", "config")
     equal(refused.returncode, 2, f"a role of the other mode: {refused.stderr}")
+    post("ssh/revoke", {"signed_key": (host.folder / "host-cert.pub").read_text()})
+    refused = host.run(CONCLAVE, "ssh", *by_key, f"deploy@{HOST}", "-F", "config", "true")
+    check(refused.returncode == 255 and "revoked" in refused.stderr, f"a host whose certificate is revoked: {refused.stderr}")
 
 
 def main() -> None:
@@ -136,6 +157,7 @@ def main() -> None:
     for kind in KINDS:
         certificates_work_until_they_are_revoked(host, kind)
     offboarding_locks_out(host)
+    a_person_is_revoked_by_name_with_merged_entities(host)
     commands_log_in(host)
     host.agent.stop()
 

@@ -34,14 +34,16 @@ impl Refresh {
             // The password of a static role, which an operator may also rotate earlier.
             return Duration::from_secs(left_s).saturating_add(REFRESH_MIN).min(self.interval);
         }
-        lifetime(answer, now).map_or(self.interval, |lifetime| lifetime.mul_f64(self.threshold))
+        let after = lifetime(answer, now).map_or(self.interval, |lifetime| lifetime.mul_f64(self.threshold));
+        // Nothing tells of the revocation of an SSH certificate, so none is kept for long.
+        if has("signed_key") { after.min(self.interval) } else { after }
     }
 }
 
 /// The time until the certificate, secret ID or token in this answer expires.
 pub fn lifetime(answer: &Json, now: Timestamp) -> Option<Duration> {
     let data = &answer["data"];
-    let lifetime_s = if !data["certificate"].is_null() {
+    let lifetime_s = if !data["certificate"].is_null() || !data["signed_key"].is_null() {
         data["expiration"].as_i64()?.saturating_sub(now.as_second())
     } else if !data["secret_id"].is_null() {
         data["secret_id_ttl"].as_i64()?
@@ -67,6 +69,8 @@ mod tests {
             (json!({"data": {"rotation_period": 60, "ttl": u64::MAX}}), 300),
             (json!({"data": {"certificate": "", "expiration": 2_000}}), 900),
             (json!({"data": {"certificate": "", "expiration": 1}}), 300),
+            (json!({"data": {"signed_key": "", "expiration": 1_020}}), 18),
+            (json!({"data": {"signed_key": "", "expiration": 9_000}}), 300),
             (json!({"data": {"secret_id": "", "secret_id_ttl": 10}}), 9),
             (json!({"data": {"secret_id": "", "secret_id_ttl": 0}}), 300),
             (json!({"auth": {"lease_duration": 20}}), 18),

@@ -28,6 +28,9 @@ const EXTENSIONS: [&str; 5] = [
 const KEYS: [&str; 3] = ["id_rsa", "id_ed25519", "id_ecdsa"];
 /// ssh's own exit code for a failure.
 const CODE_SSH: u8 = 255;
+const SSHPASS: &str = "sshpass";
+/// With which sshpass ends in silence when ssh asks about a host's key.
+const CODE_UNKNOWN_HOST: u8 = 6;
 
 #[derive(Clone, Copy, ValueEnum)]
 enum Mode {
@@ -104,7 +107,7 @@ pub async fn run(args: Ssh, client: &Client) -> Result<Report, Failure> {
             if args.no_exec {
                 return Ok(logical::report(&signed));
             }
-            let certificate = temporary(text(&signed, "signed_key")?)?;
+            let certificate = temporary(text(&signed, "signed_key")?.as_bytes())?;
             let mut ssh = Command::new(&program);
             ssh.args(["-i", &private, "-o", &option("CertificateFile", certificate.path())]);
             connect(ssh, &args, client).await
@@ -119,11 +122,18 @@ pub async fn run(args: Ssh, client: &Client) -> Result<Report, Failure> {
             if destination.port == "22" && !args.arguments.iter().any(|word| word == "22" || word == "-p22") {
                 ssh.args(["-p", &made.data()["port"].as_u64().unwrap_or(22).to_string()]);
             }
+            let is_typed = ssh.get_program() == SSHPASS;
             let ended = connect(ssh, &args, client).await;
             // If the login has failed, the password still works.
             let lease = json!({ "lease_id": made.body()["lease_id"] });
             let revoked = client.send(Request::put("sys/leases/revoke", lease)).await;
             let mut report = ended?;
+            if is_typed && report.code() == CODE_UNKNOWN_HOST {
+                report.warn(
+                    "Unless the command has ended with 6, the host's key is not known: add it to known_hosts, or set \
+                     -strict-host-key-checking=accept-new",
+                );
+            }
             if let (Err(error), 1..) = (revoked, report.code()) {
                 report.warn(format!("If the password was not used, it works until its lease ends: {error}"));
             }
@@ -184,18 +194,18 @@ fn key_paths(args: &Ssh) -> Result<(String, String), Failure> {
 /// ssh takes a password only at a terminal, where sshpass types it.
 fn with_password(program: &str, password: &str) -> Command {
     let folders = std::env::var_os("PATH").unwrap_or_default();
-    if !std::env::split_paths(&folders).any(|folder| folder.join("sshpass").is_file()) {
+    if !std::env::split_paths(&folders).any(|folder| folder.join(SSHPASS).is_file()) {
         eprintln!("Enter this one-time password, or install sshpass: {password}");
         return Command::new(program);
     }
-    let mut command = Command::new("sshpass");
+    let mut command = Command::new(SSHPASS);
     command.args(["-e", program]).env("SSHPASS", password);
     command
 }
 
 /// Runs ssh, and ends with its exit code.
 async fn connect(mut ssh: Command, args: &Ssh, client: &Client) -> Result<Report, Failure> {
-    let mut known_hosts = None;
+    let (mut known_hosts, mut revoked) = (None, None);
     if let Some(mount) = setting(args.host_key_mount_point.as_ref(), "HOST_KEY_MOUNT_POINT") {
         let path = format!("{}/config/ca", trimmed(&mount));
         let authority = client.send(Request::get(&path)).await.map_err(|error| Failure::at(&path, error))?;
@@ -205,9 +215,12 @@ async fn connect(mut ssh: Command, args: &Ssh, client: &Client) -> Result<Report
             hosts.as_deref().unwrap_or("*"),
             text(&authority, "public_key")?
         );
-        let file = known_hosts.insert(temporary(&line)?);
+        let file = known_hosts.insert(temporary(line.as_bytes())?);
         // Of an option that is given twice, ssh takes the first.
         ssh.args(["-o", "StrictHostKeyChecking=yes", "-o", &option("UserKnownHostsFile", file.path())]);
+        if let Some(krl) = revocation_list(client, trimmed(&mount)).await? {
+            ssh.args(["-o", &option("RevokedHostKeys", revoked.insert(temporary(&krl)?).path())]);
+        }
     }
     if let Some(value) = setting(args.strict_host_key_checking.as_ref(), "STRICT_HOST_KEY_CHECKING") {
         ssh.args(["-o", &format!("StrictHostKeyChecking={value}")]);
@@ -216,17 +229,27 @@ async fn connect(mut ssh: Command, args: &Ssh, client: &Client) -> Result<Report
         ssh.args(["-o", &format!("UserKnownHostsFile={file}")]);
     }
     let status = ssh.args(&args.arguments).status();
-    drop(known_hosts);
+    drop((known_hosts, revoked));
     let status = status.map_err(|error| Failure::local(format!("cannot run ssh: {error}")))?;
     Ok(Report::silent().with_code(status.code().and_then(|code| code.try_into().ok()).unwrap_or(CODE_SSH)))
+}
+
+/// `None`: the server is Vault, which has none.
+async fn revocation_list(client: &Client, mount: &str) -> Result<Option<Vec<u8>>, Failure> {
+    let (path, mut krl) = (format!("{mount}/krl"), Vec::new());
+    match client.download(&path, &mut krl).await {
+        Ok(_) => Ok(Some(krl)),
+        Err(error) if matches!(error.status(), Some(403 | 404)) => Ok(None),
+        Err(error) => Err(Failure::at(&path, error)),
+    }
 }
 
 fn option(name: &str, file: &Path) -> String {
     format!("{name}=\"{}\"", file.display())
 }
 
-fn temporary(content: &str) -> Result<NamedTempFile, Failure> {
-    let written = NamedTempFile::new().and_then(|mut file| file.write_all(content.as_bytes()).map(|()| file));
+fn temporary(content: &[u8]) -> Result<NamedTempFile, Failure> {
+    let written = NamedTempFile::new().and_then(|mut file| file.write_all(content).map(|()| file));
     written.map_err(|error| Failure::local(format!("cannot write a temporary file: {error}")))
 }
 

@@ -39,6 +39,18 @@ impl LookupKey {
     }
 }
 
+/// The ID of the entity with this ID or else this name, and those of the entities that were merged into it.
+///
+/// # Errors
+/// A record cannot be read.
+pub fn ids_of_entity(ctx: &Context<'_>, id_or_name: &str) -> Result<Vec<String>, Error> {
+    let found = store::entity(ctx, id_or_name)?.or(store::entity_by_name(ctx, id_or_name)?);
+    Ok(found
+        .into_iter()
+        .flat_map(|found| found.value.merged_ids.into_iter().chain([found.value.id]))
+        .collect())
+}
+
 /// The IDs of all entities with this name, ID or alias, and of those that were merged into them.
 ///
 /// # Errors

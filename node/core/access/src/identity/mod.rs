@@ -36,7 +36,7 @@ pub use entity::OnDelete;
 pub(crate) use entity::each as each_entity;
 pub(crate) use group::each as each_group;
 pub use login::{LoggedIn, LoginAlias, plan_login};
-pub use lookup::entity_ids;
+pub use lookup::{entity_ids, ids_of_entity};
 pub use mounts::{AuthMount, AuthMounts, TOKEN_MOUNT_PATH};
 pub(crate) use name::new_id;
 pub use record::{Alias, Entity, Group, GroupKind};

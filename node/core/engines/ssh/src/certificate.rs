@@ -240,6 +240,8 @@ struct Draft<'a> {
 struct Signed<'a> {
     serial_number: String,
     signed_key: String,
+    /// Unix seconds. By it the agent knows when to ask for another.
+    expiration: u64,
     issuer_id: &'a str,
     #[serde(skip_serializing_if = "Option::is_none")]
     private_key: Option<&'a str>,
@@ -336,6 +338,7 @@ impl<'a> Draft<'a> {
         let data = Signed {
             serial_number: format!("{:x}", certificate.serial()),
             signed_key: certificate.to_openssh().map_err(|_| stored::unknown())? + "\n",
+            expiration: certificate.valid_before(),
             issuer_id: &issuer.id,
             private_key: private.map(|(text, _)| text),
             private_key_type: private.map(|(_, name)| name),

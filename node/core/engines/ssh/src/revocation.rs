@@ -2,6 +2,7 @@
 
 use std::ops::ControlFlow;
 
+use conclave_access::identity::ids_of_entity;
 use conclave_kernel::catch_up::Pass;
 use conclave_kernel::restore::PreRestoreState;
 use conclave_kernel::scan::scan;
@@ -81,10 +82,18 @@ impl Issued {
         }
     }
 
+    /// By its serial number in hex, as the API has it, or in decimal, as sshd logs it. They are random, so no text names two.
     fn find(ctx: &Context<'_>, mount_uuid: &str, serial: &str) -> Result<Option<Self>, Error> {
-        let Ok(serial) = u64::from_str_radix(serial.trim(), 16) else { return Ok(None) };
-        let key = records::key(ctx, mount_uuid, &[CERTIFICATES, &format!("{serial:x}")]);
-        Ok(stored::load(ctx.view, ctx.barrier, &key, ctx.now_ms)?.map(|found| found.value))
+        let digits = serial.trim();
+        for serial in
+            [u64::from_str_radix(digits.trim_start_matches("0x"), 16), digits.parse()].into_iter().flatten()
+        {
+            let key = records::key(ctx, mount_uuid, &[CERTIFICATES, &format!("{serial:x}")]);
+            if let Some(found) = stored::load(ctx.view, ctx.barrier, &key, ctx.now_ms)? {
+                return Ok(Some(found.value));
+            }
+        }
+        Ok(None)
     }
 
     /// Other authorities count their serial numbers, so two may have the same.
@@ -163,6 +172,23 @@ fn presented(ctx: &Context<'_>, mount: &Mount, text: &str) -> Result<Issued, Err
     Issued::of(&certificate, "", "")
 }
 
+/// All IDs under which a person may have certificates. An entity that was deleted is known by these alone.
+fn holders(ctx: &Context<'_>, mount_uuid: &str, entity: &str) -> Result<Vec<String>, Error> {
+    let mut ids = ids_of_entity(ctx, entity)?;
+    let folder = records::key(ctx, mount_uuid, &[HOLDERS, entity]);
+    if ids.iter().all(|id| id != entity)
+        && scan(ctx.view, &folder, None, |_, _| Ok(ControlFlow::Break(())))?.is_some()
+    {
+        ids.push(entity.to_owned());
+    }
+    if ids.is_empty() {
+        return Err(Error::invalid(
+            "nothing was revoked: entity_id is neither an entity's ID or name, nor in a certificate that is left to revoke",
+        ));
+    }
+    Ok(ids)
+}
+
 pub fn revoke(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
     let mut txn = mount.guarded_txn(ctx);
     let issued = match (
@@ -171,10 +197,12 @@ pub fn revoke(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
         text(request, "entity_id")?.as_str(),
     ) {
         (serial, "", "") if !serial.is_empty() => Issued::find(ctx, mount.uuid(), serial)?
-            .ok_or_else(|| Error::invalid("no certificate has this serial_number, which is in hex"))?,
+            .ok_or_else(|| Error::invalid("no certificate has this serial_number, in hex or decimal"))?,
         ("", signed, "") if !signed.is_empty() => presented(ctx, mount, signed)?,
         ("", "", entity_id) if !entity_id.is_empty() => {
-            revoke_all_of(ctx, &mut txn, mount.uuid(), entity_id)?;
+            for id in holders(ctx, mount.uuid(), entity_id)? {
+                revoke_all_of(ctx, &mut txn, mount.uuid(), &id)?;
+            }
             return Ok(Plan { txn, reply: Reply::empty(202) });
         }
         _ => return Err(Error::invalid("give one of serial_number, signed_key and entity_id")),
