@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use serde_json::{Value as Json, json};
+use x509_parser::extensions::ParsedExtension;
 use x509_parser::pem::parse_x509_pem;
 
 const BEGIN: &str = "-----BEGIN ";
@@ -20,6 +21,8 @@ pub struct Certificate {
     common_name: String,
     /// In hex, with colons.
     pub serial: String,
+    /// In hex; empty: it does not name its issuer's key.
+    pub authority_key_id: String,
     /// Unix seconds.
     not_before: i64,
     not_after: i64,
@@ -66,6 +69,13 @@ impl Certificate {
             found.common_name = name.unwrap_or_default().to_owned();
             let digits = certificate.raw_serial().iter().skip_while(|byte| **byte == 0);
             found.serial = digits.map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().join(":");
+            let key_id =
+                certificate.extensions().iter().find_map(|extension| match extension.parsed_extension() {
+                    ParsedExtension::AuthorityKeyIdentifier(id) => id.key_identifier.as_ref(),
+                    _ => None,
+                });
+            found.authority_key_id =
+                key_id.iter().flat_map(|id| id.0).map(|byte| format!("{byte:02x}")).collect();
             found.not_before = certificate.validity().not_before.timestamp();
             found.not_after = certificate.validity().not_after.timestamp();
             found.leaf = block;

@@ -73,7 +73,9 @@ impl Fetched {
                 let serial = data["serial_number"].as_str().filter(|_| data["certificate"].is_string());
                 let path = serial.and_then(|serial| cache::status_path(&self.secret_path.path, serial));
                 let replace_at = at + answer.refresh_after;
-                let revocable = path.map(|path| Revocable { path, replace_at, is_in_doubt: false });
+                let authority_key_id = Certificate::issued(data).unwrap_or_default().authority_key_id;
+                let revocable =
+                    path.map(|path| Revocable { path, authority_key_id, replace_at, is_in_doubt: false });
                 Answer { kind: cache::Kind::Issued, revocable, ..answer }
             }
             Query::Read { .. } | Query::Certificate { .. } => answer,
@@ -206,8 +208,8 @@ async fn certificate(
         file.and_then(|file| Certificate::stored(file, fields.get("common_name").map(String::as_str)));
     let stored = stored.filter(|stored| good_for(stored) >= Some(REFRESH_MIN));
     let status_path = |certificate: &Certificate| cache::status_path(&secret_path.path, &certificate.serial);
-    let is_revoked = match stored.as_ref().and_then(status_path) {
-        Some(path) => cache::is_revoked(client, &path).await,
+    let is_revoked = match stored.as_ref().and_then(status_path).zip(stored.as_ref()) {
+        Some((path, stored)) => cache::is_revoked(client, &path, &stored.authority_key_id).await,
         None => Some(false),
     };
     let certificate = match stored.filter(|_| is_revoked != Some(true)) {
@@ -225,7 +227,9 @@ async fn certificate(
     // Certificates are backdated, so a short-lived one may be past the threshold when it is issued.
     let refresh_after = good_for(&certificate).unwrap_or(left / 2);
     let (replace_at, is_in_doubt) = (now + refresh_after, is_revoked.is_none());
-    let revocable = status_path(&certificate).map(|path| Revocable { path, replace_at, is_in_doubt });
+    let authority_key_id = certificate.authority_key_id.clone();
+    let revocable =
+        status_path(&certificate).map(|path| Revocable { path, authority_key_id, replace_at, is_in_doubt });
     Ok(Answer {
         kind: cache::Kind::Certificate,
         refresh_after,

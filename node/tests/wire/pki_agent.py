@@ -3,6 +3,7 @@
 import socket
 import ssl
 import threading
+import time
 from pathlib import Path
 
 from agent_runs import Run
@@ -114,10 +115,36 @@ def revoked_ones_are_replaced() -> None:
     run.stop()
 
 
+def those_of_lost_issuers_are_replaced() -> None:
+    def new_root() -> str:
+        made = post("lost/root/generate/internal", {"common_name": "Root", "key_type": "ec", "ttl": "24h"})["issuer_id"]
+        post("lost/config/issuers", {"default": made})
+        return str(made)
+
+    post("sys/mounts/lost", {"type": "pki"})
+    post("lost/roles/any", {"allow_any_name": True, "key_type": "ec", "ttl": "1h", "no_store": True})
+    post("sys/policies/acl/lost", {"policy": 'path "lost/issue/any" { capabilities = ["update"] }'})
+    blocks = QUIET.replace("1h", "1s") + "\n" + bundle("any", "a.mesh.test", "a").replace("mesh/", "lost/")
+    first, run = new_root(), agent(blocks, "lost")
+    eventually(lambda: run.text("a"), "it is written")
+    before, second = serial_in(run, "a"), new_root()
+    time.sleep(2.5)
+    equal(serial_in(run, "a"), before, "the certificate of an issuer that is only no longer the default")
+    post(f"lost/issuer/{first}/revoke", {})
+    eventually(lambda: serial_in(run, "a") != before, "that of a revoked issuer is replaced")
+    run.stop()
+    before, _ = serial_in(run, "a"), new_root()
+    conclave("delete", f"lost/issuer/{second}")
+    run.agent(blocks)
+    eventually(lambda: serial_in(run, "a") != before, "that of a deleted issuer is replaced at the start")
+    run.stop()
+
+
 def main() -> None:
     root = conclave("pki", "init", "-mount=mesh", "-field=certificate", "mesh.test")
     post("sys/policies/acl/mesh", {"policy": POLICY})
     revoked_ones_are_replaced()
+    those_of_lost_issuers_are_replaced()
     services_talk_through_renewals(root)
 
 

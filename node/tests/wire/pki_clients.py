@@ -81,6 +81,10 @@ def init(judges: Judges) -> str:
     root = conclave(*line, "-field=certificate")
     check("another secrets engine" in conclave("pki", "init", "-mount=secret", "example.com", code=2), "a mount of another type")
     check("does not list example.org" in conclave("pki", "init", "example.com,example.org", code=2), "a domain that the role lacks")
+    conclave("pki", "init", "-mount=long", "-ttl=2160h", "-url=https://pki.example.com/v1/", "example.com")
+    long = post("long/issue/default", {"common_name": "example.com"})
+    equal((long["expiration"] - long["not_before"]) // 3600, 2160, "the hours of a lifetime beyond a mount's default")
+    equal(read("long/config/cluster")["path"], "https://pki.example.com/v1/long", "a URL that was given with /v1")
     check(read("pki/issuer/default")["auto_renew"], "the intermediate renews itself")
     issued = post("pki/issue/default", {"common_name": "www.example.com"})
     verifies(judges, issued["certificate"], issued["issuing_ca"], root)
@@ -140,6 +144,8 @@ def authorities_are_imported(judges: Judges, old: Any) -> None:
     again = run()
     equal((again["taken"], again["left"]), ({}, report["left"]), "a second import")
     equal(read("old/config/urls")["ocsp_servers"], ["http://pki.example.com/v1/old/ocsp"], "the URLs")
+
+    equal(read("old/config/issuers")["default"], root["issuer_id"], "the default issuer, with the ID that is in its URLs")
 
     # As the report says.
     csr = post("old/intermediate/generate/internal", {"common_name": "New", "key_type": "ec"})["csr"]

@@ -168,6 +168,9 @@ def general(value: Any, name: str = "") -> Any:
         # OpenBao ignores this setting of an issuer.
         if "usage" in value:
             value = {**value, "delta_crl_distribution_points": None}
+        # The list of issuers has these for the agent.
+        if "is_default" in value and "serial_number" in value:
+            value = {key: member for key, member in value.items() if key not in ("revoked", "subject_key_id")}
         return sorted(([general(key), general(member, key)] for key, member in value.items()), key=json.dumps)
     if isinstance(value, list):
         return [general(member, name) for member in value]

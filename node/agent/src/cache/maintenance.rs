@@ -221,9 +221,12 @@ impl<Q: Query> Store<Q> {
             return Verdict::NotChecked;
         };
         let mark = self.changes.lock().mark();
-        let is_revoked = is_revoked(&caller.client, &revocable.path).await;
+        let is_revoked = is_revoked(&caller.client, &revocable.path, &revocable.authority_key_id).await;
         if is_revoked == Some(true) {
-            warn!("The certificate from {} was revoked: asking for a new one", query.path());
+            warn!(
+                "The certificate from {} was revoked, or its issuer is revoked or gone: asking for a new one",
+                query.path()
+            );
             return Verdict::Revoked;
         }
         let is_outdated = self.changes.lock().affect(mark, std::slice::from_ref(&revocable.path));

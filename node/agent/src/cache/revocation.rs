@@ -3,6 +3,7 @@
 use std::time::SystemTime;
 
 use conclave_client::{Client, Request};
+use serde_json::{Map, Value};
 
 use super::fault::{Cause, Fault};
 
@@ -11,6 +12,8 @@ use super::fault::{Cause, Fault};
 pub struct Revocable {
     /// `MOUNT/cert/SERIAL`: it has the time of the revocation, and is the path of its event.
     pub path: String,
+    /// In hex; empty: it is not known.
+    pub authority_key_id: String,
     /// When it is replaced in any case.
     pub replace_at: SystemTime,
     /// The last check got no answer.
@@ -32,11 +35,31 @@ pub fn status_path(issued_at: &str, serial: &str) -> Option<String> {
     Some(format!("{}/cert/{serial}", mount.join("/")))
 }
 
-/// `None`: the cluster does not answer. A certificate that it does not know, as with `no_store`, is not revoked.
-pub async fn is_revoked(client: &Client, path: &str) -> Option<bool> {
-    match client.send(Request::get(path)).await {
-        Ok(answer) => Some(answer.data()["revocation_time"].as_u64().is_some_and(|time_s| time_s > 0)),
-        Err(error) => (Fault::from(error).cause != Cause::Outage).then_some(false),
+/// Whether it is revoked, or its issuer is revoked or gone. `None`: the cluster does not answer.
+///
+/// A certificate that the mount does not know, as with `no_store`, is not revoked.
+pub async fn is_revoked(client: &Client, path: &str, authority_key_id: &str) -> Option<bool> {
+    if ask(client, Request::get(path)).await?["revocation_time"].as_u64() > Some(0) {
+        return Some(true);
+    }
+    let mount = path.rsplit_once("/cert/").map_or("", |(mount, _)| mount);
+    let listed = ask(client, Request::list(format!("{mount}/issuers"))).await?;
+    // Vault's list does not have the keys.
+    let issuers = listed["key_info"].as_object().into_iter().flat_map(Map::values);
+    let mut issuers = issuers.filter(|issuer| issuer["subject_key_id"].is_string()).peekable();
+    let is_known = !authority_key_id.is_empty() && issuers.peek().is_some();
+    Some(
+        is_known
+            && !issuers
+                .any(|issuer| issuer["subject_key_id"] == authority_key_id && issuer["revoked"] == false),
+    )
+}
+
+/// The data of the answer, which a refusal has none of. `None`: the cluster does not answer.
+async fn ask(client: &Client, request: Request) -> Option<Value> {
+    match client.send(request).await {
+        Ok(answer) => Some(answer.data().clone()),
+        Err(error) => (Fault::from(error).cause != Cause::Outage).then_some(Value::Null),
     }
 }
 

@@ -7,7 +7,7 @@ use serde_json::{Map, Value, json};
 
 use super::change_password::{self, ChangePassword};
 use super::deletion::Deletion;
-use super::secrets::{Settings, detailed_mounts, relocate, short_mounts};
+use super::secrets::{Marks, Settings, detailed_mounts, relocate, short_mounts};
 use super::totp::Totp;
 use super::{change, trimmed};
 use crate::output::Report;
@@ -54,6 +54,8 @@ pub struct Enable {
     method: String,
     #[command(flatten)]
     settings: AuthSettings,
+    #[command(flatten)]
+    marks: Marks,
 }
 
 #[derive(Args)]
@@ -99,6 +101,7 @@ impl AuthSettings {
 impl Enable {
     fn body(&self) -> Result<Value, Failure> {
         let mut body = Map::from_iter([("type".to_owned(), json!(self.method))]);
+        body.extend(self.marks.members());
         self.settings.settings.describe(&mut body)?;
         let config = self.settings.config();
         if !config.is_empty() {

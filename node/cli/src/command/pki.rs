@@ -2,13 +2,18 @@
 
 use clap::{Args, Subcommand};
 use conclave_client::{Client, Method, Request};
+use conclave_proto::duration;
 use conclave_toolkit::failure::Failure;
 use serde_json::{Value, json};
+use url::Url;
 
 use super::pages::{Pages, cell, items};
 use super::trimmed;
 use crate::output::{Report, table};
 use crate::terminal::quoted;
+
+/// RFC 5280 allows a common name 64, and "Issuing CA" follows it.
+const NAME_CHARS_MAX: usize = 53;
 
 #[derive(Subcommand)]
 pub enum Pki {
@@ -30,7 +35,7 @@ pub struct Init {
     #[arg(long, value_name = "PATH")]
     root_mount: Option<String>,
     /// Address at which verifiers reach the cluster for CRLs and OCSP [default: that of this command]
-    #[arg(long, value_name = "URL")]
+    #[arg(long, value_name = "URL", value_parser = base_url)]
     url: Option<String>,
     /// What the common names of both authorities begin with [default: the first domain]
     #[arg(long)]
@@ -77,6 +82,14 @@ fn domain(text: &str) -> Result<String, &'static str> {
     }
 }
 
+fn base_url(text: &str) -> Result<String, &'static str> {
+    let text = text.trim().trim_end_matches('/');
+    match Url::parse(text) {
+        Ok(url) if matches!(url.scheme(), "http" | "https") => Ok(text.trim_end_matches("/v1").to_owned()),
+        _ => Err("write the cluster's address, such as https://conclave.example.com"),
+    }
+}
+
 pub async fn run(command: Pki, client: &Client) -> Result<Report, Failure> {
     match command {
         Pki::Init(args) => init(&args, client).await,
@@ -87,6 +100,8 @@ pub async fn run(command: Pki, client: &Client) -> Result<Report, Failure> {
 /// One run of `init`. It makes only what is missing, so a run that has failed can be repeated.
 struct Setup<'a> {
     args: &'a Init,
+    /// Of the role's certificates.
+    ttl_s: i64,
     client: &'a Client,
     mounts: Value,
     /// The paths of what it has made.
@@ -102,8 +117,19 @@ async fn init(args: &Init, client: &Client) -> Result<Report, Failure> {
             "the root needs a mount of its own: --root-mount must differ from --mount",
         ));
     }
+    if args.name.as_ref().unwrap_or(&args.domains[0]).chars().count() > NAME_CHARS_MAX {
+        return Err(Failure::usage(format!(
+            "the names of the authorities would be too long: give a --name of up to {NAME_CHARS_MAX} characters"
+        )));
+    }
+    let ttl_s = duration::parse_s(&args.ttl).map_err(|error| Failure::usage(format!("--ttl: {error}")))?;
+    if duration::parse_s(&args.intermediate_ttl).is_ok_and(|intermediate_s| ttl_s >= intermediate_s) {
+        return Err(Failure::usage(
+            "--ttl must be shorter than --intermediate-ttl, and best 40 % of it at most",
+        ));
+    }
     let mounts = client.send(Request::get("sys/mounts")).await?.data().clone();
-    let mut setup = Setup { args, client, mounts, created: Vec::new() };
+    let mut setup = Setup { args, ttl_s, client, mounts, created: Vec::new() };
     let chain = setup.all(&root, mount).await.map_err(|failure| match setup.created.join(", ") {
         created if created.is_empty() => failure,
         created => failure.with_hint(&format!("Created so far: {created}. Repeat the command to go on")),
@@ -151,6 +177,10 @@ impl Setup<'_> {
                 }
             }
             Err(error) if error.status() == Some(404) => {
+                let tune = format!("sys/mounts/{mount}/tune");
+                if self.read(&tune).await?["max_lease_ttl"].as_i64() < Some(self.ttl_s) {
+                    self.write(&tune, json!({ "max_lease_ttl": self.ttl_s })).await?;
+                }
                 // Vault's defaults would also allow localhost, wildcards and any address.
                 let settings = json!({
                     "allowed_domains": args.domains, "allow_bare_domains": true, "allow_subdomains": true,
@@ -234,8 +264,10 @@ impl Setup<'_> {
         Ok(())
     }
 
+    /// One that was imported without its key does not count.
     async fn has_issuer(&self, mount: &str) -> Result<bool, Failure> {
-        Ok(self.read(&format!("{mount}/config/issuers")).await?["default"] != "")
+        Ok(self.read(&format!("{mount}/config/issuers")).await?["default"] != ""
+            && self.read(&format!("{mount}/issuer/default")).await?["key_id"] != "")
     }
 
     async fn read(&self, path: &str) -> Result<Value, Failure> {

@@ -57,6 +57,8 @@ pub struct Enable {
     engine: String,
     #[command(flatten)]
     settings: Settings,
+    #[command(flatten)]
+    marks: Marks,
 }
 
 #[derive(Args)]
@@ -94,6 +96,30 @@ pub(super) struct Settings {
     /// empty for none
     #[arg(long, value_name = "NAME")]
     audit_non_hmac_response_keys: Vec<String>,
+    /// Header of requests, as Vault's scripts name it; stored, and not needed here
+    #[arg(long, value_name = "NAME")]
+    passthrough_request_headers: Vec<String>,
+    /// Header of responses, as Vault's scripts name it; stored, and not needed here
+    #[arg(long, value_name = "NAME")]
+    allowed_response_headers: Vec<String>,
+}
+
+/// Flags of a new mount that Vault's scripts have.
+#[derive(Args)]
+pub(super) struct Marks {
+    /// Stored, without an effect: every mount is on all nodes
+    #[arg(long)]
+    local: bool,
+    /// Stored, without an effect: the cluster's keys encrypt every mount
+    #[arg(long)]
+    seal_wrap: bool,
+}
+
+impl Marks {
+    pub(super) fn members(&self) -> impl Iterator<Item = (String, Value)> {
+        let all = [("local", self.local), ("seal_wrap", self.seal_wrap)];
+        all.into_iter().filter(|(_, is_set)| *is_set).map(|(name, _)| (name.to_owned(), json!(true)))
+    }
 }
 
 pub async fn run(secrets: Secrets, client: &Client) -> Result<Report, Failure> {
@@ -206,7 +232,7 @@ pub(super) fn detailed_mounts(mounts: &Value) -> String {
 
 impl Enable {
     fn body(&self) -> Result<Value, Failure> {
-        let mut body = Map::new();
+        let mut body = Map::from_iter(self.marks.members());
         let (engine, version) = match self.engine.as_str() {
             "kv-v1" => ("kv", Some("1")),
             "kv-v2" => ("kv", Some("2")),
@@ -253,6 +279,8 @@ impl Settings {
         let lists = [
             ("audit_non_hmac_request_keys", &self.audit_non_hmac_request_keys),
             ("audit_non_hmac_response_keys", &self.audit_non_hmac_response_keys),
+            ("passthrough_request_headers", &self.passthrough_request_headers),
+            ("allowed_response_headers", &self.allowed_response_headers),
         ];
         let lists = lists.into_iter().filter(|(_, names)| !names.is_empty()).map(|(name, names)| {
             let names: Vec<&String> = names.iter().filter(|name| !name.is_empty()).collect();
@@ -308,6 +336,10 @@ mod tests {
     fn only_settings_that_were_named_are_sent() {
         check("kv", json!({"type": "kv"}));
         check("--version=2 kv", json!({"type": "kv", "options": {"version": "2"}}));
+        check(
+            "--local --allowed-response-headers=Link --allowed-response-headers=Location pki",
+            json!({"type": "pki", "local": true, "config": {"allowed_response_headers": ["Link", "Location"]}}),
+        );
         check("kv-v2", json!({"type": "kv", "options": {"version": "2"}}));
         check(
             "--description=d --max-lease-ttl=30m --options=a=b kv-v1",

@@ -40,6 +40,7 @@ pub async fn pki(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> 
         is_keyless |= !text(&source["key_id"]).is_empty() && text(&here["key_id"]).is_empty();
         ids.extend(here["issuer_id"].as_str().map(|new| (id, new.to_owned())));
     }
+    default_issuer(importer, base, &ids).await?;
     for name in importer.names(&format!("{base}roles")).await? {
         let path = format!("{base}roles/{name}");
         let Some(source) = importer.read_source(&path).await? else { continue };
@@ -75,6 +76,24 @@ pub async fn pki(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> 
     remainder::name(importer, base, &[cel]).await
 }
 
+/// Else the issuer whose key is imported first would become the default. `ids` leads from the IDs there to those here.
+async fn default_issuer(
+    importer: &mut Importer,
+    base: &str,
+    ids: &BTreeMap<String, String>,
+) -> Result<(), Failure> {
+    let path = format!("{base}config/issuers");
+    if ids.is_empty() || importer.read_target(&path).await?.is_none_or(|here| here["default"] != "") {
+        return Ok(());
+    }
+    let Some(mut source) = importer.read_source(&path).await? else { return Ok(()) };
+    if let Some(id) = ids.get(text(&source["default"])) {
+        source["default"] = id.as_str().into();
+        importer.write("settings of mounts", &path, source).await?;
+    }
+    Ok(())
+}
+
 fn settings(source: &Value) -> Map<String, Value> {
     let mut members = set_members(source);
     members.retain(|name, _| !OBSOLETE.contains(&name.as_str()));
@@ -99,7 +118,7 @@ async fn issuer(importer: &mut Importer, base: &str, source: &Value) -> Result<V
     if is_new {
         let import = Request::post(
             format!("{base}issuers/import/cert"),
-            json!({ "pem_bundle": source["certificate"] }),
+            json!({ "pem_bundle": source["certificate"], "issuer_id": source["issuer_id"] }),
         );
         importer.send("certificates of issuers", &item, import).await?;
         here = importer.or_skip(&item, find().await)?;

@@ -273,6 +273,9 @@ impl Catalog {
                 "refusing to import a certificate that is not of a CA: its basic constraints must say so",
             ));
         }
+        if self.issuer(&id).is_ok() {
+            return Err(Error::invalid("another issuer has this issuer_id"));
+        }
         self.check_issuer_name(name, "")?;
         has_room("issuers", self.issuers.len())?;
         let scope = certificate.scope();
@@ -289,7 +292,10 @@ impl Catalog {
         let is_own =
             |key: &&Key| key.private.public().is_ok_and(|public| public.der == certificate.public_key.der);
         let key_id = self.keys.iter().find(is_own).map(|key| key.id.clone()).unwrap_or_default();
-        if self.default_issuer.is_empty() && !key_id.is_empty() {
+        // A default that was imported without its key gives way to one that can sign.
+        let lacks_key =
+            self.issuer_by_id(&self.default_issuer).is_none_or(|default| default.key_id.is_empty());
+        if lacks_key && !key_id.is_empty() {
             self.default_issuer.clone_from(&id);
         }
         self.issuers.push(Issuer {

@@ -135,7 +135,8 @@ pub fn requested_extensions(csr: &Csr, is_authority: bool) -> Result<Vec<Extensi
             extension::KEY_USAGE => {
                 let usage = KeyUsage::parse(&given.value)
                     .ok_or_else(|| Error::invalid("the key usage in the CSR is malformed"))?;
-                extensions.extend(usage.extension(csr.public_key.family(), is_authority)?);
+                // If the key can have none of them, those of the request or the defaults apply.
+                extensions.extend(usage.extension(csr.public_key.family(), is_authority).unwrap_or_default());
             }
             _ => extensions.push(given.clone()),
         }

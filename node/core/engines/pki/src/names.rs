@@ -92,6 +92,12 @@ impl Names {
             names
                 .alternative
                 .extend(csr.names.iter().filter(|name| !matches!(name, GeneralName::Opaque(_))).cloned());
+            if names.alternative.len() < csr.names.len() {
+                warnings.push(
+                    "alternative names of the CSR that no role can check were left out: sign-verbatim keeps them"
+                        .to_owned(),
+                );
+            }
             names.alternative.extend(own);
         } else {
             names.alternative.extend(own);

@@ -8,6 +8,7 @@ use crate::catalog::{Authority, DEFAULT, Issuer, NotAfterBehavior, Stage, Usage}
 use crate::records::{DAY_S, ENGINE, now_s};
 use crate::role::Role;
 use crate::x509::der::{time_of_field, time_text};
+use crate::x509::signature::family_name;
 use crate::{renewal, revocation};
 
 /// How long before a role fails it is a finding: a parent outside the cluster may need a ceremony to sign.
@@ -182,17 +183,22 @@ pub fn findings(ctx: &Context<'_>, table: &MountTable, mount: &Mount) -> Result<
             };
             problem.push_str(&format!(". These roles will fail: {}{more}", named.join(", ")));
         }
-        let (remedy, endpoint) = match issuer.is_root() {
+        let (remedy, endpoint, ttl) = match issuer.is_root() {
             true => (
-                "Make a new root, give it to all verifiers, and then make it the default",
+                "Make a new root, give it to all verifiers, and then make it the default and have it sign new intermediates",
                 "root/rotate/internal",
+                format!(" ttl={}h", (issuer.lifetime_s / 3_600).max(1)),
             ),
             false => (
-                "Have a new certificate signed, import it with intermediate/set-signed, and make it the default",
+                "Have a new certificate signed with a ttl, and in this cluster with auto_renew=true. Import it with \
+                 intermediate/set-signed, and make it the default",
                 "intermediate/generate/internal",
+                String::new(),
             ),
         };
-        let command = format!("conclave write {} common_name=NAME", quoted(&format!("{path}{endpoint}")));
+        let (path, key_type) =
+            (quoted(&format!("{path}{endpoint}")), family_name(issuer.certificate.public_key.family()));
+        let command = format!("conclave write {path} common_name=NAME key_type={key_type}{ttl}");
         findings.push(Finding::new("pki-issuer", problem, remedy).with_command(command));
     }
     Ok(findings)

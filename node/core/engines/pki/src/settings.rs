@@ -62,6 +62,10 @@ impl Urls {
                     *url = url.replace(name, value.trim_end_matches('/'));
                 }
             }
+            // The names in Active Directory's URLs have spaces, which RFC 4516 wants encoded.
+            for url in urls.iter_mut().filter(|url| url.starts_with("ldap://")) {
+                *url = url.replace(' ', "%20");
+            }
             if urls.len() <= URLS_MAX && urls.iter().all(|url| is_url(url)) {
                 return Ok(urls);
             }

@@ -41,7 +41,8 @@ fn identity_of(
     csr: Option<&Csr>,
     warnings: &mut Vec<String>,
 ) -> Result<Identity, Error> {
-    Names::of_request(role, request.body, csr, warnings)?.without_title().into_identity(role, warnings)
+    let names = Names { user_ids: Vec::new(), ..Names::of_request(role, request.body, csr, warnings)? };
+    names.without_title().into_identity(role, warnings)
 }
 
 fn check_subject(identity: &Identity) -> Result<(), Error> {

@@ -248,12 +248,12 @@ pub const ENDPOINTS: &[Endpoint] = &[
     )
     .fields(&["certificate pem_bundle"]),
     Endpoint::new("issuers/import/cert", "Import issuers.", &[on(Write, import::import)])
-        .fields(&["certificate pem_bundle"]),
+        .fields(&["certificate pem_bundle issuer_id"]),
     Endpoint::new("issuers/import/bundle", "Import issuers and keys.", &[on(Write, import::import)])
         .fields(&["certificate pem_bundle"]),
     Endpoint::new("config/ca", "Import issuers and keys.", &[on(Write, import::import)])
         .fields(&["certificate pem_bundle"]),
-    Endpoint::new("issuers", "List the issuers.", &[on(List, issuers::list)]),
+    Endpoint::new("issuers", "List the issuers.", &[on(List, issuers::list)]).open(),
     Endpoint::new(
         "issuer/{issuer_ref}",
         "Read, change or delete an issuer.",

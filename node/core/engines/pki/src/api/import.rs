@@ -18,6 +18,13 @@ use crate::x509::signature::PrivateKey;
 const BLOCKS_MAX: usize = 64;
 const NOT_DEFAULT: &str =
     "The default issuer is unchanged, so roles do not use the new one yet: write config/issuers.";
+/// What users' bundles often have, and what to do with it.
+const UNREADABLE: [(&str, &str); 4] = [
+    ("BEGIN ENCRYPTED", "an encrypted key: decrypt it with openssl pkey"),
+    ("Proc-Type: 4,ENCRYPTED", "an encrypted key: decrypt it with openssl pkey"),
+    ("BEGIN PKCS7", "PKCS#7: convert it with openssl pkcs7 -print_certs"),
+    ("BEGIN TRUSTED", "a TRUSTED CERTIFICATE: convert it with openssl x509"),
+];
 
 /// The certificates and the keys of a request.
 fn bundle(ctx: &Context<'_>, request: &Request<'_>) -> Result<(Vec<Certificate>, Vec<PrivateKey>), Error> {
@@ -37,7 +44,10 @@ fn bundle(ctx: &Context<'_>, request: &Request<'_>) -> Result<(Vec<Certificate>,
             "private keys found in the PEM bundle but not allowed by the path; use /issuers/import/bundle",
         ));
     }
-    // A block that cannot be read, such as an encrypted key, must not be skipped in silence.
+    if let Some((_, advice)) = UNREADABLE.iter().find(|(sign, _)| given.contains(sign)) {
+        return Err(Error::invalid(format!("the bundle has {advice}")));
+    }
+    // No other block that cannot be read must be skipped in silence either.
     let (count, skipped) = (
         certificates.len() + keys.len(),
         ["-----BEGIN EC PARAM", "-----BEGIN X509 CRL"].map(|start| given.matches(start).count()),
@@ -53,6 +63,20 @@ fn bundle(ctx: &Context<'_>, request: &Request<'_>) -> Result<(Vec<Certificate>,
     Ok((certificates, keys.iter().map(|der| PrivateKey::parse(ctx, der)).collect::<Result<_, _>>()?))
 }
 
+/// The ID that an issuer had on another server, which is in the URLs of its certificates.
+fn given_id(request: &Request<'_>, certificates: &[Certificate]) -> Result<Option<String>, Error> {
+    let id = text(request, "issuer_id")?;
+    let is_uuid = id.split('-').map(str::len).eq([8, 4, 4, 4, 12])
+        && id.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f' | b'-'));
+    if id.is_empty() || request.path != "issuers/import/cert" {
+        Ok(None)
+    } else if is_uuid && certificates.len() == 1 {
+        Ok(Some(id))
+    } else {
+        Err(Error::invalid("issuer_id must be a UUID in lower case, and the bundle one certificate"))
+    }
+}
+
 pub fn import(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
     let (certificates, keys) = bundle(ctx, request)?;
     let (authority, table) = (Authority::load(ctx, mount.uuid())?, MountTable::load(ctx.view, ctx.barrier)?);
@@ -64,8 +88,9 @@ pub fn import(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
         key_ids[usize::from(is_new)].push(id);
     }
     let (mut mapping, mut able) = (BTreeMap::new(), Vec::new());
+    let given_id = given_id(request, &certificates)?;
     for certificate in certificates {
-        let id = new_uuid(ctx);
+        let id = given_id.clone().unwrap_or_else(|| new_uuid(ctx));
         let (id, is_new) = catalog.add_issuer(ctx, id, certificate, "")?;
         let issuer = catalog.issuer_mut(&id)?;
         if is_new && !issuer.key_id.is_empty() {

@@ -183,9 +183,17 @@ pub fn list(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Resu
     let ids = BTreeMap::from_iter(authority.issuers.iter().map(|issuer| (issuer.id.clone(), issuer)));
     let page = paging::page(ids.keys().cloned().collect(), request.query)?;
     let info = page.iter().map(|id| {
-        let Issuer { name, key_id, certificate, .. } = ids[id];
-        let is_default = *id == authority.default_issuer;
-        (id, json!({ "issuer_name": name, "is_default": is_default, "key_id": key_id, "serial_number": certificate.serial.text() }))
+        let Issuer { name, key_id, certificate, revoked_ms, .. } = ids[id];
+        let info = json!({
+            "issuer_name": name,
+            "is_default": *id == authority.default_issuer,
+            "key_id": key_id,
+            "serial_number": certificate.serial.text(),
+            // For the agent, which replaces the certificates of an issuer that is revoked or gone.
+            "subject_key_id": hex::encode(certificate.key_id()),
+            "revoked": *revoked_ms != 0,
+        });
+        (id, info)
     });
     Ok(Reply::json(&json!({ "key_info": BTreeMap::from_iter(info), "keys": page })).into())
 }

@@ -21,7 +21,7 @@ pub fn revoke(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
         ("", "") => {
             return Err(Error::invalid("The serial number or certificate to revoke must be provided."));
         }
-        ("", given) => revocation::adopt(ctx, &mut txn, &authority, Certificate::from_pem(given)?)?,
+        ("", given) => revocation::adopt(ctx, &mut txn, &authority, Certificate::first_of_chain(given)?)?,
         (given, "") => {
             let serial = Serial::parse(given)
                 .ok_or_else(|| Error::invalid("serial_number must be hex, with colons or hyphens"))?;

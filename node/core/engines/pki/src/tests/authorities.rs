@@ -187,7 +187,7 @@ fn an_authority_moves_with_its_key_and_nothing_else_is_imported() {
     assert_eq!(verified_chain(&issued), 1);
     world.refused("int/issuers/import/cert", json!({"pem_bundle": issued["certificate"]}), "not of a CA");
     let encrypted = root["certificate"].as_str().unwrap().replace("PRIVATE KEY", "ENCRYPTED PRIVATE KEY");
-    world.refused("int/config/ca", json!({"pem_bundle": encrypted}), "unencrypted");
+    world.refused("int/config/ca", json!({"pem_bundle": encrypted}), "decrypt it");
     assert!(world.send("DELETE", "int/key/default", &json!({})).error.contains("Key in Use"));
 }
 
@@ -210,5 +210,51 @@ fn a_revoked_issuer_is_on_its_parents_crl_and_issues_no_more() {
         &format!("{path}/issue/web"),
         json!({"common_name": "a.example.com"}),
         "does not have the usage",
+    );
+}
+
+#[test]
+fn an_imported_issuer_keeps_its_id_and_its_place_as_the_default() {
+    let mut world = World::empty();
+    let [old, new] = ["old", "new"]
+        .map(|name| world.post("pki/root/generate/exported", json!({"common_name": name, "key_type": "ec"})));
+    let import = |root: &Value, id: &Value| json!({"pem_bundle": root["certificate"], "issuer_id": id});
+    world.refused("int/issuers/import/cert", import(&old, &json!("default")), "UUID");
+    world.post("int/issuers/import/cert", import(&old, &old["issuer_id"]));
+    world.refused("int/issuers/import/cert", import(&new, &old["issuer_id"]), "another issuer");
+    world.post("int/issuers/import/cert", import(&new, &new["issuer_id"]));
+    world.post("int/config/issuers", json!({"default": new["issuer_id"]}));
+    for root in [&old, &new] {
+        world.post("int/keys/import", json!({"pem_bundle": root["private_key"]}));
+    }
+    assert_eq!(
+        world.get("int/issuer/default")["certificate"].as_str().map(str::trim),
+        new["certificate"].as_str()
+    );
+}
+
+#[test]
+fn a_bundle_that_cannot_be_read_is_refused_with_what_to_do() {
+    let mut world = World::empty();
+    for (label, advice) in
+        [("ENCRYPTED PRIVATE KEY", "openssl pkey"), ("PKCS7", "openssl pkcs7"), ("OTHER", "PEM")]
+    {
+        let bundle = format!("-----BEGIN {label}-----\nAAAA\n-----END {label}-----\n");
+        world.refused("pki/config/ca", json!({"pem_bundle": bundle}), advice);
+    }
+}
+
+#[test]
+fn spaces_in_the_urls_of_active_directory_are_encoded() {
+    let mut world = World::new();
+    world.refused(
+        "pki/config/urls",
+        json!({"ocsp_servers": "http://a.test/x http://b.test/y"}),
+        "invalid URL",
+    );
+    world.post("pki/config/urls", json!({"crl_distribution_points": ["ldap:///CN=My CA,CN=CDP?x"]}));
+    assert!(
+        String::from_utf8_lossy(&der_of(&world.issue()["certificate"]))
+            .contains("ldap:///CN=My%20CA,CN=CDP?x")
     );
 }

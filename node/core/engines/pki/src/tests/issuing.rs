@@ -323,6 +323,12 @@ fn paths_without_a_token_only_read() {
         world.0.view.records().map(|(key, record)| (key.clone(), record.revision)).collect::<Vec<_>>();
     // ACME writes without a token, for requests that an account has signed: see `acme.rs`.
     for row in crate::api::endpoints::ENDPOINTS.iter().filter(|row| row.open) {
+        // As in Vault, it names the IDs of keys.
+        if row.pattern == "issuers" {
+            assert!(row.operations().eq([Operation::List]));
+            assert!(!world.send("LIST", "pki/issuers", &json!({})).data_text.contains("PRIVATE"));
+            continue;
+        }
         assert!(
             row.operations().all(|operation| operation == Operation::Read) || row.pattern == "ocsp",
             "{}",
@@ -337,4 +343,16 @@ fn paths_without_a_token_only_read() {
         assert!(!answer.data_text.contains("PRIVATE") && !answer.data_text.contains("key_id"), "{path}");
     }
     assert!(world.0.view.records().map(|(key, record)| (key.clone(), record.revision)).eq(before));
+}
+
+#[test]
+fn a_csr_with_only_impossible_usages_gets_the_usual_ones() {
+    let mut world = World::new();
+    let encipherment = Extension::new(crate::x509::extension::KEY_USAGE, true, vec![3, 2, 4, 0x30]);
+    let csr = world.csr("a.example.com", &[], &[encipherment]);
+    let signed = der_of(&world.post("pki/sign-verbatim", json!({"csr": csr, "ttl": "1h"}))["certificate"]);
+    assert_eq!(
+        parsed(&signed).key_usage().unwrap().unwrap().value.to_string(),
+        "Digital Signature, Key Agreement"
+    );
 }

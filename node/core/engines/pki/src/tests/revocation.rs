@@ -262,3 +262,16 @@ fn crls_of_a_client_are_signed_and_joined() {
     world.post("int/root/generate/internal", json!({"common_name": "Root", "key_type": "ec"}));
     world.refused("int/issuer/default/resign-crls", json!({"crl_number": 7, "crls": crls}), "not signed by");
 }
+
+#[test]
+fn a_certificate_is_revoked_by_the_file_that_has_its_key_and_chain() {
+    let mut world = World::new();
+    let (one, other) = (world.issue(), world.issue());
+    let file = |last: &Value| {
+        [&one["private_key"], &one["certificate"], last].map(|pem| pem.as_str().unwrap()).join("\n")
+    };
+    world.refused("pki/revoke", json!({"certificate": file(&other["certificate"])}), "one certificate");
+    world.post("pki/revoke", json!({"certificate": file(&one["issuing_ca"])}));
+    let status = world.get(&format!("pki/cert/{}", one["serial_number"].as_str().unwrap()));
+    assert_ne!(status["revocation_time"], 0);
+}

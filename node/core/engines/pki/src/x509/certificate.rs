@@ -75,6 +75,17 @@ impl Certificate {
         }
     }
 
+    /// As [`Certificate::from_pem`], but those of authorities may follow it.
+    pub fn first_of_chain(text: &str) -> Result<Self, Error> {
+        let is_authority = |der: &Vec<u8>| Self::parse(der).is_some_and(|link| link.is_authority());
+        match pem::certificates(text).split_first() {
+            Some((der, chain)) if chain.iter().all(is_authority) => Self::given(der),
+            _ => {
+                Err(Error::invalid("certificate must be one certificate in PEM, which its chain may follow"))
+            }
+        }
+    }
+
     pub fn pem(&self) -> String {
         trimmed_pem(LABEL, &self.der)
     }
