@@ -30,7 +30,7 @@ DIFFERENCES: dict[str, tuple[Any, Any]] = {
     # moto moves the label AWSCURRENT, but goes on as if it had not.
     "get promoted": (TWO, THREE),
     "labels": ({ONE: [], TWO: ["AWSPREVIOUS"], THREE: ["AWSCURRENT", "AWSPENDING"], FOUR: ["AWSCURRENT"]},
-               {THREE: ["AWSPENDING", "AWSPREVIOUS"], FOUR: ["AWSCURRENT"]}),
+               {THREE: ["AWSPREVIOUS"], FOUR: ["AWSCURRENT"]}),
 }
 
 
