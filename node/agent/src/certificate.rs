@@ -74,8 +74,7 @@ impl Certificate {
                     ParsedExtension::AuthorityKeyIdentifier(id) => id.key_identifier.as_ref(),
                     _ => None,
                 });
-            found.authority_key_id =
-                key_id.iter().flat_map(|id| id.0).map(|byte| format!("{byte:02x}")).collect();
+            found.authority_key_id = key_id.map(|id| hex::encode(id.0)).unwrap_or_default();
             found.not_before = certificate.validity().not_before.timestamp();
             found.not_after = certificate.validity().not_after.timestamp();
             found.leaf = block;

@@ -73,9 +73,10 @@ impl Fetched {
                 let serial = data["serial_number"].as_str().filter(|_| data["certificate"].is_string());
                 let path = serial.and_then(|serial| cache::status_path(&self.secret_path.path, serial));
                 let replace_at = at + answer.refresh_after;
-                let authority_key_id = Certificate::issued(data).unwrap_or_default().authority_key_id;
-                let revocable =
-                    path.map(|path| Revocable { path, authority_key_id, replace_at, is_in_doubt: false });
+                let revocable = path.map(|path| {
+                    let authority_key_id = Certificate::issued(data).unwrap_or_default().authority_key_id;
+                    Revocable { path, authority_key_id, replace_at, is_in_doubt: false }
+                });
                 Answer { kind: cache::Kind::Issued, revocable, ..answer }
             }
             Query::Read { .. } | Query::Certificate { .. } => answer,

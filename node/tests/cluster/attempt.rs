@@ -13,20 +13,14 @@ use conclave_faults::failpoint;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use super::harness::{Cluster, PATIENCE};
+use super::harness::{Cluster, LONG_TIMEOUTS, PATIENCE};
 
 /// The leader answers this much later than the applied writes can be read there.
 const LEADER_ANSWERS_LATE: &str = "chunk-published=sleep(250)";
 /// Longer than the rival needs for a write: every plan is made from a state that the rival has changed since.
 const FOLLOWER_LAGS: &str = "chunk-commit=sleep(450)";
-/// A node that is delayed for so long must not be taken for dead; and a request must wait for three
-/// overtaken plans and for an election.
-const PATIENT: &[(&str, &str)] = &[
-    ("CONCLAVE_HEARTBEAT_MS", "300"),
-    ("CONCLAVE_ELECTION_TIMEOUT_MIN_MS", "1000"),
-    ("CONCLAVE_ELECTION_TIMEOUT_MAX_MS", "1300"),
-    ("CONCLAVE_REQUEST_WAIT_MS", "18000"),
-];
+/// A request must wait for three overtaken plans and for an election.
+const LONG_WAIT: (&str, &str) = ("CONCLAVE_REQUEST_WAIT_MS", "18000");
 const POLL: Duration = Duration::from_millis(10);
 /// A busy machine may kill the leader too late, or find a new one too late.
 const TRIES: usize = 3;
@@ -90,7 +84,7 @@ async fn armable() -> Cluster {
         let file = file(&cluster, node);
         cluster.stop(node).await;
         let file = file.to_str().expect("a path that is text");
-        cluster.restart_in(node, &[&[(failpoint::FILE, file)], PATIENT].concat());
+        cluster.restart_in(node, &[&[(failpoint::FILE, file), LONG_WAIT], LONG_TIMEOUTS].concat());
         cluster.wait_for_health(node, &[200, 429]).await;
     }
     cluster

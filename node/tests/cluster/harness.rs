@@ -25,6 +25,12 @@ pub const NO_METADATA: [(&str, &str); 3] = [
 ];
 /// Longest wait for an expected event on a busy machine.
 pub const PATIENCE: Duration = Duration::from_secs(60);
+/// With these, a node that is delayed is not taken for dead.
+pub const LONG_TIMEOUTS: &[(&str, &str)] = &[
+    ("CONCLAVE_HEARTBEAT_MS", "300"),
+    ("CONCLAVE_ELECTION_TIMEOUT_MIN_MS", "1000"),
+    ("CONCLAVE_ELECTION_TIMEOUT_MAX_MS", "1300"),
+];
 
 #[derive(Deserialize)]
 struct ClusterFile {

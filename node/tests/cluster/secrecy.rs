@@ -4,24 +4,19 @@ use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 
-use super::harness::Cluster;
+use super::harness::{Cluster, LONG_TIMEOUTS};
 use super::snapshot::run;
 
 const CANARY_VALUE: &str = "canary-value-5f1c2a";
 const CANARY_KEY: &str = "canary-key-77ab01";
 const CANARY_PATH: &str = "canary-path-c0ffee";
 const CANARY_MOUNT: &str = "canary-mount-1dea";
-/// With so much logging, a leader on a busy machine is late for the usual timeouts.
-const TRACING: &[(&str, &str)] = &[
-    ("CONCLAVE_LOG_LEVEL", "trace"),
-    ("CONCLAVE_HEARTBEAT_MS", "300"),
-    ("CONCLAVE_ELECTION_TIMEOUT_MIN_MS", "1000"),
-    ("CONCLAVE_ELECTION_TIMEOUT_MAX_MS", "1300"),
-];
 
 #[tokio::test]
 async fn no_file_that_a_node_wrote_holds_a_secret_a_path_or_the_root_token() {
-    let mut cluster = Cluster::start_with(3, TRACING);
+    // With so much logging, a leader on a busy machine is late for the usual timeouts.
+    let tracing = [&[("CONCLAVE_LOG_LEVEL", "trace")], LONG_TIMEOUTS].concat();
+    let mut cluster = Cluster::start_with(3, &tracing);
     cluster.call(0, "POST", &format!("sys/mounts/{CANARY_MOUNT}"), json!({ "type": "kv" })).await.expect(204);
     let body = json!({ "data": { CANARY_KEY: CANARY_VALUE }, "options": {} });
     for round in 0..80 {
@@ -72,7 +67,7 @@ async fn no_file_that_a_node_wrote_holds_a_secret_a_path_or_the_root_token() {
     for round in 0..60 {
         cluster.put(other, &format!("{CANARY_PATH}/more/{round}"), CANARY_VALUE).await.expect(200);
     }
-    cluster.restart_in(away, TRACING);
+    cluster.restart_in(away, &tracing);
     cluster.wait_for_health(away, &[429, 200]).await;
     assert_eq!(cluster.get(away, &format!("{CANARY_PATH}/more/59")).await.as_deref(), Some(CANARY_VALUE));
 

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use conclave_kernel::{Context, Error, MountTable, Plan, Reply, fields};
+use conclave_kernel::{Context, Error, MountTable, Plan, Reply, Stored, fields};
 use serde_json::{Map, Value};
 
 use super::mounts::AuthMounts;
+use super::record::Entity;
 use super::{entity, group, store};
 
 /// The properties that a lookup can go by.
@@ -45,10 +46,7 @@ impl LookupKey {
 /// A record cannot be read.
 pub fn ids_of_entity(ctx: &Context<'_>, id_or_name: &str) -> Result<Vec<String>, Error> {
     let found = store::entity(ctx, id_or_name)?.or(store::entity_by_name(ctx, id_or_name)?);
-    Ok(found
-        .into_iter()
-        .flat_map(|found| found.value.merged_ids.into_iter().chain([found.value.id]))
-        .collect())
+    Ok(found.into_iter().flat_map(with_merged_ids).collect())
 }
 
 /// The IDs of all entities with this name, ID or alias, and of those that were merged into them.
@@ -61,8 +59,11 @@ pub fn entity_ids(ctx: &Context<'_>, mounts: &MountTable, name: &str) -> Result<
     {
         found.push(store::entity_by_alias(ctx, mount.accessor(), name)?);
     }
-    let entities = found.into_iter().flatten().map(|entity| entity.value);
-    Ok(entities.flat_map(|entity| entity.merged_ids.into_iter().chain([entity.id])).collect())
+    Ok(found.into_iter().flatten().flat_map(with_merged_ids).collect())
+}
+
+fn with_merged_ids(found: Stored<Entity>) -> impl Iterator<Item = String> {
+    found.value.merged_ids.into_iter().chain([found.value.id])
 }
 
 /// # Errors

@@ -348,11 +348,9 @@ fn what_one_caller_has_is_bounded() {
     assert!(Acl::compile(&many(CALLER_RULES_MAX / 1_000 + 1, &rules), &Subject::default(), 0).is_err());
 }
 
-/// Decides a million requests under 1,000 rules and says what one takes. Run it by name, in an
-/// optimised build:
-/// `cargo test --release -p conclave-access -- --ignored --nocapture a_million_decisions`
+/// Decides a million requests under 1,000 rules and says what one takes.
 #[test]
-#[ignore = "a measurement; run with --ignored --nocapture"]
+#[ignore = "a measurement; cargo test --release -p conclave-access -- --ignored --nocapture a_million_decisions"]
 #[expect(clippy::disallowed_methods, reason = "it measures time")]
 fn a_million_decisions() {
     const DECISIONS: u32 = 1_000_000;

@@ -13,6 +13,7 @@ use super::names::{FILTER, LATEST, LOCATION, PAGE_SIZE, PAGE_TOKEN, UPDATE_MASK,
 use super::proto_json::Timestamp;
 use super::status::{Code, check_etag, invalid, malformed_json};
 use crate::cloud::{CURRENT, Listed, Listing, Order, PREVIOUS, Request, Secret, reply};
+use crate::v2::details::PENDING;
 
 /// The name of Google's settings of a secret, and of a version.
 pub(super) const SETTING: &str = "gcp";
@@ -171,7 +172,7 @@ fn is_alias(label: &str) -> bool {
     is_id(label)
         && label.len() <= KEY_CHARS_MAX
         && label.starts_with(|first: char| first.is_ascii_alphabetic())
-        && ![LATEST, "NEW", CURRENT, PREVIOUS, "AWSPENDING"].contains(&label)
+        && ![LATEST, "NEW", CURRENT, PREVIOUS, PENDING].contains(&label)
 }
 
 fn set_aliases(

@@ -131,6 +131,11 @@ pub(super) fn next_version(
     let mut meta = slot.meta.take().unwrap_or_else(|| Meta::new(context.now_ms));
     let config = slot.mount.kv_config();
     let deletion_ms = meta.deletion_of_version_made(context.now_ms, config);
+    if let Ok(mut details) = meta.details()
+        && details.retire(meta.current())
+    {
+        meta.set_details(&details);
+    }
     let number = meta.push_version(context.now_ms, deletion_ms);
     let dropped = meta.prune(meta.versions_to_keep(config));
     meta.set_author(number, author);

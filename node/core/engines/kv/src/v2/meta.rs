@@ -262,11 +262,6 @@ impl Meta {
 
     /// Adds the next version, which becomes the current one, and gives its number.
     pub(crate) fn push_version(&mut self, now_ms: u64, deletion_ms: Option<u64>) -> u64 {
-        if let Ok(mut details) = self.details()
-            && details.retire(self.current())
-        {
-            self.set_details(&details);
-        }
         self.previous_version = Some(std::mem::take(&mut self.pinned_version)).filter(|pinned| *pinned != 0);
         self.current_version += 1;
         self.updated_ms = now_ms;
