@@ -154,6 +154,11 @@ impl Cluster {
         self.raft.metrics()
     }
 
+    /// What this node's syncs take now. Grows while one hangs.
+    pub fn sync_latency(&self) -> Duration {
+        self.reader.disk_latency().sustained()
+    }
+
     pub async fn stop(&self) {
         self.raft.stop().await;
     }

@@ -8,10 +8,10 @@
 
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::sync::{Arc, OnceLock};
 use std::thread::{self, JoinHandle};
-use std::time::Instant;
+use std::time::Duration;
 
 use conclave_faults::failpoint::{Point, hit};
 use conclave_faults::{Bug, planted};
@@ -20,6 +20,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::db::{Changes, Db};
 use crate::disk::Instance;
+use crate::disk_latency::DiskLatency;
 use crate::error::StorageError;
 use crate::synced::SyncNotifier;
 use crate::torn;
@@ -28,6 +29,8 @@ use crate::wal_padding::WalPadding;
 
 /// Maximum number of queued writes. Further writers wait.
 const QUEUE_WRITES_MAX: usize = 8192;
+/// While nothing is written, a disk that was slow is measured again after this long.
+const REMEASURE_AFTER: Duration = Duration::from_secs(5);
 const FSYNC_SECONDS: &str = "conclave_log_fsync_seconds";
 const ENTRIES_PER_FSYNC: &str = "conclave_log_entries_per_fsync";
 
@@ -69,7 +72,7 @@ impl LogIo {
         let reached = synced.clone();
         if let Db::Custom(instance) = &*disk.db {
             let (queue, waiting) = mpsc::channel(QUEUE_WRITES_MAX);
-            tokio::spawn(run_custom(Arc::clone(instance), waiting, seen, reached));
+            tokio::spawn(run_custom(Arc::clone(instance), Arc::clone(&disk.latency), waiting, seen, reached));
             return Ok(Self { disk, failure, synced, queue: Some(Queue::Task(queue)), thread: None });
         }
         let (queue, waiting) = sync_channel(QUEUE_WRITES_MAX);
@@ -99,6 +102,10 @@ impl LogIo {
     /// Stops the log permanently after an error.
     fn fail(&self, error: &dyn std::error::Error) -> io::Error {
         self.failure.set(error)
+    }
+
+    pub fn latency(&self) -> &Arc<DiskLatency> {
+        &self.disk.latency
     }
 
     /// Up to which entry the log is durable.
@@ -153,6 +160,7 @@ struct MarkedLog {
     reached: AtomicU64,
     /// Only RocksDB has one.
     padding: Option<WalPadding>,
+    latency: Arc<DiskLatency>,
 }
 
 impl MarkedLog {
@@ -162,7 +170,8 @@ impl MarkedLog {
             Db::Custom(_) => None,
         };
         // Opening the database has flushed all its data to tables.
-        let marked = Self { reached: AtomicU64::new(db.last_sequence()), db, padding };
+        let marked =
+            Self { reached: AtomicU64::new(db.last_sequence()), db, padding, latency: Arc::default() };
         if matches!(*marked.db, Db::Rocks(_)) {
             // The file must begin with a mark, which identifies its first write.
             marked.mark()?;
@@ -199,7 +208,7 @@ impl MarkedLog {
 
 fn run(disk: &MarkedLog, waiting: &Receiver<Waiter>, failure: &Failure, synced: &SyncNotifier) {
     let mut next = None;
-    while let Some(first) = next.take().or_else(|| waiting.recv().ok()) {
+    while let Some(first) = next.take().or_else(|| next_waiter(waiting, &disk.latency)) {
         let group: Vec<Waiter> = std::iter::once(first).chain(waiting.try_iter()).collect();
         let result = sync(disk, &group, failure);
         let is_synced = result.is_ok();
@@ -219,19 +228,33 @@ fn run(disk: &MarkedLog, waiting: &Receiver<Waiter>, failure: &Failure, synced: 
     }
 }
 
+/// Waits for the next reason to sync. `None`: the log is closed.
+fn next_waiter(waiting: &Receiver<Waiter>, latency: &DiskLatency) -> Option<Waiter> {
+    if latency.peak() < DiskLatency::NOTICEABLE {
+        return waiting.recv().ok();
+    }
+    match waiting.recv_timeout(REMEASURE_AFTER) {
+        Err(RecvTimeoutError::Timeout) => Some(Waiter::Write { done: oneshot::channel().0 }),
+        received => received.ok(),
+    }
+}
+
 /// As [`run`], for a disk whose syncs are asynchronous.
 async fn run_custom(
     instance: Arc<dyn Instance>,
+    latency: Arc<DiskLatency>,
     mut waiting: mpsc::Receiver<Waiter>,
     failure: Failure,
     synced: SyncNotifier,
 ) {
     let mut group = Vec::new();
     while waiting.recv_many(&mut group, QUEUE_WRITES_MAX).await > 0 {
+        latency.begin_sync();
         let result = match failure.check() {
             Ok(()) => instance.sync().await.map_err(|error| failure.set(&error)),
             Err(error) => Err(error),
         };
+        latency.end_sync();
         notify(std::mem::take(&mut group), result.map_err(|error| error.to_string()), &synced);
     }
 }
@@ -262,11 +285,11 @@ fn sync(disk: &MarkedLog, group: &[Waiter], failure: &Failure) -> Result<(), Str
         return Ok(());
     }
     failure.check().map_err(|error| error.to_string())?;
-    let started = Instant::now();
+    disk.latency.begin_sync();
     hit(Point::LogSync);
     disk.sync().map_err(|error| failure.set(&error).to_string())?;
     hit(Point::LogSynced);
-    metrics::histogram!(FSYNC_SECONDS).record(started.elapsed().as_secs_f64());
+    metrics::histogram!(FSYNC_SECONDS).record(disk.latency.end_sync().as_secs_f64());
     let entries: usize = group
         .iter()
         .map(|waiter| match waiter {

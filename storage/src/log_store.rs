@@ -25,6 +25,7 @@ use crate::convert::{
     entry_from_proto, entry_to_proto, log_id_from_proto, log_id_to_proto, vote_from_proto, vote_to_proto,
 };
 use crate::db::{Changes, Db, Family, Rows};
+use crate::disk_latency::DiskLatency;
 use crate::error::StorageError;
 use crate::faulty;
 use crate::files::DirectoryLock;
@@ -140,6 +141,10 @@ impl LogStore {
 
     pub(crate) fn size(&self) -> Arc<LogSize> {
         Arc::clone(&self.log.size)
+    }
+
+    pub(crate) fn latency(&self) -> Arc<DiskLatency> {
+        Arc::clone(self.log.io.latency())
     }
 
     pub(crate) fn is_empty(&self) -> bool {

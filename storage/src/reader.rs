@@ -15,6 +15,7 @@ use tokio::sync::watch;
 use crate::cache_version::CacheVersion;
 use crate::change_feed::ChangeFeed;
 use crate::db::{Db, DbSnapshot, Family, Rows};
+use crate::disk_latency::DiskLatency;
 use crate::error::StorageError;
 use crate::expiry::{index_key, parse_index_key};
 use crate::hash::{HASH_BYTES, StateHash};
@@ -91,6 +92,10 @@ impl StateReader {
     /// The newest vote of this node, which no other node may know yet.
     pub fn latest_vote(&self) -> &LatestVote {
         &self.shared.latest_vote
+    }
+
+    pub fn disk_latency(&self) -> &Arc<DiskLatency> {
+        &self.shared.disk_latency
     }
 
     pub fn log_size(&self) -> &LogSize {

@@ -18,12 +18,13 @@ use crate::convert::{
     log_id_from_proto, log_id_to_proto, stored_membership_from_proto, stored_membership_to_proto,
 };
 use crate::db::{Backing, Changes, Db, DbSnapshot, Family};
+use crate::disk_latency::DiskLatency;
 use crate::error::StorageError;
 use crate::files::{Directory, DirectoryLock};
 use crate::hash::{HASH_BYTES, StateHash};
 use crate::keyspace::Summary;
 use crate::log_size::LogSize;
-use crate::log_store::LatestVote;
+use crate::log_store::{LatestVote, LogStore};
 use crate::pending_proposals::PendingProposals;
 use crate::record::EncodedRecord;
 use crate::record_cache::{RecordCache, RecordUpdate};
@@ -225,6 +226,7 @@ pub struct SharedState {
     pub pending_proposals: PendingProposals,
     pub latest_vote: Arc<LatestVote>,
     pub log_size: Arc<LogSize>,
+    pub disk_latency: Arc<DiskLatency>,
     /// For its properties only.
     pub log: Arc<Db>,
     // Dropped last: the directory may be opened again only when both instances are closed.
@@ -237,7 +239,7 @@ impl SharedState {
         progress: &Progress,
         membership: StoredMembership,
         log: Arc<Db>,
-        (latest_vote, log_size): (Arc<LatestVote>, Arc<LogSize>),
+        log_store: &LogStore,
         lock: Arc<DirectoryLock>,
     ) -> Self {
         Self {
@@ -249,8 +251,9 @@ impl SharedState {
             membership: ArcSwap::from_pointee(membership),
             changes: ChangeFeed::new(progress.index()),
             pending_proposals: PendingProposals::new(progress.leader()),
-            latest_vote,
-            log_size,
+            latest_vote: log_store.latest_vote(),
+            log_size: log_store.size(),
+            disk_latency: log_store.latency(),
             log,
             _lock: lock,
         }

@@ -102,7 +102,7 @@ impl StateMachine {
             self.shared.publish_applied(chunk.progress());
         }
         let changes = chunk.take_changes();
-        let applied = chunk.commit()?;
+        let applied = self.shared.disk_latency.time_apply(|| chunk.commit())?;
         self.progress = applied.progress;
         self.floor = applied.floor;
         if let Some(membership) = applied.membership {

@@ -130,8 +130,8 @@ impl Store {
         snapshots.forget_before(log.purged().as_ref());
         check_agreement(&log, progress.last_applied.as_ref(), &snapshots)?;
 
-        let (on_disk, log_state) = (log.on_disk(), (log.latest_vote(), log.size()));
-        let shared = Arc::new(SharedState::new(state, &progress, membership, log_db, log_state, lock));
+        let on_disk = log.on_disk();
+        let shared = Arc::new(SharedState::new(state, &progress, membership, log_db, &log, lock));
         Ok(Opened {
             log,
             state_machine: StateMachine::new(shared.clone(), folder, snapshots.clone(), progress, on_disk),
