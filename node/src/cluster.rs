@@ -41,8 +41,9 @@ use crate::fault::Faults;
 use crate::identity::{ClusterId, IdentityError, LiveTls, certificate_der};
 use crate::raft::follower_lease::decision_time_ms;
 use crate::raft::{
-    Environment, Fence, Member, Membership, PeerBook, PeerError, Peers, ProposeError, Proposer, RaftError,
-    RaftNode, RaftNodeConfig, RaftOptions, ReadIndexError, ReadIndexService, Role, WallClock, system_clock,
+    Deadlines, Environment, Fence, Member, Membership, PeerBook, PeerError, Peers, ProposeError, Proposer,
+    RaftError, RaftNode, RaftNodeConfig, RaftOptions, ReadIndexError, ReadIndexService, Role, WallClock,
+    system_clock,
 };
 use crate::seal::{SealState, Unsealed};
 use crate::version::VERSION;
@@ -62,6 +63,7 @@ pub struct Cluster {
     pub reader: StateReader,
     pub read_index: ReadIndexService,
     pub peers: Peers,
+    pub deadlines: Deadlines,
     pub membership: Membership,
     pub fence: Arc<Fence>,
     pub book: Arc<PeerBook>,
@@ -126,6 +128,7 @@ impl Cluster {
             node_id: peer.node_id,
             reader: raft.reader().clone(),
             read_index: raft.read_index.clone(),
+            deadlines: raft.deadlines.clone(),
             peers: raft.peers.clone(),
             membership: raft.membership.clone(),
             fence: Arc::clone(&raft.fence),
@@ -348,7 +351,7 @@ impl Cluster {
     /// As [`Cluster::propose_with_retries`], for a transaction that already has stored keys.
     pub async fn propose_stored(&self, txn: Txn) -> Result<Outcome, Failure> {
         let deadline = Instant::now() + self.request_wait;
-        while Instant::now() < deadline {
+        while !self.deadlines.has_passed(deadline) {
             match self.proposer.propose(txn.clone(), deadline).await {
                 Ok(outcome) => return Ok(outcome),
                 // A retry could apply the transaction twice.
@@ -363,7 +366,9 @@ impl Cluster {
 
     /// Why a request that changed nothing was not completed within `waited`.
     pub async fn out_of_time(&self, waited: Duration) -> Failure {
-        match self.read_index.catch_up(Instant::now() + LAST_LOOK).await {
+        // The request has had its grace period.
+        let look = tokio::time::timeout(LAST_LOOK, self.read_index.catch_up(Instant::now() + LAST_LOOK));
+        match look.await.unwrap_or(Err(ReadIndexError::Timeout)) {
             Err(ReadIndexError::Fenced) => Failure::Fenced,
             // A busy node may need longer than `LAST_LOOK` for a proof, so a recent one counts as well.
             Err(_) if self.read_index.age().is_none_or(|age| age > FRESH) => Failure::NoLeader { waited },
@@ -373,7 +378,9 @@ impl Cluster {
 
     /// Whether this node has been without a leader for longer than an election takes: nothing linearizable can be had here.
     pub fn is_cut_off(&self) -> bool {
-        self.read_index.age().is_none_or(|age| age > SILENCE_MAX)
+        self.read_index
+            .age()
+            .is_none_or(|age| age > SILENCE_MAX && age > SILENCE_MAX + self.raft.roster().health.call_grace())
     }
 
     /// The leader this node believes in: good for choosing which node to ask, never for answering.
@@ -428,7 +435,7 @@ impl Cluster {
             node_id: self.node_id,
             sealed: self.seal.is_sealed(),
             term: raft.current_term,
-            applied_index: self.reader.applied_index(),
+            applied_index: self.reader.durable_index(),
             leader_id: self.leader().unwrap_or(0),
             version: VERSION.to_owned(),
             hash_index: hash.as_ref().map_or(0, |hash| hash.index),

@@ -75,6 +75,8 @@ pub struct Config {
     pub seals: Vec<Seal>,
     pub peer_unseal: bool,
     pub request_wait: Duration,
+    /// By the operator. Otherwise the wait grows while disks or links are slow.
+    pub is_request_wait_set: bool,
     /// Maximum age of a stale read, and of the permissions that it was checked against.
     pub stale_max: Duration,
     pub read_proof: ReadProof,
@@ -246,6 +248,7 @@ impl Config {
             seals: seal::read(declared.seals, settings.seal_key_file, &mut warnings)?,
             peer_unseal: settings.peer_unseal.unwrap_or(true),
             request_wait: Duration::from_millis(settings.request_wait_ms.unwrap_or(REQUEST_WAIT_MS)),
+            is_request_wait_set: settings.request_wait_ms.is_some(),
             stale_max: Duration::from_secs(settings.stale_max_s.unwrap_or(STALE_MAX_S)),
             read_proof: settings.read_proof.unwrap_or_default(),
             unauthenticated_metrics_access: settings.unauthenticated_metrics_access.unwrap_or(false),

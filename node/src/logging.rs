@@ -1,6 +1,6 @@
 //! The log: which events are written, in which form, and how often a line is repeated.
 //!
-//! Without a majority openraft logs every failed election, some ten lines a second, while `task/contact.rs`
+//! While a member is down openraft logs every failed call to it, while `task/contact.rs`
 //! already reports the loss once. So repeated lines of openraft are suppressed unless the log level asks for
 //! them.
 
@@ -83,8 +83,10 @@ pub fn start(level: &str, format: LogFormat) -> Result<(), Box<dyn std::error::E
     // openraft logs every step of every election at "info". Operators who want that set a level for openraft.
     let names_openraft = level.contains(OPENRAFT);
     // At each shutdown, openraft logs the end of the other nodes' streams as an error. Its core logs real
-    // errors.
-    let quiet = format!("{OPENRAFT}=warn,{OPENRAFT}::raft::stream_append=off,{level}");
+    // errors. It also warns of each heartbeat that takes longer than their interval, as all do on a long link.
+    let quiet = format!(
+        "{OPENRAFT}=warn,{OPENRAFT}::raft::stream_append=off,{OPENRAFT}::core::heartbeat=error,{level}"
+    );
     let filter = if names_openraft { level.to_owned() } else { quiet };
     let is_for_engineers = names_openraft || ["debug", "trace"].iter().any(|more| level.contains(more));
     let filter: Targets = filter.parse()?;

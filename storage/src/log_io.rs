@@ -45,6 +45,8 @@ enum Waiter {
     Write {
         done: oneshot::Sender<io::Result<()>>,
     },
+    /// No caller waits for it.
+    Purge,
 }
 
 pub struct LogIo {
@@ -131,6 +133,11 @@ impl LogIo {
             return Err(stopped());
         }
         synced.await.map_err(|_| stopped())?
+    }
+
+    /// Has a purge synced, without waiting for that.
+    pub fn sync_purge(&self) -> io::Result<()> {
+        self.send(Waiter::Purge).map_err(|_| stopped())
     }
 
     fn send(&self, waiting: Waiter) -> Result<(), Waiter> {
@@ -262,7 +269,7 @@ async fn run_custom(
 fn notify(group: Vec<Waiter>, result: Result<(), String>, synced: &SyncNotifier) {
     let end = group.iter().rev().find_map(|waiter| match waiter {
         Waiter::Append { end, .. } => Some(*end),
-        Waiter::Write { .. } => None,
+        Waiter::Write { .. } | Waiter::Purge => None,
     });
     match (&result, end) {
         (Ok(()), Some(end)) => synced.reached(end),
@@ -275,6 +282,7 @@ fn notify(group: Vec<Waiter>, result: Result<(), String>, synced: &SyncNotifier)
             Waiter::Append { done, .. } => done.io_completed(result),
             // The caller may have stopped waiting.
             Waiter::Write { done } => drop(done.send(result)),
+            Waiter::Purge => hit(Point::PurgeSynced),
         }
     }
 }
@@ -294,7 +302,7 @@ fn sync(disk: &MarkedLog, group: &[Waiter], failure: &Failure) -> Result<(), Str
         .iter()
         .map(|waiter| match waiter {
             Waiter::Append { entries, .. } => *entries,
-            Waiter::Write { .. } => 0,
+            Waiter::Write { .. } | Waiter::Purge => 0,
         })
         .sum();
     if entries > 0 {

@@ -173,6 +173,18 @@ impl LogStore {
         self.log.db.sync()
     }
 
+    /// If a power cut has taken entries that were applied before their sync, and no others, lets the log go on after the last applied
+    /// one, as after a snapshot. Blocks on the disk.
+    pub(crate) fn resume_after(&self, applied: LogId, unsynced_from: u64) -> Result<(), StorageError> {
+        let end = self.log.memory.lock().extent.end();
+        if self.is_empty() || !(unsynced_from..=applied.index()).contains(&end) {
+            return Ok(());
+        }
+        self.purge_unsynced(applied)
+            .map_err(|source| StorageError::Io { what: "shorten the log".to_owned(), source })?;
+        self.log.db.sync()
+    }
+
     /// The last entry, or the last purged one if there is none.
     pub fn last(&self) -> Option<LogId> {
         self.log.memory.lock().extent.last
@@ -509,7 +521,9 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         hit(Point::VoteSave);
         self.log.io.write(batch)?;
         hit(Point::VoteWritten);
-        if !planted::is(Bug::VoteUnsynced) && !planted::is(Bug::VoteInTwoWrites) {
+        // That its candidate has won binds a node to nothing new, and is synced with that leader's first entry.
+        let is_new = self.vote().is_none_or(|saved| saved.leader_id != vote.leader_id);
+        if is_new && !planted::is(Bug::VoteUnsynced) && !planted::is(Bug::VoteInTwoWrites) {
             self.log.io.sync().await?;
         }
         hit(Point::VoteSynced);
@@ -555,17 +569,21 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn purge(&mut self, log_id: LogId) -> Result<(), io::Error> {
+        let is_behind = self.last() < Some(log_id);
         self.purge_unsynced(log_id)?;
-        self.log.io.sync().await?;
-        hit(Point::PurgeSynced);
+        self.log.io.sync_purge()?;
+        // Raft sends no heartbeats while it waits here, and old entries that come back after a power cut do no harm. But a log that
+        // a snapshot has passed must not come back.
+        if is_behind || planted::is(Bug::PurgeBlocksRaft) {
+            self.log.io.sync().await?;
+        }
         Ok(())
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use openraft::storage::RaftStateMachine as _;
-    use openraft::type_config::TypeConfigExt as _;
+    use openraft::storage::{RaftLogStorageExt as _, RaftStateMachine as _};
     use openraft::vote::RaftLeaderId as _;
     use rocksdb::Cache;
 
@@ -589,24 +607,27 @@ mod tests {
         LogStore::open(Arc::new(db), Arc::new(DirectoryLock::take(directory.path())?))
     }
 
-    /// Regression test: a power cut after a node had applied entries that others had committed, but
-    /// before its own sync, left a state that was ahead of its log.
     #[tokio::test]
-    async fn nothing_is_applied_before_it_is_on_this_disk() {
-        let directory = tempfile::tempdir().unwrap();
+    async fn a_state_may_be_ahead_of_its_log_only_by_what_it_knew_to_be_unsynced() {
         let options = Options { block_cache_bytes: 1 << 20 };
-        let Opened { log, mut state_machine, .. } = Store::open(directory.path(), &options).unwrap();
-        let entry = || Entry { log_id: LogId::new(LeaderId::new(1, 1), 0), payload: EntryPayload::Blank };
-        let committed = || stream::iter([Ok((entry(), None))]);
-        let (count, end) = log.append_unsynced([entry()]).unwrap();
-        let patience = std::time::Duration::from_millis(50);
-        assert!(tokio::time::timeout(patience, state_machine.apply(committed())).await.is_err());
-        assert_eq!(state_machine.applied_state().await.unwrap().0, None);
-        let (done, synced) = TypeConfig::oneshot();
-        log.log.io.append(count, end, IOFlushed::signal(done));
-        synced.await.unwrap().unwrap();
-        state_machine.apply(committed()).await.unwrap();
-        assert_eq!(state_machine.applied_state().await.unwrap().0, Some(entry().log_id));
+        let entry =
+            |index| Entry { log_id: LogId::new(LeaderId::new(0, 1), index), payload: EntryPayload::Blank };
+        for (last_kept, opens) in [(2, true), (1, true), (0, false)] {
+            let directory = tempfile::tempdir().unwrap();
+            let Opened { mut log, mut state_machine, reader, inbox } =
+                Store::open(directory.path(), &options).unwrap();
+            log.blocking_append((0..2).map(entry)).await.unwrap();
+            log.append_unsynced((2..4).map(entry)).unwrap();
+            state_machine.apply(stream::iter((0..4).map(|index| Ok((entry(index), None))))).await.unwrap();
+            assert_eq!((reader.applied_index(), reader.durable_index()), (3, 1));
+            log.truncate_unsynced(Some(entry(last_kept).log_id)).unwrap();
+            drop((log, state_machine, reader, inbox));
+            let last = Store::open(directory.path(), &options).map(|opened| opened.log.last());
+            assert_eq!(
+                last.map_err(|error| error.is_damage()),
+                if opens { Ok(Some(entry(3).log_id)) } else { Err(true) }
+            );
+        }
     }
 
     #[test]

@@ -14,7 +14,6 @@ use conclave_proto::log::Txn;
 use conclave_proto::txn::Outcome;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
-use tokio::time::Instant;
 
 use crate::types::{Entry, EntryPayload, LeaderId};
 
@@ -74,12 +73,14 @@ pub struct ProposalHandle<'a> {
 }
 
 impl ProposalHandle<'_> {
-    /// Waits until `deadline` at most. A transaction that was not claimed by then is withdrawn.
-    pub async fn outcome(mut self, deadline: Instant) -> ProposalOutcome {
-        if let Ok(outcome) = tokio::time::timeout_at(deadline, &mut self.outcome).await {
-            // The sender is dropped only together with the whole node.
-            return outcome.unwrap_or(ProposalOutcome::Unknown);
-        }
+    /// Waits for the outcome. Can be cancelled, and then be followed by [`ProposalHandle::give_up`].
+    pub async fn outcome(&mut self) -> ProposalOutcome {
+        // The sender is dropped only together with the whole node.
+        (&mut self.outcome).await.unwrap_or(ProposalOutcome::Unknown)
+    }
+
+    /// The outcome as far as it is known now. A transaction that was not claimed yet is withdrawn.
+    pub fn give_up(mut self) -> ProposalOutcome {
         match self.pending.waiting.lock().handles.remove(&self.number) {
             Some(Waiter { claimed: false, .. }) => ProposalOutcome::Discarded,
             Some(_) => ProposalOutcome::Unknown,
@@ -204,10 +205,6 @@ mod tests {
     use super::*;
     use crate::types::{Batch, LogId};
 
-    fn far() -> Instant {
-        Instant::now() + std::time::Duration::from_secs(60)
-    }
-
     fn leader(term: u64) -> LeaderId {
         LeaderId::new(term, 1)
     }
@@ -225,8 +222,8 @@ mod tests {
     const DONE: Outcome = Outcome::Applied { revision: 7 };
     const CONFLICT: Outcome = Outcome::Conflict { precondition: 0 };
 
-    #[tokio::test]
-    async fn each_proposer_learns_its_own_outcomes() {
+    #[test]
+    fn each_proposer_learns_its_own_outcomes() {
         let (here, there) = (PendingProposals::new(None), PendingProposals::new(None));
         let mut txns = [Txn::default(), Txn::default(), Txn::default()];
         let first = here.register(&mut txns[0], leader(1)).unwrap();
@@ -236,59 +233,59 @@ mod tests {
         for pending in [&here, &there] {
             apply(pending, &entry, &[DONE, CONFLICT, CONFLICT]);
         }
-        assert_eq!(first.outcome(far()).await, ProposalOutcome::Applied(DONE));
-        assert_eq!(second.outcome(far()).await, ProposalOutcome::Applied(CONFLICT));
-        assert_eq!(third.outcome(far()).await, ProposalOutcome::Applied(CONFLICT));
+        assert_eq!(first.give_up(), ProposalOutcome::Applied(DONE));
+        assert_eq!(second.give_up(), ProposalOutcome::Applied(CONFLICT));
+        assert_eq!(third.give_up(), ProposalOutcome::Applied(CONFLICT));
     }
 
     #[tokio::test]
     async fn what_an_earlier_leader_did_not_commit_was_never_made() {
         let pending = PendingProposals::new(None);
         let (mut old, mut new) = (Txn::default(), Txn::default());
-        let old_handle = pending.register(&mut old, leader(1)).unwrap();
+        let mut old_handle = pending.register(&mut old, leader(1)).unwrap();
         let new_handle = pending.register(&mut new, leader(2)).unwrap();
         apply(&pending, &entry(2, Vec::new()), &[]);
-        assert_eq!(old_handle.outcome(far()).await, ProposalOutcome::Discarded);
+        assert_eq!(old_handle.outcome().await, ProposalOutcome::Discarded);
         assert!(pending.claim(&new), "the present leader may still append it");
         assert!(pending.register(&mut Txn::default(), leader(1)).is_none(), "too late for the old leader");
         apply(&pending, &entry(2, vec![new]), &[DONE]);
-        assert_eq!(new_handle.outcome(far()).await, ProposalOutcome::Applied(DONE));
+        assert_eq!(new_handle.give_up(), ProposalOutcome::Applied(DONE));
     }
 
-    #[tokio::test]
-    async fn an_entry_that_its_leader_left_behind_and_the_next_committed_was_made() {
+    #[test]
+    fn an_entry_that_its_leader_left_behind_and_the_next_committed_was_made() {
         let pending = PendingProposals::new(None);
         let mut txn = Txn::default();
         let handle = pending.register(&mut txn, leader(1)).unwrap();
         // The new leader has the entry of the old one before its own first one.
         apply(&pending, &entry(1, vec![txn]), &[DONE]);
         apply(&pending, &entry(2, Vec::new()), &[]);
-        assert_eq!(handle.outcome(far()).await, ProposalOutcome::Applied(DONE));
+        assert_eq!(handle.give_up(), ProposalOutcome::Applied(DONE));
     }
 
-    #[tokio::test]
-    async fn a_snapshot_leaves_the_fate_open() {
+    #[test]
+    fn a_snapshot_leaves_the_fate_open() {
         let pending = PendingProposals::new(None);
         let handle = pending.register(&mut Txn::default(), leader(1)).unwrap();
         pending.skipped(Some(leader(3)));
-        assert_eq!(handle.outcome(far()).await, ProposalOutcome::Unknown);
+        assert_eq!(handle.give_up(), ProposalOutcome::Unknown);
         assert!(pending.register(&mut Txn::default(), leader(2)).is_none());
     }
 
-    #[tokio::test]
-    async fn a_caller_that_stops_waiting_before_the_transaction_was_sent_withdraws_it() {
+    #[test]
+    fn a_caller_that_stops_waiting_before_the_transaction_was_sent_withdraws_it() {
         let pending = PendingProposals::new(None);
         let (mut queued, mut sent) = (Txn::default(), Txn::default());
         let queued_handle = pending.register(&mut queued, leader(1)).unwrap();
         let sent_handle = pending.register(&mut sent, leader(1)).unwrap();
         assert!(pending.claim(&sent));
-        assert_eq!(queued_handle.outcome(Instant::now()).await, ProposalOutcome::Discarded);
+        assert_eq!(queued_handle.give_up(), ProposalOutcome::Discarded);
         assert!(!pending.claim(&queued), "it was said not to be made");
-        assert_eq!(sent_handle.outcome(Instant::now()).await, ProposalOutcome::Unknown);
+        assert_eq!(sent_handle.give_up(), ProposalOutcome::Unknown);
     }
 
-    #[tokio::test]
-    async fn a_dropped_handle_is_forgotten() {
+    #[test]
+    fn a_dropped_handle_is_forgotten() {
         let pending = PendingProposals::new(None);
         let mut txn = Txn::default();
         let handle = pending.register(&mut txn, leader(1)).unwrap();

@@ -94,6 +94,12 @@ impl StateReader {
         &self.shared.latest_vote
     }
 
+    /// The last applied entry that no power cut can take from this node.
+    pub fn durable_index(&self) -> u64 {
+        let (applied, unsynced) = (self.applied_index(), self.shared.on_disk.unsynced());
+        if unsynced.contains(&applied) { unsynced.start.saturating_sub(1) } else { applied }
+    }
+
     pub fn disk_latency(&self) -> &Arc<DiskLatency> {
         &self.shared.disk_latency
     }

@@ -29,6 +29,7 @@ use crate::pending_proposals::PendingProposals;
 use crate::record::EncodedRecord;
 use crate::record_cache::{RecordCache, RecordUpdate};
 use crate::rocks;
+use crate::synced::SyncWaiter;
 use crate::types::{LeaderId, LogId, StoredMembership};
 use crate::watched::PrefixWatches;
 
@@ -42,6 +43,8 @@ pub const HASH_KEY_PREFIX: &[u8] = b"hash/";
 pub struct Progress {
     pub last_applied: Option<LogId>,
     pub summary: Summary,
+    /// The entries from this one on were applied before this node had synced them, so a power cut may take them from its log.
+    pub unsynced_from: Option<u64>,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -52,6 +55,8 @@ struct ProgressRecord {
     time_ms: u64,
     #[prost(bytes = "vec", tag = "3")]
     hash: Vec<u8>,
+    #[prost(uint64, optional, tag = "4")]
+    unsynced_from: Option<u64>,
 }
 
 impl Progress {
@@ -71,6 +76,7 @@ impl Progress {
             last_applied: self.last_applied.as_ref().map(log_id_to_proto),
             time_ms: self.summary.time_ms,
             hash: self.summary.hash.to_bytes().to_vec(),
+            unsynced_from: self.unsynced_from,
         };
         record.encode_to_vec()
     }
@@ -87,6 +93,7 @@ impl Progress {
         Ok(Self {
             last_applied: record.last_applied.as_ref().map(log_id_from_proto),
             summary: Summary { time_ms: record.time_ms, hash: StateHash::from_bytes(&hash) },
+            unsynced_from: record.unsynced_from,
         })
     }
 }
@@ -226,6 +233,7 @@ pub struct SharedState {
     pub pending_proposals: PendingProposals,
     pub latest_vote: Arc<LatestVote>,
     pub log_size: Arc<LogSize>,
+    pub on_disk: SyncWaiter,
     pub disk_latency: Arc<DiskLatency>,
     /// For its properties only.
     pub log: Arc<Db>,
@@ -253,6 +261,7 @@ impl SharedState {
             pending_proposals: PendingProposals::new(progress.leader()),
             latest_vote: log_store.latest_vote(),
             log_size: log_store.size(),
+            on_disk: log_store.on_disk(),
             disk_latency: log_store.latency(),
             log,
             _lock: lock,

@@ -2,8 +2,8 @@
 //!
 //! Entries are applied in chunks, each in one write batch without a sync: after a power loss the
 //! state is older, and Raft applies the log again from there. That works because the log is purged
-//! only up to a snapshot that is on disk. The state is never newer than the log on this disk, even
-//! if other nodes have committed more. No caller gets a response before the batch is in the
+//! only up to a snapshot that is on disk. The state passes the log on this disk only while
+//! that disk is slow, and then says so. No caller gets a response before the batch is in the
 //! database. After an error nothing is applied any more (I12).
 
 use std::io;
@@ -20,13 +20,16 @@ use openraft::OptionalSend;
 use openraft::storage::{ApplyResponder, EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 
 use crate::chunk::{Chunk, ExpiryFloor};
+use crate::disk_latency::DiskLatency;
 use crate::error::StorageError;
 use crate::install::StateFolder;
 use crate::pending_proposals::OwnTxns;
 use crate::snapshot::{Draft, Snapshot, SnapshotData, SnapshotStore};
 use crate::state::{Progress, SharedState, StateDb};
 use crate::synced::SyncWaiter;
-use crate::types::{LeaderId, LogId, Response, SnapshotMeta, StoredMembership, TypeConfig};
+use crate::types::{
+    Entry, EntryPayload, LeaderId, LogId, Response, SnapshotMeta, StoredMembership, TypeConfig,
+};
 
 /// How often the node checks whether the checkpoint for another node is still needed.
 const UNUSED_CHECKED_EVERY: Duration = Duration::from_secs(60);
@@ -123,6 +126,25 @@ impl StateMachine {
         Ok(())
     }
 
+    /// Waits until the log has `entry` durably, unless the disk is slow: a quorum has the entry, and reads wait for it. Returns the
+    /// first index that may not be applied with it.
+    async fn wait_for_disk(&mut self, entry: &Entry) -> io::Result<u64> {
+        let index = entry.log_id.index();
+        // Files beside the storage follow the applied membership, so that must survive a power cut.
+        let must_wait =
+            matches!(entry.payload, EntryPayload::Membership(_)) || planted::is(Bug::ApplyWaitsForDisk);
+        let may_pass = |on_disk: &SyncWaiter| !must_wait && on_disk.unsynced().contains(&index);
+        if may_pass(&self.on_disk) && self.shared.disk_latency.sustained() < DiskLatency::NOTICEABLE {
+            let _seen_below =
+                tokio::time::timeout(DiskLatency::NOTICEABLE, self.on_disk.wait_for(index)).await;
+        }
+        self.progress.unsynced_from = may_pass(&self.on_disk).then(|| self.on_disk.unsynced().start);
+        match self.progress.unsynced_from {
+            Some(_) => Ok(index + 1),
+            None => self.on_disk.wait_for(index).await,
+        }
+    }
+
     fn check_running(&self) -> Result<(), StorageError> {
         self.failure.clone().map_or(Ok(()), |why| Err(StorageError::Stopped(why)))
     }
@@ -160,8 +182,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 // Its clients wait at another node, so let the tasks that send to that node run first.
                 tokio::task::yield_now().await;
             }
-            // A quorum may commit an entry before this node has synced it, and the state must not pass the log.
-            let end = self.on_disk.wait_for(first.0.log_id.index()).await?;
+            let end = self.wait_for_disk(&first.0).await?;
             let done = self.apply_ready(first, &mut entries, end, begins_stream);
             done.map_err(|error| self.fail(error))?;
             begins_stream = false;

@@ -125,6 +125,9 @@ impl Store {
             }
             format::begin(directory)?;
         }
+        if let (Some(applied), Some(unsynced_from)) = (progress.last_applied, progress.unsynced_from) {
+            log.resume_after(applied, unsynced_from)?;
+        }
         // A power loss may restore a snapshot that was released. It is older than the log, so it
         // must not be used.
         snapshots.forget_before(log.purged().as_ref());

@@ -1,7 +1,6 @@
-//! Reports to the state machine up to which entry the log is durable, because the state must never be
-//! ahead of it. Applied changes can reach the disk at any time (by a snapshot, a full memtable or
-//! the system), and a state that is ahead of its log cannot be distinguished from one whose log was
-//! truncated. Other nodes may commit an entry before this one has synced it.
+//! Reports to the state machine up to which entry the log is durable. Other nodes may commit an entry before this one has synced it, and
+//! applied changes can reach the disk at any time. So a state that passes its log must say so, or the next start would take the log
+//! for truncated.
 
 use std::io;
 
@@ -64,6 +63,12 @@ impl SyncNotifier {
 }
 
 impl SyncWaiter {
+    /// The entries that are in the log, and not durable yet.
+    pub fn unsynced(&self) -> std::ops::Range<u64> {
+        let ends = self.0.borrow();
+        ends.synced..ends.written
+    }
+
     /// Waits until the entry at `index` is durable, if it is in the log. Returns the first index
     /// that is not durable.
     ///

@@ -1,6 +1,6 @@
 //! Defines the type parameters of openraft.
 //!
-//! openraft is pinned to an alpha release, so other files use these aliases: an upgrade that changes
+//! Other files use these aliases: an upgrade that changes
 //! its type parameters affects only this file, `convert.rs`, [`crate::Raft`] and [`crate::Snapshot`].
 //! Raft uses the types below in memory. Disk and network use Conclave's own protobuf messages, never
 //! a serialisation of these types.
@@ -35,9 +35,8 @@ pub type SnapshotMeta = alias::SnapshotMetaOf<TypeConfig>;
 
 pub type RaftMetrics = openraft::RaftMetrics<TypeConfig>;
 pub type AppendEntriesRequest = openraft::raft::AppendEntriesRequest<TypeConfig>;
-pub type AppendEntriesResponse = openraft::raft::AppendEntriesResponse<TypeConfig>;
-pub type StreamAppendResult = openraft::raft::StreamAppendResult<TypeConfig>;
-pub type StreamAppendError = openraft::raft::StreamAppendError<TypeConfig>;
+pub type AppendResult = openraft::raft::AppendResult<TypeConfig>;
+pub type AppendError = openraft::raft::AppendError<TypeConfig>;
 pub type VoteRequest = openraft::raft::VoteRequest<TypeConfig>;
 pub type VoteResponse = openraft::raft::VoteResponse<TypeConfig>;
 pub type SnapshotResponse = openraft::raft::SnapshotResponse<TypeConfig>;

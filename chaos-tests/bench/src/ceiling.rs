@@ -13,8 +13,8 @@ use anyhow::Context as _;
 use bytes::Bytes;
 use conclave_proto::log;
 use conclave_storage::types::{
-    AppendEntriesRequest, AppendEntriesResponse, Batch, Node, NodeId, RpcError, SnapshotResponse,
-    StreamAppendResult, StreamingError, TypeConfig, Unreachable, Vote, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, Batch, Node, NodeId, RpcError, SnapshotResponse, StreamingError,
+    TypeConfig, Unreachable, Vote, VoteRequest, VoteResponse,
 };
 use conclave_storage::{Raft, Snapshot, SnapshotData, Store};
 use futures::{Stream, StreamExt as _};
@@ -181,7 +181,7 @@ impl RaftNetworkV2<TypeConfig> for Wire {
         &mut self,
         rpc: AppendEntriesRequest,
         _option: RPCOption,
-    ) -> Result<AppendEntriesResponse, RpcError> {
+    ) -> Result<AppendResult, RpcError> {
         self.peer()?.append_entries(rpc).await.map_err(|error| unreachable_peer(&error).into())
     }
 
@@ -189,7 +189,7 @@ impl RaftNetworkV2<TypeConfig> for Wire {
         &'s mut self,
         input: S,
         _option: RPCOption,
-    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<StreamAppendResult, RpcError>>, RpcError>>
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<AppendResult, RpcError>>, RpcError>>
     where
         S: Stream<Item = AppendEntriesRequest> + Send + Unpin + 'static,
     {

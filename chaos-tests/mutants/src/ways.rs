@@ -69,6 +69,14 @@ pub fn ways(bug: Bug) -> Vec<Way> {
         | Bug::InstallKeepsSummary
         | Bug::InstallKeepsState => snapshots(bug),
         Bug::ContextDropped | Bug::NonceReused | Bug::PathInLog | Bug::MetadataUnguarded => core(bug),
+        Bug::LinksUnmeasured
+        | Bug::DeadlinesFixed
+        | Bug::ApplyWaitsForDisk
+        | Bug::PurgeBlocksRaft
+        | Bug::SlowLeaderStays
+        | Bug::CutLinksIgnored
+        | Bug::LonelyLeaderStays
+        | Bug::SuspicionFixed => vec![Way::Sim],
         Bug::CrlUnguarded => vec![test(PKI, "tests::invariants::a_crl_number_has_one_content")],
         Bug::RevocationsNotCarried => {
             vec![test(PKI, "tests::invariants::a_restore_neither_undoes_a_revocation_nor_lowers_the_number")]
@@ -247,9 +255,7 @@ fn cluster(bug: Bug) -> Vec<Way> {
             consensus("raft::tests::consensus::a_leader_reads_by_its_lease_as_long_as_a_quorum_answers"),
             chaos("isolate"),
         ],
-        // It shows only where a message waits in the socket of a paused leader: likely in a
-        // thousand seeds, not in a test.
-        Bug::AnswersUncounted => vec![Way::Sim],
+        Bug::VoteWithinLease => vec![consensus("raft::tests::consensus::a_late_handover_overrides_no_lease")],
         Bug::LeaseKeptInHandover => vec![consensus(
             "raft::tests::consensus::a_leader_that_began_to_hand_over_has_no_lease_any_more_in_its_term",
         )],

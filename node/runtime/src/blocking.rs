@@ -13,8 +13,8 @@ pub fn spare_processors() -> usize {
 
 /// Runs a step that may take long, while others take over the other work of its thread.
 pub fn run_blocking<T>(run: impl FnOnce() -> T) -> T {
-    match Handle::current().runtime_flavor() {
-        RuntimeFlavor::MultiThread => tokio::task::block_in_place(run),
+    match Handle::try_current().map(|runtime| runtime.runtime_flavor()) {
+        Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(run),
         _ => run(),
     }
 }

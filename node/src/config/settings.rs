@@ -154,7 +154,7 @@ pub(super) struct Settings {
     /// Let unsealed members unseal this node when it restarts, and let this node unseal them [default: true].
     #[arg(long, env = "CONCLAVE_PEER_UNSEAL", num_args = 0..=1, default_missing_value = "true")]
     pub peer_unseal: Option<bool>,
-    /// How long a request waits for a leader, in milliseconds [default: 5000].
+    /// How long a request waits for a leader, in milliseconds [default: 5000, and more while disks or links are slow].
     #[arg(long, env = "CONCLAVE_REQUEST_WAIT_MS")]
     pub request_wait_ms: Option<u64>,
     /// Maximum age of stale reads from a disconnected node, in seconds. Such a node still accepts tokens that

@@ -18,6 +18,7 @@ use std::time::{Duration, SystemTime};
 
 use conclave_faults::failpoint::{Point, hit};
 use conclave_proto::secret::Secret;
+use conclave_runtime::blocking::run_blocking;
 use rcgen::{CertificateParams, KeyPair, PublicKeyData as _};
 use rustls::client::verify_server_name;
 use rustls::server::ParsedCertificate;
@@ -417,13 +418,13 @@ fn write_synced(path: &Path, content: &[u8], mode: u32) -> Result<(), IdentityEr
     let write = || -> std::io::Result<()> {
         let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(path)?;
         file.write_all(content)?;
-        file.sync_all()
+        run_blocking(|| file.sync_all())
     };
     write().map_err(|error| io("write", path, error))
 }
 
 fn sync_dir(path: &Path) -> Result<(), IdentityError> {
-    File::open(path).and_then(|dir| dir.sync_all()).map_err(|error| io("sync", path, error))
+    File::open(path).and_then(|dir| run_blocking(|| dir.sync_all())).map_err(|error| io("sync", path, error))
 }
 
 fn remove_if_present(path: &Path) -> Result<(), IdentityError> {

@@ -1,21 +1,25 @@
-//! What the proposer and the read index have in common.
+//! What the proposer, the read index and elections have in common.
 
 use std::sync::Arc;
 
 use conclave_storage::{Raft, StateReader};
 
 use super::clock::ClusterClock;
+use super::deadlines::Deadlines;
 use super::fence::Fence;
 use super::follower_lease::Grants;
 use super::leader_lease::LeaderLease;
 use super::peers::Peers;
+use super::roster::Roster;
 
-/// The parts of a node that proofs and proposals are made with.
+/// The parts of a node that they all work with.
 #[derive(Clone)]
 pub struct Dependencies {
     pub node_id: u64,
     pub raft: Raft,
     pub reader: StateReader,
+    pub roster: Arc<Roster>,
+    pub deadlines: Deadlines,
     pub peers: Peers,
     pub fence: Arc<Fence>,
     pub clock: Arc<ClusterClock>,

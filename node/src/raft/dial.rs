@@ -26,13 +26,13 @@ use super::roster::Roster;
 use crate::identity::{Link, LiveTls};
 
 /// How long each address of a node has for a TCP connection and its handshake together.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a system may take to answer that no process listens.
 const REFUSAL_TIMEOUT: Duration = Duration::from_millis(50);
 /// How often an idle or silent connection is probed, and how long the answer may take: a peer that hangs, or whose
 /// packets are dropped, is noticed after both.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_millis(500);
-const KEEPALIVE_TIMEOUT: Duration = Duration::from_millis(1000);
+const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Bytes that may be under way unacknowledged, per stream and per connection.
 pub(super) const STREAM_WINDOW_BYTES: u32 = 4 * 1024 * 1024;
 pub(super) const CONNECTION_WINDOW_BYTES: u32 = 16 * 1024 * 1024;
@@ -51,8 +51,9 @@ pub(super) fn buffered(stream: TcpStream) -> Socket {
 /// The purpose of a channel. Each has a connection of its own.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Purpose {
-    /// Log entries, votes, leadership transfer.
+    /// Log entries.
     Replication,
+    /// Also the other small messages that must not wait: votes, handovers and pings.
     Heartbeat,
     Snapshot,
     /// The read index.
@@ -192,7 +193,9 @@ async fn connect(tls: &Tls, roster: &Roster, node_id: u64, link: Link) -> io::Re
     // There are two for a node that moved, or only says so. Neither waits for the other: the old one may be silent.
     let attempts =
         addresses.iter().map(|address| Box::pin(handshake(&tls.live, &tls.names, node_id, address, link)));
+    let began = tokio::time::Instant::now();
     let (stream, _others) = select_ok(attempts).await?;
+    roster.health.hear_handshake(node_id, began.elapsed());
     Ok(stream)
 }
 

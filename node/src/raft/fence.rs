@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 
 use conclave_faults::failpoint::{Point, hit};
 use conclave_faults::{Bug, planted};
+use conclave_runtime::blocking::run_blocking;
 use conclave_storage::durable;
 use conclave_storage::types::StoredMembership;
 use parking_lot::Mutex;
@@ -165,7 +166,7 @@ impl Fence {
         hit(Point::FenceSave);
         let written = serde_json::to_vec(record)
             .map_err(std::io::Error::other)
-            .and_then(|record| durable::write(&self.path, &record));
+            .and_then(|record| run_blocking(|| durable::write(&self.path, &record)));
         hit(Point::FenceSaved);
         if let Err(error) = written {
             tracing::error!(%error, path = %self.path.display(), "the fence file could not be written");

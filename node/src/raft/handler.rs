@@ -19,6 +19,9 @@ use tonic::Status;
 /// elsewhere; any other means that it may have been done (see [`super::PeerError`]).
 #[tonic::async_trait]
 pub trait ClusterHandler: Send + Sync + 'static {
+    /// A sealed node is no good as a leader.
+    fn is_sealed(&self) -> bool;
+
     /// [`super::ReadIndexService::answer_read_index`] is the whole answer.
     async fn read_index(&self, peer: u64, request: ReadIndexRequest) -> Result<ReadIndexResponse, Status>;
 

@@ -2,7 +2,7 @@
 //!
 //! A node that answers a leader's message promises not to vote for another node, and not to stand itself, for
 //! `election_timeout_max` from then on; a node that restarts keeps the promise that it may have made before
-//! ([`Promise`]). So from the moment a message was *sent* that a quorum has answered, no other node can have
+//! ([`super::promise`]). So from the moment a message was *sent* that a quorum has answered, no other node can have
 //! been elected for at least that long. The lease is the shorter `election_timeout_min`, so that clocks that
 //! run at different speeds do no harm.
 //!
@@ -27,9 +27,8 @@ use openraft::async_runtime::WatchReceiver as _;
 use openraft::async_runtime::instant::Instant as _;
 use openraft::type_config::alias::WatchReceiverOf;
 use rustix::time::{ClockId, clock_gettime};
-use tokio::time::Instant;
 
-use super::answers::Answers;
+use super::roster::is_quorum;
 
 /// Raft's whole state of the moment.
 pub(crate) type MetricsWatch = WatchReceiverOf<TypeConfig, RaftMetrics>;
@@ -48,7 +47,6 @@ pub struct LeaderLease {
     length: Option<Duration>,
     reader: StateReader,
     announced: AnnouncedCommit,
-    answers: Arc<Answers>,
     /// Leases of terms up to this one were given up.
     given_up: AtomicU64,
     /// `None`: the machine is simulated, and never sleeps.
@@ -62,18 +60,17 @@ impl LeaderLease {
         reader: StateReader,
         length: Option<Duration>,
         announced: AnnouncedCommit,
-        answers: Arc<Answers>,
         sleeps: bool,
     ) -> Self {
         let sleep = sleeps.then(|| SleepWatch::new(Clocks::at_start()));
-        Self { metrics, length, reader, announced, answers, given_up: AtomicU64::new(0), sleep }
+        Self { metrics, length, reader, announced, given_up: AtomicU64::new(0), sleep }
     }
 
     /// If this node leads at this moment and knows all that earlier leaders acknowledged: for how long that has been
     /// proven.
     pub fn proven_for(&self) -> Option<Duration> {
         let length = self.length?;
-        let (counted, acknowledged) = {
+        let age = {
             let raft = self.metrics.borrow_watched();
             let term = raft.current_term;
             let given_up = term <= self.given_up.load(Ordering::Acquire);
@@ -90,14 +87,8 @@ impl LeaderLease {
             if !self.reader.latest_vote().is_for(own) {
                 return None;
             }
-            // Raft's own time is too young at times (`answers`), but of the same moment as the membership.
-            let counted = self.answers.quorum(own, raft.membership_config.membership(), Instant::now())?;
-            (counted, raft.last_quorum_acked?)
-        };
-        // The clocks are read last: a pause before this line makes the proof older, never younger.
-        let age = match planted::is(Bug::AnswersUncounted) {
-            true => acknowledged.elapsed(),
-            false => counted.elapsed().max(acknowledged.elapsed()),
+            // The clocks are read last: a pause before this line makes the proof older, never younger.
+            quorum_age(&raft)?
         };
         let awake = match &self.sleep {
             Some(sleep) => sleep.awake_for(Clocks::read()?),
@@ -122,14 +113,6 @@ impl LeaderLease {
         is_all_applied && others_vote && self.length.is_some_and(|own| age + length < own)
     }
 
-    /// Whether a quorum has answered this node, as the leader, a message that it sent after `moment`.
-    pub fn is_followed_since(&self, moment: Instant) -> bool {
-        let raft = self.metrics.borrow_watched();
-        let counted = leader_of(&raft)
-            .and_then(|own| self.answers.quorum(own, raft.membership_config.membership(), Instant::now()));
-        counted.is_some_and(|answered| answered >= moment)
-    }
-
     /// With the lease proven: the index up to which this node must have applied before it may read.
     ///
     /// Covers every entry whose effect a client may have seen: a follower can apply an entry that this leader
@@ -150,6 +133,14 @@ impl LeaderLease {
     }
 }
 
+/// At a leader: how long ago it sent the newest message that a quorum has answered. `None`: there is none yet.
+pub(crate) fn quorum_age(raft: &RaftMetrics) -> Option<Duration> {
+    if is_quorum(&raft.membership_config, |voter| voter == raft.id) {
+        return Some(Duration::ZERO);
+    }
+    raft.last_quorum_acked.map(|sent| sent.elapsed())
+}
+
 /// The leader that this node believes in. The vote among the metrics is what is on disk, and lags behind.
 pub(crate) fn leader_of(raft: &RaftMetrics) -> Option<LeaderId> {
     raft.current_leader.map(|node_id| LeaderId { term: raft.current_term, node_id })
@@ -167,31 +158,6 @@ impl AnnouncedCommit {
 
     fn index(&self) -> u64 {
         self.0.load(Ordering::Acquire)
-    }
-}
-
-/// The promise that this node may have made to a leader before it restarted: neither to vote for another node
-/// nor to stand for election itself.
-#[derive(Clone, Copy)]
-pub struct Promise {
-    until: Option<Instant>,
-}
-
-impl Promise {
-    /// Of a node that started then; `length` is the longest a promise can last. `None`: it cannot have promised.
-    pub fn since(started: Instant, length: Option<Duration>) -> Self {
-        Self { until: length.map(|length| started + length) }
-    }
-
-    pub fn binds(&self) -> bool {
-        self.until.is_some_and(|until| Instant::now() < until) && !planted::is(Bug::PromiseForgotten)
-    }
-
-    /// Returns when the node is free to vote and to stand.
-    pub async fn over(&self) {
-        if let Some(until) = self.until.filter(|_| !planted::is(Bug::PromiseForgotten)) {
-            tokio::time::sleep_until(until).await;
-        }
     }
 }
 

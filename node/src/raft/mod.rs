@@ -13,15 +13,17 @@
 //! known is reported as such (I5).
 
 pub mod agreement;
-mod answers;
 pub mod channel;
 pub mod clock;
+pub mod deadlines;
 mod dependencies;
 pub mod dial;
+mod election;
 pub mod fence;
 pub mod follower_lease;
 pub mod handler;
 mod handshakes;
+mod leader_check;
 pub mod leader_lease;
 pub mod log_bound;
 pub mod membership;
@@ -29,7 +31,10 @@ pub mod network;
 pub mod node;
 pub mod options;
 pub mod peer_book;
+pub mod peer_health;
 pub mod peers;
+mod ping;
+pub mod promise;
 pub mod proposer;
 pub mod read_index;
 pub mod refusal;
@@ -39,12 +44,14 @@ pub mod runtime;
 pub mod server;
 mod service;
 pub mod silence;
+mod successor;
 mod transfer;
 pub mod whereabouts;
 pub mod wire;
 
 pub use channel::{Environment, Transport};
 pub use clock::{ClusterClock, WallClock, system_clock};
+pub use deadlines::Deadlines;
 pub use fence::Fence;
 pub use handler::ClusterHandler;
 pub use leader_lease::LeaderLease;
@@ -62,7 +69,7 @@ pub use server::Services;
 use conclave_storage::types::TypeConfig;
 use openraft::type_config::alias::WatchReceiverOf;
 
-/// Raft's state without progress: changes only with leader, role and membership.
+/// Raft's state without progress. It changes with each message of the leader: wait by [`Roster::changes`] instead.
 pub(crate) type ServerMetricsWatch =
     WatchReceiverOf<TypeConfig, openraft::metrics::RaftServerMetrics<TypeConfig>>;
 

@@ -1,10 +1,10 @@
 //! Raft's outgoing messages: openraft's network traits over the peers' gRPC service.
 //!
-//! Every call has a deadline. Appends are pipelined over one stream a peer and answered in order; a stream whose
+//! Every call has a deadline, a generous one: a late answer still counts.
+//! Appends are pipelined over one stream a peer and answered in order; a stream whose
 //! peer stops answering is given up, so that Raft starts again. A refusal because this node is not a member any more
 //! goes to the fence.
 
-use std::collections::VecDeque;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -13,9 +13,9 @@ use std::time::Duration;
 use conclave_proto::peer;
 use conclave_proto::peer::raft_client::RaftClient;
 use conclave_storage::types::{
-    AppendEntriesRequest, LeaderId, LogId, NetworkError, Node, ReplicationClosed, RpcError, SnapshotResponse,
-    StreamAppendError, StreamAppendResult, StreamingError, TransferLeaderRequest, TransferLeaderResponse,
-    TypeConfig, Unreachable, Vote, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, LogId, NetworkError, Node, ReplicationClosed, RpcError,
+    SnapshotResponse, StreamingError, TransferLeaderRequest, TransferLeaderResponse, TypeConfig, Unreachable,
+    Vote, VoteRequest, VoteResponse,
 };
 use conclave_storage::{Snapshot, SnapshotData};
 use futures::stream::BoxStream;
@@ -25,25 +25,26 @@ use openraft::network::{
     Backoff, NetBackoff, NetSnapshot, NetStreamAppend, NetTransferLeader, NetVote, RPCOption,
     RaftNetworkFactory,
 };
-use parking_lot::Mutex;
-use tokio::time::Instant;
+use tokio::sync::watch;
 use tonic::{Code, Status, Streaming};
 
-use super::answers::{Answers, Message};
 use super::channel::PeerChannel;
 use super::clock::ClusterClock;
 use super::dial::{DialError, Dialer, Purpose};
 use super::fence::Fence;
 use super::leader_lease::AnnouncedCommit;
-use super::silence::Silence;
+use super::promise::Promise;
 use super::{refusal, transfer, wire};
 
 /// Largest append message, in bytes. The log reader and the proposer keep messages far below it.
 pub const APPEND_MESSAGE_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// How long opening an append stream may take, connection included.
-const APPEND_SETUP_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long a peer may leave an append unanswered before the stream is given up.
-const APPEND_ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+const APPEND_SETUP_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a peer may leave a message unanswered: longer than the syncs that it may wait for. A dead connection is noticed sooner.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
+/// Unanswered appends of one stream. openraft takes in 64 for each sync, so a slow disk keeps up only if further entries wait here,
+/// where they are joined into fewer messages.
+const UNANSWERED_MAX: usize = 60;
 
 /// Makes the network clients of one node.
 #[derive(Clone)]
@@ -52,9 +53,8 @@ pub struct Network {
     dialer: Dialer,
     fence: Arc<Fence>,
     announced: AnnouncedCommit,
-    answers: Arc<Answers>,
     clock: Arc<ClusterClock>,
-    silence: Arc<Silence>,
+    promise: Arc<Promise>,
     read_lease: Option<Duration>,
 }
 
@@ -65,20 +65,28 @@ impl Network {
         dialer: Dialer,
         fence: Arc<Fence>,
         clock: Arc<ClusterClock>,
-        silence: Arc<Silence>,
+        promise: Arc<Promise>,
         read_lease: Option<Duration>,
     ) -> Self {
-        let (announced, answers) = (AnnouncedCommit::default(), Arc::default());
-        Self { node_id, dialer, fence, announced, answers, clock, silence, read_lease }
+        Self { node_id, dialer, fence, announced: AnnouncedCommit::default(), clock, promise, read_lease }
     }
 
-    /// This node's messages as the leader, and the answers to them.
-    pub fn heard(&self) -> (AnnouncedCommit, Arc<Answers>) {
-        (self.announced.clone(), self.answers.clone())
+    pub fn announced(&self) -> AnnouncedCommit {
+        self.announced.clone()
     }
 
-    fn client(&self, target: u64, node: &Node, purpose: Purpose) -> PeerClient {
+    /// Asks a voter whether it would vote for this node.
+    pub async fn pre_vote(&self, voter: u64, request: &VoteRequest) -> Result<VoteResponse, RpcError> {
+        let mut peer = self.client(voter, Purpose::Heartbeat);
+        peer.pre_vote(request.clone(), RPCOption::new(ANSWER_TIMEOUT)).await
+    }
+
+    fn client_at(&self, target: u64, node: &Node, purpose: Purpose) -> PeerClient {
         self.dialer.roster().hint(target, node);
+        self.client(target, purpose)
+    }
+
+    fn client(&self, target: u64, purpose: Purpose) -> PeerClient {
         let client = RaftClient::new(self.dialer.channel(target, purpose))
             .max_decoding_message_size(APPEND_MESSAGE_BYTES_MAX)
             .max_encoding_message_size(APPEND_MESSAGE_BYTES_MAX);
@@ -90,15 +98,15 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     type Network = PeerClient;
 
     async fn new_client(&mut self, target: u64, node: &Node) -> PeerClient {
-        self.client(target, node, Purpose::Replication)
+        self.client_at(target, node, Purpose::Replication)
     }
 
     async fn new_heartbeat_client(&mut self, target: u64, node: &Node) -> PeerClient {
-        self.client(target, node, Purpose::Heartbeat)
+        self.client_at(target, node, Purpose::Heartbeat)
     }
 
     async fn new_snapshot_client(&mut self, target: u64, node: &Node) -> PeerClient {
-        self.client(target, node, Purpose::Snapshot)
+        self.client_at(target, node, Purpose::Snapshot)
     }
 }
 
@@ -158,9 +166,9 @@ impl PeerClient {
         self.network.clock.hear(self.target, response.wall_ms, asked);
     }
 
-    /// No node is asked for a vote that this node could not give itself.
-    fn refuses_itself(&self, request: &VoteRequest) -> bool {
-        !request.leadership_transfer && self.network.silence.binds(request.vote.leader_id.term)
+    /// The connection that is always open, and on which nothing waits behind log entries.
+    fn urgent(&self) -> RaftClient<PeerChannel> {
+        self.network.client(self.target, Purpose::Heartbeat).client
     }
 
     fn malformed(error: impl std::error::Error) -> RpcError {
@@ -177,10 +185,9 @@ impl NetBackoff<TypeConfig> for PeerClient {
 
 impl NetVote<TypeConfig> for PeerClient {
     async fn vote(&mut self, request: VoteRequest, option: RPCOption) -> Result<VoteResponse, RpcError> {
-        if self.refuses_itself(&request) {
-            return Ok(no_vote());
-        }
-        let (mut client, asked) = (self.client.clone(), self.network.clock.moment());
+        // This node has voted for itself, which must not count while the last leader may read.
+        self.network.promise.over().await;
+        let (mut client, asked) = (self.urgent(), self.network.clock.moment());
         let call = client.vote(wire::vote_request_to_proto(&request));
         let response = self.call(RPCTypes::Vote, &option, call).await?;
         self.hear_time(&response, asked);
@@ -188,10 +195,7 @@ impl NetVote<TypeConfig> for PeerClient {
     }
 
     async fn pre_vote(&mut self, request: VoteRequest, option: RPCOption) -> Result<VoteResponse, RpcError> {
-        if self.refuses_itself(&request) || !self.network.silence.is_over() {
-            return Ok(no_vote());
-        }
-        let (mut client, asked) = (self.client.clone(), self.network.clock.moment());
+        let (mut client, asked) = (self.urgent(), self.network.clock.moment());
         let call = client.pre_vote(wire::vote_request_to_proto(&request));
         let response = self.call(RPCTypes::Vote, &option, call).await?;
         self.hear_time(&response, asked);
@@ -205,7 +209,7 @@ impl NetTransferLeader<TypeConfig> for PeerClient {
         request: TransferLeaderRequest,
         option: RPCOption,
     ) -> Result<TransferLeaderResponse, RpcError> {
-        let mut client = self.client.clone();
+        let mut client = self.urgent();
         let call = client.transfer_leader(wire::transfer_to_proto(&request));
         let response = self.call(RPCTypes::TransferLeader, &option, call).await?;
         Ok(wire::transfer_response_from_proto(&request, response))
@@ -234,12 +238,7 @@ impl NetSnapshot<TypeConfig> for PeerClient {
     }
 }
 
-/// An answer that changes nothing.
-fn no_vote() -> VoteResponse {
-    VoteResponse::new(Vote { leader_id: LeaderId { term: 0, node_id: 0 }, committed: false }, None, false)
-}
-
-type AppendAnswers<'s> = BoxStream<'s, Result<StreamAppendResult, RpcError>>;
+type AppendAnswers<'s> = BoxStream<'s, Result<AppendResult, RpcError>>;
 
 impl NetStreamAppend<TypeConfig> for PeerClient {
     fn stream_append<'s, S>(
@@ -250,33 +249,22 @@ impl NetStreamAppend<TypeConfig> for PeerClient {
     where
         S: Stream<Item = AppendEntriesRequest> + Send + Unpin + 'static,
     {
-        let under_way = Arc::new(Mutex::new(VecDeque::new()));
-        let mut counted = {
-            let under_way = under_way.clone();
-            let announced = self.network.announced.clone();
-            let lease_ms = self.network.read_lease.unwrap_or_default().as_millis() as u32;
-            input.map(move |request: AppendEntriesRequest| {
-                under_way.lock().push_back(Message { leader: request.vote.leader_id, sent: Instant::now() });
-                announced.note(request.leader_commit.as_ref().map_or(0, LogId::index));
-                peer::AppendRequest { read_lease_ms: Some(lease_ms), ..wire::append_to_proto(request) }
-            })
-        };
+        let unanswered = watch::Sender::new(0);
+        let announced = self.network.announced.clone();
+        let lease_ms = self.network.read_lease.unwrap_or_default().as_millis() as u32;
+        let requests = Box::pin(limited(input, unanswered.clone()).map(move |request| {
+            announced.note(request.leader_commit.as_ref().map_or(0, LogId::index));
+            peer::AppendRequest { read_lease_ms: Some(lease_ms), ..wire::append_to_proto(request) }
+        }));
         Box::pin(async move {
-            // Raft waits between its tries inside this stream: dialling before the first request would try an
-            // unreachable peer without a pause.
-            let Some(first) = counted.next().await else {
-                return Ok(futures::stream::empty().boxed());
-            };
-            let requests = futures::stream::once(std::future::ready(first)).chain(counted);
             let mut client = self.client.clone();
-            // Raft itself bounds a heartbeat more tightly than this.
             let opened = tokio::time::timeout(APPEND_SETUP_TIMEOUT, client.append(requests)).await;
             let answers = match opened {
                 Ok(Ok(response)) => response.into_inner(),
                 Ok(Err(status)) => return Err(self.error(&status)),
                 Err(_) => return Err(self.timeout(RPCTypes::AppendEntries, APPEND_SETUP_TIMEOUT)),
             };
-            let session = AppendSession { peer: &*self, answers, under_way };
+            let session = AppendSession { peer: &*self, answers, unanswered };
             let answers: AppendAnswers<'s> =
                 futures::stream::unfold(Some(session), |session| async move { session?.next().await })
                     .boxed();
@@ -285,26 +273,38 @@ impl NetStreamAppend<TypeConfig> for PeerClient {
     }
 }
 
+/// Counts the requests, and takes the next only while few enough are unanswered.
+fn limited<S: Stream + Unpin>(requests: S, unanswered: watch::Sender<usize>) -> impl Stream<Item = S::Item> {
+    futures::stream::unfold((requests, unanswered), |(mut requests, unanswered)| async move {
+        unanswered.subscribe().wait_for(|count| *count < UNANSWERED_MAX).await.ok()?;
+        let request = requests.next().await?;
+        unanswered.send_modify(|count| *count += 1);
+        Some((request, (requests, unanswered)))
+    })
+}
+
 /// One append stream: answers come in the order of the requests.
 struct AppendSession<'s> {
     peer: &'s PeerClient,
     answers: Streaming<conclave_proto::peer::AppendResponse>,
-    /// Taken from Raft and not answered yet, in their order.
-    under_way: Arc<Mutex<VecDeque<Message>>>,
+    unanswered: watch::Sender<usize>,
+}
+
+impl Drop for AppendSession<'_> {
+    /// Lets the stream of requests find its end.
+    fn drop(&mut self) {
+        self.unanswered.send_replace(0);
+    }
 }
 
 impl<'s> AppendSession<'s> {
-    async fn next(mut self) -> Option<(Result<StreamAppendResult, RpcError>, Option<AppendSession<'s>>)> {
+    async fn next(mut self) -> Option<(Result<AppendResult, RpcError>, Option<AppendSession<'s>>)> {
         loop {
-            let is_asked = !self.under_way.lock().is_empty();
-            match tokio::time::timeout(APPEND_ANSWER_TIMEOUT, self.answers.message()).await {
+            let is_asked = *self.unanswered.borrow() > 0;
+            match tokio::time::timeout(ANSWER_TIMEOUT, self.answers.message()).await {
                 Ok(Ok(Some(response))) => {
                     let answer = wire::append_result_from_proto(response).map_err(PeerClient::malformed);
-                    let message = self.under_way.lock().pop_front();
-                    let follows = matches!(&answer, Ok(Ok(_) | Err(StreamAppendError::Conflict(_))));
-                    if let Some(message) = message.filter(|_| follows) {
-                        self.peer.network.answers.note(self.peer.target, message);
-                    }
+                    self.unanswered.send_modify(|count| *count = count.saturating_sub(1));
                     let more = answer.is_ok();
                     return Some((answer, more.then_some(self)));
                 }
@@ -313,7 +313,7 @@ impl<'s> AppendSession<'s> {
                 // Silence is fine while nothing is asked; the connection itself is probed by keepalive.
                 Err(_) if !is_asked => {}
                 Err(_) => {
-                    let error = self.peer.timeout(RPCTypes::AppendEntries, APPEND_ANSWER_TIMEOUT);
+                    let error = self.peer.timeout(RPCTypes::AppendEntries, ANSWER_TIMEOUT);
                     return Some((Err(error), None));
                 }
             }

@@ -19,18 +19,21 @@ use tokio_util::sync::CancellationToken;
 use super::agreement;
 use super::channel::Environment;
 use super::clock::{ClusterClock, WallClock, boot_clock, runtime_clock};
+use super::deadlines::Deadlines;
 use super::dependencies::Dependencies;
 use super::dial::Dialer;
+use super::election::Election;
 use super::fence::{Fence, FenceError};
 use super::follower_lease::Grants;
 use super::handler::ClusterHandler;
-use super::leader_lease::{LeaderLease, Promise};
+use super::leader_lease::LeaderLease;
 use super::log_bound;
 use super::membership::Membership;
 use super::network::Network;
 use super::options::{RaftOptions, RaftOptionsError};
 use super::peer_book::PeerBook;
 use super::peers::Peers;
+use super::promise::Promise;
 use super::proposer::Proposer;
 use super::read_index::ReadIndexService;
 use super::rollback_check::{self, StartupGate};
@@ -39,6 +42,7 @@ use super::runtime::RaftRuntime;
 use super::server::{self, Services};
 use super::service::PeerService;
 use super::silence::Silence;
+use super::{leader_check, ping};
 use crate::identity::{IdentityError, LiveTls};
 
 /// How often a node makes sure of its cluster: its clock, its age for stale reads, and whether it still belongs.
@@ -95,9 +99,8 @@ pub struct RaftNode {
     roster: Arc<Roster>,
     dialer: Dialer,
     clock: Arc<ClusterClock>,
-    silence: Arc<Silence>,
-    promise: Promise,
-    pub(super) grants: Arc<Grants>,
+    pub(super) election: Arc<Election>,
+    pub deadlines: Deadlines,
     pub read_index: ReadIndexService,
     pub proposer: Proposer,
     pub peers: Peers,
@@ -111,6 +114,8 @@ pub struct RaftNode {
     tls: Arc<LiveTls>,
     calls: Handle,
     stop: CancellationToken,
+    /// Cancelled when Raft has ended.
+    ended: CancellationToken,
     /// Last, so that everything above is still there when its tasks end.
     runtime: Mutex<Option<RaftRuntime>>,
 }
@@ -121,7 +126,6 @@ impl RaftNode {
         let RaftNodeConfig { data_dir, options, tls, clock, calls, environment } = config;
         let peer = tls.peer()?;
         let node_id = peer.node_id;
-        let started = Instant::now();
         let raft_config = options.config(peer.cluster_id.to_string())?;
         let fence = Arc::new(Fence::open(&data_dir, node_id)?);
         let book = Arc::new(PeerBook::open(&data_dir, node_id)?);
@@ -133,20 +137,21 @@ impl RaftNode {
             runtime_and_dialer(environment, options.threads, &tls, book.names(), &calls, &roster)?;
         let steady = if is_real { boot_clock() } else { runtime_clock() };
         let clock = Arc::new(ClusterClock::new(clock, steady));
-        let silence = Arc::new(Silence::new(options.least_silence()));
+        let promise = Arc::new(Promise::new(options.lease_promise()));
+        let silence = Arc::new(Silence::new(options.set_timeouts, promise.clone(), roster.health.clone()));
         let network = Network::new(
             node_id,
             dialer.clone(),
             fence.clone(),
             clock.clone(),
-            silence.clone(),
+            promise.clone(),
             options.read_lease(),
         );
-        let (announced, answers) = network.heard();
+        let announced = network.announced();
         let own = rollback_check::LocalProgress::of(&storage);
         let Opened { log, state_machine, reader, inbox } = storage;
         let raft = runtime
-            .spawn(async move { Raft::new(node_id, raft_config, network, log, state_machine).await })
+            .spawn(Raft::new(node_id, raft_config, network.clone(), log, state_machine))
             .await
             .map_err(|error| StartError::Raft(error.to_string()))?
             .map_err(|error| StartError::Raft(error.to_string()))?;
@@ -157,9 +162,10 @@ impl RaftNode {
             runtime.stop(STOP_TIMEOUT).await;
             return Err(StartError::LogLost);
         }
-        let others_vote = at_start.0.membership().voter_ids().any(|voter| voter != node_id);
         let promised = book.longest_promise(options.lease_promise());
-        let promise = Promise::since(started, others_vote.then_some(promised));
+        if at_start.0.membership().voter_ids().any(|voter| voter != node_id) {
+            promise.resume(promised);
+        }
         let newcomer = (!fence.was_member()).then_some(node_id);
         roster.follow(raft.server_metrics(), at_start, newcomer);
         let lease = Arc::new(LeaderLease::new(
@@ -167,12 +173,16 @@ impl RaftNode {
             reader.clone(),
             options.read_lease(),
             announced,
-            answers,
             is_real,
         ));
         let peers = Peers::new(dialer.clone(), fence.clone());
         let grants = Arc::new(Grants::new(thresholds.quiet));
+        let disk = reader.disk_latency().clone();
+        let deadlines =
+            Deadlines { node_id, roster: roster.clone(), disk, is_fixed: options.set_request_wait };
         let dependencies = Dependencies {
+            roster: roster.clone(),
+            deadlines: deadlines.clone(),
             node_id,
             raft: raft.clone(),
             reader: reader.clone(),
@@ -183,7 +193,7 @@ impl RaftNode {
             grants: grants.clone(),
         };
         let read_index = ReadIndexService::start(dependencies.clone(), thresholds);
-        let proposer = Proposer::start(runtime.handle(), dependencies, options.lease_promise());
+        let proposer = Proposer::start(runtime.handle(), dependencies.clone(), options.lease_promise());
         let node = Self {
             node_id,
             membership: Membership::new(node_id, raft.clone(), lease.clone(), grants.clone()),
@@ -194,9 +204,8 @@ impl RaftNode {
             roster,
             dialer,
             clock,
-            silence,
-            promise,
-            grants,
+            election: Arc::new(Election::new(dependencies, promise, silence, options.election_timeouts())),
+            deadlines,
             read_index,
             proposer,
             peers,
@@ -207,28 +216,36 @@ impl RaftNode {
             tls,
             calls,
             stop: CancellationToken::new(),
+            ended: CancellationToken::new(),
             runtime: Mutex::new(Some(runtime)),
         };
-        node.begin_tasks(options.log_bytes_kept);
+        node.begin_tasks(&options, network);
         Ok(node)
     }
 
     /// Begins the tasks that go on by themselves until the node stops.
-    fn begin_tasks(&self, log_bytes_kept: u64) {
-        self.spawn(self.stop.clone().run_until_cancelled_owned(follow_membership(self.watched())));
-        self.spawn(self.stop.clone().run_until_cancelled_owned(stand(
-            self.watched(),
-            self.promise,
-            self.startup_gate.clone(),
-            self.silence.clone(),
-        )));
-        self.spawn(self.stop.clone().run_until_cancelled_owned(pulse(self.read_index.clone())));
-        self.spawn(self.stop.clone().run_until_cancelled_owned(inquire(self.watched())));
-        let compare =
-            agreement::run(self.node_id, self.roster.clone(), self.peers.clone(), self.clock.clone());
-        self.spawn(self.stop.clone().run_until_cancelled_owned(compare));
-        let shorten = log_bound::run(self.raft.clone(), self.reader.clone(), log_bytes_kept);
-        self.spawn(self.stop.clone().run_until_cancelled_owned(shorten));
+    fn begin_tasks(&self, options: &RaftOptions, network: Network) {
+        let (roster, metrics, ended) =
+            (self.roster.clone(), self.raft.server_metrics(), self.ended.clone().drop_guard());
+        self.spawn(async move {
+            roster.publish_changes(metrics).await;
+            drop(ended);
+        });
+        let (election, dialer, gate) =
+            (self.election.clone(), self.dialer.clone(), self.startup_gate.clone());
+        self.spawn(async move {
+            gate.opened().await;
+            let _stopped = election.stand_when_needed(&network, &dialer).await;
+        });
+        let dependencies = &self.election.dependencies;
+        self.spawn(ping::run(dependencies.clone()));
+        self.spawn(leader_check::resign_without_quorum(self.election.clone(), options.lease_promise()));
+        self.spawn(leader_check::hand_over_to_better(dependencies.clone(), self.membership.clone()));
+        self.spawn(follow_membership(dependencies.clone(), self.dialer.clone(), self.book.clone()));
+        self.spawn(pulse(self.read_index.clone()));
+        self.spawn(inquire(dependencies.clone()));
+        self.spawn(agreement::run(self.node_id, self.roster.clone(), self.peers.clone(), self.clock.clone()));
+        self.spawn(log_bound::run(self.raft.clone(), self.reader.clone(), options.log_bytes_kept));
     }
 
     /// Counts this start and asks the other members what they know of this node, which must be served. Returns why it
@@ -279,12 +296,10 @@ impl RaftNode {
             raft: self.raft.clone(),
             roster: self.roster.clone(),
             inbox: self.inbox.clone(),
-            promise: self.promise,
-            grants: self.grants.clone(),
+            election: self.election.clone(),
             book: self.book.clone(),
             startup_gate: self.startup_gate.clone(),
             clock: self.clock.clone(),
-            silence: self.silence.clone(),
             handler,
         })
     }
@@ -317,11 +332,9 @@ impl RaftNode {
 
     /// Completes when Raft has ended: with the reason, unless it was stopped on purpose.
     pub fn failure(&self) -> impl Future<Output = Option<String>> + use<> {
-        let (mut of_server, metrics) = (self.raft.server_metrics(), self.raft.metrics());
+        let (ended, metrics) = (self.ended.clone(), self.raft.metrics());
         async move {
-            // The server metrics close when Raft ends, and seldom change. The full metrics would wake this
-            // task at each entry.
-            while of_server.changed().await.is_ok() {}
+            ended.cancelled().await;
             match &metrics.borrow_watched().running_state {
                 Ok(()) | Err(Fatal::Stopped) => None,
                 Err(error) => Some(error.to_string()),
@@ -331,15 +344,7 @@ impl RaftNode {
 
     /// Waits until the leader this node believes in is not `known` any more, at most for `wait`.
     pub async fn leader_change(&self, known: Option<u64>, wait: Duration) {
-        let mut metrics = self.raft.server_metrics();
-        let changed = async {
-            while metrics.borrow_and_update().current_leader == known {
-                if metrics.changed().await.is_err() {
-                    return;
-                }
-            }
-        };
-        let _unchanged = tokio::time::timeout(wait, changed).await;
+        let _unchanged = tokio::time::timeout(wait, self.roster.leader_changed(known)).await;
     }
 
     /// The cluster's time as far as this node knows, Unix milliseconds; `state_ms` is that of the view it is for.
@@ -370,22 +375,9 @@ impl RaftNode {
         }
     }
 
-    fn spawn(&self, task: impl Future<Output = Option<()>> + Send + 'static) {
+    fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         if let Some(runtime) = self.runtime.lock().as_ref() {
-            runtime.spawn(task);
-        }
-    }
-
-    fn watched(&self) -> Watched {
-        Watched {
-            node_id: self.node_id,
-            raft: self.raft.clone(),
-            roster: self.roster.clone(),
-            dialer: self.dialer.clone(),
-            peers: self.peers.clone(),
-            fence: self.fence.clone(),
-            book: self.book.clone(),
-            reader: self.reader.clone(),
+            runtime.spawn(self.stop.clone().run_until_cancelled_owned(task));
         }
     }
 }
@@ -394,18 +386,6 @@ impl Drop for RaftNode {
     fn drop(&mut self) {
         self.stop.cancel();
     }
-}
-
-/// The parts that the background tasks look at.
-struct Watched {
-    node_id: u64,
-    raft: Raft,
-    roster: Arc<Roster>,
-    dialer: Dialer,
-    peers: Peers,
-    fence: Arc<Fence>,
-    book: Arc<PeerBook>,
-    reader: StateReader,
 }
 
 /// The membership that Raft works with, and the committed one.
@@ -436,47 +416,27 @@ fn runtime_and_dialer(
 }
 
 /// Passes every committed membership to the fence, and drops the connections to nodes that left.
-async fn follow_membership(watched: Watched) {
-    let mut metrics = watched.raft.server_metrics();
-    let mut applied = watched.reader.applied();
+async fn follow_membership(dependencies: Dependencies, dialer: Dialer, book: Arc<PeerBook>) {
+    let Dependencies { node_id, roster, reader, fence, .. } = dependencies;
+    let (mut changes, mut applied) = (roster.changes(), reader.applied());
     loop {
-        let (effective, committed) = {
-            let metrics = metrics.borrow_and_update();
-            (metrics.membership_config.clone(), metrics.committed_membership_config.clone())
-        };
-        watched.fence.observe_membership(&committed, *applied.borrow_and_update());
-        watched.book.note_members(effective.membership().nodes());
+        let (effective, committed) = roster.memberships();
+        let applied_index = *applied.borrow_and_update();
+        fence.observe_membership(&committed, applied_index);
+        book.note_members(effective.membership().nodes());
         let knows = |node_id: u64| {
             [&effective, &committed].iter().any(|set| set.membership().get_node(&node_id).is_some())
         };
-        if knows(watched.node_id) {
-            watched.dialer.retain(knows);
+        if knows(node_id) {
+            dialer.retain(knows);
         }
-        if watched.fence.is_fenced() {
-            // A removed node must not disturb the members that stay.
-            watched.raft.runtime_config().elect(false);
-        }
-        let mut fenced = watched.fence.watch();
+        // This task holds both senders.
         tokio::select! {
-            changed = metrics.changed() => if changed.is_err() { return },
+            _ = changes.changed() => {}
             // A node that joins is a member as soon as it has stored that.
-            _ = applied.changed(), if !watched.fence.was_member() => {}
-            // The sender lives in the fence, which this task holds.
-            _ = fenced.changed(), if !watched.fence.is_fenced() => {}
+            _ = applied.changed(), if !fence.was_member() => {}
         }
     }
-}
-
-/// Lets the node stand for election once it is free to.
-async fn stand(watched: Watched, promise: Promise, startup_gate: StartupGate, silence: Arc<Silence>) {
-    promise.over().await;
-    startup_gate.opened().await;
-    watched.raft.runtime_config().elect(true);
-    if watched.fence.is_fenced() {
-        // Removed while it waited: see `follow_membership`.
-        watched.raft.runtime_config().elect(false);
-    }
-    silence.stand_in_turn(watched.node_id, watched.raft, watched.fence, watched.dialer).await;
 }
 
 /// Keeps the clock, the age of the state and the fence up to date when no client reads.
@@ -491,14 +451,14 @@ async fn pulse(read_index: ReadIndexService) {
 }
 
 /// When a node calls that this one does not know, asks the members it does know whether they know it.
-async fn inquire(watched: Watched) {
+async fn inquire(dependencies: Dependencies) {
     loop {
-        watched.roster.unknown_caller_seen().await;
+        dependencies.roster.unknown_caller_seen().await;
         let members: Vec<u64> =
-            watched.roster.committed().membership().nodes().map(|(node_id, _)| *node_id).collect();
-        for node_id in members.into_iter().filter(|node_id| *node_id != watched.node_id) {
+            dependencies.roster.committed().membership().nodes().map(|(node_id, _)| *node_id).collect();
+        for node_id in members.into_iter().filter(|node_id| *node_id != dependencies.node_id) {
             // The answer's membership is taken over by `Peers::status`.
-            let _unreachable = watched.peers.status(node_id, Instant::now() + INQUIRY_TIMEOUT).await;
+            let _unreachable = dependencies.peers.status(node_id, Instant::now() + INQUIRY_TIMEOUT).await;
         }
         tokio::time::sleep(INQUIRY_PAUSE).await;
     }

@@ -1,10 +1,7 @@
 //! Raft's settings: the few that an operator may change, and the ones that this product must not leave at openraft's
 //! defaults.
-//!
-//! After a leader dies, the cluster waits for the end of its lease (`election_timeout_max_ms`), or longer if the leader was
-//! irregular ([`super::silence`]). Where the operator has set a timeout, it waits for the lease and then for a random election
-//! timeout.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,6 +19,9 @@ pub(super) const SNAPSHOT_TRANSFER_MS_MAX: u64 = 30 * 60 * 1000;
 /// Election timeouts where the operator has set only another one, in milliseconds.
 const SHORTEST_BESIDE_SET_MS: u64 = 150;
 const LONGEST_BESIDE_SET_MS: u64 = 300;
+/// Added to the election timeouts that openraft is given, in milliseconds. It times no election ([`super::election`]), but would refuse
+/// writes whenever a round trip takes longer than they, and a handover whenever a sync does.
+const OPENRAFT_SLACK_MS: u64 = 30_000;
 /// Waits between tries to reach a peer that does not answer.
 const RETRY_SERIES: &str = "20ms 50ms 100ms 200ms 500ms";
 
@@ -29,13 +29,15 @@ const RETRY_SERIES: &str = "20ms 50ms 100ms 200ms 500ms";
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct RaftOptions {
-    /// How often a leader shows that it lives. A heartbeat that takes longer than this counts as failed.
+    /// How often a leader shows that it lives.
     pub heartbeat_ms: u64,
     pub election_timeout_min_ms: u64,
     /// Also the leader's lease: no election starts before a silent leader's lease is over.
     pub election_timeout_max_ms: u64,
     /// The three above are the operator's, and nothing that is measured changes them.
     pub set_timeouts: bool,
+    /// The operator has set how long requests wait: see [`super::deadlines`].
+    pub set_request_wait: bool,
     /// A snapshot is built when the log has grown by this many entries.
     pub snapshot_after_entries: u64,
     /// Entries that openraft keeps behind a snapshot, so that a node that was away for a moment needs no snapshot; large ones
@@ -55,6 +57,7 @@ impl Default for RaftOptions {
             election_timeout_min_ms: 120,
             election_timeout_max_ms: 160,
             set_timeouts: false,
+            set_request_wait: false,
             snapshot_after_entries: 100_000,
             entries_kept: 20_000,
             log_bytes_kept: 4 * 1024 * 1024,
@@ -82,6 +85,7 @@ impl RaftOptions {
             snapshot_after_entries: config.snapshot_after_entries.unwrap_or(defaults.snapshot_after_entries),
             entries_kept: config.entries_kept.unwrap_or(defaults.entries_kept),
             read_proof: config.read_proof,
+            set_request_wait: config.is_request_wait_set,
             ..defaults
         };
         options.with_timeouts(
@@ -106,9 +110,9 @@ impl RaftOptions {
         }
     }
 
-    /// How long a leader may at least be silent; see [`super::silence`].
-    pub fn least_silence(&self) -> Option<Duration> {
-        (!self.set_timeouts).then(|| self.lease_promise())
+    /// The election timeouts, if they are the operator's.
+    pub fn election_timeouts(&self) -> Option<Range<Duration>> {
+        self.set_timeouts.then(|| Duration::from_millis(self.election_timeout_min_ms)..self.lease_promise())
     }
 
     /// How long a leader may read after a quorum answered it; see [`super::leader_lease`].
@@ -145,21 +149,20 @@ impl RaftOptions {
             // openraft asks for more than the snapshot policy, or a node between the two is never served.
             replication_lag_threshold: self.snapshot_after_entries.saturating_add(self.entries_kept),
             purge_batch_size: self.entries_kept.clamp(1, PURGE_ENTRIES_MIN),
-            backoff: RETRY_SERIES.to_owned(),
-            // A node stands for election only once it is free to: `leader_lease.rs` says when.
+            backoff: Some(RETRY_SERIES.to_owned()),
+            // `election.rs` says when a node stands.
             enable_elect: false,
-            // Without pre-vote, a node that returns from a partition would depose a healthy leader.
-            enable_pre_vote: Some(true),
             // The state machine is not fsynced: a restarted leader must be elected before it serves.
             enable_leader_restore: Some(false),
-            // A leader that lost its quorum lets others try; the least that openraft accepts is twice the lease.
-            quorum_loss_probe_interval: Some(self.election_timeout_max_ms.saturating_mul(3)),
             // A follower that lost acknowledged entries is detected when it starts (`rollback_check`).
             // Without this setting, one that is not detected would stop the leader too.
             allow_log_reversion: Some(true),
             ..Config::default()
         };
-        config.validate().map(Arc::new).map_err(|error| RaftOptionsError(error.to_string()))
+        let mut config = config.validate().map_err(|error| RaftOptionsError(error.to_string()))?;
+        config.election_timeout_min = config.election_timeout_min.saturating_add(OPENRAFT_SLACK_MS);
+        config.election_timeout_max = config.election_timeout_max.saturating_add(OPENRAFT_SLACK_MS);
+        Ok(Arc::new(config))
     }
 }
 
@@ -170,9 +173,8 @@ mod tests {
     #[test]
     fn the_defaults_are_usable_and_switch_the_safety_on() {
         let config = RaftOptions::default().config("test").unwrap();
-        assert_eq!(config.enable_pre_vote, Some(true));
+        assert!(!config.enable_elect);
         assert_eq!(config.enable_leader_restore, Some(false));
-        assert!(config.quorum_loss_probe_interval.is_some_and(|interval| interval >= 320));
         assert!(config.install_snapshot_timeout > 60_000);
         assert!(config.replication_lag_threshold > 100_000);
     }
@@ -186,7 +188,7 @@ mod tests {
             (set.heartbeat_ms, set.election_timeout_min_ms, set.election_timeout_max_ms),
             (40, 150, 300)
         );
-        assert_eq!(set.least_silence(), None);
+        assert_eq!(set.election_timeouts(), Some(Duration::from_millis(150)..Duration::from_millis(300)));
     }
 
     #[test]

@@ -12,9 +12,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use conclave_storage::types::Node;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 
+use conclave_runtime::blocking::run_blocking;
 use conclave_runtime::dns::Names;
 use conclave_storage::durable;
 
@@ -47,6 +48,8 @@ struct Record {
 pub struct PeerBook {
     path: PathBuf,
     state: Mutex<State>,
+    /// Held while the file is written.
+    saving: Mutex<()>,
     names: Names,
     /// As on disk, or as this node's own settings have it if that is longer: asked at each message of a leader.
     promise_ms: AtomicU64,
@@ -72,7 +75,7 @@ impl PeerBook {
         names.recall(&record.reached);
         let promise_ms = AtomicU64::new(record.promise_ms);
         let state = Mutex::new(State { record, last_starts: BTreeMap::new(), unsaved: false });
-        Ok(Self { path: data_dir.join(PEER_BOOK_FILE), state, names, promise_ms })
+        Ok(Self { path: data_dir.join(PEER_BOOK_FILE), state, saving: Mutex::default(), names, promise_ms })
     }
 
     /// For how long this node may have promised its vote before it started, if its own settings say `own`.
@@ -156,20 +159,16 @@ impl PeerBook {
     pub fn hear_start(&self, peer: u64, starts: u64, start_id: u64) -> io::Result<Heard> {
         let mut state = self.state.lock();
         let heard = state.record.heard.entry(peer).or_default();
-        let before = *heard;
+        let mut before = *heard;
+        heard.starts = before.starts.max(starts);
+        match state.last_starts.get(&peer) {
+            Some((last_id, starts)) if *last_id == start_id => before.starts = *starts,
+            _ => drop(state.last_starts.insert(peer, (start_id, before.starts))),
+        }
         if starts > before.starts {
-            heard.starts = starts;
             self.save(&mut state)?;
         }
-        match state.last_starts.get(&peer) {
-            Some((last_starts, starts)) if *last_starts == start_id => {
-                Ok(Heard { starts: *starts, ..before })
-            }
-            _ => {
-                state.last_starts.insert(peer, (start_id, before.starts));
-                Ok(before)
-            }
-        }
+        Ok(before)
     }
 
     /// Remembers how far `peer` said that it is; on disk with the next [`PeerBook::flush`].
@@ -201,10 +200,15 @@ impl PeerBook {
         }
     }
 
-    fn save(&self, state: &mut State) -> io::Result<()> {
-        durable::write(&self.path, &serde_json::to_vec(&state.record)?)?;
+    /// Only the caller waits for the disk: the book is unlocked meanwhile, and the other tasks of its thread go on.
+    fn save(&self, state: &mut MutexGuard<'_, State>) -> io::Result<()> {
         state.unsaved = false;
-        Ok(())
+        let write = || {
+            let _one_writer = self.saving.lock();
+            let content = serde_json::to_vec(&self.state.lock().record)?;
+            durable::write(&self.path, &content)
+        };
+        MutexGuard::unlocked(state, || run_blocking(write)).inspect_err(|_| state.unsaved = true)
     }
 }
 

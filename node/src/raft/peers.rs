@@ -1,6 +1,6 @@
 //! Requests to other nodes that are not Raft: forwarding, unsealing, certificates, status, the read index.
 //!
-//! Every call has a deadline, and every failure says whether the peer may have acted: a caller must never
+//! Every call has a deadline, which long links extend, and every failure says whether the peer may have acted: a caller must never
 //! blindly repeat a request that may have been carried out. An uncertain one counts as "may have".
 
 use std::future::Future;
@@ -9,18 +9,21 @@ use std::sync::Arc;
 use conclave_proto::peer::cluster_client::ClusterClient;
 use conclave_proto::peer::{
     AskRequest, AskResponse, CheckMembershipRequest, CheckMembershipResponse, ForwardRequest,
-    ForwardResponse, KnownAddresses, ProposeRequest, ProposeResponse, ReadIndexRequest, ReadIndexResponse,
-    RecallRequest, RecallResponse, RejoinRequest, RejoinResponse, RenewCertificateRequest,
-    RenewCertificateResponse, ReportActivityRequest, ReportActivityResponse, StatusRequest, StatusResponse,
-    UnsealRequest, UnsealResponse, UpdateAddressRequest, UpdateAddressResponse,
+    ForwardResponse, KnownAddresses, PingRequest, PingResponse, ProposeRequest, ProposeResponse,
+    ReadIndexRequest, ReadIndexResponse, RecallRequest, RecallResponse, RejoinRequest, RejoinResponse,
+    RenewCertificateRequest, RenewCertificateResponse, ReportActivityRequest, ReportActivityResponse,
+    StatusRequest, StatusResponse, UnsealRequest, UnsealResponse, UpdateAddressRequest,
+    UpdateAddressResponse,
 };
 use conclave_storage::types::Node;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
+use tokio::time::error::Elapsed;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status, Streaming};
 
 use super::channel::PeerChannel;
+use super::deadlines::{Deadlines, timeout_with_grace};
 use super::dial::{Dialer, Purpose};
 use super::fence::Fence;
 use super::network::{describe, is_dial_error};
@@ -60,9 +63,11 @@ impl Peers {
         node_id: u64,
         request: ForwardRequest,
         deadline: Instant,
+        deadlines: &Deadlines,
     ) -> Result<ForwardResponse, PeerError> {
         let mut client = self.client(node_id, Purpose::Calls);
-        Ok(self.answer(node_id, deadline, client.forward(request)).await?.into_inner())
+        let answered = deadlines.timeout_at(deadline, client.forward(request)).await;
+        Ok(self.judge(node_id, answered)?.into_inner())
     }
 
     /// Takes transactions to the leader that they are for.
@@ -84,6 +89,18 @@ impl Peers {
             self.dialer.roster().vouch(membership);
         }
         Ok(response.into_inner())
+    }
+
+    /// `None`: the node has answered, but is of an earlier release, which reports nothing.
+    pub async fn ping(&self, node_id: u64, deadline: Instant) -> Result<Option<PingResponse>, PeerError> {
+        let mut client = self.client(node_id, Purpose::Heartbeat);
+        let call = async {
+            match client.ping(PingRequest {}).await {
+                Err(status) if status.code() == Code::Unimplemented => Ok(None),
+                answered => answered.map(|report| Some(report.into_inner())),
+            }
+        };
+        self.answer(node_id, deadline, call).await
     }
 
     pub async fn unseal(&self, node_id: u64, deadline: Instant) -> Result<UnsealResponse, PeerError> {
@@ -198,7 +215,12 @@ impl Peers {
         deadline: Instant,
         call: impl Future<Output = Result<T, Status>>,
     ) -> Result<T, PeerError> {
-        let status = match tokio::time::timeout_at(deadline, call).await {
+        let grace = || self.dialer.roster().health.call_grace();
+        self.judge(node_id, timeout_with_grace(deadline, grace, call).await)
+    }
+
+    fn judge<T>(&self, node_id: u64, answered: Result<Result<T, Status>, Elapsed>) -> Result<T, PeerError> {
+        let status = match answered {
             Ok(Ok(response)) => return Ok(response),
             Ok(Err(status)) => status,
             Err(_) => return Err(PeerError::Unknown("no answer within the deadline".into())),

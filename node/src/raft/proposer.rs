@@ -21,18 +21,18 @@ use conclave_runtime::yielding::yield_now;
 use conclave_storage::types::{Batch, ClientWriteError, LeaderId};
 use conclave_storage::{PendingProposals, ProposalOutcome, Raft, StateReader, TxnId};
 use openraft::async_runtime::WatchReceiver as _;
-use openraft::async_runtime::instant::Instant as _;
 use openraft::impls::ProgressResponder;
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::Instant;
 
-use super::ServerMetricsWatch;
 use super::clock::ClusterClock;
+use super::deadlines::Deadlines;
 use super::dependencies::Dependencies;
 use super::follower_lease::Grants;
-use super::leader_lease::{MetricsWatch, leader_of};
+use super::leader_lease::{MetricsWatch, leader_of, quorum_age};
 use super::peers::{PeerError, Peers};
+use super::roster::Roster;
 
 /// Transactions that may wait in one queue.
 const QUEUE_MAX: usize = 16_384;
@@ -45,13 +45,15 @@ pub const TXN_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// Entries under way at a time: one is being applied, one made durable, and one is on its way. More would only make
 /// entries smaller, and the cost of an entry is for the most part the same for one transaction and for a hundred.
 const ENTRIES_IN_FLIGHT_MAX: usize = 3;
+/// An entry counts as one of these for so long at most. On slow disks and long links, a write would else wait for others' commits first.
+const IN_FLIGHT_TIME_MAX: Duration = Duration::from_millis(250);
 /// How often a batch of this node's clients lets other tasks run before it is made up: clients that were answered together
 /// are back together.
 const GATHERING_YIELDS: usize = 4;
 /// With [`Bug::AckBeforeQuorum`], a write counts as made after this long.
 const EARLY_ACK: Duration = Duration::from_millis(5);
 /// How long the leader may take to take in another node's proposals.
-const FORWARD_TIMEOUT: Duration = Duration::from_secs(2);
+const FORWARD_TIMEOUT: Duration = Duration::from_secs(4);
 /// How long a batch that the leader has taken in holds up the next at most, if the leader is far away or this node lags.
 const UNDER_WAY_MAX: Duration = Duration::from_millis(10);
 
@@ -86,8 +88,9 @@ pub struct Proposer {
     /// To be taken to another.
     forward: mpsc::Sender<Pending>,
     clock: Arc<ClusterClock>,
-    /// A leader that no quorum has answered for this long appends nothing, as openraft has it.
+    /// A leader that no quorum has answered for this long appends nothing, so its clients get a refusal and no unknown outcome.
     lease_promise: Duration,
+    deadlines: Deadlines,
 }
 
 struct Pending {
@@ -100,14 +103,14 @@ struct Pending {
 impl Proposer {
     /// Starts the proposer on `runtime`, which must be Raft's.
     pub fn start(runtime: &Handle, dependencies: Dependencies, lease_promise: Duration) -> Self {
-        let Dependencies { node_id, raft, reader, peers, clock, grants, .. } = dependencies;
+        let Dependencies { node_id, raft, reader, peers, clock, grants, roster, deadlines, .. } =
+            dependencies;
         let (append, to_append) = mpsc::channel(QUEUE_MAX);
         let (accepted, to_accept) = mpsc::channel(QUEUE_MAX);
         let (forward, to_forward) = mpsc::channel(QUEUE_MAX);
-        let (metrics, server_metrics) = (raft.metrics(), raft.server_metrics());
+        let metrics = raft.metrics();
         let appender = Appender { node_id, raft, reader: reader.clone(), clock: clock.clone(), grants };
-        let forwarder =
-            Forwarder { peers, metrics: server_metrics, reader: reader.clone(), clock: clock.clone() };
+        let forwarder = Forwarder { peers, roster, reader: reader.clone(), clock: clock.clone() };
         // Proposals are gathered on the threads where they arrive: to wake another thread for each would cost more than all
         // else about it, and entries would be small.
         let (appending, batches) = Batcher::new();
@@ -118,7 +121,7 @@ impl Proposer {
         let (forwarding, batches) = Batcher::new();
         tokio::spawn(forwarding.gather_all(to_forward, GATHERING_YIELDS));
         runtime.spawn(forward_all(forwarder, batches));
-        Self { node_id, metrics, reader, append, accepted, forward, clock, lease_promise }
+        Self { node_id, metrics, reader, append, accepted, forward, clock, lease_promise, deadlines }
     }
 
     /// Has a transaction committed by the present leader, and waits until this node has applied it, or knows that it
@@ -127,20 +130,21 @@ impl Proposer {
     /// Dropping the future takes the transaction back only if it has not been proposed yet.
     pub async fn propose(&self, mut txn: Txn, deadline: Instant) -> Result<Outcome, ProposeError> {
         let leader = self.leader().ok_or(ProposeError::NotTaken)?;
-        let handle =
+        let mut handle =
             self.reader.pending_proposals().register(&mut txn, leader).ok_or(ProposeError::NotTaken)?;
         let bytes = txn.size_bytes();
         if bytes > TXN_BYTES_MAX {
             return Err(ProposeError::TooLarge);
         }
-        if Instant::now() >= deadline {
+        if self.deadlines.has_passed(deadline) {
             return Err(ProposeError::NotTaken);
         }
         let queue = if leader.node_id == self.node_id { &self.append } else { &self.forward };
         queue.try_send(Pending { txn, bytes, leader }).map_err(refused)?;
         let early = Instant::now() + EARLY_ACK;
         let deadline = if planted::is(Bug::AckBeforeQuorum) { early } else { deadline };
-        match handle.outcome(deadline).await {
+        let outcome = self.deadlines.timeout_at(deadline, handle.outcome()).await;
+        match outcome.unwrap_or_else(|_| handle.give_up()) {
             ProposalOutcome::Applied(outcome) => Ok(outcome),
             ProposalOutcome::Discarded | ProposalOutcome::Unknown if planted::is(Bug::AckBeforeQuorum) => {
                 Ok(Outcome::Applied { revision: self.reader.applied_index() })
@@ -160,11 +164,6 @@ impl Proposer {
             .leader()
             .filter(|leader| leader.node_id == self.node_id && leader.term == request.term)
             .ok_or(ProposeError::NotTaken)?;
-        // openraft would refuse the entry, and the proposing node would not hear of that and wait in vain.
-        let acknowledged = self.metrics.borrow_watched().last_quorum_acked;
-        if acknowledged.is_some_and(|at| at.elapsed() >= self.lease_promise) {
-            return Err(ProposeError::NotTaken);
-        }
         if request.txns.iter().any(|txn| txn.size_bytes() > TXN_BYTES_MAX) {
             return Err(ProposeError::TooLarge);
         }
@@ -181,9 +180,14 @@ impl Proposer {
         Ok(())
     }
 
-    /// If that belief is wrong, no node appends the transactions sent to it.
+    /// The leader to propose to; not this node while no quorum follows it. If that belief is wrong, no node appends the transactions.
     fn leader(&self) -> Option<LeaderId> {
-        leader_of(&self.metrics.borrow_watched())
+        let raft = self.metrics.borrow_watched();
+        let is_recent = |age: Duration| {
+            age < self.lease_promise || age < self.lease_promise + self.deadlines.roster.health.call_grace()
+        };
+        leader_of(&raft)
+            .filter(|leader| leader.node_id != self.node_id || quorum_age(&raft).is_some_and(is_recent))
     }
 }
 
@@ -290,7 +294,7 @@ impl Appender {
         // Only a leader's entry is ever applied, so only then does its time count.
         let leads = leader.node_id == self.node_id && self.raft.is_leader();
         let time_ms = if leads { self.clock.lead_ms(state_ms) } else { self.clock.now_ms(state_ms) };
-        let (responder, applied) = ProgressResponder::complete_only();
+        let (responder, mut applied) = ProgressResponder::complete_only();
         let written = self.raft.write(Batch::from(log::Batch { time_ms, txns })).with_leader(leader);
         if written.responder(responder).await.is_err() {
             // Raft has stopped; whether it had appended is not known, and the waiting callers run out of time.
@@ -298,12 +302,18 @@ impl Appender {
         }
         let reader = self.reader.clone();
         tokio::spawn(async move {
+            let in_time = tokio::time::timeout(IN_FLIGHT_TIME_MAX, &mut applied).await;
+            drop(permit);
+            let applied = match in_time {
+                Ok(applied) => applied,
+                Err(_) => applied.await,
+            };
             // Only a refusal is certain here. Any other outcome shows in the applied entries, even those of
             // another leader.
-            if let Ok(Err(ClientWriteError::ForwardToLeader(_))) = applied.await {
+            if let Ok(Err(ClientWriteError::ForwardToLeader(_))) = applied {
                 refuse_all(reader.pending_proposals(), &names);
             }
-            drop((change, permit));
+            drop(change);
         });
     }
 }
@@ -312,7 +322,7 @@ impl Appender {
 #[derive(Clone)]
 struct Forwarder {
     peers: Peers,
-    metrics: ServerMetricsWatch,
+    roster: Arc<Roster>,
     reader: StateReader,
     clock: Arc<ClusterClock>,
 }
@@ -322,7 +332,7 @@ async fn forward_all(forwarder: Forwarder, mut batches: mpsc::Receiver<Gathered>
         let Some((leader, txns, permit)) = gathered.claim(forwarder.reader.pending_proposals()) else {
             continue;
         };
-        let Forwarder { peers, metrics, reader, clock } = forwarder.clone();
+        let Forwarder { peers, roster, reader, clock } = forwarder.clone();
         tokio::spawn(async move {
             let names: Vec<TxnId> = txns.iter().map(TxnId::from).collect();
             let time_ms = clock.led_ms().unwrap_or_default();
@@ -330,7 +340,7 @@ async fn forward_all(forwarder: Forwarder, mut batches: mpsc::Receiver<Gathered>
             let answer = tokio::select! {
                 answer = peers.propose(leader.node_id, request, Instant::now() + FORWARD_TIMEOUT) => answer,
                 // A leader that hangs must not hold back the transactions for its successor.
-                () = replaced(metrics, leader) => return,
+                () = roster.leader_replaced(leader.node_id) => return,
             };
             match answer {
                 Err(PeerError::NotSent(_) | PeerError::Refused(_)) => {
@@ -355,15 +365,6 @@ async fn applied_soon(reader: &StateReader, names: &[TxnId]) {
         {}
     };
     let _late = tokio::time::timeout(UNDER_WAY_MAX, all).await;
-}
-
-/// Returns when this node believes in another leader.
-async fn replaced(mut metrics: ServerMetricsWatch, leader: LeaderId) {
-    while metrics.borrow_and_update().current_leader.is_none_or(|now| now == leader.node_id) {
-        if metrics.changed().await.is_err() {
-            return std::future::pending().await;
-        }
-    }
 }
 
 fn refuse_all(pending: &PendingProposals, names: &[TxnId]) {

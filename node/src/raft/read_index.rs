@@ -13,11 +13,10 @@ use conclave_faults::{Bug, planted};
 use conclave_proto::peer::{ReadIndexRequest, ReadIndexResponse};
 use conclave_runtime::yielding::yield_now;
 use conclave_storage::types::{LinearizableReadError, RaftError};
-use openraft::ReadPolicy;
-use openraft::async_runtime::WatchReceiver as _;
+use openraft::{LinearizerOption, ReadPolicy};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::Instant;
 use tonic::Status;
 
 use super::dependencies::Dependencies;
@@ -87,7 +86,7 @@ impl ReadIndexService {
 
     /// Waits until this node's state is as new as the cluster's was when this was called.
     ///
-    /// Tries again until `deadline` while the leader changes.
+    /// Tries again until `deadline` while the leader changes, and longer while the cluster is slow ([`super::deadlines`]).
     ///
     /// # Errors
     /// [`ReadIndexError`]: the obstacle at the deadline, or that this node must not answer at all.
@@ -103,13 +102,13 @@ impl ReadIndexService {
             if self.inner.dependencies.fence.is_fenced() {
                 return Err(ReadIndexError::Fenced);
             }
-            match timeout_at(deadline, self.share_proof()).await {
+            match self.inner.dependencies.deadlines.timeout_at(deadline, self.share_proof()).await {
                 Ok(Ok(proof)) => return self.apply(proof, deadline).await,
                 Ok(Err(ReadIndexError::Fenced)) => return Err(ReadIndexError::Fenced),
                 Ok(Err(error)) => reason = error,
                 Err(_) => return Err(reason),
             }
-            if deadline <= Instant::now() + NO_LEADER_PAUSE {
+            if self.inner.dependencies.deadlines.has_passed(deadline - NO_LEADER_PAUSE) {
                 return Err(reason);
             }
             tokio::time::sleep(NO_LEADER_PAUSE).await;
@@ -166,7 +165,7 @@ impl ReadIndexService {
         if !self.inner.has_applied(&proof) {
             let mut applied = self.inner.dependencies.reader.applied();
             let reached = applied.wait_for(|index| *index >= proof.point.index);
-            match timeout_at(deadline, reached).await {
+            match self.inner.dependencies.deadlines.timeout_at(deadline, reached).await {
                 Ok(Ok(_)) => {}
                 Ok(Err(_)) | Err(_) => return Err(ReadIndexError::Timeout),
             }
@@ -245,8 +244,7 @@ impl Inner {
             return Err(ReadIndexError::Fenced);
         }
         // Wrong beliefs cost a round: the node that is asked must prove itself.
-        let leader = self.dependencies.raft.server_metrics().borrow_watched().current_leader;
-        match leader {
+        match self.dependencies.roster.leader() {
             Some(leader) if leader == self.dependencies.node_id => self.prove_leadership().await,
             Some(leader) => self.ask(line, leader, begun).await,
             None => Err(ReadIndexError::NoLeader),
@@ -254,20 +252,15 @@ impl Inner {
     }
 
     async fn prove_leadership(&self) -> Result<ReadIndex, ReadIndexError> {
-        let begun = Instant::now();
+        let wait = ROUND_TIMEOUT + self.dependencies.roster.health.call_grace();
+        let round = LinearizerOption::from(ReadPolicy::ReadIndex).with_wait_timeout(wait);
         let linearizer =
-            self.dependencies.raft.get_read_linearizer(ReadPolicy::ReadIndex).await.map_err(|error| {
-                match error {
-                    RaftError::APIError(LinearizableReadError::QuorumNotEnough(_)) => ReadIndexError::Timeout,
-                    RaftError::APIError(LinearizableReadError::ForwardToLeader(_)) | RaftError::Fatal(_) => {
-                        ReadIndexError::NoLeader
-                    }
+            self.dependencies.raft.get_read_linearizer(round).await.map_err(|error| match error {
+                RaftError::APIError(LinearizableReadError::QuorumNotEnough(_)) => ReadIndexError::Timeout,
+                RaftError::APIError(LinearizableReadError::ForwardToLeader(_)) | RaftError::Fatal(_) => {
+                    ReadIndexError::NoLeader
                 }
             })?;
-        // Raft may have taken an answer from before for a new one.
-        if !self.dependencies.lease.is_followed_since(begun) {
-            return Err(ReadIndexError::Timeout);
-        }
         let time_ms = self.dependencies.clock.lead_ms(self.dependencies.reader.applied_time_ms());
         Ok(ReadIndex { index: linearizer.read_log_id().index(), time_ms })
     }
@@ -285,7 +278,7 @@ impl Inner {
         let answer = tokio::select! {
             answer = line.ask(leader, question, begun + ROUND_TIMEOUT) => answer,
             // A leader that hangs would cost the whole round, though its successor is known.
-            () = self.leader_changed(leader) => return Err(ReadIndexError::NoLeader),
+            () = self.dependencies.roster.leader_changed(Some(leader)) => return Err(ReadIndexError::NoLeader),
         };
         match answer {
             Ok(answer) => {
@@ -298,15 +291,6 @@ impl Inner {
             Err(_) if self.dependencies.fence.is_fenced() => Err(ReadIndexError::Fenced),
             Err(PeerError::Unknown(_)) => Err(ReadIndexError::Timeout),
             Err(PeerError::NotSent(_) | PeerError::Refused(_)) => Err(ReadIndexError::NoLeader),
-        }
-    }
-
-    async fn leader_changed(&self, from: u64) {
-        let mut metrics = self.dependencies.raft.server_metrics();
-        while metrics.borrow_and_update().current_leader == Some(from) {
-            if metrics.changed().await.is_err() {
-                return;
-            }
         }
     }
 }

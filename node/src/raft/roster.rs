@@ -20,9 +20,10 @@ use conclave_faults::{Bug, planted};
 use conclave_storage::types::{Node, StoredMembership};
 use openraft::async_runtime::WatchReceiver as _;
 use parking_lot::RwLock;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 
 use super::ServerMetricsWatch;
+use super::peer_health::PeerHealth;
 use super::whereabouts::ReportedAddresses;
 
 /// Whether a node may call.
@@ -45,7 +46,9 @@ pub struct Roster {
     /// Addresses that Raft named before this node's own membership did.
     hints: RwLock<BTreeMap<u64, Node>>,
     pub(super) whereabouts: ReportedAddresses,
+    pub health: Arc<PeerHealth>,
     stranger: Notify,
+    changes: watch::Sender<()>,
 }
 
 struct Followed {
@@ -69,7 +72,9 @@ impl Roster {
             vouched: RwLock::new(None),
             hints: RwLock::new(BTreeMap::new()),
             whereabouts: ReportedAddresses::default(),
+            health: Arc::default(),
             stranger: Notify::new(),
+            changes: watch::Sender::default(),
         })
     }
 
@@ -78,6 +83,40 @@ impl Roster {
     pub fn follow(&self, metrics: ServerMetricsWatch, at_start: Memberships, newcomer: Option<u64>) {
         let arrived = AtomicBool::new(newcomer.is_none());
         let _already_followed = self.raft.set(Followed { metrics, at_start, newcomer, arrived });
+    }
+
+    /// Feeds [`Roster::changes`], and returns when Raft has ended. To be run on Raft's threads, which are awake at each message anyway.
+    pub async fn publish_changes(&self, mut metrics: ServerMetricsWatch) {
+        let mut published = None;
+        loop {
+            let now = {
+                let raft = metrics.borrow_and_update();
+                Some((
+                    raft.current_leader,
+                    *raft.membership_config.log_id(),
+                    *raft.committed_membership_config.log_id(),
+                ))
+            };
+            self.changes.send_if_modified(|()| std::mem::replace(&mut published, now) != now);
+            if metrics.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Tells when the leader or a membership has changed.
+    pub fn changes(&self) -> watch::Receiver<()> {
+        self.changes.subscribe()
+    }
+
+    /// Returns when [`Roster::leader`] is not `known` any more.
+    pub async fn leader_changed(&self, known: Option<u64>) {
+        drop(self.changes().wait_for(|()| self.leader() != known).await);
+    }
+
+    /// Returns when this node believes in another leader than `leader`.
+    pub async fn leader_replaced(&self, leader: u64) {
+        drop(self.changes().wait_for(|()| self.leader().is_some_and(|now| now != leader)).await);
     }
 
     /// Whether `node_id` may call this node, decided on the membership of this moment.
@@ -145,6 +184,11 @@ impl Roster {
             .or_else(|| self.hints.read().get(&node_id).cloned())
     }
 
+    /// The membership that Raft works with.
+    pub fn effective(&self) -> Arc<StoredMembership> {
+        self.memberships().0
+    }
+
     /// The last committed membership this node knows of.
     pub fn committed(&self) -> StoredMembership {
         let (_, committed) = self.memberships();
@@ -161,7 +205,7 @@ impl Roster {
         self.raft.get().map_or(0, |raft| raft.metrics.borrow_watched().vote.leader_id.term)
     }
 
-    fn memberships(&self) -> Memberships {
+    pub(super) fn memberships(&self) -> Memberships {
         let Some(raft) = self.raft.get() else { return Memberships::default() };
         let metrics = raft.metrics.borrow_watched();
         if is_empty(&metrics.membership_config) && is_empty(&metrics.committed_membership_config) {
@@ -183,6 +227,12 @@ fn newest<'a>(
 
 fn contains(membership: &StoredMembership, node_id: u64) -> bool {
     membership.membership().get_node(&node_id).is_some()
+}
+
+/// Whether the voters that `counts` are a majority; in the middle of a change, of the old and of the new voters.
+pub fn is_quorum(membership: &StoredMembership, counts: impl Fn(u64) -> bool) -> bool {
+    let mut sets = membership.membership().get_joint_config().iter();
+    sets.all(|voters| voters.iter().filter(|voter| counts(**voter)).count() > voters.len() / 2)
 }
 
 fn is_empty(membership: &StoredMembership) -> bool {

@@ -11,14 +11,15 @@ use conclave_proto::peer::cluster_server::Cluster;
 use conclave_proto::peer::raft_server::Raft as RaftRpc;
 use conclave_proto::peer::{
     AppendRequest, AppendResponse, AskRequest, AskResponse, CheckMembershipRequest, CheckMembershipResponse,
-    ForwardRequest, ForwardResponse, KnownAddresses, ProposeRequest, ProposeResponse, ReadIndexRequest,
-    ReadIndexResponse, RecallRequest, RecallResponse, RejoinRequest, RejoinResponse, RenewCertificateRequest,
-    RenewCertificateResponse, ReportActivityRequest, ReportActivityResponse, SnapshotPart, SnapshotResponse,
-    StatusRequest, StatusResponse, TransferLeaderRequest, TransferLeaderResponse, UnsealRequest,
-    UnsealResponse, UpdateAddressRequest, UpdateAddressResponse, VoteRequest, VoteResponse,
+    ForwardRequest, ForwardResponse, KnownAddresses, PingRequest, PingResponse, ProposeRequest,
+    ProposeResponse, ReadIndexRequest, ReadIndexResponse, RecallRequest, RecallResponse, RejoinRequest,
+    RejoinResponse, RenewCertificateRequest, RenewCertificateResponse, ReportActivityRequest,
+    ReportActivityResponse, SnapshotPart, SnapshotResponse, StatusRequest, StatusResponse,
+    TransferLeaderRequest, TransferLeaderResponse, UnsealRequest, UnsealResponse, UpdateAddressRequest,
+    UpdateAddressResponse, VoteRequest, VoteResponse,
 };
 use conclave_storage::convert::{stored_membership_from_proto, stored_membership_to_proto, vote_to_proto};
-use conclave_storage::types::StoredMembership;
+use conclave_storage::types::{AppendEntriesRequest, StoredMembership};
 use conclave_storage::{Raft, SnapshotInbox};
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
@@ -28,14 +29,12 @@ use tonic::metadata::{BinaryMetadataValue, MetadataMap};
 use tonic::{Request, Response, Status, Streaming};
 
 use super::clock::ClusterClock;
-use super::follower_lease::Grants;
+use super::election::Election;
 use super::handler::ClusterHandler;
-use super::leader_lease::Promise;
 use super::peer_book::PeerBook;
 use super::rollback_check::StartupGate;
 use super::roster::{Access, Roster};
 use super::server::Caller;
-use super::silence::Silence;
 use super::{refusal, rollback_check, transfer, wire};
 
 /// Carries the membership that the answering node knows to be committed, for a caller that was away.
@@ -50,12 +49,10 @@ pub struct PeerService {
     pub raft: Raft,
     pub roster: Arc<Roster>,
     pub inbox: SnapshotInbox,
-    pub promise: Promise,
-    pub grants: Arc<Grants>,
+    pub election: Arc<Election>,
     pub book: Arc<PeerBook>,
     pub startup_gate: StartupGate,
     pub clock: Arc<ClusterClock>,
-    pub silence: Arc<Silence>,
     pub handler: Arc<dyn ClusterHandler>,
 }
 
@@ -81,11 +78,22 @@ impl PeerService {
         Err(Status::unavailable("this node has just started and is checking its state with other members"))
     }
 
-    fn free_to_vote(&self, handed_over: bool) -> Result<(), Status> {
-        if self.promise.binds() && !handed_over {
-            return Err(Status::unavailable("this node has just started and may have promised its vote"));
+    /// Checks a leader's message, and makes the promise that it asks for.
+    fn hear(&self, caller: u64, message: AppendRequest) -> Result<AppendEntriesRequest, Status> {
+        admit(&self.roster, caller)?;
+        check_vote(&self.roster, message.vote.as_ref(), caller)?;
+        let lease_ms = message.read_lease_ms;
+        let request = wire::append_from_proto(message).map_err(malformed)?;
+        let leader = request.vote.leader_id;
+        // The promise must be on disk before Raft acknowledges the message. Raft refuses those of deposed leaders.
+        if leader.term >= self.roster.term() {
+            self.election.silence.hear(leader);
+            let promised = self.election.promise.renew(leader, lease_ms);
+            self.book
+                .note_promise(promised)
+                .map_err(|error| Status::unavailable(format!("this node cannot keep a promise: {error}")))?;
         }
-        Ok(())
+        Ok(request)
     }
 
     fn with_time(&self, answer: VoteResponse) -> VoteResponse {
@@ -154,33 +162,29 @@ impl RaftRpc for PeerService {
         request: Request<Streaming<AppendRequest>>,
     ) -> Result<Response<Self::AppendStream>, Status> {
         let caller = self.raft_caller(&request)?;
-        let (roster, silence, book) = (self.roster.clone(), self.silence.clone(), self.book.clone());
         // Why the input ended. It is sent to the caller after the answers to earlier messages.
         let failure = Arc::new(Mutex::new(None));
+        let owed = Arc::new(Mutex::new(None));
         let input = {
-            let failure = failure.clone();
+            let (service, failure, owed) = (self.clone(), failure.clone(), owed.clone());
             // Ends at the first message that is not good: skipping one would leave a gap in the log.
-            request.into_inner().scan((), move |(), message| {
-                let checked = message.and_then(|message| {
-                    admit(&roster, caller)?;
-                    check_vote(&roster, message.vote.as_ref(), caller)?;
-                    // The promise must be on disk before Raft acknowledges the message. Raft refuses those of
-                    // deposed leaders.
-                    if let Some(vote) = message.vote.as_ref().filter(|vote| vote.term >= roster.term()) {
-                        let promised = silence.hear(vote, message.read_lease_ms);
-                        book.note_promise(promised).map_err(|error| {
-                            Status::unavailable(format!("this node cannot keep a promise: {error}"))
-                        })?;
-                    }
-                    wire::append_from_proto(message).map_err(malformed)
-                });
+            request.into_inner().scan(true, move |is_first, message| {
+                let checked = message.and_then(|message| service.hear(caller, message));
                 let next = checked.map_err(|status| *failure.lock() = Some(status)).ok();
+                // Each heartbeat has a stream of its own.
+                let silence = &service.election.silence;
+                let is_heartbeat = |request: &AppendEntriesRequest| {
+                    request.entries.is_empty() && silence.leader() == Some(request.vote.leader_id)
+                };
+                if std::mem::take(is_first) && next.as_ref().is_some_and(is_heartbeat) {
+                    *owed.lock() = Some(silence.owe_answer());
+                }
                 futures::future::ready(next)
             })
         };
-        let answers = self.raft.stream_append(input).map(|result| match result {
-            Ok(result) => Ok(wire::append_result_to_proto(&result)),
-            Err(fatal) => Err(stopped(fatal)),
+        let answers = self.raft.stream_append(input).map(move |result| {
+            owed.lock().take();
+            result.map(|result| wire::append_result_to_proto(&result)).map_err(stopped)
         });
         let last = futures::stream::once(async move { failure.lock().take().map(Err) })
             .filter_map(futures::future::ready);
@@ -192,14 +196,7 @@ impl RaftRpc for PeerService {
         let caller = self.raft_caller(&request)?;
         check_vote(&self.roster, request.get_ref().vote.as_ref(), caller)?;
         let message = wire::vote_request_from_proto(request.get_ref()).map_err(malformed)?;
-        // A leader that hands over has given up its lease itself.
-        let (term, handed_over) = (message.vote.leader_id.term, message.leadership_transfer);
-        self.free_to_vote(handed_over)?;
-        let mut answer = self.raft.vote(message).await.map_err(stopped)?;
-        // A leader is one of the quorum behind the leases that it has granted.
-        self.grants.over().await;
-        // Asked last: Raft has answered all that was heard until then, and answers nothing more of earlier terms.
-        answer.vote_granted &= handed_over || !self.silence.binds(term);
+        let answer = self.election.vote(message).await.map_err(stopped)?;
         Ok(Response::new(self.with_time(wire::vote_response_to_proto(&answer))))
     }
 
@@ -207,10 +204,7 @@ impl RaftRpc for PeerService {
         let caller = self.raft_caller(&request)?;
         check_vote(&self.roster, request.get_ref().vote.as_ref(), caller)?;
         let message = wire::vote_request_from_proto(request.get_ref()).map_err(malformed)?;
-        self.free_to_vote(false)?;
-        let term = message.vote.leader_id.term;
-        let mut answer = self.raft.pre_vote(message).await.map_err(stopped)?;
-        answer.vote_granted &= self.silence.is_over() && !self.silence.binds(term);
+        let answer = self.election.pre_vote(message).await.map_err(stopped)?;
         Ok(Response::new(self.with_time(wire::vote_response_to_proto(&answer))))
     }
 
@@ -236,6 +230,10 @@ impl RaftRpc for PeerService {
         let caller = self.raft_caller(&request)?;
         check_vote(&self.roster, request.get_ref().from_leader.as_ref(), caller)?;
         let message = wire::transfer_from_proto(request.get_ref()).map_err(malformed)?;
+        let leader = message.from_leader().leader_id;
+        if self.election.dependencies.reader.latest_vote().is_for(leader) {
+            self.election.promise.release(leader);
+        }
         let answer = self.raft.handle_transfer_leader(message).await.map_err(stopped)?;
         Ok(Response::new(wire::transfer_response_to_proto(&answer)))
     }
@@ -278,6 +276,16 @@ impl Cluster for PeerService {
         let membership = stored_membership_to_proto(&self.roster.committed()).encode_to_vec();
         response.metadata_mut().insert_bin(MEMBERSHIP_KEY, BinaryMetadataValue::from_bytes(&membership));
         Ok(response)
+    }
+
+    async fn ping(&self, request: Request<PingRequest>) -> Result<Response<PingResponse>, Status> {
+        self.member(&request)?;
+        let sync = self.election.dependencies.reader.disk_latency().peak();
+        Ok(Response::new(PingResponse {
+            sync_ms: sync.as_millis().try_into().unwrap_or(u32::MAX),
+            reached: self.roster.health.reached().into_keys().collect(),
+            sealed: self.handler.is_sealed(),
+        }))
     }
 
     async fn unseal(&self, request: Request<UnsealRequest>) -> Result<Response<UnsealResponse>, Status> {

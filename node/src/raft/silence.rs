@@ -1,33 +1,28 @@
-//! Detects a lost leader, and decides which follower stands for election first.
+//! Decides when the leader counts as lost. This is about availability only: safety rests on [`super::promise`].
 //!
-//! openraft waits for the end of the leader's lease, and then for a random time, so that followers do not stand all at once.
-//! Here they stand in turns, the first as soon as the leader has been silent for too long. That time follows the leader's
-//! past messages: some times the longest pause between two of its messages, which holds the heartbeats' interval, the way,
-//! and the waiting for a processor at both ends. It is never less than the lease, which openraft keeps by itself. It is no
-//! more either if the leader's machine says that no process listens there any more: then its process has ended.
-//!
-//! A leader's message also carries the length of its read lease. The receiver keeps its vote for longer than
-//! that, whatever its own settings are.
+//! The leader may be silent for some times the longest pause between its past messages, which holds the heartbeats' interval, the
+//! link, and the waiting for a processor at both ends. Only evidence makes it shorter: the leader's machine says that no process listens.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use conclave_proto::log;
-use conclave_storage::Raft;
-use openraft::async_runtime::WatchReceiver as _;
+use conclave_faults::{Bug, planted};
+use conclave_storage::types::LeaderId;
 use parking_lot::Mutex;
-use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::dial::Dialer;
-use super::fence::Fence;
+use super::peer_health::PeerHealth;
+use super::promise::Promise;
 
 /// A leader may be silent for this many times its longest pause.
 const PAUSES: u32 = 2;
-/// Any leader may be silent for so long, unless its process has ended.
+/// Any leader may be silent for so long, beside its round trips.
 const SILENCE_MIN: Duration = Duration::from_millis(300);
-/// No leader may be silent for longer, however irregular it was.
-const SILENCE_MAX: Duration = Duration::from_millis(450);
+/// No leader may be silent for longer, beside its round trips, however irregular it was.
+const SILENCE_MAX: Duration = Duration::from_secs(1);
+/// A heartbeat waits for the answer to the one before, and may have to be sent twice.
+const ROUND_TRIPS: u32 = 2;
 /// Pauses are remembered for once to twice as long.
 const MEMORY: Duration = Duration::from_secs(120);
 /// After this much silence, check whether the leader's port still accepts connections.
@@ -37,28 +32,21 @@ const DOUBT: Duration = Duration::from_millis(100);
 const LATE: Duration = Duration::from_millis(20);
 /// How long that may take: about a heartbeat.
 const CATCHING_UP: Duration = Duration::from_millis(50);
-/// The others noticed the silence within this time, unless they heard more.
-const AGREEMENT: Duration = Duration::from_millis(10);
-/// The next in turn stands so much later.
-const TURN: Duration = Duration::from_millis(50);
-/// Pause before the first node in turn asks again for votes that were refused.
-const REPEAT: Duration = Duration::from_millis(25);
-/// How long an election may take.
-const CANDIDACY: Duration = Duration::from_millis(150);
-/// After this many attempts, elections are left to openraft.
-const ATTEMPTS: u32 = 6;
 
 /// The messages that this node has heard of its leader.
 pub struct Silence {
-    /// Until then openraft keeps this node's vote. `None`: the operator has set the timeouts, and openraft alone keeps them.
-    least: Option<Duration>,
+    /// The operator has set the timeouts: the leader is lost when the promise to it ends.
+    is_fixed: bool,
+    promise: Arc<Promise>,
+    health: Arc<PeerHealth>,
     heard: Mutex<Heard>,
-    again: Notify,
 }
 
 #[derive(Default)]
 struct Heard {
     last: Option<Message>,
+    /// Heartbeats that this node has not answered yet.
+    unanswered: usize,
     /// The longest pause in the older and in the newer half of the remembered time.
     longest_pauses: [Duration; 2],
     newer_since: Option<Instant>,
@@ -66,11 +54,8 @@ struct Heard {
 
 #[derive(Clone, Copy)]
 struct Message {
-    term: u64,
-    leader: u64,
+    leader: LeaderId,
     at: Instant,
-    /// For how long this node keeps its vote.
-    promised: Duration,
     /// No process listened at its address since.
     gone: bool,
 }
@@ -85,199 +70,148 @@ impl Heard {
     }
 }
 
+/// A heartbeat whose answer may wait for this node's disk. The leader sends no other meanwhile, so its silence begins when this is dropped.
+pub struct Unanswered(Arc<Silence>);
+
+impl Drop for Unanswered {
+    fn drop(&mut self) {
+        let mut heard = self.0.heard.lock();
+        heard.unanswered -= 1;
+        heard.last.iter_mut().for_each(|last| last.at = Instant::now());
+    }
+}
+
 impl Silence {
-    pub fn new(least: Option<Duration>) -> Self {
-        Self { least, heard: Mutex::default(), again: Notify::new() }
+    pub fn new(is_fixed: bool, promise: Arc<Promise>, health: Arc<PeerHealth>) -> Self {
+        Self { is_fixed, promise, health, heard: Mutex::default() }
     }
 
-    /// Records a leader's message, and returns how long this node keeps its vote for that leader. `lease_ms`:
-    /// the length of the leader's read lease, if it sent one.
-    pub fn hear(&self, vote: &log::Vote, lease_ms: Option<u32>) -> Duration {
+    /// Records a leader's message.
+    pub fn hear(&self, leader: LeaderId) {
         let now = Instant::now();
         let mut heard = self.heard.lock();
         match heard.last {
             // It was deposed, and does not know yet.
-            Some(last) if last.term > vote.term => return last.promised,
-            Some(last) if last.term == vote.term => heard.note_pause(now - last.at, now),
+            Some(last) if last.leader > leader => return,
+            Some(last) if last.leader == leader => heard.note_pause(now - last.at, now),
             _ => {}
         }
-        // Clocks may run at different speeds.
-        let promised = Duration::from_millis(u64::from(lease_ms.unwrap_or(0))) * 4 / 3;
-        heard.last = Some(Message { term: vote.term, leader: vote.node_id, at: now, promised, gone: false });
-        drop(heard);
-        self.again.notify_waiters();
-        promised
+        heard.last = Some(Message { leader, at: now, gone: false });
     }
 
-    /// Whether this node has promised its vote to the leader of an earlier term than `term`.
-    pub fn binds(&self, term: u64) -> bool {
-        let last = self.heard.lock().last;
-        last.is_some_and(|last| last.term < term && last.at.elapsed() < last.promised)
+    pub fn owe_answer(self: &Arc<Self>) -> Unanswered {
+        self.heard.lock().unanswered += 1;
+        Unanswered(Arc::clone(self))
     }
 
-    /// Whether this node would do without the leader that it heard last. That of a node whose timeouts were set is openraft's
-    /// business.
+    /// The leader that was heard last.
+    pub fn leader(&self) -> Option<LeaderId> {
+        self.heard.lock().last.map(|last| last.leader)
+    }
+
+    /// Whether this node would do without that leader.
     pub fn is_over(&self) -> bool {
-        self.least.is_none() || self.ends().is_none_or(|end| end <= Instant::now())
+        self.ends() <= Instant::now()
     }
 
     /// When the leader counts as lost, if it goes on to be silent.
-    fn ends(&self) -> Option<Instant> {
+    fn ends(&self) -> Instant {
         let heard = self.heard.lock();
-        let (last, least) = (heard.last?, self.least?);
-        let longest = heard.longest_pauses.into_iter().max().unwrap_or_default();
-        let regular = (longest * PAUSES).clamp(SILENCE_MIN.max(least), SILENCE_MAX.max(least));
-        let patience = if last.gone { least } else { regular };
-        Some(last.at + patience.max(last.promised))
+        let Some(last) = heard.last.filter(|last| !last.gone) else { return self.promise.until() };
+        let patience = if self.is_fixed {
+            CATCHING_UP
+        } else if planted::is(Bug::SuspicionFixed) {
+            SILENCE_MIN
+        } else {
+            let link = self.health.round_trip(last.leader.node_id) * ROUND_TRIPS;
+            let longest = heard.longest_pauses.into_iter().max().unwrap_or_default();
+            (longest * PAUSES).clamp(SILENCE_MIN + link, SILENCE_MAX + link)
+        };
+        let since = if heard.unanswered > 0 { Instant::now() } else { last.at };
+        self.promise.until().max(since + patience)
     }
 
-    /// Returns when the leader that was heard last is lost, with its id.
-    async fn lost(&self, dialer: &Dialer) -> u64 {
-        loop {
-            let again = self.again.notified();
-            let Some(last) = self.heard.lock().last else {
-                again.await;
-                continue;
-            };
-            sleep_until(last.at + DOUBT).await;
-            if self.heard.lock().last.is_none_or(|newest| newest.at != last.at) {
-                continue;
-            }
-            let gone = dialer.is_refused(last.leader).await;
-            if let Some(newest) = self.heard.lock().last.as_mut().filter(|newest| newest.at == last.at) {
-                newest.gone = gone;
-            }
-            let Some(end) = self.ends() else { continue };
-            sleep_until(end).await;
-            let late = end.elapsed();
-            if late > LATE && !gone {
+    /// Returns when this node would do without the leader that it heard last.
+    pub async fn lost(&self, dialer: &Dialer) {
+        while !self.is_over() {
+            let next_look = self.look_for_process(dialer).await.min(self.ends());
+            sleep_until(next_look).await;
+            let late = next_look.elapsed();
+            if late > LATE && self.is_over() && self.heard.lock().last.is_some_and(|last| !last.gone) {
                 // As if a heartbeat had been so late: the leader may wait for its processor as long.
                 self.heard.lock().note_pause(CATCHING_UP + late, Instant::now());
                 sleep(CATCHING_UP).await;
             }
-            let last = self.heard.lock().last;
-            if let Some(last) = last.filter(|_| self.is_over()) {
-                return last.leader;
-            }
         }
     }
 
-    /// Has this node stand for election whenever its leader is lost, when it is its turn.
-    pub async fn stand_in_turn(self: Arc<Self>, node_id: u64, raft: Raft, fence: Arc<Fence>, dialer: Dialer) {
-        if self.least.is_none() {
-            return;
+    /// If a heartbeat is overdue, finds out whether the leader's process has ended. Returns when to look again.
+    async fn look_for_process(&self, dialer: &Dialer) -> Instant {
+        let last = self.heard.lock().last.filter(|last| !last.gone && !self.is_fixed);
+        let Some(last) = last else { return Instant::now() + DOUBT };
+        let overdue = last.at + DOUBT + self.health.round_trip(last.leader.node_id);
+        if Instant::now() < overdue {
+            return overdue;
         }
-        loop {
-            let leader = self.lost(&dialer).await;
-            let again = self.again.notified();
-            if let Some(turn) = turn(&raft, node_id, leader) {
-                sleep(AGREEMENT + TURN * turn).await;
-                for _ in 0..ATTEMPTS {
-                    if !self.is_over() || fence.is_fenced() || raft.trigger().elect(true).await.is_err() {
-                        break;
-                    }
-                    sleep(REPEAT * (turn + 1)).await;
-                    match stands(&raft, node_id).await {
-                        Some(Candidacy::Candidate) => sleep(CANDIDACY).await,
-                        Some(Candidacy::Elected) | None => break,
-                        Some(Candidacy::No) => {}
-                    }
-                }
-            }
-            if self.is_over() {
-                again.await;
-            }
+        let gone = dialer.is_refused(last.leader.node_id).await;
+        if let Some(newest) = self.heard.lock().last.as_mut().filter(|newest| newest.at == last.at) {
+            newest.gone = gone;
         }
+        Instant::now() + DOUBT
     }
-}
-
-enum Candidacy {
-    No,
-    Candidate,
-    Elected,
-}
-
-/// Read from the vote, because Raft's metrics lag behind. `None`: Raft has stopped.
-async fn stands(raft: &Raft, node_id: u64) -> Option<Candidacy> {
-    let vote = raft.with_raft_state(|state| *state.vote_ref()).await.ok()?;
-    Some(match (vote.leader_id.node_id == node_id, vote.committed) {
-        (false, _) => Candidacy::No,
-        (true, false) => Candidacy::Candidate,
-        (true, true) => Candidacy::Elected,
-    })
-}
-
-/// How many voters may stand before this one; `None` if it has no vote.
-fn turn(raft: &Raft, node_id: u64, leader: u64) -> Option<u32> {
-    let metrics = raft.server_metrics();
-    let metrics = metrics.borrow_watched();
-    let mut voters: Vec<u64> = metrics.membership_config.membership().voter_ids().collect();
-    voters.sort_unstable();
-    let before = voters.iter().filter(|voter| **voter != leader).position(|voter| *voter == node_id)?;
-    u32::try_from(before).ok()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    const LEAST: Duration = Duration::from_millis(200);
+    const MS: Duration = Duration::from_millis(1);
+    const LEADER: LeaderId = LeaderId { term: 1, node_id: 1 };
 
-    fn vote(term: u64) -> log::Vote {
-        log::Vote { term, node_id: 1, committed: true }
+    fn silence(is_fixed: bool) -> Arc<Silence> {
+        Arc::new(Silence::new(is_fixed, Arc::new(Promise::new(160 * MS)), Arc::default()))
     }
 
-    async fn after(ms: u64) {
-        sleep(Duration::from_millis(ms)).await;
+    /// How long the leader may be silent after a message that came after such a pause.
+    async fn patience_after(silence: &Silence, pause: Duration) -> Duration {
+        sleep(pause).await;
+        silence.promise.renew(LEADER, None);
+        silence.hear(LEADER);
+        silence.ends() - Instant::now()
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_regular_leader_is_lost_after_the_least_silence_and_an_irregular_one_later() {
-        let silence = Silence::new(Some(LEAST));
+    async fn an_irregular_or_distant_leader_gets_more_time_until_it_has_been_calm() {
+        let silence = silence(false);
         assert!(silence.is_over(), "none was heard");
-        for (pause_ms, silent_ms) in [(50, 300), (150, 300), (400, 450), (50, 450)] {
-            for _ in 0..3 {
-                after(pause_ms).await;
-                silence.hear(&vote(1), Some(150));
-            }
-            after(silent_ms - 1).await;
-            assert!(!silence.is_over(), "{pause_ms}");
-            after(1).await;
-            assert!(silence.is_over(), "{pause_ms}");
-            // A leader of its own: the pause before it says nothing.
-            silence.hear(&vote(2), Some(150));
-            silence.heard.lock().last = None;
+        for (pause, patience) in [(50, 300), (150, 300), (400, 800), (900, 1000), (50, 1000)] {
+            assert_eq!(patience_after(&silence, pause * MS).await, patience * MS);
         }
-        after(2 * MEMORY.as_millis() as u64).await;
-        for term in [3, 5] {
-            silence.hear(&vote(term), Some(150));
-            after(MEMORY.as_millis() as u64 + 1).await;
-            silence.hear(&vote(term + 1), Some(150));
-            silence.hear(&vote(term + 1), Some(150));
+        let calm = Instant::now();
+        while calm.elapsed() <= 2 * MEMORY {
+            patience_after(&silence, 100 * MS).await;
         }
-        after(300).await;
-        assert!(silence.is_over(), "the old pauses are forgotten");
+        assert_eq!(patience_after(&silence, 50 * MS).await, 300 * MS);
+        silence.health.hear(LEADER.node_id, 400 * MS, None);
+        assert_eq!(patience_after(&silence, 50 * MS).await, 1100 * MS);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_vote_is_kept_for_longer_than_the_leader_that_was_heard_may_read() {
-        for least in [None, Some(LEAST)] {
-            let silence = Silence::new(least);
-            silence.hear(&vote(7), Some(300));
-            after(399).await;
-            assert!(silence.binds(8) && !silence.binds(7), "its own leader has it");
-            silence.hear(&vote(6), Some(300));
-            after(1).await;
-            assert!(!silence.binds(8), "a deposed leader renews nothing");
-            silence.hear(&vote(7), None);
-            assert!(!silence.binds(8), "openraft keeps the promise to a leader that tells nothing");
-        }
+    async fn a_leader_that_waits_for_this_nodes_answer_is_not_silent() {
+        let silence = silence(false);
+        silence.hear(LEADER);
+        let owed = silence.owe_answer();
+        sleep(2000 * MS).await;
+        assert!(!silence.is_over());
+        drop(owed);
+        assert_eq!(silence.ends() - Instant::now(), 300 * MS);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn nodes_whose_timeouts_were_set_leave_it_to_them() {
-        let silence = Silence::new(None);
-        silence.hear(&vote(1), Some(150));
-        assert!(silence.is_over());
+    async fn nothing_that_is_measured_changes_timeouts_that_were_set() {
+        let silence = silence(true);
+        for pause in [50, 900] {
+            assert_eq!(patience_after(&silence, pause * MS).await, 160 * MS);
+        }
     }
 }

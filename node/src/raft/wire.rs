@@ -6,9 +6,10 @@ use conclave_storage::convert::{
     vote_to_proto,
 };
 use conclave_storage::types::{
-    AppendEntriesRequest, StreamAppendError, StreamAppendResult, TransferLeaderError, TransferLeaderRequest,
+    AppendEntriesRequest, AppendError, AppendResult, TransferLeaderError, TransferLeaderRequest,
     TransferLeaderResponse, Vote, VoteRequest, VoteResponse,
 };
+use openraft::raft::ConflictHint;
 
 pub fn append_to_proto(request: AppendEntriesRequest) -> peer::AppendRequest {
     peer::AppendRequest {
@@ -30,22 +31,33 @@ pub fn append_from_proto(request: peer::AppendRequest) -> Result<AppendEntriesRe
     })
 }
 
-pub fn append_result_to_proto(result: &StreamAppendResult) -> peer::AppendResponse {
+pub fn append_result_to_proto(result: &AppendResult) -> peer::AppendResponse {
     use peer::append_response::Result as Wire;
+    let mut conflict_hint = None;
     let wire = match result {
         Ok(matching) => Wire::Matching(peer::Matching { log_id: matching.as_ref().map(log_id_to_proto) }),
-        Err(StreamAppendError::Conflict(log_id)) => Wire::Conflict(log_id_to_proto(log_id)),
-        Err(StreamAppendError::HigherVote(vote)) => Wire::HigherVote(vote_to_proto(vote)),
+        Err(AppendError::Conflict { log_id, hint }) => {
+            conflict_hint = hint.as_ref().map(|hint| peer::ConflictHint {
+                log_ids: hint.log_ids.iter().map(log_id_to_proto).collect(),
+            });
+            Wire::Conflict(log_id_to_proto(log_id))
+        }
+        Err(AppendError::HigherVote(vote)) => Wire::HigherVote(vote_to_proto(vote)),
     };
-    peer::AppendResponse { result: Some(wire) }
+    peer::AppendResponse { result: Some(wire), conflict_hint }
 }
 
-pub fn append_result_from_proto(response: peer::AppendResponse) -> Result<StreamAppendResult, ConvertError> {
+pub fn append_result_from_proto(response: peer::AppendResponse) -> Result<AppendResult, ConvertError> {
     use peer::append_response::Result as Wire;
     Ok(match response.result.ok_or(ConvertError::Missing("append_response.result"))? {
         Wire::Matching(matching) => Ok(matching.log_id.as_ref().map(log_id_from_proto)),
-        Wire::Conflict(log_id) => Err(StreamAppendError::Conflict(log_id_from_proto(&log_id))),
-        Wire::HigherVote(vote) => Err(StreamAppendError::HigherVote(vote_from_proto(&vote))),
+        Wire::Conflict(log_id) => {
+            let hint = response
+                .conflict_hint
+                .map(|hint| ConflictHint::new(hint.log_ids.iter().map(log_id_from_proto).collect()));
+            Err(AppendError::Conflict { log_id: log_id_from_proto(&log_id), hint })
+        }
+        Wire::HigherVote(vote) => Err(AppendError::HigherVote(vote_from_proto(&vote))),
     })
 }
 
@@ -53,15 +65,14 @@ pub fn vote_request_to_proto(request: &VoteRequest) -> peer::VoteRequest {
     peer::VoteRequest {
         vote: Some(vote_to_proto(&request.vote)),
         last_log_id: request.last_log_id.as_ref().map(log_id_to_proto),
-        leadership_transfer: request.leadership_transfer,
+        leadership_transfer: request.leadership_transfer_from.is_some(),
     }
 }
 
+/// The claim of a handover is left out: see [`super::promise`].
 pub fn vote_request_from_proto(request: &peer::VoteRequest) -> Result<VoteRequest, ConvertError> {
     let vote = required_vote(request.vote.as_ref(), "vote_request.vote")?;
-    let mut converted = VoteRequest::new(vote, request.last_log_id.as_ref().map(log_id_from_proto));
-    converted.leadership_transfer = request.leadership_transfer;
-    Ok(converted)
+    Ok(VoteRequest::new(vote, request.last_log_id.as_ref().map(log_id_from_proto)))
 }
 
 pub fn vote_response_to_proto(response: &VoteResponse) -> peer::VoteResponse {
@@ -186,7 +197,7 @@ mod tests {
 
         #[test]
         fn append_results_survive_the_wire(result in append_results()) {
-            let wire = peer::AppendResponse { result: Some(result) };
+            let wire = peer::AppendResponse { result: Some(result), conflict_hint: None };
             prop_assert!(append_result_to_proto(&append_result_from_proto(wire).unwrap()) == wire);
         }
 
@@ -197,7 +208,7 @@ mod tests {
             flag: bool,
         ) {
             let request = peer::VoteRequest { vote: Some(vote), last_log_id, leadership_transfer: flag };
-            prop_assert!(vote_request_to_proto(&vote_request_from_proto(&request).unwrap()) == request);
+            prop_assert!(vote_request_to_proto(&vote_request_from_proto(&request).unwrap()) == peer::VoteRequest { leadership_transfer: false, ..request });
             let response = peer::VoteResponse { vote: Some(vote), vote_granted: flag, last_log_id, time_ms: 0, wall_ms: 0 };
             prop_assert!(vote_response_to_proto(&vote_response_from_proto(&response).unwrap()) == response);
         }

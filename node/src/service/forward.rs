@@ -47,6 +47,7 @@ impl Service {
         &self,
         cluster: &Cluster,
         leader: u64,
+        route: &route::Route,
         call: &Call,
         attempt: &Bytes,
         deadline: Instant,
@@ -55,7 +56,12 @@ impl Service {
         let endpoint = known_endpoint(cluster, call);
         let sent = call.sent_headers(endpoint.map_or(&[], |endpoint| endpoint.headers));
         request.headers.extend(sent.into_iter().map(own_header));
-        match cluster.peers.forward(leader, request, deadline).await {
+        let answer = tokio::select! {
+            answer = cluster.peers.forward(leader, request, deadline, &cluster.deadlines) => answer,
+            // An act on the cluster may be what has replaced the leader, and must not be repeated for that.
+            () = cluster.deadlines.replaced_and_stuck(leader), if route.scope == route::Scope::Replicated => return Forwarded::Unknown,
+        };
+        match answer {
             Ok(response) => Forwarded::Answered(Box::new(from_wire(response))),
             Err(PeerError::NotSent(_) | PeerError::Refused(_)) => Forwarded::NotTaken,
             Err(PeerError::Unknown(_)) => Forwarded::Unknown,

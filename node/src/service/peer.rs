@@ -48,6 +48,10 @@ impl PeerService {
 
 #[tonic::async_trait]
 impl ClusterHandler for PeerService {
+    fn is_sealed(&self) -> bool {
+        self.0.node().cluster().is_none_or(|cluster| cluster.seal.is_sealed())
+    }
+
     async fn read_index(&self, _peer: u64, request: ReadIndexRequest) -> Result<ReadIndexResponse, Status> {
         self.cluster()?.read_index.answer_read_index(request).await
     }

@@ -106,7 +106,7 @@ impl Service {
             if cluster.fence.is_fenced() {
                 return Err(Failure::Fenced);
             }
-            if Instant::now() + TRY_TIME >= deadline {
+            if cluster.deadlines.has_passed(deadline - TRY_TIME) {
                 return Err(cluster.out_of_time(waited).await);
             }
             cluster.leader_change(RETRY_PAUSE).await;
@@ -163,7 +163,7 @@ impl Service {
                         Err(AttemptError::Unknown) => Forwarded::Unknown,
                     }
                 }
-                Some(leader) => self.forward(cluster, leader, call, &attempt, deadline + extra).await,
+                Some(leader) => self.forward(cluster, leader, route, call, &attempt, deadline + extra).await,
                 None => Forwarded::NotTaken,
             };
             match outcome {
@@ -181,7 +181,7 @@ impl Service {
                     may_be_applied = true;
                 }
             }
-            if Instant::now() + TRY_TIME >= deadline {
+            if cluster.deadlines.has_passed(deadline - TRY_TIME) {
                 return Err(if may_be_applied {
                     Failure::Unknown
                 } else {

@@ -25,6 +25,8 @@ pub enum Checker {
     Refusal,
     /// After all faults are repaired, every node serves all data.
     AllServed,
+    /// While a majority works, its clients are served in time.
+    Availability,
     /// Revoked tokens and rights are refused at every node, and all others are accepted.
     Revocation,
     /// A token is valid for exactly its lifetime.
@@ -67,6 +69,7 @@ impl Checker {
             Self::StaleBound => "stale-bound",
             Self::Refusal => "refusal",
             Self::AllServed => "all-served",
+            Self::Availability => "availability",
             Self::Revocation => "revocation",
             Self::TokenLife => "token-life",
             Self::Lockout => "lockout",
@@ -277,10 +280,9 @@ bugs! {
         needs "a leader that is paused or cut off"
         breaks "A leader serves reads by its lease, however long no quorum has answered it (I4)."
         caught by Linearizability;
-    AnswersUncounted "answers-uncounted" on Cluster
-        needs "a leader that is paused"
-        breaks "A leader counts the response to an older message as one to its newest, so that its lease is \
-            too long (I4)."
+    VoteWithinLease "vote-within-lease" on Cluster
+        needs "a late request for a vote"
+        breaks "A follower's vote counts at once, while its leader may still read by its lease (I4)."
         caught by Linearizability;
     LeaseKeptInHandover "lease-kept-in-handover" on Cluster
         needs "leadership handed over under load"
@@ -418,6 +420,40 @@ bugs! {
         needs "a restart"
         breaks "A restarted node begins a new hash chain in its audit log, as if the log had been empty (I9)."
         caught by Trail;
+
+    // Faults that kill nothing.
+    LinksUnmeasured "links-unmeasured" on Cluster
+        needs "long links"
+        breaks "No timeout follows the measured round trips."
+        caught by Availability;
+    SuspicionFixed "suspicion-fixed" on Cluster
+        needs "a distant or irregular leader"
+        breaks "A leader counts as lost after 300 ms, whatever was measured."
+        caught by Availability;
+    DeadlinesFixed "deadlines-fixed" on Cluster
+        needs "slow disks and an election"
+        breaks "Requests fail after the usual wait, although a majority works slowly."
+        caught by Availability;
+    ApplyWaitsForDisk "apply-waits-for-disk" on Cluster
+        needs "a slow disk"
+        breaks "Committed entries are not applied before this node's own sync, so reads wait for it."
+        caught by Availability;
+    PurgeBlocksRaft "purge-blocks-raft" on Cluster
+        needs "slow disks"
+        breaks "Raft waits for the sync of a purge, and sends no heartbeats meanwhile."
+        caught by Availability;
+    SlowLeaderStays "slow-leader-stays" on Cluster
+        needs "a slow or hung disk at the leader"
+        breaks "A leader whose disk is slow or hangs does not hand over."
+        caught by Availability;
+    CutLinksIgnored "cut-links-ignored" on Cluster
+        needs "a cut between the leader and one follower"
+        breaks "A leader does not hand over to the node that reaches all voters."
+        caught by Availability;
+    LonelyLeaderStays "lonely-leader-stays" on Cluster
+        needs "a leader that reaches only a minority"
+        breaks "A leader without a quorum keeps its last followers from electing another."
+        caught by Availability;
 
     // Founding.
     SilenceTakenForEmpty "silence-taken-for-empty" on Cluster

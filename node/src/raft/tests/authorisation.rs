@@ -167,8 +167,10 @@ async fn a_call_that_found_nobody_was_not_sent() {
     let dialer = Dialer::new(tls, Names::default(), roster, Handle::current(), Handle::current());
     let dir = tempfile::tempdir().unwrap();
     let peers = Peers::new(dialer, Arc::new(Fence::open(dir.path(), 9).unwrap()));
+    let deadlines = cluster.node(1).deadlines.clone();
     for node_id in [7, 8] {
-        let failed = peers.forward(node_id, ForwardRequest::default(), Instant::now() + PATIENCE).await;
+        let failed =
+            peers.forward(node_id, ForwardRequest::default(), Instant::now() + PATIENCE, &deadlines).await;
         assert!(matches!(failed, Err(PeerError::NotSent(_))), "{failed:?}");
     }
 }
@@ -176,17 +178,19 @@ async fn a_call_that_found_nobody_was_not_sent() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_call_whose_answer_never_came_is_unknown() {
     let mut cluster = Cluster::start(2).await;
-    let peers = cluster.node(1).peers.clone();
+    let (peers, deadlines) = (cluster.node(1).peers.clone(), cluster.node(1).deadlines.clone());
     let body = bytes::Bytes::from_static(b"body");
     let request = ForwardRequest { body: body.clone(), ..ForwardRequest::default() };
-    let answer = peers.forward(2, request, Instant::now() + PATIENCE).await.unwrap();
+    let answer = peers.forward(2, request, Instant::now() + PATIENCE, &deadlines).await.unwrap();
     assert_eq!(answer.body, body);
 
     let endless = ForwardRequest { method: ENDLESS.into(), ..ForwardRequest::default() };
-    let late = peers.forward(2, endless.clone(), Instant::now() + Duration::from_millis(200)).await;
+    let late =
+        peers.forward(2, endless.clone(), Instant::now() + Duration::from_millis(200), &deadlines).await;
     assert!(matches!(late, Err(PeerError::Unknown(_))), "{late:?}");
 
-    let asked = tokio::spawn(async move { peers.forward(2, endless, Instant::now() + PATIENCE).await });
+    let asked =
+        tokio::spawn(async move { peers.forward(2, endless, Instant::now() + PATIENCE, &deadlines).await });
     tokio::time::sleep(Duration::from_millis(200)).await;
     cluster.kill(2).await;
     let lost = asked.await.unwrap();

@@ -2,11 +2,15 @@
 
 use std::collections::BTreeSet;
 
+use conclave_proto::peer::VoteRequest;
+use conclave_proto::peer::raft_client::RaftClient;
 use conclave_runtime::clock::wall_clock_ms;
 use tokio_util::sync::CancellationToken;
 
+use super::authorisation::{dial, vote};
 use super::*;
 use crate::config::ReadProof;
+use crate::raft::dial::Purpose;
 use crate::raft::{RaftError, ReadIndexError};
 
 /// How often a leader is killed until its death takes something with it.
@@ -270,6 +274,24 @@ async fn a_leader_that_began_to_hand_over_has_no_lease_any_more_in_its_term() {
     }
     // Reads go on, by asking a quorum or the next leader.
     assert_eq!(leader.read("key").await.as_deref(), Some("v"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_late_handover_overrides_no_lease() {
+    let options = RaftOptions { election_timeout_min_ms: 1_500, election_timeout_max_ms: 2_000, ..options() };
+    let cluster = Cluster::start_with(3, options.clone()).await;
+    let (leader, voter) = (cluster.leader().await.node_id(), cluster.follower().await.node_id());
+    let candidate = (1..=3).find(|node_id| ![leader, voter].contains(node_id)).unwrap();
+    let (_dialer, channel) =
+        dial(cluster.identity(candidate), cluster.member(voter), voter, Purpose::Heartbeat);
+    // The voter acknowledges this write, so the leader's lease begins later than now.
+    let began = Instant::now();
+    cluster.put("key", "v").await;
+    cluster.node(voter).read("key").await;
+    let last_log_id = Some(conclave_proto::log::LogId { term: 999, node_id: candidate, index: 999 });
+    let request = VoteRequest { leadership_transfer: true, last_log_id, ..vote(candidate) };
+    assert!(RaftClient::new(channel).vote(request).await.unwrap().into_inner().vote_granted);
+    assert!(began.elapsed() >= options.lease_promise(), "voted after {:?}", began.elapsed());
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -57,9 +57,10 @@ async fn a_leader_answers_a_candidate_only_when_its_leases_have_ended() {
     let (_dialer, channel) =
         dial(cluster.identity(candidate), cluster.member(leader_id), leader_id, Purpose::Replication);
     let request = conclave_proto::peer::VoteRequest { leadership_transfer: true, ..vote(candidate) };
-    let granted =
-        eventually("a lease is granted", || Some(Instant::now()).filter(|_| leader.grants.reserve(LEASE)))
-            .await;
+    let granted = eventually("a lease is granted", || {
+        Some(Instant::now()).filter(|_| leader.election.dependencies.grants.reserve(LEASE))
+    })
+    .await;
     RaftClient::new(channel).vote(request).await.unwrap();
     assert!(granted.elapsed() >= LEASE);
 }

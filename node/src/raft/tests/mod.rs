@@ -330,6 +330,10 @@ struct TestHandler {
 
 #[tonic::async_trait]
 impl ClusterHandler for TestHandler {
+    fn is_sealed(&self) -> bool {
+        false
+    }
+
     async fn read_index(&self, _peer: u64, request: ReadIndexRequest) -> Result<ReadIndexResponse, Status> {
         self.read_index.answer_read_index(request).await
     }

@@ -170,7 +170,9 @@ impl<'a> PendingWrite<'a> {
         self.check_format().await?;
         self.service.record_before_effect(self.call).await?;
         match self.cluster.propose_stored_until(decided.plan.txn.clone(), self.deadline).await? {
-            Outcome::Applied { .. } if decided.has_more_steps() && Instant::now() < self.deadline => {
+            Outcome::Applied { .. }
+                if decided.has_more_steps() && !self.cluster.deadlines.has_passed(self.deadline) =>
+            {
                 (self.plans, self.is_confirmed) = (0, false);
             }
             Outcome::Applied { revision } => return Ok(Some(revision)),
@@ -267,7 +269,8 @@ impl<'a> PendingWrite<'a> {
 
     /// A request that times out here has changed nothing.
     async fn acquire(&self, subject: &[u8]) -> Result<MutexGuard<'a, ()>, AttemptError> {
-        let guard = tokio::time::timeout_at(self.deadline, self.service.write_locks.lock(subject)).await;
+        let guard =
+            self.cluster.deadlines.timeout_at(self.deadline, self.service.write_locks.lock(subject)).await;
         guard.map_err(|_| AttemptError::NotLeader)
     }
 }

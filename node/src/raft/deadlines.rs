@@ -1,0 +1,101 @@
+//! Deadlines are meant for quick disks and short links. While a majority works, but slowly, they get a grace period.
+//!
+//! It is looked up when a deadline has come, so a request also outlasts a slowness that began after it.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use conclave_faults::{Bug, planted};
+use conclave_proto::peer::PingResponse;
+use conclave_storage::DiskLatency;
+use tokio::time::error::Elapsed;
+use tokio::time::{Instant, timeout_at};
+
+use super::peer_health::sync_of;
+use super::roster::{Roster, is_quorum};
+
+/// A disk that takes longer for a sync is not slow but hung, and not waited for.
+pub const SYNC_MAX: Duration = Duration::from_secs(5);
+/// A former leader whose sync takes longer is not waited for.
+const STUCK: Duration = Duration::from_secs(1);
+/// Syncs, one after the other, of an election and a write.
+const SYNCS: u32 = 10;
+/// The same in calls between nodes.
+const CALLS: u32 = 3;
+/// How often a grace period is looked up again while it runs.
+const RECHECK: Duration = Duration::from_millis(250);
+
+/// Bounds waits for the cluster. Cheap to clone.
+#[derive(Clone)]
+pub struct Deadlines {
+    pub(super) node_id: u64,
+    pub(super) roster: Arc<Roster>,
+    pub(super) disk: Arc<DiskLatency>,
+    /// The operator has set how long requests wait.
+    pub(super) is_fixed: bool,
+}
+
+impl Deadlines {
+    /// As [`timeout_at`], with the grace period.
+    pub fn timeout_at<F: Future>(
+        &self,
+        deadline: Instant,
+        wait: F,
+    ) -> impl Future<Output = Result<F::Output, Elapsed>> {
+        timeout_with_grace(deadline, || self.grace(), wait)
+    }
+
+    /// Whether the deadline and its grace period are over.
+    pub fn has_passed(&self, deadline: Instant) -> bool {
+        let now = Instant::now();
+        now >= deadline && now >= deadline + self.grace()
+    }
+
+    /// Returns when another node leads in the place of `leader`, and that is cut off or waits for its disk.
+    pub async fn replaced_and_stuck(&self, leader: u64) {
+        self.roster.leader_replaced(leader).await;
+        let works =
+            |report: &Option<PingResponse>| report.as_ref().is_none_or(|report| sync_of(report) < STUCK);
+        while self.roster.health.reached().get(&leader).is_some_and(works) {
+            tokio::time::sleep(RECHECK).await;
+        }
+    }
+
+    /// What syncs take at the slowest member that works; zero if all are quick.
+    pub(super) fn slowest_sync(&self) -> Duration {
+        let syncs = self.roster.health.syncs().into_values().chain([self.disk.peak()]);
+        syncs.filter(|sync| (DiskLatency::NOTICEABLE..SYNC_MAX).contains(sync)).max().unwrap_or_default()
+    }
+
+    fn grace(&self) -> Duration {
+        let mut syncs = self.roster.health.syncs();
+        syncs.insert(self.node_id, self.disk.peak());
+        let works = |voter: u64| syncs.contains_key(&voter);
+        let is_worth_waiting = is_quorum(&self.roster.effective(), works) && self.disk.sustained() < SYNC_MAX;
+        if self.is_fixed || !is_worth_waiting || planted::is(Bug::DeadlinesFixed) {
+            return Duration::ZERO;
+        }
+        self.slowest_sync() * SYNCS + self.roster.health.call_grace() * CALLS
+    }
+}
+
+/// Waits until `deadline`, and then for as long as `grace` says.
+pub(super) async fn timeout_with_grace<F: Future>(
+    deadline: Instant,
+    grace: impl Fn() -> Duration,
+    wait: F,
+) -> Result<F::Output, Elapsed> {
+    let (mut wait, mut until) = (pin!(wait), deadline);
+    loop {
+        let elapsed = match timeout_at(until, &mut wait).await {
+            Err(elapsed) => elapsed,
+            done => return done,
+        };
+        let now = Instant::now();
+        until = (deadline + grace()).min(now + RECHECK);
+        if until <= now {
+            return Err(elapsed);
+        }
+    }
+}
