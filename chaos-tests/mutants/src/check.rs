@@ -202,6 +202,11 @@ impl Harness {
         command.arg("--out").arg(&report).env_remove(planted::VARIABLE);
         if let Some(row) = bug {
             command.env(planted::VARIABLE, row.name);
+            command.args(
+                row.caught_by
+                    .contains(&conclave_faults::Checker::Availability)
+                    .then_some("--only-availability"),
+            );
         }
         let end = run(command, &folder.join("output.txt"), SIM_MAX)?;
         anyhow::ensure!(end != End::Overdue, "the simulation did not end within {SIM_MAX:?}");

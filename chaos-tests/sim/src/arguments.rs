@@ -31,6 +31,9 @@ pub struct Trouble {
     /// Simulate only the first start, in which the nodes form a cluster by themselves.
     #[arg(long)]
     pub only_first_start: bool,
+    /// Simulate only lasting faults, during which availability is judged.
+    #[arg(long, conflicts_with = "only_first_start")]
+    pub only_availability: bool,
 }
 
 #[derive(Debug, clap::Args)]

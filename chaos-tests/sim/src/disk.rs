@@ -27,6 +27,7 @@ const CONTENT_FILE: &str = "000001.sst";
 const SYNC_US: (u64, u64) = (50, 3_000);
 const SLOW_SYNC_US: (u64, u64) = (20_000, 400_000);
 const SLOW_SYNCS_IN_THOUSAND: u64 = 5;
+const SLOWNESS_STEP: Duration = Duration::from_millis(10);
 
 /// Faults of the disk, planted to prove that they would be noticed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -49,6 +50,8 @@ struct State {
     dice: Dice,
     instances: BTreeMap<u64, Stored>,
     next: u64,
+    /// What a fault adds to each sync.
+    slowness_us: u64,
     syncs: u64,
     lost_writes: u64,
 }
@@ -79,13 +82,19 @@ impl Stored {
 
 impl SimDisk {
     pub fn new(dice: Dice, bug: Option<Bug>) -> Arc<Self> {
-        let state = State { dice, instances: BTreeMap::new(), next: 1, syncs: 0, lost_writes: 0 };
+        let state =
+            State { dice, instances: BTreeMap::new(), next: 1, slowness_us: 0, syncs: 0, lost_writes: 0 };
         Arc::new(Self { state: Mutex::new(state), bug })
     }
 
     /// The interface that Conclave's storage opens.
     pub fn handle(self: &Arc<Self>) -> Arc<dyn Disk> {
         Arc::new(Handle(Arc::clone(self)))
+    }
+
+    /// Makes each sync take so much longer, also those that are under way.
+    pub fn slow_down(&self, us: u64) {
+        self.state.lock().slowness_us = us;
     }
 
     /// Removes the writes that were not synced, or some of them. No process has the disk open.
@@ -206,6 +215,10 @@ impl Instance for Open {
         };
         async move {
             tokio::time::sleep(Duration::from_micros(us)).await;
+            let began = tokio::time::Instant::now();
+            while began.elapsed() < Duration::from_micros(disk.state.lock().slowness_us) {
+                tokio::time::sleep(SLOWNESS_STEP).await;
+            }
             if !lies && let Some(stored) = disk.state.lock().instances.get_mut(&name) {
                 stored.sync_to(upto);
             }

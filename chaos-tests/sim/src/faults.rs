@@ -22,6 +22,7 @@ pub struct Faults {
     pub one_way: u64,
     pub pauses: u64,
     pub leader_pauses: u64,
+    pub slow_disks: u64,
     pub storms: u64,
     pub clock_jumps: u64,
     pub transfers: u64,
@@ -44,6 +45,7 @@ enum Undo {
     Start(u64),
     Resume(u64),
     Heal,
+    QuickDisks,
     FairConditions,
 }
 
@@ -99,6 +101,7 @@ impl Schedule {
         settings: &Settings,
     ) -> anyhow::Result<()> {
         match undo {
+            Undo::QuickDisks => hosts.iter().for_each(|host| host.disk.slow_down(0)),
             Undo::Heal => net.heal(),
             Undo::FairConditions => net.set_conditions(Conditions::FAIR),
             Undo::Start(node_id) => {
@@ -118,7 +121,7 @@ impl Schedule {
 
     fn break_something(&mut self, now_us: u64, hosts: &mut [Host], net: &Net) {
         let until = now_us + self.dice.range(LASTING_US.0, LASTING_US.1);
-        match self.dice.range(0, 100) {
+        match self.dice.range(0, 112) {
             0..18 => self.crash_one(now_us, until, hosts, false),
             18..36 => self.crash_one(now_us, until, hosts, true),
             36..42 => self.cut_power_of_all(until, hosts),
@@ -126,6 +129,7 @@ impl Schedule {
             60..78 => self.pause(until, hosts, net),
             78..88 => self.storm(until, net),
             88..94 => self.set_clock(hosts),
+            94..106 => self.slow_disk(until, hosts),
             _ => self.hand_over(hosts),
         }
     }
@@ -185,6 +189,13 @@ impl Schedule {
         self.done.leader_pauses += u64::from(leads);
         let node_id = host.node_id;
         self.undo.push((until, Undo::Resume(node_id)));
+    }
+
+    fn slow_disk(&mut self, until: u64, hosts: &mut [Host]) {
+        let Some((host, _)) = self.victim(hosts) else { return };
+        host.disk.slow_down(self.dice.range(LASTING_US.0, LASTING_US.1));
+        self.done.slow_disks += 1;
+        self.undo.push((until, Undo::QuickDisks));
     }
 
     fn storm(&mut self, until: u64, net: &Net) {

@@ -75,8 +75,12 @@ struct FirstStart {
 pub fn run(seed: u64, directory: &Path, counts: &mut Counts) -> Result<()> {
     let mut dice = Dice::new(!seed);
     let mut start = FirstStart::new(&mut dice, directory)?;
-    let settings =
-        Settings { snapshot_after_entries: 50, entries_kept: 10, follower_leases: Thresholds::default() };
+    let settings = Settings {
+        snapshot_after_entries: 50,
+        entries_kept: 10,
+        follower_leases: Thresholds::default(),
+        waits_as_default: false,
+    };
     counts.first_starts += 1;
     let count = start.hosts.len() as u64;
     let (kept, empties) = (dice.range(0, count) as usize, dice.chance(700));

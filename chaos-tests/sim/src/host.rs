@@ -41,6 +41,7 @@ pub const SEAL_KEY: [u8; 32] = [7; 32];
 pub const EPOCH_MS: u64 = 1_800_000_000_000;
 /// How long a server waits for a leader before it says that there is none.
 const REQUEST_WAIT: Duration = Duration::from_millis(1_500);
+const DEFAULT_REQUEST_WAIT: Duration = Duration::from_secs(5);
 
 /// A machine whose runtime is this far behind was paused.
 const PAUSE_MIN: Duration = Duration::from_millis(5);
@@ -50,6 +51,8 @@ pub struct Settings {
     pub snapshot_after_entries: u64,
     pub entries_kept: u64,
     pub follower_leases: Thresholds,
+    /// Requests wait as long as with default settings.
+    pub waits_as_default: bool,
 }
 
 pub struct Host {
@@ -330,7 +333,8 @@ impl Host {
             formation: self.formation.as_ref().map(|(formation, _)| formation.clone()).unwrap_or_default(),
             seals: vec![Seal::key_file(self.directory.with_file_name("seal-key"))],
             peer_unseal: true,
-            request_wait: REQUEST_WAIT,
+            request_wait: if settings.waits_as_default { DEFAULT_REQUEST_WAIT } else { REQUEST_WAIT },
+            is_request_wait_set: !settings.waits_as_default,
             stale_max: Duration::MAX,
             read_proof: ReadProof::Lease,
             unauthenticated_metrics_access: false,

@@ -7,6 +7,7 @@
 
 mod api;
 mod arguments;
+mod availability;
 mod borrowers;
 mod clients;
 mod database;

@@ -28,10 +28,10 @@ use crate::pipe::{Pipe, PipeBody, broken};
 use crate::random::{Dice, Trace};
 
 /// How long a connection may take to come up, as the server has it.
-const CONNECT_US: u64 = 1_000_000;
+const CONNECT_US: u64 = 3_000_000;
 const CONNECT_POLL: Duration = Duration::from_millis(20);
 /// After this long without anything passing, both ends give a connection up: the server's keepalive.
-const KEEPALIVE_US: u64 = 1_500_000;
+const KEEPALIVE_US: u64 = 2_500_000;
 /// How often a held frame is tried again.
 const RETRY_US: u64 = 10_000;
 /// How much later a lost frame comes, at least and at most.

@@ -34,10 +34,10 @@ pub fn one(one: &One) -> Result<bool> {
     // A name without random parts: a collision must not shift later random numbers.
     let name = format!("conclave-sim-{}-{}", one.seed, std::process::id());
     let directory = tempfile::Builder::new().prefix(&name).rand_bytes(0).tempdir_in(parent)?;
-    let Trouble { trouble_ms, bug, only_first_start } = one.trouble.clone();
+    let Trouble { trouble_ms, bug, only_first_start, only_availability } = one.trouble.clone();
     // A thread of its own, so that its hash maps do not depend on the main thread's past.
     let path = directory.path().to_owned();
-    let plan = Plan { seed: one.seed, trouble_ms, bug, only_first_start };
+    let plan = Plan { seed: one.seed, trouble_ms, bug, only_first_start, only_availability };
     let ran = std::thread::spawn(move || world::run(plan, &path)).join();
     let report = match ran {
         Ok(report) => report?,
@@ -120,6 +120,7 @@ impl Sum {
             serde_json::to_value(report.faults),
             serde_json::to_value(report.checked),
             serde_json::to_value(report.founding),
+            serde_json::to_value(report.availability),
         ] {
             let Ok(serde_json::Value::Object(counts)) = part else { continue };
             for (name, count) in counts {
@@ -160,6 +161,7 @@ fn spawn(seed: u64, trouble: &Trouble) -> Result<Report> {
         command.args(["--bug", bug.get_name()]);
     }
     command.args(trouble.only_first_start.then_some("--only-first-start"));
+    command.args(trouble.only_availability.then_some("--only-availability"));
     let done = command.stdin(Stdio::null()).stderr(Stdio::piped()).output()?;
     let said = String::from_utf8_lossy(&done.stdout);
     serde_json::from_str(said.trim()).with_context(|| {

@@ -6,14 +6,15 @@ use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use conclave_node::identity::ClusterCa;
-use conclave_node::raft::MembershipError;
 use conclave_node::raft::follower_lease::Thresholds;
+use conclave_node::raft::{MembershipError, RaftOptions};
 use conclave_oracle::judge::{Judgement, judge};
 use conclave_storage::types::Node as Address;
 use http::Method;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
+use crate::availability;
 use crate::borrowers::Borrowers;
 use crate::clients::Clients;
 use crate::database::{self, SimDatabase};
@@ -38,6 +39,8 @@ const BORROWERS: usize = 2;
 
 /// Every so many seeds also simulate a first start.
 const FIRST_START_EVERY: u64 = 4;
+/// And so many, lasting faults.
+const AVAILABILITY_EVERY: u64 = 3;
 
 /// The parameters of one seed's run.
 #[derive(Debug, Clone, Copy)]
@@ -47,6 +50,7 @@ pub struct Plan {
     pub trouble_ms: u64,
     pub bug: Option<Bug>,
     pub only_first_start: bool,
+    pub only_availability: bool,
 }
 
 /// The result of a seed. Two runs of one plan give the same.
@@ -70,14 +74,15 @@ pub struct Report {
     pub faults: Faults,
     pub checked: Checked,
     pub founding: founding::Counts,
+    pub availability: availability::Counts,
 }
 
-struct World {
-    now_us: u64,
-    hosts: Vec<Host>,
-    net: Arc<Net>,
-    settings: Settings,
-    dice: Dice,
+pub struct World {
+    pub now_us: u64,
+    pub hosts: Vec<Host>,
+    pub net: Arc<Net>,
+    pub settings: Settings,
+    pub dice: Dice,
     invariants: Invariants,
     database: Arc<SimDatabase>,
     borrowers: Borrowers,
@@ -92,7 +97,15 @@ pub fn run(plan: Plan, directory: &Path) -> Result<Report> {
         true => Report { seed: plan.seed, ..Report::default() },
         false => run_with_clients(plan, directory)?,
     };
-    if plan.only_first_start || report.violation.is_none() && plan.seed.is_multiple_of(FIRST_START_EVERY) {
+    let is_whole = !plan.only_first_start && !plan.only_availability;
+    let is_due =
+        |report: &Report, every| is_whole && report.violation.is_none() && plan.seed.is_multiple_of(every);
+    if is_due(&report, AVAILABILITY_EVERY) {
+        let lasting =
+            run_with_clients(Plan { only_availability: true, ..plan }, &directory.join("availability"))?;
+        (report.availability, report.violation) = (lasting.availability, lasting.violation);
+    }
+    if plan.only_first_start || is_due(&report, FIRST_START_EVERY) {
         let violation = founding::run(plan.seed, &directory.join("first-start"), &mut report.founding).err();
         report.violation = violation.map(|error| format!("at the first start: {error:#}"));
     }
@@ -151,7 +164,13 @@ impl World {
         };
         let settings = Settings {
             snapshot_after_entries: dice.range(20, 200),
-            entries_kept: dice.range(1, 60),
+            // A follower that gets a snapshot cannot tell its clients what became of their writes.
+            entries_kept: if plan.only_availability {
+                RaftOptions::default().entries_kept
+            } else {
+                dice.range(1, 60)
+            },
+            waits_as_default: plan.only_availability,
             follower_leases,
         };
         let borrowers = Borrowers::new(BORROWERS, &database, &mut dice);
@@ -161,6 +180,12 @@ impl World {
 
     fn live(&mut self, plan: Plan, clients: &mut Clients, report: &mut Report) -> Result<()> {
         self.found().context("founding the cluster")?;
+        if plan.only_availability {
+            availability::run(self, clients, &mut report.availability)?;
+            self.heal(clients)?;
+            ensure!(self.hosts.iter().all(|host| !host.lost), "a node has taken its data for damaged");
+            return Ok(());
+        }
         let mut schedule = Schedule::new(self.dice.split(), self.now_us);
         let until = self.now_us + plan.trouble_ms * 1_000;
         while self.now_us < until {
@@ -173,7 +198,7 @@ impl World {
     }
 
     /// Everything that happens in one tick.
-    fn tick(&mut self, clients: Option<(&mut Clients, bool)>) -> Result<()> {
+    pub fn tick(&mut self, clients: Option<(&mut Clients, bool)>) -> Result<()> {
         self.now_us += TICK_US;
         self.net.deliver(self.now_us);
         if let Some((clients, asking)) = clients {
@@ -206,7 +231,7 @@ impl World {
     }
 
     /// Asks until the answer is a success.
-    fn insist(&mut self, host: usize, method: &Method, path: &str, body: &Value) -> Result<Value> {
+    pub fn insist(&mut self, host: usize, method: &Method, path: &str, body: &Value) -> Result<Value> {
         let deadline = self.now_us + FOUNDING_US;
         loop {
             let slot = self.hosts[host].ask(request::call(method, path, &[], body)?);

@@ -53,6 +53,15 @@ fn first_starts_never_make_two_clusters() {
     assert!(sum("formed") >= 10 && sum("emptied_disks") >= 10, "hardly anything happened: {reports:?}");
 }
 
+#[test]
+fn clients_are_served_during_lasting_faults() {
+    let reports: Vec<_> = (1..=12).map(|seed| run(seed, TROUBLE_MS, &["--only-availability"])).collect();
+    assert!(reports.iter().all(|report| report["violation"].is_null()), "{reports:?}");
+    let served: u64 =
+        reports.iter().map(|report| report["availability"]["served_in_time"].as_u64().unwrap()).sum();
+    assert!(served > 1_000, "hardly anything was judged: {reports:?}");
+}
+
 #[track_caller]
 fn is_found(bug: &str) {
     let violated =

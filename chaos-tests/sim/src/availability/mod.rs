@@ -1,0 +1,185 @@
+//! Judges availability *during* one fault or two: at each node of a working majority, a client that never retries is served in time.
+//!
+//! Right after a fault, a request may take as long as one takeover. Afterwards it may take a few round trips, a write also a few
+//! syncs, and the leader must stay.
+
+mod fault;
+
+use anyhow::{Context as _, Result, ensure};
+use http::Method;
+use serde_json::{Value, json};
+
+use self::fault::{Damage, Fault, THROTTLE_PERIOD_US};
+use crate::clients::Clients;
+use crate::host::{Host, Slot};
+use crate::net::Conditions;
+use crate::request;
+use crate::world::World;
+
+const SECOND_US: u64 = 1_000_000;
+/// Between an answer and the client's next request.
+const PAUSE_US: u64 = 50_000;
+
+/// How much was judged.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub struct Counts {
+    pub lasting_faults: u64,
+    pub served_in_time: u64,
+}
+
+/// A client that only reads or only writes, at one node.
+struct Probe {
+    node: u64,
+    writes: bool,
+    /// When its request began, or its next one begins.
+    begins_us: u64,
+    slot: Option<Slot>,
+}
+
+struct Judge<'a> {
+    world: &'a mut World,
+    clients: &'a mut Clients,
+    counts: &'a mut Counts,
+    nodes: Vec<u64>,
+    probes: Vec<Probe>,
+    damage: Damage,
+    /// By then the cluster has dealt with the last fault.
+    settled_us: u64,
+}
+
+/// Inflicts the faults on a cluster that serves, judges it, and ends them. `clients` work meanwhile, for the oracle.
+pub fn run(world: &mut World, clients: &mut Clients, counts: &mut Counts) -> Result<()> {
+    world.insist(0, &Method::PUT, "secret/data/read", &json!({ "data": { "a": 1 } }))?;
+    let nodes: Vec<u64> = world.hosts.iter().map(|host| host.node_id).collect();
+    let both =
+        |node: &u64| [false, true].map(|writes| Probe { node: *node, writes, begins_us: 0, slot: None });
+    let probes = nodes.iter().flat_map(both).collect();
+    let mut judge = Judge { world, clients, counts, nodes, probes, damage: Damage::default(), settled_us: 0 };
+    let mut faults = Vec::new();
+    judge.judge(&mut faults).with_context(|| format!("during {faults:?}"))?;
+    // Nodes with slow disks have applied more than they have synced.
+    let cuts_power = world.dice.chance(300);
+    world.net.heal();
+    world.net.set_conditions(Conditions::FAIR);
+    for host in &mut world.hosts {
+        if cuts_power {
+            host.crash(true);
+        }
+        host.disk.slow_down(0);
+        host.paused = false;
+        world.net.freeze(host.node_id, false);
+        if !host.is_up() {
+            host.start(&world.settings, world.now_us)?;
+        }
+    }
+    Ok(())
+}
+
+impl Judge<'_> {
+    fn judge(&mut self, faults: &mut Vec<(u64, Fault)>) -> Result<()> {
+        for pause_us in
+            [SECOND_US, 4 * SECOND_US].into_iter().take(if self.world.dice.chance(700) { 2 } else { 1 })
+        {
+            let begins_us = self.world.now_us + self.world.dice.range(0, pause_us);
+            self.serve_until(begins_us)?;
+            let leader = self.leader().map_or(1, |(_, leader)| leader);
+            let fault = Fault::draw(&mut self.world.dice, &self.nodes, leader);
+            fault.inflict(&mut self.world.hosts, &self.world.net, &mut self.damage);
+            faults.push((begins_us / 1_000, fault));
+            self.counts.lasting_faults += 1;
+            self.settled_us = begins_us + self.takeover_us();
+            let working = self.damage.working(&self.nodes);
+            self.probes.retain(|probe| working.contains(&probe.node));
+        }
+        self.serve_until(self.settled_us)?;
+        if self.probes.is_empty() {
+            return Ok(());
+        }
+        let (term, leader) = self.leader().context("there is no leader")?;
+        ensure!(
+            !self.damage.should_replace(leader, &self.nodes),
+            "node {leader} leads on with its slow disk"
+        );
+        self.purge_logs();
+        self.serve_until(self.settled_us + 2 * SECOND_US + bound_us(&self.damage, true))?;
+        ensure!(self.leader() == Some((term, leader)), "node {leader} was deposed without a new fault");
+        Ok(())
+    }
+
+    /// Noticing the fault, an election, new connections, and the new leader's first entry.
+    fn takeover_us(&self) -> u64 {
+        3 * SECOND_US + 7 * self.damage.sync_us() + 20 * self.damage.delay_us()
+    }
+
+    /// The newest leader, with its term.
+    fn leader(&self) -> Option<(u64, u64)> {
+        let all = self.world.hosts.iter().filter_map(|host| Some(host.cluster()?.raft_metrics()));
+        all.filter(|raft| raft.state.is_leader()).map(|raft| (raft.current_term, raft.id)).max()
+    }
+
+    /// These logs are too short to be purged by themselves.
+    fn purge_logs(&self) {
+        for (host, cluster) in self.world.hosts.iter().filter_map(|host| Some((host, host.cluster()?))) {
+            host.spawn(async move { drop(cluster.raft().raft().trigger().purge_log(1).await) });
+        }
+    }
+
+    fn serve_until(&mut self, until_us: u64) -> Result<()> {
+        while self.world.now_us < until_us {
+            let now_us = self.world.now_us;
+            for host in
+                self.world.hosts.iter_mut().filter(|host| self.damage.throttled.contains(&host.node_id))
+            {
+                host.paused = now_us % THROTTLE_PERIOD_US >= THROTTLE_PERIOD_US / 10;
+            }
+            for probe in &mut self.probes {
+                let due_us = probe.begins_us.max(self.settled_us) + bound_us(&self.damage, probe.writes);
+                let served = probe
+                    .step(now_us, due_us, &self.world.hosts[probe.node as usize - 1])
+                    .with_context(|| {
+                        let what = if probe.writes { "write" } else { "read" };
+                        format!(
+                            "a {what} at node {}, from {} to {} ms",
+                            probe.node,
+                            probe.begins_us / 1_000,
+                            now_us / 1_000
+                        )
+                    })?;
+                self.counts.served_in_time += u64::from(served);
+            }
+            self.world.tick(Some((self.clients, true)))?;
+        }
+        Ok(())
+    }
+}
+
+/// How long a request may take while no takeover is due. The constant parts are for the rare slow sync of every simulated disk.
+fn bound_us(damage: &Damage, writes: bool) -> u64 {
+    8 * damage.delay_us() + if writes { SECOND_US + 3 * damage.sync_us() } else { SECOND_US / 2 }
+}
+
+impl Probe {
+    /// Returns whether a request was served just now.
+    fn step(&mut self, now_us: u64, due_us: u64, host: &Host) -> Result<bool> {
+        let Some(slot) = &self.slot else {
+            if now_us >= self.begins_us {
+                let call = match self.writes {
+                    true => request::call(
+                        &Method::PUT,
+                        &format!("secret/data/n{}", self.node),
+                        &[],
+                        &json!({ "data": { "at": now_us } }),
+                    ),
+                    false => request::call(&Method::GET, "secret/data/read", &[], &Value::Null),
+                };
+                (self.slot, self.begins_us) = (Some(host.ask(call?)), now_us);
+            }
+            return Ok(false);
+        };
+        ensure!(now_us <= due_us, "it is not answered in time");
+        let Some(answer) = slot.lock().take() else { return Ok(false) };
+        ensure!(answer.status == 200, "it fails with {} {}", answer.status, request::json_of(&answer)?);
+        (self.slot, self.begins_us) = (None, now_us + PAUSE_US);
+        Ok(true)
+    }
+}
