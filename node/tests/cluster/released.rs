@@ -8,6 +8,7 @@ mod engines;
 mod lists;
 mod record;
 mod requests;
+mod scripted;
 mod stored;
 
 use std::path::{Path, PathBuf};

@@ -1,16 +1,15 @@
 //! One of everything that came with storage formats 5 and 6: transit, TOTP, identity tokens and OIDC providers, the
 //! settings of databases and brokers, rotation, backup schedules and alerts.
 
-use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
-use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
 
 use super::super::harness::{Cluster, eventually};
 use super::super::snapshot::run;
 use super::read;
+use super::requests::{Notes, has_all, is_over};
 
 /// The first storage format that has all of it.
 pub const SINCE_FORMAT: u32 = 6;
@@ -61,11 +60,9 @@ const KEPT: &[(&str, &str)] = &[
     ("sys/alerts/webhook", "/data"),
 ];
 
-type Notes = BTreeMap<String, Value>;
-
 /// A node, asked with the root token.
 #[derive(Clone, Copy)]
-struct Api<'c>(&'c Cluster, usize);
+pub struct Api<'c>(pub &'c Cluster, pub usize);
 
 impl Api<'_> {
     async fn ask(self, token: &str, method: &str, path: &str, body: Value) -> Value {
@@ -74,11 +71,11 @@ impl Api<'_> {
         if answer.text.is_empty() { Value::Null } else { answer.json() }
     }
 
-    async fn write(self, path: &str, body: Value) -> Value {
+    pub async fn write(self, path: &str, body: Value) -> Value {
         self.ask(&self.0.root_token, "POST", path, body).await
     }
 
-    async fn read(self, path: &str) -> Value {
+    pub async fn read(self, path: &str) -> Value {
         self.ask(&self.0.root_token, "GET", path, Value::Null).await
     }
 }
@@ -215,17 +212,6 @@ async fn fill_operations(api: Api<'_>, notes: &mut Notes) {
     api.write("sys/alerts/webhook", json!({ "url": format!("http://{NOWHERE}/") })).await;
 }
 
-/// Whether `now` has all that `then` had. Later releases may add fields.
-fn has_all(now: &Value, then: &Value) -> bool {
-    match then {
-        Value::Object(fields) => {
-            now.is_object()
-                && fields.iter().all(|(name, then)| now.get(name).is_some_and(|now| has_all(now, then)))
-        }
-        _ => now == then,
-    }
-}
-
 /// All that [`fill`] has written is there, and works.
 pub async fn check(cluster: &Cluster, node: usize, folder: &Path) {
     let api = Api(cluster, node);
@@ -250,8 +236,7 @@ pub async fn check(cluster: &Cluster, node: usize, folder: &Path) {
     let alerts = api.read("sys/alerts").await["data"]["alerts"].as_array().cloned().expect("alerts");
     assert!(alerts.iter().any(|alert| alert["id"] == notes["alert"]), "{alerts:?}");
     // A silence lasts for a year at most, and this data for longer.
-    let ends: Timestamp = notes["silence"].as_str().and_then(|time| time.parse().ok()).expect("a time");
-    if Timestamp::now() + SignedDuration::from_hours(1) < ends {
+    if !is_over(&notes["silence"]) {
         assert_eq!(api.read("sys/alerts/silences/ci").await["data"]["end_time"], notes["silence"]);
     }
 }

@@ -136,6 +136,7 @@ fn settings(folder: &Path) -> List {
     };
     let mut found: List = known("surely-unknown = 1\n").into_iter().collect();
     found.extend(known("[[audit]]\nsurely-unknown = 1\n").into_iter().map(|key| format!("audit.{key}")));
+    found.extend(known("[backup]\nsurely-unknown = 1\n").into_iter().map(|key| format!("backup.{key}")));
     found.extend(
         known("[[audit]]\ntype = \"unknown\"\n").into_iter().map(|kind| format!("audit.type = {kind}")),
     );

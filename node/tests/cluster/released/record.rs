@@ -20,7 +20,9 @@ async fn what_each_release_offered_is_still_there() {
     for release in releases() {
         let name = release.file_name().unwrap_or_default().to_string_lossy().into_owned();
         let cluster = Cluster::start(1);
-        let changed = requests::lost(&cluster, &read(&release.join("requests.txt"))).await;
+        let changed =
+            requests::lost(&cluster, 0, &read(&release.join("requests.txt")), requests::given(&cluster))
+                .await;
         lost.extend(changed.into_iter().map(|what| format!("{name}/requests.txt: {what}")));
         for (file, today) in lists::all(&cluster).await {
             let promised = read(&release.join(file));
@@ -45,10 +47,10 @@ async fn a_release_is_recorded() {
     let asked = release.join("requests.txt");
     assert!(asked.exists(), "{}: copy it from the last release, and add what is new", asked.display());
     if !release.join("data.tar.gz").exists() {
-        fs::write(release.join("data.tar.gz"), data().await).expect("the archive");
+        fs::write(release.join("data.tar.gz"), data(&release).await).expect("the archive");
     }
     let cluster = Cluster::start(1);
-    let answered = requests::recorded(&cluster, &read(&asked)).await;
+    let answered = requests::recorded(&cluster, &read(&asked), &mut requests::given(&cluster)).await;
     fs::write(&asked, answered).expect("the requests");
     for (file, lines) in lists::all(&cluster).await {
         let text: String = lines.iter().map(|line| format!("{line}\n")).collect();
@@ -57,15 +59,19 @@ async fn a_release_is_recorded() {
 }
 
 /// The folder of a node that holds one of everything, packed.
-async fn data() -> Vec<u8> {
+async fn data(release: &Path) -> Vec<u8> {
     let dir = tempfile::tempdir().expect("a temporary folder");
     let folder = dir.path().join("c");
     fs::create_dir_all(folder.join("audit")).expect("a folder");
     fs::write(folder.join("seal.key"), rand::random::<[u8; 32]>()).expect("a key");
+    let (seal, key) = (folder.join(stored::SPARE_SEAL), hex::encode(rand::random::<[u8; 32]>()));
+    let block =
+        format!("[[seal]]\ntype = 'static'\nname = 'spare'\ncurrent_key = '{key}'\ncurrent_key_id = 'one'\n");
+    fs::write(&seal, block).expect("a file");
     let mut cluster = Cluster::of_folder(dir, "n1", "");
     let api_addr = cluster.nodes[0].api_addr.replace("https:", "http:");
     cluster.nodes[0].api_addr.clone_from(&api_addr);
-    stored::start(&mut cluster, &folder, &["--tls-disable"]);
+    stored::start(&mut cluster, &folder, &["--tls-disable", "--config", seal.to_str().expect("text")]);
     cluster.wait_for_health(0, &[501]).await;
     let init = Command::new(CONCLAVE)
         .args(["operator", "init", "--format", "json", "--address", &api_addr])
@@ -77,7 +83,7 @@ async fn data() -> Vec<u8> {
     init["root_token"].as_str().expect("a token").clone_into(&mut cluster.root_token);
     cluster.wait_for_health(0, &[200]).await;
     eventually("the newest format", async || stored::format_of(&folder) == *format::READ.end()).await;
-    stored::fill(&cluster, &folder).await;
+    stored::fill(&cluster, &folder, release).await;
     cluster.stop(0).await;
     fs::remove_file(&cluster.nodes[0].log).expect("the node's log");
     let mut archive = tar::Builder::new(GzEncoder::new(Vec::new(), Compression::best()));

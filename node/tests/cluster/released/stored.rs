@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::super::harness::{CONCLAVE, Cluster, eventually};
 use super::super::snapshot::run;
-use super::{engines, read, releases};
+use super::{engines, read, releases, scripted};
 
 /// Paths to read, with the expected values. [`fill`] writes them.
 fn held() -> Vec<(&'static str, &'static str, Value)> {
@@ -40,11 +40,13 @@ fn held() -> Vec<(&'static str, &'static str, Value)> {
     ]
 }
 
+/// A configuration with a second seal, beside the data of the releases that know `seal` blocks.
+pub const SPARE_SEAL: &str = "seal.toml";
 const POLICY: &str = r#"path "kv2/data/app/*" { capabilities = ["read"] }"#;
 const PASSWORD_POLICY: &str = "length=20\nrule \"charset\" { charset = \"abcdefgh0123\" }";
 
 /// Writes one of everything. `folder` gets the owner's notes: tokens, ids and a backup.
-pub async fn fill(cluster: &Cluster, folder: &Path) {
+pub async fn fill(cluster: &Cluster, folder: &Path, release: &Path) {
     let write = async |path: &str, body: Value| {
         let answer = cluster.call(0, "POST", path, body).await;
         assert!(matches!(answer.status, 200 | 204), "{path}: {}", answer.text);
@@ -83,6 +85,7 @@ pub async fn fill(cluster: &Cluster, folder: &Path) {
     write("sys/quotas/rate-limit/q", json!({ "rate": 100_000, "path": "kv1/" })).await;
     write("sys/audit/f", json!({ "type": "file", "options": { "file_path": "f.log" } })).await;
     engines::fill(cluster, folder).await;
+    scripted::fill(cluster, folder, release).await;
     write("sys/rotate", json!({})).await;
     write("kv1/after-rotate", json!({ "x": "y" })).await;
     run(cluster, 0, &["operator", "snapshot", "save", folder.join("backup.snap").to_str().unwrap()], 0);
@@ -111,7 +114,10 @@ pub fn format_of(folder: &Path) -> u32 {
 }
 
 /// `released`: the storage format that the release has left, which says what it could store.
-async fn check(cluster: &Cluster, node: usize, folder: &Path, released: u32) {
+async fn check(cluster: &Cluster, node: usize, folder: &Path, release: &Path, released: u32) {
+    if released >= scripted::SINCE_FORMAT {
+        scripted::check(cluster, node, folder, release).await;
+    }
     if released >= engines::SINCE_FORMAT {
         engines::check(cluster, node, folder).await;
     }
@@ -166,7 +172,7 @@ async fn what_each_release_has_stored_opens_whole_and_grows_and_its_backup_is_re
         let released = format_of(&folder);
         start(&mut cluster, &folder, &[]);
         cluster.wait_for_health(0, &[200]).await;
-        check(&cluster, 0, &folder, released).await;
+        check(&cluster, 0, &folder, &release, released).await;
         check_shares(&cluster, &folder).await;
         // Secrets deleted then can be undeleted, and new ones are stored beside the old.
         cluster.call(0, "POST", "kv2/undelete/app/db", json!({ "versions": [1] })).await.expect(204);
@@ -180,14 +186,22 @@ async fn what_each_release_has_stored_opens_whole_and_grows_and_its_backup_is_re
         eventually("the data is of the newest format", async || read(&folder.join("data/FORMAT")) == newest)
             .await;
         cluster.stop(0).await;
-        start(&mut cluster, &folder, &[]);
+        let (seal, audit) = (folder.join(SPARE_SEAL), folder.join("audit"));
+        if seal.exists() {
+            cluster.restart_with(
+                0,
+                &["--config", seal.to_str().unwrap(), "--audit-dir", audit.to_str().unwrap()],
+            );
+        } else {
+            start(&mut cluster, &folder, &[]);
+        }
         cluster.wait_for_health(0, &[200]).await;
-        check(&cluster, 0, &folder, released).await;
+        check(&cluster, 0, &folder, &release, released).await;
 
         let second = cluster.grow("n2").await;
         cluster.wait_for_voters(0, 2).await;
         cluster.wait_for_health(second, &[200, 429]).await;
-        check(&cluster, second, &folder, released).await;
+        check(&cluster, second, &folder, &release, released).await;
         assert_eq!(
             cluster.call(second, "GET", "kv1/new", Value::Null).await.expect(200).json()["data"]["z"],
             1
@@ -202,7 +216,7 @@ async fn what_each_release_has_stored_opens_whole_and_grows_and_its_backup_is_re
                 cluster.call(node, "GET", "kv1/new", Value::Null).await.status == 404
             })
             .await;
-            check(&cluster, node, &folder, released).await;
+            check(&cluster, node, &folder, &release, released).await;
         }
         cluster.stop(0).await;
         let log = folder.join("audit/f.log");
@@ -214,7 +228,7 @@ async fn what_each_release_has_stored_opens_whole_and_grows_and_its_backup_is_re
 fn a_release_has_stored_the_engines() {
     let has_them = |release: &PathBuf| {
         let (_files, folder) = unpack(release);
-        format_of(&folder) >= engines::SINCE_FORMAT
+        format_of(&folder) >= scripted::SINCE_FORMAT
     };
     assert!(releases().iter().any(has_them), "else nothing checks them");
 }
