@@ -21,7 +21,7 @@ NODES ?=
 # How many simulated clusters, and the first one's seed (SEED).
 SEEDS ?= 1000
 # The earlier release that is upgraded: any commit of this history. CONCLAVE_FROM names its program, if you have that.
-FROM ?= c6ea901
+FROM ?= 107a14b3
 
 .PHONY: help setup build-tools try build optimised package image demo quick verify test test-all fix bench fuzz chaos chaos-mutants chaos-crashes sim upgrade record audit
 
@@ -106,7 +106,7 @@ sim: setup ## SEEDS (1000) clusters in simulated time, from SEED on; a seed that
 	cargo build --locked --release -p conclave-sim
 	@$(TARGET_DIR)/release/conclave-sim many --seeds $(SEEDS) --from $(SEED) --out "$(TARGET_DIR)/sim.json" $(SIM_ARGS)
 
-upgrade: setup ## a cluster of the release FROM (c6ea901) becomes today's, node by node, while clients work
+upgrade: setup ## a cluster of the release FROM (107a14b3) becomes today's, node by node, while clients work
 	cargo test --locked --workspace --test cluster --no-run --features conclave-node/planted-bugs,conclave-node/fail-points
 	CONCLAVE_FROM=$${CONCLAVE_FROM:-$$(deploy/release "$(FROM)" "$(TARGET_DIR)/releases")} \
 		cargo test --locked --workspace --test cluster --features conclave-node/planted-bugs,conclave-node/fail-points \

@@ -3,6 +3,7 @@
 //!
 //! `CONCLAVE_FROM` names the earlier program. `CONCLAVE_MIXED_S` is how long a cluster stays half upgraded.
 
+mod elections;
 mod load;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,6 +17,10 @@ use serde_json::{Value, json};
 use super::harness::{CONCLAVE, Cluster, eventually};
 use load::Load;
 
+/// The storage format that brought the database engine.
+const DATABASES_SINCE: u32 = 6;
+/// The one that brought holds and `verify_password`.
+const HOLDS_SINCE: u32 = 7;
 const MIXED_S: u64 = 120;
 /// How long clients work between two steps.
 const STEP: Duration = Duration::from_secs(3);
@@ -32,10 +37,23 @@ fn earlier() -> PathBuf {
         .expect("CONCLAVE_FROM names the earlier program: run `make upgrade`")
 }
 
-async fn start() -> Cluster {
+/// A cluster of the earlier release, and that release's storage format.
+async fn start() -> (Cluster, u32) {
     let cluster = Cluster::start_by(&earlier(), 3, SETTINGS);
     load::prepare(&cluster).await;
-    cluster
+    // New data has the first release's format, until the nodes have heard of each other.
+    if load::has_transit(&cluster).await {
+        eventually("the data is marked as the earlier release's", async || {
+            (0..3).all(|node| format_of(&cluster, node) > *format::READ.start())
+        })
+        .await;
+    }
+    let format = format_of(&cluster, 0);
+    (cluster, format)
+}
+
+fn is_new(cluster: &Cluster, node: usize) -> bool {
+    cluster.nodes[node].program.as_os_str() == CONCLAVE
 }
 
 /// Stops the node as an operator does and starts it by the other program.
@@ -110,12 +128,11 @@ fn refuses(cluster: &Cluster, node: usize) {
     assert!(!output.status.success() && said.contains(&format!("has format {newest}")), "{said}");
 }
 
-async fn is_marked(cluster: &Cluster, node: usize) -> bool {
-    let marked = std::fs::read_to_string(cluster.nodes[node].data_dir.join("FORMAT")).expect("the format");
-    marked.trim_end().ends_with(&format!(" {}", format::READ.end()))
+fn format_of(cluster: &Cluster, node: usize) -> u32 {
+    format::of(&cluster.nodes[node].data_dir).expect("a format that is read").expect("a complete directory")
 }
 
-/// Asks a node of today's release for something that the releases before could not apply. Returns the status.
+/// Asks a node of today's release for something that needs the format [`HOLDS_SINCE`]. Returns the status.
 async fn hold(cluster: &Cluster, node: usize) -> u16 {
     let body = json!({ "mounts": ["secret/"], "reason": "an upgrade" });
     cluster.call(node, "POST", "sys/hold", body).await.status
@@ -144,23 +161,31 @@ async fn check_newer_intent_is_refused(cluster: &Cluster, leader: usize) {
 }
 
 async fn upgraded(place: usize) {
-    let mut cluster = start().await;
+    let (mut cluster, from) = start().await;
     let load = Load::begin(&cluster).await;
     tokio::time::sleep(STEP).await;
     for node in order(&cluster, place).await {
-        assert!(!is_marked(&cluster, node).await, "an earlier node can still come back");
+        assert_eq!(format_of(&cluster, node), from, "an earlier node can still come back");
         replace(&mut cluster, node, CONCLAVE.into()).await;
     }
-    load.end().await.check(&cluster).await;
+    let report = load.end().await;
+    report.check(&cluster).await;
     check_states(&cluster).await;
-    for node in 0..3 {
-        eventually("the data is marked as this release's", async || is_marked(&cluster, node).await).await;
-    }
+    cluster.wait_for_newest_format().await;
     eventually("what is new is accepted", async || hold(&cluster, 0).await < 300).await;
-    cluster.stop(0).await;
-    refuses(&cluster, 0);
-    cluster.restart(0);
-    cluster.wait_for_health(0, &[200, 429]).await;
+    if from < *format::READ.end() {
+        cluster.stop(0).await;
+        refuses(&cluster, 0);
+        cluster.restart(0);
+        cluster.wait_for_health(0, &[200, 429]).await;
+    } else {
+        // Nothing keeps the earlier release from data of its own format, so it must be able to use it.
+        for node in order(&cluster, place).await {
+            replace(&mut cluster, node, earlier()).await;
+        }
+        cluster.put(0, "back", "again").await.expect(200);
+        report.check(&cluster).await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -186,22 +211,25 @@ async fn without_a_failed_request_the_leader_last() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs an earlier program: make upgrade"]
 async fn nodes_of_both_releases_lead_in_turns_and_one_goes_back() {
-    let mut cluster = start().await;
-    // The first release has no database engine.
-    let has_databases = format::of(&cluster.nodes[0].data_dir).unwrap().is_some_and(|format| format >= 6);
-    if has_databases {
+    let (mut cluster, from) = start().await;
+    let has_older_intents = (DATABASES_SINCE..HOLDS_SINCE).contains(&from);
+    if has_older_intents {
         add_database(&cluster).await;
     }
     let load = Load::begin(&cluster).await;
     let nodes = order(&cluster, 0).await;
     replace(&mut cluster, nodes[0], CONCLAVE.into()).await;
 
-    assert_eq!(hold(&cluster, nodes[0]).await, 400, "the other nodes could not apply it");
+    let status = hold(&cluster, nodes[0]).await;
+    if from < HOLDS_SINCE {
+        assert_eq!(status, 400, "the other nodes could not apply it");
+    } else {
+        assert!(status < 300, "what the earlier release can do is refused with {status}");
+    }
 
     let mixed = std::env::var("CONCLAVE_MIXED_S").map_or(MIXED_S, |text| text.parse().expect("seconds"));
     let began = Instant::now();
     let mut moves = BTreeMap::<(bool, bool), usize>::new();
-    let is_new = |cluster: &Cluster, node: usize| cluster.nodes[node].program.as_os_str() == CONCLAVE;
     let mut last = is_new(&cluster, cluster.leader().await);
     while began.elapsed() < Duration::from_secs(mixed) || !moves.contains_key(&(true, false)) {
         let leader = cluster.leader().await;
@@ -210,7 +238,7 @@ async fn nodes_of_both_releases_lead_in_turns_and_one_goes_back() {
         let next = is_new(&cluster, cluster.leader().await);
         *moves.entry((last, next)).or_default() += 1;
         last = next;
-        if next && has_databases {
+        if next && has_older_intents {
             check_newer_intent_is_refused(&cluster, nodes[0]).await;
         }
         assert!(

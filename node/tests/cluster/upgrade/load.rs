@@ -38,10 +38,15 @@ pub async fn prepare(cluster: &Cluster) {
     cluster.call(0, "POST", "auth/userpass/users/ann", user).await.expect(204);
 }
 
+/// Whether the cluster's release has that engine. All but the first have.
+pub async fn has_transit(cluster: &Cluster) -> bool {
+    let routes = cluster.call(0, "GET", "sys/internal/specs/openapi", Value::Null).await.expect(200);
+    routes.text.contains("/rewrap/{name}")
+}
+
 /// Makes the keys of transit. Returns whether the cluster's release has that engine.
 async fn prepare_transit(cluster: &Cluster) -> bool {
-    let routes = cluster.call(0, "GET", "sys/internal/specs/openapi", Value::Null).await.expect(200);
-    if !routes.text.contains("/rewrap/{name}") {
+    if !has_transit(cluster).await {
         return false;
     }
     // The nodes of a new cluster must first have heard that they all read its format.
